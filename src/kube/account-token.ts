@@ -1,10 +1,9 @@
 /**
- * ServiceAccount tokens: JSON Web Tokens (RFC 7519) with a time of issue and an expiry. With a valid token, lbd can request
- * the next one (TokenRequest). lbd reads a token only to know when to renew it; only the API server checks its signature.
+ * Parses ServiceAccount tokens (JWTs, RFC 7519) to decide when to renew them by TokenRequest. lbd does not verify the signature.
  *
- *   issued ────────── half of its life: renewed ────────── 80 %: a failure is an error ────────── expired
+ *   issued ────────── half of its lifetime: renew ────────── 80 %: a failure is an error ────────── expired
  *
- * Renewal is at half of the token's life. So a host that was switched off for up to the other half can still renew its token.
+ * Renewing at half of the lifetime lets a host be switched off for up to the other half and still renew its token.
  */
 
 import { recordOf, shortTextOf, wholeOf } from './raw.ts';
@@ -17,7 +16,7 @@ export type AccountToken = {
   /** Milliseconds since the epoch, by the API server's clock. */
   readonly issuedAtMs: number;
   readonly expiresAtMs: number;
-  /** The object with which the token ends; undefined: none. */
+  /** The object whose deletion revokes the token, if any. */
   readonly boundTo: BoundObject | undefined;
 };
 
@@ -31,15 +30,12 @@ type BoundObject = {
 
 const LONGEST_TOKEN = 16_384;
 const LATEST_EPOCH_S = 8.64e12;
-/**
- * How far the clocks of this host and the API server may differ. If a token's time of issue is further in the future, this
- * host's clock is wrong.
- */
+/** The tolerated clock skew. If a token was issued further in the future than this, this host's clock is wrong. */
 const CLOCK_SKEW_MS = 60_000;
-/** TokenRequest takes no less (apiserver validation). */
+/** The API server rejects a TokenRequest with a shorter lifetime. */
 const SHORTEST_REQUEST_S = 600;
 
-/** The claims of a ServiceAccount token that expires; undefined for every other token. Never throws. */
+/** Returns the claims of an expiring ServiceAccount token, or undefined for any other token. Never throws. */
 export function parseAccountToken(token: string): AccountToken | undefined {
   const parts = token.split('.');
   if (token.length > LONGEST_TOKEN || parts.length !== 3) return undefined;
@@ -62,7 +58,7 @@ export function parseAccountToken(token: string): AccountToken | undefined {
   };
 }
 
-/** A token of a pod also names the Node of that pod, and is bound to the pod only (pkg/serviceaccount/claims.go of Kubernetes). */
+/** A Pod's token also names its Node, but is bound only to the Pod, so check Pod first (Kubernetes pkg/serviceaccount/claims.go). */
 function boundObject(claims: Readonly<Record<string, unknown>>): BoundObject | undefined {
   for (const kind of ['Pod', 'Secret', 'Node'] as const) {
     const reference = recordOf(claims[kind.toLowerCase()]);
@@ -81,10 +77,7 @@ function decodePart(part: string): unknown {
   }
 }
 
-/**
- * Whether to use `renewed` instead of the kubeconfig's token `given`: only if it is for the same account and not older. So
- * a new token that an operator writes into the kubeconfig wins.
- */
+/** Whether `renewed` replaces the kubeconfig's token: same account, and not older. So a new token from an operator wins. */
 export function supersedes(renewed: string, given: string): boolean {
   const [ours, theirs] = [parseAccountToken(renewed), parseAccountToken(given)];
   if (ours === undefined || theirs === undefined) return false;
@@ -93,25 +86,22 @@ export function supersedes(renewed: string, given: string): boolean {
   return sameAccount && ours.issuedAtMs >= theirs.issuedAtMs;
 }
 
-/** Milliseconds since the epoch when a token is due for renewal. */
+/** Returns when the token is due for renewal, in milliseconds since the epoch. */
 export function renewalTimeMs(token: AccountToken): number {
   return token.issuedAtMs + (token.expiresAtMs - token.issuedAtMs) / 2;
 }
 
-/** Also true when our clock shows a time before the token's issue. Then the clock is wrong, and an early renewal does no harm. */
+/** Also true if this host's clock is before the token's issue time: the clock is then wrong, and an early renewal is harmless. */
 export function isRenewalDue(token: AccountToken, nowMs: number): boolean {
   return nowMs >= renewalTimeMs(token) || nowMs < token.issuedAtMs - CLOCK_SKEW_MS;
 }
 
-/** Past 80 % of its life: an operator has to look into it. */
+/** Whether 80 % of the token's lifetime has passed, so that an operator should investigate. */
 export function isRenewalLate(token: AccountToken, nowMs: number): boolean {
   return nowMs >= token.issuedAtMs + (token.expiresAtMs - token.issuedAtMs) * 0.8;
 }
 
-/**
- * The body of a TokenRequest (authentication.k8s.io/v1); the server may grant a shorter life. A renewed token is bound to the
- * same object as the one before: who deletes that object ends both.
- */
+/** The server may grant a shorter lifetime. A renewed token keeps `boundTo`, so that deleting that object revokes both tokens. */
 export function tokenRequestBody(
   lifetimeMs: number,
   boundTo?: BoundObject,
@@ -124,13 +114,12 @@ export function tokenRequestBody(
   };
 }
 
-/** The path of the TokenRequest of a ServiceAccount. */
 export function tokenRequestPath({ namespace, name }: Pick<AccountToken, 'namespace' | 'name'>): string {
   const [where, who] = [encodeURIComponent(namespace), encodeURIComponent(name)];
   return `/api/v1/namespaces/${where}/serviceaccounts/${who}/token`;
 }
 
-/** The token in the answer to a TokenRequest; undefined when there is none of this account. */
+/** Extracts the token from a TokenRequest response. Undefined if it has no token for this account. */
 export function grantedToken(
   answer: unknown,
   account: Pick<AccountToken, 'namespace' | 'name'>,
@@ -141,16 +130,16 @@ export function grantedToken(
   return token.namespace === account.namespace && token.name === account.name ? { text, token } : undefined;
 }
 
-/** The token in the status document. Times are approximate, because the daemon's clock may differ from the API server's. */
+/** The token's state for `lbctl status`. Times are approximate, because this host's clock may differ from the API server's. */
 export type TokenStatus = {
   /** `namespace/name` of the ServiceAccount. */
   readonly account: string;
   /** Negative when the token has expired. */
   readonly expiresInMs: number;
   readonly renewsInMs: number;
-  /** Past 80 % of its life. */
+  /** More than 80 % of the token's lifetime has passed. */
   readonly isLate: boolean;
-  /** Why the last attempt to renew it failed; undefined when it did not. */
+  /** Why the last renewal failed, if it did. */
   readonly error: string | undefined;
 };
 

@@ -1,4 +1,4 @@
-/** Why a request to the API server failed, and the text that tells an operator. */
+/** Why a request to the API server failed. */
 
 import { isLoopback } from '../lib/ip.ts';
 import { SecretFilter } from '../lib/text/secret-filter.ts';
@@ -6,37 +6,33 @@ import { recordOf, textOf, wholeOf } from './raw.ts';
 
 export type ApiFailure = {
   /**
-   * `http`: the server answered and declined. `network`: no answer (connection, TLS). `timeout`: no answer in time.
-   * `protocol`: an answer that is not the Kubernetes API. `withdrawn`: not sent, because the sender lost its right to send
-   * it. `too-large`: a body or line larger than the limit. `credentials`: there are none to send.
+   * `http`: an error status. `network`: a connection or TLS error. `protocol`: the response is not from the Kubernetes API.
+   * `too-large`: a body or line exceeds its limit. `credentials`: lbd has none to send. `withdrawn`: `maySend` cancelled the request.
    */
   readonly kind: 'http' | 'network' | 'timeout' | 'protocol' | 'too-large' | 'credentials' | 'withdrawn';
-  /** HTTP status, or the code of a Status object in a watch; undefined when no server answered. */
+  /** The HTTP status, or the code of a Status object in a watch. Undefined if there was no response. */
   readonly status: number | undefined;
   /** metav1.Status.reason: `Forbidden`, `Expired`, `Conflict`. */
   readonly reason: string | undefined;
   readonly message: string;
   readonly retryAfterMs: number | undefined;
-  /** What the operator should do, when lbd knows more than the status code says. */
+  /** Advice for the operator, if lbd knows more than the status code says. */
   readonly remedy?: string | undefined;
 };
 
 const LONGEST_RETRY_AFTER_S = 120;
 
-/** A hint for a kubeconfig whose server is a loopback address, as in the one of k3s; undefined for other servers. */
+/** Returns a hint if the kubeconfig's server is a loopback address, as in the default k3s kubeconfig. */
 export function loopbackHint(server: string): string | undefined {
   const { hostname } = new URL(server);
   if (!isLoopback(hostname)) return undefined;
   return `${hostname} is this host; if the API server is on another host, put its address in the kubeconfig`;
 }
 
-/** Knows no secret of lbd, only what looks like one. */
+/** Redacts only text that looks like a secret, because it knows none of lbd's actual secrets. */
 const ANY_SECRET = new SecretFilter([]);
 
-/**
- * Makes a failure from an HTTP status and a parsed body, which mostly is a metav1.Status. `filter` removes lbd's credentials:
- * a proxy's answer may repeat the request.
- */
+/** `body` is usually a metav1.Status. `filter` redacts lbd's credentials, because a proxy's response may echo the request. */
 export function httpFailure(
   status: number,
   body: unknown,
@@ -64,20 +60,17 @@ export function otherFailure(kind: Exclude<ApiFailure['kind'], 'http'>, message:
   return { kind, status: undefined, reason: undefined, message, retryAfterMs: undefined };
 }
 
-/** The server does not let this user do it (401, 403). Other failures may pass without an operator. */
+/** Whether the server denied access (401, 403). Other failures may clear without an operator. */
 export function isRefusal({ status }: ApiFailure): boolean {
   return status === 401 || status === 403;
 }
 
-/**
- * Whether a 403 comes from the authorizer, so that a grant would help. Admission policies and namespaces being deleted give
- * a 403, too. The authorizer's message names the user and the verb; a proxy before the API server may send no message.
- */
+/** Whether a 403 means a missing RBAC rule, not an admission policy or a terminating namespace. A proxy may send no message. */
 function isMissingGrant({ message }: ApiFailure): boolean {
   return message === '' || / cannot \S+ (?:resource|path) /.test(message);
 }
 
-/** `cannot list services: 403 … (grant verb list on services)`: what lbd tried, what came back, what to do. */
+/** Formats the request, the response and a remedy: `cannot list services: 403 … (grant verb list on services)`. */
 export function failureText(failure: ApiFailure, verb: string, resource: string): string {
   const what = `cannot ${verb} ${resource}`;
   if (failure.status === undefined) return `${what}: ${failure.message}`;

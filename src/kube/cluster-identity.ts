@@ -1,27 +1,27 @@
 /**
- * Tells whether a file in the state directory is of the cluster that the kubeconfig names. While the API server is away, the
- * same URL or the same CA is enough: its URL changes when it moves behind another address. When it answers, its own ID decides.
+ * Identifies a cluster, to check that a state file belongs to it. The UID decides if known. While the API server is unreachable, the
+ * same URL or the same CA is enough, because the URL changes when the server moves behind another address.
  */
 
 import { listOf, recordOf, shortTextOf } from './raw.ts';
 
 export type ClusterIdentity = {
-  /** `https://host:port` */
+  /** The API server's URL, `https://host:port`. */
   readonly server: string | undefined;
-  /** A digest of each certificate of the CA that the kubeconfig names; none where it names no CA of its own. */
+  /** A digest of each CA certificate in the kubeconfig. Empty if it uses the system's CAs. */
   readonly authorities: readonly string[];
-  /** The uid of `CLUSTER_SERVICE`, which each cluster has; undefined until the API server has told it. */
+  /** The UID of the `default/kubernetes` Service. Undefined until the API server has listed it. */
   readonly uid: string | undefined;
 };
 
 export const NO_CLUSTER: ClusterIdentity = { server: undefined, authorities: [], uid: undefined };
 
-/** The Service whose uid stands for the cluster. */
+/** Every cluster has this Service, so its UID identifies the cluster. */
 export const CLUSTER_SERVICE = 'default/kubernetes';
-/** A longer list is a collection of public CAs, which says nothing about a cluster. */
+/** A longer list is a bundle of public CAs, which does not identify a cluster. */
 export const AUTHORITIES_MAX = 8;
 
-/** The members with which a file says of which cluster it is. */
+/** Returns the JSON fields that record the cluster's identity in a state file. */
 export function identityFields({
   server,
   authorities,
@@ -45,7 +45,7 @@ export function parseIdentity(fields: unknown): ClusterIdentity {
   };
 }
 
-/** A kubeconfig that is missing or cannot be used names no cluster (`own`), so nothing speaks against what was saved. */
+/** Also true if the kubeconfig is missing or unusable, because nothing then contradicts the saved identity. */
 export function isSameCluster(saved: ClusterIdentity, own: ClusterIdentity): boolean {
   if (saved.uid !== undefined && own.uid !== undefined) return saved.uid === own.uid;
   if (!own.server) return true;

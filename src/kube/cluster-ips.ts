@@ -13,38 +13,37 @@ import {
 } from '../lib/ip.ts';
 import { listOf, recordOf, shortTextOf, wholeListOf } from './raw.ts';
 
-/** The largest range of each family that API servers without ServiceCIDR objects take, or more. */
+/** The shortest prefix length of a clusterIP range that API servers without ServiceCIDR objects accept, or shorter. */
 const LARGEST_RANGE: Readonly<Record<Family, number>> = { v4: 12, v6: 64 };
 const MOST_RANGES = 64;
 const LONGEST_ADDRESS = 64;
 
 /**
- * The ranges from which the API server gives Services their clusterIPs. From Kubernetes 1.33 on, ServiceCIDR objects have them.
- * Before that, and for a role that may not read these objects, lbd infers them from the clusterIPs that it sees: the smallest
- * prefix with all of them is in the range, since a range is a prefix, too.
+ * Tracks the clusterIP ranges. From Kubernetes 1.33, ServiceCIDR objects list them. Otherwise, or without permission to read those,
+ * lbd infers them: the smallest prefix that covers the observed clusterIPs must lie within the real range.
  */
 export class ClusterIps {
-  /** For each block that can hold a whole range: the smallest prefix with the clusterIPs in it. */
+  /** The smallest prefix that covers the observed clusterIPs, for each block of the maximum range size. */
   readonly #seen = new Map<string, Prefix>();
   #serviceCidrs: readonly Prefix[] = [];
   #ranges: readonly Prefix[] = [];
 
-  /** The same array while nothing changes. */
+  /** The known ranges. The array keeps its identity while they are unchanged. */
   get ranges(): readonly Prefix[] {
     return this.#ranges;
   }
 
-  /** Takes a Service as the API server sent it. */
+  /** Records the clusterIPs of a raw Service object. */
   see(service: unknown): void {
     const texts = wholeListOf(recordOf(recordOf(service)['spec'])['clusterIPs']);
     for (const text of texts.slice(0, 2)) {
-      // "None" for a headless Service.
+      // A headless Service has "None" here.
       const ip = parseIp(shortTextOf(text, LONGEST_ADDRESS) ?? '');
       if (ip !== undefined && !this.#ranges.some((range) => prefixContains(range, ip))) this.#add(ip);
     }
   }
 
-  /** Takes the list of ServiceCIDR objects. */
+  /** Sets the ranges from a raw list of ServiceCIDR objects. */
   setServiceCidrs(list: unknown): void {
     const cidrs = listOf(recordOf(list)['items'], MOST_RANGES).flatMap((raw) =>
       listOf(recordOf(recordOf(raw)['spec'])['cidrs'], 2),
@@ -55,7 +54,7 @@ export class ClusterIps {
     });
     if (ranges.map(formatPrefix).join() === this.#serviceCidrs.map(formatPrefix).join()) return;
     this.#serviceCidrs = ranges;
-    // An inferred prefix may span two ranges, and what lies between them.
+    // Drop inferred prefixes that overlap a real range, because they may span two ranges and the gap between them.
     for (const [block, seen] of this.#seen)
       if (ranges.some((range) => overlap(range, seen))) this.#seen.delete(block);
     this.#update();
@@ -70,12 +69,12 @@ export class ClusterIps {
   }
 
   #update(): void {
-    // Another range may be newer than the list.
+    // Keep the inferred prefixes too: a range may have been added since the ServiceCIDRs were listed.
     this.#ranges = [...this.#serviceCidrs, ...this.#seen.values()];
   }
 }
 
-/** The smallest prefix that has all of `prefix` and `ip`. */
+/** Returns the smallest prefix that covers both `prefix` and `ip`. */
 function widened(prefix: Prefix, ip: Ip): Prefix {
   let wider = prefix;
   while (!prefixContains(wider, ip)) wider = prefixOf(prefix.network, wider.length - 1);

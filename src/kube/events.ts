@@ -1,13 +1,9 @@
 /**
- * Decides which Events are written, and when. A bounded queue without repetitions and a token bucket keep flapping Services
- * from loading the API server. Events inform people; lbd never waits for one, and may lose some.
+ * Deduplicates and rate-limits Kubernetes Events, so that flapping Services do not overload the API server. Events may be lost.
  *
- * Limits: QUEUE_LIMIT waiting (overflow: the oldest of the namespace with the most is dropped and counted), RECENT_LIMIT
- * remembered. An equal Event within REPEAT_MS is not written again but counted (events.k8s.io/v1 `series`, updated at most
- * every SERIES_MS). BURST Events at once, then RATE_PER_S. Namespaces take turns.
- *
- * The last Event of a Service shows its present state. So "Allocated" after "Released" is written again, but for a flapping
- * Service at most every AGAIN_MS.
+ * - The queue is fair among namespaces. When it is full, the namespace with the most Events loses its oldest.
+ * - A repeat within DEDUPLICATE_MS only increments the Event's `series` count, which is written at most every SERIES_UPDATE_MS.
+ * - A Service's last Event must show its current state, so "Allocated" after "Released" is written again, at most every REWRITE_MS.
  */
 
 import { FairQueue } from '../lib/fair-share.ts';
@@ -22,14 +18,14 @@ const SERIES_MS = 60_000;
 const AGAIN_MS = 10_000;
 const BURST = 25;
 const RATE_PER_S = 5;
-/** A backlog is written in groups of this size. That wakes the process less often, at the same rate of Events. */
+/** A backlog is written in batches of this size, which wakes the process less often at the same rate. */
 const GROUP = 20;
 /** events.k8s.io/v1 allows 1,024 bytes. */
 export const LONGEST_NOTE = 1_000;
 
 export type AnyNote = EventNote | NodeEventNote | ConfigMapEventNote;
 
-/** The object that an Event is about, for its field `regarding`. */
+/** The object that an Event is about: its `regarding` field. */
 export type Subject = {
   readonly kind: 'Service' | 'Node' | 'ConfigMap';
   readonly namespace?: string;
@@ -40,16 +36,16 @@ export type Subject = {
 export function subjectOf(note: AnyNote): Subject {
   if ('service' in note) return { kind: 'Service', ...note.service };
   if ('configMap' in note) return { kind: 'ConfigMap', ...note.configMap };
-  // As the kubelet does: "kubectl describe node" looks for Events with the name as the uid.
+  // Use the name as the UID, as kubelet does, because "kubectl describe node" searches for that.
   return { kind: 'Node', name: note.node, uid: note.node };
 }
 
-/** Events about objects without a namespace go into this one (k8s.io/kubernetes/pkg/apis/core/validation/events.go). */
+/** Events about cluster-scoped objects go into `default` (k8s.io/kubernetes/pkg/apis/core/validation/events.go). */
 export function eventNamespace({ namespace = 'default' }: Subject): string {
   return namespace;
 }
 
-/** One write: a new Event, or a new count for an existing one. */
+/** One API write: a new Event, or a new count for an existing one. */
 export type EventWrite =
   | { readonly kind: 'create'; readonly digest: string; readonly note: AnyNote }
   | {
@@ -71,14 +67,14 @@ type Recent = {
 
 type Latest = { readonly digest: string; readonly note: AnyNote; readonly dueAt: Instant };
 
-/** Mutable; only the functions here change it. */
+/** Mutable, but only by the functions in this file. */
 export type EventQueue = {
   readonly waiting: FairQueue<EventWrite>;
-  /** In the order in which they were first offered, so that the oldest is forgotten first. */
+  /** Recent Events by digest, oldest first. */
   readonly recent: Map<string, Recent>;
-  /** The last Event of each Service, by uid. `dueAt`: when to write it again; NEVER if it need not be. At most RECENT_LIMIT. */
+  /** The last Event of each object, by UID. Its `dueAt` is when to write it again, or NEVER. At most MAX_RECENT_EVENTS. */
   readonly latest: Map<string, Latest>;
-  /** The earliest `dueAt` of `latest`, or before it. */
+  /** A lower bound of all `dueAt` times in `latest`. */
   dueAt: Instant;
   tokens: number;
   refilledAt: Instant;
@@ -97,7 +93,7 @@ export function emptyEventQueue(now: Instant): EventQueue {
   };
 }
 
-/** Queues an Event, or only counts it when an equal one was offered within REPEAT_MS. */
+/** Queues an Event, or only counts it if an identical one was offered within DEDUPLICATE_MS. */
 export function offerEvent(queue: EventQueue, offered: AnyNote, now: Instant): void {
   const note = { ...offered, note: shortened(offered.note) };
   const subject = subjectOf(note);
@@ -125,7 +121,7 @@ export function offerEvent(queue: EventQueue, offered: AnyNote, now: Instant): v
 
 function create(queue: EventQueue, digest: string, note: AnyNote, now: Instant): void {
   const namespace = eventNamespace(subjectOf(note));
-  // Delete it first, so that it becomes the youngest entry.
+  // Delete the key first, so that it becomes the newest entry.
   queue.recent.delete(digest);
   queue.recent.set(digest, { firstAt: now, namespace, eventName: undefined, count: 1, countedAt: now });
   enqueue(queue, { kind: 'create', digest, note });
@@ -139,7 +135,7 @@ function remember(queue: EventQueue, uid: string, latest: Latest): void {
   if (queue.latest.size > RECENT_LIMIT && oldest !== undefined) queue.latest.delete(oldest);
 }
 
-/** Writes the last Event of each Service that flapped and whose AGAIN_MS have passed. */
+/** Queues the last Event of each flapping Service again, once REWRITE_MS has passed. */
 function writeDue(queue: EventQueue, now: Instant): void {
   if (now < queue.dueAt) return;
   queue.dueAt = NEVER;
@@ -153,7 +149,7 @@ function writeDue(queue: EventQueue, now: Instant): void {
   }
 }
 
-/** The next write; undefined when none waits or the rate does not allow one now. */
+/** Returns the next write, or undefined if the queue is empty or the rate limit is reached. */
 export function takeEvent(queue: EventQueue, now: Instant): EventWrite | undefined {
   refill(queue, now);
   writeDue(queue, now);
@@ -162,7 +158,7 @@ export function takeEvent(queue: EventQueue, now: Instant): EventWrite | undefin
   return queue.waiting.shift();
 }
 
-/** When to call `takeEvent()` next; NEVER when nothing waits. */
+/** Returns when to call `takeEvent()` next, or NEVER. */
 export function eventsDeadline(queue: EventQueue, now: Instant): Instant {
   refill(queue, now);
   if (queue.waiting.length === 0) return queue.dueAt;
@@ -171,7 +167,7 @@ export function eventsDeadline(queue: EventQueue, now: Instant): Instant {
   return after(now, (lacking * 1_000) / RATE_PER_S);
 }
 
-/** Remembers the name under which an Event was written, so that repetitions can be counted in it. */
+/** Records the name of a written Event, so that repeats can update its count. */
 export function eventWritten(queue: EventQueue, digest: string, eventName: string): void {
   const recent = queue.recent.get(digest);
   if (recent !== undefined) recent.eventName = eventName;
@@ -201,7 +197,7 @@ function refill(queue: EventQueue, now: Instant): void {
   queue.refilledAt = now;
 }
 
-/** Cuts a note so that its UTF-8 has at most the API's 1,024 bytes. A UTF-16 unit takes at most 3 bytes. */
+/** Truncates a note to the API's 1,024 bytes of UTF-8. A UTF-16 unit takes at most 3 bytes. */
 function shortened(note: string): string {
   if (note.length <= LONGEST_NOTE / 3) return note;
   const isAscii = /^[\x20-\x7e]*$/.test(note);

@@ -1,6 +1,6 @@
 import type { Labels, LabelsByName } from '../lib/label-selector.ts';
 
-/** The labels of `objects`. What is equal to `before` stays the same object, so that readers can compare by identity. */
+/** Indexes labels by object name. Reuses unchanged objects from `before`, so that callers can compare by identity. */
 export function labelsByName(
   objects: Iterable<{ readonly name: string; readonly labels?: Labels }>,
   before: LabelsByName | undefined,

@@ -1,28 +1,28 @@
 /**
- * Leader election on one Lease (coordination.k8s.io/v1), with the semantics of client-go's leaderelection package. The holder
- * renews the Lease every RENEW_MS. A candidate takes it after it has seen no renewal for the Lease's duration, by its own
- * monotonic clock. Clocks of different hosts are never compared. Every write carries the resourceVersion of the last read, so
- * that of two writers one fails.
+ * Elects the allocator with one Lease (coordination.k8s.io/v1), like client-go's leaderelection package. A candidate acquires the
+ * Lease after seeing no renewal for its duration, by its own monotonic clock; clocks of different hosts are never compared. Every
+ * write carries the resourceVersion of the last read, so that one of two concurrent writers fails. A host is "outvoted" if more hosts
+ * share a different configuration than share its own.
  *
- *   phase     event                              → phase     effect
- *   idle      started                            → reading   read
- *   waiting   deadline                           → reading   read (candidate); writing, write (holder)
- *   reading   read: absent                       → writing   create
- *             read: released, expired, ours      → writing   write
- *             read: held by another              → waiting   –
- *             read: free, but another should take it → waiting – (for STAND_BACK_MS or OUTVOTED_MS at most)
- *   writing   written: ours                      → waiting   – (holder from when the write was sent)
- *             failed: 409                        → reading   read
- *   waiting   the holder is silent (candidate)   → waiting   – (for MISSED_SPREAD_MS at most)
- *   any       failed                             → waiting   –
- *   waiting   the server recovered, after a failure → waiting – (for MISSED_SPREAD_MS at most)
- *   holder    no renewal for RENEW_DEADLINE_MS   → candidate
- *   holder    deadline, and it is outvoted       → writing   write an empty holder, as a candidate
- *   writing   written: released                  → waiting   – (for OUTVOTED_MS at most)
- *   any       stopped                            → stopped   write an empty holder when we hold it
+ *   phase     event                               → phase     effect
+ *   idle      started                             → reading   read
+ *   waiting   deadline                            → reading   read (candidate); writing, write (holder)
+ *   reading   read: absent                        → writing   create
+ *             read: released, expired, ours       → writing   write
+ *             read: held by another host          → waiting   –
+ *             read: free, but this host defers    → waiting   – (at most DEFER_MS or OUTVOTED_DEFER_MS)
+ *   writing   written: ours                       → waiting   – (holder from when the write was sent)
+ *             written: released                   → waiting   – (at most OUTVOTED_DEFER_MS)
+ *             failed: 409                         → reading   read
+ *   waiting   the holder is unreachable by gossip → waiting   – (at most RECHECK_JITTER_MS)
+ *             the server recovered from a failure → waiting   – (at most RECHECK_JITTER_MS)
+ *   holder    no renewal for RENEW_DEADLINE_MS    → candidate
+ *   holder    deadline, and it is outvoted        → writing   write an empty holder, as a candidate
+ *   any       failed                              → waiting   –
+ *   any       stopped                             → stopped   write an empty holder if we hold the Lease
  *
- * If the first read shows our own name, this host held the Lease before a restart and takes it at once. If somebody renews it
- * under our name later, another host has the same name: lbd reports that and treats it as any other host.
+ * If the first read shows our own name, this host held the Lease before a restart and resumes at once. If the Lease is later renewed
+ * under our name, another host has the same name: lbd reports that and treats it like any other holder.
  */
 
 import { unreachable } from '../lib/assert.ts';
@@ -35,42 +35,36 @@ import { recordOf, shortTextOf, textOf, wholeOf } from './raw.ts';
 export const LEASE_NAME = 'lbd-allocator';
 export const LEASE_DURATION_MS = 15_000;
 const RENEW_DEADLINE_MS = 10_000;
-/** client-go renews every 2 s. Fewer requests cost an idle host and etcd less. */
+/** client-go renews every 2 s. A longer interval reduces the load on an idle host and on etcd. */
 const RENEW_MS = 4_000;
-/** After a failure. A holder has less time. */
+/** A candidate's retry delay after a failure. The holder retries sooner, because its renew deadline is near. */
 const RETRY_MS = 2_000;
 const HOLDER_RETRY_MS = 1_000;
-/** The shortest pause between two reads of a candidate, to save requests. It is RETRY_MS while the holder is silent. */
+/** The minimum interval between a candidate's reads. RETRY_MS applies instead while the holder is unreachable. */
 const CANDIDATE_MS = 4_000;
-/** client-go's factor: a pause is longer by a random part of up to this, so that candidates do not all read at once. */
+/** As in client-go, a delay is extended by a random share of up to this factor, so that candidates do not all read at once. */
 const JITTER = 1.2;
-/** Spread the candidates when the Lease expires, and when its holder falls silent. */
+/** Spreads the candidates' reads when the Lease expires. */
 const EXPIRY_SPREAD_MS = 400;
 const MISSED_SPREAD_MS = 1_000;
-/**
- * How long a host leaves a free Lease to others if it may not know which addresses Services had. It is the longest time that
- * a candidate without gossip needs to notice that the Lease is free.
- */
+/** How long a host that may lack the Services' former VIPs leaves a free Lease to others. Long enough for any candidate to notice. */
 export const STAND_BACK_MS = 10_000;
 const STAND_BACK_POLL_MS = 1_000;
-/** How long a host leaves a free Lease to others if more hosts share another configuration. */
+/** How long a host leaves a free Lease to others if more hosts share a different configuration. */
 export const OUTVOTED_MS = 15_000;
-/** If none of them takes it, this host keeps the Lease for this long: they may be cut off from the API server. */
+/** If no host of the majority acquires the Lease, an outvoted host keeps it this long: they may be unable to reach the API server. */
 export const OUTVOTED_KEEP_MS = 600_000;
-/**
- * The pause after many refusals in a row: probably an operator has to add a permission first. The first refusals do not count,
- * because an API server that has just started refuses valid users for some tenths of a second.
- */
+/** The retry delay after many access errors, which need an operator. A starting API server briefly denies even valid users. */
 const REFUSED_RETRY_MS = 15_000;
 const REFUSALS_AT_FULL_PACE = 10;
 const MOST_CONFLICTS = 3;
-/** A longer duration in a Lease counts as this one. */
+/** Caps the duration that lbd reads from a Lease. */
 const LONGEST_DURATION_S = 300;
 
 /** The fields of a Lease that lbd reads. */
 export type LeaseRecord = {
   readonly resourceVersion: string;
-  /** '' when released. */
+  /** Empty if the Lease is released. */
   readonly holder: string;
   readonly durationMs: number;
   readonly acquireTime: string | undefined;
@@ -78,11 +72,11 @@ export type LeaseRecord = {
   readonly transitions: number;
 };
 
-/** The fields to write. renewTime is the time of the write. */
+/** The Lease fields to write. `renewTime` is always the time of the write. */
 export type LeaseWrite = {
   readonly holder: string;
   readonly durationSeconds: number;
-  /** undefined: the time of the write. */
+  /** Undefined: use the time of the write. */
   readonly acquireTime: string | undefined;
   readonly transitions: number;
 };
@@ -97,28 +91,28 @@ export type LeaseState = {
   readonly identity: string;
   readonly phase: Phase;
   readonly attempt: number;
-  /** The last record seen, and when its content was first seen. */
+  /** The last Lease that was read, and when its content was first seen. */
   readonly observed: { readonly record: LeaseRecord; readonly since: Instant } | undefined;
-  /** When we lose the Lease unless we renew it; undefined when we do not hold it. */
+  /** When this host loses the Lease unless it renews. Undefined if it is not the holder. */
   readonly holdsUntil: Instant | undefined;
-  /** Since when we hold it without a break. */
+  /** Since when this host has held the Lease without interruption. */
   readonly heldSince: Instant | undefined;
-  /** No answer to a write: it may or may not have happened. */
+  /** A write got no response, so it may or may not have been applied. */
   readonly unsure: boolean;
-  /** 409s in a row. */
+  /** Consecutive 409 responses. */
   readonly conflicts: number;
-  /** Refusals (401, 403, 404) in a row. */
+  /** Consecutive 401, 403 or 404 responses. */
   readonly refusals: number;
-  /** The observed holder is no longer heard in gossip, so the Lease may be free soon. */
+  /** The holder is unreachable by gossip, so the Lease may be free soon. */
   readonly isMissed: boolean;
-  /** Another lbd renews the Lease under our name: take it only when it has expired. */
+  /** Another lbd renews the Lease under this host's name, so acquire it only after it has expired. */
   readonly namesake: boolean;
-  /** Until when an outvoted host keeps the Lease, because nobody else took it. */
+  /** Until when an outvoted host keeps the Lease, because no other host acquired it. */
   readonly keepsUntil: Instant | undefined;
   readonly error: string | undefined;
 };
 
-/** Whether more hosts share another configuration than this host's. Called only when it matters. */
+/** Whether more hosts share a different configuration than share this host's. Evaluated lazily. */
 type Outvoted = { readonly isOutvoted?: () => boolean };
 
 export type LeaseEvent =
@@ -127,7 +121,7 @@ export type LeaseEvent =
       readonly kind: 'read';
       readonly attempt: number;
       readonly record: LeaseRecord | undefined;
-      /** Whether this host leaves a free Lease to others first. Called only when the Lease is free. */
+      /** Whether this host lets other hosts acquire a free Lease first. Called only when the Lease is free. */
       readonly standsBack?: () => boolean;
     })
   | { readonly kind: 'written'; readonly attempt: number; readonly record: LeaseRecord }
@@ -137,23 +131,23 @@ export type LeaseEvent =
       readonly verb: 'get' | 'create' | 'patch';
       readonly failure: ApiFailure;
     }
-  /** Another part of this process noticed that the API server answers again. */
+  /** A reflector noticed that the API server responds again. */
   | { readonly kind: 'server-recovered' }
   | (Outvoted & { readonly kind: 'deadline-passed' })
-  /** The host `name` is no longer heard; undefined: no other host is. The holder may have released the Lease. */
+  /** Host `name` became unreachable by gossip, or all other hosts if undefined. The holder may have released the Lease. */
   | { readonly kind: 'missed'; readonly name: string | undefined }
   | { readonly kind: 'stopped' };
 
 export type LeaseEffect =
   | { readonly kind: 'read'; readonly attempt: number }
-  /** `resourceVersion` undefined: create. */
+  /** Creates the Lease if `resourceVersion` is undefined. */
   | {
       readonly kind: 'write';
       readonly attempt: number;
       readonly resourceVersion: string | undefined;
       readonly lease: LeaseWrite;
     }
-  /** Whether we hold the Lease changed. */
+  /** This host acquired or lost the Lease. */
   | { readonly kind: 'notify' }
   | {
       readonly kind: 'log';
@@ -164,7 +158,7 @@ export type LeaseEffect =
 
 export type LeaseStep = { readonly state: LeaseState; readonly effects: readonly LeaseEffect[] };
 
-/** `identity` names this host in the Lease; two hosts must not share one. */
+/** `identity` is this host's name in the Lease, and must be unique. */
 export function initialLease(identity: string): LeaseState {
   return {
     identity,
@@ -183,7 +177,7 @@ export function initialLease(identity: string): LeaseState {
   };
 }
 
-/** Reads a Lease from JSON. Never throws. undefined when it has no resourceVersion, which a write needs. */
+/** Parses a Lease object. Never throws. Undefined if it lacks the resourceVersion that a write needs. */
 export function leaseRecord(raw: unknown): LeaseRecord | undefined {
   const spec = recordOf(recordOf(raw)['spec']);
   const resourceVersion = shortTextOf(recordOf(recordOf(raw)['metadata'])['resourceVersion'], 64);
@@ -210,7 +204,7 @@ export function leaseDeadline(state: LeaseState): Instant {
   return state.phase.kind === 'stopped' ? NEVER : earliest(wake, state.holdsUntil ?? NEVER);
 }
 
-/** `random` spreads the requests of candidates. */
+/** `random` provides the jitter for the candidates' requests. */
 export function stepLease(state: LeaseState, event: LeaseEvent, now: Instant, random: Random): LeaseStep {
   if (state.phase.kind === 'stopped') return { state, effects: [] };
   if ('attempt' in event && event.attempt !== state.attempt) return { state, effects: [] };
@@ -241,7 +235,7 @@ function read(state: LeaseState): LeaseStep {
   return { state: { ...state, attempt, phase: { kind: 'reading' } }, effects: [{ kind: 'read', attempt }] };
 }
 
-/** Takes or renews the last observed Lease, or creates it when there was none. */
+/** Acquires or renews the last observed Lease, or creates it if there was none. */
 function write(state: LeaseState, now: Instant): LeaseStep {
   const attempt = state.attempt + 1;
   const record = state.observed?.record;
@@ -286,7 +280,7 @@ function onRead(
   };
 }
 
-/** Somebody renews the Lease under our name. Two allocators would give one address to two Services. */
+/** Handles another host that renews the Lease under our name. Two allocators could assign one VIP to two Services. */
 function namesake(state: LeaseState, now: Instant, random: Random): LeaseStep {
   const error = `another lbd is running under the name ${JSON.stringify(state.identity)} and renews lease ${LEASE_NAME}: give each host its own host.name`;
   const lost = state.holdsUntil === undefined ? { state, effects: [] } : giveUp(state, error);
@@ -296,7 +290,7 @@ function namesake(state: LeaseState, now: Instant, random: Random): LeaseStep {
   return { state: { ...waiting.state, error, namesake: true }, effects: lost.effects };
 }
 
-/** Stores the record, and keeps `since` while its content is the same: only a change shows that the holder is alive. */
+/** Stores the record. Keeps `since` while the content is unchanged, because only a change shows that the holder is alive. */
 function observe(state: LeaseState, record: LeaseRecord, now: Instant): LeaseState {
   const known = state.observed;
   const same =
@@ -318,7 +312,7 @@ function onWritten(state: LeaseState, record: LeaseRecord, now: Instant): LeaseS
   const wasHolder = state.holdsUntil !== undefined;
   const next: LeaseState = {
     ...observe(state, record, now),
-    // Count from when the write was sent: the server stored it later.
+    // Count from when the write was sent, which is before the server stored it.
     holdsUntil: after(sentAt, RENEW_DEADLINE_MS),
     heldSince: state.heldSince ?? now,
     phase: { kind: 'waiting', until: after(sentAt, RENEW_MS) },
@@ -343,12 +337,12 @@ function onFailed(
   random: Random,
 ): LeaseStep {
   const { failure, verb } = event;
-  // Another host wrote first: read again at once, but only MOST_CONFLICTS times in a row.
+  // Another host wrote first. Read again at once, up to MAX_CONFLICTS times in a row.
   if (failure.status === 409 && state.conflicts < MOST_CONFLICTS) {
     return read({ ...state, conflicts: state.conflicts + 1 });
   }
   const unsure = state.unsure || (verb !== 'get' && failure.status === undefined);
-  // Somebody deleted it: the next write creates it.
+  // The Lease was deleted, so the next write creates it.
   if (failure.status === 404 && verb === 'patch') return read({ ...state, observed: undefined });
   const isRefused = failure.status === 401 || failure.status === 403 || failure.status === 404;
   const refusals = isRefused ? state.refusals + 1 : 0;
@@ -412,7 +406,7 @@ function release(attempt: number, record: LeaseRecord): LeaseEffect {
   return { kind: 'write', attempt, resourceVersion, lease };
 }
 
-/** This host has released the Lease and continues as a candidate. */
+/** This host has released the Lease, and continues as a candidate. */
 function released(state: LeaseState, record: LeaseRecord, now: Instant): LeaseStep {
   const phase = { kind: 'waiting', until: after(now, STAND_BACK_POLL_MS) } as const;
   return { state: { ...observe(state, record, now), unsure: false, conflicts: 0, phase }, effects: [] };
@@ -445,7 +439,7 @@ function takeFree(
   const takeAt = after(freeAt, backMs);
   if (now >= takeAt)
     return write({ ...state, keepsUntil: outvoted ? after(now, OUTVOTED_KEEP_MS) : undefined }, now);
-  // Ask again soon: the reason to stand back may end earlier.
+  // Poll again soon, because the reason to defer may end earlier.
   const until = earliest(takeAt, after(now, STAND_BACK_POLL_MS));
   return { state: { ...state, phase: { kind: 'waiting', until } }, effects: [] };
 }
@@ -455,13 +449,13 @@ function onMissed(state: LeaseState, name: string | undefined, now: Instant, ran
   const isHolder = name === undefined || name === observed?.record.holder;
   if (holdsUntil !== undefined || !isHolder) return { state, effects: [] };
   const missed = { ...state, isMissed: true };
-  // After a failure, do not shorten the pause: the server may be overloaded.
+  // Do not shorten the backoff after a failure, because the server may be overloaded.
   if (phase.kind !== 'waiting' || error !== undefined) return { state: missed, effects: [] };
   const until = earliest(phase.until, after(now, MISSED_SPREAD_MS * random()));
   return { state: { ...missed, phase: { kind: 'waiting', until } }, effects: [] };
 }
 
-/** Tries again soon after a failure, because the API server has recovered. */
+/** Cuts the backoff short, because the API server has recovered. */
 function onRecovered(state: LeaseState, now: Instant, random: Random): LeaseStep {
   const { phase, error } = state;
   if (phase.kind !== 'waiting' || error === undefined) return { state, effects: [] };
@@ -484,7 +478,7 @@ function onStopped(state: LeaseState, now: Instant): LeaseStep {
   return { state: stopped, effects: [release(attempt, record), { kind: 'notify' }] };
 }
 
-/** For status: the holder of the Lease, as far as this host knows. */
+/** Returns the last known holder of the Lease, for `lbctl status`. */
 export function leaseStatus(
   state: LeaseState,
   now: Instant,

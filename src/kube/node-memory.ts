@@ -5,18 +5,18 @@ import { EXCLUDE_LABEL } from './objects.ts';
 import type { Node, RememberedNode } from './types.ts';
 
 /**
- * The last known labels and network condition of each Node. A host outlives its Node, and without labels it would escape every rule that
- * withholds a route, and lose every VIP that selects it (safety rule 15). Pure.
+ * Remembers the labels and network condition of each Node, even after its deletion. Without labels, its host would escape every rule
+ * that withholds a route, and lose every VIP that selects it (safety rule 15). Pure.
  *
  *   listed ──missing from the list──► deleted ──no host names it──► forgotten
  *     ▲                                  │ listed again
  *     └──has its former labels again, ── recreated
- *        or RELABEL_MS are over
+ *        or RELABEL_MS has passed
  */
 
-/** kubelet registers a Node with its own labels only. An operator or a controller has this long to add the others. */
+/** kubelet recreates a Node with only its own labels. An operator or controller has this long to restore the others. */
 export const RELABEL_MS = 30_000;
-/** Overflow: further Nodes lose their labels when they are deleted. */
+/** Beyond this limit, deleted Nodes lose their labels. */
 export const MAX_DELETED_NODES = 4_096;
 
 export type SavedNodes = {
@@ -42,12 +42,12 @@ export class NodeMemory {
     this.#deleted = new Set(deleted);
   }
 
-  /** The same objects as long as the labels are the same. Undefined until Nodes were listed, in this run or an earlier one. */
+  /** The labels by Node name, with stable identity while unchanged. Undefined if Nodes were never listed, even in an earlier run. */
   get labels(): LabelsByName | undefined {
     return this.#labels;
   }
 
-  /** `nodes`: all Nodes of the cluster. `isCurrent`: false while the list may be outdated, which extends the wait for labels. */
+  /** `nodes` has all Nodes of the cluster. `isCurrent` is false while that list may be stale, which extends the wait for labels. */
   update(nodes: ReadonlyMap<string, Node>, isCurrent: boolean, now: Instant): void {
     const recreated = new Map<string, Recreated>();
     const listed = Array.from(nodes.values(), ({ name, labels = {} }) => {
@@ -67,13 +67,13 @@ export class NodeMemory {
       ...this.#networkUnavailable.intersection(this.#deleted),
       ...nodes.values().flatMap(({ name, networkUnavailable }) => (networkUnavailable ? [name] : [])),
     ]);
-    // Deleted Nodes come first, so that the oldest ones stay within the limit.
+    // List deleted Nodes first, so that the oldest stay within the limit.
     this.#labels = labelsByName([...deleted, ...listed], this.#labels);
     this.#recreated = recreated;
     this.#isListed = true;
   }
 
-  /** Forgets the deleted Nodes that are not among `names`. Returns whether there were any. */
+  /** Forgets the deleted Nodes that are not in `names`. Returns whether it forgot any. */
   keepDeleted(names: ReadonlySet<string>): boolean {
     const unused = this.#deleted.difference(names);
     if (unused.size === 0) return false;
@@ -83,7 +83,7 @@ export class NodeMemory {
     return true;
   }
 
-  /** The Nodes of which lbd knows more than the API server has listed in this run. */
+  /** Returns the Nodes for which lbd relies on remembered data instead of the API server's. */
   remembered(): readonly RememberedNode[] {
     const names = this.#isListed ? [...this.#deleted, ...this.#recreated.keys()] : this.#labels?.keys();
     return Array.from(names ?? [], (name) => ({
@@ -94,13 +94,13 @@ export class NodeMemory {
     }));
   }
 
-  /** A recreated Node counts as deleted, so that the wait for its labels goes on after a restart. */
+  /** Saves a recreated Node as deleted, so that the wait for its labels continues after a restart. */
   saved(): SavedNodes {
     const deleted = [...this.#deleted, ...this.#recreated.keys()].sort();
     return { labels: this.#labels, networkUnavailable: [...this.#networkUnavailable].sort(), deleted };
   }
 
-  /** When to call `update()` again, if no Node changes. */
+  /** Returns when `update()` must run again even if no Node changes. */
   deadline(): Instant {
     return this.#recreated.values().reduce((first, { until }) => earliest(first, until), NEVER);
   }

@@ -1,7 +1,4 @@
-/**
- * Converts objects from the API server into the values that lbd keeps. No input makes these functions throw, and they drop
- * fields of a wrong type or size. An object without a usable name is dropped (undefined).
- */
+/** Parses raw API objects into the values that lbd stores. Never throws: invalid fields and unnamed objects are dropped. */
 
 import { KNOWN_ANNOTATION_NAMES } from '../lib/annotations.ts';
 import { FOREIGN_FINALIZERS } from '../lib/compat.ts';
@@ -50,23 +47,20 @@ import {
   type ServicePort,
 } from './types.ts';
 
-/**
- * One object as a reflector handles it. `value` is undefined when the object exists but lbd does not need it. Such an
- * object is not stored, but does not count as missing either.
- */
+/** A parsed object for a reflector. `value` is undefined if lbd does not need the object, which then does not count as missing. */
 export type Item<Value> = {
   readonly key: string;
   readonly resourceVersion: string;
   readonly value: Value | undefined;
 };
 
-/** Kubernetes' own limits on names (RFC 1123) and lbd's limits for lists that Kubernetes does not limit. */
+/** Kubernetes' limits on names (RFC 1123), then lbd's limits for lists that Kubernetes does not bound. */
 const LONGEST_NAME = 253;
 const LONGEST_CLASS = 317;
 const LONGEST_ADDRESS = 64;
 const LONGEST_ANNOTATION = 1_024;
 const LONGEST_LABEL = 63;
-/** Every port of the three protocols. None may be dropped: it could clash with a port of another Service on the same address. */
+/** All ports of three protocols. None may be dropped, because it could conflict with another Service on a shared VIP. */
 const MOST_PORTS = 3 * 65_535;
 const MOST_INGRESS = 64;
 const MOST_EXTERNAL_IPS = 64;
@@ -74,15 +68,15 @@ const MOST_ENDPOINTS = 1_000;
 const MOST_SLICE_PORTS = 100;
 const MOST_SOURCE_RANGES = 256;
 const LONGEST_MANAGER = 128;
-/** The longest message that lbd writes into a condition. */
+/** The maximum length of a condition's message. */
 export const LONGEST_MESSAGE = 1_024;
 const MOST_NODE_ADDRESSES = 64;
 
-/** RFC 4291 2.5.5.2. */
+/** The IPv4-mapped IPv6 addresses (RFC 4291 2.5.5.2). */
 const IPV4_MAPPED: Prefix = { network: '::ffff:0:0' as Ip, length: 96 };
 
 const ANNOTATION_PREFIX = 'lbd.io/';
-/** The name of lbd in metadata.managedFields. The API server takes it from the `User-Agent`. */
+/** lbd's name in metadata.managedFields, which the API server derives from the `User-Agent`. */
 const OWN_MANAGER = 'lbd';
 const SERVICE_NAME_LABEL = 'kubernetes.io/service-name';
 const MANAGED_BY_LABEL = 'endpointslice.kubernetes.io/managed-by';
@@ -100,10 +94,7 @@ const CONDITION_STATUSES = ['True', 'False', 'Unknown'] as const;
 const PROTOCOLS = ['TCP', 'UDP', 'SCTP'] as const;
 const ADDRESS_TYPES = ['IPv4', 'IPv6', 'FQDN'] as const;
 
-/**
- * core/v1 Service. Kept only while its type is LoadBalancer, while its status still has ingress entries or conditions of lbd's from
- * that time, and while it has externalIPs, which no other Service may get.
- */
+/** Parses a Service. lbd stores only LoadBalancers, Services with leftover ingress or lbd conditions, and those with externalIPs. */
 export function serviceItem(raw: unknown): Item<Service> | undefined {
   const object = recordOf(raw);
   const identity = identityOf(object, true);
@@ -203,7 +194,7 @@ function portsOf(raw: unknown): readonly ServicePort[] {
   return ports;
 }
 
-/** All entries or none: from a part of the list, lbd would conclude that the other family is open to all clients. */
+/** Parses all source ranges or none: from a partial list, lbd could conclude that the other family is open to all clients. */
 function sourceRangesOf(raw: unknown): Pick<Service, 'sourceRanges'> {
   const { length } = wholeListOf(raw);
   if (length === 0) return {};
@@ -211,7 +202,7 @@ function sourceRangesOf(raw: unknown): Pick<Service, 'sourceRanges'> {
   return { sourceRanges: ranges.length === length ? ranges : [] };
 }
 
-/** As kube-proxy reads it: with spaces around it, host bits, leading zeros in decimal octets, or as an IPv4-mapped IPv6 prefix. */
+/** Parses as leniently as kube-proxy: allows spaces, host bits, leading zeros and IPv4-mapped IPv6 prefixes. */
 function sourceRangeOf(entry: unknown): Prefix | undefined {
   const [, address = '', bits] =
     /^\s*(\S+)\/(\d{1,3})\s*$/.exec(shortTextOf(entry, LONGEST_ADDRESS) ?? '') ?? [];
@@ -249,7 +240,7 @@ function annotationsOf(raw: unknown): Readonly<Record<string, string>> {
   return kept.length === 0 ? NO_ANNOTATIONS : Object.fromEntries(kept);
 }
 
-/** All labels, however many: a pool's selector may name any of them, or want it absent. */
+/** Keeps all labels without a limit, because a selector may require any of them or its absence. */
 export function labelsOf(raw: unknown): Labels | undefined {
   const labels = Object.entries(recordOf(raw)).filter(
     ([name, value]) => name.length <= LONGEST_CLASS && isLabelValue(value),
@@ -261,7 +252,7 @@ function isLabelValue(value: unknown): boolean {
   return typeof value === 'string' && value.length <= LONGEST_LABEL;
 }
 
-/** Kubernetes accepts capital letters in the prefix, too. */
+/** Ignores case, because Kubernetes accepts capital letters in an annotation's prefix. */
 function isOwnAnnotation(name: string): boolean {
   return (
     name.length <= LONGEST_CLASS &&
@@ -269,7 +260,6 @@ function isOwnAnnotation(name: string): boolean {
   );
 }
 
-/** core/v1 Namespace. */
 export function namespaceItem(raw: unknown): Item<Namespace> | undefined {
   const object = recordOf(raw);
   const identity = identityOf(object, false);
@@ -279,11 +269,10 @@ export function namespaceItem(raw: unknown): Item<Namespace> | undefined {
   return { key, resourceVersion, value: { name, labels } };
 }
 
-/** The entry of the ConfigMap that is lbd's configuration. */
+/** The ConfigMap key that holds lbd's configuration. */
 export const CONFIG_KEY = 'lbd.toml';
 const IGNORED_ENTRIES_MAX = 10;
 
-/** core/v1 ConfigMap. */
 export function configMapItem(raw: unknown): Item<ConfigMap> | undefined {
   const object = recordOf(raw);
   const identity = identityOf(object, true);
@@ -308,20 +297,17 @@ export function configMapItem(raw: unknown): Item<ConfigMap> | undefined {
   };
 }
 
-/**
- * discovery.k8s.io/v1 EndpointSlice; endpoints on the same node with the same conditions are stored once, with their number. `node`: the
- * one whose pods are kept, too.
- */
+/** Parses an EndpointSlice. Endpoints with the same node and conditions are merged and counted. Pod IPs are kept only for `node`. */
 export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSlice> | undefined {
   const object = recordOf(raw);
   const identity = identityOf(object, true);
   if (identity === undefined) return undefined;
   const labels = recordOf(recordOf(object['metadata'])['labels']);
   const isPlaceholder = isCiliumPlaceholder(object);
-  // Some versions of Cilium omit the label, and give the slice the name of its Service.
+  // Some Cilium versions omit the label, and name the slice after its Service.
   const service = shortTextOf(labels[SERVICE_NAME_LABEL] ?? (isPlaceholder ? identity.name : undefined), 63);
   const isOfServer = identity.key === CLUSTER_SERVICE;
-  // The controller corrects what others change in its objects, but not in a deleted one that a finalizer keeps.
+  // The EndpointSlice controller reverts edits to its slices, except in a deleted slice that a finalizer keeps.
   const isDeleting = typeof recordOf(object['metadata'])['deletionTimestamp'] === 'string';
   const isMaintained = labels[MANAGED_BY_LABEL] === SLICE_CONTROLLER && !isDeleting;
   const pods = isMaintained ? podsOn(node, object['endpoints']) : [];
@@ -341,7 +327,7 @@ export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSli
   };
 }
 
-/** `isIngressDummyEndpoint()` in Cilium's pkg/loadbalancer/reflectors/conversions.go. Nothing listens at that address. */
+/** Detects Cilium's dummy endpoint, where nothing listens (`isIngressDummyEndpoint()`, pkg/loadbalancer/reflectors/conversions.go). */
 function isCiliumPlaceholder(slice: RawRecord): boolean {
   const [endpoint, ...others] = listOf(slice['endpoints'], 2);
   const [address] = listOf(recordOf(endpoint)['addresses'], 1);
@@ -350,8 +336,8 @@ function isCiliumPlaceholder(slice: RawRecord): boolean {
 }
 
 /**
- * Only what kube-proxy would send traffic to. The API server refuses loopback and link-local endpoints, but does not check them in a slice
- * of the type FQDN, where an IPv4 address passes as a name.
+ * Returns only endpoints that kube-proxy would use. FQDN slices are skipped: an IPv4 address passes as a name there, which bypasses
+ * the API server's check for loopback and link-local endpoints.
  */
 function targetsOf(slice: RawRecord): Pick<EndpointSlice, 'ready' | 'ports'> {
   const labels = recordOf(recordOf(slice['metadata'])['labels']);
@@ -389,7 +375,7 @@ function endpointsOf(raw: unknown): readonly Endpoint[] {
   return [...distinct.values()];
 }
 
-/** Absent conditions as discovery/v1 defines them: ready and serving mean true, terminating false. */
+/** Applies the defaults of discovery/v1: `ready` and `serving` are true if absent, and `terminating` is false. */
 function endpointOf(record: RawRecord): Endpoint {
   const conditions = recordOf(record['conditions']);
   return {
@@ -400,10 +386,7 @@ function endpointOf(record: RawRecord): Endpoint {
   };
 }
 
-/**
- * core/v1 Node. Its lists are filtered for the entries that lbd reads before limits apply, so that other entries cannot
- * displace them.
- */
+/** Parses a Node. Its lists are filtered before they are truncated, so that irrelevant entries cannot displace the needed ones. */
 export function nodeItem(raw: unknown): Item<Node> | undefined {
   const object = recordOf(raw);
   const identity = identityOf(object, false);
@@ -438,7 +421,7 @@ export function nodeItem(raw: unknown): Item<Node> | undefined {
   };
 }
 
-/** The API server accepts at most one of each family. */
+/** The API server accepts at most one pod CIDR per family. */
 function podNetworksOf(spec: RawRecord): readonly Prefix[] {
   return listOf(spec['podCIDRs'], 2).flatMap((text) => {
     const prefix = parsePrefix(shortTextOf(text, LONGEST_ADDRESS) ?? '');
@@ -468,7 +451,7 @@ type Identity = {
   readonly resourceVersion: string;
 };
 
-/** Names are checked because they become parts of URLs, file names and messages. */
+/** Validates the name and namespace, because they become parts of URLs, file names and messages. */
 function identityOf(object: RawRecord, namespaced: boolean): Identity | undefined {
   const metadata = recordOf(object['metadata']);
   const name = nameOf(metadata['name']);
@@ -487,7 +470,7 @@ function nameOf(value: unknown): string | undefined {
   return name !== undefined && /^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$/.test(name) ? name : undefined;
 }
 
-/** metadata.resourceVersion of an object or a list: opaque text that goes into the next request. */
+/** Returns metadata.resourceVersion of an object or list, if it is safe to put into the next request's URL. */
 export function resourceVersionOf(metadata: RawRecord): string | undefined {
   const text = shortTextOf(metadata['resourceVersion'], 64);
   return text !== undefined && /^[\w.:-]+$/.test(text) ? text : undefined;

@@ -1,35 +1,29 @@
-/**
- * Every permission that lbd needs in the Kubernetes API, with its reason. This list is the source for
- * the files in packaging/kubernetes, `lbctl kubeconfig`, `lbd check` and the tests' own user.
- */
+/** A Kubernetes permission that lbd needs. packaging/kubernetes, `lbctl kubeconfig` and `lbd check` derive from `PERMISSIONS`. */
 
 import { LEASE_NAME } from './lease.ts';
 import type { Kind } from './resource-paths.ts';
 
 export type Permission = {
-  /** '' is the core group. */
+  /** The API group. Empty for the core group. */
   readonly group: string;
-  /** With its subresource: `services/status`. */
+  /** Includes the subresource, as in `services/status`. */
   readonly resource: string;
   readonly verb: 'get' | 'list' | 'watch' | 'create' | 'patch';
-  /**
-   * `lease`: only in the namespace of the allocator's Lease; `self`: only in that of lbd's ServiceAccount; `config-map`: only the
-   * ConfigMap with the configuration, whose name and namespace are those of the `AccessOptions`.
-   */
+  /** `lease`: only the Lease's namespace. `self`: only the ServiceAccount's namespace. `config-map`: only lbd's ConfigMap. */
   readonly scope: 'cluster' | 'lease' | 'self' | 'config-map';
-  /** The only object that lbd needs it for; undefined where RBAC cannot name one (`create`, `list`) or there are several. */
+  /** Restricts the permission to one object. Undefined if there are several, or RBAC cannot name one (`create`, `list`). */
   readonly name: string | undefined;
   readonly reason: string;
-  /** False: lbd serves Services even without it. */
+  /** False if lbd can serve Services without this permission. */
   readonly isRequired: boolean;
 };
 
-/** The namespaces of lbd's objects in the cluster. */
+/** Where lbd's objects are in the cluster. */
 export type AccessOptions = {
   /** The namespace of the ServiceAccount. */
   readonly namespace: string;
   readonly leaseNamespace: string;
-  /** `namespace/name` of the ConfigMap with the configuration. Default: `DEFAULT_CONFIG_MAP`. */
+  /** `namespace/name` of lbd's ConfigMap. Default: `DEFAULT_CONFIG_MAP`. */
   readonly configMap?: string | undefined;
   /** Also grant `EGRESS_PERMISSIONS`. */
   readonly egress?: boolean;
@@ -84,7 +78,7 @@ export const PERMISSIONS: readonly Permission[] = [
   ofConfigMap('watch', 'notice when it changes'),
 ];
 
-/** Only with `[egress]`. They have their own role, so that applying the others again does not revoke them. */
+/** Needed only with `[egress]`. They have a separate role, so that reapplying the main role does not revoke them. */
 export const EGRESS_PERMISSIONS: readonly Permission[] = [
   everywhere(
     '',
@@ -124,7 +118,7 @@ function ofConfigMap(verb: Permission['verb'], reason: string): Permission {
   };
 }
 
-/** One RBAC rule (rbac.authorization.k8s.io/v1 PolicyRule). Without a namespace it applies to the whole cluster. */
+/** An RBAC PolicyRule. Without a namespace, it applies to the whole cluster. */
 export type AccessRule = {
   readonly apiGroups: readonly string[];
   readonly resources: readonly string[];
@@ -133,7 +127,7 @@ export type AccessRule = {
   readonly namespace?: string;
 };
 
-/** The namespace of a permission; undefined: the whole cluster. */
+/** Returns the namespace to which a permission is limited, or undefined for the whole cluster. */
 export function namespaceOf({ scope }: Permission, options: AccessOptions): string | undefined {
   switch (scope) {
     case 'cluster':
@@ -147,7 +141,7 @@ export function namespaceOf({ scope }: Permission, options: AccessOptions): stri
   }
 }
 
-/** The only object that a permission is for; undefined where there is none. */
+/** Returns the name of the object to which a permission is limited, if any. */
 export function nameOf({ scope, name }: Permission, options: AccessOptions): string | undefined {
   return scope === 'config-map' ? configMapIn(options).name : name;
 }
@@ -194,7 +188,7 @@ export type Manifest = {
 
 const RBAC_GROUP = 'rbac.authorization.k8s.io';
 
-/** The ServiceAccount of lbd with its roles and bindings, in the order in which they are made. */
+/** Returns lbd's ServiceAccount, roles and bindings, in creation order. */
 export function accessManifests(options: AccessOptions): readonly Manifest[] {
   const rules = accessRules(options);
   const namespaces = [...new Set(rules.map(({ namespace }) => namespace))];

@@ -1,22 +1,18 @@
-/** The Pods of this node, which prove in which namespace the pod with an IP is. Anybody who may write EndpointSlices can name any IP there. */
+/** Maps this node's pod IPs to namespaces. EndpointSlices cannot prove that, because a tenant can put any IP in them. */
 
 import { type Ip, parseIp } from '../lib/ip.ts';
 import { type Item, resourceVersionOf } from './objects.ts';
 import { listOf, recordOf, shortTextOf } from './raw.ts';
 import type { PodOwners } from './types.ts';
 
-/** All that lbd keeps of a Pod. */
 export type Pod = { readonly namespace: string; readonly ips: readonly Ip[]; readonly isDeleting: boolean };
 
 const LONGEST_NAME = 253;
 const LONGEST_ADDRESS = 64;
-/** The API server accepts one of each family. */
+/** The API server accepts one pod IP per family. */
 const MOST_IPS = 2;
 
-/**
- * core/v1 Pod. Kept only while its IPs are its own: a Pod with `hostNetwork` has those of the node, and one that has finished still names
- * the IPs that the CNI has given to other pods since.
- */
+/** Parses a Pod. Skips `hostNetwork` Pods, which have the node's IPs, and finished Pods, whose IPs the CNI may have reused. */
 export function podItem(raw: unknown): Item<Pod> | undefined {
   const object = recordOf(raw);
   const [metadata, status] = [recordOf(object['metadata']), recordOf(object['status'])];
@@ -37,8 +33,8 @@ export function podItem(raw: unknown): Item<Pod> | undefined {
 }
 
 /**
- * The namespace of each IP. A status can be outdated, so several Pods may name one. A finalizer can keep a deleted Pod for ever, so that
- * yields to the others. If Pods of two namespaces remain, the IP belongs to neither until kubelet has updated them.
+ * Returns the namespace of each pod IP. Stale statuses may list an IP twice. Live Pods then win over deleted ones, which a finalizer
+ * can keep forever. If two namespaces remain, the IP belongs to neither until kubelet updates the Pods.
  */
 export function podOwners(pods: Iterable<Pod>): PodOwners {
   const named = Iterator.from(pods).flatMap((pod) => pod.ips.map((ip) => ({ ip, pod })));

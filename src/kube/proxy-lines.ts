@@ -1,15 +1,15 @@
-/** Picks the few lines that lbd needs from kube-proxy's metrics, while they stream by. Memory does not grow with the response. Pure. */
+/** Filters the few lines that lbd needs from a stream of kube-proxy metrics, in constant memory. */
 
 const ANY = '\nkubeproxy_';
 const WANTED = '\nkubeproxy_sync_proxy_rules_last_';
 const NEWLINE = 0x0a;
 /** Longer lines are skipped. */
 export const MAX_LINE_BYTES = 512;
-/** kube-proxy has four such lines. Further ones are skipped. */
+/** kube-proxy has four matching lines. Lines beyond this limit are skipped. */
 export const MAX_LINES = 64;
 
 export class ProxyLines {
-  /** The incomplete last line, with the newline before it; empty while a long line is skipped. */
+  /** The incomplete last line, with its preceding newline. Empty while an overlong line is being skipped. */
   #rest: Buffer = Buffer.of(NEWLINE);
   readonly #lines: string[] = [];
 
@@ -28,13 +28,13 @@ export class ProxyLines {
     this.#rest = isShort(chunk.length - last) ? Buffer.from(chunk.subarray(last)) : Buffer.alloc(0);
   }
 
-  /** The wanted lines, and the first line of kube-proxy, which shows that it runs. */
+  /** Returns the sync timestamp lines, and the first kube-proxy metric, which shows that kube-proxy is running. */
   end(): string {
     this.push(Buffer.of(NEWLINE));
     return this.#lines.join('');
   }
 
-  /** `lines` begins and ends with a newline. A search in the bytes is much faster than decoding and splitting them. */
+  /** `lines` starts and ends with a newline. Searching the bytes is much faster than decoding and splitting them. */
   #scan(lines: Buffer): void {
     for (let from = 0; this.#lines.length < MAX_LINES; ) {
       const start = lines.indexOf(this.#lines.length === 0 ? ANY : WANTED, from);

@@ -1,57 +1,51 @@
-/**
- * Readers for parsed JSON. Each returns a value of the expected type or a documented fallback, and never throws. The API
- * server's data is remote input: a wrong type in it is no bug of lbd.
- */
+/** Type-checked readers for untrusted JSON from the API server. Each returns the expected type or a fallback, and never throws. */
 
 export type RawRecord = Readonly<Record<string, unknown>>;
 
 const NOTHING: RawRecord = Object.freeze({});
 
-/** The value as an object; an empty one when it is anything else (null, array, text). */
+/** Returns the value if it is an object, or else an empty object. */
 export function recordOf(value: unknown): RawRecord {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
     ? (value as RawRecord)
     : NOTHING;
 }
 
-/** The first `limit` elements; none when the value is no array. */
+/** Returns the first `limit` elements, or an empty array if the value is not an array. */
 export function listOf(value: unknown, limit: number): readonly unknown[] {
   if (!Array.isArray(value)) return [];
   return value.length > limit ? value.slice(0, limit) : value;
 }
 
-/** The value as an array, an empty one when it is none: for lists that are only searched, not stored. */
+/** Like `listOf()` without a limit, for lists that are only searched and not stored. */
 export function wholeListOf(value: unknown): readonly unknown[] {
   return Array.isArray(value) ? value : [];
 }
 
-/** The text, cut to `limit` characters (ending in `…`, so that nobody takes a cut text for a complete one). */
+/** Returns the string, truncated to `limit` characters with a final `…` if necessary. Undefined if the value is not a string. */
 export function textOf(value: unknown, limit: number): string | undefined {
   if (typeof value !== 'string') return undefined;
   return value.length <= limit ? value : detached(`${value.slice(0, limit - 1)}…`);
 }
 
-/** The text if it has 1 to `limit` characters; undefined otherwise. */
+/** Returns the value if it is a string of 1 to `limit` characters. */
 export function shortTextOf(value: unknown, limit: number): string | undefined {
   return typeof value === 'string' && value.length > 0 && value.length <= limit ? value : undefined;
 }
 
-/** A whole number from `low` to `high`; undefined otherwise. */
+/** Returns the value if it is an integer from `low` to `high`. */
 export function wholeOf(value: unknown, low: number, high: number): number | undefined {
   return typeof value === 'number' && Number.isInteger(value) && value >= low && value <= high
     ? value
     : undefined;
 }
 
-/** One of the given words; undefined otherwise. Returns the element of `words`, so that equal words are not stored twice. */
+/** Returns the matching element of `words`, if any, so that equal strings are stored only once. */
 export function wordOf<Word extends string>(value: unknown, words: readonly Word[]): Word | undefined {
   return words.find((word) => word === value);
 }
 
-/**
- * Copies the text into its own memory. V8 makes a slice of 13 or more characters a view that keeps the whole original
- * alive: 64 characters of a 1 MB annotation would hold the megabyte.
- */
+/** Copies a string. A V8 slice of 13 or more characters would keep its whole source alive, such as a 1 MB annotation. */
 function detached(text: string): string {
   return ` ${text}`.slice(1);
 }
@@ -59,7 +53,7 @@ function detached(text: string): string {
 const SECOND_MS = 1_000;
 const DAY_MS = 86_400_000;
 
-/** RFC 3339 in UTC, as metav1.Time and MicroTime write it, to milliseconds since the epoch; undefined for other text. */
+/** Converts a metav1.Time or MicroTime (RFC 3339, UTC) to milliseconds since the epoch. Undefined for other values. */
 export function epochMsOf(value: unknown): number | undefined {
   if (typeof value !== 'string' || value.length > 40) return undefined;
   const match = /^(\d{4})-(\d\d)-(\d\d)T(\d\d):(\d\d):(\d\d)(?:\.(\d{1,9}))?Z$/.exec(value);

@@ -1,4 +1,4 @@
-/** Where the API server has the kinds of objects that lbctl creates and removes. */
+/** The API paths of the kinds of objects that lbctl creates and removes. */
 
 const CORE = '/api/v1';
 const RBAC = '/apis/rbac.authorization.k8s.io/v1';
@@ -16,7 +16,7 @@ const RESOURCES = {
 
 export type Kind = keyof typeof RESOURCES;
 
-/** The resource as RBAC names it, and its path. Without a name, the path of the list; without a namespace, that of the whole cluster. */
+/** Returns the RBAC resource name and the API path: of a list if there is no name, and cluster-wide if there is no namespace. */
 export function locate(
   kind: Kind,
   { namespace, name }: { readonly namespace?: string | undefined; readonly name?: string } = {},
@@ -26,7 +26,7 @@ export function locate(
   return { resource, path: `${root}/${parts.map(encodeURIComponent).join('/')}` };
 }
 
-/** For output, such as `Role kube-system/lbd`. */
+/** Formats an object's name for output, such as `Role kube-system/lbd`. */
 export function objectText(
   kind: Kind,
   { namespace, name }: { readonly namespace?: string | undefined; readonly name: string },

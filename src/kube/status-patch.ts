@@ -1,4 +1,4 @@
-/** The strategic merge patch that writes addresses and conditions into a Service's status, and the meaning of a failure. */
+/** Builds the strategic merge patch that writes VIPs and conditions to a Service's status, and classifies its failures. */
 
 import type { Ip } from '../lib/ip.ts';
 import type { ApiFailure } from './api-failure.ts';
@@ -12,16 +12,13 @@ import {
 } from './types.ts';
 
 export type StatusChange = {
-  /** In their order; none removes the ingress list. Undefined: leave the addresses as they are. */
+  /** The VIPs in order. Empty removes the ingress list, and undefined leaves it unchanged. */
   readonly ips?: readonly Ip[];
-  /** The API server merges conditions by their type, so those of others stay. */
+  /** The API server merges conditions by type, so those of other controllers stay. */
   readonly conditions?: ConditionChanges;
 };
 
-/**
- * For the `status` subresource. uid and resourceVersion are preconditions: the patch fails with 409 if the Service changed
- * since the decision. `at`: the present time as RFC 3339 text.
- */
+/** The patch fails with 409 if the Service's UID or resourceVersion has changed. `at` is the current time in RFC 3339. */
 export function statusPatch(
   service: Service,
   change: StatusChange,
@@ -43,15 +40,15 @@ function conditionEntries(service: Service, changes: ConditionChanges, at: strin
   return Object.entries(changes).flatMap(([type, condition]): readonly unknown[] => {
     const known = service.conditions?.[type as ConditionType];
     if (condition === null) return known === undefined ? [] : [{ $patch: 'delete', type }];
-    // Without this field, the API server keeps the time that it has.
+    // Without `lastTransitionTime` in the patch, the API server keeps the existing value.
     const isTransition = known?.status !== condition.status;
     return [{ type, ...condition, ...(isTransition && { lastTransitionTime: at }) }];
   });
 }
 
 /**
- * Whether only lbd's conditions and the resourceVersion differ, in a way that no plan depends on. Whether the allocator refused
- * the Service matters: then no host keeps a former address for it. So does a new grant, for which other Services may wait.
+ * Whether only lbd's conditions changed, in a way that needs no reconciliation. A refusal does need one, because hosts then stop
+ * keeping the Service's former VIPs. So does a new grant, for which other Services may be waiting.
  */
 export function isOfConditions({ before, after }: ServiceChange): boolean {
   if (before === undefined || after === undefined) return false;
@@ -60,7 +57,7 @@ export function isOfConditions({ before, after }: ServiceChange): boolean {
   return isRefused(before) === isRefused(after) && withoutConditions(before) === withoutConditions(after);
 }
 
-/** A grant is the part of the message in brackets (`ipam/grant.ts`). */
+/** The grant is the bracketed part of the `Allocated` message (`ipam/grant.ts`). */
 function mayChangeGrant(before: Service, after: Service): boolean {
   const [was, is] = [before, after].map(({ conditions }) => conditions?.[ALLOCATED]?.message);
   return was !== undefined && was !== is && `${was}${is}`.includes(' [ports ');
@@ -70,7 +67,7 @@ function withoutConditions(service: Service): string {
   return JSON.stringify({ ...service, resourceVersion: '', conditions: undefined });
 }
 
-/** `retry-without-mode`: a server before Kubernetes 1.29 does not know ipMode (most just ignore it). */
+/** `retry-without-mode`: the server rejects `ipMode`, which it does not know before Kubernetes 1.29. Most just ignore it. */
 export function patchVerdict(failure: ApiFailure): 'stale' | 'gone' | 'retry-without-mode' | 'failed' {
   if (failure.status === 409) return 'stale';
   if (failure.status === 404) return 'gone';

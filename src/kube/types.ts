@@ -1,130 +1,122 @@
 import type { Ip, Prefix } from '../lib/ip.ts';
 import type { Labels, LabelsByName } from '../lib/label-selector.ts';
 
-/** `namespace/name`: how people and maps name a Service. */
+/** A Service's `namespace/name`. */
 export type ServiceKey = string & { readonly __brand: 'ServiceKey' };
 
 export type NodeName = string & { readonly __brand: 'NodeName' };
 
 export type IpFamily = 'IPv4' | 'IPv6';
 
-/**
- * Annotations of one Service under lbd's prefix that lbd does not know. It keeps them for a warning, and compares their names
- * with those that it knows. Overflow: it ignores the others.
- */
+/** How many unknown `lbd.io/` annotations of a Service are stored, for the warning and the spelling check. */
 export const MOST_UNKNOWN_ANNOTATIONS = 8;
 
-/** What lbd uses of a core/v1 Service; everything else is dropped when an object arrives, before it is stored. */
+/** The fields of a core/v1 Service that lbd uses. All others are dropped on arrival. */
 export type Service = {
   readonly key: ServiceKey;
   readonly namespace: string;
   readonly name: string;
   readonly uid: string;
   readonly resourceVersion: string;
-  /** Milliseconds since the epoch, by the API server's clock. Only for ordering Services, never for timing. */
+  /** Milliseconds since the epoch, by the API server's clock. Use it only to order Services, never for timing. */
   readonly createdAt: number;
   readonly deleting: boolean;
-  /** Finalizers of other load balancers. lbd sets none. Absent when there are none. */
+  /** Finalizers of other load balancers, if any. lbd sets none. */
   readonly foreignFinalizers?: readonly string[];
   readonly type: string;
   readonly loadBalancerClass: string | undefined;
   readonly loadBalancerIp: string | undefined;
-  /** spec.externalIPs: kube-proxy takes packets to them for this Service. Absent when it has none. */
+  /** spec.externalIPs, if any. kube-proxy forwards traffic for these IPs to this Service. */
   readonly externalIps?: readonly Ip[];
   readonly externalTrafficPolicy: 'Cluster' | 'Local';
   readonly healthCheckNodePort: number | undefined;
-  /** spec.loadBalancerSourceRanges. Empty: lbd cannot read them all. Absent: every client may connect. */
+  /** spec.loadBalancerSourceRanges. Absent if all clients may connect. Empty if lbd could not parse every entry. */
   readonly sourceRanges?: readonly Prefix[];
-  /** sessionAffinity ClientIP: all connections of a client go to one pod. */
+  /** sessionAffinity is ClientIP, so all connections of a client go to one pod. */
   readonly isSticky?: true;
-  /** Kubernetes finds its pods by their labels. Absent: somebody else names its endpoints. */
+  /** The Service has a pod selector. Without one, a user or another controller manages its endpoints. */
   readonly hasSelector?: true;
   readonly ipFamilies: readonly IpFamily[];
   readonly ipFamilyPolicy: 'SingleStack' | 'PreferDualStack' | 'RequireDualStack';
-  /** All of them: Services share an address only when their ports do not clash. */
+  /** All ports, because Services can share a VIP only if their ports do not overlap. */
   readonly ports: readonly ServicePort[];
-  /** Absent when it has none. */
   readonly labels?: Labels;
-  /** Only those under lbd's prefix and those that `lib/annotations.ts` knows, each value at most 1,024 characters. */
+  /** Only `lbd.io/` annotations and those in `lib/annotations.ts`. Values are truncated to 1,024 characters. */
   readonly annotations: Readonly<Record<string, string>>;
-  /**
-   * status.loadBalancer.ingress, as the API server has it: it may contain host names, invalid entries or addresses from
-   * other controllers.
-   */
+  /** status.loadBalancer.ingress, unvalidated: it may contain host names, invalid entries or other controllers' IPs. */
   readonly ingress: readonly Ingress[];
-  /** The program that wrote `ingress`, from metadata.managedFields; absent when that was lbd or is unknown. */
+  /** The field manager that wrote `ingress`, from metadata.managedFields. Absent if it was lbd or is unknown. */
   readonly ingressManager?: string;
-  /** lbd wrote `ingress`, also by metadata.managedFields. */
+  /** metadata.managedFields shows that lbd wrote `ingress`. */
   readonly isIngressOwn?: true;
-  /** Those that lbd writes; absent when it has none. */
+  /** Only lbd's own status conditions. Absent if there are none. */
   readonly conditions?: Conditions;
 };
 
-/** The conditions that lbd writes into the status of a Service. */
+/** The types of the conditions that lbd writes to a Service's status. */
 export const ALLOCATED = 'lbd.io/Allocated';
 export const ANNOUNCED = 'lbd.io/Announced';
-/** Whether all pods leave the cluster with the address of the Service. Absent unless it asks for that. */
+/** The condition for whether all pods use the VIP as their egress IP. Present only with `lbd.io/egress`. */
 export const EGRESS = 'lbd.io/Egress';
 export type ConditionType = typeof ALLOCATED | typeof ANNOUNCED | typeof EGRESS;
 
 export type Condition = {
   readonly status: 'True' | 'False' | 'Unknown';
-  /** A code in CamelCase. */
+  /** A machine-readable code in CamelCase. */
   readonly reason: string;
   readonly message: string;
 };
 
 export type Conditions = Readonly<Partial<Record<ConditionType, Condition>>>;
 
-/** What to write; null removes the condition. */
+/** The conditions to write. Null removes a condition. */
 export type ConditionChanges = Readonly<Partial<Record<ConditionType, Condition | null>>>;
 
-/** The reason of `ALLOCATED` when another program wrote the addresses and lbd has taken them over. */
+/** The `Allocated` reason for VIPs that another controller assigned and lbd adopted. */
 export const TAKEN_OVER = 'TakenOver';
 
-/** The reason of `ALLOCATED` when all addresses are those of a host, from a pool with `addresses = ["host"]`. */
+/** The `Allocated` reason for VIPs that are a host's own IPs, from a pool with `addresses = ["host"]`. */
 export const HOST_ADDRESS = 'HostAddress';
 
-/** The reason of `ALLOCATED` when the IPv6 address has the prefix of the hosts' network, and changes with it. */
+/** The `Allocated` reason for an IPv6 VIP whose prefix follows that of the hosts' network. */
 export const HOST_PART = 'HostPart';
 
-/** Whether the Service was given the host part of its IPv6 address. */
+/** Whether the Service's IPv6 VIP is a fixed host part that follows the network's prefix. */
 export function hasHostPart({ conditions }: Pick<Service, 'conditions'>): boolean {
   return conditions?.[ALLOCATED]?.reason === HOST_PART;
 }
 
-/** Whether the Service has addresses of a host, and none of its own. */
+/** Whether the Service's VIPs are a host's own IPs. */
 export function hasHostAddress({ conditions }: Pick<Service, 'conditions'>): boolean {
   return conditions?.[ALLOCATED]?.reason === HOST_ADDRESS;
 }
 
-/** Whether lbd has nothing to do for the Service except to remove its own conditions: it is no LoadBalancer any more. */
+/** Whether the Service is no longer a LoadBalancer and has no VIP, so that at most lbd's conditions remain to be removed. */
 export function isReleased({ type, ingress }: Service): boolean {
   return type !== 'LoadBalancer' && ingress.length === 0;
 }
 
-/** Whether the allocator has written that the Service has no address. */
+/** Whether the Service's `Allocated` condition says that it gets no VIP. */
 export function isRefused({ conditions }: Pick<Service, 'conditions'>): boolean {
   return conditions?.[ALLOCATED]?.status === 'False';
 }
 
-/** One Service before and after it changed; undefined where there is none. */
+/** A Service before and after a change. One side is undefined for a creation or deletion. */
 export type ServiceChange = {
   readonly before: Service | undefined;
   readonly after: Service | undefined;
-  /** Only lbd's conditions changed, and no plan depends on that. */
+  /** Only lbd's conditions changed, so no reconciliation is needed. */
   readonly isOfConditions?: boolean;
 };
 
-/** `endpoints`: only the endpoints of a Service changed, which needs no new allocation. Undefined: anything may have changed. */
+/** `endpoints`: only a Service's endpoints changed, so the last allocation is still valid. Undefined: anything may have changed. */
 export type ClusterChange = ServiceChange | 'endpoints' | undefined;
 
 export type ServicePort = {
-  /** By which a Service finds the port of an EndpointSlice. Absent when it is empty. */
+  /** Matches the port to an EndpointSlice port. Absent if unnamed. */
   readonly name?: string;
   readonly protocol: string;
   readonly port: number;
-  /** The port at which each node serves it as well. */
   readonly nodePort?: number;
 };
 
@@ -134,23 +126,22 @@ export type Ingress = {
   readonly ipMode: string | undefined;
 };
 
-/** What lbd uses of the core/v1 ConfigMap with the configuration of all hosts. */
+/** The fields that lbd uses of the ConfigMap with the cluster-wide configuration. */
 export type ConfigMap = {
   readonly namespace: string;
   readonly name: string;
   readonly uid: string;
-  /** The entry `lbd.toml`; undefined when it has none. */
+  /** The value of the key `lbd.toml`, if present. */
   readonly text: string | undefined;
-  /** The names of its first other entries; absent when there are none. */
+  /** The first few other keys, which lbd ignores. Absent if there are none. */
   readonly ignored?: readonly string[];
 };
 
 export type Namespace = { readonly name: string; readonly labels: Labels };
 
-/** The labels of each namespace. */
 export type NamespaceLabels = LabelsByName;
 
-/** The namespace of the pod with each IP on this node. */
+/** The namespace of each pod IP on this node. */
 export type PodOwners = ReadonlyMap<Ip, string>;
 
 /** `unknown`: the API server has not listed the Pods yet. `forbidden`: lbd lacks the permission. */
@@ -162,13 +153,13 @@ export type EndpointSlice = {
   readonly service: ServiceKey | undefined;
   readonly addressType: string;
   readonly endpoints: readonly Endpoint[];
-  /** Its only endpoint stands for Cilium's Envoy, which serves a Gateway or an Ingress on every node and in both IP families. */
+  /** The slice's only endpoint is a placeholder for Cilium's Envoy, which serves a Gateway or Ingress on all nodes and families. */
   readonly isCiliumPlaceholder?: true;
-  /** The addresses of its endpoints, only for the API server's own Service. */
+  /** The endpoint IPs. Stored only for the `default/kubernetes` Service, whose endpoints are the API servers. */
   readonly addresses?: readonly Ip[];
-  /** The pods on this host, ready or not. Absent when there are none, and when Kubernetes' own controller does not maintain the object. */
+  /** The pod IPs on this node, ready or not. Absent if there are none, or the EndpointSlice controller does not manage the slice. */
   readonly pods?: readonly Ip[];
-  /** The ready endpoints, and the ports at which they listen. Both are absent when either is empty. */
+  /** The ready endpoints. Both `ready` and `ports` are absent if either would be empty. */
   readonly ready?: readonly { readonly ip: Ip; readonly node: NodeName | undefined }[];
   readonly ports?: readonly ServicePort[];
 };
@@ -178,49 +169,48 @@ export type Endpoint = {
   readonly ready: boolean;
   readonly serving: boolean;
   readonly terminating: boolean;
-  /** How many such endpoints the slice has on the node, when there is more than one. */
+  /** The number of endpoints with this node and these conditions. Absent means one. */
   readonly count?: number;
 };
 
 export type Node = {
   readonly name: NodeName;
-  /** Absent when it has none. */
   readonly labels?: Labels;
-  /** A label excludes the Node from load balancing. */
+  /** The Node has the label `node.kubernetes.io/exclude-from-external-load-balancers`. */
   readonly isExcluded: boolean;
-  /** Calico runs on the node: it has written the node's address into an annotation. */
+  /** The Node has Calico's address annotation, so Calico runs on it. */
   readonly hasCalico?: true;
   readonly internalIps: readonly Ip[];
   readonly externalIps: readonly Ip[];
-  /** The ranges from which its pods get addresses, if the cluster gives it some. */
+  /** spec.podCIDRs, if the cluster assigns them. */
   readonly podNetworks?: readonly Prefix[];
   readonly ready: boolean;
-  /** The ID of the boot in which its kubelet started last. */
+  /** The kernel boot ID that kubelet last reported. */
   readonly bootId?: string;
   readonly networkUnavailable: boolean;
-  /** Tainted `node.kubernetes.io/out-of-service`: an operator has confirmed that the node is off. */
+  /** The Node has the taint `node.kubernetes.io/out-of-service`, by which an operator confirms that it is off. */
   readonly isOutOfService: boolean;
 };
 
-/** What lbd last knew of a Node. `unlisted`: the API server has not listed the Nodes yet. `recreated`: it still lacks former labels. */
+/** A Node's last known state. `unlisted`: Nodes have not been listed yet. `recreated`: the new Node still lacks former labels. */
 export type RememberedNode = Pick<Node, 'isExcluded' | 'networkUnavailable'> & {
   readonly name: string;
   readonly state: 'unlisted' | 'deleted' | 'recreated';
 };
 
-/** The state of a reflector. Status shows it, so that operators notice outdated data. */
+/** A reflector's state for `lbctl status`, so that operators notice stale data. */
 export type ReflectorStatus = {
   readonly resource: 'services' | 'endpointslices' | 'nodes' | 'namespaces' | 'configmaps' | 'pods';
   readonly phase: 'listing' | 'watching' | 'backing-off' | 'doubting';
   readonly synced: boolean;
   readonly objects: number;
   readonly resourceVersion: string | undefined;
-  /** Milliseconds since the API server was last heard on this resource; undefined before the first answer. */
+  /** Milliseconds since the API server last responded for this resource. Undefined before the first response. */
   readonly silentMs: number | undefined;
   readonly relists: number;
   /** The last failure, kept until the next success. */
   readonly error: string | undefined;
-  /** Set while lbd doubts a list in which many objects are missing (safety rule 7). */
+  /** Set while lbd keeps objects that the last list lacked, until another list confirms their deletion (safety rule 7). */
   readonly doubt: { readonly missing: number; readonly known: number } | undefined;
 };
 
@@ -228,7 +218,7 @@ export type ReflectorStatus = {
 export type EventNote = {
   readonly service: { readonly namespace: string; readonly name: string; readonly uid: string };
   readonly type: 'Normal' | 'Warning';
-  /** CamelCase, stable: `Allocated`, `Released`, `AllocationFailed`, `Announced`, `AddressConflict`. */
+  /** A stable code in CamelCase, such as `Allocated`, `AllocationFailed` or `AddressConflict`. */
   readonly reason: string;
   /** What lbd did: `Allocate`, `Release`, `Announce`. */
   readonly action: string;
@@ -238,7 +228,7 @@ export type EventNote = {
 /** An Event to be written on a Node. */
 export type NodeEventNote = Omit<EventNote, 'service'> & { readonly node: NodeName };
 
-/** An Event to be written on the ConfigMap with the configuration. */
+/** An Event to be written on lbd's ConfigMap. */
 export type ConfigMapEventNote = Omit<EventNote, 'service'> & {
   readonly configMap: Pick<ConfigMap, 'namespace' | 'name' | 'uid'>;
 };

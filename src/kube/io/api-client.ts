@@ -1,7 +1,4 @@
-/**
- * HTTP requests to the API server: JSON in, JSON out, and watches as streams of lines. Every failure is an ApiError that
- * names verb and resource. Bodies, lines and waiting times are limited.
- */
+/** An HTTP client for the API server, for JSON requests and watch streams. Sizes and times are bounded. Failures are ApiErrors. */
 
 import { ClientRequest, request as httpRequest, type IncomingMessage } from 'node:http';
 import { request as httpsRequest } from 'node:https';
@@ -18,13 +15,13 @@ import { KEEPALIVE_MS } from './credentials/agents.ts';
 import type { Connection, Credentials } from './credentials/credentials.ts';
 
 export const LARGEST_BODY_BYTES = 32 * 1_024 * 1_024;
-/** etcd stores objects of up to 1.5 MiB; escapes make their JSON up to six times as large. */
+/** etcd stores objects of up to 1.5 MiB, and JSON escapes can make them six times as large. */
 export const LONGEST_LINE_BYTES = 10 * 1_024 * 1_024;
 const DEFAULT_TIMEOUT_MS = 10_000;
-/** To parse a longer body takes a millisecond or more. */
+/** Parsing a larger body takes a millisecond or more. */
 const LONG_BODY_BYTES = 32 * 1_024;
 
-/** `kube.request-failed`; `failure` says how. */
+/** A failed API request, with the code `kube.request-failed`. */
 export class ApiError extends LbdError {
   readonly failure: ApiFailure;
 
@@ -37,7 +34,7 @@ export class ApiError extends LbdError {
 }
 
 export type ApiRequest = {
-  /** As RBAC names them: `patch`, `services/status`. */
+  /** The verb and resource as RBAC names them, such as `patch` and `services/status`. */
   readonly verb: string;
   readonly resource: string;
   readonly method: 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE';
@@ -49,23 +46,20 @@ export type ApiRequest = {
     | 'application/merge-patch+json'
     | 'application/strategic-merge-patch+json'
     | 'application/apply-patch+yaml';
-  /** A longer answer fails with `too-large`. Default: `LARGEST_BODY_BYTES`. */
+  /** A larger response fails with `too-large`. Default: `MAX_BODY_BYTES`. */
   readonly largestBytes?: number | undefined;
-  /** Time limit until the end of the answer; for a watch, until its headers. */
+  /** The timeout for the whole response, or for the headers of a watch. */
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
-  /**
-   * Called right before the request is written to an established connection. Connecting takes time, and this process may
-   * have been suspended meanwhile. If it returns false, the request fails with `withdrawn`.
-   */
+  /** Checked right before sending, because the process may have stalled while connecting. False fails the request as `withdrawn`. */
   readonly maySend?: () => boolean;
-  /** Called with the headers of the answer and its connection, before the body. */
+  /** Called with the response's headers and socket, before the body is read. */
   readonly onAnswer?: (response: IncomingMessage) => void;
 };
 
 export type WatchHandlers = { readonly opened: () => void; readonly line: (line: string) => void };
 
-/** Whether the server answers, for status. */
+/** Whether the API server responds, for `lbctl status`. */
 export type Reachability = {
   readonly reachable: boolean;
   readonly heardAt: Instant | undefined;
@@ -79,7 +73,7 @@ export class ApiClient {
   #reachability: Reachability = { reachable: false, heardAt: undefined, error: undefined };
   #address: Ip | undefined;
 
-  /** `onReachability` is called when `reachability.reachable` has changed. */
+  /** `onReachability` is called when `reachability.reachable` changes. */
   constructor(credentials: Credentials, now: () => Instant, onReachability: () => void = () => {}) {
     this.#onReachability = onReachability;
     this.#credentials = credentials;
@@ -90,17 +84,17 @@ export class ApiClient {
     return this.#reachability;
   }
 
-  /** Removes the credentials of the requests from what the server says. */
+  /** Redacts lbd's credentials from response text. */
   get filter(): SecretFilter {
     return this.#credentials.filter;
   }
 
-  /** Where the last answer came from: the server, or the proxy to it. Undefined before the first one. */
+  /** The IP of the server or proxy that sent the last response. Undefined before the first response. */
   get address(): Ip | undefined {
     return this.#address;
   }
 
-  /** Resolves with the parsed body of a 2xx answer. Rejects with ApiError otherwise. */
+  /** Resolves with the parsed body of a 2xx response. Rejects with ApiError otherwise. */
   async request(request: ApiRequest): Promise<unknown> {
     const response = await this.#send(request);
     request.onAnswer?.(response);
@@ -110,10 +104,7 @@ export class ApiClient {
     throw this.#declined(request, response, body);
   }
 
-  /**
-   * Follows a watch until the server ends it (resolves) or it fails (rejects with ApiError). Handlers get whole lines, in
-   * order. An exception of a handler is a bug and is not caught.
-   */
+  /** Streams a watch line by line until the server closes it (resolves) or it fails (ApiError). Handler exceptions are not caught. */
   async watch(request: ApiRequest, handlers: WatchHandlers): Promise<void> {
     const response = await this.#send(request);
     const status = response.statusCode ?? 0;
@@ -133,12 +124,12 @@ export class ApiClient {
   #declined(request: ApiRequest, response: IncomingMessage, body: unknown): ApiError {
     const status = response.statusCode ?? 0;
     const failure = httpFailure(status, body, response.headers['retry-after'], this.filter);
-    // A grant does not help when the request has no credentials: say that instead.
+    // If the request was anonymous, report that instead of suggesting an RBAC rule.
     const remedy = status === 401 || status === 403 ? this.#credentials.anonymous : undefined;
     return new ApiError({ ...failure, remedy }, request.verb, request.resource);
   }
 
-  /** Sends the request and resolves with the answer's headers. After a 401 it tries once more with new credentials. */
+  /** Sends the request and resolves with the response headers. After a 401, retries once with new credentials. */
   async #send(request: ApiRequest): Promise<IncomingMessage> {
     const connection = await this.#connection(request);
     const response = await this.#exchange(request, connection);
@@ -157,10 +148,7 @@ export class ApiClient {
     }
   }
 
-  /**
-   * Sends the request. An idle connection that the server has closed fails at once; then a new connection is tried. Not for
-   * a watch: its caller must know that the server may have restarted.
-   */
+  /** Retries if the server had closed the idle connection, except for a watch, whose caller must learn of a possible restart. */
   async #exchange(request: ApiRequest, connection: Connection): Promise<IncomingMessage> {
     for (let attempt = 0; ; attempt++) {
       const outcome = await exchange(request, connection);
@@ -184,7 +172,7 @@ export class ApiClient {
     if (request.signal?.aborted !== true && (failure.kind === 'network' || failure.kind === 'timeout')) {
       this.#setReachability({ ...this.#reachability, reachable: false, error: failure.message });
     }
-    // The other idle connections are as old as the dead one. Close them, so that the next attempt does not try them in turn.
+    // The other idle connections are probably dead too. Close them, so that the next attempts do not time out on each.
     if (failure.kind === 'timeout') this.#credentials.closeIdle();
     return new ApiError(failure, request.verb, request.resource);
   }
@@ -199,7 +187,7 @@ export class ApiClient {
       chunks.push(chunk);
       return undefined;
     });
-    // Large answers to several requests may end in the same turn.
+    // Parse a large body in its own event loop turn, because several responses may complete together.
     if (bytes > LONG_BODY_BYTES) await ownTurn();
     const text = Buffer.concat(chunks).toString('utf8');
     try {
@@ -214,7 +202,7 @@ export class ApiClient {
     }
   }
 
-  /** Reads the answer to its end. If `take` returns a text, reading stops and the request fails as `too-large`. */
+  /** Reads the response to its end. If `onChunk` returns a message, the request fails as `too-large`. */
   #consume(
     request: ApiRequest,
     response: IncomingMessage,
@@ -249,7 +237,7 @@ type Outcome =
   | { readonly kind: 'failed'; readonly failure: ApiFailure; readonly stale: boolean };
 
 function exchange(request: ApiRequest, connection: Connection): Promise<Outcome> {
-  // Without a connection: to end one that was opened for nothing costs a TLS handshake.
+  // Check before connecting, to avoid a needless TLS handshake.
   if (request.maySend?.() === false)
     return Promise.resolve({ kind: 'failed', failure: otherFailure('withdrawn', 'not sent'), stale: false });
   return new Promise((resolve) => {
@@ -301,7 +289,7 @@ function exchange(request: ApiRequest, connection: Connection): Promise<Outcome>
   });
 }
 
-/** Calls `ready` when data written to the socket goes to the peer and not into a queue: for TLS, after the handshake. */
+/** Calls `ready` once writes go to the peer instead of a queue: after the connect, or after the TLS handshake. */
 function whenConnected(socket: Socket, ready: () => void): void {
   const isTls = socket instanceof TLSSocket;
   const isHandshaking = isTls && 'secureConnecting' in socket && socket.secureConnecting === true;
@@ -309,7 +297,7 @@ function whenConnected(socket: Socket, ready: () => void): void {
   else socket.once(isTls ? 'secureConnect' : 'connect', ready);
 }
 
-/** Starts the request. Node throws at once for an invalid header or PEM text; both come from the kubeconfig. */
+/** Starts the request. Node throws synchronously for an invalid header or PEM text, both of which come from the kubeconfig. */
 function open(request: ApiRequest, connection: Connection): ClientRequest | ApiFailure {
   try {
     return begin(request, connection);
@@ -336,18 +324,18 @@ function begin(request: ApiRequest, { server, headers, agent }: Connection): Cli
   });
 }
 
-/** When every address of a host name refused the connection, Node gives an AggregateError without text. */
+/** Describes a network error. If all IPs of a host name refuse the connection, Node throws an AggregateError without a message. */
 function networkText(error: Error, server?: URL): string {
   const first: unknown = error instanceof AggregateError ? (error.errors[0] ?? error) : error;
   const code = first instanceof Error && 'code' in first ? first.code : undefined;
-  // Node adds advice about its own command line; remove it.
+  // Remove Node's advice about its own command line options.
   const text = errorText(first).replace(/; if the root CA is installed locally.*$/, '');
   const hint = code === 'ECONNREFUSED' && server !== undefined ? loopbackHint(server.href) : undefined;
   if (hint !== undefined) return `${text}: ${hint}`;
   if (typeof code === 'string' && UNKNOWN_AUTHORITY.includes(code)) {
     return `${text}: the server's certificate is not signed by the CA of the kubeconfig (or, if that names none, by a CA of this system)`;
   }
-  // A host without a battery for its clock boots with an old time.
+  // A host without a battery-backed clock boots with an old time.
   if (code === 'CERT_NOT_YET_VALID' || code === 'CERT_HAS_EXPIRED')
     return `${text}, according to this host's clock: check it with "timedatectl"`;
   return text;

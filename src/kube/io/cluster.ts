@@ -1,7 +1,4 @@
-/**
- * The Kubernetes cluster for the daemon: the known Services, EndpointSlices and Nodes, whether this host is the allocator,
- * and the few writes that lbd makes. Failed requests are repeated for ever; nothing throws because the API server is away.
- */
+/** The daemon's view of the cluster: cached objects, the allocator Lease, and writes. Failed watches are retried forever. */
 
 import type { KubernetesConfig } from '../../config/types.ts';
 import { isServed } from '../../lib/compat.ts';
@@ -47,23 +44,22 @@ import { ServiceCidrs } from './service-cidrs.ts';
 import { type StatusOutcome, StatusWriter } from './status-writer.ts';
 
 /**
- * Each tick verifies one of the three watches in turn, so each is verified every 24 s (8 s more for each optional watch). A
- * connection that died silently is noticed within that time + the reflector's 2 s of grace, and a server that hangs within
- * 8 s + 8 s.
+ * Each tick verifies one watch in rotation, so each of the three is verified every 24 s (8 s more per optional watch). A silently
+ * dead connection is detected within that time plus 2 s of grace, and a hung server within 16 s.
  */
 const VERIFY_INTERVAL_MS = 8_000;
 const VERIFY_TIMEOUT_MS = 8_000;
 const KUBECONFIG_POLL_S = 1;
-/** Short, so that a connection that died with a moved VIP is soon replaced. */
+/** Short, so that a connection that died when the control plane VIP moved is replaced soon. */
 const PING_TIMEOUT_MS = 3_000;
 
-/** Nodes have up to 20 KB with their lists of images. */
+/** A Node can have 20 KB, mostly its list of images. */
 const NODES_PER_PAGE = 40;
 
-/** Services can have many annotations, and one turn of the event loop parses a page. */
+/** Services can have large annotations, and a page is parsed in one event loop turn. */
 const SERVICES_PER_PAGE = 50;
 
-/** A deleted Service is no longer doubted when another one has its address. */
+/** A missing Service's deletion counts as confirmed once another Service has its VIP. */
 export const SERVICES: ReflectorConfig<Service> = {
   resource: 'services',
   doubts: 'most',
@@ -74,32 +70,29 @@ export const SERVICES: ReflectorConfig<Service> = {
 export type KubeClusterOptions = {
   readonly config: KubernetesConfig;
   readonly stateDirectory: string;
-  /** Names this host in the Lease and in Events. */
+  /** This host's name in the Lease and in Events. */
   readonly hostName: string;
-  /** The name of its Node. Default: lbd knows no pods. */
+  /** The name of this host's Node. Without it, no pod IPs are stored from EndpointSlices. */
   readonly node?: string;
   readonly logger: Logger;
-  /**
-   * Called when the result of `services()`, `endpointSlices()`, `nodes()`, `isAllocator()` or `synced()` changed.
-   * It may be called several times in one turn of the event loop.
-   */
+  /** Called, possibly several times per event loop turn, when the cached objects, `isAllocator()` or `synced()` changed. */
   readonly onChange: (change: ClusterChange) => void;
-  /** Called when the API server answers again after a failure, or the kubeconfig changed: what waits may try again. */
+  /** Called when the API server responds again after a failure or the kubeconfig changed, so that callers can end their backoff. */
   readonly onRecovered: () => void;
-  /** Called when `reachable` changed. */
+  /** Called when `reachable` changes. */
   readonly onReachability?: () => void;
   /** Called when the result of `configMap()` may have changed, before `onChange`. */
   readonly onConfigMap?: () => void;
-  /** Whether this host leaves the Lease to another host, if there is one. Default: no. */
+  /** Whether this host lets other hosts acquire a free Lease first. Default: no. */
   readonly standsBack?: () => boolean;
-  /** Whether more hosts share another configuration than this host's: one of them should have the Lease. Default: no. */
+  /** Whether more hosts share a different configuration than share this host's, so that one of them should have the Lease. */
   readonly isOutvoted?: () => boolean;
-  /** Whether lbd also runs without a kubeconfig, and takes one when it comes. Default: no. */
+  /** Whether lbd may start without a kubeconfig, and load one when it appears. Default: no. */
   readonly mayLackKubeconfig?: boolean;
   readonly random: Random;
   /** CLOCK_BOOTTIME, because a Lease expires even while the host is suspended. */
   readonly now: () => Instant;
-  /** For tests. */
+  /** Overrides for tests. */
   readonly verifyIntervalMs?: number;
   readonly verifyTimeoutMs?: number;
   readonly wallNow?: () => number;
@@ -108,9 +101,9 @@ export type KubeClusterOptions = {
 export type ApiContact = {
   /** The URL of the API server. */
   readonly server: string;
-  /** The proxy to it; may contain a password. */
+  /** The URL of the proxy to the API server. It may contain a password. */
   readonly proxyUrl: string | undefined;
-  /** Where its last answer came from; undefined before the first one. */
+  /** The IP of the server or proxy that sent the last response. Undefined before the first response. */
   readonly address: Ip | undefined;
 };
 
@@ -119,12 +112,12 @@ export type KubeStatus = {
   readonly reachable: boolean;
   readonly fromCache: boolean;
   readonly error: string | undefined;
-  /** Other writes that failed in their last attempt: the Service cache, Events. */
+  /** Errors from the last attempts to write the Service cache and Events. */
   readonly unwritten: readonly string[];
   readonly reflectors: readonly ReflectorStatus[];
-  /** The ServiceAccount token; undefined when the kubeconfig has no token that expires. */
+  /** The state of the ServiceAccount token. Undefined if the kubeconfig has no expiring token. */
   readonly token: TokenStatus | undefined;
-  /** The client certificate; undefined when the API server does not know lbd by one of the kubeconfig. */
+  /** The state of the client certificate. Undefined unless lbd authenticates with the kubeconfig's certificate. */
   readonly certificate: CertificateStatus | undefined;
   readonly allocator: {
     readonly holder: string | undefined;
@@ -143,29 +136,29 @@ export class KubeCluster {
   readonly #nodeLabels: NodeLabels;
   readonly #namespaces: NamespaceWatch;
   readonly #pods: PodWatch;
-  /** Undefined when the configuration names no ConfigMap. */
+  /** Undefined unless `config_map` is configured. */
   readonly #configMap: ConfigMapWatch | undefined;
   readonly #lease: LeaseShell;
   readonly #events: EventWriter;
   readonly #statusWriter: StatusWriter;
   readonly #cache: ReturnType<typeof serviceCacheFile>;
   readonly #isCacheWithNodes: boolean;
-  /** The cluster's own ID, once the API server has told it. */
+  /** The cluster's UID, once the API server has listed the `default/kubernetes` Service. */
   #uid: string | undefined;
   readonly #cachedUid: string | undefined;
   readonly #clusterIps = new ClusterIps();
   readonly #serviceCidrs: ServiceCidrs;
   readonly #tokenRenewal: TokenRenewal;
-  /** When the Services were first listed completely. */
+  /** When the first complete list of Services arrived. */
   #syncedAt: Instant | undefined;
   #verifyTimer: NodeJS.Timeout | undefined;
   #verifyTurn = 0;
-  /** Ends the search for a kubeconfig. */
+  /** Stops polling for a missing kubeconfig. */
   #stopPolling: () => void = () => {};
   #isPinging = false;
   #stopped = false;
 
-  /** Throws LbdError (`kube.kubeconfig-…`) when the kubeconfig is unusable; sends no request. */
+  /** Throws an LbdError (`kube.kubeconfig-…`) if the kubeconfig is unusable. Sends no request. */
   constructor(options: KubeClusterOptions) {
     this.#options = options;
     const { config, logger, random, now, hostName } = options;
@@ -185,7 +178,7 @@ export class KubeCluster {
     this.#isCacheWithNodes = cached.isWithNodes;
     this.#cachedUid = cached.cluster.uid;
     const notify = () => this.#notify();
-    // Not in the same turn: the reflector that recovered is still handling its event.
+    // Defer to the next event loop turn, because the reflector that recovered is still handling its event.
     const recovered = () => setImmediate(() => this.#endPauses());
     const common = { client, logger, random, now, recovered, query: '' };
     this.#services = new ReflectorShell({
@@ -204,7 +197,7 @@ export class KubeCluster {
         const isQuiet = change !== undefined && isOfConditions(change);
         if (this.#services.synced) {
           this.#syncedAt ??= now();
-          // The next list brings conditions that the cache lacks.
+          // Do not rewrite the cache file for conditions alone. The next list supplies them.
           if (!isQuiet) this.#cache.changed();
         }
         this.#notify(change && { ...change, isOfConditions: isQuiet });
@@ -214,12 +207,12 @@ export class KubeCluster {
       ...common,
       config: { resource: 'endpointslices', doubts: 'most' },
       path: '/apis/discovery.k8s.io/v1/endpointslices',
-      // Headless Services have no address to announce (the label is the endpoint controllers' own).
+      // Skip headless Services, which have no VIP. The endpoint controllers set this label.
       query: `labelSelector=${encodeURIComponent('!service.kubernetes.io/headless')}`,
       convert: (raw) => endpointSliceItem(raw, options.node),
       cached: [],
       notify: (change) => {
-        // Only the slice of the API servers has `addresses`. The allocation needs them: no Service may get one.
+        // Only the API servers' slice has `addresses`. They are protected from allocation, so a change needs a new allocation.
         if (change === undefined || (change.after ?? change.before)?.addresses !== undefined) notify();
         else if (concernsService(change, this.services())) this.#notify('endpoints');
       },
@@ -275,7 +268,7 @@ export class KubeCluster {
       isOutvoted: options.isOutvoted ?? (() => false),
       drained: () => this.#statusWriter.drained(),
       notify: () => {
-        // Our watch may not have brought the last writes of the previous allocator yet.
+        // List again on acquiring the Lease, because the watch may still lack the previous allocator's last writes.
         if (this.#lease.heldSince() !== undefined) this.#services.relist();
         notify();
       },
@@ -295,18 +288,18 @@ export class KubeCluster {
     );
   }
 
-  /** The cluster that the kubeconfig names now. */
+  /** Returns the identity of the cluster in the current kubeconfig. */
   identity(): ClusterIdentity {
     const { server } = this.#credentials;
     return { server, authorities: this.#credentials.authorities(), uid: this.#uid };
   }
 
-  /** The cluster's own ID; from the last run until the API server has told it. */
+  /** Returns the cluster's UID, from the cache file until the API server has reported it. */
   clusterUid(): string | undefined {
     return this.#uid ?? this.#cachedUid;
   }
 
-  /** Starts to list, watch and compete for the Lease. Returns at once, even when the server is away or there is no kubeconfig yet. */
+  /** Starts the reflectors and the leader election. Returns at once, even without a reachable server or a kubeconfig. */
   start(): void {
     if (this.#credentials.isThere) return this.#begin();
     this.#stopPolling = pollEvery(KUBECONFIG_POLL_S, () => {
@@ -320,7 +313,7 @@ export class KubeCluster {
     return this.#credentials.onThisHost();
   }
 
-  /** Whether there is a kubeconfig. */
+  /** Whether a usable kubeconfig has been loaded. */
   get isConfigured(): boolean {
     return this.#credentials.isThere;
   }
@@ -334,7 +327,7 @@ export class KubeCluster {
     this.#verifyTimer = setInterval(() => void this.#verify(), intervalMs);
   }
 
-  /** Gives the Lease back, writes the cache and closes every connection. Never rejects; takes at most 7 s, usually a few ms. */
+  /** Releases the Lease, writes the cache and closes all connections. Never rejects. Takes at most 7 s, usually a few ms. */
   async stop(): Promise<void> {
     if (this.#stopped) return;
     this.#stopped = true;
@@ -352,114 +345,87 @@ export class KubeCluster {
     this.#credentials.close();
   }
 
-  /**
-   * All LoadBalancer Services of the cluster, whatever their class, and other Services that still have ingress entries. The
-   * map is live: it is changed in place.
-   */
+  /** Returns a live map of the LoadBalancer Services of all classes, and other Services that `serviceItem()` keeps. */
   services(): ReadonlyMap<ServiceKey, Service> {
     return this.#services.objects as ReadonlyMap<ServiceKey, Service>;
   }
 
-  /** By `namespace/name`. The map is live: it is changed in place. */
+  /** Returns a live map of the EndpointSlices by `namespace/name`. */
   endpointSlices(): ReadonlyMap<string, EndpointSlice> {
     return this.#endpointSlices.objects;
   }
 
-  /** The map is live: it is changed in place. */
+  /** Returns a live map of the Nodes, which is updated in place. */
   nodes(): ReadonlyMap<NodeName, Node> {
     return this.#nodes.objects as ReadonlyMap<NodeName, Node>;
   }
 
-  /**
-   * The labels of each Node, deleted ones included, from the state directory until the Nodes are listed; undefined while lbd has neither.
-   * The same objects as long as the labels are the same.
-   */
+  /** Returns the labels of all Nodes, including deleted ones; saved ones until Nodes are listed. Identity is stable while unchanged. */
   nodeLabels(): LabelsByName | undefined {
     return this.#nodeLabels.labels;
   }
 
-  /** See `NodeMemory.remembered()`. `hosts`: the Nodes that hosts name, if all hosts are known. lbd forgets other deleted Nodes. */
+  /** Returns the Nodes known only from memory. If `hosts` lists all hosts' Node names, other deleted Nodes are forgotten first. */
   rememberedNodes(hosts: ReadonlySet<string> | undefined): readonly RememberedNode[] {
     if (hosts !== undefined) this.#nodeLabels.keepDeleted(hosts);
     return this.#nodeLabels.remembered();
   }
 
-  /**
-   * The labels of each namespace; undefined until they were listed. lbd watches namespaces only while the last call said that
-   * it needs them. The same objects as long as the labels are the same.
-   */
+  /** Returns the labels of all namespaces once listed, with stable identity. The watch runs only while `isNeeded` is true. */
   namespaceLabels(isNeeded: boolean): NamespaceLabels | undefined {
     this.#namespaces.setNeeded(isNeeded);
     return this.#namespaces.labels();
   }
 
-  /**
-   * The Pods of this node. lbd watches them only while the last call said that it needs them, and only after the Services were listed:
-   * an API server that has just started refuses everything for a moment.
-   */
+  /** Returns this node's Pods. Their watch needs `isNeeded` and listed Services: a starting API server briefly denies all requests. */
   pods(isNeeded: boolean): NodePods {
     this.#pods.setNeeded(isNeeded && this.synced() && !this.#stopped);
     return this.#pods.pods();
   }
 
-  /** Since when `nodes()` has followed the API server without a break; undefined while it does not. */
+  /** Returns since when the Node watch has worked without interruption, or undefined while it is broken. */
   nodesSteadySince(): Instant | undefined {
     return this.#nodes.steadySince();
   }
 
-  /**
-   * Whether the Services were listed completely since start. Until then, `services()` comes from the cache in the state
-   * directory.
-   */
+  /** Whether the Services have been listed since startup. Until then, `services()` comes from the cache file. */
   synced(): boolean {
     return this.#services.synced;
   }
 
-  /**
-   * Whether `services()` comes from the cache of an early lbd, which served these Services and kept no record of Nodes. They
-   * need not wait for the Nodes.
-   */
+  /** Whether `services()` comes from the cache of an old lbd version that saved no Nodes, so that VIPs need not wait for Nodes. */
   isServedWithoutNodes(): boolean {
     return !this.#isCacheWithNodes && !this.synced();
   }
 
-  /** Whether EndpointSlices and Nodes were listed completely since start. Until then, an object that is missing may still exist. */
+  /** Whether EndpointSlices and Nodes have been listed since startup. Until then, a missing object may still exist. */
   endpointsSynced(): boolean {
     return this.#endpointSlices.synced && this.#nodes.synced;
   }
 
-  /** The same for Nodes alone. */
+  /** Whether the Nodes have been listed since startup. */
   nodesSynced(): boolean {
     return this.#nodes.synced;
   }
 
-  /**
-   * Whether the Nodes are known, or the server refuses to list them. Nothing should wait for Nodes that lbd may not read. An API
-   * server that has just started refuses everything for a moment, so a refusal counts only after the Services were listed.
-   */
+  /** Whether the Nodes are listed or access is denied. A denial counts only after Services are listed, as a starting server denies all. */
   nodesAnswered(): boolean {
     if (this.#nodes.synced) return true;
     return this.#syncedAt !== undefined && this.#nodes.isRefusedSince(this.#syncedAt);
   }
 
-  /**
-   * Whether this host may allocate now. It must hold the Lease and must have listed the Services since it got it. Otherwise
-   * an address that the previous allocator assigned could look free.
-   */
+  /** Whether this host holds the Lease and has listed the Services since. Otherwise the last allocator's VIPs could look free. */
   isAllocator(): boolean {
     const heldSince = this.#lease.heldSince();
     return !this.#stopped && heldSince !== undefined && this.#services.isListedSince(heldSince);
   }
 
-  /** What the API server says of the ConfigMap with the configuration; undefined when the configuration names none. */
+  /** Returns the state of lbd's ConfigMap. Undefined unless `config_map` is configured. */
   configMap(): FoundConfigMap | undefined {
     return this.#configMap?.found();
   }
 
-  /**
-   * Only when the Nodes are known, so that no Service gets the address of a Node, and when the pools of the ConfigMap are known or
-   * this host may not read them.
-   */
+  /** Also requires the Nodes, so that no Service gets a node IP, and the ConfigMap's pools, unless access to either is denied. */
   mayAllocate(): boolean {
     return this.synced() && this.nodesAnswered() && this.#isConfigMapAnswered() && this.isAllocator();
   }
@@ -470,37 +436,37 @@ export class KubeCluster {
     return this.#syncedAt !== undefined && reflector.isRefusedSince(this.#syncedAt);
   }
 
-  /** The uid of the allocator's Lease, while this host may allocate. */
+  /** Returns the UID of the allocator's Lease, while this host may allocate. */
   allocatorUid(): string | undefined {
     return this.mayAllocate() ? this.#lease.uid : undefined;
   }
 
-  /** Whether objects are missing in the last list of Services that lbd keeps for now. */
+  /** Whether lbd still keeps Services that the last list lacked, pending confirmation of their deletion. */
   servicesDoubted(): boolean {
     return this.#services.status().doubt !== undefined;
   }
 
-  /** Another host, `name`, is no longer heard; undefined: no other host is. If it held the Lease, this host may take over. */
+  /** Reports that host `name`, or every other host if undefined, is unreachable by gossip. Its Lease may be free soon. */
   missed(name: string | undefined): void {
     this.#lease.missed(name);
   }
 
-  /** See `StatusWriter.write()`; also resolves with `stale` when this host is not the allocator. */
+  /** Writes a Service's status. Resolves with `stale` if this host is not the allocator. */
   writeStatus(service: Service, change: StatusChange): Promise<StatusOutcome> {
     return this.#statusWriter.write(service, change);
   }
 
-  /** Queues an Event; see `../events.ts`. */
+  /** Queues a Kubernetes Event, subject to deduplication and a rate limit. */
   event(note: AnyNote): void {
     this.#events.offer(note);
   }
 
-  /** The ranges of clusterIPs, as far as lbd knows. The same array while they do not change. */
+  /** Returns the known clusterIP ranges. The array keeps its identity while they are unchanged. */
   clusterIpRanges(): readonly Prefix[] {
     return this.#clusterIps.ranges;
   }
 
-  /** Whether the API server told the ranges or refused to. */
+  /** Whether the request for ServiceCIDRs has succeeded or finally failed. */
   clusterIpsAnswered(): boolean {
     return this.#serviceCidrs.isAnswered;
   }
@@ -511,7 +477,7 @@ export class KubeCluster {
     return { server, proxyUrl, address: this.#client.address };
   }
 
-  /** Whether the API server answered the last request. */
+  /** Whether the API server responded to the last request. */
   get reachable(): boolean {
     return this.#client.reachability.reachable;
   }
@@ -532,7 +498,7 @@ export class KubeCluster {
     this.#client.request({ ...request, timeoutMs: PING_TIMEOUT_MS }).then(done, done);
   }
 
-  /** Whether the last request failed, so that more than the first answer is missing. */
+  /** Whether the last request failed. Unlike `!reachable`, this is false before the first response. */
   get isAway(): boolean {
     const { reachable, error } = this.#client.reachability;
     return !reachable && error !== undefined;
@@ -540,7 +506,7 @@ export class KubeCluster {
 
   status(): KubeStatus {
     const { reachable, error } = this.#client.reachability;
-    // Egress works without the permission for Pods, and has its own warning.
+    // Omit forbidden Pods: egress works without that permission, and has its own warning.
     const reflectors = this.#reflectors()
       .map((reflector) => reflector.status())
       .filter(({ resource }) => resource !== 'pods' || this.#pods.pods() !== 'forbidden');
@@ -560,7 +526,7 @@ export class KubeCluster {
     };
   }
 
-  /** Finishes all status writes first, then gives the Lease back: no write of ours may follow the release. */
+  /** Finishes all status writes before releasing the Lease, so that none follows the release. */
   async #release(): Promise<void> {
     await this.#statusWriter.drained();
     await this.#lease.stop();
@@ -584,7 +550,7 @@ export class KubeCluster {
     if (!this.#stopped) this.#options.onChange(change);
   }
 
-  /** Everything that waits after a failure tries again. */
+  /** Retries everything that is backing off after a failure. */
   #endPauses(): void {
     if (this.#stopped) return;
     for (const reflector of this.#reflectors()) reflector.serverRecovered();

@@ -1,4 +1,4 @@
-/** `config-map.json` in the state directory: the text of the ConfigMap in use, the cluster that it is from, and what guards against a lock-out. */
+/** Reads and writes `config-map.json` in the state directory: the ConfigMap text in use, its cluster, and the rollback state. */
 
 import { join } from 'node:path';
 import { type Ip, parseIp } from '../../lib/ip.ts';
@@ -16,18 +16,18 @@ import { recordOf } from '../raw.ts';
 import { loadKubeconfig } from './credentials/kubeconfig.ts';
 import { authorityDigests } from './credentials/tls-material.ts';
 
-/** A ConfigMap holds 1 MiB. The file has up to two texts, and escapes make their JSON larger. */
+/** The file has up to two ConfigMap texts of 1 MiB each, and JSON escapes make them larger. */
 const LARGEST_BYTES = 8 * 1_024 * 1_024;
 const DELAY_MS = 100;
 const VERSION = 1;
 
-/** `name` is `namespace/name`. */
+/** The last applied text of the ConfigMap `name` (`namespace/name`). */
 export type SavedConfigMap = { readonly name: string; readonly text: string };
 
-/** All absent unless a text changes the VIP through which this host reaches the API server. */
+/** Rollback state for a ConfigMap change that affects the VIP through which this host reaches the API server. */
 export type SavedLockout = {
   readonly vip?: Ip | undefined;
-  /** What to return to while the text in use is on trial. Without a text: the files of the host alone. */
+  /** The text to roll back to while the new one is being tested. Without `text`, only the host's own files apply. */
   readonly fallback?: { readonly text?: string | undefined } | undefined;
   /** The revision that was rolled back. */
   readonly skipped?: string | undefined;
@@ -35,7 +35,7 @@ export type SavedLockout = {
 
 export type SavedState = SavedLockout & { readonly text?: string | undefined };
 
-/** `taken` and `cluster` are called right before each write. */
+/** `getState` and `cluster` are called right before each write. */
 export function configMapWriter(
   directory: string,
   taken: () => SavedState & { readonly name: string },
@@ -51,10 +51,7 @@ export function configMapWriter(
   });
 }
 
-/**
- * The text that lbd took last from the ConfigMap `name` of the cluster that the kubeconfig names. Undefined when there is none, or
- * the file cannot be used: lbd then reads the ConfigMap itself.
- */
+/** Returns the saved text of ConfigMap `name`. Undefined if the file is missing, unusable or from another cluster. */
 export function savedConfigMap(
   directory: string,
   name: string,
@@ -64,7 +61,7 @@ export function savedConfigMap(
   return text === undefined ? undefined : { name, text };
 }
 
-/** The same with all that the file has; empty when it cannot be used. */
+/** Returns the saved ConfigMap text with its rollback state. Empty if the file is unusable. */
 export function savedState(...[directory, name, kubeconfig]: Parameters<typeof savedConfigMap>): SavedState {
   try {
     const fields = recordOf(JSON.parse(readStateFile(pathIn(directory), LARGEST_BYTES)));
@@ -90,7 +87,7 @@ function pathIn(directory: string): string {
   return join(directory, 'config-map.json');
 }
 
-/** What a kubeconfig tells of its cluster; nothing where it cannot be used. */
+/** Reads the cluster's identity from a kubeconfig. Returns `NO_CLUSTER` if that is unusable. */
 function identityIn({ path, context }: Parameters<typeof savedConfigMap>[2]): ClusterIdentity {
   try {
     const { server, tls } = loadKubeconfig(path, context);

@@ -6,19 +6,19 @@ export type ConfigMapWatchOptions = Pick<
   ReflectorShellOptions<ConfigMap>,
   'client' | 'logger' | 'random' | 'now' | 'recovered'
 > & {
-  /** `namespace/name` */
+  /** The ConfigMap's `namespace/name`. */
   readonly name: string;
-  /** The result of `found()` may have changed. */
+  /** Called when the result of `found()` may have changed. */
   readonly onChange: () => void;
 };
 
-/** What the API server says of the ConfigMap. `unread`: nothing yet, or not to this host; `why` is its last refusal. */
+/** The state of lbd's ConfigMap. `unread`: it has not been listed yet, and `why` is the last error. */
 export type FoundConfigMap =
   | { readonly kind: 'there'; readonly configMap: ConfigMap }
   | { readonly kind: 'missing' }
   | { readonly kind: 'unread'; readonly why: string | undefined };
 
-/** Watches the one ConfigMap that has the configuration of all hosts. */
+/** Watches the ConfigMap with the cluster-wide configuration. */
 export class ConfigMapWatch {
   readonly reflector: ReflectorShell<ConfigMap>;
 
@@ -28,7 +28,7 @@ export class ConfigMapWatch {
       ...common,
       config: { resource: 'configmaps', doubts: 'most' },
       path: collection,
-      // With a role for this one object, the API server allows lists and watches of it only.
+      // A role that is limited to one object allows list and watch only with this selector.
       query: `fieldSelector=${encodeURIComponent(`metadata.name=${own}`)}`,
       convert: configMapItem,
       cached: [],
@@ -43,7 +43,7 @@ export class ConfigMapWatch {
   }
 }
 
-/** `own` is the name of the ConfigMap `namespace/name` in its collection. */
+/** Splits `namespace/name` into the API path of the collection and the URL-encoded object name. */
 export function configMapPath(name: string): { readonly collection: string; readonly own: string } {
   const [namespace = '', own = ''] = name.split('/').map(encodeURIComponent);
   return { collection: `/api/v1/namespaces/${namespace}/configmaps`, own };

@@ -1,4 +1,4 @@
-/** Finds and removes what lbd and lbctl created in a cluster. Needs an administrator's credentials. Functions reject with ApiError. */
+/** Finds and removes what lbd and lbctl created in a cluster. Needs an administrator's credentials. Failures are ApiErrors. */
 
 import { LEASE_NAME, type LeaseRecord, leaseRecord } from '../lease.ts';
 import { serviceItem } from '../objects.ts';
@@ -11,7 +11,7 @@ import { type ApiClient, ApiError } from './api-client.ts';
 import { REPORTING_CONTROLLER } from './event-writer.ts';
 
 const PAGE_SIZE = 250;
-/** How often to read a Service again that another controller changes meanwhile. */
+/** How often to retry a status patch that conflicts with another controller's write. */
 const MAX_CONFLICTS = 5;
 
 export type ObjectName = {
@@ -21,10 +21,10 @@ export type ObjectName = {
 };
 
 export type CreatedObjects = {
-  /** The ServiceAccount comes first, which revokes its tokens. The bindings come last, because a second run finds the rest by them. */
+  /** In deletion order: the ServiceAccount first, to revoke its tokens, and bindings last, because a rerun finds the rest by them. */
   readonly objects: readonly ObjectName[];
   readonly leases: readonly { readonly namespace: string; readonly record: LeaseRecord }[];
-  /** Those whose status lbd wrote to. */
+  /** The Services whose status lbd wrote. */
   readonly services: readonly Service[];
   readonly events: readonly ObjectName[];
 };
@@ -49,10 +49,10 @@ export async function findCreated(client: ApiClient): Promise<CreatedObjects> {
   return { objects, leases, services, events };
 }
 
-/** Whether lbd wrote the VIPs in the status. Those that it took over from another load balancer are that one's again. */
+/** Whether lbd wrote the VIPs in the status. VIPs that it adopted from another load balancer do not count. */
 export function hasOwnVips({ ingress, isIngressOwn, ingressManager, conditions }: Service): boolean {
   if (ingress.length === 0 || ingressManager !== undefined) return false;
-  // A restore from a backup drops managedFields.
+  // Also check the condition, because a restore from a backup drops managedFields.
   return isIngressOwn === true || conditions?.[ALLOCATED]?.status === 'True';
 }
 
@@ -61,7 +61,7 @@ export async function deleteObject(client: ApiClient, { kind, ...object }: Objec
   await orAbsent(client.request({ verb: 'delete', method: 'DELETE', ...locate(kind, object) }));
 }
 
-/** Removes lbd's conditions from the status, and its VIPs unless they are to be kept. */
+/** Removes lbd's conditions from a Service's status, and its VIPs unless `keepsVips` is set. */
 export async function clearStatus(client: ApiClient, listed: Service, keepsVips: boolean): Promise<void> {
   const { resource, path } = locate('Service', listed);
   const conditions = { [ALLOCATED]: null, [ANNOUNCED]: null, [EGRESS]: null };
@@ -89,9 +89,9 @@ export async function clearStatus(client: ApiClient, listed: Service, keepsVips:
   }
 }
 
-/** The objects that `lbctl kubeconfig` and the allocator may have created. */
+/** Returns the objects that `lbctl kubeconfig` and the allocator may have created. */
 async function candidates(client: ApiClient): Promise<readonly ObjectName[]> {
-  // A tenant may have a Role or a Lease of the same name, so only a binding to lbd's ServiceAccount shows that a namespace has lbd's.
+  // A tenant may have a Role or Lease of the same name, so search only namespaces with a binding to lbd's ServiceAccount.
   const bound = await list(client, 'RoleBinding', ACCOUNT_NAME, (raw) =>
     wholeListOf(raw['subjects']).some(isOwnAccount) ? nameOf('RoleBinding', raw).namespace : undefined,
   );
@@ -114,7 +114,7 @@ function isOwnAccount(subject: unknown): boolean {
   return kind === 'ServiceAccount' && name === ACCOUNT_NAME && namespace === DEFAULT_ACCESS.namespace;
 }
 
-/** Lists a kind in all namespaces, optionally only the objects with one name. Keeps what `pick` returns. */
+/** Lists a kind in all namespaces, optionally filtered by name, and collects the results of `pick`. */
 async function list<T>(
   client: ApiClient,
   kind: Kind,

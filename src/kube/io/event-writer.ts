@@ -1,4 +1,4 @@
-/** Writes Events on Services and Nodes (events.k8s.io/v1), in the background. Nothing waits for it. */
+/** Writes Kubernetes Events (events.k8s.io/v1) in the background. No caller waits for the result. */
 
 import type { Logger } from '../../lib/log/logger.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
@@ -19,10 +19,7 @@ import { microTime } from './lease-driver.ts';
 
 export const REPORTING_CONTROLLER = 'lbd.io/lbd';
 const MOST_AT_ONCE = 4;
-/**
- * Events are sent this long after they were offered. Most arise while a client waits for an address, and the API server and
- * this host should handle that first.
- */
+/** Most Events arise while a client waits for a VIP. The delay lets this host and the API server handle that first. */
 const HESITATION_MS = 100;
 /** events.k8s.io/v1 limits reportingInstance to 128 bytes. */
 const LONGEST_INSTANCE = 128;
@@ -50,17 +47,17 @@ export class EventWriter {
     this.#queue = emptyEventQueue(options.now());
   }
 
-  /** Set while the API server forbids lbd to write Events. Other failures concern only one Event and are not shown here. */
+  /** The error while the API server forbids writing Events. Other failures affect a single Event and are not reported here. */
   get problem(): string | undefined {
     return this.#refusal;
   }
 
-  /** How many Events were dropped because too many waited. */
+  /** How many Events were dropped because the queue was full. */
   get dropped(): number {
     return this.#queue.dropped;
   }
 
-  /** Queues an Event, or drops or counts it (`../events.ts`). Returns at once. */
+  /** Queues an Event, subject to deduplication and the rate limit (`../events.ts`). Returns at once. */
   offer(note: AnyNote): void {
     if (this.#stopped) return;
     offerEvent(this.#queue, note, this.#options.now());
@@ -70,7 +67,7 @@ export class EventWriter {
     }, HESITATION_MS);
   }
 
-  /** Sends what still waits, without waiting for the answers. */
+  /** Sends queued Events as far as the limits allow, without waiting for responses. */
   stop(): void {
     this.#pump();
     this.#stopped = true;
@@ -96,7 +93,7 @@ export class EventWriter {
       this.#timer = setTimeout(() => this.#pump(), Math.ceil(Math.max(1, deadline - now)));
   }
 
-  /** Tries once. An Event that cannot be written is lost. The first failure is logged; further ones only after a success. */
+  /** Sends an Event once, without retrying. A repeated error is logged only once. */
   async #send(write: EventWrite): Promise<void> {
     try {
       if (write.kind === 'create') {
@@ -108,7 +105,7 @@ export class EventWriter {
       this.#refusal = undefined;
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
-      // A namespace that is being deleted takes no new Events. That is normal.
+      // A terminating namespace rejects new Events, which is normal.
       if (error.failure.message.includes('because it is being terminated')) return;
       if (error.failure.status === 403) this.#refusal = error.message;
       if (error.message !== this.#error)
@@ -117,10 +114,7 @@ export class EventWriter {
     }
   }
 
-  /**
-   * A unique name as in client-go: the object's name and the time in hexadecimal. The serial number separates Events of the
-   * same ms.
-   */
+  /** Builds a unique name as in client-go, from the object's name and the time in hex. A serial number separates Events in one ms. */
   #eventName(subject: string): string {
     this.#serial = (this.#serial + 1) % 0x1_0000;
     const time = Date.now().toString(16);

@@ -6,7 +6,7 @@ import { configMapPath } from './config-map-watch.ts';
 import { readRenewedToken } from './credentials/token-renewal.ts';
 import { getOnce } from './get-once.ts';
 
-/** Reads the ConfigMap of the configuration once, without a watch. Fails with the reason; never rejects. */
+/** Reads lbd's ConfigMap once, without a watch. Returns the reason on failure, and never rejects. */
 export async function fetchConfigMap(
   { configMap: name = '', kubeconfig: path, context }: KubernetesConfig,
   stateDirectory: string,

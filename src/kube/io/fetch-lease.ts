@@ -6,7 +6,7 @@ import { getOnce, type Reader } from './get-once.ts';
 
 const TIMEOUT_MS = 5_000;
 
-/** Reads the allocator's Lease once; undefined when it does not exist. Fails with the reason; never rejects. */
+/** Reads the allocator's Lease once. The value is undefined if it does not exist. Never rejects. */
 export function fetchLease(
   reader: Reader,
   namespace: string,
@@ -15,7 +15,7 @@ export function fetchLease(
   return getOnce(reader, target, leaseRecord);
 }
 
-/** Waits until a host renews or acquires the Lease, which shows that lbd runs there. Returns its name; undefined after `watchMs`. */
+/** Waits until a host renews or acquires the Lease, which shows that lbd runs there. Returns its name, or undefined after `watchMs`. */
 export async function awaitRenewal(
   reader: Reader,
   namespace: string,

@@ -6,12 +6,12 @@ import { type Instant, instant } from '../../lib/time.ts';
 import { ApiClient, ApiError } from './api-client.ts';
 import { Credentials } from './credentials/credentials.ts';
 
-/** The kubeconfig to read with: lbd's own, or an administrator's. */
+/** The kubeconfig for a single request: lbd's own, or an administrator's. */
 export type Reader = Omit<ConstructorParameters<typeof Credentials>[0], 'logger' | 'now'>;
 
 export type Target = { readonly resource: string; readonly path: string; readonly timeoutMs: number };
 
-/** Reads one object without a watch; undefined when it does not exist. Fails with the reason; never rejects. */
+/** Reads one object without a watch. The value is undefined if it does not exist. Never rejects. */
 export async function getOnce<T>(
   reader: Reader,
   target: Target,

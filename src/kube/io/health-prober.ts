@@ -5,7 +5,7 @@ import type { CheckAnswer } from '../health-checks.ts';
 
 const STATUS_ONLY = { timeoutMs: 1_000, maxBytes: 0, shouldReadBody: () => false };
 
-/** Requests a healthCheckNodePort of a node, as load balancers do. Resolves with the answer, or with the reason for none. */
+/** Probes a node's healthCheckNodePort, as a cloud load balancer does. The result has a `reason` unless the status is 200. */
 export function askHealth(ip: Ip, port: number): Promise<CheckAnswer> {
   const endpoint = formatEndpoint(ip, port);
   return boundedRequest(`http://${endpoint}/healthz`, STATUS_ONLY).then(

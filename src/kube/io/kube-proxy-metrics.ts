@@ -4,27 +4,24 @@ import { ProxyLines } from '../proxy-lines.ts';
 
 type ProxyEndpoint = { readonly ip: Ip; readonly port: number };
 
-/** The defaults of kube-proxy's `metricsBindAddress`: the second one when its `bindAddress` is of IPv6. */
+/** The defaults of kube-proxy's `metricsBindAddress`. The second applies if its `bindAddress` is IPv6. */
 export const KUBE_PROXY_METRICS: readonly ProxyEndpoint[] = [
   { ip: '127.0.0.1' as Ip, port: 10_249 },
   { ip: '::1' as Ip, port: 10_249 },
 ];
 
 /**
- * k3s runs all components in one process with one registry, so this port also serves the API server's metrics: 10 MiB and more, which
- * take seconds to collect on a small machine. lbd keeps only a few lines of a response, and asks for `/proxyMode` where that is enough.
+ * On k3s, this port also serves the API server's metrics: 10 MiB or more, which take seconds on a small machine. So lbd keeps only a
+ * few lines, and requests `/proxyMode` where that is enough.
  */
 const METRICS = { path: '/metrics', timeoutMs: 10_000, maxBytes: 1 << 30 };
 const MODE = { path: '/proxyMode', timeoutMs: 1_000, maxBytes: 100 };
-/** A large response also costs the server CPU time. For each whole MiB, lbd waits this long before the next request. */
+/** A large response costs the server CPU time, so lbd delays the next scrape by this much per MiB. */
 export const PAUSE_PER_MIB_MS = 200;
-/** How long `changedAtMs()` waits for a response. Its caller has rules to write. */
+/** How long `changedAtMs()` waits for a response, because its caller has nftables rules to write. */
 const CHANGE_WAIT_MS = 1_000;
 
-/**
- * The times of day at which kube-proxy last wrote all rules and last began to, 0 before the first time. Newer versions have both for each
- * family, and none before its first time. They write the rules of one family after those of the other.
- */
+/** When kube-proxy last synced its rules (0: never). Newer versions report each IP family separately, after its first sync. */
 const SYNCED = /^kubeproxy_sync_proxy_rules_last_timestamp_seconds(\{[^}\n]*\})? (\S+)$/gm;
 const QUEUED = /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(\{[^}\n]*\})? /gm;
 
@@ -32,10 +29,10 @@ const QUEUED_AT = /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(?:\
 
 const ANY = /^kubeproxy_/m;
 
-/** What kube-proxy says of its rules. `unknown`: it runs, but its metrics were not read. `absent`: none answers there. */
+/** Whether kube-proxy has programmed its rules. `unknown`: it runs, but its metrics were not read. `absent`: it does not respond. */
 export type ProxyRules = 'written' | 'unwritten' | 'unknown' | 'absent';
 
-/** Asks this host's kube-proxy for its mode, such as `nftables`; undefined when none answers. Never rejects. */
+/** Returns the mode of this host's kube-proxy, such as `nftables`. Undefined if it does not respond. Never rejects. */
 export async function askProxyMode(endpoints: readonly ProxyEndpoint[]): Promise<string | undefined> {
   const answers = await Promise.all(
     endpoints.map(async (endpoint) => {
@@ -49,11 +46,11 @@ export async function askProxyMode(endpoints: readonly ProxyEndpoint[]): Promise
   return answers.find((text) => /^\w+$/.test(text));
 }
 
-/** Reads the metrics of this host's kube-proxy, which answers at one of the endpoints. No method rejects. */
+/** Scrapes the metrics of this host's kube-proxy, which listens on one of the endpoints. No method rejects. */
 export class KubeProxyMetrics {
   readonly #endpoints: readonly ProxyEndpoint[];
   readonly #nowMs: () => number;
-  /** kube-proxy's lines of the last response. */
+  /** The kube-proxy lines from the last scrape. */
   #lines = '';
   #reading: Promise<string> | undefined;
   #pausedUntilMs = 0;
@@ -63,7 +60,7 @@ export class KubeProxyMetrics {
     this.#nowMs = nowMs;
   }
 
-  /** `onlyPresence`: `unknown` is a good enough answer. */
+  /** With `onlyPresence`, returns `unknown` for a running kube-proxy without scraping its metrics. */
   async rules(onlyPresence = false): Promise<ProxyRules> {
     const hasMode = (await askProxyMode(this.#endpoints)) !== undefined;
     if (hasMode && onlyPresence) return 'unknown';
@@ -71,7 +68,7 @@ export class KubeProxyMetrics {
     return hasMode && rules === 'absent' ? 'unknown' : rules;
   }
 
-  /** The time of day at which kube-proxy last learned of a change; undefined when none answers. A slow response serves the next call. */
+  /** Returns the wall-clock time when kube-proxy last queued a sync, if it responds. A slow response is kept for the next call. */
   async changedAtMs(): Promise<number | undefined> {
     const { promise: isLate, resolve } = Promise.withResolvers<void>();
     const timer = setTimeout(resolve, CHANGE_WAIT_MS);
@@ -95,7 +92,7 @@ export class KubeProxyMetrics {
   }
 }
 
-/** An incomplete response has no lines: those of one IP family may be missing. */
+/** Discards an incomplete response, because it may lack the lines of one IP family. */
 async function scrape(endpoint: ProxyEndpoint): Promise<{ readonly lines: string; readonly bytes: number }> {
   const filter = new ProxyLines();
   let bytes = 0;
@@ -106,7 +103,7 @@ async function scrape(endpoint: ProxyEndpoint): Promise<{ readonly lines: string
   return { lines: isComplete ? filter.end() : '', bytes };
 }
 
-/** Resolves with whether the whole body of a successful response has arrived within the limits. */
+/** Resolves with true if a 200 response arrived completely within the limits. */
 function get(
   { ip, port }: ProxyEndpoint,
   { path, ...limits }: typeof METRICS,

@@ -1,4 +1,4 @@
-/** Runs the Lease machine (`../lease.ts`) against the API server. */
+/** Runs the leader election state machine (`../lease.ts`) against the API server. */
 
 import type { Logger } from '../../lib/log/logger.ts';
 import type { Random } from '../../lib/prng.ts';
@@ -19,7 +19,7 @@ import {
 import { recordOf, shortTextOf } from '../raw.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
 
-/** A holder renews 6 s before its deadline. With this timeout there is time for a second attempt, which reads the Lease first. */
+/** The holder renews 6 s before its deadline. This timeout leaves time for a second attempt, which reads the Lease first. */
 const REQUEST_TIMEOUT_MS = 2_500;
 const RELEASE_TIMEOUT_MS = 1_500;
 const LONGEST_TIMER_MS = 60_000;
@@ -31,13 +31,13 @@ export type LeaseShellOptions = {
   readonly logger: Logger;
   readonly random: Random;
   readonly now: () => Instant;
-  /** Whether this host leaves a free Lease to others first. */
+  /** Whether this host lets other hosts acquire a free Lease first. */
   readonly standsBack: () => boolean;
-  /** Whether more hosts share another configuration than this host's. They should have the Lease. */
+  /** Whether more hosts share a different configuration than share this host's, so that one of them should have the Lease. */
   readonly isOutvoted: () => boolean;
-  /** Resolves when no status write of this host is under way: none may follow the release of the Lease. */
+  /** Resolves when this host has no status write in flight. No write may follow the release of the Lease. */
   readonly drained: () => Promise<void>;
-  /** Called when this host got or lost the Lease. */
+  /** Called when this host acquires or loses the Lease. */
   readonly notify: () => void;
 };
 
@@ -46,7 +46,7 @@ export class LeaseShell {
   #state: LeaseState;
   #uid: string | undefined;
   #timer: NodeJS.Timeout | undefined;
-  /** The current request. It rejects only because of a bug. */
+  /** The current request. It rejects only on a bug. */
   #inFlight: Promise<void> = Promise.resolve();
 
   constructor(options: LeaseShellOptions) {
@@ -54,12 +54,12 @@ export class LeaseShell {
     this.#state = initialLease(options.identity);
   }
 
-  /** Since when this host holds the Lease; undefined when it does not. */
+  /** Returns since when this host has held the Lease, or undefined if it does not. */
   heldSince(): Instant | undefined {
     return holdsLease(this.#state, this.#options.now()) ? this.#state.heldSince : undefined;
   }
 
-  /** The uid of the Lease object, which no other cluster has. */
+  /** The UID of the Lease object, which is unique to this cluster. */
   get uid(): string | undefined {
     return this.#uid;
   }
@@ -72,20 +72,17 @@ export class LeaseShell {
     this.#dispatch({ kind: 'started' });
   }
 
-  /** Another host, `name`, is no longer heard; undefined: no other host is. The Lease may be free. */
+  /** Reports that host `name`, or every other host if undefined, is unreachable by gossip. The Lease may be free soon. */
   missed(name: string | undefined): void {
     this.#dispatch({ kind: 'missed', name });
   }
 
-  /** The API server answers again. */
+  /** Ends any backoff, because the API server responds again. */
   serverRecovered(): void {
     this.#dispatch({ kind: 'server-recovered' });
   }
 
-  /**
-   * Gives the Lease back if this host holds it. It first waits for a renewal under way, because the release needs the
-   * resourceVersion from it. Takes at most 2 × RELEASE_TIMEOUT_MS. Never rejects.
-   */
+  /** Releases the Lease, after waiting for the resourceVersion of a pending renewal. Takes at most 2 × RELEASE_TIMEOUT_MS. */
   async stop(): Promise<void> {
     clearTimeout(this.#timer);
     const late = new Promise<void>((resolve) => setTimeout(resolve, RELEASE_TIMEOUT_MS).unref());
@@ -208,7 +205,7 @@ export class LeaseShell {
   }
 }
 
-/** The current time as metav1.MicroTime. Only people read it; lbd never compares it with a clock. */
+/** Returns the current time as a metav1.MicroTime. lbd never compares these values with a clock. */
 export function microTime(): string {
   return new Date().toISOString().replace('Z', '000Z');
 }

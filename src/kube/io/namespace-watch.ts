@@ -7,11 +7,11 @@ export type NamespaceWatchOptions = Pick<
   ReflectorShellOptions<Namespace>,
   'client' | 'logger' | 'random' | 'now' | 'recovered'
 > & {
-  /** The result of `labels()` changed. */
+  /** Called when the result of `labels()` changes. */
   readonly onChange: () => void;
 };
 
-/** Watches the labels of namespaces, only while they are needed: lbd may lack the permission. */
+/** Watches namespace labels only while a pool needs them, because lbd may lack the permission. */
 export class NamespaceWatch {
   readonly #options: NamespaceWatchOptions;
   #reflector: ReflectorShell<Namespace> | undefined;
@@ -21,12 +21,12 @@ export class NamespaceWatch {
     this.#options = options;
   }
 
-  /** None while the labels are not needed. */
+  /** Empty while the labels are not needed. */
   get reflectors(): readonly ReflectorShell<Namespace>[] {
     return this.#reflector === undefined ? [] : [this.#reflector];
   }
 
-  /** Undefined until all namespaces were listed. The same objects as long as the labels are the same. */
+  /** Undefined until all namespaces are listed. The objects keep their identity while the labels are unchanged. */
   labels(): NamespaceLabels | undefined {
     return this.#labels;
   }

@@ -10,30 +10,27 @@ import { labelsOf } from '../objects.ts';
 import { recordOf, wholeListOf } from '../raw.ts';
 import type { Node, RememberedNode } from '../types.ts';
 
-/** Enough for 1,000 nodes with 100 labels each. Overflow: the file has no labels, so a start needs the API server for them. */
+/** Enough for 1,000 nodes with 100 labels each. Beyond that, no labels are saved, and a restart needs the API server for them. */
 export const LARGEST_LABEL_FILE_BYTES = 8 * 1_024 * 1_024;
 
 export type NodeLabelsOptions = {
   readonly directory: string;
-  /** The cluster that the kubeconfig names, at the time of the call. */
+  /** Returns the identity of the cluster in the current kubeconfig. */
   readonly cluster: () => ClusterIdentity;
   readonly logger: Logger;
-  /** Time has passed: call `update()` again. */
+  /** Called when a timer expires and `update()` must run again. */
   readonly onDue?: () => void;
 };
 
 type Saved = SavedNodes & { readonly cluster: ClusterIdentity };
 
-/**
- * Runs `NodeMemory` with a clock and a file. `node-labels.json` keeps the labels, so that selectors work after a boot without the API
- * server (safety rule 7), and after a Node was deleted.
- */
+/** Persists `NodeMemory` in `node-labels.json`, so that selectors work without the API server (safety rule 7) or the Node. */
 export class NodeLabels {
   readonly #cluster: () => ClusterIdentity;
   readonly #record: StateRecord<Saved>;
   readonly #timer: DeadlineTimer;
   #memory = new NodeMemory(NO_NODES);
-  /** The cluster that the file names. */
+  /** The cluster from which the file was saved. */
   #savedCluster: ClusterIdentity | undefined;
 
   constructor({ directory, cluster, logger, onDue }: NodeLabelsOptions) {
@@ -64,7 +61,7 @@ export class NodeLabels {
   update(nodes: ReadonlyMap<string, Node>, isCurrent = true): void {
     const [cluster, savedCluster] = [this.#cluster(), this.#savedCluster];
     const { labels, ...before } = this.#memory.saved();
-    // The Nodes of another cluster were not deleted.
+    // Start afresh in a different cluster, or the old cluster's Nodes would count as deleted.
     if (savedCluster !== undefined && !isSameCluster(savedCluster, cluster))
       this.#memory = new NodeMemory(NO_NODES);
     this.#memory.update(nodes, isCurrent, bootTimeMs());
@@ -92,7 +89,7 @@ export class NodeLabels {
     const cluster = identityFields(this.#cluster());
     const { labels, ...lists } = this.#memory.saved();
     const filled = Object.fromEntries(Object.entries(lists).filter(([, names]) => names.length > 0));
-    // Kubernetes allows only ASCII in labels and in names of Nodes.
+    // The string length equals the size in bytes, because labels and Node names are ASCII.
     const text = recordText({ ...cluster, nodes: Object.fromEntries(labels ?? []), ...filled });
     return text.length <= LARGEST_LABEL_FILE_BYTES ? text : recordText(cluster);
   }

@@ -2,7 +2,7 @@ import { type Pod, podItem, podOwners } from '../pods.ts';
 import type { NodePods } from '../types.ts';
 import { ReflectorShell, type ReflectorShellOptions } from './reflector-driver.ts';
 
-/** Pods have 5 to 20 KB, and one turn of the event loop parses a page. */
+/** A Pod has 5 to 20 KB, and a page is parsed in one event loop turn. */
 const PODS_PER_PAGE = 20;
 
 export type PodWatchOptions = Pick<
@@ -10,11 +10,11 @@ export type PodWatchOptions = Pick<
   'client' | 'logger' | 'random' | 'now' | 'recovered'
 > & {
   readonly node: string;
-  /** The result of `pods()` changed. */
+  /** Called when the result of `pods()` changes. */
   readonly onChange: () => void;
 };
 
-/** Watches the Pods of one node, only while they are needed: lbd has the permission only for egress. */
+/** Watches one node's Pods only while egress IPs need them, because lbd otherwise lacks the permission. */
 export class PodWatch {
   readonly #options: PodWatchOptions;
   #reflector: ReflectorShell<Pod> | undefined;
@@ -24,12 +24,12 @@ export class PodWatch {
     this.#options = options;
   }
 
-  /** None while the Pods are not needed. */
+  /** Empty while the Pods are not needed. */
   get reflectors(): readonly ReflectorShell<Pod>[] {
     return this.#reflector === undefined ? [] : [this.#reflector];
   }
 
-  /** Once they were listed, no failure makes them unknown or forbidden again. */
+  /** Once the Pods have been listed, no later failure returns them to `unknown` or `forbidden`. */
   pods(): NodePods {
     return this.#pods;
   }
@@ -49,8 +49,7 @@ export class PodWatch {
       convert: podItem,
       cached: [],
       notify: () => {
-        // Before its first list, a reflector notifies only of refusals.
-        // A 401 says nothing about the permission.
+        // Before its first list, a reflector notifies only on 401 and 403. Only a 403 means a missing permission.
         if (!reflector.synced && (this.#pods === 'forbidden' || !reflector.isForbidden)) return;
         this.#pods = reflector.synced ? podOwners(reflector.objects.values()) : 'forbidden';
         onChange();

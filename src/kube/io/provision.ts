@@ -1,7 +1,4 @@
-/**
- * Sets up lbd's access to a cluster with an administrator's kubeconfig: creates ServiceAccount, roles and bindings, and a
- * kubeconfig with a token. It uses server-side apply, so a second run changes only the token.
- */
+/** Creates lbd's ServiceAccount, roles, bindings and kubeconfig. Uses server-side apply, so a second run changes only the token. */
 
 import { readFileSync } from 'node:fs';
 import { performance } from 'node:perf_hooks';
@@ -25,27 +22,27 @@ import { readRenewedToken } from './credentials/token-renewal.ts';
 
 export type ProvisionOptions = {
   readonly adminKubeconfig: string;
-  /** undefined means the file's current one. */
+  /** Default: the file's current context. */
   readonly adminContext: string | undefined;
-  /** The API server's address for lbd, `https://host:port`; undefined means the one in the administrator's kubeconfig. */
+  /** The API server URL that lbd will use. Default: the URL in the administrator's kubeconfig. */
   readonly server: string | undefined;
-  /** File with that server's CA in PEM; undefined means the CA in the administrator's kubeconfig. */
+  /** A PEM file with the server's CA. Default: the CA in the administrator's kubeconfig. */
   readonly caFile: string | undefined;
   readonly access: AccessOptions;
-  /** Requested lifetime of the token; the API server may grant less. */
+  /** The requested lifetime of the token. The API server may grant less. */
   readonly lifetimeMs: number;
   /** Called for each object after it was applied. */
   readonly onApplied: (manifest: Manifest) => void;
 };
 
 export type Provisioned = {
-  /** YAML. */
+  /** The new kubeconfig, as YAML. */
   readonly kubeconfig: string;
   readonly server: string;
   readonly token: AccountToken;
 };
 
-/** Throws an LbdError that names the step that failed: `kube.kubeconfig-…`, `kube.request-failed`, `kube.provision`. */
+/** Throws an LbdError whose code names the failed step: `kube.kubeconfig-…`, `kube.request-failed` or `kube.provision`. */
 export async function provision(options: ProvisionOptions): Promise<Provisioned> {
   const { adminKubeconfig: path, adminContext: context } = options;
   const admin = { path, context, mayBeExposed: true };
@@ -75,10 +72,7 @@ export type OwnAccess = {
   readonly stateDirectory: string;
 };
 
-/**
- * A kubeconfig for lbd on another host, like that of this host: with its token, lbd's account asks for another one. Throws LbdError
- * when that is not possible.
- */
+/** Creates a kubeconfig for another host, with a new token that this host's token requests. Throws an LbdError on failure. */
 export async function kubeconfigForAnother(own: OwnAccess): Promise<string> {
   const { kubeconfig: path, context, stateDirectory } = own;
   const renewedToken = readRenewedToken(stateDirectory);
@@ -110,10 +104,10 @@ function now() {
   return instant(performance.now());
 }
 
-/** `caData` undefined: verify the server with the CAs of the system. */
+/** Without `caData`, the server is verified with the system's CAs. */
 type Cluster = { readonly server: string; readonly caData: string | undefined };
 
-/** Reads the server from the kubeconfig and checks that it is usable before any request is sent. */
+/** Reads the server and CA from the kubeconfig, and validates them before any request is sent. */
 function clusterOf(
   options: Pick<ProvisionOptions, 'adminKubeconfig' | 'adminContext'> &
     Partial<Pick<ProvisionOptions, 'server' | 'caFile'>>,
@@ -171,10 +165,10 @@ function requestToken(
   });
 }
 
-/** How a kubeconfig begins that lbctl may replace. */
+/** The header that marks a kubeconfig as safe for lbctl to replace. */
 export const MADE_BY_LBCTL = '# Made by "lbctl kubeconfig"';
 
-/** Values are written as JSON, which is valid YAML, so none can change the structure of the file. */
+/** Values are written as JSON, which is valid YAML, so that none can change the file's structure. */
 function kubeconfigText(
   { server, caData }: Cluster,
   token: string,

@@ -1,4 +1,4 @@
-/** Runs one reflector machine (`../watch/reflector.ts`): turns its effects into requests and timers, and answers into events. */
+/** Runs one reflector (`../watch/reflector.ts`): turns its effects into requests and timers, and responses into events. */
 
 import type { Logger } from '../../lib/log/logger.ts';
 import type { Random } from '../../lib/prng.ts';
@@ -20,37 +20,31 @@ import { type ApiClient, ApiError } from './api-client.ts';
 
 const LIST_TIMEOUT_MS = 30_000;
 const WATCH_OPEN_TIMEOUT_MS = 10_000;
-/** How long the second watch of `verify()` stays open. The server sends missed changes at once. */
+/** How long the second watch of `verify()` stays open. The server sends missed changes immediately. */
 const VERIFY_SECONDS = 1;
 const LONGEST_TIMER_MS = 60_000;
-/**
- * A page of 100 Services of 2 KB is 0.2 MB. lbd asks again for fewer objects when a page is larger than this, because it does
- * nothing else while it reads one. A single object may be larger.
- */
+/** Parsing blocks the event loop, so a larger page is requested again with fewer objects. 100 typical Services are 0.2 MB. */
 const LARGEST_PAGE_BYTES = 512 * 1_024;
-/** More than a server ever sends with our page limit. */
+/** A safety limit, far above any page size that lbd requests. */
 const MOST_ITEMS_OF_A_PAGE = 100_000;
 const LONGEST_CONTINUE_TOKEN = 16_384;
 
 export type ReflectorShellOptions<Value> = {
   readonly client: ApiClient;
   readonly config: ReflectorConfig<Value>;
-  /** `/api/v1/services`, and a selector for the query or ''. */
+  /** The collection's API path, such as `/api/v1/services`. `query` is a selector or empty. */
   readonly path: string;
   readonly query: string;
   readonly convert: (raw: unknown) => Item<Value> | undefined;
   readonly cached: readonly Item<Value>[];
-  /** Whether the objects converted so far show that the cached ones are of another cluster. Default: no. */
+  /** Whether the objects listed so far show that the cached ones belong to another cluster. Default: no. */
   readonly isOtherCluster?: () => boolean;
   readonly logger: Logger;
   readonly random: Random;
   readonly now: () => Instant;
-  /** The server answers again after it failed. */
+  /** Called when the server responds again after a failure. */
   readonly recovered: () => void;
-  /**
-   * Called when the known objects changed. `change`: only this object changed; without it, anything may have. It may be
-   * called several times in one turn of the event loop.
-   */
+  /** Called on changes, possibly several times per event loop turn. With `change`, only that object changed. */
   readonly notify: (change?: Change<Value>) => void;
 };
 
@@ -69,7 +63,7 @@ export class ReflectorShell<Value> {
     this.#state = initialReflector(options.config, options.cached);
   }
 
-  /** The map is live: it is always the same one, changed in place. */
+  /** The stored objects, as a live map that is updated in place. */
   get objects(): ReadonlyMap<string, Value> {
     return this.#state.store.objects;
   }
@@ -78,32 +72,32 @@ export class ReflectorShell<Value> {
     return this.#state.synced;
   }
 
-  /** The last failure was for lack of a permission. */
+  /** Whether the last failure was a 403. */
   get isForbidden(): boolean {
     return this.#state.isForbidden === true;
   }
 
-  /** Whether the known objects are no older than `instant`: a complete list was started after it. */
+  /** Whether a complete list was started at or after `instant`, so that the stored objects are at least that recent. */
   isListedSince(instant: Instant): boolean {
     return this.#state.listedSince !== undefined && this.#state.listedSince >= instant;
   }
 
-  /** Whether the server refused the last list, and that was started after `instant`. */
+  /** Whether the last list was started at or after `instant` and was denied (401, 403). */
   isRefusedSince(instant: Instant): boolean {
     return this.#state.refusedSince !== undefined && this.#state.refusedSince >= instant;
   }
 
-  /** Since when the watch has reported every change without a break; undefined while it does not. */
+  /** Returns since when the watch has worked without interruption, or undefined while it is broken. */
   steadySince(): Instant | undefined {
     return this.#steadiness.since(this.#options.now());
   }
 
-  /** Lists all objects again, for a caller that needs the present state: a watch may be a little behind. */
+  /** Lists all objects again, for a caller that cannot tolerate the watch's lag. */
   relist(): void {
     this.#dispatch({ kind: 'list-wanted' });
   }
 
-  /** Ends a backoff pause, because another request succeeded. */
+  /** Ends any backoff, because another request succeeded. */
   serverRecovered(): void {
     this.#dispatch({ kind: 'server-recovered' });
   }
@@ -121,12 +115,12 @@ export class ReflectorShell<Value> {
     clearTimeout(this.#timer);
   }
 
-  /** Stores the object that the server returned for a write of our own, without waiting for the watch to bring it. */
+  /** Stores the response to lbd's own write, without waiting for the watch to deliver it. */
   written(item: Item<Value>): void {
     this.#dispatch({ kind: 'object-written', item });
   }
 
-  /** Closes the open watch, because its connection seems dead. A new watch continues from the last version seen. */
+  /** Closes the watch because its connection seems dead. A new watch resumes from the last version seen. */
   interrupt(reason: string): void {
     if (this.#state.phase.kind !== 'watching') return;
     this.#dispatch({
@@ -136,10 +130,7 @@ export class ReflectorShell<Value> {
     });
   }
 
-  /**
-   * Opens a second, short watch from the last version seen, to check whether the open one misses changes: a dead connection
-   * looks like a quiet one. Returns false when the server did not answer in time.
-   */
+  /** Detects a silently dead watch by opening a second, short one from the same version. Returns false if the server timed out. */
   async verify(timeoutMs: number): Promise<boolean> {
     const { attempt, resourceVersion, phase } = this.#state;
     if (phase.kind !== 'watching' || resourceVersion === undefined || this.#verifying) return true;
@@ -221,7 +212,7 @@ export class ReflectorShell<Value> {
     const request = this.#get('list', `limit=${effect.limit}${token}`, LIST_TIMEOUT_MS);
     const largestBytes = effect.limit > 1 ? LARGEST_PAGE_BYTES : undefined;
     const page = recordOf(await this.#options.client.request({ ...request, largestBytes, signal }));
-    // To parse the text took long enough.
+    // Yield to the event loop, because parsing the page took long.
     await ownTurn();
     const metadata = recordOf(page['metadata']);
     const resourceVersion = resourceVersionOf(metadata);
@@ -260,7 +251,7 @@ export class ReflectorShell<Value> {
     this.#dispatch({ kind: 'watch-closed', attempt });
   }
 
-  /** A failure is ignored here: the watch that runs beside it reports the same problem. */
+  /** Ignores failures, because the concurrent watch reports the same problem. */
   async #checkVersion(effect: Extract<ReflectorEffect, { kind: 'check-version' }>): Promise<void> {
     try {
       const list = recordOf(
@@ -284,7 +275,7 @@ export class ReflectorShell<Value> {
       case 'MODIFIED':
       case 'DELETED': {
         const item = this.#options.convert(change.object);
-        // An object without a usable name is never stored. Ignore its change.
+        // An object without a valid name is never stored, so ignore its changes.
         if (item === undefined) return;
         this.#dispatch({ kind: 'object-changed', attempt, item, deleted: change.type === 'DELETED' });
         return;
@@ -314,7 +305,7 @@ export class ReflectorShell<Value> {
     return { verb, resource: config.resource, method: 'GET', path: `${path}?${whole}`, timeoutMs } as const;
   }
 
-  /** Splits long waits, because timers stop while the host is suspended and our clock does not. */
+  /** Caps each timer, because timers stop during a system suspend and CLOCK_BOOTTIME does not. */
   #schedule(): void {
     clearTimeout(this.#timer);
     const deadline = reflectorDeadline(this.#state);

@@ -1,24 +1,24 @@
 import { REMOVED, SecretFilter } from '../../lib/text/secret-filter.ts';
 
-/** Prepares another program's text for a message: short, on one line, and without possible secrets. */
+/** Sanitises another program's output for a message: short, on one line, and without possible secrets. */
 
 const LONGEST = 200;
-/** Includes the rest of an escape sequence that sets a colour. */
+/** Matches an unprintable character, with the rest of an ANSI colour sequence. */
 const UNPRINTABLE = /[^ -~…](?:\[[\d;]*m)?/g;
 const HIDDEN = '…';
 const LONGEST_WORD = 24;
 const LONGEST_NUMBER = 5;
-/** Words of letters and digits up to this length are shown: `v1` and `ipv4` are too short for a secret. */
+/** Words that mix letters and digits are shown up to this length: `v1` and `ipv4` are too short to be secrets. */
 const LONGEST_MIXED = 4;
-/** Shorter values are hidden only where they are whole words: `-c` and `eu` are parts of many words. */
+/** Shorter values are redacted only as whole words, because `-c` and `eu` occur inside many words. */
 const SHORTEST_SECRET = 4;
-/** Matches the text after `password=`, `"token": ` and the like, and after `Bearer `. */
+/** Matches the text after `password=`, `"token": `, `Bearer ` and similar. */
 const NAMED_SECRET =
   /((?:passw\w*|secret\w*|token|\w*key|credential\w*|authorization)["']?\s*[:=]\s*|bearer\s+)\S.*$/i;
 
 /**
- * Returns at most 200 characters of the last line of `text` with words in it. Hides possible secrets: words that mix letters and
- * digits, long numbers, very long words, and the text after the name of a secret. Also hides all values in `given`.
+ * Returns up to 200 characters of the last line with letters. Redacts the values in `secrets` and anything that may be a secret:
+ * words that mix letters and digits, long numbers, very long words, and text after a label such as `token:`.
  */
 export function plainWords(text: string, given: readonly string[] = []): string {
   const lines = withoutEncoded(withoutValues(text, given), given)
@@ -30,13 +30,13 @@ export function plainWords(text: string, given: readonly string[] = []): string 
   return shown.length > LONGEST ? `${shown.slice(0, LONGEST)}${HIDDEN}` : shown;
 }
 
-/** Hides the values, each single line of them, and the text after the `=` of `--password=…`. */
+/** Redacts the values, each of their lines, and the text after the `=` in `--password=…`. */
 function withoutValues(text: string, values: readonly string[]): string {
   const parts = values
     .flatMap((value) => value.split(/[\r\n]+/))
     .flatMap((line) => [line.trim(), line.replace(/^\s*[\w.-]+=/, '').trim()])
     .filter((part) => /[^\W_]/.test(part));
-  // The longest first: if a shorter one is part of a longer one, hiding it first would leave the rest of the longer one.
+  // Redact the longest first. Otherwise a shorter value inside a longer one would leave the rest of that one visible.
   const longestFirst = [...new Set(parts)].sort((left, right) => right.length - left.length);
   return longestFirst.reduce((left, part) => {
     if (part.length >= SHORTEST_SECRET) return left.replaceAll(part, HIDDEN);
@@ -44,7 +44,7 @@ function withoutValues(text: string, values: readonly string[]): string {
   }, text);
 }
 
-/** Hides what else may be secret, such as a value in base64 within a request that the program quotes. */
+/** Redacts encoded forms of the values, such as base64 within a request that the program quotes. */
 function withoutEncoded(text: string, values: readonly string[]): string {
   const filter = new SecretFilter(values.map((value) => Buffer.from(value)));
   return filter.apply(text).text.replaceAll(REMOVED, HIDDEN);

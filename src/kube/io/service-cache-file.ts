@@ -1,4 +1,4 @@
-/** Keeps `services.json` in the state directory: read once at start, and written as a whole soon after each change. */
+/** Maintains `services.json` in the state directory: read once at startup, and rewritten soon after each change. */
 
 import { join } from 'node:path';
 import type { Logger } from '../../lib/log/logger.ts';
@@ -9,12 +9,12 @@ import type { Service } from '../types.ts';
 import { type CachedServices, cacheText, LARGEST_CACHE_BYTES, parseCache } from '../watch/service-cache.ts';
 
 const DELAY_MS = 1_000;
-/** When there is no file that lbd can use. */
+/** Used if there is no usable cache file. */
 export const NO_CACHE: CachedServices = { services: [], isWithNodes: true, cluster: NO_CLUSTER };
 
 export type ServiceCacheFileOptions = {
   readonly directory: string;
-  /** The cluster that the kubeconfig names, at the time of the call. */
+  /** Returns the identity of the cluster in the current kubeconfig. */
   readonly cluster: () => ClusterIdentity;
   /** Returns the Services to write. Called right before each write. */
   readonly services: () => Iterable<Service>;
@@ -35,7 +35,7 @@ export function serviceCacheFile(options: ServiceCacheFileOptions): RememberedFi
     },
     text: async () => {
       const { text, omitted } = await inTurns(cacheText([...services()], cluster()));
-      // To write megabytes takes long as well.
+      // Yield to the event loop first, because writing megabytes is slow too.
       await ownTurn();
       if (omitted > known) logger.warn({ file: path, omitted }, 'kube.cache.full');
       known = omitted;

@@ -11,22 +11,22 @@ export const SERVICE_CIDRS = {
 } as const;
 
 const READ_EVERY_S = 600;
-/** Until the first answer. */
+/** The retry interval until the first definite response. */
 const RETRY_EVERY_S = 2;
-/** After so many errors, such as 429 or 503, new Services wait no longer: the inferred range has to do until there is an answer. */
+/** After this many errors, such as 429 or 503, allocation proceeds with the inferred clusterIP range. */
 const FAILURES_MAX = 5;
 
 export type ServiceCidrsOptions = {
   readonly client: Pick<ApiClient, 'request'>;
   readonly clusterIps: ClusterIps;
-  /** There is an answer, or another one. */
+  /** Called when the ranges or `hasResponded` change. */
   readonly onChange: () => void;
 };
 
-/** Reads the ranges of clusterIPs. API servers before 1.33 do not have these objects, and older roles of lbd may not read them. */
+/** Polls the ServiceCIDR objects. API servers before 1.33 do not have them, and older lbd roles may not read them. */
 export class ServiceCidrs {
   readonly #options: ServiceCidrsOptions;
-  /** The API server has told the ranges, or that it will not. */
+  /** The API server has returned the ranges, denied access or responded with 404. */
   #isFinal = false;
   #failures = 0;
   #isAsking = false;
@@ -36,7 +36,7 @@ export class ServiceCidrs {
     this.#options = options;
   }
 
-  /** Whether the API server has answered, also with a refusal or with errors again and again. */
+  /** Whether allocation can stop waiting: there was a definite response, or too many errors. */
   get isAnswered(): boolean {
     return this.#isFinal || this.#failures >= FAILURES_MAX;
   }
@@ -49,7 +49,7 @@ export class ServiceCidrs {
     void this.#ask();
   }
 
-  /** The API server answers again. */
+  /** Polls at once, because the API server responds again. */
   serverRecovered(): void {
     void this.#ask();
   }
@@ -69,7 +69,7 @@ export class ServiceCidrs {
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       const { kind, status } = error.failure;
-      // While the API server is away, lbd allocates nothing and can wait for this, too.
+      // Do not count network errors: lbd cannot allocate without the API server anyway.
       if (kind !== 'network') this.#failures += 1;
       this.#isFinal ||= isRefusal(error.failure) || status === 404;
     }

@@ -1,4 +1,4 @@
-/** Writes addresses and conditions into the status of Services: a bounded number at a time, one at a time for each Service. */
+/** Writes VIPs and conditions to Service statuses, with bounded concurrency and one write at a time per Service. */
 
 import { setImmediate as nextTurn } from 'node:timers/promises';
 import { FairQueue } from '../../lib/fair-share.ts';
@@ -9,16 +9,12 @@ import type { Service, ServiceKey } from '../types.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
 
 const MOST_AT_ONCE = 32;
-/**
- * A write sent in the last moment of holding the Lease (10 s after the last renewal) must end before another host can take
- * the Lease (15 s after it).
- */
+/** A write sent just before the renew deadline (10 s) must finish before another host can acquire the Lease (15 s). */
 const TIMEOUT_MS = 4_000;
 
 /**
- * `stale`: the Service changed meanwhile, or an earlier write for it is under way; decide again from the newer object.
- * `gone`: the Service no longer exists. `error`: its message says what to do; the caller tries again, but not before
- * `error.failure.retryAfterMs` if that is set.
+ * `stale`: the Service changed or has a write in flight, so decide again. `gone`: the Service was deleted. `error`: the caller
+ * retries, but not before `error.failure.retryAfterMs`.
  */
 export type StatusOutcome = 'written' | 'stale' | 'gone' | { readonly error: ApiError };
 
@@ -26,22 +22,19 @@ export class StatusWriter {
   readonly #client: ApiClient;
   readonly #written: (item: Item<Service>) => void;
   readonly #mayWrite: () => boolean;
-  /** Services whose addresses are being written. */
+  /** The Services whose VIPs are being written. */
   readonly #busy = new Set<ServiceKey>();
-  /** Writes of conditions alone that are under way. */
+  /** In-flight writes that change only conditions. */
   readonly #conditions = new Map<ServiceKey, Promise<StatusOutcome>>();
-  /** Writes that wait for a free slot. Namespaces take turns. Each Service has at most one. */
+  /** VIP writes that wait for a free slot, at most one per Service. The queue is fair among namespaces. */
   readonly #waiting = new FairQueue<() => void>();
-  /** Writes of conditions alone: they come after all addresses that wait. */
+  /** Waiting writes that change only conditions. They run after all waiting VIP writes. */
   readonly #behind = new FairQueue<() => void>();
   readonly #idle: (() => void)[] = [];
   #running = 0;
   #withIpMode = true;
 
-  /**
-   * `mayWrite` is called right before each write is sent: this host may have lost the Lease while the write waited.
-   * `written` gets the Service that the server returned, before `write()` resolves.
-   */
+  /** `mayWrite` is checked just before sending, as the Lease may be lost meanwhile. `onWritten` gets the server's response. */
   constructor(client: ApiClient, mayWrite: () => boolean, written: (item: Item<Service>) => void) {
     this.#client = client;
     this.#mayWrite = mayWrite;
@@ -59,7 +52,7 @@ export class StatusWriter {
     const { key } = service;
     if (this.#busy.has(key)) return 'stale';
     this.#busy.add(key);
-    // Wait for a write of its conditions. If that fails, no newer object comes that would ask for this write again.
+    // Wait for a pending condition write instead of returning `stale`: if it failed, no newer object would trigger a retry.
     const earlier = this.#conditions.get(key);
     if (earlier !== undefined) await earlier;
     await this.#enter(this.#waiting, service);
@@ -84,7 +77,7 @@ export class StatusWriter {
     }
   }
 
-  /** Resolves when no write is under way. */
+  /** Resolves when no write is in flight. */
   async drained(): Promise<void> {
     while (this.#running > 0) await new Promise<void>((resolve) => this.#idle.push(resolve));
   }
@@ -109,7 +102,7 @@ export class StatusWriter {
       } catch (error) {
         if (!(error instanceof ApiError)) throw error;
         if (error.failure.kind === 'withdrawn') {
-          // The next write begins when this one ends. Thousands that are not sent must not end in one turn.
+          // Yield, because the next write starts when this one ends, and thousands of withdrawn writes would block the event loop.
           await nextTurn();
           return 'stale';
         }
@@ -127,7 +120,7 @@ export class StatusWriter {
     else await new Promise<void>((resolve) => queue.push(namespace, resolve));
   }
 
-  /** Gives the free slot to the next write, addresses first. */
+  /** Passes the free slot to the next write, VIP writes first. */
   #leave(): void {
     const next = this.#waiting.shift() ?? this.#behind.shift();
     if (next !== undefined) next();
@@ -135,7 +128,7 @@ export class StatusWriter {
   }
 }
 
-/** As metav1.Time has it. */
+/** Formats a date as a metav1.Time, which has whole seconds. */
 function wholeSeconds(date: Date): string {
   return date.toISOString().replace(/\.\d+Z$/, 'Z');
 }

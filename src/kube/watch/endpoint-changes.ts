@@ -2,10 +2,7 @@ import type { EndpointSlice, ServiceKey } from '../types.ts';
 
 type SliceChange = { readonly before: EndpointSlice | undefined; readonly after: EndpointSlice | undefined };
 
-/**
- * Whether endpoints of one of these Services changed. Each new pod changes EndpointSlices several times, and most belong to
- * Services that need no address.
- */
+/** Whether a changed EndpointSlice belongs to one of `services`. Most slice changes concern Services without a VIP. */
 export function concernsService(
   { before, after }: SliceChange,
   services: ReadonlyMap<ServiceKey, unknown>,

@@ -1,10 +1,7 @@
-/** Returned when a line exceeds the limit. That line and all after it are lost, so close the stream. */
+/** Returned when a line exceeds the limit. The rest of the stream is lost, so close it. */
 export const LINE_TOO_LONG = Symbol('line too long');
 
-/**
- * Splits a byte stream into lines at LF. It decodes only complete lines, because a chunk may end inside a UTF-8 sequence. A line
- * of more than `limitBytes` ends the stream, to limit the memory used.
- */
+/** Splits a byte stream into lines of bounded length. Decodes only complete lines, because a chunk may end inside a UTF-8 sequence. */
 export class LineSplitter {
   readonly #limitBytes: number;
   readonly #decoder = new TextDecoder();
@@ -15,7 +12,7 @@ export class LineSplitter {
     this.#limitBytes = limitBytes;
   }
 
-  /** The lines that `chunk` completes, without LF and without empty ones; or LINE_TOO_LONG. */
+  /** Returns the non-empty lines that `chunk` completes, without their LF. */
   push(chunk: Uint8Array): readonly string[] | typeof LINE_TOO_LONG {
     const lines: string[] = [];
     let start = 0;

@@ -1,14 +1,11 @@
 /**
- * The last known objects of one resource, and the rules for updating them. A mutable value, because copying 10,000 objects
- * for each event would cost too much. Only the functions here write to it.
+ * A reflector's cache of one resource. It is mutated in place, because copying 10,000 objects per event would be too slow.
  *
- * Rules
- * - An object is removed only when a watch says DELETED or a complete list lacks it.
- * - Updates older than the known version of an object (by resourceVersion, where comparable) are ignored.
- * - Doubt (safety rule 7): objects that a complete list lacks may stay for now, marked with the time (see `DoubtRule`).
- *   They are removed when another list, at least DOUBT_MS later, lacks them too. Watch events about them count at once.
- * - A doubted object is removed at once when another object gets what only one can have, such as its address: an
- *   address is given to another object only after the deletion.
+ * - An object is removed only when a watch reports DELETED or a complete list lacks it.
+ * - Updates with an older resourceVersion are ignored, where versions are comparable.
+ * - Objects missing from a suspicious list (see `SuspectListRule`) stay as "unconfirmed" until another list, at least
+ *   CONFIRM_AFTER_MS later, also lacks them (safety rule 7). Watch events about them apply at once.
+ * - An unconfirmed object is removed at once when another object gets its exclusive key, such as its VIP, which proves the deletion.
  */
 
 import { assert } from '../../lib/assert.ts';
@@ -19,23 +16,20 @@ import { isNotNewer } from './resource-version.ts';
 export const DOUBT_MS = 30_000;
 const FEWEST_TO_DOUBT = 10;
 
-/**
- * Which lists are doubted. `each`: any list that lacks a known object. `most`: lists that lack more than half of at least
- * ten objects.
- */
+/** Which lists need confirmation. `each`: any that lacks a known object. `most`: those that lack over half of at least ten objects. */
 export type DoubtRule = 'each' | 'most';
 
 export type ObjectStore<Value> = {
   readonly objects: Map<string, Value>;
-  /** resourceVersion of each kept object. */
+  /** The resourceVersion of each stored object. */
   readonly versions: Map<string, string>;
-  /** Objects that are kept although the last complete list lacks them, with the time since when. A subset of `objects`. */
+  /** The stored objects that the last complete list lacked, each with the time when it first went missing. */
   readonly doubted: Map<string, Instant>;
   readonly doubts: DoubtRule;
   readonly holdingsOf: HoldingsOf<Value>;
 };
 
-/** What an object has and no other one can get meanwhile. */
+/** Returns values that only one object can have at a time, such as a Service's VIPs. */
 export type HoldingsOf<Value> = (value: Value) => readonly string[];
 
 export function emptyStore<Value>(
@@ -45,15 +39,15 @@ export function emptyStore<Value>(
   return { objects: new Map(), versions: new Map(), doubted: new Map(), doubts, holdingsOf };
 }
 
-/** Forgets all objects, because they are of another cluster. */
+/** Clears the store, because its objects belong to another cluster. */
 export function forgetAll<Value>(store: ObjectStore<Value>): void {
   for (const map of [store.objects, store.versions, store.doubted]) map.clear();
 }
 
-/** Applies a watch event. Returns whether the known objects changed. */
+/** Applies a watch event. Returns whether the stored objects changed. */
 export function applyChange<Value>(store: ObjectStore<Value>, item: Item<Value>, deleted: boolean): boolean {
   const known = store.versions.get(item.key);
-  // A doubted object may have a version from before a restore of the API server's data. Do not compare with it.
+  // Skip the version check for an unconfirmed object, whose version may predate an etcd restore.
   const comparable = known !== undefined && !store.doubted.has(item.key);
   if (comparable && isNotNewer(item.resourceVersion, known)) return false;
   if (deleted || item.value === undefined) return remove(store, item.key);
@@ -61,20 +55,14 @@ export function applyChange<Value>(store: ObjectStore<Value>, item: Item<Value>,
   return put(store, item) || isReplacing;
 }
 
-/**
- * Applies the object that the server returned for our own write. Ignored if the object is unknown by now or known in a
- * newer version.
- */
+/** Applies the response to lbd's own write, unless the object has since been removed or updated. */
 export function applyWritten<Value>(store: ObjectStore<Value>, item: Item<Value>): boolean {
   const known = store.versions.get(item.key);
   if (known === undefined || !isNotNewer(known, item.resourceVersion)) return false;
   return applyChange(store, item, false);
 }
 
-/**
- * Applies a complete list: adds, updates and removes objects. `written` names objects that our own writes changed during
- * the list; the list may have older versions of them. Returns whether anything changed.
- */
+/** Applies a complete list, and returns whether anything changed. `written` has the objects that lbd wrote during the list. */
 export function applyList<Value>(
   store: ObjectStore<Value>,
   listed: ReadonlyMap<string, Item<Value>>,
@@ -93,7 +81,7 @@ export function applyList<Value>(
   return changed;
 }
 
-/** Removes the missing objects that count as deleted, and marks the others as doubted. */
+/** Removes the missing objects that count as deleted, and marks the others as unconfirmed. */
 function settleMissing<Value>(store: ObjectStore<Value>, missing: readonly string[], now: Instant): boolean {
   const confirmed = missing.filter((key) => {
     const since = store.doubted.get(key);
@@ -115,7 +103,7 @@ function settleMissing<Value>(store: ObjectStore<Value>, missing: readonly strin
   return changed;
 }
 
-/** Removes doubted objects whose holdings one of `items` has now and had not before. Call this before `items` are stored. */
+/** Removes unconfirmed objects whose exclusive keys one of `items` has newly acquired. Call this before storing `items`. */
 function removeReplaced<Value>(store: ObjectStore<Value>, items: Iterable<Item<Value>>): boolean {
   if (store.doubted.size === 0) return false;
   const gained = new Set<string>();
@@ -134,7 +122,7 @@ function removeReplaced<Value>(store: ObjectStore<Value>, items: Iterable<Item<V
   return changed;
 }
 
-/** When the next complete list can confirm the oldest doubt; NEVER without doubt. */
+/** Returns when a new list can confirm the oldest unconfirmed deletion, or NEVER. */
 export function doubtDeadline<Value>(store: ObjectStore<Value>): Instant {
   let first: Instant = NEVER;
   for (const since of store.doubted.values()) first = earliest(first, since);
@@ -158,7 +146,7 @@ function remove<Value>(store: ObjectStore<Value>, key: string): boolean {
   return store.objects.delete(key);
 }
 
-/** Equal values have equal JSON, because all values of a resource come from the same function. */
+/** Comparing JSON is enough, because one parser builds all values of a resource, with the same key order. */
 function sameJson(left: unknown, right: unknown): boolean {
   return JSON.stringify(left) === JSON.stringify(right);
 }

@@ -1,4 +1,4 @@
-/** State, events and effects of the reflector machine; what they mean is in `reflector.ts`. */
+/** The state, events and effects of the reflector. `reflector.ts` has the state table. */
 
 import type { EventName } from '../../lib/log/log-events.ts';
 import type { Instant } from '../../lib/time.ts';
@@ -9,10 +9,10 @@ import type { DoubtRule, HoldingsOf, ObjectStore } from './object-store.ts';
 
 export type ReflectorConfig<Value> = {
   readonly resource: ReflectorStatus['resource'];
-  /** Which incomplete lists to doubt before lbd removes addresses because of them. */
+  /** Which lists with missing objects need a second list to confirm the deletions. */
   readonly doubts: DoubtRule;
   readonly holdingsOf?: HoldingsOf<Value>;
-  /** How many objects to ask for at once, where they are large. Default: `PAGE_LIMIT`. */
+  /** Objects per list page, for large objects. Default: `DEFAULT_PAGE_SIZE`. */
   readonly pageLimit?: number;
 };
 
@@ -22,25 +22,25 @@ export type ReflectorPhase<Value> =
       readonly kind: 'listing';
       readonly since: Instant;
       readonly items: Map<string, Item<Value>>;
-      /** The resourceVersion of the first page; all pages of a list have the same. */
+      /** The resourceVersion of the first page, which all pages of a list share. */
       readonly resourceVersion: string | undefined;
-      /** Where the page begins that was asked for last; undefined for the first. */
+      /** The `continue` token of the last requested page. Undefined for the first page. */
       readonly continueToken: string | undefined;
-      /** Objects that our own writes changed since the list began, with their new version. */
+      /** Objects that lbd itself wrote since the list began, with their new resourceVersion. */
       readonly written: Map<string, string>;
     }
   | {
       readonly kind: 'watching';
       readonly since: Instant;
       readonly overdueAt: Instant;
-      /** A change that the verifying watch saw. This watch must bring it by `by`. */
+      /** A change that the verification watch saw. The main watch counts as dead unless it delivers the change by `dueAt`. */
       readonly awaited: { readonly resourceVersion: string; readonly by: Instant } | undefined;
     }
   | {
       readonly kind: 'backing-off';
       readonly until: Instant;
       readonly next: 'list' | 'watch';
-      /** The server set the pause (Retry-After). */
+      /** The server set the delay with Retry-After. */
       readonly isRetryAfter: boolean;
     };
 
@@ -49,25 +49,22 @@ export type ReflectorState<Value> = {
   readonly store: ObjectStore<Value>;
   readonly phase: ReflectorPhase<Value>;
   readonly attempt: number;
-  /** Failures in a row; reset by a complete list or a steady watch. */
+  /** Consecutive failures. Reset by a complete list or a stable watch. */
   readonly failures: number;
-  /**
-   * Another reflector has already reported once since the last success that the server recovered. Further reports are
-   * ignored: otherwise two failing reflectors would shorten each other's pauses for ever.
-   */
+  /** A `server-recovered` event already cut a backoff short. Ignore more, or two failing reflectors would wake each other forever. */
   readonly isHurried: boolean;
-  /** Answers 410 (Gone) in a row without a watch event between them. */
+  /** Consecutive 410 Gone responses without a watch event between them. */
   readonly expirations: number;
   readonly pageLimit: number;
-  /** The last list expired between two pages: the next one has a single page. */
+  /** The last list expired between two pages, so the next one is not paginated. */
   readonly listsWhole: boolean;
-  /** Start the next watch from here: the version of the last list, event or bookmark. */
+  /** Where the next watch starts: the version of the last list, event or bookmark. */
   readonly resourceVersion: string | undefined;
-  /** At least one list was completed since start. */
+  /** At least one list has completed since startup. */
   readonly synced: boolean;
-  /** When the last complete list was started. The known objects are no older than this. */
+  /** When the last complete list started. The stored objects are at least this recent. */
   readonly listedSince: Instant | undefined;
-  /** When the last list was started, if the server refused it (401, 403). */
+  /** When the last list started, if the server denied it (401, 403). */
   readonly refusedSince: Instant | undefined;
   /** The last failure was a 403. */
   readonly isForbidden?: boolean;
@@ -84,7 +81,7 @@ export type ReflectorEvent<Value> =
       readonly items: readonly Item<Value>[];
       readonly resourceVersion: string;
       readonly continueToken: string | undefined;
-      /** The list shows that the cached objects are of another cluster. */
+      /** The list shows that the cached objects belong to another cluster. */
       readonly isOtherCluster?: boolean;
     }
   | { readonly kind: 'watch-opened'; readonly attempt: number }
@@ -97,7 +94,7 @@ export type ReflectorEvent<Value> =
   | { readonly kind: 'bookmarked'; readonly attempt: number; readonly resourceVersion: string }
   | { readonly kind: 'watch-closed'; readonly attempt: number }
   | { readonly kind: 'request-failed'; readonly attempt: number; readonly failure: ApiFailure }
-  /** A second watch, from the version seen when it was opened, brought a change of this version. */
+  /** A second, short watch from the last seen version delivered a change with this version. */
   | { readonly kind: 'change-verified'; readonly attempt: number; readonly resourceVersion: string }
   | {
       readonly kind: 'version-checked';
@@ -105,9 +102,9 @@ export type ReflectorEvent<Value> =
       readonly resumedFrom: string;
       readonly resourceVersion: string;
     }
-  /** The caller needs a list that is no older than now. */
+  /** The caller needs a fresh list. */
   | { readonly kind: 'list-wanted' }
-  /** Another reflector noticed that the server answers again. */
+  /** Another reflector noticed that the server responds again. */
   | { readonly kind: 'server-recovered' }
   | { readonly kind: 'object-written'; readonly item: Item<Value> }
   | { readonly kind: 'deadline-passed' }
@@ -126,15 +123,12 @@ export type ReflectorEffect =
       readonly resourceVersion: string;
       readonly timeoutMs: number;
     }
-  /**
-   * Request the collection's version now, in parallel to the watch. After a restore of its data, a server may be behind the
-   * version that the watch starts from. It then accepts the watch and stays silent until it has caught up.
-   */
+  /** Fetch the current resourceVersion. After an etcd restore, a server accepts a watch from a future version but stays silent. */
   | { readonly kind: 'check-version'; readonly attempt: number; readonly resumedFrom: string }
   | { readonly kind: 'cancel' }
-  /** The server answers again after it failed. */
+  /** The server responds again after a failure. */
   | { readonly kind: 'recovered' }
-  /** The known objects changed, or are complete for the first time. */
+  /** The stored objects changed, or were listed for the first time. */
   | { readonly kind: 'notify' }
   | {
       readonly kind: 'log';

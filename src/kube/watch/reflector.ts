@@ -1,15 +1,14 @@
 /**
- * Keeps a copy of one resource of the API server: it lists all objects in pages, then watches for changes from the version of
- * the list on. (Kubernetes API concepts: "Efficient detection of changes", "Retrieving large results sets in chunks", "410 Gone
- * responses", "Watch bookmarks".)
+ * Caches one API resource, like client-go's reflector: it lists all objects in pages, then watches from the list's version.
+ * (Kubernetes API concepts: "Efficient detection of changes", "410 Gone responses", "Watch bookmarks".)
  *
  *   phase        event                          → phase         effect
  *   idle         started                        → listing       list the first page
  *   listing      page listed, more to come      → listing       list the next page
- *                page listed, the last          → watching      (list − known = changes) watch from the list's version
- *                failed: 410                    → listing       list again from the start, without backoff the first time,
- *                                                               and in one page: a long list may expire each time
- *                failed: too large              → listing       ask for the same page again, with fewer objects
+ *                page listed, the last          → watching      apply the list; watch from its version
+ *                failed: 410                    → listing       list again, the first time without backoff, and in one
+ *                                                               page, because a long list may expire each time
+ *                failed: too large              → listing       request the same page with fewer objects
  *                failed: anything else          → backing-off   –
  *   watching     object changed, bookmarked     → watching      –
  *                closed (the server's timeout)  → watching      watch from the last version seen
@@ -19,19 +18,16 @@
  *                deadline: overdue              → watching      cancel; watch from the last version seen
  *                verified: a change is missing  → watching      – (it has VERIFY_GRACE_MS to arrive)
  *                deadline: it did not arrive    → watching      cancel; watch from the last version seen
- *                deadline: doubt is 30 s old    → listing       cancel; list
- *                bookmark older than last seen  → listing       cancel; list (the server's history went back)
+ *                deadline: confirm deletions    → listing       cancel; list
+ *                bookmark or version check is   → listing       cancel; list (the server's data was restored)
+ *                older than the last version
  *   backing-off  deadline                       → listing or watching
- *                server recovered               → the same, unless the server said how long to wait
- *   watching     version checked: too old       → listing       cancel; list (the server's history went back)
- *   any          list wanted                    → listing       cancel; list (in `backing-off`: list when it is over)
- *   any          object written                 – the answer to a write of our own, ahead of the watch
+ *                server recovered               → the same, unless the server sent Retry-After
+ *   any          list wanted                    → listing       cancel; list (in `backing-off`: after the backoff)
+ *   any          object written                 – store the response to lbd's own write, ahead of the watch
  *   any          stopped                        → stopped       cancel
  *
- * Each request carries an attempt number; answers to earlier attempts are ignored. The store is mutated in place
- * (see `object-store.ts`); the rest of the state is replaced.
- *
- * Limits: PAGE_LIMIT objects a page, or as many as the configuration says, WATCH_MIN_MS..WATCH_MAX_MS a watch, backoff 0.2 s..30 s.
+ * Each request has an attempt number, and responses to earlier attempts are ignored. Only the store is mutated in place.
  */
 
 import { assert, unreachable } from '../../lib/assert.ts';
@@ -60,20 +56,20 @@ import type {
 import { compareResourceVersions, isNotNewer } from './resource-version.ts';
 
 export const PAGE_LIMIT = 100;
-/** The API's value for all objects in one page. */
+/** The API's `limit` for an unpaginated list. */
 const NO_LIMIT = 0;
 const WATCH_MIN_MS = 5 * 60_000;
 const WATCH_MAX_MS = 10 * 60_000;
-/** How long past its own timeout a watch may live before it counts as dead. */
+/** How long a watch may outlive its server-side timeout before it counts as dead. */
 const WATCH_GRACE_MS = 15_000;
-/** How far one replica of the API server may be ahead of another before a watch counts as dead. */
+/** How far one API server replica may lag behind another before its watch counts as dead. */
 const VERIFY_GRACE_MS = 2_000;
-/** A watch that ends earlier counts as a failure. */
+/** A watch that closes sooner than this counts as a failure. */
 const SHORT_WATCH_MS = 1_000;
-/** A watch that lasts this long shows that the server works again. */
+/** A watch that lasts this long resets the backoff. */
 const STEADY_WATCH_MS = 5_000;
 
-/** `cached`: objects that an earlier process knew. They count as known, also for doubts about a list, but not as synced. */
+/** `cached` has objects from before a restart. The first list is compared with them, but the reflector is not yet synced. */
 export function initialReflector<Value>(
   config: ReflectorConfig<Value>,
   cached: readonly Item<Value>[] = [],
@@ -100,7 +96,7 @@ export function initialReflector<Value>(
   };
 }
 
-/** `random` gives the jitter of backoffs and watch timeouts. */
+/** `random` provides the jitter for backoffs and watch timeouts. */
 export function stepReflector<Value>(
   state: ReflectorState<Value>,
   event: ReflectorEvent<Value>,
@@ -149,7 +145,7 @@ function isFromServer<Value>(event: ReflectorEvent<Value>): boolean {
   return event.kind === 'request-failed' ? event.failure.status !== undefined : 'attempt' in event;
 }
 
-/** When `deadline-passed` is due; NEVER while the machine waits only for the server. */
+/** Returns when to send `deadline-passed`, or NEVER while the reflector waits only for the server. */
 export function reflectorDeadline<Value>(state: ReflectorState<Value>): Instant {
   if (state.phase.kind === 'backing-off') return state.phase.until;
   if (state.phase.kind === 'watching') {
@@ -214,14 +210,14 @@ function onPage<Value>(
   const resourceVersion = state.phase.resourceVersion ?? page.resourceVersion;
   const { continueToken } = page;
   if (continueToken !== undefined) {
-    // Pages grow again, or a single large object would make this list and all later ones take a request for each object.
+    // Grow the page size again, or one large object would cause a request per object in all later lists.
     const pageLimit = Math.min(2 * state.pageLimit, state.config.pageLimit ?? PAGE_LIMIT);
     const phase = { ...state.phase, resourceVersion, continueToken };
     return listPage({ ...state, pageLimit, phase }, continueToken);
   }
   if (page.isOtherCluster === true && !state.synced) forgetAll(state.store);
   const hadDoubt = state.store.doubted.size > 0;
-  // The list contains writes up to its own version. Keep the result of later ones.
+  // The list includes writes up to its own version. Keep the results of later writes.
   const newer = new Set([...written].flatMap(([key, at]) => (isNotNewer(at, resourceVersion) ? [] : [key])));
   applyList(state.store, items, newer, now);
   const listed = recovered({
@@ -235,7 +231,7 @@ function onPage<Value>(
     resourceVersion,
   });
   const watch = startWatch(listed.state, now, random);
-  // Notify even without a change, because callers wait for a complete list.
+  // Notify even if nothing changed, because callers wait for a complete list.
   const notify: readonly ReflectorEffect[] = [{ kind: 'notify' }];
   return {
     state: watch.state,
@@ -243,7 +239,7 @@ function onPage<Value>(
   };
 }
 
-/** Asks for the page of the present list that begins at `continueToken`; without one, for the first. */
+/** Requests the page of the current list that starts at `continueToken`, or the first page. */
 function listPage<Value>(
   state: ReflectorState<Value>,
   continueToken: string | undefined,
@@ -271,7 +267,7 @@ function onChange<Value>(
 ): ReflectorStep<Value> {
   if (state.phase.kind !== 'watching') return { state, effects: [] };
   const { resourceVersion } = event.item;
-  // A watch from version N reports only newer changes, in order. Ignore older ones: they are repetitions.
+  // A watch reports changes in order, so an event that is not newer than the last one is a duplicate.
   if (state.resourceVersion !== undefined && isNotNewer(resourceVersion, state.resourceVersion)) {
     return { state, effects: [] };
   }
@@ -294,7 +290,7 @@ function onBookmark<Value>(
   return { state: { ...state, resourceVersion, expirations: 0 }, effects: [] };
 }
 
-/** Lists again if the server is now at an older version than before, as after a restore of its data. */
+/** Lists again if the server's resourceVersion has gone backwards, as after an etcd restore. */
 function onVersion<Value>(
   state: ReflectorState<Value>,
   resourceVersion: string,
@@ -334,7 +330,7 @@ function onFailure<Value>(
 ): ReflectorStep<Value> {
   const watching = state.phase.kind === 'watching';
   if (!watching && state.phase.kind !== 'listing') return { state, effects: [] };
-  // No failure yet: a smaller page may fit.
+  // An oversized response is not a failure while a smaller page may fit.
   if (state.phase.kind === 'listing' && failure.kind === 'too-large') {
     const { continueToken } = state.phase;
     if (state.listsWhole) return listPage({ ...state, listsWhole: false }, continueToken);
@@ -343,7 +339,7 @@ function onFailure<Value>(
   }
   const steady =
     state.phase.kind === 'watching' ? steadied(state, now - state.phase.since) : halfListed(state, failure);
-  // The first 410 after a steady watch is normal, not a failure: list again without a pause.
+  // The first 410 after a stable watch is normal, so list again without backoff.
   if (failure.status === 410 && steady.expirations === 0)
     return startList({ ...steady, expirations: 1 }, now);
   const refusedSince = state.phase.kind === 'listing' && isRefusal(failure) ? state.phase.since : undefined;
@@ -352,7 +348,7 @@ function onFailure<Value>(
     failure,
     watching ? 'watch' : 'list',
   );
-  // Callers that wait for the first list may continue without it.
+  // Notify callers that wait for the first list, so that they can continue without it.
   const notify: readonly ReflectorEffect[] =
     refusedSince === undefined || state.synced ? [] : [{ kind: 'notify' }];
   const then = (step: ReflectorStep<Value>) => ({
@@ -361,7 +357,7 @@ function onFailure<Value>(
   });
   if (failure.status === 410) return then(onExpiredAgain(failed.state, now, random));
   const next = watching && !invalidatesVersion(failure) ? 'watch' : 'list';
-  // If a list in one page did not arrive in time, try pages again.
+  // If an unpaginated list timed out, go back to pages.
   const isTooSlow = !watching && (failure.kind === 'timeout' || failure.kind === 'network');
   return then(
     backOff(
@@ -374,13 +370,13 @@ function onFailure<Value>(
   );
 }
 
-/** If a list expired between two pages, requests the next one in a single page, as client-go does. */
+/** If a list expired between two pages, makes the next list unpaginated, as client-go does. */
 function halfListed<Value>(state: ReflectorState<Value>, failure: ApiFailure): ReflectorState<Value> {
   const hasPages = state.phase.kind === 'listing' && state.phase.resourceVersion !== undefined;
   return hasPages && failure.status === 410 ? { ...state, listsWhole: true } : state;
 }
 
-/** Waits before the next list after repeated 410s without a watch event between them: the server may be overloaded. */
+/** Backs off after repeated 410s without a watch event between them, because the server may be overloaded. */
 function onExpiredAgain<Value>(
   state: ReflectorState<Value>,
   now: Instant,
@@ -391,13 +387,13 @@ function onExpiredAgain<Value>(
   return backOff({ ...state, expirations, failures }, 'list', undefined, now, random);
 }
 
-/** Whether the server cannot continue from this version, or the stream is unusable. Then lbd must list again. */
+/** Whether lbd must list again, because the server cannot resume from this version or the stream is corrupt. */
 function invalidatesVersion(failure: ApiFailure): boolean {
   if (failure.kind === 'protocol' || failure.kind === 'too-large') return true;
   return failure.status === 400 || failure.status === 504 || failure.status === 422;
 }
 
-/** Records a failure. Logs it if it differs from the last one. */
+/** Records a failure, and logs it if it differs from the previous one. */
 function blamed<Value>(
   state: ReflectorState<Value>,
   failure: ApiFailure,
@@ -461,7 +457,7 @@ function onWritten<Value>(state: ReflectorState<Value>, item: Item<Value>): Refl
   return { state, effects: applyWritten(state.store, item) ? [{ kind: 'notify' }] : [] };
 }
 
-/** Ends the pause after a failure, which may have grown to half a minute, because another reflector reached the server. */
+/** Ends the backoff, which may have grown to 30 s, because another reflector reached the server. */
 function onServerRecovered<Value>(
   state: ReflectorState<Value>,
   now: Instant,

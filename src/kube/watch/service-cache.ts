@@ -1,7 +1,4 @@
-/**
- * The format of the file with the last known Services. A host that reboots while the API server is away reads it and serves
- * the same Services as before (safety rule 7).
- */
+/** The format of the Service cache file, with which a host that boots without the API server serves the same VIPs (safety rule 7). */
 
 import { fairOrder } from '../../lib/fair-share.ts';
 import { formatPrefix } from '../../lib/ip.ts';
@@ -12,29 +9,26 @@ import { type Item, serviceItem } from '../objects.ts';
 import { recordOf, wholeOf } from '../raw.ts';
 import type { Service } from '../types.ts';
 
-/** Raised when the meaning of a field changes; a file of another version is ignored. */
+/** Increment this when the meaning of a field changes. A file with another version is ignored. */
 const CACHE_VERSION = 1;
-/** Raised when lbd stores more fields of a Service. Services from a file with another number may lack fields for allocation. */
+/** Increment this when lbd stores more fields of a Service, so that the first list replaces entries from older files. */
 const CACHE_FIELDS = 8;
 export const MOST_CACHED_SERVICES = 10_000;
 export const LARGEST_CACHE_BYTES = 16 * 1_024 * 1_024;
-/** Room for all but the Services. */
+/** Space reserved for the file's header. */
 const HEAD_BYTES = 1_024;
 
 export type CachedServices = {
   readonly services: readonly Item<Service>[];
-  /** False in the file of an early lbd, which served these Services and kept no record of Nodes. */
+  /** False for a file from an old lbd version that did not save Nodes. */
   readonly isWithNodes: boolean;
-  /** The cluster that they are of, as far as the file says. */
+  /** The cluster from which the Services were saved. */
   readonly cluster: ClusterIdentity;
 };
 
-export type CacheText = { readonly text: string /** How many did not fit. */; readonly omitted: number };
+export type CacheText = { readonly text: string; readonly omitted: number };
 
-/**
- * The file's content, oldest Services first. One JSON object per line, so that people can read it.
- * Objects have the format of the Kubernetes API, so that the same functions read both.
- */
+/** Formats the file: one Service per line, oldest first, in the API's JSON format so that the same parser reads both. */
 export function* cacheText(services: Iterable<Service>, cluster: ClusterIdentity): Steps<CacheText> {
   const sorted = [...services].sort((left, right) => left.createdAt - right.createdAt);
   const head = { version: CACHE_VERSION, fields: CACHE_FIELDS, ...identityFields(cluster) };
@@ -46,7 +40,7 @@ export function* cacheText(services: Iterable<Service>, cluster: ClusterIdentity
   }
   const lines = fitting(all);
   yield;
-  // One `join()` for all: each further step would copy megabytes again.
+  // Use a single `join()`, because each further concatenation would copy megabytes.
   const parts = [JSON.stringify(head).slice(0, -1), ',"services":[\n'];
   for (const [index, { text }] of lines.entries()) parts.push(index === 0 ? '' : ',\n', text);
   parts.push('\n]}\n');
@@ -55,7 +49,7 @@ export function* cacheText(services: Iterable<Service>, cluster: ClusterIdentity
 
 type Line = { readonly namespace: string; readonly text: string; readonly bytes: number };
 
-/** The lines that fit the limits. Overflow: the newest Services of the namespaces that use most of the file are left out. */
+/** Returns the lines that fit the limits, omitting the newest Services of the namespaces that use the most space. */
 function fitting(all: readonly Line[]): readonly Line[] {
   let room = LARGEST_CACHE_BYTES - HEAD_BYTES;
   if (all.length <= MOST_CACHED_SERVICES && all.reduce((sum, { bytes }) => sum + bytes, 0) <= room)
@@ -70,10 +64,7 @@ function fitting(all: readonly Line[]): readonly Line[] {
   return all.filter((line) => kept.has(line));
 }
 
-/**
- * Reads the Services from the file's text. Fails with a reason unless it is a complete file of this version and from the
- * same cluster, as far as lbd can tell.
- */
+/** Parses the cache file. Fails with a reason if it is incomplete, of another version or from another cluster. */
 export function parseCache(text: string, own: ClusterIdentity): Result<CachedServices, string> {
   let document: unknown;
   try {
@@ -94,7 +85,7 @@ export function parseCache(text: string, own: ClusterIdentity): Result<CachedSer
   const services = record['services'];
   if (!Array.isArray(services)) return fail('it contains no list of Services');
   const items = services.slice(0, MOST_CACHED_SERVICES).flatMap((raw) => cachedItem(raw) ?? []);
-  // Without a resourceVersion, the first list replaces each Service and adds the missing fields.
+  // Clear the resourceVersions of an older file, so that the first list replaces each Service and adds the missing fields.
   return ok({
     services:
       record['fields'] === CACHE_FIELDS ? items : items.map((item) => ({ ...item, resourceVersion: '' })),
@@ -110,7 +101,7 @@ function cachedItem(raw: unknown): Item<Service> | undefined {
   return { ...item, value: { ...item.value, createdAt } };
 }
 
-/** Upper limit of the text's length in UTF-8. Exact for ASCII; otherwise 3 bytes for each UTF-16 unit. */
+/** Returns an upper bound of the UTF-8 size: exact for ASCII, otherwise 3 bytes per UTF-16 unit. */
 function mostBytes(text: string): number {
   return /^[\x20-\x7e]*$/.test(text) ? text.length : text.length * 3;
 }
@@ -133,11 +124,11 @@ function apiShape(service: Service): unknown {
       loadBalancerIP: service.loadBalancerIp,
       externalIPs: service.externalIps,
       externalTrafficPolicy: service.externalTrafficPolicy,
-      // An empty list would allow every client.
+      // Write an invalid entry for unparsable ranges, because an empty list would allow every client.
       loadBalancerSourceRanges:
         service.sourceRanges?.length === 0 ? [''] : service.sourceRanges?.map(formatPrefix),
       sessionAffinity: service.isSticky && 'ClientIP',
-      // lbd needs no more of it than that there is one.
+      // A placeholder: lbd only needs to know that a selector exists.
       selector: service.hasSelector && { set: 'true' },
       healthCheckNodePort: service.healthCheckNodePort,
       ipFamilies: service.ipFamilies,

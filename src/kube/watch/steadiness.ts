@@ -1,15 +1,15 @@
 import { after, type Instant } from '../../lib/time.ts';
 
-/** Shorter interruptions do not count: proxies end idle watches, and a new watch follows at once. */
+/** Shorter interruptions are ignored, because proxies close idle watches and a new watch follows at once. */
 const TOLERATED_BREAK_MS = 5_000;
 
-/** Records since when a watch has worked without a longer interruption. Pure. */
+/** Tracks since when a watch has worked without a significant interruption. Pure. */
 export class Steadiness {
   #steadySince: Instant | undefined;
-  /** Start of the current interruption. */
+  /** The start of the current interruption. */
   #brokenSince: Instant | undefined;
 
-  /** Call this after each change. Repeated calls with the same `isWell` change nothing. */
+  /** Call this after each state change. Repeated calls with the same `isHealthy` have no effect. */
   note(isWell: boolean, now: Instant): void {
     if (!isWell) this.#brokenSince ??= now;
     else {
@@ -18,7 +18,7 @@ export class Steadiness {
     }
   }
 
-  /** Undefined during an interruption that counts. */
+  /** Returns since when the watch has been stable, or undefined during a significant interruption. */
   since(now: Instant): Instant | undefined {
     return this.#isBroken(now) ? undefined : this.#steadySince;
   }

@@ -1,7 +1,4 @@
-/**
- * The Kubernetes part of `lbd check`: whether the kubeconfig is usable, whether the API server answers, and which verbs of
- * `../../permissions.ts` it refuses (one SelfSubjectAccessReview for each).
- */
+/** The Kubernetes part of `lbd check`: validates the kubeconfig, contacts the API server, and reviews each of lbd's permissions. */
 
 import type { IncomingMessage } from 'node:http';
 import { performance } from 'node:perf_hooks';
@@ -46,21 +43,21 @@ export type AccessCheckOptions = {
   readonly stateDirectory: string;
   /** The name of this host's Node. */
   readonly node?: string;
-  /** False: ask for no permission to read namespaces. */
+  /** If false, skip the permissions for Namespaces. */
   readonly selectsNamespaces?: boolean;
-  /** True: also ask for the permissions of egress. */
+  /** If true, also check the permissions for egress IPs. */
   readonly hasEgress?: boolean;
-  /** Check only the kubeconfig, without sending anything. */
+  /** Check only the kubeconfig, without sending requests. */
   readonly isOffline: boolean;
-  /** Time limit for all requests together, except those for the Services. */
+  /** The total timeout for all requests except the list of Services. */
   readonly timeoutMs: number;
-  /** List the Services, too, and take at most this long for it. */
+  /** If set, also list the Services, with this timeout. */
   readonly listForMs?: number | undefined;
 };
 
 export type ListedService = {
   readonly key: string;
-  /** Undefined for a Service that needs no load balancer. */
+  /** Undefined for a Service that lbd does not store, such as a plain ClusterIP Service. */
   readonly service: Service | undefined;
   /** Finalizers of other load balancers. */
   readonly foreignFinalizers: readonly string[];
@@ -68,13 +65,13 @@ export type ListedService = {
 
 export type ClusterReport = {
   readonly services: readonly ListedService[];
-  /** Undefined when no pool needs them, and when they could not be listed. */
+  /** Undefined if no pool needs the namespace labels, or they could not be listed. */
   readonly namespaces: NamespaceLabels | undefined;
 };
 
 export type AccessReport = {
   readonly kubeconfig: KubeconfigReport;
-  /** undefined when no request was sent. */
+  /** Undefined if no request was sent. */
   readonly api: ApiReport | undefined;
 };
 
@@ -86,45 +83,44 @@ export type KubeconfigReport =
       readonly token: TokenStatus | undefined;
       readonly certificate?: CertificateStatus | undefined;
     }
-  /** This user may not read the kubeconfig, or the `file` that it names. The daemon may be able to. */
+  /** The current user may not read the kubeconfig or a `file` that it refers to. The daemon may have that permission. */
   | { readonly kind: 'unseen'; readonly file?: string }
   | { readonly kind: 'missing'; readonly problem: string }
-  /** `server` is undefined when the kubeconfig does not tell it. */
+  /** `server` is absent if it could not be read from the kubeconfig. */
   | { readonly kind: 'unusable'; readonly problem: string; readonly server?: string };
 
-/** What an answer of the API server tells besides its body. */
+/** Facts from the headers and TLS session of an API server response. */
 export type ServerSeen = {
-  /** How far this host's clock is ahead of the server's, to the second; undefined when the answer has no date. */
+  /** How far this host's clock is ahead of the server's, accurate to a second. Undefined without a Date header. */
   readonly clockAheadMs: number | undefined;
-  /** How long the server's certificate is still valid; undefined without TLS. */
+  /** The remaining validity of the server's certificate. Undefined without TLS. */
   readonly serverCertificateMs: number | undefined;
 };
 
 export type ApiReport =
   | {
       readonly kind: 'answers';
-      /** `v1.36.0`; undefined when the server does not say. */
+      /** The Kubernetes version, such as `v1.36.0`, if the server reports it. */
       readonly version: string | undefined;
       readonly tookMs: number;
-      /** What its answer tells besides. */
       readonly seen?: ServerSeen;
-      /** How many permissions were asked about. */
+      /** The number of permissions that were checked. */
       readonly asked: number;
       readonly missing: readonly Permission[];
-      /** The Nodes of the cluster, when none of them is `node`. Undefined when `node` exists or the Nodes could not be listed. */
+      /** All Nodes, if none of them has this host's Node name. Otherwise undefined. */
       readonly otherNodes?: readonly Node[] | undefined;
-      /** Undefined when the Nodes could not be listed in time. */
+      /** Undefined if the Nodes could not be listed in time. */
       readonly nodes?: readonly Node[] | undefined;
-      /** The ranges of clusterIPs, as far as the API server tells. */
+      /** The clusterIP ranges, as far as they could be read or inferred. */
       readonly clusterIps?: readonly Prefix[];
-      /** The endpoints of `CLUSTER_SERVICE`; undefined when the API server does not tell them. */
+      /** The API servers' own EndpointSlice, if it could be read. */
       readonly serverEndpoints?: EndpointSlice | undefined;
-      /** Present if asked for. Fails with the reason. */
+      /** The Services, or why listing them failed. Present only with `listForMs`. */
       readonly cluster?: Result<ClusterReport, string>;
     }
   | { readonly kind: 'failed'; readonly problem: string };
 
-/** Never rejects: whatever is wrong is in the report. */
+/** Never rejects: all problems are in the report. */
 export async function checkAccess(options: AccessCheckOptions): Promise<AccessReport> {
   const problems: string[] = [];
   let credentials: Credentials;
@@ -149,7 +145,7 @@ export async function checkAccess(options: AccessCheckOptions): Promise<AccessRe
     if (options.isOffline) return { kubeconfig, api: undefined };
     const api = await askApi(new ApiClient(credentials, now), options, token);
     if (api.kind === 'answers' || problems.length === 0) return { kubeconfig, api };
-    // A token file that cannot be read explains the 401 that follows.
+    // Append credential warnings, because an unreadable token file explains a 401.
     return { kubeconfig, api: { ...api, problem: `${api.problem}; ${problems.join('; ')}` } };
   } finally {
     credentials.close();
@@ -158,7 +154,7 @@ export async function checkAccess(options: AccessCheckOptions): Promise<AccessRe
 
 async function obstacleOf(credentials: Credentials): Promise<KubeconfigReport | undefined> {
   const { anonymous, server } = credentials;
-  // A server without TLS is a proxy on this host, such as "kubectl proxy", which has credentials of its own.
+  // Allow anonymous access without TLS, which means a local proxy with its own credentials, such as "kubectl proxy".
   if (anonymous !== undefined && server.startsWith('https:'))
     return { kind: 'unusable', problem: anonymous, server };
   try {
@@ -222,7 +218,7 @@ async function askApi(
     const version = shortTextOf(recordOf(await client.request(request))['gitVersion'], 64);
     const tookMs = performance.now() - startedAt;
     const leftMs = Math.max(1, timeoutMs - tookMs);
-    // Only a ServiceAccount token that expires is renewed, so only then does lbd need the permission for it.
+    // Check only the permissions that this configuration needs. For example, only an expiring ServiceAccount token is renewed.
     const permissions = [...PERMISSIONS, ...(options.hasEgress === true ? EGRESS_PERMISSIONS : [])].filter(
       ({ scope, resource }) =>
         (scope !== 'self' || token !== undefined) &&
@@ -276,25 +272,25 @@ function seenIn({ headers, socket }: IncomingMessage, nowMs: number): ServerSeen
   const serverMs = Date.parse(headers.date ?? '');
   const isTls = socket instanceof TLSSocket;
   return {
-    // The header has whole seconds, so that the server's time is up to one second later.
+    // The Date header has whole seconds, so the server's time may be up to one second later.
     clockAheadMs: Number.isNaN(serverMs) ? undefined : beyond(nowMs - serverMs, 1_000),
     serverCertificateMs: isTls ? validFor(socket.getPeerCertificate(), nowMs) : undefined,
   };
 }
 
-/** By how much `differenceMs` is outside of 0 to `rangeMs`. */
+/** Returns by how much `differenceMs` lies outside the range from 0 to `rangeMs`. */
 function beyond(differenceMs: number, rangeMs: number): number {
   return differenceMs < 0 ? differenceMs : Math.max(0, differenceMs - rangeMs);
 }
 
-/** Node gives an empty object, or none, where there is no certificate. */
+/** Returns the certificate's remaining validity. Node passes null or an empty object if there is no certificate. */
 function validFor(certificate: object | null, nowMs: number): number | undefined {
   const until =
     certificate !== null && 'valid_to' in certificate ? Date.parse(String(certificate.valid_to)) : NaN;
   return Number.isNaN(until) ? undefined : until - nowMs;
 }
 
-/** The Services, and the labels of namespaces if a pool needs them. */
+/** Lists the Services, and the namespace labels if a pool needs them. */
 async function listCluster(
   client: ApiClient,
   clusterIps: ClusterIps,
@@ -322,7 +318,7 @@ async function listCluster(
   return ok({ services: services.value, namespaces: labels });
 }
 
-/** By a list, because lbd may get no single EndpointSlice. */
+/** Reads the API servers' EndpointSlice with `list`, because lbd has no `get` permission. */
 async function readServerEndpoints(client: ApiClient, timeoutMs: number): Promise<EndpointSlice | undefined> {
   const [namespace, name] = CLUSTER_SERVICE.split('/');
   const path = `/apis/discovery.k8s.io/v1/namespaces/${namespace}/endpointslices?fieldSelector=metadata.name%3D${name}`;
@@ -336,7 +332,7 @@ async function readServerEndpoints(client: ApiClient, timeoutMs: number): Promis
   }
 }
 
-/** API servers before 1.33 do not have these objects, and older roles of lbd may not read them. */
+/** Ignores errors: API servers before 1.33 have no ServiceCIDRs, and older lbd roles may not read them. */
 async function readServiceCidrs(client: ApiClient, clusterIps: ClusterIps, timeoutMs: number): Promise<void> {
   try {
     clusterIps.setServiceCidrs(await client.request({ ...SERVICE_CIDRS, timeoutMs }));
@@ -355,7 +351,7 @@ function listedService(raw: unknown): ListedService | undefined {
   };
 }
 
-/** In pages, because all objects of a large cluster exceed the size limit of one answer. Fails with the reason. */
+/** Lists in pages, because all objects of a large cluster exceed the response size limit. */
 async function listAll<Value>(
   client: ApiClient,
   resource: 'nodes' | 'services' | 'namespaces',

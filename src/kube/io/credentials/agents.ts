@@ -1,4 +1,4 @@
-/** The connections to the API server: kept alive, direct or through the proxy that the kubeconfig names. */
+/** Creates keep-alive HTTP agents for the API server, direct or through the kubeconfig's proxy. */
 
 import { Agent as HttpAgent } from 'node:http';
 import { Agent as HttpsAgent, type RequestOptions } from 'node:https';
@@ -8,33 +8,30 @@ import { KubeConfig } from '@kubernetes/client-node/dist/config.js';
 import { LbdError } from '../../../lib/errors.ts';
 import type { TlsMaterial } from './tls-material.ts';
 
-/** A dead idle connection is noticed after KEEPALIVE_MS + 10 probes at 1 s (libuv's interval and count). */
+/** TCP keepalive detects a dead idle connection after this time plus 10 probes at 1 s (libuv's defaults). */
 export const KEEPALIVE_MS = 10_000;
 /**
- * The groups that Go offers and accepts by default. With a star, the first message has a key for the group, so that older servers need no
- * second one. OpenSSL's own list also has the slow groups of RFC 7919: beginning a handshake would take four times as long, 1 ms, for each of
- * the 32 connections of a burst.
+ * Go's default TLS groups. A star sends a key share in the ClientHello, which saves older servers a round trip. OpenSSL's list adds
+ * the slow groups of RFC 7919, which would quadruple the cost of starting a handshake to 1 ms, for 32 connections in a burst.
  */
 const GROUPS = '*X25519MLKEM768:*X25519:P-256:P-384:P-521';
 const MOST_SOCKETS = 64;
 const MOST_IDLE_SOCKETS = 40;
 
 export type AgentOptions = {
-  /** `https://host:port`. */
+  /** The API server's URL, `https://host:port`. */
   readonly server: string;
   readonly proxyUrl: string | undefined;
   /** Undefined for a server without TLS. */
   readonly tls: TlsMaterial | undefined;
   readonly skipsVerification: boolean;
-  /** The name or IP address that the server's certificate must have; undefined: the host of the server's address. */
+  /** The name or IP that the server's certificate must have. Default: the host in the server's URL. */
   readonly serverName: string | undefined;
-  /** A DNS name that the certificate may have instead of `serverName`. Not used with a proxy. */
+  /** A DNS name that the certificate may have instead of `serverName`. Ignored with a proxy. */
   readonly otherName?: string | undefined;
 };
 
-/**
- * Throws LbdError `kube.credentials` for a client certificate or key that OpenSSL refuses, or for a proxy URL that is not valid.
- */
+/** Throws an LbdError `kube.credentials` if OpenSSL rejects the client certificate or key, or the proxy URL is invalid. */
 export async function makeAgent(options: AgentOptions): Promise<HttpAgent> {
   const secureContext = options.tls && contextOf(options.tls);
   if (options.proxyUrl !== undefined) return proxyAgent(options, options.proxyUrl);
@@ -48,14 +45,14 @@ export async function makeAgent(options: AgentOptions): Promise<HttpAgent> {
   const { skipsVerification, serverName, otherName } = options;
   return new HttpsAgent({
     ...pool,
-    // Made only once: the system's CAs are 200 KB of text, which Node would parse for each connection.
+    // Share one context, or Node would parse the system's 200 KB of CAs for each connection.
     secureContext,
     rejectUnauthorized: !skipsVerification,
     ...nameOptions(serverName, otherName),
   });
 }
 
-/** TLS sends no IP address as the name of a server (RFC 6066, 3), but the certificate may be for one. */
+/** SNI cannot carry an IP address (RFC 6066, section 3), but the certificate may be issued for one. */
 function nameOptions(serverName: string | undefined, otherName?: string) {
   if (serverName === undefined) return {};
   return {
@@ -79,7 +76,7 @@ function contextOf({ ca, cert, key }: TlsMaterial) {
   }
 }
 
-/** Uses client-node, which supports all kinds of proxies. A KubeConfig caches its agent, so each agent needs a new one. */
+/** Uses client-node, which supports all proxy types. A KubeConfig caches its agent, so each agent needs a new KubeConfig. */
 async function proxyAgent(options: AgentOptions, proxyUrl: string): Promise<HttpAgent> {
   if (!URL.canParse(proxyUrl) || !/^(?:https?|socks\w*):$/.test(new URL(proxyUrl).protocol)) {
     throw new LbdError(
@@ -104,7 +101,7 @@ async function proxyAgent(options: AgentOptions, proxyUrl: string): Promise<Http
   await kubeConfig.applyToHTTPSOptions(made);
   const agent = made.agent as HttpAgent & { readonly options: object };
   Object.assign(agent.options, nameOptions(serverName));
-  // client-node does not pass `keepAlive` on. Without it, each request would need a TLS handshake.
+  // client-node drops `keepAlive`, without which each request would need a TLS handshake.
   return Object.assign(agent, {
     keepAlive: true,
     keepAliveMsecs: KEEPALIVE_MS,

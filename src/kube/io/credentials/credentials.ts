@@ -1,7 +1,4 @@
-/**
- * How to send requests to the API server: server, TLS material, Authorization. The kubeconfig, token file, certificate
- * files and exec plugin may change while the daemon runs, so they are read again regularly.
- */
+/** Supplies the server, TLS settings and Authorization header for API requests. Rereads their sources, which may change at runtime. */
 
 import { statSync } from 'node:fs';
 import type { Agent } from 'node:http';
@@ -26,11 +23,11 @@ import {
   readTlsMaterial,
 } from './tls-material.ts';
 
-/** How often the files and the plugin are checked again while there are requests. */
+/** How often the credential files and the exec plugin are rechecked while there are requests. */
 const RECHECK_MS = 10_000;
 const PROVIDER_TIMEOUT_MS = 30_000;
 const LONGEST_TOKEN = 64 * 1_024;
-/** Pods verify this name, so the certificate of every API server has it. */
+/** Every API server's certificate has this name, because pods verify it. */
 const IN_CLUSTER_NAME = 'kubernetes.default.svc';
 
 export type Connection = {
@@ -44,11 +41,11 @@ export type CredentialsOptions = {
   readonly context: string | undefined;
   readonly logger: Logger;
   readonly now: () => Instant;
-  /** A token that lbd requested to replace the one in the kubeconfig. Used while it is for the same account and not older. */
+  /** A renewed token, which replaces the kubeconfig's token while it is for the same account and not older. */
   readonly renewedToken?: string | undefined;
-  /** See `loadKubeconfig()`. */
+  /** Accept a world-readable kubeconfig. */
   readonly mayBeExposed?: boolean;
-  /** A kubeconfig that can be used may come later: see `isThere`. */
+  /** Start without a usable kubeconfig instead of throwing. `pollKubeconfig()` loads it later. */
   readonly mayBeMissing?: boolean;
 };
 
@@ -57,21 +54,21 @@ export class Credentials {
   #loaded: LoadedKubeconfig;
   #connection: Connection | undefined;
   #checkedAt = Number.NEGATIVE_INFINITY;
-  /** The modification time of the kubeconfig that `noticeNewKubeconfig()` last reported. */
+  /** The kubeconfig's modification time when `noticeNewKubeconfig()` last reported a change. */
   #noticedMs: number | undefined;
   #refreshing: Promise<Connection> | undefined;
   #agentDigest = '';
-  /** For `onThisHost()`. */
+  /** The cached agent of `localServerConnection()`. */
   #local: { readonly digest: string; readonly agent: Agent } | undefined;
-  /** The client certificate and key that an exec plugin gave last. */
+  /** The last client certificate and key from an exec plugin. */
   #fromPlugin: RequestOptions = {};
-  /** The client certificate of the kubeconfig, in PEM. */
+  /** The kubeconfig's client certificate, in PEM. */
   #certificate: string | undefined;
   #problem = '';
   #renewedToken: string | undefined;
   #filter: { readonly header: string; readonly filter: SecretFilter } | undefined;
 
-  /** Throws LbdError when the kubeconfig is unusable (see `checkKubeconfig()`). */
+  /** Throws an LbdError if the kubeconfig is unusable, unless `mayBeMissing` is set. */
   constructor(options: CredentialsOptions) {
     this.#options = options;
     this.#renewedToken = options.renewedToken;
@@ -86,12 +83,12 @@ export class Credentials {
     }
   }
 
-  /** Whether there is a kubeconfig. False only with `mayBeMissing`, until `pollKubeconfig()` finds one that can be used. */
+  /** Whether a kubeconfig is loaded. False only with `mayBeMissing`, until `pollKubeconfig()` finds a usable one. */
   get isThere(): boolean {
     return this.#loaded.server !== '';
   }
 
-  /** Why the present kubeconfig cannot be used; undefined when it can. */
+  /** Why the current kubeconfig is unusable, if it is. */
   get problem(): string | undefined {
     return this.#problem === '' ? undefined : this.#problem;
   }
@@ -105,17 +102,17 @@ export class Credentials {
     return this.#loaded.server;
   }
 
-  /** The proxy to the server; may contain a password. */
+  /** The URL of the proxy to the API server. It may contain a password. */
   get proxyUrl(): string | undefined {
     return this.#loaded.proxyUrl;
   }
 
-  /** Removes the credentials of requests from answers that repeat them. */
+  /** Redacts the request credentials from responses that echo them. */
   get filter(): SecretFilter {
     const header = this.#connection?.headers['authorization'] ?? '';
     if (this.#filter?.header !== header) {
       const value = header.replace(/^\S+\s+/, '');
-      // `Basic` has user and password in base64.
+      // Basic authentication encodes the password in base64, so redact the decoded password too.
       const isBasic = /^basic /i.test(header);
       const [, password = ''] = isBasic
         ? (/:(.*)$/s.exec(Buffer.from(value, 'base64').toString()) ?? [])
@@ -126,21 +123,21 @@ export class Credentials {
     return this.#filter.filter;
   }
 
-  /** See `authorityDigests()`. */
+  /** Returns a digest of each CA certificate in the kubeconfig. */
   authorities(): readonly string[] {
     return authorityDigests(this.#loaded.tls);
   }
 
-  /** Why requests would be anonymous; undefined when there are credentials. */
+  /** Why requests would be anonymous. Undefined if there are credentials. */
   get anonymous(): string | undefined {
     return this.#loaded.anonymous;
   }
 
-  /** Reads every file that the kubeconfig names, and looks for its plugin; sends no request. Throws LbdError `kube.credentials` for the first bad one. */
+  /** Checks the kubeconfig's files and exec plugin without sending a request. Throws an LbdError `kube.credentials` if one is bad. */
   async checkFiles(): Promise<void> {
     const { tokenFile, kubeConfig, exec } = this.#loaded;
     const options = agentOptions(this.#loaded, {});
-    // With a token, the API server accepts requests even if the client certificate is not valid.
+    // With a token, the API server accepts requests even if the client certificate is invalid.
     const hasToken = tokenFile !== undefined || Boolean(kubeConfig.getCurrentUser()?.token);
     if (options.tls !== undefined && !hasToken) {
       checkClientCertificate(options.tls);
@@ -151,10 +148,7 @@ export class Credentials {
     exec?.findCommand();
   }
 
-  /**
-   * The connection settings for the next request. Rejects with LbdError `kube.credentials` when there are none, as when a
-   * plugin fails.
-   */
+  /** Returns the connection settings for the next request. Rejects with an LbdError `kube.credentials`, as when a plugin fails. */
   async current(): Promise<Connection> {
     const fresh = this.#options.now() - this.#checkedAt < RECHECK_MS;
     if (this.#connection !== undefined && fresh) return this.#connection;
@@ -162,8 +156,8 @@ export class Credentials {
   }
 
   /**
-   * For requests to an API server on this host, whatever the kubeconfig names. Nothing is sent unless the CA of the kubeconfig has signed its
-   * certificate, for the server of the kubeconfig or for the name that all API servers of a cluster have. Fails with the reason; never rejects.
+   * Returns settings for requests to an API server on this host, regardless of the kubeconfig's URL. Its certificate must be signed
+   * by the kubeconfig's CA, for the kubeconfig's server name or `kubernetes.default.svc`. Never rejects.
    */
   async onThisHost(): Promise<Result<Omit<Connection, 'server'>, string>> {
     if (!this.isThere) return fail(this.problem ?? 'there is no kubeconfig');
@@ -173,7 +167,7 @@ export class Credentials {
       if (options.tls === undefined || options.skipsVerification)
         return fail('the kubeconfig does not verify the certificate of the API server');
       const serverName = options.serverName ?? new URL(options.server).hostname.replace(/^\[|\]$/g, '');
-      // Only the cluster's own CA can vouch for that name.
+      // Accept the in-cluster name only from the cluster's own CA, not from the system's CAs.
       const otherName = options.tls.ca === undefined ? undefined : IN_CLUSTER_NAME;
       const wanted = { ...options, proxyUrl: undefined, serverName, otherName };
       const digest = JSON.stringify(wanted);
@@ -187,13 +181,13 @@ export class Credentials {
     }
   }
 
-  /** The token written in the kubeconfig, or its renewed successor; undefined when the kubeconfig uses other credentials. */
+  /** Returns the kubeconfig's inline token or its renewed successor. Undefined if the kubeconfig uses other credentials. */
   accountToken(): string | undefined {
     const given = this.#givenToken();
     return given === undefined ? undefined : this.#following(given);
   }
 
-  /** How long the client certificate is valid; undefined when lbd has a token or a plugin, which renews its own. */
+  /** Returns the client certificate's validity. Undefined if lbd has a token, or a plugin that renews its own certificate. */
   certificate(wallNowMs: number): CertificateStatus | undefined {
     const isAlone =
       this.#loaded.exec === undefined && this.#connection?.headers['authorization'] === undefined;
@@ -214,21 +208,18 @@ export class Credentials {
     return renewed !== undefined && supersedes(renewed, given) ? renewed : given;
   }
 
-  /** Sets the renewed token. It is used from the next request on. */
+  /** Uses a renewed token from the next request on. */
   renewed(token: string): void {
     this.#renewedToken = token;
     this.#checkedAt = Number.NEGATIVE_INFINITY;
   }
 
-  /**
-   * After a 401: reads all files again, and makes a plugin give new credentials. Returns whether they differ from the
-   * refused ones, so that a new attempt makes sense.
-   */
+  /** Reloads all credentials after a 401. Returns whether they differ from the rejected ones, so that a retry makes sense. */
   async refused(connection: Connection): Promise<boolean> {
     if (this.#connection === connection) {
       this.#reload();
       this.#checkedAt = Number.NEGATIVE_INFINITY;
-      // Go back to the token in the kubeconfig: the renewed one may be from another cluster with an account of the same name.
+      // Fall back to the kubeconfig's token: the renewed one may be from another cluster with the same account name.
       if (connection.headers['authorization'] === `Bearer ${this.#renewedToken}`)
         this.#renewedToken = undefined;
     }
@@ -296,10 +287,7 @@ export class Credentials {
     return headers;
   }
 
-  /**
-   * The token in the file. While the file cannot be read or is being written, the last good token; if there is none yet,
-   * the token written in the kubeconfig.
-   */
+  /** Reads the token file. If it is unreadable or being written, returns the last good token, or else the kubeconfig's inline token. */
   #token(file: NamedFile): string | undefined {
     try {
       return readToken(file);
@@ -310,7 +298,7 @@ export class Credentials {
     return last ?? this.#loaded.kubeConfig.getCurrentUser()?.token;
   }
 
-  /** A new agent when its settings changed. While files are being replaced, the last good agent stays in use. */
+  /** Creates a new agent if its settings changed. Keeps the last good agent while files are being replaced. */
   async #agent(loaded: LoadedKubeconfig, options: RequestOptions): Promise<Agent> {
     const known = this.#connection?.agent;
     try {
@@ -328,13 +316,13 @@ export class Credentials {
     }
   }
 
-  /** Tries to read a kubeconfig while there is none that can be used. Its mode may have been wrong, so its age says nothing. */
+  /** Loads the kubeconfig if none is loaded yet. Retries even an unmodified file, whose permissions may have been fixed. */
   pollKubeconfig(): boolean {
     if (this.#unreadSinceMs() !== undefined) this.#reload();
     return this.isThere;
   }
 
-  /** Whether the kubeconfig was written since the last call, and lbd has not read it yet. The next request reads it. */
+  /** Whether the kubeconfig was modified since the last call and has not been reloaded. The next request reloads it. */
   noticeNewKubeconfig(): boolean {
     const modifiedMs = this.#unreadSinceMs();
     const isNew = modifiedMs !== undefined && modifiedMs !== this.#noticedMs;
@@ -343,7 +331,7 @@ export class Credentials {
     return isNew;
   }
 
-  /** When the kubeconfig was written, if lbd has read an older one. */
+  /** Returns the kubeconfig's modification time, if it differs from that of the loaded version. */
   #unreadSinceMs(): number | undefined {
     try {
       const { mtimeMs } = statSync(this.#options.path);
@@ -353,7 +341,7 @@ export class Credentials {
     }
   }
 
-  /** Reads the kubeconfig again. If it has become unusable, that is reported, and the last good one stays in use. */
+  /** Reloads the kubeconfig. If it has become unusable, logs that and keeps the last good one. */
   #reload(): void {
     try {
       this.#loaded = this.#load();
@@ -369,7 +357,7 @@ export class Credentials {
   }
 }
 
-/** `options` has the certificate and key from an exec plugin, if it gave any. */
+/** `options` has the exec plugin's certificate and key, if any. */
 function agentOptions(loaded: LoadedKubeconfig, options: RequestOptions): AgentOptions {
   const { server, proxyUrl, kubeConfig } = loaded;
   const { skipTLSVerify, tlsServerName } = kubeConfig.getCurrentCluster() ?? {};
@@ -413,10 +401,7 @@ async function askPlugin(plugin: ExecPlugin): Promise<RequestOptions> {
   };
 }
 
-/**
- * Why client-node has no credentials. Omits the message of JSON.parse(): it quotes the auth-provider's answer, which may be
- * secret.
- */
+/** Describes a client-node error. Omits JSON.parse() messages, which quote the auth-provider's possibly secret output. */
 function problemOf(error: unknown): string {
   return error instanceof SyntaxError ? 'its auth-provider did not return JSON' : errorText(error).trim();
 }

@@ -1,7 +1,4 @@
-/**
- * Credentials from a program that the kubeconfig names (`exec`), as client-go gets them:
- * https://kubernetes.io/docs/reference/access-authn-authz/authentication/#client-go-credential-plugins
- */
+/** Runs a kubeconfig's `exec` credential plugin, as client-go does (kubernetes.io/docs/reference/access-authn-authz/authentication). */
 
 import { type ChildProcess, type ChildProcessByStdio, spawn } from 'node:child_process';
 import { accessSync, constants, readFileSync, writeFileSync } from 'node:fs';
@@ -17,7 +14,7 @@ export type ExecCluster = {
   readonly server: string;
   readonly 'tls-server-name'?: string | undefined;
   readonly 'insecure-skip-tls-verify'?: boolean | undefined;
-  /** Base64 of PEM. */
+  /** Base64-encoded PEM. */
   readonly 'certificate-authority-data'?: string | undefined;
   readonly 'proxy-url'?: string | undefined;
   readonly 'disable-compression'?: boolean | undefined;
@@ -30,25 +27,25 @@ export type ExecPluginOptions = {
   readonly command: string;
   readonly args: readonly string[];
   readonly env: Readonly<Record<string, string>>;
-  /** Returns the cluster information for the plugin; undefined unless the kubeconfig has `provideClusterInfo`. */
+  /** Returns the cluster information for the plugin. Undefined unless the kubeconfig sets `provideClusterInfo`. */
   readonly cluster: (() => ExecCluster) | undefined;
   readonly timeoutMs?: number;
 };
 
 export type ExecCredential = {
   readonly token: string | undefined;
-  /** PEM, as the key. */
+  /** The client certificate and its key are in PEM. */
   readonly certificate: string | undefined;
   readonly key: string | undefined;
 };
 
-/** The parts of a kubeconfig that concern its plugin. */
+/** The parts of a kubeconfig that its exec plugin needs. */
 export type ExecSource = {
   readonly user: RawRecord;
   readonly cluster: RawRecord;
   readonly server: string;
   readonly authority: TlsSource;
-  /** Directory of the kubeconfig. */
+  /** The kubeconfig's directory, against which a relative command is resolved. */
   readonly directory: string;
 };
 
@@ -56,17 +53,14 @@ type Cached = { readonly credential: ExecCredential; readonly expiresAtMs: numbe
 
 const TIMEOUT_MS = 30_000;
 const LONGEST_ANSWER_BYTES = 1 << 20;
-/** Characters kept from the end of the plugin's stderr, where the reason of a failure is. */
+/** How many characters to keep from the end of the plugin's stderr, where the error message usually is. */
 const LONGEST_COMPLAINT = 2_048;
 
-/** If the user entry has one of these, the plugin is not used, as in client-go. */
+/** As in client-go, the plugin is not used if the user entry has one of these keys. */
 const OTHER_CREDENTIALS = ['token', 'tokenFile', 'client-certificate', 'client-certificate-data', 'username'];
 const MOST_ARGUMENTS = 1_000;
 
-/**
- * The plugin of a user entry; undefined when there is none or it is not used. Throws LbdError `kube.credentials` when its
- * command is missing.
- */
+/** Returns the user entry's exec plugin, if it is used. Throws an LbdError `kube.credentials` if its settings are invalid. */
 export function execPluginOf(source: ExecSource): ExecPlugin | undefined {
   const { user, directory } = source;
   if (!user['exec'] || OTHER_CREDENTIALS.some((key) => Boolean(user[key]))) return undefined;
@@ -110,17 +104,14 @@ export class ExecPlugin {
     this.#options = options;
   }
 
-  /** Resolves with the cached credential until it expires, then with a new one. Rejects with LbdError `kube.credentials`. */
+  /** Returns the cached credential, or runs the plugin if that has expired. Rejects with an LbdError `kube.credentials`. */
   async credential(): Promise<ExecCredential> {
     if (this.#cached === undefined || this.#cached.expiresAtMs <= Date.now())
       this.#cached = parseAnswer(await this.#run());
     return this.#cached.credential;
   }
 
-  /**
-   * Returns the file of the command, and does not run it. `searched`: the directories for a command without a slash, as in
-   * $PATH. Throws as `credential()` does when the command cannot be run.
-   */
+  /** Resolves the plugin's command in `searchPath` without running it. Throws an LbdError if it is not executable. */
   findCommand(searched = process.env['PATH'] ?? ''): string {
     const { command, env } = this.#options;
     const directories = command.includes('/') ? [''] : (env['PATH'] ?? searched).split(':');
@@ -131,12 +122,12 @@ export class ExecPlugin {
     return found;
   }
 
-  /** Ends the plugin if it runs. */
+  /** Kills the plugin if it is running. */
   close(): void {
     if (this.#running !== undefined) endGroup(this.#running);
   }
 
-  /** Resolves with what the plugin writes to stdout. */
+  /** Runs the plugin and resolves with its stdout. */
   #run(): Promise<string> {
     const { command, args, env, apiVersion, cluster, timeoutMs = TIMEOUT_MS } = this.#options;
     const spec = { interactive: false, ...(cluster === undefined ? {} : { cluster: cluster() }) };
@@ -172,7 +163,7 @@ export class ExecPlugin {
         clearTimeout(timer);
         this.#running = undefined;
         if (status === 0) return resolve(Buffer.concat(answer).toString('utf8'));
-        // Drop a line whose beginning was cut off: a secret in it might not be recognised.
+        // Drop a line whose start was truncated, because a secret in it might not be recognised.
         const whole = isCut ? complaint.replace(/^[^\n]*/, '') : complaint;
         const said = plainWords(whole, [...args, ...Object.values(env)]);
         const end = signal === null ? `exited with status ${status}` : `was killed by ${signal}`;
@@ -184,21 +175,21 @@ export class ExecPlugin {
 
 type PluginProcess = ChildProcessByStdio<null, Readable, Readable>;
 
-/** Starts the plugin in its own process group, so that its child processes can be ended with it. */
+/** Starts the plugin in its own process group, so that its children can be killed with it. */
 function startPlugin(command: string, args: readonly string[], env: NodeJS.ProcessEnv): PluginProcess {
   try {
     return withoutOomScore(() =>
       spawn(command, args, { env, detached: true, stdio: ['ignore', 'pipe', 'pipe'] }),
     );
   } catch (error) {
-    // Use only the code: the message may quote an argument.
+    // Report only the error code, because the message may quote a secret argument.
     throw notRun((error as NodeJS.ErrnoException).code);
   }
 }
 
 const OOM_SCORE = '/proc/self/oom_score_adj';
 
-/** Runs `start` without the service's OOMScoreAdjust=-900. Child processes inherit that score, and it is meant for lbd alone. */
+/** Runs `start` without the systemd unit's OOMScoreAdjust=-900, which is meant for lbd alone but is inherited by children. */
 function withoutOomScore<T>(start: () => T): T {
   const score = readFileSync(OOM_SCORE, 'utf8');
   if (!setOomScore('0')) return start();
@@ -209,7 +200,7 @@ function withoutOomScore<T>(start: () => T): T {
   }
 }
 
-/** Returns false when the process may not set the score, for example in a container with a higher minimum. */
+/** Returns false if the process may not set the score, for example in a container with a higher minimum. */
 function setOomScore(score: string): boolean {
   try {
     writeFileSync(OOM_SCORE, score);
@@ -224,11 +215,11 @@ function endGroup({ pid }: ChildProcess): void {
   try {
     process.kill(-pid, 'SIGKILL');
   } catch {
-    // The process group has ended already.
+    // The process group has already exited.
   }
 }
 
-/** Errors quote nothing of the answer, because it may contain a secret even when it is not a valid credential. */
+/** Parses the plugin's ExecCredential. Errors never quote the output, which may contain a secret even if it is invalid. */
 function parseAnswer(text: string): Cached {
   let document: unknown;
   try {
@@ -251,7 +242,7 @@ function parseAnswer(text: string): Cached {
   };
 }
 
-/** Undefined if the file can be executed. */
+/** Returns the errno code that prevents executing the file, or undefined if it is executable. */
 function whyNotExecutable(file: string): string | undefined {
   try {
     accessSync(file, constants.X_OK);

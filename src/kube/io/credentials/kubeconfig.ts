@@ -1,7 +1,6 @@
 /**
- * Reads a kubeconfig file and refuses settings that lbd cannot or should not use. client-node's `KubeConfig` handles
- * contexts and authentication. It would read some files only once, so lbd reads these itself, here and in
- * `tls-material.ts`: the token file, the CA, the client's certificate and key.
+ * Loads and validates a kubeconfig. client-node's `KubeConfig` handles contexts and authentication, but would read the token file,
+ * CA, client certificate and key only once, so lbd reads those itself (`tls-material.ts`).
  */
 
 import { readFileSync, statSync } from 'node:fs';
@@ -27,16 +26,16 @@ import {
 
 export type LoadedKubeconfig = {
   readonly kubeConfig: KubeConfig;
-  /** `https://host:port`, without a trailing slash. */
+  /** The API server's URL, `https://host:port`, without a trailing slash. */
   readonly server: string;
-  /** The proxy to the server; may contain a password. */
+  /** The URL of the proxy to the API server. It may contain a password. */
   readonly proxyUrl: string | undefined;
   readonly tls: TlsSources;
-  /** Read for each refresh of the credentials; undefined when the user entry names none. */
+  /** The user entry's token file, if any. It is reread on each credential refresh. */
   readonly tokenFile: NamedFile | undefined;
-  /** Run for each refresh of the credentials; undefined when the user entry names none, or has other credentials, too. */
+  /** The user entry's exec plugin. Undefined if it has none, or also has other credentials. */
   readonly exec: ExecPlugin | undefined;
-  /** Why requests would be anonymous; undefined when there are credentials. */
+  /** Why requests would be anonymous. Undefined if there are credentials. */
   readonly anonymous: string | undefined;
   readonly modifiedMs: number;
 };
@@ -44,18 +43,12 @@ export type LoadedKubeconfig = {
 const LARGEST_BYTES = 4 * 1_024 * 1_024;
 const MOST_ENTRIES = 1_000;
 
-/**
- * Throws LbdError (`kube.kubeconfig-…`) when the file is unusable: missing, readable by everybody, not YAML, without the
- * requested context, or without a server. Sends no request.
- */
+/** Throws an LbdError (`kube.kubeconfig-…`) if the file is missing, world-readable or not YAML, or lacks the context or server. */
 export function checkKubeconfig(path: string, context: string | undefined): void {
   loadKubeconfig(path, context);
 }
 
-/**
- * As `checkKubeconfig()`, and returns the parsed file. `context` undefined means the file's current one. `mayBeExposed`
- * accepts files that everybody may read: the mode of a person's own kubeconfig is that person's decision.
- */
+/** Throws like `checkKubeconfig()`. `mayBeExposed` accepts a world-readable file, for a person's own kubeconfig. */
 export function loadKubeconfig(
   path: string,
   context: string | undefined,
@@ -104,19 +97,19 @@ export function loadKubeconfig(
   };
 }
 
-/** Keys of a user entry that contain credentials. One of them is enough. */
+/** The keys of a user entry that provide credentials. Any one is enough. */
 const CREDENTIALS = [
   ...['token', 'tokenFile', 'token-file', 'client-certificate', 'client-certificate-data'],
   ...['username', 'exec', 'auth-provider'],
 ];
 
-/** Replacements for auth-providers that client-go had until Kubernetes 1.25. */
+/** The replacements for auth-providers that client-go had until Kubernetes 1.25. */
 const SUCCESSORS: Readonly<Record<string, string>> = {
   gcp: 'the exec plugin gke-gcloud-auth-plugin',
   azure: 'the exec plugin kubelogin',
 };
 
-/** An auth-provider that Kubernetes no longer supports, which is any but `oidc`; undefined when there is none. */
+/** Describes an auth-provider that Kubernetes no longer supports, which is any but `oidc`. */
 function removedProvider(user: RawRecord): string | undefined {
   const provider = user['auth-provider'];
   const name = shortTextOf(recordOf(provider)['name'], 64) ?? '';
@@ -125,7 +118,7 @@ function removedProvider(user: RawRecord): string | undefined {
   return `${JSON.stringify(name)}, which Kubernetes no longer supports: use ${successor}, a token or a client certificate instead ("lbctl kubeconfig" creates a kubeconfig with a token for lbd)`;
 }
 
-/** `written`: the user entry as it is in the file. */
+/** Returns why the raw user entry provides no usable credentials, or undefined if it does. */
 function anonymity(written: unknown, name: string | undefined): string | undefined {
   const user = recordOf(written);
   const token = user['token'];
@@ -137,7 +130,7 @@ function anonymity(written: unknown, name: string | undefined): string | undefin
   return `user ${JSON.stringify(name)} of the kubeconfig has no credentials${misspeltCredentials(written)}`;
 }
 
-/** What may be misspelt in a user entry without credentials. Quotes nothing of it. */
+/** Suggests a likely typo in a user entry without credentials. Never quotes the entry. */
 function misspeltCredentials(written: unknown): string {
   if (typeof written === 'string') return ': the space after a colon may be missing';
   const meant = Object.keys(recordOf(written)).map((key) => nearest(key, ['token', 'tokenFile', 'exec']));
@@ -145,7 +138,7 @@ function misspeltCredentials(written: unknown): string {
   return key === undefined ? '' : `: ${key} may be misspelt`;
 }
 
-/** Why a text is no token. Quotes nothing of it. */
+/** Returns why the text is not a valid token, without quoting it. */
 function tokenProblem(token: string): string | undefined {
   if (isLeftOut(token)) return leftOutProblem('token', 'token');
   if (/\s/.test(token))
@@ -189,7 +182,7 @@ function readChecked(path: string, mayBeExposed: boolean): { text: string; modif
     throw refuse('invalid', path, `has ${stat.size} bytes, expected at most ${LARGEST_BYTES}`);
   try {
     const bytes = readFileSync(path);
-    // If the encoding is another one, only comments and names can be garbled.
+    // Fall back to UTF-8: in an unknown encoding, only comments and names can be garbled.
     return { text: decodeText(bytes) ?? bytes.toString('utf8'), modifiedMs: stat.mtimeMs };
   } catch (error) {
     throw refuse('missing', path, `cannot be read: ${errorText(error)}`, error);
@@ -210,7 +203,7 @@ function parsed(path: string, text: string): RawRecord {
   return document as RawRecord;
 }
 
-/** Removes the settings that are read again for each refresh, and writes the URL's scheme in lower case. */
+/** Prepares a cluster entry for client-node: removes the settings that lbd reads itself, and lowercases the URL scheme. */
 function preparedCluster(entry: unknown): unknown {
   const record = recordOf(entry);
   if (record['cluster'] === undefined) return record;
@@ -228,7 +221,7 @@ function preparedCluster(entry: unknown): unknown {
   return { ...record, cluster: { ...kept, server: spelt } };
 }
 
-/** Removes the settings that are read again for each refresh, and the exec plugin, which lbd runs itself. */
+/** Prepares a user entry for client-node: removes the files that lbd reads itself, and the exec plugin. */
 function preparedUser(entry: unknown): unknown {
   const record = recordOf(entry);
   const user = recordOf(record['user']);
@@ -286,7 +279,7 @@ function serverOf(kubeConfig: KubeConfig, path: string): string {
   if (url === undefined || (url.protocol !== 'https:' && url.protocol !== 'http:')) {
     throw refuse('invalid', path, 'has a server that is not a URL: expected https://HOST:PORT');
   }
-  // Remove a user and password from the URL: status shows the server, and nothing uses them.
+  // Strip any user and password from the URL, because they are unused and the status shows the server.
   const server = cluster.server.replace(/^(\w+:\/\/)[^/?#]*@/, '$1').replace(/\/+$/, '');
   if (url.protocol === 'http:' && !cluster.skipTLSVerify) {
     throw refuse(
@@ -302,10 +295,7 @@ function refuse(code: string, path: string, what: string, cause?: unknown): LbdE
   return new LbdError(`kube.kubeconfig-${code}`, `kubeconfig ${path} ${what}`, { fields: { path }, cause });
 }
 
-/**
- * Keeps client-node's message only when it names a missing key. Its other exceptions come from values of a wrong type and
- * may quote them.
- */
+/** Keeps client-node's message only if it names a missing key. Its other errors may quote secret values. */
 function shapeProblem(error: unknown): string {
   const missing = /^\w+\[\d+\][.\w]* is missing$/.exec(errorText(error));
   return missing?.[0] ?? 'a value in clusters, users or contexts has the wrong type';

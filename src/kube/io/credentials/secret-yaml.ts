@@ -2,10 +2,7 @@ import { load, loadAll, YAMLException } from 'js-yaml';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import { lookalikeIn } from '../../../lib/text/lookalikes.ts';
 
-/**
- * js-yaml's reasons for a syntax error, and lbd's words for them. js-yaml's own messages quote the lines around the
- * mistake, and some of its reasons quote a word. So messages of lbd have only the texts in this table.
- */
+/** Maps js-yaml's syntax errors to fixed messages. js-yaml's own messages quote the input, which may contain secrets. */
 const REASONS: readonly (readonly [RegExp, string])[] = [
   [/^tab characters/, 'a tab in the indentation, where YAML allows only spaces'],
   [/^duplicated mapping key/, 'a duplicate key'],
@@ -22,7 +19,7 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
 
 const UNKNOWN = 'characters that YAML does not allow there';
 
-/** Parses YAML that holds secrets. The failure says what is wrong and on which line, and quotes nothing of the text. */
+/** Parses YAML that contains secrets. An error names the problem and its line, but never quotes the text. */
 export function parseSecretYaml(text: string): Result<unknown, string> {
   try {
     return ok(load(text));
@@ -32,7 +29,7 @@ export function parseSecretYaml(text: string): Result<unknown, string> {
   }
 }
 
-/** The document of a text where all others are empty, as after a `---` at its end. */
+/** Returns the only non-empty document of a multi-document text, such as one with a trailing `---`. */
 function onlyDocument(text: string): unknown {
   if (!/^---/m.test(text)) return undefined;
   try {
@@ -43,15 +40,15 @@ function onlyDocument(text: string): unknown {
   }
 }
 
-/** Says what js-yaml found wrong in a text, without a quotation. */
+/** Describes a js-yaml error without quoting the text. */
 export function yamlProblem(error: unknown, text: string): string {
-  // js-yaml's documentation says that other exceptions are possible.
+  // js-yaml's documentation says that it may throw other exceptions.
   if (!(error instanceof YAMLException)) return `got ${UNKNOWN}`;
   const { reason, mark } = error;
   if (/input is empty/.test(reason)) return 'expected a document, but the input is empty';
   const found = REASONS.find(([pattern]) => pattern.test(reason))?.[1] ?? UNKNOWN;
   if (mark === undefined) return `got ${found}`;
-  // If such a character spoils a key, js-yaml reports the line after it.
+  // Also check the previous line: if a lookalike character breaks a key, js-yaml reports the line after it.
   const lines = text.split('\n').slice(Math.max(0, mark.line - 1), mark.line + 1);
   const lookalike = lookalikeIn(lines.join('\n'))?.replace(/^it/, 'that line or the one before');
   const hint = lookalike === undefined ? '' : `; ${lookalike}`;

@@ -1,8 +1,4 @@
-/**
- * The CA, certificate and key of a kubeconfig, read again for each refresh of the credentials, because all of them may be
- * replaced. Precedence as in client-go: data in the kubeconfig before the file that it names. Without a CA, the system's
- * CAs count.
- */
+/** Reads a kubeconfig's CA, client certificate and key. As in client-go, inline data wins over a file. The default CAs are the system's. */
 
 import { createHash, createPrivateKey, X509Certificate } from 'node:crypto';
 import { readFileSync, statSync } from 'node:fs';
@@ -11,27 +7,24 @@ import { getCACertificates } from 'node:tls';
 import { LbdError } from '../../../lib/errors.ts';
 import { AUTHORITIES_MAX } from '../../cluster-identity.ts';
 
-/** Keys of a kubeconfig that name a file. Each has a variant with `-data` at the end for the content itself. */
+/** Kubeconfig keys that name a file. Each has a `-data` variant for inline content. */
 export type TlsKey = 'certificate-authority' | 'client-certificate' | 'client-key';
 
 export type TlsSource = {
-  /** Base64 of PEM, as it is written. */
+  /** The inline content, as base64-encoded PEM. */
   readonly data: string | undefined;
   readonly file: NamedFile | undefined;
 };
 
-/** A file that a kubeconfig names. */
+/** A file that a kubeconfig refers to. */
 export type NamedFile = {
-  /** Absolute. */
+  /** An absolute path. */
   readonly path: string;
-  /** Whether the text is certainly a path. Otherwise it may be the secret itself, written there by mistake. */
+  /** False if the value might be the secret itself, pasted by mistake, which must not appear in messages. */
   readonly isSurelyPath: boolean;
 };
 
-/**
- * `written` is the text in a kubeconfig in `directory`. It is certainly a path if it begins with a slash, which a token
- * never does, and has a dot, which base64 never has.
- */
+/** Resolves a path from a kubeconfig. Tokens never start with a slash and base64 has no dots, so a value with both is surely a path. */
 export function namedFile(written: string, directory: string): NamedFile {
   return {
     path: resolve(directory, written),
@@ -41,7 +34,7 @@ export function namedFile(written: string, directory: string): NamedFile {
 
 export type TlsSources = Readonly<Record<TlsKey, TlsSource>>;
 
-/** Texts in PEM. */
+/** The CA, client certificate and key, in PEM. */
 export type TlsMaterial = {
   readonly ca: string;
   readonly cert: string | undefined;
@@ -54,10 +47,10 @@ const CONTENTS: Readonly<Record<TlsKey, string>> = {
   'client-key': 'private key',
 };
 const LARGEST_FILE_BYTES = 1_024 * 1_024;
-/** Placeholders that "kubectl config view" and people write instead of secrets. */
+/** Placeholders that "kubectl config view" or users write instead of secrets. */
 const LEFT_OUT = /^\W*(?:DATA\W?)?(?:OMITTED|REDACTED)\W*$/i;
 
-/** Throws an LbdError `kube.credentials` that names the key of the kubeconfig, and quotes nothing of a secret. */
+/** Throws an LbdError `kube.credentials` that names the kubeconfig key, and never quotes a secret. */
 export function readTlsMaterial(sources: TlsSources): TlsMaterial {
   return {
     ca: readPem('certificate-authority', sources) ?? systemAuthorities(),
@@ -66,10 +59,7 @@ export function readTlsMaterial(sources: TlsSources): TlsMaterial {
   };
 }
 
-/**
- * A digest of each certificate of the CA that the kubeconfig names; none where it names no CA, or one that cannot be read.
- * Never throws.
- */
+/** Returns a digest of each CA certificate in the kubeconfig. Empty if there is no readable CA. Never throws. */
 export function authorityDigests(sources: TlsSources): readonly string[] {
   try {
     const certificates =
@@ -82,15 +72,12 @@ export function authorityDigests(sources: TlsSources): readonly string[] {
   }
 }
 
-/**
- * Throws as `readTlsMaterial()` does for a client certificate that cannot authenticate lbd. Only for `lbd check`: the
- * daemon may have a token as well, and its clock may be wrong.
- */
+/** Throws if the client certificate is unusable. Only for `lbd check`: the daemon may also have a token, or a wrong clock. */
 export function checkClientCertificate({ cert, key }: TlsMaterial): void {
   if (cert === undefined) return;
   if (key === undefined) throw failure('the kubeconfig has a client-certificate without its client-key');
   const certificate = new X509Certificate(cert);
-  // TLS notices a mismatch only between keys of the same type. Otherwise it silently sends no certificate.
+  // OpenSSL detects a mismatch only between keys of the same type. Otherwise it silently sends no certificate.
   if (!certificate.checkPrivateKey(createPrivateKey(key)))
     throw failure('the client-certificate and the client-key of the kubeconfig do not match');
   const until = certificate.validToDate;
@@ -107,17 +94,17 @@ export function leftOutProblem(key: string, what: string): string {
   return `the ${key} of the kubeconfig contains no ${what}: "kubectl config view" needs --raw`;
 }
 
-/** A client certificate in the status document, and in what `lbd check` reports. */
+/** The client certificate's state for `lbctl status` and `lbd check`. */
 export type CertificateStatus = {
-  /** Negative when it has expired. */
+  /** Negative if the certificate has expired. */
   readonly expiresInMs: number;
-  /** Less than a week is left, and a fifth of its life: whatever renews it should have done so. */
+  /** Less than a week and less than a fifth of the certificate's lifetime remain, so its renewal is overdue. */
   readonly isLate: boolean;
 };
 
 const LATE_MS = 7 * 86_400_000;
 
-/** How long a certificate in PEM is still valid at `nowMs`, in milliseconds since the epoch. */
+/** Returns the remaining validity of a PEM certificate. `nowMs` is in milliseconds since the epoch. */
 export function certificateStatus(pem: string, nowMs: number): CertificateStatus {
   const { validFromDate, validToDate } = new X509Certificate(pem);
   const expiresInMs = validToDate.getTime() - nowMs;
@@ -136,16 +123,13 @@ function readPem(key: TlsKey, sources: TlsSources): string | undefined {
     : checked(key, readNamedFile(key, file), `${file.path}, the ${key} of the kubeconfig,`);
 }
 
-/**
- * The text of a file that the kubeconfig names under `key`. Throws as `readTlsMaterial()` does; the error's field `unseen`
- * names the file when this user may not read it.
- */
+/** Reads the file that kubeconfig key `key` refers to. On EACCES, the thrown LbdError has the path in its field `unseen`. */
 export function readNamedFile(key: string, file: NamedFile): string {
   const { path } = file;
   let problem = `expected a file of at most ${LARGEST_FILE_BYTES} bytes`;
   try {
     const stat = statSync(path);
-    // Only regular files: a pipe or a device might never end.
+    // Read only regular files, because a pipe or device might never end.
     if (stat.isFile() && stat.size <= LARGEST_FILE_BYTES) return readFileSync(path, 'utf8');
     if (!stat.isFile()) problem = 'expected a file';
   } catch (error) {
@@ -155,7 +139,7 @@ export function readNamedFile(key: string, file: NamedFile): string {
   throw failure(`${problem} at ${path}, the ${key} of the kubeconfig`);
 }
 
-/** Names the file unless it may be the secret itself. */
+/** Describes a read error. Omits the path if it might be the secret itself. */
 function fileProblem(key: string, { path, isSurelyPath }: NamedFile, error: unknown): string {
   const { code = '' } = error as NodeJS.ErrnoException;
   const isThere = !['', 'ENOENT', 'ENOTDIR', 'ENAMETOOLONG'].includes(code);
@@ -178,7 +162,7 @@ function checked(key: TlsKey, pem: string, where: string): string {
 
 let authorities: string | undefined;
 
-/** Read only once per process: a CA added to the host is used after a restart. */
+/** Read once per process, so a CA that is added to the host takes effect after a restart. */
 function systemAuthorities(): string {
   authorities ??= [...new Set(getCACertificates('system'))].join('\n');
   return authorities;

@@ -1,7 +1,4 @@
-/**
- * Renews the ServiceAccount token of the kubeconfig, see `../../account-token.ts`. The new token goes into the state directory,
- * because the daemon may not write to /etc. The kubeconfig stays unchanged; a newer token in it takes precedence.
- */
+/** Renews the kubeconfig's ServiceAccount token. The new token is saved in the state directory, as the daemon cannot write to /etc. */
 
 import { join } from 'node:path';
 import { errorText } from '../../../lib/errors.ts';
@@ -23,7 +20,7 @@ import { otherFailure } from '../../api-failure.ts';
 import { type ApiClient, ApiError } from '../api-client.ts';
 import type { Credentials } from './credentials.ts';
 
-/** Check regularly instead of setting one long timer, because somebody may set the wall clock. */
+/** Poll instead of setting one long timer, because the wall clock may be stepped. */
 const CHECK_INTERVAL_MS = 60_000;
 const FIRST_RETRY_MS = 60_000;
 const LAST_RETRY_MS = 3_600_000;
@@ -34,12 +31,12 @@ export type TokenRenewalOptions = {
   readonly credentials: Credentials;
   readonly stateDirectory: string;
   readonly logger: Logger;
-  /** Milliseconds since the epoch: tokens expire by the wall clock. */
+  /** Milliseconds since the epoch, because tokens expire by the wall clock. */
   readonly wallNow: () => number;
   readonly checkIntervalMs?: number;
 };
 
-/** The renewed token from an earlier run of the daemon; undefined when there is none. Never throws. */
+/** Returns the renewed token that an earlier run saved, if any. Never throws. */
 export function readRenewedToken(stateDirectory: string): string | undefined {
   try {
     const text = readStateFile(fileIn(stateDirectory), FILE_BYTES_MAX).trim();
@@ -60,7 +57,7 @@ export class TokenRenewal {
   readonly #stopping = new AbortController();
   #failures = 0;
   #restUntilMs = 0;
-  /** A new token that is in use but not saved in the state directory yet. */
+  /** A renewed token that is in use but not yet saved in the state directory. */
   #unsaved: string | undefined;
   #error: string | undefined;
 
@@ -74,14 +71,14 @@ export class TokenRenewal {
     this.#timer.unref();
   }
 
-  /** Resolves when the current renewal has ended. */
+  /** Aborts any renewal in progress, and resolves when it has ended. */
   async stop(): Promise<void> {
     clearInterval(this.#timer);
     this.#stopping.abort();
     await this.#attempt;
   }
 
-  /** undefined when the kubeconfig has no token that expires. */
+  /** Undefined if the kubeconfig has no expiring token. */
   status(): TokenStatus | undefined {
     const token = this.#token();
     return token && tokenStatus(token, this.#options.wallNow(), this.#error);
@@ -94,7 +91,7 @@ export class TokenRenewal {
 
   #check(): void {
     const now = this.#options.wallNow();
-    // If the clock was set back, end the pause instead of waiting longer.
+    // If the clock was set back, end the backoff instead of extending it.
     const rests = now < this.#restUntilMs && now > this.#restUntilMs - LAST_RETRY_MS;
     const token = this.#token();
     if (rests || this.#attempt !== undefined || token === undefined) return;
@@ -117,7 +114,7 @@ export class TokenRenewal {
   #succeeded(): void {
     this.#failures = 0;
     this.#error = undefined;
-    // Pause: if this host's clock is so wrong that even a new token looks old, lbd would otherwise renew it again and again.
+    // Back off even after a success: with a very wrong clock, a new token looks old and would be renewed in a loop.
     this.#restUntilMs = this.#options.wallNow() + LAST_RETRY_MS;
   }
 
