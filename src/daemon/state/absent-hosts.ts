@@ -6,24 +6,25 @@ import type { PathState } from '../../iface/probing/path-check.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 
 /**
- * Decides for how long a host whose lbd has disappeared still counts as advertising its routed VIPs. Routers keep its routes for a while,
- * and its kernel forwards. A standby that advertised meanwhile would make them rehash, which resets connections (safety rule 15). Pure.
+ * Decides how long a host whose lbd has disappeared still counts as advertising its routed VIPs. Routers keep its routes for a while,
+ * and its kernel still forwards. If a standby advertised meanwhile, the routers would rehash and reset connections (safety rule 15).
+ * Pure.
  *
- *   present ──gone from gossip, or starting──► absent ──its wait is over──► given up
- *      ▲──────────────────lbd is ready again──────┴────────────────────────────┘
+ *   present ──gone from gossip, or starting──► absent ──wait expires──► given up
+ *      ▲──────────────────lbd is ready again──────┴────────────────────────┘
  *
  *   its lbd          its kernel        standbys wait
- *   exited           replies, unknown  as long as its tags allow
- *   is silent        replies           as long as its tags allow
+ *   exited           replies, unknown  as long as the host's gossip tags specify
+ *   is silent        replies           as long as the host's gossip tags specify
  *   is silent        no, unknown       at most OUTAGE_MS
  *   exited           no                not at all
  */
 
-/** A shorter outage moves no routed VIP. A longer wait would cost each client of a dead host a second retry of its SYN. */
+/** A shorter outage moves no routed VIP. A longer wait would cost each client of a dead host a second SYN retransmission. */
 export const OUTAGE_MS = 1_000;
-/** With slow heartbeats, OUTAGE_MS are over when gossip misses the host. Its kernel still gets this long to reply. */
+/** Minimum time for a missing host's kernel to reply to probes. With slow heartbeats, `OUTAGE_MS` is over before probing starts. */
 const REPLY_MS = 200;
-/** A released lbd names no waits, and may have stopped although it said that it restarts. */
+/** The wait for an older lbd, which gossips no wait times and may have stopped although it announced a restart. */
 export const UNTAGGED_WAIT_MS = 3_000;
 /** How often to check whether this host is still isolated. */
 const RECHECK_MS = 250;
@@ -32,24 +33,24 @@ type Answer = PathState['answer'];
 
 export type Evidence = {
   readonly silenceOf: (name: string) => Pick<Silence, 'why' | 'lastHeardAt'> | undefined;
-  /** Whether the host replies to ARP or NDP. */
+  /** Whether the host replies to ARP or NDP probes. */
   readonly kernelOf: (name: string) => Answer;
-  /** Whether this host's own network is known to have worked after that time. If not, it may be the one that is unreachable. */
+  /** Whether this host's own network has worked since `at`. If not, this host may be the isolated one. */
   readonly isHeardSince: (at: Instant) => boolean;
   readonly ownWaits: Waits;
 };
 
 type Absence = { end: End; since: Instant; readonly noticedAt: Instant; isOver: boolean };
 
-/** `unready`: its tags when it was last present. */
+/** `unready` holds the gossip tags that the host had when it was last present. */
 type Known = { readonly unready: Unready; readonly absence?: Absence };
 
 export class AbsentHosts {
-  /** Bounded by the members. */
+  /** By host name. Bounded by the number of members. */
   #known: ReadonlyMap<string, Known> = new Map();
   #deadline: Instant = NEVER;
 
-  /** `others`, with the absent ones as they last were. */
+  /** Returns `others`, in which each absent host still counts as usable and has its last gossip tags. */
   update(others: readonly HostFacts[], evidence: Evidence, now: Instant): readonly HostFacts[] {
     const known = new Map<string, Known>();
     this.#deadline = NEVER;
@@ -77,7 +78,7 @@ export class AbsentHosts {
     const { name, isUsable } = host;
     if (isUsable && !host.unready.isStarting) return { unready: host.unready };
     const silence = isUsable ? undefined : evidence.silenceOf(name);
-    // After its own start, this host learns of an absence from other members.
+    // A host that has just started learns of an absence from other members.
     const before = this.#known.get(name) ?? (silence && { unready: host.unready, absence: undefined });
     if (before === undefined) return undefined;
     const since = silence?.lastHeardAt ?? now;
@@ -88,7 +89,7 @@ export class AbsentHosts {
     absence.isOver ||= silence?.why === 'isolated';
     if (!absence.isOver) {
       const kernel = isUsable ? 'yes' : evidence.kernelOf(name);
-      // A verdict and an answer of the probes both have a witness.
+      // A failure report or a probe result would prove that this host's network works.
       const isIsolated =
         silence === undefined && kernel === 'unknown' && !evidence.isHeardSince(absence.noticedAt);
       if (isIsolated) absence.since = now;

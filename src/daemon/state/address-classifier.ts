@@ -19,26 +19,26 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { AggregateParts } from './aggregate-parts.ts';
 
 /**
- * Decides for each address whether it is local or virtual, and which route a virtual one gets. Keeps the results until a
- * change that affects them, because there are thousands of addresses and few changes.
+ * Classifies each VIP as layer 2 or routed, and chooses the route of a routed VIP. Results are cached, because there are thousands of
+ * VIPs and few changes.
  */
 
 export type VirtualPlace = {
-  /** The pool's aggregate that holds the address, the part of it that routers may be told, or the address alone. */
+  /** The prefix to advertise: the pool's aggregate, the part of it that is safe to advertise, or a host route. */
   readonly route: Prefix;
-  /** The same without the address alone. The route is another when the host has no rules for it. */
+  /** The aggregate or its part; absent for a host route. Differs from `route` if this host has no routing rules for the aggregate. */
   readonly aggregate?: Prefix;
-  /** Why routers must not be told all of the pool's aggregate; undefined when they may, and without an aggregate. */
+  /** Why the pool's aggregate must not be advertised whole; undefined if it may be, or if there is no aggregate. */
   readonly fault?: string | undefined;
-  /** Why the address or its route is not as others of the pool. */
+  /** Why this VIP or its route is treated differently from the rest of the pool. */
   readonly reason: string | undefined;
-  /** Why no Service should get this address: it has a special meaning in its aggregate. */
+  /** Why the address must not be allocated, for example because it is the aggregate's network address. */
   readonly reserved: string | undefined;
-  /** Whether a pool in this host's configuration contains it. */
+  /** Whether a pool in this host's configuration contains the VIP. */
   readonly isPooled: boolean;
 };
 
-/** A range of a pool, as numbers, so that a binary search finds the pool of an address. */
+/** A pool's range in numeric form, for the binary search that finds the pool of an address. */
 type PoolRange = {
   readonly first: bigint;
   readonly last: bigint;
@@ -46,7 +46,7 @@ type PoolRange = {
   readonly aggregate: number | undefined;
 };
 
-/** Results for addresses that no Service has. */
+/** Limit on cached results for addresses that no Service uses. */
 const OTHERS_MAX = 10_000;
 
 export class AddressClassifier {
@@ -57,10 +57,10 @@ export class AddressClassifier {
   readonly #poolNames = new Map<Ip, string | undefined>();
   #generation = -1;
   #pools: readonly PoolConfig[] = [];
-  /** Addresses that others need, and that no aggregate may cover. */
+  /** Addresses that the cluster depends on, which no aggregate may cover. */
   #needed: readonly NeededAddress[] = [];
   #parts = new AggregateParts();
-  /** Addresses that some host owned when lbd last ended. */
+  /** Layer 2 VIPs that had an owner when lbd last exited. */
   #claimed: ReadonlySet<Ip> = new Set();
   #claimedUntil: Instant = NEVER;
 
@@ -87,15 +87,12 @@ export class AddressClassifier {
     this.#findParts();
   }
 
-  /**
-   * Takes the subnets that an earlier run knew. Their addresses stay local until lbd knows that the subnet is gone. Call this
-   * before the first `update()`.
-   */
+  /** Restores the previous run's subnets, so that their VIPs stay layer 2 until the subnet is known to be gone. Call before `update()`. */
   restore(subnets: readonly RememberedSubnet[], now: Instant): void {
     this.#knownSubnets.restore(subnets, now);
   }
 
-  /** Takes the addresses that hosts owned when lbd last ended. They stay local for as long as those of a subnet that is gone. */
+  /** Restores the VIPs that had an owner when lbd last exited. They stay layer 2 for `LINGER_MS`, like those of a vanished subnet. */
   restoreClaimed(ips: Iterable<Ip>, now: Instant): void {
     this.#claimed = new Set(ips);
     this.#claimedUntil = this.#claimed.size === 0 ? NEVER : after(now, LINGER_MS);
@@ -107,10 +104,7 @@ export class AddressClassifier {
     return this.#knownSubnets.remembered();
   }
 
-  /**
-   * Takes the current state of the host, the subnets of the other members, what others need and no Service has, and the addresses
-   * that Services have.
-   */
+  /** Updates the inputs of the classification, and clears the cache if they changed. */
   update(
     host: HostView,
     others: readonly Prefix[],
@@ -132,17 +126,17 @@ export class AddressClassifier {
     this.#known.clear();
   }
 
-  /** Whether `update()` was called. Until then, every address counts as local. */
+  /** Whether `update()` has been called. Until then, every VIP counts as layer 2. */
   get knowsHost(): boolean {
     return this.#host !== undefined;
   }
 
-  /** When to call `update()` again although nothing changed. */
+  /** When to call `update()` again even if nothing has changed. */
   deadline(): Instant {
     return earliest(this.#knownSubnets.deadline(), this.#claimedUntil);
   }
 
-  /** The place of a virtual address; undefined for a local one, which includes this host's own addresses. */
+  /** The route of a routed VIP; undefined for a layer 2 VIP and for this host's own addresses. */
   of(ip: Ip): VirtualPlace | undefined {
     const known = this.#known.get(ip);
     if (known !== undefined) return known === 'local' ? undefined : known;
@@ -157,7 +151,7 @@ export class AddressClassifier {
     return this.#poolNames.get(ip);
   }
 
-  /** Forgets the results for other addresses when there are many. Each plan asks again for some free ones. */
+  /** Trims oversized caches to `ips`. Some slack remains, because each reconciliation looks up the same few free addresses. */
   keepOnly(ips: ReadonlySet<Ip>): void {
     for (const known of [this.#known, this.#poolNames]) {
       if (known.size <= ips.size + OTHERS_MAX) continue;
@@ -172,12 +166,12 @@ export class AddressClassifier {
 
   #find(ip: Ip): VirtualPlace | undefined {
     const host = this.#host;
-    // Before lbd knows the host's subnets, treat every address as local.
+    // Until the host's subnets are known, treat every VIP as layer 2.
     if (host === undefined || host.ownAddresses.has(ip) || host.gateways.has(ip)) return undefined;
     if (this.#knownSubnets.isLocal(ip) || this.#claimed.has(ip)) return undefined;
     const alone: Prefix = { network: ip, length: FAMILY_BITS[familyOf(ip)] };
     const range = this.#rangeOf(ip);
-    // `poolOf()` need not look again for thousands of addresses after a reload.
+    // Saves `poolOf()` a second lookup for thousands of VIPs after a reload.
     this.#poolNames.set(ip, range?.pool);
     const common = { isPooled: range !== undefined };
     if (range?.aggregate === undefined)
@@ -213,8 +207,8 @@ function textOf(needed: readonly NeededAddress[]): string {
 }
 
 /**
- * Why this host must not route all of `aggregate` to lbd's link; undefined when it may. The route would also catch this
- * host's traffic for other machines in the aggregate, and drop it.
+ * Why this host must not route all of `aggregate` to kube-lb0; undefined if it may. The route would also catch, and drop, this host's
+ * traffic to other machines in the aggregate.
  */
 function harmOf(aggregate: Prefix, host: HostView): string | undefined {
   for (const { name, subnets } of [...host.nics, ...(host.unusable ?? [])]) {

@@ -17,30 +17,28 @@ import {
 import { type NumberRange, rangeWith } from '../../lib/number-ranges.ts';
 
 /**
- * What routers may be told of an aggregate. They send the hosts everything for a route that they are told, and the hosts drop
- * what is for no Service. So a route must not hold the address of another machine: all of it has to be in pools, and nobody may
- * need an address of it. Where that is not so for the whole aggregate, it is for parts of it.
- *
- * Excluded addresses count as those of the pool: an operator who lists all of an aggregate wants one route, and many routers refuse
- * longer prefixes.
+ * Finds the parts of an aggregate that are safe to advertise. Routers send all traffic for an advertised prefix to the hosts, which
+ * drop whatever is not for a VIP. So a prefix must not cover another machine: it must lie within pools and contain no protected
+ * address. Excluded addresses count as part of the pool: an operator who lists a whole aggregate wants one route, and many routers
+ * reject longer prefixes.
  */
 
 /**
- * A part costs the pool its first and its last address, as the kernel treats them as those of a subnet. So a part has at least 64
- * addresses. What is left has a route for each address: at most 63 on each side of a part.
+ * A part has at least 64 addresses, because the kernel reserves its first and last address, as in a subnet. The remaining VIPs get
+ * host routes: at most 63 on each side of a part.
  */
 const PART_BITS_MIN = 6;
 
-/** How `faultOf()` ends when nobody is known to need an address. */
+/** The result of `faultOf()` if the aggregate contains no protected address. */
 export const IN_NO_POOL = 'contains addresses that are not in any pool';
 
 export class AggregateParts {
   readonly #needed: readonly NeededAddress[];
-  /** The addresses that no other machine has: they are in pools, and nobody needs them. Ascending; neighbours are joined. */
+  /** The pool ranges without the protected addresses, ascending and merged. No other machine uses these addresses. */
   readonly #ours: Readonly<Record<Family, readonly NumberRange[]>>;
-  /** By aggregate: why routers must not be told all of it. */
+  /** Cache of `faultOf()`, by aggregate. */
   readonly #faults = new Map<string, string>();
-  /** The first and last addresses of parts, and whether a Service had them. */
+  /** The first and last address of each candidate part, and whether a Service was using that address. */
   readonly #ends = new Map<Ip, boolean>();
   #taken: ReadonlySet<Ip> = new Set();
 
@@ -51,7 +49,7 @@ export class AggregateParts {
     this.#ours = { v4: subtract(pooled, without, 'v4'), v6: subtract(pooled, without, 'v6') };
   }
 
-  /** Takes the addresses that Services have. Returns whether that may change parts. */
+  /** Sets the VIPs that Services use. Returns whether the parts may have changed. */
   update(taken: ReadonlySet<Ip>): boolean {
     this.#taken = taken;
     const isChanged = this.#ends.entries().some(([ip, was]) => taken.has(ip) !== was);
@@ -59,7 +57,7 @@ export class AggregateParts {
     return isChanged;
   }
 
-  /** The aggregate if routers may be told all of it, or else its largest part that holds the address; undefined without one. */
+  /** The whole aggregate if it is safe to advertise, or else its largest safe part that contains `ip`; undefined if there is none. */
   partOf(ip: Ip, aggregate: Prefix): Prefix | undefined {
     const family = familyOf(ip);
     const value = ipToNumber(ip);
@@ -79,7 +77,7 @@ export class AggregateParts {
     return undefined;
   }
 
-  /** Why routers must not be told all of an aggregate for which `partOf()` returned another prefix, or none. */
+  /** Why an aggregate must not be advertised whole. Call only if `partOf()` did not return the aggregate. */
   faultOf(aggregate: Prefix): string {
     const key = formatPrefix(aggregate);
     const known = this.#faults.get(key);
@@ -90,7 +88,7 @@ export class AggregateParts {
     return fault;
   }
 
-  /** Whether no other machine has this end of the aggregate. Beside a range of ours, it may be one that no machine can have. */
+  /** Whether no other machine can use the aggregate's first or last address: it is in the pool, or reserved and adjacent to the pool. */
   #isOurs(end: bigint, around: NumberRange, aggregate: Prefix): boolean {
     if (end >= around.first && end <= around.last) return true;
     if (end !== around.first - 1n && end !== around.last + 1n) return false;
@@ -100,7 +98,7 @@ export class AggregateParts {
     );
   }
 
-  /** Whether the part would take an address from a Service that has it. */
+  /** Whether advertising `part` would turn a Service's VIP into a reserved address. */
   #isLost(part: Prefix, end: Ip): boolean {
     if (meaningIn(part, end) === undefined) return false;
     const isTaken = this.#taken.has(end);
@@ -113,7 +111,7 @@ function toNumbers({ first, last }: IpRange): NumberRange {
   return { first: ipToNumber(first), last: ipToNumber(last) };
 }
 
-/** Of one family, ascending. Those that overlap or touch each other are joined. */
+/** The ranges of one family in ascending order, with overlapping and adjacent ranges merged. */
 function joined(ranges: readonly IpRange[], family: Family): readonly NumberRange[] {
   const sorted = ranges
     .filter(({ first }) => familyOf(first) === family)

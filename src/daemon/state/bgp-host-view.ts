@@ -26,28 +26,26 @@ import {
 const IFF_LOOPBACK = 0x8;
 
 export type HostSeenOptions = {
-  /** `host.name`. */
+  /** The value of `host.name`. */
   readonly name: string;
-  /** From rtnetlink, with one route for each next hop of a multipath route. */
+  /** Links, addresses and routes from rtnetlink, with one route for each next hop of a multipath route. */
   readonly facts: HostFacts;
-  /** Whether lbd added this address for a Service. */
+  /** Whether the address is a VIP that lbd added. */
   readonly isOurs: (address: KernelAddress) => boolean;
-  /** The router on each NIC, by the NIC's name, as far as lbd hears router advertisements. */
+  /** The router on each NIC, by NIC name, as learned from router advertisements. */
   readonly routers?: ReadonlyMap<string, Ip>;
 };
 
 /**
- * The state of the kernel that decides which BGP peers this host has:
+ * Extracts the kernel state that determines this host's BGP peers:
  *
- *   gateways   every next hop of the default route with the lowest metric, sorted by address; the IPv6 one only if IPv4 has
- *              none. ipv6Gateways has it in any case
+ *   gateways   all next hops of the default route with the lowest metric, sorted; IPv6 only if IPv4 has none (see ipv6Gateways)
  *   nics       names of NICs that are administratively up, with or without a carrier; no members of a bond, bridge or VRF
- *   addresses  the host's own global addresses, the most stable first; none of a Service and no temporary one
+ *   addresses  the host's own global addresses, the most stable first; no VIPs and no temporary addresses
  *   subnets    subnets of the host's NICs, in which a router is one hop away
  *   primary    the IPv4 address of the NIC with the default route
  *
- * Pure. The same state gives the same result in the same order, whatever the order of `facts`. So a comparison as JSON shows
- * whether something changed. Addresses of Services do not affect the result: call this again only after other changes.
+ * Pure, and independent of the input order, so results can be compared as JSON. VIPs do not affect the result.
  */
 export function hostSeen({ name, facts, isOurs, routers = new Map() }: HostSeenOptions): HostSeen {
   const links = new Map([...facts.links].map((link) => [link.index, link]));
@@ -77,7 +75,7 @@ export function hostSeen({ name, facts, isOurs, routers = new Map() }: HostSeenO
   };
 }
 
-/** False for lbd's and a service proxy's links, which have addresses of Services, and in a VRF: lbd uses the main table. */
+/** False for kube-lb0 and a service proxy's links, which hold VIPs, and for links in a VRF, because lbd uses the main table. */
 function isOfHost(link: Link, links: ReadonlyMap<IfIndex, Link>): boolean {
   const master = link.master === undefined ? undefined : links.get(link.master);
   return !isVirtualLink(link) && !isProxyLink(link) && master?.kind !== 'vrf';
@@ -88,7 +86,7 @@ function isNicInUse(link: Link): boolean {
   return (link.flags & IFF_UP) !== 0 && (link.flags & IFF_LOOPBACK) === 0;
 }
 
-/** Whether a session can use this source address for as long as it lasts. */
+/** Whether the address is stable enough to be the source of a BGP session. */
 function isSource({ ip, scope, flags }: KernelAddress): boolean {
   if (scope !== RT_SCOPE_UNIVERSE) return false;
   return familyOf(ip) === 'v4' || (flags & (IFA_F_TEMPORARY | IFA_F_DADFAILED)) === 0;

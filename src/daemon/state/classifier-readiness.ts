@@ -3,35 +3,34 @@ import { type Family, familyOf, type Ip, type Prefix, prefixContains, unusableRe
 import { after, type Instant } from '../../lib/time.ts';
 
 /**
- * Whether this host knows enough to treat an address as virtual. Just after a boot, an address may be in no known subnet only
- * because its NIC has no address yet, or because this host has not heard the members with that subnet. If lbd put such an
- * address on kube-lb0, this host could answer for it beside its owner. A family that is ready stays ready, because lbd
- * remembers the subnets that it saw.
+ * Decides whether this host knows enough subnets to classify a VIP as routed. Just after a boot, a VIP may be outside all known
+ * subnets only because a NIC has no address yet, or because the members in that subnet have not been seen. On kube-lb0, such a VIP
+ * could have duplicate owners. A family that is ready stays ready, because lbd remembers subnets.
  */
 
-/** A switch port with spanning tree forwards nothing for this long (2 x 15 s), so a host behind it hears no other host. */
+/** A switch port with spanning tree forwards nothing for this long (2 x 15 s), so the host behind it receives no gossip. */
 export const NETWORK_WAIT_MS = 30_000;
 
-/** A host that booted longer ago has all its addresses, unless its network is restarted just now. Instants count from the boot. */
+/** After this uptime, a host has all its addresses, unless its network is being restarted. Instants count from the boot. */
 export const BOOT_MS = 300_000;
 export const RESTART_WAIT_MS = 5_000;
 
-/** Link-local addresses, which a host gives itself when it gets no other (RFC 3927). */
+/** Link-local addresses, which a host assigns to itself when it gets no other (RFC 3927). */
 const SELF_GIVEN: Prefix = { network: '169.254.0.0' as Ip, length: 16 };
 
 export type ReadinessFacts = {
   readonly host: HostView;
-  /** The cold start of the election is over; true on a host that does not gossip. */
+  /** Whether the election's hold-down after startup is over; true on a host without gossip. */
   readonly isSettled: boolean;
-  /** The number of members when lbd last ended, this host included. */
+  /** The number of members when lbd last exited, including this host. */
   readonly memberCount: number;
-  /** This host hears another member. */
+  /** Whether another member is alive. */
   readonly hasCompany: boolean;
 };
 
 export class ClassifierReadiness {
   readonly #waitUntil: Instant;
-  /** Until when an address of the other family may still come. */
+  /** Until when to wait for the host to get an address of its second IP family. */
   readonly #addressesUntil: Instant;
   readonly #ready = new Set<Family>();
   #hadCompany = false;
@@ -41,7 +40,7 @@ export class ClassifierReadiness {
     this.#addressesUntil = startedAt < BOOT_MS ? this.#waitUntil : after(startedAt, RESTART_WAIT_MS);
   }
 
-  /** Why it is too early to treat addresses of each family as virtual; undefined when it is not. */
+  /** For each IP family, why it is too early to classify VIPs as routed; undefined for a family that is ready. */
   reasons(facts: ReadinessFacts, now: Instant): Readonly<Record<Family, string | undefined>> {
     this.#hadCompany ||= facts.hasCompany;
     return { v4: this.#reason('v4', facts, now), v6: this.#reason('v6', facts, now) };
@@ -56,7 +55,7 @@ export class ClassifierReadiness {
 
   #doubt(family: Family, { host, isSettled, memberCount }: ReadinessFacts, now: Instant): string | undefined {
     const families = ownFamilies(host);
-    // A host without any address has no network yet, so wait on. A host with addresses of one family may never get the other.
+    // A host without any address has no network yet, so keep waiting. A host with one IP family may never get the other.
     const hasNetwork = families.size > 0;
     const isWaitOver = now >= this.#waitUntil && hasNetwork;
     if (!families.has(family) && !(now >= this.#addressesUntil && hasNetwork))
@@ -67,7 +66,7 @@ export class ClassifierReadiness {
   }
 }
 
-/** The families of which the host has an address that it did not give itself. Even a /32 on the loopback counts. */
+/** The IP families in which the host has an address that is not link-local. Even a /32 on the loopback counts. */
 function ownFamilies({ ownAddresses }: HostView): ReadonlySet<Family> {
   const families = new Set<Family>();
   for (const ip of ownAddresses.keys()) {

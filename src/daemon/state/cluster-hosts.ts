@@ -7,7 +7,7 @@ import type { Node, NodeName } from '../../kube/types.ts';
 import { networkOf } from '../../lib/host-part.ts';
 import { familyOf, type Prefix } from '../../lib/ip.ts';
 
-/** What one plan knows of the other hosts. */
+/** A snapshot of the other gossip members, except those that have left. */
 
 export function otherMembers(election: Election, self: string): readonly HostFacts[] {
   const { swim } = election;
@@ -33,15 +33,15 @@ export function otherMembers(election: Election, self: string): readonly HostFac
   ];
 }
 
-/** The last tags of the members whose lbd was stopped. */
+/** The last gossip tags of the members whose lbd was stopped. */
 export function stoppedMembers({ swim }: Election): readonly Unready[] {
   return [...swim.members().values()].flatMap(({ state, meta }) => (state === 'left' ? unreadyOf(meta) : []));
 }
 
 /**
- * The nodes of members that count as gone and may still serve. Their lbd restarts while the kernel keeps the VIPs, or gossip with them is
- * refused, or there are at least two other hosts and all are silent, which points to a fault of this host. Leaves out Nodes that the API
- * server shows as not ready.
+ * The Nodes of members that gossip considers down but that may still serve VIPs: their lbd is restarting, or gossip with them is
+ * rejected, or all of at least two other hosts are silent, which suggests that this host is isolated. Excludes Nodes that are not
+ * ready.
  */
 export function unheardNodes(
   { swim, ownership }: Election,
@@ -64,7 +64,7 @@ export function unheardNodes(
 /** An IPv6 network of another host. */
 export type OtherNetwork = { readonly host: string; readonly network: Prefix };
 
-/** The IPv6 networks of the other living members; undefined until this host has had time to hear of them. */
+/** The IPv6 networks of the other live members; undefined during the hold-down after startup. */
 export function networksOfOthers(
   election: Election | undefined,
   self: string,
@@ -81,7 +81,7 @@ export function networksOfOthers(
     .toArray();
 }
 
-/** Without gossip, the Nodes are all that is known of other hosts; undefined while there are none. */
+/** Without gossip, derives the other hosts from the Nodes; undefined while there are no Nodes. */
 export function otherNodes(
   nodes: ReadonlyMap<NodeName, Pick<Node, 'name'>>,
   self: string,
@@ -92,7 +92,7 @@ export function otherNodes(
   return [...others.map(({ name }) => ({ ...common, name, node: name }))];
 }
 
-/** The names of the other hosts, by their Nodes and by gossip. */
+/** The names of the other hosts, from both the Nodes and gossip. */
 export function otherHostNames(
   self: { readonly name: string; readonly node: string },
   nodes: ReadonlyMap<NodeName, Pick<Node, 'name'>>,

@@ -4,28 +4,28 @@ import type { Ip } from '../../lib/ip.ts';
 import { earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 /**
- * Delays the withdrawal of VIPs that labels move to other hosts, so that routers have the new path first. For VIPs without an election:
- * routed ones, and all of a host without gossip. Pure.
+ * Delays the withdrawal of a VIP that node selectors move to another host, so that routers learn the new path first. Applies to VIPs
+ * without an election: routed VIPs, and all VIPs of a host without gossip. Pure.
  */
 
 export type Departure = {
-  /** Why this host should give the VIP up; undefined when it should not. `reluctant`, as in a drain: it waits for no timer. */
+  /** Why this host should release the VIP, if it should. With `reluctant` (lower priority, as in a drain), no timer applies. */
   readonly obstacle: 'not-selected' | 'not-preferred' | 'reluctant' | undefined;
   readonly isHeld: boolean;
-  /** Another host should serve the VIP and has not confirmed that it does, or the labels are not known yet. */
+  /** Whether another host should serve the VIP but has not confirmed it, or the Node labels are not known yet. */
   readonly isAwaited: boolean;
-  /** See `EligibleHosts.hasPreferredHost()`. */
+  /** Whether an undrained host with preferred labels exists. */
   readonly hasPreferredHost: boolean;
 };
 
 export class Departures {
   readonly #failback = new Failback();
-  /** Whether this host has left each VIP to a preferred host. Bounded by the VIPs of the last plan. */
+  /** For each VIP of the current reconciliation, whether this host has released it to a preferred host. */
   #hasLeft = new Map<Ip, boolean>();
   #hadLeft: ReadonlyMap<Ip, boolean> = new Map();
   #deadline: Instant = NEVER;
 
-  /** Whether this host still serves the VIP in spite of the obstacle. Call it for each VIP with selectors in a plan, then `finish()`. */
+  /** Whether this host keeps serving the VIP although it is ineligible. Call for each VIP with selectors, then call `finish()`. */
   keeps(ip: Ip, { obstacle, isHeld, isAwaited, hasPreferredHost }: Departure, now: Instant): boolean {
     const hadLeft = this.#hasLeft.get(ip) ?? this.#hadLeft.get(ip) ?? false;
     this.#hasLeft.set(ip, obstacle === 'not-preferred' && !isHeld);
@@ -43,7 +43,7 @@ export class Departures {
     return now < at;
   }
 
-  /** Forgets the VIPs that the plan did not have. Returns when to plan again. */
+  /** Forgets the VIPs that were not passed to `keeps()` in this reconciliation. Returns when to reconcile again. */
   finish(): Instant {
     for (const ip of this.#hadLeft.keys()) if (!this.#hasLeft.has(ip)) this.#failback.forget(ip);
     const deadline = this.#deadline;

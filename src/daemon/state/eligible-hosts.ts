@@ -28,31 +28,31 @@ import {
 import { saysItServes } from '../../election/wire/serving-tags.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 
-/** Routed VIPs that BGP rules cannot tell apart, and which peers would get their routes from this host. */
+/** A class of routed VIPs that BGP rules treat alike, and which peers would get their routes from this host. */
 export type RouteClass = PeerReach & { readonly key: string; readonly scopes: Scopes };
 
-/** The hosts as one plan sees them. A snapshot: what explains an address later is what decided about it. */
+/** A snapshot of all hosts for one reconciliation, so that `explain` later shows the inputs that the decision used. */
 export type HostsFacts = {
   readonly self: HostFacts;
-  /** The other hosts; undefined while lbd cannot know them. */
+  /** The other hosts; undefined while they are not known. */
   readonly others: readonly HostFacts[] | undefined;
   readonly rules: NodeRules;
-  /** The last tags of hosts whose lbd was stopped. */
+  /** The last gossip tags of hosts whose lbd was stopped. */
   readonly stopped?: readonly Unready[] | undefined;
-  /** For each routed VIP. A VIP without a class counts as advertised by every host that has no outage. */
+  /** The route class of each routed VIP. A VIP without a class counts as advertised by every host that has no outage. */
   readonly classes?: ReadonlyMap<Ip, RouteClass>;
 };
 
-/** Decides which hosts may serve each virtual address. Looks at a host only when an address depends on it. */
+/** Decides which hosts may serve each routed VIP. Evaluates a host only when a VIP depends on it. */
 export class EligibleHosts {
   readonly facts: HostsFacts;
   readonly #all: readonly HostFacts[];
   readonly #byNode: ReadonlyMap<string, readonly HostFacts[]>;
   readonly #contenders = new Map<HostFacts, Contender>();
-  /** Answers for addresses that differ only in their selectors: the same for thousands of them. */
+  /** Cached results by node selectors and query. Thousands of VIPs share the same result. */
   readonly #answers = new Map<NodeChoice | undefined, Map<string, unknown>>();
   readonly #hasOutage: boolean;
-  /** The tags of all other hosts. */
+  /** The union of the gossip tags of all other hosts. */
   #tags: Unready | undefined;
   #present: EligibleHosts | undefined;
 
@@ -60,17 +60,17 @@ export class EligibleHosts {
     this.facts = facts;
     this.#all = [facts.self, ...(facts.others ?? [])];
     this.#byNode = Map.groupBy(this.#all, ({ node }) => node);
-    // Every outage affects IPv6.
+    // Query IPv6, because every kind of outage affects it.
     this.#hasOutage = this.#all.some(({ unready }) => outageOf(unready, 'v6') !== undefined);
   }
 
-  /** Whether another host may soon take addresses of drained hosts: when it has booted and can forward traffic. */
+  /** Whether another host is booting, and so may soon be able to acquire the VIPs of drained hosts. */
   get isAnotherBooting(): boolean {
     const { others = [] } = this.facts;
     return others.some(({ isUsable, isBooting, isDrained }) => isUsable && isBooting && !isDrained);
   }
 
-  /** The same hosts, with the absent ones as gone. No host gives a VIP up on the word of an lbd that does not run. */
+  /** The same snapshot with absent hosts marked unusable. A host must not release a VIP to a host whose lbd is not running. */
   get present(): EligibleHosts {
     const { others } = this.facts;
     this.#present ??= others?.some(({ isAbsent }) => isAbsent)
@@ -84,7 +84,7 @@ export class EligibleHosts {
     return this.#present;
   }
 
-  /** Whether this host serves the address only until a less reluctant one can: its sessions are down, or its lbd restarts. */
+  /** Whether this host serves the VIP only until a higher-priority host can, whose BGP sessions are down or whose lbd is restarting. */
   awaitsRoute(address: AddressFacts): boolean {
     const than = reluctanceFor(address, this.#contenderOf(this.facts.self));
     if (than === TIER.normal || than === TIER.checkFailing) return false;
@@ -95,7 +95,7 @@ export class EligibleHosts {
     return this.#shared(address, 'route awaited', () => this.#someNear(address, isDue));
   }
 
-  /** Whether another host confirms that it serves the address as a preferred node. This needs no labels. */
+  /** Whether another host gossips that it serves the VIP as a preferred node. Works without Node labels. */
   isServedByPreferred(address: AddressFacts): boolean {
     const { choice } = address;
     const { self } = this.facts;
@@ -106,7 +106,7 @@ export class EligibleHosts {
     return this.#shared(address, 'preferred serves', () => this.#someNear(address, serves));
   }
 
-  /** Which peers get the route from the host if it serves the address. */
+  /** Which BGP peers would get the VIP's route from `host`. */
   reachOf(host: HostFacts, { ip }: AddressFacts): Reach {
     if (outageOf(host.unready, familyOf(ip)) !== undefined) return 'down';
     const known = this.facts.classes?.get(ip);
@@ -115,12 +115,12 @@ export class EligibleHosts {
     return reachOf(host.unready, [...known.scopes, vipScope(ip)]);
   }
 
-  /** Why this host leaves the address to others, or has to; undefined when it serves it. */
+  /** Why this host does not serve the VIP; undefined if it does. */
   obstacleHere(address: AddressFacts): Obstacle | undefined {
     return this.#obstacle(this.facts.self, address);
   }
 
-  /** Whether another host serves the address, and does not leave it to this one; undefined while lbd does not know the others. */
+  /** Whether another host serves the VIP; undefined while the other hosts are not known. */
   isServedByOthers(address: AddressFacts): boolean | undefined {
     const { self, others } = this.facts;
     if (address.nodes?.size === 0) return false;
@@ -129,19 +129,19 @@ export class EligibleHosts {
     return this.#shared(address, 'others serve', () => this.#someNear(address, serves));
   }
 
-  /** Whether this host could serve the address if it had the labels. */
+  /** Whether this host could serve the VIP if node selectors were ignored. */
   isAbleHere(address: AddressFacts): boolean {
     return (
       lastingObstacle({ ...address, choice: undefined }, this.#contenderOf(this.facts.self)) === undefined
     );
   }
 
-  /** Whether other hosts may serve an address with selectors, and none of them confirms that it does. */
+  /** Whether other hosts are eligible for a VIP with selectors, but none has confirmed that it serves the VIP. */
   awaitsOthers(address: AddressFacts): boolean {
     return this.#shared(address, 'awaited', () => {
       const { self, rules } = this.facts;
       const others = this.#eligible(address).filter((host) => host !== self);
-      // A node that lost its label leaves even to one without a peer: the operator has chosen that one.
+      // A node that lost its label hands over even to a node without a BGP peer, because the operator chose that node.
       const isSelected = excludingSelector(address.choice, rules.labels?.get(self.node)) === undefined;
       const hasIt = (host: HostFacts) =>
         (isSelected ? this.#replaces(host, self, address) : this.reachOf(host, address) !== 'down') &&
@@ -151,7 +151,7 @@ export class EligibleHosts {
     });
   }
 
-  /** Whether a host with better labels exists and is not drained. If this host serves the address, that one has failed. */
+  /** Whether an undrained host with preferred labels exists. If so, and this host serves the VIP, the preferred host has failed. */
   hasPreferredHost(address: AddressFacts): boolean {
     const { self, rules } = this.facts;
     const isPreferred = (host: HostFacts) =>
@@ -162,8 +162,8 @@ export class EligibleHosts {
   }
 
   /**
-   * Whether there are hosts that serve the address, and no traffic reaches any of them. A host without a peer counts only if some host,
-   * even a dead one, would advertise the route: otherwise that is the job of another program.
+   * Whether hosts serve the VIP but no traffic reaches any of them. A missing BGP peer counts as an outage only if some host, even a
+   * dead one, would advertise the route. Otherwise another program is assumed to advertise it.
    */
   isInOutage(address: AddressFacts): boolean {
     if (this.facts.others === undefined || (!this.#hasOutage && this.#isAdvertisedByAll(address)))
@@ -179,7 +179,7 @@ export class EligibleHosts {
     );
   }
 
-  /** Whether the host does not advertise the address, although the cluster relies on lbd to do so. */
+  /** Whether `host` advertises the VIP to no peer, although the cluster relies on lbd's BGP speaker. */
   advertisesToNoPeer(host: HostFacts, address: AddressFacts): boolean {
     const known = this.facts.classes?.get(address.ip);
     if (known === undefined || this.reachOf(host, address) !== 'none') return false;
@@ -190,8 +190,8 @@ export class EligibleHosts {
   }
 
   /**
-   * Whether no host advertises the address, would do so, or says that another program does. A live host counts as advertising until it
-   * says otherwise, as a released lbd never does.
+   * Whether no host advertises the VIP, would do so, or reports that another program does. A live host counts as advertising until it
+   * reports otherwise, which an older lbd never does.
    */
   isUnadvertised(address: AddressFacts): boolean {
     const known = this.facts.classes?.get(address.ip);
@@ -219,7 +219,7 @@ export class EligibleHosts {
     return lists.some(({ hasExternalRouting }) => hasExternalRouting);
   }
 
-  /** Each host with what speaks against it, for people who ask. `isNear`: only those with an endpoint of a bound address. */
+  /** Each host with its ineligibility, for `explain`. With `onlyEndpointHosts`, only hosts that have an endpoint of a `Local` VIP. */
   obstacles(address: AddressFacts, isNear = false): readonly (readonly [HostFacts, Obstacle | undefined])[] {
     const hosts = isNear ? this.#near(address) : this.#all;
     return hosts.map((host) => [host, this.#obstacle(host, address)]);
@@ -232,9 +232,9 @@ export class EligibleHosts {
 
   #beforePreference(host: HostFacts, address: AddressFacts): Obstacle | undefined {
     const hasBetter = (than: PriorityTier) => {
-      // A failing check withdraws the route in any case: its traffic would be lost here.
+      // A failing health check always withdraws the route, because traffic to this host would be lost.
       const least = than === TIER.checkFailing ? 0 : this.#reachNeededBy(host, address);
-      // Otherwise the deletion of the last healthy Node would make all hosts with a deleted one advertise again.
+      // Without this, deleting the last healthy Node would make all hosts with a deleted Node advertise again.
       const isRetired = than === TIER.unhealthyNode && host.unready.isRetired;
       const question = `${than} ${least} ${isRetired}`;
       return this.#shared(address, question, () => this.#find(address, than, least, isRetired));
@@ -242,12 +242,15 @@ export class EligibleHosts {
     return obstacleOf(host, address, this.facts.rules, true, hasBetter);
   }
 
-  /** Whether routers lose nothing if `other` serves the address in place of `host`. */
+  /** Whether `other` reaches at least as many peers as `host`, so that routers lose nothing if the VIP moves. */
   #replaces(other: HostFacts, host: HostFacts, address: AddressFacts): boolean {
     return REACHES.indexOf(this.reachOf(other, address)) >= this.#reachNeededBy(host, address);
   }
 
-  /** An index into REACHES. Sessions that are down lower it only once that is an outage: after a restart, they are about to come up. */
+  /**
+   * The reach that a replacement for `host` needs, as an index into `REACHES`. Sessions that are down lower it only once they count
+   * as an outage: after a restart, they are about to come up.
+   */
   #reachNeededBy(host: HostFacts, address: AddressFacts): number {
     if (outageOf(host.unready, familyOf(address.ip)) !== undefined) return 0;
     const own = host === this.facts.self ? this.facts.classes?.get(address.ip)?.peers : undefined;
@@ -270,7 +273,7 @@ export class EligibleHosts {
     return this.#near(address).filter((host) => this.#beforePreference(host, address) === undefined);
   }
 
-  /** Whether a preferred host serves the address. Another host that still confirms it is waiting to withdraw it. */
+  /** Whether a preferred host serves the VIP. A host that still gossips that it serves the VIP is only waiting to withdraw it. */
   #isOutranked(host: HostFacts, address: AddressFacts): boolean {
     const { choice } = address;
     const rank = this.#rankOf(host, address);
@@ -284,7 +287,7 @@ export class EligibleHosts {
     return best < rank;
   }
 
-  /** Without gossip, nothing shows that another node runs lbd or is alive. */
+  /** Whether `host` confirms that it serves the VIP. Without gossip, nothing shows that another node runs lbd or is alive. */
   #confirms(host: HostFacts, address: AddressFacts): boolean {
     const { unready } = host;
     if (unready === UNHEARD || outageOf(unready, familyOf(address.ip)) !== undefined) return false;
@@ -295,7 +298,7 @@ export class EligibleHosts {
     return preferenceRank(choice, this.facts.rules.labels?.get(host.node));
   }
 
-  /** Computes the answer once for all addresses with the same selectors and class, unless endpoints, a list of hosts or a tag also decide. */
+  /** Caches a result for all VIPs with the same selectors and route class, unless endpoints, a host list or a tag also affect it. */
   #shared<Answer>(address: AddressFacts, topic: string, compute: () => Answer): Answer {
     if (address.nodes !== undefined || address.rule !== undefined) return compute();
     const known = this.facts.classes?.get(address.ip);
@@ -307,10 +310,10 @@ export class EligibleHosts {
     return answers.get(question) as Answer;
   }
 
-  /** Whether a host may serve the address, is less reluctant `than` that, and has at `least` that reach. */
+  /** Whether an eligible host has a better priority tier than `tier`, and a reach of at least `minReach`. */
   #find(address: AddressFacts, than: PriorityTier, least: number, isRetired: boolean): boolean {
     const { self, others } = this.facts;
-    // A host that boots or is drained leaves its addresses to hosts that it does not know. One with a bad Node does not.
+    // While the other hosts are unknown, a booting or drained host assumes that one exists. A host with an unhealthy Node does not.
     if (others === undefined && than >= TIER.drained)
       return address.nodes?.values().some((node) => node !== self.node) ?? true;
     return this.#someNear(
@@ -336,7 +339,7 @@ export class EligibleHosts {
     return nodes === undefined ? this.#all : [...nodes].flatMap((node) => this.#byNode.get(node) ?? []);
   }
 
-  /** Makes no list: an address may have endpoints on a thousand nodes, and the first one mostly decides. */
+  /** Tests the hosts with endpoints without building a list: there may be a thousand, and the first usually decides. */
   #someNear({ nodes }: AddressFacts, fits: (host: HostFacts) => boolean): boolean {
     if (nodes === undefined) return this.#all.some(fits);
     return nodes.values().some((node) => this.#byNode.get(node)?.some(fits));

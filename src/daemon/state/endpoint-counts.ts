@@ -6,27 +6,24 @@ import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 export type EndpointCount = {
   readonly here: number;
   readonly anywhere: number;
-  /** None is ready, but pods leave the cluster with the address of the Service, and need the answers to become ready. */
+  /** No endpoint is ready, but the pods use the VIP as their egress IP and need the replies to become ready. */
   readonly awaitsAnswers?: true;
 };
 
 /**
- * The count of a Service in one family; undefined when it has no EndpointSlice at all. Kubernetes keeps an empty one for each
- * selector, so nobody but its user knows who answers for such a Service. The same object while its only slice is the same.
+ * Looks up a Service's endpoint count in one family. Undefined if it has no EndpointSlice: Kubernetes keeps an empty slice for each
+ * selector, so that Service's backends are unknown. Returns the same object while its only slice is unchanged.
  */
 export type EndpointsOf = (service: ServiceKey, family: Family) => EndpointCount | undefined;
 
-/** What BGP goes by when it tells routers of an address, or does not. */
+/** The endpoint state that decides whether BGP advertises a VIP. */
 export type EndpointFacts = {
   readonly services: Pick<ReadonlyMap<ServiceKey, unknown>, 'has'>;
   /** Undefined while EndpointSlices are not known. */
   readonly endpointsOf: EndpointsOf | undefined;
 };
 
-/**
- * Whether any host has a usable endpoint for an address of these Services. Undefined while that is not known, and for an
- * [[address]], which needs none.
- */
+/** Whether any host has a usable endpoint for the VIP. Undefined while unknown, and for an [[address]], which has no endpoints. */
 export function hasEndpoints(
   { ip, services: keys }: { readonly ip: Ip; readonly services: readonly string[] },
   { services, endpointsOf }: EndpointFacts,
@@ -43,7 +40,7 @@ export function hasEndpoints(
 type SliceCount = {
   readonly ready: EndpointCount;
   readonly terminating: EndpointCount;
-  /** There are endpoints, ready or not. */
+  /** Whether the slice has any endpoints, ready or not. */
   readonly hasPods: boolean;
 };
 
@@ -54,19 +51,19 @@ const FAMILY_OF: Readonly<Record<string, Family>> = { IPv4: 'v4', IPv6: 'v6' };
 export class EndpointCounts {
   readonly #node: string;
   readonly #isForEgress: (service: ServiceKey) => boolean;
-  /** Needs no clean-up: a slice that changes becomes a new object. */
+  /** Cached counts. No invalidation is needed, because a changed slice is a new object. */
   readonly #bySlice = new WeakMap<EndpointSlice, SliceCount>();
-  /** The slices of the last call and its result. */
+  /** The slices that were last passed to `count()`. */
   #slices: readonly EndpointSlice[] = [];
   #countOf: EndpointsOf = () => undefined;
 
-  /** `node`: the name of this host's Node. `isForEgress`: whether pods of the Service leave the cluster with its address. */
+  /** `node` is this host's Node name. `isForEgress` returns whether a Service's pods use its VIP as their egress IP. */
   constructor(node: string, isForEgress: (service: ServiceKey) => boolean = () => false) {
     this.#node = node;
     this.#isForEgress = isForEgress;
   }
 
-  /** The counts of all Services now. The same function while no slice changes. */
+  /** Counts the endpoints of all Services. Returns the same lookup function while no slice changes. */
   count(slices: Iterable<EndpointSlice>): EndpointsOf {
     const now = [...slices];
     const isSame =

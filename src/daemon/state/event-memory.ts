@@ -6,22 +6,19 @@ import type { Instant } from '../../lib/time.ts';
 import type { EventsDocument } from '../types.ts';
 
 /**
- * The last events of this lbd, whatever the log level is. `lbctl events` and the status page read them. When it is full, the
- * oldest event goes. Debug events have a smaller share, because strangers can cause them: anybody may connect to a port.
+ * A bounded buffer of recent log events, regardless of log level, for `lbctl events` and the status page. The oldest event is dropped
+ * first. Debug events have a smaller quota, because any machine can cause them by connecting to a port.
  */
 export const EVENTS_MAX = 4_096;
 export const BYTES_MAX = 2 << 20;
 export const DEBUG_MAX = 512;
 const TEXT_MAX = 2_000;
-/**
- * A host that takes over a thousand addresses logs thousands of events at once. lbd makes their sentences afterwards, this many in
- * one turn of the event loop.
- */
+/** A failover of a thousand VIPs logs thousands of events at once. They are queued, and this many are formatted per event loop turn. */
 export const EVENTS_PER_TURN = 64;
-/** When more events wait, lbd makes the sentences of the oldest at once. Enough for a takeover of 10,000 addresses. */
+/** If more events are queued, the oldest are formatted synchronously. Enough for a failover of 10,000 VIPs. */
 export const WAITING_MAX = 20_000;
 
-/** Memory of an event without its lists and texts, of each list, and of each text beside its characters. Measured with Node 26. */
+/** Memory overhead of an event, of each of its lists, and of each string. Measured with Node 26. */
 const EVENT_BYTES = 250;
 const LIST_BYTES = 32;
 const TEXT_BYTES = 24;
@@ -48,13 +45,13 @@ export class EventMemory {
   #waiting: Waiting[] = [];
   #turn: NodeJS.Immediate | undefined;
   #events: Remembered[] = [];
-  /** The last event of each name. Later ones that differ only in their address are added to it. */
+  /** The last event of each name. Later events that differ only in their address are merged into it. */
   readonly #open = new Map<string, Remembered>();
   #last = 0;
   #bytes = 0;
   #debug = 0;
 
-  /** `start` is different for each start of lbd. */
+  /** `start` is an ID that is unique to this run of lbd. */
   constructor(now: () => Instant, start: string) {
     this.#now = now;
     this.#beganAt = now();
@@ -112,14 +109,11 @@ export class EventMemory {
     }
   }
 
-  /**
-   * The events after the one with the id `afterId`, the oldest first. With subjects (addresses, Services, hosts), only
-   * those about one of them.
-   */
+  /** The events after `afterId`, oldest first. A non-empty `about` selects events by address, Service or host. */
   document(host: string, afterId: number, about: readonly string[] = []): EventsDocument {
     this.#takeIn(this.#waiting.length);
     const now = this.#now();
-    // Readers ask only for later ids. Add no more addresses to an event that was read, or they would miss them.
+    // Readers poll only for later IDs, so they would miss addresses merged into an event that they have read.
     this.#open.clear();
     const known =
       about.length === 0 ? this.#events : eventsAbout(about, this.#events, ({ subjects }) => subjects);
@@ -136,7 +130,7 @@ export class EventMemory {
           ...subjects,
         };
       })
-      // Moves are logged a moment later than they happen.
+      // Sort by time, because VIP moves are logged a moment after they happen.
       .sort((left, right) => right.agoMs - left.agoMs);
     const forgotten = this.#last - this.#events.length;
     const reachesMs = Math.round(now - (forgotten > 0 ? (this.#events[0]?.atMs ?? now) : this.#beganAt));

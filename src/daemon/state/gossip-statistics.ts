@@ -5,12 +5,12 @@ import { after, type Instant } from '../../lib/time.ts';
 import type { ElectionStatus } from '../types.ts';
 import { RecentPauses } from './recent-pauses.ts';
 
-/** How long status shows a name conflict after its last report. One that lasts is reported again a little after a minute. */
+/** How long the status shows a name conflict after its last report. A lasting conflict is reported about once a minute. */
 const NAME_CONFLICT_SHOWN_MS = 90_000;
 
 type MemberChange = 'joined' | 'suspected' | 'died' | 'left' | 'returned' | 'refuted';
 
-/** Counts what happened among the members since the start, for metrics. Also keeps the last name conflict for status. */
+/** Counts gossip events since lbd started, for metrics. Also keeps the last name conflict for the status. */
 export class GossipStatistics {
   readonly memberChanges: Record<MemberChange, number> = {
     joined: 0,
@@ -20,7 +20,7 @@ export class GossipStatistics {
     returned: 0,
     refuted: 0,
   };
-  /** This host's own judgements of its neighbours. */
+  /** Failures of neighbours that this host has detected, by cause. */
   readonly verdicts: Record<Silence['why'] | Refusal, number> = {
     silent: 0,
     'process-gone': 0,
@@ -29,19 +29,19 @@ export class GossipStatistics {
     'refuses-key': 0,
     refused: 0,
   };
-  /** Addresses that this host took, by the way in which it got them. */
+  /** VIPs that this host has acquired, by kind of acquisition. */
   readonly taken: Record<Acquisition['kind'], number> = {
     first: 0,
     return: 0,
     'hand-over': 0,
     'take-over': 0,
   };
-  /** Moves between any two hosts, by reason. */
+  /** VIP moves between any two hosts, by reason. */
   readonly moves = new Map(Object.keys(MOVE_REASONS).map((why) => [why, 0]));
-  /** Addresses that this host handed over, and the sum of how long each took. */
+  /** The number of VIPs that this host has handed over. `handedOverMs` is their total duration. */
   handedOver = 0;
   handedOverMs = 0;
-  /** Addresses that this host lost to a higher epoch. */
+  /** VIPs that this host lost to a claim with a higher epoch. */
   superseded = 0;
   released = 0;
   isolations = 0;
@@ -53,7 +53,7 @@ export class GossipStatistics {
     | { readonly name: string; readonly endpoints: readonly string[]; readonly at: Instant }
     | undefined;
 
-  /** `refusal`: why this host and the one of a verdict do not understand each other. */
+  /** Counts a report. For a failure report, `refusal` says why gossip between this host and the failed one is rejected. */
   count(report: Report, now: Instant, refusal?: Refusal): void {
     switch (report.kind) {
       case 'joined':
@@ -105,12 +105,12 @@ export class GossipStatistics {
     }
   }
 
-  /** Counts an address that this host now holds. */
+  /** Counts a VIP that this host has acquired. */
   took(how: Acquisition['kind']): void {
     this.taken[how] += 1;
   }
 
-  /** The name that two hosts use, and their endpoints, unless the last sign of it is too old. */
+  /** The name that two hosts both use, and their endpoints, if the conflict was reported recently. */
   nameConflict(now: Instant): Pick<ElectionStatus, 'nameConflict' | 'conflictingName'> {
     const known = this.#nameConflict;
     if (known === undefined || now >= after(known.at, NAME_CONFLICT_SHOWN_MS))

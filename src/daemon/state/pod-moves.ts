@@ -3,29 +3,29 @@ import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 /**
- * Which nodes may have a VIP of a `Local` Service while its pods move. An EndpointSlice names a new node before kube-proxy there has its
- * rules, and until then that node drops connections. kube-proxy answers 200 on the `healthCheckNodePort` only after it has written them
- * (`syncProxyRules()`). And a node without a ready endpoint still forwards to its terminating ones (KEP-1669). So the VIP can wait. Pure.
+ * Decides which nodes may have the VIP of a `Local` Service while its pods move. An EndpointSlice lists a new node before kube-proxy
+ * there has its rules, and until then the node drops connections. kube-proxy returns 200 on the `healthCheckNodePort` only after
+ * `syncProxyRules()`. The VIP can wait, because the old node still forwards to its terminating endpoints (KEP-1669). Pure.
  *
- *   no ready endpoint ──one is ready──► arriving ──200, port closed, or time is up──► forwards
+ *   no ready endpoint ──one is ready──► arriving ──200, port closed, or timeout──► forwards
  *
- * A node does not wait if no other one could serve meanwhile. Each host probes for itself, so gossip carries nothing new.
+ * A node does not wait if no other node could serve meanwhile. Each host probes for itself, so gossip is not involved.
  */
 
 export const PROBE_EVERY_MS = 100;
-/** Nodes with terminating endpoints stay this long after another node forwards: its own host learns that from a probe, too. */
+/** Nodes with terminating endpoints stay eligible this long after a new node forwards, because that node also waits for a probe. */
 export const OVERLAP_MS = 250;
-/** The longest wait for a kube-proxy that says that it is not ready. */
+/** The longest wait for a kube-proxy that reports that it is not ready. */
 export const NOT_READY_MAX_MS = 10_000;
-/** The wait without any answer, as behind a firewall. By default kube-proxy delays a change for up to a second (`minSyncPeriod`). */
+/** The longest wait without a response, as behind a firewall. By default kube-proxy syncs within a second (`minSyncPeriod`). */
 export const UNANSWERED_MAX_MS = 2_000;
-/** Arrivals that this host probes at a time. Overflow: further nodes do not wait. */
+/** How many new nodes this host probes concurrently. Further nodes become eligible without waiting. */
 export const ARRIVALS_MAX = 32;
 export const ARRIVALS_PER_NAMESPACE_MAX = 16;
-/** With ready endpoints on more nodes, each host probes only its own kube-proxy. */
+/** If a Service has ready endpoints on more nodes than this, each host probes only its own kube-proxy. */
 export const PROBED_NODES_MAX = 16;
 
-/** The nodes with endpoints of a Service in one IP family. `terminating`: those that still serve. */
+/** The nodes with endpoints of a Service in one IP family. `terminating` counts only endpoints that still serve. */
 export type EndpointNodes = {
   readonly ready: ReadonlySet<string>;
   readonly terminating: ReadonlySet<string>;
@@ -34,7 +34,7 @@ export type EndpointNodes = {
 /** The nodes that may have a VIP. */
 export type Usable = {
   readonly nodes: ReadonlySet<string>;
-  /** Terminating endpoints count, and this host's node has no ready one. */
+  /** True if terminating endpoints count and this host's node has no ready endpoint. */
   readonly isLastResort: boolean;
 };
 
@@ -43,7 +43,7 @@ export type LocalVip = {
   readonly service: ServiceKey;
   readonly port: number | undefined;
   readonly isRouted: boolean;
-  /** Whether lbd on the node refuses the VIP because of `health_check_node_ports`. */
+  /** Whether lbd on `node` declines the VIP because of `health_check_node_ports`. */
   readonly isRefusedBy: (node: string) => boolean;
 };
 
@@ -56,34 +56,34 @@ type Arrival = {
   readonly namespace: string;
   readonly since: Instant;
   endsAt: Instant;
-  /** NEVER while a probe is under way. */
+  /** When to send the next probe; NEVER while a probe is in flight. */
   probeAt: Instant;
 };
 
 type Tracked = {
-  /** The last result. */
+  /** The nodes that `usable()` last returned. */
   readonly nodes: ReadonlySet<string>;
-  /** There are both ready and terminating endpoints. */
+  /** Whether there are both ready and terminating endpoints. */
   readonly isMoving: boolean;
   readonly arriving: ReadonlyMap<string, Probe>;
-  /** Nodes that do not forward yet (NEVER) or began less than OVERLAP_MS ago, with the end of that overlap. */
+  /** The end of each new node's `OVERLAP_MS`; NEVER for a node that does not forward yet. */
   readonly recent: ReadonlyMap<string, Instant>;
 };
 
 export class PodMoves {
   readonly #self: string;
-  /** By VIP and Service. Those of the last plan bound it. */
+  /** By VIP and Service. Bounded by the VIPs of the last reconciliation. */
   readonly #tracked = new Map<string, Tracked>();
   readonly #seen = new Set<string>();
   readonly #arrivals = new Map<Probe, Arrival>();
   #overlapEndsAt: Instant = NEVER;
 
-  /** `self`: the name of this host's Node. */
+  /** `self` is the name of this host's Node. */
   constructor(self: string) {
     this.#self = self;
   }
 
-  /** Call it for each VIP of each `Local` Service in a plan, and then `forgetOthers()`. */
+  /** The nodes that may have the VIP. Call for each VIP of each `Local` Service in a reconciliation, then call `forgetOthers()`. */
   usable(vip: LocalVip, { ready, terminating }: EndpointNodes, now: Instant): Usable {
     const key = `${vip.ip} ${vip.service}`;
     const before = this.#tracked.get(key);
@@ -98,7 +98,7 @@ export class PodMoves {
     }
     const keepsOld = terminating.size > 0 && recent.size === ready.size;
     if (keepsOld) for (const at of recent.values()) this.#overlapEndsAt = earliest(this.#overlapEndsAt, at);
-    // A layer 2 VIP comes only when its owner hands it over. If the owner has stopped waiting, this host must not refuse it.
+    // A layer 2 VIP arrives only when its owner hands it over. If the owner has stopped waiting, this host must not decline it.
     const waiting = new Set(arriving.keys().filter((node) => vip.isRouted || node !== this.#self));
     const admitted = waiting.size === 0 ? ready : ready.difference(waiting);
     const nodes = keepsOld ? admitted.union(terminating) : admitted;
@@ -111,7 +111,7 @@ export class PodMoves {
     return this.#tracked.values().some(({ isMoving }) => isMoving);
   }
 
-  /** Forgets the VIPs that `usable()` was not asked about since the last call, and the arrivals that no VIP waits for. */
+  /** Forgets the VIPs that were not passed to `usable()` since the last call, and the probes that no VIP waits for. */
   forgetOthers(): void {
     const awaited = new Set<Probe>();
     for (const [key, { arriving }] of this.#tracked)
@@ -121,7 +121,7 @@ export class PodMoves {
     this.#seen.clear();
   }
 
-  /** The probes to send now, and whether `usable()` has other results. Call `answered()` for each probe. */
+  /** Returns the probes to send now, and whether the results of `usable()` have changed. Call `recordResult()` for each probe. */
   advance(now: Instant): { readonly probes: readonly Probe[]; readonly hasChanged: boolean } {
     const probes: Probe[] = [];
     let hasChanged = now >= this.#overlapEndsAt;
@@ -138,7 +138,7 @@ export class PodMoves {
     return { probes, hasChanged };
   }
 
-  /** Call `advance()` afterwards. */
+  /** Records the result of a probe. Call `advance()` afterwards. */
   answered(probe: Probe, result: ProbeResult, now: Instant): void {
     const arrival = this.#arrivals.get(probe);
     if (arrival === undefined) return;

@@ -1,17 +1,17 @@
 import { after, type Instant } from '../../lib/time.ts';
 
-/** What a pause leads to, such as a timeout or a suspicion, shows within this time after it. */
+/** The effects of a pause, such as a timeout or a suspicion, appear within this time. */
 export const RECENT_MS = 10_000;
-/** Busy hosts have shorter pauses all the time, and they explain no timeout. */
+/** A smaller total is not reported: busy hosts have short pauses all the time, and those cause no timeouts. */
 export const NOTABLE_MS = 500;
-/** Overflow: the oldest is forgotten. So many add up to more than NOTABLE_MS. */
+/** On overflow, the oldest pause is dropped. This many pauses already add up to more than `NOTABLE_MS`. */
 const PAUSES_MAX = 256;
 
-/** How long this host was paused lately. A paused host misses answers, which looks like a fault of the network or of other hosts. */
+/** Sums up how long this process was paused recently. A paused host misses replies, which looks like a fault of the network. */
 export class RecentPauses {
   readonly #pauses: { readonly from: number; readonly until: Instant }[] = [];
 
-  /** A pause by this host's own clock that ended `now`. Pauses that overlap count once. */
+  /** Records a pause that ended at `now`, as measured by this host's clock. Overlapping pauses count once. */
   add(forMs: number, now: Instant): void {
     let from = now - forMs;
     for (
@@ -25,7 +25,7 @@ export class RecentPauses {
     if (this.#pauses.push({ from, until: now }) > PAUSES_MAX) this.#pauses.shift();
   }
 
-  /** The sum of the pauses that ended within RECENT_MS; undefined when it is not notable. */
+  /** The total of the pauses that ended within `RECENT_MS`; undefined if it is below `NOTABLE_MS`. */
   totalMs(now: Instant): number | undefined {
     const recent = this.#pauses.filter(({ until }) => now < after(until, RECENT_MS));
     const totalMs = recent.reduce((sum, { from, until }) => sum + until - from, 0);

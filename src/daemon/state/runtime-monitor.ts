@@ -1,24 +1,24 @@
 import { monitorEventLoopDelay } from 'node:perf_hooks';
 
-/** Resources that the process uses. */
+/** The resource usage of the process. */
 export type RuntimeFigures = {
   readonly residentBytes: number;
   readonly cpuSeconds: number;
-  /** Since the epoch. */
+  /** Unix time. */
   readonly startedAtSeconds: number;
   readonly lagP99Seconds: number;
   readonly lagMaxSeconds: number;
 };
 
-/** The interval at which Node measures the event loop. The lag is the time beyond it. */
+/** The interval at which Node samples the event loop. Any time beyond it is lag. */
 const RESOLUTION_MS = 20;
-/** The length of a window of measurements. Figures cover the last two windows, so that no scrape misses one. */
+/** The length of a measurement window. Figures cover the last two windows, so that no scrape misses a spike. */
 const WINDOW_MS = 60_000;
 const NS_PER_S = 1e9;
 
 type Lag = { readonly p99: number; readonly max: number };
 
-/** Measures the event loop until `close()`. Reads all other figures when somebody asks for them. */
+/** Measures event loop lag until `close()`, and reads the other figures on demand. */
 export class RuntimeMonitor {
   readonly #histogram = monitorEventLoopDelay({ resolution: RESOLUTION_MS });
   readonly #startedAtSeconds = (Date.now() - process.uptime() * 1000) / 1000;
@@ -51,7 +51,7 @@ export class RuntimeMonitor {
     this.#histogram.disable();
   }
 
-  /** The histogram counts whole intervals, so subtract one. Without a measurement it has no numbers. */
+  /** The lag in this window, in seconds. The histogram includes the sampling interval, so subtract it. */
   #lag(): Lag {
     if (this.#histogram.count === 0) return { p99: 0, max: 0 };
     const intervalSeconds = RESOLUTION_MS / 1000;

@@ -10,19 +10,18 @@ import { StoredTimes } from '../../sys/files/stored-times.ts';
 import type { RememberedForwarding } from './boot/forwarding-watch.ts';
 
 /**
- * Keeps in the state directory the subnets of this host and of the members, and the NICs that carried addresses. After a
- * boot, lbd may know the Services from its cache before the NICs have their addresses. Without this record it could then take
- * another host's local address for a virtual one.
+ * Persists the subnets of all members, and the NICs that carried VIPs. After a boot, lbd may load cached Services before the NICs
+ * have addresses. Without this file, it could mistake another host's layer 2 VIP for a routed VIP.
  */
 export type Remembered = {
   readonly subnets: readonly RememberedSubnet[];
-  /** By name. */
+  /** The names of the NICs that carried VIPs. */
   readonly nics: readonly string[];
-  /** The NICs that the default route selected for addresses; absent in the file of an older lbd. */
+  /** The NICs that were selected for VIPs by the default route; absent in the file of an older lbd. */
   readonly chosen?: NicChoice;
-  /** Whether this host has a kube-proxy, and in which boot it could forward traffic or waited for that. */
+  /** Whether this host has kube-proxy, and in which boot it could forward traffic or was still waiting to. */
   readonly forwarding?: RememberedForwarding;
-  /** The name of lbd's own link, to which the configuration of routing daemons may refer; undefined until the link existed. */
+  /** The name of lbd's link (kube-lb0), which routing daemons may refer to; undefined until the link has existed. */
   readonly link?: string | undefined;
 };
 
@@ -60,7 +59,7 @@ export class SubnetRecord {
     });
   }
 
-  /** The record of the previous run; empty when there is none that lbd can use. */
+  /** The state that the previous run saved; empty if there is no usable file. */
   load(now: Instant): Remembered {
     const document = this.#record.load();
     return document === undefined ? NOTHING : parse(document, this.#times.reader(document['clock'], now));
@@ -86,7 +85,7 @@ function textOf(
   return recordText({ clock, subnets: entries, nics: nics.slice(0, NICS_MAX), chosen, forwarding, link });
 }
 
-/** Leaves out invalid entries. */
+/** Skips invalid entries. */
 function parse({ subnets, nics, chosen, forwarding, link }: StateDocument, instantOf: InstantOf): Remembered {
   return {
     subnets: validItems(SUBNET, SUBNETS_MAX, subnets).map(([subnet, wall]) => ({

@@ -2,35 +2,34 @@ import type { Node, NodeName } from '../../kube/types.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 /**
- * Finds the hosts that leave their addresses to others because of their Nodes in the API server: the Node was deleted or, if
- * the configuration asks for it, does not work. Pure.
+ * Finds the hosts that should hand their VIPs over because their Node was deleted or, if so configured, is not ready. Pure.
  *
- *   well ──deleted, or does not work──► doubtful ──said for CONFIRM_MS without a break──► yielding
- *     ▲──────────────well again────────────┘◄──────────────────────────────────────────────┘
+ *   healthy ──deleted or not ready──► unconfirmed ──for CONFIRM_MS without a break──► unhealthy
+ *      ▲────────────healthy again──────────┘◄─────────────────────────────────────────────┘
  *
  * - A Node counts as deleted only if lbd saw it before, in this run or an earlier one: a host also works without a Node.
- * - Nodes that are deleted one after the other yield together, 30 s after the last. So deleting all of them moves nothing.
- * - While the API server is away, nothing changes. When it is back, the 30 s of unconfirmed Nodes begin again.
- * - While more than half of the Nodes are not ready, the control plane is the likely cause, and `not ready` counts for none.
+ * - Nodes that are deleted one after another are confirmed together, 30 s after the last. So deleting all of them moves nothing.
+ * - While the API server is unreachable, nothing changes. When it is back, the 30 s of unconfirmed Nodes start again.
+ * - While more than half of the Nodes are not ready, the control plane is the likely cause, and `not ready` is ignored.
  */
 
 export const CONFIRM_MS = 30_000;
-/** The most Nodes that lbd remembers. When full, a new one replaces a deleted one that no host names, or is not remembered. */
+/** At this limit, a new Node replaces a deleted Node that no host refers to. If there is none, the new Node is not remembered. */
 export const REMEMBERED_MAX = 4_096;
 
 export type NodeView = {
   readonly nodes: ReadonlyMap<NodeName, Node>;
-  /** The Nodes that the hosts name as their own. */
+  /** The Node names that the hosts have in `host.node`. */
   readonly hosts: ReadonlySet<string>;
-  /** Recreated Nodes that still lack former labels. A host that has yielded must not take VIPs back by labels that it may not get again. */
+  /** Recreated Nodes that still lack their former labels. They stay unhealthy, so that VIPs do not return because of stale labels. */
   readonly unlabelled?: ReadonlySet<string>;
-  /** Since when `nodes` has been up to date without a break; undefined while lbd does not know that it is. */
+  /** Since when `nodes` has been continuously up to date; undefined while it may be stale. */
   readonly steadySince: Instant | undefined;
-  /** Whether hosts yield when their Nodes do not work. */
+  /** Whether a Node that is not ready counts as unhealthy. */
   readonly excludeNotReady: boolean;
 };
 
-/** A Node as the state directory remembers it. */
+/** A Node as it is saved in the state directory. */
 export type RememberedNode = { readonly name: string; readonly isDeleted: boolean };
 
 type Trouble = { readonly reason: string; readonly since: Instant; readonly isConfirmed: boolean };
@@ -38,7 +37,7 @@ type Trouble = { readonly reason: string; readonly since: Instant; readonly isCo
 export const DELETED = 'was deleted';
 
 export class YieldingNodes {
-  /** Each Node that lbd saw and that a host names, with what is wrong with it. */
+  /** Each host's Node that lbd has seen, with its fault, or undefined if it is healthy. */
   readonly #known = new Map<string, Trouble | undefined>();
   #revision = 0;
 
@@ -50,7 +49,7 @@ export class YieldingNodes {
   update(view: NodeView, now: Instant): void {
     const { nodes, hosts, steadySince } = view;
     if (steadySince === undefined) {
-      // Begin the doubt again, so that `deadline()` stays set: no other event may show that the API server is back.
+      // Restart the confirmation timers, so that `deadline()` stays set: no other event may show that the API server is back.
       for (const [name, trouble] of this.#known)
         if (trouble?.isConfirmed === false) this.#known.set(name, { ...trouble, since: now });
       return;
@@ -73,14 +72,13 @@ export class YieldingNodes {
     }
   }
 
-  /** The Nodes whose hosts leave their addresses to others, and why. */
+  /** The Nodes that are confirmed as unhealthy, each with its reason. */
   yielding(): ReadonlyMap<string, string> {
     const found = new Map<string, string>();
     for (const [name, trouble] of this.#known) if (trouble?.isConfirmed) found.set(name, trouble.reason);
     return found;
   }
 
-  /** Whether this host ever saw that Node. */
   hasSeen(name: string): boolean {
     return this.#known.has(name);
   }
@@ -120,7 +118,7 @@ function isDeleted(trouble: Trouble | undefined): boolean {
   return trouble?.isConfirmed === true && trouble.reason === DELETED;
 }
 
-/** A new reason does not reset a confirmed trouble, because the host has already left its addresses to others. */
+/** A new reason does not reset a confirmed fault, because the host has already handed its VIPs over. */
 function troubleOf(reason: string, before: Trouble | undefined, steadySince: Instant, now: Instant): Trouble {
   if (before?.isConfirmed === true) return { ...before, reason };
   const since = before === undefined ? now : (Math.max(before.since, steadySince) as Instant);
@@ -132,7 +130,7 @@ function whyUnready({ isOutOfService, ready }: Node): string | undefined {
   return ready ? undefined : 'is not ready';
 }
 
-/** Then the control plane is more likely the cause than the nodes. */
+/** Whether most Nodes are not ready, which points to the control plane and not to the nodes. */
 function isMostUnready(nodes: ReadonlyMap<NodeName, Node>): boolean {
   const unready = nodes.values().reduce((count, { ready }) => count + (ready ? 0 : 1), 0);
   return unready * 2 > nodes.size;

@@ -27,7 +27,7 @@ import { ClassifierReadiness } from './classifier-readiness.ts';
 import { otherMembers } from './cluster-hosts.ts';
 import { SubnetRecord } from './subnet-record.ts';
 
-/** How often lbd checks whether the members' subnets changed. Until then, no host serves addresses in a changed subnet. */
+/** How often lbd checks whether the members' subnets have changed. Until then, no host serves VIPs in a changed subnet. */
 const POLL_EVERY_S = 1;
 
 const NODES_UNKNOWN = 'it is not known yet whether Calico is in the cluster';
@@ -38,48 +38,47 @@ export type AddressPlacesOptions = {
   readonly rtnetlink: Pick<Rtnetlink, 'observed'>;
   /** The host's NICs, subnets and own addresses. */
   readonly host: () => HostView;
-  /** Is given the choice of the previous run, and kept for the next one. */
+  /** The NICs selected for VIPs. Restored from the previous run and saved for the next. */
   readonly chosenNics: ChosenNics;
   readonly forwarding: Pick<ForwardingWatch, 'restore' | 'remembered' | 'isBooting'>;
-  /** Undefined on a host that does not gossip. */
+  /** Undefined on a host without gossip. */
   readonly election: () => Election | undefined;
   readonly isDrained: () => boolean;
   /** Whether the host drains only because lbd is stopping. */
   readonly isStopping?: () => boolean;
-  /** Aggregates without rules, in which other machines cannot be reached from this host. */
+  /** The aggregates for which this host has no routing rules, so that other machines in them would be unreachable. */
   readonly lacking: () => readonly Prefix[];
   readonly logger: Logger;
-  /** The set of virtual addresses may have changed. */
+  /** Called when the set of routed VIPs may have changed. */
   readonly onChange: () => void;
 };
 
-/** What a plan has to know of virtual addresses. */
+/** The inputs for planning routed VIPs. */
 export type AddressKinds = {
   readonly isDrained: boolean;
   readonly isStopping?: boolean;
   readonly isBooting: boolean;
-  /** Why it is too early to tell a virtual address from another host's local one; undefined when it is not. */
+  /** For each IP family, why it is too early to distinguish a routed VIP from another host's layer 2 VIP; undefined when it is not. */
   readonly unsure: Readonly<Record<Family, string | undefined>>;
-  /** Undefined for a local address. */
+  /** The route of a routed VIP; undefined for a layer 2 VIP. */
   readonly placeOf: (ip: Ip) => VirtualPlace | undefined;
 };
 
 export type KnownOfCluster = {
   /** Whether EndpointSlices and Nodes are known. */
   readonly endpointsSynced: boolean;
-  /** Whether the API server has told of all Services. */
+  /** Whether the API server has listed all Services. */
   readonly isComplete: boolean;
-  /** The API server does not answer. */
   readonly isServerAway?: boolean;
   /** Whether a Node shows that Calico runs in the cluster; undefined while lbd does not know the Nodes. */
   readonly hasCalico?: boolean | undefined;
-  /** Addresses that others need and that no Service has; undefined while lbd does not know them. */
+  /** The protected addresses that no Service uses; undefined while they are not known. */
   readonly needed?: readonly NeededAddress[] | undefined;
-  /** The addresses that Services have. */
+  /** The VIPs that Services use. */
   readonly served?: ReadonlySet<Ip>;
 };
 
-/** Tells virtual addresses from local ones, and keeps what that takes over restarts: subnets, NICs and the name of lbd's link. */
+/** Classifies VIPs as routed or layer 2, and persists the state needed for that: subnets, NICs and the name of lbd's link. */
 export class AddressPlaces {
   readonly #options: AddressPlacesOptions;
   readonly #classifier = new AddressClassifier();
@@ -88,22 +87,22 @@ export class AddressPlaces {
   /** Names of NICs that needed strict ARP in this run or an earlier one and have no IPv4 subnet now. */
   #nicsWithout: ReadonlySet<string>;
   #nicsInUse: readonly string[] = [];
-  /** Names of the NICs that carried local addresses in an earlier run, or share a subnet with one of them. */
+  /** Names of the NICs that carried layer 2 VIPs in an earlier run, or shared a subnet with such a NIC. */
   readonly nicsBefore: ReadonlySet<string>;
-  /** The number of members before this run; undefined until there is an election to ask. */
+  /** The number of members before this run; undefined until the election exists. */
   #memberCount: number | undefined;
   readonly #stopPolling: () => void;
-  /** What the last plan knew of the members and of this host's readiness, as text. */
+  /** A fingerprint of the members and of this host's readiness at the last reconciliation. */
   #lastFacts = '';
   #pools: readonly PoolConfig[];
-  /** The aggregates that the current plan does not use, because they have no rules. */
+  /** The aggregates that the current plan does not use, because they have no routing rules. */
   lacking: readonly Prefix[] = [];
-  /** A Node shows that Calico runs in the cluster. */
+  /** Whether a Node shows that Calico runs in the cluster. */
   isCalicoNode = false;
   #linkName: string | undefined;
-  /** The API server was away at some time in this run. */
+  /** Whether the API server has been unreachable at any time in this run. */
   #hadNoServer = false;
-  /** What counts of the other members, as of this version of the member list. */
+  /** Cached fingerprint of the other members, with the version of the member list. */
   #members: { readonly version: number; readonly text: string } | undefined;
 
   constructor(options: AddressPlacesOptions) {
@@ -129,7 +128,7 @@ export class AddressPlaces {
     this.#classifier.setPools(this.#pools);
   }
 
-  /** Call this for each plan, because the host, the members or the cluster may have changed. */
+  /** Call in each reconciliation, because the host, the members or the cluster may have changed. */
   kinds({
     endpointsSynced,
     isComplete,
@@ -140,7 +139,7 @@ export class AddressPlaces {
   }: KnownOfCluster): AddressKinds {
     this.isCalicoNode = hasCalico === true;
     this.#hadNoServer ||= isServerAway === true;
-    // The API server answers, so the Nodes will follow soon. A link made before that could get the name that Calico uses.
+    // The API server is responding, so wait for the Nodes. A link created earlier could get a name that conflicts with Calico.
     const isNameUnsure =
       !endpointsSynced &&
       isComplete &&
@@ -157,7 +156,7 @@ export class AddressPlaces {
     this.#lastFacts = this.#textOf(election, unsure);
     this.#classifier.update(this.#options.host(), otherSubnets(election), now, needed, served);
     return {
-      // Without gossip and API server, this host does not know of any other that could forward traffic already.
+      // Without gossip and API server, this host knows of no other host that could forward traffic in its place.
       isBooting: this.#options.forwarding.isBooting && (election !== undefined || !this.#hadNoServer),
       isDrained: this.#options.isDrained(),
       ...(this.#options.isStopping?.() === true && { isStopping: true }),
@@ -166,17 +165,17 @@ export class AddressPlaces {
     };
   }
 
-  /** Saves the record now: lbd may end before the next look, and the next lbd relies on it. */
+  /** Saves the state immediately: lbd may exit before the next poll, and the next run relies on the file. */
   plan(): void {
     this.#save(bootTimeMs());
   }
 
-  /** Forgets what it knew of all other addresses. */
+  /** Trims the classifier's caches to `ips`. */
   keepOnly(ips: ReadonlySet<Ip>): void {
     this.#classifier.keepOnly(ips);
   }
 
-  /** The aggregate of a virtual address; undefined when it has none. */
+  /** The aggregate of a routed VIP; undefined if it has none. */
   aggregateOf(ip: Ip): Prefix | undefined {
     return this.#classifier.of(ip)?.aggregate;
   }
@@ -191,24 +190,21 @@ export class AddressPlaces {
     return this.#classifier.poolOf(ip);
   }
 
-  /** Whether `ip` is in no host's subnet, as far as lbd knows. */
+  /** Whether `ip` is outside the known subnets of all hosts. */
   isVirtual(ip: Ip): boolean {
     return this.#classifier.of(ip) !== undefined;
   }
 
-  /** Why no Service should get `ip`; undefined when this class knows no reason. */
+  /** Blocks the allocation of an address that is reserved in its aggregate; undefined for any other. */
   verdict(ip: Ip): WireVerdict | undefined {
-    // The first plan asks before it calls `kinds()`.
+    // The first reconciliation gets here before the classifier's first update.
     if (!this.#classifier.knowsHost)
       this.#classifier.update(this.#options.host(), otherSubnets(this.#options.election()), bootTimeMs());
     const reason = this.#classifier.of(ip)?.reserved;
     return reason === undefined ? undefined : { kind: 'blocked', reason };
   }
 
-  /**
-   * Leaves out the addresses that are blocked only because they are reserved in the pool's aggregate. Every aggregate has
-   * some, so they are no problem to show.
-   */
+  /** Hides the blocked addresses that are merely reserved in the pool's aggregate. Every aggregate has some, so they are not problems. */
   withoutReserved(pools: readonly PoolUsage[]): readonly PoolUsage[] {
     return pools.map((pool) => ({
       ...pool,
@@ -220,10 +216,7 @@ export class AddressPlaces {
     this.#stopPolling();
   }
 
-  /**
-   * Names of NICs that need strict ARP: those that need it now, and those that needed it before and have no IPv4 address yet
-   * since the boot.
-   */
+  /** Names of the NICs that need strict ARP now, or needed it before and have had no IPv4 address since the boot. */
   nicsToGuard(): readonly string[] {
     const host = this.#options.host();
     const without = new Set(host.nics.filter((nic) => v4Subnets(nic).length === 0).map(({ name }) => name));
@@ -266,7 +259,7 @@ export class AddressPlaces {
     const gossips = this.#options.config.gossip !== undefined;
     const facts = {
       host: this.#options.host(),
-      // On a host that gossips, nothing is settled until the election exists.
+      // With gossip, the hold-down is not over until the election exists.
       isSettled: election?.ownership.inspect().settling.isSettled ?? !gossips,
       memberCount: this.#memberCount ?? 1,
       hasCompany: election !== undefined && this.#hasCompany(election),
@@ -295,7 +288,7 @@ export class AddressPlaces {
     const others = otherMembers(election, this.#options.config.host.name);
     const hosts = others.map(({ unready, ...facts }) => JSON.stringify({ ...facts, unready: unready.list }));
     const text = JSON.stringify([[...subnets].sort(), hosts.sort()]);
-    // Do not cache while a member is gone: the reason can change without a new version.
+    // Do not cache while a member is down: the reason can change without a new version.
     if (others.every(({ isUsable }) => isUsable)) this.#members = { version, text };
     return text;
   }

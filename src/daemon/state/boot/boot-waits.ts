@@ -3,9 +3,9 @@ import { FAMILY_NAMES, familyOf } from '../../../lib/ip.ts';
 import type { Target } from './probe-targets.ts';
 
 /**
- * What a host waits for after a boot, until it counts as able to forward traffic. Pure.
+ * Lists the conditions that a host waits for after a boot, before it counts as able to forward traffic. Pure.
  *
- *   waits for                                 if                                           at most
+ *   waits for                                 if                                           timeout
  *   kube-proxy's rules                        it runs, or ran before and nothing is proven
  *   the Node to be ready in this boot         there is no kube-proxy and nothing is proven
  *   one pod on another node, per family       a Cluster Service has such pods
@@ -14,40 +14,40 @@ import type { Target } from './probe-targets.ts';
  *   Cilium's health port                      the host has Cilium                          30 s after a NodePort or kube-proxy's rules
  *   the API server                            lbd has not listed the endpoints             30 s
  *
- * The last column is for what may never come on a host that works. It counts from the end of all waits without one.
+ * Conditions that a healthy host may never meet have a timeout. It starts when all waits without a timeout have ended.
  */
 
-/** The default of kube-proxy's `nodePortAddresses` includes the Node's InternalIP, but the operator's need not. */
+/** Timeout for reaching a NodePort: a custom `nodePortAddresses` of kube-proxy may exclude the Node's InternalIP. */
 const NODE_PORT_MS = 10_000;
-/** Calico's routes arrive with one BGP session after the other. But a node may also be dead, or deny connections by a NetworkPolicy. */
+/** Timeout for reaching all nodes. Calico's routes arrive one BGP session at a time, but a node may be dead or have a NetworkPolicy. */
 const EACH_NODE_MS = 5_000;
-/** Cilium translates the host's own connections before it has compiled its programs for the NICs. Its health port can be turned off. */
+/** Timeout for Cilium's health port, which can be disabled. Cilium translates local connections before its NIC programs are ready. */
 const CILIUM_MS = 30_000;
-/** The longest backoff of the reflectors. */
+/** Timeout for listing the endpoints: the longest backoff of the reflectors. */
 const API_SERVER_MS = 30_000;
 
 export type BootFacts = {
-  /** Undefined until the first answer. */
+  /** Whether kube-proxy has written its rules; undefined until the first query has completed. */
   readonly rules: ProxyRules | undefined;
-  /** Whether kube-proxy has answered before, also in an earlier run. */
+  /** Whether kube-proxy has ever responded, in this run or an earlier one. */
   readonly hasProxy: boolean;
   /** Whether kubelet has reported the Node as ready in this boot. */
   readonly isNodeReady: boolean;
   /** Undefined until lbd has listed Services, EndpointSlices and Nodes. */
   readonly targets: readonly Target[] | undefined;
-  /** Those that have accepted a connection. */
+  /** The targets that have accepted a connection. */
   readonly reached: readonly Target[];
 };
 
 export type Wait = {
-  /** Completes "waiting for". */
+  /** What the host is waiting for, to follow the words "waiting for". */
   readonly text: string;
-  /** A connection to one of them brings the host closer to the end of this wait. */
+  /** The targets to connect to. A successful connection ends or shortens this wait. */
   readonly targets: readonly Target[];
   readonly graceMs?: number | undefined;
 };
 
-/** In the order in which a host comes up. Empty: it can forward. */
+/** The unmet conditions, in the order in which a booting host meets them. Empty if the host can forward traffic. */
 export function waitsOf(facts: BootFacts): readonly Wait[] {
   const { rules, targets, reached } = facts;
   if (rules === undefined || rules === 'unwritten') return [KUBE_PROXY];
@@ -79,7 +79,7 @@ const API_SERVER: Wait = {
   graceMs: API_SERVER_MS,
 };
 
-/** Where no connection can test the Service proxy. k3s has kube-proxy inside, and Cilium replaces it. */
+/** The waits that apply if no connection can test the Service proxy. k3s embeds kube-proxy, and Cilium replaces it. */
 function inferredWaits({ rules, hasProxy, isNodeReady }: BootFacts): readonly Wait[] {
   if (rules === 'written') return [];
   if (hasProxy) return [KUBE_PROXY];

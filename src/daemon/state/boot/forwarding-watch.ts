@@ -9,59 +9,59 @@ import { type Wait, waitsOf } from './boot-waits.ts';
 import type { Target } from './probe-targets.ts';
 import { type Connect, probe } from './probes.ts';
 
-/** This long after lbd's first start in a boot, the host counts as able to forward traffic in any case. */
+/** This long after lbd's first start in a boot, the host is assumed to forward traffic even without proof. */
 export const LIMIT_MS = 120_000;
 const ASK_EVERY_S = 1;
-/** Once this host can forward, lbd asks only for the next boot, which has to know whether to wait for kube-proxy. */
+/** Once this host can forward, lbd polls kube-proxy only so that the next boot knows whether to wait for it. */
 const ASK_LATER_EVERY_S = 60;
-/** A kube-proxy that has not answered for this long is gone for good. Until then it may be restarting. */
+/** A kube-proxy that has not responded for this long has been removed. Until then it may be restarting. */
 export const FORGET_MS = 600_000;
 
 export type ForwardingWatchOptions = {
   readonly boot: string;
-  /** Counts from the boot. */
+  /** The time since boot. */
   readonly now: () => Instant;
   readonly askRules: (onlyPresence: boolean) => Promise<ProxyRules>;
   readonly node: () => Node | undefined;
   readonly isNode: () => boolean;
-  /** Resolves with undefined until lbd knows the cluster. */
+  /** Resolves with undefined until Services, EndpointSlices and Nodes are listed. */
   readonly findTargets: () => Promise<readonly Target[] | undefined>;
   readonly connect: Connect;
   readonly logger: Logger;
-  /** This host can forward now. */
+  /** Called when this host becomes able to forward traffic. */
   readonly onChange: () => void;
-  /** `lacksProxy` has changed. */
+  /** Called when `lacksProxy` has changed. */
   readonly onProxy?: () => void;
 };
 
-/** What lbd remembers for its next run. */
+/** The forwarding state that is saved for lbd's next run. */
 export type RememberedForwarding = {
-  /** The boot in which this host could forward. */
+  /** The ID of the boot in which this host could forward traffic. */
   readonly boot?: string | undefined;
   readonly hasProxy: boolean;
-  /** The boot in which it could not yet, and the uptime at lbd's first start in it. */
+  /** The ID of the boot in which this host was still waiting, and the uptime at lbd's first start in that boot. */
   readonly waiting?: { readonly boot: string; readonly sinceMs: number } | undefined;
 };
 
 /**
- * Finds out after a boot when this host can forward traffic to pods. Until then it ranks behind hosts that can. From then on, and over
- * restarts of lbd, it counts as able.
+ * Detects when a host that has booted can forward traffic to pods. Until then, the host has a lower priority for VIPs. The result
+ * holds until the next boot, also across restarts of lbd.
  */
 export class ForwardingWatch {
   readonly #options: ForwardingWatchOptions;
   #isAble = false;
   #wasAble = false;
   #hasProxy = false;
-  /** Whether an earlier lbd has recorded a boot, this one or another. */
+  /** Whether an earlier run of lbd has recorded any boot. */
   #hasHistory = false;
   #startedAt: Instant;
-  /** When kube-proxy last answered, or lbd began to ask. */
+  /** When kube-proxy last responded, or when polling started. */
   #answeredAt: Instant;
   #rules: ProxyRules | undefined;
-  /** Bounded by the probes within `LIMIT_MS`. */
+  /** The targets that accepted a connection. Bounded by the number of probes within `MAX_WAIT_MS`. */
   readonly #reached: Target[] = [];
   #wait: Wait | undefined;
-  /** Since when only waits with a `graceMs` are left. */
+  /** Since when all remaining waits have had a `graceMs`. */
   #graceFrom = NEVER;
   #isAsking = false;
   #stopAsking: () => void = () => {};
@@ -83,7 +83,7 @@ export class ForwardingWatch {
       this.#startedAt = earliest(this.#startedAt, instant(waiting.sinceMs));
   }
 
-  /** Whether an earlier lbd found since the boot that this host can forward. */
+  /** Whether an earlier run of lbd has found that this host can forward traffic in this boot. */
   get wasAble(): boolean {
     return this.#wasAble;
   }
@@ -101,12 +101,12 @@ export class ForwardingWatch {
     return !this.#isAble;
   }
 
-  /** For status. Undefined when this host can forward. */
+  /** What the host is waiting for, for the status; undefined once it can forward traffic. */
   get waitsFor(): string | undefined {
     return this.#isAble ? undefined : this.#wait?.text;
   }
 
-  /** Whether something else serves Services on this host, such as Cilium. False until that is known. */
+  /** Whether the host has a replacement for kube-proxy, such as Cilium. False until that is known. */
   get lacksProxy(): boolean {
     return this.#rules === 'absent' && !this.#hasProxy;
   }
@@ -118,7 +118,7 @@ export class ForwardingWatch {
   }
 
   start(): void {
-    // A first install or a lost state directory. Without a record, only the uptime tells whether the host has just booted.
+    // After a first install or the loss of the state directory, only the uptime shows whether the host has just booted.
     this.#isAble ||= !this.#hasHistory && this.#startedAt >= LIMIT_MS;
     void this.#ask();
     this.#askEvery(this.#isAble ? ASK_LATER_EVERY_S : ASK_EVERY_S);
@@ -158,7 +158,7 @@ export class ForwardingWatch {
     const { findTargets, connect, now, isNode } = this.#options;
     const targets = await findTargets();
     let wait = this.#nextWait(targets);
-    // A wait that has ended leads to the next in the same round.
+    // When one wait ends, probe for the next wait in the same round.
     for (let tried: string | undefined; wait !== undefined && wait.text !== tried && !this.#isClosed; ) {
       tried = wait.text;
       this.#reached.push(...(await probe(wait.targets, connect)));
@@ -194,7 +194,7 @@ export class ForwardingWatch {
   }
 }
 
-/** Whether connections fail that succeed on a host that works. */
+/** Whether the wait is for connections that must succeed on a healthy host. */
 function isFailure(wait: Wait | undefined): wait is Wait {
   return wait !== undefined && wait.targets.length > 0 && wait.graceMs === undefined;
 }

@@ -3,13 +3,13 @@ import type { EndpointSlice, Node, NodeName, Service, ServiceKey } from '../../.
 import { type Family, familyOf, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import type { Steps } from '../../../lib/steps.ts';
 
-/** Chooses what a host that has booted connects to (docs/internals/moves.md, "Boot"). Pure. */
+/** Chooses the targets of the test connections that prove that a host can forward traffic after a boot. Pure. */
 
-/** Overflow: the namespace's other pods or NodePorts are not tried. */
+/** A namespace's further pods or NodePorts are not probed. */
 export const MAX_TARGETS_PER_NAMESPACE = 64;
-/** Overflow: namespaces get fewer, but at least one of each kind and family. */
+/** Above this total, each namespace gets fewer targets, but at least one of each kind and family. */
 export const MAX_TARGETS = 1_024;
-/** Its pods are the administrator's, so no tenant can block all probes (safety rule 14). */
+/** Pods in this namespace belong to the administrator, so no tenant can block all probes (safety rule 14). */
 const SYSTEM_NAMESPACE = 'kube-system';
 /** cilium-health listens here once the agent has attached its programs to the NICs (`runServer` in Cilium's pkg/health). */
 const CILIUM_HEALTH_PORT = 4240;
@@ -28,7 +28,7 @@ export type ClusterView = {
   readonly nodes: ReadonlyMap<NodeName, Node>;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly slices: Iterable<EndpointSlice>;
-  /** Of this host's NICs. */
+  /** The subnets of this host's NICs. */
   readonly subnets: readonly Prefix[];
   readonly hasCilium: boolean;
 };
@@ -56,7 +56,7 @@ export function* findTargets(view: ClusterView): Steps<readonly Target[]> {
       const node = name && nodes.get(name);
       if (node === undefined || !isBehindCni(ip, node, view)) continue;
       if (service?.externalTrafficPolicy === 'Cluster') needed.add(family);
-      // A pod need not listen on all ports of its Service. One pod offers all of them, the others only the first.
+      // A pod may not listen on every port of its Service. Try all ports of the first pod, and only the first port of the others.
       for (const { port } of index === 0 ? tcpPorts : tcpPorts.slice(0, 1))
         add({ kind: 'pod', ip, port, namespace, node: node.name });
     }
@@ -85,13 +85,13 @@ function isTcp({ protocol }: { readonly protocol: string }): boolean {
   return protocol === 'TCP';
 }
 
-/** Local pods, hostNetwork pods and machines on the LAN answer without the CNI's routes. */
+/** Whether reaching `ip` requires the CNI's routes. Local pods, hostNetwork pods and machines on the LAN respond without them. */
 function isBehindCni(ip: Ip, node: Node, { own, subnets }: ClusterView): boolean {
   if (node.name === own.name || node.internalIps.includes(ip) || node.externalIps.includes(ip)) return false;
   return !subnets.some((subnet) => prefixContains(subnet, ip));
 }
 
-/** An EndpointSlice can call any server a pod. Where the CNI uses the Nodes' podCIDRs, they tell the two apart. */
+/** Drops endpoints outside the Nodes' podCIDRs, if the CNI uses those: an EndpointSlice can list any server as a pod. */
 function withoutForeign(pods: readonly Target[], nodes: ClusterView['nodes']): readonly Target[] {
   const isInCidr = ({ ip, node }: Target) =>
     nodes.get(node)?.podNetworks?.some((cidr) => prefixContains(cidr, ip)) === true;

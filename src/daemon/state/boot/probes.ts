@@ -2,12 +2,12 @@ import { fairOrder } from '../../../lib/fair-share.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Target } from './probe-targets.ts';
 
-/** Per second and wait. Attempts that fail reach no application, and the first that succeeds ends the wait. */
+/** Test connections per second and wait. Failed attempts reach no application, and the first success ends the wait. */
 export const MAX_PROBES = 8;
 
 export type Connect = (ip: Ip, port: number, ttl?: number) => Promise<boolean>;
 
-/** Connects to a random sample in which each namespace has an equal share (safety rule 14). Resolves with those that accept. */
+/** Connects to a random sample of targets, with an equal share for each namespace (safety rule 14). Returns those that accept. */
 export async function probe(targets: readonly Target[], connect: Connect): Promise<readonly Target[]> {
   const shuffled = targets
     .map((target) => ({ target, rank: Math.random() }))
@@ -20,6 +20,7 @@ export async function probe(targets: readonly Target[], connect: Connect): Promi
 
 async function isReached({ kind, ip, port }: Target, connect: Connect): Promise<boolean> {
   if (!(await connect(ip, port))) return false;
-  // Without the CNI's routes, the SYN goes to the gateway, where a transparent proxy may accept it. A real pod is behind its node, one hop further.
+  // Without the CNI's routes, the SYN goes to the gateway, where a transparent proxy may accept it. A real pod is two hops away, so a
+  // connection with TTL 1 must fail.
   return kind !== 'pod' || !(await connect(ip, port, 1));
 }

@@ -10,22 +10,22 @@ import { bootTimeMs } from '../../../sys/clock.ts';
 import { readRecord, recordText, type StateDocument, StateRecord } from '../../../sys/files/state-record.ts';
 import { type StoredClock, StoredTimes } from '../../../sys/files/stored-times.ts';
 
-/** Keeps `former-addresses.json` in the state directory: the last addresses of each Service. */
+/** Persists the last VIPs of each Service in `former-addresses.json` in the state directory. */
 
-/** Enough for FORMER_LIMIT Services with the longest names and two addresses each. */
+/** Enough for the maximum number of Services, with the longest names and two VIPs each. */
 const FILE_BYTES_MAX = 16 * 1_024 * 1_024;
 
-/** After this time, an allocator that knows a Service's address has written it back: it does so at least every ten minutes. */
+/** Within this time, an allocator that knows a Service's former VIP has written it back: it does so at least every ten minutes. */
 const UNKNOWN_MS = 15 * 60_000;
 
 export class FormerAddressFile {
   readonly #record: StateRecord<readonly Former[]>;
-  /** Loaded at first use, so that the start does not wait for it. */
+  /** Loaded on first use, so that startup does not wait for the file. */
   #addresses: FormerAddresses | undefined;
   #written = 0;
-  /** There was no record, so this host does not know which addresses Services had before it joined. */
+  /** True if there was no file, so this host does not know which VIPs Services had before it joined. */
   #isNew = false;
-  /** Services without an address when this host joined, by uid. */
+  /** The Services that had no VIP when this host joined, by UID. */
   #unknown: ReadonlyMap<string, ServiceKey> | undefined;
   #unknownUntil: Instant = NEVER;
   readonly #now: () => Instant;
@@ -50,7 +50,7 @@ export class FormerAddressFile {
     });
   }
 
-  /** Always current: the same object for the life of this process. */
+  /** The former VIPs. Returns the same mutable object for the life of the process. */
   get addresses(): FormerAddresses {
     if (this.#addresses !== undefined) return this.#addresses;
     const remembered = this.#record.load();
@@ -59,10 +59,7 @@ export class FormerAddressFile {
     return this.#addresses;
   }
 
-  /**
-   * Whether a Service may have had an address that this host does not know: another controller emptied the status before this
-   * host joined. Other hosts may know the address.
-   */
+  /** Whether a Service may have had a VIP that only other hosts know, because its status was cleared before this host joined. */
   mayLack(services: ReadonlyMap<ServiceKey, Service>): boolean {
     const { addresses } = this;
     if (!this.#isNew || this.#unknown === undefined) return this.#isNew;
@@ -72,7 +69,7 @@ export class FormerAddressFile {
       .some(([uid, key]) => services.get(key)?.uid === uid && addresses.of(key)?.uid !== uid);
   }
 
-  /** See `FormerAddresses.learn()`. If something is new, lbd writes the file within about a second. */
+  /** Records the Services' current VIPs. Changes are written to the file within about a second. */
   *learn(allocations: readonly Allocation[], services: ReadonlyMap<ServiceKey, Service>): Steps<void> {
     yield* this.addresses.learnInSteps(allocations, services, this.#now());
     if (this.#unknown === undefined) {
@@ -85,7 +82,7 @@ export class FormerAddressFile {
     this.#record.changed();
   }
 
-  /** What `allocate()` needs of this record. */
+  /** The lookups that `allocate()` needs. */
   get lookups(): Pick<AllocationInput, 'former' | 'releaseOf' | 'wantsOtherPool'> {
     const { addresses: former } = this;
     return {
@@ -95,19 +92,19 @@ export class FormerAddressFile {
     };
   }
 
-  /** See `FormerAddresses.releaseOf()`. */
+  /** Which Service last released the address, and when. */
   releaseOf(ip: Ip): Release | undefined {
     return this.addresses.releaseOf(ip, this.#now(), () => true);
   }
 
-  /** This host allocates, so that no other host knows more: its record counts as complete from now on, even if it is empty. */
+  /** Marks the record as complete, even if it is empty. Call when this host is the allocator, since no other host knows more. */
   complete(): void {
     if (!this.#isNew) return;
     this.#isNew = false;
     this.#record.changed();
   }
 
-  /** Writes pending changes and ends. Never rejects. */
+  /** Writes pending changes and closes the file. Never rejects. */
   close(): Promise<void> {
     return this.#record.close();
   }
@@ -130,8 +127,8 @@ type Writer = Pick<ReturnType<StoredTimes['writer']>, 'wallOf'> & { readonly clo
 type InstantOf = ReturnType<StoredTimes['reader']>;
 
 /**
- * One Service per line, oldest first: its name, its uid while the addresses still belong to it, its addresses, and an object with
- * the pools that it named for them and the time of day at which it released them.
+ * Serializes one Service per line, oldest first: its name, its UID while it still has the VIPs, the VIPs, and an object with the
+ * requested pools and the wall-clock time of the release.
  */
 export function formerText(
   all: Iterable<Former>,
@@ -146,7 +143,7 @@ export function formerText(
   return `${head},"services":[\n${lines.join(',\n')}\n]}\n`;
 }
 
-/** Throws when the text is no record at all. Leaves out invalid entries. */
+/** Parses the file, skipping invalid entries. Throws if the text is not a state file. */
 export function parseFormer(text: string): readonly Former[] {
   return toAllFormer(readRecord(text));
 }

@@ -6,22 +6,22 @@ import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
 import type { StoredTimes } from '../../../sys/files/stored-times.ts';
 import { ADDRESSES_MAX, type KnownAddress } from './host-addresses.ts';
 
-/** Keeps the addresses of `HostAddresses` in the state directory, so that a host knows those of others right after its start. */
+/** Persists `HostAddresses` in the state directory, so that lbd knows the other hosts' addresses right after it starts. */
 
-/** Enough for ADDRESSES_MAX entries with the longest names. */
+/** Enough for `MAX_HOST_ADDRESSES` entries with the longest names. */
 const FILE_BYTES_MAX = 32 << 20;
 const NAME_LENGTH_MAX = 253;
 
 export type RememberedAddresses = {
   readonly addresses: readonly KnownAddress[];
-  /** The API server listed all Nodes, or refused to. */
+  /** Whether the API server has listed all Nodes, or denied the request. */
   readonly nodesAnswered: boolean;
 };
 
 export type HostAddressRecordOptions = {
   readonly directory: string;
   readonly logger: Logger;
-  /** Gives the record to write, at the time of the write. */
+  /** Returns the state to save. Called at the time of each write. */
   readonly remembered: () => RememberedAddresses;
   readonly now: () => Instant;
   readonly times: StoredTimes;

@@ -29,24 +29,23 @@ import {
   type Source,
 } from './host-addresses.ts';
 
-/** How often lbd checks whether the addresses of members changed. */
 const POLL_EVERY_S = 1;
-/** For each pool, name at most this many addresses of hosts; there may be thousands. */
+/** The status lists at most this many host addresses for each pool; there may be thousands. */
 const NAMED_MAX = 64;
 
 export type HostAddressServiceOptions = {
   readonly config: () => Config;
   /** Undefined until the API server has listed all Nodes. */
   readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
-  /** Whether the API server has listed the Nodes, or refuses to. */
+  /** Whether the API server has listed the Nodes, or denied the request. */
   readonly nodesAnswered: () => boolean;
   readonly host: () => HostView;
-  /** Undefined on a host that does not gossip. */
+  /** Undefined on a host without gossip. */
   readonly election: () => Election | undefined;
-  /** Whether lbd has the address on a NIC of this host. */
+  /** Whether lbd has added the VIP to a NIC of this host. */
   readonly isHeld: (ip: Ip) => boolean;
   readonly logger: Logger;
-  /** The addresses of a member changed since the last `update()`. */
+  /** Called when a member's addresses have changed since the last `update()`. */
   readonly onChange: () => void;
 };
 
@@ -57,7 +56,7 @@ const FULL = problem(
 
 type Blocked = PoolUsage['blocked'][number];
 
-/** Feeds `HostAddresses` from the API server, from gossip and from the kernel, and turns its answers into texts. */
+/** Feeds `HostAddresses` from the API server, gossip and the kernel, so that no host's own address is used as a VIP. */
 export class HostAddressService {
   readonly #options: HostAddressServiceOptions;
   readonly #record: StateRecord<RememberedAddresses>;
@@ -72,18 +71,18 @@ export class HostAddressService {
   /** The version of the member list at the last `update()`. */
   #swimVersion: number | undefined;
   readonly #stopPolling: () => void;
-  /** Results of `named()` by pool, for one generation of the addresses. */
+  /** Cache of the host addresses in each pool, valid for one generation of `HostAddresses`. */
   #covered: { readonly generation: number; readonly by: Map<PoolConfig, readonly Blocked[]> } = {
     generation: -1,
     by: new Map(),
   };
-  /** The result of `inAggregates()`, for one generation of the addresses. */
+  /** Cache of `inAggregates()`, valid for one generation of `HostAddresses`. */
   #inAggregates: {
     readonly generation: number;
     readonly pools: readonly PoolConfig[];
     readonly found: readonly NeededAddress[];
   } = { generation: -1, pools: [], found: [] };
-  /** Events that lbd has written and that still hold. */
+  /** Keys of the Kubernetes Events that were written and still apply. */
   #writtenEvents: ReadonlySet<string> = new Set();
 
   constructor(options: HostAddressServiceOptions) {
@@ -106,12 +105,12 @@ export class HostAddressService {
     this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
   }
 
-  /** Whether the API server listed the Nodes or refused to, in this run or an earlier one. */
+  /** Whether the API server has listed the Nodes or denied the request, in this run or an earlier one. */
   get nodesAnswered(): boolean {
     return this.#nodesAnswered;
   }
 
-  /** Call this before each plan, with the allocations of the previous one. */
+  /** Call before each reconciliation, with the allocations of the previous one. */
   update(allocations: readonly Allocation[]): void {
     this.#allocations = allocations;
     this.#swimVersion = this.#options.election()?.swim.version;
@@ -131,7 +130,7 @@ export class HostAddressService {
     if (isAnswered || this.#addresses.generation !== before) this.#record.changed();
   }
 
-  /** Why no Service may keep the address, even if its status has it; undefined when a Service may. */
+  /** Describes the host that certainly owns `ip`, in which case no Service may keep it; undefined if there is none. */
   hostOf(ip: Ip): string | undefined {
     const owner = this.#addresses.ownerOf(ip);
     return owner?.isCertain === true ? describe(owner) : undefined;
@@ -143,22 +142,22 @@ export class HostAddressService {
     return owner?.goneAt === undefined ? owner?.name : undefined;
   }
 
-  /** The addresses of the Nodes, also while the API server is away. */
+  /** The Nodes' addresses. Also available while the API server is unreachable. */
   ofNodes(): Iterable<Pick<HostAddress, 'name' | 'ip'>> {
     const all = Iterator.from(this.#addresses.all());
     return all.filter(({ kind, goneAt, isCertain }) => kind === 'node' && goneAt === undefined && isCertain);
   }
 
-  /** Why no Service should get the address; undefined when no host has it. */
+  /** Blocks the allocation of a host's address; undefined if no host has `ip`. */
   verdict(ip: Ip): WireVerdict | undefined {
     const owner = this.#addresses.ownerOf(ip);
     return owner && { kind: 'blocked', reason: describe(owner) };
   }
 
   /**
-   * Separates the addresses that another host has on a NIC. An address that somebody put on a NIC of this host stays in
-   * `free`: `LocalAddresses` does not touch it, and takes it as soon as it is removed there. `isStatic`: the address is in
-   * [[address]]. Whoever put it on a NIC did so for the same purpose, unless it is the host's main address.
+   * Splits off the VIPs that another host has as its own address. An address that was added to this host's NIC stays in `free`:
+   * `Layer2Vips` acquires it once it is removed there. An [[address]] (`isStatic`) is withheld only if it is a member's main address;
+   * otherwise it was put on the NIC for the same purpose.
    */
   withhold(
     desired: readonly DesiredAddress[],
@@ -183,7 +182,7 @@ export class HostAddressService {
     return { free, withheld };
   }
 
-  /** The addresses of hosts in aggregates of pools: routers must not send their packets to lbd's hosts. */
+  /** The host addresses inside the pools' aggregates. No advertised prefix may cover them. */
   inAggregates(): readonly NeededAddress[] {
     const pools = servingPools(this.#options.config());
     const { generation } = this.#addresses;
@@ -197,7 +196,7 @@ export class HostAddressService {
     return this.#inAggregates.found;
   }
 
-  /** Adds every host address that a pool covers to its blocked addresses, even if no allocation has tried it. */
+  /** Adds each host address in a pool to that pool's blocked addresses, even if the allocator has not tried it. */
   named(usage: readonly PoolUsage[]): readonly PoolUsage[] {
     const { pools } = this.#options.config();
     return usage.map((pool) => {
@@ -208,7 +207,6 @@ export class HostAddressService {
     });
   }
 
-  /** Problems for status. */
   problems(allocations: readonly Allocation[]): readonly Problem[] {
     const mistaken = problemList(this.#addresses.mistaken(), (address) => {
       const user = allocations.find((each) => 'addresses' in each && each.addresses.includes(address.ip));
@@ -225,7 +223,7 @@ export class HostAddressService {
     return [...mistaken, ...kept, ...(this.#addresses.isFull ? [FULL] : [])];
   }
 
-  /** Events for Nodes that list an address of a Service. Each is written once while the Node lists it. */
+  /** Kubernetes Events for Nodes that list a VIP as their own address. Each is returned once while the conflict lasts. */
   events(): readonly NodeEventNote[] {
     const notes = this.#addresses.mistaken().map((address): NodeEventNote => {
       const note = `${address.ip} is listed as an address of this Node, but belongs to a Service: ${this.#remedy(address)}`;
@@ -243,7 +241,7 @@ export class HostAddressService {
     return this.#addresses.remembered();
   }
 
-  /** See `HostAddresses.forget()`. */
+  /** Forgets the matching addresses that their host no longer has. Returns whether there were any. */
   forget(matches: (address: KnownAddress) => boolean): boolean {
     const hasChanged = this.#addresses.forget(matches);
     if (hasChanged) this.#record.changed();
@@ -259,7 +257,7 @@ export class HostAddressService {
     return `${describe(owner)}, which still uses it${remedy}`;
   }
 
-  /** Writes pending changes and ends. Never rejects. */
+  /** Writes pending changes and stops polling. Never rejects. */
   close(): Promise<void> {
     this.#stopPolling();
     return this.#record.close();
@@ -293,9 +291,9 @@ export class HostAddressService {
     return (ip) => {
       if (!pools.some(({ ranges }) => ranges.some((range) => rangeContains(range, ip))))
         return this.#knowsNodes && isKeptWithoutPool(ip);
-      // If an earlier run kept no record of Nodes, claims and the kernel show which addresses Services had.
+      // If an earlier run saved no Nodes, the election's claims and the kernel show which addresses were VIPs.
       if (claims?.get(ip)?.owner !== undefined || this.#options.isHeld(ip)) return true;
-      // Before lbd knew the Nodes, a Service may have had the address of a Node. So its status proves nothing.
+      // Before the Nodes were known, a Service may have been given a Node's address, so its status proves nothing.
       return this.#knowsNodes && isSettled(ip);
     };
   }
@@ -358,7 +356,7 @@ function aggregatesOf({ ranges, aggregate }: PoolConfig): readonly IpRange[] {
   });
 }
 
-/** `10.0.0.11 is an address of the host n1`. For a host that is away, also the command that forgets the address. */
+/** `10.0.0.11 is an address of the host n1`. For an unreachable host, adds the command that forgets the address. */
 function describe({ ip, name, goneAt }: HostAddress): string {
   if (goneAt === undefined) return `${ip} is an address of the host ${name}`;
   return `${ip} is an address of the host ${name}, which is unreachable (run "lbctl forget ${ip}" if it was removed permanently)`;
@@ -373,7 +371,7 @@ function addressesOfMember({ segments, cutOff = [], others = [] }: MemberMeta): 
   const reported: ReportedAddress[] = [...main];
   for (const { ip, mac: nic } of others) {
     if (main.some((each) => each.ip === ip)) continue;
-    // A member does not always announce its IPv6 subnets. Then the first IPv6 address of the NIC is the main one.
+    // A member does not always gossip its IPv6 subnets. In that case, the NIC's first IPv6 address is the main address.
     const isKnown = reported.some((each) => placeOf(each) === placeOf({ ip, nic }));
     reported.push({ ip, nic, isMain: !isKnown && main.some((each) => each.nic === nic) });
   }

@@ -2,42 +2,30 @@ import { familyOf, type Ip } from '../../../lib/ip.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
 
 /**
- * Finds the host to which an address belongs, so that no Service gets it and no host takes it while its owner is off. Pure;
- * `host-address-record.ts` keeps this memory over restarts.
+ * Tracks which addresses belong to hosts, so that none is used as a VIP, even while its host is off. Pure; saved by `host-address-record.ts`.
  *
- * There are two kinds of source: Nodes (InternalIP and ExternalIP), and members (addresses on their NICs without lbd's mark).
- * An address belongs to a host as long as one source has it or remembers it:
+ * The sources are Nodes (InternalIP and ExternalIP) and gossip members (addresses on their NICs that lbd did not add). An address
+ * belongs to a host as long as one source has it or remembers it:
  *
- *   present ──gone──► remembered ──FORGET_MS, forget() or replaced──► forgotten
+ *   present ──gone──► remembered ──FORGET_MS, forget() or a new address on the same NIC──► forgotten
  *
- * Replaced: the host got a new address on the same NIC. An address that a Service had first is forgotten as soon as it is gone
- * from the NIC, and so is one that was beside the host's own and that a Service has: another program had put it there for it.
- *
- * Nodes also list addresses of Services, when kubelet takes one for the host's own. So an address that a Service had before
- * the Node listed it stays with the Service, unless a member has it on a NIC.
+ * Two kinds of address are forgotten as soon as they leave the NIC: one that was a VIP first, and a secondary address that is a VIP
+ * now, which another load balancer had added. Nodes also list VIPs, when kubelet mistakes one for the host's address. So a VIP that
+ * is older than the Node's listing stays with its Service, unless a member has it on a NIC.
  */
 
-/** How long an address still belongs to the host after its last source lost it: a week. */
+/** How long an address still belongs to a host after its last source lost it. */
 export const FORGET_MS = 7 * 24 * 3_600_000;
-/** How often to look for addresses whose week is over, when nothing changes. */
+/** How often to look for expired addresses while nothing changes. */
 const CHECK_EVERY_MS = 60_000;
-/**
- * The most addresses of all hosts together. Overflow: first those that went longest ago are forgotten, then the newest ones
- * are left out.
- */
+/** Limit for all hosts together. On overflow, the addresses that have been gone longest are dropped first, then the newest. */
 export const ADDRESSES_MAX = 32_768;
 
 export type ReportedAddress = {
   readonly ip: Ip;
-  /**
-   * The MAC address of its NIC, which VLAN links share with their parent. A new address of the same family there replaces
-   * those that are gone. Empty for Nodes, which do not list NICs.
-   */
+  /** The NIC's MAC address, which VLANs share with their parent; empty for Nodes. A new address on the NIC replaces vanished ones. */
   readonly nic: string;
-  /**
-   * The host's own address in a subnet, by which others know it. Any other address may be there for a Service, as kube-vip
-   * does it, and then belongs to that Service.
-   */
+  /** Whether this is the host's main address in its subnet. Any other address may be a Service's VIP, as kube-vip adds them. */
   readonly isMain: boolean;
 };
 
@@ -46,9 +34,9 @@ export type Source = {
   readonly name: string;
   /** The name of the host's Node. */
   readonly node: string;
-  /** False: the source is away, and these are its last known addresses. */
+  /** False if the host is unreachable; `addresses` are then its last known addresses. */
   readonly isHere: boolean;
-  /** The same array as long as nothing changed. */
+  /** Must be the same array while nothing changes. */
   readonly addresses: readonly ReportedAddress[];
 };
 
@@ -59,20 +47,20 @@ export type KnownAddress = ReportedAddress & {
   readonly since: Instant;
   /** When the source lost the address; undefined while it has it. */
   readonly goneAt: Instant | undefined;
-  /** A Service had the address before the source did. */
+  /** Whether the address was a Service's VIP before this source reported it. */
   readonly isLate: boolean;
-  /** An operator said that the host no longer has it. Ends when the source has it again. */
+  /** Set by `lbctl forget`. Cleared when the source reports the address again. */
   readonly isForgotten: boolean;
 };
 
-/** Not certain: the address may be on that NIC for the Service whose status has it. */
+/** `isCertain` is false if the address may be on the NIC as the VIP of a Service. */
 export type HostAddress = KnownAddress & { readonly isCertain: boolean };
 
 export type HostFacts = {
   /** Undefined until the API server has listed all Nodes. */
   readonly nodes: Iterable<Source> | undefined;
   readonly members: Iterable<Source>;
-  /** Whether a Service has had the address until now. */
+  /** Whether the address has been a Service's VIP until now. */
   readonly hadService: (ip: Ip) => boolean;
 };
 
@@ -90,9 +78,9 @@ type Sources = Map<string, KnownSource>;
 export class HostAddresses {
   readonly #sources: Readonly<Record<Source['kind'], Sources>> = { node: new Map(), member: new Map() };
   #generation = 0;
-  /** Counts the calls of `#hear()`. */
+  /** Counts the calls of `#updateSources()`. */
   #round = 0;
-  /** The time and generation of the last search for addresses to forget. */
+  /** The time and generation of the last search for expired addresses. */
   #checked = { at: instant(0), generation: -1 };
   #isFull = false;
   #owners: ReadonlyMap<Ip, HostAddress> = new Map();
@@ -105,12 +93,12 @@ export class HostAddresses {
       this.#put(this.#source(address.kind, address.name, address.node), address);
   }
 
-  /** Changes whenever an answer may have changed. */
+  /** Changes whenever the result of a lookup may have changed. */
   get generation(): number {
     return this.#generation;
   }
 
-  /** Some hosts have addresses for which there was no room here. */
+  /** Whether addresses were dropped because of `MAX_HOST_ADDRESSES`. */
   get isFull(): boolean {
     return this.#isFull;
   }
@@ -126,7 +114,7 @@ export class HostAddresses {
     return this.#owners.values();
   }
 
-  /** Addresses of Services that Nodes list as their own. */
+  /** The VIPs that Nodes list as their own addresses. */
   mistaken(): readonly KnownAddress[] {
     this.#judge();
     return this.#mistaken;
@@ -173,7 +161,7 @@ export class HostAddresses {
       heard += 1;
       if (source.reported === addresses && source.isHere === isHere) continue;
       Object.assign(source, { reported: addresses, isHere, node });
-      // For a host that is away, other members only repeat what lbd knows already.
+      // For an unreachable host, gossip only repeats the addresses that are already known.
       if (isHere || isNew) this.#take(source, kind, name, addresses, hadService, now);
       if (!isHere) this.#leave(source, now);
     }
@@ -195,12 +183,12 @@ export class HostAddresses {
     now: Instant,
   ): void {
     const { addresses, node } = source;
-    // Only a new address replaces others: a NIC may have several, for VLANs and second subnets.
+    // Only a new address replaces others, because a NIC may have several, for VLANs and further subnets.
     const replaced = new Set<string>();
     for (const address of reported) {
       const known = addresses.get(address.ip);
       if (known !== undefined && isSame(known, address, node)) continue;
-      // Keep `isMain` of a known address: another one may come first on the NIC for a moment while the main one is away.
+      // Keep `isMain` of a known address: another address may briefly come first on the NIC while the main one is missing.
       const { since = now, isLate = hadService(address.ip), isMain = address.isMain } = known ?? {};
       const state = { since, goneAt: undefined, isLate, isMain, isForgotten: false };
       this.#put(source, { ...address, kind, name, node, ...state });
@@ -220,8 +208,8 @@ export class HostAddresses {
   }
 
   /**
-   * Whether somebody only typed the address of a Service on a NIC that has no other one of its family. An address that the Node lists
-   * may come back, and so may the host's own address on a NIC that has lost all.
+   * Whether a VIP was added by hand to a NIC with no other address of its family. Not so for addresses that may come back: one that
+   * the Node lists, or the main address of a NIC that has lost all addresses.
    */
   #wasTyped({ ip, nic, node, isLate, isMain }: KnownAddress, reported: readonly ReportedAddress[]): boolean {
     const isOfNode = this.#sources.node.get(node)?.addresses.has(ip) === true;
@@ -234,8 +222,8 @@ export class HostAddresses {
   }
 
   /**
-   * A host that joined after the mistake does not know that the Service had the address first. But the member on that Node
-   * announces the addresses on its NICs. If the address is not there and a Service has it, it belongs to the Service.
+   * Finds VIPs that a Node listed before this host joined. If the member on that Node does not report the address on a NIC and a
+   * Service has it, the address belongs to the Service.
    */
   #findMistakes(hadService: HostFacts['hadService']): void {
     const members = new Map<string, KnownSource>();
@@ -259,7 +247,7 @@ export class HostAddresses {
     if (count > ADDRESSES_MAX) this.#makeRoom(count - ADDRESSES_MAX);
     if (!this.#isFull || count >= ADDRESSES_MAX) return;
     this.#isFull = false;
-    // There is room again: read all sources anew with the next update.
+    // There is room again, so reread all sources in the next update.
     for (const source of this.#all()) source.reported = undefined;
   }
 
@@ -317,7 +305,7 @@ export class HostAddresses {
   }
 }
 
-/** Decides from all sources of one address which host has it. */
+/** Picks the host that owns an address, given all reports of that address. */
 function ownerAmong(reported: readonly KnownAddress[]): HostAddress | undefined {
   const onNics = reported.filter(({ kind }) => kind === 'member');
   const isBoth = onNics.length > 0 && onNics.length < reported.length;
@@ -332,17 +320,17 @@ function isSame(known: KnownAddress, { nic }: ReportedAddress, node: string): bo
   return isPresent && known.nic === nic && known.node === node;
 }
 
-/** Whether the NIC still has the host's own address. A NIC that lost all of them gets them back. */
+/** Whether the NIC still has a main address. A NIC that has lost all its addresses will get them back. */
 function hasOther(gone: KnownAddress, reported: readonly ReportedAddress[]): boolean {
   return reported.some((address) => address.isMain && placeOf(address) === placeOf(gone));
 }
 
-/** Whether a program such as kube-vip may have put the address there for a Service. */
+/** Whether the address is a secondary one, which a program such as kube-vip may have added as a VIP. */
 function isBeside({ kind, isMain }: KnownAddress): boolean {
   return kind === 'member' && !isMain;
 }
 
-/** The family of the address, and its NIC. */
+/** A key made of the address's IP family and NIC. */
 export function placeOf({ ip, nic }: Pick<ReportedAddress, 'ip' | 'nic'>): string {
   return `${familyOf(ip)} ${nic}`;
 }

@@ -25,24 +25,24 @@ export type NodeWatchOptions = {
   /** The name of this host's Node. */
   readonly node: string;
   readonly stateDirectory: string;
-  /** The cluster that the kubeconfig names now. */
+  /** The identity of the cluster that the kubeconfig currently points to. */
   readonly cluster: () => ClusterIdentity;
   readonly logger: Logger;
-  /** Time has passed: call `update()` again. */
+  /** Called when a deadline has passed and `update()` must run again. */
   readonly onChange: () => void;
 };
 
-/** Runs `YieldingNodes` with a clock and a file. */
+/** Drives `UnhealthyNodes` with a timer, and persists its state. */
 export class NodeWatch {
   readonly #options: NodeWatchOptions;
   readonly #record: StateRecord<SavedNodes>;
   #nodes: YieldingNodes;
-  /** The Nodes of an earlier run, until the API server has shown whether they are of its cluster. */
+  /** The Nodes saved by an earlier run. Kept until the API server has shown whether they belong to its cluster. */
   #saved: SavedNodes | undefined;
   readonly #timer: DeadlineTimer;
   #yielding: ReadonlyMap<string, string> = new Map();
   #logged: ReadonlyMap<string, string> = new Map();
-  /** The revision that is on the disk or being written; undefined when the file names another cluster. */
+  /** The revision that is on disk or being written; undefined if the file names another cluster. */
   #savedRevision: number | undefined = 0;
 
   constructor(options: NodeWatchOptions) {
@@ -59,7 +59,7 @@ export class NodeWatch {
     this.#timer = new DeadlineTimer(options.onChange);
   }
 
-  /** The Nodes whose hosts leave their addresses to others, and why. */
+  /** Returns the unhealthy Nodes, whose hosts hand their VIPs over, each with its reason. */
   update(view: NodeView): ReadonlyMap<string, string> {
     this.#compareClusters();
     this.#nodes.update(view, bootTimeMs());
@@ -67,7 +67,7 @@ export class NodeWatch {
     return this.#yielding;
   }
 
-  /** Saves and logs what `update()` has learned. */
+  /** Saves and logs the result of `update()`. */
   plan(): void {
     this.#timer.set(this.#nodes.deadline());
     const { revision } = this.#nodes;
@@ -76,7 +76,7 @@ export class NodeWatch {
     this.#log();
   }
 
-  /** The API server answers, so its own ID decides whether the saved Nodes count. */
+  /** Once the API server has reported the cluster's UID, uses it to decide whether the saved Nodes are valid. */
   #compareClusters(): void {
     const saved = this.#saved;
     if (saved === undefined) return;
@@ -90,12 +90,12 @@ export class NodeWatch {
     if (before !== now) this.#savedRevision = undefined;
   }
 
-  /** Why this host leaves its addresses to others; undefined when it does not. */
+  /** Why this host's Node counts as unhealthy; undefined if it does not. */
   get ownReason(): string | undefined {
     return this.#yielding.get(this.#options.node);
   }
 
-  /** Whether lbd saw that Node, and the API server has been without it for `CONFIRM_MS`. */
+  /** Whether the Node once existed and has been missing from the API server for `CONFIRM_MS`. */
   isDeleted(node: string): boolean {
     return this.#yielding.get(node) === DELETED;
   }
@@ -105,7 +105,7 @@ export class NodeWatch {
     return this.#nodes.hasSeen(this.#options.node);
   }
 
-  /** Writes pending changes and ends. Never rejects. */
+  /** Writes pending changes and stops the timer. Never rejects. */
   close(): Promise<void> {
     this.#timer.close();
     return this.#record.close();
@@ -127,19 +127,16 @@ function restored({ nodes, cluster }: SavedNodes, own: ClusterIdentity): Yieldin
 
 type NodeRecordOptions = {
   readonly directory: string;
-  /** The cluster of these Nodes, at the time of the write. */
+  /** Returns the identity of the Nodes' cluster. Called at the time of each write. */
   readonly cluster: () => ClusterIdentity;
-  /** Gives the Nodes to write, at the time of the write. */
+  /** Returns the Nodes to save. Called at the time of each write. */
   readonly nodes: () => readonly RememberedNode[];
   readonly logger: Logger;
 };
 
 type SavedNodes = { readonly nodes: readonly RememberedNode[]; readonly cluster: ClusterIdentity };
 
-/**
- * Keeps the Nodes of hosts in `nodes.json` in the state directory. After a restart, lbd must tell a deleted Node from one
- * that never existed.
- */
+/** Persists the hosts' Nodes in `nodes.json`, so that after a restart lbd can distinguish a deleted Node from one that never existed. */
 export function nodeRecord(options: NodeRecordOptions): StateRecord<SavedNodes> {
   const { directory, cluster, nodes, logger } = options;
   return new StateRecord({

@@ -2,29 +2,29 @@ import type { Outage } from '../../../election/types.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 
-/** A shorter fault is no outage: sessions come up after a start, and each change of an outage is gossiped to all hosts. */
+/** A shorter fault is not an outage: BGP sessions need time to come up after a start, and each outage is gossiped to all hosts. */
 export const OUTAGE_AFTER_MS = 10_000;
 const POLL_EVERY_S = 1;
 
-/** `down`: an outage has begun, however recently. `no-peer`: see `lacksPeer`. Other hosts then do not yield to this one by preference. */
+/** `down`: kube-lb0 or all BGP sessions are down, however briefly. `no-peer`: see `lacksPeer`. A host with a fault is never preferred. */
 export type RoutingFault = 'down' | 'no-peer';
 
 export type OutageWatchOptions = {
-  /** Whether lbd cannot make its link for virtual addresses. */
+  /** Whether lbd cannot create kube-lb0, the link for routed VIPs. */
   readonly lacksLink: () => boolean;
-  /** Whether `[bgp]` names routers for this host, and none of them is connected. */
+  /** Whether `[bgp]` has peers for this host, and none of them is connected. */
   readonly lacksRouter: () => boolean;
-  /** Whether there is a table `[bgp]`, and it has no peer for this host. That is no outage: another program may advertise. */
+  /** Whether `[bgp]` exists but has no peer for this host. This is not an outage, because another program may advertise. */
   readonly lacksPeer?: () => boolean;
-  /** Whether a pool has IPv6 addresses, and the kernel would refuse them on that link. */
+  /** Whether a pool has IPv6 addresses, but the kernel would reject them on kube-lb0. */
   readonly lacksIpv6: () => boolean;
   readonly now: () => Instant;
   readonly onChange: () => void;
-  /** Only `fault` changed. */
+  /** Called when `fault` has changed but `outage` has not. */
   readonly onFault?: () => void;
 };
 
-/** Detects that no traffic to routed VIPs reaches this host. No host leaves a routed VIP to one with an outage. */
+/** Detects an outage: traffic to routed VIPs cannot reach this host. No host hands a routed VIP to a host with an outage. */
 export class OutageWatch {
   readonly #options: OutageWatchOptions;
   #stopPolling: () => void = () => {};
@@ -38,8 +38,8 @@ export class OutageWatch {
   }
 
   /**
-   * Call it after BGP has started. `lackedRouter`: the previous lbd had no session either. A restart does not end that outage, or the VIPs
-   * would count as announced for a while.
+   * Call after BGP has started. If the previous run had no session either (`lackedRouter`), the outage continues; otherwise a restart
+   * would make the VIPs count as announced for a while.
    */
   start(lackedRouter: boolean): void {
     if (lackedRouter && this.#options.lacksRouter()) this.#outage = 'no-router';
@@ -48,7 +48,7 @@ export class OutageWatch {
   }
 
   get outage(): Outage | undefined {
-    // A setting does not go away by itself, so it counts at once.
+    // Disabled IPv6 is a setting and not a transient fault, so it counts immediately.
     return this.#outage ?? (this.#lacksIpv6 ? 'no-ipv6' : undefined);
   }
 

@@ -7,14 +7,14 @@ export type OwnNodeFacts = {
   readonly name: string;
   /** All Nodes of the cluster; undefined while lbd does not know them. */
   readonly nodes: ReadonlyMap<NodeName, Node> | undefined;
-  /** lbd saw a Node of that name before. */
+  /** Whether lbd has seen a Node with this name before. */
   readonly hadNode: boolean;
-  /** Why this host leaves its addresses to others, such as `is not ready`; undefined when it does not. */
+  /** Why the Node counts as unhealthy, such as `is not ready`; undefined if it is healthy. */
   readonly yields: string | undefined;
   readonly ownIps: Pick<ReadonlySet<Ip>, 'has'>;
 };
 
-/** The problem of the Node that a host names as its own, for an operator; undefined when there is none. Pure. */
+/** Describes what is wrong with this host's Node; undefined if nothing is. Pure. */
 export function ownNodeProblem({ name, nodes, hadNode, yields, ownIps }: OwnNodeFacts): string | undefined {
   const isMissing = nodes !== undefined && !nodes.has(name as NodeName);
   // A cluster without any Node is still being set up.
@@ -30,7 +30,7 @@ export function ownNodeProblem({ name, nodes, hadNode, yields, ownIps }: OwnNode
     : `${problem}; meanwhile this host leaves its VIPs to hosts with a healthy Node`;
 }
 
-/** The text for an operator when no Node has the name in `host.node`. Suggests the Node that is most likely meant. Pure. */
+/** The message for a `host.node` that matches no Node. Suggests the Node that was most likely meant. Pure. */
 export function missingNodeText(
   name: string,
   nodes: Iterable<Pick<Node, 'name' | 'internalIps'>>,

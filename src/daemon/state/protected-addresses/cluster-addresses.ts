@@ -10,29 +10,29 @@ import { type Ip, type Prefix, unusableReason } from '../../../lib/ip.ts';
 import { PodNetworks } from './pod-networks.ts';
 import { alone } from './protected-addresses.ts';
 
-/** Limit of addresses in the externalIPs of all Services. Overflow: those of the newest Services in the namespaces with most do not count. */
+/** Limit on the externalIPs of all Services. On overflow, the newest Services of the namespaces with the most are ignored. */
 const EXTERNAL_IPS_MAX = 10_000;
 
-/** What the cluster says about its own addresses. */
+/** The Kubernetes objects from which the cluster's own addresses are derived. */
 export type ClusterFacts = {
   readonly services: Iterable<Service>;
   readonly served: ServedClasses;
-  /** Their rules also apply to externalIPs. The same array while they do not change. */
+  /** The pools, whose rules also apply to externalIPs. Must be the same array while they do not change. */
   readonly pools?: readonly PoolConfig[] | undefined;
   readonly namespaces?: NamespaceLabels | undefined;
-  /** The ranges of clusterIPs. The same array while they do not change. */
+  /** The clusterIP ranges. Must be the same array while they do not change. */
   readonly clusterIps: readonly Prefix[];
   readonly nodes: ReadonlyMap<NodeName, Pick<Node, 'podNetworks'>>;
   readonly endpointSlices: ReadonlyMap<string, EndpointSlice>;
 };
 
-/** Finds the addresses that the cluster lives on. */
+/** Finds the addresses that the cluster depends on: clusterIP ranges, pod networks, API servers and externalIPs. */
 export class ClusterNeeds {
   #made: readonly unknown[] = [];
   #needs: readonly NeededAddress[] = [];
   readonly #podNetworks = new PodNetworks();
 
-  /** The same array while nothing changes: then it only compares the Services with externalIPs, which are few, and the Nodes. */
+  /** Returns the same array while nothing changes. Checking that compares only the Nodes and the few Services with externalIPs. */
   of(facts: ClusterFacts): readonly NeededAddress[] {
     const { services, served, pools, namespaces, clusterIps, nodes, endpointSlices } = facts;
     const podNetworks = this.#podNetworks.of(nodes.values());
@@ -54,7 +54,7 @@ export class ClusterNeeds {
   }
 }
 
-/** As many of the Services as have no more addresses together than the limit. Those of each namespace are in the order of their age. */
+/** Selects Services, fairly across namespaces and oldest first, until their externalIPs reach `MAX_EXTERNAL_IPS`. */
 function withinLimit(named: readonly Service[]): readonly Service[] {
   const byAge = named.toSorted(
     (left, right) => left.createdAt - right.createdAt || (left.key < right.key ? -1 : 1),
@@ -70,8 +70,8 @@ function withinLimit(named: readonly Service[]): readonly Service[] {
 type MayKeep = (service: Service, ip: Ip) => boolean;
 
 /**
- * Tells whether a Service may keep an address from others by naming it in its externalIPs, and counts it if so. In a pool, the rules for
- * allocation apply: otherwise one namespace could block the pools of all others (safety rule 14).
+ * Returns a check of whether a Service may reserve an address through externalIPs, which also counts it against the quota. A pool's
+ * allocation rules apply, or else one namespace could block the pools of all others (safety rule 14).
  */
 function poolRules({ pools: configured = NO_POOLS, namespaces }: ClusterFacts): MayKeep {
   const pools = compilePools(configured);
@@ -102,8 +102,9 @@ function endpointNeeds(endpoints: readonly Ip[]): readonly NeededAddress[] {
 }
 
 /**
- * The addresses in `spec.externalIPs`. A Service of lbd's asks for an address there, as Gateway controllers write it. So such
- * Services may get it, unless another one has it there for itself. A Service that had the address gets it back in any case.
+ * Protects the addresses in `spec.externalIPs`. Gateway controllers use that field to request a VIP, so a LoadBalancer Service of lbd
+ * may get an address that it lists, unless another kind of Service lists it too. A Service that had the VIP before always gets it
+ * back.
  */
 function externalIpNeeds(
   named: readonly Service[],

@@ -10,10 +10,10 @@ import type { ApiContact } from '../../../kube/io/cluster.ts';
 import { type Ip, parseIp, unusableReason } from '../../../lib/ip.ts';
 import { alone } from './protected-addresses.ts';
 
-/** A machine that lbd or the host is set up to talk to. `host` is an address or a name. */
+/** A machine that lbd or this host is configured to use. `host` is an IP address or a DNS name. */
 export type NeededHost = Omit<NeededAddress, 'prefix'> & { readonly host: string };
 
-/** The part of the configuration that names machines. */
+/** The parts of the configuration that refer to other machines. */
 export type TalkingConfig = {
   readonly addresses?: readonly Pick<StaticAddressConfig, 'name' | 'ips'>[];
   readonly bgp: { readonly peers: readonly Pick<BgpPeerConfig, 'address'>[] } | undefined;
@@ -23,7 +23,7 @@ export type TalkingConfig = {
     | undefined;
 };
 
-/** The machines that the configuration names. */
+/** The machines that lbd's configuration refers to. */
 export function configuredHosts(config: TalkingConfig): readonly NeededHost[] {
   const { bgp, registers = [], gossip, addresses = [] } = config;
   const own = addresses.flatMap(({ name, ips }) => ips.map((host) => ({ host, name })));
@@ -41,14 +41,14 @@ export function configuredHosts(config: TalkingConfig): readonly NeededHost[] {
   ];
 }
 
-/** The host of a URL; none when the text is no URL. */
+/** The host of a URL; empty if the text is not a URL. */
 export function hostOfUrl(url: string | undefined, why: string): readonly NeededHost[] {
   if (url === undefined || !URL.canParse(url)) return [];
   const host = new URL(url).hostname.replace(/^\[|\]$/g, '');
   return host === '' ? [] : [{ host, why, mayBeService: true }];
 }
 
-/** The needed addresses of the hosts. `addressesOf` gives those of a name. */
+/** Converts machines to protected addresses. `addressesOf` resolves a DNS name. */
 export function needsOf(
   hosts: readonly NeededHost[],
   addressesOf: (name: string) => readonly Ip[],
@@ -56,13 +56,13 @@ export function needsOf(
   return hosts.flatMap(({ host, ...need }) => {
     const ip = parseIp(host);
     const addresses = ip === undefined ? addressesOf(host) : [ip];
-    // Every host has addresses such as 127.0.0.1 for itself.
+    // Skip addresses such as 127.0.0.1, which every host has for itself.
     const usable = addresses.filter((each) => unusableReason(each) === undefined);
     return usable.map((each) => ({ ...need, prefix: alone(each) }));
   });
 }
 
-/** The API server, its name or address as well as where it answers, or the proxy to it. */
+/** The API server or its proxy: both the configured host and the address that lbd is connected to. */
 export function apiServerHosts({ server, proxyUrl, address }: ApiContact): readonly NeededHost[] {
   const why = "the API server of this host's kubeconfig";
   const byProxy = 'the proxy to the API server';
@@ -74,10 +74,10 @@ export function apiServerHosts({ server, proxyUrl, address }: ApiContact): reado
   ];
 }
 
-/** Where this host sends its packets: by default, and for single networks. */
+/** This host's next hops: `gateways` of default routes, and `others` of more specific routes. */
 export type Routers = { readonly gateways: Iterable<Ip>; readonly others: Iterable<Ip> };
 
-/** The routers of this host. That of a single network, such as a VPN, may run in a pod behind a Service. */
+/** This host's routers. The router of a specific route, such as a VPN gateway, may be a pod behind a Service. */
 export function gatewayHosts({ gateways, others }: Routers): readonly NeededHost[] {
   const why = "the gateway of one of this host's routes";
   const known = new Set(gateways);
@@ -87,7 +87,7 @@ export function gatewayHosts({ gateways, others }: Routers): readonly NeededHost
   ];
 }
 
-/** The DHCP servers that gave Services their addresses. Their leases end when the servers are gone. */
+/** The DHCP servers that leased VIPs. The leases would expire if the servers became unreachable. */
 export function dhcpServerHosts(servers: Iterable<Ip>): readonly NeededHost[] {
   const why = 'the DHCP server that leased a VIP';
   return [...servers].map((host) => ({ host, why, mayBeService: true }));

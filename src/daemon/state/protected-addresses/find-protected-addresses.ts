@@ -8,7 +8,7 @@ import type { TalkingConfig } from './configured-hosts.ts';
 import { NeedsService } from './protected-address-watch.ts';
 import type { NeededAddresses } from './protected-addresses.ts';
 
-/** Do not wait longer for names: a name server may be away. */
+/** Timeout for DNS lookups, because a DNS server may be unreachable. */
 const LIMIT_MS = 3_000;
 const NOBODY: readonly NeededAddress[] = [];
 
@@ -17,7 +17,7 @@ export type FindNeedsOptions = {
     readonly kubernetes: ServedClasses;
     readonly pools?: readonly PoolConfig[];
   };
-  /** The URL of the API server; undefined when the kubeconfig does not tell it. */
+  /** The API server's URL; undefined if the kubeconfig has none. */
   readonly server: string | undefined;
   readonly proxyUrl: string | undefined;
   readonly services: readonly Service[];
@@ -25,11 +25,11 @@ export type FindNeedsOptions = {
   readonly nodes: readonly Node[];
   /** The endpoints of `CLUSTER_SERVICE`. */
   readonly serverEndpoints: EndpointSlice | undefined;
-  /** Ask for no names. */
+  /** Skip DNS lookups. */
   readonly isOffline: boolean;
 };
 
-/** The list as a running lbd would have it, for a command. Without gateways and DHCP servers, which the state of the host tells. */
+/** Builds the list of protected addresses once, for a CLI command. Unlike the daemon's list, it lacks gateways and DHCP servers. */
 export async function findNeeds(options: FindNeedsOptions): Promise<NeededAddresses> {
   const { config, server = '', proxyUrl, services, clusterIps, serverEndpoints, isOffline } = options;
   const nodes = new Map(options.nodes.map((node) => [node.name, node]));

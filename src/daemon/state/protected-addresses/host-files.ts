@@ -1,20 +1,20 @@
 import { ipFromNumber, parseIp } from '../../../lib/ip.ts';
 import { hostOfUrl, type NeededHost } from './configured-hosts.ts';
 
-/** A file of the host that names machines which the host talks to. A `*` in the path stands for any name, or the beginning of one. */
+/** A system file that names machines which this host depends on. A `*` in the path is a wildcard. */
 export type HostFile = {
   readonly path: string;
   readonly read: (text: string, path: string) => readonly NeededHost[];
 };
 
-/** Those of systemd-resolved and NetworkManager have the name servers behind a resolver on the host itself. */
+/** The files to scan. Those of systemd-resolved and NetworkManager list the DNS servers behind a local stub resolver. */
 export const HOST_FILES: readonly HostFile[] = [
   { path: '/etc/resolv.conf', read: nameServers },
   { path: '/run/systemd/resolve/resolv.conf', read: nameServers },
   { path: '/run/NetworkManager/no-stub-resolv.conf', read: nameServers },
   { path: '/etc/systemd/timesyncd.conf', read: timeServers },
   { path: '/etc/systemd/timesyncd.conf.d/*.conf', read: timeServers },
-  // What systemd-networkd knows by DHCP.
+  // NTP servers that systemd-networkd learned by DHCP.
   { path: '/run/systemd/netif/state', read: timeServers },
   { path: '/etc/chrony/chrony.conf', read: timeServers },
   { path: '/etc/chrony/conf.d/*.conf', read: timeServers },
@@ -35,29 +35,26 @@ export const HOST_FILES: readonly HostFile[] = [
   { path: '/sys/class/iscsi_connection/*/persistent_address', read: iscsiTargets },
 ];
 
-/** resolv.conf(5). */
+/** Parses resolv.conf(5). */
 function nameServers(text: string, path: string): readonly NeededHost[] {
   const servers = text.matchAll(/^\s*nameserver\s+([^\s%]+)/gm);
   return [...servers].flatMap(([, host = '']) => addressed(host, `a DNS server in ${path}`));
 }
 
-/**
- * timesyncd.conf(5), chrony.conf(5) and ntp.conf(5). Only those given by address: names are mostly those of public servers,
- * whose addresses change all the time.
- */
+/** Parses timesyncd.conf(5), chrony.conf(5) and ntp.conf(5). Skips DNS names: most are public servers whose addresses keep changing. */
 function timeServers(text: string, path: string): readonly NeededHost[] {
   const found = text.matchAll(/^\s*(?:(?:Fallback)?NTP\s*=|(?:server|peer|pool)\s)\s*(.*)$/gm);
   const hosts = [...found].flatMap(([, rest = '']) => rest.split(/\s+/));
   return hosts.flatMap((host) => addressed(host, `a time server in ${path}`));
 }
 
-/** What systemd-networkd, NetworkManager and dhclient know of a lease. In a file with several, the last one counts. */
+/** Parses a lease file of systemd-networkd, NetworkManager or dhclient. If it has several leases, the last one counts. */
 function dhcpServer(text: string): readonly NeededHost[] {
   const found = [...text.matchAll(/^(?:SERVER_ADDRESS=|\s*option dhcp-server-identifier )([\d.]+)/gm)];
   return addressed(found.at(-1)?.[1] ?? '', "the DHCP server of this host's address");
 }
 
-/** environment(5): `https_proxy=http://proxy.example:3128`. */
+/** Parses environment(5): `https_proxy=http://proxy.example:3128`. */
 function proxies(text: string, path: string): readonly NeededHost[] {
   const found = text.matchAll(/^\s*(?:export\s+)?(?:https?|all|ftp)_proxy\s*=\s*["']?([^\s"']+)/gim);
   return [...found].flatMap(([, url = '']) =>
@@ -65,14 +62,14 @@ function proxies(text: string, path: string): readonly NeededHost[] {
   );
 }
 
-/** Where the container runtime gets images. Only those given by address, as for time servers. */
+/** Finds the container runtime's image registries. Only IP addresses count, not DNS names. */
 function mirrors(text: string, path: string): readonly NeededHost[] {
   const urls = text.matchAll(/^[^#\n]*?(https?:\/\/(?:\[[^\]\s]*\])?[^\s"'\],]*)/gm);
   const hosts = [...urls].flatMap(([, url]) => hostOfUrl(url, ''));
   return hosts.flatMap(({ host }) => addressed(host, `an image registry in ${path}`));
 }
 
-/** rsyslog.conf(5): `*.* @192.0.2.1:514`, `@@` for TCP, and `target="192.0.2.1"`. */
+/** Parses rsyslog.conf(5): `*.* @192.0.2.1:514`, `@@` for TCP, and `target="192.0.2.1"`. */
 function logServers(text: string, path: string): readonly NeededHost[] {
   const found = text.matchAll(
     /^[^#\n]*?(?:\s@@?(?:\([^)]*\))?|\btarget\s*=\s*")(?:\[([^\]]+)\]|([\d.]+|[\da-f:]+(?=")))/gim,
@@ -80,7 +77,7 @@ function logServers(text: string, path: string): readonly NeededHost[] {
   return [...found].flatMap(([, v6, other = '']) => addressed(v6 ?? other, `a log server in ${path}`));
 }
 
-/** The servers of the file systems that are mounted now, with their addresses in hexadecimal (nfs_server_list_show in fs/nfs/client.c). */
+/** Parses the servers of mounted NFS file systems. The addresses are hexadecimal (nfs_server_list_show in fs/nfs/client.c). */
 function nfsServers(text: string): readonly NeededHost[] {
   const servers = text.matchAll(/^v\d+ ([0-9a-f]{8}|[0-9a-f]{32}) /gm);
   return [...servers].flatMap(([, digits = '']) => {

@@ -4,29 +4,29 @@ import type { Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import { alone } from './protected-addresses.ts';
 
-/** A need counts for this long after the last host stopped telling it. An lbd that starts has not read the files of its host yet. */
+/** An address stays protected this long after the last host stops gossiping it: a restarting lbd has not read its files yet. */
 export const NEED_KEPT_MS = 30_000;
 
-/** `until`: NEVER while a host tells it. */
+/** `until` is the expiry; NEVER while a host still gossips the address. */
 type AdvertisedNeed = { readonly host: string; readonly until: Instant };
 
-/** Finds the addresses that the other hosts need, by what they tell in gossip. */
+/** Collects the protected addresses that other hosts gossip, such as their routers and DNS servers. */
 export class MemberNeeds {
   readonly #self: string;
   #version: number | undefined;
   #advertised: ReadonlyMap<Ip, AdvertisedNeed> = new Map();
-  /** When the first of them ends. */
+  /** When the first withdrawn address expires. */
   #validUntil: Instant = NEVER;
   #needs: readonly NeededAddress[] = [];
 
-  /** `self`: this host, whose own needs are left out. */
+  /** `self` is this host's name. Its own addresses are skipped. */
   constructor(self: string) {
     this.#self = self;
   }
 
   /**
-   * The same array while nothing changes. Undefined for a moment after the start: this host has heard no other one yet, and there
-   * may be some. A member that is dead or has left still counts, because it needs its router when it is back. None without gossip.
+   * Returns the same array while nothing changes, and undefined just after startup, before any other host has been seen. Dead and
+   * departed members still count, because they need their routers when they return. Empty without gossip.
    */
   of(
     election: Pick<Election, 'swim' | 'ownership'> | undefined,
@@ -41,7 +41,7 @@ export class MemberNeeds {
     const advertised = new Map<Ip, AdvertisedNeed>();
     for (const { name, meta } of members.values()) {
       if (name === this.#self) continue;
-      // Most hosts need the same addresses. Name one host, always the same one.
+      // Most hosts depend on the same addresses. Attribute each to the host with the lowest name, so that the text is stable.
       for (const ip of meta.needed ?? [])
         if (name < (advertised.get(ip)?.host ?? '\u{10ffff}'))
           advertised.set(ip, { host: name, until: NEVER });
@@ -66,7 +66,7 @@ export class MemberNeeds {
   }
 }
 
-/** It may be a Service: the other host knows what is there. */
+/** The address may be a Service's VIP: only the other host knows what is behind it. */
 function needOf(ip: Ip, host: string): NeededAddress {
   return { prefix: alone(ip), why: `an address that the host ${host} needs`, mayBeService: true };
 }

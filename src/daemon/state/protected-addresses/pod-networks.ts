@@ -2,12 +2,12 @@ import type { Node } from '../../../kube/types.ts';
 import { isSameList } from '../../../lib/comparison.ts';
 import { compareIps, isSamePrefix, type Prefix, prefixContains, prefixOf } from '../../../lib/ip.ts';
 
-/** Finds the networks of all pods. Each Node has a part of them, so neighbouring parts are joined: there may be 1,000 Nodes. */
+/** Computes the cluster's pod networks by merging the Nodes' podCIDRs, of which there may be 1,000. */
 export class PodNetworks {
   #parts: readonly Prefix[] = [];
   #networks: readonly Prefix[] = [];
 
-  /** The same array while nothing changes. */
+  /** Returns the same array while nothing changes. */
   of(nodes: Iterable<Pick<Node, 'podNetworks'>>): readonly Prefix[] {
     const parts: Prefix[] = [];
     for (const { podNetworks = [] } of nodes) parts.push(...podNetworks);
@@ -19,7 +19,7 @@ export class PodNetworks {
   }
 }
 
-/** The fewest prefixes with the same addresses, ascending. */
+/** Merges prefixes into the fewest that cover the same addresses, in ascending order. */
 export function joined(prefixes: readonly Prefix[]): readonly Prefix[] {
   const found: Prefix[] = [];
   for (const prefix of [...prefixes].sort(byNetwork)) {
@@ -31,7 +31,7 @@ export function joined(prefixes: readonly Prefix[]): readonly Prefix[] {
   return found;
 }
 
-/** The prefix that the last two make together, if they are its halves. */
+/** The parent of the last two prefixes, if they are its two halves. */
 function pairOf(found: readonly Prefix[]): Prefix | undefined {
   const [first, second] = found.slice(-2);
   if (first === undefined || second === undefined || first.length !== second.length || first.length === 0)
@@ -40,7 +40,7 @@ function pairOf(found: readonly Prefix[]): Prefix | undefined {
   return isSamePrefix(whole, prefixOf(second.network, second.length - 1)) ? whole : undefined;
 }
 
-/** IPv4 first; of prefixes that begin with the same address, the one that holds the others first. */
+/** Sorts IPv4 first, then by address, then the shorter prefix first. */
 function byNetwork(left: Prefix, right: Prefix): number {
   return compareIps(left.network, right.network) || left.length - right.length;
 }

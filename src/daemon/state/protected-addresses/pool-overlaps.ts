@@ -13,20 +13,20 @@ import {
 } from '../../../lib/ip.ts';
 import type { NeededAddresses } from './protected-addresses.ts';
 
-/** For each pool, name at most this many needed addresses; there may be thousands. */
+/** The status lists at most this many protected addresses for each pool; there may be thousands. */
 const NAMED_MAX = 64;
 
 type Blocked = PoolUsage['blocked'][number];
 
-/** A needed address of a pool, or the part of a needed range that is in one range of a pool. */
+/** A protected address in a pool, or the intersection of a protected range with one range of a pool. */
 type Covered = { readonly need: NeededAddress; readonly place: PoolPlace; readonly count: number };
 
-/** Finds the needed addresses that pools cover. The result is kept while the list and the pools are the same. */
+/** Finds the protected addresses inside pools. The result is cached while the list and the pools are unchanged. */
 export class NeedsInPools {
   #made: { readonly needs: NeededAddresses; readonly pools: Pools } | undefined;
   #covered: ReadonlyMap<string, readonly Covered[]> = new Map();
 
-  /** Adds the needed addresses that are free to those that are blocked, even if no allocation has tried them. */
+  /** Adds each free protected address to its pool's blocked addresses, even if the allocator has not tried it. */
   named<Usage extends Pick<PoolUsage, 'name' | 'blocked'>>(
     usage: readonly Usage[],
     needs: NeededAddresses,
@@ -42,7 +42,7 @@ export class NeedsInPools {
       const covered = this.#covered.get(pool.name);
       if (covered === undefined) return pool;
       const ranges = covered.filter(({ count }) => count > 1);
-      // The search for a free address has met one of a range, which stands for all of them.
+      // Drop blocked addresses that the allocator found inside a protected range: one entry stands for the whole range.
       const known = pool.blocked.filter(
         ({ ip }) => !ranges.some(({ need }) => prefixContains(need.prefix, ip)),
       );
@@ -79,7 +79,7 @@ function max(left: bigint, right: bigint): bigint {
   return left > right ? left : right;
 }
 
-/** None when Services have all of it. */
+/** The blocked entry for an overlap; empty if Services already use all of its addresses. */
 function describe({ need, place, count }: Covered, ledger: ReadonlyLedger): readonly Blocked[] {
   if (count === 1) return ledger.has(place) ? [] : [{ ip: place.ip, reason: describeNeed(place.ip, need) }];
   const { range, offset } = place;

@@ -19,61 +19,60 @@ import { NameLookups, type Resolve } from './io/name-lookups.ts';
 import { readHostFiles } from './io/read-host-files.ts';
 import { NeededAddresses } from './protected-addresses.ts';
 
-/** How often lbd looks whether the list changed. */
 const POLL_EVERY_S = 1;
-/** How often lbd reads the files of the host and asks for names again. */
+/** How often lbd rereads the host's system files and repeats the DNS lookups. */
 const REFRESH_EVERY_S = 60;
 /**
- * For this long after the start, lbd asks each second while a name has no address: the network and the name servers of a host
- * that booted may come late. Until then an aggregate may cover the API server. Later such a name is probably a mistake.
+ * For this long after startup, unresolved names are retried every second: after a boot, the network and DNS may come late, and
+ * meanwhile an aggregate may cover the API server. After that, an unresolved name is probably a mistake.
  */
 const HURRY_MS = 10 * 60_000;
-/** New Services wait at most this long for the first answers. A name server may be away. */
+/** New Services wait at most this long for the first DNS lookups, because a DNS server may be unreachable. */
 const FIRST_WAIT_MS = 3_000;
-/** Limit of needs in no pool that this host gossips. It gossips a further one as soon as one of its pools has it. */
+/** How many protected addresses outside its pools this host gossips. Addresses inside its pools do not count. */
 const MOST_OUTSIDE_POOLS = 6;
 
 export type NeedsServiceOptions = {
   readonly config: () => TalkingConfig;
   readonly contact: () => ApiContact;
   readonly cluster: () => ClusterFacts;
-  /** Whether the API server told the ranges of clusterIPs, or refused to. */
+  /** Whether the API server has listed the clusterIP ranges, or denied the request. */
   readonly clusterIpsAnswered: () => boolean;
   readonly routers: () => Routers;
-  /** Those of lbd's leases. */
+  /** The DHCP servers that have leased VIPs to lbd. */
   readonly dhcpServers: () => Iterable<Ip>;
-  /** What the other hosts need. The same array while nothing changes; undefined while this host does not know. */
+  /** The other hosts' protected addresses; undefined while unknown. Must be the same array while nothing changes. */
   readonly others: () => readonly NeededAddress[] | undefined;
-  /** The list changed, or new Services need not wait for it any more. */
+  /** Called when the list has changed, or when new Services no longer have to wait for it. */
   readonly onChange: () => void;
-  /** For tests. */
+  /** Replaces the system's resolver in tests. */
   readonly resolve?: Resolve;
   readonly readFiles?: () => Promise<readonly NeededHost[]>;
 };
 
 /**
- * Collects the addresses that the cluster and its hosts live on. It has them without asking anybody, except for the addresses of
- * names: these and the files of the host are read in the background.
+ * Collects the protected addresses: those that the cluster and its hosts depend on. Lookups never block, because DNS names and the
+ * host's system files are read in the background.
  */
 export class NeedsService {
   readonly #options: NeedsServiceOptions;
   readonly #names: NameLookups;
   #files: readonly NeededHost[] = [];
   #refreshing: Promise<void> | undefined;
-  /** New Services need not wait for the list. */
+  /** True once new Services no longer have to wait for the list. */
   #isReady = false;
   #list = new NeededAddresses();
-  /** The needs of this host, and what they were made of. Each plan asks for them, and they rarely change. */
+  /** Cache of this host's protected addresses, with its inputs. Each reconciliation reads them, and they rarely change. */
   #own: { readonly madeOf: readonly unknown[]; readonly needs: readonly NeededAddress[] } = {
     madeOf: [],
     needs: [],
   };
   readonly #cluster = new ClusterNeeds();
-  /** What `#list` was made of: the needs of this host, of other hosts, and of the cluster. */
+  /** The inputs of `#list`: the protected addresses of this host, of other hosts, and of the cluster. */
   #ofThis: readonly NeededAddress[] = [];
   #ofOthers: readonly NeededAddress[] | undefined;
   #ofCluster: readonly NeededAddress[] = [];
-  /** The first two when `onChange()` was last called. */
+  /** The lists of this host and of the other hosts when `onChange()` was last called. */
   #reported: readonly unknown[] = [];
   #stop: () => void = () => {};
 
@@ -104,7 +103,7 @@ export class NeedsService {
     this.#stop();
   }
 
-  /** The list as it is now. The same object while nothing changes. */
+  /** The current list. Returns the same object while nothing changes. */
   list(): NeededAddresses {
     const own = this.#needsOfThis();
     const ofOthers = this.#options.others();
@@ -118,8 +117,8 @@ export class NeedsService {
   }
 
   /**
-   * The addresses on which this host lives, for the other hosts. Those in these pools come first. Some of its routers and servers follow:
-   * another host may get a pool that has them before this one does. Addresses of names are left out there, because they change often.
+   * The protected addresses that this host gossips: those inside `pools`, then a few other routers and servers, because another host
+   * may get a new pool before this one does. The latter exclude the results of DNS lookups, which change often.
    */
   forOthers(pools: readonly Pick<PoolConfig, 'ranges'>[]): readonly Ip[] {
     const ranges = pools.flatMap((pool) => pool.ranges);
@@ -135,19 +134,19 @@ export class NeedsService {
     return [...[...own].filter(isInPool).sort(compareIps), ...outside.sort(compareIps)];
   }
 
-  /** The files of the host and the names were not read yet, which takes 3 s at most. */
+  /** Whether the first read of the system files and DNS names is still running. It times out after 3 s. */
   get isStarting(): boolean {
     return !this.#isReady;
   }
 
-  /** The verdict on a free address. Until lbd has read the files and asked for the names, it may be needed all the same. */
+  /** Downgrades a usable address to `unknown` while the list is incomplete, because the address may turn out to be protected. */
   judge(verdict: AddressAvailability): AddressAvailability {
     const { others, clusterIpsAnswered } = this.#options;
     const isReady = this.#isReady && others() !== undefined && clusterIpsAnswered();
     return verdict.kind === 'usable' && !isReady ? { kind: 'unknown' } : verdict;
   }
 
-  /** Reads the files of the host and asks for names. Never rejects. */
+  /** Rereads the host's system files and resolves the DNS names. Never rejects. */
   refresh(): Promise<void> {
     this.#refreshing ??= this.#refresh().finally(() => {
       this.#refreshing = undefined;
@@ -162,7 +161,7 @@ export class NeedsService {
     this.#poll();
   }
 
-  /** Skips the needs of the cluster. Finding them means reading all Services, and each change of a Service causes a plan anyway. */
+  /** Reports changes, except the cluster's: finding those reads all Services, and a changed Service triggers a reconciliation anyway. */
   #poll(): void {
     const [ofThis, ofOthers] = [this.#needsOfThis(), this.#options.others()];
     if (ofThis === this.#reported[0] && ofOthers === this.#reported[1]) return;
@@ -170,7 +169,7 @@ export class NeedsService {
     this.#options.onChange();
   }
 
-  /** The same array while nothing changes. */
+  /** This host's protected addresses. Returns the same array while nothing changes. */
   #needsOfThis(): readonly NeededAddress[] {
     const { config, contact, routers, dhcpServers } = this.#options;
     const { server, proxyUrl, address } = contact();

@@ -16,17 +16,17 @@ const RANGES_KNOWN_MAX = 10_000;
 const NO_RANGES: readonly NeededAddress[] = [];
 
 /**
- * The list of addresses that the cluster and this host live on, with the reasons. While such an address is free, no Service
- * gets it, and no route to lbd's link covers it. Addresses of hosts are not in it: they have stricter rules (safety rule 5).
+ * The addresses that the cluster and this host depend on, each with its reason. A protected address is not allocated, and no route to
+ * kube-lb0 covers it. The hosts' own addresses have stricter rules and are in `HostAddresses` (safety rule 5).
  */
 export class NeededAddresses {
-  /** Ranges first. An address may be there several times, for different reasons. */
+  /** All entries, ranges first. An address may appear several times, for different reasons. */
   readonly all: readonly NeededAddress[];
   readonly #ranges: readonly NeededAddress[];
   readonly #single: ReadonlyMap<Ip, readonly NeededAddress[]>;
-  /** The ranges that hold an address, for those that were asked for: each plan asks for the same free ones. */
+  /** Cache of the ranges that contain an address. Each reconciliation looks up the same free addresses. */
   readonly #rangesOf = new Map<Ip, readonly NeededAddress[]>();
-  /** The single addresses as numbers, ascending. Made for the first `within()`. */
+  /** The single addresses as numbers, ascending. Built by the first call of `within()`. */
   #sorted: Readonly<Record<Family, readonly Numbered[]>> | undefined;
 
   constructor(found: Iterable<NeededAddress> = []) {
@@ -38,7 +38,7 @@ export class NeededAddresses {
     this.all = [...ranges, ...single];
   }
 
-  /** Who needs the address; undefined when nobody does. `isExempt` leaves out needs that do not count. */
+  /** The entry that protects `ip`, ignoring exempt entries; undefined if there is none. */
   of(ip: Ip, isExempt: (need: NeededAddress) => boolean = () => false): NeededAddress | undefined {
     return this.#rangesWith(ip).find((each) => !isExempt(each)) ?? this.alone(ip, isExempt);
   }
@@ -52,12 +52,12 @@ export class NeededAddresses {
     return found;
   }
 
-  /** The same without ranges. */
+  /** Like `of()`, but ignores ranges. */
   alone(ip: Ip, isExempt: (need: NeededAddress) => boolean): NeededAddress | undefined {
     return this.#single.get(ip)?.find((each) => !isExempt(each));
   }
 
-  /** A needed address in the prefix, or a needed range that overlaps it; undefined when there is none. */
+  /** A protected address in `prefix`, or a protected range that overlaps it; undefined if there is none. */
   within(prefix: Prefix): NeededAddress | undefined {
     const range = this.#ranges.find((each) => overlap(each.prefix, prefix));
     if (range !== undefined) return range;
@@ -86,12 +86,12 @@ export class NeededAddresses {
 
 type Numbered = { readonly value: bigint; readonly need: NeededAddress };
 
-/** What no aggregate may hold because a host has it. It may also be the address of a Service, which a program put on the host. */
+/** Keeps a host's address out of aggregates. The address may also be a VIP that another program added to the host. */
 export function needOfHost(ip: Ip, host: string): NeededAddress {
   return { prefix: alone(ip), why: `an address of the host ${host}`, mayBeService: true };
 }
 
-/** The prefix of one address. */
+/** The /32 or /128 of an address. */
 export function alone(ip: Ip): Prefix {
   return { network: ip, length: FAMILY_BITS[familyOf(ip)] };
 }
@@ -100,7 +100,7 @@ function isSingle({ network, length }: Prefix): boolean {
   return length === FAMILY_BITS[familyOf(network)];
 }
 
-/** The machine that this host reaches at the address, if it cannot be a Service: the host must not have the address itself. */
+/** Describes the protected machine at `ip`, if it cannot be a Service. This host must not add that address to its NICs. */
 export function machineAt(needs: Pick<NeededAddresses, 'alone'>, ip: Ip): string | undefined {
   const need = needs.alone(
     ip,
@@ -109,10 +109,7 @@ export function machineAt(needs: Pick<NeededAddresses, 'alone'>, ip: Ip): string
   return need && describeNeed(ip, need);
 }
 
-/**
- * The needs that no aggregate may hold: packets for them must not come to the hosts. `hasService`: some Service has the address,
- * and may be what is needed.
- */
+/** The protected addresses that no aggregate may cover. An entry is exempt if it may be a Service, and a Service has that VIP. */
 export function outsideAggregates(
   needs: readonly NeededAddress[],
   hasService: (ip: Ip) => boolean,

@@ -1,15 +1,15 @@
 import { lookup } from 'node:dns/promises';
 import { compareIps, type Ip, parseIp } from '../../../../lib/ip.ts';
 
-/** Addresses kept of one name. Overflow: the others are left out. */
+/** Further addresses of a DNS name are ignored. */
 const ADDRESSES_MAX = 64;
 
 export type Resolve = (name: string) => Promise<readonly string[]>;
 
-/** The addresses of the names of needed machines. */
+/** A DNS cache for the names of machines that this host depends on. */
 export class NameLookups {
   readonly #resolve: Resolve;
-  /** No addresses: the name did not resolve yet. */
+  /** The addresses of each name; empty if the name has not resolved yet. */
   readonly #known = new Map<string, readonly Ip[]>();
   #revision = 0;
 
@@ -21,24 +21,24 @@ export class NameLookups {
     return this.#known.get(name) ?? [];
   }
 
-  /** Another number when an answer came. */
+  /** Increases after each lookup. */
   get revision(): number {
     return this.#revision;
   }
 
-  /** Whether a name has no address yet. */
+  /** Whether any name has not resolved yet. */
   get isIncomplete(): boolean {
     return this.#known.values().some((addresses) => addresses.length === 0);
   }
 
-  /** Whether lbd has asked for the name. */
+  /** Whether a lookup of the name has completed, successfully or not. */
   isAsked(name: string): boolean {
     return this.#known.has(name);
   }
 
   /**
-   * Asks for the names again, and forgets all others. A name that does not resolve keeps its last addresses. One at a time: the
-   * system's resolver blocks a thread for each name, and Node has only four.
+   * Resolves `names` and forgets all others. A failed lookup keeps the last addresses. Lookups are sequential, because each blocks
+   * one of Node's four worker threads.
    */
   async ask(names: ReadonlySet<string>): Promise<void> {
     for (const name of this.#known.keys()) if (!names.has(name)) this.#known.delete(name);

@@ -3,12 +3,12 @@ import { open, readdir } from 'node:fs/promises';
 import type { NeededHost } from '../configured-hosts.ts';
 import { HOST_FILES } from '../host-files.ts';
 
-/** Of longer files, only the beginning is read. */
+/** Longer files are read only up to this size. */
 const BYTES_MAX = 64 * 1024;
-/** Files that one path with a `*` stands for. Overflow: the others are not read. */
+/** Limit on the files that one wildcard path matches. Further files are not read. */
 const FILES_MAX = 64;
 
-/** The machines that files of this host name. A file that is absent or unreadable names none. `root` is for tests. */
+/** Reads the machines named in this host's system files. Missing and unreadable files are skipped. `root` is for tests. */
 export async function readHostFiles(root = ''): Promise<readonly NeededHost[]> {
   const found = await Promise.all(
     HOST_FILES.map(async ({ path: pattern, read }) => {
