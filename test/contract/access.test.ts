@@ -1,4 +1,4 @@
-/** Who may do what: tokens, client certificates, kubeconfigs, refusals; and what anybody may read. */
+/** Authentication and authorization: tokens, client certificates, kubeconfigs, denials and anonymous access. */
 
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
@@ -165,7 +165,7 @@ contract('access', (context) => {
     assert.equal(await may('delete'), false);
   });
 
-  it('a service account token speaks as the account', async () => {
+  it('a service account token authenticates as the account', async () => {
     const { admin, client, namespace } = context();
     const ns = await namespace();
     created(await admin.post(`/api/v1/namespaces/${ns}/serviceaccounts`, { metadata: { name: 'robot' } }));
@@ -185,7 +185,7 @@ contract('access', (context) => {
 });
 
 contract('discovery', (context) => {
-  it('health and version are open to everybody', async () => {
+  it('health and version allow anonymous access', async () => {
     const { client } = context();
     const anonymous = client({});
     for (const path of ['/healthz', '/readyz', '/livez'])

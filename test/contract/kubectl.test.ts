@@ -154,7 +154,7 @@ contract('kubectl', (context) => {
         await assert.rejects(kubectl('get', 'svc', 'absent'), /services "absent" not found/);
       });
 
-      it('knows nodes, leases, endpoint slices and its own rights', async () => {
+      it('knows nodes, leases, endpoint slices and its own permissions', async () => {
         await kubectl('get', 'nodes,leases,endpointslices');
         assert.match(await kubectl('api-resources'), /leases +coordination\.k8s\.io\/v1 +true +Lease/);
         assert.match(await kubectl('auth', 'can-i', 'delete', 'services'), /yes/);

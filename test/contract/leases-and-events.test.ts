@@ -55,7 +55,7 @@ contract('leases', (context) => {
     refused(await admin.put(`${path}/l`, made), 409, 'Conflict');
   });
 
-  it('of two who take the same lease with the same resourceVersion one gets a Conflict', async () => {
+  it('of two clients that acquire a lease with the same resourceVersion, one gets a Conflict', async () => {
     const { admin } = context();
     const path = await leases(context());
     const made = created(await admin.post(path, { metadata: { name: 'l' }, spec: { holderIdentity: '' } }));
@@ -64,7 +64,7 @@ contract('leases', (context) => {
     assert.deepEqual(answers.map((answer) => answer.code).sort(), [200, 409]);
   });
 
-  it('of two who create the same lease one gets AlreadyExists', async () => {
+  it('of two clients that create the same lease, one gets AlreadyExists', async () => {
     const { admin } = context();
     const path = await leases(context());
     const body = { metadata: { name: 'l' }, spec: { holderIdentity: 'a' } };

@@ -102,7 +102,7 @@ contract('lists', (context) => {
     assert.deepEqual(names(fresh), ['later', 's0']);
   });
 
-  it('a revision of the future is a Timeout that says when to come again', async () => {
+  it('a future revision is a Timeout with a retry delay', async () => {
     const { path } = await seed(context(), 1);
     const status = refused(
       await context().admin.get(`${path}?resourceVersion=999999999&resourceVersionMatch=NotOlderThan`),

@@ -58,7 +58,7 @@ contract('services', (context) => {
     assert.equal(at(changed, 'spec', 'healthCheckNodePort'), undefined);
   });
 
-  it('dual-stack asks give two families and two addresses where the cluster has them', async () => {
+  it('dual-stack requests give two families and two addresses where the cluster has them', async () => {
     const { admin, namespace } = context();
     const made = created(
       await admin.post(servicesPath(await namespace()), service('a', { ipFamilyPolicy: 'RequireDualStack' })),

@@ -44,7 +44,7 @@ describe('faults', () => {
   };
   const listRevision = async (): Promise<string> => revisionOf(ok(await client.get(PATH)));
 
-  it('throttle() answers 429 with Retry-After as often as told, to whom it was told', async () => {
+  it('throttle() responds with 429 and Retry-After as often as configured, to the configured client', async () => {
     api.faults.throttle(7, { verbs: ['list'], resources: ['services'], times: 2 });
     for (let count = 0; count < 2; count += 1) {
       const answer = await client.get(PATH);
@@ -143,7 +143,7 @@ describe('faults', () => {
     fresh.close();
   });
 
-  it('expireHistory() makes older revisions 410: as an ERROR event, or over HTTP when told so', async () => {
+  it('expireHistory() makes older revisions 410: as an ERROR event, or as an HTTP status if configured', async () => {
     const revision = await listRevision();
     await create();
     api.faults.expireHistory();
@@ -239,7 +239,7 @@ describe('faults', () => {
     assert.equal(await failed.next(), undefined);
   });
 
-  it('sendBookmarks() reaches those who asked, bookmarks(false) nobody', async () => {
+  it('sendBookmarks() reaches the watches that requested them, and none after bookmarks(false)', async () => {
     const query = `resourceVersion=${await listRevision()}`;
     const wants: WatchStream = await client.watch(`${PATH}?${query}&allowWatchBookmarks=true`);
     const not = await client.watch(`${PATH}?${query}`);
@@ -287,7 +287,7 @@ describe('faults', () => {
 });
 
 describe('the program', () => {
-  it('writes kubeconfigs that work, obeys its admin socket and ends on SIGTERM', async () => {
+  it('writes kubeconfigs that work, obeys its admin socket and exits on SIGTERM', async () => {
     const directory = mkdtempSync(join(tmpdir(), 'lbd-program-'));
     const main = join(import.meta.dirname, '../support/apiserver/main.ts');
     let lbd: Client | undefined;

@@ -153,7 +153,7 @@ contract('uninstall', (context) => {
     assert.deepEqual(await statusOf(ns, 'web'), ['192.0.2.10', 'example.com/Other']);
   });
 
-  it('changes nothing while a host renews the Lease, and goes on when its holder has died', async () => {
+  it('changes nothing while a host renews the Lease, and continues when its holder has died', async () => {
     const { admin } = context();
     const { ns, lease } = await install('n2');
     /** Calls `act` when the command has read the cluster and begins to watch the Lease. */

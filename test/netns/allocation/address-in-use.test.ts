@@ -10,7 +10,7 @@ import { waitForEqual } from '../../support/wait-equal.ts';
 const POOL = ['10.77.0.200-10.77.0.249'];
 
 /** Other machines take addresses without a word, as most operating systems do. */
-describe('addresses that other machines take', { skip: SKIP }, () => {
+describe('addresses that other machines use', { skip: SKIP }, () => {
   let scenario: Scenario;
 
   before(async () => {
@@ -19,7 +19,7 @@ describe('addresses that other machines take', { skip: SKIP }, () => {
   afterEach(() => scenario.reset());
   after(() => scenario?.close());
 
-  test('a new Service gets another address when a machine has come since the last probe', async () => {
+  test('a new Service gets another VIP when a machine has appeared since the last probe', async () => {
     const hosts = [scenario.host];
     await using capture = await ArpCapture.start(scenario.client);
     const lbd = await scenario.startLbd({ pool: POOL });
@@ -76,7 +76,7 @@ describe('addresses that other machines take', { skip: SKIP }, () => {
   });
 });
 
-describe('addresses that other machines take, with three hosts', { skip: SKIP }, () => {
+describe('addresses that other machines use, with three hosts', { skip: SKIP }, () => {
   let cluster: Cluster;
   let capture: ArpCapture;
 
@@ -129,7 +129,7 @@ describe('addresses that other machines take, with three hosts', { skip: SKIP },
     await allSay('announced', 0);
   });
 
-  test('a new Service passes over addresses that a machine took since the last probe, whichever host would own them', async () => {
+  test('a new Service skips addresses that a machine took since the last probe, whichever host would own them', async () => {
     const { hosts, lab } = cluster;
     // The Services of the test before have the first three addresses.
     const taken = ['10.77.0.203', '10.77.0.204'];

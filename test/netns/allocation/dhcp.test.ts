@@ -20,7 +20,7 @@ const HOUR_S = 3_600;
 const SERVERS: readonly DhcpServerName[] = IS_TEST_ALL ? ['dnsmasq', 'udhcpd', 'dhcpd', 'kea'] : ['dnsmasq'];
 
 for (const name of SERVERS) {
-  test(`${name} gives each Service an address, which an heir and a server without memory keep`, {
+  test(`${name} leases each Service a VIP, which survives a failover and a server that lost its leases`, {
     skip: SKIP || lacksServer(name),
   }, async () => {
     const cluster = await dhcpCluster(2);
@@ -85,7 +85,7 @@ test(
     await using lab = cluster.lab;
     const [host] = cluster.hosts;
     assert.ok(host !== undefined);
-    // One address: nobody else gets it before the lease is back.
+    // The pool has one address, which no other Service gets until the lease is released.
     const range = '10.77.0.150-10.77.0.150';
     const server = await startDhcpServer(lab.host('router'), 'dnsmasq', { range, leaseS: HOUR_S });
     const lbd = await startWithDhcp(cluster, host, 'max_leases = 1\n');
@@ -113,7 +113,7 @@ test(
   },
 );
 
-test('lbd check says what a DHCP server offers, and takes nothing', WITH_DNSMASQ, async () => {
+test('lbd check reports what a DHCP server offers, without taking a lease', WITH_DNSMASQ, async () => {
   const cluster = await dhcpCluster(1);
   await using lab = cluster.lab;
   const [host] = cluster.hosts;

@@ -23,7 +23,7 @@ token_file = "/etc/lbd/register.token"
 owner = "edge-1"
 `;
 
-test('a Service gets an address once the register has it, and waits while the register is away', {
+test('a Service gets a VIP once external IPAM has recorded it, and waits while that is unreachable', {
   skip: SKIP,
 }, async () => {
   await using lab = await createLab({ hosts: { api: {}, h1: {} } });

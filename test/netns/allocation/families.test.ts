@@ -117,7 +117,7 @@ describe('families', { skip: SKIP }, () => {
   });
 
   for (const prefix of ['host', 'subnet'] as const) {
-    test(`a Service address is never a source address of the host with prefix = "${prefix}": a server sees the address of the NIC`, async () => {
+    test(`a VIP is never the host's source address with prefix = "${prefix}": a server sees the NIC's address`, async () => {
       const { host, client, api } = scenario;
       // The addresses nearest to the server's: the kernel would choose them by the longest common prefix (RFC 6724 5,
       // rule 8).
@@ -151,7 +151,7 @@ describe('families', { skip: SKIP }, () => {
     });
   }
 
-  test('lbd refuses a link-local address with the reason, and treats a unique local one in a subnet of the host as local', async () => {
+  test('lbd refuses a link-local address with the reason, and makes a ULA in a subnet of the host a layer 2 VIP', async () => {
     const { api, host } = scenario;
     const lbd = await scenario.startLbd({ pool: [...BOTH, 'fd99::/120'] });
     const asks = (ip: string) => ({ 'lbd.io/addresses': ip });

@@ -9,7 +9,7 @@ import { waitFor } from '../../support/wait.ts';
 /** A cold start takes 2 s; lbd then probes on the wire. */
 const TAKEN_BY_MS = 5_000;
 
-/** Three Nodes. The first host is off from the beginning, so nobody answers for its address. */
+/** Three Nodes. The first host is off from the start, so no machine answers ARP for its IP. */
 describe('addresses that belong to hosts', { skip: SKIP }, () => {
   let cluster: Cluster;
   let off: LabHost;

@@ -16,7 +16,7 @@ const API_SOURCE = '10.77.0.98';
 const HOST_PORT = 9_000;
 const OWN_PORT = 9_001;
 
-/** What the network plugin `portmap` does for a pod with a `hostPort`. */
+/** What the CNI plugin `portmap` does for a pod with a `hostPort`. */
 const PORTMAP = `table ip cni_hostport {
   chain hostports { tcp dport ${HOST_PORT} dnat to 10.244.1.2:8080; }
   chain prerouting { type nat hook prerouting priority dstnat; jump hostports; }
@@ -114,7 +114,7 @@ describe('with addresses = ["host"] on the only host', { skip: SKIP }, () => {
     await refused('second-web', /its port TCP\/80 is used by default\/web/);
   });
 
-  test('a Service that gets the port of the host later loses the address until it has another one', async () => {
+  test('a Service that later adds a port of the host loses the VIP until it changes that port', async () => {
     const { api } = cluster.lab;
     const has = (ip: string) =>
       waitFor(async () => addressesOf(await api.getService('api')).join() === ip, {

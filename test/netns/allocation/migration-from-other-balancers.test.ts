@@ -97,7 +97,7 @@ describe('taking over a cluster', { skip: SKIP }, () => {
       for (const name of [...names, 'new']) await lab.api.deleteService(name);
     });
 
-  test('by the steps of docs/migrating.md, hosts answer after the speakers of MetalLB end', async (context) => {
+  test("by the steps of docs/migrating.md, hosts answer ARP after MetalLB's speakers exit", async (context) => {
     const ip = '10.77.0.105';
     const hosts = [lab.host('h1'), lab.host('h2')] as const;
     const [first] = hosts;

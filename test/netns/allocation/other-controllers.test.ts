@@ -27,7 +27,7 @@ describe('Services of other controllers', { skip: SKIP }, () => {
     return scenario.serve({ name });
   }
 
-  test('stay alone while their machine is silent', async () => {
+  test('are ignored even while their machine does not answer ARP', async () => {
     await scenario.api.createService({ name: 'theirs' });
     await writeStatus(scenario.api, 'theirs', ELSEWHERE);
     const lbd = await scenario.startLbd();

@@ -45,7 +45,7 @@ describe('rules of pools', { skip: SKIP }, () => {
     return addresses[0];
   }
 
-  test('a Service gets an address of the pool that its namespace has the labels for, also when these change', async () => {
+  test("a Service gets a VIP from the pool that matches its namespace's labels, even when these change", async () => {
     await lab.api.createService({ name: 'web', namespace: 'shop' });
     await lab.api.createService({ name: 'web', namespace: 'crm' });
     assert.equal(await addressOf('web', 'shop'), '198.18.1.0');
@@ -189,7 +189,9 @@ describe('rules of pools', { skip: SKIP }, () => {
     assert.deepEqual(await addresses(), ['198.18.6.0']);
   });
 
-  test('lbctl pools calls no address free before lbd knows the Services', { skip: NO_FAULTS }, async () => {
+  test('lbctl pools reports no address as free before lbd knows the Services', {
+    skip: NO_FAULTS,
+  }, async () => {
     await lab.apiServer.fault('refuseConnections');
     const lonely = await lab.startLbd('h2', { binary: BINARY, toml: TOML });
     const { code, stdout, stderr } = await lonely.lbctl(['pools'], { mayFail: true });

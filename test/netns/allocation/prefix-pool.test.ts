@@ -26,7 +26,7 @@ describe('a pool of IPv6 host parts', { skip: SKIP }, () => {
   });
   after(() => cluster?.close());
 
-  test('a host with an IPv6 network of its own: addresses of Services stay as they are, and it is no problem', async () => {
+  test('a host with its own IPv6 network changes no VIP and causes no problem report', async () => {
     const { hosts, lab } = cluster;
     const { kubernetes } = await cluster
       .lbd(web.owner)
@@ -52,7 +52,7 @@ describe('a pool of IPv6 host parts', { skip: SKIP }, () => {
     await allocator.ipBatch(['addr del 2001:db8:9::5/64 dev eth0']);
   });
 
-  test('Services have their host part with each new prefix at once, without the API server, and the old address until that prefix has gone', {
+  test('Services follow each new prefix at once, without the API server, and keep the old VIP until its prefix is gone', {
     skip: NO_FAULTS,
   }, async () => {
     const { lab } = cluster;

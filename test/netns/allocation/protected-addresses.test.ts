@@ -7,8 +7,8 @@ import { BINARY, held, SKIP } from '../../support/scenario.ts';
 import { storedService } from '../../support/stored-service.ts';
 
 /**
- * A pool with all that the cluster and its hosts live on. No host has a subnet with these addresses, so nobody's ARP answer
- * protects them. Free for Services are only .0 and .7.
+ * A pool full of addresses that the cluster and its hosts depend on. They are in no host's subnet, so no ARP reply protects them.
+ * Only .0 and .7 are free for Services.
  */
 const NEEDED = {
   '192.0.2.40': 'an API server, according to the endpoints of default/kubernetes',
@@ -18,7 +18,7 @@ const NEEDED = {
   '198.51.100.4': 'the external IPAM netbox ([[ipam]])',
   '198.51.100.5': 'one of the externalIPs of default/inside',
 } as const;
-/** A name server, too, but a Service has it. */
+/** Also a DNS server, but a Service already has this address. */
 const KEPT = '198.51.100.6';
 
 const TOML = `
@@ -44,7 +44,7 @@ url = "http://198.51.100.4"
 owner = "lab"
 `;
 
-describe('a pool that holds what cluster and hosts live on', { skip: SKIP }, () => {
+describe('a pool that contains protected addresses', { skip: SKIP }, () => {
   let lab: Lab;
   let lbd: Lbd;
 
@@ -88,7 +88,7 @@ describe('a pool that holds what cluster and hosts live on', { skip: SKIP }, () 
   });
   after(() => lab?.[Symbol.asyncDispose]());
 
-  test('Services get what is left, and one keeps the needed address that it has', async () => {
+  test('Services get the other addresses, and one keeps the protected address that it already has', async () => {
     for (const [name, expected] of [
       ['first', '198.51.100.0'],
       ['second', '198.51.100.7'],
@@ -117,7 +117,7 @@ describe('a pool that holds what cluster and hosts live on', { skip: SKIP }, () 
     );
   });
 
-  test('a Service that asks for a needed address is refused with the reason', async () => {
+  test('a Service that requests a protected address is refused with the reason', async () => {
     await lab.api.createService({ name: 'asks', annotations: { 'lbd.io/addresses': '198.51.100.3' } });
     const event = 'lbd.io/addresses requests 198.51.100.3: 198.51.100.3 is a DNS server in /etc/resolv.conf';
     const { services } = await lbd.waitForStatus(
@@ -127,7 +127,7 @@ describe('a pool that holds what cluster and hosts live on', { skip: SKIP }, () 
     assert.equal(services.find(({ name }) => name === 'default/asks')?.reason, event);
   });
 
-  test('a Service that had a needed address gets it again when it is created anew, and no other one does', async () => {
+  test('a Service that had a protected address gets it back when it is recreated, and no other one does', async () => {
     await lab.api.deleteService('dns');
     await lab.api.createService({ name: 'other' });
     await lab.api.createService({ name: 'dns' });

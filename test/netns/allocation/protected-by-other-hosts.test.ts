@@ -4,15 +4,13 @@ import { Cluster } from '../../support/cluster.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { SKIP } from '../../support/scenario.ts';
 
-/**
- * A pool with addresses on which only h2 lives: its router, which is off, and its name server. Free for Services are .0 and .3.
- */
+/** A pool with addresses that only h2 depends on: its router, which is off, and its DNS server. Only .0 and .3 are free for Services. */
 const ROUTER = '198.51.100.1';
 const NAME_SERVER = '198.51.100.2';
 /** In no pool at first. */
 const SECOND_NAME_SERVER = '198.51.101.0';
 
-describe('a host that needs addresses of a pool', { skip: SKIP }, () => {
+describe('a host that depends on addresses in a pool', { skip: SKIP }, () => {
   let cluster: Cluster;
   let allocator: LabHost;
   let other: LabHost;
@@ -36,7 +34,7 @@ describe('a host that needs addresses of a pool', { skip: SKIP }, () => {
   });
   after(() => cluster?.close());
 
-  test('keeps them: the allocator gives Services the others, and names the host', async () => {
+  test('protects them: the allocator gives Services the others, and names the host', async () => {
     const lbd = cluster.lbd(allocator);
     const why = `an address that the host ${other.name} needs`;
     await lbd.waitForStatus(
@@ -58,7 +56,7 @@ describe('a host that needs addresses of a pool', { skip: SKIP }, () => {
     );
   });
 
-  test('keeps an address of a pool that the allocator gets first', async () => {
+  test('protects an address in a pool that the allocator is configured with first', async () => {
     const { api } = cluster.lab;
     await api.createService({ name: 'waiting' });
     const toml = cluster.toml(allocator).replace('"198.51.100.0/30"', `$&, "${SECOND_NAME_SERVER}/31"`);

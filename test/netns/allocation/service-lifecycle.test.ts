@@ -4,10 +4,7 @@ import type { StatusDocument } from '../../../src/daemon/types.ts';
 import { addressesOf, type ServiceObject } from '../../support/lab/lab-api.ts';
 import { held, onNic, Scenario, SKIP, shown, VIP } from '../../support/scenario.ts';
 
-/**
- * The life of a Service from allocation to release: which Service gets which address, which gets none, and what a user
- * is told.
- */
+/** The life of a Service from allocation to release: which Service gets which VIP, which gets none, and what lbd reports. */
 describe('a Service', { skip: SKIP }, () => {
   let scenario: Scenario;
 
@@ -190,7 +187,7 @@ describe('a Service', { skip: SKIP }, () => {
     const table = await lbd.lbctl(['status']);
     for (const { name } of REFUSED_WISHES)
       assert.match(table.stdout, new RegExp(`default/${name} .*refused`));
-    // Remove the obstacle.
+    // Remove the cause of the refusal.
     await api.deleteService('web');
     await api.waitForAddresses('taken');
     assert.deepEqual(addressesOf(await api.getService('taken')), [VIP]);

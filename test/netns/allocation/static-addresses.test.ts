@@ -14,7 +14,7 @@ import { sleep, waitFor } from '../../support/wait.ts';
  * Three hosts without a cluster, each with an API server of its own. The tests build on each other, like the life of a control plane.
  * `make bench ONLY=control-plane` measures how long each move takes.
  */
-describe('the address of a control plane', { skip: SKIP }, () => {
+describe('a control plane VIP', { skip: SKIP }, () => {
   let plane: CheckedVip;
   let cluster: Cluster;
 
@@ -34,7 +34,7 @@ describe('the address of a control plane', { skip: SKIP }, () => {
     await watch.ended();
   }
 
-  test('nobody has it until an API server is ready, then that host', async () => {
+  test("no host has it until an API server is ready, then that server's host does", async () => {
     for (const host of cluster.hosts) {
       await cluster
         .lbd(host)
@@ -79,7 +79,7 @@ describe('the address of a control plane', { skip: SKIP }, () => {
     });
   });
 
-  test('a routed one is on each host that its table names and where the check passes', async () => {
+  test('a routed VIP is on each host that its table names and where the check passes', async () => {
     const [first, second, third] = cluster.hosts;
     assert.ok(first && second && third);
     await plane.routed(true);
@@ -124,7 +124,7 @@ describe('the address of a control plane', { skip: SKIP }, () => {
     await movesAtOnce(owner, () => plane.server(owner).process.stop('SIGKILL'));
   });
 
-  test('it is handed over without a gap when the API server is about to end', async () => {
+  test('it is handed over without a gap when the API server is about to exit', async () => {
     const losses = await plane.lossesDuring((owner) =>
       movesAtOnce(owner, () => plane.server(owner).answer('ending')),
     );
@@ -132,7 +132,7 @@ describe('the address of a control plane', { skip: SKIP }, () => {
   });
 
   /** The last two tests have left only the owner with a healthy API server. */
-  test('it stays while all API servers fail, and goes to the first that is well again', async () => {
+  test('it stays while all API servers fail, and moves to the first that is healthy again', async () => {
     const owner = await cluster.ownerOf(VIP);
     const others = cluster.others(owner);
     for (const host of others) await plane.checkIs(host, 'failing');
@@ -170,7 +170,7 @@ describe('the address of a control plane', { skip: SKIP }, () => {
     assert.deepEqual(losses, []);
   });
 
-  test('a kubeconfig that comes later changes nothing but the Services', async () => {
+  test('a kubeconfig that appears later changes nothing but the Services', async () => {
     const owner = await cluster.ownerOf(VIP);
     const { lab } = cluster;
     const label = 'node.kubernetes.io/exclude-from-external-load-balancers';
@@ -193,7 +193,7 @@ describe('the address of a control plane', { skip: SKIP }, () => {
     assert.equal(election?.owners.find((one) => one.ip === VIP)?.owner, owner.name);
   });
 
-  test('a restart with a kubeconfig that cannot be used takes no Service its address', async () => {
+  test("a restart with an unusable kubeconfig removes no Service's VIP", async () => {
     const [ip = ''] = addressesOf(await cluster.lab.api.getService('web'));
     const owner = await cluster.ownerOf(ip);
     await waitFor(async () => (await owner.readFile('/var/lib/lbd/services.json')).includes(ip), {
@@ -226,7 +226,7 @@ describe('lbd check of [[address]]', { skip: SKIP }, () => {
     return `${stderr}${stdout}`;
   }
 
-  test('names what cannot be right', async () => {
+  test('reports invalid settings', async () => {
     const idle = await checked();
     assert.match(idle, /control-plane: 10\.77\.0\.200 is a layer 2 VIP on eth0/);
     assert.match(

@@ -93,7 +93,7 @@ describe('the API server', { skip: SKIP }, () => {
       await noProblems(lbd);
     });
 
-    test('a host that reboots while the API server is away serves what it served before, and nothing else', async () => {
+    test('a host that reboots while the API server is unreachable serves what it served before, and nothing else', async () => {
       const { api, client, host } = scenario;
       const { lbd: before } = await scenario.startWithService();
       assert.equal(await scenario.serve({ name: 'doomed' }), SECOND);

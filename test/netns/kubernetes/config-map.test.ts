@@ -126,7 +126,7 @@ describe('three hosts with one configuration in a ConfigMap', { skip: SKIP }, ()
     assert.deepEqual((await cluster.lab.api.waitForAddresses('web')).addresses, ['10.77.0.200']);
   });
 
-  test('they take a change of a pool, and "lbctl members" shows it', async () => {
+  test('they apply a change of a pool, and "lbctl members" shows it', async () => {
     const digests = () => Promise.all(daemons().map(async (lbd) => (await lbd.status()).config.digest));
     const before = await digests();
     await cluster.lab.api.expect('PATCH', PATH, { data: { 'lbd.toml': LARGER } }, MERGE);
@@ -158,7 +158,7 @@ describe('three hosts with one configuration in a ConfigMap', { skip: SKIP }, ()
     await taken(text);
   });
 
-  test('what needs a restart is told and waits for one, and the rest applies at once', async () => {
+  test('a setting that needs a restart is reported and waits for one, and the rest applies at once', async () => {
     const text = `${LARGER}[virtual]\ntable = 120\n[local]\nlifetime = "20s"\n[egress]\nenabled = true\n`;
     await apply(text);
     await taken(text);
@@ -178,7 +178,7 @@ describe('three hosts with one configuration in a ConfigMap', { skip: SKIP }, ()
     await taken(LARGER);
   });
 
-  test('none takes a text with a mistake, which status and an Event name with its line', async () => {
+  test('none applies an invalid text, which status and an Event report with its line', async () => {
     const wrong = `${LARGER}[[pool]]\nname = "more"\naddresses = ["10.77.0.300"]\n`;
     await apply(wrong);
     const reason =
@@ -221,7 +221,7 @@ describe('three hosts with one configuration in a ConfigMap', { skip: SKIP }, ()
       .map(({ reason, note }) => `${reason}: ${note}`);
   }
 
-  test('a deleted ConfigMap changes nothing, and is told', async () => {
+  test('a deleted ConfigMap changes nothing, and is reported', async () => {
     await cluster.lab.api.expect('DELETE', PATH);
     for (const lbd of daemons()) {
       const status = await missing(lbd, `revision ${revisionOf(LARGER)}`);
@@ -232,7 +232,7 @@ describe('three hosts with one configuration in a ConfigMap', { skip: SKIP }, ()
     assert.deepEqual(addressesOf(await cluster.lab.api.getService('web')), ['10.77.0.200']);
   });
 
-  test('a host that may not read the ConfigMap prints the command that gives it the right', async () => {
+  test('a host that may not read the ConfigMap prints the command that grants the permission', async () => {
     const [host] = cluster.hosts;
     assert.ok(host !== undefined);
     const { apiServer } = cluster.lab;
@@ -307,7 +307,7 @@ describe('three hosts with one configuration in a ConfigMap', { skip: SKIP }, ()
     await waitFor(async () => (await cluster.holders(vip)).length === 0, { describe: 'the VIP to go' });
   });
 
-  test('a host starts with the last good text while the API server is away', async () => {
+  test('a host starts with the last good text while the API server is unreachable', async () => {
     const [, host] = cluster.hosts;
     assert.ok(host !== undefined);
     await cluster.lbd(host).waitForLog('config-map.taken', { revision: revisionOf(POOL) });

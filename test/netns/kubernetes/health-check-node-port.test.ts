@@ -21,7 +21,7 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
   });
   after(() => cluster?.close());
 
-  test('a host is not eligible when its kube-proxy answers no or not at all, and a restart of lbd moves nothing', async () => {
+  test('a host is not eligible when its kube-proxy fails the check or does not respond, and a restart of lbd moves nothing', async () => {
     const { api } = cluster.lab;
     const [h1, h2] = cluster.hosts as [LabHost, LabHost];
     await api.createService({ name: 'web', spec: LOCAL });

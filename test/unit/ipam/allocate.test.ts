@@ -42,7 +42,7 @@ describe('allocate() on new Services', () => {
     });
   });
 
-  it('allocate() chooses for no more new Services than asked for, and keeps the addresses of all others', () => {
+  it('allocate() chooses VIPs for at most maxChoices new Services, and keeps all existing VIPs', () => {
     const services = [
       ...['a', 'b', 'c'].map((name, index) => service(name, { createdAt: index })),
       service('old', { createdAt: 9, status: ['192.0.2.5', '192.0.2.6'] }),
@@ -264,7 +264,7 @@ describe('allocate() on requests of a Service', () => {
     });
   }
 
-  it('allocate() lets a Service that names an address choose before an older one that does not', () => {
+  it('allocate() serves a Service that requests an address before an older one that does not', () => {
     const services = [
       service('any', { createdAt: 0 }),
       service('exact', { createdAt: 5, loadBalancerIp: '192.0.2.0' }),
@@ -296,7 +296,7 @@ describe('allocate() on requests of a Service', () => {
     }
   });
 
-  it('allocate() keeps a moving Service at its old address until the new one has been probed', () => {
+  it("allocate() keeps a Service's old VIP until its new one has been probed", () => {
     const moving = service('a', { status: ['192.0.2.1'], loadBalancerIp: '192.0.2.4' });
     const allocation = allocationOf(run(POOLS, [moving], { verdict: () => ({ kind: 'unknown' }) }), 'a');
     assert(allocation.kind === 'probing');
@@ -306,7 +306,7 @@ describe('allocate() on requests of a Service', () => {
     );
   });
 
-  it('allocate() gives neither address of a moving Service to others until the status is written', () => {
+  it('allocate() gives neither the old nor the new VIP of a Service to others until its status is written', () => {
     const asked: readonly ServiceChange[] = [
       { loadBalancerIp: '198.51.100.0' },
       { annotations: { 'lbd.io/pool': 'spare' } },
@@ -324,7 +324,7 @@ describe('allocate() on requests of a Service', () => {
 });
 
 describe('allocate() on addresses in status', () => {
-  it('allocate() keeps an address whose pool is gone, named or not', () => {
+  it('allocate() keeps a VIP whose pool was removed, whether or not the Service requests that pool', () => {
     const orphan = service('a', { status: ['10.1.1.1'] });
     const named = service('b', { status: ['10.1.1.2'], annotations: { 'lbd.io/pool': 'web' } });
     const result = run(POOLS, [orphan, named]);
@@ -395,7 +395,7 @@ describe('allocate() on addresses in status', () => {
     assert.deepEqual(summary(run([DUAL], [upper])), { a: 'settled 2001:db8::1' });
   });
 
-  it('allocate() leaves a contested address to the older Service and moves the younger one', () => {
+  it('allocate() leaves a contested VIP to the older Service and moves the newer one', () => {
     const services = [
       service('young', { createdAt: 2, status: ['192.0.2.1'] }),
       service('old', { createdAt: 1, status: ['192.0.2.1'] }),
@@ -431,7 +431,7 @@ describe('allocate() on addresses in status', () => {
     assert.deepEqual(summary(never), { web: 'assign 192.0.2.0' });
   });
 
-  it('allocate() empties the status of the younger Service when no address is left for it', () => {
+  it('allocate() empties the status of the newer Service when no address is left for it', () => {
     const services = [1, 2].map((at) => service(`s${at}`, { createdAt: at, status: ['192.0.2.9'] }));
     const result = run([pool('one', ['192.0.2.9/32'])], services);
     assert.deepEqual(summary(result), { s1: 'settled 192.0.2.9', s2: 'refused pool-exhausted' });
@@ -442,7 +442,7 @@ describe('allocate() on addresses in status', () => {
 });
 
 describe('allocate() on Services that lbd does not serve', () => {
-  it('allocate() releases the addresses of a Service that is no LoadBalancer any more, but none outside its pools', () => {
+  it('allocate() releases the VIPs of a Service that is no longer a LoadBalancer, but no IPs outside its pools', () => {
     const services = [
       service('gone', { type: 'ClusterIP', status: ['10.1.1.1', '192.0.2.0'] }),
       service('elsewhere', { type: 'ClusterIP', status: ['10.1.1.2'] }),
@@ -599,7 +599,7 @@ describe('allocate() and address probes', () => {
   });
 });
 
-describe('allocate() at size', () => {
+describe('allocate() at scale', () => {
   it('allocate() counts a giant v6 pool exactly and never enumerates it', () => {
     const giant = [pool('giant', ['2001:db8::/32', 'fd00::-fd00::ffff:ffff:ffff:ffff'])];
     const top = service('top', { status: ['2001:db8:ffff:ffff:ffff:ffff:ffff:ffff'], ipFamilies: ['IPv6'] });
@@ -627,7 +627,7 @@ describe('allocate() at size', () => {
 });
 
 describe('prepareAllocation()', () => {
-  it('reads Services in slices, and allocate() then decides as it does without it', () => {
+  it('reads Services in time slices, without changing the result of allocate()', () => {
     const services = Array.from({ length: 5 }, (_, index) => service(`s${index}`, { createdAt: index }));
     const pools = [pool('web', ['192.0.2.0/29'])];
     const input = { pools, services, loadBalancerClass: undefined };
@@ -636,7 +636,7 @@ describe('prepareAllocation()', () => {
     assert.deepEqual(summary(run(pools, services)), summary(run([pool('web', ['192.0.2.0/29'])], services)));
   });
 
-  it('reads again what another setting decides', () => {
+  it('reads the Services again when the configuration changes', () => {
     const services = ['a', 'b', 'c'].map((name) => service(name, { loadBalancerClass: 'example.com/lb' }));
     const pools = [WEB];
     assert.equal(
@@ -654,7 +654,7 @@ describe('prepareAllocation()', () => {
   });
 });
 
-it('compares an unknown annotation of 1,000 Services with known ones once, and that of other classes never', (t) => {
+it('checks the spelling of an annotation on 1,000 Services once, and never for other classes', (t) => {
   const [ours, others] = ['colour-of-ours', 'colour-of-others'];
   const services = Array.from({ length: 1_000 }, (_, index) => [
     service(`a${index}`, { annotations: { [`lbd.io/${ours}`]: 'blue' } }),

@@ -49,7 +49,7 @@ const KEYS: readonly Annotation[] = [
 
 describe('allocate() with compat', () => {
   for (const [project, name] of POOL_NAMES)
-    it(`reads the pool in ${name}, and says so when there is no such pool`, () => {
+    it(`reads the pool from ${name}, and reports a pool that does not exist`, () => {
       const one = annotated('a', { [name]: 'public' });
       assert.deepEqual(given([project], one), { a: 'assign 198.51.100.0' });
       assert.deepEqual(given([], one), { a: 'assign 192.0.2.0' });
@@ -59,7 +59,7 @@ describe('allocate() with compat', () => {
     });
 
   for (const [project, name] of ADDRESSES)
-    it(`reads the address in ${name}, and says so when it cannot be had`, () => {
+    it(`reads the address from ${name}, and reports one that is unavailable`, () => {
       const one = annotated('a', { [name]: '192.0.2.7' });
       assert.deepEqual(given([project], one), { a: 'assign 192.0.2.7' });
       assert.deepEqual(given([], one), { a: 'assign 192.0.2.0 !annotation-ignored' });
@@ -70,7 +70,7 @@ describe('allocate() with compat', () => {
     });
 
   for (const [project, name] of KEYS)
-    it(`reads the sharing key in ${name}, which means the same as that of lbd`, () => {
+    it(`reads the sharing key from ${name} as lbd.io/sharing-key`, () => {
       const services = [annotated('a', { [name]: 'k' }), annotated('b', { 'lbd.io/sharing-key': 'k' }, TLS)];
       assert.deepEqual(given([project], ...services), { a: 'assign 192.0.2.0', b: 'assign 192.0.2.0' });
       assert.deepEqual(given([], ...services), { a: 'assign 192.0.2.0', b: 'assign 192.0.2.1' });
@@ -95,7 +95,7 @@ describe('allocate() with compat', () => {
     }
   });
 
-  it('uses the first that is set: lbd, the projects in their order, the newer name, the field', () => {
+  it("prefers lbd's annotation, then the projects in order with their newest name first, then the spec field", () => {
     const annotations = {
       'lbd.io/addresses': '192.0.2.1',
       'kube-vip.io/loadbalancerIPs': '192.0.2.2',
@@ -113,7 +113,7 @@ describe('allocate() with compat', () => {
     assert.deepEqual(given(['metallb', 'kube-vip'], both), { a: 'assign 192.0.2.3' });
   });
 
-  it('moves no address because of an annotation of another project', () => {
+  it("never replaces a VIP because of another project's annotation", () => {
     const annotations = { 'metallb.io/address-pool': 'public', 'metallb.io/loadBalancerIPs': '198.51.100.1' };
     const has = { status: ['192.0.2.9'] };
     const compat = ['metallb'] as const;
@@ -130,7 +130,7 @@ describe('allocate() with compat', () => {
     assert.deepEqual(summary(restored), { a: 'assign 192.0.2.9' });
   });
 
-  it('lets Services of kube-vip and OpenELB share an address that both name, if their ports differ', () => {
+  it('lets kube-vip and OpenELB Services share a VIP that both request, if their ports differ', () => {
     for (const [project, name] of ADDRESSES) {
       const asks = { [name]: '192.0.2.7' };
       const isShared = project === 'kube-vip' || project === 'openelb';
@@ -220,7 +220,7 @@ describe('allocate() with compat', () => {
     assert.equal(warningOf(harmless, ['kube-vip']), undefined);
   });
 
-  it('keeps a Service off a shared address unless it may share with each that has it', () => {
+  it('lets a Service join a shared VIP only if it may share with every holder', () => {
     const named = { 'kube-vip.io/loadbalancerIPs': '192.0.2.7' };
     const keyed = { 'lbd.io/sharing-key': 'k' };
     const port = (number: number) => ({
@@ -238,7 +238,7 @@ describe('allocate() with compat', () => {
     assert.equal(given(['kube-vip'], both, byKey, byName)['c'], 'refused address-taken');
   });
 
-  it('refuses a Service that asks for DHCP, as kube-vip has it, while no pool has that', () => {
+  it("refuses kube-vip's DHCP request while no pool uses DHCP", () => {
     const dhcp = { 'kube-vip.io/loadbalancerIPs': '0.0.0.0' };
     const refused = allocationOf(run(POOLS, [annotated('a', dhcp)], { compat: ['kube-vip'] }), 'a');
     assert.ok(refused.kind === 'refused');
@@ -250,7 +250,7 @@ describe('allocate() with compat', () => {
     assert.deepEqual(given(['kube-vip'], has), { a: 'settled 192.0.2.9' });
   });
 
-  it('gives new Services the same as with the annotations of lbd', () => {
+  it("gives new Services the same VIPs as with lbd's annotations", () => {
     const names = {
       metallb: ['metallb.io/address-pool', 'metallb.io/loadBalancerIPs', 'metallb.io/allow-shared-ip'],
       purelb: ['purelb.io/service-group', 'purelb.io/addresses', 'purelb.io/allow-shared-ip'],
@@ -284,7 +284,7 @@ describe('allocate() with compat', () => {
   });
 });
 
-it('kube-vip.io/ignore leaves a Service to another load balancer, and nobody else gets its address', () => {
+it('kube-vip.io/ignore leaves a Service to another load balancer, and no other Service gets its IP', () => {
   const ignored = annotated('web', { 'kube-vip.io/ignore': 'true' }, { status: ['192.0.2.0'] });
   const others = [
     annotated('new', { 'kube-vip.io/ignore': 'true' }),

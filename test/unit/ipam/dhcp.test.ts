@@ -35,7 +35,7 @@ test('a Service waits for its lease, and gets the address that the server gave i
   assert.deepEqual(summary(run([HOME], applied([web], given))), { web: 'settled 192.0.2.57' });
 });
 
-test('lbd probes no free address of such a pool, except the one that the server gave', () => {
+test('lbd probes only the leased address of a DHCP pool', () => {
   const probe = (given: Readonly<Record<string, string>>) => {
     const verdict = () => ({ kind: 'unknown' }) as const;
     const options = { ...leases(given), verdict, probeAheadCount: 16 };
@@ -45,7 +45,7 @@ test('lbd probes no free address of such a pool, except the one that the server 
   assert.deepEqual(probe({ web: '192.0.2.57' }), ['192.0.2.57']);
 });
 
-test('a Service wishes for the address that it names or had', () => {
+test('a Service asks the DHCP server for its requested or former address', () => {
   assert.deepEqual(leaseOf([asking('192.0.2.7')], 'web'), { ip: '192.0.2.7', isExact: true });
   const former = {
     of: (key: ServiceKey) => ({ service: key, uid: undefined, addresses: [ip('192.0.2.8')] }),
@@ -54,7 +54,7 @@ test('a Service wishes for the address that it names or had', () => {
   assert.deepEqual(again.kind === 'probing' && again.lease, { ip: '192.0.2.8', isExact: false });
 });
 
-test('a Service that has a lease cannot name another address', () => {
+test('a Service with a lease cannot request another address', () => {
   const result = run([HOME], [asking('192.0.2.7')], leases({ web: '192.0.2.57' }));
   const allocation = allocationOf(result, 'web');
   assert.equal(
@@ -65,7 +65,7 @@ test('a Service that has a lease cannot name another address', () => {
   assert.deepEqual(summary(kept), { web: 'settled 192.0.2.57 !address-taken' });
 });
 
-test('a pool gives no more than max_leases addresses, then the next pool gives some', () => {
+test('a pool assigns at most max_leases VIPs, then the next pool is used', () => {
   const had = service('had', { status: ['192.0.2.5'] });
   const names = ['a', 'b', 'c'];
   const services = [had, ...names.map((name, index) => service(name, { createdAt: 1 + index }))];
@@ -82,14 +82,14 @@ test('a pool gives no more than max_leases addresses, then the next pool gives s
   );
 });
 
-test('the rules of the pool count before lbd asks for a lease', () => {
+test('pool rules apply before lbd requests a lease', () => {
   const rules = { maxLeases: 3, maxPerNamespace: 1 };
   const services = [service('had', { status: ['192.0.2.5'] }), service('web', { createdAt: 1 })];
   const result = run([pool('home', ['192.0.2.0/24'], true, rules)], services, leases({}));
   assert.equal(summary(result)['web'], 'refused quota-reached');
 });
 
-test('a Service to which the server gives another address has both, the new one first', () => {
+test('a Service whose lease changes has both addresses, the new one first', () => {
   const web = service('web', { status: ['192.0.2.57'] });
   const key = 'default/web' as ServiceKey;
   const renumberings: Renumberings = new Map([[key, { old: new Set([ip('192.0.2.57')]), keepsOld: true }]]);
@@ -101,7 +101,7 @@ test('a Service to which the server gives another address has both, the new one 
   assert.deepEqual(summary(run([HOME], applied([web], result), leases({ web: '192.0.2.80' }))), both);
 });
 
-test('Services share an address from DHCP as any other', () => {
+test('Services share a DHCP address like any other VIP', () => {
   const shared = { annotations: { 'lbd.io/sharing-key': 'dns' } };
   const tcp = service('tcp', { ...shared, status: ['192.0.2.57'] });
   const udp = service('udp', { ...shared, createdAt: 1, ports: [{ protocol: 'UDP', port: 80 }] });
@@ -111,7 +111,7 @@ test('Services share an address from DHCP as any other', () => {
   });
 });
 
-test('kube-vip.io/loadbalancerIPs: 0.0.0.0 asks for an address of a pool with DHCP', () => {
+test('kube-vip.io/loadbalancerIPs: 0.0.0.0 requests a VIP from a DHCP pool', () => {
   const annotations = { 'kube-vip.io/loadbalancerIPs': '0.0.0.0' };
   const web = service('web', { annotations });
   const options = { ...leases({ web: '192.0.2.57' }), compat: ['kube-vip'] as const };
@@ -137,7 +137,7 @@ test('Services that wait for a lease count for the quota, and leave the other le
   });
 });
 
-test('a lease that was granted does not get past max_leases or the quota', () => {
+test('a granted lease cannot exceed max_leases or the quota', () => {
   const had = ['a', 'b', 'c'].map((name, index) => service(name, { status: [`192.0.2.${5 + index}`] }));
   const [services, given] = [[...had, service('web')], leases({ web: '192.0.2.57' })];
   assert.equal(summary(run([HOME], services, given))['web'], 'refused pool-exhausted');

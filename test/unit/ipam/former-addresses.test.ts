@@ -301,7 +301,7 @@ describe('FormerAddresses', () => {
     });
   });
 
-  it('gives no address back that lbd itself took from the Service', () => {
+  it('does not restore a VIP that lbd itself removed from the Service', () => {
     const held = service('web', { status: [X], createdAt: 1 });
     const former = seen([held]);
     const refusal = { status: 'False', reason: 'PoolExhausted', message: '' } as const;
@@ -314,7 +314,7 @@ describe('FormerAddresses', () => {
     assert.deepEqual(current, [[X], []]);
   });
 
-  it('knows who released an address and when, however the Service went', () => {
+  it('records which Service released a VIP and when, however the Service disappeared', () => {
     const [held, others] = [service('web', { status: [X] }), service('other', { status: ['192.0.2.1'] })];
     const ends: readonly (readonly [string, readonly Service[]])[] = [
       ['deleted', []],
@@ -349,7 +349,7 @@ describe('FormerAddresses', () => {
     }
   });
 
-  it('knows an address as released until a new Service of the same name has another one', () => {
+  it('treats a VIP as released until a new Service of the same name gets another one', () => {
     const former = new FormerAddresses();
     const agoMs = (ms: number, services: readonly Service[]) => {
       see(former, services, POOLS, instant(ms));
@@ -362,7 +362,7 @@ describe('FormerAddresses', () => {
     assert.equal(agoMs(4_000, [service('web', { ...back, status: ['192.0.2.3'] })]), undefined);
   });
 
-  it('counts a Service that went while lbd was stopped as released at the start', () => {
+  it('treats a Service that was deleted while lbd was stopped as released at startup', () => {
     const before = seen([service('web', { status: [X] }), service('dns', { status: ['192.0.2.1'] })]);
     const former = new FormerAddresses([...before.all()]);
     see(former, [service('dns', { status: ['192.0.2.1'] })], POOLS, instant(500));
@@ -377,7 +377,7 @@ describe('FormerAddresses', () => {
   });
 });
 
-describe('a Service that names a pool', () => {
+describe('a Service that requests a pool', () => {
   const whole = [pool('web', ['192.0.2.0/29']), pool('spare', ['198.51.100.0/30'])];
   /** The upper half of `web` is in another pool now. */
   const split = [pool('web', ['192.0.2.0/30']), pool('new', ['192.0.2.4/30']), ...whole.slice(1)];
@@ -394,7 +394,7 @@ describe('a Service that names a pool', () => {
     return allocations.map(brief)[0];
   }
 
-  it('keeps its address when this moves to another pool, and moves when it names other pools', () => {
+  it('keeps a VIP that is moved to another pool, and gets a new one when it requests other pools', () => {
     const former = new FormerAddresses();
     for (const pools of [whole, split, whole, split]) assert.equal(next(former, web, pools), `settled ${X}`);
     const again = new FormerAddresses([...former.all()]);
@@ -405,13 +405,13 @@ describe('a Service that names a pool', () => {
     assert.equal(next(again, asks('spare'), split), 'assign 198.51.100.0', 'until the status is written');
   });
 
-  it('moves when it named no pool before, also after lbd was stopped meanwhile', () => {
+  it('gets a new VIP if it requested no pool before, even if lbd was stopped meanwhile', () => {
     const former = new FormerAddresses();
     assert.equal(next(former, plain, split), `settled ${X}`);
     assert.equal(next(new FormerAddresses([...former.all()]), web, split), 'assign 192.0.2.0');
   });
 
-  it('keeps waiting for the pool that it names while this is full', () => {
+  it('keeps waiting while the requested pool is full', () => {
     const former = new FormerAddresses();
     next(former, plain, split);
     const full = [pool('web', ['192.0.2.0'], true, { avoidBuggyIps: true }), ...split.slice(1)];
@@ -419,7 +419,7 @@ describe('a Service that names a pool', () => {
     assert.equal(next(former, web, split), 'assign 192.0.2.0');
   });
 
-  it('keeps its address when lbd does not know what it named before, until it names another pool', () => {
+  it('keeps its VIP if its former request is unknown, until it requests another pool', () => {
     const former = new FormerAddresses();
     assert.equal(next(former, web, split), `settled ${X}`);
     const asks = { ...web, annotations: { 'lbd.io/pool': 'spare' } };

@@ -82,7 +82,7 @@ test('a VIP follows a renamed pool and one that covers it, but not a pool that r
   assert.equal(poolOf(others, MOVED), 'dmz');
 });
 
-test('a host that joins, or that missed configurations, takes the range from the status', () => {
+test('a host that joins, or that missed configurations, learns the range from the status', () => {
   const recorded = web(`pool dmz ${OLD}`);
   for (const isListed of [true, false])
     assert.deepEqual(observe(new FormerRanges(MOVED, undefined), recorded, { isListed }), [`dmz ${OLD}`]);
@@ -91,7 +91,7 @@ test('a host that joins, or that missed configurations, takes the range from the
   assert.deepEqual(observe(new FormerRanges(pools, outdated), recorded), [`dmz ${OLD}`]);
 });
 
-test('a running host believes a new record only after the allocator has left it alone', () => {
+test('a running host trusts a new range record only after the allocator has left it in place', () => {
   const later = { now: instant(TRUST_AFTER_MS) };
   const record = () => web(`pool dmz ${OLD}`);
   const [ranges, unchanged] = [after(MOVED), record()];
@@ -108,7 +108,7 @@ test('a running host believes a new record only after the allocator has left it 
   assert.deepEqual(observe(allocator, unchanged, { ...later, seesAllocator: false }), []);
 });
 
-test('no annotation, and no text of a tenant in the condition, chooses the pool of a VIP', () => {
+test("neither an annotation nor a tenant's text in the condition can choose a VIP's pool", () => {
   const forged = `; source: pool secret ${OLD}.`;
   const tenant = {
     ...web(),
@@ -125,7 +125,7 @@ test('former ranges have a limit', () => {
   assert.equal(after([pool('dmz', many)], MOVED).list.length, MAX_FORMER_RANGES);
 });
 
-test('the record leaves the grant and the warning in the message, and can be read back', () => {
+test('the source record preserves the grant and the warning in the message, and can be parsed back', () => {
   const spans = [
     { pool: 'a.b-c', ...range(OLD) },
     { pool: 'v6', ...range('2001:db8::1') },
@@ -141,7 +141,7 @@ test('the record leaves the grant and the warning in the message, and can be rea
   }
 });
 
-test('a new allocator keeps the record of a lease until a server answers it, and drops that of an unknown range', () => {
+test('a new allocator keeps a lease record until a DHCP server responds, and drops the record of an unknown range', () => {
   const lease = `lease of ${VIP} by 192.0.2.254 for 60 s`;
   const records = new SourceRecords({ spanOf: () => undefined, leaseOf: () => undefined, version: () => 1 });
   const plain = { [ALLOCATED]: allocated(`The Service has ${VIP}`) };
@@ -149,7 +149,7 @@ test('a new allocator keeps the record of a lease until a server answers it, and
   assert.equal(added[ALLOCATED]?.message, `The Service has ${VIP}; source: ${lease}.`);
 });
 
-test('a VIP that outlives its range counts for the quota, and nobody else gets an address of the range', () => {
+test('a VIP in a removed range counts for the quota, and no Service gets a free address there', () => {
   const pools = [pool('dmz', ['192.0.2.20-192.0.2.29'], true, { maxPerNamespace: 1 })];
   const services = [web(), service('api'), service('named', { loadBalancerIp: '192.0.2.6' })];
   assert.deepEqual(summary(run(pools, services, { formerPoolOf: () => 'dmz' })), {
@@ -159,7 +159,7 @@ test('a VIP that outlives its range counts for the quota, and nobody else gets a
   });
 });
 
-test('a new Service shares a VIP that has outlived its range, as far as its pool allows', () => {
+test('a new Service shares a VIP in a removed range, if its pool allows that', () => {
   const keyed = { annotations: { 'lbd.io/sharing-key': 'dns' } };
   const udp = { createdAt: 1, ports: [{ protocol: 'UDP', port: 53 }] };
   const gets = (rules: PoolRules, first: ServiceChange, second: ServiceChange, poolName = 'dmz') => {
@@ -200,7 +200,7 @@ function configOf(pools: string) {
 const table = (name: string, addresses: string) =>
   `[[pool]]\nname = "${name}"\naddresses = ["${addresses}"]\n`;
 
-test('a VIP that outlives its range stays active-active', () => {
+test('a VIP in a removed range stays active-active', () => {
   const config = configOf(`${table('dmz', '192.0.2.20')}spread = true\n`);
   const edited = { ...config, formerRanges: after(BEFORE, config.pools).list };
   assert.deepEqual(

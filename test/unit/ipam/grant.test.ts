@@ -24,7 +24,7 @@ test('grantOf() lists ports in ranges and the sharing key, and nothing for a VIP
   assert.equal(grant(ports, undefined, false), undefined);
 });
 
-test('a grant survives its message, and has exactly the ports of the Service', () => {
+test("a grant can be parsed back from its message, with exactly the Service's ports", () => {
   const port = fc.record({
     protocol: fc.constantFrom('TCP', 'UDP', 'SCTP'),
     port: fc.integer({ min: 1, max: 12 }),
@@ -40,7 +40,7 @@ test('a grant survives its message, and has exactly the ports of the Service', (
   );
 });
 
-test('text that a Service brings into the reason is no grant', () => {
+test('text that a Service injects into the reason is not parsed as a grant', () => {
   const message = `${allocatedMessage([VIP], undefined)}; lbd.io/pool names "x [ports TCP/443]"`;
   assert.equal(grantIn({ status: 'True', reason: 'UnknownPool', message }), undefined);
 });

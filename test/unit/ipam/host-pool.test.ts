@@ -36,7 +36,7 @@ test('Services share the address of the host, unless their ports clash, and keep
   assert.deepEqual(summary(run([HOST], written, ofHost())), { web: `settled ${OWN}`, api: `settled ${OWN}` });
 });
 
-test('a Service that names the address gets it, too', () => {
+test("a Service that requests the host's IP gets it too", () => {
   const named = service('web', { annotations: { 'lbd.io/addresses': OWN } });
   assert.deepEqual(summary(run([HOST], [named], ofHost())), { web: `assign ${OWN}` });
 });
@@ -52,7 +52,7 @@ test('a Service waits while lbd finds out whether the host needs its port, and i
   }
 });
 
-test('no other pool gives the address of the host', () => {
+test("no other pool assigns the host's IP", () => {
   const whole = pool('lan', ['192.0.2.6-192.0.2.8']);
   const services = ['a', 'b', 'c'].map((name, createdAt) => service(name, { createdAt }));
   const free = { ...ofHost(), verdict: usable, needOf: () => undefined };

@@ -57,7 +57,7 @@ describe('allocate() in a pool with multi', () => {
     });
   }
 
-  it('allocate() gives one of each entry of any pool to a Service that asks for it, at most 16', () => {
+  it('allocate() assigns one VIP per entry of any pool to a Service that requests multi, at most 16', () => {
     const asks = service('a', annotated('true'));
     assert.deepEqual(summary(run([racks({})], [asks])), { a: 'assign 198.51.100.0 192.0.2.0' });
     const many = Array.from({ length: 20 }, (_, third) => `10.0.${third}.0/24`);
@@ -69,7 +69,7 @@ describe('allocate() in a pool with multi', () => {
     });
   });
 
-  it('allocate() gives what there is when an entry is full, says so, and adds the missing one later', () => {
+  it('allocate() warns when an entry is full, assigns the other VIPs, and adds the missing one later', () => {
     const services = [service('busy', annotated('false', busy)), service('a')];
     const result = run([racks()], services);
     assert.deepEqual(summary(result), {
@@ -94,7 +94,7 @@ describe('allocate() in a pool with multi', () => {
     assert.deepEqual(summary(refused)['b'], 'refused pool-exhausted');
   });
 
-  it('allocate() changes no address when entries come, go or are excluded, or multi ends', () => {
+  it('allocate() changes no VIP when entries are added, removed or excluded, or multi is turned off', () => {
     const has = service('a', { status: ['192.0.2.2', '198.51.100.2'] });
     const settled = { a: 'settled 192.0.2.2 198.51.100.2' };
     assert.deepEqual(summary(run([racks({})], [has])), settled);
@@ -159,7 +159,7 @@ describe('allocate() in a pool with order = "balanced"', () => {
   const services = (count: number) =>
     Array.from({ length: count }, (_, index) => service(`s${index}`, { createdAt: index }));
 
-  it('allocate() takes the entry of which the smallest part is used, the first of equals', () => {
+  it('allocate() uses the entry with the lowest utilisation, and the first in a tie', () => {
     const uneven = racks({ order: 'balanced' }, ['198.51.100.0/30', '192.0.2.0/31', '203.0.113.0']);
     assert.deepEqual(Object.values(summary(run([uneven], services(8)))), [
       'assign 198.51.100.0',
@@ -173,7 +173,7 @@ describe('allocate() in a pool with order = "balanced"', () => {
     ]);
   });
 
-  it('allocate() counts what Services have, and passes over an entry without a usable address', () => {
+  it('allocate() counts existing VIPs, and skips an entry without a usable address', () => {
     const even = racks({ order: 'balanced' }, ['198.51.100.0/30', '192.0.2.0/30']);
     const has = service('has', { status: ['198.51.100.3'] });
     assert.equal(summary(run([even], [has, service('a')]))['a'], 'assign 192.0.2.0');
@@ -184,7 +184,7 @@ describe('allocate() in a pool with order = "balanced"', () => {
     assert.equal(summary(run([even], [has, service('a')], { verdict }))['a'], 'assign 198.51.100.0');
   });
 
-  it('allocate() probes ahead what the next Services get', () => {
+  it('allocate() probes in advance the addresses that the next Services will get', () => {
     const even = racks({ order: 'balanced' }, ['198.51.100.0/30', '192.0.2.0/30', '203.0.113.0/30']);
     const { probeAhead } = run([even], services(1), { probeAheadCount: 3 });
     const next = services(4)

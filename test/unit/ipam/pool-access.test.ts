@@ -36,7 +36,7 @@ function given(
     : brief(allocation);
 }
 
-describe('allocate() in pools for certain Services', () => {
+describe('allocate() in restricted pools', () => {
   type Case = readonly [
     rules: PoolRules,
     fitting: readonly ServiceChange[],
@@ -70,7 +70,7 @@ describe('allocate() in pools for certain Services', () => {
   const ONLY =
     'pool "shop" is only for namespaces shop, shop-* and those with the labels "tenant=shop" or "guest"';
 
-  it('allocate() names the rule, however the Service asks for the pool', () => {
+  it('allocate() reports the restriction, however the Service requests the pool', () => {
     const pools = [forShop, poolFor('all')];
     const crm = { namespace: 'crm' };
     const asks = (annotations: Readonly<Record<string, string>>) => given(pools, { ...crm, annotations });
@@ -87,7 +87,7 @@ describe('allocate() in pools for certain Services', () => {
     );
   });
 
-  it('allocate() lets a Service join no address of a pool that is not for it', () => {
+  it('allocate() does not let a Service share a VIP of a pool that excludes it', () => {
     const shares = (namespace: string, port: number, status: readonly string[] = []) =>
       service(namespace, {
         namespace,
@@ -104,7 +104,7 @@ describe('allocate() in pools for certain Services', () => {
     ]);
   });
 
-  it('allocate() tries first the pools for certain Services, then those for all, each in configuration order', () => {
+  it('allocate() tries restricted pools before unrestricted ones, each in configuration order', () => {
     const crm = poolFor('crm', { serviceSelector: ['app=web'] });
     const pools = [poolFor('all'), forShop, crm];
     assert.equal(given(pools, { namespace: 'shop', labels: { app: 'web' } }), 'assign 198.51.100.0');
@@ -126,7 +126,7 @@ describe('allocate() in a pool with confine', () => {
   const CONFINED =
     'pool "all" is for all namespaces, but "shop" can use only its own pools, because pool "shop" has confine = true';
 
-  it('allocate() gives its namespaces addresses only from pools that are for them', () => {
+  it("allocate() limits the pool's namespaces to their own pools", () => {
     const pools = [poolFor('all'), shop];
     assert.equal(given(pools, { namespace: 'shop' }), CONFINED);
     assert.equal(
@@ -155,7 +155,7 @@ describe('allocate() before the labels of namespaces are known', () => {
   const pools = [shop, poolFor('all')];
   const WAITS = 'pool "shop" may be for namespace "crm", but the labels of that namespace are not known yet';
 
-  it('allocate() lets a Service wait while it is unknown whether such a pool is for it', () => {
+  it('allocate() makes a Service wait while it is unknown whether a namespace_selector matches', () => {
     const unknown = new Map([['shop', {}]]);
     for (const namespaces of [undefined, unknown]) {
       const get = (change: ServiceChange, from = pools) =>
@@ -186,7 +186,7 @@ describe('allocate() before the labels of namespaces are known', () => {
   });
 });
 
-it('describeAudience() names one namespace as one', () => {
+it('describeAudience() uses the singular for one namespace', () => {
   const told = [['shop'], ['shop-*'], ['shop', 'crm']].map((namespaces) => describeAudience({ namespaces }));
   assert.deepEqual(told, ['namespace shop', 'namespaces shop-*', 'namespaces shop, crm']);
 });

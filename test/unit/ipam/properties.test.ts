@@ -204,7 +204,7 @@ describe('allocate(), for any snapshot', () => {
     );
   });
 
-  it('allocate() changes no address of a settled Service when another Service comes', () => {
+  it('allocate() changes no VIP of a settled Service when another Service is created', () => {
     fc.assert(
       fc.property(snapshot, wishes, (services, newcomer) => {
         const before = byService(run(POOLS, services));

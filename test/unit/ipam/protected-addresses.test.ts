@@ -28,13 +28,13 @@ function had(name: string, address: string): { readonly former: FormerLookup } {
   return { former: { of: (key) => (key === former.service ? former : undefined) } };
 }
 
-test('no Service gets a free address that somebody needs', () => {
+test('no Service gets a protected address', () => {
   const result = run([POOL], [service('web')], SERVER);
   assert.deepEqual(summary(result), { web: 'assign 192.0.2.1' });
   assert.deepEqual(result.usage[0]?.blocked, [{ ip: '192.0.2.0', reason: '192.0.2.0 is the API server' }]);
 });
 
-test('a Service that has a needed address keeps it, and may share it', () => {
+test('a Service that already has a protected address keeps it, and may share it', () => {
   const annotations = { [ANNOTATIONS.sharingKey.name]: 'k' };
   const holder = service('api', { status: ['192.0.2.0'], annotations });
   const joiner = service('web', { annotations, ports: [{ protocol: 'TCP', port: 81 }], createdAt: 1 });
@@ -42,7 +42,7 @@ test('a Service that has a needed address keeps it, and may share it', () => {
   assert.deepEqual(summary(result), { api: 'settled 192.0.2.0', web: 'assign 192.0.2.0' });
 });
 
-test('a Service whose status was emptied keeps a needed address', () => {
+test('a Service whose status was emptied keeps a protected address', () => {
   const { former } = had('api', '192.0.2.0');
   const owned: FormerLookup = {
     of: (key) => {
@@ -54,7 +54,7 @@ test('a Service whose status was emptied keeps a needed address', () => {
   assert.deepEqual(summary(result), { api: 'assign 192.0.2.0' });
 });
 
-test('a Service that asks for a needed address is refused with the reason', () => {
+test('a Service that requests a protected address is refused with the reason', () => {
   const asking = [
     service('a', { annotations: { [ANNOTATIONS.addresses.name]: '192.0.2.0' } }),
     service('b', { loadBalancerIp: '192.0.2.0' }),
@@ -70,7 +70,7 @@ test('a Service that asks for a needed address is refused with the reason', () =
   ]);
 });
 
-test('a Service in front of the API server gets its address again after it was created anew', () => {
+test('a Service in front of the API server gets its VIP back after it is recreated', () => {
   const again = run([POOL], [service('api')], { ...SERVER, ...had('api', '192.0.2.0') });
   assert.deepEqual(summary(again), { api: 'assign 192.0.2.0' });
   const other = run([POOL], [service('web')], { ...SERVER, ...had('api', '192.0.2.0') });
@@ -87,7 +87,7 @@ test('an operator can reserve the address of the API server for the Service in f
   assert.deepEqual(summary(run([reserving], [service('api')], ROUTER)), { api: 'refused address-taken' });
 });
 
-test('a needed range of a million addresses is skipped in one step', () => {
+test('a protected range of a million addresses is skipped in one step', () => {
   const ranges = needs({ '10.96.0.0/12': { why: 'the clusterIP range' } });
   let calls = 0;
   const needOf: NeedLookup = (...asked) => {
@@ -110,7 +110,7 @@ describe('spec.externalIPs of a Service', () => {
   const askedBy = [gateway.key];
   const own = needs({ '192.0.2.3/32': { why: 'one of the externalIPs of default/gateway', askedBy } });
 
-  test('it gets the address of a pool that is there, and no other Service does', () => {
+  test('the Service gets a pool address that is listed there, and no other Service does', () => {
     const asking = service('web', { annotations: { [ANNOTATIONS.addresses.name]: '192.0.2.3' } });
     assert.deepEqual(summary(run([POOL], [asking, gateway], own)), {
       web: 'refused address-taken',
@@ -127,17 +127,17 @@ describe('spec.externalIPs of a Service', () => {
     );
   });
 
-  test('an address that no pool gives is no wish: it may be that of a node', () => {
+  test('an IP outside the pools is not a request, because it may be a node IP', () => {
     const excluding = pool('default', ['192.0.2.0/29'], true, { exclude: [range('192.0.2.3')] });
     assert.deepEqual(summary(run([excluding], [gateway], own)), { gateway: 'assign 192.0.2.0' });
   });
 
-  test('a Service that has an address keeps it, whatever is there', () => {
+  test('a Service that has a VIP keeps it, whatever is listed there', () => {
     const settled = { ...gateway, ingress: service('x', { status: ['192.0.2.5'] }).ingress };
     assert.deepEqual(summary(run([POOL], [settled], own)), { gateway: 'settled 192.0.2.5' });
   });
 
-  test('lbd.io/addresses and spec.loadBalancerIP come first', () => {
+  test('lbd.io/addresses and spec.loadBalancerIP take precedence', () => {
     const both = { ...gateway, loadBalancerIp: '192.0.2.4' };
     assert.deepEqual(summary(run([POOL], [both], own)), { gateway: 'assign 192.0.2.4' });
   });

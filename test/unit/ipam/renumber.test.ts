@@ -46,7 +46,7 @@ function statusesOf(services: readonly Service[]): Readonly<Record<string, strin
 const HAS = (...status: readonly string[]): ServiceChange => ({ status });
 
 describe('lbctl reassign', () => {
-  it('gives a Service another address, and nobody else', () => {
+  it('replaces the VIP of one Service and no other', () => {
     const services = [service('a', HAS('198.51.100.0')), service('b', HAS('198.51.100.1'))];
     const { planned, statuses } = reassign(services, { names: ['a'] });
     assert.deepEqual(statuses, { a: '198.51.100.2', b: '198.51.100.1' });
@@ -74,7 +74,7 @@ describe('lbctl reassign', () => {
     assert.deepEqual(statuses, { a: '198.51.100.0 2001:db8::7' });
   });
 
-  it('leaves an address that the Service names or that is reserved for it, and says where', () => {
+  it('keeps a VIP that the Service requests or that is reserved for it, and says why', () => {
     const reserve = { 'default/c': NEW.ranges.slice(0, 1).map(({ first }) => first) };
     const pools = [OLD, pool('new', NEW.addresses, true, { reserve })];
     const services = [
@@ -132,7 +132,7 @@ describe('lbctl reassign', () => {
     assert.deepEqual(statuses, { a: '198.51.100.1', b: '198.51.100.1', c: '198.51.100.0' });
   });
 
-  it('goes by the rules of the pools, and keeps the address when there is no other', () => {
+  it('follows the pool rules, and keeps the VIP if there is no other', () => {
     const pools = [
       pool('one', ['192.0.2.0/32']),
       pool('shop', ['198.51.100.0/29'], true, { namespaces: ['shop'] }),
@@ -162,7 +162,7 @@ describe('lbctl reassign', () => {
     );
   });
 
-  it('does not concern Services of others, and says so of one that is named', () => {
+  it('skips unmanaged Services, and reports one that is named explicitly', () => {
     const services = [
       service('a', { status: ['192.0.2.3'], loadBalancerClass: 'example.com/other' }),
       service('b'),

@@ -79,7 +79,7 @@ describe('allocate() in a pool with exclude and avoid_buggy_ips', () => {
     assert.equal(result.usage[0]?.withheld, '2');
   });
 
-  it('allocate() lets a Service keep such an address, also while another controller empties its status', () => {
+  it('allocate() lets a Service keep an excluded VIP, even while another controller empties its status', () => {
     const has = service('has', { status: ['192.0.2.5'] });
     const result = run([web], [has]);
     assert.deepEqual(summary(result), { has: 'settled 192.0.2.5' });
@@ -93,7 +93,7 @@ describe('allocate() in a pool with exclude and avoid_buggy_ips', () => {
     assert.deepEqual(summary(run([web], [another], { former })), { has: 'assign 192.0.2.2' });
   });
 
-  it('allocate() gives such an address by no other way either, and names the rule', () => {
+  it('allocate() refuses an excluded address however it is requested, and names the rule', () => {
     const key = { annotations: { 'lbd.io/sharing-key': 'k' } };
     const has = service('has', { status: ['192.0.2.5'], ...key });
     const buggy = ruled(['198.51.100.0/24'], { avoidBuggyIps: true }, 'buggy');
@@ -200,7 +200,7 @@ describe('allocate() in a pool that reserves addresses', () => {
     assert.deepEqual(summary(run(pools, [named])), { a: 'assign 198.51.100.3' });
   });
 
-  it('obstacleInPool() and the refusal of a full pool say what the pool keeps back', () => {
+  it('poolRefusalReason() and the refusal of a full pool say what the pool withholds', () => {
     assert.equal(
       obstacleInPool([web], ip('192.0.2.0'), () => undefined),
       'pool "web" reserves it for default/promised',
@@ -259,7 +259,7 @@ describe('allocate() in a pool with share', () => {
     }
   });
 
-  it('allocate() names the rule to a Service that asks for the address of another one', () => {
+  it("allocate() reports the rule to a Service that requests another Service's VIP", () => {
     const holder = service('a', shares(1, { status: ['192.0.2.3'] }));
     const asks = service('b', shares(2, { namespace: 'crm', loadBalancerIp: '192.0.2.3' }));
     const reason = (rules: PoolRules) => {
@@ -300,7 +300,7 @@ describe('allocate() in a pool with max_per_namespace', () => {
   const shop = ruled(['192.0.2.0/29', '2001:db8::/64'], { maxPerNamespace: 2 }, 'shop');
   const more = pool('more', ['198.51.100.0/30'], false);
 
-  it('allocate() gives the Services of one namespace so many addresses of each family, then goes to the next pool', () => {
+  it('allocate() assigns a namespace at most that many VIPs per family, then uses the next pool', () => {
     const names = ['a', 'b', 'c'];
     const services = [
       ...names.map((name, createdAt) => service(name, { createdAt })),
@@ -346,7 +346,7 @@ describe('allocate() in a pool with max_per_namespace', () => {
     });
   });
 
-  it('allocate() counts an address that a Service gives up as a new one for a Service that would join it', () => {
+  it('allocate() counts a VIP that one Service releases as new for a Service that would join it', () => {
     const one = ruled(['192.0.2.0/29'], { maxPerNamespace: 1 }, 'shop');
     const key = { 'lbd.io/sharing-key': 'k' };
     const moves = service('moves', {
@@ -361,7 +361,7 @@ describe('allocate() in a pool with max_per_namespace', () => {
     });
   });
 
-  it('allocate() lets Services keep more than that, and replace an address by another one', () => {
+  it('allocate() lets Services keep VIPs beyond the quota, and replace one with another', () => {
     const status = (last: number) => ({ status: [`192.0.2.${last}`], createdAt: last });
     const three = [1, 2, 3].map((last) => service(`s${last}`, status(last)));
     assert.deepEqual(summary(run([shop], three)), {
@@ -393,7 +393,7 @@ describe('allocate() in a pool with keep_released', () => {
       address === '192.0.2.0' ? { services: [OLD], agoMs } : undefined;
   const KEPT = 'pool "web" keeps it for default/old, which had it before (keep_released)';
 
-  it('allocate() keeps a released address from other Services for that long, and tells when it gets free', () => {
+  it('allocate() withholds a released address for that long, and reports when it becomes free', () => {
     const get = (agoMs: number) => run([web], [service('new')], { releaseOf: released(agoMs) });
     assert.deepEqual(summary(get(0)), { new: 'assign 192.0.2.1' });
     assert.deepEqual(summary(get(999)), { new: 'assign 192.0.2.1' });
@@ -405,7 +405,7 @@ describe('allocate() in a pool with keep_released', () => {
     assert.deepEqual(summary(plain), { new: 'assign 192.0.2.0' });
   });
 
-  it('allocate() gives it to a new Service of the same name', () => {
+  it('allocate() assigns a released address to a new Service of the same name', () => {
     const former = { of: () => ({ service: OLD, uid: undefined, addresses: [ip('192.0.2.0')] }) };
     const options = { former, releaseOf: released(0) };
     assert.deepEqual(summary(run([web], [service('old')], options)), { old: 'assign 192.0.2.0' });
@@ -430,7 +430,7 @@ describe('allocate() in a pool with keep_released', () => {
     );
   });
 
-  it('allocate() lets a Service share such an address while another one still has it', () => {
+  it('allocate() lets a Service share a released VIP that another Service still has', () => {
     const shares = (port: number, change: ServiceChange = {}) => ({
       annotations: { 'lbd.io/sharing-key': 'k' },
       ports: [{ protocol: 'TCP', port }],

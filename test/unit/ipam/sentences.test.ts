@@ -140,7 +140,7 @@ describe('allocate() says', () => {
     });
   }
 
-  it('which pools there are when none is for a Service that names no pool', () => {
+  it('which pools exist when none is open to a Service that requests no pool', () => {
     const say = (pools: typeof POOLS) => sentenceOf(run(pools, [service('a')]).allocations[0]);
     assert.equal(say([]), 'no pool is configured: add a [[pool]] with addresses');
     assert.equal(

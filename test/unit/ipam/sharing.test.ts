@@ -77,7 +77,7 @@ describe('allocate() on shared addresses', () => {
     assert.deepEqual(summary(run(POOLS, services)), { a: 'settled 192.0.2.3', b: 'settled 192.0.2.3' });
   });
 
-  it('allocate() separates Services when the younger one changes its key or uses a port of the older one', () => {
+  it('allocate() separates Services when the newer one changes its key or uses a port of the older one', () => {
     const older = sharing('a', 'k', 80, { createdAt: 1, status: ['192.0.2.3'] });
     const changed = [
       sharing('b', 'l', 443, { createdAt: 2, status: ['192.0.2.3'] }),

@@ -111,7 +111,7 @@ for (const pools of [['host'], ['open'], ['host', 'open', 'fair', 'closed']])
     );
   });
 
-test('whatever a namespace did, another one gets its quota, and all of a pool that is only for it', () => {
+test('whatever one namespace does, another gets its full quota and all of its dedicated pool', () => {
   const churn = fc.nat(9).map((index) =>
     step(`create and delete ${index}`, (cluster) => {
       const name = `tenant/brief${index}`;
@@ -144,7 +144,7 @@ test('whatever a namespace did, another one gets its quota, and all of a pool th
   );
 });
 
-test('a forged status takes no VIP that a Service has alone, as long as the allocator remembers that Service', () => {
+test('a forged status cannot take an unshared VIP while the allocator remembers its Service', () => {
   const pools = ['open', 'closed'];
   const forgeries = fc.tuple(tenantService, address).map(([name, one]) =>
     step(`forge ${name} ${one}`, (cluster) => {

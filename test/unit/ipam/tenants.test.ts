@@ -116,7 +116,7 @@ test("a Service keeps its port on the host's new address, whoever else wants it 
   assert.deepEqual([...both(cluster), cluster.has('tenant/named')], [OWN, '', '']);
 });
 
-test('an emptied status is not restored for a Service that has got a port of the host', () => {
+test('an emptied status is not restored for a Service that has added a port that the host uses', () => {
   const cluster = sharing(true).apply('tenant/old', { ingress: [], ports: tcp(6_443) });
   const isOffending = ({ ports, ingress }: Service) => ingress.length > 0 && ports[0]?.port === 6_443;
   cluster.input = {
@@ -166,7 +166,7 @@ test('a refusal does not show the sharing key of another namespace', () => {
   assert.match(cluster.message('shop/typo'), /whose sharing key is "secret"$/);
 });
 
-test('with share = "namespace", VIPs of other namespaces with the same key do not keep Services apart', () => {
+test('with share = "namespace", other namespaces\' VIPs with the same key do not prevent sharing', () => {
   const cluster = new TenantCluster([pool('lan', ['192.0.2.0/24'], true, { share: 'namespace' })]);
   for (let index = 0; index < SHAREABLE_TRIED; index++) cluster.apply(`tenant/s${index}`, keyed('k'));
   cluster
@@ -176,7 +176,7 @@ test('with share = "namespace", VIPs of other namespaces with the same key do no
   assert.deepEqual([cluster.has('shop/a'), cluster.has('shop/b')], ['192.0.2.64', '192.0.2.64']);
 });
 
-test('the record of former addresses forgets Services of the namespace that has most', () => {
+test('the history of former VIPs evicts entries of the namespace that has the most', () => {
   const entry = (key: string, index: number) => ({
     service: key as ServiceKey,
     uid: undefined,

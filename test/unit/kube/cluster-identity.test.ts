@@ -30,7 +30,7 @@ for (const [what, own, isSame] of [
   });
 }
 
-test('parseIdentity() reads what identityFields() wrote, and what an lbd wrote that knew only the URL', () => {
+test('parseIdentity() reads the output of identityFields(), and an older file with only the URL', () => {
   for (const identity of [SAVED, { ...NO_CLUSTER, server: 'https://a' }])
     assert.deepEqual(parseIdentity(JSON.parse(JSON.stringify(identityFields(identity)))), identity);
   assert.deepEqual(parseIdentity({ server: 7, authorities: 'x', cluster: {} }), NO_CLUSTER);

@@ -15,7 +15,7 @@ function rangesAfter(services: readonly unknown[], cidrs: readonly unknown[] = [
   return clusterIps.ranges.map(formatPrefix);
 }
 
-test('the smallest prefix with all clusterIPs is the range, as far as lbd can know', () => {
+test('the inferred range is the smallest prefix that covers all clusterIPs', () => {
   const few = [service('10.96.0.1'), service('10.96.0.10', 'fd00:10:96::a'), service('None'), service()];
   assert.deepEqual(rangesAfter(few), ['10.96.0.0/28', 'fd00:10:96::a/128']);
   assert.deepEqual(rangesAfter([...few, service('10.100.3.4', 'fd00:10:96::1:0')]), [
@@ -24,14 +24,14 @@ test('the smallest prefix with all clusterIPs is the range, as far as lbd can kn
   ]);
 });
 
-test('two ranges far apart do not make one of all addresses between them', () => {
+test('two distant ranges are not merged into one', () => {
   assert.deepEqual(rangesAfter([service('10.96.0.1'), service('10.96.0.9'), service('172.20.0.7')]), [
     '10.96.0.0/28',
     '172.20.0.7/32',
   ]);
 });
 
-test('ServiceCIDR objects tell the ranges, and a clusterIP beyond them shows a newer one', () => {
+test('ServiceCIDR objects define the ranges, and a clusterIP outside them reveals a newer range', () => {
   const seen = [service('10.96.0.1'), service('10.96.0.10')];
   assert.deepEqual(rangesAfter(seen, [['10.96.0.0/12', 'fd00:10:96::/112']]), [
     '10.96.0.0/12',
@@ -43,13 +43,13 @@ test('ServiceCIDR objects tell the ranges, and a clusterIP beyond them shows a n
   ]);
 });
 
-test('what was inferred from clusterIPs of two ranges ends when the ranges are known', () => {
+test('a prefix inferred across two ranges is dropped once the ranges are known', () => {
   const seen = [service('10.43.0.1'), service('10.44.0.5')];
   assert.deepEqual(rangesAfter(seen), ['10.40.0.0/13']);
   assert.deepEqual(rangesAfter(seen, [['10.43.0.0/16'], ['10.44.0.0/16']]), ['10.43.0.0/16', '10.44.0.0/16']);
 });
 
-test('strange answers tell nothing', () => {
+test('malformed responses are ignored', () => {
   assert.deepEqual(rangesAfter([undefined, service(7, {}), service('x')], [['10.96.0.1/12', 7], 'x']), []);
 });
 

@@ -9,7 +9,7 @@ import { parseIp } from '../../../src/lib/ip.ts';
 import { fc } from '../fast-check.ts';
 
 describe('failureText()', () => {
-  it('names the verb, the resource, the answer and the remedy', () => {
+  it('names the verb, the resource, the response and the remedy', () => {
     const said =
       'services is forbidden: User "lbd" cannot list resource "services" in API group "" at the cluster scope';
     const forbidden = httpFailure(403, { message: said, reason: 'Forbidden' }, undefined);
@@ -44,7 +44,7 @@ it('failureText() advises to grant a verb only when one is missing', () => {
 });
 
 describe('httpFailure()', () => {
-  it('keeps no secret that the answer repeats', () => {
+  it('redacts secrets that the response echoes', () => {
     const repeated = 'Bearer abcdefgh';
     const { reason, message } = httpFailure(500, { reason: repeated, message: repeated }, undefined);
     assert.deepEqual([reason, message], ['Bearer (removed)', 'Bearer (removed)']);
@@ -112,7 +112,7 @@ describe('statusPatch()', () => {
   });
 });
 
-describe('isOfConditions()', () => {
+describe('isConditionsOnly()', () => {
   it('is false for a new grant, for which another Service may wait', () => {
     const [before, after] = [80, 81].map((port) => {
       const message = `The Service has 192.0.2.1 [ports TCP/${port}]`;
@@ -143,7 +143,7 @@ describe('isOfConditions()', () => {
   });
 });
 
-describe('patchVerdict()', () => {
+describe('classifyPatchFailure()', () => {
   it('distinguishes a conflict, a missing Service, an unknown ipMode and other errors', () => {
     assert.equal(patchVerdict(httpFailure(409, {}, undefined)), 'stale');
     assert.equal(patchVerdict(httpFailure(404, {}, undefined)), 'gone');

@@ -111,7 +111,7 @@ describe('stepLease()', () => {
     assert.deepEqual(driver.log, ['kube.allocator.acquired']);
   });
 
-  it('takes a released Lease at once, with the version it read as precondition', () => {
+  it('acquires a released Lease at once, with the version it read as precondition', () => {
     const driver = new Driver();
     driver.read(record('', 8));
     const asked = driver.asked();
@@ -121,7 +121,7 @@ describe('stepLease()', () => {
     assert.equal(asked.lease.acquireTime, undefined);
   });
 
-  it('leaves a free Lease for some seconds to hosts that know more, and takes it when none does', () => {
+  it('defers to better informed hosts for some seconds, and acquires a free Lease if none does', () => {
     for (const holder of ['', 'host-b']) {
       const driver = new Driver();
       let standsBack = true;
@@ -150,7 +150,7 @@ describe('stepLease()', () => {
     }
   });
 
-  it('gives the Lease up while it is outvoted, and leaves it to the other hosts', () => {
+  it('releases the Lease while most hosts have a different configuration', () => {
     const driver = holder();
     driver.isOutvoted = true;
     assert.equal(driver.holds(), true);
@@ -170,7 +170,7 @@ describe('stepLease()', () => {
     assert.equal(leaseStatus(driver.state, driver.now).holder, 'host-b');
   });
 
-  it('takes the Lease back when no other host has it within 15 s, and then keeps it', () => {
+  it('acquires the Lease again if no other host does within 15 s, and then keeps it', () => {
     const driver = holder();
     driver.isOutvoted = true;
     driver.wake();
@@ -190,7 +190,7 @@ describe('stepLease()', () => {
     assert.equal(driver.holds(), false, 'the others get another chance');
   });
 
-  it('gives the Lease up at once when it is outvoted anew', () => {
+  it('releases the Lease at once when it is outvoted again', () => {
     const driver = holder();
     driver.isOutvoted = true;
     driver.wake();
@@ -209,7 +209,7 @@ describe('stepLease()', () => {
     assert.equal(driver.holds(), false);
   });
 
-  it('tries again to give the Lease up when that failed', () => {
+  it('retries a failed release of the Lease', () => {
     const driver = holder();
     driver.isOutvoted = true;
     driver.wake();
@@ -222,7 +222,7 @@ describe('stepLease()', () => {
     driver.written(record('', 3));
   });
 
-  it('takes back its own Lease at once after a restart, without counting a transition', () => {
+  it('resumes its own Lease at once after a restart, without counting a transition', () => {
     const driver = new Driver();
     driver.read(record('host-a', 8));
     const asked = driver.asked();
@@ -269,7 +269,7 @@ describe('stepLease()', () => {
     assert.equal(leaseDeadline(driver.state), driver.now + 4_000);
   });
 
-  it('goes by its own clock when that of the holder is 10 minutes ahead or behind', () => {
+  it("uses its own clock when the holder's is 10 minutes ahead or behind", () => {
     for (const aheadMs of [600_000, -600_000]) {
       const driver = new Driver();
       const seen = (at: number) =>
@@ -324,7 +324,7 @@ describe('stepLease()', () => {
     assert.equal(driver.holds(), false);
   });
 
-  it('reads again at once after a conflict, and gives up when another host holds the Lease', () => {
+  it('reads again at once after a conflict, and steps down if another host holds the Lease', () => {
     const driver = holder();
     driver.wake();
     driver.fail(409);
@@ -354,7 +354,7 @@ describe('stepLease()', () => {
     assert.equal(leaseDeadline(driver.state), 3_200);
   });
 
-  it('reads again after a write without an answer, as the server may have applied it', () => {
+  it('reads again after a write without a response, as the server may have applied it', () => {
     const driver = holder();
     driver.wake();
     driver.now = instant(6_000);
@@ -366,7 +366,7 @@ describe('stepLease()', () => {
     assert.equal(leaseStatus(driver.state, driver.now).error, undefined);
   });
 
-  it('gives way to another lbd of the same name, and reports it', () => {
+  it('steps down for another lbd of the same name, and reports it', () => {
     const driver = holder();
     driver.wake();
     driver.fail(409);
@@ -400,7 +400,7 @@ describe('stepLease()', () => {
     assert.equal(driver.holds(), true);
   });
 
-  it('names the verbs to grant when access is forbidden, and asks less often after some refusals', () => {
+  it('names the verbs to grant when access is forbidden, and backs off after repeated denials', () => {
     const driver = new Driver();
     const pauses: number[] = [];
     for (let count = 0; count < 12; count++) {
@@ -408,7 +408,7 @@ describe('stepLease()', () => {
       pauses.push(leaseDeadline(driver.state) - driver.now);
       driver.wake();
     }
-    // First at the pace of client-go: an API server that has just started refuses all clients for a moment.
+    // Retry at client-go's rate at first, because a starting API server briefly denies all clients.
     assert.deepEqual(new Set(pauses.slice(0, 10)), new Set([3_200]));
     assert.ok(pauses.slice(10).every((pauseMs) => pauseMs >= 15_000));
     driver.fail(403, 'get');

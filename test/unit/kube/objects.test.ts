@@ -286,7 +286,7 @@ describe('nodeItem()', () => {
     });
   });
 
-  it('keeps the networks of its pods, and leaves out what is no network', () => {
+  it('keeps the pod CIDRs, and drops invalid ones', () => {
     const networksOf = (spec: unknown) => nodeItem({ metadata: { name: 'n1' }, spec })?.value?.podNetworks;
     assert.deepEqual(networksOf({ podCIDR: '10.244.1.0/24', podCIDRs: ['10.244.1.0/24', 'fd44:1::/64'] }), [
       { network: '10.244.1.0', length: 24 },

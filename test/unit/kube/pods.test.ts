@@ -16,7 +16,7 @@ function owner(...raws: readonly object[]): string | undefined {
   return [...podOwners(raws.flatMap((raw) => podItem(raw)?.value ?? [])).values()][0];
 }
 
-test('podItem() keeps only the namespace and the IPs, and takes any input', () => {
+test('podItem() keeps only the namespace and the IPs, and accepts any input', () => {
   const podIPs = [{ ip: IP }, { ip: 'FD24:0::2' }, { ip: '10.244.1.3' }];
   assert.deepEqual(podItem(pod('shop', { status: { podIPs } })), {
     key: 'shop/a',
@@ -36,7 +36,7 @@ test('a Pod has its IP from its init containers to the end of its grace period, 
     assert.equal(owner(pod('shop', { status: { phase } })), undefined);
 });
 
-test('a reused IP belongs to the Pod that still runs, and to nobody while two namespaces name it', () => {
+test('a reused IP belongs to the running Pod, and to no namespace while two list it', () => {
   const finished = pod('old', { status: { phase: 'Succeeded' } });
   const deleted = pod('old', { metadata: { deletionTimestamp: '2026-01-01T00:00:00Z' } });
   for (const former of [finished, deleted]) {

@@ -51,7 +51,7 @@ test('an API server that restarts, and refuses lbd at first, is followed within 
   assert.ok(cluster.view.mayAllocate(), harness.logged.join('\n'));
 });
 
-/** A clock that stands still except in `pass()`, which ends after `ms` or once `isDone`. */
+/** A clock that advances only in `pass()`, which returns after `ms` or once `isDone`. */
 function virtualTime(t: TestContext) {
   t.mock.timers.enable({ apis: ['setTimeout', 'setInterval'] });
   let now = instant(0);

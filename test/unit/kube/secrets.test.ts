@@ -146,7 +146,7 @@ describe('messages about files that hold secrets', () => {
     }
   });
 
-  it('do not quote the token of a register', () => {
+  it('do not quote the token of an external IPAM', () => {
     for (const text of [`${SECRET} ${SECRET}`, `${SECRET}\u20ac`, SECRET.repeat(300)]) {
       assert.throws(
         () => readToken(written(text)),

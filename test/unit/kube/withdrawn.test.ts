@@ -60,7 +60,7 @@ describe('ApiClient.request()', () => {
     });
   }
 
-  test('opens no connection without the right to send', async () => {
+  test('opens no connection if maySend() returns false', async () => {
     const { gate, client } = await clientBehindGate();
     const request = { verb: 'list', resource: 'nodes', method: 'GET', path: '/api/v1/nodes' } as const;
     gate.pass();

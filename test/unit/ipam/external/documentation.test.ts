@@ -81,7 +81,7 @@ const DUAL_STACK = { ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualS
 
 describe('the documentation of pools and Services', () => {
   for (const { title, toml, rows } of examples()) {
-    it(`has an example under "${title}" that is right`, () => {
+    it(`has a correct example under "${title}"`, () => {
       const parsed = parseConfig(toml, 'lbd.toml', { hostName: 'edge' });
       assert.ok(parsed.ok, JSON.stringify(parsed));
       assert.deepEqual(parsed.value.warnings, []);

@@ -89,7 +89,7 @@ async function readFrom(list: readonly unknown[], t: TestContext) {
   return records.map((record) => [record.ip, record.service]);
 }
 
-test('HttpRegister knows each address once, also from a server that does not look at the pool', async (t) => {
+test('GenericIpamClient lists each address once, even if the server ignores the pool parameter', async (t) => {
   const web = { address: '192.0.2.2', owner: 'edge-1/3f2a91c0', service: 'shop/web' };
   const printer = { address: '192.0.2.3', owner: 'printer' };
   const claimed = { ...printer, owner: web.owner, service: 'shop/api' };
@@ -100,7 +100,7 @@ test('HttpRegister knows each address once, also from a server that does not loo
   assert.deepEqual(await readFrom([web, printer, claimed], t), expected);
 });
 
-test('HttpRegister takes no address for free because it is written in another way', async (t) => {
+test('GenericIpamClient does not treat an address as free because of a different notation', async (t) => {
   const written = [' 192.0.2.5\r', '2001:DB8:0::5'].map((address) => ({ address, owner: 'printer' }));
   assert.deepEqual(await readFrom(written, t), [
     ['192.0.2.5', undefined],
@@ -112,7 +112,7 @@ test('HttpRegister takes no address for free because it is written in another wa
   );
 });
 
-test('HttpRegister takes the refusal of a host name for one of that Service alone', async (t) => {
+test('GenericIpamClient limits the refusal of a host name to that Service', async (t) => {
   const server = createServer((_, response) => response.writeHead(422).end()).listen(0, '127.0.0.1');
   await once(server, 'listening');
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;

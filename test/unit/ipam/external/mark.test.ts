@@ -6,7 +6,7 @@ import type { ServiceKey } from '../../../../src/kube/types.ts';
 const MARK = markOf('edge-1', '3f2a91c0-1b2c-4d3e-8f90-000000000000');
 const WEB = 'shop/web' as ServiceKey;
 
-test('markText() writes owner, cluster and Service, and markedService() reads only this mark', () => {
+test("formatTag() writes owner, cluster and Service, and taggedService() accepts only this cluster's tag", () => {
   assert.equal(markText(MARK, WEB), 'lbd edge-1 3f2a91c0 shop/web');
   assert.equal(markedService(MARK, markText(MARK, WEB)), WEB);
   for (const text of [
@@ -21,7 +21,7 @@ test('markText() writes owner, cluster and Service, and markedService() reads on
     assert.equal(markedService(MARK, text), undefined, text);
 });
 
-test('the longest mark fits into a description of NetBox', () => {
+test('the longest owner tag fits into a NetBox description', () => {
   const longest = markText(
     { ...MARK, owner: 'o'.repeat(40) },
     `${'n'.repeat(63)}/${'s'.repeat(63)}` as ServiceKey,

@@ -263,7 +263,7 @@ netboxTest('read() refuses answers that are not those of NetBox', async ({ serve
   }
 });
 
-test('coveringPrefixes() has all addresses of the range in at most two prefixes', () => {
+test('coveringPrefixes() covers a range with at most two prefixes', () => {
   for (const [text, ...prefixes] of [
     ['192.0.2.0/24', '192.0.2.0/24'],
     ['192.0.2.7', '192.0.2.7/32'],

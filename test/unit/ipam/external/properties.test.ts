@@ -45,13 +45,13 @@ class World {
     this.#writes = [];
   }
 
-  /** The register enforces no uniqueness, which is the harder case. */
+  /** The external IPAM does not enforce uniqueness, which is the harder case. */
   add(address: Ip, owner?: ServiceKey): void {
     const record = { ip: address, id: this.#nextId++, service: owner, text: 'other', hostName: '' };
     this.records = [...this.records, record];
   }
 
-  /** lbd reads the register when all that it had to write is written, and sees what to write next. */
+  /** lbd reads the external IPAM after all its writes have finished, and then computes the next writes. */
   read(): void {
     if (this.#writes.length > 0) return;
     const content = { ...NO_CONTENT, records: this.records };
@@ -164,7 +164,7 @@ function step(world: World, { kind, at }: { readonly kind: string; readonly at: 
   assert.equal(left, others.length + change, 'no record of others is changed');
 }
 
-test('an address is recorded before its status, given once, and in the end the records are those of the Services', () => {
+test("a VIP is recorded before the status write and assigned once, and the records converge on the Services' VIPs", () => {
   fc.assert(
     fc.property(steps, (all) => {
       const world = new World();
@@ -201,7 +201,7 @@ test('an address is recorded before its status, given once, and in the end the r
   );
 });
 
-test('a Service that comes back while its leftover record is deleted waits for a new record', () => {
+test('a Service that returns while its unused record is being deleted waits for a new record', () => {
   const world = new World();
   const cycle = () => {
     world.read();
@@ -223,7 +223,7 @@ test('a Service that comes back while its leftover record is deleted waits for a
   assert.deepEqual(world.services[0]?.ingress.length, 1);
 });
 
-test('a doubted list of Services deletes no record', () => {
+test('no record is deleted while the list of Services is unconfirmed', () => {
   const world = new World();
   world.services = [service('a'), service('b')];
   for (let cycle = 0; cycle < 4; cycle++) {

@@ -85,7 +85,7 @@ const CASES: readonly (readonly [what: string, ...Parameters<typeof done>, expec
   ['removes nothing while the Services are doubted', [record(1, 'a/b')], undefined, { mayRemove: false }, ''],
 ];
 
-test('reconcile() leaves a record to a Service that waits for an address, and so takes this one', () => {
+test('reconcile() keeps the record of a waiting Service, which will get that address', () => {
   const other = wish({ ip: ip('192.0.2.2'), service: 'shop/api' as ServiceKey, isInUse: false });
   const mine = wish({ isInUse: false });
   const wanted = new Map([mine, other].map((each) => [each.ip, each]));
@@ -99,7 +99,7 @@ test('reconcile() leaves a record to a Service that waits for an address, and so
 for (const [what, records, wanted, change, expected] of CASES)
   test(`reconcile() ${what}`, () => assert.equal(done(records, wanted, change), expected));
 
-test('reconcile() counts the age of a leftover from when it first saw it, until the register has deleted it', () => {
+test("reconcile() counts an unused record's age from when it was first seen until it is deleted", () => {
   const since = new Map([[`${A} 1`, instant(0)]]);
   const input = { wanted: new Map(), records: [record(1, 'shop/old')], leftSince: since, mayRemove: true };
   const others = {
@@ -113,7 +113,7 @@ test('reconcile() counts the age of a leftover from when it first saw it, until 
   assert.deepEqual(leftSince, since);
 });
 
-test('reconcile() keeps only the newest leftover records of a namespace, as many as its quota', () => {
+test("reconcile() keeps only a namespace's newest unused records, up to its quota", () => {
   const owners = ['tenant/a', 'tenant/b', 'shop/web', 'tenant/a'];
   const records = owners.map((owner, id) => ({ ...record(id, owner), ip: ip(`192.0.2.${id}`) }));
   const leftSince = new Map(records.map((each) => [`${each.ip} ${each.id}`, instant(each.id + 1)]));

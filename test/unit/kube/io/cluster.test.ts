@@ -59,7 +59,7 @@ describe('KubeCluster', () => {
     assert.equal(cluster.view.status().error, undefined);
   });
 
-  it('tells that only endpoints changed, unless they are those of the API servers', async () => {
+  it("reports an endpoints-only change, except for the API servers' endpoints", async () => {
     harness.api.load([serviceObject('web')]);
     const cluster = harness.cluster();
     await cluster.ready();
@@ -74,7 +74,7 @@ describe('KubeCluster', () => {
     assert.equal(await changeBy('kubernetes'), undefined);
   });
 
-  it('names the clock of a host for which the certificate is not valid yet, and goes on when it is', async () => {
+  it("points to the host's clock if the certificate is not valid yet, and continues once it is", async () => {
     harness.api.renewCertificate(new Date(Date.now() + 86_400_000));
     const cluster = harness.cluster();
     await cluster.until(() => cluster.view.status().error !== undefined, 'it has failed');
@@ -100,7 +100,7 @@ describe('KubeCluster', () => {
 
   const CONFIG_MAPS = '/api/v1/namespaces/kube-system/configmaps';
 
-  it('follows the one ConfigMap that the configuration names, with the right to read only that', async () => {
+  it('watches the configured ConfigMap, with permission to read only that one', async () => {
     const configMap = (name: string, data: Record<string, string>) => ({
       apiVersion: 'v1',
       kind: 'ConfigMap',
@@ -213,7 +213,7 @@ describe('KubeCluster', () => {
     assert.deepEqual([cluster.view.pods(false), status()], ['unknown', undefined]);
   });
 
-  it('does not take a refused token for a missing permission for Pods', async () => {
+  it('does not mistake a rejected token for a missing permission for Pods', async () => {
     await harness.api.createUser('revoked', { rules: LBD_RULES });
     const cluster = harness.cluster({ kubeconfig: harness.kubeconfig('revoked') });
     await cluster.ready();
@@ -392,7 +392,7 @@ describe('KubeCluster.writeStatus()', () => {
 });
 
 describe('the allocator', () => {
-  it('hands over on a clean stop, at once to a host that has heard of it', async () => {
+  it('hands the Lease over on a clean stop, at once to a host that was notified', async () => {
     const first = harness.cluster({ hostName: 'host-a' });
     await first.ready();
     let stopsAt = NEVER;
@@ -449,7 +449,7 @@ describe('the allocator', () => {
   });
 });
 
-describe('KubeCluster.nodesAnswered()', () => {
+describe('KubeCluster.areNodesListedOrDenied()', () => {
   const nodes = { resources: ['nodes'] };
   const failureOf = (cluster: TestCluster) =>
     cluster.view.status().reflectors.find(({ resource }) => resource === 'nodes')?.error;
@@ -525,7 +525,7 @@ describe('KubeCluster.event() about a Node', () => {
   });
 });
 
-describe('a server in trouble', () => {
+describe('a faulty API server', () => {
   it('delays the start until it is reachable', async () => {
     await harness.api.faults.refuseConnections();
     const cluster = harness.cluster();
@@ -608,7 +608,7 @@ describe('a server in trouble', () => {
     assert.deepEqual(cluster.service('web')?.ingress, []);
   });
 
-  it('is asked again after the time in its Retry-After', async () => {
+  it('is retried after the time in its Retry-After', async () => {
     harness.api.faults.throttle(1, { verbs: ['list'], times: 3 });
     const started = now();
     const cluster = harness.cluster();
@@ -616,7 +616,7 @@ describe('a server in trouble', () => {
     assert.ok(now() - started >= 1_000);
   });
 
-  it('may list no Services at all, which lbd doubts and reports', async () => {
+  it('may list no Services at all, which lbd reports and treats as unconfirmed', async () => {
     harness.api.load(Array.from({ length: 12 }, (_, index) => serviceObject(`s${index}`)));
     const cluster = harness.cluster();
     await cluster.ready();
@@ -630,7 +630,7 @@ describe('a server in trouble', () => {
   });
 });
 
-describe('a connection that dies without a word', () => {
+describe('a connection that dies silently', () => {
   it('is detected and replaced when open connections are silent but new ones work', async () => {
     const cluster = harness.cluster({ verifyIntervalMs: 200, verifyTimeoutMs: 500 });
     await cluster.ready();
@@ -639,7 +639,7 @@ describe('a connection that dies without a word', () => {
     await cluster.appears('web');
   });
 
-  it('is detected when the server hangs, and work continues when the server answers again', async () => {
+  it('is detected when the server hangs, and work continues when the server responds again', async () => {
     const cluster = harness.cluster({ verifyIntervalMs: 200, verifyTimeoutMs: 500 });
     await cluster.ready();
     harness.api.faults.stall();

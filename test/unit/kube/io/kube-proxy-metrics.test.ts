@@ -41,7 +41,7 @@ async function serveOn(t: TestContext, ip: string, answer: RequestListener) {
   return { ip: ip as Ip, port: (server.address() as AddressInfo).port };
 }
 
-test('askProxyMode() takes the answer of the endpoint where kube-proxy is', async (t) => {
+test('fetchProxyMode() uses the endpoint on which kube-proxy listens', async (t) => {
   const proxy = await serveOn(t, '::1', ({ url }, response) =>
     response.end(url === '/proxyMode' ? 'nftables' : ''),
   );
@@ -50,7 +50,7 @@ test('askProxyMode() takes the answer of the endpoint where kube-proxy is', asyn
   assert.equal(await askProxyMode([other]), undefined);
 });
 
-test('rules() takes the answer of the endpoint where kube-proxy is', async (t) => {
+test('rules() uses the endpoint on which kube-proxy listens', async (t) => {
   const serve = (ip: string, answer: RequestListener) => serveOn(t, ip, answer);
   const proxy = await serve('::1', (_, response) => response.end(`${NAME} 7\n`));
   const other = await serve('127.0.0.1', (_, response) => response.end('another_metric 1\n'));
@@ -82,7 +82,7 @@ async function serveK3s(t: TestContext, mib: number) {
   return { endpoint, scrapes: () => paths.filter((path) => path === '/metrics').length };
 }
 
-test('KubeProxyMetrics finds kube-proxy behind 40 MiB of other metrics, and pauses after such a response', async (t) => {
+test('KubeProxyMetrics finds kube-proxy behind 40 MiB of other metrics, and delays the next scrape', async (t) => {
   const { endpoint, scrapes } = await serveK3s(t, 40);
   let nowMs = 0;
   const metrics = new KubeProxyMetrics([endpoint], () => nowMs);

@@ -8,7 +8,7 @@ import { SecretFilter } from '../../../../src/lib/text/secret-filter.ts';
 import { bootTimeMs } from '../../../../src/sys/clock.ts';
 import { waitFor } from '../../../support/wait.ts';
 
-test('an error within a watch is told without the token of lbd', async (t) => {
+test("an error within a watch is reported without lbd's token", async (t) => {
   const token = 'ab12cd34ef56';
   const error = { type: 'ERROR', object: { code: 500, message: `the proxy got ${token} from lbd` } };
   const client = {

@@ -27,11 +27,11 @@ async function asked(...statuses: readonly number[]) {
   return { answered, ranges: clusterIps.ranges.map(formatPrefix) };
 }
 
-test('an error that may pass is no answer about the ranges of clusterIPs', async () => {
+test('a transient error does not end the wait for the clusterIP ranges', async () => {
   assert.deepEqual(await asked(429, 503, 200), { answered: [false, false, true], ranges: ['10.96.0.0/12'] });
 });
 
-test('an API server without ServiceCIDRs has answered, and so has one that refuses them', async () => {
+test('a 404 or an access error for ServiceCIDRs ends the wait', async () => {
   for (const status of [401, 403, 404])
     assert.deepEqual(await asked(status), { answered: [true], ranges: [] });
 });

@@ -180,7 +180,7 @@ describe('stepReflector()', () => {
     assert.deepEqual(driver.keys(), []);
   });
 
-  it('ignores answers to requests that it has cancelled', () => {
+  it('ignores responses to requests that it has cancelled', () => {
     const driver = watching(2);
     const old = driver.attempt;
     restart(driver);
@@ -221,7 +221,7 @@ describe('stepReflector()', () => {
     assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: PAGE_LIMIT });
   });
 
-  it('backs off longer with each 410 until a watch delivers news', () => {
+  it('backs off longer with each 410 until a watch delivers an event', () => {
     const driver = watching(1);
     const waits: number[] = [];
     for (let round = 0; round < 8; round++) {
@@ -288,7 +288,7 @@ describe('stepReflector()', () => {
     assert.partialDeepStrictEqual(effects, [{ kind: 'cancel' }, { kind: 'list', limit: 40 }]);
   });
 
-  it('asks for smaller pages when a page is too large', () => {
+  it('requests smaller pages when a page is too large', () => {
     const driver = new Driver();
     const limits: number[] = [];
     for (let round = 0; round < 3; round++) {
@@ -533,7 +533,7 @@ describe('object-written', () => {
   });
 });
 
-describe('doubt about a mass disappearance', () => {
+describe('confirmation of a mass disappearance', () => {
   const gone = (driver: Driver) => {
     restart(driver);
     driver.page([item('o0', 10)], 200);
@@ -597,7 +597,7 @@ describe('doubt about a mass disappearance', () => {
     assert.equal(driver.state.store.doubted.has('o6'), false);
   });
 
-  it('ends for an object when another one gets what it had, in the list or later', () => {
+  it('ends for an object when another one gets its exclusive key, in the list or later', () => {
     const driver = watching(10);
     restart(driver);
     driver.page([item('o0', 10), item('next', 150, 'o3')], 200);
@@ -608,7 +608,7 @@ describe('doubt about a mass disappearance', () => {
     assert.equal(driver.state.store.doubted.size, 7);
   });
 
-  it('does not arise with fewer than ten known objects, or when half of them are missing', () => {
+  it('is not needed with fewer than ten known objects, or when only half are missing', () => {
     const few = watching(9, { doubts: 'most' });
     gone(few);
     assert.deepEqual(few.keys(), ['o0']);
@@ -637,7 +637,7 @@ describe('doubt about a mass disappearance', () => {
     assert.deepEqual(driver.keys(), ['o0', 'o2']);
   });
 
-  it('does not arise when the objects exist but no longer concern lbd', () => {
+  it('is not needed when the objects exist but no longer concern lbd', () => {
     const driver = watching(10, { doubts: 'most' });
     restart(driver);
     driver.page(

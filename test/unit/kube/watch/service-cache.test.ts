@@ -57,7 +57,7 @@ describe('parseCache()', () => {
     );
   });
 
-  it('says whether the lbd that wrote it kept a record of Nodes', () => {
+  it('reports whether the lbd version that wrote the file also saved Nodes', () => {
     const isWithNodes = (text: string) => {
       const parsed = parseCache(text, SERVER);
       return parsed.ok && parsed.value.isWithNodes;
@@ -67,7 +67,7 @@ describe('parseCache()', () => {
     assert.equal(isWithNodes(text.replace(/"fields":\d+,/, '')), false);
   });
 
-  it('returns Services of which the first list brings what the cache of an earlier lbd lacks', () => {
+  it('lets the first list add the fields that an older cache file lacks', () => {
     const annotations = { 'metallb.io/allow-shared-ip': 'k' };
     const [now, known] = [service('a', { annotations }), service('b')];
     // An earlier lbd dropped this annotation, and the Service has not changed since.
@@ -83,7 +83,7 @@ describe('parseCache()', () => {
     assert.equal(store.objects.get(known.key), cached, 'an unchanged Service stays the same object');
   });
 
-  it('has the first list bring selectors and NodePorts that the cache of an earlier lbd lacks', () => {
+  it('lets the first list add the selectors and NodePorts that an older cache file lacks', () => {
     const known = service('a');
     const { hasSelector, ...without } = known;
     assert.ok(hasSelector);

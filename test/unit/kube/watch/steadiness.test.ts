@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { Steadiness } from '../../../../src/kube/watch/steadiness.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
-test('Steadiness returns the start of the time without an interruption of 5 s', () => {
+test('WatchStability returns since when there was no interruption of 5 s', () => {
   const steadiness = new Steadiness();
   const notes: readonly (readonly [boolean, number, number | undefined])[] = [
     [false, 0, undefined],

@@ -93,7 +93,7 @@ describe('checkAccess()', () => {
     assert.match(report.api.version ?? '', /^v1\./);
   });
 
-  it('tells how the clocks differ, and how long certificates are valid', async () => {
+  it('reports the clock skew and the validity of certificates', async () => {
     const { api } = await checked(harness.kubeconfig());
     assert.ok(api?.kind === 'answers');
     const { clockAheadMs, serverCertificateMs } = api.seen ?? {};
@@ -117,7 +117,7 @@ describe('checkAccess()', () => {
     assert.deepEqual(await others('h1.example.com'), ['h1', 'h2']);
   });
 
-  it('tells the endpoints of the API servers, which the kubeconfig may not name', async () => {
+  it("reports the API servers' endpoints, which the kubeconfig may not name", async () => {
     const endpoints = async () => {
       const { api } = await checked(harness.kubeconfig());
       assert.ok(api?.kind === 'answers', JSON.stringify(api));

@@ -41,7 +41,7 @@ async function refusal(client: ApiClient): Promise<ApiError> {
   return error;
 }
 
-describe('onThisHost()', () => {
+describe('localServerConnection()', () => {
   async function statusOf(port: string | number): Promise<number | undefined> {
     const options = { path: harness.kubeconfig('lbd'), context: undefined, logger: harness.logger, now };
     const credentials = new Credentials(options);
@@ -128,14 +128,14 @@ describe('ApiClient', () => {
     assert.equal(harness.logged.filter((line) => line.includes('is not valid YAML')).length, 1);
   });
 
-  it('refuses an answer that is longer than the request allows', async () => {
+  it("rejects a response that exceeds the request's size limit", async () => {
     const client = clientFor(harness.kubeconfig('lbd'));
     const request = { verb: 'list', resource: 'services', method: 'GET', path: '/api/v1/services' } as const;
     const isRefused = ({ failure }: { failure: { kind: string } }) => failure.kind === 'too-large';
     await assert.rejects(client.request({ ...request, largestBytes: 10 }), isRefused);
   });
 
-  it('removes the token from an answer that repeats the request', async () => {
+  it('redacts the token from a response that echoes the request', async () => {
     const path = harness.kubeconfig('lbd');
     const credentials = new Credentials({ path, context: undefined, logger: harness.logger, now });
     harness.closeWith(async () => credentials.close());
@@ -393,7 +393,7 @@ describe('ApiClient', () => {
     }
   });
 
-  it('gives up a request without an answer, and opens a new connection when an idle one was closed', async () => {
+  it('times out a request without a response, and opens a new connection when an idle one was closed', async () => {
     const client = clientFor(harness.kubeconfig());
     harness.api.faults.hang({ verbs: ['list'] });
     const request = { verb: 'list', resource: 'services', method: 'GET', path: '/api/v1/services' } as const;
@@ -532,7 +532,7 @@ async function connectProxy(): Promise<{ port: number; tunnels: () => number; cl
 }
 
 describe('Credentials that may be missing', () => {
-  it('takes a kubeconfig as soon as it can be used, also when only its mode was wrong', () => {
+  it('loads a kubeconfig as soon as it is usable, even if only its file mode changed', () => {
     const path = harness.kubeconfig('lbd');
     chmodSync(path, 0o644);
     const options = { path, context: undefined, logger: harness.logger, now };

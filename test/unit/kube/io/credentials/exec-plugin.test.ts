@@ -61,7 +61,7 @@ describe('ExecPlugin', () => {
     assert.equal(readFileSync(file, 'utf8').length, 3);
   });
 
-  test('kills a plugin that gives no answer in time, with all its child processes', async (t) => {
+  test('kills a plugin that times out, with all its child processes', async (t) => {
     const file = scratchFile(t);
     writeFileSync(file, '');
     t.mock.timers.enable({ apis: ['setTimeout'] });
@@ -75,7 +75,7 @@ describe('ExecPlugin', () => {
     await waitFor(() => !pids.some(runs), { describe: 'the end of both processes' });
   });
 
-  test('ends the plugin on close()', async (t) => {
+  test('kills the plugin on close()', async (t) => {
     const file = scratchFile(t);
     const slow = plugin(`echo $$ >${file}; sleep 300`);
     const asked = slow.credential();
@@ -170,18 +170,18 @@ for (const [text, shown] of [
   ['-----BEGIN KEY-----\nMIIEvQIBADANBgkqhkiG9w0BAQEF\n-----END KEY-----', ''],
   ['word '.repeat(100), `${'word '.repeat(40)}…`],
 ] as const) {
-  test(`plainWords() of ${JSON.stringify(text.slice(0, 40))} is ${JSON.stringify(shown.slice(0, 40))}`, () => {
+  test(`sanitizeOutput() of ${JSON.stringify(text.slice(0, 40))} is ${JSON.stringify(shown.slice(0, 40))}`, () => {
     assert.equal(plainWords(text), shown);
   });
 }
 
-test('plainWords() leaves out given values, also a single line of one, or the part after its "="', () => {
+test('sanitizeOutput() redacts known secrets, a single line of one, and the part after its "="', () => {
   const given = ['open', 'opensesame', '--password=battery', 'first line\nstaple'];
   assert.equal(plainWords('opensesame, battery and staple are wrong', given), '…, … and … are wrong');
   assert.equal(plainWords('no a+b in cab', ['', '=', 'a+b', 'a']), 'no … in cab');
 });
 
-test('plainWords() leaves out a given value that is encoded', () => {
+test('sanitizeOutput() redacts an encoded secret', () => {
   const encoded = btoa('user:opensesame').slice(0, -2);
   assert.equal(plainWords(`the server got ${encoded} from us`, ['opensesame']), 'the server got … from us');
   assert.equal(plainWords('refused: open%20sesame', ['open sesame']), 'refused: …');

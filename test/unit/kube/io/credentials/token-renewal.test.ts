@@ -107,7 +107,7 @@ describe('TokenRenewal', () => {
     assert.equal(await renewal(path, 0).sent(), kept);
   });
 
-  it('binds the new token to the same Secret, so that whoever deletes that ends both', async () => {
+  it('binds the new token to the same Secret, so that deleting the Secret revokes both tokens', async () => {
     const secret = { apiVersion: 'v1', kind: 'Secret', name: 'lbd', uid: 'c0ffee' } as const;
     const { sent } = renewal(writeKubeconfig(await newToken(secret)), LIFE_MS * 0.51);
     await logged('kube.token.renewed');
