@@ -5,8 +5,8 @@ import type { ManagedAddresses } from './managed-addresses.ts';
 import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
 
 /**
- * Sends requests to the kernel and keeps the record of lbd's addresses with them (safety rule 5). lbd adds no address that it
- * cannot record as its own. It still renews and removes what is there.
+ * Sends kernel requests and keeps the record of lbd's addresses in sync (safety rule 5). An address that cannot be recorded as lbd's
+ * is not added, but existing addresses are still renewed and removed.
  */
 export class AddressWriter {
   readonly #rtnetlink: Pick<Rtnetlink, 'apply'>;
@@ -17,14 +17,14 @@ export class AddressWriter {
     this.#ownership = ownership;
   }
 
-  /** Returns an outcome for each request, in the same order. */
+  /** Returns one outcome per request, in the same order. */
   async write<Request extends KernelRequest>(
     requests: readonly Request[],
     options: { readonly deadline?: Instant } = {},
   ): Promise<readonly RequestOutcome<Request>[]> {
     const additions = (requests as readonly KernelRequest[]).filter(isAddition);
     const message = this.#ownership.claim(additions);
-    // Before the kernel is asked, because the record changes meanwhile.
+    // Decide before sending, because the record may change while the requests are in flight.
     const refused = new Set<KernelRequest>(
       message === undefined ? [] : additions.filter((request) => !this.#ownership.isRecorded(request)),
     );

@@ -4,12 +4,12 @@ import { LinkDamping } from '../host/link-damping.ts';
 import type { ObservedChanges } from '../host/observed.ts';
 import type { IfIndex, Link } from '../types.ts';
 
-/** While a link flaps, lbd looks at the host this often: each transition changes addresses and routes as well. */
+/** Limits how often the host view is rebuilt while a link flaps, because each transition also changes addresses and routes. */
 const UPDATE_INTERVAL_MS = 50;
-/** A timer may fire up to 1 ms early by its own rounding. */
+/** A timer may fire up to 1 ms early because of rounding. */
 const TIMER_ROUNDING_MS = 1;
 
-/** The links as the rest of lbd should see them; see `link-damping.ts`. Owns only its timer. */
+/** Runs `LinkDamping` with a real clock and timer, so that the rest of lbd sees stable link states. */
 export class DampedLinks {
   readonly #damping = new LinkDamping();
   readonly #onUpdate: (bounced: readonly IfIndex[]) => void;
@@ -17,12 +17,12 @@ export class DampedLinks {
   #updatedAt: Instant | undefined;
   #isUpdateDue = false;
 
-  /** `onUpdate`: look at the host now. `bounced`: links that stopped flapping and were believed to be up all the time. */
+  /** `onUpdate` must rebuild the host view. `bounced` lists the links that stopped flapping and were reported as up throughout. */
   constructor(onUpdate: (bounced: readonly IfIndex[]) => void) {
     this.#onUpdate = onUpdate;
   }
 
-  /** Whether to look at the host now that something changed. If not, `onUpdate` follows later. */
+  /** Whether the caller may rebuild the host view now. If not, `onUpdate` is called later. */
   mayUpdate(): boolean {
     const now = bootTimeMs();
     const isSoon = this.#updatedAt !== undefined && now < after(this.#updatedAt, UPDATE_INTERVAL_MS);
@@ -36,7 +36,7 @@ export class DampedLinks {
     return true;
   }
 
-  /** Returns the links that were down for a moment and are up as before. */
+  /** Records link transitions. Returns the links that bounced: they went down briefly and are up again. */
   changed(
     transitions: ObservedChanges['linkTransitions'],
     links: ReadonlyMap<IfIndex, Link>,

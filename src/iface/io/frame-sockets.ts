@@ -31,61 +31,64 @@ import { isSystemError } from '../../sys/system-error.ts';
 import type { IfIndex } from '../types.ts';
 
 /**
- * Sends and receives frames of some protocols on some NICs, with one packet socket for each NIC and protocol. Packet
- * sockets receive all that neighbours send, not only what the kernel would keep, and send what the kernel would not.
+ * Sends and receives raw Ethernet frames, with one packet socket per NIC and protocol. Packet sockets see all frames from neighbours,
+ * not only those that the kernel acts on, and can send frames that the kernel would not.
  *
- * A NIC that goes down and comes back keeps its sockets (packet(7)). A NIC that is removed breaks them. lbd then opens them
- * again, in case the index comes back, until `unwatch()`.
+ * The sockets survive a NIC going down and up (packet(7)), but not its removal. lbd then keeps trying to reopen them until `unwatch()`.
  */
 
-/** An ARP frame has 42 bytes, a neighbour advertisement 86; options may follow. Longer ones are cut and refused. */
+/** Longer frames are truncated and rejected. An ARP frame has 42 bytes, and a neighbour advertisement 86 plus options. */
 const FRAME_LIMIT_BYTES = 1518;
-/** In a storm, the kernel drops what does not fit into this. */
+/** During a broadcast storm, the kernel drops the frames that do not fit in this buffer. */
 const RECEIVE_BUFFER_BYTES = 512 * 1024;
 const REOPEN_INTERVAL_MS = 1_000;
-/** When frames that can wait come less than `DENSE_MS` apart, lbd lets them queue for `PAUSE_MS`: a wake-up costs more than a frame. */
+/**
+ * If low-priority frames arrive closer together than this, lbd lets them queue for `READ_DELAY_MS`, because wake-ups cost more than frames.
+ */
 const DENSE_MS = 5;
 const PAUSE_MS = 20;
-/** A socket delivers this many frames at once, at most (native/receive.c). After a full batch more are waiting. */
+/** The most frames that a socket delivers at once (native/receive.c). A full batch means that more are queued. */
 const BATCH_FRAMES = 64;
-/** Enough for a full buffer: the kernel doubles its size, and charges each frame more than 512 bytes. */
+/** Enough batches to drain a full buffer: the kernel doubles the buffer size, and charges more than 512 bytes per frame. */
 const BACKLOG_BATCHES = (2 * RECEIVE_BUFFER_BYTES) / 512 / BATCH_FRAMES;
 const ETHERTYPE_OFFSET = 12;
 
-/** What one kind of socket receives, and how to decode it. */
+/** Describes one kind of packet socket: which frames it receives, and how to decode them. */
 export type FrameProtocol<Message> = {
-  /** The name in messages for the operator. */
+  /** The protocol's name in messages for the operator. */
   readonly name: string;
   readonly etherType: number;
-  /** A program of `assemble()`, which begins with `NOT_OTHERS`. */
+  /** A BPF program from `assemble()`, which must start with `DROP_OTHER_HOST`. */
   readonly filter: Uint8Array;
   readonly decode: (frame: Uint8Array) => Result<Message, { readonly code: string }>;
-  /** Its frames may be read up to `PAUSE_MS` late. lbd sends nothing on its sockets. */
+  /** Set for a low-priority, receive-only socket, whose frames may be read up to `READ_DELAY_MS` late. */
   readonly canWait?: true;
 };
 
 export type FrameSocketsOptions<Message> = {
   readonly logger: Logger;
-  /** Only one of each EtherType may send. No frame may pass the filters of two. */
+  /** At most one protocol per EtherType may send, and no frame may pass the filters of two protocols. */
   readonly protocols: readonly FrameProtocol<Message>[];
-  /** Called for every valid frame of a neighbour, with the time when it was read. `hasWaited`: it may have come `PAUSE_MS` before. */
+  /**
+   * Called for every valid frame from a neighbour, with the time it was read. If `wasDelayed`, it may have arrived `READ_DELAY_MS` earlier.
+   */
   readonly onFrame: (ifIndex: IfIndex, message: Message, at: Instant, hasWaited: boolean) => void;
 };
 
 export type SendResult = {
   readonly sent: number;
-  /** The indexes of the frames that did not leave. */
+  /** The indexes of the frames that could not be sent. */
   readonly unsent: readonly number[];
-  /** Why, when any did not leave. */
+  /** The reason, if any frame could not be sent. */
   readonly error?: string;
 };
 
 export type FrameCounters = {
   readonly received: number;
   readonly sent: number;
-  /** Frames that the NIC did not take. */
+  /** The number of frames that the NIC failed to send. */
   readonly unsent: number;
-  /** Frames that lbd refused, by reason; `own`: the frame came from this NIC itself. */
+  /** The number of rejected frames, by reason. `own` counts frames that this NIC itself had sent. */
   readonly refused: Readonly<Record<string, number>>;
 };
 
@@ -93,7 +96,7 @@ type Watched<Message> = {
   readonly ifIndex: IfIndex;
   mac: Mac;
   readonly sockets: Map<FrameProtocol<Message>, RawSocket>;
-  /** Why not every socket is open; logged once. */
+  /** The error that keeps a socket from being open. It is logged once. */
   failure: string | undefined;
 };
 
@@ -116,7 +119,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     this.#onFrame = options.onFrame;
   }
 
-  /** Listens on a NIC, which has this MAC now. May be called again. */
+  /** Starts listening on a NIC. Call again to update its MAC. */
   watch(ifIndex: IfIndex, mac: Mac): void {
     const known = this.#watched.get(ifIndex);
     if (known !== undefined) known.mac = mac;
@@ -133,8 +136,8 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   }
 
   /**
-   * Sends whole Ethernet frames, in order. lbd drops and counts what the NIC does not take at once, and tells the caller: a
-   * late probe or announcement is worth nothing.
+   * Sends whole Ethernet frames, in order. Frames that the NIC cannot accept at once are dropped and reported, because a late probe
+   * or announcement is useless.
    */
   send(ifIndex: IfIndex, frames: readonly Uint8Array[]): SendResult {
     const watched = this.#watched.get(ifIndex);
@@ -158,8 +161,8 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   }
 
   /**
-   * Delivers the frames that are still queued. A turn of the event loop reads only one batch, and an answer behind it must not
-   * be mistaken for silence (safety rule 3).
+   * Delivers all queued frames. The event loop reads only one batch per turn, and a queued reply must not be mistaken for silence
+   * (safety rule 3).
    */
   readBacklog(): void {
     for (const { sockets } of this.#watched.values())
@@ -195,8 +198,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   }
 
   #openSocket(watched: Watched<Message>, protocol: FrameProtocol<Message>): RawSocket {
-    // With protocol 0 the socket receives nothing before bind: no frame of another NIC, and none that the
-    // filter has not seen.
+    // With protocol 0, the socket receives nothing until it is bound, so no frame bypasses the filter or comes from another NIC.
     const socket = new RawSocket(AF_PACKET, SOCK_RAW, 0);
     try {
       socket.setOption(SOL_SOCKET, SO_RCVBUF, RECEIVE_BUFFER_BYTES);
@@ -219,7 +221,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   ): void {
     let lastAt = Number.NEGATIVE_INFINITY;
     let hasWaited = wasPaused;
-    // Queued frames are read before this callback runs. If there were none, the next frame has not waited.
+    // Queued frames are read before this callback runs. If there were none, the next frame was not delayed.
     if (wasPaused) setImmediate(() => (hasWaited &&= lastAt !== Number.NEGATIVE_INFINITY));
     const onDatagrams = (datagrams: readonly Datagram[]): void => {
       const at = bootTimeMs();
@@ -265,14 +267,14 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     hasWaited: boolean,
   ): void {
     for (const { bytes } of datagrams) {
-      // `onFrame` may have ended the watch of this NIC.
+      // `onFrame` may have called `unwatch()` for this NIC.
       if (this.#watched.get(watched.ifIndex) !== watched) return;
       const decoded = protocol.decode(bytes);
       if (!decoded.ok) {
         this.#refused[decoded.error.code] = (this.#refused[decoded.error.code] ?? 0) + 1;
         continue;
       }
-      // A loop in the network brings this NIC's own frames back. They say nothing about other stations.
+      // A loop in the network can return this NIC's own frames. They say nothing about other machines.
       if (decoded.value.ethernetSource === watched.mac) {
         this.#refused['own'] = (this.#refused['own'] ?? 0) + 1;
         continue;
@@ -282,7 +284,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     }
   }
 
-  /** ENETDOWN: the NIC went down, or was removed. Only a removal makes the socket useless. */
+  /** Handles a socket error. ENETDOWN means that the NIC went down or was removed, and only a removal breaks the socket. */
   #broken(
     watched: Watched<Message>,
     protocol: FrameProtocol<Message>,
@@ -324,16 +326,15 @@ function etherTypeOf(frame: Uint8Array): number {
   return ((frame[ETHERTYPE_OFFSET] ?? 0) << 8) | (frame[ETHERTYPE_OFFSET + 1] ?? 0);
 }
 
-/** sll_ifindex; -1 once the interface was unregistered. */
+/** The index of the NIC that the socket is bound to (sll_ifindex); -1 after the NIC was removed. */
 function boundIndex(socket: RawSocket): number {
   const address = socket.localAddress();
   return new DataView(address.buffer, address.byteOffset).getInt32(4, true);
 }
 
 /**
- * Drops frames of VLANs that the host does not have. They arrive on the NIC of the trunk, where the kernel has already
- * removed the tag and only marks them as PACKET_OTHERHOST (__netif_receive_skb_core in net/core/dev.c). arp_rcv() and
- * ip6_rcv_core() drop them as well. Frames of VLANs that the host has arrive on the interfaces of these VLANs.
+ * BPF instructions that drop frames of VLANs that the host has no interface for. They arrive on the trunk NIC untagged and marked as
+ * PACKET_OTHERHOST (__netif_receive_skb_core in net/core/dev.c). arp_rcv() and ip6_rcv_core() drop them too.
  */
 export const NOT_OTHERS: readonly Instruction[] = [
   [LOAD_BYTE, 0, 0, PACKET_TYPE],
@@ -341,7 +342,7 @@ export const NOT_OTHERS: readonly Instruction[] = [
   [RETURN, 0, 0, DROP],
 ];
 
-/** IPv6 whose next header is ICMPv6 and whose ICMPv6 type is one of the two. Frames start at the Ethernet header. */
+/** A BPF filter for Ethernet frames that carry an ICMPv6 message of one of two types. */
 export function icmpv6Filter(first: number, second: number): Uint8Array {
   return assemble([
     ...NOT_OTHERS,
@@ -355,7 +356,10 @@ export function icmpv6Filter(first: number, second: number): Uint8Array {
   ]);
 }
 
-/** close(2) of a packet socket waits some 10 ms for the kernel (synchronize_net() in packet_release()). It frees the descriptor even if it fails. */
+/**
+ * Closes a packet socket off the event loop, as close(2) blocks for about 10 ms (synchronize_net() in packet_release()). Errors are
+ * ignored, because the descriptor is freed anyway.
+ */
 function closeInBackground(socket: RawSocket): void {
   close(socket.release(), () => {});
 }

@@ -40,12 +40,12 @@ import { allowPromotions } from './promotion.ts';
 import type { SourceRouteDriver } from './source-route-driver.ts';
 import type { Wire } from './wire.ts';
 
-/** A report with names in place of numbers. */
+/** A report about a VIP, with names for the NIC, machine and program involved. */
 export type NamedReport = AddressReport & {
   readonly interface: string | undefined;
-  /** Another machine that has or claims the address: its MAC, and its own address if that is known. */
+  /** The conflicting machine: its MAC, and its IP if known. */
   readonly other?: string;
-  /** The program that made a repair necessary, if the kernel tells. */
+  /** The program whose change made a repair necessary, if the kernel reports it. */
   readonly by?: string;
 };
 
@@ -53,51 +53,48 @@ export type LocalDriverOptions = {
   readonly rtnetlink: Rtnetlink;
   readonly wire: Wire;
   readonly ownership: ManagedAddresses;
-  /** Writes VIPs together with their source routes. Default: without them. */
+  /** Writes VIPs together with their source routes. If absent, VIPs are written without them. */
   readonly writer?: SourceRouteDriver;
   readonly rules: NicRules;
   readonly logger: Logger;
-  /** The addresses. The driver reads them; only events change them. */
+  /** The state machine. The driver only reads it, and changes it through `dispatch`. */
   readonly machine: LocalAddresses;
-  /** Takes an event for the addresses. If a step is under way, the event comes after it. */
+  /** Sends an event to the state machine. If a step is in progress, the event is queued. */
   readonly dispatch: (event: HostEvent) => void;
-  /** Called when the host changed: allocation may come out differently. */
+  /** Called when the host's network has changed, which may affect allocation. */
   readonly onChange: () => void;
-  /** This host is about to give these addresses up, and still has them. */
+  /** Called just before released VIPs are removed from the kernel. */
   readonly onRemoving?: (ips: readonly Ip[]) => void;
 };
 
-/**
- * Connects `LocalAddresses` with the kernel and the wire: tells it what changed there, sends its requests and frames, and
- * gives their outcomes back.
- */
+/** The I/O side of `Layer2Vips`: reports kernel changes to it, sends its netlink requests and ARP or NDP frames, and returns the results. */
 export class LocalDriver {
   readonly #options: LocalDriverOptions;
   readonly #machine: LocalAddresses;
   readonly #writer: Pick<SourceRouteDriver, 'write'>;
   #rules: NicRules;
   readonly #names = new NicNames();
-  /** The NICs that carry addresses where the configuration names none. */
+  /** The NICs that carry VIPs if the configuration names none. */
   readonly chosenNics = new ChosenNics();
   readonly #steady = new DampedLinks((bounced) => {
     this.#viewHost();
     this.#bounced(bounced);
   });
   #nics: readonly Nic[] = [];
-  /** NICs on which lbd has sent requests since the host last changed. It listens there even if they carry no VIPs. */
+  /** NICs used for reachability probes since the host last changed. lbd listens on them even if they carry no VIPs. */
   readonly #probedNics = new Set<IfIndex>();
   readonly #stations = new Stations();
-  /** The number of IPv6 addresses of the host that the machine was last told. */
+  /** The host's number of IPv6 addresses, as last reported to the state machine. */
   #v6OfHost = 0;
-  /** Netlink port of the program that removed or changed a held address, until lbd has repaired that. */
+  /** For each held VIP that awaits repair, the netlink port of the program that removed or changed it. */
   readonly #askers = new Map<Ip, number>();
   #isProgramming = false;
   #whenIdle: (() => void)[] = [];
-  /** The gateways of each NIC, kept until the routes change: lbd looks them up for each frame. */
+  /** Each NIC's gateways, cached until the routes change, because they are looked up for every frame. */
   #gateways:
     | { readonly routes: readonly KernelRoute[]; readonly byNic: ReadonlyMap<IfIndex, readonly Ip[]> }
     | undefined;
-  /** Stays true if Cilium's link goes, so that VIPs do not move back and forth while Cilium is reinstalled. */
+  /** Stays true if Cilium's link disappears, so that VIPs do not change their prefix length back and forth while Cilium is reinstalled. */
   #hadCilium = false;
   #closed = false;
 
@@ -108,7 +105,7 @@ export class LocalDriver {
     this.#rules = options.rules;
   }
 
-  /** Takes over what the kernel has. Call it once, after `Rtnetlink.start()`. `hadCilium`: see `NicRules`. */
+  /** Adopts the VIPs that are already in the kernel. Call once, after `Rtnetlink.start()`. For `hadCilium`, see `NicRules`. */
   start(hadCilium = false): void {
     this.#hadCilium = hadCilium;
     const addresses = [...this.#options.rtnetlink.observed().addresses.values()];
@@ -135,7 +132,7 @@ export class LocalDriver {
     if (mayDiffer && this.#steady.mayUpdate()) this.#viewHost();
     this.#bounced(bounced);
     this.#noteAskers([...present, ...gone], changes.askedBy);
-    // An address that lost the tag is somebody else's now.
+    // An address that is no longer lbd's counts as removed.
     const local = present.filter((address) => this.#isLocal(address));
     const lost = [...gone, ...foreign].filter((address) => this.#isLocal(address));
     this.#addressesChanged(local, lost);
@@ -160,7 +157,7 @@ export class LocalDriver {
     }
   }
 
-  /** Present kernel lifetime of each address. It grows with their number; 0 is permanent. */
+  /** The current kernel lifetime of each VIP; 0 is permanent. It grows with the number of VIPs. */
   lifetimeMs(): number {
     return this.#machine.lifetimes.lifetimeMs;
   }
@@ -178,7 +175,7 @@ export class LocalDriver {
     return this.#machine.host();
   }
 
-  /** The gateways of the default routes over that NIC. */
+  /** The gateways of the default routes through a NIC. */
   gateways(ifIndex: IfIndex): readonly Ip[] {
     const { routes } = this.#options.rtnetlink.observed();
     if (this.#gateways?.routes !== routes) this.#gateways = { routes, byNic: gatewaysByNic(routes) };
@@ -186,8 +183,7 @@ export class LocalDriver {
   }
 
   /**
-   * Sends an ordinary ARP request or neighbour solicitation for each of these addresses. Answers come as claims on the wire. Returns
-   * how many requests were sent.
+   * Sends an ordinary ARP request or neighbour solicitation for each address, and returns how many were sent. Replies arrive as `WireClaim`s.
    */
   askReference(ifIndex: IfIndex, ips: readonly Ip[]): number {
     const nic = this.#nics.find((known) => known.ifIndex === ifIndex);
@@ -206,23 +202,23 @@ export class LocalDriver {
     this.#dispatch({ kind: 'settings-changed', settings });
   }
 
-  /** The status of Services that lists these free addresses is being written: asks for them once more. */
+  /** Sends confirmation probes for free addresses that are being written to Service statuses. */
   given(ips: readonly Ip[]): void {
     this.#dispatch({ kind: 'allocated', ips });
   }
 
-  /** Whether another machine has the address, which this host may take or has just given to a Service. */
+  /** Whether another machine uses an address that this host is acquiring or has just allocated. */
   isTakenByOther(ip: Ip, options?: { readonly ignoreMembers: boolean }): boolean {
     return this.#machine.isTakenByOther(ip, options);
   }
 
-  /** Whether this host waits to take `ip` over, because its former owner still answers. */
+  /** Whether the failover of `ip` to this host is waiting because the previous owner still answers. */
   isStillServed(ip: Ip): boolean {
     const { servedSince, fabricUntil } = this.#machine.takeOver(ip) ?? {};
     return servedSince !== undefined && fabricUntil === undefined;
   }
 
-  /** How long it takes to ask for every held address once whether another machine has it. */
+  /** The time that the conflict scan takes to probe each held VIP once. */
   roundMs(): number {
     return this.#machine.lifetimes.roundMs;
   }
@@ -235,31 +231,31 @@ export class LocalDriver {
     return addressStatuses(this.#machine, bootTimeMs(), (mac) => this.#stations.nameOf(mac));
   }
 
-  /** The number of `statuses()`, and of those that are `held`. */
+  /** The number of VIPs in `statuses()`, and how many of them are `held`. */
   counts(): { readonly all: number; readonly held: number } {
     return { all: this.#machine.entries().size, held: heldCount(this.#machine) };
   }
 
-  /** NICs that carry local addresses, or may have to. */
+  /** The NICs that carry layer 2 VIPs, or may have to. */
   nics(): readonly Nic[] {
     return this.#nics;
   }
 
-  /** Removes all of lbd's local addresses from the kernel. Resolves when the kernel has answered. */
+  /** Removes all layer 2 VIPs from the kernel. Resolves when the kernel has responded. */
   async removeAll(): Promise<void> {
     this.#dispatch({ kind: 'stopped' });
     while (this.#isProgramming) await new Promise<void>((resolve) => this.#whenIdle.push(resolve));
     await this.#options.writer?.removeAll();
   }
 
-  /** Stops renewing; what is in the kernel stays there until its lifetime ends. */
+  /** Stops renewing. The VIPs stay in the kernel until their lifetime expires. */
   close(): void {
     this.#closed = true;
     this.#steady.close();
     this.#options.writer?.close();
   }
 
-  /** Notes which station a claim on the wire came from, for messages about it. */
+  /** Learns the sender's IP from an ARP or NDP frame, to identify that machine in messages. */
   claimHeard(claim: WireClaim): void {
     this.#stations.note(claim);
   }
@@ -268,13 +264,13 @@ export class LocalDriver {
     return this.#options.ownership.isOurs(address);
   }
 
-  /** Whether the address is on lbd's own link, which carries no local addresses. */
+  /** Whether the address is on lbd's dummy link for routed VIPs. */
   #isVirtual(address: KernelAddress): boolean {
     const link = this.#options.rtnetlink.observed().links.get(address.ifIndex);
     return link !== undefined && isVirtualLink(link);
   }
 
-  /** Whether the address is where lbd puts local addresses of Services. */
+  /** Whether the address has the form and the link of a layer 2 VIP. */
   #isLocal(address: KernelAddress): boolean {
     return isBesideAnchor(address) && !this.#isVirtual(address);
   }
@@ -307,7 +303,7 @@ export class LocalDriver {
     if (!this.#closed) this.#options.dispatch(event);
   }
 
-  /** Sends the frames of one step, and tells which did not leave. */
+  /** Sends ARP and NDP frames, and reports those that could not be sent to the state machine. */
   send(frames: readonly Frame[]): void {
     const batches = new FrameBatches();
     for (const frame of frames) if (frame.frame !== 'request') this.#collectFrame(batches, frame);
@@ -318,7 +314,7 @@ export class LocalDriver {
       this.#dispatch({ kind: 'announcements-unsent', frames: unsent.announcements });
   }
 
-  /** A request that does not leave needs no report: its witness gets no reply either. */
+  /** Sends a reachability probe. A send failure needs no report, because the witness's probe fails too, so nothing is concluded. */
   #sendRequest({ ifIndex, ip, to }: Frame): void {
     const { wire } = this.#options;
     const host = this.#machine.host();
@@ -341,10 +337,7 @@ export class LocalDriver {
     batches.probe(nic, ip, isRoutine ? routineProbeFrame(nic.mac, ip, frame) : frame);
   }
 
-  /**
-   * Adds the names of the NIC, of the other machine and of the program that made a repair necessary. `names`: the programs of
-   * the netlink ports that were looked up already.
-   */
+  /** Adds the names of the NIC, the conflicting machine and the offending program to a report. `names` caches programs by netlink port. */
   named({ report, services, entry }: AddressReport, names: Map<number, string | undefined>): NamedReport {
     const name = 'ifIndex' in report ? interfaceName(this.#machine, report.ifIndex) : undefined;
     const port = report.kind === 'repaired' ? this.#askers.get(report.ip) : undefined;
@@ -362,7 +355,7 @@ export class LocalDriver {
     };
   }
 
-  /** Sends one batch to the kernel; its answers come back as `programmed`. */
+  /** Sends one batch of requests to the kernel. The responses are dispatched as a `programmed` event. */
   program(asked: readonly Program[], deadline: Instant | undefined): void {
     this.#isProgramming = true;
     const sentAt = bootTimeMs();
@@ -391,7 +384,7 @@ export class LocalDriver {
         this.#finish([...named(requests, outcomes.slice(anchors.length)), ...failures], sentAt),
       )
       .catch((error: unknown) => {
-        // Failures are outcomes. A rejection is a bug, but no reason to stop renewing.
+        // Kernel errors are returned as outcomes, so a rejection is a bug. It is still no reason to stop renewing.
         this.#options.logger.error({ error: errorText(error) }, 'address.program-failed');
         this.#finish(
           asked.map((request) => failure(request, 'EIO', errorText(error))),
@@ -409,7 +402,7 @@ export class LocalDriver {
     return idleAnchors(requests, addresses.values()).filter((anchor) => !this.#isOthers(addressKey(anchor)));
   }
 
-  /** Whether another program put its own address in this place. The machine may not have heard of that yet. */
+  /** Whether another program has added its own address with this key. The state machine may not know that yet. */
   #isOthers(place: AddressKey): boolean {
     const known = this.#options.rtnetlink.observed().addresses.get(place);
     return known !== undefined && !this.#isOurs(known);
@@ -417,7 +410,7 @@ export class LocalDriver {
 
   #finish(outcomes: readonly Outcome[], sentAt: Instant): void {
     this.#isProgramming = false;
-    // This may lead to the next batch at once.
+    // This may start the next batch synchronously.
     this.#dispatch({ kind: 'programmed', outcomes, sentAt });
     const { broken, gone } = faultyAfter(outcomes, this.#options.rtnetlink.observed().addresses);
     this.#addressesChanged(

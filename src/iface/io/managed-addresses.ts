@@ -10,13 +10,13 @@ import { isAddressRequest } from '../netlink/netlink-requests.ts';
 import type { KernelAddress, KernelRequest } from '../types.ts';
 import type { RequestOutcome } from './netlink/rtnetlink.ts';
 
-/** The first Linux that keeps IFA_PROTO: 5.18 (commit 47f0bd503210). */
+/** The first Linux version that supports the IFA_PROTO tag on addresses (commit 47f0bd503210). */
 const TAG_SINCE = { major: 5, minor: 18 };
-/** More than a host can hold: a longer file is not from lbd. */
+/** More than the record of a fully loaded host needs, so a larger file is not lbd's. */
 const FILE_BYTES_MAX = 4 << 20;
 const RECORD = z.object({ bootId: z.string(), addresses: z.array(z.string()) });
 
-/** After these errors the kernel may have the address: its answer got lost. */
+/** Errors that mean the kernel's response was lost, so the address may have been added. */
 const UNCERTAIN: ReadonlySet<string> = new Set([
   'EIO',
   'ENOBUFS',
@@ -29,27 +29,26 @@ const UNCERTAIN: ReadonlySet<string> = new Set([
 type Named = Pick<KernelAddress, 'ifIndex' | 'ip' | 'prefixLength'>;
 
 export type OwnershipOptions = {
-  /** Where lbd records its addresses on kernels without the tag. */
+  /** The file in which lbd records its addresses on kernels without IFA_PROTO. */
   readonly file: string;
   readonly logger: Logger;
-  /** Whether the kernel keeps the tag; by default what its release says. */
+  /** Whether the kernel supports IFA_PROTO. By default, this is derived from its version. */
   readonly kernelTags?: boolean;
 };
 
 /**
- * Tells lbd's addresses from all others (safety rule 5) by the kernel's tag. On kernels that keep no tag, lbd records each
- * address in a file before it adds it. The file counts for one boot, as the kernel's addresses do.
+ * Distinguishes lbd's addresses from all others by their IFA_PROTO tag (safety rule 5). On kernels without the tag, lbd records each
+ * address in a file before adding it. The file is valid for one boot, like the addresses.
  *
- *   (none) ──claim()──► pending ──present()──► settled ──absent()──► (none)
- *                          └──refused(), removed()──► (none)
+ *   (none) ──claim()──► pending ──onPresent()──► confirmed ──onAbsent()──► (none)
+ *                          └──onRejected(), onRemoved()──► (none)
  *
- * `pending`: lbd asked the kernel for the address, and the kernel has not reported it yet. If it reports meanwhile that the
- * address is absent, that is older than the request. A record must go with its address: otherwise lbd would take an address
- * for its own that another program puts in the same place later.
+ * An address is pending until the kernel reports it. A removal that is reported meanwhile predates the request, and is ignored. A
+ * record must not outlive its address, or lbd would mistake another program's identical address for its own.
  */
 export class ManagedAddresses {
   readonly #options: OwnershipOptions;
-  /** Whether this kernel keeps the tag. */
+  /** Whether this kernel supports the IFA_PROTO tag on addresses. */
   readonly kernelTags: boolean;
   readonly #recorded: Set<AddressKey>;
   readonly #pending = new Map<AddressKey, 'new' | 'known'>();
@@ -66,10 +65,7 @@ export class ManagedAddresses {
     return hasLbdTag(address) || this.#recorded.has(keyOf(address));
   }
 
-  /**
-   * Call it before `addresses` are added or renewed. Returns why new ones must not be added: lbd would not recognise an
-   * address that it has not recorded.
-   */
+  /** Records `addresses` before they are added or renewed. Returns an error if that fails, in which case new ones must not be added. */
   claim(addresses: readonly Named[]): string | undefined {
     if (this.kernelTags) return undefined;
     const keys = addresses.map(keyOf);
@@ -82,12 +78,12 @@ export class ManagedAddresses {
     return problem;
   }
 
-  /** Whether the file has the address. Without tags of the kernel, nothing else shows that it is lbd's. */
+  /** Whether the address is in the file, which is the only proof that it is lbd's on a kernel without IFA_PROTO. */
   isRecorded(address: Named): boolean {
     return this.#recorded.has(keyOf(address));
   }
 
-  /** The kernel's answers to all requests of one batch. For each address the last one counts: a batch may remove and add the same. */
+  /** Applies the kernel's responses to one batch. The last response for each address counts, because a batch may remove and re-add it. */
   answered(outcomes: readonly RequestOutcome<KernelRequest>[]): void {
     if (this.kernelTags) return;
     const removed = new Map<AddressKey, Named>();
@@ -104,27 +100,27 @@ export class ManagedAddresses {
     this.removed([...removed.values()]);
   }
 
-  /** The kernel has these. */
+  /** Confirms pending addresses that the kernel has reported. */
   present(addresses: readonly Named[]): void {
     for (const address of addresses) this.#pending.delete(keyOf(address));
   }
 
-  /** The kernel no longer has these. */
+  /** Forgets addresses that the kernel reported as removed, unless they are pending. */
   absent(addresses: readonly Named[]): void {
     this.#forget(addresses.map(keyOf).filter((key) => !this.#pending.has(key)));
   }
 
-  /** The kernel refused these. What it has in their place, if anything, is not lbd's. */
+  /** Forgets newly recorded addresses that the kernel rejected. An identical existing address is not lbd's. */
   refused(addresses: readonly Named[]): void {
     this.#forget(addresses.map(keyOf).filter((key) => this.#pending.get(key) === 'new'));
   }
 
-  /** lbd removed these from the kernel. */
+  /** Forgets addresses that lbd has removed from the kernel. */
   removed(addresses: readonly Named[]): void {
     this.#forget(addresses.map(keyOf));
   }
 
-  /** Call it at start, when `present` is all that the kernel has. */
+  /** Drops stale records. Call at startup, with all of the kernel's addresses. */
   forgetAllBut(present: Iterable<Named>): void {
     const keys = new Set([...present].map(keyOf));
     this.#forget([...this.#recorded].filter((key) => !keys.has(key)));
@@ -136,7 +132,7 @@ export class ManagedAddresses {
     if (problem !== undefined) this.#options.logger.warn({ error: problem }, 'address.record-failed');
   }
 
-  /** Returns whether any was recorded. */
+  /** Drops records from memory, and returns whether any existed. */
   #drop(keys: readonly AddressKey[]): boolean {
     let dropped = false;
     for (const key of keys) {
@@ -146,7 +142,7 @@ export class ManagedAddresses {
     return dropped;
   }
 
-  /** Without fsync: a power cut that loses the file also removes the addresses. */
+  /** Writes the file, and returns any error. No fsync is needed, because a power failure also removes the addresses. */
   #save(): string | undefined {
     const { file } = this.#options;
     try {
@@ -165,13 +161,13 @@ export class ManagedAddresses {
       );
       if (bootId === this.#bootId && bootId !== '') return new Set(addresses as AddressKey[]);
     } catch {
-      // There is no file yet, or it is torn: lbd recognises none of its addresses in the kernel, and they expire.
+      // The file is missing or corrupt. lbd then recognises none of its addresses in the kernel, and they expire.
     }
     return new Set();
   }
 }
 
-/** Without the peer, because lbd 0.1.0 gave its addresses none: each version finds in the file what the other one recorded. */
+/** The key omits the peer address, which lbd 0.1.0 did not set, so that both versions can read each other's file. */
 function keyOf({ ifIndex, ip, prefixLength }: Named): AddressKey {
   return addressKey({ ifIndex, ip, prefixLength });
 }

@@ -6,7 +6,7 @@ import { isVirtualLink } from '../routed/routed-link.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import { Rtnetlink } from './netlink/rtnetlink.ts';
 
-/** Addresses that are not moved after this many dumps expire. Each dump is enough for some thousand addresses. */
+/** VIPs that are not migrated after this many attempts are left to expire. One attempt is enough for a few thousand. */
 const DUMPS_MAX = 10;
 
 export type MoveOptions = {
@@ -18,8 +18,8 @@ export type MoveOptions = {
 };
 
 /**
- * Moves the local addresses that lbd 0.1.0 left on the host to where today's are, beside the anchor. Call it before
- * anything reads the kernel's state, so that nothing takes the move for a change. Throws as `Rtnetlink.start()` does.
+ * Migrates the layer 2 VIPs that lbd 0.1.0 left on the host to the current form (`programming/anchor.ts`). Call before anything else
+ * reads the kernel's state, so that the migration is not seen as a change. Throws like `Rtnetlink.start()`.
  */
 export async function moveToAnchor(options: MoveOptions): Promise<void> {
   let moved = 0;
@@ -32,8 +32,8 @@ export async function moveToAnchor(options: MoveOptions): Promise<void> {
 }
 
 /**
- * `isLate`: the host paused or was busy after the dump. An address may have expired since and belong to another host
- * (safety rule 2), so only a new dump tells what may be added.
+ * One migration attempt. `isLate` means that the process stalled after the dump. A VIP may have expired and failed over since (safety
+ * rule 2), so a new dump is needed.
  */
 async function moveOnce({
   ownership,
@@ -53,7 +53,7 @@ async function moveOnce({
     if (requests.length === 0) return { moved: 0, isLate: false };
     ownership.claim(requests);
     const outcomes = await rtnetlink.apply(requests, { deadline });
-    // EEXIST: an earlier start ended between the two steps.
+    // EEXIST means that an earlier process exited after adding the new address, but before removing the old one.
     const added = outcomes.filter((outcome) => outcome.ok || outcome.errno === 'EEXIST');
     const former = added.flatMap(({ request: { kind, ifIndex, ip, prefixLength } }) =>
       kind === 'add' ? [toRemoval({ ifIndex, ip, prefixLength })] : [],

@@ -5,14 +5,13 @@ import { after, type Instant } from '../../lib/time.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
 
 /**
- * Checks whether the kernel's neighbour tables (ARP, ND) overflow. The kernel makes an entry for each station that asks for
- * an address, and does not answer when there is no room for it (arp_process in net/ipv4/arp.c, ndisc_recv_ns in
- * net/ipv6/ndisc.c). Then the addresses are there, and new clients do not reach them. The tables are those of the whole
- * machine, so a network namespace sees none.
+ * Detects overflows of the kernel's ARP and NDP neighbour tables. The kernel creates an entry for each machine that sends a request,
+ * and does not reply if the table is full (arp_process in net/ipv4/arp.c, ndisc_recv_ns in net/ipv6/ndisc.c). New clients then cannot
+ * reach the VIPs. The tables are machine-wide, and are not visible in a network namespace.
  */
 
 const POLL_EVERY_S = 5;
-/** A table counts as full for this long after it refused an entry. In between it has room for others, as entries end. */
+/** A table counts as full for this long after it rejected an entry, although expiring entries may make room in between. */
 const FULL_MS = 60_000;
 
 const TABLES = [
@@ -22,7 +21,7 @@ const TABLES = [
 
 type Table = (typeof TABLES)[number];
 
-/** `refused`: since the boot. Those above `before` count now. */
+/** `overflows` counts rejected entries since boot. `baseline` is that count before the current episode. */
 type State = { readonly refused: number; readonly before: number; readonly fullUntil: Instant };
 
 export type NeighbourTablesOptions = {
@@ -55,7 +54,7 @@ export class NeighbourTables {
     }
   }
 
-  /** A sentence for each table that is full. */
+  /** A problem message for each table that is full. */
   problems(): readonly string[] {
     const now = this.#now();
     return [...this.#states].flatMap(([{ family, limit }, { refused, before, fullUntil }]) => {
@@ -74,7 +73,7 @@ export class NeighbourTables {
 
   #next(table: Table, refused: number): State {
     const now = this.#now();
-    // Entries may have been refused long before lbd started.
+    // Ignore the overflows from before lbd started.
     const known = this.#states.get(table) ?? { refused, before: refused, fullUntil: now };
     if (refused <= known.refused) return { ...known, refused };
     const isNews = now >= known.fullUntil;
@@ -87,13 +86,13 @@ export class NeighbourTables {
     try {
       return readFileSync(join(this.#root, path), 'utf8');
     } catch {
-      // No such table: in a network namespace, and without IPv6.
+      // The table does not exist in a network namespace, or without IPv6.
       return undefined;
     }
   }
 }
 
-/** Sums a column of a file in /proc/net/stat: a line of names, then one of hexadecimal numbers for each processor. */
+/** Sums a column of a file in /proc/net/stat, which has a header line and then one line of hexadecimal numbers per CPU. */
 function columnSum(text: string | undefined, name: string): number | undefined {
   const [names = [], ...rows] = (text ?? '')
     .trim()

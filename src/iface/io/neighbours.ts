@@ -4,7 +4,7 @@ import type { Neighbour } from '../types.ts';
 import { readDump } from './netlink/netlink-answers.ts';
 import { RequestSocket } from './netlink/request-socket.ts';
 
-/** Reads the kernel's neighbour tables (ARP and ND), or returns why that failed. Sends nothing on the wire. */
+/** Reads the kernel's ARP and NDP neighbour tables, or returns the error. Sends no packets. */
 export async function readNeighbours(): Promise<Result<readonly Neighbour[], string>> {
   const requests = new RequestSocket();
   try {

@@ -4,9 +4,9 @@ import { kernelKey, mustBeReadded } from '../programming/address-request.ts';
 import type { KernelAddress } from '../types.ts';
 import type { RequestOutcome } from './netlink/rtnetlink.ts';
 
-/** Interprets the kernel's answers to requests for local addresses. */
+/** Interprets the kernel's responses to requests for layer 2 VIPs. */
 
-/** The kernel's answers, each with the request as the machine made it. */
+/** Pairs each of the state machine's requests with the kernel's response. */
 export function named(requests: readonly Program[], outcomes: readonly RequestOutcome[]): readonly Outcome[] {
   return requests.map((request, index): Outcome => {
     const outcome = outcomes[index];
@@ -24,8 +24,8 @@ export function failure(request: Program, errno: string, message: string): Extra
 }
 
 /**
- * Returns the addresses that are gone or broken although the kernel added or renewed them. A link may go at any time,
- * and a renewal does not restore a deleted route. The kernel reported both before its answer.
+ * Returns the addresses that are missing or broken although the kernel acknowledged their add or renewal. A link may disappear at any
+ * time, and a renewal does not restore a deleted route. In both cases, the notification came before the response.
  */
 export function faultyAfter(
   outcomes: readonly Outcome[],

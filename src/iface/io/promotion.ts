@@ -7,13 +7,12 @@ import type { Program } from '../layer2/layer2-types.ts';
 const KEY = 'promote_secondaries';
 
 export type Promotion =
-  /** Call it when the addresses are gone. */
+  /** Call `restore` after the addresses have been removed, to reset the sysctl. */
   { readonly ok: true; readonly restore: () => void } | { readonly ok: false; readonly error: string };
 
 /**
- * Lets the kernel make a secondary address primary when lbd removes the primary one. Without `promote_secondaries` it
- * removes all secondary ones as well (__inet_del_ifa in net/ipv4/devinet.c). The host's own address is one of them when an
- * address of lbd's came before it.
+ * Temporarily enables `promote_secondaries` on a NIC. Without it, removing a primary address also removes all its secondaries
+ * (__inet_del_ifa in net/ipv4/devinet.c), which include the host's own address if a VIP was added first.
  */
 export function allowPromotion(nic: string, root?: string): Promotion {
   try {
@@ -29,16 +28,15 @@ export function allowPromotion(nic: string, root?: string): Promotion {
       try {
         write(nic, 0, root);
       } catch {
-        // The NIC is gone, and its sysctls with it.
+        // The NIC has been removed, along with its sysctls.
       }
     },
   };
 }
 
 /**
- * The same for the NICs of all addresses in `requests` that are removed and have the length of a subnet. It does not matter
- * whether lbd's address is the primary one now: it may be by the time it goes, because the host's own may come back any
- * moment. If the sysctl cannot be set, lbd keeps only addresses that are known to be before the host's own.
+ * Calls `allowPromotion()` for each NIC where `requests` remove a VIP with a subnet's prefix length. Any such VIP may be primary by
+ * the time it is removed. If the sysctl cannot be set, this fails only where a VIP is known to be ahead of the host's own address.
  */
 export function allowPromotions(
   requests: readonly Program[],

@@ -26,29 +26,26 @@ export type VirtualDriverOptions = {
   readonly ownership: ManagedAddresses;
   readonly settings: VirtualSettings;
   readonly logger: Logger;
-  /** False while routers may still send traffic for the address to this host. Call `removalAllowed()` when that is over. */
+  /** Returns false while routers may still send traffic for the VIP to this host. Call `removalAllowed()` when that changes. */
   readonly mayRemove?: ((ip: Ip) => boolean) | undefined;
-  /** The kernel has answered requests, so it may have other addresses now. */
+  /** Called after the kernel has responded to a batch of requests, so its addresses may have changed. */
   readonly onProgrammed?: (() => void) | undefined;
 };
 
-/** Requests that go to the kernel in one batch. Requests for local addresses wait for one batch at most. */
+/** The maximum size of a batch of kernel requests. Requests for layer 2 VIPs wait for at most one batch. */
 const BATCH_REQUESTS = 64;
 const TIMER_MAX_MS = 0x7fff_ffff;
 
-/**
- * Sends the requests of `VirtualAddresses` to the kernel. Level-triggered: every event only makes it look at the kernel's
- * state again. Owns only its timer.
- */
+/** The I/O side of `RoutedVips`: sends its requests to the kernel. Level-triggered: every event only triggers a reconciliation. */
 export class VirtualDriver {
   readonly #options: VirtualDriverOptions;
   readonly #machine: VirtualAddresses;
   readonly #writer: AddressWriter;
-  /** Something else is wanted since the last look. */
+  /** True if the desired state has changed since the current requests were computed. */
   #isOutdated = false;
   #running: Promise<void> | undefined;
   #timer: NodeJS.Timeout | undefined;
-  /** Netlink ports of the programs that changed lbd's link, addresses or routes since the last look, by what they changed. */
+  /** The netlink ports of other programs that changed lbd's link, addresses or routes since the last reconciliation. */
   readonly #askers = new Map<'link' | 'routes' | Ip, number>();
   #closed = false;
 
@@ -64,16 +61,16 @@ export class VirtualDriver {
     });
   }
 
-  /** The addresses that `mayRemove` kept here may go now. */
+  /** Call when `mayRemove` allows the removal of VIPs that it had blocked. */
   removalAllowed(): void {
     this.#isOutdated = true;
-    // Use another turn of the event loop: this one may have withdrawn thousands of routes.
+    // Use another event loop turn, because this one may already have withdrawn thousands of routes.
     inOwnTurn(() => {
       if (!this.#isStopped()) this.#reconcile();
     });
   }
 
-  /** The name that lbd's link gets from now on. */
+  /** Sets the name for lbd's dummy link. */
   set interface(name: string) {
     this.#machine.interface = name;
   }
@@ -82,7 +79,7 @@ export class VirtualDriver {
     return this.#machine.interface;
   }
 
-  /** Replaces the list of what is wanted; see `VirtualAddresses.want()`. */
+  /** Sets the desired VIPs, and reconciles if they changed. */
   plan(...wanted: Parameters<VirtualAddresses['want']>): void {
     if (!this.#machine.want(...wanted)) return;
     this.#isOutdated = true;
@@ -97,7 +94,7 @@ export class VirtualDriver {
     });
     const changed = [...links.present, ...links.gone];
     if (askedBy !== undefined) this.#noteAskers(changed.filter(isVirtualLink), own, askedBy);
-    // lbd looks again when the requests under way have been answered.
+    // Another reconciliation follows anyway when the pending requests complete.
     if (this.#running !== undefined) return;
     if (own.length > 0 || routesChanged || changed.length > 0) this.#reconcile();
   }
@@ -132,7 +129,7 @@ export class VirtualDriver {
     return this.#machine.linkStatus(this.#options.rtnetlink.observed());
   }
 
-  /** Removes all that lbd made from the host, the link included. Resolves when the kernel has answered. */
+  /** Removes all routed VIPs and the dummy link. Resolves when the kernel has responded. */
   async removeAll(): Promise<void> {
     this.#machine.stop();
     this.#isOutdated = true;
@@ -141,7 +138,7 @@ export class VirtualDriver {
     await this.#apply(requests);
   }
 
-  /** Leaves everything where it is. */
+  /** Stops reconciling, and leaves the VIPs in the kernel. */
   close(): void {
     this.#closed = true;
     clearTimeout(this.#timer);
@@ -185,7 +182,7 @@ export class VirtualDriver {
       }
     }
     if (totals.added + totals.removed > 0) this.#report([{ kind: 'programmed', ...totals }]);
-    // lbd has seen by now what the kernel did. `kernelChanged()` follows in this turn, and has nothing new.
+    // The cache already reflects these requests. Let the `kernelChanged()` call that they cause pass first, because it has nothing new.
     await nextTurn();
   }
 
@@ -193,7 +190,7 @@ export class VirtualDriver {
     try {
       return await this.#writer.write(requests);
     } catch (error) {
-      // Failures are outcomes. A rejection is a bug, but no reason to stop.
+      // Kernel errors are returned as outcomes, so a rejection is a bug. It is still no reason to stop.
       const message = errorText(error);
       this.#options.logger.error({ error: message }, 'virtual.program-failed');
       return requests.map((request) => ({ ok: false, request, errno: 'EIO', message }));
@@ -219,7 +216,10 @@ export class VirtualDriver {
     }
   }
 
-  /** The program that made a repair necessary. When the link went, everything on it went as well. */
+  /**
+   * The netlink port of the program that made a repair necessary. The link comes first, because its removal takes addresses and
+   * routes with it.
+   */
   #askerOf({ link, example, routes }: Extract<VirtualReport, { kind: 'repaired' }>): number | undefined {
     return (
       (link ? this.#askers.get('link') : undefined) ??

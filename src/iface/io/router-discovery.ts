@@ -35,25 +35,23 @@ import {
 import { type FrameProtocol, FrameSockets, icmpv6Filter } from './frame-sockets.ts';
 
 /**
- * Finds the router at the other end of NICs for unnumbered BGP, and advertises this host to it: FRR accepts a session only
- * from a neighbour whose advertisement it has heard. `neighbour-router.ts` has the rules.
- *
- * It listens and sends only on the NICs that it is given. Its advertisements offer no default router and no prefix. The
- * kernel's own settings for advertisements (accept_ra, forwarding) stay as they are.
+ * Discovers the directly connected router on each NIC that is configured for unnumbered BGP, and sends it router advertisements,
+ * because FRR accepts a session only from a neighbour that has advertised. `neighbour-router.ts` has the state machine. The
+ * advertisements offer no default router and no prefix, and the kernel's own settings (accept_ra, forwarding) are left unchanged.
  */
 
 export type RouterDiscoveryOptions = {
   readonly logger: Logger;
   readonly random: Random;
-  /** The routers from before a restart, by the name of the NIC. A session goes on before its router is heard again. */
+  /** The routers saved before a restart, by NIC name, so that sessions can resume before the routers advertise again. */
   readonly known: ReadonlyMap<string, Ip>;
-  /** Whether a BGP session with that router over that NIC is up. */
+  /** Whether a BGP session with the router is up on this NIC. */
   readonly hasSession: (nic: string, router: Ip) => boolean;
-  /** `routers` or `problems` changed. Not called from within `update()`. */
+  /** Called when `routers` or `problems` has changed, except from within `update()`. */
   readonly onChange: () => void;
 };
 
-/** Why a NIC cannot have an unnumbered session, or what is unusual there, for the operator. */
+/** For the operator: why a NIC cannot have an unnumbered BGP session, or what is unusual about it. */
 export type RouterDiscoveryProblem = { readonly name: string; readonly problem: string };
 
 type EthernetLink = Link & { readonly mac: Mac };
@@ -61,7 +59,7 @@ type EthernetLink = Link & { readonly mac: Mac };
 type Nic = {
   link: EthernetLink;
   neighbour: NeighbourRouter;
-  /** Holds the membership in the group of all routers, to which solicitations go. */
+  /** The socket that keeps the NIC in the all-routers multicast group, to receive solicitations. */
   membership: RawSocket | undefined;
 };
 
@@ -92,10 +90,7 @@ export class RouterDiscovery {
     });
   }
 
-  /**
-   * The link-local address of the router at the other end, by the name of the NIC. A router that was never
-   * heard is missing.
-   */
+  /** Each NIC's router, as a link-local address, by NIC name. NICs with no known router are omitted. */
   get routers(): ReadonlyMap<string, Ip> {
     return this.#routers;
   }
@@ -104,10 +99,7 @@ export class RouterDiscovery {
     return this.#problems;
   }
 
-  /**
-   * Sets the NICs for unnumbered sessions, whether up or down. Call it again whenever a link, an address of the host or the
-   * state of a session has changed. `routers` and `problems` are current after it.
-   */
+  /** Sets the NICs for unnumbered sessions, whether up or down. Call again whenever a link, a host address or a session's state changes. */
   update(links: readonly Link[]): void {
     this.#links = links;
     const wanted = new Set(links.map(({ index }) => index));
@@ -133,7 +125,7 @@ export class RouterDiscovery {
 
   #add(link: EthernetLink): Nic {
     const neighbour = initialNeighbour(this.#known.get(link.name));
-    // A later NIC of that name may be on another cable.
+    // Use the saved router only once, because a later NIC with this name may be on a different cable.
     this.#known.delete(link.name);
     const nic: Nic = { link, neighbour, membership: undefined };
     this.#nics.set(link.index, nic);
@@ -146,10 +138,7 @@ export class RouterDiscovery {
     this.#nics.delete(ifIndex);
   }
 
-  /**
-   * Returns undefined when the kernel refuses. lbd may then miss solicitations, and the router has to wait
-   * for the next advertisement.
-   */
+  /** Joins the all-routers group. If that fails, lbd may miss solicitations, and the router must wait for the next periodic advertisement. */
   #joinAllRouters({ index, name }: Link): RawSocket | undefined {
     let socket: RawSocket | undefined;
     try {
@@ -190,7 +179,7 @@ export class RouterDiscovery {
     for (const effect of effects) this.#send(nic, effect);
   }
 
-  /** Drops what cannot be sent now: the next one follows at its time. */
+  /** Sends a solicitation or advertisement. If that fails, the message is dropped, and the next one follows on schedule. */
   #send(nic: Nic, effect: NeighbourEffect): void {
     const { index, mac } = nic.link;
     const source = ownAddress(nic);
@@ -199,7 +188,7 @@ export class RouterDiscovery {
     this.#sockets.send(index, [encode(mac, source)]);
   }
 
-  /** Sets the timer, and returns whether `routers` or `problems` changed. */
+  /** Re-arms the timer, recomputes `routers` and `problems`, and returns whether they changed. */
   #settle(): boolean {
     const nics = [...this.#nics.values()];
     this.#timer.set(
@@ -224,8 +213,8 @@ function hasMac(link: Link): link is EthernetLink {
 }
 
 /**
- * The link-local address from which the kernel connects to the router. The advertisement has to come from it, because the
- * router knows its neighbour by that address. Undefined while the NIC has no valid one.
+ * The link-local address that the kernel connects to the router from, if the NIC has a valid one. Advertisements must use the same
+ * source, because the router identifies its neighbour by it.
  */
 function ownAddress({ link, neighbour }: Nic): Ip | undefined {
   const source = sourceTowards(neighbour.router ?? V6_ALL_ROUTERS, link.index);

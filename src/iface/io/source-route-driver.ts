@@ -14,9 +14,9 @@ import { AddressWriter } from './address-writer.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
 
-/** The least time between repairs, so that a program that keeps removing the routes costs little CPU time. */
+/** The minimum time between repairs, so that a program that keeps removing the routes costs little CPU time. */
 const REPAIR_EVERY_MS = 100;
-/** The pause after the kernel refused the link or a route. */
+/** The retry delay after the kernel has rejected the link or a route. */
 const RETRY_MS = 10_000;
 
 export type SourceRouteOptions = {
@@ -30,19 +30,19 @@ export type SourceRouteOptions = {
 type WriteOptions = { readonly deadline?: Instant };
 
 /**
- * Writes layer 2 VIPs together with their routes of `source-routes.ts`, so that no connection begins in between. It also repairs the
- * routes: after a start, when the host's address changes, and when another program has removed something.
+ * Writes layer 2 VIPs in one batch with their source routes (`source-routes.ts`), so that no connection can start in between. Also
+ * repairs the routes at startup, when the host's address changes, and after another program removes them.
  */
 export class SourceRouteDriver {
   readonly #options: SourceRouteOptions;
   readonly #writer: AddressWriter;
-  /** The sources of the kernel's routes to each VIP. There are two only while one replaces the other. */
+  /** The source addresses of the kernel's routes to each VIP. A VIP has two only while one replaces the other. */
   readonly #routes = new Map<Ip, readonly Ip[]>();
-  /** `#routes` may differ from the kernel's. */
+  /** True if `#routes` may differ from the kernel's routes, so they must be read again. */
   #isInDoubt = true;
-  /** The host's own addresses that can be sources; undefined after a change. */
+  /** The host's own addresses that can be sources. Cached until one of them changes. */
   #primaries: readonly KernelAddress[] | undefined;
-  /** Writes and repairs run one after the other, because each decides by the outcome of the last. */
+  /** The last queued job. Writes and repairs run one at a time, because each depends on the previous outcome. */
   #running: Promise<unknown> | undefined;
   #timer: NodeJS.Timeout | undefined;
   #repairAt = instant(0);
@@ -54,14 +54,14 @@ export class SourceRouteDriver {
     this.#writer = new AddressWriter(options.rtnetlink, options.ownership);
   }
 
-  /** Call it after `Rtnetlink.start()`. */
+  /** Call after `Rtnetlink.start()`. */
   start(): void {
     this.#repairSoon();
   }
 
   kernelChanged({ addresses, hasLostLocalRoute }: ObservedChanges): void {
     const changed = [...addresses.present, ...addresses.gone].filter(({ ip }) => familyOf(ip) === 'v4');
-    // The kernel does not report the routes that go with the link's address, and a renewal may have restored that already.
+    // The routes vanish silently with the link's address. A renewal may have restored that address already, so any change to it counts.
     const isLost = hasLostLocalRoute === true || changed.some(({ ip }) => ip === ANCHOR);
     const isOfHost = changed.some((address) => !this.#options.ownership.isOurs(address));
     const isOutOfStep =
@@ -72,7 +72,7 @@ export class SourceRouteDriver {
     if (isLost || isOfHost || isOutOfStep) this.#repairSoon();
   }
 
-  /** Like `AddressWriter.write()`. */
+  /** Like `AddressWriter.write()`, but also adds and deletes the VIPs' source routes. */
   write(requests: readonly AddressRequest[], options: WriteOptions): Promise<readonly RequestOutcome[]> {
     return this.#inTurn(async () => {
       const keepsVips = requests.some(({ kind, peer }) => peer === ANCHOR && kind !== 'delete');
@@ -86,14 +86,14 @@ export class SourceRouteDriver {
       });
       const keep = keepsVips ? [keepRoutes(link, this.#options.lifetimeMs())] : [];
       const outcomes = await this.#send([...keep, ...batch], options);
-      // The route of a VIP that the kernel refused must not stay.
+      // Remove the source route of any VIP that the kernel rejected.
       if (outcomes.some(({ ok }) => !ok) || this.#routes.size === 0) this.#repairSoon();
       const asked = new Set<KernelRequest>(requests);
       return outcomes.filter((outcome): outcome is RequestOutcome => asked.has(outcome.request));
     });
   }
 
-  /** Removes the link, and the routes with it. */
+  /** Removes the `lbd-source` link, which also removes the routes. */
   async removeAll(): Promise<void> {
     this.close();
     await this.#inTurn(async () => {
@@ -102,13 +102,13 @@ export class SourceRouteDriver {
     });
   }
 
-  /** What is in the kernel stays there until its lifetime ends. */
+  /** Stops repairing. The routes stay in the kernel until their link's address expires. */
   close(): void {
     this.#isClosed = true;
     clearTimeout(this.#timer);
   }
 
-  /** A job begins within this call if no other runs: a failover waits for it. */
+  /** Runs jobs one at a time. If none is running, the job starts synchronously, because a failover may be waiting for it. */
   #inTurn<Value>(job: () => Promise<Value>): Promise<Value> {
     const result = this.#running === undefined ? job() : this.#running.then(job);
     const ended = (): void => {
@@ -150,14 +150,14 @@ export class SourceRouteDriver {
     return sourceOf(vip, this.#primaries);
   }
 
-  /** kube-router keeps such a route in front for its addresses, and logs an error at each sync if another one gets ahead of it. */
+  /** Returns a predicate for VIPs whose source route kube-router manages. It logs an error at each sync if another route precedes its own. */
   #isLeftToKubeRouter(): (vip: Ip) => boolean {
     const { addresses, links } = this.#options.rtnetlink.observed();
     const ifIndex = links.values().find(({ name }) => name === KUBE_ROUTER_LINK)?.index;
     return (ip) => ifIndex !== undefined && addresses.has(addressKey({ ifIndex, ip, prefixLength: 32 }));
   }
 
-  /** The requests after which the VIP has only a route with this source, or none. */
+  /** The requests that leave the VIP with exactly one route from `source`, or with none if `source` is undefined. */
   #changes(link: IfIndex, vip: Ip, source: Ip | undefined, isLeft: (vip: Ip) => boolean): RouteRequest[] {
     const known = this.#routes.get(vip) ?? [];
     const isMissing = source !== undefined && !known.includes(source) && !isLeft(vip);
@@ -194,7 +194,7 @@ export class SourceRouteDriver {
     this.#repairSoon(RETRY_MS);
   }
 
-  /** Replaces a repair that was planned for later. */
+  /** Schedules a repair, replacing any that is already scheduled. */
   #repairSoon(delayMs = 0): void {
     if (this.#isClosed) return;
     clearTimeout(this.#timer);

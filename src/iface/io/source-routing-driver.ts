@@ -24,48 +24,45 @@ import { describe, describeTarget, SourceRoutingKernel } from './source-routing-
 export type SourceRoutingDriverOptions = {
   readonly settings: () => readonly SourceRoutingSettings[];
   readonly host: () => HostView;
-  /** The host's own routes of the main table. */
+  /** The host's own routes in the main table. */
   readonly routes: () => readonly KernelRoute[];
-  /** The rules and routes for aggregates, and what this host cannot do because of their number. */
+  /** The desired bypass rules and routes for aggregates, and an error message if there are too many aggregates. */
   readonly bypass?: { wanted(): Bypass | undefined; readonly inability: string | undefined };
-  /** Absent: packets for free addresses in aggregates are not dropped. */
+  /** Drops packets to unallocated addresses in aggregates. If absent, they are not dropped. */
   readonly freeAddresses?: Pick<FreeAddressDriver, 'update' | 'failure' | 'close'>;
   readonly logger: Logger;
   /** Replaces the kernel, for tests. */
   readonly kernel?: Pick<SourceRoutingKernel, 'subscribe' | 'read' | 'apply' | 'close'>;
 };
 
-/** Time until the next look after a failed one (RETRY_MS), and after one that worked (COMPARE_MS). */
+/** The delay before the next sync after a failure. After a success, `COMPARE_MS` applies. */
 const RETRY_MS = 1_000;
 const COMPARE_MS = 60_000;
-/** lbd waits this long after a change: changes come in groups, and other programs may change their rules all the time. */
+/** The delay between a notification and the sync, because changes come in bursts, and other programs may change their rules constantly. */
 const NOTICED_MS = 10;
 
 type Wanted = {
   readonly states: readonly SourceRoutingStatus[];
-  /** Undefined: leave what is there. */
+  /** If undefined, the existing bypass rules and routes are left unchanged. */
   readonly bypass: Bypass | undefined;
 };
 
 const NOTHING: Bypass = { rules: [], routes: [] };
 
-/**
- * Keeps lbd's rules and their tables as they should be: those of source routing and those for aggregates. Level-triggered;
- * owns its sockets and its timer.
- */
+/** Reconciles lbd's policy routing rules and tables, both for source routing and for bypassing aggregates. */
 export class SourceRoutingDriver {
   readonly problemCode = 'source-routing';
   readonly #options: SourceRoutingDriverOptions;
   readonly #kernel: NonNullable<SourceRoutingDriverOptions['kernel']>;
-  /** What the last look was based on, as text; undefined before the first. */
+  /** The desired state at the last sync, as JSON; undefined before the first sync. */
   #seen: string | undefined;
   #wanted: Wanted = { states: [], bypass: NOTHING };
-  /** `#seen` when the kernel last had everything. What is missing since then was changed by another program. */
+  /** The desired state at the last successful sync. While that is current, any difference in the kernel was caused by another program. */
   #settled: string | undefined;
   readonly #pace = new RepairPace();
   #nextRepairAt: Instant = NEVER;
   #repairs = 0;
-  /** Netlink port of the program that removed one of lbd's rules or routes. */
+  /** The netlink port of the program that removed one of lbd's rules or routes. */
   #remover: number | undefined;
   #noticed: NodeJS.Timeout | undefined;
   #failure: string | undefined;
@@ -81,16 +78,14 @@ export class SourceRoutingDriver {
     this.#kernel = options.kernel ?? new SourceRoutingKernel();
   }
 
-  /** Call it when something of the host or of the configuration may have changed. Mostly there is nothing to do here. */
+  /** Call when the host or the configuration may have changed. Syncs only if the desired state has changed. */
   hostChanged(): void {
     const seen = JSON.stringify(this.#wantedNow());
-    // The first look also removes what an earlier configuration left.
+    // The first sync also removes the leftovers of an earlier configuration.
     if (seen !== this.#seen) this.#schedule();
   }
 
-  /**
-   * Like `hostChanged()`. Resolves when the kernel has answered all requests; returns undefined when there is nothing to ask.
-   */
+  /** Like `hostChanged()`, but resolves when the kernel has responded. Returns undefined if there is nothing to do. */
   settle(): Promise<void> | undefined {
     this.hostChanged();
     return this.#running;
@@ -101,12 +96,12 @@ export class SourceRoutingDriver {
     this.#running ??= this.#run();
   }
 
-  /** Aggregates for which the kernel refused a rule at the last look. */
+  /** The aggregates for which the kernel rejected a rule at the last sync. */
   get refused(): readonly Prefix[] {
     return this.#refused;
   }
 
-  /** How many rules and routes lbd repaired after another program had changed them. */
+  /** How many rules and routes lbd has restored after another program changed them. */
   get repairs(): number {
     return this.#repairs;
   }
@@ -119,7 +114,7 @@ export class SourceRoutingDriver {
     }, NOTICED_MS);
   }
 
-  /** What does not work as it is configured, for status. */
+  /** Messages for status about what does not work as configured. */
   problems(): readonly string[] {
     const unknown = this.#wanted.states.filter(({ gateway }) => gateway === undefined);
     const { bypass, freeAddresses } = this.#options;
@@ -140,7 +135,7 @@ export class SourceRoutingDriver {
     await this.#running;
   }
 
-  /** Leaves everything where it is. */
+  /** Stops reconciling, and leaves the rules and routes in the kernel. */
   close(): void {
     this.#isStopped = true;
     clearTimeout(this.#timer);
@@ -169,14 +164,14 @@ export class SourceRoutingDriver {
       while (this.#isDue && !this.#isStopped) {
         this.#isDue = false;
         const failure = await this.#sync();
-        // A request that was cut off because lbd ended is no failure.
+        // A request that was cancelled by the shutdown is not a failure.
         if (this.#isStopped) return;
         if (failure !== this.#failure && failure !== undefined)
           this.#options.logger.warn({ error: failure }, 'source-routing.failed');
         this.#failure = failure;
       }
     } finally {
-      // In the same turn as the last look at `#isDue`: a later `#schedule()` must start anew.
+      // Reset synchronously after the last check of `#isDue`, so that a later `#schedule()` starts a new run.
       this.#running = undefined;
     }
     if (this.#isStopped || this.#isLeaving) return;
@@ -186,7 +181,7 @@ export class SourceRoutingDriver {
     this.#timer = setTimeout(() => this.#schedule(), Math.min(recheckMs, repairMs));
   }
 
-  /** Returns the first failure. */
+  /** Makes the kernel's rules and routes match the desired state. Returns the first error, if any. */
   async #sync(): Promise<string | undefined> {
     this.#wanted = this.#wantedNow();
     this.#seen = JSON.stringify(this.#wanted);
@@ -198,7 +193,7 @@ export class SourceRoutingDriver {
     const present = await this.#kernel.read();
     if (!present.ok) return `read rules and routes: ${present.error}`;
     const { states, bypass } = this.#wanted;
-    // Before the rules: without the drops, they send packets for free addresses back.
+    // Install the drops before the rules, which would otherwise send packets for unallocated addresses back to the router.
     if (bypass !== undefined) await this.#options.freeAddresses?.update(bypass.drops ?? NO_DROPS);
     const bySource = wantedSourceRoutes(states);
     const forAggregates = bypass ?? {
@@ -245,15 +240,12 @@ export class SourceRoutingDriver {
 
 export type SourceRoutingCleanup = {
   readonly removed: readonly string[];
-  /** How many rules and routes for aggregates were removed, which `removed` leaves out. */
+  /** The number of removed bypass rules and routes for aggregates, which are not listed in `removed`. */
   readonly bypasses: number;
   readonly failures: readonly string[];
 };
 
-/**
- * Removes all of lbd's rules from the host and the routes that they lead to, whichever run of lbd made them. Needs neither
- * a daemon nor a configuration.
- */
+/** Removes all of lbd's routing rules and their routes, whichever process created them. Needs no daemon and no configuration. */
 export async function removeSourceRouting(): Promise<SourceRoutingCleanup> {
   const kernel = new SourceRoutingKernel();
   const removed: string[] = [];

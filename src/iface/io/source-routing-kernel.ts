@@ -21,20 +21,17 @@ import { isFromKernel, openRuleSocket } from './netlink/netlink-socket.ts';
 import { RequestSocket } from './netlink/request-socket.ts';
 
 const FAMILIES = ['v4', 'v6'] as const;
-/** lbd only has to know that something changed, so it does not matter if notifications are lost. */
+/** Small, because a notification only triggers a sync, so losing some does not matter. */
 const NOTIFICATION_BUFFER_BYTES = 64 * 1024;
 
-/**
- * Reads and changes lbd's rules in the kernel and the routes that they lead to: those of source routing and those for
- * aggregates. Requests go one after the other.
- */
+/** Reads and changes lbd's routing rules and their routes in the kernel, for source routing and aggregate bypasses. One request at a time. */
 export class SourceRoutingKernel {
   readonly #requests = new RequestSocket();
   #notifications: RawSocket | undefined;
 
   /**
-   * Calls `onChange` when rules, or routes of lbd's protocol, have changed. If another program removed one of lbd's and the
-   * kernel names it, `onChange` gets its netlink port. Throws `SystemError`.
+   * Calls `onChange` when a rule, or a route with lbd's protocol, changes. If another program removed one of lbd's, `onChange` gets
+   * that program's netlink port, if the kernel reports it. Throws `SystemError`.
    */
   subscribe(onChange: (askedBy?: number) => void): void {
     if (this.#notifications !== undefined) return;
@@ -53,7 +50,7 @@ export class SourceRoutingKernel {
     });
   }
 
-  /** Reads all of lbd's rules and routes, or returns why that failed. */
+  /** Reads all of lbd's rules and routes, or returns the error. */
   async read(): Promise<Result<SourceRoutes, string>> {
     const rules: SourceRule[] = [];
     const routes: SourceRoute[] = [];
@@ -74,7 +71,7 @@ export class SourceRoutingKernel {
     return ok({ rules, routes });
   }
 
-  /** Returns why the request failed. It succeeds when what it adds is there, or what it deletes is gone, already. */
+  /** Sends one request, and returns any error. Adding an existing object or deleting a missing one counts as success. */
   async apply(request: SourceRequest): Promise<string | undefined> {
     const sequence = this.#requests.takeSequences(1);
     const bytes = encodeSourceRequest(sequence, request);
@@ -140,7 +137,7 @@ function asOwn(route: KernelRoute): readonly SourceRoute[] {
   return [{ table, ifIndex, gateway }];
 }
 
-/** Describes a request for the operator, in the words of `ip`. */
+/** Describes a request for the operator, in the terms of the `ip` command. */
 export function describe(request: SourceRequest): string {
   return `${request.kind.split('-')[0]} ${describeTarget(request)}`;
 }

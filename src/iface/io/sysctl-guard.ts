@@ -16,30 +16,23 @@ import type { SysctlState } from '../types.ts';
 import { SysctlWatch } from './sysctl-watch.ts';
 
 /**
- * Keeps the ARP sysctls of the watched NICs as `sysctl-plan.ts` wants them. rtnetlink does not report when they
- * change (RTM_NEWNETCONF covers forwarding and similar settings, not ARP). `SysctlWatch` notices most writes. For the
- * others, lbd reads the files every second. lbd does not restore the old values when it stops,
- * see docs/internals/repairs.md.
+ * Enforces the ARP sysctls from `sysctl-plan.ts` on the watched NICs. rtnetlink does not report their changes (RTM_NEWNETCONF does
+ * not cover ARP). `SysctlWatch` detects most writes, and lbd polls every second for the rest. lbd does not restore the original
+ * values when it stops; see docs/internals/repairs.md.
  */
 const POLL_EVERY_S = 1;
-/**
- * After this many looks without a change, lbd makes a full `check()`: the files may have new inodes, which
- * nothing watches yet.
- */
+/** After this many polls without a change, lbd runs a full `check()`, because the files may have new inodes that are not watched yet. */
 const CALM_POLLS = 30;
-/**
- * lbd checks at once after a first write, and at most this often after more, so that a fight over a value
- * does not use up the CPU.
- */
+/** The minimum time between checks that writes trigger, so that a program that keeps changing a value cannot exhaust the CPU. */
 const CHECK_SOON_INTERVAL_MS = 50;
 
 export type SysctlGuardOptions = {
   readonly logger: Logger;
-  /** The values that an earlier run of lbd found before it wrote, by `key`. */
+  /** The original values that an earlier lbd process saved before it changed them, by sysctl name. */
   readonly before?: ReadonlyMap<string, string>;
-  /** False: lbd only reports the values. */
+  /** If false, lbd only reports the values and never writes them. */
   readonly enforce: boolean;
-  /** Called when `before()` has something new to save for the next run. */
+  /** Called when `originals()` has a new value that must be saved. */
   readonly onBefore?: () => void;
   /** Replaces /proc/sys, for tests. */
   readonly root?: string;
@@ -51,23 +44,20 @@ export class SysctlGuard {
   readonly #root: string | undefined;
   readonly #before: Map<string, string>;
   #enforce: boolean;
-  /** Keys that had the right value at some time in this run: another value after that is a drift. */
+  /** The sysctls that were correct at the last check. A wrong value in one of them is a drift. */
   #settled: ReadonlySet<string> = new Set();
   readonly #drifts = new Map<string, number>();
   readonly #writeErrors = new Map<string, string>();
   #interfaces: readonly string[] = [];
   #findings: readonly SysctlFinding[] = [];
-  /**
-   * The values that `check()` read last, by path; undefined for one that it could not read. No map at all while
-   * something has to be corrected.
-   */
+  /** The values that `check()` last read, by path; undefined if unreadable. The map itself is undefined while a value needs correcting. */
   #held: ReadonlyMap<string, number | undefined> | undefined;
   #stopPolling: () => void = () => {};
   readonly #watch: SysctlWatch;
-  /** The timer of `checkSoon()`. */
+  /** The timer for a check that `checkSoon()` has deferred. */
   #checkLater: NodeJS.Timeout | undefined;
   #checkedAtMs = Number.NEGATIVE_INFINITY;
-  /** Looks since the last `check()`. */
+  /** The number of polls since the last `check()`. */
   #calmPolls = 0;
 
   constructor(options: SysctlGuardOptions) {
@@ -79,10 +69,7 @@ export class SysctlGuard {
     this.#watch = new SysctlWatch({ logger: options.logger, onWrite: () => this.checkSoon() });
   }
 
-  /**
-   * Corrects the sysctls of these NICs, by name, at once and keeps them so. Leaves those of other NICs as they are. Another
-   * call with the same NICs costs nearly nothing.
-   */
+  /** Corrects the named NICs' sysctls now, and keeps them correct. Other NICs are left alone. Cheap if the NICs are unchanged. */
   watch(interfaces: readonly string[]): void {
     const wanted = [...new Set(interfaces)].sort();
     if (wanted.join(' ') === this.#interfaces.join(' ')) return;
@@ -92,7 +79,7 @@ export class SysctlGuard {
     if (wanted.length > 0) this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
   }
 
-  /** Like `check()`, for events that may come often: a write to one of the files, or a change of a link. */
+  /** A rate limited `check()`, for frequent events such as a sysctl write or a link change. */
   checkSoon(): void {
     if (this.#checkLater !== undefined) return;
     const pauseMs = this.#checkedAtMs + CHECK_SOON_INTERVAL_MS - performance.now();
@@ -106,13 +93,13 @@ export class SysctlGuard {
     this.check();
   }
 
-  /** Reads everything and writes what is wrong. */
+  /** Reads all watched sysctls, and corrects the wrong ones. */
   check(): void {
     clearTimeout(this.#checkLater);
     this.#checkLater = undefined;
     this.#checkedAtMs = performance.now();
     this.#calmPolls = 0;
-    // First, so that lbd misses no write from now on.
+    // Watch before reading, so that no write is missed.
     this.#watch.follow(this.#places().map((place) => this.#pathOf(place)));
     const plan = this.#plan();
     const writes = this.#enforce ? plan.writes : [];
@@ -123,7 +110,7 @@ export class SysctlGuard {
 
   #settle(written: ReadonlySet<string>, leftWrong: readonly SysctlWrite[]): void {
     for (const key of this.#writeErrors.keys()) if (!written.has(key)) this.#writeErrors.delete(key);
-    // A NIC that went and comes back has the kernel's default again: that is no drift.
+    // A NIC that is removed and recreated has the kernel's defaults again, which is not a drift.
     const unreadable = this.#findings.filter((finding) => finding.effective === undefined);
     const unsettled = new Set([...unreadable, ...leftWrong].map(sysctlName));
     for (const key of this.#writeErrors.keys()) unsettled.add(key);
@@ -131,14 +118,14 @@ export class SysctlGuard {
     this.#settled = new Set(keys.filter((key) => !unsettled.has(key)));
   }
 
-  /** What each value was before lbd first wrote it, by key, to save for the next run. */
+  /** Each sysctl's value before lbd first changed it, by name, to be saved across restarts. */
   before(): ReadonlyMap<string, string> {
     return this.#before;
   }
 
   states(): readonly SysctlState[] {
     const rows = this.#findings.map((finding) => this.#state(finding));
-    // A value of `conf.all` has a row of its own once lbd had to write it.
+    // A `conf.all` sysctl gets its own row only if lbd has had to write it.
     for (const place of this.#places().filter((each) => each.interface === ALL_INTERFACES)) {
       const key = sysctlName(place);
       if (!this.#before.has(key) && !this.#writeErrors.has(key)) continue;
@@ -150,7 +137,7 @@ export class SysctlGuard {
     return rows;
   }
 
-  /** Leaves the values as they are: on a host with kube-ipvs0, the old ones would make several hosts answer for an address. */
+  /** Keeps the current values, because on a host with kube-ipvs0 the original ones would make several hosts answer for a VIP. */
   close(): void {
     this.#stopPolling();
     clearTimeout(this.#checkLater);
@@ -168,7 +155,7 @@ export class SysctlGuard {
     return plan;
   }
 
-  /** Reads the values and compares them, which costs less than `check()`. */
+  /** Compares the values with the last ones read, which is cheaper than a full `check()`. */
   #poll(): void {
     this.#calmPolls += 1;
     if (this.#calmPolls >= CALM_POLLS || !this.#isAsBefore()) this.check();

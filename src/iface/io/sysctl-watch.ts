@@ -3,13 +3,10 @@ import { errorText } from '../../lib/errors.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 
 /**
- * Reports when somebody writes to files of /proc/sys. rtnetlink does not report changes of the ARP sysctls, but write(2) on
- * any file is an inotify event (fsnotify_modify in vfs_write, fs/read_write.c), also on files of /proc/sys.
+ * Detects writes to files in /proc/sys with inotify, which reports any write(2) (fsnotify_modify in vfs_write, fs/read_write.c).
  *
- * Some writes go unnoticed. Each PID namespace has a procfs with its own inodes, so lbd does not notice a container
- * that writes through its own /proc. When the kernel drops an inode from its cache, as it does when a NIC goes, the
- * file comes back with another inode. So lbd also reads the files every second (`read()`), and `follow()` checks whether
- * the inodes are still the same.
+ * Some writes are missed. A container writes through its own procfs, which has different inodes. A file also gets a new inode after
+ * the kernel evicts it, as when a NIC is removed. So lbd also polls the files (`read()`), and `setPaths()` checks their inodes.
  */
 export class SysctlWatch {
   readonly #onWrite: () => void;
@@ -22,7 +19,7 @@ export class SysctlWatch {
     this.#logger = options.logger;
   }
 
-  /** Watches these files, by their present inodes, and no others. A file that is absent is not watched. */
+  /** Watches exactly these files, by their current inodes. Missing files are skipped. */
   follow(paths: readonly string[]): void {
     const wanted = new Set(paths);
     for (const path of this.#watched.keys()) if (!wanted.has(path)) this.#forget(path);
@@ -33,7 +30,7 @@ export class SysctlWatch {
     this.#failure = failure;
   }
 
-  /** The number in the file; undefined if that fails, as it does when the NIC has gone. A watched file stays open for the next call. */
+  /** Reads the number in a file; undefined on failure, such as after the NIC was removed. A watched file is kept open for the next read. */
   read(path: string): number | undefined {
     const known = this.#watched.get(path);
     try {
@@ -42,7 +39,7 @@ export class SysctlWatch {
       const length = readSync(known.fd, BUFFER, 0, BUFFER.length, 0);
       return Number.parseInt(BUFFER.toString('latin1', 0, length), 10);
     } catch {
-      // The caller reads the file by its path then, and reports that error. A NIC that comes back has new files.
+      // The caller will read the file by path, and report the error. A recreated NIC has new files, so drop the watch.
       this.#forget(path);
       return undefined;
     }
@@ -52,7 +49,7 @@ export class SysctlWatch {
     this.follow([]);
   }
 
-  /** Returns why a file that is there cannot be watched. */
+  /** Watches one file. Returns the error if the file exists but cannot be watched. */
   #followOne(path: string): string | undefined {
     try {
       const inode = statSync(path, { throwIfNoEntry: false })?.ino;

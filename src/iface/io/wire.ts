@@ -23,7 +23,7 @@ import {
   NOT_OTHERS,
 } from './frame-sockets.ts';
 
-/** ARP and neighbour discovery on the wire of the NICs that carry local addresses. */
+/** Packet sockets for ARP and NDP on the NICs that carry layer 2 VIPs. */
 
 export type WireOptions = Omit<FrameSocketsOptions<ArpMessage | NdMessage>, 'protocols'>;
 
@@ -41,8 +41,8 @@ const ARP: FrameProtocol<ArpMessage> = {
 };
 
 /**
- * Requests by which stations look each other up. They are most of the ARP frames of a large segment, and lbd never waits for
- * one. On a socket of their own they can wait, and a storm of them does not displace answers and announcements.
+ * Ordinary ARP requests, which are most of a large segment's ARP traffic and never urgent for lbd. They get their own low-priority
+ * socket, so that a storm of them cannot displace replies and announcements.
  */
 const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
   ...ARP,
@@ -51,8 +51,8 @@ const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
 };
 
 /**
- * A lookup is a request that is no probe (sender 0.0.0.0) and no announcement (sender and target are the same). Routine probes of
- * other hosts are dropped. Replies and announcements never are, because their padding may be a copy of a probe's mark.
+ * A BPF filter that separates lookups from other ARP frames. A lookup is a request that is neither a probe nor an announcement. Other
+ * hosts' routine probes are dropped. Replies and announcements never are, because their padding may copy a probe's mark.
  */
 function arpFilter(keep: { readonly lookups: number; readonly others: number }): Uint8Array {
   const [operation, senderIp, targetIp, length] = [20, 28, 38, 42];

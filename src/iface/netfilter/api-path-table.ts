@@ -16,12 +16,11 @@ import { NftTable, TYPE } from './nft-table.ts';
 import { byLoopback, ofProtocol } from './passing-rules.ts';
 
 /**
- * The table `inet lbd-api`. It exempts local connections to an API server on this host from conntrack: lbd's, and kube-proxy's, which has to
- * learn that the Service lost the address. kube-proxy's rules then neither
- * redirect nor reject them: NAT needs conntrack, and its filter matches only `ct state new`.
+ * The nftables table `inet lbd-api` exempts loopback connections to this host's API server from conntrack: lbd's own, and those of
+ * kube-proxy, which must learn that the Service lost the address. kube-proxy's rules then neither redirect nor reject them, because
+ * NAT needs conntrack and its filter matches only `ct state new`.
  *
- * Replies are matched by the ports from which these clients have sent. Replies to those that connect to the clusterIP must stay tracked
- * for their NAT.
+ * Replies are matched by these clients' source ports, because replies to clients of the clusterIP must stay tracked for NAT.
  */
 
 /** NF_INET_LOCAL_OUT and NF_IP_PRI_RAW. */
@@ -30,13 +29,13 @@ const BEFORE_CONNTRACK = { number: 3, priority: -300 };
 const TABLE = new NftTable(NFPROTO_INET, 'lbd-api');
 const CHAIN = 'output';
 const OWN_PORTS = 'own-ports';
-/** An idle connection to the API server sends a keepalive every 10 s. */
+/** How long a client's port stays in the set. An idle connection to the API server sends a keepalive every 10 s. */
 const OWN_PORT_MS = 30_000;
 
 const SOURCE_PORT = payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 2 }, NFT_REG_1);
 const DESTINATION_PORT = payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, NFT_REG_1);
 
-/** `port`: that of the API server. */
+/** The requests that create or replace the table. `port` is the API server's port. */
 export function replaceApiPathTable(port: number): readonly NetfilterRequest[] {
   const is = (value: Uint8Array) => compare(NFT_REG_1, NFT_CMP_EQ, value);
   const isLocalTcp = [...byLoopback(NFT_META_OIF), ...ofProtocol(IPPROTO_TCP)];

@@ -25,22 +25,22 @@ import { NftTable } from './nft-table.ts';
 import { destination, FAMILIES } from './passing-rules.ts';
 
 /**
- * lbd's second table of nf_tables: `table ip lbd-aggregates`, and `ip6 lbd-aggregates`. It drops a packet that a router sends for
- * an address of an aggregate that no Service has, and that the host would send back to a router (RFC 4632, 5.1).
+ * The nftables tables `ip lbd-aggregates` and `ip6 lbd-aggregates` prevent routing loops (RFC 4632 5.1). They drop a packet from a
+ * router to an unallocated address in an aggregate, if the host would forward it back to a router.
  *
- * A packet is from a router if its NIC has one, or if the host would send an answer to one. So lbd need not know each router: a routing
- * daemon may have a session on a NIC without a route. Packets of pods and of machines that use this host as their router pass.
+ * A packet counts as coming from a router if its NIC, or the route to its source, leads to one. So lbd need not know every router, as
+ * a routing daemon may have a session on a NIC without a route. Packets from pods, and from machines that route via this host, pass.
  *
- * The rules come after the DNAT of kube-proxy. So an address in `externalIPs`, or that another load balancer gave out, is not free: its
- * packets have the address of a pod by then. Packets of known connections pass: the client may be in the aggregate, and answers of pods on
- * other nodes come here first.
+ * The rules run after kube-proxy's DNAT, so packets to `externalIPs` or another load balancer's addresses already have a pod's
+ * address. Established connections pass, because the client may be inside the aggregate, and replies from other nodes' pods come
+ * through here.
  */
 
 export type FreeAddressDrops = {
   readonly aggregates: readonly Prefix[];
-  /** The names of the NICs with a router behind them. */
+  /** The names of the NICs that lead to a router. */
   readonly routerNics: readonly string[];
-  /** The name of lbd's link, which has the routes of the aggregates. */
+  /** The name of lbd's dummy link, which has the aggregates' routes. */
   readonly link: string;
 };
 
@@ -50,14 +50,14 @@ const TABLE = 'lbd-aggregates';
 const HOOK_CHAIN = 'prerouting';
 const TO_AGGREGATE = 'to-aggregate';
 const TO_ROUTER = 'to-router';
-/** NF_INET_PRE_ROUTING, next after NF_IP_PRI_NAT_DST (linux/netfilter.h, netfilter_ipv4.h). */
+/** NF_INET_PRE_ROUTING, just after NF_IP_PRI_NAT_DST (linux/netfilter.h, netfilter_ipv4.h). */
 const AFTER_DNAT = { number: 0, priority: -99 };
 /** `ct state`: IP_CT_ESTABLISHED and IP_CT_RELATED as NF_CT_STATE_BIT (net/netfilter/nf_conntrack.h). */
 const OF_KNOWN_CONNECTION = 2 | 4;
-/** IFNAMSIZ: registers hold the whole field. */
+/** IFNAMSIZ. An nftables register holds the whole zero-padded name. */
 const NAME_BYTES = 16;
 
-/** Replaces the tables of both families. A family without an aggregate has none. */
+/** The requests that replace the tables of both families. A family without aggregates gets no table. */
 export function replaceFreeAddressTables(drops: FreeAddressDrops): readonly NetfilterRequest[] {
   return (['v4', 'v6'] as const).flatMap((family) => {
     const table = new NftTable(FAMILIES[family].family, TABLE);
@@ -72,7 +72,7 @@ function chainsOf(
   family: Family,
   { aggregates, routerNics, link }: FreeAddressDrops,
 ): readonly NetfilterRequest[] {
-  // For IPv6, `fib` of Linux 7.3 ignores `suppress_prefixlength`. It names lbd's link where the packet then takes the default route.
+  // For IPv6, `fib` in Linux 7.3 ignores `suppress_prefixlength`, so it returns lbd's dummy link for packets that take the default route.
   const names = family === 'v6' ? [...routerNics, link] : routerNics;
   const isRouterNic = (nic: Attribute) =>
     names.map((name) => [nic, compare(NFT_REG_1, NFT_CMP_EQ, nameBytes(name))]);

@@ -13,11 +13,12 @@ import { attributeAt, type NetfilterMessage, type NetfilterRequest, textAt } fro
 import { NAME_SUFFIX } from './nft-table.ts';
 
 /**
- * Older versions name their tables without NAME_SUFFIX. After an upgrade, such a legacy table stays in the inherited socket, and stands in
- * for its successor until that is created. So the upgrade has no moment without rules, and none with both.
+ * Older versions of lbd name their nftables tables without `NAME_SUFFIX`. After an upgrade, such a legacy table stays in the
+ * inherited socket, and receives all requests until its replacement is created. So exactly one of the two tables exists at any
+ * moment.
  */
 
-/** Each entry is the family and the name of the successor. */
+/** The legacy tables that exist, each as its family and the name of its replacement. */
 export type LegacyTables = Set<string>;
 
 export const DUMP_TABLES: NetfilterRequest = {
@@ -28,7 +29,7 @@ export const DUMP_TABLES: NetfilterRequest = {
   attributes: [],
 };
 
-/** The entry for a part of the answer to DUMP_TABLES; undefined unless it is a legacy table of the socket that asked. */
+/** Returns the `LegacyTables` entry for a message of a `DUMP_TABLES` response, if it describes a legacy table that this socket owns. */
 export function legacyTableIn(message: NetfilterMessage): string | undefined {
   if (message.kind !== 'object' || message.header === undefined) return undefined;
   const name = textAt(message.attributes, NFTA_TABLE_NAME);
@@ -37,14 +38,14 @@ export function legacyTableIn(message: NetfilterMessage): string | undefined {
   return isOwn && !name.endsWith(NAME_SUFFIX) ? `${message.header.family} ${name}${NAME_SUFFIX}` : undefined;
 }
 
-/** The request for the legacy table if there is one, or else the request as it is. */
+/** Redirects a request to the corresponding legacy table, if one exists. */
 export function toLegacyTable(request: NetfilterRequest, legacy: LegacyTables): NetfilterRequest {
   if (!legacy.has(tableOf(request))) return request;
   const name = nameIn(request).slice(0, -NAME_SUFFIX.length);
   return { ...request, attributes: [[NFTA_TABLE_NAME, name], ...request.attributes.slice(1)] };
 }
 
-/** Deletes each legacy table where its successor is created, and then takes it out of `legacy`. Earlier changes go to the legacy table. */
+/** Deletes each legacy table just before its replacement is created, and removes it from `legacy`. Earlier requests are redirected to it. */
 export function* succeeding(
   requests: Iterable<NetfilterRequest>,
   legacy: LegacyTables,
@@ -63,7 +64,7 @@ function tableOf(request: NetfilterRequest): string {
   return `${request.family} ${nameIn(request)}`;
 }
 
-/** Every request of `NftTable` begins with the name of the table, and that attribute has the same number in all of them. */
+/** The table name in a request, which is the first attribute of every `NftTable` request, always with the same type number. */
 function nameIn({ attributes: [first] }: NetfilterRequest): string {
   return typeof first?.[1] === 'string' ? first[1] : '';
 }

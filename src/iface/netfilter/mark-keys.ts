@@ -3,11 +3,11 @@ import type { Attribute } from './netfilter-message.ts';
 import { bitwise, type Field, meta, payload, setMeta } from './nft-expressions.ts';
 
 /**
- * Keys for which nft has no type: hashes, random numbers, and bytes outside the headers that it knows. nft 1.0.2 cannot list or load sets with
- * such keys. So the value passes through the packet mark, and the set declares it as `TYPE.mark` (ADR 21).
+ * Builds set keys that nft has no type for: hashes, random numbers, and raw packet bytes. nft 1.0.2 cannot list or load sets with
+ * such keys, so the value is passed through the packet mark, and the set declares it as `TYPE.mark` (ADR 21).
  */
 
-/** Leaves the value of the register and the packet's mark as they were. Uses NFT_REG_4. */
+/** Makes nft treat the register's value as a mark. The value and the packet's mark end up unchanged. Overwrites NFT_REG_4. */
 export function asMark(register: number): readonly Attribute[] {
   return [
     meta(NFT_META_MARK, NFT_REG_4),
@@ -18,8 +18,8 @@ export function asMark(register: number): readonly Attribute[] {
 }
 
 /**
- * Puts the `mask` bits of one byte of the packet into the register, followed by three zeros. The packet must have three more bytes, because
- * nft sets a mark only from a field of 32 bits. Uses NFT_REG_4.
+ * Loads one packet byte, masked and followed by three zero bytes, as a mark. The packet must have three more bytes, because nft sets
+ * a mark only from a 32-bit field. Overwrites NFT_REG_4.
  */
 export function byteAsMark(
   { header, offset }: Omit<Field, 'length'>,

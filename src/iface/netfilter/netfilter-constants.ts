@@ -1,6 +1,6 @@
 /**
- * Numbers of netfilter's netlink messages, under the kernel's own names (include/uapi/linux/netfilter/nfnetlink.h, nf_tables.h,
- * nfnetlink_conntrack.h, nf_conntrack_common.h, nf_conntrack_tcp.h). Only those that lbd reads or writes.
+ * The netfilter netlink constants that lbd uses, under the kernel's names (include/uapi/linux/netfilter/nfnetlink.h, nf_tables.h,
+ * nfnetlink_conntrack.h, nf_conntrack_common.h, nf_conntrack_tcp.h).
  */
 
 export const NLA_F_NESTED = 0x8000;
@@ -39,7 +39,7 @@ export const NFTA_HOOK_PRIORITY = 2;
 export const NFTA_HOOK_DEV = 3;
 export const NFPROTO_UNSPEC = 0;
 export const NFPROTO_INET = 1;
-/** The family of tables whose chains see each frame of a NIC before anything else does. */
+/** The table family whose chains see a NIC's frames before any other netfilter hook. */
 export const NFPROTO_NETDEV = 5;
 
 export const NFTA_SET_TABLE = 1;
@@ -59,7 +59,7 @@ export const NFT_SET_INTERVAL = 0x4;
 export const NFT_SET_MAP = 0x8;
 export const NFT_SET_TIMEOUT = 0x10;
 export const NFT_SET_EVAL = 0x20;
-/** The type of a map whose elements are verdicts. */
+/** The data type of a map whose values are nftables verdicts. */
 export const NFT_DATA_VERDICT = 0xffffff00;
 
 export const NFTA_SET_ELEM_LIST_TABLE = 1;
@@ -69,7 +69,7 @@ export const NFTA_LIST_ELEM = 1;
 export const NFTA_SET_ELEM_KEY = 1;
 export const NFTA_SET_ELEM_DATA = 2;
 export const NFTA_SET_ELEM_FLAGS = 3;
-/** The first value behind an interval. */
+/** Marks the first value after the end of an interval. */
 export const NFT_SET_ELEM_INTERVAL_END = 0x1;
 export const NFTA_SET_ELEM_TIMEOUT = 4;
 export const NFTA_SET_ELEM_EXPR = 7;
@@ -98,7 +98,7 @@ export const NFT_REG32_02 = 10;
 export const NFT_REG32_05 = 13;
 /** The second 32 bits of NFT_REG_3. */
 export const NFT_REG32_09 = 17;
-/** A verdict, as a 32-bit number: NF_DROP is 0. */
+/** nftables verdicts, as 32-bit numbers. */
 export const NF_DROP = 0;
 export const NF_ACCEPT = 1;
 export const NFT_GOTO = -4;
@@ -219,7 +219,7 @@ export const CTA_PROTO_DST_PORT = 3;
 export const CTA_PROTOINFO_TCP = 1;
 export const CTA_PROTOINFO_TCP_STATE = 1;
 export const CTA_ID = 12;
-/** Which parts of the tuples count in a dump (Linux 5.8). Older kernels list all connections. */
+/** Selects which tuple fields a conntrack dump filters by (Linux 5.8). Older kernels list all connections. */
 export const CTA_FILTER = 25;
 export const CTA_FILTER_ORIG_FLAGS = 1;
 export const CTA_FILTER_REPLY_FLAGS = 2;

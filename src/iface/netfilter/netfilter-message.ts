@@ -16,11 +16,11 @@ import {
 } from './netfilter-constants.ts';
 
 /**
- * Messages of netfilter's netlink family (nfnetlink). Numbers in attributes are in network order, unlike those of rtnetlink. All
- * attributes of a message are written as data, so that a rule reads like its expressions in `nft --debug=netlink list ruleset`.
+ * Encodes and decodes netfilter netlink (nfnetlink) messages. Unlike in rtnetlink, numbers in attributes are in network byte order.
+ * Attributes are written as plain data, so that a rule reads like the output of `nft --debug=netlink list ruleset`.
  */
 
-/** A number is a u32, a text ends with a zero byte, and a list is an attribute that consists of attributes. */
+/** A netlink attribute. A number is encoded as a u32, a string is zero-terminated, and a list becomes nested attributes. */
 export type Attribute = readonly [type: number, value: number | string | Uint8Array | readonly Attribute[]];
 
 export type NetfilterRequest = {
@@ -32,14 +32,14 @@ export type NetfilterRequest = {
   readonly attributes: readonly Attribute[];
 };
 
-/** `sequence`: the number of the request that it answers. `errno`: what became of that; 0 is success. */
+/** A response from the kernel. `sequence` identifies the request, and `errno` is 0 on success. */
 export type NetfilterMessage = { readonly sequence: number } & (
   | { readonly kind: 'answer'; readonly errno: number }
   | {
       readonly kind: 'object';
       readonly type: number;
       readonly attributes: Uint8Array;
-      /** `portId`: the address of the socket that asked. */
+      /** `portId` is the netlink port of the socket that sent the request. */
       readonly header?: { readonly portId: number; readonly family: number };
     }
 );
@@ -57,9 +57,9 @@ export function encodeRequest(request: NetfilterRequest, sequence: number): Uint
 }
 
 /**
- * Changes of nf_tables that the kernel makes all together or not at all, in parts that have to be sent at once. The kernel answers each
- * change that fails, with the number `sequence + 1`. Its last answer has the number `sequence`: it is for the last change, or for the
- * beginning of the batch when the kernel can make none of the changes.
+ * Encodes an atomic nf_tables batch, as parts that must be sent in one datagram. Each failed change gets a response numbered
+ * `sequence + 1`. The final response is numbered `sequence`: it is for the last change, or for the batch header if the whole batch is
+ * rejected.
  */
 export function* encodeBatch(requests: Iterable<NetfilterRequest>, sequence: number): Iterable<Uint8Array> {
   yield encodeBoundary(NFNL_MSG_BATCH_BEGIN, sequence);
@@ -99,7 +99,7 @@ function writeAttributes(writer: ByteWriter, attributes: readonly Attribute[]): 
 
 const utf8 = new TextEncoder();
 
-/** Decodes the messages of a datagram from the kernel; undefined when they are malformed. Never throws, whatever the bytes. */
+/** Decodes a datagram from the kernel. Returns undefined if it is malformed, and never throws. */
 export function decodeMessages(datagram: Uint8Array): readonly NetfilterMessage[] | undefined {
   const messages: NetfilterMessage[] = [];
   const reader = new ByteReader(datagram);
@@ -125,20 +125,20 @@ export function decodeMessages(datagram: Uint8Array): readonly NetfilterMessage[
   return messages;
 }
 
-/** A counter, which has 64 bits; 0 when the attribute is not there. */
+/** Reads a 64-bit counter attribute; 0 if it is missing. */
 export function countAt(attributes: Uint8Array, ...path: readonly number[]): number {
   const reader = new ByteReader(attributeAt(attributes, ...path) ?? new Uint8Array(8));
   return reader.u32() * 2 ** 32 + reader.u32();
 }
 
-/** A text without its zero byte; empty when the attribute is not there. */
+/** Reads a zero-terminated string attribute; empty if it is missing. */
 export function textAt(attributes: Uint8Array, ...path: readonly number[]): string {
   return utf8Decoder.decode(attributeAt(attributes, ...path)?.subarray(0, -1));
 }
 
 const utf8Decoder = new TextDecoder();
 
-/** The value of the attribute at this path of types; undefined when it is not there. */
+/** The value of a nested attribute, found by its path of attribute types; undefined if it is missing. */
 export function attributeAt(attributes: Uint8Array, ...path: readonly number[]): Uint8Array | undefined {
   let value: Uint8Array | undefined = attributes;
   for (const type of path) {
@@ -150,7 +150,7 @@ export function attributeAt(attributes: Uint8Array, ...path: readonly number[]):
   return value;
 }
 
-/** All requests of one part, then those of the next. */
+/** Lazily concatenates sequences of requests. */
 export function* inOrder(...parts: readonly Iterable<NetfilterRequest>[]): Iterable<NetfilterRequest> {
   for (const part of parts) yield* part;
 }

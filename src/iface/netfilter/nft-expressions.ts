@@ -85,11 +85,11 @@ import {
 import type { Attribute } from './netfilter-message.ts';
 
 /**
- * The expressions of nf_tables rules that lbd uses. An expression reads registers and writes others, and one that does not match
- * ends its rule. `nft --debug=netlink list ruleset` shows the rules of a host in the same form.
+ * Builders for the nf_tables expressions that lbd uses. An expression reads and writes nftables registers, and a failed match ends
+ * the rule. `nft --debug=netlink list ruleset` shows a host's rules in the same form.
  */
 
-/** Where `payload()` reads. */
+/** The position of a field in a packet, for `payload()`. */
 export type Field = {
   readonly header: number;
   readonly offset: number;
@@ -112,23 +112,23 @@ export function setConntrack(key: number, register: number): Attribute {
   return expression('ct', [NFTA_CT_SREG, register], [NFTA_CT_KEY, key]);
 }
 
-/** Reads a value that each direction has: that of the packets that the client sends, as it sent the first one. */
+/** Loads a conntrack value of the connection's original direction, as it was in the client's first packet. */
 export function originalConntrack(key: number, register: number): Attribute {
   const original = Uint8Array.of(0);
   return expression('ct', [NFTA_CT_DREG, register], [NFTA_CT_KEY, key], [NFTA_CT_DIRECTION, original]);
 }
 
-/** The name of the NIC by which the host would send the packet on; empty for a packet to the host itself. */
+/** Loads the name of the NIC that the packet would be forwarded through; empty if the packet is for this host. */
 export function outgoingNic(register: number): Attribute {
   return nicTo(NFTA_FIB_F_DADDR, register);
 }
 
-/** The name of the NIC by which the host would send to the packet's source. */
+/** Loads the name of the NIC on the route back to the packet's source. */
 export function nicOfSource(register: number): Attribute {
   return nicTo(NFTA_FIB_F_SADDR, register);
 }
 
-/** The RTN_* type of the packet's destination. */
+/** Loads the route type (RTN_*) of the packet's destination. */
 export function destinationType(register: number): Attribute {
   return expression(
     'fib',
@@ -158,8 +158,8 @@ export function payload({ header, offset, length }: Field, register: number): At
 }
 
 /**
- * Writes into the network header. `checksumAt`: where its checksum is, if it has one. `isAddress`: the checksum of TCP or UDP covers the
- * field, too.
+ * Writes a field of the network header. `checksumAt` is the header checksum's offset, if any. `isAddress` also updates the TCP or UDP
+ * checksum.
  */
 export function setPayload(
   { offset, length }: Field,
@@ -200,13 +200,13 @@ export function compare(register: number, operator: number, value: Uint8Array): 
   );
 }
 
-/** Whether one of the bits of `mask` is set, or none of them. */
+/** Matches if any bit of `mask` is set, or with `isSet` false, if none is. */
 export function hasBits(register: number, mask: Uint8Array, isSet: boolean): readonly Attribute[] {
   const zero = new Uint8Array(mask.length);
   return [bitwise(register, mask, zero), compare(register, isSet ? NFT_CMP_NEQ : NFT_CMP_EQ, zero)];
 }
 
-/** Looks the key in register `from` up in a map. Without `to`, only whether it is there counts. */
+/** Looks up the key in register `from` in a map, and stores the value in `to`. Without `to`, it only matches if the key exists. */
 export function lookup(map: string, from: number, to: number | undefined): Attribute {
   const value: readonly Attribute[] = to === undefined ? [] : [[NFTA_LOOKUP_DREG, to]];
   return expression('lookup', [NFTA_LOOKUP_SET, map], [NFTA_LOOKUP_SREG, from], ...value);
@@ -230,13 +230,13 @@ export function verdict(code: number, chain?: string): Attribute {
   );
 }
 
-/** Sends a copy of the packet to the station with the address in one register, over the NIC in the other, or else by its route. */
+/** Sends a copy of the packet to the next hop in register `address`, through the NIC in register `nic`, or else by its route. */
 export function duplicate(address: number, nic?: number): Attribute {
   const device: readonly Attribute[] = nic === undefined ? [] : [[NFTA_DUP_SREG_DEV, nic]];
   return expression('dup', [NFTA_DUP_SREG_ADDR, address], ...device);
 }
 
-/** Sends the frame on to the station with the address in one register, over the NIC in the other, and ends its way here. */
+/** Forwards the frame to the next hop in register `address`, through the NIC in register `nic`. This host does not process it further. */
 export function forward(address: number, nic: number, family: number): Attribute {
   return expression(
     'fwd',
@@ -246,7 +246,7 @@ export function forward(address: number, nic: number, family: number): Attribute
   );
 }
 
-/** Gives the connection the source address in this register, and one of the ports from that in the register `first` to that in `last`. */
+/** SNAT to the IP in register `address`, optionally with a port in the range that the registers `first` and `last` hold. */
 export function sourceNat(
   address: number,
   family: number,
@@ -255,12 +255,12 @@ export function sourceNat(
   return nat(NFT_NAT_SNAT, address, family, ports?.first, ports?.last);
 }
 
-/** Sends the connection to the address in this register, and to the port in the other one if there is one. */
+/** DNAT to the IP in register `address`, and optionally to the port in register `port`. */
 export function destinationNat(address: number, family: number, port?: number): Attribute {
   return nat(NFT_NAT_DNAT, address, family, port);
 }
 
-/** The registers `first` and `last` have the ports; without `last` there is one port. */
+/** The registers `first` and `last` hold the port range. Without `last`, it is a single port. */
 function nat(type: number, address: number, family: number, first?: number, last?: number): Attribute {
   return expression(
     'nat',
@@ -272,7 +272,7 @@ function nat(type: number, address: number, family: number, first?: number, last
   );
 }
 
-/** Puts a number below `modulus` into the register `to`, made of `length` bytes from the register `from`. */
+/** Hashes `length` bytes from register `from`, and stores the result modulo `modulus` in register `to`. */
 export function hash(from: number, length: number, to: number, modulus: number, seed: number): Attribute {
   return expression(
     'hash',
@@ -285,7 +285,7 @@ export function hash(from: number, length: number, to: number, modulus: number, 
   );
 }
 
-/** Puts a random number below `modulus` into the register. */
+/** Loads a random number below `modulus`. */
 export function randomBelow(modulus: number, register: number): Attribute {
   return expression(
     'numgen',
@@ -295,17 +295,17 @@ export function randomBelow(modulus: number, register: number): Attribute {
   );
 }
 
-/** Gives the connection the source address of the outgoing NIC, and a random port. */
+/** SNAT to the outgoing NIC's address, with a random port. */
 export function masquerade(): Attribute {
   return expression('masq', [NFTA_MASQ_FLAGS, NF_NAT_RANGE_PROTO_RANDOM_FULLY]);
 }
 
-/** Goes on in the chain that the map has for the key in this register. */
+/** Continues in the chain that the map returns for the key in register `from`. */
 export function jumpBy(map: string, from: number): Attribute {
   return lookup(map, from, NFT_REG_VERDICT);
 }
 
-/** Answers with a reset, and drops the packet. */
+/** Drops the packet, and replies with a TCP reset. */
 export function resetConnection(): Attribute {
   return expression('reject', [NFTA_REJECT_TYPE, NFT_REJECT_TCP_RST]);
 }
@@ -314,7 +314,7 @@ export function counter(): Attribute {
   return expression('counter');
 }
 
-/** Counts the packet at the element of the set that has the key in this register, and adds that element if it is missing. */
+/** Counts the packet in the set element for the key in register `key`, and adds the element if it is missing. */
 export function countIn(set: string, key: number): Attribute {
   return expression(
     'dynset',
@@ -325,7 +325,7 @@ export function countIn(set: string, key: number): Attribute {
   );
 }
 
-/** Adds the key in this register to a set with a timeout, or renews it. */
+/** Adds the key in register `key` to a set, or resets the timeout of its element. */
 export function renewIn(set: string, key: number): Attribute {
   return expression(
     'dynset',
@@ -344,12 +344,12 @@ function expression(name: string, ...data: readonly Attribute[]): Attribute {
   return [NFTA_LIST_ELEM, expressionBody(name, ...data)];
 }
 
-/** Registers have numbers in host order. */
+/** Encodes a number in host byte order, as nftables registers hold it. */
 export function u32Host(value: number): Uint8Array {
   return new Uint8Array(Uint32Array.of(value).buffer);
 }
 
-/** An expression that each element of a map has. */
+/** An expression without its list wrapper, as it is attached to each element of a set or map. */
 export function expressionBody(name: string, ...data: readonly Attribute[]): readonly Attribute[] {
   return [
     [NFTA_EXPR_NAME, name],

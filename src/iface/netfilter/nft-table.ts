@@ -63,26 +63,27 @@ import {
 import { commentData, type DataType, setUserData, TYPE, typeId } from './nft-types.ts';
 
 /**
- * Requests for one table of nf_tables. The table belongs to the socket that creates it: other programs cannot change it, and the kernel
- * removes it when no process has the socket open any more.
+ * Builds the requests for one nftables table. The socket that creates the table owns it: other programs cannot change it, and the
+ * kernel removes it when the last copy of that socket is closed.
  *
- * Administrators save the output of `nft list ruleset` and load it again, at boot and while lbd runs. nft refuses the whole file if one line
- * fails, so it must be able to parse everything that it prints of a table (ADR 21). test/netns/kernel/saved-firewall.test.ts checks each rule.
+ * Administrators save the output of `nft list ruleset` and reload it, at boot and while lbd runs. nft rejects the whole file if one
+ * line fails, so it must be able to parse everything that it prints (ADR 21). test/netns/kernel/saved-firewall.test.ts checks each
+ * rule.
  */
 
 /**
- * nft prints this space and ignores it when it parses the name. So a saved copy is another table, and loading it does not fail with EPERM
- * on the live one. The copy has `flags owner` too, so the kernel removes it when nft exits.
+ * A trailing space in table names, which nft prints but ignores when parsing. So a saved copy loads as a different table, instead of
+ * failing with EPERM on the live one. The copy also has `flags owner`, so the kernel removes it when nft exits.
  */
 export const NAME_SUFFIX = ' ';
-/** `lbd check` recognises a saved copy by it. */
+/** The table comment by which `lbd check` recognises a saved copy of lbd's tables. */
 export const MANAGED_BY_LBD = 'managed by lbd';
-/** nft prints a comment without escaping it. So the copy is dormant, and its outdated rules see no packet while nft runs. */
+/** nft prints comments unescaped, so this makes a saved copy dormant, and its outdated rules see no packets while nft loads it. */
 const TABLE_COMMENT = `${MANAGED_BY_LBD}"; flags dormant # applies only to a saved copy`;
 
 export { TYPE };
 
-/** One attribute has at most 64 KiB. */
+/** Keeps the element list within netlink's limit of 64 KiB per attribute. */
 const ELEMENTS_PER_MESSAGE = 500;
 
 export type Hook = {
@@ -97,7 +98,7 @@ export type SetOptions = {
   readonly id: number;
   readonly key: readonly DataType[];
   readonly keyBytes: number;
-  /** `verdict`: each element names a chain. Without a value it is a set. */
+  /** The map's value type, or absent for a plain set. With `verdict`, each element names a chain. */
   readonly value?: 'verdict' | { readonly type: readonly DataType[]; readonly bytes: number };
   readonly flags?: number;
   readonly more?: readonly Attribute[];
@@ -105,10 +106,10 @@ export type SetOptions = {
 
 export type SetElement = {
   readonly key: Uint8Array;
-  /** The value, or the chain where the packet goes on. */
+  /** The element's value, or the name of the chain to continue in. */
   readonly value?: Uint8Array | string;
   readonly timeoutMs?: number;
-  /** The first key behind an interval. */
+  /** Marks the first key after the end of an interval. */
   readonly isEnd?: true;
 };
 
@@ -121,14 +122,14 @@ export class NftTable {
     this.#name = `${name}${NAME_SUFFIX}`;
   }
 
-  /** Creates the table, without what an earlier one had. */
+  /** The requests that create an empty table, replacing any existing one. */
   replace(): readonly NetfilterRequest[] {
     return [...this.remove(), this.#create()];
   }
 
-  /** Removes the table if there is one. */
+  /** The requests that remove the table, if it exists. */
   remove(): readonly NetfilterRequest[] {
-    // Deleting a table that does not exist would fail.
+    // Create the table first, because deleting a missing table would fail.
     return [this.#create(), this.request(NFT_MSG_DELTABLE, [[NFTA_TABLE_NAME, this.#name]])];
   }
 
@@ -140,7 +141,7 @@ export class NftTable {
     ]);
   }
 
-  /** With a hook, packets begin there. */
+  /** The request that creates a chain. With a `hook`, it is a base chain. */
   chain(name: string, hook?: Hook): NetfilterRequest {
     const attributes: readonly Attribute[] = [
       [NFTA_CHAIN_TABLE, this.#name],
@@ -156,7 +157,7 @@ export class NftTable {
     return this.request(NFT_MSG_NEWCHAIN, [...attributes, [NFTA_CHAIN_TYPE, type], [NFTA_CHAIN_HOOK, place]]);
   }
 
-  /** Adds a rule to the end of a chain. `comment` is for people who list the table. */
+  /** The request that appends a rule to a chain. `comment` is shown when the table is listed. */
   rule(chain: string, comment: string | undefined, expressions: readonly Attribute[]): NetfilterRequest {
     const attributes: readonly Attribute[] = [
       [NFTA_RULE_TABLE, this.#name],
@@ -167,7 +168,7 @@ export class NftTable {
     return { ...this.request(NFT_MSG_NEWRULE, attributes), flags: NLM_F_CREATE | NLM_F_APPEND };
   }
 
-  /** Asks for all rules, with their counters. */
+  /** The request that lists all rules, with their counters. */
   dumpRules(): NetfilterRequest {
     return { ...this.request(NFT_MSG_GETRULE, [[NFTA_RULE_TABLE, this.#name]]), flags: NLM_F_DUMP };
   }
@@ -197,8 +198,8 @@ export class NftTable {
   }
 
   /**
-   * Adds elements, or with `NFT_MSG_DELSETELEM` removes those with these keys. Makes each request when it is asked for, so that the event
-   * loop can have its turn in between.
+   * The requests that add set elements, or delete them with `NFT_MSG_DELSETELEM`. Generated lazily, so that the event loop can run in
+   * between.
    */
   *add(
     set: string,
@@ -215,12 +216,12 @@ export class NftTable {
     if (part.length > 0) yield this.request(type, [...this.#of(set), [NFTA_SET_ELEM_LIST_ELEMENTS, part]]);
   }
 
-  /** Asks for all elements of a set. */
+  /** The request that lists all elements of a set. */
   dumpElements(set: string): NetfilterRequest {
     return { ...this.request(NFT_MSG_GETSETELEM, this.#of(set)), flags: NLM_F_DUMP };
   }
 
-  /** Removes all elements of a set. */
+  /** The request that removes all elements of a set. */
   empty(set: string): NetfilterRequest {
     return this.request(NFT_MSG_DELSETELEM, this.#of(set));
   }
@@ -241,11 +242,11 @@ export type DumpedElement = {
   readonly key: Uint8Array;
   readonly value: Uint8Array;
   readonly element: Uint8Array;
-  /** From a table that an older version left (`legacy-tables.ts`). Its keys may have another layout. */
+  /** True if the element is from an older version's table (`legacy-tables.ts`), whose keys may have a different layout. */
   readonly isLegacy: boolean;
 };
 
-/** The elements in a part of the answer to `dumpElements()`. */
+/** Decodes the set elements in one message of the response to `dumpElements()`. */
 export function elementsOfDump(message: NetfilterMessage): readonly DumpedElement[] {
   if (message.kind !== 'object') return [];
   const isLegacy = !textAt(message.attributes, NFTA_SET_ELEM_LIST_TABLE).endsWith(NAME_SUFFIX);

@@ -1,15 +1,13 @@
 import { u32Host } from './nft-expressions.ts';
 
 /**
- * What nft needs to print a set so that it can parse it again. The kernel only stores this data. nft refuses a rule that looks up a value of
- * another type than the set declares.
- *
- * The numbers are those of nft's include/datatype.h, and of libnftnl/udata.h.
+ * The metadata that nft needs to print a set in a form that it can parse again; the kernel only stores it. nft rejects a rule whose
+ * lookup key has a different type than the set declares. The numbers are from nft's include/datatype.h and libnftnl/udata.h.
  */
 
 /**
- * The types of keys and values. Both can have several parts. There is no plain integer: nft 1.0.2 aborts on one in a concatenation, and
- * misprints its `typeof` declaration. Use `mark` instead.
+ * The data types of set keys and values, which can be concatenated. There is no plain integer, because nft 1.0.2 aborts on one in a
+ * concatenation, and misprints its `typeof` declaration. Use `mark` instead.
  */
 export const TYPE = {
   ipv4: 7,
@@ -19,13 +17,13 @@ export const TYPE = {
   port: 13,
   /** Any 32 bits in host order. Load it with `asMark()` or `byteAsMark()`. */
   mark: 19,
-  /** Write it with `nicBytes()` and load it with `nicKey()`. */
+  /** An interface index. Encode it with `nicBytes()`, and load it with `nicKey()`. */
   nic: 20,
 } as const;
 
 export type DataType = (typeof TYPE)[keyof typeof TYPE];
 
-/** Each type takes so many bits in the type of a concatenation. */
+/** The number of bits that each type takes in the type ID of a concatenation. */
 const TYPE_BITS = 6;
 const UDATA_COMMENT = 0;
 const UDATA_SET_KEYBYTEORDER = 0;
@@ -36,13 +34,13 @@ export function typeId(parts: readonly DataType[]): number {
   return parts.reduce<number>((type, part) => (type << TYPE_BITS) | part, 0);
 }
 
-/** The value of NFTA_SET_USERDATA; undefined when a set needs none. */
+/** The value of NFTA_SET_USERDATA; undefined if the set needs none. */
 export function setUserData(key: readonly DataType[]): Uint8Array | undefined {
   const isHostOrder = key.length === 1 && key[0] === TYPE.mark;
   return isHostOrder ? userData(UDATA_SET_KEYBYTEORDER, u32Host(BYTEORDER_HOST_ENDIAN)) : undefined;
 }
 
-/** The user data of a table or a rule with this comment. */
+/** Encodes a comment as the user data of a table or rule. */
 export function commentData(comment: string): Uint8Array {
   return userData(UDATA_COMMENT, new TextEncoder().encode(`${comment}\0`));
 }

@@ -39,18 +39,18 @@ import {
 import { type DumpedElement, type SetOptions, TYPE } from './nft-table.ts';
 
 /**
- * Parts of rules for packets of TCP connections that this host's conntrack does not know: they began on another host. The rules pass them
- * on by MAC, before kube-proxy takes them for new connections.
+ * Building blocks for nftables rules that forward packets of TCP connections that began on another host, and so are unknown to this
+ * host's conntrack. The rules forward them by MAC, before kube-proxy treats them as new connections.
  *
- * A packet that was passed on has a TTL of PASSED_TTL_MAX or less, and each host lowers it. So it ends after
- * PASSED_TTL_MAX - PASSED_TTL_MIN + 1 hosts, whatever they know.
+ * A forwarded packet gets a TTL of at most `MAX_FORWARDED_TTL`, and each host decrements it. Forwarding stops below
+ * `MIN_FORWARDED_TTL`, which rules out loops.
  */
 
-/** NF_INET_PRE_ROUTING and NF_IP_PRI_MANGLE (linux/netfilter.h, netfilter_ipv4.h): after conntrack, before the DNAT of kube-proxy. */
+/** NF_INET_PRE_ROUTING and NF_IP_PRI_MANGLE (linux/netfilter.h, netfilter_ipv4.h): after conntrack, before kube-proxy's DNAT. */
 export const AFTER_CONNTRACK = { number: 0, priority: -150 };
 
 export const PASSED_TTL_MAX = 15;
-/** Enough for the way from the last host to a pod. */
+/** The lowest TTL of a forwarded packet. Enough to get from the last host to a pod. */
 export const PASSED_TTL_MIN = 8;
 
 /** `ct state`: NF_CT_STATE_INVALID_BIT and NF_CT_STATE_BIT(IP_CT_NEW) (net/netfilter/nf_conntrack.h). */
@@ -65,7 +65,7 @@ export const TCP_ACK = 0x10;
 const IPV4_CHECKSUM_AT = 10;
 const LOOPBACK_IFINDEX = 1;
 
-/** What differs between the families. */
+/** The header layout and protocol numbers of each address family. */
 export const FAMILIES = {
   v4: {
     family: AF_INET,
@@ -75,7 +75,7 @@ export const FAMILIES = {
     destinationAt: 16,
     ttlAt: 8,
     icmp: IPPROTO_ICMP,
-    /** Destination unreachable; "fragmentation needed" is one of them. */
+    /** ICMP "destination unreachable", which includes "fragmentation needed". */
     icmpType: 3,
   },
   v6: {
@@ -86,12 +86,12 @@ export const FAMILIES = {
     destinationAt: 24,
     ttlAt: 7,
     icmp: IPPROTO_ICMPV6,
-    /** Packet too big. */
+    /** ICMPv6 "packet too big". */
     icmpType: 2,
   },
 } as const;
 
-/** Where the destination of a packet is. */
+/** The position of the destination address in the IP header. */
 export function destination(family: Family): Field {
   const { bytes: length, destinationAt: offset } = FAMILIES[family];
   return { header: NFT_PAYLOAD_NETWORK_HEADER, offset, length };
@@ -103,8 +103,8 @@ export function source(family: Family): Field {
 }
 
 /**
- * nft prints an interface index as the name of its NIC, and refuses a file with the name of a NIC that does not exist. At boot, it runs before
- * bonds, bridges and VLANs are created. So rules and keys have the index XOR this number, which nft prints as it is: 1000000002 for index 2.
+ * Interface indexes in rules are XORed with this, so that nft prints a number (1000000002 for index 2) instead of a NIC name. nft
+ * rejects a saved ruleset that names a missing NIC, and at boot it runs before bonds, bridges and VLANs are created.
  */
 const NIC_OFFSET = 1_000_000_000;
 
@@ -117,12 +117,15 @@ export function nicFromBytes(bytes: Uint8Array): IfIndex {
   return (new ByteReader(bytes).u32Host() ^ NIC_OFFSET) as IfIndex;
 }
 
-/** Turns the interface index in this register into `nicBytes()`, or back. */
+/** Converts the interface index in the register to its `nicBytes()` form, or back. */
 function convertNic(register: number): Attribute {
   return bitwise(register, u32Host(~0), u32Host(NIC_OFFSET));
 }
 
-/** Puts this interface index into the register. nft would print an `immediate()` as a name, and cannot parse its own print of a converted one. */
+/**
+ * Loads a constant interface index. `immediate()` does not work: nft would print it as a name, and cannot parse its own output for a
+ * converted one.
+ */
 export function nicIndex(ifIndex: IfIndex, register: number): readonly Attribute[] {
   return [
     meta(NFT_META_IIF, register),
@@ -132,19 +135,19 @@ export function nicIndex(ifIndex: IfIndex, register: number): readonly Attribute
 }
 
 /**
- * Puts a NIC, as `nicBytes()`, and a field of the packet into NFT_REG_1 and behind it. `nic`: NFT_META_IIF or NFT_META_OIF. The NIC comes
- * first, because after `dup to` and `snat to`, nft parses an operator only in the first part of a key.
+ * Loads a key of a NIC (NFT_META_IIF or NFT_META_OIF) and a packet field, starting at NFT_REG_1. The NIC comes first, because after
+ * `dup to` and `snat to`, nft parses an operator only in the first part of a key.
  */
 export function nicKey(nic: number, field: Field): readonly Attribute[] {
   return [...loadNic(nic), payload(field, NFT_REG32_01)];
 }
 
-/** The first part of `nicKey()`. */
+/** Loads the packet's input or output NIC into NFT_REG_1, in its `nicBytes()` form. */
 export function loadNic(nic: number): readonly Attribute[] {
   return [meta(nic, NFT_REG_1), convertNic(NFT_REG_1)];
 }
 
-/** Puts the NIC by which the packet came and its destination into NFT_REG_1 and behind it: the key `addressOnNic()`. */
+/** Loads the packet's input NIC and destination address as an `addressOnNic()` key, starting at NFT_REG_1. */
 export function destinationAndNic(family: Family): readonly Attribute[] {
   return nicKey(NFT_META_IIF, destination(family));
 }
@@ -155,20 +158,20 @@ export function addressOnNic({ ip, ifIndex }: AddressOnNic): Uint8Array {
   return Uint8Array.of(...nicBytes(ifIndex), ...ipToBytes(ip));
 }
 
-/** Declares a set with the keys of `addressOnNic()`. */
+/** The key declaration of a set with `addressOnNic()` keys. */
 export function byAddressOnNic(family: Family): Pick<SetOptions, 'key' | 'keyBytes'> {
   const { type, bytes } = FAMILIES[family];
   return { key: [TYPE.nic, type], keyBytes: 4 + bytes };
 }
 
-/** The reverse of `addressOnNic()`; undefined for a malformed key. Legacy tables have the address first, and then the plain index. */
+/** Decodes an `addressOnNic()` key; undefined if it is malformed. Legacy tables have the address first, and then the plain index. */
 export function addressOnNicOf({ key, isLegacy }: DumpedElement): AddressOnNic | undefined {
   const ip = ipFromBytes(isLegacy ? key.subarray(0, -4) : key.subarray(4));
   const ifIndex = isLegacy ? (new ByteReader(key.subarray(-4)).u32Host() as IfIndex) : nicFromBytes(key);
   return ip === undefined ? undefined : { ip, ifIndex };
 }
 
-/** The packets that can belong to a connection of another host. */
+/** Matches for the kinds of packet that can belong to a connection that began on another host. */
 export function ofUnknownConnections(family: Family): readonly {
   readonly comment: string;
   readonly isError: boolean;
@@ -181,8 +184,8 @@ export function ofUnknownConnections(family: Family): readonly {
       isError: false,
       expressions: [...inState(STATE_NEW), ...isUnconfirmed(), ...isNoFirstPacket()],
     },
-    // To conntrack, no connection begins with FIN or RST. Other packets have numbers that do not fit: a client uses a port again after 60 s,
-    // and conntrack remembers for 120 s that an earlier connection from that port has ended here.
+    // conntrack marks a FIN or RST as invalid if it knows no connection. Other packets are invalid if their sequence numbers do not
+    // fit: a client reuses a port after 60 s, but conntrack remembers the closed connection for 120 s.
     {
       comment: 'the same, to conntrack at the end of a connection or after it',
       isError: false,
@@ -213,7 +216,7 @@ export function isNoFirstPacket(): readonly Attribute[] {
   return [...tcpFlags(), ...hasBits(NFT_REG_1, Uint8Array.of(TCP_SYN), false)];
 }
 
-/** Puts the flags of a TCP packet into NFT_REG_1. */
+/** Matches a TCP packet, and loads its flags into NFT_REG_1. */
 export function tcpFlags(): readonly Attribute[] {
   const field = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: TCP_FLAGS_AT, length: 1 };
   return [...ofProtocol(IPPROTO_TCP), payload(field, NFT_REG_1)];
@@ -224,7 +227,7 @@ export function ttlIs(family: Family, operator: number, ttl: number): readonly A
   return [payload(field, NFT_REG_1), compare(NFT_REG_1, operator, Uint8Array.of(ttl))];
 }
 
-/** Uses NFT_REG_4. */
+/** Sets the packet's TTL or hop limit. Overwrites NFT_REG_4. */
 export function setTtl(family: Family, ttl: number): readonly Attribute[] {
   const { ttlAt } = FAMILIES[family];
   const header = NFT_PAYLOAD_NETWORK_HEADER;
@@ -233,7 +236,7 @@ export function setTtl(family: Family, ttl: number): readonly Attribute[] {
       immediate(NFT_REG_4, Uint8Array.of(ttl)),
       setPayload({ header, offset: ttlAt, length: 1 }, NFT_REG_4, undefined),
     ];
-  // The checksum of IPv4 counts in units of 16 bits, so write the next byte, the protocol, too.
+  // The IPv4 checksum is computed over 16-bit words, so also rewrite the next byte, the protocol.
   const field = { header, offset: ttlAt, length: 2 };
   return [
     payload(field, NFT_REG_4),
@@ -242,24 +245,24 @@ export function setTtl(family: Family, ttl: number): readonly Attribute[] {
   ];
 }
 
-/** Changes the destination of this packet alone: conntrack does not learn of it. */
+/** Rewrites the destination of this one packet, without a conntrack NAT entry. */
 export function setDestination(family: Family, register: number): Attribute {
   return setPayload(destination(family), register, family === 'v4' ? IPV4_CHECKSUM_AT : undefined, true);
 }
 
-/** The first packet of a connection, until it has passed all hooks. */
+/** Matches the first packet of a connection, which conntrack confirms only after it has passed all hooks. */
 export function isUnconfirmed(): readonly Attribute[] {
   return [conntrack(NFT_CT_STATUS, NFT_REG_1), ...hasBits(NFT_REG_1, u32Host(IPS_CONFIRMED), false)];
 }
 
-/** To the host in NFT_REG_3. */
+/** Forwards the packet through its input NIC to the host whose IP is in NFT_REG_3. */
 export function passOn(): readonly Attribute[] {
   return [counter(), meta(NFT_META_IIF, NFT_REG_1), duplicate(NFT_REG_3, NFT_REG_1), verdict(NF_DROP)];
 }
 
 /**
- * Sends a reset on to its client. With bridge-nf-call-iptables, the kernel sends the reset of a `reject` rule back to the MAC from which the
- * packet came (nf_send_reset), and that is the host that passed it on. `isVip` looks up a key of `addressOnNic()`.
+ * Relays a TCP reset to its client. With bridge-nf-call-iptables, the kernel sends a `reject` rule's reset to the packet's source MAC
+ * (nf_send_reset), which is the forwarding host. `isVip` looks up an `addressOnNic()` key.
  */
 export function relayReset(family: Family, isVip: Attribute): readonly Attribute[] {
   return [
@@ -274,7 +277,7 @@ export function relayReset(family: Family, isVip: Attribute): readonly Attribute
   ];
 }
 
-/** Puts the address and the port of a TCP packet into NFT_REG_1 and behind it. */
+/** Matches a TCP packet, and loads its destination address and port, starting at NFT_REG_1. */
 export function tcpDestination(family: Family): readonly Attribute[] {
   return [
     ...ofProtocol(IPPROTO_TCP),
@@ -283,7 +286,7 @@ export function tcpDestination(family: Family): readonly Attribute[] {
   ];
 }
 
-/** Whether this host has the packet's destination, or not. */
+/** Matches if the packet's destination is one of this host's addresses, or with `isLocal` false, if it is not. */
 export function isToThisHost(isLocal: boolean): readonly Attribute[] {
   return [
     destinationType(NFT_REG_1),
@@ -291,18 +294,18 @@ export function isToThisHost(isLocal: boolean): readonly Attribute[] {
   ];
 }
 
-/** Whether the packet comes in (NFT_META_IIF) or leaves (NFT_META_OIF) by the loopback. */
+/** Matches packets that enter (NFT_META_IIF) or leave (NFT_META_OIF) through the loopback interface. */
 export function byLoopback(nic: number): readonly Attribute[] {
   return [meta(nic, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, u32Host(LOOPBACK_IFINDEX))];
 }
 
-/** The key of an address, a protocol and a port. Each part is padded to 32 bits. */
+/** Encodes a set key of an address, a protocol and a port. Each part is padded to 32 bits. */
 export function portKey(ip: Ip, protocol: number, port: number): Uint8Array {
   return Uint8Array.of(...ipToBytes(ip), protocol, 0, 0, 0, port >> 8, port & 0xff, 0, 0);
 }
 
-/** The register behind an address in NFT_REG_1, for the next parts of a key. */
+/** The 32-bit register for a further part of a key that starts with an address in NFT_REG_1. */
 export function keyRegister(family: Family, part: 0 | 1): number {
-  // NFT_REG_1 has four registers of 32 bits, of which an IPv4 address fills one.
+  // NFT_REG_1 spans four 32-bit registers, and an IPv4 address fills only the first.
   return (family === 'v4' ? NFT_REG32_01 : NFT_REG32_01 + 3) + part;
 }

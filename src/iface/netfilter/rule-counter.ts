@@ -14,11 +14,11 @@ export type RuleCounter = {
   readonly chain: string;
   readonly packets: number;
   readonly bytes: number;
-  /** Other expressions come before the counter. */
+  /** True if other expressions precede the counter, so it may not count every packet in the chain. */
   readonly isConditional: boolean;
 };
 
-/** The counter of a rule in the answer to `NftTable.dumpRules()`; undefined for a rule without one. */
+/** Decodes a rule's counter from the response to `NftTable.dumpRules()`; undefined if the rule has none. */
 export function counterOfRule(message: NetfilterMessage): RuleCounter | undefined {
   if (message.kind !== 'object') return undefined;
   const list = attributeAt(message.attributes, NFTA_RULE_EXPRESSIONS);

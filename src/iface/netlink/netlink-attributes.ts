@@ -2,8 +2,8 @@ import type { ByteReader } from '../../lib/bytes.ts';
 import { NLA_TYPE_MASK } from './netlink-constants.ts';
 
 /**
- * Walks attributes: `next()` moves to one and says whether it is there, then `value()` or `reader` reads it. An
- * attribute that claims more than is left ends the walk and sets `malformed`.
+ * Iterates over netlink attributes: call `next()`, then read the value. An attribute that overruns the buffer sets `malformed` and
+ * ends the iteration.
  */
 export class NetlinkAttributes {
   readonly #reader: ByteReader;
@@ -19,7 +19,7 @@ export class NetlinkAttributes {
 
   next(): boolean {
     const reader = this.#reader;
-    // Skips what the caller did not read of the last attribute, and its padding.
+    // Skip the unread part of the previous attribute, and its padding.
     if (this.#nextAt > reader.offset) reader.skip(Math.min(this.#nextAt - reader.offset, reader.remaining));
     if (reader.remaining === 0 || this.malformed) return false;
     const length = reader.u16Host();
@@ -58,7 +58,7 @@ export class NetlinkAttributes {
 
 const utf8 = new TextDecoder();
 
-/** How many bytes follow: messages and attributes start at multiples of four (NLMSG_ALIGNTO, NLA_ALIGNTO). */
+/** The number of padding bytes after `length` bytes. Messages and attributes are aligned to four bytes (NLMSG_ALIGNTO, NLA_ALIGNTO). */
 export function padding(length: number): number {
   return -length & 3;
 }

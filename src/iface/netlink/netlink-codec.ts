@@ -71,40 +71,34 @@ import {
 } from './netlink-constants.ts';
 
 /**
- * rtnetlink on the wire, in host byte order: what the kernel answers and notifies (requests: `netlink-requests.ts`).
- * A datagram holds several messages; each is a header, a fixed body and attributes (type, length, value).
+ * Decodes the kernel's rtnetlink responses and notifications; `netlink-requests.ts` encodes requests. A datagram holds several
+ * messages in host byte order, each with a header, a fixed body and attributes (type, length, value).
  */
 
-/** The fields that every message has. */
+/** The netlink header fields that every message has. */
 type Header = {
-  /**
-   * The sequence number of the request that this answers. In a notification: of the request that caused it,
-   * from whatever program.
-   */
+  /** The sequence number of the request that this responds to, or that caused this notification, from any program. */
   readonly sequence: number;
-  /**
-   * nlmsg_pid. In an answer: the socket that asked. In a notification: the socket that asked for the change; 0 when none
-   * did, or when the kernel does not tell (IPv6 addresses).
-   */
+  /** nlmsg_pid: the socket that sent the request. 0 in a notification if no request caused it, or if the kernel omits it (IPv6 addresses). */
   readonly portId: number;
-  /** The kernel's tables changed during this dump, which may lack or repeat entries (NLM_F_DUMP_INTR). */
+  /** NLM_F_DUMP_INTR: the kernel's tables changed during this dump, so it may lack or repeat entries. */
   readonly interrupted: boolean;
 };
 
-/** The kernel's answer to one request. */
+/** The kernel's result for one request. */
 export type NetlinkStatus = {
   /** 0 is success; otherwise a positive errno value. */
   readonly errno: number;
-  /** NLMSGERR_ATTR_MSG: the kernel's own sentence. */
+  /** NLMSGERR_ATTR_MSG: the kernel's error message. */
   readonly text: string | undefined;
-  /** NLMSGERR_ATTR_OFFS: where in the request the attribute is that the kernel objects to. */
+  /** NLMSGERR_ATTR_OFFS: the offset of the rejected attribute in the request. */
   readonly attributeOffset: number | undefined;
 };
 
 export type NetlinkMessage =
   | (Header & { readonly kind: 'link'; readonly event: 'new' | 'del'; readonly link: Link })
   | (Header & { readonly kind: 'address'; readonly event: 'new' | 'del'; readonly address: KernelAddress })
-  /** One entry for each next hop. */
+  /** `routes` has one entry per next hop. */
   | (Header & {
       readonly kind: 'route';
       readonly event: 'new' | 'del';
@@ -116,7 +110,7 @@ export type NetlinkMessage =
   | (Header & { readonly kind: 'done'; readonly status: NetlinkStatus })
   | (Header & { readonly kind: 'overrun' });
 
-/** Why lbd could not decode some bytes. `offset` counts from the start of the datagram. */
+/** A decoding error. `offset` counts from the start of the datagram. */
 export type NetlinkProblem = {
   readonly code: 'truncated-header' | 'bad-length' | 'bad-body' | 'bad-attribute';
   readonly offset: number;
@@ -125,12 +119,12 @@ export type NetlinkProblem = {
 
 export type DecodedDatagram = {
   readonly messages: readonly NetlinkMessage[];
-  /** Well-formed messages that lbd does not use: other types, other families. */
+  /** The number of well-formed messages of types or families that lbd does not use. */
   readonly ignored: number;
   readonly problems: readonly NetlinkProblem[];
 };
 
-/** Decodes all messages of a datagram from the kernel. Never throws, whatever the bytes. */
+/** Decodes all messages in a datagram from the kernel. Never throws. */
 export function decodeDatagram(datagram: Uint8Array): DecodedDatagram {
   const messages: NetlinkMessage[] = [];
   const problems: NetlinkProblem[] = [];
@@ -163,7 +157,7 @@ export function decodeDatagram(datagram: Uint8Array): DecodedDatagram {
   return { messages, ignored, problems };
 }
 
-/** A message; undefined for one that lbd has no use for; a string for one that is broken. */
+/** A decoded message, undefined if lbd does not use it, or an error code if it is malformed. */
 type Body = NetlinkMessage | undefined | 'bad-body' | 'bad-attribute';
 
 function decodeBody(type: number, flags: number, header: Header, reader: ByteReader): Body {
@@ -202,8 +196,7 @@ function decodeLink(event: 'new' | 'del', header: Header, reader: ByteReader): B
   const flags = reader.u32Host();
   reader.skip(4);
   if (reader.overrun) return 'bad-body';
-  // AF_BRIDGE messages are about a port of a bridge: RTM_DELLINK then means that the link left the bridge,
-  // not that it is gone.
+  // AF_BRIDGE messages describe bridge ports. Their RTM_DELLINK means that the link left the bridge, not that it was removed.
   if (family !== AF_UNSPEC) return undefined;
   let name = '';
   let mac: Mac | undefined;
@@ -215,7 +208,7 @@ function decodeLink(event: 'new' | 'del', header: Header, reader: ByteReader): B
     else if (attributes.type === IFLA_ADDRESS) mac = macFromBytes(attributes.value());
     else if (attributes.type === IFLA_MASTER) master = attributes.u32() as IfIndex;
     else if (attributes.type === IFLA_LINKINFO) kind = decodeLinkKind(attributes.value());
-    // A wireless event (net/wireless/wext-core.c) is a link message without most of the link.
+    // A wireless event (net/wireless/wext-core.c) is a link message that lacks most link attributes.
     else if (attributes.type === IFLA_WIRELESS) return undefined;
   }
   if (attributes.malformed) return 'bad-attribute';
@@ -252,11 +245,11 @@ function decodeAddress(event: 'new' | 'del', header: Header, reader: ByteReader)
     else if (attributes.type === IFA_CACHEINFO && attributes.length >= 8) {
       preferredSeconds = lifetimeFromWire(reader.u32Host());
       validSeconds = lifetimeFromWire(reader.u32Host());
-      // Requests have 0 here.
+      // The creation time is 0 in requests.
       if (attributes.length >= 12) addedCs = reader.u32Host() || undefined;
     }
   }
-  // With a peer, IFA_ADDRESS is the peer's. v6 has IFA_LOCAL only then, v4 always.
+  // With a peer, IFA_ADDRESS is the peer's address. IPv6 has IFA_LOCAL only in that case, and IPv4 always has it.
   const own = local ?? ip;
   if (attributes.malformed || own === undefined) return 'bad-attribute';
   const ownFamily = familyOf(own);
@@ -313,7 +306,7 @@ function decodeRoute(event: 'new' | 'del', header: Header, reader: ByteReader): 
   if (attributes.malformed) return 'bad-attribute';
   const ipFamily = family === AF_INET ? 'v4' : 'v6';
   if (familyOf(destination) !== ipFamily || length > FAMILY_BITS[ipFamily]) return 'bad-body';
-  // The kernel keeps no host bits in a destination, but lbd does not rely on that: a Prefix must have none.
+  // The kernel should not send host bits in a destination, but mask them anyway, because a `Prefix` must have none.
   const network = length === 0 ? destination : prefixOf(destination, length).network;
   const common = {
     family: ipFamily,
@@ -409,12 +402,12 @@ type Hop = Pick<KernelRoute, 'gateway' | 'ifIndex'>;
 const V4_ANY = '0.0.0.0' as Ip;
 const V6_ANY = '::' as Ip;
 
-/** struct rtvia: a gateway of the other family (RFC 5549). */
+/** Decodes struct rtvia, a gateway of the other address family (RFC 5549). */
 function viaGateway(value: Uint8Array): Ip | undefined {
   return ipFromBytes(value.subarray(2));
 }
 
-/** RTA_MULTIPATH: struct rtnexthop records, each with attributes of its own. */
+/** Decodes RTA_MULTIPATH: a list of struct rtnexthop, each with its own attributes. */
 function decodeHops(value: Uint8Array): readonly Hop[] {
   const hops: Hop[] = [];
   const reader = new ByteReader(value);
@@ -441,7 +434,7 @@ function decodeAck(flags: number, header: Header, reader: ByteReader): Body {
   const requestLength = reader.u32Host();
   reader.skip(NLMSG_HDRLEN - 4);
   if (reader.overrun || errno < 0) return 'bad-body';
-  // Without NLM_F_CAPPED, the whole request follows its header and stands before the attributes.
+  // Without NLM_F_CAPPED, the kernel echoes the whole request before the attributes.
   if ((flags & NLM_F_CAPPED) === 0 && errno !== 0) {
     const rest = Math.max(0, requestLength - NLMSG_HDRLEN);
     reader.skip(Math.min(rest + padding(rest), reader.remaining));
@@ -452,7 +445,7 @@ function decodeAck(flags: number, header: Header, reader: ByteReader): Body {
 function decodeDone(flags: number, header: Header, reader: ByteReader): Body {
   // A kernel before 2.6.33 may send the header alone.
   const errno = reader.remaining >= 4 ? -reader.i32Host() : 0;
-  // Some dumps end with a positive count of what they sent.
+  // Some dumps end with a positive message count instead of an errno.
   return { ...header, kind: 'done', status: readStatus(Math.max(0, errno), flags, reader) };
 }
 
@@ -466,6 +459,6 @@ function readStatus(errno: number, flags: number, reader: ByteReader): NetlinkSt
       else if (attributes.type === NLMSGERR_ATTR_OFFS) attributeOffset = attributes.u32();
     }
   }
-  // Return 0 for success, never `-0`, which Object.is() tells from 0.
+  // Return 0 for success, never `-0`, which `Object.is()` distinguishes from 0.
   return { errno: errno === 0 ? 0 : errno, text, attributeOffset };
 }

@@ -1,7 +1,6 @@
 /**
- * Numbers of the kernel's rtnetlink messages, under the kernel's own names (include/uapi/linux/netlink.h,
- * rtnetlink.h, if_link.h, if_addr.h, if.h). Only those that lbd reads or writes; what sockets need is in
- * `src/sys/constants.ts`.
+ * The rtnetlink constants that lbd uses, under the kernel's names (include/uapi/linux/netlink.h, rtnetlink.h, if_link.h, if_addr.h,
+ * if.h). Socket constants are in `src/sys/constants.ts`.
  */
 
 // multicast groups
@@ -40,12 +39,12 @@ export const RTM_GETRULE = 34;
 export const NLM_F_REQUEST = 0x1;
 export const NLM_F_ACK = 0x4;
 export const NLM_F_DUMP_INTR = 0x10;
-/** Flags of a request that creates. */
+/** Flags for RTM_NEW* requests. */
 export const NLM_F_REPLACE = 0x100;
 export const NLM_F_EXCL = 0x200;
 export const NLM_F_CREATE = 0x400;
 export const NLM_F_APPEND = 0x800;
-/** Flag of a request that reads. */
+/** Flag for RTM_GET* requests. */
 export const NLM_F_DUMP = 0x300;
 /** Flags of an acknowledgement. */
 export const NLM_F_CAPPED = 0x100;
@@ -72,7 +71,7 @@ export const IPV4_DEVCONF_PROMOTE_SECONDARIES = 20;
 /** In IFLA_AF_SPEC for AF_INET6. */
 export const IFLA_INET6_ADDR_GEN_MODE = 8;
 export const IN6_ADDR_GEN_MODE_NONE = 1;
-/** Leaves the statistics out of a link dump: they are most of its bytes. */
+/** Omits the statistics from a link dump, where they are most of the bytes. */
 export const RTEXT_FILTER_SKIP_STATS = 1 << 3;
 
 // ifaddrmsg attributes
@@ -84,16 +83,16 @@ export const IFA_PROTO = 11;
 
 /** IPv4: not the first address of its subnet on the link. */
 export const IFA_F_SECONDARY = 0x01;
-/** IPv6: made by privacy extensions and replaced every day (RFC 8981). It is the same bit. */
+/** IPv6: a privacy address, which is replaced every day (RFC 8981). Shares its bit with IFA_F_SECONDARY. */
 export const IFA_F_TEMPORARY = 0x01;
 export const IFA_F_NODAD = 0x02;
-/** IPv6: duplicate address detection found it on another host. */
+/** IPv6: duplicate address detection found the address on another host. */
 export const IFA_F_DADFAILED = 0x08;
-/** Connections that use it go on; new ones take another address. */
+/** Existing connections keep using the address, but new ones pick another source. */
 export const IFA_F_DEPRECATED = 0x20;
 export const IFA_F_TENTATIVE = 0x40;
 export const IFA_F_NOPREFIXROUTE = 0x200;
-/** A lifetime without an end, in ifa_cacheinfo. */
+/** An infinite lifetime in struct ifa_cacheinfo. */
 export const INFINITY_LIFE_TIME = 0xffff_ffff;
 
 // rtmsg attributes
@@ -130,7 +129,7 @@ export const RT_TABLE_MAIN = 254;
 export const RT_TABLE_LOCAL = 255;
 export const RTPROT_UNSPEC = 0;
 export const RTPROT_KERNEL = 2;
-/** Also of `ip route add`. */
+/** Also the default protocol of `ip route add`. */
 export const RTPROT_BOOT = 3;
 export const RTPROT_STATIC = 4;
 export const RTPROT_RA = 9;
@@ -149,9 +148,9 @@ export const RT_SCOPE_LINK = 253;
 export const RT_SCOPE_HOST = 254;
 export const RTN_UNICAST = 1;
 export const RTN_LOCAL = 2;
-/** rtm_flags: the gateway is on the link, whatever the routes say. */
+/** rtm_flags: treat the gateway as on-link, even without a matching route. */
 export const RTNH_F_ONLINK = 4;
-/** rtm_flags: a route that the kernel cloned for one destination, no entry of the table. */
+/** rtm_flags: a cached route for one destination, not an entry in the routing table. */
 export const RTM_F_CLONED = 0x200;
 
 export const IFF_UP = 0x1;
@@ -185,7 +184,7 @@ const ERRNO_NAMES: Readonly<Record<number, string>> = {
   113: 'EHOSTUNREACH',
 };
 
-/** The name of an errno value that rtnetlink answers with (the numbers are Linux's own); `errno 77` for an unusual one. */
+/** The name of a Linux errno value from a netlink response, or text such as `errno 77` for an unusual one. */
 export function errnoName(errno: number): string {
   return ERRNO_NAMES[errno] ?? `errno ${errno}`;
 }

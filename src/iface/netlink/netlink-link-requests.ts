@@ -43,9 +43,9 @@ import {
   writeU32Attribute,
 } from './netlink-message.ts';
 
-/** Requests about the link of virtual addresses and about routes over it. */
+/** Encodes the rtnetlink requests for lbd's own links, and for routes on them. */
 
-/** With its final NUL (linux/if.h). */
+/** The maximum length of an interface name, including its final NUL (linux/if.h). */
 const IFNAMSIZ = 16;
 
 const LINK_TYPES = {
@@ -60,7 +60,7 @@ export function linkRequestFlags(request: LinkRequest): number {
   return request.kind === 'create-link' ? NLM_F_CREATE | NLM_F_EXCL : 0;
 }
 
-/** `flags` are those of the header. */
+/** `flags` are the netlink header's flags (NLM_F_*). */
 export function writeLinkRequest(
   writer: ByteWriter,
   sequence: number,
@@ -108,7 +108,7 @@ function writeFamilySettings(writer: ByteWriter, family: Family): void {
     );
 }
 
-/** struct ifinfomsg. Sets the flags in `raise` and changes no others. */
+/** Writes struct ifinfomsg. Sets the IFF_* flags in `flagsToSet`, and changes no others. */
 function writeHeader(writer: ByteWriter, ifIndex: IfIndex, raise: number): void {
   writer.zeros(4).u32Host(ifIndex).u32Host(raise).u32Host(raise);
 }
@@ -124,7 +124,7 @@ export function routeRequestFlags(request: RouteRequest): number {
   return request.isLocal ? NLM_F_CREATE : NLM_F_CREATE | NLM_F_EXCL;
 }
 
-/** A route without a gateway, as the kernel makes it for an address with a prefix. */
+/** Writes a request for a route without a gateway, like the kernel's own prefix routes. */
 export function writeRouteRequest(
   writer: ByteWriter,
   sequence: number,

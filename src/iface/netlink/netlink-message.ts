@@ -4,7 +4,7 @@ import { padding } from './netlink-attributes.ts';
 
 /** Writes the header and the attributes of netlink messages. */
 
-/** Writes a header whose length is not known yet; returns where it starts, for `endMessage()`. */
+/** Writes a message header with a placeholder length. Returns the message's offset, for `endMessage()`. */
 export function beginMessage(writer: ByteWriter, type: number, flags: number, sequence: number): number {
   const start = writer.length;
   writer.u32Host(0).u16Host(type).u16Host(flags).u32Host(sequence).u32Host(0);
@@ -25,12 +25,12 @@ export function writeU32Attribute(writer: ByteWriter, type: number, value: numbe
   writer.u16Host(8).u16Host(type).u32Host(value);
 }
 
-/** An attribute that consists of attributes: those that `write` writes. */
+/** Writes a nested attribute, whose contents come from the `write` callback. */
 export function writeNested(writer: ByteWriter, type: number, write: () => void): void {
   const start = writer.length;
   writer.u16Host(0).u16Host(type);
   write();
-  // What is nested ends at a multiple of four already.
+  // No padding is needed, because the nested attributes are already aligned.
   writer.patchU16Host(start, writer.length - start);
 }
 

@@ -41,7 +41,7 @@ import {
   writeU32Attribute,
 } from './netlink-message.ts';
 
-/** The rtnetlink requests that lbd makes, all with NLM_F_REQUEST. `netlink-codec.ts` decodes what the kernel sends. */
+/** Encodes lbd's rtnetlink requests. `netlink-codec.ts` decodes the kernel's messages. */
 
 const DUMP_FLAGS = NLM_F_REQUEST | NLM_F_DUMP;
 
@@ -70,10 +70,10 @@ export function encodeDumpNeighbours(sequence: number, family: 'v4' | 'v6'): Uin
   return endMessage(writer, start).finish();
 }
 
-/** Which routes to dump; the kernel filters by both when NETLINK_GET_STRICT_CHK is set. */
+/** Selects the routes to dump. The kernel applies both fields if NETLINK_GET_STRICT_CHK is set. */
 export type RouteFilter = { readonly table: number; readonly protocol: number };
 
-/** Instead of one table (RT_TABLE_UNSPEC). */
+/** RT_TABLE_UNSPEC: as `RouteFilter.table`, selects all tables. */
 export const ALL_TABLES = 0;
 
 export const MAIN_ROUTES: RouteFilter = { table: RT_TABLE_MAIN, protocol: RTPROT_UNSPEC };
@@ -90,18 +90,17 @@ export function encodeDumpRoutes(sequence: number, family: 'v4' | 'v6', filter: 
 const REQUEST_TYPES = { add: RTM_NEWADDR, replace: RTM_NEWADDR, delete: RTM_DELADDR } as const;
 const REQUEST_FLAGS = {
   add: NLM_F_CREATE | NLM_F_EXCL,
-  // The kernel creates an absent address whether or not NLM_F_CREATE is there.
+  // The kernel creates a missing address even without NLM_F_CREATE.
   replace: NLM_F_REPLACE,
   delete: 0,
 } as const;
 
-/** The largest request: RTM_NEWADDR of a v6 address. One that creates a link is smaller, whatever its name. */
+/** The size of the largest request, RTM_NEWADDR for IPv6. Creating a link takes less, even with the longest name. */
 const LARGEST_REQUEST_BYTES = 104;
 
 /**
- * Writes requests into one datagram, numbered from `firstSequence` on, as many as fit into `limitBytes` and at least
- * one; returns how many. The kernel answers each that fails, and the last in any case: it works in order, so an answer
- * to the last one says that the others without an answer succeeded.
+ * Writes as many requests as fit in `limitBytes`, but at least one, and returns how many. Only the last one requests an ack. The
+ * kernel works in order and reports each failure, so that ack means that all requests without a response succeeded.
  */
 export function writeRequests(
   writer: ByteWriter,
@@ -143,7 +142,7 @@ function writeRequest(writer: ByteWriter, sequence: number, request: KernelReque
   else writeLinkRequest(writer, sequence, flags, request);
 }
 
-/** IFA_BROADCAST is never set: a /32 has none, and lbd's other addresses need none. */
+/** Never sets IFA_BROADCAST, because a /32 has no broadcast address, and lbd's other addresses need none. */
 function writeAddressRequest(writer: ByteWriter, sequence: number, request: AddressRequest): void {
   const family = familyOf(request.ip);
   const { kind, prefixLength } = request;

@@ -44,7 +44,7 @@ import {
   writeU32Attribute,
 } from './netlink-message.ts';
 
-/** Requests about routing rules and about the routes that they lead to. One request fills one datagram. */
+/** Encodes the requests for routing rules and their routes, one request per datagram. */
 
 const DATAGRAM_BYTES = 192;
 
@@ -71,10 +71,7 @@ export function encodeSourceRequest(sequence: number, request: SourceRequest): U
   }
 }
 
-/**
- * struct fib_rule_hdr (linux/fib_rules.h). The kernel deletes only a rule that has all of these attributes,
- * the protocol too.
- */
+/** Encodes struct fib_rule_hdr (linux/fib_rules.h). The kernel deletes a rule only if all attributes match, including the protocol. */
 function encodeRule(type: number, flags: number, sequence: number, rule: SourceRule): Uint8Array {
   const { from, to, incoming, isBlackhole, priority, table, suppressPrefixLength } = rule;
   const writer = new ByteWriter(DATAGRAM_BYTES);
@@ -123,7 +120,7 @@ function encodeRoute(type: number, flags: number, sequence: number, route: Sourc
   return endMessage(writer, start).finish();
 }
 
-/** A route of IPv4 can have a gateway of IPv6 (RFC 8950), which the kernel takes in another attribute: struct rtvia. */
+/** Writes a route's gateway. An IPv6 gateway of an IPv4 route (RFC 8950) needs RTA_VIA (struct rtvia) instead of RTA_GATEWAY. */
 function writeGateway(writer: ByteWriter, family: Family, gateway: Ip): void {
   if (familyOf(gateway) === family) return writeAttribute(writer, RTA_GATEWAY, ipToBytes(gateway));
   const via = new ByteWriter(18);

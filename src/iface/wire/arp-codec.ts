@@ -11,7 +11,7 @@ const ARPHRD_ETHER = 1;
 export const ARPOP_REQUEST = 1;
 const ARPOP_REPLY = 2;
 const V4_LENGTH = 4;
-/** RFC 5227 1.1: the sender of a probe. */
+/** The sender IP of an ARP probe (RFC 5227 1.1). */
 const V4_UNSPECIFIED = '0.0.0.0' as Ip;
 
 export type ArpMessage = {
@@ -32,12 +32,12 @@ export type ArpProblem =
   | 'not-ethernet'
   | 'not-ipv4'
   | 'other-operation'
-  /** A group or all-zero address, which no station has (RFC 1812 3.3.2). */
+  /** The sender MAC is multicast or all zeros, which no NIC has (RFC 1812 3.3.2). */
   | 'bad-sender-mac';
 
 export type FrameProblem<Code> = { readonly code: Code; readonly offset: number; readonly detail: string };
 
-/** Reads one Ethernet frame (without FCS; trailing padding is normal). Total: never throws. */
+/** Decodes one Ethernet frame without its FCS, and ignores trailing padding. Never throws. */
 export function decodeArp(frame: Uint8Array): Result<ArpMessage, FrameProblem<ArpProblem>> {
   const reader = new ByteReader(frame);
   const ethernetDestination = macFromBytes(reader.bytes(MAC_LENGTH));
@@ -97,15 +97,12 @@ export function encodeArp(message: ArpMessage): Uint8Array {
   return writer.finish();
 }
 
-/** Asks whether anybody has `ip`, without claiming it: sender 0.0.0.0 fills nobody's cache (RFC 5227 2.1.1). */
+/** Checks whether any machine uses `ip`, without claiming it: the sender IP 0.0.0.0 updates no ARP cache (RFC 5227 2.1.1). */
 export function encodeArpProbe(mac: Mac, ip: Ip, to = MAC_BROADCAST): Uint8Array {
   return encodeArpRequest(mac, V4_UNSPECIFIED, ip, to);
 }
 
-/**
- * An ARP request (who has `targetIp`, tell `senderIp`), sent to everybody or, as a unicast poll (RFC 1122
- * 2.3.2.1), to one station.
- */
+/** An ARP request for `targetIp`, sent by broadcast or as a unicast poll to the MAC `to` (RFC 1122 2.3.2.1). */
 export function encodeArpRequest(mac: Mac, senderIp: Ip, targetIp: Ip, to = MAC_BROADCAST): Uint8Array {
   return encodeArp({
     kind: 'arp',
@@ -120,8 +117,8 @@ export function encodeArpRequest(mac: Mac, senderIp: Ip, targetIp: Ip, to = MAC_
 }
 
 /**
- * Gratuitous ARP: `ip` is at `mac`, to everybody. Both forms are in use (RFC 5227 3, RFC 5944 4.6): most stacks take
- * the request, some believe only the reply.
+ * Gratuitous ARP that `ip` is at `mac`. Both forms are in use (RFC 5227 3, RFC 5944 4.6): most stacks accept the request, some only
+ * the reply.
  */
 export function encodeArpAnnouncement(mac: Mac, ip: Ip, form: 'request' | 'reply'): Uint8Array {
   return encodeArp({

@@ -17,14 +17,14 @@ import {
   writeLinkLayer,
 } from './nd-packet.ts';
 
-/** Neighbour solicitations and advertisements over Ethernet (RFC 4861 4.3 and 4.4, RFC 2464), as address detection uses them (RFC 4862 5.4). */
+/** Neighbour solicitations and advertisements over Ethernet (RFC 4861 4.3 and 4.4, RFC 2464), as used for DAD (RFC 4862 5.4). */
 
 const NEIGHBOR_SOLICITATION = 135;
 const NEIGHBOR_ADVERTISEMENT = 136;
 const NA_ROUTER = 0x8000_0000;
 const NA_SOLICITED = 0x4000_0000;
 const NA_OVERRIDE = 0x2000_0000;
-/** Flags and target. */
+/** The fixed part of the message body: the flags and the target address. */
 const BODY_BYTES = 20;
 const BODIES: ReadonlyMap<number, number> = new Map([
   [NEIGHBOR_SOLICITATION, BODY_BYTES],
@@ -42,11 +42,11 @@ export type NdMessage = NdEnvelope & {
   readonly kind: 'nd';
   readonly type: 'solicitation' | 'advertisement';
   readonly target: Ip;
-  /** All false in a solicitation. */
+  /** The three advertisement flags are all false in a solicitation. */
   readonly router: boolean;
   readonly solicited: boolean;
   readonly override: boolean;
-  /** The source link-layer address option of a solicitation, the target's of an advertisement. */
+  /** The link-layer address option: the source's in a solicitation, and the target's in an advertisement. */
   readonly linkLayer: Mac | undefined;
 };
 
@@ -54,7 +54,7 @@ export type NdProblem = NdPacketProblem | 'bad-target' | 'bad-option' | 'bad-sou
 
 type Decoded = Result<NdMessage, FrameProblem<NdProblem>>;
 
-/** Reads one Ethernet frame and validates it as RFC 4861 7.1.1 and 7.1.2 demand. Total: never throws. */
+/** Decodes one Ethernet frame and validates it as RFC 4861 7.1.1 and 7.1.2 require. Never throws. */
 export function decodeNd(frame: Uint8Array): Decoded {
   const packet = decodeNdPacket(frame, BODIES);
   if (!packet.ok) return packet;
@@ -83,7 +83,7 @@ export function decodeNd(frame: Uint8Array): Decoded {
   return broken ?? ok(message);
 }
 
-/** RFC 4861 7.1.1: a probe goes to the solicited-node address and gives no link-layer address. */
+/** RFC 4861 7.1.1: a probe must go to the solicited-node address, and must have no link-layer address option. */
 function brokenSolicitation(message: NdMessage): Decoded | undefined {
   if (message.sourceIp !== V6_UNSPECIFIED) return undefined;
   if (!SOLICITED_NODE.test(message.destinationIp)) {
@@ -95,7 +95,7 @@ function brokenSolicitation(message: NdMessage): Decoded | undefined {
   return undefined;
 }
 
-/** RFC 4861 7.1.2: an advertisement to a group cannot be a solicited one. */
+/** RFC 4861 7.1.2: a multicast advertisement must not have the Solicited flag. */
 function brokenAdvertisement(message: NdMessage): Decoded | undefined {
   if (message.sourceIp === V6_UNSPECIFIED) return problem('bad-source', SOURCE_OFFSET, '::');
   if (isMulticast(message.destinationIp) && message.solicited) {
@@ -127,7 +127,7 @@ export function encodeNd(message: NdMessage): Uint8Array {
   return encodeNdPacket({ envelope: message, type, body: writer.finish() });
 }
 
-/** RFC 4291 2.7.1: `ff02::1:ff` and the last three bytes of the address. */
+/** The solicited-node multicast group of `ip`: `ff02::1:ff` and its last three bytes (RFC 4291 2.7.1). */
 export function solicitedNodeAddress(ip: Ip): Ip {
   const bytes = new Uint8Array(V6_LENGTH);
   bytes.set([0xff, 0x02]);
@@ -140,12 +140,12 @@ export function solicitedNodeAddress(ip: Ip): Ip {
 
 const PLAIN = { kind: 'nd', router: false, solicited: false, override: false } as const;
 
-/** Asks whether anybody has `ip`, without claiming it: from `::`, with no link-layer address (RFC 4862 5.4.2). */
+/** Checks whether any machine uses `ip`, without claiming it: the source is `::`, with no link-layer address (RFC 4862 5.4.2). */
 export function encodeNsProbe(mac: Mac, ip: Ip, to?: Mac): Uint8Array {
   return encodeSolicitation(mac, V6_UNSPECIFIED, ip, undefined, to);
 }
 
-/** A neighbour solicitation for `target` from `sourceIp`, sent to the group or to the station `to` alone. */
+/** A neighbour solicitation for `target` from `sourceIp`, sent by multicast or to the MAC `to`. */
 export function encodeNsRequest(mac: Mac, sourceIp: Ip, target: Ip, to?: Mac): Uint8Array {
   return encodeSolicitation(mac, sourceIp, target, mac, to);
 }
@@ -171,8 +171,8 @@ function encodeSolicitation(
 }
 
 /**
- * Unsolicited advertisement: `ip` is at `mac`, to all nodes, overriding what they have cached (RFC 4861 7.2.6). The
- * router flag stays clear: nobody has a Service's address as its default router.
+ * An unsolicited advertisement to all nodes that `ip` is at `mac`, with the Override flag (RFC 4861 7.2.6). The Router flag is clear,
+ * because a VIP is never a default router.
  */
 export function encodeNaAnnouncement(mac: Mac, ip: Ip): Uint8Array {
   return encodeNd({

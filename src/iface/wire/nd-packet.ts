@@ -9,19 +9,18 @@ import { isUnicastMac, MAC_LENGTH, macFromBytes, macToBytes } from '../mac.ts';
 import type { FrameProblem } from './arp-codec.ts';
 
 /**
- * What all messages of Neighbor Discovery have in common: the headers of Ethernet (RFC 2464), IPv6 and ICMPv6, the checks of
- * RFC 4861 6.1 and 7.1, and the options (4.6).
+ * The parts that all NDP messages share: the Ethernet (RFC 2464), IPv6 and ICMPv6 headers, validation (RFC 4861 6.1, 7.1) and options (4.6).
  */
 
 const OPTION_SOURCE_LINK_LAYER = 1;
 const OPTION_TARGET_LINK_LAYER = 2;
-/** RFC 4861 3.1: a packet that a router forwarded cannot have it. */
+/** The hop limit that NDP requires, which proves that no router forwarded the packet (RFC 4861 3.1). */
 const HOP_LIMIT = 255;
 const ETHERNET_HEADER = 14;
 const IPV6_HEADER = 40;
-/** Where the ICMPv6 message begins in the frame. */
+/** The offset of the ICMPv6 message in the frame. */
 export const ICMP_OFFSET = ETHERNET_HEADER + IPV6_HEADER;
-/** Where the IPv6 source address is. */
+/** The offset of the IPv6 source address in the frame. */
 export const SOURCE_OFFSET = ETHERNET_HEADER + 8;
 const ICMP_HEADER = 4;
 const V6_LENGTH = 16;
@@ -52,8 +51,8 @@ export type NdPacketProblem =
 type Decoded = Result<NdPacket, FrameProblem<NdPacketProblem>>;
 
 /**
- * Reads one Ethernet frame with an ICMPv6 message. `bodyBytes` has the accepted types and, for each, how many bytes must
- * follow the checksum. Total: never throws. Refuses packets with extension headers, which Neighbor Discovery does not use.
+ * Decodes an Ethernet frame with an ICMPv6 message, and never throws. `bodyBytes` maps each accepted type to its minimum body length.
+ * Rejects packets with extension headers, which NDP does not use.
  */
 export function decodeNdPacket(frame: Uint8Array, bodyBytes: ReadonlyMap<number, number>): Decoded {
   const reader = new ByteReader(frame);
@@ -89,7 +88,7 @@ export function decodeNdPacket(frame: Uint8Array, bodyBytes: ReadonlyMap<number,
   return ok({ envelope, type, body: icmp.subarray(ICMP_HEADER) });
 }
 
-/** Encodes the frame with a message, and computes its checksum. */
+/** Encodes an NDP message as an Ethernet frame, including its checksum. */
 export function encodeNdPacket({ envelope, type, body }: NdPacket): Uint8Array {
   const source = ipToBytes(envelope.sourceIp);
   const destination = ipToBytes(envelope.destinationIp);
@@ -101,10 +100,10 @@ export function encodeNdPacket({ envelope, type, body }: NdPacket): Uint8Array {
   return writer.bytes(source).bytes(destination).bytes(icmp).finish();
 }
 
-/** `value`: what follows type and length. */
+/** An NDP option. `value` is the bytes after the type and length. */
 export type NdOption = { readonly type: number; readonly value: Uint8Array };
 
-/** Reads the options up to the end; undefined when one has no length, or is longer than what is left. */
+/** Reads all remaining options. Returns undefined if one has length zero or overruns the message. */
 export function readOptions(reader: ByteReader): readonly NdOption[] | undefined {
   const options: NdOption[] = [];
   while (reader.remaining > 0) {
@@ -117,7 +116,7 @@ export function readOptions(reader: ByteReader): readonly NdOption[] | undefined
   return options;
 }
 
-/** The link-layer address of the first option that gives that of the `source` or the `target`. */
+/** The MAC in the first source or target link-layer address option, if any; `bad` if it is not a valid unicast MAC. */
 export function linkLayerOf(
   options: readonly NdOption[],
   whose: 'source' | 'target',
@@ -134,7 +133,7 @@ export function writeLinkLayer(writer: ByteWriter, whose: 'source' | 'target', m
   writer.u8(type).u8(1).bytes(macToBytes(mac));
 }
 
-/** RFC 2464 7: `33:33` and the last four bytes of the group. */
+/** The MAC of an IPv6 multicast group: `33:33` and the group's last four bytes (RFC 2464 7). */
 export function multicastMac(group: Ip): Mac {
   const bytes = Uint8Array.of(0x33, 0x33, ...ipToBytes(group).subarray(12));
   const mac = macFromBytes(bytes);
@@ -150,7 +149,7 @@ function truncated(frame: Uint8Array): Decoded {
   return problem('truncated', frame.length, `${frame.length} bytes`);
 }
 
-/** RFC 4443 2.3: over the pseudo-header and the message. Over a message that has its checksum in place, it is 0. */
+/** The ICMPv6 checksum over the pseudo-header and the message (RFC 4443 2.3). It is 0 for a message that includes a valid checksum. */
 function checksum(source: Uint8Array, destination: Uint8Array, icmp: Uint8Array): number {
   return transportChecksum(IPPROTO_ICMPV6, source, destination, icmp);
 }

@@ -6,14 +6,11 @@ import {
 } from '../../netfilter/free-address-table.ts';
 import { type SocketStore, TableSocket } from './table-socket.ts';
 
-/**
- * Has the kernel drop what routers send for free addresses in aggregates. Other programs cannot change the tables, because these belong to
- * their socket.
- */
+/** Installs the nftables rules that drop packets from routers to unallocated addresses in aggregates. Other programs cannot change them. */
 export class FreeAddressDriver {
   readonly #socket: TableSocket;
   readonly #logger: Logger;
-  /** What the kernel has, as text; undefined while that is not known. */
+  /** The installed drops, as JSON; undefined if unknown. */
   #present: string | undefined;
   #failure: string | undefined;
 
@@ -23,8 +20,8 @@ export class FreeAddressDriver {
   }
 
   /**
-   * Resolves when the kernel has answered. One call at a time. A kernel that refuses lets such packets go back to the router, which does less
-   * harm than to drop them together with answers to clients.
+   * Resolves when the kernel has responded; calls must not overlap. If the kernel rejects the rules, the packets loop back to the
+   * router, which does less harm than dropping them along with replies to clients.
    */
   async update(drops: FreeAddressDrops): Promise<void> {
     if (drops.aggregates.length === 0 || drops.routerNics.length === 0) return this.#remove();
@@ -37,12 +34,12 @@ export class FreeAddressDriver {
     this.#failure = failure;
   }
 
-  /** Why the kernel does not drop the packets; undefined when it does, and when there are none to drop. */
+  /** Why the drop rules could not be installed; undefined if they are installed or not needed. */
   get failure(): string | undefined {
     return this.#failure;
   }
 
-  /** The tables stay as long as the service manager has the socket. */
+  /** Closes the socket. The tables stay for as long as systemd holds a copy of it. */
   async close(): Promise<void> {
     this.#present = undefined;
     await this.#socket.close();

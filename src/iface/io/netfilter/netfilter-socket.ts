@@ -21,41 +21,41 @@ import {
 } from '../../netfilter/netfilter-message.ts';
 import { errnoName } from '../../netlink/netlink-constants.ts';
 
-/** The kernel sends at most 32 KiB at once. */
+/** The receive buffer size. The kernel sends at most 32 KiB per datagram. */
 const DATAGRAM_BYTES = 65_536;
-/** The event loop has its turn after a part of a request that is as long. */
+/** lbd yields to the event loop after encoding a message of at least this size. */
 const LONG_PART_BYTES = 4_096;
-/** One batch has room for all elements of all maps. */
+/** Large enough for one batch with all elements of all maps. */
 const SEND_BUFFER_BYTES = 16 * 1024 * 1024;
 
 const writeFile = promisify(write);
 const readFile = promisify(read);
 
 /**
- * A socket for netfilter. The kernel works within each call, and while kube-proxy writes the rules of thousands of Services, a call
- * waits for that. So every call runs in a thread of libuv's pool, as for a file, and the event loop goes on.
+ * A netlink socket for netfilter. Its system calls block while kube-proxy writes the rules for thousands of Services, so they run in
+ * libuv's thread pool, like file I/O, and do not stall the event loop.
  */
 export class NetfilterSocket {
   readonly fd: number;
-  /** One request at a time. Also the end waits, because another file could get the number of a closed descriptor. */
+  /** The last queued request. Requests run one at a time, and `close()` waits too, because a closed descriptor's number may be reused. */
   #last: Promise<unknown>;
-  /** Each request has this number and the next one. */
+  /** Each request uses this sequence number and the next one. */
   #sequence = 0;
 
-  /** Goes on with the descriptor of an earlier process, which may have ended before it read an answer. */
+  /** Discards unread responses first, because `fd` may be inherited from a process that exited before reading them. */
   constructor(fd: number) {
     this.fd = fd;
     this.#last = this.#readUnread().catch(() => {});
   }
 
-  /** Throws `SystemError` when the kernel has no netfilter. */
+  /** Throws `SystemError` if the kernel has no netfilter support. */
   static open(): NetfilterSocket {
     const socket = new RawSocket(AF_NETLINK, SOCK_RAW, NETLINK_NETFILTER);
     try {
       socket.setOption(SOL_SOCKET, SO_SNDBUFFORCE, SEND_BUFFER_BYTES);
       socket.setOption(SOL_NETLINK, NETLINK_CAP_ACK, 1);
       socket.bind(sockaddrNetlink());
-      // A connected socket gets nothing from other processes.
+      // Connect to the kernel, so that other processes cannot send to this socket.
       socket.connect(sockaddrNetlink());
     } catch (thrown) {
       socket.close();
@@ -65,14 +65,13 @@ export class NetfilterSocket {
   }
 
   /**
-   * Sends a request and gives each part of the answer to `take`, until the kernel has said how it ended. Resolves with the errno of
-   * the first failure, or undefined after success. Rejects when a system call fails.
+   * Sends a request and passes each response message to `onMessage`. Resolves with the first errno, if any. Rejects if a system call fails.
    */
   ask(request: NetfilterRequest, take: (message: NetfilterMessage) => void): Promise<string | undefined> {
     return this.#inTurn((sequence) => [encodeRequest(request, sequence)], take);
   }
 
-  /** As `ask()`, for changes that the kernel makes all together or not at all. */
+  /** Like `query()`, but for a batch of changes that the kernel applies atomically. */
   change(requests: Iterable<NetfilterRequest>): Promise<string | undefined> {
     return this.#inTurn((sequence) => encodeBatch(requests, sequence));
   }
@@ -93,7 +92,7 @@ export class NetfilterSocket {
     return asked;
   }
 
-  /** Ends with EAGAIN, because the socket does not block. */
+  /** Discards unread responses. Always rejects with EAGAIN in the end, because the socket is non-blocking. */
   async #readUnread(): Promise<never> {
     const buffer = new Uint8Array(DATAGRAM_BYTES);
     for (;;) await readFile(this.fd, buffer, 0, buffer.length, null);
@@ -107,7 +106,7 @@ export class NetfilterSocket {
     const parts: Uint8Array[] = [];
     for (const part of request) {
       parts.push(part);
-      // Thousands of elements take long to encode.
+      // Yield to the event loop, because encoding thousands of elements takes a long time.
       if (part.length >= LONG_PART_BYTES) await nextTurn();
     }
     await writeFile(this.fd, Buffer.concat(parts));
@@ -119,7 +118,7 @@ export class NetfilterSocket {
       if (messages === undefined) return 'EPROTO';
       for (const message of messages) {
         const isLast = message.sequence === sequence;
-        // The answer to an earlier request that failed half-way.
+        // Skip responses to an earlier request that failed halfway.
         if (!isLast && message.sequence !== sequence + 1) continue;
         if (message.kind === 'object') take(message);
         else if (message.errno !== 0) failure ??= errnoName(message.errno);

@@ -9,23 +9,23 @@ import {
 import type { NetfilterMessage, NetfilterRequest } from '../../netfilter/netfilter-message.ts';
 import { NetfilterSocket } from './netfilter-socket.ts';
 
-/** Where the service manager keeps the socket for the next process. */
+/** Keeps a socket in systemd's file descriptor store for the next lbd process. */
 export type SocketStore = {
-  /** What the previous process left there. */
+  /** The socket inherited from the previous process, if any. */
   readonly descriptor: number | undefined;
   readonly keep: (fd: number) => void;
   readonly drop: () => void;
 };
 
 /**
- * The socket to which tables of nf_tables belong: the kernel removes them when no process has it open any more. So nothing stays after lbd,
- * however it ends, and a socket that the service manager keeps brings the rules over a restart or a kill.
+ * The socket that owns lbd's nftables tables. The kernel removes them when the last copy of the socket is closed, so nothing is left
+ * behind however lbd exits. While systemd holds a copy, the rules survive a restart or a kill.
  */
 export class TableSocket {
   readonly #store: SocketStore;
   #socket: NetfilterSocket | undefined;
   #legacy: LegacyTables = new Set();
-  /** Resolves when `#legacy` is known. Every request and `close()` wait for it, so they keep their order. */
+  /** Resolves when the legacy tables have been listed. All requests and `close()` wait for it, so they keep their order. */
   readonly #ready: Promise<unknown> | undefined;
 
   constructor(store: SocketStore) {
@@ -36,21 +36,21 @@ export class TableSocket {
       const table = legacyTableIn(message);
       if (table !== undefined) this.#legacy.add(table);
     };
-    // A socket that fails here fails for the first change too, which reports it.
+    // Ignore errors here: the first change will fail too, and report them.
     this.#ready = this.#socket.ask(DUMP_TABLES, take).catch(() => {});
   }
 
-  /** The kernel still has the tables of an earlier process. */
+  /** Whether the kernel still has tables from the previous lbd process. */
   get hasEarlierTables(): boolean {
     return this.#store.descriptor !== undefined;
   }
 
-  /** Whether there may be tables. */
+  /** Whether the socket is open, so tables may exist. */
   get isOpen(): boolean {
     return this.#socket !== undefined;
   }
 
-  /** As `NetfilterSocket.ask()`. Without tables there is no answer. */
+  /** Like `NetfilterSocket.query()`. Returns no messages if the socket is not open. */
   async ask(
     request: NetfilterRequest,
     take: (message: NetfilterMessage) => void,
@@ -60,7 +60,7 @@ export class TableSocket {
     return socket?.ask(toLegacyTable(request, this.#legacy), take);
   }
 
-  /** The kernel makes all changes together or not at all. Resolves with the reason when it refuses. */
+  /** Applies the changes atomically. Resolves with the error if the kernel rejects them. */
   async change(requests: Iterable<NetfilterRequest>): Promise<string | undefined> {
     try {
       if (this.#socket === undefined) {
@@ -78,7 +78,7 @@ export class TableSocket {
     }
   }
 
-  /** Removes the tables by these requests, and the socket from its store. */
+  /** Sends the requests that delete the tables, then closes the socket and removes it from systemd's store. */
   async remove(requests: Iterable<NetfilterRequest>): Promise<void> {
     if (this.#socket === undefined) return;
     await this.change(requests);
@@ -86,7 +86,7 @@ export class TableSocket {
     await this.close();
   }
 
-  /** The tables stay as long as the service manager has the socket. */
+  /** Closes the socket. The tables stay for as long as systemd holds a copy of it. */
   async close(): Promise<void> {
     const socket = this.#socket;
     this.#socket = undefined;

@@ -7,17 +7,14 @@ import type { KernelAddress, KernelRequest } from '../../types.ts';
 type Granted = { readonly ok: boolean; readonly request: KernelRequest };
 
 /**
- * Addresses that the kernel granted and has not reported yet. A worker of the kernel starts a new IPv6 address and reports
- * it some time after the answer (addrconf_dad_work, net/ipv6/addrconf.c): on a busy host, milliseconds.
+ * Tracks IPv6 addresses that the kernel has acknowledged but not yet sent a notification for. A kernel worker sends it later
+ * (addrconf_dad_work in net/ipv6/addrconf.c), which takes milliseconds on a busy host.
  */
 export class GrantedAddresses {
-  /**
-   * How often each was reported as gone since `begin()`; undefined when lbd asked for nothing, or has read
-   * everything since.
-   */
+  /** How often each address was reported as removed since `begin()`. Undefined outside a batch, or after a full dump. */
   #removals: Map<AddressKey, number> | undefined;
 
-  /** Call it before sending requests. */
+  /** Call before sending a batch of requests. */
   begin(): void {
     this.#removals = new Map();
   }
@@ -28,15 +25,12 @@ export class GrantedAddresses {
     this.#removals.set(key, (this.#removals.get(key) ?? 0) + 1);
   }
 
-  /** Everything was read from the kernel: what is not there is gone. */
+  /** Call after a full dump, which is authoritative: an address that it lacks does not exist. */
   read(): void {
     this.#removals = undefined;
   }
 
-  /**
-   * Returns the addresses that were granted and that `known` lacks. `outcomes` are all since `begin()`, in
-   * the order of the requests.
-   */
+  /** Returns the acknowledged addresses that `reported` lacks. `outcomes` has all results since `begin()`, in request order. */
   end(outcomes: readonly Granted[], known: Observed['addresses']): readonly KernelAddress[] {
     const removals = this.#removals;
     this.#removals = undefined;
@@ -55,7 +49,7 @@ export class GrantedAddresses {
       const address = { ifIndex, ip, prefixLength, scope, flags, protocol, preferredSeconds, validSeconds };
       if (!known.has(key)) unreported.set(key, address);
     }
-    // Reported as gone more often than lbd asked for: another program removed it again.
+    // If an address was removed more often than lbd requested, another program has removed it again.
     return [...unreported]
       .filter(([key]) => (removals.get(key) ?? 0) <= (asked.get(key) ?? 0))
       .map(([, address]) => address);

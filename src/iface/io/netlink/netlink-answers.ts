@@ -7,20 +7,20 @@ import { isAddressRequest, isRouteRequest } from '../../netlink/netlink-requests
 import type { IfIndex, KernelRequest, KernelRoute, Link } from '../../types.ts';
 import type { Exchange } from './request-socket.ts';
 
-/** Interprets the kernel's answers, and describes requests for the operator. */
+/** Interprets the kernel's netlink responses, and describes requests for the operator. */
 
-/** All messages of one dump, or why there are none. */
+/** Returns the messages of a netlink dump, or its error. */
 export function readDump(what: string, exchange: Exchange): Result<readonly NetlinkMessage[], string> {
   if (exchange.kind !== 'answered') return fail(`dump of ${what}: ${exchange.errno}: ${exchange.text}`);
   const end = exchange.messages.at(-1);
   if (end === undefined || !('status' in end) || end.status.errno === 0) return ok(exchange.messages);
   const errno = errnoName(end.status.errno);
-  // This kernel does not have the family, or the table never had a route.
+  // Not an error: the kernel lacks the address family, or the table has never had a route.
   if (errno === 'ENOENT' || errno === 'EOPNOTSUPP' || errno === 'EAFNOSUPPORT') return ok([]);
   return fail(`dump of ${what}: ${errno}${end.status.text === undefined ? '' : `: ${end.status.text}`}`);
 }
 
-/** The links and addresses of these messages. */
+/** Groups the messages of a dump into links and addresses, and adds `routes`. */
 export function sortDump(messages: readonly NetlinkMessage[], routes: readonly KernelRoute[]): KernelDump {
   return {
     links: messages.flatMap((message) => (message.kind === 'link' ? [message.link] : [])),
@@ -29,7 +29,7 @@ export function sortDump(messages: readonly NetlinkMessage[], routes: readonly K
   };
 }
 
-/** `add 192.0.2.10/32 on eth0`. */
+/** Describes a request for error messages, such as `add 192.0.2.10/32 on eth0`. */
 export function describeRequest(request: KernelRequest, links: ReadonlyMap<IfIndex, Link>): string {
   if (request.kind === 'create-link') return `create ${request.name} of type ${request.type}`;
   const link = links.get(request.ifIndex)?.name ?? `interface ${request.ifIndex}`;

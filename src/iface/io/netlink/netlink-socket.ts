@@ -47,9 +47,9 @@ const NOTIFICATION_GROUPS = [
 ];
 
 /**
- * Drops routes of other tables than main: each address of the host has one in the local table, and a BGP daemon may keep a
- * million in its own. Routes of lbd's own protocol pass in any table. Of the local table, those routes pass that a program
- * deleted itself; for those that go with their address, the kernel names no program.
+ * A BPF filter that drops notifications about routes outside the main table: every address has one in the local table, and a BGP
+ * daemon may keep a million in its own. Two kinds pass anyway: routes with lbd's protocol, and local routes that a program deleted
+ * explicitly, which have a non-zero port ID.
  */
 function notificationFilter(ownProtocol: number): Uint8Array {
   return assemble([
@@ -69,24 +69,21 @@ function notificationFilter(ownProtocol: number): Uint8Array {
   ]);
 }
 
-/** No byte has this value, so no protocol matches. */
+/** Larger than a byte, so it matches no route protocol. */
 const NO_PROTOCOL = 0x100;
 
-/** A load reads in network order, so a number in the host's (little-endian) order appears swapped. */
+/** BPF loads use network byte order, so a 16-bit number in host (little-endian) order appears swapped. */
 function swapped(value: number): number {
   return ((value & 0xff) << 8) | (value >> 8);
 }
 
-/**
- * Opens a socket that receives every change of links, addresses and routes of the main table, and of routes of the protocol
- * `ownProtocol`, if there is one. Throws `SystemError`.
- */
+/** Opens a socket for notifications about links, addresses, and routes in the main table or with `ownProtocol`. Throws `SystemError`. */
 export function openNotificationSocket(receiveBufferBytes: number, ownProtocol = NO_PROTOCOL): RawSocket {
   const mask = NOTIFICATION_GROUPS.reduce((bits, group) => bits | (1 << (group - 1)), 0);
   return open(receiveBufferBytes, mask, notificationFilter(ownProtocol));
 }
 
-/** Opens a socket that receives every change of rules, and of routes of the protocol `ownProtocol`. Throws `SystemError`. */
+/** Opens a socket for notifications about routing rules, and about routes with `ownProtocol`. Throws `SystemError`. */
 export function openRuleSocket(receiveBufferBytes: number, ownProtocol: number): RawSocket {
   const groups = [RTNLGRP_IPV4_RULE, RTNLGRP_IPV6_RULE, RTNLGRP_IPV4_ROUTE, RTNLGRP_IPV6_ROUTE];
   const mask = groups.reduce((bits, group) => bits | (1 << (group - 1)), 0);
@@ -102,7 +99,7 @@ export function openRuleSocket(receiveBufferBytes: number, ownProtocol: number):
   return open(receiveBufferBytes, mask, filter);
 }
 
-/** Opens a socket for requests. The kernel checks them strictly and gives its reasons as text. Throws `SystemError`. */
+/** Opens a socket for requests, with strict checking and extended error messages. Throws `SystemError`. */
 export function openRequestSocket(receiveBufferBytes: number): RawSocket {
   return open(receiveBufferBytes, 0);
 }
@@ -123,7 +120,7 @@ function open(receiveBufferBytes: number, groups: number, filter?: Uint8Array): 
   }
 }
 
-/** Sets more than net.core.rmem_max if CAP_NET_ADMIN allows it, else at most that. */
+/** Sets the receive buffer size. Exceeding net.core.rmem_max needs CAP_NET_ADMIN; without it, the size is capped. */
 function setReceiveBuffer(socket: RawSocket, bytes: number): void {
   try {
     socket.setOption(SOL_SOCKET, SO_RCVBUFFORCE, bytes);
@@ -133,7 +130,7 @@ function setReceiveBuffer(socket: RawSocket, bytes: number): void {
   }
 }
 
-/** Whether the kernel sent it. Another process that has the right to could have. */
+/** Whether the kernel sent the datagram, because a privileged process can also send to a netlink socket. */
 export function isFromKernel(datagram: Datagram): boolean {
   return parseSockaddrNetlink(datagram.sender)?.pid === 0;
 }

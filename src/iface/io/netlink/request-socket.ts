@@ -8,30 +8,27 @@ import { isSystemError } from '../../../sys/system-error.ts';
 import { decodeDatagram, type NetlinkMessage } from '../../netlink/netlink-codec.ts';
 import { isFromKernel, openRequestSocket } from './netlink-socket.ts';
 
-/** Room for the answers to one exchange, before the kernel doubles it for its own bookkeeping. */
+/** Enough for the responses to one batch of requests. The kernel doubles this for its own bookkeeping. */
 const RECEIVE_BUFFER_BYTES = 1024 * 1024;
-/** What an error with its text costs of the receive buffer, at most (the kernel counts whole allocations). */
+/** The most that one error response, with its text, takes of the receive buffer. The kernel counts whole allocations. */
 const ANSWER_COST_BYTES = 2048;
 const IN_FLIGHT_LIMIT = 400;
 const IN_FLIGHT_MINIMUM = 4;
 /**
- * The kernel works within sendmsg, and the event loop stands still meanwhile. On a NIC with 10,000 addresses each request
- * takes 0.2 ms. After a send that took longer than this, the next one is smaller.
+ * The target duration of one sendmsg, which blocks the event loop while the kernel works: 0.2 ms per request on a NIC with 10,000
+ * addresses. After a slower send, the next batch is smaller.
  */
 const SEND_LIMIT_MS = 10;
-/**
- * The kernel answers within sendmsg or, for a dump, within recvmsg, so an answer is either there or lost. This is far
- * longer than any wait for the event loop, and only ensures that nothing waits for ever.
- */
+/** Only a safety net. The kernel responds during sendmsg (or recvmsg for a dump), so a response is either already queued or lost. */
 const EXCHANGE_TIMEOUT_MS = 5_000;
 
-/** The result of one send. */
+/** The result of sending one datagram of netlink requests. */
 export type Exchange =
-  /** Every answer has come. */
+  /** All responses have arrived. */
   | { readonly kind: 'answered'; readonly messages: readonly NetlinkMessage[] }
-  /** The kernel got nothing. `errno` is ETIME when the deadline had come. */
+  /** The requests did not reach the kernel. `errno` is ETIME if the deadline had passed. */
   | { readonly kind: 'not-sent'; readonly errno: string; readonly text: string }
-  /** The kernel received the requests and handled them. The answers after `messages` are lost. */
+  /** The kernel processed the requests, but the responses after `messages` were lost. */
   | {
       readonly kind: 'lost';
       readonly errno: string;
@@ -48,7 +45,7 @@ type Pending = {
   readonly timer: NodeJS.Timeout;
 };
 
-/** A netlink socket with one exchange at a time. It opens when it is used, and again after any failure. */
+/** A netlink socket that runs one request-response exchange at a time. It opens on first use, and reopens after any failure. */
 export class RequestSocket {
   #socket: RawSocket | undefined;
   #pending: Pending | undefined;
@@ -56,22 +53,22 @@ export class RequestSocket {
   #paceLimit = IN_FLIGHT_LIMIT;
   #lastSequence = 0;
   #closed = false;
-  /** `readNow()` was called in this turn of the event loop. */
+  /** True if `readNow()` was already called in this event loop turn. */
   #hasRead = false;
-  /** The netlink ports of the last socket and of the one before, whose requests may still cause notifications. */
+  /** The netlink ports of the current and the previous socket, whose requests may still cause notifications. */
   #ports: readonly number[] = [];
 
-  /** Whether a change that the kernel reports was requested here. */
+  /** Whether a notification with this port ID was caused by one of this socket's requests. */
   isOwnPort(portId: number): boolean {
     return this.#ports.includes(portId);
   }
 
-  /** How many requests may go in one send. Their answers must fit the receive buffer, and the send must end soon. */
+  /** The most requests per send. Their responses must fit in the receive buffer, and the send must not block for long. */
   get inFlightLimit(): number {
     return Math.min(this.#roomLimit, this.#paceLimit);
   }
 
-  /** The first of `count` sequence numbers in a row, for one exchange. */
+  /** Reserves `count` consecutive sequence numbers, and returns the first. */
   takeSequences(count: number): number {
     if (this.#lastSequence + count > 0xffff_ffff) this.#lastSequence = 0;
     const first = this.#lastSequence + 1;
@@ -80,9 +77,8 @@ export class RequestSocket {
   }
 
   /**
-   * Sends requests with the sequence numbers `first` to `last` in one datagram; the answer to the last one ends the
-   * exchange, as the kernel answers in order. With a deadline, sends nothing once that has come. Leaves out answers that
-   * are not wanted, as a dump may have a million. Never rejects.
+   * Sends the requests numbered `first` to `last` in one datagram, unless `deadline` has passed. The response to the last one ends
+   * the exchange, because the kernel responds in order. `isWanted` filters responses, as a dump may have a million. Never rejects.
    */
   exchange(
     bytes: Uint8Array,
@@ -109,8 +105,8 @@ export class RequestSocket {
   }
 
   /**
-   * Reads the answers to the last send without waiting for the event loop, which may have a plan to make first. Only once in a
-   * turn: otherwise requests that follow from answers could keep the event loop busy.
+   * Reads the responses without waiting for the event loop, which may run a reconciliation first. Works only once per event loop
+   * turn, or a chain of requests could starve the loop.
    */
   readNow(): void {
     if (this.#hasRead) return;
@@ -126,7 +122,7 @@ export class RequestSocket {
 
   #pace(count: number, tookMs: number): void {
     const affordable = Math.floor((count * SEND_LIMIT_MS) / tookMs);
-    // A short send says little about a long one: the limit rises slowly and falls at once.
+    // A short send says little about a long one, so the limit rises slowly and falls at once.
     if (affordable < count) this.#paceLimit = Math.max(IN_FLIGHT_MINIMUM, affordable);
     else this.#paceLimit = Math.min(IN_FLIGHT_LIMIT, Math.max(this.#paceLimit, count * 2));
   }
@@ -186,7 +182,7 @@ export class RequestSocket {
     if (pending === undefined) return;
     if (message.sequence < pending.first || message.sequence > pending.last) return;
     if (message.kind === 'overrun') return this.#lose('ENOBUFS', 'NLMSG_OVERRUN');
-    // The kernel marks only one message of a dump as interrupted.
+    // Keep a message with the `interrupted` flag even if it is unwanted, because the kernel flags only one per dump.
     const ends = message.kind === 'ack' || message.kind === 'done';
     if (ends || message.interrupted || pending.isWanted(message)) pending.messages.push(message);
     if (!ends || message.sequence !== pending.last) return;
@@ -195,7 +191,7 @@ export class RequestSocket {
     pending.resolve({ kind: 'answered', messages: pending.messages });
   }
 
-  /** Answers are lost. Ends the exchange and closes the socket, so that no late answer can reach the next exchange. */
+  /** Fails the exchange because responses were lost. Closes the socket, so that no late response can reach the next exchange. */
   #lose(errno: string, text: string): void {
     this.#reset();
     const pending = this.#pending;

@@ -32,41 +32,36 @@ import { isFromKernel, openNotificationSocket } from './netlink-socket.ts';
 import { type Exchange, RequestSocket } from './request-socket.ts';
 
 /**
- * The kernel's links, addresses and routes: keeps a copy that follows the kernel's notifications, and changes addresses and
- * lbd's own link and routes. Requests and dumps go one after the other over one socket; notifications come over another.
+ * lbd's rtnetlink client. It caches the kernel's links, addresses and routes, and changes addresses and lbd's own links and routes.
+ * Requests and dumps run one at a time on one socket, and notifications arrive on another.
  *
- * The copy recovers by itself from anything that makes it doubtful: a full receive buffer (ENOBUFS, NLMSG_OVERRUN), a dump
- * during which the kernel's tables changed (NLM_F_DUMP_INTR), a broken socket. Each of them leads to a resynchronisation: a
- * new dump replaces the old state, and lbd reports what differs as changes. A regular comparison with a dump finds
- * notifications that are missing for any other reason.
+ * The cache resynchronises itself after a full receive buffer (ENOBUFS, NLMSG_OVERRUN), an interrupted dump (NLM_F_DUMP_INTR) or a
+ * broken socket: a new dump replaces it, and the differences are reported as changes. A periodic comparison with a dump detects
+ * notifications that were missed for any other reason.
  */
 
-/** 4,000 addresses at once are 4 MB of notifications as the kernel counts them. The memory is used only while they wait. */
+/** The kernel counts 4 MB of notifications for a change of 4,000 addresses. The memory is used only while they are queued. */
 const NOTIFICATION_BUFFER_BYTES = 16 * 1024 * 1024;
-/** Limit of one send. The event loop stands still while the kernel works on it. */
+/** The maximum size of one send, which blocks the event loop while the kernel processes it. */
 const SEND_LIMIT_BYTES = 32 * 1024;
-/** Up to this many requests, lbd tries to read the answers at once (`readNow()`): an announcement may wait for them. */
+/** For batches up to this size, lbd reads the responses at once (`readNow()`), because an announcement may be waiting for them. */
 const FEW_REQUESTS = 16;
 const DUMP_ATTEMPTS = 5;
-/** Least time between resynchronisations and between route dumps, so that they never use up the CPU. */
+/** The minimum time between resynchronisations and between route dumps, to bound their CPU use. */
 const RESYNC_INTERVAL_MS = 200;
-/** The pause after a failed resynchronisation doubles each time, up to this. */
+/** The delay after a failed resynchronisation doubles each time, up to this. */
 const RESYNC_INTERVAL_MAX_MS = 5_000;
 /**
- * lbd compares everything this often, in case a notification never came. Only a fault of the kernel or of lbd can cause
- * that, so the comparison is rare; reading 20,000 addresses is 0.1 s of work.
+ * How often the cache is compared with a full dump. Rare, because only a bug causes a difference, and 20,000 addresses take 0.1 s to read.
  */
 const COMPARE_INTERVAL_MS = 60_000;
-/** The notification of a change that the dump has already arrives at most this long after the dump. */
+/** How long after a dump the notification for a change that it already contains can still arrive. */
 const STRAGGLERS_MS = 50;
-/** Routes change in groups: after this delay, one dump reads them all. */
+/** Routes change in bursts, so lbd waits this long and then reads them all in one dump. */
 const ROUTES_DELAY_MS = 20;
-/**
- * Least time between dumps after one of lbd's own routes went. lbd restores it a few times a second at most, so
- * these dumps stay few.
- */
+/** The minimum time between route dumps after one of lbd's routes was deleted. Repairs are rate limited, so these dumps are rare. */
 const LOST_ROUTE_INTERVAL_MS = 50;
-/** Limit of notifications that wait for a dump to end. Beyond it, lbd repeats the dump. */
+/** The maximum number of notifications to buffer during a dump. Above it, lbd repeats the dump. */
 const BUFFERED_MESSAGES_LIMIT = 100_000;
 
 export type RequestOutcome<Request extends KernelRequest = AddressRequest> =
@@ -74,32 +69,32 @@ export type RequestOutcome<Request extends KernelRequest = AddressRequest> =
   | {
       readonly ok: false;
       readonly request: Request;
-      /** ETIME: the deadline had passed and nothing was sent. */
+      /** ETIME means that the deadline had passed, so nothing was sent. */
       readonly errno: string;
-      /** For the operator, with the kernel's own text if there is any. */
+      /** The error message for the operator, including the kernel's text, if any. */
       readonly message: string;
     };
 
 export type RtnetlinkOptions = {
   readonly logger: Logger;
-  /** Called at most once in a turn of the event loop, with all changes since the last call. */
+  /** Called at most once per event loop turn, with all changes since the last call. */
   readonly onChange: (changes: ObservedChanges) => void;
   readonly notificationBufferBytes?: number;
-  /** The routes that lbd makes itself; undefined when it makes none. */
+  /** The table and protocol of the routes that lbd creates, if any. */
   readonly ownRoutes?: RouteFilter | undefined;
   readonly compareIntervalMs?: number;
-  /** Replaces the socket for notifications, for tests. */
+  /** Replaces the notification socket, for tests. */
   readonly openNotifications?: typeof openNotificationSocket;
 };
 
 export type RtnetlinkCounters = {
   readonly notifications: number;
   readonly ignored: number;
-  /** Datagrams that could not be read. */
+  /** The number of datagrams that could not be decoded. */
   readonly malformed: number;
   readonly resynchronisations: number;
   readonly interruptedDumps: number;
-  /** Changes that only a comparison found. */
+  /** The number of changes that had no notification, and that only the periodic comparison found. */
   readonly missed: number;
 };
 
@@ -112,15 +107,15 @@ export class Rtnetlink {
   readonly #state: ObservedState;
   readonly #granted = new GrantedAddresses();
   #notifications: RawSocket | undefined;
-  /** Notifications that came during a dump of everything; lbd applies them after it. */
+  /** Notifications that arrived during a full dump, to be applied after it. */
   #buffer: NetlinkMessage[] | undefined;
-  /** The last job. Requests and dumps run one after the other. */
+  /** The last queued job. Requests and dumps run one at a time. */
   #last: Promise<unknown> = Promise.resolve();
-  /** Jobs that run or wait. */
+  /** The number of running and queued jobs. */
   #jobCount = 0;
   #emit: NodeJS.Immediate | undefined;
   readonly #openNotifications: typeof openNotificationSocket;
-  /** What notifications were about since a comparison began; undefined while there is none. */
+  /** The subjects of all notifications since the periodic comparison began; undefined between comparisons. */
   #heard: Set<Subject> | undefined;
   #compareTimer: NodeJS.Timeout | undefined;
   readonly #compareIntervalMs: number;
@@ -149,10 +144,7 @@ export class Rtnetlink {
     this.#compareIntervalMs = options.compareIntervalMs ?? COMPARE_INTERVAL_MS;
   }
 
-  /**
-   * Subscribes, then reads everything. What is there at start is not reported as a change. Throws LbdError
-   * `netlink.unavailable` when the kernel refuses either.
-   */
+  /** Subscribes to notifications, then loads the initial state without reporting it as changes. Throws `netlink.unavailable` on failure. */
   async start(): Promise<Observed> {
     try {
       this.#subscribe();
@@ -171,7 +163,7 @@ export class Rtnetlink {
     throw new LbdError('netlink.unavailable', `cannot read the kernel's links and addresses: ${failure}`);
   }
 
-  /** The copy itself, which goes on changing. */
+  /** The live cache of the kernel's state, not a snapshot. */
   observed(): Observed {
     return this.#state;
   }
@@ -181,9 +173,8 @@ export class Rtnetlink {
   }
 
   /**
-   * Sends all of `requests` to the kernel, in order and independently of each other. Returns an outcome for each in the
-   * same order; by then the copy is at least as new as they are. Never rejects because of the kernel's answer. With
-   * `deadline`, nothing is sent once that has come; lbd reads the clock right before each system call.
+   * Sends `requests` to the kernel in order; a failure does not affect the others. Returns one outcome per request, once the cache
+   * reflects them all. Never rejects because of a kernel error. `deadline` is checked just before each system call.
    */
   apply<Request extends KernelRequest>(
     requests: readonly Request[],
@@ -195,7 +186,7 @@ export class Rtnetlink {
       while (outcomes.length < requests.length) {
         outcomes.push(...(await this.#applyChunk(requests, outcomes.length, options.deadline)));
       }
-      // The kernel reports most changes before it answers, but over the other socket. lbd delivers them first, too.
+      // Most notifications are sent before the response, but on the other socket. Read them now to preserve that order.
       this.#notifications?.deliverNow();
       if (this.#state.assume(this.#granted.end(outcomes, this.#state.addresses))) this.#emitSoon();
       return outcomes;
@@ -203,22 +194,21 @@ export class Rtnetlink {
   }
 
   /**
-   * Replaces the aggregates around which the copy has routes (`aroundAggregates`). Returns undefined when it has them
-   * already; otherwise resolves when they are read.
+   * Sets the aggregates whose covering routes are cached. Resolves when those routes have been read; returns undefined if nothing changed.
    */
   followAggregates(aggregates: Iterable<Prefix>): Promise<void> | undefined {
     if (!this.#state.followAggregates(aggregates)) return undefined;
     return this.#serialised(() => this.#refreshRoutes());
   }
 
-  /** Reads routes that the copy does not follow. */
+  /** Dumps routes that the cache does not track. */
   async readRoutes(family: Family, filter: RouteFilter): Promise<Result<readonly KernelRoute[], string>> {
     const encode = (sequence: number) => encodeDumpRoutes(sequence, family, filter);
     const dump = await this.#serialised(() => this.#dump('routes', encode));
     return dump.ok ? ok(dump.value.flatMap((each) => (each.kind === 'route' ? each.routes : []))) : dump;
   }
 
-  /** Requests that run, and later ones, end as `ECANCELED`. */
+  /** Closes both sockets. Pending and later requests fail with `ECANCELED`. */
   close(): void {
     this.#closed = true;
     this.#notifications?.close();
@@ -230,10 +220,7 @@ export class Rtnetlink {
     clearTimeout(this.#routesTimer);
   }
 
-  /**
-   * Runs one job after the other. If no other runs, the job begins within this call, and its request leaves
-   * for the kernel at once.
-   */
+  /** Runs jobs one at a time. If the queue is empty, the job starts synchronously, so its request reaches the kernel at once. */
   #serialised<Value>(job: () => Promise<Value>): Promise<Value> {
     const isAlone = this.#jobCount === 0;
     this.#jobCount += 1;
@@ -297,26 +284,23 @@ export class Rtnetlink {
     };
   }
 
-  /**
-   * The outcome of a request without an answer of its own: the kernel answers only failures and the last
-   * request of a chunk.
-   */
+  /** The outcome of a request that got no response. The kernel responds only to failed requests, and to the last one in a chunk. */
   #unanswered<Request extends KernelRequest>(request: Request, exchange: Exchange): RequestOutcome<Request> {
     if (exchange.kind === 'answered') return { ok: true, request };
     if (exchange.kind === 'not-sent') return this.#failed(request, exchange.errno, exchange.text);
-    // The kernel handled the request, but its answer was lost. The present state tells the outcome.
+    // The kernel processed the request, but the response was lost, so infer the outcome from the current state.
     if (this.#isFulfilled(request)) return { ok: true, request };
     const text = `the kernel's response was lost (${exchange.text}), and the request had no visible effect`;
     return this.#failed(request, exchange.errno, text);
   }
 
   #isFulfilled(request: KernelRequest): boolean {
-    // For links and routes, the caller looks again and asks again.
+    // Link and route requests count as failed, and the caller retries them if they are still needed.
     if (!isAddressRequest(request)) return false;
     const known = this.#state.addresses.get(addressKey(request));
     if (request.kind === 'delete') return known === undefined;
     if (known === undefined || known.protocol !== request.protocol) return false;
-    // Two seconds for the exchange and the dump, and for the kernel's rounding.
+    // Allow two seconds for the exchange, the dump and the kernel's rounding.
     return known.validSeconds >= request.validSeconds - 2 && known.validSeconds <= request.validSeconds;
   }
 
@@ -378,7 +362,7 @@ export class Rtnetlink {
     if (this.#closed) return;
     this.#emit ??= setImmediate(() => {
       this.#emit = undefined;
-      // A dump is under way; lbd reports everything at its end.
+      // A dump is in progress, and the changes are reported when it ends.
       if (this.#buffer !== undefined) return;
       const changes = this.#state.takeChanges();
       if (changes !== undefined) this.#onChange(changes);
@@ -394,7 +378,7 @@ export class Rtnetlink {
   }
 
   async #resync(): Promise<void> {
-    // From here on, a new doubt asks for another resynchronisation.
+    // From here on, a new error schedules another resynchronisation.
     this.#resyncTimer = undefined;
     if (this.#closed) return;
     const failure = this.#resubscribe() ?? (await this.#dumpEverything());
@@ -402,7 +386,7 @@ export class Rtnetlink {
     if (failure === undefined) this.#resyncIntervalMs = RESYNC_INTERVAL_MS;
     else {
       this.#resyncIntervalMs = Math.min(RESYNC_INTERVAL_MAX_MS, this.#resyncIntervalMs * 2);
-      // The cause is not known, so both sockets start anew.
+      // The cause is unknown, so reopen the notification socket too.
       this.#unsubscribe();
       this.#resyncSoon(failure);
     }
@@ -427,7 +411,7 @@ export class Rtnetlink {
     ).unref();
   }
 
-  /** Reads everything again. If that shows a change that no notification reported, lbd replaces the socket. */
+  /** Compares the cache with a full dump. If a change had no notification, reopens the notification socket. */
   async #compare(): Promise<void> {
     const heard = new Set<Subject>();
     this.#heard = heard;
@@ -445,7 +429,7 @@ export class Rtnetlink {
     this.#resyncSoon('the kernel did not report some changes');
   }
 
-  /** Replaces the state by a dump of everything; returns why that failed. Runs as a serialised job. */
+  /** Replaces the cache with a full dump, and returns any error. Must run as a serialised job. */
   async #dumpEverything(onCompared?: (differing: ReadonlySet<Subject>) => void): Promise<string | undefined> {
     const buffer: NetlinkMessage[] = [];
     this.#buffer = buffer;
@@ -465,7 +449,7 @@ export class Rtnetlink {
       onCompared?.(differing);
       return undefined;
     } finally {
-      // A notification may be older or newer than the dump. The last one about each thing tells its present state.
+      // A buffered notification may be older or newer than the dump, but the last one for each object has its current state.
       this.#buffer = undefined;
       for (const message of buffer) this.#state.apply(message);
       this.#dumpedAtMs = performance.now();
@@ -516,10 +500,7 @@ export class Rtnetlink {
     return ok(routes);
   }
 
-  /**
-   * Reads one dump, and repeats it while the kernel says that its tables changed meanwhile. After DUMP_ATTEMPTS, lbd uses
-   * what it has read, and reads everything again a little later.
-   */
+  /** Reads one dump, and retries while the kernel flags it as interrupted. After `DUMP_ATTEMPTS`, uses the result and schedules a resync. */
   async #dump(
     what: string,
     encode: (sequence: number) => Uint8Array,
