@@ -427,7 +427,7 @@ function answersTo(family: Family) {
 /** Destination unreachable and time exceeded; for IPv6 packet too big as well (RFC 792, RFC 4443). */
 const ERROR_TYPES = { v4: [3, 11], v6: [1, 2, 3] } as const;
 
-/** Loads the first port of the block that contains `port` into the register. */
+/** Loads the first port of the block that contains `port` into `register`. */
 function blockOf(port: typeof PORT, register: number): readonly Attribute[] {
   return [payload(port, register), bitwise(register, BLOCK_MASK, NOTHING)];
 }

@@ -1,7 +1,7 @@
 import type { IfIndex, Link } from '../../../iface/types.ts';
 import type { SpreadRules } from './nft/spread-table.ts';
 
-/** Adds its MAC and ports to each NIC that is a Linux bridge. Pure. */
+/** Adds the bridge's MAC and ports to each NIC that is a Linux bridge. */
 export function withBridgePorts(rules: SpreadRules, links: ReadonlyMap<IfIndex, Link>): SpreadRules {
   const nics = rules.nics.map((nic) => {
     const { kind, mac } = links.get(nic.ifIndex) ?? {};

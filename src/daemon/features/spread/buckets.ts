@@ -5,17 +5,16 @@ import { BUCKETS } from './nft/spread-table.ts';
 import type { SearchRole } from './tags.ts';
 
 /**
- * Which host has which bucket of connections, by rendezvous hashing as for addresses (`rank.ts`). All hosts compute the same without asking
- * each other. A host that goes gives its buckets to the others, and gets them back when it returns.
+ * Assigns buckets of connections to hosts by rendezvous hashing, as for VIPs (`rank.ts`). All hosts compute the same result
+ * independently. A host that leaves gives its buckets to the others, and gets them back when it returns.
  *
- * So a connection of a bucket can only be on a host that is, or was, before the others in the order of that bucket: a search along the order
- * finds it, whatever has changed since it began. Pure.
+ * A connection is therefore on a host that is or was first in its bucket's order, and a search along that order always finds it.
  */
 
 export type BucketHost = {
   readonly name: MemberName;
   readonly weight: number;
-  /** Its address in the subnet; undefined: this host. */
+  /** The host's IP in the VIP's subnet. Undefined for this host. */
   readonly ip: Ip | undefined;
 };
 
@@ -30,16 +29,16 @@ type Hashed<Host extends BucketHost> = Host & { readonly hash: number };
 
 const BUCKET_HASHES = Array.from({ length: BUCKETS }, (_, bucket) => hashText(`bucket ${bucket}`));
 
-/** For each bucket the host that gets new connections. */
+/** For each bucket, the IP of the host that gets new connections. Undefined means this host. */
 export function sharesOf(hosts: readonly BucketHost[]): readonly (Ip | undefined)[] {
   const hashed = hashedOf(hosts);
   return BUCKET_HASHES.map((bucket) => firstOf(hashed, bucket)?.ip);
 }
 
 /**
- * Where a connection of each bucket is looked for. This host has to be one of `hosts`. A host that has ended may have connections, and ends the
- * search, so it comes last. One that is leaving is asked in both places: other hosts may still have the order from before, or have the next one
- * already. Without such a host, a search begins again at the first one, until the TTL ends it.
+ * For each bucket, the first host to search for an unknown connection, and the host after this one. `hosts` must include this host.
+ * An `ended` host may have connections but forwards nothing, so it comes last. A `leaving` host is in both positions, because other
+ * hosts may have the old or the new order. Without a last host, the search wraps around until the TTL ends it.
  */
 export function searchOf(hosts: readonly SearchedHost[]): Search {
   const hashed = hashedOf(hosts);
@@ -61,7 +60,7 @@ function hashedOf<Host extends BucketHost>(hosts: readonly Host[]): readonly Has
   return hosts.map((host) => ({ ...host, hash: hashText(host.name) }));
 }
 
-/** The first host in the order of the bucket, or the first one behind `previous`. Makes no objects: 1,000 hosts draw a million times. */
+/** The first host in the bucket's order, or the first after `previous`. Allocates nothing: 1,000 hosts mean a million draws. */
 function firstOf<Host extends BucketHost>(
   hosts: readonly Hashed<Host>[],
   bucket: number,

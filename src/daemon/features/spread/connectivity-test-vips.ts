@@ -1,18 +1,19 @@
 import { compareIps, type Ip } from '../../../lib/ip.ts';
 import { testPortsEnd } from '../common/connectivity-test-ports.ts';
 
-/** At which of an owner's VIPs other hosts run their trials. The owner and these hosts choose alike, without asking each other. Pure. */
+/** Chooses the VIPs of an owner that other hosts use for connectivity tests. All hosts make the same choice independently. */
 
 export type TrialVip = {
   readonly ip: Ip;
   readonly tenant: string;
-  /** The trial ports that its Services use themselves. */
+  /** The test ports that the VIP's Services use themselves. */
   readonly takenPorts: readonly number[];
 };
 
 /**
- * The lowest VIP, which is the only one that released versions use, and a spare for when a trial fails there. One trial decides for all VIPs
- * of the owner, so the spare is of another tenant if there is one. `vips`: those of one owner in a subnet with `hostCount` hosts.
+ * The lowest VIP, which is the only one that released versions use, and a spare for when tests fail there. One test decides for all
+ * of the owner's VIPs, so the spare belongs to another tenant if possible. `vips` are one owner's, in a subnet with `hostCount`
+ * hosts.
  */
 export function chooseTrialVips(vips: readonly TrialVip[], hostCount: number): readonly TrialVip[] {
   const first = lowest(vips);

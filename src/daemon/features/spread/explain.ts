@@ -12,7 +12,7 @@ type Question = {
   readonly owner: string | undefined;
   readonly client: Client | undefined;
   readonly election: Election | undefined;
-  /** That of the rules in the kernel. */
+  /** The hash seed of the rules in the kernel. */
   readonly seed: number;
 };
 

@@ -15,7 +15,7 @@ import { isSpreadAddress } from './spread-ports.ts';
 import { refusalTexts, spreadProblems, withMeasuredShares, withSpreadHosts } from './status.ts';
 import { spreadTags } from './tags.ts';
 
-/** `spread`: several hosts serve the connections to one layer 2 VIP, with direct server return. */
+/** Active-active (`spread`): several hosts serve the connections to one layer 2 VIP, with direct server return. */
 export function spreadFeature(core: Core, peers: Peers): Feature {
   const { config, currentConfig, logger, changes, election } = core;
   const nodes = new PlainNodes({

@@ -5,18 +5,18 @@ import { OWNER_EXPIRY_MS } from '../connection-forwarding/owner-history.ts';
 import type { Neighbour } from './near-hosts.ts';
 import { VISITED_MAX } from './spread-plan.ts';
 
-/** Limit of addresses with sharers of their own. Overflow: lbd searches only the present ones. */
+/** Maximum number of scopes (subnets or VIPs) with a history. Beyond it, only the current hosts are searched. */
 const SCOPES_MAX = 65_536;
 
-/** Remembers which hosts had a share, where there are more hosts than a packet can visit. */
+/** Remembers which hosts have served a VIP, to narrow the search when a subnet has more hosts than a packet can visit. */
 export class FormerSpreadHosts {
   readonly #until = new Map<string, Map<MemberName, Instant>>();
-  /** Bounded by the shared addresses. */
+  /** The last host that served each VIP alone. Bounded by the active-active VIPs. */
   readonly #loneHosts = new Map<Ip, MemberName>();
-  /** The same. */
+  /** The best preference rank of each VIP's owner. Bounded by the active-active VIPs. */
   readonly #ownerRanks = new Map<Ip, { readonly owner: MemberName; readonly rank: number }>();
 
-  /** The hosts to search for a connection. `scope`: what has the same sharers at all times. */
+  /** The hosts to search for an unknown connection. `scope` is a subnet or VIP whose VIPs always have the same hosts. */
   searched(
     scope: string,
     hosts: readonly Neighbour[],
@@ -28,11 +28,11 @@ export class FormerSpreadHosts {
     for (const name of spreadHosts) known.set(name, after(now, OWNER_EXPIRY_MS));
     if (this.#until.size < SCOPES_MAX || this.#until.has(scope)) this.#until.set(scope, known);
     if (hosts.length <= VISITED_MAX) return hosts;
-    // A drained host keeps its connections until they end or somebody stops it, however long that takes.
+    // A drained host keeps its connections until they close or the host is stopped, however long that takes.
     return hosts.filter(({ ip, name, isDrained }) => ip === undefined || isDrained || known.has(name));
   }
 
-  /** The scope of a VIP whose hosts differ from those of its subnet. If it had those until now, they may still have connections. */
+  /** The scope of a VIP whose hosts differ from its subnet's. It inherits the subnet's history, whose hosts may still have connections. */
   ownScope(ip: Ip, subnet: string): string {
     const wasInSubnet = this.#loneHosts.has(ip) && !this.#until.has(ip);
     if (wasInSubnet && this.#until.size < SCOPES_MAX) this.#until.set(ip, new Map(this.#until.get(subnet)));
@@ -40,8 +40,8 @@ export class FormerSpreadHosts {
   }
 
   /**
-   * The best preference rank that the owner has had since it got the VIP. So when its label moves to other hosts, they get the shares
-   * at once. Otherwise all hosts without the label would get one until the hand-over.
+   * The owner's best preference rank since it acquired the VIP. When its label moves to other hosts, they then get the traffic at
+   * once. Otherwise all hosts without the label would get a share until the hand-over.
    */
   bestRank(ip: Ip, owner: MemberName, current: number): number {
     const before = this.#ownerRanks.get(ip);
@@ -50,7 +50,7 @@ export class FormerSpreadHosts {
     return rank;
   }
 
-  /** The host that served the address alone last. If lbd has not seen that, it was most likely the first owner that lbd has seen. */
+  /** The host that last served the VIP alone. If lbd has not observed that, the first owner that it saw is the best guess. */
   loneHost(ip: Ip, owner: MemberName, spreadHosts: ReadonlySet<MemberName>): MemberName {
     const [only = owner] = spreadHosts;
     const host = spreadHosts.size <= 1 ? only : (this.#loneHosts.get(ip) ?? owner);

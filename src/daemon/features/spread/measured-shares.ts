@@ -1,8 +1,8 @@
 import type { Ip } from '../../../lib/ip.ts';
 
-/** Which hosts got the recent TCP connections to each VIP of this host, as its kernel counted them. Pure. */
+/** Tracks which hosts received the recent TCP connections to each VIP of this host, from the kernel's counters. */
 
-/** Counts are kept for one to two such periods, so that they follow a change of the shares. */
+/** Counts are kept for one to two periods, so that they follow changes of the shares. */
 export const PERIOD_MS = 120_000;
 
 export type Measured = {
@@ -13,14 +13,14 @@ export type Measured = {
 
 export type ConnectionCount = { readonly ip: Ip; readonly host: string; readonly connections: number };
 
-/** Bounded by the VIPs of this host and the hosts with a share. */
+/** Bounded by this host's VIPs and the hosts that serve them. */
 type Period = { forMs: number; readonly counts: Map<Ip, Map<string, number>> };
 
 export class MeasuredShares {
   #previous: Period | undefined;
   #current: Period = { forMs: 0, counts: new Map() };
 
-  /** What was counted in the time since the last call. */
+  /** Adds the counts of the `forMs` since the last call. */
   add(counts: Iterable<ConnectionCount>, forMs: number): void {
     for (const { ip, host, connections } of counts) {
       const byHost = this.#current.counts.get(ip) ?? new Map<string, number>();

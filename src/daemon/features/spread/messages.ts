@@ -1,11 +1,11 @@
 import { EBPF_BYPASS_TEXT } from '../common/ebpf-proxies.ts';
 
-/** Limit of the ports of one Service. It is above the size of the default NodePort range. */
+/** Maximum number of ports of one Service. It exceeds the size of the default NodePort range. */
 export const SERVICE_PORTS_MAX = 4_096;
-/** Limit of the ports of all spread VIPs, so that each table fits into one netlink batch. Namespaces share it fairly. */
+/** Maximum number of ports of all active-active VIPs, so that each table fits one netlink batch. Namespaces share it fairly. */
 export const PORTS_MAX = 65_536;
 
-/** Why hosts do not share connections, although they are to. */
+/** Why a VIP that requests active-active cannot have it. */
 export const SPREAD_REFUSALS = {
   'no-gossip': 'this host has no [gossip], so it knows no other hosts',
   'proxy-mode': 'with ipMode Proxy, kube-proxy on other hosts has no rule for the VIP',

@@ -16,37 +16,37 @@ import {
 } from './tags.ts';
 
 const WITHOUT_SPREAD = '0.1.';
-/** lbd has the lifetime of its addresses for a restart, and at most this long. */
+/** A restarting host keeps its share for its VIP lifetime, but at most this long. */
 const RESTART_MS = 60_000;
 
-/** A host of a subnet, and whether it can serve addresses of this one. */
+/** A host in a subnet, with what gossip says about its ability to serve active-active VIPs. */
 export type Neighbour = NearHost & {
-  /** Where it takes connections of gossip. */
+  /** The host's TCP port for gossip. */
   readonly port: number;
   readonly isDrained: boolean;
-  /** False: its lbd does not run, but it may still have connections. */
+  /** Whether its lbd is running. A host without lbd may still have connections. */
   readonly runs: boolean;
-  /** Its lbd restarts, or was killed a moment ago. kube-proxy serves on, so the host keeps its shares of Services until then. */
+  /** Set if its lbd is restarting or was just killed. kube-proxy keeps serving, so the host keeps its share until this time. */
   readonly restartsUntil: Instant | undefined;
-  /** Its version of lbd knows nothing of shared addresses. */
+  /** Whether its lbd version predates active-active. */
   readonly isOlder: boolean;
-  /** Whether it says that this node without lbd does not answer it. */
+  /** Whether the host reports that it cannot reach this node without lbd. */
   readonly lacksNode: (node: Ip) => boolean;
-  /** What it says of serving the addresses of that owner; undefined while its lbd neither runs nor restarts. */
+  /** Whether the host can serve the VIPs of `owner`. Undefined while its lbd is neither running nor restarting. */
   readonly tagFor: (owner: MemberName, terms: SpreadTerms) => SpreadTag | undefined;
 };
 
-/** The living hosts in each subnet, this one among them, as gossip has them now. */
+/** A snapshot of the live hosts in each subnet, including this host, from gossip. */
 export class NearHosts {
   readonly #election: Election;
   readonly #self: MemberName;
   readonly #answers: (host: Ip) => boolean;
   readonly #now: Instant;
   readonly #found = new Map<SegmentKey, readonly Neighbour[]>();
-  /** Most addresses of one owner have these in common. */
+  /** Cached, because most VIPs of one owner have the same result. */
   readonly #obstacles = new Map<string, ReadonlyMap<MemberName, SpreadObstacle>>();
 
-  /** `answers`: whether a host of which gossip hears nothing is still there. */
+  /** `isReachable`: whether a host without gossip still answers probes. */
   constructor(election: Election, self: MemberName, answers: (host: Ip) => boolean, now: Instant) {
     this.#answers = answers;
     this.#now = now;
@@ -61,7 +61,7 @@ export class NearHosts {
     return found;
   }
 
-  /** Why hosts in the subnet get no share of the addresses of that owner. */
+  /** For each host in the subnet that gets no share of the VIPs of `owner`, the reason. */
   obstacles(subnet: Prefix, owner: MemberName, terms: SpreadTerms): ReadonlyMap<MemberName, SpreadObstacle> {
     const key = `${segmentKey(subnet)} ${terms.needsNode} ${terms.settings} ${owner}`;
     const known = this.#obstacles.get(key);
@@ -71,7 +71,7 @@ export class NearHosts {
       const tag = host.tagFor(owner, terms);
       if (tag !== undefined && tag !== 'able') obstacles.set(host.name, tag);
     }
-    // Hosts can try only an owner that has an address. Until they have tried an heir, their trials with its former owner count.
+    // Hosts can test an owner only once it has a VIP. Until they have tested a new owner, tests with the previous owner count.
     for (const former of obstacles.size === 0 ? [] : this.#ownersTriedBy(owner))
       for (const host of this.in(subnet))
         if (
@@ -84,7 +84,7 @@ export class NearHosts {
     return obstacles;
   }
 
-  /** The network takes packets with another host's address from `host`, as its trials with these owners have shown. Dead ones count. */
+  /** The owners, including dead ones, with which `host` passed its test, which shows that it may send from another host's VIP. */
   #ownersTriedBy(host: MemberName): readonly MemberName[] {
     const members = this.#election.swim.members();
     const meta = members.get(host)?.meta;
@@ -117,7 +117,7 @@ export class NearHosts {
         tagFor: (owner, terms) => {
           const tag =
             life === 'runs' || restartsUntil !== undefined ? spreadTag(meta, terms, owner) : undefined;
-          // The owner needs nobody's way to clients but its own. Whether it shares anything out depends on its settings, too.
+          // The owner needs no connectivity test for its own VIPs, but its settings must still match.
           const isAble =
             name === owner && !isEbpfProxy(tag) && tag !== 'no-node' && (isHere || tag !== 'other-settings');
           return isAble ? 'able' : tag;
@@ -134,7 +134,7 @@ export class NearHosts {
     return until > this.#now ? until : undefined;
   }
 
-  /** When the first host that restarts loses its shares, in the subnets that were asked for. */
+  /** When the first restarting host loses its share, among the subnets looked up so far. */
   get deadline(): Instant {
     const all = [...this.#found.values()].flat();
     return all.reduce((first, { restartsUntil = NEVER }) => earliest(first, restartsUntil), NEVER);

@@ -5,10 +5,7 @@ import { ownAddress } from '../../../iface/host/own-address.ts';
 import type { NodePort } from './nft/node-port-table.ts';
 import { bucketHostsOf, type SpreadAddress } from './spread-plan.ts';
 
-/**
- * Where programs on a host that is no node reach the addresses that hosts share: at a NodePort of one of these. Services without NodePorts have
- * none. Pure.
- */
+/** For a host that is not a node, maps each active-active VIP and port to the NodePort of a serving node, if the Service has one. */
 export function nodePortsOf(
   self: MemberName,
   host: HostView,

@@ -4,29 +4,26 @@ import type { Member } from '../../../election/types.ts';
 import type { Node, NodeName } from '../../../kube/types.ts';
 import { compareIps, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 
-/**
- * The nodes of the cluster on which no lbd runs. kube-proxy serves the addresses of Services there, too, so a host that is no node itself can
- * pass connections on to them. Pure.
- */
+/** Finds the nodes on which lbd is not running. Their kube-proxy serves VIPs too, so an owner that is not a node can forward to them. */
 
 export type NodeWithoutLbd = {
   readonly name: string;
   readonly ips: readonly Ip[];
-  /** It gets no connections. */
+  /** The node is excluded from load balancing, and gets no connections. */
   readonly isExcluded: boolean;
   /**
-   * It gets only connections to addresses that no other host or node can serve: lbd has ended there, maybe because the node goes down, or it
-   * yields, as control plane nodes do.
+   * The node gets connections only if no other can serve the VIP: its lbd has stopped, perhaps for a shutdown, or it has a low
+   * priority, as control plane nodes do.
    */
   readonly isLast: boolean;
 };
 
 export type NodeFacts = {
-  /** The addresses of all Nodes, which lbd remembers over a restart. */
+  /** The IPs of all Nodes, which lbd remembers across a restart. */
   readonly addresses: Iterable<{ readonly name: string; readonly ip: Ip }>;
-  /** Undefined until the API server has listed them. */
+  /** Undefined until the Nodes have been listed. */
   readonly nodes: ReadonlyMap<NodeName, Node> | undefined;
-  /** All that gossip knows, dead ones as well. */
+  /** All gossip members, including dead ones. */
   readonly members: Iterable<Pick<Member, 'name' | 'meta' | 'state'>>;
   readonly rules: NodeRules;
 };
@@ -39,7 +36,7 @@ export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeFacts)
     known.add(name).add(meta.node);
     for (const { ip } of meta.segments) known.add(ip);
   }
-  // A node that is not ready can forward traffic while kubelet is down. Whether it is there, the owner asks the node itself.
+  // NotReady does not exclude a node, which can forward traffic while kubelet is down. The owner probes it instead.
   const isExcluded = (name: string): boolean =>
     rules.excludedNodes.has(name) || nodes?.get(name as NodeName)?.isOutOfService === true;
   const isDeleted = (name: string): boolean => nodes?.has(name as NodeName) === false;
@@ -53,7 +50,7 @@ export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeFacts)
   });
 }
 
-/** The nodes on which the election knows no running lbd. Empty without gossip. */
+/** The nodes on which gossip knows no running lbd. Empty without gossip. */
 export function nodesOutsideGossip(
   election: Election | undefined,
   known: Pick<NodeFacts, 'addresses' | 'nodes'>,
@@ -63,7 +60,7 @@ export function nodesOutsideGossip(
   return nodesWithoutLbd({ ...known, members: election.swim.members().values(), rules });
 }
 
-/** The address by which the node is reached in the subnet. */
+/** The node's IP in the subnet, if it has one. */
 export function addressIn({ ips }: NodeWithoutLbd, subnet: Prefix): Ip | undefined {
   return ips.find((ip) => prefixContains(subnet, ip));
 }

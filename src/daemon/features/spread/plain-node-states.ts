@@ -5,47 +5,45 @@ import type { Mac } from '../../../lib/mac.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 
 /**
- * Decides which nodes without lbd get connections. Gossip knows nothing about them. Pure.
+ * Failure detection for nodes without lbd ("plain nodes"), which gossip does not cover.
  *
- *   new ──replies──► up ──does not reply, and a witness does──► silent
+ *   new ──replies──► up ──does not reply, and a third machine does──► silent
  *   new ──does not reply──► silent
  *   silent ──replies, and no kube-proxy has ever accepted a connection──► up
  *   silent ──replies──► returned ──kube-proxy accepts a connection, or 2 min──► up
  *
- * `returned`: the node may have booted, and replies before its kube-proxy has written rules.
- *
- * A new node counts as up, or a host that starts would redistribute connections with each node that it finds. A node that joins later
+ * `returned`: the node may have rebooted, and replies before its kube-proxy has written rules.
+ * A `new` node counts as up, or a starting host would redistribute connections for each node that it finds. A node that joins later
  * begins as `silent`, because it may have no kube-proxy yet.
- *
- * Switches limit the ARP rate of a port. So lbd polls a TCP port of each node, and needs frequent ARP probes only where that fails.
+ * Switches rate-limit ARP per port, so lbd polls a TCP port of each node, and sends frequent ARP probes only where that fails.
  */
 
-/** A node that returned counts after this time, whatever its kube-proxy says: the port may have been closed for good. */
+/** A `returned` node counts as up after this long even if kube-proxy's port stays closed, which may be permanent. */
 const RETURNED_MS = 120_000;
-/** ARP probes must fail for this long, unless a connection to the node's port has timed out first. */
+/** ARP probes must fail for this long, unless a connection to the node's port has already timed out. */
 const SILENT_MS = 300;
-/** For all nodes together. */
+/** The interval between ARP probes for all nodes together, depending on whether a node's TCP port responds. */
 const PROBE_EVERY_MS = { withPort: 1_000, withoutPort: 300 };
-/** While its port answers, ARP probes only keep a node's MAC current. */
+/** While a node's TCP port responds, ARP probes only keep its MAC current. */
 const MAC_EVERY_MS = 10_000;
 
 type Node = {
   state: 'new' | 'up' | 'silent' | 'returned';
   returnedAt: Instant;
   mac?: Mac | undefined;
-  /** It accepted or refused the last connection. A firewall may drop them. */
+  /** Whether the node accepted or refused the last connection. A firewall may drop connections instead. */
   hasPort: boolean;
-  /** It did so at some time, so a timeout is a sign of a failure. */
+  /** Whether the port has ever responded, so that a timeout indicates a failure. */
   hadPort: boolean;
-  /** Its kube-proxy has accepted a connection. */
+  /** Whether the node's kube-proxy has ever accepted a connection. */
   hasProxy: boolean;
 };
 
 export class PlainNodeStates {
-  /** Bounded by the Nodes of the cluster. */
+  /** Bounded by the number of Nodes. */
   readonly #nodes = new Map<Ip, Node>();
 
-  /** The nodes to watch from now on. */
+  /** Sets the nodes to watch. */
   update(ips: ReadonlySet<Ip>, now: Instant): void {
     for (const ip of this.#nodes.keys()) if (!ips.has(ip)) this.#nodes.delete(ip);
     const state = this.#hasProxy ? 'silent' : 'new';
@@ -53,13 +51,13 @@ export class PlainNodeStates {
       this.#nodes.set(ip, { state, returnedAt: now, hasPort: false, hadPort: false, hasProxy: false });
   }
 
-  /** The MAC of a node that is up; undefined for others. */
+  /** The node's MAC, or undefined unless it is up. */
   macOf(ip: Ip): Mac | undefined {
     const node = this.#nodes.get(ip);
     return node?.state === 'up' ? node.mac : undefined;
   }
 
-  /** Whether the node is up, or may still turn out to be. */
+  /** Whether the node is up, or is new and may still reply. */
   isThere(ip: Ip): boolean {
     const state = this.#nodes.get(ip)?.state;
     return state === 'new' || state === 'up';
@@ -70,7 +68,7 @@ export class PlainNodeStates {
     return !this.#nodes.values().some(({ state }) => state === 'new');
   }
 
-  /** The nodes whose port to poll. For a silent one, the kernel would send ARP requests again and again. */
+  /** The nodes whose TCP port is polled. Polling a silent node would make the kernel repeat ARP requests. */
   get polled(): readonly Ip[] {
     return [...this.#nodes].flatMap(([ip, { state }]) => (state === 'up' || state === 'returned' ? ip : []));
   }
@@ -108,7 +106,7 @@ export class PlainNodeStates {
     return isChanged;
   }
 
-  /** The result of a connection to the node's kube-proxy; undefined: it timed out. Returns whether `macOf()` changed. */
+  /** Records a connection attempt to the node's kube-proxy, undefined for a timeout. Returns whether `macOf()` changed. */
   connected(ip: Ip, result: 'accepted' | 'refused' | undefined): boolean {
     const node = this.#nodes.get(ip);
     if (node === undefined || node.state === 'silent') return false;
@@ -120,7 +118,7 @@ export class PlainNodeStates {
     return true;
   }
 
-  /** Whether kube-proxy listens at the port in this cluster. Only then does a closed port say something about a node. */
+  /** Whether any node's kube-proxy listens on the port. Only then does a closed port say anything about a node. */
   get #hasProxy(): boolean {
     return this.#nodes.values().some(({ hasProxy }) => hasProxy);
   }

@@ -14,14 +14,14 @@ import type { SpreadPort } from './spread-ports.ts';
 import { isEbpfProxy, type SpreadTag } from './tags.ts';
 
 /**
- * Which host serves which connections to the addresses that hosts serve together, as rules for the kernel. The owner of an address needs to
- * know who has a share now; every host needs to know where a connection may be that it does not have. Pure.
+ * Plans the kernel rules for active-active VIPs. A VIP's owner needs to know which hosts get new connections. Every host needs to
+ * know where to search for a connection that it does not have.
  */
 
-/** A host with a NIC in the subnet of an address. */
+/** A host with a NIC in a VIP's subnet. */
 export type NearHost = SearchedHost & { readonly mac: Mac };
 
-/** A node without lbd. `isThere`: it answers the owner. `mac`: it answers this host. `isLast`: others come before it. */
+/** A node without lbd. `isUp`: the owner can reach it. `mac` is set if this host can. `isLastResort`: other hosts take precedence. */
 export type PlainNode = BucketHost & {
   readonly isThere: boolean;
   readonly isLast: boolean;
@@ -29,54 +29,52 @@ export type PlainNode = BucketHost & {
 };
 
 /**
- * `other-settings`: its lbd has another `[local] spread`, or is older. Then the owner serves all connections alone. `untried`: it has not shown
- * yet that clients get its answers. `blocked`: they do not. `cilium` and `calico` take packets there before lbd's rules.
+ * Why a host gets no share. `other-settings`: it has a different `[local] spread` or an older lbd, so the owner serves alone.
+ * `untried` and `blocked`: its connectivity test is pending or failed. `cilium` and `calico`: eBPF bypasses lbd's rules.
  */
 export type SpreadObstacle = Exclude<SpreadTag, 'able'>;
 
-/** A VIP of this host at which other hosts run their trials. */
+/** A VIP of this host that other hosts use for their connectivity tests. */
 type TrialTarget = Pick<SpreadAddress, 'nic' | 'hosts'> & Pick<TrialVip, 'ip' | 'takenPorts'>;
 
 export type SpreadAddress = {
   readonly ip: Ip;
-  /** Whose share of the limits it uses (`tenantOf()`). */
+  /** The tenant whose share of the limits the VIP uses (`tenantOf()`). */
   readonly tenant: string;
   readonly ports: readonly SpreadPort[];
   readonly owner: MemberName;
-  /** With `nodes`, only hosts with an endpoint serve it, so its hosts can be others than those of the next address. */
+  /** Where the VIP may be. If `nodes` is set, only hosts with an endpoint serve it, so its hosts may differ from other VIPs'. */
   readonly place: AddressPlacement;
-  /** Nodes whose hosts leave their shares to others, which the election does not know yet, and why. */
+  /** Unhealthy Nodes that the election does not know yet, from the saved record, each with the reason. */
   readonly yieldingNodes: ReadonlyMap<string, string>;
-  /** `limitSets()` has taken its sharers away. */
+  /** Whether `limitSets()` has reduced the VIP to a single host. */
   readonly isLimited?: boolean;
-  /** The policy is Local, and this host has never known which hosts have endpoints. As the owner, it serves all connections. */
+  /** The policy is `Local`, and this host has never known the endpoints. If it is the owner, it serves all connections. */
   readonly isUnclear?: boolean;
-  /** This host's NIC in the subnet. */
+  /** This host's NIC in the VIP's subnet. */
   readonly nic: { readonly ifIndex: IfIndex; readonly name: string };
   readonly subnet: SegmentKey;
-  /** This host answers for the address, or did a moment ago. */
+  /** Whether this host owns the VIP, did a moment ago, or prepares rules for it because it is not a node. */
   readonly isHere: boolean;
-  /** The hosts that may have the address, also those whose answers do not reach clients while another host has it. */
+  /** The hosts that are eligible for the VIP, including those whose replies do not reach clients under another owner. */
   readonly able: ReadonlySet<MemberName>;
-  /** The hosts that get new connections; empty: the owner serves all of them. */
+  /** The hosts that get new connections. If empty, the owner serves them all. */
   readonly spreadHosts: ReadonlySet<MemberName>;
-  /** Hosts that get none only because of the preferences for labels. */
+  /** Hosts that get no connections only because other hosts match a preferred node selector. */
   readonly outranked?: ReadonlySet<MemberName>;
-  /** Why a host in the subnet gets none, though it may own the address. */
+  /** For each host in the subnet that gets no share although it may own the VIP, the reason. */
   readonly obstacles: ReadonlyMap<MemberName, SpreadObstacle>;
-  /** All hosts in the subnet, this one among them. */
+  /** All hosts in the subnet, including this one. */
   readonly hosts: readonly NearHost[];
-  /** Those of them that may have connections. */
+  /** The hosts that may have connections to the VIP, and so are searched. */
   readonly searched: readonly NearHost[];
-  /** The host that served the address alone last. It has connections of all buckets, whatever its place in their orders. */
+  /** The host that last served the VIP alone. It has connections in all buckets, whatever its position in their orders. */
   readonly loneHost: MemberName;
-  /** The nodes without lbd that serve it while they are there. Empty unless the owner is no node. */
+  /** The nodes without lbd that serve the VIP while they are up. Empty if the owner is a node. */
   readonly nodes: readonly PlainNode[];
 };
 
-/**
- * The hosts that get new connections; none: the owner serves them alone. `able`: the hosts that may serve the address. `isClear`: lbd knows these.
- */
+/** The hosts that get new connections, or none if the owner serves alone. `isEligibilityKnown` is false while endpoints are unknown. */
 export function spreadHostsOf(
   able: ReadonlySet<MemberName>,
   obstacles: ReadonlyMap<MemberName, SpreadObstacle>,
@@ -90,12 +88,12 @@ export function spreadHostsOf(
     if (spreadHosts.size > 0) return spreadHosts;
   }
   if (ofOwner !== 'no-node') return new Set();
-  // Such an owner can only pass connections on. A node that has not been tried is better than none.
+  // An owner that is not a node can only forward connections, so an untested node is better than none.
   const isHopeless = (name: MemberName) => ['no-node', 'blocked'].includes(obstacles.get(name) ?? '');
   return new Set([...able].filter((name) => !isHopeless(name)));
 }
 
-/** Adds the nodes without lbd that are there. Those that are `isLast` get connections only when nobody else can serve the address. */
+/** Adds the nodes without lbd that are up. Last-resort nodes are added only if no other host can serve the VIP. */
 export function withPlainNodes(
   spreadHosts: ReadonlySet<MemberName>,
   nodes: readonly PlainNode[],
@@ -107,8 +105,8 @@ export function withPlainNodes(
 }
 
 /**
- * The hosts with the best preference rank. Ranks before `ownerRank` come last: a preferred host gets connections again when it gets
- * the VIP back, so a flapping one does not move shares either.
+ * The hosts with the best preference rank. Ranks better than `ownerRank` come last: a preferred host gets connections again only with
+ * the failback, so a flapping host does not move shares.
  */
 export function mostPreferred(
   hosts: ReadonlySet<MemberName>,
@@ -120,12 +118,12 @@ export function mostPreferred(
   return new Set(byRank.get(ranks.find((rank) => rank >= ownerRank) ?? ranks[0] ?? 0));
 }
 
-/** Whether endpoints or labels give the VIP other hosts than the rest of its subnet. */
+/** Whether endpoints or node selectors give the VIP different hosts from the rest of its subnet. */
 export function hasOwnHosts({ nodes, choice }: SpreadAddress['place']): boolean {
   return (nodes ?? choice) !== undefined;
 }
 
-/** The hosts that get new connections, with those without lbd. A host on which lbd has ended may be in both lists. */
+/** The hosts and nodes without lbd that get new connections. A host whose lbd has stopped may be in both lists, and counts once. */
 export function bucketHostsOf({
   hosts,
   nodes,
@@ -139,14 +137,14 @@ export function bucketHostsOf({
 
 export type SpreadPlan = { readonly spread: SpreadRules; readonly search: SearchRules };
 
-/** Limit of different sets of hosts to search, for the kernel's sake. Beyond it, all hosts of the subnet are searched. */
+/** Maximum number of distinct search orders in the kernel. Beyond it, all hosts of the subnet are searched. */
 const ORDERS_MAX = 32;
-/** Limit of different sets of hosts for the VIPs of one owner in one IP family. */
+/** Maximum number of distinct host sets for the VIPs of one owner in one IP family. */
 const SETS_MAX = 64;
 
 /**
- * Beyond that limit, the owner serves a VIP alone, or gives all its connections to one host if it cannot serve any. Tenants share the limit
- * fairly. Within a tenant the lowest VIPs keep their hosts, so all hosts find the same.
+ * Beyond `limit` distinct host sets, the owner serves a VIP alone, or sends it all to one host if the owner is not a node. Tenants
+ * share the limit fairly. Within a tenant the lowest VIPs keep their hosts, so all hosts agree.
  */
 export function limitSets(all: readonly SpreadAddress[], limit = SETS_MAX): readonly SpreadAddress[] {
   const local = all.filter(({ place, spreadHosts }) => hasOwnHosts(place) && spreadHosts.size > 1);
@@ -162,8 +160,8 @@ export function limitSets(all: readonly SpreadAddress[], limit = SETS_MAX): read
 }
 
 /**
- * Limits what only this host's tables have to hold: the sets of hosts to search, and the sets that it prepares for VIPs of other owners.
- * Beyond the second limit, one host gets the VIP's connections from a failover until the next plan.
+ * Applies the limits of this host's own tables: the search orders, and the host sets prepared for other owners' VIPs. Beyond the
+ * second, one host gets all of a VIP's connections between a failover and the next plan.
  */
 export function limitRules(all: readonly SpreadAddress[], self: MemberName): readonly SpreadAddress[] {
   const fewer = all.filter(({ searched, hosts }) => searched.length < hosts.length);
@@ -202,16 +200,15 @@ function oneOf(hosts: ReadonlySet<MemberName>, ip: Ip): ReadonlySet<MemberName> 
 }
 
 /**
- * Up to so many hosts, a packet can visit all of them. So hosts search by a seed of their own, and find each connection also while their
- * gossip keys differ. Among more hosts they search by the seed of the shares: a connection is on the first host of its bucket, or was before
- * the hosts changed.
+ * The number of hosts that a packet can visit. Up to this many, the search uses a fixed seed, so it works even while gossip keys
+ * differ. With more, it uses the seed of the shares, so that it begins at the host that most likely has the connection.
  */
 export const VISITED_MAX = 8;
 const SEARCH_SEED = 0;
 
-/** Makes one plan: `add()` each address of `limitRules()`, then `finish()`. */
+/** Builds one `SpreadPlan`. Call `add()` for each VIP that `limitRules()` returns, then `finish()`. */
 export class SpreadPlanner {
-  /** Few addresses have hosts of their own. */
+  /** Interned, because few VIPs have their own set of hosts. */
   readonly shares: Interned<HostShares>;
   readonly orders: Interned<Omit<SearchOrder, 'seed'> & { readonly areMany: boolean }>;
   readonly #ports: SpreadPortEntry[] = [];
@@ -219,7 +216,7 @@ export class SpreadPlanner {
   readonly #nics = new Map<IfIndex, string>();
   readonly #macs = new Set<Mac>();
 
-  /** `before`: the last planner, which has computed most of the same. */
+  /** Reuses the results of the `previous` planner, which are mostly the same. */
   constructor(before?: SpreadPlanner) {
     this.shares = new Interned(before?.shares);
     this.orders = new Interned(before?.orders);
@@ -230,7 +227,7 @@ export class SpreadPlanner {
     const family = familyOf(ip);
     const keyOf = (some: readonly BucketHost[]): string => `${family} ${nic.ifIndex} ${namesOf(some)}`;
     const by = address.ports.every((port) => port.by === 'client') ? 'client' : 'connection';
-    // While no other host has had a share, the last owner has all connections: the table `lbd` passes packets on to it.
+    // Until another host has had a share, the previous owner has all connections, and the table `lbd` forwards to it.
     if (searched.some((host) => host.ip !== undefined && host.search !== 'never')) {
       const areMany = hosts.length > VISITED_MAX;
       const order = this.orders.indexOf(keyOf(searched), () => ({ family, areMany, ...searchOf(searched) }));
@@ -250,7 +247,7 @@ export class SpreadPlanner {
     for (const { protocol, port, by } of address.ports) this.#ports.push({ ip, protocol, port, by, shares });
   }
 
-  /** `seed`: the same on all hosts. */
+  /** `seed` must be the same on all hosts. */
   finish(seed: number, trials: readonly TrialTarget[] = []): SpreadPlan {
     for (const { nic } of trials) this.#nics.set(nic.ifIndex, nic.name);
     return {
@@ -274,8 +271,8 @@ export class SpreadPlanner {
 }
 
 /**
- * The hosts to which this one forwards new connections. If it is not a node, it needs some even while another owner serves the VIP alone:
- * it may take the VIP over before its next plan, and would refuse all connections.
+ * The hosts to which this host forwards new connections. If it is not a node, it needs some even while another owner serves the VIP
+ * alone: it may take over before its next plan, and would refuse all connections.
  */
 function targetsOf({
   spreadHosts,
@@ -290,8 +287,8 @@ function targetsOf({
 }
 
 /**
- * The host to ask first. Its place in the order may be beyond the reach of a packet, and when sharing begins, hosts before it may lack their
- * rules. It has to begin the search for other connections. An owner that shares connections out does, whatever this host has heard of it.
+ * The host to search first: its position in the order may be out of a packet's reach, and earlier hosts may still lack rules. It must
+ * be able to continue the search for other connections. A distributing owner always can, whatever its gossip says.
  */
 function loneHostOf({ hosts, loneHost, owner }: SpreadAddress): Ip | undefined {
   const host = hosts.length > 2 ? hosts.find(({ name }) => name === loneHost) : undefined;
@@ -311,7 +308,7 @@ function trialsAt({ ip, nic, hosts, takenPorts }: TrialTarget): readonly TrialPo
   );
 }
 
-/** Values that several addresses have in common, each computed once. */
+/** Deduplicates values that several VIPs share, and computes each only once. */
 class Interned<Value> {
   readonly #values = new Map<string, Value>();
   readonly #indexes = new Map<string, number>();
@@ -319,7 +316,7 @@ class Interned<Value> {
 
   constructor(before: Interned<Value> | undefined) {
     this.#before = before === undefined ? new Map() : before.#values;
-    // A chain of all earlier plans would stay in memory.
+    // Cut the link, or a chain of all earlier plans would stay in memory.
     if (before !== undefined) before.#before = new Map();
   }
 
@@ -338,7 +335,7 @@ class Interned<Value> {
 
 type NamedHost = BucketHost & Partial<SearchedHost>;
 
-/** Thousands of addresses have the same hosts. */
+/** Caches each host's key text, because thousands of VIPs have the same hosts. */
 const texts = new WeakMap<NamedHost, string>();
 
 function namesOf(hosts: readonly NamedHost[]): string {

@@ -11,13 +11,13 @@ import type { TrialVip } from './connectivity-test-vips.ts';
 import { PORTS_MAX, SERVICE_PORTS_MAX, type SpreadRefusal } from './messages.ts';
 import type { SpreadTerms } from './tags.ts';
 
-/** A port of a local address whose connections hosts serve together. */
+/** A port of an active-active VIP. */
 export type SpreadPort = {
   readonly protocol: number;
   readonly port: number;
-  /** UDP and `sessionAffinity: ClientIP` need all packets of a client on one host. */
+  /** What is hashed. UDP and `sessionAffinity: ClientIP` need all packets of a client on one host. */
   readonly by: 'connection' | 'client';
-  /** The port at which each node serves it as well. */
+  /** The Service's NodePort for this port, if any. */
   readonly nodePort?: number;
 };
 
@@ -27,7 +27,7 @@ const PROTOCOLS: Readonly<Record<string, number>> = {
   SCTP: IPPROTO_SCTP,
 };
 
-/** As in `TCP 443`. */
+/** Formats a port as in `TCP 443`. */
 export function portName({ protocol, port }: Pick<SpreadPort, 'protocol' | 'port'>): string {
   const name = Object.keys(PROTOCOLS).find((each) => PROTOCOLS[each] === protocol);
   return `${name} ${port}`;
@@ -36,7 +36,7 @@ export function portName({ protocol, port }: Pick<SpreadPort, 'protocol' | 'port
 type Addresses = readonly Pick<PlannedAddress, 'ip' | 'kind' | 'services'>[];
 type SpreadConfig = Pick<Config, 'local' | 'pools' | 'addresses'>;
 
-/** The local addresses that hosts serve together, and their ports. Pure. */
+/** The active-active VIPs, with their ports. */
 export function spreadPorts(
   addresses: Addresses,
   services: ReadonlyMap<ServiceKey, Service>,
@@ -50,7 +50,7 @@ export function spreadPorts(
   return found;
 }
 
-/** The VIPs at which hosts may run trials. Released versions know no limit of ports, so they also use VIPs that exceed it. */
+/** The VIPs that connectivity tests may use. Includes those over the port limits, which released versions do not know. */
 export function trialVips(
   addresses: Addresses,
   services: ReadonlyMap<ServiceKey, Service>,
@@ -65,7 +65,7 @@ export function trialVips(
   return found;
 }
 
-/** A Service can have tens of thousands of ports. */
+/** Cached, because a Service can have tens of thousands of ports. */
 const knownTrialPorts = new WeakMap<Service, readonly number[]>();
 
 function trialPortsOf(service: Service): readonly number[] {
@@ -87,7 +87,7 @@ function* staticPorts(addresses: Addresses, config: SpreadConfig): Iterable<read
   }
 }
 
-/** The local addresses that hosts are to serve together and cannot. Pure. */
+/** The layer 2 VIPs that request active-active and cannot have it, with the reason. */
 export function spreadRefusals(
   addresses: Addresses,
   services: ReadonlyMap<ServiceKey, Service>,
@@ -100,12 +100,12 @@ export function spreadRefusals(
   return found;
 }
 
-/** Whether the configuration asks for it for Services. Annotations of these may do so as well. */
+/** Whether the configuration enables active-active for Services. A Service's annotation can also enable it. */
 export function isSpreadConfigured({ local, pools }: Pick<Config, 'local' | 'pools'>): boolean {
   return local.spread === true || pools.some(({ rules }) => rules?.spread === true);
 }
 
-/** The addresses that only hosts with an endpoint may serve. */
+/** The VIPs with `externalTrafficPolicy: Local`, which only hosts with an endpoint may serve. */
 export function addressesOfLocalPolicy(
   addresses: Addresses,
   services: ReadonlyMap<ServiceKey, Service>,
@@ -114,7 +114,7 @@ export function addressesOfLocalPolicy(
   return new Set(addresses.flatMap(({ ip, services: keys }) => (keys.some(isLocal) ? [ip] : [])));
 }
 
-/** Each [[address]] whose connections hosts serve together, with the port of its check. */
+/** Each active-active `[[address]]`, with the port of its health check. */
 export function spreadStatics({ addresses = [] }: Pick<Config, 'addresses'>): readonly {
   readonly name: string;
   readonly ips: readonly Ip[];
@@ -126,8 +126,8 @@ export function spreadStatics({ addresses = [] }: Pick<Config, 'addresses'>): re
 }
 
 /**
- * What hosts need for sharing addresses of Services, and those of [[address]]. They may agree on one and differ in the other. Hosts that
- * exclude other Nodes would give shares to other hosts.
+ * The settings on which hosts must agree to share a VIP, separately for Services and for `[[address]]`. They include the Node
+ * exclusions, because hosts that exclude different Nodes would compute different shares.
  */
 export function spreadTerms(config: SpreadConfig & Pick<Config, 'gossip'>): {
   readonly services: SpreadTerms;
@@ -138,7 +138,7 @@ export function spreadTerms(config: SpreadConfig & Pick<Config, 'gossip'>): {
   );
   const { excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady } = config.gossip ?? {};
   const excluded = [excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady].join();
-  // Empty by default: released versions must compute the same text.
+  // Empty by default, because released versions must compute the same text.
   const forbidden = config.local.forbidsSpreadAnnotation ? ' forbidden' : '';
   const ofStatics = spreadStatics(config).map(({ name, port }) => `${name} ${port}`);
   return {
@@ -150,7 +150,7 @@ export function spreadTerms(config: SpreadConfig & Pick<Config, 'gossip'>): {
   };
 }
 
-/** A layer 2 VIP whose Services ask for spread. */
+/** A layer 2 VIP whose Services request active-active. */
 type Request = {
   readonly ip: Ip;
   readonly keys: readonly string[];
@@ -158,7 +158,7 @@ type Request = {
   readonly refusal: SpreadRefusal | undefined;
 };
 
-/** Applies `PORTS_MAX`. Within a namespace the lowest VIPs come first, so all hosts find the same. */
+/** Lists the requests and applies `MAX_PORTS`. Within a namespace the lowest VIPs come first, so all hosts agree. */
 function requests(
   addresses: Addresses,
   services: ReadonlyMap<ServiceKey, Service>,
@@ -180,7 +180,7 @@ function* askedToSpread(
 ): Iterable<Request> {
   for (const { ip, kind, services: keys } of addresses) {
     if (kind !== 'local') continue;
-    // Each plan asks for all addresses, and most are not spread.
+    // Fast path: this runs for every VIP in every reconciliation, and most are not active-active.
     const first = services.get(keys[0] as ServiceKey);
     if (first !== undefined && !asksForSpread(first, ip, config)) continue;
     const users = keys.flatMap((key) => services.get(key as ServiceKey) ?? []);
@@ -188,7 +188,7 @@ function* askedToSpread(
   }
 }
 
-/** Whether hosts serve the connections to a local address of these Services together. */
+/** Whether the layer 2 VIP of these Services is active-active. */
 export function isSpreadAddress(
   ip: Ip,
   users: readonly Service[],
@@ -197,7 +197,7 @@ export function isSpreadAddress(
   return allAsk(users, ip, config) && refusalOf(users, ip, config) === undefined;
 }
 
-/** Services that share a VIP have to agree, because its packets take one path. */
+/** Services that share a VIP must all request active-active, because its packets take one path. */
 function allAsk(users: readonly Service[], ip: Ip, config: Pick<Config, 'local' | 'pools'>): boolean {
   return users.length > 0 && users.every((user) => asksForSpread(user, ip, config));
 }
@@ -212,7 +212,7 @@ function refusalOf(
   return users.some(({ ports }) => ports.length > SERVICE_PORTS_MAX) ? 'too-many-ports' : undefined;
 }
 
-/** kube-proxy has no rule for such an address, so no other host could serve it. */
+/** kube-proxy has no rule for a VIP with `ipMode: Proxy`, so no other host could serve it. */
 function hasProxyMode(users: readonly Service[], ip: Ip): boolean {
   return users.some(({ ingress }) => ingress.some((entry) => entry.ip === ip && entry.ipMode === 'Proxy'));
 }
@@ -222,7 +222,7 @@ function asksForSpread(service: Service, ip: Ip, config: Pick<Config, 'local' | 
 }
 
 function isSpreadByDefault(ip: Ip, config: PoolsConfig & Pick<Config, 'local'>): boolean {
-  // Few pools have a word on it, and there are thousands of addresses.
+  // Check `spread` before the ranges: few pools set it, and there are thousands of VIPs.
   const pool = servingPools(config).find(
     ({ rules, ranges }) => rules?.spread !== undefined && ranges.some((range) => rangeContains(range, ip)),
   );
@@ -230,9 +230,9 @@ function isSpreadByDefault(ip: Ip, config: PoolsConfig & Pick<Config, 'local'>):
 }
 
 function portsOf(users: readonly Service[]): readonly SpreadPort[] {
-  // For all Services of an address, because a host that looks for a connection does not know its Service.
+  // Affinity applies to all Services on the VIP, because a host that searches for a connection does not know its Service.
   const isSticky = users.some((user) => user.isSticky);
-  // Each port once: the kernel refuses a whole table for a key with two values.
+  // Deduplicate the ports, because the kernel rejects the whole table for a duplicate key.
   const found = new Map<number, SpreadPort>();
   for (const { ports } of users)
     for (const { protocol: name, port, nodePort } of ports) {

@@ -8,12 +8,12 @@ import type { ServedAddress } from './nft/server-table.ts';
 import type { SpreadAddress } from './spread-plan.ts';
 import { spreadStatics } from './spread-ports.ts';
 
-/** Where this host serves connections to each [[address]] that hosts share. Pure. */
+/** Chooses the server to which this host sends the connections of each active-active `[[address]]`. */
 
 type Configured = { readonly addresses?: readonly StaticAddressConfig[] };
 type States = ReadonlyMap<string, AddressState>;
 
-/** Connections go to this host's own server, or while that fails to one that works. */
+/** Connections go to this host's own server or, while its health check fails, to a healthy host's. */
 export function serversOf(
   config: Configured,
   self: MemberName,

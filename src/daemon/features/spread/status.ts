@@ -17,19 +17,19 @@ import { bucketHostsOf, type SpreadAddress, type SpreadObstacle } from './spread
 import { isSpreadConfigured, portName, type SpreadPort } from './spread-ports.ts';
 import { isEbpfProxy } from './tags.ts';
 
-/** Says which host serves which connections to an address that hosts serve together (`[local] spread`). Pure. */
+/** Reports which host serves which connections to an active-active VIP (`[local] spread`). */
 
 export type SpreadFacts = {
   readonly address: SpreadAddress;
   readonly members: readonly MemberName[];
   readonly owner: string | undefined;
-  /** Why a member may not serve the address; undefined when it may. */
+  /** Why a member may not serve the VIP, or undefined if it may. */
   readonly obstacleOf: (member: MemberName) => string | undefined;
-  /** Why the kernel of this host does not share connections out; undefined when it does. */
+  /** Why this host's kernel does not distribute connections, or undefined if it does. */
   readonly refusal: string | undefined;
   readonly nodes: readonly NodeWithoutLbd[];
   readonly labels?: LabelsByName | undefined;
-  /** Only the owner knows it. */
+  /** The measured shares, which only the owner knows. */
   readonly measured?: Measured | undefined;
 };
 
@@ -58,7 +58,7 @@ export function spreadStatus(facts: SpreadFacts): SpreadStatus {
         if (share > 0) return { name, share };
         const node = address.nodes.find((each) => each.name === name);
         if (address.outranked?.has(name)) {
-          // The election names the preference of each member.
+          // Only for nodes without lbd: the election already reports each member's preference.
           const preference = node && preferenceWords({ node: name }, address.place, facts);
           return { name, share, reason: preference ? `${OUTRANKED}; ${preference}` : OUTRANKED };
         }
@@ -95,7 +95,7 @@ function measuredStatus({ byHost, forMs }: Measured, planned: ReadonlyMap<string
   return { connections, forMs, hosts };
 }
 
-/** `limitSets()`. */
+/** The reason for a VIP that `limitSets()` reduced to one host. */
 const MANY_SETS =
   'the VIPs with externalTrafficPolicy Local or node selectors have too many different sets of hosts';
 const UNCLEAR =
@@ -109,7 +109,7 @@ const NO_NODES = 'the owner is not a node, and its subnet has no node to forward
 const OUTRANKED = 'hosts with another preference rank serve all connections';
 const NOT_YET = 'it will get its share shortly';
 
-/** The other nodes without lbd, and why an owner that is no node passes nothing on to them. */
+/** The nodes without lbd to which an owner that is not a node forwards nothing, each with the reason. */
 function unusedNodes(facts: SpreadFacts): ReadonlyMap<MemberName, string> {
   const { address, members, owner, nodes } = facts;
   if (address.obstacles.get(owner as MemberName) !== 'no-node') return new Map();
@@ -125,7 +125,7 @@ function unusedNodes(facts: SpreadFacts): ReadonlyMap<MemberName, string> {
   );
 }
 
-/** Names the hosts that keep the owner from sharing. */
+/** Why the VIP is not being distributed, naming the hosts that prevent it. Undefined if it is. */
 function refusalOf({ address, owner, refusal }: SpreadFacts): string | undefined {
   const ofOwner = address.obstacles.get(owner as MemberName);
   if (isEbpfProxy(ofOwner)) return refusedSpread(ofOwner).obstacle;
@@ -137,7 +137,7 @@ function refusalOf({ address, owner, refusal }: SpreadFacts): string | undefined
   return `the owner serves all connections until ${others.sort().join(', ')} has the same settings for spread and excluded Nodes, and the same version of lbd`;
 }
 
-/** Adds to each owner how many hosts share its work. */
+/** Adds to each VIP's status the number of hosts other than the owner that serve it. */
 export function withSpreadHosts(
   owners: readonly OwnerStatus[],
   spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'spreadHosts'>>,
@@ -150,14 +150,14 @@ export function withSpreadHosts(
   });
 }
 
-/** Adds the measured shares to the VIPs of this host that had connections. */
+/** Adds the measured shares to the status of this host's VIPs that had connections. */
 export function withMeasuredShares(
   owners: readonly OwnerStatus[],
   spreadAddresses: ReadonlyMap<Ip, SpreadAddress>,
   measuredOf: (ip: Ip) => Measured | undefined,
 ): readonly OwnerStatus[] {
   if (spreadAddresses.size === 0) return owners;
-  // Most VIPs have the same hosts, and dividing the buckets takes long.
+  // Cached, because most VIPs have the same hosts, and assigning the buckets is slow.
   const plans = new Map<string, ReadonlyMap<string, number>>();
   return owners.map((owner) => {
     const address = spreadAddresses.get(owner.ip);
@@ -173,9 +173,8 @@ export function withMeasuredShares(
 }
 
 /**
- * Names each host that keeps owners from sharing, and each one whose answers do not reach clients; those with eBPF in place of kube-proxy; and
- * addresses that nobody serves, or their owner alone. `ownerOf`: undefined while nobody has the address. `unanswered`: hosts whose
- * trials nobody answers.
+ * Reports hosts that prevent active-active, fail their tests or use an eBPF proxy, and VIPs that no host or only one serves.
+ * `ownerOf` returns undefined for a VIP without an owner. `unanswered` lists the hosts whose tests get no response.
  */
 export function spreadProblems(
   spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'ip' | 'obstacles' | 'spreadHosts' | 'isLimited'>>,
@@ -207,7 +206,7 @@ export function spreadProblems(
         return problem('spread-blocked', text, { host, address: addresses[0] ?? '' });
       },
     ),
-    // Usually all hosts have the same network plugin, so they are one problem.
+    // Report one problem per CNI, because all hosts usually have the same.
     ...(['cilium', 'calico'] as const).flatMap((proxy) => {
       const found = addressesByHost(spreadAddresses, proxy);
       if (found.length === 0) return [];
@@ -218,13 +217,13 @@ export function spreadProblems(
   ];
 }
 
-/** Names the addresses that hosts are to serve together and cannot, each reason once. */
+/** One message per reason, naming the VIPs that request active-active and cannot have it. */
 export function refusalTexts(
   refused: ReadonlyMap<Ip, SpreadRefusal>,
   config: Pick<Config, 'local' | 'pools'>,
 ): readonly string[] {
   const groups = Map.groupBy(refused, ([, reason]) => reason);
-  // A configuration that asks for it without [gossip] has a warning already, with its line.
+  // A configuration that enables `spread` without `[gossip]` already has a warning, with its line number.
   if (isSpreadConfigured(config)) groups.delete('no-gossip');
   return [...groups].map(([reason, addresses]) => {
     const ips = addresses.map(([ip]) => ip);
@@ -232,7 +231,7 @@ export function refusalTexts(
   });
 }
 
-/** The same for one address. */
+/** The status of a VIP that cannot be active-active. */
 export function refusedSpread(reason: SpreadRefusal): SpreadStatus & { readonly obstacle: string } {
   return { obstacle: `the owner serves all connections: ${SPREAD_REFUSALS[reason]}`, hosts: [] };
 }
@@ -256,7 +255,7 @@ function some([first = '', ...more]: readonly string[]): string {
   return more.length === 0 ? first : `${first} and ${more.length} more`;
 }
 
-/** The hosts that get new connections of a client, by port of the Service. `seed`: that of the rules in the kernel. */
+/** The hosts that get a client's new connections, by Service port. `seed` is the hash seed of the rules in the kernel. */
 export function clientStatuses(
   facts: Pick<SpreadFacts, 'address' | 'owner' | 'refusal'>,
   client: Client,
@@ -283,7 +282,7 @@ function hostFor(
   return { host: undefined, reason: `depends on the client's port: specify one, as in ${example}` };
 }
 
-/** For each bucket the host that gets new connections, as the owner has it in its kernel; undefined: the owner serves all. */
+/** For each bucket, the host that gets new connections, as the owner programs it. Undefined if the owner serves them all. */
 function hostsOfBuckets(address: SpreadAddress): readonly MemberName[] | undefined {
   const able = bucketHostsOf(address);
   const names = new Map(able.map(({ ip, name }) => [ip, name]));

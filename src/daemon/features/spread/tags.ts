@@ -3,52 +3,51 @@ import { hasTag, OWNS_FOR_NODES } from '../../../election/wire/member-tags.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
-/** What hosts advertise to each other about spread, as tags in gossip. The texts are released: their hashes are on the wire. */
+/** What hosts advertise about active-active, as tags in gossip. The texts must not change, because their hashes are on the wire. */
 
 /**
- * What the kernel of a host does with a packet of a connection that it does not know. `passes-on`: it gives the packet to the next host.
- * `leaving`: it does so only for another moment. `ended`: it does not any more, but may still have connections. `never`: its lbd shares no
- * addresses, or has just started.
+ * What a host does with a packet that has no conntrack entry. `passes-on`: forwards it to the next host. `leaving`: is about to stop
+ * forwarding. `ended`: has stopped, but may still have connections. `never`: has no active-active VIP, or has just started.
  */
 export type SearchRole = 'passes-on' | 'leaving' | 'ended' | 'never';
 
-/** What a host says of addresses that several hosts serve together (`spread`). */
+/** What a host advertises about its active-active state. */
 export type SpreadState = {
-  /** It is a node, so kube-proxy serves Services there. */
+  /** Whether the host is a node, so that kube-proxy serves Services there. */
   readonly isNode: boolean;
-  /** It can neither spread its VIPs nor serve those of others. */
+  /** The host's eBPF proxy. With one, it can neither distribute its own VIPs nor serve those of others. */
   readonly proxy?: EbpfProxy | undefined;
-  /** All hosts have to have the same: for addresses of Services, and for those of [[address]]. Empty: no address is served by several hosts now. */
+  /** The settings that must match on all hosts, for Services and for `[[address]]`. Empty if no VIP is active-active. */
   readonly settings: readonly string[];
   readonly search: SearchRole;
-  /** Owners for whose addresses clients get its answers. */
+  /** The owners with whose VIPs this host's connectivity test passed. */
   readonly triedBy: readonly MemberName[];
-  /** Owners for whose addresses clients do not get its answers. */
+  /** The owners with whose VIPs this host's replies do not reach clients. */
   readonly blockedBy: readonly MemberName[];
-  /** It is not a node, and may own spread VIPs whose endpoints are on other nodes: no older lbd is in its subnets. */
+  /** The host is not a node, and may own active-active VIPs whose endpoints are elsewhere, because no older lbd is in its subnets. */
   readonly ownsForNodes: boolean;
-  /** Nodes without lbd that do not answer it, by their own addresses. */
+  /** The IPs of nodes without lbd that this host cannot reach. */
   readonly silentNodes: readonly Ip[];
 };
 
-/** Whether a member can serve connections to the VIPs of an owner. Each state is worse than the one before. */
+/** Whether a member can serve connections to an owner's VIPs, from best to worst. */
 export type SpreadTag = 'able' | 'blocked' | 'untried' | 'no-node' | 'other-settings' | EbpfProxy;
 
-/** What a host needs to serve a VIP together with others. */
+/** The conditions for a host to serve an active-active VIP. */
 export type SpreadTerms = {
-  /** Must be the same on all hosts. */
+  /** A text of the settings that must be the same on all hosts. */
   readonly settings: string;
-  /** Only kube-proxy serves the VIP. */
+  /** Whether the VIP belongs to a Service, so that serving it needs kube-proxy. */
   readonly needsNode: boolean;
 };
 
 type Meta = Pick<MemberMeta, 'unready'>;
 
-/** A host names at most this many owners whose trial passed. With more, it counts as able for all. */
+/** A host names at most this many owners whose test passed. With more, it counts as able for all. */
 const MAX_TRIED_BY = 8;
-/** Further owners do not learn that the network blocks this host. */
+/** Owners beyond this limit do not learn that the network blocks this host. */
 const MAX_BLOCKED_BY = 8;
-/** Further silent nodes seem to be up. */
+/** Unreachable nodes beyond this limit appear to be up. */
 const MAX_SILENT_NODES = 8;
 
 const NO_NODE = hashText('spread not on a node');
@@ -65,7 +64,7 @@ const SEARCH_ROLES = (['passes-on', 'leaving', 'ended'] as const).map(
 );
 const PROXIES = (['cilium', 'calico'] as const).map((proxy) => [proxy, proxyTag(proxy)] as const);
 
-/** The most important first: a full list loses the last ones. */
+/** Returns the most important tags first, because a full list is truncated. */
 export function spreadTags(spread: SpreadState | undefined): readonly number[] {
   if (spread === undefined) return [];
   const { settings, isNode, proxy, search, triedBy, blockedBy, ownsForNodes, silentNodes } = spread;
@@ -91,17 +90,17 @@ export function spreadTag(meta: Meta, { settings, needsNode }: SpreadTerms, owne
   return isTried && hasTag(meta, searchTag('passes-on')) ? 'able' : 'untried';
 }
 
-/** Whether the member names `owner` as one with which its trial passed. */
+/** Whether the member reports that its connectivity test with `owner` passed. */
 export function wasTriedBy(meta: Meta, owner: MemberName): boolean {
   return hasTag(meta, triedTag(owner));
 }
 
-/** What the member does with packets of connections that it does not know. Its last tags stay known after lbd exits there. */
+/** What the member does with packets that have no conntrack entry. Its last tags remain known after its lbd exits. */
 export function searchRoleOf(meta: Meta): SearchRole {
   return SEARCH_ROLES.find(([, tag]) => hasTag(meta, tag))?.[0] ?? 'never';
 }
 
-/** Whether this node without lbd does not answer the member. Then the member forwards no connections to it. */
+/** Whether the member cannot reach this node without lbd, and so forwards no connections to it. */
 export function lacksNode(meta: Meta, node: Ip): boolean {
   return hasTag(meta, silentTag(node));
 }

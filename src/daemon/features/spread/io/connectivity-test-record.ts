@@ -5,13 +5,13 @@ import type { Logger } from '../../../../lib/log/logger.ts';
 import { validItems } from '../../../../lib/state-schemas.ts';
 import { recordText, StateRecord } from '../../../../sys/files/state-record.ts';
 
-/** Gossip tells more than eight owners in the same way as nine. */
+/** No need to save more, because gossip reports any number above eight as "many". */
 const OWNERS_MAX = 16;
 const FILE_BYTES_MAX = 64 << 10;
 
 /**
- * Keeps `trials.json` in the state directory: the owners of shared addresses with which this host's trial connection worked. Without it, a
- * restart of lbd would give this host's shares to others for a moment, and clients of UDP would reach other pods.
+ * Maintains `trials.json` in the state directory: the VIP owners with which this host's connectivity test passed. Without it, a
+ * restart would briefly give this host's share to others, and UDP clients would reach other pods.
  */
 export class TrialRecord {
   readonly #record: StateRecord<readonly MemberName[]>;
@@ -30,7 +30,7 @@ export class TrialRecord {
     this.#owners = this.#record.load() ?? [];
   }
 
-  /** As saved last, in this run or an earlier one. */
+  /** The owners as last saved, in this run or an earlier one. */
   get owners(): readonly MemberName[] {
     return this.#owners;
   }
@@ -42,7 +42,7 @@ export class TrialRecord {
     this.#record.changed();
   }
 
-  /** Writes pending changes and ends. Never rejects. */
+  /** Flushes pending changes and stops. Never rejects. */
   close(): Promise<void> {
     return this.#record.close();
   }

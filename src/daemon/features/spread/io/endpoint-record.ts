@@ -5,30 +5,27 @@ import type { Logger } from '../../../../lib/log/logger.ts';
 import { address, validItems } from '../../../../lib/state-schemas.ts';
 import { recordText, StateRecord } from '../../../../sys/files/state-record.ts';
 
-/** By address: the nodes with a usable endpoint; undefined: any node may serve it, because of another Service with the address. */
+/** For each VIP, the nodes with a usable endpoint. Undefined if any node may serve it, because of another Service on the VIP. */
 export type NodesOfAddresses = ReadonlyMap<Ip, ReadonlySet<string> | undefined>;
 
 export type KnownSpreadHosts = {
   readonly endpoints: NodesOfAddresses;
-  /** The Nodes whose hosts leave their shares to others, and why. */
+  /** The unhealthy or excluded Nodes, which give up their share, each with the reason. */
   readonly yielding: ReadonlyMap<string, string>;
 };
 
-/**
- * Limit of names in each list of the file. Overflow: a restart without the API server forgets the endpoints of the other addresses, or the
- * other Nodes.
- */
+/** Maximum number of names in each list of the file. A restart without the API server does not know the entries beyond it. */
 const NAMES_MAX = 100_000;
-/** Enough for as many names of the greatest length. */
+/** Enough for that many names of maximum length. */
 const FILE_BYTES_MAX = 32 << 20;
 
 const ENTRY = z.object({ ip: address, nodes: z.optional(z.array(z.string())) });
 const YIELDING = z.object({ node: z.string(), reason: z.string() });
 
 /**
- * Keeps `endpoints.json` in the state directory: the endpoints of the addresses that hosts serve together and that only nodes with an endpoint
- * may serve, and the Nodes that do not work or are excluded. After a restart without the API server, lbd shares connections out as the other
- * hosts do.
+ * Maintains `endpoints.json` in the state directory: the endpoint nodes of active-active VIPs with `externalTrafficPolicy: Local`,
+ * and the unhealthy or excluded Nodes. After a restart without the API server, lbd can then distribute connections as the other hosts
+ * do.
  */
 export class EndpointRecord {
   readonly #record: StateRecord<KnownSpreadHosts>;
@@ -53,19 +50,19 @@ export class EndpointRecord {
     this.#known = this.#record.load();
   }
 
-  /** What lbd knew last, in this run or an earlier one; undefined when it never knew. */
+  /** The last known state, from this run or an earlier one. Undefined if there is none. */
   get known(): KnownSpreadHosts | undefined {
     return this.#known;
   }
 
-  /** lbd writes the file within about a second if something is new. */
+  /** Updates the state. If it changed, the file is written within about a second. */
   learn(now: KnownSpreadHosts): void {
     const before = this.#known;
     this.#known = now;
     if (before === undefined || !isDeepStrictEqual(before, now)) this.#record.changed();
   }
 
-  /** Writes pending changes and ends. Never rejects. */
+  /** Flushes pending changes and stops. Never rejects. */
   close(): Promise<void> {
     return this.#record.close();
   }

@@ -8,7 +8,7 @@ import type { SpreadDriver } from './spread-driver.ts';
 
 export const COUNT_EVERY_S = 10;
 
-/** How much of the traffic of its addresses this host has given to each host since lbd started. */
+/** Totals of the traffic that this host, as the owner of VIPs, has sent to each host since lbd started. */
 export class PassedByHost {
   readonly #driver: Pick<SpreadDriver, 'takePassed'>;
   readonly #totals = new Map<string, Passed>();
@@ -23,7 +23,7 @@ export class PassedByHost {
     return this.#totals;
   }
 
-  /** Asks the kernel. Call it every COUNT_EVERY_S. */
+  /** Reads the kernel's counters. Call it every `COUNT_EVERY_S`. */
   async count(members: Iterable<Member>, nodes: readonly NodeWithoutLbd[], self: MemberName): Promise<void> {
     const { byHost, byVip } = await this.#driver.takePassed();
     if (byHost.size === 0) return this.recent.add([], COUNT_EVERY_S * 1_000);
@@ -31,7 +31,7 @@ export class PassedByHost {
     for (const { name, ips } of nodes) for (const ip of ips) names.set(chainTo(ip), name);
     for (const member of members)
       for (const { ip } of segmentsOf(member)) names.set(chainTo(ip), member.name);
-    // Gossip forgets a host that is gone for long.
+    // Fall back to the chain name, because gossip forgets a host that has been down for a long time.
     const nameOf = (chain: string): string => names.get(chain) ?? chain;
     this.recent.add(
       byVip.map((count) => ({ ...count, host: nameOf(count.host) })),

@@ -10,35 +10,35 @@ import { addressIn, type NodeWithoutLbd } from '../nodes-without-lbd.ts';
 import { PlainNodeStates } from '../plain-node-states.ts';
 import type { PlainNode } from '../spread-plan.ts';
 
-/** Where kube-proxy says that it is well. It opens the port shortly before it has written rules. */
+/** kube-proxy's healthz port, which it opens shortly before it has written its rules. */
 const KUBE_PROXY_HEALTH_PORT = 10_256;
 const POLL_EVERY_MS = 250;
-/** Limit of connections: with more than 25 nodes, lbd polls each of them less often. */
+/** Limit on connection attempts. With more than 25 nodes, each is polled less often. */
 const POLLS_PER_SECOND = 100;
-/** All nodes have the normal weight. */
+/** Nodes without lbd all have the default weight. */
 const WEIGHT = 100;
 
 export type PlainNodesOptions = {
   readonly host: () => HostView;
-  /** Empty while no address is served by several hosts. */
+  /** Lists the nodes without lbd. Empty while there is no active-active VIP. */
   readonly known: () => readonly NodeWithoutLbd[];
   readonly reachability: Core['reachability'];
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
-  /** A node that refuses the connection is there, too. Undefined without an answer. */
+  /** Opens a TCP connection. A refusal also proves that the node is up. Undefined on timeout. */
   readonly connect: (ip: Ip, port: number) => Promise<'accepted' | 'refused' | undefined>;
-  /** A node has fallen silent, or answers again. */
+  /** Called when a node becomes unreachable or reachable. */
   readonly onChange: () => void;
   readonly now: () => Instant;
 };
 
-/** The nodes without lbd in the subnets of this host, and whether they are there: runs `PlainNodeStates`. */
+/** Probes the nodes without lbd in this host's subnets, and feeds the results to `PlainNodeStates`. */
 export class PlainNodes {
   readonly #options: PlainNodesOptions;
   readonly #states = new PlainNodeStates();
   readonly #timer = new DeadlineTimer(() => this.#poll());
   #nextPollAt: Instant | undefined;
   #known: readonly NodeWithoutLbd[] = [];
-  /** The addresses of those that this host asks. */
+  /** The node IPs that this host probes. */
   #near: ReadonlySet<Ip> = new Set();
   #healthPort = KUBE_PROXY_HEALTH_PORT;
 
@@ -46,7 +46,7 @@ export class PlainNodes {
     this.#options = options;
   }
 
-  /** Reads which nodes there are. `isOwner`: this host may have to forward connections to them, so it probes them. */
+  /** Refreshes the list of nodes. If `isOwner`, this host may have to forward connections to them, so it probes them. */
   update(isOwner: boolean): void {
     const { known, host } = this.#options;
     this.#known = known();
@@ -56,14 +56,14 @@ export class PlainNodes {
     this.#watch(new Set(near));
   }
 
-  /** kube-proxy opens the port of such a Service on every node, when it has written its first rules. */
+  /** Prefers a Service's `healthCheckNodePort`, which kube-proxy opens on every node only after it has written its first rules. */
   #findHealthPort(): number {
     for (const { healthCheckNodePort, labels } of this.#options.services().values())
       if (healthCheckNodePort !== undefined && !isIgnoredByKubeProxy(labels)) return healthCheckNodePort;
     return KUBE_PROXY_HEALTH_PORT;
   }
 
-  /** With or without an answer. */
+  /** All nodes without lbd, reachable or not. */
   get known(): readonly NodeWithoutLbd[] {
     return this.#known;
   }
@@ -72,17 +72,17 @@ export class PlainNodes {
     return this.#known.filter(({ isExcluded }) => !isExcluded);
   }
 
-  /** False while this host does not know yet which of them are there. */
+  /** False while this host does not yet know which nodes are reachable. */
   get isSettled(): boolean {
     return this.#states.isSettled;
   }
 
-  /** Those that do not answer this host. */
+  /** The IPs of the nodes that do not reply to this host. */
   get silent(): readonly Ip[] {
     return [...this.#near].filter((ip) => !this.#states.isThere(ip)).sort();
   }
 
-  /** The nodes in a subnet. They are there by what this host sees itself, or else by the word of the owner: `isSilent`. */
+  /** The nodes in a subnet. Reachability comes from the owner's report (`isSilent`) if given, else from this host's own probes. */
   in(subnet: Prefix, isSilent?: (ip: Ip) => boolean): readonly PlainNode[] {
     return this.#usable.flatMap((node) => {
       const ip = addressIn(node, subnet);
@@ -101,7 +101,7 @@ export class PlainNodes {
     if (isChanged) onChange();
   }
 
-  /** Probes no node until the next `update()`. */
+  /** Stops probing until the next `update()`. */
   close(): void {
     this.#known = [];
     this.#watch(new Set());

@@ -30,37 +30,34 @@ import {
 
 const BOTH = ['v4', 'v6'] as const;
 
-/**
- * Has the kernel share out the traffic of addresses. Addresses have a timeout, so that sharing ends when lbd hangs: the tables stay for as
- * long as their socket.
- */
+/** Programs the active-active tables. They last as long as their socket, so each VIP's entry has a timeout in case lbd hangs. */
 export class SpreadDriver {
   readonly #socket: TableSocket;
-  /** What the kernel has, as text; undefined while that is not known. */
+  /** A fingerprint of the rules in the kernel. Undefined while their state is unknown. */
   #present: { readonly spread: string; readonly search: string } | undefined;
-  /** The table is of this process, not of an earlier one. */
+  /** Whether this process created the table, rather than an earlier one. */
   #isOwn = false;
   readonly #passed = new PassedSum();
-  /** The same by chain and VIP, with a space between them. */
+  /** Counters keyed by chain and VIP, separated by a space. */
   readonly #passedByVip = new PassedSum();
   #servedFamilies: readonly Family[] = [];
-  /** The servers in the kernel, as text, for each family whose table is of this process. */
+  /** A fingerprint of the `lbd-servers` elements, for each family whose table this process created. */
   readonly #served = new Map<Family, string>();
-  /** The same for the ports of nodes. */
+  /** A fingerprint of the `lbd-node-ports` elements, for each family whose table this process created. */
   readonly #reached = new Map<Family, string>();
-  /** Those of these two maps for which no unused table of an earlier process is left. */
+  /** The fingerprint maps whose unused tables from an earlier process have already been removed. */
   readonly #swept = new Set<Map<Family, string>>();
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
   }
 
-  /** The kernel still has the rules of an earlier process. */
+  /** Whether the kernel still has the rules of an earlier process. */
   get hasEarlierRules(): boolean {
     return this.#socket.hasEarlierTables;
   }
 
-  /** Resolves with the reason when the kernel refuses. One call at a time. */
+  /** Resolves with the reason if the kernel rejects the change. Calls must not overlap. */
   async update(
     spread: SpreadRules,
     search: SearchRules,
@@ -68,10 +65,10 @@ export class SpreadDriver {
   ): Promise<string | undefined> {
     const wanted = { spread: JSON.stringify(spread), search: JSON.stringify(search) };
     const isNew = wanted.spread !== this.#present?.spread;
-    // While the kernel replaces a table, a packet may pass by both. So leave those alone that stay the same, as in a drain.
+    // While a table is replaced, a packet may miss both the old and the new one. So keep unchanged search tables, as in a drain.
     const isSearchNew = wanted.search !== this.#present?.search;
     this.#present = undefined;
-    // The counters go with the table. Misses only what comes in before the kernel has the new one.
+    // Read the counters before they vanish with the table. Only traffic until the replacement goes uncounted.
     if (isNew) await this.#count();
     const spreadRequests = isNew
       ? inOrder(replaceSpreadTable(spread, addresses), replaceServedTables(spread.ports))
@@ -86,22 +83,22 @@ export class SpreadDriver {
     return undefined;
   }
 
-  /** Keeps the rules as they are, also those of an earlier process, and these addresses in them. */
+  /** Renews the timeouts of these VIPs and keeps the rules, including those of an earlier process. */
   async renew(addresses: readonly SpreadAddressEntry[]): Promise<void> {
     if (this.#socket.isOpen) await this.#socket.change(renewAddresses(addresses));
   }
 
-  /** Has connections to these addresses reach a server, on whichever host they arrive. Resolves with the reason when the kernel refuses. */
+  /** Directs connections to `[[address]]` VIPs to a server, on whichever host they arrive. Resolves with the reason on failure. */
   async serve(addresses: readonly ServedAddress[]): Promise<string | undefined> {
     return this.#place(this.#served, addresses, replaceServerTable, changeServers, removeServerTables);
   }
 
-  /** Has connections of this host to shared addresses reach a node. Resolves with the reason when the kernel refuses. */
+  /** Directs this host's own connections to active-active VIPs to a NodePort. Resolves with the reason on failure. */
   async reach(ports: readonly NodePort[]): Promise<string | undefined> {
     return this.#place(this.#reached, ports, replaceNodePorts, changeNodePorts, removeNodePorts);
   }
 
-  /** Creates the table of each family when it is needed first, and then changes only its elements. */
+  /** Creates each family's table when it is first needed, and afterwards changes only its elements. */
   async #place<Entry extends { readonly ip: Ip }>(
     present: Map<Family, string>,
     wanted: readonly Entry[],
@@ -110,7 +107,7 @@ export class SpreadDriver {
     remove: (families: readonly Family[]) => Iterable<NetfilterRequest>,
   ): Promise<string | undefined> {
     if (this.hasEarlierRules && this.#socket.isOpen && !this.#swept.has(present)) {
-      // Nothing else would replace the tables of an earlier process that this one does not need.
+      // Remove an earlier process's tables that this one does not need, because nothing else would replace them.
       const unused = BOTH.filter((family) => !wanted.some(({ ip }) => familyOf(ip) === family));
       const failure = unused.length === 0 ? undefined : await this.#socket.change(remove(unused));
       if (failure !== undefined) return failure;
@@ -129,7 +126,7 @@ export class SpreadDriver {
     return undefined;
   }
 
-  /** What was counted since the last call, also in tables that are gone. Hosts have the names of their chains. */
+  /** Returns the counts since the last call, including those of replaced tables. Hosts are identified by chain name. */
   async takePassed(): Promise<{
     readonly byHost: ReadonlyMap<string, Passed>;
     readonly byVip: readonly ConnectionCount[];
@@ -155,7 +152,7 @@ export class SpreadDriver {
     ]);
   }
 
-  /** The tables stay as long as the service manager has the socket. */
+  /** The tables stay in the kernel as long as systemd keeps the socket. */
   async close(): Promise<void> {
     this.#forget();
     await this.#socket.close();
@@ -177,7 +174,7 @@ export class SpreadDriver {
 
   async #count(): Promise<void> {
     if (!this.#isOwn) return;
-    // Figures are no reason to keep hosts from their shares.
+    // Ignore errors: a failure to read statistics must not block rule updates.
     const ask = (request: NetfilterRequest, take: (message: NetfilterMessage) => void) =>
       this.#socket.ask(request, take).catch(() => {});
     const here = chainTo(undefined);

@@ -62,28 +62,28 @@ import { COUNT_EVERY_S, PassedByHost } from './passed-by-host.ts';
 import type { PlainNodes } from './plain-nodes.ts';
 import type { SpreadDriver } from './spread-driver.ts';
 
-/** Some clients learn of a new owner late. Its address is shared out for so much longer on the host that had it. */
+/** A previous owner keeps distributing a VIP's traffic for this long, because some clients learn of the new owner late. */
 const AFTERWARDS_MS = 5_000;
 /**
- * When lbd ends for good, its rules end as well. So it tells the others before, in two steps, and after each they have this time to change
- * their own rules. Clients learn of new owners meanwhile.
+ * When lbd stops, its rules vanish. It notifies the other hosts first, in two steps of this length, so that they can update their own
+ * rules. Meanwhile, clients learn of the new owners.
  */
 const LEAVING_STEP_MS = 1_000;
-/** For permanent addresses: how long the kernel goes on without lbd. */
+/** The kernel timeout of a VIP's entry if VIPs have no lifetime. */
 const PERMANENT_MS = 60_000;
 const RENEWALS = 3;
-/** How often a host that starts looks whether it knows the others. */
+/** At startup, how often to check whether this host knows enough to program its rules. */
 const RECHECK_MS = 200;
-/** After a refusal by the kernel. */
+/** Delay before retrying rules that the kernel rejected. */
 const AGAIN_MS = 60_000;
-/** Then the event loop has its turn. */
+/** Yield to the event loop after this many VIPs. */
 const ADDRESSES_AT_ONCE = 250;
-/** Limit of remembered VIPs that are no longer spread. Overflow: lbd forgets those that no Service has. */
+/** Maximum number of remembered VIPs that are no longer active-active. Beyond it, those without a Service are forgotten. */
 const FORMER_MAX = 10_000;
 
 type Remembered = Pick<SpreadAddress, 'ports' | 'tenant'> & { readonly until: Instant };
 
-/** The VIPs at which hosts try one owner in one subnet. */
+/** The VIPs that hosts use to test the path through one owner in one subnet. */
 type Tried = Pick<SpreadAddress, 'nic' | 'hosts'> & {
   readonly owner: MemberName;
   readonly vips: readonly TrialVip[];
@@ -91,26 +91,26 @@ type Tried = Pick<SpreadAddress, 'nic' | 'hosts'> & {
 
 export type SpreadingOptions = {
   readonly config: Config;
-  /** Undefined until the host gossips. */
+  /** Undefined until gossip has started. */
   readonly election: () => Election | undefined;
   readonly host: () => HostView;
   readonly observed: () => Pick<Observed, 'links'>;
   readonly isHeld: (ip: Ip) => boolean;
-  /** The present kernel lifetime of local addresses; 0: they are permanent. */
+  /** The current kernel lifetime of layer 2 VIPs, or 0 if they are permanent. */
   readonly lifetimeMs: () => number;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
-  /** Whether kube-proxy serves Services here. Other hosts ask this one, which knows it without the API server, too. */
+  /** Whether kube-proxy serves Services here. This host knows that even without the API server, and gossips it. */
   readonly isNode: () => boolean;
-  /** Where addresses had endpoints, and which Nodes did not work, when this was last known. */
+  /** The last known endpoint nodes of VIPs and unhealthy Nodes, saved across restarts. */
   readonly endpoints: Pick<EndpointRecord, 'known' | 'learn' | 'close'>;
   readonly tried: Pick<TrialRecord, 'owners' | 'save' | 'close'>;
-  /** What serves Services on this host by eBPF. */
+  /** The eBPF replacement for kube-proxy on this host, if any. */
   readonly proxy: () => EbpfProxy | undefined;
-  /** The same number on all hosts, made of the gossip key. */
+  /** The hash seed. It is derived from the gossip key, and so is the same on all hosts. */
   readonly seed: () => number;
-  /** Call it when `advertised` changed. */
+  /** Called when `advertised` changes, to gossip the new state. */
   readonly announce: () => void;
-  /** Whether the check of each [[address]] passes here. */
+  /** The result of each `[[address]]`'s health check on this host. */
   readonly states: () => ReadonlyMap<string, AddressState>;
   readonly tryConnection: ConnectivityTestsOptions['run'];
   readonly kept: Pick<Peers, 'watchHosts' | 'isReachable' | 'mayForward'>;
@@ -123,7 +123,7 @@ export type SpreadingOptions = {
   readonly now: () => Instant;
 };
 
-/** Has the hosts serve the connections to a local address together: tells the kernel what `SpreadPlanner` decides. */
+/** The active-active controller: makes several hosts serve one layer 2 VIP, by programming what `SpreadPlanner` decides. */
 export class Spreading implements Part {
   readonly problemCode = 'not-spread';
   readonly #options: SpreadingOptions;
@@ -138,26 +138,26 @@ export class Spreading implements Part {
   #stopCounting: () => void = () => {};
   #config: Config;
   #terms: ReturnType<typeof spreadTerms>;
-  /** The kernel serves connections to each shared [[address]] that others pass on to this host. */
+  /** Whether the kernel is set up to serve the `[[address]]` connections that other hosts forward here. */
   #servesStatics = false;
   #plan: AddressPlan | undefined;
   #proxy: EbpfProxy | undefined;
   #ports: ReadonlyMap<Ip, readonly SpreadPort[]> = new Map();
-  /** The addresses that the first rules will be for. */
+  /** The VIPs that this host's first rules will cover. Only used while it has none and is not a node. */
   #awaited: ReadonlyMap<Ip, unknown> = new Map();
   #spreadAddresses: ReadonlyMap<Ip, SpreadAddress> = new Map();
   #refused: ReadonlyMap<Ip, SpreadRefusal> = new Map();
   #said: ReadonlySet<SpreadRefusal> = new Set();
-  /** The addresses that hosts served together within a day. */
+  /** The VIPs that are active-active, or were within the last day. */
   readonly #once = new Map<Ip, Remembered>();
-  /** Until when this host shares out the addresses that it has or had. */
+  /** For each VIP that this host owns or just owned, when it stops distributing the traffic. */
   readonly #until = new Map<Ip, Instant>();
   readonly #trials: ConnectivityTests;
   #lastAdvertised: string | undefined;
   #search: SearchRole;
-  /** This host is no node, and the others know what that means for shared addresses. Undefined until that is known. */
+  /** Whether this host is not a node, and all its peers support such an owner of active-active VIPs. Undefined until known. */
   #ownsForNodes: boolean | undefined;
-  /** The kernel shares addresses out by the rules of the previous lbd. */
+  /** Whether the kernel still uses the rules of the previous lbd process. */
   #hasEarlierRules: boolean;
   #problem: string | undefined;
 
@@ -173,15 +173,15 @@ export class Spreading implements Part {
       onChange: () => this.#advertise(),
       onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'spread.blocked'),
       now: options.now,
-      // After a boot, the host may be on another port of a switch.
+      // After a boot, ignore the saved results: the host may be on another switch port.
       verifiedBefore: this.#hasEarlierRules ? options.tried.owners : [],
     });
     this.#passed = new PassedByHost(options.driver);
   }
 
   /**
-   * What this host tells the others; undefined while no address is served by several hosts. A host that starts knows no Services yet, but
-   * its configuration or the rules of the previous lbd show that it takes part.
+   * What this host gossips about active-active, or undefined if no VIP uses it. At startup the Services are unknown, but the
+   * configuration or the previous process's rules show that the host takes part.
    */
   get advertised(): SpreadState | undefined {
     const { services, statics } = this.#terms;
@@ -200,13 +200,13 @@ export class Spreading implements Part {
       search,
       triedBy: verifiedOwners,
       blockedBy: blockedOwners,
-      // A restart is no reason to hand addresses over.
+      // Assume the previous state after a restart, which is no reason to hand VIPs over.
       ownsForNodes: this.#ownsForNodes ?? (this.#hasEarlierRules && !this.#options.isNode()),
       silentNodes: this.#options.nodes.silent,
     };
   }
 
-  /** Whether this host is no node and has not written its first rules yet. It would reset all connections to the address. */
+  /** Whether this host is not a node and has not programmed its first rules. As the owner, it would reset all connections to the VIP. */
   lacksRules(ip: Ip): boolean {
     if (this.#search !== 'never' || this.#problem !== undefined || this.#options.isNode()) return false;
     return this.#termsOf(ip).needsNode && (this.#plan === undefined || this.#awaited.has(ip));
@@ -239,16 +239,16 @@ export class Spreading implements Part {
   }
 
   kernelChanged({ links }: ObservedChanges): void {
-    // The kernel removes the rules of a NIC with the NIC, and links of network plugins come and go.
+    // CNI links come and go, and the kernel removes a NIC's rules together with the NIC.
     if (links.present.length > 0 || links.gone.length > 0) this.schedule();
   }
 
-  /** What other hosts say of themselves counts at once: whether they serve, and whether they pass packets on. */
+  /** Applies other hosts' gossip promptly: whether they can serve, and whether they forward packets. */
   membersChanged(): void {
     if (this.#servesStatics || this.#once.size > 0) this.schedule();
   }
 
-  /** Members, claims or the host itself may have changed. */
+  /** Call it when members, claims or this host's NICs may have changed. */
   schedule(): void {
     this.#work.schedule();
   }
@@ -257,22 +257,22 @@ export class Spreading implements Part {
     return this.#problem === undefined ? [] : [this.#problem];
   }
 
-  /** The addresses that hosts are to serve together, on all hosts. */
+  /** The active-active VIPs of all owners. */
   get spreadAddresses(): ReadonlyMap<Ip, SpreadAddress> {
     return this.#spreadAddresses;
   }
 
-  /** This host, while nobody answers its trials. */
+  /** Contains this host if no third machine responds to its connectivity tests, and is empty otherwise. */
   get unanswered(): ReadonlySet<MemberName> {
     return new Set(this.#trials.isInconclusive ? [this.#self] : []);
   }
 
-  /** Those that they cannot serve together. */
+  /** The VIPs that request active-active and cannot have it, with the reason. */
   get refused(): ReadonlyMap<Ip, SpreadRefusal> {
     return this.#refused;
   }
 
-  /** Addresses of other hosts to which this one may have connections. */
+  /** The VIPs of other owners for which this host may be serving connections. */
   get elsewhere(): ReadonlySet<Ip> {
     return new Set(this.#once.keys().filter((ip) => !this.#options.isHeld(ip)));
   }
@@ -281,17 +281,17 @@ export class Spreading implements Part {
     return this.#options.nodes.known;
   }
 
-  /** What this host, as the owner, has given to each host. */
+  /** The traffic that this host, as an owner, has sent to each host. */
   get passed(): PassedByHost['totals'] {
     return this.#passed.totals;
   }
 
-  /** Undefined unless this host has the VIP: only the owner sees all its connections. */
+  /** The measured shares of a VIP. Undefined unless this host owns it, because only the owner sees all its connections. */
   measured(ip: Ip): Measured | undefined {
     return this.#options.isHeld(ip) ? this.#passed.recent.of(ip) : undefined;
   }
 
-  /** Call it before gossip ends when the rules will not outlive this process. */
+  /** Takes this host out of the search order. Call it before gossip stops, if the rules will not outlive this process. */
   async leave(): Promise<void> {
     const election = this.#options.election();
     if (this.#search !== 'passes-on' || election === undefined || this.#othersNear(election).size === 0)
@@ -314,7 +314,7 @@ export class Spreading implements Part {
     await this.#options.driver.close();
   }
 
-  /** Logs each reason against sharing when it comes up. */
+  /** Logs each reason that prevents active-active, once, when it first appears. */
   #say(): void {
     const reasons = new Set(this.#refused.values());
     if (this.#proxy !== undefined && this.#ports.size > 0) reasons.add(this.#proxy);
@@ -330,10 +330,10 @@ export class Spreading implements Part {
 
   async #follow(): Promise<void> {
     const { election: electionOf, services, seed, kept, nodes, isNode, driver, now } = this.#options;
-    // Before this host gets an address, and before others pass connections to it on.
+    // Do this first: before this host acquires a VIP, and before other hosts forward connections here.
     await this.#serve();
     const election = electionOf();
-    // The rules of the previous lbd stay until this one knows as much.
+    // Keep the previous process's rules until gossip has started and there is a plan.
     if (election === undefined || this.#plan === undefined) return;
     // The first rules of other hosts depend on whether this one is a node.
     this.#advertise();
@@ -348,7 +348,7 @@ export class Spreading implements Part {
       this.#trials.update(new Map());
       kept.watchHosts('spread', new Set());
       nodes.close();
-      // Before the first list of Services, nobody knows what the addresses of this host are for.
+      // Until the Services have been listed, it is unknown whether this host's VIPs are active-active.
       if (!this.#plan.isComplete) return;
       this.#problem = undefined;
       this.#spreadAddresses = new Map();
@@ -359,21 +359,21 @@ export class Spreading implements Part {
       return driver.remove();
     }
     const held = this.#heldAddresses(now());
-    // Before this host leaves one of them out because it hears nothing of it.
+    // Start the probes first, so that no host is left out merely because its gossip has stopped.
     kept.watchHosts('spread', this.#othersNear(election));
     const near = new NearHosts(election, this.#self, (ip) => kept.isReachable(ip), now());
     nodes.update(!isNode());
     const { endpoints } = this.#options;
     const { endpointsSynced } = this.#plan;
     const knowsNodes = endpointsSynced || endpoints.known !== undefined;
-    // After a restart, a host that can only pass connections on does not know yet to which nodes. The previous lbd did.
+    // After a restart, a host that is not a node does not yet know where to forward. Keep the previous process's rules.
     if (this.#hasEarlierRules && !isNode() && !(knowsNodes && nodes.isSettled)) {
       await driver.renew(held);
       return this.#timer.set(after(now(), RECHECK_MS));
     }
     this.#hasEarlierRules = false;
     this.#ownsForNodes = knowsNodes && !isNode() && this.#proxy === undefined && this.#isKnownTo(near);
-    // After a restart without the API server, the election knows neither the endpoints of Services with the policy Local nor the state of Nodes.
+    // After a restart without the API server, the election knows neither the endpoints of `Local` Services nor the health of Nodes.
     const localPolicy = addressesOfLocalPolicy(this.#plan.addresses, services());
     const unlisted = endpointsSynced ? new Set<Ip>() : localPolicy;
     const yieldingNodes =
@@ -389,7 +389,7 @@ export class Spreading implements Part {
     }
     if (endpointsSynced) {
       const { wanted } = this.#plan;
-      // The record drops the last ones when it is full.
+      // Order fairly by tenant, because the record drops the last entries when it is full.
       const bound = fairOrder(
         this.#ports.keys().filter((ip) => localPolicy.has(ip)),
         (ip) => vips.get(ip)?.tenant ?? '',
@@ -418,7 +418,7 @@ export class Spreading implements Part {
       chosen.map((vip) => ({ ...vip, nic, hosts })),
     );
     const { spread, search: wanted } = planner.finish(seed(), targets);
-    // Where the firewall drops a search, a reset is better than a connection that hangs.
+    // Skip the search where the firewall would drop it: a reset is better than a connection that hangs.
     const search = { ...wanted, addresses: wanted.addresses.filter(({ ip }) => kept.mayForward(ip)) };
     const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), spreadAddresses.values());
     const rules = withBridgePorts(spread, this.#options.observed().links);
@@ -432,7 +432,7 @@ export class Spreading implements Part {
     );
   }
 
-  /** Resolves with the reason when the kernel refuses. */
+  /** Programs the servers of active-active `[[address]]` VIPs. Resolves with the reason if the kernel rejects them. */
   async #serve(): Promise<string | undefined> {
     const { host, states, driver } = this.#options;
     const servers = serversOf(this.#config, this.#self, host(), states(), this.#spreadAddresses);
@@ -441,7 +441,7 @@ export class Spreading implements Part {
     return refusal;
   }
 
-  /** The addresses of the other hosts in the subnets of this one, whether lbd runs there or not. */
+  /** The IPs of the other hosts in this host's subnets, whether or not their lbd is running. */
   #othersNear({ swim }: Election): ReadonlySet<Ip> {
     const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
     const others = [...swim.members().values()].filter(({ name }) => name !== this.#self);
@@ -449,13 +449,13 @@ export class Spreading implements Part {
     return new Set(ips.filter((ip) => subnets.some((subnet) => prefixContains(subnet, ip))));
   }
 
-  /** When one host serves an address alone again, connections to it are still on others. */
+  /** Remembers VIPs after they stop being active-active, because other hosts still have connections to them. */
   #remember(vips: ReadonlyMap<Ip, TrialVip>, now: Instant): void {
     for (const [ip, ports] of this.#ports)
       this.#once.set(ip, { ports, tenant: vips.get(ip)?.tenant ?? '', until: after(now, OWNER_EXPIRY_MS) });
     for (const [ip, known] of this.#once) {
       const { ports, until } = known;
-      // A search only needs to know whether some port goes by connection.
+      // The search only needs to know whether any port is hashed per connection, so keep at most one.
       if (ports.length > 1 && !this.#ports.has(ip))
         this.#once.set(ip, { ...known, ports: ports.filter(({ by }) => by === 'connection').slice(0, 1) });
       const isFull = this.#once.size > this.#ports.size + FORMER_MAX;
@@ -465,7 +465,7 @@ export class Spreading implements Part {
     }
   }
 
-  /** Tells other hosts what has changed. */
+  /** Gossips this host's active-active state if it has changed. */
   #advertise(): void {
     const advertised = JSON.stringify([this.advertised]);
     if (advertised === this.#lastAdvertised) return;
@@ -474,7 +474,7 @@ export class Spreading implements Part {
     this.#options.announce();
   }
 
-  /** By subnet and owner, this host included. */
+  /** The VIPs for connectivity tests, keyed by subnet and owner. Includes this host as an owner. */
   #tried(vips: ReadonlyMap<Ip, TrialVip>, election: Election, near: NearHosts): ReadonlyMap<string, Tried> {
     const host = this.#options.host();
     const claims = election.ownership.claims();
@@ -497,7 +497,7 @@ export class Spreading implements Part {
     return tried;
   }
 
-  /** The other owners of shared addresses, by subnet, each with what a trial needs. */
+  /** The connectivity tests to run: one for each other owner of active-active VIPs in each subnet. */
   #owners(tried: ReadonlyMap<string, Tried>, near: NearHosts): ReadonlyMap<string, TestedOwner> {
     const host = this.#options.host();
     const self = this.#self;
@@ -510,7 +510,7 @@ export class Spreading implements Part {
       if (selection.kind !== 'nic' || localIp === undefined) continue;
       const hosts = near.in(selection.subnet);
       const tag = hosts.find((one) => one.name === name && one.runs)?.tagFor(self, this.#termsOf(vip));
-      // Such an owner has no rule for the answers, or the rule gets none.
+      // Skip an owner that has no rule for test replies, or whose rule an eBPF proxy bypasses.
       if (tag === undefined || tag === 'other-settings' || isEbpfProxy(tag)) continue;
       const ports = assignTestPorts(hosts.map((one) => one.name)).get(self) ?? [];
       const members = hosts.flatMap(({ ip, name: other, port, runs }) =>
@@ -549,7 +549,7 @@ export class Spreading implements Part {
     const members = election.swim.members();
     const yields = (host: MemberName) =>
       place.rule === undefined && yieldingNodes.has(members.get(host)?.meta.node ?? '');
-    // An [[address]] needs rules on each host that serves it, and these may have ended with lbd.
+    // A restarting host keeps its share of Services only. An `[[address]]` needs lbd's rules, which may have vanished with it.
     const restarting =
       place.rule === undefined
         ? hosts.flatMap(({ name, restartsUntil }) => (restartsUntil === undefined ? [] : name))
@@ -592,23 +592,20 @@ export class Spreading implements Part {
     };
   }
 
-  /**
-   * The owner, as the others know it. When it has died, a host that is no node plans as if it had the address already: it needs the rules before
-   * it gets the address.
-   */
+  /** The VIP's owner. If that is dead, a host that is not a node plans as the owner, because it needs rules before it takes over. */
   #ownerOf(ip: Ip, { ownership }: Election, hosts: readonly Neighbour[]): MemberName {
     const owner = ownership.claims().get(ip)?.owner ?? this.#self;
     const runs = hosts.some((host) => host.name === owner && host.runs);
     return runs || this.#options.isNode() ? owner : this.#self;
   }
 
-  /** Whether no older lbd is in the subnets of this host. It would find an owner without an endpoint wrong. */
+  /** Whether no older lbd runs in this host's subnets. An older version would treat an owner without an endpoint as an error. */
   #isKnownTo(near: NearHosts): boolean {
     const subnets = this.#options.host().nics.flatMap((nic) => nic.subnets);
     return !subnets.some((subnet) => near.in(subnet).some(({ isOlder, runs }) => isOlder && runs));
   }
 
-  /** The nodes without lbd that serve an address. Its owner decides which of them are there: it has to reach them. */
+  /** The nodes without lbd that may serve a VIP. The owner decides which are reachable, because it has to forward to them. */
   #nodesFor(
     place: AddressPlacement,
     subnet: Prefix,
@@ -630,7 +627,7 @@ export class Spreading implements Part {
 
   #heldAddresses(now: Instant): readonly SpreadAddressEntry[] {
     const { isHeld, isNode } = this.#options;
-    // Without kube-proxy, this host would refuse connections to an address that it has just got: it needs the rules before.
+    // Without kube-proxy, this host would refuse connections to a VIP that it has just acquired, so it needs all rules in advance.
     const needsAll = !isNode();
     const isSpread = (ip: Ip): boolean => needsAll || isHeld(ip);
     for (const ip of this.#ports.keys()) if (isSpread(ip)) this.#until.set(ip, after(now, this.#timeoutMs));

@@ -1,11 +1,11 @@
 import { type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { BUCKETS } from './spread-table.ts';
 
-/** The bucket that the kernel finds by `bucketOf()`, so that lbd can say where the connections of a client are. Pure. */
+/** Computes the same bucket as the kernel does in `bucketOf()`, so that `explain` can show which host serves a client. */
 
-/** `port`: that of the client; undefined where all connections of a client have one bucket. */
+/** `port` is the client's source port, or undefined if all connections of a client share one bucket. */
 export function bucketOfClient(client: Ip, port: number | undefined, seed: number): number {
-  // A register has 32 bits, and the kernel fills the rest with zeros.
+  // The kernel pads the port with zeros to a whole 32-bit register.
   const parts = port === undefined ? [] : [port >> 8, port & 0xff, 0, 0];
   const hash = jhash(Uint8Array.of(...ipToBytes(client), ...parts), seed);
   // reciprocal_scale() of linux/math.h

@@ -23,7 +23,7 @@ import {
 } from '../../../../iface/netfilter/passing-rules.ts';
 import { type Family, type Ip, ipFromBytes } from '../../../../lib/ip.ts';
 
-/** Sets in which the kernel counts the new TCP connections to each VIP. Bounded by the VIPs, and by the kernel at 65,535. */
+/** A set in which the kernel counts new TCP connections per VIP. Bounded by the VIPs, and by the kernel at 65,535. */
 
 export function countingSet(table: NftTable, name: string, id: number, family: Family): NetfilterRequest {
   const { type, bytes } = FAMILIES[family];
@@ -43,7 +43,7 @@ export function countByVip(set: string, family: Family): readonly Attribute[] {
   return [payload(destination(family), NFT_REG_1), countIn(set, NFT_REG_1)];
 }
 
-/** The counters in a part of the dump of such a set. */
+/** Decodes the per-VIP counters in one message of a counting set's dump. */
 export function countsIn(
   message: NetfilterMessage,
 ): readonly { readonly ip: Ip; readonly connections: number }[] {

@@ -23,15 +23,15 @@ import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { LEAVING, OF_THIS_HOST } from './server-table.ts';
 
 /**
- * The table by which a host that is not a node reaches spread VIPs itself: `table ip lbd-node-ports`, and `ip6 lbd-node-ports`. No
- * kube-proxy serves them there, so its own connections go to the NodePort of a node.
+ * The tables `ip lbd-node-ports` and `ip6 lbd-node-ports`, which let a host that is not a node reach active-active VIPs itself. It
+ * has no kube-proxy, so its own connections go to a node's NodePort.
  */
 
 export type NodePort = {
   readonly ip: Ip;
   readonly protocol: number;
   readonly port: number;
-  /** The own address of this host. On the owner, the source would be the shared address, which may move. */
+  /** This host's own IP, used as the source. On the owner, the default source would be the VIP, which may move. */
   readonly here: Ip;
   readonly node: Ip;
   readonly nodePort: number;
@@ -47,7 +47,7 @@ const OWN_ADDRESS = 'own-address';
 export function* replaceNodePorts(family: Family, ports: readonly NodePort[]): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   const { type, bytes, family: number } = FAMILIES[family];
-  // The register behind the address of the node.
+  // The nftables register that follows the node's IP.
   const portRegister = family === 'v4' ? NFT_REG32_09 : NFT_REG_4;
   yield* table.replace();
   yield table.set(NODE_PORTS, {
@@ -74,7 +74,7 @@ export function* replaceNodePorts(family: Family, ports: readonly NodePort[]): I
   ]);
 }
 
-/** Replaces the elements. The kernel makes all changes at once, so no connection misses them. */
+/** Replaces the elements. The batch is atomic, so no connection sees empty maps. */
 export function* changeNodePorts(family: Family, ports: readonly NodePort[]): Iterable<NetfilterRequest> {
   yield TABLES[family].empty(NODE_PORTS);
   yield TABLES[family].empty(OWN_ADDRESS);

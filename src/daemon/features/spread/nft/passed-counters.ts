@@ -1,12 +1,12 @@
 import type { NetfilterMessage } from '../../../../iface/netfilter/netfilter-message.ts';
 import { counterOfRule } from '../../../../iface/netfilter/rule-counter.ts';
 
-/** What the owner of shared addresses gave to one host: new TCP connections, and the bytes of all packets. */
+/** The traffic that a VIP's owner sent to one host: new TCP connections, and the bytes of all packets. */
 export type Passed = { readonly connections: number; readonly bytes: number };
 
 const NOTHING: Passed = { connections: 0, bytes: 0 };
 
-/** The counter of a rule, and its chain; undefined for a rule without one. A condition before it lets only first packets through. */
+/** Decodes a rule's counter and chain, or undefined if it has no counter. A rule with a condition counts only SYN packets. */
 export function passedIn(
   message: NetfilterMessage,
 ): { readonly chain: string; readonly passed: Partial<Passed> } | undefined {
@@ -16,13 +16,13 @@ export function passedIn(
   return { chain, passed: isConditional ? { connections: packets } : { bytes } };
 }
 
-/** Adds up counters that begin at 0 whenever the kernel gets a new table. Pure. */
+/** Accumulates kernel counters, which restart at 0 whenever the table is replaced. */
 export class PassedSum {
-  /** Both are by chain, and bounded by the hosts that get connections. */
+  /** Both maps are keyed by chain, and bounded by the hosts that get connections. */
   #seen = new Map<string, Passed>();
   #grown = new Map<string, Passed>();
 
-  /** A counter of the present table. Returns by how much it has grown. */
+  /** Records a counter reading from the current table, and returns the increase. */
   saw(chain: string, now: Partial<Passed>): Passed {
     const seen = this.#seen.get(chain) ?? NOTHING;
     const grown = this.#grown.get(chain) ?? NOTHING;
@@ -36,12 +36,12 @@ export class PassedSum {
     return added;
   }
 
-  /** The kernel has a new table. */
+  /** Call it when the table has been replaced. */
   restart(): void {
     this.#seen = new Map();
   }
 
-  /** What was added since the last call. */
+  /** Returns and resets the increases since the last call. */
   take(): ReadonlyMap<string, Passed> {
     const grown = this.#grown;
     this.#grown = new Map();

@@ -35,18 +35,17 @@ import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { bucketChains, chainBy } from './spread-table.ts';
 
 /**
- * The tables by which a host finds the one that has a connection, when the hosts that share an address have changed: `table ip
- * lbd-spread`, and `ip6 lbd-spread`. Each bucket has an order of hosts. A packet that no conntrack knows goes from the first to the next, and
- * the last one resets its connection.
+ * The tables `ip lbd-spread` and `ip6 lbd-spread`, which find the host that has a connection after a VIP's set of hosts has changed.
+ * A packet without a conntrack entry is forwarded along its bucket's order of hosts, and the last host resets the connection.
  */
 
 export type SearchOrder = {
   readonly family: Family;
-  /** The same on all hosts. */
+  /** The hash seed, which is the same on all hosts. */
   readonly seed: number;
-  /** For each bucket the first host other than this one; undefined: there is none. */
+  /** For each bucket, the first host other than this one, or undefined if there is none. */
   readonly first: readonly (Ip | undefined)[];
-  /** For each bucket the host after this one. */
+  /** For each bucket, the host that follows this one. */
   readonly next: readonly (Ip | undefined)[];
 };
 
@@ -54,9 +53,9 @@ export type SearchedAddress = {
   readonly ip: Ip;
   readonly ifIndex: IfIndex;
   readonly by: 'connection' | 'client';
-  /** An index in `orders`. */
+  /** An index into `SearchRules.orders`. */
   readonly order: number;
-  /** The host that is asked before those of the order; undefined: none. */
+  /** The host that last served the VIP alone, if any. It is searched before the bucket's order. */
   readonly lone: Ip | undefined;
 };
 
@@ -69,17 +68,20 @@ const TABLES = {
   v4: new NftTable(FAMILIES.v4.family, 'lbd-spread'),
   v6: new NftTable(FAMILIES.v6.family, 'lbd-spread'),
 };
-/** With this TTL, a packet arrives at the host that served the address alone. So that host begins the search, whichever host it takes for the lone one. */
+/**
+ * The TTL with which a packet reaches the host that served the VIP alone. That host then starts the ordered search, even if it
+ * considers a different host to be the lone one.
+ */
 const LONE_TTL = PASSED_TTL_MAX + 1;
 const HOOK_CHAIN = 'prerouting';
-/** Before the table `lbd`, which is for addresses that one host serves alone. */
+/** Before the table `lbd`, which handles VIPs that a single host serves. */
 const HOOK = { ...AFTER_CONNTRACK, priority: AFTER_CONNTRACK.priority - 1 };
 
 export function removeSearchTables(): readonly NetfilterRequest[] {
   return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
 }
 
-/** Replaces the tables of both families. A family without an address has none. */
+/** Replaces the tables of both families. The table of a family without VIPs is removed. */
 export function* replaceSearchTables(rules: SearchRules): Iterable<NetfilterRequest> {
   for (const family of ['v4', 'v6'] as const) {
     const addresses = rules.addresses.filter(({ ip }) => familyOf(ip) === family);

@@ -9,8 +9,8 @@ import { countByVip, countingSet, isFirstPacket } from './connection-counts.ts';
 import { addressAndPort, type SpreadPortEntry } from './spread-table.ts';
 
 /**
- * Counts the connections that the owner of a VIP serves itself: `table ip lbd-served`, and `ip6 lbd-served`. The table that
- * divides connections cannot count these, because it would miss all that bypass it.
+ * The tables `ip lbd-served` and `ip6 lbd-served`, which count the connections that a VIP's owner serves itself. The distributing
+ * table cannot count these, because it would miss those that bypass it.
  */
 
 const TABLES = {
@@ -21,7 +21,7 @@ const TABLES = {
 const ARRIVING = { number: 0, priority: -300 };
 const COUNTS = 'connections';
 
-/** The families that have a table for these ports. */
+/** The families that need a table: those with a TCP port. */
 export function servedFamilies(ports: readonly SpreadPortEntry[]): readonly Family[] {
   return [...new Set(ports.filter(({ protocol }) => protocol === IPPROTO_TCP).map(({ ip }) => familyOf(ip)))];
 }

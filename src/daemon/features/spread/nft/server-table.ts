@@ -39,25 +39,23 @@ import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { addressAndPort } from './spread-table.ts';
 
 /**
- * The table by which a host serves connections to an [[address]] that hosts share: `table ip lbd-servers`, and `ip6 lbd-servers`. For
- * Services, kube-proxy does that.
+ * The tables `ip lbd-servers` and `ip6 lbd-servers`, which do for an active-active `[[address]]` what kube-proxy does for Services.
  *
- * Each connection goes to the host's own address, where its server listens, also on the owner: so it goes on when the owner changes. While
- * that server fails, new connections go to the server of another host.
- *
- * The host's firewall decides first, without DNAT: firewalld accepts every connection that has one. So the first packet goes round twice.
+ * DNAT sends each connection to the host's own IP, where its server listens. The owner does this too, so that connections survive a
+ * change of owner. While the local server fails its check, new connections go to another host's server.
+ * The host's firewall must decide before DNAT, because firewalld accepts every connection with DNAT. So the first packet passes twice:
  *
  *   prerouting ─► INPUT chains of the host ─► after-firewall ─► a copy: track ─► output (DNAT) ─► postrouting
  *
- * Change the elements, never the table: a connection that begins without its rule ends when the owner changes.
+ * Update the elements, never the table: a connection that begins without its rule is reset when the owner changes.
  */
 
 export type ServedAddress = {
   readonly ip: Ip;
   readonly port: number;
-  /** The own address of this host. */
+  /** This host's own IP in the VIP's subnet. */
   readonly here: Ip;
-  /** The same, or the own address of a host whose server works. */
+  /** The DNAT target: this host's IP, or that of a host whose server is healthy. */
   readonly server: Ip;
 };
 
@@ -68,9 +66,9 @@ const TABLES = {
 /** NF_INET_PRE_ROUTING and NF_INET_LOCAL_OUT, with NF_IP_PRI_NAT_DST. */
 const ARRIVING = { number: 0, priority: -100, type: 'nat' } as const;
 export const OF_THIS_HOST = { number: 3, priority: -100, type: 'nat' } as const;
-/** NF_INET_POST_ROUTING; shortly before NF_IP_PRI_NAT_SRC, where network plugins hide the addresses of pods. */
+/** NF_INET_POST_ROUTING, just before NF_IP_PRI_NAT_SRC, where CNIs masquerade pod IPs. */
 export const LEAVING = { number: 4, priority: 95, type: 'nat' } as const;
-/** NF_INET_LOCAL_IN, after all firewalls, but before conntrack confirms the connection: for IPv6, that has the priority INT_MAX - 1. */
+/** NF_INET_LOCAL_IN, after all firewalls but before conntrack confirms the connection (at priority INT_MAX - 1 for IPv6). */
 const AFTER_FIREWALL = { number: 1, priority: 2_000_000_000 };
 /** NF_INET_LOCAL_OUT with NF_IP_PRI_RAW. */
 const BEFORE_CONNTRACK = { number: 3, priority: -300 };
@@ -117,11 +115,11 @@ export function* replaceServerTable(
   yield table.rule('postrouting', 'answers have to come back through this host', fromHere);
 }
 
-/** Shows the first packet of each connection to the firewall, and sends it to `output` if the firewall accepts it. */
+/** Passes each connection's first packet through the host's firewall, and reinjects it into `output` if it is accepted. */
 function* firewallPass(family: Family): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   yield table.chain('prerouting', ARRIVING);
-  // The firewall cannot see the VIP of another host: ufw drops packets whose destination is not local.
+  // Hide another host's VIP from the firewall, because ufw drops packets whose destination is not local.
   yield table.rule('prerouting', 'another host has the VIP', [
     ...tcpDestination(family),
     lookup('ports', NFT_REG_1, undefined),
@@ -145,7 +143,7 @@ function* firewallPass(family: Family): Iterable<NetfilterRequest> {
   yield table.chain('track', BEFORE_CONNTRACK);
   yield table.rule('track', 'the kernel marks a copy as untracked; setting a zone undoes that', [
     ...inState(STATE_UNTRACKED),
-    // Not the copies that a search passes to other hosts.
+    // Exclude the copies that a connection search forwards to other hosts.
     ...byLoopback(NFT_META_OIF),
     ...tcpDestination(family),
     lookup('ports', NFT_REG_1, undefined),
@@ -154,7 +152,7 @@ function* firewallPass(family: Family): Iterable<NetfilterRequest> {
   ]);
 }
 
-/** Replaces the elements. The kernel makes all changes at once, so no connection misses them. */
+/** Replaces the elements. The batch is atomic, so no connection sees empty sets. */
 export function* changeServers(family: Family, served: readonly ServedAddress[]): Iterable<NetfilterRequest> {
   for (const set of ['servers', 'own-address', 'ports', 'addresses']) yield TABLES[family].empty(set);
   yield* addServers(family, served);
@@ -180,7 +178,7 @@ function* addServers(family: Family, served: readonly ServedAddress[]): Iterable
   );
 }
 
-/** Puts the address and the port that the client asked for into NFT_REG_1 and behind it. */
+/** Loads the destination IP and port from before DNAT into NFT_REG_1 and the following registers. */
 function originalDestination(family: Family): readonly Attribute[] {
   return [
     ...ofProtocol(IPPROTO_TCP),

@@ -50,26 +50,25 @@ import { ETH_P_IP, ETH_P_IPV6, IPPROTO_TCP } from '../../../../sys/constants.ts'
 import { countByVip, countingSet, isFirstPacket } from './connection-counts.ts';
 
 /**
- * The table by which the owner of an address shares its traffic out among hosts: `table netdev lbd`. It sees each frame of a NIC
- * before routing and conntrack do.
+ * The table `netdev lbd`, with which a VIP's owner distributes traffic among hosts. It sees frames before routing and conntrack.
  *
- *   chain nic-2         frames to an address that is shared out
- *   └─ v4               by address, protocol and port
- *      └─ connections-0 the client's address and port give a bucket, and `hosts-0` has the host of each bucket
+ *   chain nic-2         frames to an active-active VIP
+ *   └─ v4               by VIP, protocol and port
+ *      └─ connections-0 the client's IP and port hash to a bucket, and `hosts-0` maps each bucket to a host
  *         └─ to-10.0.0.12
  *
- * UDP, fragments and `sessionAffinity: ClientIP` go by the client's address alone (`clients-0`), and "fragmentation needed" by the client in
- * the packet that it quotes (`connection-errors-0`). Frames from other hosts were passed on once already, so they stay here.
+ * UDP, fragments and `sessionAffinity: ClientIP` hash the client's IP alone (`clients-0`). "Fragmentation needed" hashes the client
+ * in the quoted packet (`connection-errors-0`). Frames from other hosts have already been forwarded once, so they stay here.
  */
 
-/** A prime number, far above the number of hosts that share one address. */
+/** The number of hash buckets: a prime, far above the number of hosts that serve one VIP. */
 export const BUCKETS = 1021;
 
-/** Hosts that share the traffic of one or more addresses. */
+/** The distribution of buckets among a set of hosts, shared by one or more VIPs. */
 export type HostShares = {
   readonly family: Family;
   readonly ifIndex: IfIndex;
-  /** For each bucket the address of its host in the subnet; undefined: this host. */
+  /** For each bucket, the IP of its host. Undefined means this host. */
   readonly buckets: readonly (Ip | undefined)[];
 };
 
@@ -79,17 +78,17 @@ export type SpreadPortEntry = {
   readonly port: number;
   /** `client`: all connections of a client go to the same host. */
   readonly by: 'connection' | 'client';
-  /** An index in `shares`. */
+  /** An index into `SpreadRules.shares`. */
   readonly shares: number;
 };
 
 export type SpreadAddressEntry = {
   readonly ip: Ip;
-  /** How long the kernel goes on without lbd. */
+  /** How long the kernel keeps distributing the VIP if lbd does not renew the entry. */
   readonly timeoutMs: number;
 };
 
-/** Packets to this port of an address are for a host that tries whether its own answers to clients arrive. */
+/** A port of a VIP that is reserved for the connectivity tests of `host`. Packets to it are forwarded there. */
 export type TrialPort = {
   readonly ip: Ip;
   readonly ifIndex: IfIndex;
@@ -104,11 +103,11 @@ type SpreadNic = {
 };
 
 export type SpreadRules = {
-  /** The same on all hosts, and unknown outside. */
+  /** The hash seed: the same on all hosts, and secret from clients. */
   readonly seed: number;
-  /** The NICs with such addresses. */
+  /** The NICs with active-active VIPs. */
   readonly nics: readonly SpreadNic[];
-  /** The NICs of the other hosts. */
+  /** The MACs of the other hosts, whose frames are not distributed again. */
   readonly macs: readonly Mac[];
   readonly shares: readonly HostShares[];
   readonly ports: readonly SpreadPortEntry[];
@@ -126,7 +125,7 @@ const ETHERNET = new Uint8Array(Uint16Array.of(1).buffer);
 const ICMP_BYTES = 8;
 const BOTH = ['v4', 'v6'] as const;
 
-/** `fragmentedAt`: where a fragment has the protocol of its packet. */
+/** Header layouts. `fragmentedAt` is the offset at which a fragment carries its packet's protocol. */
 const HEADERS = {
   v4: {
     etherType: ETH_P_IP,
@@ -150,7 +149,7 @@ export function removeSpreadTable(): readonly NetfilterRequest[] {
   return TABLE.remove();
 }
 
-/** Replaces the table. The kernel makes all changes at once, so no packet misses its rules. */
+/** Replaces the table. The batch is atomic, so no packet misses the rules. */
 export function* replaceSpreadTable(
   rules: SpreadRules,
   addresses: readonly SpreadAddressEntry[],
@@ -174,7 +173,7 @@ export function* replaceSpreadTable(
     yield TABLE.set(`trials-${family}`, { id: id++, ...ofTrial });
     const byProtocol = { key: [type, TYPE.mark], keyBytes: bytes + 4, ...verdicts };
     yield TABLE.set(`errors-${family}`, { id: id++, ...byProtocol });
-    // nft has a name for this field in the IPv4 header, but not in the fragment header of IPv6.
+    // nft has a name for the protocol field in the IPv4 header, but not in the IPv6 fragment header.
     const key = [type, family === 'v4' ? TYPE.protocol : TYPE.mark];
     yield TABLE.set(`fragments-${family}`, { id: id++, ...byProtocol, key });
     yield TABLE.chain(family);
@@ -225,7 +224,7 @@ export function* replaceSpreadTable(
       `errors-${family}`,
       toProtocolElements(own, ({ by, shares }) => chainBy(by, 'quoted', shares)),
     );
-    // Without its port, a fragment of TCP may come to another host than its connection. That host searches for the whole packet.
+    // Without a port, a TCP fragment may reach the wrong host, which reassembles the packet and searches for its connection.
     yield* TABLE.add(
       `fragments-${family}`,
       toProtocolElements(own, ({ shares }) => chainBy('client', 'header', shares)),
@@ -234,7 +233,7 @@ export function* replaceSpreadTable(
   for (const nic of nics) yield* nicChain(nic);
 }
 
-/** Sets how long the kernel goes on for each address. Others end at once. */
+/** Restarts the kernel timeout of each VIP. VIPs that are not listed stop being distributed at once. */
 export function* renewAddresses(addresses: readonly SpreadAddressEntry[]): Iterable<NetfilterRequest> {
   for (const family of BOTH) yield TABLE.empty(`addresses-${family}`);
   yield* addAddresses(addresses);
@@ -250,7 +249,7 @@ function* addAddresses(addresses: readonly SpreadAddressEntry[]): Iterable<Netfi
     );
 }
 
-/** Creates the chain of the NIC, and leads the frames for this host there. */
+/** Creates the NIC's chain, and hooks it to the frames that are addressed to this host. */
 function nicHooks(name: string, { name: device, bridge }: SpreadNic): readonly NetfilterRequest[] {
   if (bridge === undefined)
     return [
@@ -261,7 +260,7 @@ function nicHooks(name: string, { name: device, bridge }: SpreadNic): readonly N
         verdict(NF_ACCEPT),
       ]),
     ];
-  // With bridge-nf-call-iptables, kube-proxy's DNAT comes before the hook of the bridge, but after those of its ports.
+  // With bridge-nf-call-iptables, kube-proxy's DNAT runs before the bridge's hook, but after the hooks of its ports.
   const ports = bridge.ports.flatMap((port, index) => [
     TABLE.chain(`${name}-port-${index}`, { ...INGRESS, device: port }),
     TABLE.rule(`${name}-port-${index}`, 'for this host, not through the bridge', [
@@ -275,7 +274,7 @@ function nicHooks(name: string, { name: device, bridge }: SpreadNic): readonly N
 }
 
 function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
-  // nft cannot parse every name of a NIC as the name of a chain, for example `10g0` or `bridge`.
+  // Use the index, because nft cannot parse every NIC name as a chain name, for example `10g0` or `bridge`.
   const name = `nic-${nic.ifIndex}`;
   const ofHosts = { header: NFT_PAYLOAD_LL_HEADER, offset: SOURCE_MAC_AT, length: MAC_BYTES };
   return [
@@ -344,7 +343,7 @@ export function addressAndPort({ ip, port }: { readonly ip: Ip; readonly port: n
   return Uint8Array.of(...ipToBytes(ip), port >> 8, port & 0xff, 0, 0);
 }
 
-/** The chains that a packet can enter, by what it is, each with how it finds its bucket. `index`: of the hosts for these buckets. */
+/** The chain for each kind of packet, with the expressions that compute its bucket. `index` identifies the set of hosts. */
 export function bucketChains(
   family: Family,
   index: number,
@@ -358,10 +357,7 @@ export function bucketChains(
   );
 }
 
-/**
- * Puts the bucket into NFT_REG_1, made of the client's address and its port. `quoted`: those of the packet in an ICMP error, which went to the
- * client.
- */
+/** Hashes the client's IP and port to a bucket in NFT_REG_1. `quoted` reads them from the packet inside an ICMP error. */
 function bucketOf(
   family: Family,
   by: 'connection' | 'client',
@@ -394,12 +390,12 @@ function bucketOf(
   ];
 }
 
-/** Asks for the rules, which count what each host gets. */
+/** Requests a dump of the rules, whose counters show what each host gets. */
 export function dumpSpreadTable(): NetfilterRequest {
   return TABLE.dumpRules();
 }
 
-/** Asks for the new connections to each VIP that went to another host. `chain`: see `chainTo()`. */
+/** Requests a dump of the per-VIP connection counts for the host with this chain (see `chainTo()`). */
 export function dumpPassed(chain: string): NetfilterRequest {
   return TABLE.dumpElements(chain);
 }
@@ -429,7 +425,7 @@ function forwardTo(host: Ip, family: Family, ifIndex: IfIndex): readonly Attribu
   ];
 }
 
-/** The chain that counts what a host gets. nft takes no colon in a name. */
+/** The name of the chain that counts and forwards a host's traffic. nft allows no colon in a name. */
 export function chainTo(host: Ip | undefined): string {
   return host === undefined ? 'here' : `to-${host.replaceAll(':', '-')}`;
 }
@@ -442,7 +438,7 @@ function toPortElement({ ip, protocol, port, by, shares }: SpreadPortEntry): Set
   return { key: portKey(ip, protocol, port), value: chainBy(by, 'header', shares) };
 }
 
-/** For each address and protocol. Of several ports with one protocol, the first decides. */
+/** One element per VIP and protocol. If several ports have the same protocol, the first decides. */
 function toProtocolElements(
   ports: readonly SpreadPortEntry[],
   chainOf: (port: SpreadPortEntry) => string,
@@ -459,7 +455,7 @@ function toProtocolElements(
   return [...elements.values()];
 }
 
-/** Without this condition, nft does not take a field for a MAC, and refuses its own print of the rule. */
+/** Without this match, nft does not recognise a field as a MAC, and cannot parse its own output for the rule. */
 function isEthernet(): readonly Attribute[] {
   return [meta(NFT_META_IIFTYPE, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, ETHERNET)];
 }
@@ -474,7 +470,7 @@ function isFamily(family: Family): readonly Attribute[] {
 
 function isFragment(family: Family): readonly Attribute[] {
   const header = NFT_PAYLOAD_NETWORK_HEADER;
-  // More fragments follow, or the offset is not 0.
+  // The "more fragments" flag is set, or the offset is not 0.
   if (family === 'v4')
     return [
       payload({ header, offset: 6, length: 2 }, NFT_REG_1),
