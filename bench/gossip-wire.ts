@@ -65,11 +65,11 @@ function measureCosts(figures: Figures): void {
 
 function introduce(from: Sealer<string>, to: Sealer<string>, packet: Buffer) {
   const held = to.open(packet, '');
-  if (held.kind !== 'queued' || held.answer === undefined) throw new Error(`expected held, got ${held.kind}`);
-  const challenge = Buffer.from(held.answer);
+  if (held.kind !== 'queued' || held.reply === undefined) throw new Error(`expected held, got ${held.kind}`);
+  const challenge = Buffer.from(held.reply);
   const challenged = from.open(challenge, '');
   if (challenged.kind !== 'challenged') throw new Error(`expected challenged, got ${challenged.kind}`);
-  const echo = Buffer.from(challenged.answer);
+  const echo = Buffer.from(challenged.reply);
   to.open(echo, '');
   return { challenge, echo };
 }

@@ -1,4 +1,4 @@
-import { OLDEST_GLIBC } from '../../src/sys/native-image.ts';
+import { MIN_GLIBC } from '../../src/sys/native-image.ts';
 import { ARCHITECTURE_NAMES, type Architecture } from './product.ts';
 
 /** The oldest systemd that has all that the units need: `OnSuccess=` is of this version. */
@@ -13,7 +13,7 @@ const LOADERS: Readonly<Record<Architecture, string>> = {
 /** Fills in what a host needs, in a control file, a spec or a script. */
 export function withHostNeeds(template: string, architecture: Architecture): string {
   const values = {
-    GLIBC: OLDEST_GLIBC,
+    GLIBC: MIN_GLIBC,
     SYSTEMD: String(OLDEST_SYSTEMD),
     LOADER: LOADERS[architecture],
     MACHINE: ARCHITECTURE_NAMES[architecture].rpm,

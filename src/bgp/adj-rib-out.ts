@@ -20,16 +20,19 @@ export class AdjRibOut {
    * The advertised routes by prefix. There can be 100,000, so they share their values. Replace the map instead of calling `clear()`:
    * V8 would keep it in the old generation, where inserts take twice as long.
    */
-  #advertised = new Map<string, Common>();
+  #advertised = new Map<string, RouteGroup>();
   readonly #counts: Record<Family, number> = { v4: 0, v6: 0 };
   /** Caches the JSON of attribute objects, which callers reuse. */
-  readonly #texts = new WeakMap<RouteAttributes, string>();
+  readonly #attributeJsonCache = new WeakMap<RouteAttributes, string>();
   /** Caches the `RouteGroup` for each attribute object. Valid for the current session and next hops. */
-  #commons: Record<Family, WeakMap<RouteAttributes, Common>> = { v4: new WeakMap(), v6: new WeakMap() };
-  #plan: Plan = { routes: new Map(), attributesOf: () => undefined };
-  #link: Link | undefined;
-  #endsOfRib: readonly Family[] = [];
-  #updates = this.#compare();
+  #groupCache: Record<Family, WeakMap<RouteAttributes, RouteGroup>> = {
+    v4: new WeakMap(),
+    v6: new WeakMap(),
+  };
+  #desired: DesiredRoutes = { routes: new Map(), attributesOf: () => undefined };
+  #context: SessionContext | undefined;
+  #pendingEndOfRib: readonly Family[] = [];
+  #updates = this.#diff();
   /** The maximum number of routes per address family that the peer accepts. */
   maxPrefixes: number;
 
@@ -54,64 +57,64 @@ export class AdjRibOut {
 
   /** The advertised routes, to be saved across a restart. */
   *routes(): Iterable<Route> {
-    this.#restart();
+    this.#restartDiff();
     for (const [key, { attributes }] of this.#advertised) yield { prefix: prefixOfKey(key), attributes };
   }
 
   /** Sets the desired routes: the entries of `routes` for which `attributesOf` returns attributes. Neither may change until the next call. */
-  want<Wanted extends { readonly prefix: Prefix }>(
-    routes: ReadonlyMap<string, Wanted>,
-    attributesOf: (route: Wanted, key: string) => RouteAttributes | undefined,
+  setDesired<Desired extends { readonly prefix: Prefix }>(
+    routes: ReadonlyMap<string, Desired>,
+    attributesOf: (route: Desired, key: string) => RouteAttributes | undefined,
   ): void {
-    this.#plan = { routes, attributesOf };
-    this.#restart();
+    this.#desired = { routes, attributesOf };
+    this.#restartDiff();
   }
 
   /** Starts a new session, in which all routes are sent, followed by End-of-RIB. Until then the peer keeps the previous session's routes. */
-  begin(link: Link): void {
+  begin(context: SessionContext): void {
     this.end();
-    this.#setLink(link);
-    this.#endsOfRib = link.session.families;
+    this.#setContext(context);
+    this.#pendingEndOfRib = context.session.families;
   }
 
   /** Resumes a session after a restart of lbd. If `routes` is empty, End-of-RIB may not have been sent, so it is sent again. */
-  resume(link: Link, routes: readonly Route[]): void {
-    if (routes.length === 0) return this.begin(link);
+  resume(context: SessionContext, routes: readonly Route[]): void {
+    if (routes.length === 0) return this.begin(context);
     this.end();
-    this.#setLink(link);
+    this.#setContext(context);
     for (const { prefix, attributes } of routes) {
-      const common = this.#commonOf(familyOf(prefix.network), attributes);
-      if (common === undefined) continue;
-      this.#advertised.set(formatPrefix(prefix), common);
-      this.#counts[common.family]++;
+      const group = this.#groupOf(familyOf(prefix.network), attributes);
+      if (group === undefined) continue;
+      this.#advertised.set(formatPrefix(prefix), group);
+      this.#counts[group.family]++;
     }
   }
 
   get nextHops(): NextHops | undefined {
-    return this.#link?.nextHops;
+    return this.#context?.nextHops;
   }
 
   /** Re-advertises the routes whose next hop has changed. */
   setNextHops(nextHops: NextHops): void {
-    if (this.#link === undefined) return;
-    const { v4, v6 } = this.#link.nextHops;
-    if (nextHops.v4 !== v4 || nextHops.v6 !== v6) this.#setLink({ ...this.#link, nextHops });
+    if (this.#context === undefined) return;
+    const { v4, v6 } = this.#context.nextHops;
+    if (nextHops.v4 !== v4 || nextHops.v6 !== v6) this.#setContext({ ...this.#context, nextHops });
   }
 
   /** Re-advertises all routes of the family, for a ROUTE-REFRESH (RFC 2918). */
-  repeat(family: Family): void {
-    this.#restart();
+  readvertise(family: Family): void {
+    this.#restartDiff();
     // Keep the routes in `#advertised`, so that they can still be withdrawn. The empty fingerprint makes the diff announce them again.
-    for (const [key, common] of this.#advertised)
-      if (common.family === family) this.#advertised.set(key, { ...common, text: '' });
+    for (const [key, group] of this.#advertised)
+      if (group.family === family) this.#advertised.set(key, { ...group, text: '' });
   }
 
   /** Forgets all advertised routes when the session ends. */
   end(): void {
-    this.#setLink(undefined);
+    this.#setContext(undefined);
     this.#advertised = new Map();
     this.#counts.v4 = this.#counts.v6 = 0;
-    this.#endsOfRib = [];
+    this.#pendingEndOfRib = [];
   }
 
   /** Returns the next UPDATE, as full as possible, and counts it as sent; undefined if the peer is up to date. */
@@ -119,70 +122,70 @@ export class AdjRibOut {
     return this.#updates.next().value ?? undefined;
   }
 
-  *#compare(): Generator<Uint8Array, void> {
-    if (this.#link === undefined) return;
-    let isWaiting = true;
-    while (isWaiting) {
-      const kept = { v4: 0, v6: 0 };
-      isWaiting = yield* this.#announce(this.#link.session, kept);
-      const hasMadeRoom = yield* this.#withdraw(kept);
-      isWaiting &&= hasMadeRoom;
+  *#diff(): Generator<Uint8Array, void> {
+    if (this.#context === undefined) return;
+    let isOverLimit = true;
+    while (isOverLimit) {
+      const keptCounts = { v4: 0, v6: 0 };
+      isOverLimit = yield* this.#announce(this.#context.session, keptCounts);
+      const hasMadeRoom = yield* this.#withdraw(keptCounts);
+      isOverLimit &&= hasMadeRoom;
     }
-    while (this.#endsOfRib.length > 0) {
-      const [family = 'v4', ...others] = this.#endsOfRib;
-      this.#endsOfRib = others;
+    while (this.#pendingEndOfRib.length > 0) {
+      const [family = 'v4', ...others] = this.#pendingEndOfRib;
+      this.#pendingEndOfRib = others;
       yield encodeEndOfRib(family);
     }
   }
 
   /** Counts in `keptCounts` the desired routes that the peer has afterwards. Returns true if some routes must wait for `maxPrefixes`. */
-  *#announce(session: Session, kept: Record<Family, number>): Generator<Uint8Array, boolean> {
-    const drafts = new Map<string, Draft>();
-    const room = { v4: this.maxPrefixes - this.#counts.v4, v6: this.maxPrefixes - this.#counts.v6 };
+  *#announce(session: Session, keptCounts: Record<Family, number>): Generator<Uint8Array, boolean> {
+    const drafts = new Map<string, UpdateDraft>();
+    const freeSlots = { v4: this.maxPrefixes - this.#counts.v4, v6: this.maxPrefixes - this.#counts.v6 };
     // Skip the lookups if the peer has no route yet, as in a new session.
     const isEmpty = this.#advertised.size === 0;
-    let isWaiting = false;
-    for (const [key, route] of this.#plan.routes) {
+    let isOverLimit = false;
+    for (const [key, route] of this.#desired.routes) {
       const family = familyOf(route.prefix.network);
-      const common = this.#wantedOf(route, key, family);
-      if (common === undefined) continue;
+      const group = this.#desiredGroupOf(route, key, family);
+      if (group === undefined) continue;
       const advertised = isEmpty ? undefined : this.#advertised.get(key);
-      if (advertised === undefined && room[family] <= 0) {
-        isWaiting = true;
+      if (advertised === undefined && freeSlots[family] <= 0) {
+        isOverLimit = true;
         continue;
       }
-      kept[family]++;
-      if (advertised === undefined) room[family]--;
-      else if (advertised === common || advertised.text === common.text) continue;
-      let draft = drafts.get(common.text);
+      keptCounts[family]++;
+      if (advertised === undefined) freeSlots[family]--;
+      else if (advertised === group || advertised.text === group.text) continue;
+      let draft = drafts.get(group.text);
       if (draft === undefined) {
-        draft = new Draft(common, session);
-        drafts.set(common.text, draft);
+        draft = new UpdateDraft(group, session);
+        drafts.set(group.text, draft);
       }
       draft.add(key, route.prefix, advertised === undefined);
       if (draft.isFull) yield this.#finish(draft);
     }
     for (const draft of drafts.values()) if (!draft.isEmpty) yield this.#finish(draft);
-    return isWaiting;
+    return isOverLimit;
   }
 
-  #finish(draft: Draft): Uint8Array {
-    const { common, keys, added } = draft;
-    for (const key of keys) this.#advertised.set(key, common);
-    this.#counts[common.family] += added;
+  #finish(draft: UpdateDraft): Uint8Array {
+    const { group, keys, newRouteCount } = draft;
+    for (const key of keys) this.#advertised.set(key, group);
+    this.#counts[group.family] += newRouteCount;
     return draft.finish();
   }
 
   /** Returns whether there was anything to withdraw. */
-  *#withdraw(kept: Readonly<Record<Family, number>>): Generator<Uint8Array, boolean> {
-    const due = FAMILIES.filter((family) => this.#counts[family] > kept[family]);
-    for (const family of due) {
+  *#withdraw(keptCounts: Readonly<Record<Family, number>>): Generator<Uint8Array, boolean> {
+    const staleFamilies = FAMILIES.filter((family) => this.#counts[family] > keptCounts[family]);
+    for (const family of staleFamilies) {
       const destinations = new Destinations(family, WITHDRAWAL_ROOM_BYTES);
       const withdrawn: string[] = [];
       try {
         for (const [key, advertised] of this.#advertised) {
           if (advertised.family !== family) continue;
-          if (this.#wantedOf(this.#plan.routes.get(key), key, family) !== undefined) continue;
+          if (this.#desiredGroupOf(this.#desired.routes.get(key), key, family) !== undefined) continue;
           withdrawn.push(key);
           if (family === 'v4') destinations.addV4(key);
           else destinations.add(prefixOfKey(key));
@@ -194,7 +197,7 @@ export class AdjRibOut {
       }
       if (!destinations.isEmpty) yield encodeWithdrawal(family, destinations.take());
     }
-    return due.length > 0;
+    return staleFamilies.length > 0;
   }
 
   #forget(family: Family, keys: readonly string[]): void {
@@ -205,48 +208,52 @@ export class AdjRibOut {
   }
 
   /** Restarts the diff. `return()` runs the old generator's `finally`, which forgets the routes that it has already withdrawn. */
-  #restart(): void {
+  #restartDiff(): void {
     this.#updates.return();
-    this.#updates = this.#compare();
+    this.#updates = this.#diff();
   }
 
-  #setLink(link: Link | undefined): void {
-    this.#link = link;
-    this.#commons = { v4: new WeakMap(), v6: new WeakMap() };
-    this.#restart();
+  #setContext(context: SessionContext | undefined): void {
+    this.#context = context;
+    this.#groupCache = { v4: new WeakMap(), v6: new WeakMap() };
+    this.#restartDiff();
   }
 
   /** Returns undefined if the route should not be advertised to the peer. */
-  #wantedOf(route: { readonly prefix: Prefix } | undefined, key: string, family: Family): Common | undefined {
-    const attributes = route && this.#plan.attributesOf(route, key);
-    return attributes && this.#commonOf(family, attributes);
+  #desiredGroupOf(
+    route: { readonly prefix: Prefix } | undefined,
+    key: string,
+    family: Family,
+  ): RouteGroup | undefined {
+    const attributes = route && this.#desired.attributesOf(route, key);
+    return attributes && this.#groupOf(family, attributes);
   }
 
   /** Returns undefined if the peer does not accept this address family, or this host has no next hop for it. */
-  #commonOf(family: Family, attributes: RouteAttributes): Common | undefined {
-    const known = this.#commons[family].get(attributes);
-    if (known !== undefined) return known;
-    const nextHop = this.#link?.nextHops[family];
-    if (nextHop === undefined || this.#link?.session.families.includes(family) !== true) return undefined;
-    const attributesText = this.#texts.get(attributes) ?? JSON.stringify(attributes);
-    this.#texts.set(attributes, attributesText);
-    const common = { text: `${family} ${nextHop} ${attributesText}`, family, nextHop, attributes };
-    this.#commons[family].set(attributes, common);
-    return common;
+  #groupOf(family: Family, attributes: RouteAttributes): RouteGroup | undefined {
+    const cached = this.#groupCache[family].get(attributes);
+    if (cached !== undefined) return cached;
+    const nextHop = this.#context?.nextHops[family];
+    if (nextHop === undefined || this.#context?.session.families.includes(family) !== true) return undefined;
+    const attributesText = this.#attributeJsonCache.get(attributes) ?? JSON.stringify(attributes);
+    this.#attributeJsonCache.set(attributes, attributesText);
+    const group = { text: `${family} ${nextHop} ${attributesText}`, family, nextHop, attributes };
+    this.#groupCache[family].set(attributes, group);
+    return group;
   }
 }
 
-export type Link = { readonly session: Session; readonly nextHops: NextHops };
+export type SessionContext = { readonly session: Session; readonly nextHops: NextHops };
 
 /** The desired routes, by prefix: the entries of `routes` for which `attributesOf` returns attributes. */
-type Plan = {
+type DesiredRoutes = {
   readonly routes: ReadonlyMap<string, { readonly prefix: Prefix }>;
   /** Declared as a method, so that implementations may take a narrower route type. */
   attributesOf(route: { readonly prefix: Prefix }, key: string): RouteAttributes | undefined;
 };
 
 /** What all routes in one UPDATE share. Two groups are equal if their fingerprints are. */
-type Common = Announcement & { readonly text: string };
+type RouteGroup = Announcement & { readonly text: string };
 
 const FAMILIES = ['v4', 'v6'] as const;
 
@@ -257,18 +264,18 @@ function prefixOfKey(key: string): Prefix {
 }
 
 /** An UPDATE under construction, to which routes can still be added. */
-class Draft {
-  readonly common: Common;
+class UpdateDraft {
+  readonly group: RouteGroup;
   readonly #encoder: AnnouncementEncoder;
   readonly #destinations: Destinations;
   keys: string[] = [];
   /** The number of routes in this UPDATE that are new to the peer. */
-  added = 0;
+  newRouteCount = 0;
 
-  constructor(common: Common, session: Session) {
-    this.common = common;
-    this.#encoder = new AnnouncementEncoder(common, session);
-    this.#destinations = new Destinations(common.family, this.#encoder.roomBytes);
+  constructor(group: RouteGroup, session: Session) {
+    this.group = group;
+    this.#encoder = new AnnouncementEncoder(group, session);
+    this.#destinations = new Destinations(group.family, this.#encoder.roomBytes);
   }
 
   get isEmpty(): boolean {
@@ -281,14 +288,14 @@ class Draft {
 
   add(key: string, prefix: Prefix, isNew: boolean): void {
     this.keys.push(key);
-    if (isNew) this.added++;
+    if (isNew) this.newRouteCount++;
     this.#destinations.add(prefix);
   }
 
   /** Encodes the UPDATE and resets the draft. */
   finish(): Uint8Array {
     this.keys = [];
-    this.added = 0;
+    this.newRouteCount = 0;
     return this.#encoder.encode(this.#destinations.take());
   }
 }

@@ -21,7 +21,7 @@ import type { RouteAttributes, Session } from './types.ts';
 
 /** Encodes BGP path attributes (RFC 4271 4.3, 5), in type code order. update.ts encodes MP_REACH_NLRI and MP_UNREACH_NLRI. */
 
-type Context = {
+type AttributeContext = {
   readonly attributes: RouteAttributes;
   readonly session: Session;
   /** The next hop of IPv4 routes; other routes have theirs in MP_REACH_NLRI. */
@@ -32,14 +32,14 @@ type AttributeRule = {
   readonly code: number;
   readonly flags: number;
   /** Writes the attribute's value. If it writes nothing, the attribute is omitted unless `isMandatory`. */
-  readonly write: (out: ByteWriter, context: Context) => void;
+  readonly write: (out: ByteWriter, context: AttributeContext) => void;
   readonly isMandatory?: true;
 };
 
 const DEFAULT_LOCAL_PREF = 100;
 /** The extended community type for link bandwidth: two-octet AS specific, transitive (RFC 10005). */
 const LINK_BANDWIDTH = 0x0004;
-const LONGEST_SHORT_VALUE = 255;
+const MAX_SHORT_VALUE_BYTES = 255;
 
 const ATTRIBUTES: readonly AttributeRule[] = [
   {
@@ -120,7 +120,7 @@ const ATTRIBUTES: readonly AttributeRule[] = [
 ];
 
 /** Encodes a route's path attributes for one peer, without the NLRI. */
-export function encodeAttributes(context: Context): Uint8Array {
+export function encodeAttributes(context: AttributeContext): Uint8Array {
   const out = new ByteWriter();
   for (const { code, flags, write, isMandatory } of ATTRIBUTES) {
     const value = new ByteWriter(32);
@@ -131,7 +131,7 @@ export function encodeAttributes(context: Context): Uint8Array {
 }
 
 export function writeAttribute(out: ByteWriter, code: number, flags: number, value: Uint8Array): void {
-  const isLong = value.length > LONGEST_SHORT_VALUE;
+  const isLong = value.length > MAX_SHORT_VALUE_BYTES;
   out.u8(isLong ? flags | FLAG_EXTENDED_LENGTH : flags).u8(code);
   if (isLong) out.u16(value.length);
   else out.u8(value.length);

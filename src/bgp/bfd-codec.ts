@@ -52,7 +52,7 @@ function microseconds(ms: number): number {
   return Math.round(ms * 1_000);
 }
 
-export type BfdRefusal =
+export type BfdDecodeError =
   | 'version'
   | 'length'
   | 'multiplier'
@@ -61,29 +61,29 @@ export type BfdRefusal =
   | 'discriminator';
 
 /** Decodes a packet, or returns the check of RFC 5880 6.8.6 that it fails. Never throws. */
-export function decodeBfd(bytes: Uint8Array): Result<BfdPacket, BfdRefusal> {
+export function decodeBfd(bytes: Uint8Array): Result<BfdPacket, BfdDecodeError> {
   const reader = new ByteReader(bytes);
-  const first = reader.u8();
-  const second = reader.u8();
+  const versionAndDiagnostic = reader.u8();
+  const stateAndFlags = reader.u8();
   const detectMultiplier = reader.u8();
   const length = reader.u8();
   const discriminator = reader.u32();
   const yourDiscriminator = reader.u32();
   const desiredTxMs = reader.u32() / 1_000;
   const requiredRxMs = reader.u32() / 1_000;
-  const status = STATES[second >> 6] ?? 'down';
-  if (first >> 5 !== BFD_VERSION) return fail('version');
+  const status = STATES[stateAndFlags >> 6] ?? 'down';
+  if (versionAndDiagnostic >> 5 !== BFD_VERSION) return fail('version');
   if (length < BFD_BYTES || length > bytes.length) return fail('length');
   if (detectMultiplier === 0) return fail('multiplier');
-  if ((second & MULTIPOINT) !== 0) return fail('multipoint');
-  if ((second & AUTHENTICATION) !== 0) return fail('authentication');
-  const isStranger = yourDiscriminator === 0 && (status === 'init' || status === 'up');
-  if (discriminator === 0 || isStranger) return fail('discriminator');
+  if ((stateAndFlags & MULTIPOINT) !== 0) return fail('multipoint');
+  if ((stateAndFlags & AUTHENTICATION) !== 0) return fail('authentication');
+  const lacksYourDiscriminator = yourDiscriminator === 0 && (status === 'init' || status === 'up');
+  if (discriminator === 0 || lacksYourDiscriminator) return fail('discriminator');
   return ok({
-    diagnostic: first & 0x1f,
+    diagnostic: versionAndDiagnostic & 0x1f,
     status,
-    isPoll: (second & POLL) !== 0,
-    isFinal: (second & FINAL) !== 0,
+    isPoll: (stateAndFlags & POLL) !== 0,
+    isFinal: (stateAndFlags & FINAL) !== 0,
     detectMultiplier,
     discriminator,
     yourDiscriminator,

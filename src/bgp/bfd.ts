@@ -13,7 +13,7 @@ import { type BfdPacket, type BfdStatus, encodeBfd } from './bfd-codec.ts';
 
 export const DETECT_MULTIPLIER = 3;
 /** The minimum packet interval while a session is not up (RFC 5880 6.8.3). */
-const SLOW_MS = 1_000;
+const MIN_DOWN_INTERVAL_MS = 1_000;
 
 /** The diagnostic codes that lbd sends (RFC 5880 4.1). */
 const CONTROL_DETECTION_TIME_EXPIRED = 1;
@@ -52,7 +52,7 @@ export type BfdEffect =
 export type BfdStep = { readonly state: BfdState; readonly effects: readonly BfdEffect[] };
 
 /** The native thread's instructions for one session. */
-export type BfdRoutine = {
+export type BfdSchedule = {
   /**
    * The packet to send now and then at each interval, minus up to 25 % jitter (RFC 5880 6.8.7). The interval is infinite if the peer
    * requests no periodic packets, so that it gets only changes.
@@ -71,7 +71,7 @@ export function initialBfd(discriminator: number, intervalMs: number): BfdState 
     intervalMs,
     diagnostic: 0,
     peer: undefined,
-    agreedMs: SLOW_MS,
+    agreedMs: MIN_DOWN_INTERVAL_MS,
     isPolling: false,
   };
 }
@@ -83,17 +83,17 @@ export function stepBfd(state: BfdState, event: BfdEvent): BfdStep {
     case 'silence':
       return onSilence(state);
     case 'interval':
-      return { state: polled({ ...state, intervalMs: event.intervalMs }), effects: [] };
+      return { state: withPollIfNeeded({ ...state, intervalMs: event.intervalMs }), effects: [] };
     default:
       return unreachable(event);
   }
 }
 
-export function bfdRoutine(state: BfdState): BfdRoutine {
+export function bfdSchedule(state: BfdState): BfdSchedule {
   const { peer, agreedMs } = state;
-  const wantedMs = wantedIntervalMs(state);
-  const txMs = state.isPolling ? Math.min(wantedMs, agreedMs) : wantedMs;
-  const rxMs = state.isPolling ? Math.max(wantedMs, agreedMs) : wantedMs;
+  const desiredMs = desiredIntervalMs(state);
+  const txMs = state.isPolling ? Math.min(desiredMs, agreedMs) : desiredMs;
+  const rxMs = state.isPolling ? Math.max(desiredMs, agreedMs) : desiredMs;
   return {
     bytes: encodeBfd(packetOf(state)),
     everyMs: peer?.requiredRxMs === 0 ? Number.POSITIVE_INFINITY : Math.max(txMs, peer?.requiredRxMs ?? 0),
@@ -102,7 +102,7 @@ export function bfdRoutine(state: BfdState): BfdRoutine {
 }
 
 function packetOf(state: BfdState): BfdPacket {
-  const intervalMs = wantedIntervalMs(state);
+  const intervalMs = desiredIntervalMs(state);
   return {
     diagnostic: state.diagnostic,
     status: state.status,
@@ -116,60 +116,60 @@ function packetOf(state: BfdState): BfdPacket {
   };
 }
 
-function wantedIntervalMs({ status, intervalMs }: BfdState): number {
-  return status === 'up' ? intervalMs : Math.max(intervalMs, SLOW_MS);
+function desiredIntervalMs({ status, intervalMs }: BfdState): number {
+  return status === 'up' ? intervalMs : Math.max(intervalMs, MIN_DOWN_INTERVAL_MS);
 }
 
 /** Starts a Poll Sequence if the desired interval differs from the agreed interval (RFC 5880 6.5). */
-function polled(state: BfdState): BfdState {
-  return { ...state, isPolling: state.status === 'up' && state.agreedMs !== wantedIntervalMs(state) };
+function withPollIfNeeded(state: BfdState): BfdState {
+  return { ...state, isPolling: state.status === 'up' && state.agreedMs !== desiredIntervalMs(state) };
 }
 
-function onReceived(before: BfdState, packet: BfdPacket): BfdStep {
-  const isForUs = packet.yourDiscriminator === 0 || packet.yourDiscriminator === before.discriminator;
-  if (!isForUs) return { state: before, effects: [] };
-  const isConfirmed = before.isPolling && packet.isFinal;
-  const heard: BfdState = {
-    ...before,
+function onReceived(previous: BfdState, packet: BfdPacket): BfdStep {
+  const isForUs = packet.yourDiscriminator === 0 || packet.yourDiscriminator === previous.discriminator;
+  if (!isForUs) return { state: previous, effects: [] };
+  const isConfirmed = previous.isPolling && packet.isFinal;
+  const withPacket: BfdState = {
+    ...previous,
     peer: packet,
-    ...(isConfirmed ? { isPolling: false, agreedMs: wantedIntervalMs(before) } : {}),
+    ...(isConfirmed ? { isPolling: false, agreedMs: desiredIntervalMs(previous) } : {}),
   };
-  const status = nextStatus(before.status, packet.status);
+  const status = nextStatus(previous.status, packet.status);
   const effects: BfdEffect[] = [];
-  let state = heard;
-  if (status !== before.status) {
+  let state = withPacket;
+  if (status !== previous.status) {
     const diagnostic = status === 'down' ? NEIGHBOR_SIGNALED_SESSION_DOWN : 0;
-    state = polled({ ...heard, status, diagnostic, agreedMs: SLOW_MS });
+    state = withPollIfNeeded({ ...withPacket, status, diagnostic, agreedMs: MIN_DOWN_INTERVAL_MS });
     const isDeliberate = packet.status === 'admin-down';
     const reason = isDeliberate ? 'the peer disabled BFD' : 'the peer reports that the session is down';
     if (status === 'up') effects.push({ kind: 'up' });
-    if (before.status === 'up') effects.push({ kind: 'down', isDeliberate, reason });
+    if (previous.status === 'up') effects.push({ kind: 'down', isDeliberate, reason });
   }
   if (packet.isPoll) {
-    const answer = encodeBfd({ ...packetOf(state), isPoll: false, isFinal: true });
-    effects.unshift({ kind: 'reply', bytes: answer });
+    const reply = encodeBfd({ ...packetOf(state), isPoll: false, isFinal: true });
+    effects.unshift({ kind: 'reply', bytes: reply });
   }
   return { state, effects };
 }
 
 /** The state transitions of RFC 5880 6.8.6. */
-function nextStatus(own: BfdState['status'], peer: BfdStatus): BfdState['status'] {
+function nextStatus(local: BfdState['status'], peer: BfdStatus): BfdState['status'] {
   if (peer === 'admin-down') return 'down';
-  if (own === 'down') return peer === 'down' ? 'init' : peer === 'init' ? 'up' : 'down';
-  if (own === 'init') return peer === 'down' ? 'init' : 'up';
+  if (local === 'down') return peer === 'down' ? 'init' : peer === 'init' ? 'up' : 'down';
+  if (local === 'init') return peer === 'down' ? 'init' : 'up';
   return peer === 'down' ? 'down' : 'up';
 }
 
 function onSilence(state: BfdState): BfdStep {
-  const silent: BfdState = {
+  const timedOut: BfdState = {
     ...state,
     status: 'down',
     peer: undefined,
     diagnostic: state.status === 'down' ? state.diagnostic : CONTROL_DETECTION_TIME_EXPIRED,
-    agreedMs: SLOW_MS,
+    agreedMs: MIN_DOWN_INTERVAL_MS,
     isPolling: false,
   };
-  if (state.status !== 'up') return { state: silent, effects: [] };
-  const reason = `no BFD packet received for ${Math.round(bfdRoutine(state).detectMs ?? 0)} ms`;
-  return { state: silent, effects: [{ kind: 'down', isDeliberate: false, reason }] };
+  if (state.status !== 'up') return { state: timedOut, effects: [] };
+  const reason = `no BFD packet received for ${Math.round(bfdSchedule(state).detectMs ?? 0)} ms`;
+  return { state: timedOut, effects: [{ kind: 'down', isDeliberate: false, reason }] };
 }

@@ -26,7 +26,7 @@ import {
 } from './constants.ts';
 import { finishMessage, KEEPALIVE_MESSAGE, messageCode, type RawMessage, startMessage } from './messages.ts';
 import { decodeNotification, encodeNotification } from './notification.ts';
-import { agreedSession, decodeOpen, encodeOpen, type OwnOpen, type PeerOpen } from './open.ts';
+import { decodeOpen, encodeOpen, negotiatedSession, type OwnOpen, type PeerOpen } from './open.ts';
 import type { Asn, BgpError, PeerSetting, Session } from './types.ts';
 import { updateProblem } from './update.ts';
 
@@ -40,25 +40,25 @@ import { updateProblem } from './update.ts';
  * Each step returns effects for `PeerSession` to execute in order. `PeerSession` owns the connection and reports its events.
  */
 
-const CONNECT_MS = 5_000;
+const CONNECT_TIMEOUT_MS = 5_000;
 /** How long to wait for the peer's OPEN. RFC 4271 suggests minutes, for routers that start slowly. */
-const OPEN_MS = 60_000;
-const FIRST_RETRY_MS = 1_000;
-const LAST_RETRY_MS = 10_000;
+const OPEN_TIMEOUT_MS = 60_000;
+const MIN_RETRY_MS = 1_000;
+const MAX_RETRY_MS = 10_000;
 /** lbd keeps retrying every second for this long after the graceful restart time, because the router's timer may have started later. */
-const KEPT_SLACK_MS = 3_000;
+const RESTART_TIME_SLACK_MS = 3_000;
 /**
  * The backoff after a router closes the session for too many prefixes. It doubles, because on each attempt the router installs and
  * drops this host's routes again, which moves client traffic.
  */
-const FIRST_PREFIX_PAUSE_MS = 10_000;
-const LAST_PREFIX_PAUSE_MS = 60_000;
+const MIN_PREFIX_BACKOFF_MS = 10_000;
+const MAX_PREFIX_BACKOFF_MS = 60_000;
 /** The random share of the retry delay, so that sessions that failed together do not all reconnect at once. */
 const RETRY_JITTER = 0.25;
 /** RFC 4271 10: a keepalive timer of 75 to 100 % of a third of the hold time. */
 const KEEPALIVE_JITTER = 0.25;
 /** If the hold timer fires later than this, lbd has stalled. The peer's messages may be waiting in the socket, so read them first. */
-const LATE_MS = 100;
+const STALL_THRESHOLD_MS = 100;
 /** RFC 9687: close the session if the peer reads nothing for this many hold times. */
 const SEND_HOLD_TIMES = 2;
 
@@ -79,30 +79,30 @@ export type SessionEnd = {
    * Until when the router may retain the last session's routes (RFC 4724). Some routers, such as FRR 10 with `bgp listen range`,
    * reject a new session until then, and then drop the routes.
    */
-  readonly keptUntil: Instant;
+  readonly routesKeptUntil: Instant;
   /** The last backoff for too many prefixes; 0 once a session has ended for another reason. */
-  readonly prefixPauseMs: number;
+  readonly prefixBackoffMs: number;
 };
 
 /** A failure's cause, from a peer's message. It is kept until a session is up, because many routers close later connections silently. */
 export type SessionCause = { readonly text: string; readonly setting: PeerSetting | undefined };
 
-type Common = {
+type CommonState = {
   readonly since: Instant;
   readonly failures: number;
   readonly lastEnd: SessionEnd | undefined;
 };
 
-export type SessionState = Common &
+export type SessionState = CommonState &
   (
     | { readonly status: 'idle'; readonly retryAt: Instant }
     | { readonly status: 'connect'; readonly until: Instant }
     | { readonly status: 'open-sent'; readonly until: Instant }
-    | ({ readonly status: 'open-confirm' } & Alive)
-    | ({ readonly status: 'established' } & Alive)
+    | ({ readonly status: 'open-confirm' } & NegotiatedState)
+    | ({ readonly status: 'established' } & NegotiatedState)
   );
 
-type Alive = {
+type NegotiatedState = {
   readonly peer: PeerOpen;
   readonly session: Session;
   /** When the hold timer expires. */
@@ -142,7 +142,7 @@ export type SessionEffect =
 
 export type SessionStep = { readonly state: SessionState; readonly effects: readonly SessionEffect[] };
 
-type Moment = { readonly now: Instant; readonly random: Random; readonly settings: SessionSettings };
+type StepContext = { readonly now: Instant; readonly random: Random; readonly settings: SessionSettings };
 
 export function initialSession(now: Instant): SessionState {
   return { status: 'idle', retryAt: NEVER, since: now, failures: 0, lastEnd: undefined };
@@ -155,10 +155,10 @@ export function adoptedSession(
   since: Instant,
   now: Instant,
 ): Extract<SessionState, { status: 'established' }> {
-  const session = agreedSession(own, peer);
+  const session = negotiatedSession(own, peer);
   const holdUntil = after(now, session.holdTimeMs);
-  const alive: Alive = { peer, session, holdUntil, keepaliveAt: now, sendUntil: NEVER };
-  return { status: 'established', ...alive, since, failures: 0, lastEnd: undefined };
+  const negotiated: NegotiatedState = { peer, session, holdUntil, keepaliveAt: now, sendUntil: NEVER };
+  return { status: 'established', ...negotiated, since, failures: 0, lastEnd: undefined };
 }
 
 /** When the `time-passed` event is next due. */
@@ -177,146 +177,163 @@ export function sessionDeadline(state: SessionState): Instant {
   }
 }
 
-export function stepSession(state: SessionState, event: SessionEvent, moment: Moment): SessionStep {
+export function stepSession(state: SessionState, event: SessionEvent, context: StepContext): SessionStep {
   switch (event.kind) {
     case 'started':
-      return state.status === 'idle' ? connect(state, moment) : { state, effects: [] };
+      return state.status === 'idle' ? connect(state, context) : { state, effects: [] };
     case 'stopped':
-      return onStopped(state, event.error, moment);
+      return onStopped(state, event.error, context);
     case 'connected':
-      return onConnected(state, moment);
+      return onConnected(state, context);
     case 'disconnected':
       return state.status === 'idle'
         ? { state, effects: [] }
-        : end(state, whyClosed(state, event.reason, moment), moment);
+        : endSession(state, whyClosed(state, event.reason, context), context);
     case 'received':
-      return onReceived(state, event.message, moment);
+      return onReceived(state, event.message, context);
     case 'malformed':
-      return state.status === 'idle' ? { state, effects: [] } : refuse(state, event.error, moment);
+      return state.status === 'idle' ? { state, effects: [] } : notifyAndEnd(state, event.error, context);
     case 'link-up':
-      return onLinkUp(state, moment);
+      return onLinkUp(state, context);
     case 'bfd-down':
-      return state.status === 'established' ? refuse(state, BFD_IS_DOWN, moment) : { state, effects: [] };
+      return state.status === 'established'
+        ? notifyAndEnd(state, BFD_IS_DOWN, context)
+        : { state, effects: [] };
     case 'blocked':
     case 'unblocked':
-      return { state: withSendHold(state, event.kind, moment), effects: [] };
+      return { state: withSendHold(state, event.kind, context), effects: [] };
     case 'time-passed':
-      return onTime(state, moment);
+      return onTime(state, context);
     default:
       return unreachable(event);
   }
 }
 
 /** Adds a hint to the reason: routers accept a connection from an unconfigured address, then close it without a message. */
-function whyClosed(state: SessionState, reason: string, moment: Moment): string {
+function whyClosed(state: SessionState, reason: string, context: StepContext): string {
   if (state.status !== 'open-sent' || state.lastEnd?.cause !== undefined) return reason;
-  const mayKeepRoutes = moment.now < keptUntil(state, moment);
-  const other = mayKeepRoutes ? ', or wait while it keeps the routes of the last session' : '';
-  return `${reason}: the router may not have this host configured as a neighbour${other}`;
+  const mayKeepRoutes = context.now < routesKeptUntil(state, context);
+  const restartHint = mayKeepRoutes ? ', or wait while it keeps the routes of the last session' : '';
+  return `${reason}: the router may not have this host configured as a neighbour${restartHint}`;
 }
 
 /** When the router drops the routes that it retains for graceful restart. Even the first attempt may follow a killed lbd's session. */
-function keptUntil({ status, since, lastEnd }: SessionState, { now, settings: { own } }: Moment): Instant {
-  const keptMs = Math.min(own.restartTimeMs, MAX_RESTART_TIME_S * 1_000) + KEPT_SLACK_MS;
-  return status === 'established' ? after(now, keptMs) : (lastEnd?.keptUntil ?? after(since, keptMs));
+function routesKeptUntil(
+  { status, since, lastEnd }: SessionState,
+  { now, settings: { own } }: StepContext,
+): Instant {
+  const retentionMs = Math.min(own.restartTimeMs, MAX_RESTART_TIME_S * 1_000) + RESTART_TIME_SLACK_MS;
+  return status === 'established'
+    ? after(now, retentionMs)
+    : (lastEnd?.routesKeptUntil ?? after(since, retentionMs));
 }
 
 const NO_DATA = new Uint8Array(0);
 const BFD_IS_DOWN: BgpError = { code: CEASE, subcode: BFD_DOWN, data: NO_DATA, detail: 'BFD is down' };
 
-function connect(state: SessionState, { now }: Moment): SessionStep {
+function connect(state: SessionState, { now }: StepContext): SessionStep {
   const { failures, lastEnd } = state;
-  const until = after(now, CONNECT_MS);
+  const until = after(now, CONNECT_TIMEOUT_MS);
   return {
     state: { status: 'connect', until, since: now, failures, lastEnd },
     effects: [{ kind: 'connect' }],
   };
 }
 
-function onStopped(state: SessionState, error: BgpError | undefined, moment: Moment): SessionStep {
+function onStopped(state: SessionState, error: BgpError | undefined, context: StepContext): SessionStep {
   if (state.status === 'idle') return { state: { ...state, retryAt: NEVER }, effects: [] };
-  const ended = error === undefined ? end(state, 'stopped', moment) : refuse(state, error, moment);
+  const ended =
+    error === undefined ? endSession(state, 'stopped', context) : notifyAndEnd(state, error, context);
   return { state: { ...ended.state, status: 'idle', retryAt: NEVER }, effects: ended.effects };
 }
 
-function onConnected(state: SessionState, { now, settings }: Moment): SessionStep {
+function onConnected(state: SessionState, { now, settings }: StepContext): SessionStep {
   if (state.status !== 'connect') return { state, effects: [] };
   const { failures, lastEnd } = state;
-  const until = after(now, OPEN_MS);
+  const until = after(now, OPEN_TIMEOUT_MS);
   return {
     state: { status: 'open-sent', until, since: now, failures, lastEnd },
     effects: [{ kind: 'send', bytes: encodeOpen(settings.own) }],
   };
 }
 
-function onLinkUp(state: SessionState, moment: Moment): SessionStep {
-  if (state.status === 'idle' && state.retryAt !== NEVER) return connect(state, moment);
+function onLinkUp(state: SessionState, context: StepContext): SessionStep {
+  if (state.status === 'idle' && state.retryAt !== NEVER) return connect(state, context);
   // If the connection broke while the NIC was down, this KEEPALIVE reveals that now instead of after the hold time.
-  if (state.status === 'established') return keepalive(state, moment);
+  if (state.status === 'established') return keepalive(state, context);
   return { state, effects: [] };
 }
 
-function onReceived(state: SessionState, message: RawMessage, moment: Moment): SessionStep {
+function onReceived(state: SessionState, message: RawMessage, context: StepContext): SessionStep {
   if (state.status === 'idle' || state.status === 'connect') return { state, effects: [] };
-  if (message.type === 'notification') return onNotification(state, message, moment);
-  if (state.status === 'open-sent') return onOpen(state, message, moment);
-  const heard = { ...state, holdUntil: after(moment.now, state.session.holdTimeMs) };
-  if (heard.status === 'open-confirm') {
+  if (message.type === 'notification') return onNotification(state, message, context);
+  if (state.status === 'open-sent') return onOpen(state, message, context);
+  const refreshed = { ...state, holdUntil: after(context.now, state.session.holdTimeMs) };
+  if (refreshed.status === 'open-confirm') {
     if (message.type !== 'keepalive')
-      return refuse(state, unexpected(UNEXPECTED_IN_OPEN_CONFIRM, message), moment);
-    const { peer, session } = heard;
+      return notifyAndEnd(state, unexpectedMessage(UNEXPECTED_IN_OPEN_CONFIRM, message), context);
+    const { peer, session } = refreshed;
     return {
-      state: { ...heard, status: 'established', since: moment.now, failures: 0 },
+      state: { ...refreshed, status: 'established', since: context.now, failures: 0 },
       effects: [{ kind: 'up', session, peer }],
     };
   }
   switch (message.type) {
     case 'keepalive':
-      return { state: heard, effects: [] };
+      return { state: refreshed, effects: [] };
     case 'update': {
       const problem = updateProblem(message.body);
-      return problem === undefined ? { state: heard, effects: [] } : refuse(state, problem, moment);
+      return problem === undefined
+        ? { state: refreshed, effects: [] }
+        : notifyAndEnd(state, problem, context);
     }
     case 'route-refresh':
-      return onRefresh(heard, message, moment);
+      return onRefresh(refreshed, message, context);
     case 'open':
-      return refuse(state, unexpected(UNEXPECTED_IN_ESTABLISHED, message), moment);
+      return notifyAndEnd(state, unexpectedMessage(UNEXPECTED_IN_ESTABLISHED, message), context);
     default:
       return unreachable(message.type);
   }
 }
 
-function onNotification(state: SessionState, { body }: RawMessage, moment: Moment): SessionStep {
+function onNotification(state: SessionState, { body }: RawMessage, context: StepContext): SessionStep {
   const { code, subcode, detail, setting } = decodeNotification(body);
   const text = `the peer closed the session: ${detail}`;
-  const isFull = code === CEASE && subcode === MAXIMUM_PREFIXES;
+  const isOverPrefixLimit = code === CEASE && subcode === MAXIMUM_PREFIXES;
   // These subcodes only say that the router accepts no session now, so they do not replace a known cause.
   const isVague = code === CEASE && (subcode === CONNECTION_REJECTED || subcode === CONNECTION_COLLISION);
-  return end(state, text, moment, {
+  return endSession(state, text, context, {
     cause: isVague ? undefined : { text, setting },
-    prefixPauseMs: isFull ? nextPrefixPauseMs(state, moment) : undefined,
+    prefixPauseMs: isOverPrefixLimit ? nextPrefixBackoffMs(state, context) : undefined,
   });
 }
 
 /** Doubles the backoff, or resets it if the session outlasted the maximum backoff, which shows that the routes fitted. */
-function nextPrefixPauseMs({ since, lastEnd }: SessionState, { now }: Moment): number {
-  const beforeMs = now - since > LAST_PREFIX_PAUSE_MS ? 0 : (lastEnd?.prefixPauseMs ?? 0);
-  return Math.min(LAST_PREFIX_PAUSE_MS, Math.max(FIRST_PREFIX_PAUSE_MS, 2 * beforeMs));
+function nextPrefixBackoffMs({ since, lastEnd }: SessionState, { now }: StepContext): number {
+  const previousMs = now - since > MAX_PREFIX_BACKOFF_MS ? 0 : (lastEnd?.prefixBackoffMs ?? 0);
+  return Math.min(MAX_PREFIX_BACKOFF_MS, Math.max(MIN_PREFIX_BACKOFF_MS, 2 * previousMs));
 }
 
-function onOpen(state: SessionState, message: RawMessage, moment: Moment): SessionStep {
-  if (message.type !== 'open') return refuse(state, unexpected(UNEXPECTED_IN_OPEN_SENT, message), moment);
-  const { own, peerAsn } = moment.settings;
+function onOpen(state: SessionState, message: RawMessage, context: StepContext): SessionStep {
+  if (message.type !== 'open')
+    return notifyAndEnd(state, unexpectedMessage(UNEXPECTED_IN_OPEN_SENT, message), context);
+  const { own, peerAsn } = context.settings;
   const open = decodeOpen(message.body, { own, peerAsn });
-  if (!open.ok) return refuse(state, open.error, moment);
-  const session = agreedSession(own, open.value);
+  if (!open.ok) return notifyAndEnd(state, open.error, context);
+  const session = negotiatedSession(own, open.value);
   const { failures, lastEnd, since } = state;
-  const holdUntil = after(moment.now, session.holdTimeMs);
-  const alive: Alive = { peer: open.value, session, holdUntil, keepaliveAt: NEVER, sendUntil: NEVER };
-  return keepalive({ status: 'open-confirm', ...alive, since, failures, lastEnd }, moment);
+  const holdUntil = after(context.now, session.holdTimeMs);
+  const negotiated: NegotiatedState = {
+    peer: open.value,
+    session,
+    holdUntil,
+    keepaliveAt: NEVER,
+    sendUntil: NEVER,
+  };
+  return keepalive({ status: 'open-confirm', ...negotiated, since, failures, lastEnd }, context);
 }
 
-function onRefresh(state: SessionState, { body }: RawMessage, moment: Moment): SessionStep {
+function onRefresh(state: SessionState, { body }: RawMessage, context: StepContext): SessionStep {
   const [afiHigh = 0, afiLow = 0, subtype, safi] = body;
   // Outbound route filters may follow these fields (RFC 5291). lbd ignores them and sends all routes.
   const isMarker = subtype === BEGIN_OF_REFRESH || subtype === END_OF_REFRESH;
@@ -324,7 +341,7 @@ function onRefresh(state: SessionState, { body }: RawMessage, moment: Moment): S
     const detail = `sent a ROUTE-REFRESH with ${body.length} bytes instead of 4`;
     const data = finishMessage(startMessage('route-refresh').bytes(body));
     const error = { code: ROUTE_REFRESH_MESSAGE_ERROR, subcode: INVALID_REFRESH_LENGTH, data, detail };
-    return refuse(state, error, moment);
+    return notifyAndEnd(state, error, context);
   }
   const family = FAMILY_OF.get((afiHigh << 8) | afiLow);
   // Ignore the markers, because lbd requests no refresh, and subtypes that lbd does not know (RFC 7313 5).
@@ -341,21 +358,21 @@ const FAMILY_OF: ReadonlyMap<number, Family> = new Map([
   [AFI_IPV6, 'v6'],
 ]);
 
-function unexpected(subcode: number, { type }: RawMessage): BgpError {
+function unexpectedMessage(subcode: number, { type }: RawMessage): BgpError {
   const data = Uint8Array.of(messageCode(type));
   return { code: FINITE_STATE_MACHINE_ERROR, subcode, data, detail: `sent an unexpected ${type}` };
 }
 
-function onTime(state: SessionState, moment: Moment): SessionStep {
-  const { now } = moment;
+function onTime(state: SessionState, context: StepContext): SessionStep {
+  const { now } = context;
   if (now < sessionDeadline(state)) return { state, effects: [] };
   switch (state.status) {
     case 'idle':
-      return connect(state, moment);
+      return connect(state, context);
     case 'connect':
-      return end(state, noAnswer(moment.settings), moment);
+      return endSession(state, connectTimeoutText(context.settings), context);
     case 'open-sent':
-      return refuse(state, holdExpired('the peer sent no OPEN'), moment);
+      return notifyAndEnd(state, holdExpired('the peer sent no OPEN'), context);
     case 'open-confirm':
     case 'established':
       break;
@@ -365,21 +382,21 @@ function onTime(state: SessionState, moment: Moment): SessionStep {
   if (now >= state.sendUntil) {
     const detail = 'the peer has read nothing for twice the hold time';
     const error = { code: SEND_HOLD_TIMER_EXPIRED, subcode: 0, data: NO_DATA, detail };
-    return refuse(state, error, moment);
+    return notifyAndEnd(state, error, context);
   }
   if (now >= state.holdUntil) {
-    const isLate = now > after(state.holdUntil, LATE_MS);
-    if (isLate) return keepalive({ ...state, holdUntil: after(now, LATE_MS) }, moment);
+    const isLate = now > after(state.holdUntil, STALL_THRESHOLD_MS);
+    if (isLate) return keepalive({ ...state, holdUntil: after(now, STALL_THRESHOLD_MS) }, context);
     const silentS = state.session.holdTimeMs / 1_000;
-    return refuse(state, holdExpired(`no message from the peer for ${silentS} s`), moment);
+    return notifyAndEnd(state, holdExpired(`no message from the peer for ${silentS} s`), context);
   }
-  return keepalive(state, moment);
+  return keepalive(state, context);
 }
 
 /** A TCP MD5 password mismatch also looks like a timeout, because both kernels drop the packets silently. */
-function noAnswer({ hasPassword }: SessionSettings): string {
+function connectTimeoutText({ hasPassword }: SessionSettings): string {
   const hint = hasPassword ? 'have a different password for this host, or none' : 'expect a password';
-  return `no response within ${CONNECT_MS / 1_000} s: the router may be down, or ${hint}`;
+  return `no response within ${CONNECT_TIMEOUT_MS / 1_000} s: the router may be down, or ${hint}`;
 }
 
 function holdExpired(detail: string): BgpError {
@@ -388,7 +405,7 @@ function holdExpired(detail: string): BgpError {
 
 function keepalive(
   state: Extract<SessionState, { status: 'open-confirm' | 'established' }>,
-  { now, random }: Moment,
+  { now, random }: StepContext,
 ): SessionStep {
   const intervalMs = (state.session.holdTimeMs / 3) * (1 - KEEPALIVE_JITTER * random());
   return {
@@ -397,7 +414,11 @@ function keepalive(
   };
 }
 
-function withSendHold(state: SessionState, kind: 'blocked' | 'unblocked', { now }: Moment): SessionState {
+function withSendHold(
+  state: SessionState,
+  kind: 'blocked' | 'unblocked',
+  { now }: StepContext,
+): SessionState {
   if (state.status !== 'established' && state.status !== 'open-confirm') return state;
   if (kind === 'unblocked') return { ...state, sendUntil: NEVER };
   const holdMs = state.session.holdTimeMs * SEND_HOLD_TIMES;
@@ -405,10 +426,10 @@ function withSendHold(state: SessionState, kind: 'blocked' | 'unblocked', { now 
 }
 
 /** Sends a NOTIFICATION and ends the session. */
-function refuse(state: SessionState, error: BgpError, moment: Moment): SessionStep {
+function notifyAndEnd(state: SessionState, error: BgpError, context: StepContext): SessionStep {
   const { code, detail, setting } = error;
-  const ended = end(state, detail, moment, {
-    cause: WRONG_MESSAGES.has(code) ? { text: detail, setting } : undefined,
+  const ended = endSession(state, detail, context, {
+    cause: INVALID_MESSAGE_CODES.has(code) ? { text: detail, setting } : undefined,
   });
   const isConnected = state.status !== 'connect' && state.status !== 'idle';
   if (!isConnected) return ended;
@@ -419,35 +440,35 @@ function refuse(state: SessionState, error: BgpError, moment: Moment): SessionSt
 }
 
 /** The error codes for an invalid message from the peer. */
-const WRONG_MESSAGES: ReadonlySet<number> = new Set([
+const INVALID_MESSAGE_CODES: ReadonlySet<number> = new Set([
   MESSAGE_HEADER_ERROR,
   OPEN_MESSAGE_ERROR,
   UPDATE_MESSAGE_ERROR,
 ]);
 
-type Findings = {
+type EndDetails = {
   /** Undefined keeps the previously known cause, if any. */
   readonly cause: SessionCause | undefined;
   /** Set if the peer closed the session for too many prefixes. */
   readonly prefixPauseMs?: number | undefined;
 };
 
-function end(
+function endSession(
   state: SessionState,
   why: string,
-  moment: Moment,
-  { cause: found, prefixPauseMs: newPrefixPauseMs }: Findings = { cause: undefined },
+  context: StepContext,
+  { cause: newCause, prefixPauseMs: newPrefixBackoffMs }: EndDetails = { cause: undefined },
 ): SessionStep {
-  const { now, random } = moment;
+  const { now, random } = context;
   const wasUp = state.status === 'established';
-  const cause = found ?? (wasUp ? undefined : state.lastEnd?.cause);
+  const cause = newCause ?? (wasUp ? undefined : state.lastEnd?.cause);
   const reason = cause === undefined || cause.text === why ? why : `${cause.text}; since then: ${why}`;
-  const kept = keptUntil(state, moment);
+  const retainedUntil = routesKeptUntil(state, context);
   // Back off only after the router's graceful restart timer must have expired.
-  const failures = now < kept ? 0 : state.failures + 1;
-  const retryMs = Math.min(LAST_RETRY_MS, FIRST_RETRY_MS * 2 ** Math.min(failures, 10));
-  const prefixPauseMs = newPrefixPauseMs ?? (wasUp ? 0 : (state.lastEnd?.prefixPauseMs ?? 0));
-  const retryAt = after(now, (newPrefixPauseMs ?? retryMs) * (1 - RETRY_JITTER * random()));
+  const failures = now < retainedUntil ? 0 : state.failures + 1;
+  const retryMs = Math.min(MAX_RETRY_MS, MIN_RETRY_MS * 2 ** Math.min(failures, 10));
+  const prefixBackoffMs = newPrefixBackoffMs ?? (wasUp ? 0 : (state.lastEnd?.prefixBackoffMs ?? 0));
+  const retryAt = after(now, (newPrefixBackoffMs ?? retryMs) * (1 - RETRY_JITTER * random()));
   const close: SessionEffect = { kind: 'close' };
   return {
     state: {
@@ -455,7 +476,7 @@ function end(
       retryAt,
       since: now,
       failures,
-      lastEnd: { at: now, reason, cause, keptUntil: kept, prefixPauseMs },
+      lastEnd: { at: now, reason, cause, routesKeptUntil: retainedUntil, prefixBackoffMs },
     },
     effects: wasUp ? [close, { kind: 'down', reason }] : [close],
   };

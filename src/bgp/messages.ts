@@ -80,19 +80,19 @@ export class MessageStream {
     let at = 0;
     while (at < bytes.length) {
       if (this.#length === 0) {
-        const whole = messageAt(bytes, at);
-        if (!whole.ok) return whole.error;
-        if (whole.value !== undefined) {
-          at += HEADER_BYTES + whole.value.body.length;
-          if (!onMessage(whole.value)) return undefined;
+        const parsed = messageAt(bytes, at);
+        if (!parsed.ok) return parsed.error;
+        if (parsed.value !== undefined) {
+          at += HEADER_BYTES + parsed.value.body.length;
+          if (!onMessage(parsed.value)) return undefined;
           continue;
         }
       }
-      const wanted = this.#length < HEADER_BYTES ? HEADER_BYTES : this.#lengthField();
-      const taken = Math.min(wanted - this.#length, bytes.length - at);
-      this.#partial.set(bytes.subarray(at, at + taken), this.#length);
-      this.#length += taken;
-      at += taken;
+      const neededBytes = this.#length < HEADER_BYTES ? HEADER_BYTES : this.#lengthField();
+      const copiedBytes = Math.min(neededBytes - this.#length, bytes.length - at);
+      this.#partial.set(bytes.subarray(at, at + copiedBytes), this.#length);
+      this.#length += copiedBytes;
+      at += copiedBytes;
       const message = messageAt(this.#partial.subarray(0, this.#length), 0);
       if (!message.ok) return message.error;
       if (message.value === undefined) continue;

@@ -35,8 +35,8 @@ function settingOf({ code, subcode }: Omit<BgpError, 'detail'>): PeerSetting | u
 
 /** Truncates data that does not fit, such as a copy of a long message. */
 export function encodeNotification({ code, subcode, data }: Omit<BgpError, 'detail'>): Uint8Array {
-  const fitting = data.subarray(0, MAX_MESSAGE_BYTES - HEADER_BYTES - 2);
-  return finishMessage(startMessage('notification').u8(code).u8(subcode).bytes(fitting));
+  const truncatedData = data.subarray(0, MAX_MESSAGE_BYTES - HEADER_BYTES - 2);
+  return finishMessage(startMessage('notification').u8(code).u8(subcode).bytes(truncatedData));
 }
 
 /** Builds a Cease error. For a shutdown or reset, `text` is sent for the peer's log, truncated to the limit of RFC 9003. */
@@ -53,28 +53,28 @@ export function notificationText({ code, subcode, data }: Omit<BgpError, 'detail
   if (code === CEASE && subcode === MAXIMUM_PREFIXES && data.length >= 7) {
     const afi = reader.u16();
     reader.skip(1);
-    return `accepts at most ${reader.u32()} ${FAMILY_WORDS[afi] ?? `AFI ${afi}`} prefixes`;
+    return `accepts at most ${reader.u32()} ${AFI_NAMES[afi] ?? `AFI ${afi}`} prefixes`;
   }
   if (code === OPEN_MESSAGE_ERROR && subcode === UNSUPPORTED_VERSION_NUMBER && data.length >= 2)
     return `supports BGP up to version ${reader.u16()}`;
   if (code === OPEN_MESSAGE_ERROR && subcode === BAD_PEER_AS) return 'expects a different ASN for this host';
   if (code === OPEN_MESSAGE_ERROR && subcode === UNACCEPTABLE_HOLD_TIME)
     return 'unacceptable hold time: set a longer hold_time, such as "30s"';
-  const [name, subcodes] = ERRORS[code] ?? [`error ${code}`, {}];
-  const about = subcodes[subcode] ?? (subcode === 0 ? undefined : `subcode ${subcode}`);
-  const text = about === undefined ? name : `${name}: ${about}`;
-  const said = code === CEASE ? shutdownText(subcode, data) : undefined;
-  return said === undefined ? text : `${text}, ${JSON.stringify(said)}`;
+  const [name, subcodes] = ERROR_TEXTS[code] ?? [`error ${code}`, {}];
+  const subcodeText = subcodes[subcode] ?? (subcode === 0 ? undefined : `subcode ${subcode}`);
+  const text = subcodeText === undefined ? name : `${name}: ${subcodeText}`;
+  const peerMessage = code === CEASE ? shutdownText(subcode, data) : undefined;
+  return peerMessage === undefined ? text : `${text}, ${JSON.stringify(peerMessage)}`;
 }
 
 /** Redacts the peer's shutdown message, into which an operator may have typed a secret. */
-const ANY_SECRET = new SecretFilter([]);
+const SECRET_FILTER = new SecretFilter([]);
 
 function shutdownText(subcode: number, data: Uint8Array): string | undefined {
   if (subcode !== ADMINISTRATIVE_SHUTDOWN && subcode !== ADMINISTRATIVE_RESET) return undefined;
   const length = data[0] ?? 0;
   if (length === 0 || data.length < 1 + length) return undefined;
-  return ANY_SECRET.apply(new TextDecoder().decode(data.subarray(1, 1 + length))).text;
+  return SECRET_FILTER.apply(new TextDecoder().decode(data.subarray(1, 1 + length))).text;
 }
 
 /** Encodes the text as UTF-8, truncated at a character boundary. */
@@ -83,10 +83,10 @@ function utf8Within(text: string, maxBytes: number): Uint8Array {
   return bytes.subarray(0, new TextEncoder().encodeInto(text, bytes).written);
 }
 
-const FAMILY_WORDS: Readonly<Record<number, string>> = { [AFI_IPV4]: 'IPv4', [AFI_IPV6]: 'IPv6' };
+const AFI_NAMES: Readonly<Record<number, string>> = { [AFI_IPV4]: 'IPv4', [AFI_IPV6]: 'IPv6' };
 
 /** IANA: BGP Error (Notification) Codes and their subcodes. */
-const ERRORS: Readonly<Record<number, readonly [string, Readonly<Record<number, string>>]>> = {
+const ERROR_TEXTS: Readonly<Record<number, readonly [string, Readonly<Record<number, string>>]>> = {
   1: [
     'message header error',
     { 1: 'connection not synchronized', 2: 'bad message length', 3: 'bad message type' },

@@ -114,28 +114,28 @@ function encodeCapabilities(own: OwnOpen): Uint8Array {
 }
 
 /** What a peer's OPEN is validated against. An undefined `peerAsn` accepts any ASN. */
-export type Expected = { readonly own: OwnOpen; readonly peerAsn: Asn | undefined };
+export type OpenExpectations = { readonly own: OwnOpen; readonly peerAsn: Asn | undefined };
 
 /** Decodes the body of a peer's OPEN, or returns the error to send. Never throws. */
-export function decodeOpen(body: Uint8Array, expected: Expected): Result<PeerOpen, BgpError> {
+export function decodeOpen(body: Uint8Array, expected: OpenExpectations): Result<PeerOpen, BgpError> {
   const reader = new ByteReader(body);
   const version = reader.u8();
   if (version !== BGP_VERSION) {
-    return refuse(UNSUPPORTED_VERSION_NUMBER, `uses BGP version ${version}`, [0, BGP_VERSION]);
+    return openError(UNSUPPORTED_VERSION_NUMBER, `uses BGP version ${version}`, [0, BGP_VERSION]);
   }
   const shortAsn = reader.u16();
   const holdTimeS = reader.u16();
   const routerId = ipFromNumber('v4', BigInt(reader.u32()));
   const capabilities = readParameters(reader.bytes(reader.remaining));
   if (!capabilities.ok) return capabilities;
-  const { asn: longAsn, ...abilities } = abilitiesOf(capabilities.value);
+  const { asn: longAsn, ...peerCapabilities } = interpretCapabilities(capabilities.value);
   const asn = (longAsn ?? shortAsn) as Asn;
   const problem = identityProblem(asn, routerId, expected) ?? holdTimeProblem(holdTimeS);
-  return problem ?? ok({ asn, routerId, holdTimeMs: holdTimeS * 1_000, ...abilities });
+  return problem ?? ok({ asn, routerId, holdTimeMs: holdTimeS * 1_000, ...peerCapabilities });
 }
 
 /** Computes the negotiated session parameters from both OPEN messages. */
-export function agreedSession(own: OwnOpen, peer: PeerOpen): Session {
+export function negotiatedSession(own: OwnOpen, peer: PeerOpen): Session {
   return {
     localAsn: own.asn,
     peerAsn: peer.asn,
@@ -146,25 +146,28 @@ export function agreedSession(own: OwnOpen, peer: PeerOpen): Session {
   };
 }
 
-function identityProblem(asn: Asn, routerId: Ip, { own, peerAsn }: Expected): Refused | undefined {
+function identityProblem(asn: Asn, routerId: Ip, { own, peerAsn }: OpenExpectations): OpenError | undefined {
   if (asn === 0 || (peerAsn !== undefined && asn !== peerAsn))
-    return refuse(
+    return openError(
       BAD_PEER_AS,
       `has ASN ${asn}${peerAsn === undefined ? '' : `, expected ${peerAsn}`}`,
       [],
       'asn',
     );
-  if (routerId === '0.0.0.0') return refuse(BAD_BGP_IDENTIFIER, 'has the router ID 0.0.0.0');
+  if (routerId === '0.0.0.0') return openError(BAD_BGP_IDENTIFIER, 'has the router ID 0.0.0.0');
   // RFC 6286: router IDs are unique only within an AS. A peer in another AS may have the same one.
   if (asn === own.asn && routerId === own.routerId)
-    return refuse(BAD_BGP_IDENTIFIER, `has the same router ID as this host, ${routerId}: set bgp.router_id`);
+    return openError(
+      BAD_BGP_IDENTIFIER,
+      `has the same router ID as this host, ${routerId}: set bgp.router_id`,
+    );
   return undefined;
 }
 
-function holdTimeProblem(holdTimeS: number): Refused | undefined {
+function holdTimeProblem(holdTimeS: number): OpenError | undefined {
   if (holdTimeS >= 3) return undefined;
   const why = holdTimeS === 0 ? 'which would keep the routes of a dead host' : 'but the minimum is 3 s';
-  return refuse(UNACCEPTABLE_HOLD_TIME, `proposes a hold time of ${holdTimeS} s, ${why}`);
+  return openError(UNACCEPTABLE_HOLD_TIME, `proposes a hold time of ${holdTimeS} s, ${why}`);
 }
 
 type Capability = { readonly code: number; readonly value: Uint8Array };
@@ -176,33 +179,37 @@ function readParameters(bytes: Uint8Array): Result<readonly Capability[], BgpErr
   const reader = new ByteReader(bytes);
   if (isExtended) reader.skip(2);
   const length = isExtended ? reader.u16() : reader.u8();
-  const found: Capability[] = [];
-  let isWhole = length === reader.remaining;
-  while (isWhole && reader.remaining > 0) {
+  const capabilities: Capability[] = [];
+  let isWellFormed = length === reader.remaining;
+  while (isWellFormed && reader.remaining > 0) {
     const type = reader.u8();
     const value = reader.bytes(isExtended ? reader.u16() : reader.u8());
-    if (reader.overrun) isWhole = false;
+    if (reader.overrun) isWellFormed = false;
     else if (type !== PARAMETER_CAPABILITIES)
-      return refuse(UNSUPPORTED_OPTIONAL_PARAMETER, `sends an optional parameter of type ${type}`);
-    else isWhole = readCapabilities(value, found);
+      return openError(UNSUPPORTED_OPTIONAL_PARAMETER, `sends an optional parameter of type ${type}`);
+    else isWellFormed = readCapabilities(value, capabilities);
   }
-  return isWhole ? ok(found) : refuse(UNSPECIFIC, 'sends optional parameters with invalid lengths');
+  return isWellFormed
+    ? ok(capabilities)
+    : openError(UNSPECIFIC, 'sends optional parameters with invalid lengths');
 }
 
 /** Returns false if a capability overruns its parameter. */
-function readCapabilities(bytes: Uint8Array, found: Capability[]): boolean {
+function readCapabilities(bytes: Uint8Array, capabilities: Capability[]): boolean {
   const reader = new ByteReader(bytes);
   while (reader.remaining > 0 && !reader.overrun) {
     const code = reader.u8();
-    found.push({ code, value: reader.bytes(reader.u8()) });
+    capabilities.push({ code, value: reader.bytes(reader.u8()) });
   }
   return !reader.overrun;
 }
 
-type Abilities = Omit<PeerOpen, 'asn' | 'routerId' | 'holdTimeMs'> & { readonly asn: number | undefined };
+type PeerCapabilities = Omit<PeerOpen, 'asn' | 'routerId' | 'holdTimeMs'> & {
+  readonly asn: number | undefined;
+};
 
 /** Capabilities that are unknown or have a wrong length count as absent (RFC 5492 4). */
-function abilitiesOf(capabilities: readonly Capability[]): Abilities {
+function interpretCapabilities(capabilities: readonly Capability[]): PeerCapabilities {
   const families = new Set<Family>();
   let isMultiprotocol = false;
   let hasExtendedNextHop = false;
@@ -240,9 +247,14 @@ function abilitiesOf(capabilities: readonly Capability[]): Abilities {
   };
 }
 
-type Refused = { readonly ok: false; readonly error: BgpError };
+type OpenError = { readonly ok: false; readonly error: BgpError };
 
-function refuse(subcode: number, what: string, data: readonly number[] = [], setting?: PeerSetting): Refused {
+function openError(
+  subcode: number,
+  what: string,
+  data: readonly number[] = [],
+  setting?: PeerSetting,
+): OpenError {
   const detail = `the router ${what}`;
   return fail({ code: OPEN_MESSAGE_ERROR, subcode, data: Uint8Array.from(data), detail, setting });
 }

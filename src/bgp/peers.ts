@@ -6,7 +6,7 @@ import { type OwnLabels, selectorText, selectsNode } from './selectors.ts';
 /** Resolves the `[[bgp.peer]]` entries of the shared configuration into the sessions that this host should have. */
 
 /** The host's state that determines its BGP peers. */
-export type HostSeen = {
+export type BgpHostView = {
   readonly name: string;
   readonly labels?: OwnLabels;
   /** The next hops of the default routes with the lowest metric: IPv4 if there are any, otherwise IPv6. */
@@ -66,10 +66,14 @@ type SourceOf = (target: PeerTarget) => Ip | undefined;
  * Keeps the previous gateways while the default route is missing, because the router may still work. That includes a switch from IPv4
  * to IPv6 gateways, which `GatewayPeers` allows only after the hold time.
  */
-export function followedGateways(before: readonly Gateway[], now: readonly Gateway[]): readonly Gateway[] {
-  const hadIpv4 = before.some(({ ip }) => familyOf(ip) === 'v4');
-  const isAway = now.length === 0 || (hadIpv4 && now.every(({ ip }) => familyOf(ip) === 'v6'));
-  return isAway ? before : now;
+export function stickyGateways(
+  previous: readonly Gateway[],
+  current: readonly Gateway[],
+): readonly Gateway[] {
+  const hadIpv4 = previous.some(({ ip }) => familyOf(ip) === 'v4');
+  const isRouteMissing =
+    current.length === 0 || (hadIpv4 && current.every(({ ip }) => familyOf(ip) === 'v6'));
+  return isRouteMissing ? previous : current;
 }
 
 /**
@@ -78,8 +82,8 @@ export function followedGateways(before: readonly Gateway[], now: readonly Gatew
  */
 export function peersOf(
   { peers }: BgpConfig,
-  host: HostSeen,
-  ownAddress: SourceOf = ({ source }) => source,
+  host: BgpHostView,
+  sourceIpOf: SourceOf = ({ source }) => source,
 ): Peers & { readonly shadowed: readonly ExcludedPeer[] } {
   const selected = peers.filter(({ nodeSelector }) => selectsNode(nodeSelector, host.labels) === true);
   const { targets: all, problems } = sessionsOf(selected, host);
@@ -87,8 +91,8 @@ export function peersOf(
   const shadowed: ExcludedPeer[] = [];
   for (const target of all) {
     const others = targets.filter(({ config }) => config.nodeSelector ?? target.config.nodeSelector);
-    const first = others.find((other) => isSameSession(other, target, ownAddress));
-    if (first === undefined) targets.push(withOwnName(target, others));
+    const first = others.find((other) => isSameSession(other, target, sourceIpOf));
+    if (first === undefined) targets.push(withUniqueName(target, others));
     else if (first.config !== target.config)
       shadowed.push({
         name: target.name,
@@ -99,13 +103,13 @@ export function peersOf(
 }
 
 /** The sessions of the peers whose `node_selector` does not match, or cannot be checked until the labels are known. */
-export function unselectedSessions({ peers }: BgpConfig, host: HostSeen): readonly PeerTarget[] {
+export function unselectedSessions({ peers }: BgpConfig, host: BgpHostView): readonly PeerTarget[] {
   const others = peers.filter(({ nodeSelector }) => selectsNode(nodeSelector, host.labels) !== true);
   return sessionsOf(others, host).targets;
 }
 
 /** The peers whose `node_selector` does not match this host, or cannot be checked yet. */
-export function excludedPeers({ peers }: BgpConfig, { name, labels }: HostSeen): readonly ExcludedPeer[] {
+export function excludedPeers({ peers }: BgpConfig, { name, labels }: BgpHostView): readonly ExcludedPeer[] {
   return peers.flatMap((peer) => {
     if (!appliesTo(peer.hosts, name) || selectsNode(peer.nodeSelector, labels) === true) return [];
     const selector = selectorText('node_selector', peer.nodeSelector);
@@ -118,32 +122,32 @@ export function excludedPeers({ peers }: BgpConfig, { name, labels }: HostSeen):
 }
 
 /** Whether the router would treat both as one session, so that they would close each other. */
-export function isSameSession(left: PeerTarget, right: PeerTarget, ownAddress: SourceOf): boolean {
+export function isSameSession(left: PeerTarget, right: PeerTarget, sourceIpOf: SourceOf): boolean {
   return (
     isSameRouter(left, right) &&
     left.config.port === right.config.port &&
-    ownAddress(left) === ownAddress(right)
+    sourceIpOf(left) === sourceIpOf(right)
   );
 }
 
 /** Makes the session's name unique, as metrics require. Peers with different selectors may share a configured name. */
-export function withOwnName(target: PeerTarget, others: readonly PeerTarget[]): PeerTarget {
+export function withUniqueName(target: PeerTarget, others: readonly PeerTarget[]): PeerTarget {
   const { name, address, nic, source, config } = target;
-  const twins = others.filter((other) => other.name === name);
-  if (twins.length === 0) return target;
-  const isOtherRouter = !twins.some((other) => isSameRouter(other, target));
+  const sameNamed = others.filter((other) => other.name === name);
+  if (sameNamed.length === 0) return target;
+  const isOtherRouter = !sameNamed.some((other) => isSameRouter(other, target));
   const detail = isOtherRouter ? (nic ?? address) : source ? `from ${source}` : `port ${config.port}`;
-  return withOwnName({ ...target, name: `${name} ${detail}` }, others);
+  return withUniqueName({ ...target, name: `${name} ${detail}` }, others);
 }
 
-function sessionsOf(peers: readonly BgpPeerConfig[], host: HostSeen): Peers {
+function sessionsOf(peers: readonly BgpPeerConfig[], host: BgpHostView): Peers {
   const targets: PeerTarget[] = [];
   const problems: PeerProblem[] = [];
   for (const config of peers) {
     if (!appliesTo(config.hosts, host.name)) continue;
-    const found = placesOf(config, host);
-    if (found.length === 0) problems.push({ name: nameOf(config), problem: whyNone(config) });
-    for (const { address, nic } of found) {
+    const locations = locationsOf(config, host);
+    if (locations.length === 0) problems.push({ name: nameOf(config), problem: whyNoRouter(config) });
+    for (const { address, nic } of locations) {
       const source = sourceOf(config, host);
       if (address === undefined) {
         problems.push({ name: config.name ?? nic ?? '', problem: `no router discovered on ${nic} yet` });
@@ -151,16 +155,17 @@ function sessionsOf(peers: readonly BgpPeerConfig[], host: HostSeen): Peers {
       }
       const name = config.name ?? nic ?? address;
       // If one configured name covers several routers, each needs its own name in messages.
-      const shown = found.length > 1 && config.name !== undefined ? `${config.name} ${nic ?? address}` : name;
+      const displayName =
+        locations.length > 1 && config.name !== undefined ? `${config.name} ${nic ?? address}` : name;
       if (source === null) {
         problems.push({
-          name: shown,
+          name: displayName,
           problem: `this host has no address in ${config.source && formatPrefix(config.source)}`,
         });
         continue;
       }
       const key = [address, nic ?? '', config.port, source ?? ''].join(' ');
-      targets.push({ key, name: shown, ruleName: name, config, address, nic, source });
+      targets.push({ key, name: displayName, ruleName: name, config, address, nic, source });
     }
   }
   return { targets, problems };
@@ -179,23 +184,23 @@ export function unnumberedNics(
   labels: OwnLabels = undefined,
 ): ReadonlySet<string> {
   const host = { nics, gateways, ipv6Gateways, routers: new Map() };
-  const own = peers.filter(
+  const applicablePeers = peers.filter(
     (peer) => appliesTo(peer.hosts, hostName) && selectsNode(peer.nodeSelector, labels),
   );
-  const places = own.flatMap((peer) => placesOf(peer, host));
-  return new Set(places.flatMap(({ nic }) => nic ?? []));
+  const locations = applicablePeers.flatMap((peer) => locationsOf(peer, host));
+  return new Set(locations.flatMap(({ nic }) => nic ?? []));
 }
 
 type PeerLocation = { readonly address: Ip | undefined; readonly nic: string | undefined };
 
-function placesOf(
+function locationsOf(
   config: BgpPeerConfig,
   {
     gateways,
     ipv6Gateways = [],
     nics,
     routers,
-  }: Omit<HostSeen, 'name' | 'addresses' | 'subnets' | 'primary'>,
+  }: Omit<BgpHostView, 'name' | 'addresses' | 'subnets' | 'primary'>,
 ): readonly PeerLocation[] {
   if (config.address !== undefined) return [{ address: config.address, nic: undefined }];
   if (config.interface !== undefined) {
@@ -209,7 +214,7 @@ function placesOf(
   return chosen.map(({ ip, nic }) => ({ address: ip, nic: isLinkLocal(ip) ? nic : undefined }));
 }
 
-function whyNone({ interface: nic, gateway }: BgpPeerConfig): string {
+function whyNoRouter({ interface: nic, gateway }: BgpPeerConfig): string {
   if (nic !== undefined) return `this host has no network interface ${nic}`;
   const what = gateway === undefined ? 'default gateway' : `default gateway of IP${gateway}`;
   return `this host has no ${what} yet: set bgp.peer.address`;
@@ -220,7 +225,7 @@ function nameOf({ name, address, interface: nic }: BgpPeerConfig): string {
 }
 
 /** The host's IP within the configured `source` prefix: null if it has none, and undefined if `source` is unset. */
-function sourceOf({ source }: BgpPeerConfig, { addresses }: HostSeen): Ip | undefined | null {
+function sourceOf({ source }: BgpPeerConfig, { addresses }: BgpHostView): Ip | undefined | null {
   if (source === undefined) return undefined;
   return addresses.find(({ ip }) => prefixContains(source, ip))?.ip ?? null;
 }

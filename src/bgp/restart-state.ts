@@ -1,6 +1,6 @@
 import * as z from 'zod/mini';
 import { type Family, formatPrefix, type Ip, parsePrefix } from '../lib/ip.ts';
-import { address, converted, lenient, orUndefined } from '../lib/state-schemas.ts';
+import { converted, ipSchema, lenient, orUndefined } from '../lib/state-schemas.ts';
 import type { BfdState } from './bfd.ts';
 import { type BfdPacket, decodeBfd, encodeBfd } from './bfd-codec.ts';
 import type { OwnOpen, PeerOpen } from './open.ts';
@@ -53,9 +53,9 @@ export function formatRestartState({
   formerGateways,
   isIncomplete,
 }: RestartState): string {
-  const attributes = new Index<RouteAttributes>();
-  const tables = new Index<readonly (readonly [string, number])[]>();
-  const written = peers.map(({ told, unfinished, ...rest }) => ({
+  const attributes = new DeduplicatedList<RouteAttributes>();
+  const tables = new DeduplicatedList<readonly (readonly [string, number])[]>();
+  const storedPeers = peers.map(({ told, unfinished, ...rest }) => ({
     ...rest,
     unfinished: Buffer.from(unfinished).toString('base64'),
     told: tables.add(told.map((route) => [formatPrefix(route.prefix), attributes.add(route.attributes)])),
@@ -69,7 +69,7 @@ export function formatRestartState({
     format: FORMAT,
     attributes: attributes.items,
     tables: tables.items,
-    peers: written,
+    peers: storedPeers,
     bfd: sessions,
     routers: [...routers].map(([nic, ip]) => ({ nic, ip })),
     formerGateways,
@@ -79,13 +79,13 @@ export function formatRestartState({
 }
 
 /** The inverse of `formatRestartState()`. Returns an empty state for any other text. Never throws. */
-export function parseRestartState(written: string): RestartState {
+export function parseRestartState(json: string): RestartState {
   try {
-    const { attributes, ...document } = DOCUMENT.parse(JSON.parse(written));
-    const tables = z.compile(z.array(z.array(routeWith(attributes)))).parse(document.tables);
+    const { attributes, ...document } = DOCUMENT.parse(JSON.parse(json));
+    const tables = z.compile(z.array(z.array(routeSchema(attributes)))).parse(document.tables);
     return {
       peers: z
-        .array(z.extend(PEER, { told: converted(AMOUNT, (place) => tables[place]) }))
+        .array(z.extend(PEER, { told: converted(NON_NEGATIVE, (index) => tables[index]) }))
         .parse(document.peers),
       bfd: document.bfd,
       routers: new Map(document.routers.map(({ nic, ip }) => [nic, ip])),
@@ -98,45 +98,45 @@ export function parseRestartState(written: string): RestartState {
   }
 }
 
-class Index<Item extends WeakKey> {
+class DeduplicatedList<Item extends WeakKey> {
   readonly items: Item[] = [];
-  readonly #places = new Map<string, number>();
+  readonly #indexByJson = new Map<string, number>();
   /** A cache by object identity, which avoids the slow `JSON.stringify()` for objects that were added before. */
-  readonly #known = new WeakMap<WeakKey, number>();
+  readonly #indexByObject = new WeakMap<WeakKey, number>();
 
   /** Returns the index of `item` in `items`, and appends it unless an equal item exists. */
   add(item: Item): number {
-    const place = this.#known.get(item) ?? this.#placeOf(item);
-    this.#known.set(item, place);
-    return place;
+    const index = this.#indexByObject.get(item) ?? this.#indexOf(item);
+    this.#indexByObject.set(item, index);
+    return index;
   }
 
-  #placeOf(item: Item): number {
+  #indexOf(item: Item): number {
     const text = JSON.stringify(item);
-    const known = this.#places.get(text);
-    if (known !== undefined) return known;
-    this.#places.set(text, this.items.length);
+    const existingIndex = this.#indexByJson.get(text);
+    if (existingIndex !== undefined) return existingIndex;
+    this.#indexByJson.set(text, this.items.length);
     return this.items.push(item) - 1;
   }
 }
 
-const AMOUNT = z.number().check(z.gte(0));
-const ASN = converted(AMOUNT, (asn) => asn as Asn);
+const NON_NEGATIVE = z.number().check(z.gte(0));
+const ASN = converted(NON_NEGATIVE, (asn) => asn as Asn);
 const BYTES = converted(z.string(), (text) => Uint8Array.from(Buffer.from(text, 'base64')));
-const GATEWAY = z.object({ nic: z.string(), ip: address });
+const GATEWAY = z.object({ nic: z.string(), ip: ipSchema });
 
 const ATTRIBUTES = z.object({
-  communities: z.array(AMOUNT),
+  communities: z.array(NON_NEGATIVE),
   largeCommunities: z.array(
     converted(
-      z.tuple([AMOUNT, AMOUNT, AMOUNT], z.unknown()),
+      z.tuple([NON_NEGATIVE, NON_NEGATIVE, NON_NEGATIVE], z.unknown()),
       ([asn, first, second]): LargeCommunity => [asn, first, second],
     ),
   ),
-  med: orUndefined(AMOUNT),
-  localPref: orUndefined(AMOUNT),
-  prepend: AMOUNT,
-  bandwidth: orUndefined(AMOUNT),
+  med: orUndefined(NON_NEGATIVE),
+  localPref: orUndefined(NON_NEGATIVE),
+  prepend: NON_NEGATIVE,
+  bandwidth: orUndefined(NON_NEGATIVE),
 });
 
 /** A `PeerRestartState` without its routes, which are stored separately. */
@@ -144,24 +144,24 @@ const PEER = z.object({
   key: z.string(),
   own: z.object({
     asn: ASN,
-    routerId: address,
-    holdTimeMs: AMOUNT,
-    restartTimeMs: AMOUNT,
+    routerId: ipSchema,
+    holdTimeMs: NON_NEGATIVE,
+    restartTimeMs: NON_NEGATIVE,
     hostName: z.string(),
     hasRestarted: z.boolean(),
     keptForwarding: z.boolean(),
   }),
   peer: z.object({
     asn: ASN,
-    routerId: address,
-    holdTimeMs: AMOUNT,
+    routerId: ipSchema,
+    holdTimeMs: NON_NEGATIVE,
     families: z.array(lenient((family): Family => (family === 'v6' ? 'v6' : 'v4'))),
     isFourByteAsn: z.boolean(),
     hasExtendedNextHop: z.boolean(),
     canRefresh: z.boolean(),
-    restartTimeMs: orUndefined(AMOUNT),
+    restartTimeMs: orUndefined(NON_NEGATIVE),
   }),
-  upMs: AMOUNT,
+  upMs: NON_NEGATIVE,
   unfinished: BYTES,
 });
 
@@ -173,18 +173,18 @@ const BFD_PACKET = converted(BYTES, (bytes): BfdPacket | undefined => {
 const BFD = converted(
   z.object({
     key: z.string(),
-    port: AMOUNT,
+    port: NON_NEGATIVE,
     status: z.string(),
-    discriminator: AMOUNT,
-    intervalMs: AMOUNT,
-    diagnostic: AMOUNT,
-    agreedMs: AMOUNT,
+    discriminator: NON_NEGATIVE,
+    intervalMs: NON_NEGATIVE,
+    diagnostic: NON_NEGATIVE,
+    agreedMs: NON_NEGATIVE,
     isPolling: z.boolean(),
     packet: z.union([z.literal(''), BFD_PACKET]),
   }),
   ({ key, port, status, packet, ...state }): BfdSessionRestartState => {
-    const known = status === 'up' || status === 'init' ? status : 'down';
-    return { key, port, state: { ...state, status: known, peer: packet === '' ? undefined : packet } };
+    const validStatus = status === 'up' || status === 'init' ? status : 'down';
+    return { key, port, state: { ...state, status: validStatus, peer: packet === '' ? undefined : packet } };
   },
 );
 
@@ -201,9 +201,9 @@ const DOCUMENT = z.object({
 });
 
 /** Converts a whole route in one step. A conversion per element would make 10,000 routes much slower to read. */
-function routeWith(all: readonly RouteAttributes[]): z.ZodMiniType<Route> {
-  return converted(z.tuple([z.string(), z.number()], z.unknown()), ([text, place]) => {
-    const [prefix, attributes] = [parsePrefix(text), all[place]];
+function routeSchema(attributeList: readonly RouteAttributes[]): z.ZodMiniType<Route> {
+  return converted(z.tuple([z.string(), z.number()], z.unknown()), ([text, index]) => {
+    const [prefix, attributes] = [parsePrefix(text), attributeList[index]];
     return prefix.ok && attributes !== undefined ? { prefix: prefix.value, attributes } : undefined;
   });
 }

@@ -19,17 +19,17 @@ export type RetainingSession = {
 
 /** The minimum over all sessions. It is infinite without sessions, because another program then advertises, whether or not lbd runs. */
 export function retentionOf(sessions: readonly RetainingSession[]): Retention {
-  const least = (of: (session: RetainingSession) => number, bfdLeastMs = 0) =>
+  const shortest = (timeOf: (session: RetainingSession) => number, minBfdMs = 0) =>
     Math.min(
-      ...sessions.map(of),
+      ...sessions.map(timeOf),
       ...sessions.flatMap(({ bfdMs }) =>
-        bfdMs === undefined ? [] : DETECT_MULTIPLIER * Math.max(bfdMs, bfdLeastMs),
+        bfdMs === undefined ? [] : DETECT_MULTIPLIER * Math.max(bfdMs, minBfdMs),
       ),
     );
   return {
-    restart: least(({ holdTimeMs }) => holdTimeMs, RESTART_BFD_MS),
-    crash: least(({ restartTimeMs = 0 }) => restartTimeMs),
+    restart: shortest(({ holdTimeMs }) => holdTimeMs, RESTART_BFD_MS),
+    crash: shortest(({ restartTimeMs = 0 }) => restartTimeMs),
     // The last KEEPALIVE may be a third of the hold time old.
-    silence: least(({ holdTimeMs }) => (holdTimeMs * 2) / 3),
+    silence: shortest(({ holdTimeMs }) => (holdTimeMs * 2) / 3),
   };
 }

@@ -45,11 +45,11 @@ export type AdvertisableRoute = {
   readonly prefix: Prefix;
   /** The pool of the route's first VIP. */
   readonly pool: string | undefined;
-  readonly isLocal: boolean;
+  readonly isLayer2: boolean;
   /** Set for an aggregate, and for a host route that replaces it for some peers. */
   readonly aggregate?: Aggregate | undefined;
   /** True for a host route that replaces an aggregate for some peers. */
-  readonly isPart?: boolean;
+  readonly replacesAggregate?: boolean;
   /** The Service labels of the route's first VIP. `service_selector` never applies to an aggregate. */
   readonly labels?: readonly Labels[] | undefined;
   /** The Services of all VIPs that the route covers, without duplicates. */
@@ -59,7 +59,7 @@ export type AdvertisableRoute = {
   /** The earliest `createdAt` of the VIPs that the route covers. */
   readonly createdAt: number;
   /** Why the route is not advertised to any router; undefined if it may be advertised. */
-  readonly obstacle: string | undefined;
+  readonly withholdReason: string | undefined;
   /** A remark for status output, such as that the route is an aggregate. */
   readonly note: string | undefined;
 };
@@ -71,14 +71,14 @@ export function advertisableRoutes(
   const routes = new Map<string, AdvertisableRoute>();
   const groups = new Map<string, RoutedAddress[]>();
   for (const address of addresses) {
-    const { key, route, part } = aloneOf(address);
+    const { key, route, hostRoute } = singleVipRoutesOf(address);
     const group = groups.get(key);
     if (group !== undefined) group.push(address);
     else {
       routes.set(key, route);
-      if (isPrefixOfMany(address)) groups.set(key, [address]);
+      if (isAggregated(address)) groups.set(key, [address]);
     }
-    if (part !== undefined) routes.set(part.key, part.route);
+    if (hostRoute !== undefined) routes.set(hostRoute.key, hostRoute.route);
   }
   for (const [key, group] of groups) {
     const [first] = group;
@@ -89,61 +89,71 @@ export function advertisableRoutes(
 
 /** The formatted prefixes of a VIP's routes: its host route, its aggregate, or both in that order. */
 export function routeKeys(address: RoutedAddress): readonly string[] {
-  return aloneOf(address).keys;
+  return singleVipRoutesOf(address).keys;
 }
 
-type Keyed = { readonly key: string; readonly route: AdvertisableRoute };
-type Alone = Keyed & { readonly part: Keyed | undefined; readonly keys: readonly string[] };
+type KeyedRoute = { readonly key: string; readonly route: AdvertisableRoute };
+type SingleVipRoutes = KeyedRoute & {
+  readonly hostRoute: KeyedRoute | undefined;
+  readonly keys: readonly string[];
+};
 
 /** Caches each VIP's route as if it covered no other VIP. There are thousands of VIPs, and few change at a time. */
-const known = new WeakMap<RoutedAddress, Alone>();
+const routeCache = new WeakMap<RoutedAddress, SingleVipRoutes>();
 
-function aloneOf(address: RoutedAddress): Alone {
-  const before = known.get(address);
-  if (before !== undefined) return before;
+function singleVipRoutesOf(address: RoutedAddress): SingleVipRoutes {
+  const cached = routeCache.get(address);
+  if (cached !== undefined) return cached;
   const key = formatPrefix(address.route);
-  const part = address.aggregate?.hasParts === true ? partOf(address) : undefined;
-  const keys = part === undefined ? [key] : [part.key, key];
-  const alone = { key, route: toRoute(address, [address]), part, keys };
-  known.set(address, alone);
-  return alone;
+  const hostRoute = address.aggregate?.hasParts === true ? hostRouteOf(address) : undefined;
+  const keys = hostRoute === undefined ? [key] : [hostRoute.key, key];
+  const vipRoutes = { key, route: toRoute(address, [address]), hostRoute, keys };
+  routeCache.set(address, vipRoutes);
+  return vipRoutes;
 }
 
-function partOf(address: RoutedAddress): Keyed {
+function hostRouteOf(address: RoutedAddress): KeyedRoute {
   const { ip } = address;
   const single = { ...address, route: { network: ip, length: FAMILY_BITS[familyOf(ip)] } };
-  return { key: formatPrefix(single.route), route: { ...toRoute(single, [single]), isPart: true } };
+  return {
+    key: formatPrefix(single.route),
+    route: { ...toRoute(single, [single]), replacesAggregate: true },
+  };
 }
 
-function isPrefixOfMany({ route: { network, length } }: RoutedAddress): boolean {
+function isAggregated({ route: { network, length } }: RoutedAddress): boolean {
   return length < FAMILY_BITS[familyOf(network)];
 }
 
 function toRoute(first: RoutedAddress, group: readonly RoutedAddress[]): AdvertisableRoute {
-  const { route, pool, isLocal, aggregate, labels } = first;
-  const isAlone = group.length === 1 && first.ip === route.network;
-  const obstacles = group.map(obstacleOf);
+  const { route, pool, isLocal: isLayer2, aggregate, labels } = first;
+  const isSingleVip = group.length === 1 && first.ip === route.network;
+  const withholdReasons = group.map(withholdReasonOf);
   return {
     prefix: route,
     pool,
-    isLocal,
+    isLayer2,
     aggregate,
     labels,
-    services: isAlone ? first.services : [...new Set(group.flatMap(({ services }) => services))],
-    endpoints: isAlone ? first.endpointsHere : undefined,
-    createdAt: group.reduce((least, { createdAt }) => Math.min(least, createdAt), first.createdAt),
-    obstacle: obstacles.includes(undefined) ? undefined : obstacles[0],
-    note: isAlone || pool === undefined ? undefined : `aggregate of pool ${pool}`,
+    services: isSingleVip ? first.services : [...new Set(group.flatMap(({ services }) => services))],
+    endpoints: isSingleVip ? first.endpointsHere : undefined,
+    createdAt: group.reduce((earliest, { createdAt }) => Math.min(earliest, createdAt), first.createdAt),
+    withholdReason: withholdReasons.includes(undefined) ? undefined : withholdReasons[0],
+    note: isSingleVip || pool === undefined ? undefined : `aggregate of pool ${pool}`,
   };
 }
 
 /** Whether routers should send the VIP's traffic to this host. */
 export function isAdvertisable(address: RoutedAddress): boolean {
-  return obstacleOf(address) === undefined;
+  return withholdReasonOf(address) === undefined;
 }
 
-function obstacleOf({ absence, isHeld, hasEndpoints }: RoutedAddress): string | undefined {
+function withholdReasonOf({
+  absence: absenceReason,
+  isHeld: isInKernel,
+  hasEndpoints,
+}: RoutedAddress): string | undefined {
   if (hasEndpoints === false) return 'no endpoint is ready';
-  if (absence !== undefined) return absence;
-  return isHeld ? undefined : 'it is not on this host yet';
+  if (absenceReason !== undefined) return absenceReason;
+  return isInKernel ? undefined : 'it is not on this host yet';
 }

@@ -2,7 +2,13 @@ import type { BgpRuleConfig } from '../config/types.ts';
 import { familyOf } from '../lib/ip.ts';
 import { appliesTo } from '../lib/text/glob.ts';
 import type { AdvertisableRoute } from './routes.ts';
-import { matches, type OwnLabels, selectorText, selectsNode, splitsAggregate } from './selectors.ts';
+import {
+  matchesAnySelector,
+  type OwnLabels,
+  selectorText,
+  selectsNode,
+  splitsAggregate,
+} from './selectors.ts';
 import type { LargeCommunity, RouteAttributes } from './types.ts';
 
 /**
@@ -11,10 +17,13 @@ import type { LargeCommunity, RouteAttributes } from './types.ts';
  */
 
 /** The properties of a route that the export rules match on. */
-export type Subject = Pick<AdvertisableRoute, 'prefix' | 'aggregate' | 'isPart' | 'labels'> & {
+export type RouteSubject = Pick<
+  AdvertisableRoute,
+  'prefix' | 'aggregate' | 'replacesAggregate' | 'labels'
+> & {
   /** If several pools share an aggregate, this is the pool of its first VIP. */
   readonly pool: string | undefined;
-  readonly isLocal: boolean;
+  readonly isLayer2: boolean;
   /** Ready endpoints on this host; undefined unless all Services of the route have externalTrafficPolicy Local. */
   readonly endpoints: number | undefined;
 };
@@ -34,7 +43,7 @@ export type ExportDecision =
 export type SelectorResult = { readonly rule: number; readonly text: string; readonly isMatch: boolean };
 
 /** The link bandwidth per ready endpoint, in bytes per second. FRR loses paths with a bandwidth of only a few bytes. */
-const BANDWIDTH_OF_ENDPOINT = 1_000_000;
+const BANDWIDTH_PER_ENDPOINT = 1_000_000;
 
 const NO_ATTRIBUTES: RouteAttributes = {
   communities: [],
@@ -52,16 +61,16 @@ export const UNKNOWN: ExportDecision = { kind: 'unknown' };
 
 /** This host's export rules for one peer. Equal attributes are returned as the same object, because `AdjRibOut` caches by identity. */
 export class PeerRules {
-  readonly #from: readonly BgpRuleConfig[];
+  readonly #ruleConfigs: readonly BgpRuleConfig[];
   readonly #labels: OwnLabels;
   /** All rules for the peer, including rules for other hosts. */
-  readonly #rules: readonly Prepared[];
-  readonly #byBandwidth = new Map<Prepared, Map<number, RouteAttributes>>();
+  readonly #rules: readonly PreparedRule[];
+  readonly #byBandwidth = new Map<PreparedRule, Map<number, RouteAttributes>>();
   /** Whether a rule for the peer has a `node_selector`. */
   readonly dependsOnNode: boolean;
 
   constructor(rules: readonly BgpRuleConfig[], hostName: string, peerName: string, labels?: OwnLabels) {
-    this.#from = rules;
+    this.#ruleConfigs = rules;
     this.#labels = labels;
     this.#rules = rules.flatMap((rule, index) => {
       if (!appliesTo(rule.peers, peerName)) return [];
@@ -72,52 +81,52 @@ export class PeerRules {
   }
 
   /** Whether this instance was built from the same objects. Reusing it keeps the identity of its attribute objects stable. */
-  isOf(rules: readonly BgpRuleConfig[], labels: OwnLabels): boolean {
-    return this.#from === rules && this.#labels === labels;
+  isBuiltFrom(rules: readonly BgpRuleConfig[], labels: OwnLabels): boolean {
+    return this.#ruleConfigs === rules && this.#labels === labels;
   }
 
-  verdict(subject: Subject): ExportDecision {
-    const { isLocal, endpoints } = subject;
-    const replaced = this.#otherForm(subject);
-    if (replaced !== undefined) return replaced;
-    const found = this.#decisive(subject);
-    if (found === 'unknown') return UNKNOWN;
-    if (found === undefined) return isLocal ? WITHHELD : ADVERTISED;
-    if (found.rule.withhold) return { kind: 'withhold', rule: found.index };
-    const isWeighted = found.rule.weight === 'endpoints' && endpoints !== undefined && endpoints > 0;
+  decide(subject: RouteSubject): ExportDecision {
+    const { isLayer2, endpoints } = subject;
+    const formDecision = this.#aggregationDecision(subject);
+    if (formDecision !== undefined) return formDecision;
+    const matched = this.#decidingRule(subject);
+    if (matched === 'unknown') return UNKNOWN;
+    if (matched === undefined) return isLayer2 ? WITHHELD : ADVERTISED;
+    if (matched.rule.withhold) return { kind: 'withhold', rule: matched.index };
+    const isWeighted = matched.rule.weight === 'endpoints' && endpoints !== undefined && endpoints > 0;
     return {
       kind: 'advertise',
-      attributes: isWeighted ? this.#weighted(found, endpoints) : found.attributes,
+      attributes: isWeighted ? this.#weighted(matched, endpoints) : matched.attributes,
     };
   }
 
   /** Whether this node withholds a route that a node with other labels may advertise. */
-  leavesToOtherNodes(subject: Subject): boolean {
-    const verdict = this.verdict(subject);
-    if (verdict.kind !== 'withhold') return false;
-    const last = verdict.rule ?? Number.POSITIVE_INFINITY;
+  leavesToOtherNodes(subject: RouteSubject): boolean {
+    const decide = this.decide(subject);
+    if (decide.kind !== 'withhold') return false;
+    const decidingIndex = decide.rule ?? Number.POSITIVE_INFINITY;
     return this.#rules.some(
       ({ rule, index }) =>
         rule.nodeSelector !== undefined &&
-        (index === last || (index < last && !rule.withhold)) &&
+        (index === decidingIndex || (index < decidingIndex && !rule.withhold)) &&
         isForRoute(rule, subject) &&
         selectsService(rule, subject.labels) === true,
     );
   }
 
   /** The selectors of the rule that applies or, if it has none, the first selector that made an earlier rule not match. */
-  selectorOf(subject: Subject): SelectorResult | undefined {
-    const found = this.#decisive(subject);
-    if (found === 'unknown' || this.#otherForm(subject) !== undefined) return undefined;
-    const { nodeSelector, serviceSelector } = found?.rule ?? {};
+  selectorOf(subject: RouteSubject): SelectorResult | undefined {
+    const matched = this.#decidingRule(subject);
+    if (matched === 'unknown' || this.#aggregationDecision(subject) !== undefined) return undefined;
+    const { nodeSelector, serviceSelector } = matched?.rule ?? {};
     const texts = [
       ...(nodeSelector === undefined ? [] : [selectorText('node_selector', nodeSelector)]),
       ...(serviceSelector === undefined ? [] : [selectorText('service_selector', serviceSelector)]),
     ];
-    if (found !== undefined && texts.length > 0)
-      return { rule: found.index, text: texts.join(' and '), isMatch: true };
+    if (matched !== undefined && texts.length > 0)
+      return { rule: matched.index, text: texts.join(' and '), isMatch: true };
     for (const { rule, index } of this.#rules) {
-      if (index === found?.index) break;
+      if (index === matched?.index) break;
       if (!isForRoute(rule, subject)) continue;
       if (selectsNode(rule.nodeSelector, this.#labels) === false)
         return { rule: index, text: selectorText('node_selector', rule.nodeSelector), isMatch: false };
@@ -128,26 +137,26 @@ export class PeerRules {
   }
 
   /** A peer gets either an aggregate or its host routes. Returns the decision for the form that it does not get, otherwise undefined. */
-  #otherForm({ aggregate, isPart }: Subject): ExportDecision | undefined {
+  #aggregationDecision({ aggregate, replacesAggregate }: RouteSubject): ExportDecision | undefined {
     if (aggregate === undefined) return undefined;
-    const splitter = this.#rules.find(({ rule }) => splitsAggregate(rule, aggregate.pools));
-    if (splitter === undefined) return isPart ? COVERED : undefined;
-    if (isPart) return undefined;
+    const splittingRule = this.#rules.find(({ rule }) => splitsAggregate(rule, aggregate.pools));
+    if (splittingRule === undefined) return replacesAggregate ? COVERED : undefined;
+    if (replacesAggregate) return undefined;
     // After a reload, the new rules arrive before the host routes that they need.
-    return aggregate.hasParts ? { kind: 'split', rule: splitter.index } : UNKNOWN;
+    return aggregate.hasParts ? { kind: 'split', rule: splittingRule.index } : UNKNOWN;
   }
 
-  #decisive(subject: Subject): Prepared | 'unknown' | undefined {
-    const { labels, isLocal } = subject;
-    if (labels === undefined || labels.length <= 1) return this.#first(subject, labels);
-    const firsts = labels.map((each) => this.#first(subject, [each]));
-    const known = this.#rules.filter((prepared) => firsts.includes(prepared));
-    const withholding = known.find(({ rule }) => rule.withhold);
-    if (withholding !== undefined || (isLocal && firsts.includes(undefined))) return withholding;
-    return firsts.includes('unknown') ? 'unknown' : known[0];
+  #decidingRule(subject: RouteSubject): PreparedRule | 'unknown' | undefined {
+    const { labels, isLayer2 } = subject;
+    if (labels === undefined || labels.length <= 1) return this.#firstMatch(subject, labels);
+    const firstMatches = labels.map((each) => this.#firstMatch(subject, [each]));
+    const matchedRules = this.#rules.filter((prepared) => firstMatches.includes(prepared));
+    const withholding = matchedRules.find(({ rule }) => rule.withhold);
+    if (withholding !== undefined || (isLayer2 && firstMatches.includes(undefined))) return withholding;
+    return firstMatches.includes('unknown') ? 'unknown' : matchedRules[0];
   }
 
-  #first(subject: Subject, labels: Subject['labels']): Prepared | 'unknown' | undefined {
+  #firstMatch(subject: RouteSubject, labels: RouteSubject['labels']): PreparedRule | 'unknown' | undefined {
     for (const prepared of this.#rules) {
       const { rule, isForHost } = prepared;
       if (isForHost === false || !isForRoute(rule, subject)) continue;
@@ -157,19 +166,19 @@ export class PeerRules {
     return undefined;
   }
 
-  #weighted(prepared: Prepared, endpoints: number): RouteAttributes {
-    const known = this.#byBandwidth.get(prepared) ?? new Map<number, RouteAttributes>();
-    this.#byBandwidth.set(prepared, known);
-    const attributes = known.get(endpoints) ?? {
+  #weighted(prepared: PreparedRule, endpoints: number): RouteAttributes {
+    const byEndpoints = this.#byBandwidth.get(prepared) ?? new Map<number, RouteAttributes>();
+    this.#byBandwidth.set(prepared, byEndpoints);
+    const attributes = byEndpoints.get(endpoints) ?? {
       ...prepared.attributes,
-      bandwidth: endpoints * BANDWIDTH_OF_ENDPOINT,
+      bandwidth: endpoints * BANDWIDTH_PER_ENDPOINT,
     };
-    known.set(endpoints, attributes);
+    byEndpoints.set(endpoints, attributes);
     return attributes;
   }
 }
 
-type Prepared = {
+type PreparedRule = {
   readonly rule: BgpRuleConfig;
   readonly index: number;
   /** Whether `hosts` and `node_selector` match this host; undefined while the Node's labels are unknown. */
@@ -177,14 +186,20 @@ type Prepared = {
   readonly attributes: RouteAttributes;
 };
 
-function isForRoute({ local, pools, family }: BgpRuleConfig, { isLocal, pool, prefix }: Subject): boolean {
+function isForRoute(
+  { local, pools, family }: BgpRuleConfig,
+  { isLayer2, pool, prefix }: RouteSubject,
+): boolean {
   if (family !== undefined && family !== familyOf(prefix.network)) return false;
-  return (!isLocal || local) && (pools.length === 0 || appliesTo(pools, pool ?? ''));
+  return (!isLayer2 || local) && (pools.length === 0 || appliesTo(pools, pool ?? ''));
 }
 
 /** Returns undefined while the Services' labels are unknown. An `[[address]]` matches no selector. */
-function selectsService({ serviceSelector }: BgpRuleConfig, labels: Subject['labels']): boolean | undefined {
-  return serviceSelector === undefined || labels?.some((each) => matches(serviceSelector, each));
+function selectsService(
+  { serviceSelector }: BgpRuleConfig,
+  labels: RouteSubject['labels'],
+): boolean | undefined {
+  return serviceSelector === undefined || labels?.some((each) => matchesAnySelector(serviceSelector, each));
 }
 
 function attributesOf(rule: BgpRuleConfig): RouteAttributes {

@@ -2,9 +2,9 @@ import type { BgpRuleConfig, PoolConfig } from '../config/types.ts';
 import { type Prefix, prefixRange, rangesOverlap } from '../lib/ip.ts';
 import {
   anyOfText,
-  checkedSelector,
   type Labels,
   type LabelsByName,
+  parseValidSelector,
   selects,
 } from '../lib/label-selector.ts';
 import { appliesTo } from '../lib/text/glob.ts';
@@ -17,26 +17,26 @@ export type OwnLabels = Labels | 'not-a-node' | undefined;
 /** Alternative selectors from the configuration. At least one must match. */
 type Selectors = readonly string[];
 
-export function ownLabels(all: LabelsByName | undefined, node: string): OwnLabels {
-  return all && (all.get(node) ?? 'not-a-node');
+export function ownLabels(labelsByNode: LabelsByName | undefined, node: string): OwnLabels {
+  return labelsByNode && (labelsByNode.get(node) ?? 'not-a-node');
 }
 
 /** Whether a `node_selector` matches this host; undefined while the labels are unknown. A host that is not a node never matches. */
 export function selectsNode(selectors: Selectors | undefined, labels: OwnLabels): boolean | undefined {
   if (selectors === undefined) return true;
-  return labels === undefined ? undefined : labels !== 'not-a-node' && matches(selectors, labels);
+  return labels === undefined ? undefined : labels !== 'not-a-node' && matchesAnySelector(selectors, labels);
 }
 
 const matchers = new WeakMap<Selectors, (labels: Labels) => boolean>();
 
 /** Results are cached, because thousands of Services are matched again for every peer after each change. */
-export function matches(selectors: Selectors, labels: Labels): boolean {
+export function matchesAnySelector(selectors: Selectors, labels: Labels): boolean {
   const matcher = matchers.get(selectors) ?? matcherOf(selectors);
   return matcher(labels);
 }
 
 function matcherOf(selectors: Selectors): (labels: Labels) => boolean {
-  const parsed = selectors.map(checkedSelector);
+  const parsed = selectors.map(parseValidSelector);
   const results = new WeakMap<Labels, boolean>();
   const matcher = (labels: Labels) => {
     const result = results.get(labels) ?? parsed.some((selector) => selects(selector, labels));

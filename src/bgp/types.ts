@@ -42,7 +42,7 @@ export type PeerReach = {
 };
 
 /** Why no peer has a route although the rules allow it and the sessions are up. `isOverLimit`: the cause is `max_prefixes`. */
-export type Unsent = { readonly reason: string; readonly isOverLimit: boolean };
+export type UnsentReason = { readonly reason: string; readonly isOverLimit: boolean };
 
 /** This host's next hop for each address family. Routes of a family without a next hop are not advertised. */
 export type NextHops = Readonly<Record<Family, Ip | undefined>>;

@@ -31,12 +31,12 @@ const ZERO = '0'.charCodeAt(0);
 /** The NLRI of one address family in wire format: for each prefix, its length in bits and then its significant bytes. */
 export class Destinations {
   readonly #bytes: Uint8Array;
-  readonly #longestBytes: number;
+  readonly #maxPrefixBytes: number;
   #length = 0;
 
   constructor(family: Family, roomBytes: number) {
     this.#bytes = new Uint8Array(roomBytes);
-    this.#longestBytes = 1 + FAMILY_BITS[family] / 8;
+    this.#maxPrefixBytes = 1 + FAMILY_BITS[family] / 8;
   }
 
   /** Do not call this when `isFull`. */
@@ -70,14 +70,14 @@ export class Destinations {
 
   /** Whether another host route would not fit. */
   get isFull(): boolean {
-    return this.#length + this.#longestBytes > this.#bytes.length;
+    return this.#length + this.#maxPrefixBytes > this.#bytes.length;
   }
 
   /** Returns the encoded prefixes and empties the buffer. The result is valid only until the next `add()`. */
   take(): Uint8Array {
-    const taken = this.#bytes.subarray(0, this.#length);
+    const encoded = this.#bytes.subarray(0, this.#length);
     this.#length = 0;
-    return taken;
+    return encoded;
   }
 }
 
@@ -94,26 +94,27 @@ export class AnnouncementEncoder {
   readonly roomBytes: number;
   readonly #attributes: Uint8Array;
   /** The start of MP_REACH_NLRI, before its prefixes; undefined for IPv4 routes with an IPv4 next hop. */
-  readonly #reach: Uint8Array | undefined;
+  readonly #mpReachHeader: Uint8Array | undefined;
 
   constructor({ family, nextHop, attributes }: Announcement, session: Session) {
     const isClassic = family === 'v4' && familyOf(nextHop) === 'v4';
     this.#attributes = encodeAttributes({ attributes, session, nextHop: isClassic ? nextHop : undefined });
-    this.#reach = isClassic ? undefined : reachOf(family, nextHop);
-    const reachBytes = this.#reach === undefined ? 0 : ATTRIBUTE_HEADER_BYTES + this.#reach.length;
+    this.#mpReachHeader = isClassic ? undefined : mpReachHeaderOf(family, nextHop);
+    const reachBytes =
+      this.#mpReachHeader === undefined ? 0 : ATTRIBUTE_HEADER_BYTES + this.#mpReachHeader.length;
     this.roomBytes = MAX_MESSAGE_BYTES - HEADER_BYTES - LENGTHS_BYTES - this.#attributes.length - reachBytes;
   }
 
   /** `destinations` is the result of `Destinations.take()`, of at most `roomBytes`. */
   encode(destinations: Uint8Array): Uint8Array {
     const out = startMessage('update', MAX_MESSAGE_BYTES).u16(0);
-    if (this.#reach === undefined) {
+    if (this.#mpReachHeader === undefined) {
       return finishMessage(out.u16(this.#attributes.length).bytes(this.#attributes).bytes(destinations));
     }
     const attributes = new ByteWriter(MAX_MESSAGE_BYTES);
-    const reach = new Uint8Array(this.#reach.length + destinations.length);
-    reach.set(this.#reach);
-    reach.set(destinations, this.#reach.length);
+    const reach = new Uint8Array(this.#mpReachHeader.length + destinations.length);
+    reach.set(this.#mpReachHeader);
+    reach.set(destinations, this.#mpReachHeader.length);
     writeAttribute(attributes, MP_REACH_NLRI, FLAG_OPTIONAL, reach);
     attributes.bytes(this.#attributes);
     return finishMessage(out.u16(attributes.length).bytes(attributes.finish()));
@@ -121,7 +122,7 @@ export class AnnouncementEncoder {
 }
 
 /** AFI, SAFI, the next hop and a reserved byte (RFC 4760 3). */
-function reachOf(family: Family, nextHop: Ip): Uint8Array {
+function mpReachHeaderOf(family: Family, nextHop: Ip): Uint8Array {
   const address = ipToBytes(nextHop);
   return new ByteWriter(24)
     .u16(AFIS[family])

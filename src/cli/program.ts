@@ -1,6 +1,6 @@
 import { type Command, CommanderError, Help, type Option } from 'commander';
 import { DEFAULT_CONFIG_FILE } from '../config/defaults.ts';
-import { nearest } from '../lib/text/suggest.ts';
+import { closestMatch } from '../lib/text/suggest.ts';
 import { VERSION } from '../lib/version.ts';
 import { CliCommand } from './cli-command.ts';
 import { type CliIo, EXIT_OK, EXIT_USAGE, reportFailure, UsageError } from './cli-io.ts';
@@ -78,7 +78,7 @@ function rejectUnknownCommand(program: Command, args: readonly string[]): void {
     );
     if (names.length === 0 || (command === program && word === 'help')) return;
     if (next === undefined) {
-      const suggestion = nearest(word, names);
+      const suggestion = closestMatch(word, names);
       const hint = suggestion === undefined ? '' : `\n(Did you mean ${suggestion}?)`;
       command.error(`error: unknown command '${word}'${hint}`, { exitCode: EXIT_USAGE });
     } else command = next;

@@ -1,7 +1,7 @@
 import { parseIp } from '../lib/ip.ts';
 import { isPattern, nameMatcher } from '../lib/text/glob.ts';
 import { addressBeforePort } from '../lib/text/meant-address.ts';
-import { nearest } from '../lib/text/suggest.ts';
+import { closestMatch } from '../lib/text/suggest.ts';
 import { poolsUnderAggregates, sharedAggregates } from './aggregates.ts';
 import type { KeyLocations } from './pools.ts';
 import { type KeyPath, MAX_PROBLEMS, quote } from './problem.ts';
@@ -182,7 +182,7 @@ function unknownNames(
     // Searching for a similar name is slow, so skip it for problems that will not be shown.
     const suggestion =
       count < MAX_PROBLEMS
-        ? (peers.find(({ address }) => address === name)?.name ?? nearest(name, names))
+        ? (peers.find(({ address }) => address === name)?.name ?? closestMatch(name, names))
         : undefined;
     const hint = suggestion === undefined ? '' : `; did you mean ${quote(suggestion)}?`;
     return {

@@ -1,4 +1,4 @@
-import { nearest } from '../lib/text/suggest.ts';
+import { closestMatch } from '../lib/text/suggest.ts';
 
 /** A standard BGP community (RFC 1997) as one number, or a large community (RFC 8092) as three. */
 export type Community = number | readonly [number, number, number];
@@ -70,7 +70,7 @@ export function communityProblem(text: string): string | undefined {
 export function suggestCommunity(text: string): string | undefined {
   if (/^\d{5,10}$/.test(text)) return formatCommunity(Number(text));
   const [, tuple] = /^\(([\d, ]+)\)$/.exec(text) ?? [];
-  return tuple?.replaceAll(/\s*,\s*/g, ':').trim() ?? nearest(text, WELL_KNOWN_NAMES);
+  return tuple?.replaceAll(/\s*,\s*/g, ':').trim() ?? closestMatch(text, WELL_KNOWN_NAMES);
 }
 
 /** The inverse of `parseCommunity()`. */

@@ -1,5 +1,5 @@
 import { isLoopback } from '../lib/ip.ts';
-import { nearest } from '../lib/text/suggest.ts';
+import { closestMatch } from '../lib/text/suggest.ts';
 import { usesDhcp } from './config.ts';
 import { DHCP } from './defaults.ts';
 import { field, type KeyLocations, type PoolProblem } from './pools.ts';
@@ -111,7 +111,7 @@ function unknownIpamName(pool: unknown, index: number, names: readonly unknown[]
   if (typeof name !== 'string' || names.includes(name)) return [];
   const validNames = names.filter((each) => typeof each === 'string');
   const nameList = validNames.length === 0 ? '' : ` (${validNames.map(quote).join(', ')})`;
-  const suggestion = nearest(name, [...validNames, DHCP]);
+  const suggestion = closestMatch(name, [...validNames, DHCP]);
   const hint = suggestion === undefined ? '' : `; did you mean ${quote(suggestion)}?`;
   const message = `expected "dhcp" or the name of an [[ipam]]${nameList}, got ${quote(name)}${hint}`;
   return [{ severity: 'error', path: ['pool', index, 'ipam'], message }];

@@ -3,7 +3,7 @@ import type { Candidate } from '../iface/types.ts';
 import type { NamespaceLabels, Service } from '../kube/types.ts';
 import type { ServedClasses } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
-import { resultOf, type Steps } from '../lib/steps.ts';
+import { runAllSteps, type Steps } from '../lib/steps.ts';
 import type { Supply } from './choose.ts';
 import { type Claimant, claimantsOf, keepingItsPools, readAhead } from './claimant.ts';
 import { byPrecedence, decide, hasNothing, type Pending, pendingOf, postponed, restore } from './decide.ts';
@@ -45,7 +45,7 @@ import type {
  * - Pass the same `pools`, `namespaces` and Service objects while they are unchanged, because results are cached per object.
  */
 export function allocate(input: AllocationInput): AllocationResult {
-  const { outlook, ...allocated } = resultOf(allocateInSteps(input));
+  const { outlook, ...allocated } = runAllSteps(allocateInSteps(input));
   return { ...allocated, ...outlook() };
 }
 

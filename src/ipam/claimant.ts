@@ -2,7 +2,7 @@ import { ALLOCATED, hasHostAddress, isReleased, type NamespaceLabels, type Servi
 import { MOST_ADDRESSES } from '../lib/annotation-parsers.ts';
 import { ANNOTATIONS, annotationValue } from '../lib/annotations.ts';
 import { type Compat, isServed, type ServedClasses } from '../lib/compat.ts';
-import { hostPartOf, inNetwork, isHostPart, isUniqueLocal } from '../lib/host-part.ts';
+import { hostPartOf, isHostPart, isUniqueLocal, withPrefix } from '../lib/host-part.ts';
 import { familyOf, type Ip, parseIp, unusableReason } from '../lib/ip.ts';
 import type { Labels } from '../lib/label-selector.ts';
 import { quote } from '../lib/text/quote.ts';
@@ -220,7 +220,7 @@ function withoutHostParts(
     if (!isHostPart(ip)) return [ip];
     const former = had.filter((each) => hostPartOf(each) === ip);
     const isLesser = network && isUniqueLocal(network.network) && former.some((each) => !isUniqueLocal(each));
-    const now = network === undefined || isLesser ? former : [inNetwork(ip, network), ...former];
+    const now = network === undefined || isLesser ? former : [withPrefix(ip, network), ...former];
     return now.length === 0 ? [ip] : [...new Set(now)];
   });
   return { ...request, addresses };

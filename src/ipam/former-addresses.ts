@@ -2,7 +2,7 @@ import type { PoolConfig } from '../config/types.ts';
 import { isReleased, type Service, type ServiceKey } from '../kube/types.ts';
 import { namespaceOf } from '../lib/fair-share.ts';
 import { type Ip, parseIp } from '../lib/ip.ts';
-import { resultOf, type Steps } from '../lib/steps.ts';
+import { runAllSteps, type Steps } from '../lib/steps.ts';
 import { type Instant, instant } from '../lib/time.ts';
 import {
   compilePools,
@@ -127,7 +127,7 @@ export class FormerAddresses {
     services: ReadonlyMap<ServiceKey, Service>,
     now: Instant = instant(0),
   ): void {
-    resultOf(this.learnInSteps(allocations, services, now));
+    runAllSteps(this.learnInSteps(allocations, services, now));
   }
 
   /** `learn()` as a generator. If it is abandoned, the next call learns the rest. */

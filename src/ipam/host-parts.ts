@@ -1,6 +1,6 @@
 import type { PoolConfig } from '../config/types.ts';
 import { ALLOCATED, hasHostPart } from '../kube/types.ts';
-import { inNetwork, isHostPart } from '../lib/host-part.ts';
+import { isHostPart, withPrefix } from '../lib/host-part.ts';
 import { compareIps, type Ip, type IpRange, type Prefix } from '../lib/ip.ts';
 import type { Claimant } from './claimant.ts';
 import type { Ledger } from './ledger.ts';
@@ -24,7 +24,7 @@ export function withNetwork(
     const ranges = placed(pool.ranges, network);
     if (network === undefined) return { ...pool, ranges };
     const { exclude, reserve } = pool.rules ?? {};
-    const whole = (ip: Ip) => (isHostPart(ip) ? inNetwork(ip, network) : ip);
+    const whole = (ip: Ip) => (isHostPart(ip) ? withPrefix(ip, network) : ip);
     const reserved = Object.entries(reserve ?? {}).map(([key, ips]) => [key, ips.map(whole)] as const);
     const rules = {
       ...pool.rules,
@@ -59,7 +59,7 @@ function placed(ranges: readonly IpRange[], network: Prefix | undefined): readon
     if (!isHostPart(range.last)) return [range];
     return network === undefined
       ? []
-      : [{ first: inNetwork(range.first, network), last: inNetwork(range.last, network) }];
+      : [{ first: withPrefix(range.first, network), last: withPrefix(range.last, network) }];
   });
 }
 

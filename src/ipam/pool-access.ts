@@ -2,9 +2,9 @@ import type { PoolRules } from '../config/types.ts';
 import type { Service } from '../kube/types.ts';
 import {
   anyOfText,
-  checkedSelector,
   type LabelSelector,
   type Labels,
+  parseValidSelector,
   selects,
 } from '../lib/label-selector.ts';
 import { isPattern, nameMatcher } from '../lib/text/glob.ts';
@@ -29,9 +29,12 @@ export function audienceOf(rules: PoolRules | undefined): Audience | undefined {
   const isForSome = namespaces !== undefined || namespaceSelector !== undefined;
   return {
     namespaces: isForSome
-      ? { isNamed: nameMatcher(namespaces ?? []), selectors: (namespaceSelector ?? []).map(checkedSelector) }
+      ? {
+          isNamed: nameMatcher(namespaces ?? []),
+          selectors: (namespaceSelector ?? []).map(parseValidSelector),
+        }
       : undefined,
-    serviceSelectors: serviceSelector?.map(checkedSelector),
+    serviceSelectors: serviceSelector?.map(parseValidSelector),
   };
 }
 

@@ -1,7 +1,7 @@
 import type { NamedRange, PoolConfig } from '../config/types.ts';
 import { isHostPart } from '../lib/host-part.ts';
 import { familyOf, type Ip, ipFromNumber, ipToNumber } from '../lib/ip.ts';
-import { type NumberRange, rangeWith } from '../lib/number-ranges.ts';
+import { findRange, type NumberRange } from '../lib/number-ranges.ts';
 
 /** Maps both families onto one number line. The gap keeps the last IPv4 address from being adjacent to the first IPv6 address. */
 const V6_OFFSET = 1n << 33n;
@@ -47,7 +47,7 @@ export class PoolSpans {
   /** Returns the span that contains the address. */
   at(ip: Ip): NamedRange | undefined {
     if (this.list.length === 0) return undefined;
-    return rangeWith(this.#numbered, numberOf(ip))?.span;
+    return findRange(this.#numbered, numberOf(ip))?.span;
   }
 
   without(other: PoolSpans): PoolSpans {

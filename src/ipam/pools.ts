@@ -1,6 +1,6 @@
 import type { PoolConfig, PoolRules } from '../config/types.ts';
 import { assert } from '../lib/assert.ts';
-import { inNetwork } from '../lib/host-part.ts';
+import { withPrefix } from '../lib/host-part.ts';
 import {
   type Family,
   familyOf,
@@ -12,7 +12,7 @@ import {
   prefixRange,
   unusableReason,
 } from '../lib/ip.ts';
-import { rangeWith } from '../lib/number-ranges.ts';
+import { findRange } from '../lib/number-ranges.ts';
 import { type Audience, audienceOf } from './pool-access.ts';
 
 /** The configured pools, compiled for allocation: ranges are sorted and sizes counted, but addresses are not enumerated. */
@@ -254,7 +254,7 @@ function reachable(size: bigint): number {
 /** Finds the pool range that contains `ip`. */
 export function locate(pools: Pick<Pools, 'byFamily'>, ip: Ip): PoolPosition {
   const value = ipToNumber(ip);
-  const range = rangeWith(pools.byFamily[familyOf(ip)], value);
+  const range = findRange(pools.byFamily[familyOf(ip)], value);
   if (range === undefined) return { ip, range, offset: 0, isWithheld: false };
   return { ip, range, offset: offsetIn(range, value), isWithheld: isWithheld(range, ip) };
 }
@@ -263,7 +263,7 @@ export function locate(pools: Pick<Pools, 'byFamily'>, ip: Ip): PoolPosition {
 export function locateNow(pools: Pick<Pools, 'byFamily' | 'list'>, ip: Ip): PoolPosition {
   const place = locate(pools, ip);
   const network = isInPool(place) || familyOf(ip) === 'v4' ? undefined : networkOfPools(pools);
-  const now = network && locate(pools, inNetwork(ip, network));
+  const now = network && locate(pools, withPrefix(ip, network));
   return now?.range?.pool.network === undefined ? place : now;
 }
 

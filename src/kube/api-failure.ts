@@ -46,7 +46,7 @@ export function httpFailure(
       ? Number(retryAfterHeader)
       : undefined) ?? wholeOf(details['retryAfterSeconds'], 1, 1e9);
   const said = (text: unknown, limit: number) =>
-    typeof text === 'string' ? textOf(filter.beginning(text, limit + 1), limit) : undefined;
+    typeof text === 'string' ? textOf(filter.excerpt(text, limit + 1), limit) : undefined;
   return {
     kind: 'http',
     status,

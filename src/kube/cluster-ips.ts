@@ -4,11 +4,11 @@ import {
   familyOf,
   formatPrefix,
   type Ip,
-  overlap,
   type Prefix,
   parseIp,
   parsePrefix,
   prefixContains,
+  prefixesOverlap,
   prefixOf,
 } from '../lib/ip.ts';
 import { listOf, recordOf, shortTextOf, wholeListOf } from './raw.ts';
@@ -56,7 +56,7 @@ export class ClusterIps {
     this.#serviceCidrs = ranges;
     // Drop inferred prefixes that overlap a real range, because they may span two ranges and the gap between them.
     for (const [block, seen] of this.#seen)
-      if (ranges.some((range) => overlap(range, seen))) this.#seen.delete(block);
+      if (ranges.some((range) => prefixesOverlap(range, seen))) this.#seen.delete(block);
     this.#update();
   }
 

@@ -3,45 +3,45 @@ import { type Instant, NEVER } from './time.ts';
 type Alarm<Key> = { readonly key: Key; readonly at: Instant; readonly order: number };
 
 /** The heap is rebuilt only if it has at least this many replaced or cancelled alarms. */
-const OUTDATED_MINIMUM = 64;
+const MIN_STALE_ALARMS = 64;
 
 /**
  * A priority queue with at most one deadline per key. Replaced and cancelled alarms stay in the binary heap until they reach the top
  * or outnumber the live alarms. Equal deadlines expire in the order in which they were set.
  */
 export class Alarms<Key> {
-  readonly #current = new Map<Key, Alarm<Key>>();
+  readonly #alarmsByKey = new Map<Key, Alarm<Key>>();
   #heap: Alarm<Key>[] = [];
-  #order = 0;
+  #nextOrder = 0;
 
   get size(): number {
-    return this.#current.size;
+    return this.#alarmsByKey.size;
   }
 
   get(key: Key): Instant {
-    return this.#current.get(key)?.at ?? NEVER;
+    return this.#alarmsByKey.get(key)?.at ?? NEVER;
   }
 
   keys(): IteratorObject<Key> {
-    return this.#current.keys();
+    return this.#alarmsByKey.keys();
   }
 
   has(key: Key): boolean {
-    return this.#current.has(key);
+    return this.#alarmsByKey.has(key);
   }
 
   /** Sets or replaces the deadline of `key`. `NEVER` cancels it. */
   set(key: Key, at: Instant): void {
     if (at === NEVER) return this.cancel(key);
-    const alarm = { key, at, order: this.#order };
-    this.#order += 1;
-    this.#current.set(key, alarm);
-    if (this.#heap.length > 2 * this.#current.size + OUTDATED_MINIMUM) this.#rebuild();
+    const alarm = { key, at, order: this.#nextOrder };
+    this.#nextOrder += 1;
+    this.#alarmsByKey.set(key, alarm);
+    if (this.#heap.length > 2 * this.#alarmsByKey.size + MIN_STALE_ALARMS) this.#rebuild();
     else this.#push(alarm);
   }
 
   cancel(key: Key): void {
-    this.#current.delete(key);
+    this.#alarmsByKey.delete(key);
   }
 
   /** The earliest deadline; `NEVER` if no alarm is set. */
@@ -60,14 +60,14 @@ export class Alarms<Key> {
     const due: Key[] = [];
     for (let top = this.#top(); top !== undefined && top.at <= now; top = this.#top()) {
       due.push(top.key);
-      this.#current.delete(top.key);
+      this.#alarmsByKey.delete(top.key);
     }
     return due;
   }
 
   #top(): Alarm<Key> | undefined {
     for (let top = this.#heap[0]; top !== undefined; top = this.#heap[0]) {
-      if (this.#current.get(top.key) === top) return top;
+      if (this.#alarmsByKey.get(top.key) === top) return top;
       this.#pop();
     }
     return undefined;
@@ -75,18 +75,18 @@ export class Alarms<Key> {
 
   #rebuild(): void {
     this.#heap = [];
-    for (const alarm of this.#current.values()) this.#push(alarm);
+    for (const alarm of this.#alarmsByKey.values()) this.#push(alarm);
   }
 
   #push(alarm: Alarm<Key>): void {
     const heap = this.#heap;
     let at = heap.length;
     while (at > 0) {
-      const above = (at - 1) >> 1;
-      const parent = heap[above];
+      const parentIndex = (at - 1) >> 1;
+      const parent = heap[parentIndex];
       if (parent === undefined || isBefore(parent, alarm)) break;
       heap[at] = parent;
-      at = above;
+      at = parentIndex;
     }
     heap[at] = alarm;
   }
@@ -100,9 +100,9 @@ export class Alarms<Key> {
       const [left, right] = [heap[2 * at + 1], heap[2 * at + 2]];
       if (left === undefined) break;
       const isRight = right !== undefined && isBefore(right, left);
-      const lesser = isRight ? right : left;
-      if (isBefore(last, lesser)) break;
-      heap[at] = lesser;
+      const earlierChild = isRight ? right : left;
+      if (isBefore(last, earlierChild)) break;
+      heap[at] = earlierChild;
       at = 2 * at + (isRight ? 2 : 1);
     }
     heap[at] = last;

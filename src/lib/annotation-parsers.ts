@@ -1,17 +1,17 @@
 /** Parsers for the values of Service annotations. Each gets trimmed, non-empty text. An error reads "expected …, got …". */
 
 import { type Ip, parseIp } from './ip.ts';
-import { MOST_PREFERENCES, meantSelector, parseLabelSelector } from './label-selector.ts';
-import { remembered } from './memoize.ts';
+import { MAX_PREFERENCES, parseLabelSelector, suggestSelector } from './label-selector.ts';
+import { memoize } from './memoize.ts';
 import { fail, ok, type Result } from './result.ts';
 import { lookalikeIn } from './text/lookalikes.ts';
-import { meantAddress } from './text/meant-address.ts';
+import { suggestAddress } from './text/meant-address.ts';
 import { quote } from './text/quote.ts';
 
 /** VIPs per Service. A longer request is invalid, and further entries in a status are removed. */
 export const MOST_ADDRESSES = 16;
 /** Label requirements per annotation. Every host evaluates them for every node. */
-export const MAX_REQUIREMENTS = MOST_PREFERENCES;
+export const MAX_REQUIREMENTS = MAX_PREFERENCES;
 /** lbd truncates annotations that are slightly longer than this, and a truncated selector would match more nodes. */
 const MAX_SELECTOR_LENGTH = 1_000;
 const SELECTOR_CACHE_SIZE = 4_096;
@@ -45,14 +45,14 @@ export function parseAddresses(text: string): Result<readonly Ip[], string> {
 function addressHint(text: string): string {
   const lookalike = lookalikeIn(text);
   if (lookalike !== undefined) return `; ${lookalike}`;
-  const meant = meantAddress(text.replaceAll(/^["']|["']$/g, ''));
+  const meant = suggestAddress(text.replaceAll(/^["']|["']$/g, ''));
   return meant !== undefined && parseIp(meant) !== undefined ? `; did you mean ${meant}?` : '';
 }
 
 /** Validates one label selector, and returns its text as a list of one. */
-export const parseSelector = remembered(SELECTOR_CACHE_SIZE, (text) => checkSelectors(text, [text]));
+export const parseSelector = memoize(SELECTOR_CACHE_SIZE, (text) => checkSelectors(text, [text]));
 /** Validates label selectors that are separated by semicolons, and returns their texts. */
-export const parseSelectors = remembered(SELECTOR_CACHE_SIZE, (text) =>
+export const parseSelectors = memoize(SELECTOR_CACHE_SIZE, (text) =>
   checkSelectors(text, splitList(text, ';')),
 );
 
@@ -63,7 +63,7 @@ function checkSelectors(text: string, selectors: readonly string[]): Result<read
   for (const selector of selectors) {
     const parsed = parseLabelSelector(selector);
     if (!parsed.ok) {
-      const meant = meantSelector(selector);
+      const meant = suggestSelector(selector);
       return invalid(meant === undefined ? parsed.error : `expected a label selector such as "${meant}"`);
     }
     requirements += parsed.value.length;

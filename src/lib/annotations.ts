@@ -8,10 +8,10 @@ import {
   parseSelectors,
 } from './annotation-parsers.ts';
 import { type Compat, FOREIGN_ANNOTATIONS, HOST_NAME_ANNOTATIONS } from './compat.ts';
-import { remembered } from './memoize.ts';
+import { memoize } from './memoize.ts';
 import { ok, type Result } from './result.ts';
 import { quote } from './text/quote.ts';
-import { nearest } from './text/suggest.ts';
+import { closestMatch } from './text/suggest.ts';
 
 export type Annotation<Value> = {
   readonly name: `lbd.io/${string}`;
@@ -137,8 +137,8 @@ export function misspeltAnnotation(service: Annotated): string | undefined {
 
 const SUGGESTION_CACHE_SIZE = 4_096;
 
-const suggestName = remembered(SUGGESTION_CACHE_SIZE, (name) => {
-  const closest = nearest(withoutPrefix(name), LBD_NAMES.map(withoutPrefix));
+const suggestName = memoize(SUGGESTION_CACHE_SIZE, (name) => {
+  const closest = closestMatch(withoutPrefix(name), LBD_NAMES.map(withoutPrefix));
   return LBD_NAMES.find((each) => withoutPrefix(each) === closest);
 });
 

@@ -31,46 +31,46 @@ export class ByteReader {
   }
 
   u8(): number {
-    const at = this.#take(1);
+    const at = this.#advance(1);
     return at < 0 ? 0 : this.#view.getUint8(at);
   }
 
   u16(): number {
-    const at = this.#take(2);
+    const at = this.#advance(2);
     return at < 0 ? 0 : this.#view.getUint16(at);
   }
 
   u32(): number {
-    const at = this.#take(4);
+    const at = this.#advance(4);
     return at < 0 ? 0 : this.#view.getUint32(at);
   }
 
   u16Host(): number {
-    const at = this.#take(2);
+    const at = this.#advance(2);
     return at < 0 ? 0 : this.#view.getUint16(at, true);
   }
 
   u32Host(): number {
-    const at = this.#take(4);
+    const at = this.#advance(4);
     return at < 0 ? 0 : this.#view.getUint32(at, true);
   }
 
   i32Host(): number {
-    const at = this.#take(4);
+    const at = this.#advance(4);
     return at < 0 ? 0 : this.#view.getInt32(at, true);
   }
 
   /** `length` bytes as a view on the packet (not a copy); empty on overrun. */
   bytes(length: number): Uint8Array {
-    const at = this.#take(length);
+    const at = this.#advance(length);
     return at < 0 ? new Uint8Array(0) : this.#bytes.subarray(at, at + length);
   }
 
   skip(length: number): void {
-    this.#take(length);
+    this.#advance(length);
   }
 
-  #take(length: number): number {
+  #advance(length: number): number {
     if (!(length >= 0 && this.#offset + length <= this.#bytes.length)) {
       this.#overrun = true;
       this.#offset = this.#bytes.length;
@@ -197,6 +197,6 @@ export class ByteWriter {
   }
 }
 
-function assertUnsigned(value: number, max: number, what: string): void {
-  assert(Number.isInteger(value) && value >= 0 && value <= max, `${what} out of range: ${value}`);
+function assertUnsigned(value: number, max: number, typeName: string): void {
+  assert(Number.isInteger(value) && value >= 0 && value <= max, `${typeName} out of range: ${value}`);
 }

@@ -21,29 +21,29 @@ export class LbdError extends Error {
 }
 
 /** The limit on nested `cause`s. A longer chain is circular or adds no information. */
-const CAUSES_MAX = 8;
+const MAX_CAUSES = 8;
 
 /** Formats any thrown value and its causes as one line. */
 export function errorText(thrown: unknown): string {
-  return textOf(thrown, CAUSES_MAX).replace(/\s*[\r\n]\s*/g, ' ');
+  return textWithCauses(thrown, MAX_CAUSES).replace(/\s*[\r\n]\s*/g, ' ');
 }
 
-function textOf(thrown: unknown, causesLeft: number): string {
-  if (!(thrown instanceof Error)) return typeof thrown === 'string' ? thrown : inspected(thrown);
-  const message = thrown.message === '' ? nameless(thrown, causesLeft) : thrown.message;
+function textWithCauses(thrown: unknown, causesLeft: number): string {
+  if (!(thrown instanceof Error)) return typeof thrown === 'string' ? thrown : safeString(thrown);
+  const message = thrown.message === '' ? fallbackMessage(thrown, causesLeft) : thrown.message;
   if (thrown.cause === undefined || causesLeft === 0) return message;
-  const cause = textOf(thrown.cause, causesLeft - 1);
+  const cause = textWithCauses(thrown.cause, causesLeft - 1);
   return message.includes(cause) ? message : `${message}: ${cause}`;
 }
 
 /** Describes an error without a message, such as Node's AggregateError when connecting fails on every address of a host name. */
-function nameless(error: Error, causesLeft: number): string {
+function fallbackMessage(error: Error, causesLeft: number): string {
   if (!(error instanceof AggregateError) || causesLeft === 0) return error.name;
-  const texts = error.errors.slice(0, CAUSES_MAX).map((each) => textOf(each, causesLeft - 1));
+  const texts = error.errors.slice(0, MAX_CAUSES).map((each) => textWithCauses(each, causesLeft - 1));
   return [...new Set(texts)].join('; ') || error.name;
 }
 
-function inspected(thrown: unknown): string {
+function safeString(thrown: unknown): string {
   try {
     return String(thrown);
   } catch {

@@ -5,8 +5,8 @@
 
 /** The tenant that is charged for these Services. Namespaces that share a VIP form a separate tenant, so neither uses the other's share. */
 export function tenantOf(keys: readonly string[]): string {
-  const [only = ''] = keys;
-  return keys.length <= 1 ? namespaceOf(only) : [...new Set(keys.map(namespaceOf))].sort().join();
+  const [firstKey = ''] = keys;
+  return keys.length <= 1 ? namespaceOf(firstKey) : [...new Set(keys.map(namespaceOf))].sort().join();
 }
 
 /** The namespace in a `namespace/name` key; empty for the name of an `[[address]]`. */
@@ -23,35 +23,35 @@ export function fairOrder<Item>(
   tenantOfItem: (item: Item) => string,
   costOf: (item: Item) => number = () => 1,
 ): Item[] {
-  const used = new Map<string, number>();
+  const costByTenant = new Map<string, number>();
   const ranked = Array.from(items, (item) => {
     const tenant = tenantOfItem(item);
-    const total = (used.get(tenant) ?? 0) + costOf(item);
-    used.set(tenant, total);
+    const total = (costByTenant.get(tenant) ?? 0) + costOf(item);
+    costByTenant.set(tenant, total);
     return { item, total };
   });
-  if (used.size > 1) ranked.sort((left, right) => left.total - right.total);
+  if (costByTenant.size > 1) ranked.sort((left, right) => left.total - right.total);
   return ranked.map(({ item }) => item);
 }
 
 /** Returns the items that do not fit into `limit`. Within a tenant, earlier items have priority. */
-export function beyondLimit<Item>(
+export function itemsOverLimit<Item>(
   items: readonly Item[],
   limit: number,
   tenantOfItem: (item: Item) => string,
   costOf: (item: Item) => number = () => 1,
 ): ReadonlySet<Item> {
-  const refused = new Set<Item>();
-  let room = limit;
+  const rejected = new Set<Item>();
+  let remaining = limit;
   for (const item of fairOrder(items, tenantOfItem, costOf)) {
-    if (costOf(item) <= room) room -= costOf(item);
-    else refused.add(item);
+    if (costOf(item) <= remaining) remaining -= costOf(item);
+    else rejected.add(item);
   }
-  return refused;
+  return rejected;
 }
 
 /** Like `itemsOverLimit()`, but limits the number of distinct keys: items with the same key count once. */
-export function beyondDistinct<Item>(
+export function itemsOverKeyLimit<Item>(
   items: readonly Item[],
   limit: number,
   tenantOfItem: (item: Item) => string,
@@ -59,11 +59,11 @@ export function beyondDistinct<Item>(
 ): ReadonlySet<Item> {
   const keyed = items.map((item) => ({ item, key: keyOf(item) }));
   const byTenant = Map.groupBy(keyed, ({ item }) => tenantOfItem(item));
-  const asked = [...byTenant].flatMap(([tenant, own]) =>
-    [...new Set(own.map(({ key }) => key))].map((key) => ({ tenant, key })),
+  const requestedKeys = [...byTenant].flatMap(([tenant, tenantItems]) =>
+    [...new Set(tenantItems.map(({ key }) => key))].map((key) => ({ tenant, key })),
   );
   const admitted = new Set<string>();
-  for (const { key } of fairOrder(asked, ({ tenant }) => tenant))
+  for (const { key } of fairOrder(requestedKeys, ({ tenant }) => tenant))
     if (admitted.size < limit) admitted.add(key);
   return new Set(keyed.flatMap(({ item, key }) => (admitted.has(key) ? [] : [item])));
 }
@@ -71,7 +71,7 @@ export function beyondDistinct<Item>(
 /** A queue that serves tenants round-robin, and each tenant's items in FIFO order. */
 export class FairQueue<Item> {
   /** Each tenant's queued items, with the next tenant to serve first. No list is empty. */
-  readonly #lists = new Map<string, Item[]>();
+  readonly #queues = new Map<string, Item[]>();
   #length = 0;
 
   get length(): number {
@@ -79,36 +79,36 @@ export class FairQueue<Item> {
   }
 
   push(tenant: string, item: Item): void {
-    const list = this.#lists.get(tenant);
-    if (list === undefined) this.#lists.set(tenant, [item]);
+    const list = this.#queues.get(tenant);
+    if (list === undefined) this.#queues.set(tenant, [item]);
     else list.push(item);
     this.#length += 1;
   }
 
   shift(): Item | undefined {
-    const [next] = this.#lists;
+    const [next] = this.#queues;
     if (next === undefined) return undefined;
     const [tenant, list] = next;
-    this.#lists.delete(tenant);
-    this.#lists.set(tenant, list);
-    return this.#take(tenant, list);
+    this.#queues.delete(tenant);
+    this.#queues.set(tenant, list);
+    return this.#dequeue(tenant, list);
   }
 
   /** Removes the oldest item of the tenant with the longest queue. */
   evict(): Item | undefined {
     if (this.#length === 0) return undefined;
-    const longest = this.#lists
+    const longest = this.#queues
       .entries()
-      .reduce((most, each) => (each[1].length > most[1].length ? each : most));
-    return this.#take(...longest);
+      .reduce((longestSoFar, each) => (each[1].length > longestSoFar[1].length ? each : longestSoFar));
+    return this.#dequeue(...longest);
   }
 
   *[Symbol.iterator](): Iterator<Item> {
-    for (const list of this.#lists.values()) yield* list;
+    for (const list of this.#queues.values()) yield* list;
   }
 
-  #take(tenant: string, list: Item[]): Item | undefined {
-    if (list.length === 1) this.#lists.delete(tenant);
+  #dequeue(tenant: string, list: Item[]): Item | undefined {
+    if (list.length === 1) this.#queues.delete(tenant);
     this.#length -= 1;
     return list.shift();
   }

@@ -25,6 +25,6 @@ export function networkOf(ip: Ip): Prefix {
 }
 
 /** Combines the host part of `ip` with another /64 prefix. */
-export function inNetwork(ip: Ip, { network }: Prefix): Ip {
+export function withPrefix(ip: Ip, { network }: Prefix): Ip {
   return ipFromNumber('v6', ipToNumber(network) | BigInt.asUintN(HOST_BITS, ipToNumber(ip)));
 }

@@ -18,7 +18,7 @@ export const FAMILY_NAMES: Readonly<Record<Family, string>> = { v4: 'IPv4', v6: 
 
 export const FAMILY_BITS: Readonly<Record<Family, number>> = { v4: 32, v6: 128 };
 
-const LONGEST_ADDRESS_TEXT = 64;
+const MAX_ADDRESS_LENGTH = 64;
 
 /** 0 to 255, without leading zeros. */
 const OCTET = String.raw`(?:25[0-5]|2[0-4]\d|1\d\d|[1-9]?\d)`;
@@ -33,7 +33,7 @@ const COLON = 0x3a;
  */
 export function parseIp(text: string): Ip | undefined {
   if (!text.includes(':')) return DOTTED_DECIMAL.test(text) ? (text as Ip) : undefined;
-  if (text.length > LONGEST_ADDRESS_TEXT || !/^[0-9a-fA-F:.]+$/.test(text)) return undefined;
+  if (text.length > MAX_ADDRESS_LENGTH || !/^[0-9a-fA-F:.]+$/.test(text)) return undefined;
   if (!Address6.isValid(text)) return undefined;
   return new Address6(text).correctForm() as Ip;
 }
@@ -125,7 +125,7 @@ export function prefixContains(prefix: Prefix, ip: Ip): boolean {
   return ipToNumber(ip) >> hostBits === ipToNumber(prefix.network) >> hostBits;
 }
 
-export function overlap(left: Prefix, right: Prefix): boolean {
+export function prefixesOverlap(left: Prefix, right: Prefix): boolean {
   return prefixContains(left, right.network) || prefixContains(right, left.network);
 }
 
@@ -146,21 +146,21 @@ export function broadcastOf(prefix: Prefix): Ip | undefined {
 export function prefixesOf({ first, last }: IpRange): readonly Prefix[] {
   const family = familyOf(first);
   const end = ipToNumber(last);
-  const found: Prefix[] = [];
+  const prefixes: Prefix[] = [];
   for (let next = ipToNumber(first); next <= end; ) {
     let size = 1n;
     while (next % (size * 2n) === 0n && next + size * 2n - 1n <= end) size *= 2n;
-    found.push({
+    prefixes.push({
       network: ipFromNumber(family, next),
       length: FAMILY_BITS[family] + 1 - size.toString(2).length,
     });
     next += size;
   }
-  return found;
+  return prefixes;
 }
 
 /** The special role of `ip` in its subnet, such as broadcast address (RFC 919; RFC 4291 2.6.1). Undefined when it has none. */
-export function meaningIn(prefix: Prefix, ip: Ip): string | undefined {
+export function specialRoleIn(prefix: Prefix, ip: Ip): string | undefined {
   if (broadcastOf(prefix) === ip) return 'broadcast address';
   if (prefix.network !== ip) return undefined;
   if (familyOf(ip) === 'v6') return prefix.length < 127 ? 'subnet-router anycast address' : undefined;
@@ -168,8 +168,8 @@ export function meaningIn(prefix: Prefix, ip: Ip): string | undefined {
 }
 
 /** Parses a prefix, a `first-last` range or a single address. The error says what was expected. */
-export function parseRange(given: string): Result<IpRange, string> {
-  const text = withPlainDashes(given);
+export function parseRange(input: string): Result<IpRange, string> {
+  const text = withPlainDashes(input);
   const dash = text.indexOf('-');
   if (dash < 0) {
     const single = parseIp(text);
@@ -212,10 +212,10 @@ export function rangesOverlap(left: IpRange, right: IpRange): boolean {
 export function overlapFinder(ranges: readonly IpRange[]): (range: IpRange) => boolean {
   const sorted = ranges.toSorted((left, right) => compareIps(left.first, right.first));
   /** The running maximum of the sorted ranges' last addresses. */
-  const reach: Ip[] = [];
+  const maxLastIps: Ip[] = [];
   for (const { last } of sorted) {
-    const before = reach.at(-1);
-    reach.push(before !== undefined && compareIps(before, last) > 0 ? before : last);
+    const previousMax = maxLastIps.at(-1);
+    maxLastIps.push(previousMax !== undefined && compareIps(previousMax, last) > 0 ? previousMax : last);
   }
   return ({ first, last }) => {
     let [low, high] = [0, sorted.length];
@@ -224,7 +224,7 @@ export function overlapFinder(ranges: readonly IpRange[]): (range: IpRange) => b
       if (compareIps(sorted[middle]?.first ?? last, last) <= 0) low = middle + 1;
       else high = middle;
     }
-    const highest = reach[low - 1];
+    const highest = maxLastIps[low - 1];
     return highest !== undefined && compareIps(highest, first) >= 0;
   };
 }
@@ -242,7 +242,7 @@ export function isLoopback(hostname: string): boolean {
 /** Why this address can never be a VIP, on any network; undefined if it is usable. */
 export function unusableReason(ip: Ip): string | undefined {
   const value = ipToNumber(ip);
-  const rule = UNUSABLE[familyOf(ip)].find((candidate) => prefixHolds(candidate.prefix, value));
+  const rule = UNUSABLE_RANGES[familyOf(ip)].find((candidate) => ruleContains(candidate.prefix, value));
   return rule?.reason;
 }
 
@@ -251,11 +251,11 @@ type UnusableRule = {
   readonly reason: string;
 };
 
-function prefixHolds(prefix: UnusableRule['prefix'], value: bigint): boolean {
+function ruleContains(prefix: UnusableRule['prefix'], value: bigint): boolean {
   return value >> prefix.shift === prefix.value >> prefix.shift;
 }
 
-function unusable(text: string, reason: string): UnusableRule {
+function unusableRule(text: string, reason: string): UnusableRule {
   const parsed = parsePrefix(text);
   assert(parsed.ok, text);
   const bits = FAMILY_BITS[familyOf(parsed.value.network)];
@@ -266,19 +266,22 @@ function unusable(text: string, reason: string): UnusableRule {
 }
 
 /** Special-purpose ranges (RFC 6890) that never contain a unicast address that neighbours can reach. */
-const UNUSABLE: Readonly<Record<Family, readonly UnusableRule[]>> = {
+const UNUSABLE_RANGES: Readonly<Record<Family, readonly UnusableRule[]>> = {
   v4: [
-    unusable('0.0.0.0/8', 'it means "this network" (RFC 1122 3.2.1.3)'),
-    unusable('127.0.0.0/8', 'it is a loopback address (RFC 1122 3.2.1.3)'),
-    unusable('224.0.0.0/4', 'it is a multicast address (RFC 5771)'),
-    unusable('240.0.0.0/4', 'it is reserved or broadcast (RFC 1112 4)'),
+    unusableRule('0.0.0.0/8', 'it means "this network" (RFC 1122 3.2.1.3)'),
+    unusableRule('127.0.0.0/8', 'it is a loopback address (RFC 1122 3.2.1.3)'),
+    unusableRule('224.0.0.0/4', 'it is a multicast address (RFC 5771)'),
+    unusableRule('240.0.0.0/4', 'it is reserved or broadcast (RFC 1112 4)'),
   ],
   v6: [
-    unusable('::/128', 'it is the unspecified address (RFC 4291 2.5.2)'),
-    unusable('::1/128', 'it is the loopback address (RFC 4291 2.5.3)'),
-    unusable('::ffff:0:0/96', 'it is an IPv4-mapped address (RFC 4291 2.5.5.2)'),
-    unusable('fe80::/10', 'it is a link-local address (RFC 4291 2.5.6), which means nothing beyond one link'),
-    unusable('ff00::/8', 'it is a multicast address (RFC 4291 2.7)'),
+    unusableRule('::/128', 'it is the unspecified address (RFC 4291 2.5.2)'),
+    unusableRule('::1/128', 'it is the loopback address (RFC 4291 2.5.3)'),
+    unusableRule('::ffff:0:0/96', 'it is an IPv4-mapped address (RFC 4291 2.5.5.2)'),
+    unusableRule(
+      'fe80::/10',
+      'it is a link-local address (RFC 4291 2.5.6), which means nothing beyond one link',
+    ),
+    unusableRule('ff00::/8', 'it is a multicast address (RFC 4291 2.7)'),
   ],
 };
 

@@ -17,21 +17,22 @@ type Requirement = {
 };
 
 /** Label syntax, as in apimachinery's validation.IsQualifiedName() and IsValidLabelValue(). */
-const KEY =
+const LABEL_KEY =
   /^(?:(?=.{1,253}\/)[a-z0-9](?:[-.a-z0-9]*[a-z0-9])?\/)?(?=[^/]{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?$/;
-const VALUE = /^(?:(?=.{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?)?$/;
+const LABEL_VALUE = /^(?:(?=.{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?)?$/;
 
 /** The maximum length of a list of selectors for preferred nodes. */
-export const MOST_PREFERENCES = 16;
+export const MAX_PREFERENCES = 16;
 
-const EXPECTED = 'expected labels as for "kubectl get -l", such as "app=web" or "tier in (front,edge),!test"';
+const SYNTAX_ERROR =
+  'expected labels as for "kubectl get -l", such as "app=web" or "tier in (front,edge),!test"';
 
 /** Parses the syntax of `kubectl get -l`: `key`, `!key`, `key=value`, `key!=value`, `key in (a,b)` and `key notin (a,b)`. */
 export function parseLabelSelector(text: string): Result<LabelSelector, string> {
   const requirements: Requirement[] = [];
   for (const part of requirementTexts(text)) {
     const requirement = parseRequirement(part.trim());
-    if (requirement === undefined) return fail(EXPECTED);
+    if (requirement === undefined) return fail(SYNTAX_ERROR);
     requirements.push(requirement);
   }
   return ok(requirements);
@@ -52,32 +53,32 @@ function requirementTexts(text: string): readonly string[] {
 }
 
 /** Parses a selector from the configuration, which the schema has already validated. */
-export function checkedSelector(text: string): LabelSelector {
+export function parseValidSelector(text: string): LabelSelector {
   const selector = parseLabelSelector(text);
   assert(selector.ok, 'the schema checked all selectors');
   return selector.value;
 }
 
 function parseRequirement(text: string): Requirement | undefined {
-  const [, not, lone] = /^(!?)\s*([^\s=!(]+)$/.exec(text) ?? [];
-  if (lone !== undefined) return checked({ key: lone, values: undefined, isWanted: not === '' });
-  const [, name, equals, value = ''] = /^([^\s=!(]+)\s*(==?|!=)\s*(\S*)$/.exec(text) ?? [];
-  if (name !== undefined) return checked({ key: name, values: [value], isWanted: equals !== '!=' });
+  const [, negation, bareKey] = /^(!?)\s*([^\s=!(]+)$/.exec(text) ?? [];
+  if (bareKey !== undefined) return ifValid({ key: bareKey, values: undefined, isWanted: negation === '' });
+  const [, name, operator, value = ''] = /^([^\s=!(]+)\s*(==?|!=)\s*(\S*)$/.exec(text) ?? [];
+  if (name !== undefined) return ifValid({ key: name, values: [value], isWanted: operator !== '!=' });
   const [, key, set, list = ''] = /^([^\s=!(]+)\s+(in|notin)\s*\(([^()]*)\)$/.exec(text) ?? [];
   if (key === undefined) return undefined;
-  return checked({ key, values: list.split(',').map((each) => each.trim()), isWanted: set === 'in' });
+  return ifValid({ key, values: list.split(',').map((each) => each.trim()), isWanted: set === 'in' });
 }
 
-function checked(requirement: Requirement): Requirement | undefined {
+function ifValid(requirement: Requirement): Requirement | undefined {
   const { key, values = [] } = requirement;
-  return KEY.test(key) && values.every((value) => VALUE.test(value)) ? requirement : undefined;
+  return LABEL_KEY.test(key) && values.every((value) => LABEL_VALUE.test(value)) ? requirement : undefined;
 }
 
 export function selects(selector: LabelSelector, labels: Labels): boolean {
-  return selector.every(({ key, values, isWanted }) => {
+  return selector.every(({ key, values, isWanted: shouldMatch }) => {
     const value = Object.hasOwn(labels, key) ? labels[key] : undefined;
-    const fits = value !== undefined && (values === undefined || values.includes(value));
-    return fits === isWanted;
+    const matches = value !== undefined && (values === undefined || values.includes(value));
+    return matches === shouldMatch;
   });
 }
 
@@ -85,12 +86,12 @@ export function selects(selector: LabelSelector, labels: Labels): boolean {
  * Suggests a correction for an invalid selector such as `app in web`, `app: web` or `app=web tier=front`; undefined if there is no
  * safe guess. A suggestion never matches more labels than the text names.
  */
-export function meantSelector(text: string): string | undefined {
-  const meant = text
+export function suggestSelector(text: string): string | undefined {
+  const suggestion = text
     .replaceAll(/["']/g, '')
     .replaceAll(/\bnot\s+in\b/gi, 'notin')
     .replaceAll(/\s*(==?|!=|:)\s*/g, (_, operator: string) => (operator === '!=' ? operator : '='))
-    .replaceAll(SET, (_, operator: string, values: string) => {
+    .replaceAll(SET_REQUIREMENT, (_, operator: string, values: string) => {
       return ` ${operator.toLowerCase()} (${values
         .trim()
         .split(/[\s,;]+/)
@@ -99,12 +100,13 @@ export function meantSelector(text: string): string | undefined {
     .replaceAll(/\s*(?:[,;]|&&|\band\b)\s*/gi, ',')
     // White space between two requirements becomes a comma.
     .replaceAll(/(?<!\b(?:in|notin))\s+(?!(?:in|notin) \()/g, ',');
-  const isUnclear = /(?:^|,)(?:in|notin|or)(?:,|$)/.test(meant);
-  return meant !== text && !isUnclear && parseLabelSelector(meant).ok ? meant : undefined;
+  const isAmbiguous = /(?:^|,)(?:in|notin|or)(?:,|$)/.test(suggestion);
+  return suggestion !== text && !isAmbiguous && parseLabelSelector(suggestion).ok ? suggestion : undefined;
 }
 
 /** Matches `in` or `notin` and its values, in any brackets or none. Stops before the key of the next requirement. */
-const SET = /\s+(in|notin)\s*[[({]?((?:[\s,;]*[-\w.]+(?![-\w./]|[=!]|\s+(?:not)?in\b))+)\s*[\])}]?/gi;
+const SET_REQUIREMENT =
+  /\s+(in|notin)\s*[[({]?((?:[\s,;]*[-\w.]+(?![-\w./]|[=!]|\s+(?:not)?in\b))+)\s*[\])}]?/gi;
 
 /** Formats alternative selectors for messages: `"rack=7" or "rack=8"`. */
 export function anyOfText(selectors: readonly string[]): string {

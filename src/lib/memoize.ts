@@ -1,20 +1,17 @@
 /** Caches the results of `compute` for at least the last `size` arguments, and at most twice as many. */
-export function remembered<Result>(
-  size: number,
-  compute: (text: string) => Result,
-): (text: string) => Result {
-  type Known = { readonly result: Result };
-  let young = new Map<string, Known>();
-  let old: ReadonlyMap<string, Known> = new Map();
+export function memoize<Result>(size: number, compute: (text: string) => Result): (text: string) => Result {
+  type CacheEntry = { readonly result: Result };
+  let newGeneration = new Map<string, CacheEntry>();
+  let oldGeneration: ReadonlyMap<string, CacheEntry> = new Map();
   return (text) => {
-    const recent = young.get(text);
+    const recent = newGeneration.get(text);
     if (recent !== undefined) return recent.result;
-    const known = old.get(text) ?? { result: compute(text) };
-    if (young.size >= size) {
-      old = young;
-      young = new Map();
+    const entry = oldGeneration.get(text) ?? { result: compute(text) };
+    if (newGeneration.size >= size) {
+      oldGeneration = newGeneration;
+      newGeneration = new Map();
     }
-    young.set(text, known);
-    return known.result;
+    newGeneration.set(text, entry);
+    return entry.result;
   };
 }

@@ -2,7 +2,7 @@
 export type NumberRange = { readonly first: bigint; readonly last: bigint };
 
 /** Finds the range that contains `value` by binary search. `ranges` must be sorted and must not overlap. */
-export function rangeWith<Range extends NumberRange>(
+export function findRange<Range extends NumberRange>(
   ranges: readonly Range[],
   value: bigint,
 ): Range | undefined {

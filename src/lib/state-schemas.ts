@@ -19,7 +19,7 @@ export function converted<Stored, Value>(
   );
 }
 
-export const address = converted(z.string(), parseIp);
+export const ipSchema = converted(z.string(), parseIp);
 
 /** Unlike `z.optional()`, this keeps the key of an absent field in the result. */
 const ANY_OR_ABSENT = z.prefault(z.unknown(), undefined);

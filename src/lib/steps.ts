@@ -2,10 +2,10 @@
 export type Steps<Result> = Generator<void, Result>;
 
 /** Small enough that a step takes a few milliseconds at most. */
-const IN_STEP = 500;
+const ITEMS_PER_STEP = 500;
 
 /** Runs all steps of `work` synchronously and returns the result. */
-export function resultOf<Result>(work: Iterator<unknown, Result>): Result {
+export function runAllSteps<Result>(work: Iterator<unknown, Result>): Result {
   let step = work.next();
   while (step.done !== true) step = work.next();
   return step.value;
@@ -19,7 +19,7 @@ export function* eachInSteps<Item>(
   const iterator = items[Symbol.iterator]();
   let index = 0;
   const step = (): boolean => {
-    for (const end = index + IN_STEP; index < end; index++) {
+    for (const end = index + ITEMS_PER_STEP; index < end; index++) {
       const next = iterator.next();
       if (next.done === true) return false;
       work(next.value, index);

@@ -23,13 +23,13 @@ export function earliest(
   seventh: Instant = NEVER,
   eighth: Instant = NEVER,
 ): Instant {
-  let found = first < second ? first : second;
-  if (third < found) found = third;
-  if (fourth < found) found = fourth;
-  if (fifth < found) found = fifth;
-  if (sixth < found) found = sixth;
-  if (seventh < found) found = seventh;
-  return eighth < found ? eighth : found;
+  let minimum = first < second ? first : second;
+  if (third < minimum) minimum = third;
+  if (fourth < minimum) minimum = fourth;
+  if (fifth < minimum) minimum = fifth;
+  if (sixth < minimum) minimum = sixth;
+  if (seventh < minimum) minimum = seventh;
+  return eighth < minimum ? eighth : minimum;
 }
 
 export function latest(first: Instant, second: Instant): Instant {
@@ -37,7 +37,7 @@ export function latest(first: Instant, second: Instant): Instant {
 }
 
 /** The delay after `failures` consecutive failures: `firstMs` after the first, then doubling up to `maxMs`. */
-export function doublingPauseMs(failures: number, firstMs: number, lastMs: number): number {
+export function exponentialBackoffMs(failures: number, firstMs: number, maxMs: number): number {
   // Cap the exponent to keep the result finite. 2^30 times any delay exceeds the maximum anyway.
-  return Math.min(lastMs, firstMs * 2 ** Math.min(failures - 1, 30));
+  return Math.min(maxMs, firstMs * 2 ** Math.min(failures - 1, 30));
 }

@@ -1,7 +1,7 @@
 import { after, type Instant, instant } from './time.ts';
 
 /** Tolerance for rounding errors, which add up over years. Without it, a token could be missing at the time that `readyAt()` returned. */
-const ROUNDING = 1e-4;
+const ROUNDING_TOLERANCE = 1e-4;
 
 /** A token bucket rate limiter: `perSecond` tokens on average, and at most `burst` at once. */
 export class TokenBucket {
@@ -19,11 +19,11 @@ export class TokenBucket {
   /** Refills the bucket and returns the number of whole tokens. */
   available(now: Instant): number {
     if (this.#filledAt !== undefined && now > this.#filledAt) {
-      const earned = ((now - this.#filledAt) * this.#perSecond) / 1000;
-      this.#tokens = Math.min(this.#burst, this.#tokens + earned);
+      const newTokens = ((now - this.#filledAt) * this.#perSecond) / 1000;
+      this.#tokens = Math.min(this.#burst, this.#tokens + newTokens);
     }
     this.#filledAt = now;
-    return Math.floor(this.#tokens + ROUNDING);
+    return Math.floor(this.#tokens + ROUNDING_TOLERANCE);
   }
 
   /** Takes up to `count` tokens and returns how many it took. */

@@ -9,7 +9,7 @@ export const VERSION = typeof __LBD_VERSION__ === 'string' ? __LBD_VERSION__ : '
 export const COMMIT = typeof __LBD_COMMIT__ === 'string' ? __LBD_COMMIT__ : 'source';
 
 /** A prefix of the embedded native addon's SHA-256; `source` when lbd runs from the sources. */
-export const ADDON = typeof __LBD_ADDON__ === 'string' ? __LBD_ADDON__ : 'source';
+export const ADDON_HASH = typeof __LBD_ADDON__ === 'string' ? __LBD_ADDON__ : 'source';
 
 /** Versions before 0.3.0 ignore the gossip tags for `lbctl forget` and for reports of VIPs that do not answer ARP. */
 export function isBefore030(version: string): boolean {

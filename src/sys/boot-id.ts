@@ -1,14 +1,14 @@
 import { readFileSync } from 'node:fs';
 
-let known: string | undefined;
+let cachedBootId: string | undefined;
 
 /** The kernel's ID of this boot, as in `nodeInfo.bootID` of a Node; empty when it cannot be read. */
 export function bootId(): string {
-  known ??= read();
-  return known;
+  cachedBootId ??= readBootId();
+  return cachedBootId;
 }
 
-function read(): string {
+function readBootId(): string {
   try {
     return readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
   } catch {

@@ -1,7 +1,7 @@
 import { readFileSync } from 'node:fs';
 
 /** The capabilities that lbd requires, with their bit numbers from linux/capability.h. */
-const NEEDED: readonly (readonly [name: string, bit: bigint])[] = [
+const REQUIRED_CAPABILITIES: readonly (readonly [name: string, bit: bigint])[] = [
   ['CAP_NET_ADMIN', 12n],
   ['CAP_NET_RAW', 13n],
 ];
@@ -11,7 +11,7 @@ export function missingCapabilities(status: string = readOwnStatus()): readonly 
   const text = /^CapEff:\s*([0-9a-f]{1,16})$/m.exec(status)?.[1];
   if (text === undefined) return [];
   const effective = BigInt(`0x${text}`);
-  return NEEDED.filter(([, bit]) => ((effective >> bit) & 1n) === 0n).map(([name]) => name);
+  return REQUIRED_CAPABILITIES.filter(([, bit]) => ((effective >> bit) & 1n) === 0n).map(([name]) => name);
 }
 
 function readOwnStatus(): string {

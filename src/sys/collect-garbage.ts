@@ -8,14 +8,14 @@ type Collect = (options: { readonly type: 'major' }) => void;
 /** V8's default: a function's bytecode is dropped if it has not run for this many garbage collections. */
 const BYTECODE_AGE = 6;
 /** A full collection stalls for about 0.7 ms per MB, so a larger heap would delay heartbeats. V8 collects it incrementally instead. */
-const HEAP_LIMIT_BYTES = 50e6;
+const MAX_HEAP_BYTES = 50e6;
 
 /**
  * Forces a full garbage collection, so that V8 returns free pages to the system a few seconds later. Stalls for 20 ms with a 30 MB
  * heap, or twice that on a busy host. Also drops about 7 MB of rarely used bytecode, which the executable preloads to start faster.
  */
 export function collectGarbage(): void {
-  if (process.memoryUsage().heapUsed > HEAP_LIMIT_BYTES) return;
+  if (process.memoryUsage().heapUsed > MAX_HEAP_BYTES) return;
   setFlagsFromString('--expose-gc');
   // `gc()` exists only in contexts that are created after the flag was set.
   const collect = runInNewContext('gc') as Collect;
@@ -25,15 +25,15 @@ export function collectGarbage(): void {
 }
 
 /** This much CPU time between two checks counts as a burst of work, which leaves enough garbage to justify a collection. */
-const BURST_MS = 500;
+const BURST_CPU_MS = 500;
 
 /** Returns a function to call every few seconds with the thread's CPU time. It returns true once after each burst of work. */
-export function burstWatch(cpuMs: number): (cpuMs: number) => boolean {
-  let [before, isBurst] = [cpuMs, false];
-  return (now) => {
+export function burstEndDetector(cpuMs: number): (cpuMs: number) => boolean {
+  let [lastCpuMs, isBurst] = [cpuMs, false];
+  return (currentCpuMs) => {
     const wasBurst = isBurst;
-    isBurst = now - before > BURST_MS;
-    before = now;
+    isBurst = currentCpuMs - lastCpuMs > BURST_CPU_MS;
+    lastCpuMs = currentCpuMs;
     return wasBurst && !isBurst;
   };
 }

@@ -3,7 +3,7 @@ import { bootTimeMs } from './clock.ts';
 import { pollWhileAwake } from './poll-every.ts';
 
 /** setTimeout's limit. For a later deadline the timer fires early, and the caller sets it again. */
-const TIMER_MAX_MS = 0x7fff_ffff;
+const MAX_TIMEOUT_MS = 0x7fff_ffff;
 /** Node's timers can fire up to 1 ms early. Without this margin, the caller would wake early and have to set the timer again. */
 const TIMER_ROUNDING_MS = 1;
 
@@ -35,8 +35,8 @@ export class DeadlineTimer {
     clearTimeout(this.#timer);
     this.#timer = undefined;
     if (at === NEVER) return;
-    const pause = Math.min(TIMER_MAX_MS, Math.max(0, at - bootTimeMs()));
-    this.#timer = setTimeout(() => this.#fired(), pause + (pause > 0 ? TIMER_ROUNDING_MS : 0));
+    const delayMs = Math.min(MAX_TIMEOUT_MS, Math.max(0, at - bootTimeMs()));
+    this.#timer = setTimeout(() => this.#onTimeout(), delayMs + (delayMs > 0 ? TIMER_ROUNDING_MS : 0));
   }
 
   /** Stops the timer for good. Later calls of `set()` are ignored, because a timer would keep the process alive. */
@@ -49,7 +49,7 @@ export class DeadlineTimer {
     this.#at = NEVER;
   }
 
-  #fired(): void {
+  #onTimeout(): void {
     this.#timer = undefined;
     const firedAt = bootTimeMs();
     this.#immediate ??= setImmediate(() => {

@@ -1,63 +1,63 @@
 /** Schedules long computations in separate event loop turns, so that they do not delay heartbeats. */
 
 /** How long a computation runs before it yields to the event loop. */
-const TURN_MS = 10;
+const SLICE_MS = 10;
 /** An event loop turn counts as busy if timers and sockets used this much CPU time. */
-const FULL_TURN_MS = 15;
+const BUSY_TURN_CPU_MS = 15;
 
 /** Jobs that wait for their own event loop turn, in FIFO order. */
-const waiting: (() => void)[] = [];
+const queuedJobs: (() => void)[] = [];
 /** The thread's CPU time when the next job began to wait; undefined once the job has skipped a busy turn. */
-let waitsFromMs: number | undefined;
+let waitStartCpuMs: number | undefined;
 
 /** Calls `work` soon, in an event loop turn without other long jobs. Several jobs in one turn would add up and delay heartbeats. */
-export function inOwnTurn(work: () => void): void {
-  if (waiting.push(work) > 1) return;
-  waitsFromMs = threadMs();
-  setImmediate(takeNext);
+export function inOwnLoopTurn(work: () => void): void {
+  if (queuedJobs.push(work) > 1) return;
+  waitStartCpuMs = threadCpuMs();
+  setImmediate(runNextJob);
 }
 
-function takeNext(): void {
+function runNextJob(): void {
   // Skip at most one busy turn, so that the job does not starve.
-  if (waitsFromMs !== undefined && threadMs() - waitsFromMs > FULL_TURN_MS) {
-    waitsFromMs = undefined;
-    setImmediate(takeNext);
+  if (waitStartCpuMs !== undefined && threadCpuMs() - waitStartCpuMs > BUSY_TURN_CPU_MS) {
+    waitStartCpuMs = undefined;
+    setImmediate(runNextJob);
     return;
   }
-  const work = waiting.shift();
-  if (waiting.length > 0) setImmediate(takeNext);
+  const work = queuedJobs.shift();
+  if (queuedJobs.length > 0) setImmediate(runNextJob);
   work?.();
-  if (waiting.length > 0) waitsFromMs = threadMs();
+  if (queuedJobs.length > 0) waitStartCpuMs = threadCpuMs();
 }
 
-function threadMs(): number {
+function threadCpuMs(): number {
   const { user, system } = process.threadCpuUsage();
   return (user + system) / 1_000;
 }
 
 /** Resolves in an event loop turn that has no other long job. */
-export function ownTurn(): Promise<void> {
-  return new Promise((resolve) => inOwnTurn(resolve));
+export function ownLoopTurn(): Promise<void> {
+  return new Promise((resolve) => inOwnLoopTurn(resolve));
 }
 
 /** Runs the steps of `work` in time slices and resolves with its result. `onSlice` receives the duration of each slice. */
-export function inTurns<Result>(
+export function runInSlices<Result>(
   work: Iterator<unknown, Result>,
-  onTurn?: (tookMs: number) => void,
+  onSlice?: (tookMs: number) => void,
 ): Promise<Result> {
   const { promise, resolve, reject } = Promise.withResolvers<Result>();
-  const takeTurn = () => {
+  const runSlice = () => {
     const startedMs = performance.now();
     try {
       let step = work.next();
-      while (step.done !== true && performance.now() < startedMs + TURN_MS) step = work.next();
+      while (step.done !== true && performance.now() < startedMs + SLICE_MS) step = work.next();
       if (step.done === true) resolve(step.value);
-      else inOwnTurn(takeTurn);
+      else inOwnLoopTurn(runSlice);
     } catch (error) {
       reject(error);
     }
-    onTurn?.(performance.now() - startedMs);
+    onSlice?.(performance.now() - startedMs);
   };
-  inOwnTurn(takeTurn);
+  inOwnLoopTurn(runSlice);
   return promise;
 }

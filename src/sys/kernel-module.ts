@@ -12,26 +12,26 @@ export function moduleState(name: string, root = '/'): ModuleState {
   const directory = join(root, 'lib/modules', release());
   // Matches lines such as `kernel/drivers/net/dummy.ko.xz: kernel/…`.
   const file = new RegExp(`^\\S*/${name}\\.ko(\\.\\w+)?(:|$)`, 'm');
-  if (file.test(readOrNothing(join(directory, 'modules.builtin')))) return 'present';
-  const isThere = file.test(readOrNothing(join(directory, 'modules.dep')));
-  return isThere && !isBarred(name, root) ? 'loadable' : 'missing';
+  if (file.test(readOrEmpty(join(directory, 'modules.builtin')))) return 'present';
+  const isInstalled = file.test(readOrEmpty(join(directory, 'modules.dep')));
+  return isInstalled && !isBlacklisted(name, root) ? 'loadable' : 'missing';
 }
 
 /** Whether modprobe.d(5) prevents the kernel from loading the module, as hardening guides recommend. */
-function isBarred(name: string, root: string): boolean {
+function isBlacklisted(name: string, root: string): boolean {
   const line = new RegExp(
     `^\\s*(blacklist\\s+${name}|install\\s+${name}\\s+(/usr)?/bin/(false|true))\\s*$`,
     'm',
   );
   const files = globSync('{etc,run,usr/local/lib,usr/lib,lib}/modprobe.d/*.conf', { cwd: root });
-  return files.some((file) => line.test(readOrNothing(join(root, file))));
+  return files.some((file) => line.test(readOrEmpty(join(root, file))));
 }
 
 function exists(path: string): boolean {
   return statSync(path, { throwIfNoEntry: false }) !== undefined;
 }
 
-function readOrNothing(path: string): string {
+function readOrEmpty(path: string): string {
   try {
     return readFileSync(path, 'utf8');
   } catch {

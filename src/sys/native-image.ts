@@ -14,7 +14,7 @@ import { join } from 'node:path';
 import { errorText, LbdError } from '../lib/errors.ts';
 
 /** The oldest glibc with all symbols that the addon uses. The packages depend on this version, and a test checks it. */
-export const OLDEST_GLIBC = '2.34';
+export const MIN_GLIBC = '2.34';
 
 /** The shared object from the executable's assets, and how to load it. */
 export type AddonImage<Addon> = {
@@ -41,8 +41,8 @@ export function extractionDirectories(environment: Readonly<Record<string, strin
     '/tmp',
     '/dev/shm',
   ];
-  const named = candidates.flatMap((candidate) => (candidate ? [candidate] : []));
-  return [...new Set(named)];
+  const nonEmpty = candidates.flatMap((candidate) => (candidate ? [candidate] : []));
+  return [...new Set(nonEmpty)];
 }
 
 /**
@@ -63,7 +63,7 @@ export function loadFromImage<Addon>(options: AddonImage<Addon>): Addon {
     try {
       return loadIn(directory, options);
     } catch (cause) {
-      if (/version `GLIBC_[\d.]+' not found/.test(errorText(cause))) throw tooOld(cause);
+      if (/version `GLIBC_[\d.]+' not found/.test(errorText(cause))) throw oldGlibcError(cause);
       reasons.push(`${directory}: ${reasonOf(cause)}`);
     }
   }
@@ -121,10 +121,10 @@ function sha256(bytes: Uint8Array): string {
   return createHash('sha256').update(bytes).digest('hex');
 }
 
-function tooOld(cause: unknown): LbdError {
+function oldGlibcError(cause: unknown): LbdError {
   return new LbdError(
     'native.old-host',
-    `this host is too old for lbd: expected glibc ${OLDEST_GLIBC} or later, as in Debian 12, Ubuntu 22.04 and Rocky Linux 9 ` +
+    `this host is too old for lbd: expected glibc ${MIN_GLIBC} or later, as in Debian 12, Ubuntu 22.04 and Rocky Linux 9 ` +
       `(${errorText(cause)})`,
     { cause },
   );

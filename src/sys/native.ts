@@ -142,15 +142,15 @@ export const ADDON_ASSET = 'lbd_sys.node';
 export const ADDON_HASH_ASSET = 'lbd_sys.sha256';
 
 // The addon is global to the process, because a shared object is never unloaded.
-let loaded: NativeAddon | undefined;
+let loadedAddon: NativeAddon | undefined;
 
 /**
  * Loads the addon on first use, from the single executable's asset or else from `path` (default: build/native/lbd_sys.node). Throws
  * LbdError `native.not-built`, `native.not-loadable`, `native.old-host` or `native.corrupt`.
  */
 export function loadNative(path?: string): NativeAddon {
-  loaded ??= load(path);
-  return loaded;
+  loadedAddon ??= load(path);
+  return loadedAddon;
 }
 
 function load(path: string | undefined): NativeAddon {

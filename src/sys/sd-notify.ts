@@ -7,7 +7,7 @@ import { RawSocket } from './sockets/socket.ts';
 type Environment = Readonly<Record<string, string | undefined>>;
 
 /** The queue limit for when systemd does not read. On overflow the oldest message is dropped, because the newest matters most. */
-const PENDING_MESSAGES_MAX = 32;
+const MAX_PENDING_MESSAGES = 32;
 
 /**
  * Sends sd_notify(3) datagrams to $NOTIFY_SOCKET, or does nothing if that variable is unset. Methods report failures to `onError` and
@@ -75,7 +75,7 @@ export class ServiceNotifier {
   #notify(message: string): void {
     if (this.#socket === undefined) return;
     this.#pending.push(new TextEncoder().encode(message));
-    if (this.#pending.length > PENDING_MESSAGES_MAX) this.#pending.shift();
+    if (this.#pending.length > MAX_PENDING_MESSAGES) this.#pending.shift();
     if (this.#pending.length === 1) this.#flush(this.#socket);
   }
 
@@ -127,7 +127,7 @@ function openNotifySocket(path: string): RawSocket {
 
 /** The first descriptor number that systemd passes (sd_listen_fds(3)). */
 const FIRST_DESCRIPTOR = 3;
-const DESCRIPTORS_MAX = 1_024;
+const MAX_DESCRIPTORS = 1_024;
 
 /**
  * Returns the descriptors that systemd passed to this process, by name. Marks them close-on-exec and removes the LISTEN_* variables
@@ -141,19 +141,19 @@ export function takeDescriptors(
   const { LISTEN_PID, LISTEN_FDS, LISTEN_FDNAMES = '' } = environment;
   for (const name of ['LISTEN_PID', 'LISTEN_FDS', 'LISTEN_FDNAMES']) delete environment[name];
   const count = Number(LISTEN_FDS);
-  const found = new Map<string, number>();
-  if (Number(LISTEN_PID) !== pid || !Number.isInteger(count) || count < 1 || count > DESCRIPTORS_MAX)
-    return found;
+  const descriptors = new Map<string, number>();
+  if (Number(LISTEN_PID) !== pid || !Number.isInteger(count) || count < 1 || count > MAX_DESCRIPTORS)
+    return descriptors;
   const names = LISTEN_FDNAMES.split(':');
   for (let index = 0; index < count; index++) {
     const fd = FIRST_DESCRIPTOR + index;
     loadNative().closeOnExec(fd);
     const name = names[index] ?? '';
-    const earlier = found.get(name);
-    if (earlier !== undefined) close(earlier);
-    found.set(name, fd);
+    const duplicateFd = descriptors.get(name);
+    if (duplicateFd !== undefined) close(duplicateFd);
+    descriptors.set(name, fd);
   }
-  return found;
+  return descriptors;
 }
 
 /** Half of $WATCHDOG_USEC, as sd_watchdog_enabled(3) recommends; undefined if the watchdog is off or watches another process. */

@@ -5,12 +5,12 @@ import { errorText } from '../lib/errors.ts';
  * systemd replies within about 10 ms, or 1 s on a busy host. The timeout is generous, because without a reply lbd would release its
  * VIPs during a planned restart. It is finite so that a hung systemd cannot block a stop.
  */
-const ANSWER_TIMEOUT_MS = 5_000;
+const QUERY_TIMEOUT_MS = 5_000;
 /**
  * Without `KillMode=mixed`, as in an older package's unit during a downgrade, systemd sends SIGTERM to every new process in the
  * cgroup (cg_kill() in src/basic/cgroup-util.c). That can kill systemctl too, so retry.
  */
-const ATTEMPTS = 5;
+const MAX_ATTEMPTS = 5;
 
 /** The types of a unit's queued systemd jobs (src/core/job.c), such as `restart`, or why they are unknown. */
 export type QueuedJobs =
@@ -18,14 +18,14 @@ export type QueuedJobs =
   | { readonly kind: 'unknown'; readonly reason: string };
 
 /** Runs `systemctl list-jobs`, which needs the D-Bus system bus but no privileges. Never throws. */
-export function queuedJobs(unit: string, attempts = ATTEMPTS): QueuedJobs {
+export function queuedJobs(unit: string, attempts = MAX_ATTEMPTS): QueuedJobs {
   try {
     const listing = execFileSync(
       'systemctl',
       ['list-jobs', '--full', '--plain', '--no-legend', '--no-pager', unit],
       {
         encoding: 'utf8',
-        timeout: ANSWER_TIMEOUT_MS,
+        timeout: QUERY_TIMEOUT_MS,
         killSignal: 'SIGKILL',
         stdio: ['ignore', 'pipe', 'pipe'],
       },

@@ -9,7 +9,7 @@ export type StoreUsage = { readonly count: number; readonly max: number };
  * Queries systemctl. systemd handles notifications before D-Bus requests, so the count includes all descriptors sent earlier.
  * Resolves with undefined if the query fails or this process is not the unit's main process.
  */
-export function askStoreUsage(unit: string): Promise<StoreUsage | undefined> {
+export function queryStoreUsage(unit: string): Promise<StoreUsage | undefined> {
   const args = ['show', '--property=MainPID,NFileDescriptorStore,FileDescriptorStoreMax', unit];
   return new Promise<StoreUsage | undefined>((resolve) => {
     execFile('systemctl', args, { timeout: TIMEOUT_MS, killSignal: 'SIGKILL' }, (error, stdout) =>
@@ -19,10 +19,10 @@ export function askStoreUsage(unit: string): Promise<StoreUsage | undefined> {
   }).catch(() => undefined);
 }
 
-export function parseStoreUsage(shown: string, pid: number): StoreUsage | undefined {
-  const [main, count, max] = ['MainPID', 'NFileDescriptorStore', 'FileDescriptorStoreMax'].map(
-    (name) => new RegExp(`^${name}=(\\d+)$`, 'm').exec(shown)?.[1],
+export function parseStoreUsage(output: string, pid: number): StoreUsage | undefined {
+  const [mainPid, count, max] = ['MainPID', 'NFileDescriptorStore', 'FileDescriptorStoreMax'].map(
+    (name) => new RegExp(`^${name}=(\\d+)$`, 'm').exec(output)?.[1],
   );
-  if (main !== String(pid) || count === undefined || max === undefined) return undefined;
+  if (mainPid !== String(pid) || count === undefined || max === undefined) return undefined;
   return { count: Number(count), max: Number(max) };
 }

@@ -5,7 +5,7 @@ import { readFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
 import { librariesOf } from '../../scripts/packages/elf.ts';
-import { OLDEST_GLIBC } from '../../src/sys/native-image.ts';
+import { MIN_GLIBC } from '../../src/sys/native-image.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
 
@@ -17,5 +17,5 @@ test('packages demand the glibc that has the newest symbol of the executable and
   const minors = needs
     .flatMap(([, versions]) => versions)
     .flatMap((version) => /^GLIBC_2\.(\d+)/.exec(version)?.slice(1).map(Number) ?? []);
-  assert.equal(`2.${Math.max(...minors)}`, OLDEST_GLIBC);
+  assert.equal(`2.${Math.max(...minors)}`, MIN_GLIBC);
 });

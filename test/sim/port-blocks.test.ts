@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
+  ackTexts,
   blockOwners,
-  knownTexts,
   PortBlocks,
-  REST_MS,
-  SPARE,
+  QUARANTINE_MS,
+  SPARE_BLOCKS,
   shareOf,
 } from '../../src/daemon/features/egress/port-blocks.ts';
 import { egressTag } from '../../src/daemon/features/egress/tags.ts';
@@ -57,7 +57,7 @@ class User {
   /** The blocks from which new connections leave. */
   get open(): readonly number[] {
     return this.host.isRunning
-      ? this.#blocks.kept.filter((block) => this.#blocks.isAgreed(ADDRESS, block))
+      ? this.#blocks.openBlocks.filter((block) => this.#blocks.isAcked(ADDRESS, block))
       : [];
   }
 
@@ -128,16 +128,16 @@ class User {
       {
         claims,
         addresses: [ADDRESS],
-        hosts: new Map(living.map(({ name, meta }) => [name, egressTag(meta)?.knows ?? (() => false)])),
+        hosts: new Map(living.map(({ name, meta }) => [name, egressTag(meta)?.hasAcked ?? (() => false)])),
         isGone: (name) => name !== host.name && !names.has(name) && !host.world.hosts[indexOf(name)]?.isUp,
         isWanted: this.isWanted,
-        leftOut: new Set(),
+        excluded: new Set(),
         use: { total: this.#connections.length, blocks: this.#counts, countedAt: this.#countedAt },
       },
       host.clock(),
     );
     for (const { command, block } of orders) process.portBlock(command, block);
-    const known = knownTexts(claims, [ADDRESS]);
+    const known = ackTexts(claims, [ADDRESS]);
     if (known.join() === this.told.join()) return;
     this.kernel = blockOwners(claims);
     this.told = known;
@@ -218,9 +218,9 @@ function outlastDeadHost(world: World, users: Users): void {
   const dead = users.all.find(({ open }) => open.length > 0) as User;
   const [left = 0] = dead.open;
   dead.host.powerOff();
-  users.run(REST_MS / 2, SLOW_LOOK_MS);
+  users.run(QUARANTINE_MS / 2, SLOW_LOOK_MS);
   assert.equal(users.inUse, PORT_BLOCKS.length - 1, 'the block of a dead host rests');
-  users.run(REST_MS, SLOW_LOOK_MS);
+  users.run(QUARANTINE_MS, SLOW_LOOK_MS);
   assert.ok(
     users.all.some(({ open }) => open.includes(left)),
     'then another host gets it',
@@ -316,7 +316,7 @@ test('hosts have fair shares of the blocks while hosts with such pods come and g
     for (const count of counts) {
       for (const user of users.all) user.isWanted = user.host.index < count;
       // So many blocks are free for hosts that come. The others have to wait.
-      if (users.inUse < count) users.until(Math.min(count, users.inUse + SPARE));
+      if (users.inUse < count) users.until(Math.min(count, users.inUse + SPARE_BLOCKS));
       restart();
       const share = shareOf(count);
       const since = world.now;

@@ -6,7 +6,7 @@ import { createHash } from 'node:crypto';
 import { globSync, readFileSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
-import { OLDEST_GLIBC } from '../../src/sys/native-image.ts';
+import { MIN_GLIBC } from '../../src/sys/native-image.ts';
 import { buildPackage, scratchDirectory, skipWithout } from '../package/support/built.ts';
 
 const ROOT = join(import.meta.dirname, '../..');
@@ -93,7 +93,7 @@ describe('the Debian package', { skip: skipWithout('dpkg-deb') }, () => {
     assert.deepEqual(named(depends), named(computed));
     assert.match(depends, /\bsystemd \(>= 249\)/);
     // dpkg-shlibdeps does not see the addon, which needs a newer glibc than the executable around it.
-    assert.match(depends, new RegExp(`\\blibc6 \\(>= ${RegExp.escape(OLDEST_GLIBC)}\\)`));
+    assert.match(depends, new RegExp(`\\blibc6 \\(>= ${RegExp.escape(MIN_GLIBC)}\\)`));
   });
 
   test('has no lintian finding without an override that gives a reason', {

@@ -7,7 +7,7 @@ import { basename, join } from 'node:path';
 import { after, before, describe, test } from 'node:test';
 import { librariesOf, PT_LOAD, segmentsOf } from '../../scripts/packages/elf.ts';
 import { treeVersion } from '../../scripts/version.ts';
-import { OLDEST_GLIBC } from '../../src/sys/native-image.ts';
+import { MIN_GLIBC } from '../../src/sys/native-image.ts';
 import { scratchDirectory, skipWithout } from '../package/support/built.ts';
 import { manualCommands } from '../package/support/manual.ts';
 import { makeKey } from '../package/support/signing-key.ts';
@@ -160,7 +160,7 @@ describe('make release', { skip: SKIP || skipWithout(...TOOLS) }, () => {
       }
       const versions = [...librariesOf(elf).values()].flat();
       const minors = versions.flatMap((name) => /^GLIBC_2\.(\d+)/.exec(name)?.slice(1).map(Number) ?? []);
-      assert.ok(Math.max(...minors) <= Number(OLDEST_GLIBC.slice(2)));
+      assert.ok(Math.max(...minors) <= Number(MIN_GLIBC.slice(2)));
     }
     const emulated = ['-0', 'lbd', '-L', '/usr/aarch64-linux-gnu', join(ARM, 'lbd'), 'version'];
     const { stdout, stderr } = spawnSync('qemu-aarch64-static', emulated, { encoding: 'utf8' });

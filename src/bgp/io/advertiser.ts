@@ -4,12 +4,12 @@ import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { GRACEFUL_SHUTDOWN } from '../constants.ts';
 import type { AdvertisableRoute } from '../routes.ts';
-import { type ExportDecision, type Subject, UNKNOWN } from '../rules.ts';
+import { type ExportDecision, type RouteSubject, UNKNOWN } from '../rules.ts';
 import type { Route, RouteAttributes } from '../types.ts';
 import type { Peer, PeerTable } from './peer-table.ts';
 
 /** RFC 8326: how long a host keeps serving while routers move to other paths, after a drain or a label change. */
-export const LEAVING_MS = 5_000;
+export const GRACEFUL_SHUTDOWN_MS = 5_000;
 /** The minimum interval between changes of a route's weight. Each change moves connections to other hosts. */
 const MIN_WEIGHT_INTERVAL_MS = 10_000;
 
@@ -19,8 +19,8 @@ export class Advertiser {
   readonly #vipsInKernel: () => ReadonlySet<Ip>;
   readonly #weights = new Map<string, { readonly endpoints: number; readonly at: Instant }>();
   readonly #weightTimer = new DeadlineTimer(() => this.refresh());
-  readonly #fadeTimer = new DeadlineTimer(() => this.refresh());
-  readonly #leavingCache = new WeakMap<RouteAttributes, RouteAttributes>();
+  readonly #withdrawalTimer = new DeadlineTimer(() => this.refresh());
+  readonly #shutdownAttributeCache = new WeakMap<RouteAttributes, RouteAttributes>();
   #routes: ReadonlyMap<string, AdvertisableRoute> | undefined;
   #isLeaving = false;
   #isEarly = false;
@@ -44,7 +44,7 @@ export class Advertiser {
 
   close(): void {
     this.#weightTimer.close();
-    this.#fadeTimer.close();
+    this.#withdrawalTimer.close();
   }
 
   /** Passes each session the routes that its peer should have. */
@@ -58,18 +58,20 @@ export class Advertiser {
     }
     this.#dampWeights(routes);
     const now = bootTimeMs();
-    let fadesAt: Instant = NEVER;
+    let nextWithdrawalAt: Instant = NEVER;
     for (const peer of this.#table.peers.values()) {
       if (this.#isEarly && peer.inheritedRoutes.length > 0) {
         this.#keepAdvertised(peer);
         continue;
       }
-      peer.excess = this.#excessOf(peer, routes);
-      peer.fading = this.#fadingOf(peer, routes);
-      fadesAt = peer.fading.values().reduce((next, at) => (at > now ? earliest(next, at) : next), fadesAt);
-      peer.session.want(routes, this.#attributesFor(peer));
+      peer.overLimitRoutes = this.#overLimitRoutesOf(peer, routes);
+      peer.withdrawalTimes = this.#withdrawalTimesOf(peer, routes);
+      nextWithdrawalAt = peer.withdrawalTimes
+        .values()
+        .reduce((next, at) => (at > now ? earliest(next, at) : next), nextWithdrawalAt);
+      peer.session.setDesired(routes, this.#attributesFor(peer));
     }
-    this.#fadeTimer.set(fadesAt);
+    this.#withdrawalTimer.set(nextWithdrawalAt);
   }
 
   /** The returned function gives the attributes of a route for this peer, or undefined to withhold the route. */
@@ -81,21 +83,23 @@ export class Advertiser {
     );
     const now = bootTimeMs();
     return (route, key) => {
-      if (route.obstacle !== undefined || peer.excess.has(key)) return undefined;
+      if (route.withholdReason !== undefined || peer.overLimitRoutes.has(key)) return undefined;
       const decision = this.decisionOf(peer, route, key);
-      const isFading = peer.endsAt !== undefined || now < (peer.fading.get(key) ?? now);
+      const isWithdrawing = peer.endsAt !== undefined || now < (peer.withdrawalTimes.get(key) ?? now);
       let attributes: RouteAttributes | undefined;
       if (decision.kind === 'unknown')
         attributes = inheritedAttributes.get(key) ?? adjRibOut.attributesOf(key);
-      else if (isFading) attributes = adjRibOut.attributesOf(key);
+      else if (isWithdrawing) attributes = adjRibOut.attributesOf(key);
       else if (decision.kind === 'advertise') attributes = decision.attributes;
-      return attributes && (this.#isLeaving || isFading) ? this.#leavingAttributes(attributes) : attributes;
+      return attributes && (this.#isLeaving || isWithdrawing)
+        ? this.#withGracefulShutdown(attributes)
+        : attributes;
     };
   }
 
   /** While its `node_selector` is not known to match, a peer keeps its current routes and gets no new routes. */
   decisionOf({ target, rules }: Peer, route: AdvertisableRoute, key: string): ExportDecision {
-    return this.#table.isSelected(target) === true ? rules.verdict(this.subjectOf(route, key)) : UNKNOWN;
+    return this.#table.isSelected(target) === true ? rules.decide(this.subjectOf(route, key)) : UNKNOWN;
   }
 
   awaitsLabels({ target, rules }: Peer): boolean {
@@ -106,23 +110,23 @@ export class Advertiser {
   }
 
   /** Routes that move to other nodes are withdrawn gracefully, as in a drain, because those nodes may see the new labels later. */
-  #fadingOf(
-    { rules, session, fading }: Peer,
+  #withdrawalTimesOf(
+    { rules, session, withdrawalTimes }: Peer,
     routes: ReadonlyMap<string, AdvertisableRoute>,
-  ): Peer['fading'] {
+  ): Peer['withdrawalTimes'] {
     if (!rules.dependsOnNode) return new Map();
-    const until = after(bootTimeMs(), LEAVING_MS);
+    const until = after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS);
     const withdrawAt = new Map<string, Instant>();
     for (const [key, route] of routes)
       if (session.adjRibOut.has(key) && rules.leavesToOtherNodes(route))
-        withdrawAt.set(key, fading.get(key) ?? until);
+        withdrawAt.set(key, withdrawalTimes.get(key) ?? until);
     return withdrawAt;
   }
 
   /** Keeps advertising the routes from before the restart that are still valid. */
   #keepAdvertised({ session, inheritedRoutes, endsAt }: Peer): void {
-    session.want(this.#withVipInKernel(inheritedRoutes), ({ attributes }) =>
-      endsAt === undefined ? attributes : this.#leavingAttributes(attributes),
+    session.setDesired(this.#withVipInKernel(inheritedRoutes), ({ attributes }) =>
+      endsAt === undefined ? attributes : this.#withGracefulShutdown(attributes),
     );
   }
 
@@ -137,37 +141,39 @@ export class Advertiser {
   }
 
   /** Adds the GRACEFUL_SHUTDOWN community for eBGP and the lowest preference for iBGP (RFC 8326). Cached, so identity is stable. */
-  #leavingAttributes(attributes: RouteAttributes): RouteAttributes {
+  #withGracefulShutdown(attributes: RouteAttributes): RouteAttributes {
     if (attributes.localPref === 0 && attributes.communities.includes(GRACEFUL_SHUTDOWN)) return attributes;
-    const cached = this.#leavingCache.get(attributes);
+    const cached = this.#shutdownAttributeCache.get(attributes);
     if (cached !== undefined) return cached;
     const communities = [...attributes.communities, GRACEFUL_SHUTDOWN];
     const leaving = { ...attributes, communities, localPref: 0 };
-    this.#leavingCache.set(attributes, leaving);
+    this.#shutdownAttributeCache.set(attributes, leaving);
     return leaving;
   }
 
   /** The routes of the newest Services that exceed the peer's `max_prefixes`. */
-  #excessOf(
+  #overLimitRoutesOf(
     { rules, target: { config } }: Peer,
-    all: ReadonlyMap<string, AdvertisableRoute>,
+    allRoutes: ReadonlyMap<string, AdvertisableRoute>,
   ): ReadonlySet<string> {
     const { maxPrefixes } = config;
     if (maxPrefixes === undefined) return new Set();
-    const advertised = [...all].filter(([key, route]) => {
-      return route.obstacle === undefined && rules.verdict(this.subjectOf(route, key)).kind === 'advertise';
+    const advertised = [...allRoutes].filter(([key, route]) => {
+      return (
+        route.withholdReason === undefined && rules.decide(this.subjectOf(route, key)).kind === 'advertise'
+      );
     });
-    const excess = new Set<string>();
+    const overLimit = new Set<string>();
     for (const family of ['v4', 'v6'] as const) {
       const routes = advertised.filter(([, { prefix }]) => familyOf(prefix.network) === family);
       if (routes.length <= maxPrefixes) continue;
       const sorted = routes.toSorted(([, left], [, right]) => left.createdAt - right.createdAt);
-      for (const [key] of sorted.slice(maxPrefixes)) excess.add(key);
+      for (const [key] of sorted.slice(maxPrefixes)) overLimit.add(key);
     }
-    return excess;
+    return overLimit;
   }
 
-  subjectOf(route: AdvertisableRoute, key: string): Subject {
+  subjectOf(route: AdvertisableRoute, key: string): RouteSubject {
     const weight = this.#weights.get(key);
     return weight === undefined ? route : { ...route, endpoints: weight.endpoints };
   }
@@ -177,8 +183,8 @@ export class Advertiser {
     const now = bootTimeMs();
     let next: Instant = NEVER;
     const present = new Set<string>();
-    for (const [key, { endpoints, obstacle }] of isWeighted ? routes : []) {
-      if (endpoints === undefined || obstacle !== undefined) continue;
+    for (const [key, { endpoints, withholdReason }] of isWeighted ? routes : []) {
+      if (endpoints === undefined || withholdReason !== undefined) continue;
       present.add(key);
       const previous = this.#weights.get(key);
       if (previous?.endpoints === endpoints) continue;

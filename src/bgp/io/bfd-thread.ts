@@ -18,7 +18,7 @@ import { type BfdHandle, loadNative } from '../../sys/native.ts';
 import { sockaddrInet, sockaddrInet6 } from '../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../sys/sockets/socket.ts';
 import { isSystemError } from '../../sys/system-error.ts';
-import { type BfdEvent, type BfdState, bfdRoutine, initialBfd, stepBfd } from '../bfd.ts';
+import { type BfdEvent, type BfdState, bfdSchedule, initialBfd, stepBfd } from '../bfd.ts';
 import { BFD_BYTES, BFD_MULTIHOP_PORT, BFD_SINGLE_HOP_PORT, decodeBfd } from '../bfd-codec.ts';
 import type { BfdSessionRestartState } from '../restart-state.ts';
 import { udpPortHolder } from './other-programs.ts';
@@ -34,8 +34,8 @@ const MAX_TTL = 255;
 /** The delay before retrying after a failure, such as a port that another program is using. */
 const RETRY_MS = 10_000;
 /** Values of the first byte of each row from `takeBfdEvents()`. The received packet follows that byte. */
-const PACKET_CAME = 1;
-const SILENCE = 2;
+const PACKET_RECEIVED = 1;
+const TIMED_OUT = 2;
 
 export type BfdTarget = {
   readonly key: string;
@@ -44,7 +44,7 @@ export type BfdTarget = {
   readonly scopeId: number;
   readonly source: Ip;
   /** True for single-hop BFD (RFC 5881), where the peer is in a subnet of this host; false for multihop (RFC 5883). */
-  readonly isNeighbour: boolean;
+  readonly isSingleHop: boolean;
   readonly intervalMs: number;
 };
 
@@ -59,28 +59,28 @@ export type BfdSessionsOptions = {
   readonly onThrow: (thrown: unknown) => void;
 };
 
-type Entry = {
+type SessionEntry = {
   readonly target: BfdTarget;
   readonly socket: RawSocket;
   readonly port: number;
   state: BfdState;
   /** Why the last reply to a poll could not be sent; undefined if it was sent. */
-  unsent: string | undefined;
+  replyError: string | undefined;
 };
 
 export class BfdSessions {
   readonly #options: BfdSessionsOptions;
-  readonly #entries = new Map<string, Entry>();
+  readonly #entries = new Map<string, SessionEntry>();
   readonly #receivers = new Map<string, RawSocket>();
   readonly #problems = new Map<string, string>();
   #handle: BfdHandle | undefined;
   #targets: readonly BfdTarget[] = [];
   /** The keys of the native thread's sessions, in the thread's order. */
-  #given: readonly string[] = [];
+  #threadKeys: readonly string[] = [];
   /** Why the last attempt to pass the sessions to the native thread failed. */
   #threadProblem: string | undefined;
-  #waiting: (() => void)[] = [];
-  #retry: NodeJS.Timeout | undefined;
+  #reportWaiters: (() => void)[] = [];
+  #retryTimer: NodeJS.Timeout | undefined;
 
   constructor(options: BfdSessionsOptions) {
     this.#options = options;
@@ -99,14 +99,14 @@ export class BfdSessions {
       this.#entries.delete(key);
     }
     for (const target of targets) {
-      const known = this.#entries.get(target.key);
-      if (known === undefined)
+      const existing = this.#entries.get(target.key);
+      if (existing === undefined)
         this.#add(
           target,
           restartState.find(({ key }) => key === target.key),
         );
-      else if (known.target.intervalMs !== target.intervalMs) {
-        this.#entries.set(target.key, { ...known, target });
+      else if (existing.target.intervalMs !== target.intervalMs) {
+        this.#entries.set(target.key, { ...existing, target });
         this.#step(target.key, { kind: 'interval', intervalMs: target.intervalMs });
       }
     }
@@ -120,7 +120,7 @@ export class BfdSessions {
 
   /** Why the session with this key cannot run; undefined if it can. */
   problem(key: string): string | undefined {
-    return this.#problems.get(key) ?? this.#threadProblem ?? this.#entries.get(key)?.unsent;
+    return this.#problems.get(key) ?? this.#threadProblem ?? this.#entries.get(key)?.replyError;
   }
 
   restartState(): readonly BfdSessionRestartState[] {
@@ -134,15 +134,15 @@ export class BfdSessions {
   }
 
   /** Whether every peer has confirmed the last interval. */
-  get isSettled(): boolean {
+  get isIntervalAgreed(): boolean {
     return [...this.#entries.values()].every(({ state }) => !state.isPolling);
   }
 
   /** Resolves at the native thread's next report, or after `timeoutMs`. */
-  changed(limitMs: number): Promise<void> {
+  nextReport(timeoutMs: number): Promise<void> {
     return new Promise((resolve) => {
-      const timer = setTimeout(resolve, limitMs);
-      this.#waiting.push(() => {
+      const timer = setTimeout(resolve, timeoutMs);
+      this.#reportWaiters.push(() => {
         clearTimeout(timer);
         resolve();
       });
@@ -151,7 +151,7 @@ export class BfdSessions {
 
   /** Stops sending without notifying the peers. They time out unless the next lbd process resumes the sessions. */
   close(): void {
-    clearTimeout(this.#retry);
+    clearTimeout(this.#retryTimer);
     if (this.#handle !== undefined) loadNative().stopBfd(this.#handle);
     this.#handle = undefined;
     for (const { socket } of this.#entries.values()) socket.close();
@@ -167,7 +167,7 @@ export class BfdSessions {
       const { socket, port } = openSender(target, restartState?.port, random);
       const discriminator = 1 + Math.floor(random() * 0xffff_fffe);
       const state = restartState?.state ?? initialBfd(discriminator, target.intervalMs);
-      this.#entries.set(target.key, { target, socket, port, state, unsent: undefined });
+      this.#entries.set(target.key, { target, socket, port, state, replyError: undefined });
       if (state.intervalMs !== target.intervalMs)
         this.#step(target.key, { kind: 'interval', intervalMs: target.intervalMs });
     } catch (error) {
@@ -178,20 +178,20 @@ export class BfdSessions {
 
   /** Binds the BFD ports only while a session needs them, because a routing daemon on this host may want them. */
   #listen(targets: readonly BfdTarget[]): void {
-    const needed = new Map(targets.map((target) => [receiverKey(target), target]));
+    const required = new Map(targets.map((target) => [receiverKey(target), target]));
     for (const [key, socket] of this.#receivers) {
-      if (needed.has(key)) continue;
+      if (required.has(key)) continue;
       socket.close();
       this.#receivers.delete(key);
     }
-    for (const [key, target] of needed) {
+    for (const [key, target] of required) {
       if (this.#receivers.has(key)) continue;
       try {
         this.#receivers.set(key, openReceiver(familyOf(target.ip), portOf(target)));
         for (const other of targets) if (receiverKey(other) === key) this.#problems.delete(other.key);
       } catch (error) {
-        const isTaken = isSystemError(error, 'EADDRINUSE');
-        const why = isTaken ? udpPortHolder(portOf(target)) : errorText(error);
+        const isInUse = isSystemError(error, 'EADDRINUSE');
+        const why = isInUse ? udpPortHolder(portOf(target)) : errorText(error);
         for (const other of targets) if (receiverKey(other) === key) this.#problems.set(other.key, why);
         this.#retryLater();
       }
@@ -200,8 +200,8 @@ export class BfdSessions {
 
   /** The program that holds the port may exit, or file descriptors may become available again. */
   #retryLater(): void {
-    this.#retry ??= setTimeout(() => {
-      this.#retry = undefined;
+    this.#retryTimer ??= setTimeout(() => {
+      this.#retryTimer = undefined;
       this.set(this.#targets);
     }, RETRY_MS).unref();
   }
@@ -210,7 +210,7 @@ export class BfdSessions {
   #update(): void {
     this.#threadProblem = undefined;
     try {
-      this.#giveSessions();
+      this.#passSessionsToThread();
     } catch (error) {
       if (!isSystemError(error)) throw error;
       this.#threadProblem = errorText(error);
@@ -218,42 +218,42 @@ export class BfdSessions {
     }
   }
 
-  #giveSessions(): void {
+  #passSessionsToThread(): void {
     const native = loadNative();
     if (this.#entries.size === 0 && this.#handle === undefined) return;
-    this.#handle ??= native.startBfd(() => this.#takeNews(), this.#options.onThrow);
+    this.#handle ??= native.startBfd(() => this.#handleThreadEvents(), this.#options.onThrow);
     const sessions = [...this.#entries.values()].map(({ target, socket, state }) => {
-      const { bytes, everyMs, detectMs } = bfdRoutine(state);
+      const { bytes, everyMs, detectMs } = bfdSchedule(state);
       return {
         packet: bytes,
         address: sockaddrOf(target.ip, portOf(target), target.scopeId),
         everyMs,
         detectMs: detectMs ?? Number.POSITIVE_INFINITY,
         // RFC 5881 5: a packet with a lower TTL was routed, so it is not from a neighbour.
-        minTtl: target.isNeighbour ? MAX_TTL : 0,
+        minTtl: target.isSingleHop ? MAX_TTL : 0,
         socket: socket.handle,
       };
     });
     const receivers = [...this.#receivers.values()].map(({ handle }) => handle);
     native.setBfdSessions(this.#handle, receivers, sessions);
-    this.#given = [...this.#entries.keys()];
+    this.#threadKeys = [...this.#entries.keys()];
   }
 
-  #takeNews(): void {
+  #handleThreadEvents(): void {
     if (this.#handle === undefined) return;
-    const news = loadNative().takeBfdEvents(this.#handle);
+    const events = loadNative().takeBfdEvents(this.#handle);
     let at = 0;
-    for (const key of this.#given) {
-      const kind = news[at];
-      const packet = news.subarray(at + 1, at + 1 + BFD_BYTES);
+    for (const key of this.#threadKeys) {
+      const kind = events[at];
+      const packet = events.subarray(at + 1, at + 1 + BFD_BYTES);
       at += 1 + BFD_BYTES;
-      if (kind === SILENCE) this.#step(key, { kind: 'silence' });
-      if (kind !== PACKET_CAME) continue;
+      if (kind === TIMED_OUT) this.#step(key, { kind: 'silence' });
+      if (kind !== PACKET_RECEIVED) continue;
       const decoded = decodeBfd(packet);
       if (decoded.ok) this.#step(key, { kind: 'received', packet: decoded.value });
     }
     this.#update();
-    for (const resolve of this.#waiting.splice(0)) resolve();
+    for (const resolve of this.#reportWaiters.splice(0)) resolve();
   }
 
   #step(key: string, event: BfdEvent): void {
@@ -263,13 +263,13 @@ export class BfdSessions {
     entry.state = state;
     for (const effect of effects) {
       if (effect.kind !== 'reply') this.#options.onChange(key, effect);
-      else entry.unsent = answer(entry, effect.bytes);
+      else entry.replyError = sendPollReply(entry, effect.bytes);
     }
   }
 }
 
 /** Sends the reply to a poll, and returns an error text on failure. The peer repeats its poll until it gets a reply. */
-function answer({ target, socket }: Entry, bytes: Uint8Array): string | undefined {
+function sendPollReply({ target, socket }: SessionEntry, bytes: Uint8Array): string | undefined {
   const outcome = socket.send(bytes, sockaddrOf(target.ip, portOf(target), target.scopeId));
   return typeof outcome === 'string' ? undefined : `cannot reply to the router: ${errorText(outcome)}`;
 }
@@ -279,12 +279,12 @@ function isSameSession(left: BfdTarget, right: BfdTarget): boolean {
     left.ip === right.ip &&
     left.source === right.source &&
     left.scopeId === right.scopeId &&
-    left.isNeighbour === right.isNeighbour
+    left.isSingleHop === right.isSingleHop
   );
 }
 
-function portOf({ isNeighbour }: BfdTarget): number {
-  return isNeighbour ? BFD_SINGLE_HOP_PORT : BFD_MULTIHOP_PORT;
+function portOf({ isSingleHop }: BfdTarget): number {
+  return isSingleHop ? BFD_SINGLE_HOP_PORT : BFD_MULTIHOP_PORT;
 }
 
 function receiverKey(target: BfdTarget): string {
@@ -299,19 +299,19 @@ function openSender(
   const family = familyOf(ip);
   const socket = new RawSocket(family === 'v4' ? AF_INET : AF_INET6, SOCK_DGRAM);
   try {
-    const [level, ttl, traffic] =
+    const [level, ttlOption, tosOption] =
       family === 'v4' ? [IPPROTO_IP, IP_TTL, IP_TOS] : [IPPROTO_IPV6, IPV6_UNICAST_HOPS, IPV6_TCLASS];
-    socket.setOption(level, ttl, MAX_TTL);
-    socket.setOption(level, traffic, DSCP_CS6);
+    socket.setOption(level, ttlOption, MAX_TTL);
+    socket.setOption(level, tosOption, DSCP_CS6);
     const count = LAST_SOURCE_PORT - FIRST_SOURCE_PORT + 1;
     const first = port ?? FIRST_SOURCE_PORT + Math.floor(random() * count);
-    for (let tried = 0; ; tried++) {
-      const candidate = FIRST_SOURCE_PORT + ((first - FIRST_SOURCE_PORT + tried) % count);
+    for (let attempt = 0; ; attempt++) {
+      const candidate = FIRST_SOURCE_PORT + ((first - FIRST_SOURCE_PORT + attempt) % count);
       try {
         socket.bind(sockaddrOf(source, candidate, scopeId));
         return { socket, port: candidate };
       } catch (error) {
-        if (!isSystemError(error, 'EADDRINUSE') || tried === SOURCE_PORT_TRIES) throw error;
+        if (!isSystemError(error, 'EADDRINUSE') || attempt === MAX_BIND_ATTEMPTS) throw error;
       }
     }
   } catch (error) {
@@ -320,7 +320,7 @@ function openSender(
   }
 }
 
-const SOURCE_PORT_TRIES = 64;
+const MAX_BIND_ATTEMPTS = 64;
 
 /** Does not set SO_REUSEADDR, with which the socket would steal packets from a routing daemon on the same port. */
 function openReceiver(family: Family, port: number): RawSocket {

@@ -54,13 +54,13 @@ export type ConnectionListener = {
 const DSCP_CS6 = 0xc0;
 const MAX_TTL = 255;
 /** How long a closing connection may take to flush its queued data. */
-const LAST_WORDS_MS = 1_000;
+const LINGER_MS = 1_000;
 /** Limits the unsent data in the kernel. With the default of megabytes, a stuck peer would go unnoticed and later get outdated routes. */
 const MAX_UNSENT_BYTES = 65_536;
 
 export class Connection {
   readonly #listener: ConnectionListener;
-  #connecting: RawSocket | undefined;
+  #connectingSocket: RawSocket | undefined;
   #socket: Socket | undefined;
   #fd: number | undefined;
   #isClosed = false;
@@ -75,7 +75,7 @@ export class Connection {
     const family = familyOf(target.ip);
     try {
       const raw = new RawSocket(family === 'v4' ? AF_INET : AF_INET6, SOCK_STREAM);
-      connection.#connecting = raw;
+      connection.#connectingSocket = raw;
       setOptions(raw, family, target);
       if (target.source !== undefined) raw.bind(sockaddrOf(target.source, 0, target.scopeId));
       const { ip, port, scopeId } = target;
@@ -83,10 +83,10 @@ export class Connection {
       const onThrow = (thrown: unknown) => {
         throw thrown;
       };
-      raw.startPolling({ onWritable: () => connection.#connected(), onThrow }, { maxDatagramBytes: 0 });
+      raw.startPolling({ onWritable: () => connection.#onConnectResult(), onThrow }, { maxDatagramBytes: 0 });
       raw.watchWritable();
     } catch (error) {
-      queueMicrotask(() => connection.#ended(errorText(error)));
+      queueMicrotask(() => connection.#closeWithReason(errorText(error)));
     }
     return connection;
   }
@@ -94,7 +94,7 @@ export class Connection {
   /** Wraps a connection that was inherited from another process. */
   static adopt(fd: number, listener: ConnectionListener): Connection {
     const connection = new Connection(listener);
-    connection.#take(fd);
+    connection.#attachSocket(fd);
     return connection;
   }
 
@@ -107,25 +107,25 @@ export class Connection {
   close(): void {
     if (this.#isClosed) return;
     this.#isClosed = true;
-    this.#connecting?.close();
+    this.#connectingSocket?.close();
     const socket = this.#socket;
     if (socket === undefined || socket.closed) return;
-    const timer = setTimeout(() => socket.resetAndDestroy(), LAST_WORDS_MS);
+    const timer = setTimeout(() => socket.resetAndDestroy(), LINGER_MS);
     socket.once('close', () => clearTimeout(timer));
     socket.destroySoon();
   }
 
   /** Resolves when the kernel has accepted all data, or after `timeoutMs`. */
-  async flushed(limitMs: number): Promise<void> {
+  async flushed(timeoutMs: number): Promise<void> {
     const { promise, resolve } = Promise.withResolvers<void>();
-    const timer = setTimeout(resolve, limitMs);
+    const timer = setTimeout(resolve, timeoutMs);
     this.#socket?.write(new Uint8Array(0), () => resolve());
     await promise;
     clearTimeout(timer);
   }
 
   /** The connection's source IP; undefined until it is connected. */
-  get ownAddress(): Ip | undefined {
+  get localIp(): Ip | undefined {
     return parseIp(this.#socket?.localAddress?.replace(/%.*$/, '') ?? '');
   }
 
@@ -144,7 +144,7 @@ export class Connection {
   /** Closes the descriptor without a message to the peer. If another process has a copy, the connection stays open. */
   abandon(): void {
     this.#isClosed = true;
-    this.#connecting?.close();
+    this.#connectingSocket?.close();
     this.#socket?.destroy();
   }
 
@@ -153,29 +153,29 @@ export class Connection {
     if (this.#isClosed) return;
     const signature = md5Signature(target);
     try {
-      if (this.#fd === undefined) this.#connecting?.setOption(IPPROTO_TCP, TCP_MD5SIG, signature);
+      if (this.#fd === undefined) this.#connectingSocket?.setOption(IPPROTO_TCP, TCP_MD5SIG, signature);
       else setSocketOptionOnFd(this.#fd, IPPROTO_TCP, TCP_MD5SIG, signature);
     } catch (error) {
       if (!isSystemError(error)) throw error;
       // Ignore a failed removal: there was no key (ENOENT), or the kernel lacks TCP MD5 (ENOPROTOOPT).
-      if (target.password.length > 0) queueMicrotask(() => this.#ended(errorText(error)));
+      if (target.password.length > 0) queueMicrotask(() => this.#closeWithReason(errorText(error)));
     }
   }
 
-  #connected(): void {
-    const raw = this.#connecting;
+  #onConnectResult(): void {
+    const raw = this.#connectingSocket;
     if (raw === undefined || this.#isClosed) return;
     const errno = raw.numberOption(SOL_SOCKET, SO_ERROR);
     if (errno !== 0) {
       raw.close();
-      return this.#ended(getSystemErrorMessage(-errno));
+      return this.#closeWithReason(getSystemErrorMessage(-errno));
     }
-    this.#connecting = undefined;
-    this.#take(raw.release());
+    this.#connectingSocket = undefined;
+    this.#attachSocket(raw.release());
     this.#listener.onConnected();
   }
 
-  #take(fd: number): void {
+  #attachSocket(fd: number): void {
     const socket = new Socket({ fd, readable: true, writable: true });
     this.#fd = fd;
     this.#socket = socket;
@@ -183,9 +183,11 @@ export class Connection {
     socket.on('data', (bytes: Uint8Array) => this.#isClosed || this.#listener.onData(bytes));
     socket.on('drain', () => this.#isClosed || this.#listener.onDrained());
     socket.on('error', (error: NodeJS.ErrnoException) =>
-      this.#ended(error.errno === undefined ? errorText(error) : getSystemErrorMessage(error.errno)),
+      this.#closeWithReason(
+        error.errno === undefined ? errorText(error) : getSystemErrorMessage(error.errno),
+      ),
     );
-    socket.on('close', () => this.#ended('the peer closed the connection'));
+    socket.on('close', () => this.#closeWithReason('the peer closed the connection'));
   }
 
   /**
@@ -209,7 +211,7 @@ export class Connection {
     }
   }
 
-  #ended(reason: string): void {
+  #closeWithReason(reason: string): void {
     if (this.#isClosed) return;
     this.close();
     this.#listener.onClosed(reason);
@@ -218,14 +220,14 @@ export class Connection {
 
 function setOptions(socket: RawSocket, family: Family, target: ConnectionTarget): void {
   const { password, ttlSecurity } = target;
-  const [level, ttl, least, traffic] =
+  const [level, ttlOption, minTtlOption, tosOption] =
     family === 'v4'
       ? [IPPROTO_IP, IP_TTL, IP_MINTTL, IP_TOS]
       : [IPPROTO_IPV6, IPV6_UNICAST_HOPS, IPV6_MINHOPCOUNT, IPV6_TCLASS];
-  socket.setOption(level, ttl, MAX_TTL);
-  socket.setOption(level, traffic, DSCP_CS6);
+  socket.setOption(level, ttlOption, MAX_TTL);
+  socket.setOption(level, tosOption, DSCP_CS6);
   socket.setOption(IPPROTO_TCP, TCP_NOTSENT_LOWAT, MAX_UNSENT_BYTES);
-  if (ttlSecurity) socket.setOption(level, least, MAX_TTL);
+  if (ttlSecurity) socket.setOption(level, minTtlOption, MAX_TTL);
   if (password.length > 0) socket.setOption(IPPROTO_TCP, TCP_MD5SIG, md5Signature(target));
 }
 

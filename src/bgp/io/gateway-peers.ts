@@ -4,11 +4,11 @@ import { after, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import {
-  followedGateways,
   type Gateway,
   isGateway,
   type PeerTarget,
   peersOf,
+  stickyGateways,
   unselectedSessions,
 } from '../peers.ts';
 import type { InheritedSessions } from './inherited-sessions.ts';
@@ -46,7 +46,7 @@ export class GatewayPeers {
    * restarts, the IPv4 default route returns later than the IPv6 route. A session without its source IP lasts no longer either.
    */
   select({ peers }: BgpConfig, current: readonly Gateway[]): readonly Gateway[] {
-    this.#gateways = followedGateways(this.#gateways, current);
+    this.#gateways = stickyGateways(this.#gateways, current);
     const isWaiting = this.#gateways !== current && current.length > 0;
     if (!isWaiting) this.#ipv4Timer.set(NEVER);
     else if (this.#ipv4Timer.at === NEVER)
@@ -61,18 +61,18 @@ export class GatewayPeers {
   formerGateways(wanted: ReadonlyMap<string, PeerTarget>): ReadonlyMap<string, PeerTarget> {
     const now = bootTimeMs();
     const former = new Map(this.#inheritedGateways(wanted));
-    for (const { target: existing, session, upAt, isFormer } of this.#table.peers.values()) {
+    for (const { target: existing, session, lastUpAt, isFormerGateway } of this.#table.peers.values()) {
       const isConfigured = this.#table.isConfigured(existing.config);
       if (
         !isGateway(existing.config) ||
-        !(isConfigured || isFormer) ||
+        !(isConfigured || isFormerGateway) ||
         this.#table.isSelected(existing) === false
       )
         continue;
       const target = isConfigured ? existing : this.#withCurrentSettings(existing);
       if (target === undefined) continue;
       const { config, address, nic } = target;
-      const seenAt = lastEstablishedAt(session, upAt);
+      const seenAt = lastEstablishedAt(session, lastUpAt);
       // A router has only one session with this host, even if its settings changed.
       const isWanted = [...wanted.values()].some((each) => each.address === address && each.nic === nic);
       if (isWanted || seenAt === undefined) continue;

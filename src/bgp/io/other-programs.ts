@@ -8,7 +8,7 @@ import type { SessionEnd } from '../fsm.ts';
 
 const BGP_PORT = 179;
 
-export type SessionEnds = {
+export type SessionEndpoints = {
   readonly source: Ip;
   readonly router: Ip;
   /** The index of the NIC, for link-local addresses; 0 otherwise. */
@@ -22,28 +22,29 @@ export type SessionEnds = {
  * there is one query for all routers, and its result is cached for each failed attempt.
  */
 export class OtherSpeakers {
-  readonly #found = new WeakMap<SessionEnd, string | undefined>();
+  readonly #adviceCache = new WeakMap<SessionEnd, string | undefined>();
 
   /** Returns advice for each failed attempt that another program's session explains. */
-  since(failures: ReadonlyMap<SessionEnd, SessionEnds>): ReadonlyMap<SessionEnd, string> {
-    const isNew = ([failure]: readonly [SessionEnd, SessionEnds]) => !this.#found.has(failure);
-    const unknown = [...failures].filter(isNew);
+  conflictsFor(failures: ReadonlyMap<SessionEnd, SessionEndpoints>): ReadonlyMap<SessionEnd, string> {
+    const isNew = ([failure]: readonly [SessionEnd, SessionEndpoints]) => !this.#adviceCache.has(failure);
+    const unchecked = [...failures].filter(isNew);
     const rows = (['v4', 'v6'] as const).flatMap((family) => {
-      const remote = unknown.map(([, { router }]) => router).filter((ip) => familyOf(ip) === family);
+      const remote = unchecked.map(([, { router }]) => router).filter((ip) => familyOf(ip) === family);
       return remote.length === 0 ? [] : socketsOf({ protocol: 'tcp', remote, family });
     });
-    for (const [failure, ends] of unknown) this.#found.set(failure, otherSpeaker(ends, rows));
-    const texts = failures.keys().map((failure) => [failure, this.#found.get(failure)] as const);
+    for (const [failure, endpoints] of unchecked)
+      this.#adviceCache.set(failure, otherSpeaker(endpoints, rows));
+    const texts = failures.keys().map((failure) => [failure, this.#adviceCache.get(failure)] as const);
     return new Map(texts.flatMap(([failure, text]) => (text === undefined ? [] : [[failure, text]])));
   }
 }
 
 /** A router accepts only one session for each pair of addresses. */
 function otherSpeaker(
-  { source, router, scopeId, ownInode }: SessionEnds,
+  { source, router, scopeId, ownInode }: SessionEndpoints,
   rows: readonly SocketRow[],
 ): string | undefined {
-  const found = rows.find(
+  const socketRow = rows.find(
     ({ local, remote, ifIndex, inode }) =>
       inode !== ownInode &&
       (scopeId === 0 || ifIndex === scopeId) &&
@@ -52,14 +53,17 @@ function otherSpeaker(
       (local.port === BGP_PORT || remote.port === BGP_PORT),
   );
   return (
-    found && `${userOf(found)} already has a session from ${source} to this peer: set a different source`
+    socketRow &&
+    `${userOf(socketRow)} already has a session from ${source} to this peer: set a different source`
   );
 }
 
 /** Describes which user holds a UDP port that lbd cannot bind. */
 export function udpPortHolder(port: number): string {
-  const [found] = (['v4', 'v6'] as const).flatMap((family) => socketsOf({ protocol: 'udp', family, port }));
-  return `${found === undefined ? 'another program' : userOf(found)} is using UDP port ${port}`;
+  const [socketRow] = (['v4', 'v6'] as const).flatMap((family) =>
+    socketsOf({ protocol: 'udp', family, port }),
+  );
+  return `${socketRow === undefined ? 'another program' : userOf(socketRow)} is using UDP port ${port}`;
 }
 
 function userOf({ uid }: SocketRow): string {

@@ -4,7 +4,7 @@ import { badSecret, readSecretFile, type SecretKind } from '../../sys/files/secr
 
 /** Reads a session's TCP MD5 password (RFC 2385) from a one-line secret file. */
 
-const PASSWORD: SecretKind = {
+const PASSWORD_FILE: SecretKind = {
   code: 'bgp.bad-password',
   content: 'a password',
   // Enough for UTF-16 with white space around the password.
@@ -15,9 +15,9 @@ const PASSWORD: SecretKind = {
 
 /** Returns the trimmed password. Throws LbdError `bgp.bad-password`, with `errno` `EACCES` if this user may not read the file. */
 export function readPassword(file: string): Uint8Array {
-  const password = decodeText(readSecretFile(file, PASSWORD))?.trim();
+  const password = decodeText(readSecretFile(file, PASSWORD_FILE))?.trim();
   const problem = problemOf(password);
-  if (password === undefined || problem !== undefined) throw badSecret(file, PASSWORD, problem ?? '');
+  if (password === undefined || problem !== undefined) throw badSecret(file, PASSWORD_FILE, problem ?? '');
   return new TextEncoder().encode(password);
 }
 

@@ -55,8 +55,8 @@ export class PeerBfd {
   async slowDown(): Promise<readonly BfdSessionRestartState[]> {
     this.sessions.setInterval(RESTART_BFD_MS);
     const deadline = bootTimeMs() + POLL_TIMEOUT_MS;
-    while (!this.sessions.isSettled && bootTimeMs() < deadline)
-      await this.sessions.changed(deadline - bootTimeMs());
+    while (!this.sessions.isIntervalAgreed && bootTimeMs() < deadline)
+      await this.sessions.nextReport(deadline - bootTimeMs());
     return this.sessions.restartState();
   }
 
@@ -65,17 +65,17 @@ export class PeerBfd {
       const { target, session } = peer;
       const { key, address: ip, nic, config } = target;
       if (config.bfdMs === undefined) return [];
-      const source = session.ownAddress ?? this.#table.sourceOf(target);
+      const source = session.localIp ?? this.#table.sourceOf(target);
       // While the source address is missing, keep the BFD session: it can detect a failed path, and a new session could not start.
       if (source !== undefined && !this.#table.isMissing(source)) {
-        const isNeighbour =
+        const isSingleHop =
           nic !== undefined || (this.#table.host?.subnets ?? []).some((subnet) => prefixContains(subnet, ip));
         peer.bfd = {
           key,
           ip,
           scopeId: this.#table.scopeOf(nic),
           source,
-          isNeighbour,
+          isSingleHop,
           intervalMs: config.bfdMs,
         };
       }
@@ -86,7 +86,7 @@ export class PeerBfd {
   #handleChange(key: string, change: BfdChange): void {
     const peer = this.#table.peers.values().find(({ target }) => target.key === key);
     // If lbd was killed and returned after the router's detection time, this change concerns the previous BGP session.
-    const isStale = this.#resumedKeys.delete(key) && (peer?.session.count ?? 0) > 0;
+    const isStale = this.#resumedKeys.delete(key) && (peer?.session.establishedCount ?? 0) > 0;
     const fields = { peer: peer?.target.name, ...(change.kind === 'down' ? { reason: change.reason } : {}) };
     this.#options.logger[change.kind === 'up' ? 'info' : 'warn'](fields, `bfd.session.${change.kind}`);
     // RFC 5882 3.2: if the peer disabled BFD, the path may still work.

@@ -33,9 +33,9 @@ export type PeerSessionOptions = {
   readonly target: ConnectionTarget;
   readonly maxPrefixes: number | undefined;
   /** Returns this host's current next hops for the session. `localIp` is the connection's source IP. */
-  readonly nextHops: (session: Session, own: Ip | undefined) => NextHops;
+  readonly nextHops: (session: Session, localIp: Ip | undefined) => NextHops;
   /** Whether the host currently lacks this IP, as when its NIC is down. The next hops stay unchanged until the IP returns. */
-  readonly isAway: (own: Ip) => boolean;
+  readonly isIpMissing: (localIp: Ip) => boolean;
   readonly logger: Logger;
   readonly random: Random;
   /** Called when the session goes up or down. */
@@ -47,30 +47,30 @@ export type PeerSessionOptions = {
 };
 
 /** How long routes keep a next hop that the host has lost. A NIC that flaps regains its IPv6 addresses only seconds after it is up. */
-const ADDRESS_MISSING_MS = 10_000;
+const NEXT_HOP_GRACE_MS = 10_000;
 /** How long to wait for queued messages to be sent before the connection is passed to the next lbd process. */
-const RELEASE_MS = 100;
+const FLUSH_TIMEOUT_MS = 100;
 
 export class PeerSession {
   readonly #options: PeerSessionOptions;
   readonly #adjRibOut: AdjRibOut;
   readonly #timer = new DeadlineTimer(() => this.#step({ kind: 'time-passed' }));
   /** Ends the grace period for a lost next hop. */
-  readonly #missingTimer = new DeadlineTimer(() => this.#giveUpMissing());
+  readonly #nextHopGraceTimer = new DeadlineTimer(() => this.#dropLostNextHops());
   #settings: SessionSettings;
   #state: SessionState = initialSession(bootTimeMs());
   #stream = new MessageStream();
   #connection: Connection | undefined;
   #target: ConnectionTarget;
   #name: string;
-  #pumping: NodeJS.Immediate | undefined;
+  #scheduledSend: NodeJS.Immediate | undefined;
   /** Address families with a pending ROUTE-REFRESH. */
-  readonly #refreshes = new Set<Family>();
+  readonly #pendingRefreshes = new Set<Family>();
   /** Whether the desired routes have been set. Until then, nothing is announced or withdrawn. */
-  #hasPlan = false;
+  #hasDesiredRoutes = false;
   /** Whether lbd sent an UPDATE since the last call of `onAdvertised`. */
-  #hasNews = false;
-  #count = 0;
+  #hasSentUpdates = false;
+  #establishedCount = 0;
 
   constructor(options: PeerSessionOptions) {
     this.#options = options;
@@ -89,7 +89,7 @@ export class PeerSession {
     this.#state = state;
     this.#connection = Connection.adopt(fd, this.#listener());
     const { session } = state;
-    this.#adjRibOut.resume({ session, nextHops: nextHops(session, this.ownAddress) }, told);
+    this.#adjRibOut.resume({ session, nextHops: nextHops(session, this.localIp) }, told);
     // The password may have changed during the restart.
     this.#connection.setPassword(this.#target);
     this.#receive(unfinished);
@@ -97,8 +97,8 @@ export class PeerSession {
   }
 
   /** How many times the session has been established. */
-  get count(): number {
-    return this.#count;
+  get establishedCount(): number {
+    return this.#establishedCount;
   }
 
   get inode(): number | undefined {
@@ -106,8 +106,8 @@ export class PeerSession {
   }
 
   /** The connection's source IP; undefined while there is no connection. */
-  get ownAddress(): Ip | undefined {
-    return this.#connection?.ownAddress;
+  get localIp(): Ip | undefined {
+    return this.#connection?.localIp;
   }
 
   get state(): SessionState {
@@ -132,12 +132,12 @@ export class PeerSession {
   }
 
   /** Explains why the peer lacks some or all routes of the address family. */
-  obstacleTo(family: Family): string {
+  whyNotAdvertised(family: Family): string {
     const name = family === 'v4' ? 'IPv4' : 'IPv6';
     if (this.#state.status !== 'established') return 'it is not connected';
     const { session } = this.#state;
     if (!session.families.includes(family)) return `it does not accept ${name} routes`;
-    if (this.#options.nextHops(session, this.ownAddress)[family] === undefined)
+    if (this.#options.nextHops(session, this.localIp)[family] === undefined)
       return `this host has no ${name} address to use as the next hop`;
     return this.#adjRibOut.counts[family] >= this.#adjRibOut.maxPrefixes
       ? `its limit of ${this.#adjRibOut.maxPrefixes} ${name} routes is used up by older Services`
@@ -152,8 +152,8 @@ export class PeerSession {
   stop(error: BgpError | undefined): void {
     this.#step({ kind: 'stopped', error });
     this.#timer.close();
-    this.#missingTimer.close();
-    clearImmediate(this.#pumping);
+    this.#nextHopGraceTimer.close();
+    clearImmediate(this.#scheduledSend);
   }
 
   /** The state that the next lbd process needs to resume this session; undefined unless it is established. */
@@ -175,26 +175,26 @@ export class PeerSession {
    * connection and the state, unless the session is down or the peer is not reading.
    */
   async handOver(key: string, keep: (fd: number, restartState: PeerRestartState) => void): Promise<void> {
-    clearImmediate(this.#pumping);
+    clearImmediate(this.#scheduledSend);
     if (this.#state.status === 'established') this.#connection?.send(KEEPALIVE_MESSAGE);
-    await this.#connection?.flushed(RELEASE_MS);
+    await this.#connection?.flushed(FLUSH_TIMEOUT_MS);
     // No `await` from here on: anything that the peer sends now must stay in the socket for the next process.
     const fd = this.#connection?.fd;
     const restartState = this.restartState(key);
     if (fd !== undefined && restartState !== undefined) keep(fd, restartState);
     this.#connection?.abandon();
     this.#timer.close();
-    this.#missingTimer.close();
+    this.#nextHopGraceTimer.close();
   }
 
   /** Sets the routes that the peer should have. See `AdjRibOut.setDesired()`. */
-  want<Wanted extends { readonly prefix: Prefix }>(
-    routes: ReadonlyMap<string, Wanted>,
-    attributesOf: (route: Wanted, key: string) => RouteAttributes | undefined,
+  setDesired<Desired extends { readonly prefix: Prefix }>(
+    routes: ReadonlyMap<string, Desired>,
+    attributesOf: (route: Desired, key: string) => RouteAttributes | undefined,
   ): void {
-    this.#hasPlan = true;
-    this.#adjRibOut.want(routes, attributesOf);
-    this.#pump();
+    this.#hasDesiredRoutes = true;
+    this.#adjRibOut.setDesired(routes, attributesOf);
+    this.#sendUpdates();
   }
 
   /** Applies the settings that need no new session. A new `maxPrefixes` also reconnects an idle session, which the peer may now accept. */
@@ -209,24 +209,27 @@ export class PeerSession {
   }
 
   hostChanged(): void {
-    const own = this.ownAddress;
-    if (this.#state.status !== 'established' || own === undefined || this.#options.isAway(own)) return;
-    const now = this.#options.nextHops(this.#state.session, own);
-    const before = this.#adjRibOut.nextHops ?? now;
-    const kept = { v4: now.v4 ?? before.v4, v6: now.v6 ?? before.v6 };
-    const isMissing = kept.v4 !== now.v4 || kept.v6 !== now.v6;
-    if (!isMissing) this.#missingTimer.set(NEVER);
-    else if (this.#missingTimer.at === NEVER) this.#missingTimer.set(after(bootTimeMs(), ADDRESS_MISSING_MS));
-    this.#adjRibOut.setNextHops(kept);
-    this.#pump();
+    const localIp = this.localIp;
+    if (this.#state.status !== 'established' || localIp === undefined || this.#options.isIpMissing(localIp))
+      return;
+    const current = this.#options.nextHops(this.#state.session, localIp);
+    const previous = this.#adjRibOut.nextHops ?? current;
+    const merged = { v4: current.v4 ?? previous.v4, v6: current.v6 ?? previous.v6 };
+    const isMissing = merged.v4 !== current.v4 || merged.v6 !== current.v6;
+    if (!isMissing) this.#nextHopGraceTimer.set(NEVER);
+    else if (this.#nextHopGraceTimer.at === NEVER)
+      this.#nextHopGraceTimer.set(after(bootTimeMs(), NEXT_HOP_GRACE_MS));
+    this.#adjRibOut.setNextHops(merged);
+    this.#sendUpdates();
   }
 
-  #giveUpMissing(): void {
-    this.#missingTimer.set(NEVER);
-    const own = this.ownAddress;
-    if (this.#state.status !== 'established' || own === undefined || this.#options.isAway(own)) return;
-    this.#adjRibOut.setNextHops(this.#options.nextHops(this.#state.session, own));
-    this.#pump();
+  #dropLostNextHops(): void {
+    this.#nextHopGraceTimer.set(NEVER);
+    const localIp = this.localIp;
+    if (this.#state.status !== 'established' || localIp === undefined || this.#options.isIpMissing(localIp))
+      return;
+    this.#adjRibOut.setNextHops(this.#options.nextHops(this.#state.session, localIp));
+    this.#sendUpdates();
   }
 
   linkUp(): void {
@@ -239,8 +242,8 @@ export class PeerSession {
 
   #step(event: SessionEvent): void {
     const settings = { ...this.#settings, hasPassword: this.#target.password.length > 0 };
-    const moment = { now: bootTimeMs(), random: this.#options.random, settings };
-    const { state, effects } = stepSession(this.#state, event, moment);
+    const context = { now: bootTimeMs(), random: this.#options.random, settings };
+    const { state, effects } = stepSession(this.#state, event, context);
     this.#state = state;
     for (const effect of effects) this.#perform(effect);
     this.#timer.set(sessionDeadline(this.#state));
@@ -260,8 +263,8 @@ export class PeerSession {
         this.#connection = undefined;
         return;
       case 'up': {
-        this.#count += 1;
-        const nextHops = this.#options.nextHops(effect.session, this.ownAddress);
+        this.#establishedCount += 1;
+        const nextHops = this.#options.nextHops(effect.session, this.localIp);
         this.#adjRibOut.begin({ session: effect.session, nextHops });
         // If this session breaks, the next OPEN must not claim that lbd has restarted.
         this.#settings = {
@@ -269,17 +272,17 @@ export class PeerSession {
           own: { ...this.#settings.own, hasRestarted: false, keptForwarding: true },
         };
         this.#log('info', 'bgp.session.up', { asn: effect.peer.asn, families: effect.session.families });
-        this.#pump();
+        this.#sendUpdates();
         return this.#options.onChange();
       }
       case 'down':
-        this.#refreshes.clear();
+        this.#pendingRefreshes.clear();
         this.#adjRibOut.end();
         this.#log('warn', 'bgp.session.down', { reason: effect.reason });
         return this.#options.onChange();
       case 'refresh':
-        this.#refreshes.add(effect.family);
-        return this.#pumpSoon();
+        this.#pendingRefreshes.add(effect.family);
+        return this.#sendUpdatesSoon();
       default:
         effect satisfies never;
     }
@@ -288,8 +291,8 @@ export class PeerSession {
   /** The returned listener ignores events once its connection has been replaced. */
   #listener(): ConnectionListener {
     const stream = this.#stream;
-    const ifCurrent = (act: () => void) => {
-      if (this.#stream === stream) act();
+    const ifCurrent = (action: () => void) => {
+      if (this.#stream === stream) action();
     };
     return {
       onConnected: () => ifCurrent(() => this.#step({ kind: 'connected' })),
@@ -297,7 +300,7 @@ export class PeerSession {
       onDrained: () =>
         ifCurrent(() => {
           this.#step({ kind: 'unblocked' });
-          this.#pump();
+          this.#sendUpdates();
         }),
       onClosed: (reason) => ifCurrent(() => this.#step({ kind: 'disconnected', reason })),
     };
@@ -313,34 +316,34 @@ export class PeerSession {
   }
 
   /** Sends UPDATEs until the peer is up to date, the send buffer is full, or the time slice ends. */
-  #pump(): void {
+  #sendUpdates(): void {
     if (this.#state.status !== 'established' || this.#state.sendUntil !== NEVER) return;
-    if (this.#pumping !== undefined || !this.#hasPlan) return;
+    if (this.#scheduledSend !== undefined || !this.#hasDesiredRoutes) return;
     const until = bootTimeMs() + SLICE_MS;
     for (let update = this.#nextUpdate(); update !== undefined; update = this.#nextUpdate()) {
-      this.#hasNews = true;
+      this.#hasSentUpdates = true;
       if (this.#connection?.send(update) === false) return this.#step({ kind: 'blocked' });
       if (bootTimeMs() < until) continue;
-      return this.#pumpSoon();
+      return this.#sendUpdatesSoon();
     }
-    if (!this.#hasNews) return;
-    this.#hasNews = false;
+    if (!this.#hasSentUpdates) return;
+    this.#hasSentUpdates = false;
     this.#options.onAdvertised();
   }
 
-  #pumpSoon(): void {
-    this.#pumping ??= setImmediate(() => {
-      this.#pumping = undefined;
-      this.#pump();
+  #sendUpdatesSoon(): void {
+    this.#scheduledSend ??= setImmediate(() => {
+      this.#scheduledSend = undefined;
+      this.#sendUpdates();
     });
   }
 
   /** Serves ROUTE-REFRESH requests only once the peer is up to date, so that thousands of requests cost no more than one. */
   #nextUpdate(): Uint8Array | undefined {
     const update = this.#adjRibOut.next();
-    if (update !== undefined || this.#refreshes.size === 0) return update;
-    for (const family of this.#refreshes) this.#adjRibOut.repeat(family);
-    this.#refreshes.clear();
+    if (update !== undefined || this.#pendingRefreshes.size === 0) return update;
+    for (const family of this.#pendingRefreshes) this.#adjRibOut.readvertise(family);
+    this.#pendingRefreshes.clear();
     return this.#adjRibOut.next();
   }
 

@@ -4,7 +4,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { sourceTowards } from '../../sys/sockets/source-address.ts';
-import { type HostSeen, isLinkLocal, type PeerProblem, type PeerTarget } from '../peers.ts';
+import { type BgpHostView, isLinkLocal, type PeerProblem, type PeerTarget } from '../peers.ts';
 import type { PeerRules } from '../rules.ts';
 import { selectsNode } from '../selectors.ts';
 import type { Route } from '../types.ts';
@@ -20,15 +20,15 @@ export type Peer = {
   /** The routes that lbd had advertised to this peer before it restarted. */
   readonly inheritedRoutes: readonly Route[];
   /** When the session was last seen established; undefined if never. */
-  readonly upAt: Instant | undefined;
+  readonly lastUpAt: Instant | undefined;
   /** The peer was this host's default gateway, and another router has replaced it. */
-  readonly isFormer: boolean;
+  readonly isFormerGateway: boolean;
   /** When the session closes because the peer's `node_selector` no longer matches. */
   readonly endsAt: Instant | undefined;
   /** Keys of the routes that are withheld because they exceed `max_prefixes`. Set by `Advertiser`. */
-  excess: ReadonlySet<string>;
+  overLimitRoutes: ReadonlySet<string>;
   /** Withdrawal times of advertised routes that a rule's `node_selector` now leaves to other nodes. Set by `Advertiser`. */
-  fading: ReadonlyMap<string, Instant>;
+  withdrawalTimes: ReadonlyMap<string, Instant>;
   /** The BFD session's settings from when the host last had their source address. Set by `PeerBfd`. */
   bfd: BfdTarget | undefined;
 };
@@ -38,7 +38,7 @@ export class PeerTable {
   /** By session key. */
   readonly peers = new Map<string, Peer>();
   config: BgpConfig | undefined;
-  host: HostSeen | undefined;
+  host: BgpHostView | undefined;
   /** Configured peers for which no session can start. */
   problems: readonly PeerProblem[] = [];
   readonly #ifIndexOf: (nic: string) => number;
@@ -81,5 +81,5 @@ export function isEstablished(peer: Pick<Peer, 'session'> | undefined): boolean 
 /** When the session was last seen established. `previous` is the result of the last call. */
 export function lastEstablishedAt(session: PeerSession, previous: Instant | undefined): Instant | undefined {
   if (isEstablished({ session })) return bootTimeMs();
-  return previous ?? (session.count > 0 ? bootTimeMs() : undefined);
+  return previous ?? (session.establishedCount > 0 ? bootTimeMs() : undefined);
 }

@@ -7,18 +7,18 @@ import type { SessionEnd, SessionState } from '../fsm.ts';
 import type { PeerOpen } from '../open.ts';
 import { type Retention, retentionOf } from '../retention.ts';
 import type { AdvertisableRoute } from '../routes.ts';
-import { type ExportDecision, type SelectorResult, type Subject, UNKNOWN } from '../rules.ts';
-import type { PeerReach, Unsent } from '../types.ts';
+import { type ExportDecision, type RouteSubject, type SelectorResult, UNKNOWN } from '../rules.ts';
+import type { PeerReach, UnsentReason } from '../types.ts';
 import type { Advertiser } from './advertiser.ts';
 import type { BfdSessions } from './bfd-thread.ts';
-import { OtherSpeakers, type SessionEnds } from './other-programs.ts';
+import { OtherSpeakers, type SessionEndpoints } from './other-programs.ts';
 import { isEstablished, type Peer, type PeerTable } from './peer-table.ts';
 
 /** A snapshot of one BGP peer, for status output. */
 export type PeerView = {
   readonly name: string;
   /** The index of the peer's `[[bgp.peer]]` entry; undefined if a reload has removed the entry. */
-  readonly position: number | undefined;
+  readonly configIndex: number | undefined;
   readonly address: Ip;
   /** The ASN that the peer must have; undefined accepts any. */
   readonly asn: number | undefined;
@@ -37,7 +37,7 @@ export type PeerView = {
   /** Why the peer does not get all routes that the rules allow. */
   readonly shortages: readonly string[];
   /** Describes another program on this host whose BGP session with the peer prevents lbd's. */
-  readonly obstacle: string | undefined;
+  readonly conflict: string | undefined;
 };
 
 /** Whether a route is advertised to one peer, and why or why not. */
@@ -46,10 +46,10 @@ export type RouteExport = {
   /** Whether lbd has sent the route to the peer and not withdrawn it. */
   readonly isAdvertised: boolean;
   /** The result of the `[[bgp.advertise]]` rules. */
-  readonly verdict: ExportDecision;
+  readonly decision: ExportDecision;
   readonly selector?: SelectorResult | undefined;
   /** Why the route is not advertised although the rules allow it, such as `it does not accept IPv6 routes`. */
-  readonly obstacle: string | undefined;
+  readonly blocker: string | undefined;
 };
 
 type ExportState = Pick<Advertiser, 'routes' | 'decisionOf' | 'awaitsLabels' | 'subjectOf'>;
@@ -80,10 +80,10 @@ export class SpeakerStatus {
   }
 
   /** Which peers would receive this route. While the Node's labels are unknown, a peer counts if it currently has routes. */
-  reachOf(subject: Subject): PeerReach {
+  reachOf(subject: RouteSubject): PeerReach {
     const family = familyOf(subject.prefix.network);
     const allowed = this.#table.list().flatMap(({ target, rules, session, endsAt }) => {
-      const { kind } = this.#table.isSelected(target) === true ? rules.verdict(subject) : UNKNOWN;
+      const { kind } = this.#table.isSelected(target) === true ? rules.decide(subject) : UNKNOWN;
       if (endsAt !== undefined || kind === 'withhold') return [];
       const isRefused = isEstablished({ session }) && !session.carries(family);
       const isUp = session.carries(family) && (kind === 'advertise' || session.adjRibOut.counts[family] > 0);
@@ -103,18 +103,18 @@ export class SpeakerStatus {
   }
 
   /** Why none of a VIP's routes (`keys`) is advertised. Undefined if a peer has one or may still get one, or if the rules allow none. */
-  whyUnsent(keys: readonly string[]): Unsent | undefined {
-    let unsent: Unsent | undefined;
+  whyUnsent(keys: readonly string[]): UnsentReason | undefined {
+    let unsent: UnsentReason | undefined;
     for (const key of keys) {
       const route = this.#advertiser.routes?.get(key);
-      if (route === undefined || route.obstacle !== undefined) return undefined;
+      if (route === undefined || route.withholdReason !== undefined) return undefined;
       const family = familyOf(route.prefix.network);
       for (const peer of this.#table.peers.values()) {
         const { kind } = this.#advertiser.decisionOf(peer, route, key);
         if (kind !== 'advertise' && kind !== 'unknown') continue;
         const isOverLimit = peer.session.carries(family);
-        if (!isEstablished(peer) || (isOverLimit && !peer.excess.has(key))) return undefined;
-        const why = isOverLimit ? 'max_prefixes is reached' : peer.session.obstacleTo(family);
+        if (!isEstablished(peer) || (isOverLimit && !peer.overLimitRoutes.has(key))) return undefined;
+        const why = isOverLimit ? 'max_prefixes is reached' : peer.session.whyNotAdvertised(family);
         if (unsent?.isOverLimit !== true)
           unsent = { reason: `its route is not advertised to ${peer.target.name}: ${why}`, isOverLimit };
       }
@@ -135,7 +135,7 @@ export class SpeakerStatus {
   }
 
   /** A fingerprint that changes whenever the result of `reachOf()` or `retention()` may have changed, except by a reload. */
-  summary(): string {
+  fingerprint(): string {
     const peers = Array.from(this.#table.peers, ([key, { target, session, endsAt }]) => [
       key,
       endsAt,
@@ -152,7 +152,7 @@ export class SpeakerStatus {
   }
 
   /** When a BGP or BFD packet last arrived from any router. */
-  heardAt(): Instant {
+  lastReceivedAt(): Instant {
     const times = this.#table.list().flatMap(({ target, session: { state } }) => {
       if (state.status !== 'established') return [];
       const isBfdUp = this.#bfd.state(target.key)?.status === 'up';
@@ -168,18 +168,18 @@ export class SpeakerStatus {
       const { config, name, address } = target;
       const { bfdMs: intervalMs, asn } = config;
       const bfd = this.#bfd.state(target.key);
-      const position = this.#table.config?.peers.indexOf(config) ?? -1;
+      const configIndex = this.#table.config?.peers.indexOf(config) ?? -1;
       const bfdState = bfd?.peer?.status === 'admin-down' ? 'off' : (bfd?.status ?? 'down');
       return {
         name,
-        position: position < 0 ? undefined : position,
+        configIndex: configIndex < 0 ? undefined : configIndex,
         address,
         asn,
         state: session.state,
-        sessions: session.count,
+        sessions: session.establishedCount,
         advertised: { ...session.adjRibOut.counts },
         shortages: this.#shortagesOf(peer),
-        obstacle: session.state.lastEnd && conflicts.get(session.state.lastEnd),
+        conflict: session.state.lastEnd && conflicts.get(session.state.lastEnd),
         bfd:
           intervalMs === undefined
             ? undefined
@@ -199,28 +199,28 @@ export class SpeakerStatus {
   routeExports(route: AdvertisableRoute): readonly RouteExport[] {
     const key = formatPrefix(route.prefix);
     // Skip the peers whose sessions are about to close. `Speaker.excluded()` reports them.
-    const staying = this.#table.list().filter(({ endsAt }) => endsAt === undefined);
-    return staying.map((peer) => {
+    const remainingPeers = this.#table.list().filter(({ endsAt }) => endsAt === undefined);
+    return remainingPeers.map((peer) => {
       const { target, rules, session } = peer;
-      const verdict = this.#advertiser.decisionOf(peer, route, key);
+      const decision = this.#advertiser.decisionOf(peer, route, key);
       const isAdvertised = session.adjRibOut.has(key);
-      const isMissing = !isAdvertised && verdict.kind === 'advertise' && route.obstacle === undefined;
-      const obstacle = isMissing ? session.obstacleTo(familyOf(route.prefix.network)) : undefined;
-      return { peer: target.name, isAdvertised, verdict, selector: rules.selectorOf(route), obstacle };
+      const isMissing = !isAdvertised && decision.kind === 'advertise' && route.withholdReason === undefined;
+      const blocker = isMissing ? session.whyNotAdvertised(familyOf(route.prefix.network)) : undefined;
+      return { peer: target.name, isAdvertised, decision, selector: rules.selectorOf(route), blocker };
     });
   }
 
   /** For each session that is down, describes any other program on this host that has a session with the same router. */
   #conflictingSpeakers(): ReadonlyMap<SessionEnd, string> {
-    const ends = new Map<SessionEnd, SessionEnds>();
+    const endpointsByFailure = new Map<SessionEnd, SessionEndpoints>();
     for (const { target, session, scopeId } of this.#table.peers.values()) {
       const { lastEnd, status } = session.state;
       if (lastEnd === undefined || status === 'established') continue;
       const source = this.#table.sourceOf(target);
       if (source !== undefined)
-        ends.set(lastEnd, { source, router: target.address, scopeId, ownInode: session.inode });
+        endpointsByFailure.set(lastEnd, { source, router: target.address, scopeId, ownInode: session.inode });
     }
-    return this.#otherSpeakers.since(ends);
+    return this.#otherSpeakers.conflictsFor(endpointsByFailure);
   }
 
   /** Whether any session with the router carries the address family. There may be one session per family. */
@@ -234,33 +234,33 @@ export class SpeakerStatus {
 
   /** Why the peer does not get all routes that the rules allow. */
   #shortagesOf(peer: Peer): readonly string[] {
-    const { session, rules, excess, target } = peer;
+    const { session, rules, overLimitRoutes, target } = peer;
     const { state } = session;
     if (state.status !== 'established' || this.#advertiser.routes === undefined) return [];
     const shortages: string[] = [];
     const isWaiting = ([key, route]: readonly [string, AdvertisableRoute]) =>
-      route.obstacle === undefined &&
+      route.withholdReason === undefined &&
       !session.adjRibOut.has(key) &&
       this.#advertiser.decisionOf(peer, route, key).kind === 'unknown';
     if (this.#advertiser.awaitsLabels(peer) && this.#advertiser.routes.entries().some(isWaiting))
       shortages.push(
         'it gets no new routes until the API server has listed the Nodes, because of a node_selector',
       );
-    if (excess.size > 0)
+    if (overLimitRoutes.size > 0)
       shortages.push(
-        `it accepts at most ${target.config.maxPrefixes} routes per address family (max_prefixes): ${excess.size} of the newest Services ${excess.size === 1 ? 'is' : 'are'} not advertised`,
+        `it accepts at most ${target.config.maxPrefixes} routes per address family (max_prefixes): ${overLimitRoutes.size} of the newest Services ${overLimitRoutes.size === 1 ? 'is' : 'are'} not advertised`,
       );
     for (const family of ['v4', 'v6'] as const) {
       if (this.#routerCarries(state.peer, family)) continue;
-      const isDue = ([key, route]: readonly [string, AdvertisableRoute]) =>
+      const shouldAdvertise = ([key, route]: readonly [string, AdvertisableRoute]) =>
         familyOf(route.prefix.network) === family &&
-        route.obstacle === undefined &&
-        rules.verdict(this.#advertiser.subjectOf(route, key)).kind === 'advertise';
-      if (this.#advertiser.routes.entries().some(isDue))
+        route.withholdReason === undefined &&
+        rules.decide(this.#advertiser.subjectOf(route, key)).kind === 'advertise';
+      if (this.#advertiser.routes.entries().some(shouldAdvertise))
         shortages.push(
           state.session.families.includes(family)
-            ? `${session.obstacleTo(family)}, so lbd advertises no ${FAMILY_NAMES[family]} routes to it`
-            : `${session.obstacleTo(family)}, so lbd advertises none to it`,
+            ? `${session.whyNotAdvertised(family)}, so lbd advertises no ${FAMILY_NAMES[family]} routes to it`
+            : `${session.whyNotAdvertised(family)}, so lbd advertises none to it`,
         );
     }
     return shortages;

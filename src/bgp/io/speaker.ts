@@ -12,9 +12,9 @@ import { PEER_DE_CONFIGURED } from '../constants.ts';
 import { cease } from '../notification.ts';
 import type { OwnOpen } from '../open.ts';
 import {
+  type BgpHostView,
   type ExcludedPeer,
   excludedPeers,
-  type HostSeen,
   isLinkLocal,
   isSameRouter,
   isSameSession,
@@ -22,13 +22,13 @@ import {
   type PeerTarget,
   peersOf,
   unselectedSessions,
-  withOwnName,
+  withUniqueName,
 } from '../peers.ts';
 import type { PeerRestartState, RestartState } from '../restart-state.ts';
 import type { AdvertisableRoute } from '../routes.ts';
 import { PeerRules } from '../rules.ts';
 import type { Asn, BgpError, NextHops, Session } from '../types.ts';
-import { Advertiser, LEAVING_MS } from './advertiser.ts';
+import { Advertiser, GRACEFUL_SHUTDOWN_MS } from './advertiser.ts';
 import type { ConnectionTarget } from './connection.ts';
 import { GatewayPeers } from './gateway-peers.ts';
 import { connectionName, InheritedSessions } from './inherited-sessions.ts';
@@ -50,7 +50,7 @@ export type SpeakerOptions = {
   /** Called after announcements or withdrawals have been sent to a peer. */
   readonly onAdvertised: () => void;
   /** Returns the VIPs that are currently in this host's kernel. */
-  readonly held: () => ReadonlySet<Ip>;
+  readonly vipsInKernel: () => ReadonlySet<Ip>;
   /** The state from before a restart of lbd. `descriptors` has the inherited connections, by `connectionName()`. */
   readonly restartState: RestartState;
   readonly descriptors: ReadonlyMap<string, number>;
@@ -86,22 +86,24 @@ export class Speaker {
       sessionKeyOf: (target) => this.#sessionKey(target),
       onTimeout: () => this.#updateAgain(),
     });
-    this.#advertiser = new Advertiser(this.#table, options.held);
+    this.#advertiser = new Advertiser(this.#table, options.vipsInKernel);
     this.#bfd = new PeerBfd(this.#table, restartState.bfd, options);
     this.status = new SpeakerStatus(this.#table, this.#advertiser, this.#bfd.sessions);
   }
 
   /** Reconciles the sessions. Call it whenever the configuration or the host's state changes. */
-  update(config: BgpConfig, host: HostSeen): void {
-    const seen = { ...host, gateways: this.#gateways.select(config, host.gateways) };
-    const { targets, problems, shadowed } = peersOf(config, seen, (target) => this.#table.sourceOf(target));
+  update(config: BgpConfig, host: BgpHostView): void {
+    const hostView = { ...host, gateways: this.#gateways.select(config, host.gateways) };
+    const { targets, problems, shadowed } = peersOf(config, hostView, (target) =>
+      this.#table.sourceOf(target),
+    );
     if (config !== this.#table.config) this.#passwords.clear();
     this.#table.config = config;
     this.#table.host = host;
     const wanted = new Map(targets.map((target) => [this.#sessionKey(target), target]));
-    this.#keepUnselected(unselectedSessions(config, seen), wanted);
+    this.#keepUnselected(unselectedSessions(config, hostView), wanted);
     for (const [key, { target }] of this.#table.peers)
-      if (!wanted.has(key) && this.#isOnlyAway(target, targets)) wanted.set(key, target);
+      if (!wanted.has(key) && this.#isTemporarilyMissing(target, targets)) wanted.set(key, target);
     const former = this.#gateways.formerGateways(wanted);
     for (const [key, target] of former) wanted.set(key, target);
     this.#stopUnwanted(wanted);
@@ -110,17 +112,17 @@ export class Speaker {
     );
     const peers = this.#table.list();
     this.#endTimer.set(peers.reduce((next, { endsAt = NEVER }) => earliest(next, endsAt), NEVER));
-    const excluded = excludedPeers(config, seen);
+    const excluded = excludedPeers(config, hostView);
     // While the labels are unknown, peers with selectors are reported as problems, unless a resumed session shows which peer applies.
     const isWaiting =
       host.labels === undefined && peers.every(({ target }) => this.#table.isSelected(target));
-    const waiting = new Map(isWaiting ? excluded.map(({ name, reason }) => [name, reason]) : []);
-    for (const { target } of peers) waiting.delete(target.name);
+    const awaitingLabels = new Map(isWaiting ? excluded.map(({ name, reason }) => [name, reason]) : []);
+    for (const { target } of peers) awaitingLabels.delete(target.name);
     this.#excluded = [...(host.labels === undefined ? [] : excluded), ...shadowed];
     this.#table.problems = [
       ...problems,
       ...failures,
-      ...waiting.entries().map(([name, problem]) => ({ name, problem })),
+      ...awaitingLabels.entries().map(([name, problem]) => ({ name, problem })),
     ];
     this.#bfd.update();
     this.#advertiser.refresh();
@@ -148,24 +150,25 @@ export class Speaker {
   #updatePeer(
     key: string,
     target: PeerTarget,
-    isFormer: boolean,
+    isFormerGateway: boolean,
     config: BgpConfig,
   ): PeerProblem | undefined {
     const labels = this.#table.host?.labels;
-    const known = this.#table.peers.get(key);
-    const isSame =
-      known?.rules.isOf(config.rules, labels) === true && known.target.ruleName === target.ruleName;
-    const rules = isSame
-      ? known.rules
+    const existing = this.#table.peers.get(key);
+    const canReuseRules =
+      existing?.rules.isBuiltFrom(config.rules, labels) === true &&
+      existing.target.ruleName === target.ruleName;
+    const rules = canReuseRules
+      ? existing.rules
       : new PeerRules(config.rules, this.#options.hostName, target.ruleName, labels);
-    const inheritedRoutes = known?.inheritedRoutes ?? this.#inherited.unclaimed.get(key)?.told ?? [];
-    const scopeId = this.#table.scopeOf(target.nic) || (known?.scopeId ?? 0);
+    const inheritedRoutes = existing?.inheritedRoutes ?? this.#inherited.unclaimed.get(key)?.told ?? [];
+    const scopeId = this.#table.scopeOf(target.nic) || (existing?.scopeId ?? 0);
     const connection = this.#connectionOf(target);
     // If the password is unreadable, an existing session keeps its old password, and no new session starts.
     const problem = connection.ok ? undefined : { name: target.name, problem: connection.error };
     // The kernel binds a link-local connection to the NIC's index. If the NIC was recreated with a new index, the connection is dead.
-    let session = known?.scopeId === scopeId ? known.session : undefined;
-    if (session === undefined) known?.session.stop(undefined);
+    let session = existing?.scopeId === scopeId ? existing.session : undefined;
+    if (session === undefined) existing?.session.stop(undefined);
     if (connection.ok) {
       session?.reconfigure(target.name, connection.value, target.config.maxPrefixes);
       session ??= this.#start(key, target, connection.value);
@@ -174,15 +177,30 @@ export class Speaker {
       this.#table.peers.delete(key);
       return problem;
     }
-    const bfd = known?.bfd;
+    const bfd = existing?.bfd;
     // After a restart, a former gateway gets one hold time to re-establish its session.
-    const upAt = lastEstablishedAt(session, known?.upAt) ?? (isFormer ? bootTimeMs() : undefined);
+    const lastUpAt =
+      lastEstablishedAt(session, existing?.lastUpAt) ?? (isFormerGateway ? bootTimeMs() : undefined);
     const isEnding = this.#table.isSelected(target) === false;
-    const endsAt = isEnding ? (known?.endsAt ?? after(bootTimeMs(), LEAVING_MS)) : undefined;
-    const kept = { inheritedRoutes, bfd, upAt, endsAt, fading: known?.fading ?? new Map<string, never>() };
-    this.#table.peers.set(key, { target, rules, session, scopeId, excess: new Set(), isFormer, ...kept });
+    const endsAt = isEnding ? (existing?.endsAt ?? after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS)) : undefined;
+    const carriedState = {
+      inheritedRoutes,
+      bfd,
+      lastUpAt,
+      endsAt,
+      withdrawalTimes: existing?.withdrawalTimes ?? new Map<string, never>(),
+    };
+    this.#table.peers.set(key, {
+      target,
+      rules,
+      session,
+      scopeId,
+      overLimitRoutes: new Set(),
+      isFormerGateway,
+      ...carriedState,
+    });
     session.hostChanged();
-    if (known !== undefined && known.isFormer !== isFormer) this.#options.onChange();
+    if (existing !== undefined && existing.isFormerGateway !== isFormerGateway) this.#options.onChange();
     return problem;
   }
 
@@ -190,15 +208,17 @@ export class Speaker {
   #keepUnselected(unselected: readonly PeerTarget[], wanted: Map<string, PeerTarget>): void {
     for (const first of unselected) {
       const key = this.#sessionKey(first);
-      const known = this.#table.peers.get(key);
+      const existing = this.#table.peers.get(key);
       const isKept =
-        known === undefined ? this.#inherited.unclaimed.has(key) : bootTimeMs() < (known.endsAt ?? NEVER);
+        existing === undefined
+          ? this.#inherited.unclaimed.has(key)
+          : bootTimeMs() < (existing.endsAt ?? NEVER);
       if (!isKept) continue;
       // Several `[[bgp.peer]]` entries may describe this session. Prefer the entry that it already uses.
       const target =
-        unselected.find((each) => each.key === first.key && each.config === known?.target.config) ?? first;
+        unselected.find((each) => each.key === first.key && each.config === existing?.target.config) ?? first;
       const others = [...wanted.values()];
-      if (!this.#clashes(target, others)) wanted.set(key, withOwnName(target, others));
+      if (!this.#conflictsWith(target, others)) wanted.set(key, withUniqueName(target, others));
     }
   }
 
@@ -208,17 +228,19 @@ export class Speaker {
   }
 
   /** Whether the peer is only missing from `targets` because a NIC is down or the source IP is gone. Its session is then kept. */
-  #isOnlyAway(target: PeerTarget, targets: readonly PeerTarget[]): boolean {
+  #isTemporarilyMissing(target: PeerTarget, targets: readonly PeerTarget[]): boolean {
     const { config, nic, source } = target;
     const isConfigured = this.#table.isConfigured(config);
-    const hasOther = targets.some((other) => isDeepStrictEqual(other.config, config) && other.nic === nic);
-    const mayBeBack = nic === undefined ? source !== undefined : this.#table.scopeOf(nic) !== 0;
-    const isUnwanted = this.#table.isSelected(target) === false || this.#clashes(target, targets);
-    return isConfigured && !hasOther && mayBeBack && !isUnwanted;
+    const hasReplacement = targets.some(
+      (other) => isDeepStrictEqual(other.config, config) && other.nic === nic,
+    );
+    const mayReturn = nic === undefined ? source !== undefined : this.#table.scopeOf(nic) !== 0;
+    const isUnwanted = this.#table.isSelected(target) === false || this.#conflictsWith(target, targets);
+    return isConfigured && !hasReplacement && mayReturn && !isUnwanted;
   }
 
   /** Whether the router would confuse the session with one of `others`, so that they would close each other. */
-  #clashes(target: PeerTarget, others: readonly PeerTarget[]): boolean {
+  #conflictsWith(target: PeerTarget, others: readonly PeerTarget[]): boolean {
     return others.some((other) => isSameSession(other, target, (each) => this.#table.sourceOf(each)));
   }
 
@@ -237,13 +259,13 @@ export class Speaker {
   formerNics(): readonly string[] {
     return this.#table
       .list()
-      .flatMap(({ isFormer, target: { config, nic } }) =>
-        isFormer || config.nodeSelector !== undefined ? (nic ?? []) : [],
+      .flatMap(({ isFormerGateway, target: { config, nic } }) =>
+        isFormerGateway || config.nodeSelector !== undefined ? (nic ?? []) : [],
       );
   }
 
-  #routersKnown(): Pick<RestartState, 'routers' | 'formerGateways'> {
-    const former = this.#table.list().filter(({ isFormer }) => isFormer);
+  #routerState(): Pick<RestartState, 'routers' | 'formerGateways'> {
+    const former = this.#table.list().filter(({ isFormerGateway }) => isFormerGateway);
     const formerGateways = former.map(({ target: { address: ip, nic = '' } }) => ({ ip, nic }));
     return { routers: this.#table.host?.routers ?? new Map(), formerGateways };
   }
@@ -262,20 +284,20 @@ export class Speaker {
   }
 
   get routerId(): Ip {
-    return this.#table.config?.routerId ?? this.#ownRouterId();
+    return this.#table.config?.routerId ?? this.#defaultRouterId();
   }
 
   /** The state that the next lbd process needs to resume the sessions. */
   restartState(): RestartState {
-    const known = this.#routersKnown();
+    const routerState = this.#routerState();
     const peers = [...this.#table.peers].flatMap(([key, { session }]) => session.restartState(key) ?? []);
-    return { peers, bfd: this.#bfd.sessions.restartState(), ...known };
+    return { peers, bfd: this.#bfd.sessions.restartState(), ...routerState };
   }
 
   /** Detaches from all sessions so that the next lbd process can resume them. Passes each connection to `keep`, and returns the state. */
   async handOver(keep: (name: string, fd: number) => void): Promise<RestartState> {
     this.#closeTimers();
-    const known = this.#routersKnown();
+    const routerState = this.#routerState();
     const bfd = await this.#bfd.slowDown();
     const peers: PeerRestartState[] = [];
     await Promise.all(
@@ -289,7 +311,7 @@ export class Speaker {
     this.#table.peers.clear();
     this.#inherited.close();
     this.#bfd.sessions.close();
-    return { peers, bfd, ...known };
+    return { peers, bfd, ...routerState };
   }
 
   /** Closes every session, with a NOTIFICATION unless `error` is undefined. */
@@ -318,14 +340,14 @@ export class Speaker {
           ...this.#openOf(target),
           // RFC 4724 4.1: a restarting router does not wait for the routes of a peer that has also restarted.
           hasRestarted: inherited !== undefined && fd === undefined,
-          keptForwarding: fd !== undefined || this.#options.held().size > 0,
+          keptForwarding: fd !== undefined || this.#options.vipsInKernel().size > 0,
         },
         peerAsn: config.asn as Asn | undefined,
       },
       target: connection,
       maxPrefixes: config.maxPrefixes,
-      nextHops: (agreed, own) => this.#nextHops(target, agreed, own),
-      isAway: (own) => this.#table.isMissing(own),
+      nextHops: (negotiated, own) => this.#nextHops(target, negotiated, own),
+      isIpMissing: (own) => this.#table.isMissing(own),
       logger,
       random,
       onChange: () => {
@@ -358,9 +380,9 @@ export class Speaker {
   }
 
   /** The default router ID. It stays the same across restarts, because a change would reset every session. */
-  #ownRouterId(): Ip {
-    const before = this.#options.restartState.peers[0]?.own.routerId;
-    this.#routerId ??= before ?? this.#table.host?.primary ?? routerIdFromName(this.#options.hostName);
+  #defaultRouterId(): Ip {
+    const savedRouterId = this.#options.restartState.peers[0]?.own.routerId;
+    this.#routerId ??= savedRouterId ?? this.#table.host?.primary ?? routerIdFromName(this.#options.hostName);
     return this.#routerId;
   }
 
@@ -383,18 +405,18 @@ export class Speaker {
    * The next hop is the session's source IP, and for the other family the host's address on the same NIC. On a link-local session the
    * router may have no IPv4 address on the link, so IPv4 routes use the link-local next hop if the peer supports it (RFC 8950).
    */
-  #nextHops(target: PeerTarget, session: Session, own: Ip | undefined): NextHops {
+  #nextHops(target: PeerTarget, session: Session, localIp: Ip | undefined): NextHops {
     const addresses = this.#table.host?.addresses ?? [];
-    const nic = target.nic ?? addresses.find(({ ip }) => ip === own)?.nic;
+    const nic = target.nic ?? addresses.find(({ ip }) => ip === localIp)?.nic;
     const onNic = (family: Family) =>
       addresses.find(
         (address) => address.nic === nic && familyOf(address.ip) === family && !isLinkLocal(address.ip),
       )?.ip;
-    const sameFamily = own && familyOf(own);
-    const v4 = sameFamily === 'v4' ? own : onNic('v4');
-    const v6 = sameFamily === 'v6' ? own : onNic('v6');
+    const sessionFamily = localIp && familyOf(localIp);
+    const v4 = sessionFamily === 'v4' ? localIp : onNic('v4');
+    const v6 = sessionFamily === 'v6' ? localIp : onNic('v6');
     if (!session.hasExtendedNextHop) return { v4, v6 };
-    return { v4: own !== undefined && isLinkLocal(own) ? own : (v4 ?? v6), v6 };
+    return { v4: localIp !== undefined && isLinkLocal(localIp) ? localIp : (v4 ?? v6), v6 };
   }
 }
 

@@ -46,7 +46,7 @@ function requestOffer(nic: Nic, hostName: string): Promise<Ip | undefined> {
       logger: SILENT_LOGGER,
       random: Math.random,
       onChange: () => {
-        const offer = client.leaseOf(identity.mac)?.instead;
+        const offer = client.leaseOf(identity.mac)?.offeredIp;
         client.close();
         resolve(offer);
       },

@@ -1,7 +1,7 @@
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import type { GossipConfig } from '../../config/types.ts';
-import { familyOf, type Ip, overlap, type Prefix, parseIp, prefixContains } from '../../lib/ip.ts';
+import { familyOf, type Ip, type Prefix, parseIp, prefixContains, prefixesOverlap } from '../../lib/ip.ts';
 import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import { incomingRules, type UfwRule } from './ufw-rules.ts';
 
@@ -159,7 +159,7 @@ function ufw(port: RequiredPort, nics: readonly Nic[], { readFile }: FirewallSou
 /** True if a ufw rule opens the port. A rule for part of the subnet counts, since the other hosts' IPs may be unknown. */
 function ruleOpensPort(rule: UfwRule, { number, peers }: RequiredPort, { name, subnets }: Nic): boolean {
   const overlapsNic = (prefix: Prefix): boolean =>
-    prefix.length === 0 || subnets.some((subnet) => overlap(subnet, prefix));
+    prefix.length === 0 || subnets.some((subnet) => prefixesOverlap(subnet, prefix));
   return (
     (rule.nic.endsWith('+') ? name.startsWith(rule.nic.slice(0, -1)) : name === rule.nic) &&
     (overlapsNic(rule.source) || peers.some((peer) => prefixContains(rule.source, peer))) &&

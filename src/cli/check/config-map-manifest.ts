@@ -4,7 +4,7 @@ import type { ConfigProblem } from '../../config/types.ts';
 import { ignoredEntryText, missingEntryText } from '../../daemon/run/config-map/entries.ts';
 import { CONFIG_KEY } from '../../kube/objects.ts';
 import { DEFAULT_CONFIG_MAP } from '../../kube/permissions.ts';
-import { nearest } from '../../lib/text/suggest.ts';
+import { closestMatch } from '../../lib/text/suggest.ts';
 import { isMapping } from '../import/leftovers.ts';
 import { parseDocuments } from '../import/read.ts';
 import { type YamlLocation, yamlLocations } from './yaml-locations.ts';
@@ -116,7 +116,7 @@ function chooseObject(objects: readonly YamlNode[], wanted: string, report: Repo
 function reportKinds(objects: readonly YamlNode[], report: Report): void {
   const kinds = objects.map((object) => childOf(object, 'kind'));
   const names = [...new Set(kinds.flatMap((kind) => textOf(kind) ?? []))];
-  const misspelt = kinds.find((kind) => nearest(textOf(kind) ?? '', ['ConfigMap']) !== undefined);
+  const misspelt = kinds.find((kind) => closestMatch(textOf(kind) ?? '', ['ConfigMap']) !== undefined);
   const actual = names.slice(0, MAX_LISTED).map(quote).join(', ') || 'none';
   const hint = names.includes('Kustomization') ? '; check the output of "kubectl kustomize" instead' : '';
   report.add('error', misspelt ?? kinds[0], 'kind', `expected "ConfigMap", got ${actual}${hint}`);
@@ -127,7 +127,7 @@ function checkFields(object: YamlNode, report: Report): void {
   if (version.value !== 'v1')
     report.add('error', version, 'apiVersion', `expected "v1", got ${quoteOrNone(textOf(version))}`);
   for (const key of keysOf(object).filter((each) => !CONFIG_MAP_FIELDS.includes(each))) {
-    const suggestion = key === 'stringData' ? 'data' : nearest(key, CONFIG_MAP_FIELDS);
+    const suggestion = key === 'stringData' ? 'data' : closestMatch(key, CONFIG_MAP_FIELDS);
     const remedy =
       suggestion === undefined ? 'entries must be indented under "data"' : `did you mean "${suggestion}"?`;
     report.add('warning', childOf(object, key), '', `a ConfigMap has no field ${quote(key)}; ${remedy}`);

@@ -1,4 +1,4 @@
-import { excludedPeers, type HostSeen, type PeerTarget, peersOf } from '../../bgp/peers.ts';
+import { type BgpHostView, excludedPeers, type PeerTarget, peersOf } from '../../bgp/peers.ts';
 import { selectorText, selectsNode } from '../../bgp/selectors.ts';
 import type { BgpConfig } from '../../config/types.ts';
 import { sharingProtocol } from '../../iface/shared-gateway.ts';
@@ -11,7 +11,7 @@ import { error, note, type Remark, unseen, warning } from './check-report.ts';
 /** Lists this host's BGP peers, with errors and warnings that can be found only on the host. Pure. */
 
 export type BgpHostContext = {
-  readonly seen: HostSeen;
+  readonly seen: BgpHostView;
   /** Returns this host's source IP for a session; undefined if there is no route to the peer. */
   readonly sourceOf: (target: PeerTarget) => Ip | undefined;
   /** Returns the peer's MAC from the kernel's neighbour table, if it has an entry. */
@@ -57,7 +57,7 @@ function describeSession({ target, source }: Session): Remark {
 }
 
 /** Notes the effect of `node_selector` on peers and rules. No warning if none matches, since often only some nodes run BGP. */
-function describeSelectors(bgp: BgpConfig, seen: HostSeen): readonly Remark[] {
+function describeSelectors(bgp: BgpConfig, seen: BgpHostView): readonly Remark[] {
   const { peers, rules } = bgp;
   const { name: hostName, labels } = seen;
   if (labels === undefined) {

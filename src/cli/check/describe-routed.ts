@@ -19,11 +19,11 @@ import {
   formatPrefix,
   type Ip,
   type IpRange,
-  meaningIn,
   type Prefix,
   prefixOf,
   prefixRange,
   rangesOverlap,
+  specialRoleIn,
 } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { ModuleState } from '../../sys/kernel-module.ts';
@@ -160,7 +160,8 @@ function samplesOf({ ranges, aggregate }: PoolConfig, notableIps: readonly Ip[])
 /** True if a pool excludes addresses inside the aggregate, other than special ones such as the broadcast address. */
 function hasExcluded(aggregate: Prefix, pools: readonly PoolConfig[]): boolean {
   const aggregateRange = prefixRange(aggregate);
-  const isSpecial = ({ first, last }: IpRange) => first === last && meaningIn(aggregate, first) !== undefined;
+  const isSpecial = ({ first, last }: IpRange) =>
+    first === last && specialRoleIn(aggregate, first) !== undefined;
   const excluded = pools.flatMap(({ rules }) => rules?.exclude ?? []);
   return excluded.some((range) => rangesOverlap(range, aggregateRange) && !isSpecial(range));
 }

@@ -1,4 +1,4 @@
-import { type HostSeen, isLinkLocal } from '../../bgp/peers.ts';
+import { type BgpHostView, isLinkLocal } from '../../bgp/peers.ts';
 import type { Config } from '../../config/types.ts';
 import { addressRecord } from '../../daemon/controllers/network/address-record.ts';
 import { isCiliumRecorded } from '../../daemon/controllers/network/cilium-record.ts';
@@ -28,7 +28,7 @@ export type ObservedHost = {
   /** The current IPv6 prefix for pool ranges given as host bits, if there is one. */
   readonly network?: Prefix | undefined;
   /** The host state from which its BGP peers are derived. */
-  readonly seen: HostSeen;
+  readonly seen: BgpHostView;
   /** The kernel's neighbour table. Read only if BGP is configured. */
   readonly neighbours: Result<readonly Neighbour[], string>;
 };

@@ -2,7 +2,7 @@ import { setTimeout as sleep } from 'node:timers/promises';
 import { parseDuration } from '../../config/duration.ts';
 import type { EventsDocument } from '../../daemon/types.ts';
 import { LbdError } from '../../lib/errors.ts';
-import { type EventGroup, joins, newGroup, textOf } from '../../lib/log/log-groups.ts';
+import { type EventGroup, groupText, newGroup, tryMerge } from '../../lib/log/log-groups.ts';
 import { eventsAbout } from '../../lib/log/log-subjects.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import type { CliIo } from '../cli-io.ts';
@@ -217,13 +217,13 @@ function mergeSimilar(events: readonly ShownEvent[]): readonly ShownEvent[] {
   for (const each of events) {
     const group = newGroup(each.event, each.severity, each.atMs, each.text, each);
     const openGroup = latestGroups.get(each.event);
-    if (openGroup !== undefined && joins(openGroup, group)) continue;
+    if (openGroup !== undefined && tryMerge(openGroup, group)) continue;
     latestGroups.set(each.event, group);
     groups.push(group);
   }
   const shownEvents = groups.map((group) => {
     const { event, severity, atMs, subjects } = group;
-    return { event, severity, atMs, text: textOf(group), ...subjects };
+    return { event, severity, atMs, text: groupText(group), ...subjects };
   });
   // Sort again, because a VIP move is logged slightly after it happens.
   return shownEvents.sort((left, right) => left.atMs - right.atMs);

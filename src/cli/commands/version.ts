@@ -1,5 +1,5 @@
 import { errorText } from '../../lib/errors.ts';
-import { ADDON, COMMIT, VERSION } from '../../lib/version.ts';
+import { ADDON_HASH, COMMIT, VERSION } from '../../lib/version.ts';
 import type { CliIo } from '../cli-io.ts';
 import { fetchStatus } from '../control-client.ts';
 import { jsonText, printable } from '../render/text.ts';
@@ -16,7 +16,7 @@ export type VersionInfo = {
 const TIMEOUT_MS = 1_000;
 
 export function ownVersion(): VersionInfo {
-  return { version: VERSION, commit: COMMIT, node: process.version, addon: ADDON };
+  return { version: VERSION, commit: COMMIT, node: process.version, addon: ADDON_HASH };
 }
 
 export function formatVersion(info: VersionInfo): string {

@@ -1,4 +1,4 @@
-import { MOST_PREFERENCES } from '../../lib/label-selector.ts';
+import { MAX_PREFERENCES } from '../../lib/label-selector.ts';
 import {
   covers,
   intersection,
@@ -26,7 +26,7 @@ export function rankingOf(preferences: readonly Preference[], allowed: Selection
     ({ nodes }) => !covers(nodes, allowed) && intersection(nodes, allowed)?.length !== 0,
   );
   const combined = combinationsOf(distinguishing);
-  if (combined !== undefined && combined.length <= MOST_PREFERENCES) {
+  if (combined !== undefined && combined.length <= MAX_PREFERENCES) {
     const hasTie = new Set(combined.map(({ score }) => score)).size < combined.length;
     const difference = hasTie ? 'where nodes have the same score, lbd prefers the earlier entry' : undefined;
     return { selectors: combined.map(({ selector }) => selectorText(selector)), difference };
@@ -35,8 +35,8 @@ export function rankingOf(preferences: readonly Preference[], allowed: Selection
     distinguishing.flatMap(({ weight, nodes }) => nodes.map((selector) => ({ score: weight, selector }))),
   );
   return {
-    selectors: byWeight.slice(0, MOST_PREFERENCES).map(({ selector }) => selectorText(selector)),
-    difference: `the sums of weights need more than ${MOST_PREFERENCES} entries, so only the highest weight of a node counts, among the ${MOST_PREFERENCES} highest`,
+    selectors: byWeight.slice(0, MAX_PREFERENCES).map(({ selector }) => selectorText(selector)),
+    difference: `the sums of weights need more than ${MAX_PREFERENCES} entries, so only the highest weight of a node counts, among the ${MAX_PREFERENCES} highest`,
   };
 }
 

@@ -1,4 +1,4 @@
-import { PLAIN } from '../../lib/text/printable.ts';
+import { PRINTABLE_ASCII } from '../../lib/text/printable.ts';
 import { printable } from './text.ts';
 
 export type Style = 'bold' | 'red' | 'yellow' | 'green' | 'dim';
@@ -168,7 +168,7 @@ export function wrap(text: string, width: number): readonly string[] {
 
 /** The number of characters. JavaScript's `length` counts some as two. */
 function lengthOf(text: string): number {
-  return PLAIN.test(text) ? text.length : [...text].length;
+  return PRINTABLE_ASCII.test(text) ? text.length : [...text].length;
 }
 
 type NormalizedCell = { readonly text: string; readonly style: Style | undefined; readonly width: number };
@@ -177,7 +177,7 @@ function normalize(cell: Cell): NormalizedCell {
   const raw = typeof cell === 'string' ? cell : cell.text;
   const style = typeof cell === 'string' ? undefined : cell.style;
   // Most texts need no change, and a table has thousands of them.
-  if (PLAIN.test(raw)) return { text: raw, style, width: raw.length };
+  if (PRINTABLE_ASCII.test(raw)) return { text: raw, style, width: raw.length };
   const text = printable(raw);
   return { text, style, width: lengthOf(text) };
 }

@@ -1,9 +1,9 @@
-import { PLAIN, printableJson, UNPRINTABLE } from '../../lib/text/printable.ts';
+import { PRINTABLE_ASCII, printableJson, UNPRINTABLE } from '../../lib/text/printable.ts';
 
 /** Makes text from outside (the cluster, a file, the daemon) safe for a terminal: no escapes, one line. */
 export function printable(text: string): string {
   // Most texts need no change, and a table has thousands of them.
-  if (PLAIN.test(text)) return text;
+  if (PRINTABLE_ASCII.test(text)) return text;
   return text.replaceAll(UNPRINTABLE, (character) => {
     const code = character.codePointAt(0) ?? 0;
     return code === 0x0a || code === 0x09 ? ' ' : `\\u{${code.toString(16)}}`;

@@ -4,7 +4,7 @@ import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { formatPrefix, formatRange, type Ip, type IpRange, parseRange } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
-import { meantAddress } from '../../lib/text/meant-address.ts';
+import { suggestAddress } from '../../lib/text/meant-address.ts';
 import type { CliIo } from '../cli-io.ts';
 import { toToml } from '../render/render-config.ts';
 import { findFreeRange, primarySubnet } from './free-addresses.ts';
@@ -65,7 +65,7 @@ export function parseAddresses(answer: string): Result<readonly string[], Invali
   const ranges = parts.map((part) => parseRange(part));
   const invalidPart = parts.find((_, index) => ranges[index]?.ok === false);
   if (invalidPart !== undefined) {
-    const guesses = parts.map((part, index) => (ranges[index]?.ok ? part : meantAddress(part)));
+    const guesses = parts.map((part, index) => (ranges[index]?.ok ? part : suggestAddress(part)));
     const suggestion = guesses.includes(undefined) ? undefined : guesses.join(', ');
     return invalidAnswer(`addresses such as ${EXAMPLE_RANGE}`, invalidPart, suggestion);
   }

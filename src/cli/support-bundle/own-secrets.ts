@@ -3,7 +3,7 @@ import { dirname, join, resolve } from 'node:path';
 import type { ConfigListing } from '../../config/types.ts';
 import { parseSecretYaml } from '../../kube/io/credentials/secret-yaml.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
-import { SHORTEST_BYTES } from '../../lib/text/secret-filter.ts';
+import { MIN_SECRET_BYTES } from '../../lib/text/secret-filter.ts';
 
 /**
  * Finds this host's secrets, so that a support bundle can redact them: gossip keys, BGP passwords, external IPAM tokens and API
@@ -139,9 +139,9 @@ class SecretSearch {
     // PEM boundary lines are not secret.
     if (text === '' || text.startsWith('-----')) return;
     const bytes = Buffer.from(text, 'utf8');
-    if (bytes.length < SHORTEST_BYTES) {
+    if (bytes.length < MIN_SECRET_BYTES) {
       if (!text.startsWith('#'))
-        this.#unreadable.add(`${file} (a secret of fewer than ${SHORTEST_BYTES} characters)`);
+        this.#unreadable.add(`${file} (a secret of fewer than ${MIN_SECRET_BYTES} characters)`);
       return;
     }
     this.#secrets.set(text, bytes);

@@ -1,6 +1,6 @@
 import * as z from 'zod/mini';
 import { parseRange } from '../../lib/ip.ts';
-import { MOST_PREFERENCES } from '../../lib/label-selector.ts';
+import { MAX_PREFERENCES } from '../../lib/label-selector.ts';
 import { DEFAULT_MAX_LEASES, DEFAULT_POOL, HOST_KEYWORD } from '../defaults.ts';
 import { DURATION_PATTERN, parseDuration } from '../duration.ts';
 import {
@@ -188,7 +188,7 @@ export function poolKeys() {
         ),
       ),
     prefer_nodes: z
-      .optional(selector(MOST_PREFERENCES))
+      .optional(selector(MAX_PREFERENCES))
       .check(
         z.describe(
           'Up to 16 label selectors, in order of preference. Matching nodes serve the VIPs of the pool while they are available; otherwise any eligible node does. Requires [gossip]. Default: no preference.',

@@ -1,7 +1,7 @@
 import { safeParse } from 'zod/mini';
-import { meantSelector } from '../../lib/label-selector.ts';
-import { meantAddress } from '../../lib/text/meant-address.ts';
-import { nearest } from '../../lib/text/suggest.ts';
+import { suggestSelector } from '../../lib/label-selector.ts';
+import { suggestAddress } from '../../lib/text/meant-address.ts';
+import { closestMatch } from '../../lib/text/suggest.ts';
 import { suggestCommunity } from '../community.ts';
 import { HOST_KEYWORD } from '../defaults.ts';
 import { formatValue, type KeyPath } from '../problem.ts';
@@ -35,8 +35,8 @@ export function correctionOf(
 /** Corrections that are specific to one key. */
 const GUESS_BY_KEY: Readonly<Record<string, (text: string) => string | undefined>> = {
   communities: suggestCommunity,
-  addresses: (text) => nearest(text, [HOST_KEYWORD]),
-  exclude_labelled_nodes: (text) => nearest(text, ['last']),
+  addresses: (text) => closestMatch(text, [HOST_KEYWORD]),
+  exclude_labelled_nodes: (text) => closestMatch(text, ['last']),
   // As in Go, ":7472" means all local IPs.
   listen: (text) =>
     text
@@ -59,7 +59,7 @@ function isSelector(path: KeyPath): boolean {
 
 /** Guesses the label selector that a value means, including a table such as `{ app = "web" }`. */
 function guessSelectors(value: unknown): readonly unknown[] {
-  if (typeof value === 'string') return [meantSelector(value)];
+  if (typeof value === 'string') return [suggestSelector(value)];
   if (typeof value === 'number') return [String(value)];
   if (typeof value !== 'object' || value === null || Array.isArray(value)) return [];
   const labels = Object.entries(value);
@@ -88,10 +88,10 @@ function guessValues(value: unknown, choices: readonly string[]): readonly unkno
     ...(Object.hasOwn(BOOLEAN_WORDS, lower) ? [BOOLEAN_WORDS[lower]] : []),
     lower,
     ...guessDurations(lower),
-    meantAddress(value),
+    suggestAddress(value),
     // Strip a prefix length or a port from an IP.
     value.replace(/\/(?:\d|[12]\d|3[0-2]|64|128)$|(?<=^[\d.]+):\d+$/, ''),
-    nearest(value, choices),
+    closestMatch(value, choices),
   ];
 }
 

@@ -1,4 +1,4 @@
-import { fold } from '../../lib/text/suggest.ts';
+import { foldKey } from '../../lib/text/suggest.ts';
 
 /** Maps table, key and value names from MetalLB, kube-vip and routers to lbd's equivalents, for "did you mean" hints. */
 
@@ -124,9 +124,9 @@ const KEY_ALIASES: Readonly<Record<string, readonly AliasRow[]>> = {
 
 /** Returns a hint for an unknown key, or undefined if the key is not a known alias. */
 export function adviceForKey(table: string, key: string): string | undefined {
-  const normalizedKey = fold(key);
+  const normalizedKey = foldKey(key);
   return KEY_ALIASES[table]?.find(([names]) =>
-    names.split(' ').some((name) => fold(name) === normalizedKey),
+    names.split(' ').some((name) => foldKey(name) === normalizedKey),
   )?.[1];
 }
 
@@ -150,5 +150,5 @@ const VALUE_ALIASES: Readonly<Record<string, string>> = {
 
 /** Returns the element of `choices` for which `text` is an alias. */
 export function suggestChoice(text: string, choices: readonly string[]): string | undefined {
-  return choices.find((choice) => VALUE_ALIASES[choice]?.split(' ').includes(fold(text)));
+  return choices.find((choice) => VALUE_ALIASES[choice]?.split(' ').includes(foldKey(text)));
 }

@@ -1,4 +1,4 @@
-import { nearest } from '../../lib/text/suggest.ts';
+import { closestMatch } from '../../lib/text/suggest.ts';
 import { type KeyPath, MAX_PROBLEMS, quote } from '../problem.ts';
 import { adviceForKey } from './other-names.ts';
 
@@ -86,7 +86,7 @@ function properTableOf(
   const { knownTables, isTable } = context;
   const isTopLevelTable = path.length === 0 && isTable([key]);
   const siblings = knownTables.get(tableName(path))?.keys ?? [];
-  if (isTopLevelTable || (path.length > 0 && nearest(key, siblings) !== undefined)) return undefined;
+  if (isTopLevelTable || (path.length > 0 && closestMatch(key, siblings) !== undefined)) return undefined;
   const candidates = [...knownTables].filter(([name, { keys }]) => name !== '' && keys.includes(key));
   // Prefer tables that have all the unknown keys: only [[pool]] has both `name` and `addresses`.
   const withAllKeys = candidates.filter(([, { keys }]) => allUnknown.every((each) => keys.includes(each)));
@@ -118,7 +118,7 @@ function describeMisspelling(path: KeyPath, key: string, { knownTables, isTable 
   const isTableName = path.length === 0 && isTable([key]);
   const message = `expected a known key, got ${quote(key)}`;
   if (path.length > 0 || isTableName) {
-    const suggestion = nearest(key, siblings);
+    const suggestion = closestMatch(key, siblings);
     if (suggestion !== undefined)
       return `${message}; did you mean ${knownTables.get(tableName([...path, suggestion]))?.header ?? quote(suggestion)}?`;
     // The key may name a nested table without its parent, as in `[[peer]]`, or a table written as a key of another table.
@@ -126,7 +126,7 @@ function describeMisspelling(path: KeyPath, key: string, { knownTables, isTable 
     if (table !== undefined) return `${message}; did you mean ${table[1].header}?`;
   } else {
     for (const [name, { header, keys }] of knownTables) {
-      const suggestion = name === '' ? undefined : nearest(key, keys);
+      const suggestion = name === '' ? undefined : closestMatch(key, keys);
       if (suggestion !== undefined)
         return `${message}; did you mean ${quote(suggestion)}, which belongs in ${header}?`;
     }

@@ -1,9 +1,9 @@
 import { closeSync } from 'node:fs';
 import { ADMINISTRATIVE_SHUTDOWN } from '../../bgp/constants.ts';
-import { LEAVING_MS } from '../../bgp/io/advertiser.ts';
+import { GRACEFUL_SHUTDOWN_MS } from '../../bgp/io/advertiser.ts';
 import { Speaker } from '../../bgp/io/speaker.ts';
 import { cease } from '../../bgp/notification.ts';
-import { type HostSeen, unnumberedNics } from '../../bgp/peers.ts';
+import { type BgpHostView, unnumberedNics } from '../../bgp/peers.ts';
 import {
   formatRestartState,
   NO_RESTART_STATE,
@@ -19,7 +19,7 @@ import {
   routeKeys,
 } from '../../bgp/routes.ts';
 import type { OwnLabels } from '../../bgp/selectors.ts';
-import type { Unsent } from '../../bgp/types.ts';
+import type { UnsentReason } from '../../bgp/types.ts';
 import { servingPools } from '../../config/serving-pools.ts';
 import type { BgpConfig, Config } from '../../config/types.ts';
 import type { ObservedChanges } from '../../iface/host/observed.ts';
@@ -29,14 +29,14 @@ import type { Service, ServiceKey } from '../../kube/types.ts';
 import { errorText } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import { eachInSteps, mapInSteps, resultOf, type Steps } from '../../lib/steps.ts';
+import { eachInSteps, mapInSteps, runAllSteps, type Steps } from '../../lib/steps.ts';
 import { after, earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs, threadCpuMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { type Environment, runtimeFile } from '../../sys/files/runtime-file.ts';
 import { isAbsent, readStateFile } from '../../sys/files/state-file.ts';
 import { StateFileWriter } from '../../sys/files/state-file-writer.ts';
-import { inOwnTurn, inTurns, ownTurn } from '../../sys/in-turns.ts';
+import { inOwnLoopTurn, ownLoopTurn, runInSlices } from '../../sys/in-turns.ts';
 import { type Reading, RoutedAddresses, type RoutingFacts, type RoutingPolicy } from '../plan/bgp-routes.ts';
 import { routeClasses } from '../plan/route-classes.ts';
 import type { AddressPlan } from '../plan/vip-plan.ts';
@@ -69,7 +69,7 @@ export type BgpServiceOptions = {
   readonly store: DescriptorStore;
   readonly environment: Environment;
   /** The host as it is now, without `routers` and `labels`. */
-  readonly host: () => HostSeen;
+  readonly host: () => BgpHostView;
   /** The same object as long as the labels are the same. */
   readonly labels: () => OwnLabels;
   readonly links: () => Iterable<Link>;
@@ -213,7 +213,7 @@ export class BgpService implements Part {
     // Thousands of addresses may have another pool now.
     const plan = this.#plan;
     if (plan === undefined) this.#schedule();
-    else void inTurns(this.prepare(plan)).then(() => this.#schedule());
+    else void runInSlices(this.prepare(plan)).then(() => this.#schedule());
   }
 
   *prepare(plan: AddressPlan): Steps<void> {
@@ -248,8 +248,8 @@ export class BgpService implements Part {
     const update = async () => {
       const plan = this.#plan;
       if (plan !== undefined && this.#isLeavingWith(plan) !== this.#isLeaving)
-        await inTurns(this.prepare(plan));
-      await ownTurn();
+        await runInSlices(this.prepare(plan));
+      await ownLoopTurn();
       if (!this.#isOver) this.#update();
     };
     this.#updating ??= setTimeout(() => void update(), pauseMs);
@@ -258,7 +258,7 @@ export class BgpService implements Part {
   #schedule(): void {
     if (this.#isScheduled) return;
     this.#isScheduled = true;
-    inOwnTurn(() => {
+    inOwnLoopTurn(() => {
       this.#isScheduled = false;
       if (this.#isOver) return;
       this.#updateSpeaker();
@@ -307,13 +307,13 @@ export class BgpService implements Part {
     const ofAggregate = aggregate && speaker.status.routeExports(aggregate);
     const exports = speaker.status
       .routeExports(route)
-      .map((own, peer) => (own.verdict.kind === 'covered' && ofAggregate?.[peer]) || own);
+      .map((own, peer) => (own.decision.kind === 'covered' && ofAggregate?.[peer]) || own);
     const status = routeStatus(route, exports, placeOf);
     return { ...status, peers: [...status.peers, ...excludedExports(speaker.excluded(), status.peers)] };
   }
 
   /** Why no peer has the route of a VIP that this host serves, although the sessions are up. */
-  whyUnsent(ip: Ip): Unsent | undefined {
+  whyUnsent(ip: Ip): UnsentReason | undefined {
     this.#byIp ??= new Map(this.#addresses.map((address) => [address.ip, address]));
     const address = this.#byIp.get(ip);
     return address && this.#speaker?.status.whyUnsent(routeKeys(address));
@@ -348,7 +348,7 @@ export class BgpService implements Part {
   }
 
   routerHeardAt(): Instant {
-    return this.#speaker?.status.heardAt() ?? instant(0);
+    return this.#speaker?.status.lastReceivedAt() ?? instant(0);
   }
 
   /** Whether this host has peers, and no session with any of them. */
@@ -425,7 +425,7 @@ export class BgpService implements Part {
   }
 
   /** Looks for the routers at the other ends of NICs with unnumbered sessions. */
-  #discover(config: BgpConfig, { name, nics, gateways, ipv6Gateways, labels }: HostSeen): void {
+  #discover(config: BgpConfig, { name, nics, gateways, ipv6Gateways, labels }: BgpHostView): void {
     const { formerGateways, routers } = this.#restartState;
     const hasSelector = config.peers.some(({ nodeSelector }) => nodeSelector !== undefined);
     const inherited = [...formerGateways.map(({ nic }) => nic), ...(hasSelector ? routers.keys() : [])];
@@ -451,7 +451,7 @@ export class BgpService implements Part {
 
   /** Asks for a plan only if something changed: each pod that starts changes a link. */
   #peersChanged(): void {
-    const peers = this.#speaker?.status.summary();
+    const peers = this.#speaker?.status.fingerprint();
     if (peers !== this.#peersText) this.#options.onPeers?.();
     this.#peersText = peers;
   }
@@ -474,7 +474,7 @@ export class BgpService implements Part {
         this.#releaseLeaving();
         this.#peersChanged();
       },
-      held: this.#options.held,
+      vipsInKernel: this.#options.held,
       restartState,
       descriptors,
     });
@@ -492,7 +492,7 @@ export class BgpService implements Part {
     if (wasSilent) this.#file?.changed();
     const startedMs = threadCpuMs();
     if (!plan.isDrained) this.#leavesAt = undefined;
-    else this.#leavesAt ??= after(bootTimeMs(), LEAVING_MS);
+    else this.#leavesAt ??= after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS);
     const isLeaving = this.#isLeavingWith(plan);
     this.#isLeaving = isLeaving;
     const wasResuming = this.#isResuming;
@@ -501,7 +501,7 @@ export class BgpService implements Part {
     this.#isResuming = this.#isEarly(plan, facts.endpointsOf !== undefined);
     // Read again when lbd stops resuming: readings may be older than the first list of endpoints.
     if (wasResuming && !this.#isResuming) this.#readings = new WeakMap();
-    const reading = this.#readings.get(plan) ?? resultOf(this.#routedAddresses.read(facts));
+    const reading = this.#readings.get(plan) ?? runAllSteps(this.#routedAddresses.read(facts));
     this.#readings.set(plan, reading);
     const addresses = this.#routedAddresses.of(reading, facts);
     if (addresses !== this.#addresses) {
@@ -586,7 +586,7 @@ export class BgpService implements Part {
     let next: Instant = this.#isLeaving && this.#leavesAt !== undefined ? this.#leavesAt : NEVER;
     for (const [ip, leaving] of this.#leaving) {
       const ending = leaving.routes.filter(
-        (key) => !this.#routes.has(key) || this.#routes.get(key)?.obstacle !== undefined,
+        (key) => !this.#routes.has(key) || this.#routes.get(key)?.withholdReason !== undefined,
       );
       if (!leaving.isWithdrawn && !ending.some((key) => this.#speaker?.status.mayBeAdvertised(key))) {
         leaving.isWithdrawn = true;

@@ -10,8 +10,8 @@ import {
 } from '../../kube/types.ts';
 import { fairOrder } from '../../lib/fair-share.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import { after, doublingPauseMs, earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
-import { inTurns } from '../../sys/in-turns.ts';
+import { after, earliest, exponentialBackoffMs, type Instant, instant, NEVER } from '../../lib/time.ts';
+import { runInSlices } from '../../sys/in-turns.ts';
 import type { WriteOutcome } from './allocation/status-writes.ts';
 
 /**
@@ -120,7 +120,7 @@ export class ConditionWriter {
   async #compareNow(): Promise<void> {
     this.#isComparing = true;
     try {
-      await inTurns(this.#compare());
+      await runInSlices(this.#compare());
     } finally {
       this.#isComparing = false;
     }
@@ -207,7 +207,7 @@ export class ConditionWriter {
       const before = this.#pauses.get(key);
       const { retryAfterMs } = outcome;
       const failures = (before?.failures ?? 0) + 1;
-      const ownPauseMs = doublingPauseMs(failures, RETRY_FIRST_MS, RETRY_LAST_MS);
+      const ownPauseMs = exponentialBackoffMs(failures, RETRY_FIRST_MS, RETRY_LAST_MS);
       const pauseMs = Math.max(ownPauseMs, Math.min(retryAfterMs ?? 0, RETRY_LAST_MS));
       const isFixed = before?.isFixed === true || retryAfterMs !== undefined;
       this.#pauses.set(key, { service, failures, until: after(now, pauseMs), isFixed });

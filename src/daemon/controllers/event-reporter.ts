@@ -7,7 +7,7 @@ import type { Allocation, LeftAlone } from '../../ipam/types.ts';
 import { LONGEST_NOTE, QUEUE_LIMIT } from '../../kube/events.ts';
 import { type EventNote, isReleased, type Service, type ServiceKey } from '../../kube/types.ts';
 import type { ServedClasses } from '../../lib/compat.ts';
-import { beyondLimit } from '../../lib/fair-share.ts';
+import { itemsOverLimit } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { mapInSteps, type Steps } from '../../lib/steps.ts';
 import { moveReasonText } from '../../lib/text/move-reasons.ts';
@@ -218,7 +218,7 @@ class LastingEvents {
       this.#unwritten.toReversed(),
       ([, { type }]) => type,
     );
-    const excess = beyondLimit([...Warning, ...Normal], limit, ([, note]) => note.service.namespace);
+    const excess = itemsOverLimit([...Warning, ...Normal], limit, ([, note]) => note.service.namespace);
     this.#unwritten = this.#unwritten.filter((each) => !excess.has(each));
     return excess;
   }

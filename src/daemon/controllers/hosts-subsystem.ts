@@ -2,7 +2,7 @@ import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
 import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../kube/io/kube-proxy-metrics.ts';
 import type { NodeName } from '../../kube/types.ts';
 import { bootId } from '../../sys/boot-id.ts';
-import { inTurns } from '../../sys/in-turns.ts';
+import { runInSlices } from '../../sys/in-turns.ts';
 import { acceptsConnection } from '../../sys/sockets/accepts-connection.ts';
 import { ForwardingWatch } from '../state/boot/forwarding-watch.ts';
 import { findTargets } from '../state/boot/probe-targets.ts';
@@ -36,7 +36,7 @@ export function buildHosts(
       if (!client.synced() || !client.endpointsSynced()) return undefined;
       const own = ownNode();
       if (own === undefined) return [];
-      return inTurns(
+      return runInSlices(
         findTargets({
           own,
           nodes: client.nodes(),

@@ -1,6 +1,6 @@
 import { after, type Instant, instant } from '../../lib/time.ts';
 import { TokenBucket } from '../../lib/token-bucket.ts';
-import { inOwnTurn } from '../../sys/in-turns.ts';
+import { inOwnLoopTurn } from '../../sys/in-turns.ts';
 
 /** Planning up to this long causes no pause, so that a single new Service does not wait after the previous plan. */
 const FREE_MS = 20;
@@ -98,8 +98,8 @@ export class PlanSchedule {
     const plan = () => {
       if (this.#isDue && !this.#isHalfway) this.#start(this.#isForEndpoints);
     };
-    if (pauseMs < SHORTEST_PAUSE_MS) inOwnTurn(plan);
-    else setTimeout(() => inOwnTurn(plan), pauseMs);
+    if (pauseMs < SHORTEST_PAUSE_MS) inOwnLoopTurn(plan);
+    else setTimeout(() => inOwnLoopTurn(plan), pauseMs);
   }
 
   /** Something changed that gives this host nothing to do at once: plan within `LATER_MS`, or with the next batch of a flood. */
@@ -147,7 +147,7 @@ export class PlanSchedule {
         // What is left of the last plan: that of this one replaces it.
         clearTimeout(this.#restTimer);
         this.#restTimer = undefined;
-        return inOwnTurn(() => this.#timed(() => goOn(true)));
+        return inOwnLoopTurn(() => this.#timed(() => goOn(true)));
       }
       then(step.value);
       if (isLate && this.#isDue && !this.#isHalfway) this.#wait();
@@ -173,7 +173,7 @@ export class PlanSchedule {
   }
 
   #restNextTurn(): void {
-    inOwnTurn(() => this.#timed(() => this.#runRest()));
+    inOwnLoopTurn(() => this.#timed(() => this.#runRest()));
   }
 
   #runRest(): void {

@@ -1,7 +1,7 @@
 import type { NamedReport } from '../../iface/io/layer2-driver.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { threadCpuMs } from '../../sys/clock.ts';
-import { endConnections } from '../../sys/sockets/socket-queries.ts';
+import { resetConnections } from '../../sys/sockets/socket-queries.ts';
 import type { PoolHistory } from './allocation/pool-history.ts';
 import { type SourceLookups, SourceRecords } from './allocation/source-records.ts';
 import type { AllocationSubsystem } from './allocation/subsystem.ts';
@@ -97,7 +97,7 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
   changes.on('vip-report', report);
   changes.on('moves', (moves) => reconciler.events.moved(moves));
   // Idle clients of an [[address]] would wait for half a minute before they connect to the new owner.
-  changes.on('vips-leaving', (ips) => endConnections(ips.filter((ip) => reconciler.wasStatic(ip))));
+  changes.on('vips-leaving', (ips) => resetConnections(ips.filter((ip) => reconciler.wasStatic(ip))));
   return {
     reconciler,
     planNow: () => schedule.now(),

@@ -25,7 +25,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import type { Steps } from '../../lib/steps.ts';
 import { earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { inTurns } from '../../sys/in-turns.ts';
+import { runInSlices } from '../../sys/in-turns.ts';
 import { computePlan, holdBasis, type Plan, type StatusWrite } from '../plan/allocation-plan.ts';
 import { type UnservedService, type WantedInput, wantedAddresses } from '../plan/eligible-nodes.ts';
 import { selectsNodes } from '../plan/node-choices.ts';
@@ -446,7 +446,7 @@ export class Reconciler {
     // Not in `#follow()`: the plan after the answers replaces it, and a write may have ended the reason for an Event. There may be
     // thousands, so they have turns of their own.
     const refusals = [...(mayAllocate ? plan.refusals : []), ...registers.waiting()];
-    void inTurns(this.events.refused(refusals));
+    void runInSlices(this.events.refused(refusals));
     // Before this host adds a VIP: a Service that is deleted right after that still gets its `Released` Event.
     if (mayAllocate) this.events.allocated(allocations, services);
     this.#decided = { plan, outlook, pools, mayAllocate, isListed, isFollowed: false };

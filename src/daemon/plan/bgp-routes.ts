@@ -1,5 +1,5 @@
 import type { Aggregate, RoutedAddress } from '../../bgp/routes.ts';
-import { matches, poolsUnder, splitsAggregate } from '../../bgp/selectors.ts';
+import { matchesAnySelector, poolsUnder, splitsAggregate } from '../../bgp/selectors.ts';
 import type { BgpRuleConfig, PoolConfig } from '../../config/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
@@ -191,7 +191,7 @@ function matchesOtherRules(
   if (before === undefined || now === undefined || policy === undefined) return false;
   const selectors = policy.rules.flatMap(({ serviceSelector }) => (serviceSelector ? [serviceSelector] : []));
   const matched = (all: readonly Labels[]) =>
-    new Set(all.map((labels) => selectors.map((selector) => matches(selector, labels)).join()));
+    new Set(all.map((labels) => selectors.map((selector) => matchesAnySelector(selector, labels)).join()));
   return selectors.length > 0 && matched(before).symmetricDifference(matched(now)).size > 0;
 }
 

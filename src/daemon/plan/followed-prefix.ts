@@ -1,7 +1,7 @@
 import { isInPool, locate, type Pools } from '../../ipam/pools.ts';
 import type { Ingress } from '../../kube/types.ts';
 import { MOST_ADDRESSES } from '../../lib/annotation-parsers.ts';
-import { inNetwork, isUniqueLocal, networkOf } from '../../lib/host-part.ts';
+import { isUniqueLocal, networkOf, withPrefix } from '../../lib/host-part.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, parseIp } from '../../lib/ip.ts';
 
 /**
@@ -61,7 +61,7 @@ export function followPrefix(
 function successorOf(ip: Ip, { present, foreign }: Networks, pools: Pools): Ip | undefined {
   if (familyOf(ip) === 'v4' || isInPool(locate(pools, ip)) || foreign.has(formatPrefix(networkOf(ip))))
     return undefined;
-  const successor = inNetwork(ip, present);
+  const successor = withPrefix(ip, present);
   const isOfPool = locate(pools, successor).range?.pool.network !== undefined;
   return isOfPool && (isUniqueLocal(ip) || !isUniqueLocal(successor)) ? successor : undefined;
 }

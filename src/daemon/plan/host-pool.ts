@@ -1,4 +1,4 @@
-import type { HostSeen } from '../../bgp/peers.ts';
+import type { BgpHostView } from '../../bgp/peers.ts';
 import type { PoolConfig } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
@@ -17,7 +17,7 @@ export function hostPoolOf(pools: readonly PoolConfig[]): PoolConfig | undefined
 export function hostPoolAddresses(
   pool: Pick<PoolConfig, 'name'>,
   view: HostView,
-  { addresses }: Pick<HostSeen, 'addresses'>,
+  { addresses }: Pick<BgpHostView, 'addresses'>,
   inUse: ReadonlySet<Ip> = new Set(),
 ): readonly Ip[] {
   const selected = view.pools?.find(({ name }) => name === pool.name)?.selected ?? view.selected;

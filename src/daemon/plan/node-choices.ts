@@ -3,8 +3,8 @@ import type { NodeChoice, NodeSelector } from '../../election/types.ts';
 import { decidingServices } from '../../ipam/deciding-services.ts';
 import type { Service } from '../../kube/types.ts';
 import { ANNOTATIONS, type Annotation, annotationValue } from '../../lib/annotations.ts';
-import { anyOfText, checkedSelector } from '../../lib/label-selector.ts';
-import { remembered } from '../../lib/memoize.ts';
+import { anyOfText, parseValidSelector } from '../../lib/label-selector.ts';
+import { memoize } from '../../lib/memoize.ts';
 
 /** Combines the label selectors of a pool and of the Services that use a VIP. Pure. */
 
@@ -67,7 +67,7 @@ function combine(
   return lists.flat().length === 0 ? undefined : compile(JSON.stringify(lists));
 }
 
-const compile = remembered(CHOICES_REMEMBERED, (key): NodeChoice => {
+const compile = memoize(CHOICES_REMEMBERED, (key): NodeChoice => {
   const [required, preferred] = JSON.parse(key) as [Written[], Written[]];
   return {
     key,
@@ -78,5 +78,5 @@ const compile = remembered(CHOICES_REMEMBERED, (key): NodeChoice => {
 });
 
 export function nodeSelector(source: string, anyOf: readonly string[]): NodeSelector {
-  return { name: `${anyOfText(anyOf)} (${source})`, anyOf: anyOf.map(checkedSelector) };
+  return { name: `${anyOfText(anyOf)} (${source})`, anyOf: anyOf.map(parseValidSelector) };
 }

@@ -1,5 +1,5 @@
-import type { Subject } from '../../bgp/rules.ts';
-import { matches } from '../../bgp/selectors.ts';
+import type { RouteSubject } from '../../bgp/rules.ts';
+import { matchesAnySelector } from '../../bgp/selectors.ts';
 import type { PeerReach } from '../../bgp/types.ts';
 import type { BgpRuleConfig } from '../../config/types.ts';
 import { hashText } from '../../election/wire/rank.ts';
@@ -18,7 +18,7 @@ export type ClassSources = {
   readonly rules: readonly Pick<BgpRuleConfig, 'serviceSelector'>[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly poolOf: (ip: Ip) => string | undefined;
-  readonly reachOf: (subject: Subject) => PeerReach;
+  readonly reachOf: (subject: RouteSubject) => PeerReach;
 };
 
 const NO_LABELS: Labels = {};
@@ -28,7 +28,8 @@ export function routeClasses(sources: ClassSources): (address: DesiredAddress) =
   const selectors = sources.rules.flatMap(({ serviceSelector }) =>
     serviceSelector ? [serviceSelector] : [],
   );
-  const matched = (labels: Labels) => selectors.filter((selector) => matches(selector, labels)).join(';');
+  const matched = (labels: Labels) =>
+    selectors.filter((selector) => matchesAnySelector(selector, labels)).join(';');
   const known = new Map<string, RouteClass>();
   return (address) => {
     const { ip } = address;
@@ -43,7 +44,7 @@ export function routeClasses(sources: ClassSources): (address: DesiredAddress) =
         prefix: { network: ip, length: FAMILY_BITS[family] },
         pool,
         labels,
-        isLocal: false,
+        isLayer2: false,
         endpoints: undefined,
       }),
     };

@@ -12,7 +12,7 @@ import type { DamperStatus } from '../../lib/flap-damper.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import type { Steps } from '../../lib/steps.ts';
 import type { Instant } from '../../lib/time.ts';
-import { ADDON, COMMIT, VERSION } from '../../lib/version.ts';
+import { ADDON_HASH, COMMIT, VERSION } from '../../lib/version.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import type { CheckService } from '../controllers/address-check-controller.ts';
 import type { RegisterService } from '../controllers/allocation/external-ipam-controller.ts';
@@ -86,7 +86,7 @@ const BUILD_INFO = {
   version: VERSION,
   commit: COMMIT,
   node: process.version,
-  addon: ADDON,
+  addon: ADDON_HASH,
   pid: process.pid,
 };
 

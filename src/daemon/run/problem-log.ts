@@ -1,5 +1,5 @@
 import type { Logger } from '../../lib/log/logger.ts';
-import { after, doublingPauseMs, type Instant, NEVER } from '../../lib/time.ts';
+import { after, exponentialBackoffMs, type Instant, NEVER } from '../../lib/time.ts';
 import { PROBLEM_KINDS } from '../messages/problem-codes.ts';
 import type { Problem } from '../types.ts';
 
@@ -93,7 +93,7 @@ export class ProblemLog {
   }
 
   #schedule(): void {
-    const delayMs = doublingPauseMs(this.#unchangedChecks + 1, MIN_CHECK_GAP_MS, MAX_CHECK_GAP_MS);
+    const delayMs = exponentialBackoffMs(this.#unchangedChecks + 1, MIN_CHECK_GAP_MS, MAX_CHECK_GAP_MS);
     const at = after(this.#options.now(), delayMs);
     if (this.#isClosed || at >= this.#timerAt) return;
     clearTimeout(this.#timer);

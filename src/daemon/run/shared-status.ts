@@ -1,6 +1,6 @@
 import type { Steps } from '../../lib/steps.ts';
 import { threadCpuMs } from '../../sys/clock.ts';
-import { inTurns, ownTurn } from '../../sys/in-turns.ts';
+import { ownLoopTurn, runInSlices } from '../../sys/in-turns.ts';
 import type { StatusDocument } from '../types.ts';
 
 /** Minimum cache time of `recent()`. It grows with the cost of a document, which is 0.1 s with tens of thousands of VIPs. */
@@ -54,9 +54,9 @@ export class SharedStatus {
   #next(): Promise<CachedStatus> {
     const build = async () => {
       try {
-        const cached = await inTurns(this.#buildAndCache());
+        const cached = await runInSlices(this.#buildAndCache());
         // Yield first, because the callers also take long to process thousands of VIPs.
-        await ownTurn();
+        await ownLoopTurn();
         return cached;
       } finally {
         this.#pending = undefined;

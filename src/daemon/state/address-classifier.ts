@@ -8,13 +8,13 @@ import {
   formatPrefix,
   type Ip,
   ipToNumber,
-  meaningIn,
-  overlap,
   type Prefix,
   prefixContains,
+  prefixesOverlap,
   prefixOf,
+  specialRoleIn,
 } from '../../lib/ip.ts';
-import { rangeWith } from '../../lib/number-ranges.ts';
+import { findRange } from '../../lib/number-ranges.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { AggregateParts } from './aggregate-parts.ts';
 
@@ -190,7 +190,7 @@ export class AddressClassifier {
         reason: `advertised as a host route: ${fault}`,
         reserved: undefined,
       };
-    const meaning = meaningIn(part, ip);
+    const meaning = specialRoleIn(part, ip);
     const reserved =
       meaning && `${ip} is the ${meaning} of ${formatPrefix(part)}, an aggregate of pool "${range.pool}"`;
     const reason = reserved ?? (fault && `advertised with a longer prefix: ${fault}`);
@@ -198,7 +198,7 @@ export class AddressClassifier {
   }
 
   #rangeOf(ip: Ip): PoolRange | undefined {
-    return rangeWith(this.#ranges[familyOf(ip)], ipToNumber(ip));
+    return findRange(this.#ranges[familyOf(ip)], ipToNumber(ip));
   }
 }
 
@@ -212,7 +212,7 @@ function textOf(needed: readonly NeededAddress[]): string {
  */
 function harmOf(aggregate: Prefix, host: HostView): string | undefined {
   for (const { name, subnets } of [...host.nics, ...(host.unusable ?? [])]) {
-    const subnet = subnets.find((other) => overlap(aggregate, other));
+    const subnet = subnets.find((other) => prefixesOverlap(aggregate, other));
     if (subnet !== undefined) return `overlaps ${formatPrefix(subnet)} of ${name}`;
   }
   for (const gateway of host.gateways)

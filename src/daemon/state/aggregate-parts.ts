@@ -9,12 +9,12 @@ import {
   type IpRange,
   ipFromNumber,
   ipToNumber,
-  meaningIn,
-  overlap,
   type Prefix,
+  prefixesOverlap,
   prefixRange,
+  specialRoleIn,
 } from '../../lib/ip.ts';
-import { type NumberRange, rangeWith } from '../../lib/number-ranges.ts';
+import { findRange, type NumberRange } from '../../lib/number-ranges.ts';
 
 /**
  * Finds the parts of an aggregate that are safe to advertise. Routers send all traffic for an advertised prefix to the hosts, which
@@ -61,7 +61,7 @@ export class AggregateParts {
   partOf(ip: Ip, aggregate: Prefix): Prefix | undefined {
     const family = familyOf(ip);
     const value = ipToNumber(ip);
-    const around = rangeWith(this.#ours[family], value);
+    const around = findRange(this.#ours[family], value);
     if (around === undefined) return undefined;
     const whole = toNumbers(prefixRange(aggregate));
     const first = this.#isOurs(whole.first, around, aggregate) ? whole.first : around.first;
@@ -82,7 +82,7 @@ export class AggregateParts {
     const key = formatPrefix(aggregate);
     const known = this.#faults.get(key);
     if (known !== undefined) return known;
-    const need = this.#needed.find(({ prefix }) => overlap(prefix, aggregate));
+    const need = this.#needed.find(({ prefix }) => prefixesOverlap(prefix, aggregate));
     const fault = need === undefined ? IN_NO_POOL : needText(need);
     this.#faults.set(key, fault);
     return fault;
@@ -94,13 +94,13 @@ export class AggregateParts {
     if (end !== around.first - 1n && end !== around.last + 1n) return false;
     const ip = ipFromNumber(familyOf(aggregate.network), end);
     return (
-      meaningIn(aggregate, ip) !== undefined && !this.#needed.some(({ prefix }) => prefix.network === ip)
+      specialRoleIn(aggregate, ip) !== undefined && !this.#needed.some(({ prefix }) => prefix.network === ip)
     );
   }
 
   /** Whether advertising `part` would turn a Service's VIP into a reserved address. */
   #isLost(part: Prefix, end: Ip): boolean {
-    if (meaningIn(part, end) === undefined) return false;
+    if (specialRoleIn(part, end) === undefined) return false;
     const isTaken = this.#taken.has(end);
     this.#ends.set(end, isTaken);
     return isTaken;

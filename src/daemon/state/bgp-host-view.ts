@@ -1,4 +1,4 @@
-import type { Gateway, HostSeen, OwnAddress } from '../../bgp/peers.ts';
+import type { BgpHostView, Gateway, OwnAddress } from '../../bgp/peers.ts';
 import { HostSubnets } from '../../iface/host/host-subnets.ts';
 import type { HostFacts } from '../../iface/host/nic-selection.ts';
 import { isProxyLink } from '../../iface/host/proxy-links.ts';
@@ -47,7 +47,7 @@ export type HostSeenOptions = {
  *
  * Pure, and independent of the input order, so results can be compared as JSON. VIPs do not affect the result.
  */
-export function hostSeen({ name, facts, isOurs, routers = new Map() }: HostSeenOptions): HostSeen {
+export function hostSeen({ name, facts, isOurs, routers = new Map() }: HostSeenOptions): BgpHostView {
   const links = new Map([...facts.links].map((link) => [link.index, link]));
   const own = [...facts.addresses].filter((address) => {
     const link = links.get(address.ifIndex);

@@ -1,5 +1,5 @@
 import type { LogLevel } from '../../lib/log/log-events.ts';
-import { type EventGroup, joins, newGroup, textOf } from '../../lib/log/log-groups.ts';
+import { type EventGroup, groupText, newGroup, tryMerge } from '../../lib/log/log-groups.ts';
 import { sentenceOf } from '../../lib/log/log-sentence.ts';
 import { eventsAbout, type LogSubjects, subjectsOf } from '../../lib/log/log-subjects.ts';
 import type { Instant } from '../../lib/time.ts';
@@ -85,7 +85,7 @@ export class EventMemory {
     const text = sentenceOf(event, fields).slice(0, TEXT_MAX);
     const group = newGroup(event, severity, atMs, text, subjects);
     const open = this.#open.get(event);
-    if (open !== undefined && joins(open, group)) {
+    if (open !== undefined && tryMerge(open, group)) {
       const more = bytesOf(subjects);
       open.bytes += more;
       this.#bytes += more;
@@ -126,7 +126,7 @@ export class EventMemory {
           agoMs: Math.round(now - atMs),
           severity,
           event,
-          text: textOf(group, about),
+          text: groupText(group, about),
           ...subjects,
         };
       })
@@ -145,7 +145,7 @@ export class EventMemory {
       .filter(({ event }) => names.has(event))
       .map((group) => {
         const { id, atMs, severity } = group;
-        return { id, agoMs: Math.round(now - atMs), severity, text: textOf(group, []) };
+        return { id, agoMs: Math.round(now - atMs), severity, text: groupText(group, []) };
       })
       .sort((left, right) => left.agoMs - right.agoMs)
       .slice(0, most);

@@ -51,7 +51,7 @@ export class SubnetRecord {
     this.#record = new StateRecord({
       directory,
       name: 'subnets',
-      bytesMax: FILE_BYTES_MAX,
+      maxBytes: FILE_BYTES_MAX,
       read: (document) => document,
       text: () => this.#text,
       isWrittenAtOnce: true,

@@ -29,15 +29,18 @@ export function peerStatus(view: PeerView, now: Instant, placeOf?: PlaceOfSettin
     sessions: view.sessions,
     told: advertised,
     ...(bfd === undefined ? {} : { bfd }),
-    reason: isUp ? view.shortages.join('; ') || undefined : (view.obstacle ?? endText(view, placeOf)),
+    reason: isUp ? view.shortages.join('; ') || undefined : (view.conflict ?? endText(view, placeOf)),
   };
 }
 
 /** Why there is no session. The cause is followed by the place of the setting that it is about. */
-function endText({ state: { lastEnd }, position }: PeerView, placeOf?: PlaceOfSetting): string | undefined {
+function endText(
+  { state: { lastEnd }, configIndex }: PeerView,
+  placeOf?: PlaceOfSetting,
+): string | undefined {
   const { cause, reason } = lastEnd ?? {};
-  if (cause?.setting === undefined || position === undefined) return reason;
-  const place = placeOf?.(position, cause.setting);
+  if (cause?.setting === undefined || configIndex === undefined) return reason;
+  const place = placeOf?.(configIndex, cause.setting);
   return place === undefined ? reason : reason?.replace(cause.text, (text) => `${text} (${place})`);
 }
 
@@ -61,24 +64,24 @@ export function routeStatus(
   routeExports: readonly RouteExport[],
   placeOf: (rule: number) => string,
 ): BgpRouteStatus {
-  const { prefix, pool, services, obstacle, note } = route;
+  const { prefix, pool, services, withholdReason, note } = route;
   return {
     prefix: formatPrefix(prefix),
     pool,
     services,
-    obstacle,
+    obstacle: withholdReason,
     note,
     peers: routeExports.map((routeExport) => exportStatus(routeExport, placeOf)),
   };
 }
 
 function exportStatus(
-  { peer, isAdvertised, verdict, selector, obstacle }: RouteExport,
+  { peer, isAdvertised, decision, selector, blocker }: RouteExport,
   placeOf: (rule: number) => string,
 ): BgpExportStatus {
-  const attributes = verdict.kind === 'advertise' ? attributeTexts(verdict.attributes) : [];
-  const reason = whyNot(verdict, placeOf) ?? obstacle;
-  const withheldBy = verdict.kind === 'withhold' && verdict.rule !== undefined && placeOf(verdict.rule);
+  const attributes = decision.kind === 'advertise' ? attributeTexts(decision.attributes) : [];
+  const reason = whyNot(decision, placeOf) ?? blocker;
+  const withheldBy = decision.kind === 'withhold' && decision.rule !== undefined && placeOf(decision.rule);
   const status = { name: peer, told: isAdvertised, attributes, reason, ...(withheldBy && { withheldBy }) };
   if (selector === undefined) return status;
   const { isMatch, text, rule } = selector;

@@ -1,4 +1,4 @@
-import type { Unsent } from '../../bgp/types.ts';
+import type { UnsentReason } from '../../bgp/types.ts';
 import type { AddressStatus } from '../../iface/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../../lib/ip.ts';
@@ -70,7 +70,7 @@ export type WhereFacts = {
   /** Undefined without `[bgp]`: then other programs tell routers of virtual addresses, whether they have endpoints or not. */
   readonly bgp?: EndpointFacts | undefined;
   /** See `BgpService.whyUnsent()`. Undefined if other programs may route the VIP. */
-  readonly whyUnsent?: ((ip: Ip) => Unsent | undefined) | undefined;
+  readonly whyUnsent?: ((ip: Ip) => UnsentReason | undefined) | undefined;
   /** Whether a host may answer for the address although gossip counts it as gone. */
   readonly mayBeUnheard?: ((ip: Ip) => boolean) | undefined;
 };

@@ -3,13 +3,13 @@ import { errorText } from '../../lib/errors.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import type { Random } from '../../lib/prng.ts';
-import { doublingPauseMs } from '../../lib/time.ts';
+import { exponentialBackoffMs } from '../../lib/time.ts';
 import type { Endpoint } from '../types.ts';
 
 /** The interval between DNS lookups of a seed. After a failure, exponential backoff applies instead. */
 const REFRESH_MS = 60_000;
-const FIRST_RETRY_MS = 1_000;
-const LAST_RETRY_MS = 30_000;
+const MIN_RETRY_MS = 1_000;
+const MAX_RETRY_MS = 30_000;
 /** The random variation of the lookup delays, so that a thousand hosts do not query at once. */
 const JITTER = 0.2;
 /** Enough for a headless Service with an endpoint on every host of the largest cluster. */
@@ -28,7 +28,7 @@ export type SeedResolverOptions = {
   readonly resolve?: (name: string) => Promise<readonly string[]>;
 };
 
-type Name = {
+type DnsSeed = {
   readonly seed: Seed;
   addresses: readonly Ip[];
   failures: number;
@@ -38,40 +38,40 @@ type Name = {
 /** Turns the configured gossip seeds into endpoints, and periodically resolves those that are DNS names. */
 export class SeedResolver {
   readonly #options: SeedResolverOptions;
-  readonly #fixed: readonly Endpoint[];
-  readonly #names: readonly Name[];
-  #reported: string | undefined;
+  readonly #literalEndpoints: readonly Endpoint[];
+  readonly #dnsSeeds: readonly DnsSeed[];
+  #lastReported: string | undefined;
   #isClosed = false;
 
   constructor(options: SeedResolverOptions) {
     this.#options = options;
-    this.#fixed = options.seeds.flatMap(({ host, port }) => {
+    this.#literalEndpoints = options.seeds.flatMap(({ host, port }) => {
       const ip = parseIp(host);
       return ip === undefined ? [] : [{ ip, port }];
     });
-    this.#names = options.seeds
+    this.#dnsSeeds = options.seeds
       .filter(({ host }) => parseIp(host) === undefined)
       .map((seed) => ({ seed, addresses: [], failures: 0, timer: undefined }));
   }
 
   start(): void {
     this.#report();
-    for (const name of this.#names) void this.#resolve(name);
+    for (const name of this.#dnsSeeds) void this.#resolve(name);
   }
 
   close(): void {
     this.#isClosed = true;
-    for (const name of this.#names) clearTimeout(name.timer);
+    for (const name of this.#dnsSeeds) clearTimeout(name.timer);
   }
 
-  async #resolve(name: Name): Promise<void> {
+  async #resolve(name: DnsSeed): Promise<void> {
     const { logger, resolve = resolveBySystem } = this.#options;
     try {
-      const found = (await resolve(name.seed.host)).flatMap((text) => parseIp(text) ?? []);
-      if (found.length === 0) throw new Error('it has no address');
+      const resolved = (await resolve(name.seed.host)).flatMap((text) => parseIp(text) ?? []);
+      if (resolved.length === 0) throw new Error('it has no address');
       if (name.failures > 0) logger.info({ seed: name.seed.host }, 'gossip.seed.resolved');
       name.failures = 0;
-      name.addresses = found.slice(0, MAX_ADDRESSES_PER_NAME).sort();
+      name.addresses = resolved.slice(0, MAX_ADDRESSES_PER_NAME).sort();
     } catch (error) {
       name.failures++;
       // Log only the first of consecutive failures.
@@ -81,28 +81,28 @@ export class SeedResolver {
     }
     if (this.#isClosed) return;
     this.#report();
-    name.timer = setTimeout(() => void this.#resolve(name), this.#pauseMs(name));
+    name.timer = setTimeout(() => void this.#resolve(name), this.#nextLookupDelayMs(name));
   }
 
-  #pauseMs({ failures }: Name): number {
-    const pauseMs = failures === 0 ? REFRESH_MS : doublingPauseMs(failures, FIRST_RETRY_MS, LAST_RETRY_MS);
-    return pauseMs * (1 - JITTER + 2 * JITTER * this.#options.random());
+  #nextLookupDelayMs({ failures }: DnsSeed): number {
+    const delayMs = failures === 0 ? REFRESH_MS : exponentialBackoffMs(failures, MIN_RETRY_MS, MAX_RETRY_MS);
+    return delayMs * (1 - JITTER + 2 * JITTER * this.#options.random());
   }
 
   #report(): void {
     const endpoints = new Map<string, Endpoint>();
-    for (const endpoint of this.#fixed) endpoints.set(`${endpoint.ip} ${endpoint.port}`, endpoint);
-    for (const { seed, addresses } of this.#names) {
+    for (const endpoint of this.#literalEndpoints) endpoints.set(`${endpoint.ip} ${endpoint.port}`, endpoint);
+    for (const { seed, addresses } of this.#dnsSeeds) {
       for (const ip of addresses) endpoints.set(`${ip} ${seed.port}`, { ip, port: seed.port });
     }
     const text = [...endpoints.keys()].join();
-    if (text === this.#reported) return;
-    this.#reported = text;
+    if (text === this.#lastReported) return;
+    this.#lastReported = text;
     this.#options.onEndpoints([...endpoints.values()]);
   }
 }
 
 async function resolveBySystem(name: string): Promise<readonly string[]> {
-  const found = await lookup(name, { all: true, order: 'verbatim' });
-  return found.map(({ address }) => address);
+  const resolved = await lookup(name, { all: true, order: 'verbatim' });
+  return resolved.map(({ address }) => address);
 }

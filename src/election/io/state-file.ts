@@ -1,8 +1,8 @@
 import { join } from 'node:path';
 import * as z from 'zod/mini';
 import type { Logger } from '../../lib/log/logger.ts';
-import { address, validItems } from '../../lib/state-schemas.ts';
-import { RememberedFile } from '../../sys/files/remembered-file.ts';
+import { ipSchema, validItems } from '../../lib/state-schemas.ts';
+import { PersistedFile } from '../../sys/files/remembered-file.ts';
 import { readRecord, recordText } from '../../sys/files/state-record.ts';
 import type { MemberName, PersistentState } from '../types.ts';
 import { MAX_NAME_BYTES } from '../wire/codec-fields.ts';
@@ -11,7 +11,7 @@ import { MAX_NAME_BYTES } from '../wire/codec-fields.ts';
 const MAX_FILE_BYTES = 16 * 1024 * 1024;
 const MAX_PEERS = 4_096;
 const MAX_CLAIMS = 65_536;
-const DELAY_MS = 500;
+const WRITE_DELAY_MS = 500;
 
 export type StateFileOptions = {
   readonly directory: string;
@@ -25,13 +25,13 @@ export function gossipStateFile({
   directory,
   state,
   logger,
-}: StateFileOptions): RememberedFile<PersistentState> {
-  return new RememberedFile({
+}: StateFileOptions): PersistedFile<PersistentState> {
+  return new PersistedFile({
     path: join(directory, 'gossip.json'),
-    bytesMax: MAX_FILE_BYTES,
+    maxBytes: MAX_FILE_BYTES,
     read: parseState,
     text: () => stateText(state()),
-    delayMs: DELAY_MS,
+    delayMs: WRITE_DELAY_MS,
     logger,
     event: 'gossip.state',
     onIgnored: (file, problem) => logger.warn({ file, problem }, 'gossip.state.ignored'),
@@ -67,5 +67,5 @@ export function parseState(text: string): PersistentState {
 const COUNT = z.int().check(z.gte(0));
 const NAME = z.string().check(z.regex(new RegExp(`^[!-~]{1,${MAX_NAME_BYTES}}$`)));
 // The tuples accept extra elements, which a later version may add.
-const PEER = z.tuple([address, z.int().check(z.gte(1), z.lte(65_535))], z.unknown());
-const CLAIM = z.tuple([address, z.nullable(NAME), z.int().check(z.gte(1))], z.unknown());
+const PEER = z.tuple([ipSchema, z.int().check(z.gte(1), z.lte(65_535))], z.unknown());
+const CLAIM = z.tuple([ipSchema, z.nullable(NAME), z.int().check(z.gte(1))], z.unknown());

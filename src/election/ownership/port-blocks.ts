@@ -1,6 +1,6 @@
 import { assert } from '../../lib/assert.ts';
 import { type Ip, ipFromNumber, ipToNumber, parseIp } from '../../lib/ip.ts';
-import { BLOCK_PORTS, NODE_PORTS } from '../../lib/port-ranges.ts';
+import { NODE_PORTS, PORTS_PER_BLOCK } from '../../lib/port-ranges.ts';
 
 /**
  * Blocks of ports, each named by its first one. A host claims a block as it claims an address, so that all hosts agree who has it. Among the
@@ -18,9 +18,9 @@ const FIRST_CLAIM = ipToNumber(DISCARDED);
  * also at those of Services.
  */
 export const PORT_BLOCKS: readonly number[] = Array.from(
-  { length: (LAST_PORT + 1) / BLOCK_PORTS },
-  (_, index) => index * BLOCK_PORTS,
-).filter((block) => block > 0 && (block + BLOCK_PORTS <= NODE_PORTS.first || block > NODE_PORTS.last));
+  { length: (LAST_PORT + 1) / PORTS_PER_BLOCK },
+  (_, index) => index * PORTS_PER_BLOCK,
+).filter((block) => block > 0 && (block + PORTS_PER_BLOCK <= NODE_PORTS.first || block > NODE_PORTS.last));
 
 const CLAIMS: ReadonlyMap<number, Ip> = new Map(
   PORT_BLOCKS.map((block) => [block, ipFromNumber('v6', FIRST_CLAIM + BigInt(block))]),

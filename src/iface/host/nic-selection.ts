@@ -4,11 +4,11 @@ import {
   formatPrefix,
   type Ip,
   type IpRange,
-  meaningIn,
-  overlap,
   type Prefix,
   prefixContains,
+  prefixesOverlap,
   rangeContains,
+  specialRoleIn,
 } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { IFF_LOOPBACK, IFF_NOARP, IFF_POINTOPOINT } from '../netlink/netlink-constants.ts';
@@ -309,7 +309,7 @@ export function selectNic(ip: Ip, host: HostView): NicSelection {
   const family = familyOf(ip);
   const match = longestMatch(ip, host.nics, allowedFor(ip, host)[family]);
   if (match === undefined) return { kind: 'none', reason: missingReason(ip, host) };
-  const meaning = meaningIn(match.subnet, ip);
+  const meaning = specialRoleIn(match.subnet, ip);
   if (meaning !== undefined)
     return { kind: 'blocked', reason: `${ip} is the ${meaning} of ${formatPrefix(match.subnet)}` };
   if (!match.nic.up)
@@ -405,7 +405,9 @@ export function strictArpNics(host: HostView): readonly Nic[] {
   const inUse = host.nics.filter((nic) => isInUse(nic, 'v4', host));
   const shared = inUse.flatMap(v4Subnets);
   return host.nics.filter(
-    (nic) => inUse.includes(nic) || v4Subnets(nic).some((own) => shared.some((other) => overlap(own, other))),
+    (nic) =>
+      inUse.includes(nic) ||
+      v4Subnets(nic).some((own) => shared.some((other) => prefixesOverlap(own, other))),
   );
 }
 

@@ -4,7 +4,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import { inOwnTurn } from '../../sys/in-turns.ts';
+import { inOwnLoopTurn } from '../../sys/in-turns.ts';
 import { netlinkProcess } from '../../sys/sockets/netlink-process.ts';
 import { addressKey, linkSubject, type ObservedChanges } from '../host/observed.ts';
 import { isVirtualLink } from '../routed/routed-link.ts';
@@ -65,7 +65,7 @@ export class VirtualDriver {
   removalAllowed(): void {
     this.#isOutdated = true;
     // Use another event loop turn, because this one may already have withdrawn thousands of routes.
-    inOwnTurn(() => {
+    inOwnLoopTurn(() => {
       if (!this.#isStopped()) this.#reconcile();
     });
   }
@@ -158,7 +158,7 @@ export class VirtualDriver {
     this.#running = this.#apply(requests).finally(() => {
       this.#running = undefined;
       this.#options.onProgrammed?.();
-      inOwnTurn(reconcileAgain);
+      inOwnLoopTurn(reconcileAgain);
     });
   }
 

@@ -1,7 +1,7 @@
 import type { Acquisition } from '../../election/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
-import { after, doublingPauseMs, earliest, type Instant } from '../../lib/time.ts';
+import { after, earliest, exponentialBackoffMs, type Instant } from '../../lib/time.ts';
 import type { IfIndex, WireEvidence } from '../types.ts';
 import { FramePace } from '../wire/frame-rate-limit.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
@@ -349,7 +349,7 @@ export class AddressProbes {
     const entitled = this.#entitled.get(ip);
     if (entitled === undefined || this.#nicPolls.has(ip)) return CONFLICT_RETRY_MS;
     if (wasAsked || entitled.conflicts === 0) entitled.conflicts += 1;
-    return doublingPauseMs(entitled.conflicts, CONFLICT_FIRST_RETRY_MS, CONFLICT_RETRY_MS);
+    return exponentialBackoffMs(entitled.conflicts, CONFLICT_FIRST_RETRY_MS, CONFLICT_RETRY_MS);
   }
 }
 

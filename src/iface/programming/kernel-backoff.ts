@@ -1,9 +1,9 @@
-import { after, doublingPauseMs, type Instant } from '../../lib/time.ts';
+import { after, exponentialBackoffMs, type Instant } from '../../lib/time.ts';
 
 const RETRY_LAST_MS = 30_000;
 export const RETRY_FIRST_MS = 1_000;
 
 /** When to retry a request that the kernel has rejected `attempts` times in a row. */
 export function retryAfterRefusal(attempts: number, now: Instant): Instant {
-  return after(now, doublingPauseMs(attempts, RETRY_FIRST_MS, RETRY_LAST_MS));
+  return after(now, exponentialBackoffMs(attempts, RETRY_FIRST_MS, RETRY_LAST_MS));
 }

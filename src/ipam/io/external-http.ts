@@ -3,7 +3,7 @@ import { Agent as HttpAgent } from 'node:http';
 import { Agent as HttpsAgent } from 'node:https';
 import type { ExternalIpamConfig } from '../../config/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
-import { remembered } from '../../lib/memoize.ts';
+import { memoize } from '../../lib/memoize.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
 import { parseInSteps } from '../../lib/text/parse-in-steps.ts';
 import { SecretFilter } from '../../lib/text/secret-filter.ts';
@@ -14,7 +14,7 @@ import {
   HttpSizeError,
   HttpTimeoutError,
 } from '../../sys/http-request.ts';
-import { inTurns } from '../../sys/in-turns.ts';
+import { runInSlices } from '../../sys/in-turns.ts';
 
 /** Sends JSON requests to an external IPAM. Error messages never contain the token, even if the response does. */
 
@@ -42,7 +42,7 @@ export class RegisterHttp {
   readonly #config: ExternalIpamConfig;
   readonly #scheme: (token: string) => string;
   readonly #agent: HttpAgent | HttpsAgent;
-  readonly #filterOf = remembered(1, (token) => new SecretFilter([Buffer.from(token)]));
+  readonly #filterOf = memoize(1, (token) => new SecretFilter([Buffer.from(token)]));
   #filter = new SecretFilter([]);
 
   /** `scheme` formats the `Authorization` header for a token. */
@@ -98,7 +98,7 @@ export class RegisterHttp {
 
   /** Removes the token from response text, and truncates the text to fit an Event. */
   quote(text: string): string {
-    return this.#filter.beginning(text, LONGEST_DETAIL);
+    return this.#filter.excerpt(text, LONGEST_DETAIL);
   }
 
   close(): void {
@@ -117,7 +117,7 @@ export function readToken(file: string): string {
 
 async function parseJson(text: string): Promise<unknown> {
   try {
-    return await inTurns(parseInSteps(text));
+    return await runInSlices(parseInSteps(text));
   } catch {
     return undefined;
   }

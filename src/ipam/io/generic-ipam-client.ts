@@ -2,7 +2,7 @@ import type { ExternalIpamConfig } from '../../config/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
-import { inTurns } from '../../sys/in-turns.ts';
+import { runInSlices } from '../../sys/in-turns.ts';
 import type { Mark } from '../external/mark.ts';
 import type {
   RefusedRecord,
@@ -40,7 +40,7 @@ export class HttpRegister implements RegisterClient {
       }
       return body;
     });
-    return { records: await inTurns(this.#recordsOf(lists.flat())), populated: [] };
+    return { records: await runInSlices(this.#recordsOf(lists.flat())), populated: [] };
   }
 
   async make(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]> {

@@ -15,7 +15,7 @@ import {
 } from '../../lib/ip.ts';
 import { after, type Instant, instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import { inTurns } from '../../sys/in-turns.ts';
+import { runInSlices } from '../../sys/in-turns.ts';
 import { coveringPrefixes } from '../external/covering.ts';
 import { type Mark, markedService, markText } from '../external/mark.ts';
 import type {
@@ -72,7 +72,7 @@ export class NetBox implements RegisterClient {
       this.#list('/api/ipam/ip-ranges/', {}),
       inParallel(queries, (query) => this.#list(ADDRESSES, query)),
     ]);
-    const records = await inTurns(this.#recordsOf(lists.flat()));
+    const records = await runInSlices(this.#recordsOf(lists.flat()));
     if (records.length > MOST_RECORDS)
       throw this.#error(`expected at most ${MOST_RECORDS} records of its pools`);
     const populated = ranges

@@ -8,7 +8,7 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import type { SecretFilter } from '../../lib/text/secret-filter.ts';
 import type { Instant } from '../../lib/time.ts';
-import { ownTurn } from '../../sys/in-turns.ts';
+import { ownLoopTurn } from '../../sys/in-turns.ts';
 import { type ApiFailure, failureText, httpFailure, loopbackHint, otherFailure } from '../api-failure.ts';
 import { LINE_TOO_LONG, LineSplitter } from '../watch/line-splitter.ts';
 import { KEEPALIVE_MS } from './credentials/agents.ts';
@@ -188,7 +188,7 @@ export class ApiClient {
       return undefined;
     });
     // Parse a large body in its own event loop turn, because several responses may complete together.
-    if (bytes > LONG_BODY_BYTES) await ownTurn();
+    if (bytes > LONG_BODY_BYTES) await ownLoopTurn();
     const text = Buffer.concat(chunks).toString('utf8');
     try {
       return JSON.parse(text);

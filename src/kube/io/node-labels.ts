@@ -39,7 +39,7 @@ export class NodeLabels {
     this.#record = new StateRecord({
       directory,
       name: 'node-labels',
-      bytesMax: LARGEST_LABEL_FILE_BYTES,
+      maxBytes: LARGEST_LABEL_FILE_BYTES,
       read,
       text: () => this.#text(),
       logger,

@@ -3,7 +3,7 @@
 import type { Logger } from '../../lib/log/logger.ts';
 import type { Random } from '../../lib/prng.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
-import { ownTurn } from '../../sys/in-turns.ts';
+import { ownLoopTurn } from '../../sys/in-turns.ts';
 import { httpFailure, otherFailure } from '../api-failure.ts';
 import { type Item, resourceVersionOf } from '../objects.ts';
 import { listOf, recordOf, shortTextOf, wholeOf } from '../raw.ts';
@@ -213,7 +213,7 @@ export class ReflectorShell<Value> {
     const largestBytes = effect.limit > 1 ? LARGEST_PAGE_BYTES : undefined;
     const page = recordOf(await this.#options.client.request({ ...request, largestBytes, signal }));
     // Yield to the event loop, because parsing the page took long.
-    await ownTurn();
+    await ownLoopTurn();
     const metadata = recordOf(page['metadata']);
     const resourceVersion = resourceVersionOf(metadata);
     if (!Array.isArray(page['items']) || resourceVersion === undefined) {

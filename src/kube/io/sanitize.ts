@@ -1,4 +1,4 @@
-import { REMOVED, SecretFilter } from '../../lib/text/secret-filter.ts';
+import { REDACTED, SecretFilter } from '../../lib/text/secret-filter.ts';
 
 /** Sanitises another program's output for a message: short, on one line, and without possible secrets. */
 
@@ -47,7 +47,7 @@ function withoutValues(text: string, values: readonly string[]): string {
 /** Redacts encoded forms of the values, such as base64 within a request that the program quotes. */
 function withoutEncoded(text: string, values: readonly string[]): string {
   const filter = new SecretFilter(values.map((value) => Buffer.from(value)));
-  return filter.apply(text).text.replaceAll(REMOVED, HIDDEN);
+  return filter.apply(text).text.replaceAll(REDACTED, HIDDEN);
 }
 
 function isPlain(word: string): boolean {

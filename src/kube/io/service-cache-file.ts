@@ -2,8 +2,8 @@
 
 import { join } from 'node:path';
 import type { Logger } from '../../lib/log/logger.ts';
-import { RememberedFile } from '../../sys/files/remembered-file.ts';
-import { inTurns, ownTurn } from '../../sys/in-turns.ts';
+import { PersistedFile } from '../../sys/files/remembered-file.ts';
+import { ownLoopTurn, runInSlices } from '../../sys/in-turns.ts';
 import { type ClusterIdentity, NO_CLUSTER } from '../cluster-identity.ts';
 import type { Service } from '../types.ts';
 import { type CachedServices, cacheText, LARGEST_CACHE_BYTES, parseCache } from '../watch/service-cache.ts';
@@ -21,22 +21,22 @@ export type ServiceCacheFileOptions = {
   readonly logger: Logger;
 };
 
-export function serviceCacheFile(options: ServiceCacheFileOptions): RememberedFile<CachedServices> {
+export function serviceCacheFile(options: ServiceCacheFileOptions): PersistedFile<CachedServices> {
   const { directory, cluster, services, logger } = options;
   const path = join(directory, 'services.json');
   let known = 0;
-  return new RememberedFile({
+  return new PersistedFile({
     path,
-    bytesMax: LARGEST_CACHE_BYTES,
+    maxBytes: LARGEST_CACHE_BYTES,
     read: (text) => {
       const parsed = parseCache(text, cluster());
       if (!parsed.ok) throw new Error(parsed.error);
       return parsed.value;
     },
     text: async () => {
-      const { text, omitted } = await inTurns(cacheText([...services()], cluster()));
+      const { text, omitted } = await runInSlices(cacheText([...services()], cluster()));
       // Yield to the event loop first, because writing megabytes is slow too.
-      await ownTurn();
+      await ownLoopTurn();
       if (omitted > known) logger.warn({ file: path, omitted }, 'kube.cache.full');
       known = omitted;
       return text;

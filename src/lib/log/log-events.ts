@@ -25,18 +25,18 @@ export type LogEvent = {
 
 export type EventName = keyof typeof LOG_EVENTS;
 
-const STATUS = 'run `lbctl status`';
-const BUG = 'report a bug with this log line';
-const FILE_LIMIT = 'check the open file limit (`LimitNOFILE`)';
+const RUN_STATUS = 'run `lbctl status`';
+const REPORT_BUG = 'report a bug with this log line';
+const CHECK_FILE_LIMIT = 'check the open file limit (`LimitNOFILE`)';
 const FIND_MACHINE = 'find the machine with that MAC address and remove the IP from it';
-const STATE_DISK = 'check free space and permissions in `/var/lib/lbd`';
+const CHECK_STATE_DISK = 'check free space and permissions in `/var/lib/lbd`';
 const STATE_IGNORED = 'none: lbd recreates the file';
 /** A template suffix that names the hosts that keep the VIPs which a returning host used to own. */
-const STAYING = '[; {address} stays on {owners}][; {addresses} VIPs stay on {owners}]';
-const SEE_HOST =
+const KEPT_VIPS_SUFFIX = '[; {address} stays on {owners}][; {addresses} VIPs stay on {owners}]';
+const CHECK_HOST =
   'run `systemctl status lbd` on that host; if gossip is rejected, compare `lbctl keys list` on both hosts';
-const MEMBER_GONE = ['gossip.suspected', 'gossip.verdict', 'gossip.died'];
-const EXPLAIN = 'run `lbctl explain` for the VIP';
+const MEMBER_DOWN_EVENTS = ['gossip.suspected', 'gossip.verdict', 'gossip.died'];
+const RUN_EXPLAIN = 'run `lbctl explain` for the VIP';
 
 export const LOG_EVENTS = {
   // --- the daemon -------------------------------------------------------------------------------------------------
@@ -54,7 +54,7 @@ export const LOG_EVENTS = {
   'daemon.crashed': {
     level: 'error',
     text: 'lbd crashed and will restart: {error}',
-    remedy: BUG,
+    remedy: REPORT_BUG,
   },
   'daemon.crash-loop': {
     level: 'error',
@@ -64,7 +64,7 @@ export const LOG_EVENTS = {
   'host-lock.no-file': {
     level: 'warn',
     text: 'cannot open the lock file {file}: {error}; using only a socket as the lock',
-    remedy: STATE_DISK,
+    remedy: CHECK_STATE_DISK,
   },
   'host-lock.name-taken': {
     level: 'warn',
@@ -123,12 +123,12 @@ export const LOG_EVENTS = {
   'control.request-failed': {
     level: 'error',
     text: 'request {path} on the control socket failed: {error}',
-    remedy: BUG,
+    remedy: REPORT_BUG,
   },
   'control.accept-failed': {
     level: 'error',
     text: 'cannot accept a connection on the control socket: {error}',
-    remedy: FILE_LIMIT,
+    remedy: CHECK_FILE_LIMIT,
   },
   'control.group-refused': {
     level: 'warn',
@@ -143,12 +143,12 @@ export const LOG_EVENTS = {
   'metrics.accept-failed': {
     level: 'error',
     text: 'cannot accept a connection on the metrics port: {error}',
-    remedy: FILE_LIMIT,
+    remedy: CHECK_FILE_LIMIT,
   },
   'metrics.request-failed': {
     level: 'error',
     text: 'cannot collect metrics: {error}',
-    remedy: BUG,
+    remedy: REPORT_BUG,
   },
 
   // --- files of the state directory ---------------------------------------------------------------------------------
@@ -157,38 +157,38 @@ export const LOG_EVENTS = {
     text: 'cannot create the state directory {path}: {error}; continuing without it',
     remedy: 'check the disk and the ownership of the directory',
   },
-  'state.write-failed': { level: 'warn', text: 'cannot write {file}: {error}', remedy: STATE_DISK },
+  'state.write-failed': { level: 'warn', text: 'cannot write {file}: {error}', remedy: CHECK_STATE_DISK },
   'state.nodes-ignored': { level: 'warn', text: 'cannot use {file}: {error}', remedy: STATE_IGNORED },
-  'state.nodes.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'state.nodes.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'state.nodes.recovered': { level: 'info', text: '{file} is writable again' },
   'state.node-labels-ignored': { level: 'warn', text: 'cannot use {file}: {error}', remedy: STATE_IGNORED },
-  'state.node-labels.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'state.node-labels.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'state.node-labels.recovered': { level: 'info', text: '{file} is writable again' },
   'state.former-addresses-ignored': {
     level: 'warn',
     text: 'cannot use {file}: {error}',
     remedy: STATE_IGNORED,
   },
-  'state.former-addresses.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'state.former-addresses.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'state.former-addresses.recovered': { level: 'info', text: '{file} is writable again' },
   'state.pool-ranges-ignored': { level: 'warn', text: 'cannot use {file}: {error}', remedy: STATE_IGNORED },
-  'state.pool-ranges.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'state.pool-ranges.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'state.pool-ranges.recovered': { level: 'info', text: '{file} is writable again' },
   'state.host-addresses-ignored': {
     level: 'warn',
     text: 'cannot use {file}: {error}',
     remedy: STATE_IGNORED,
   },
-  'state.host-addresses.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'state.host-addresses.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'state.host-addresses.recovered': { level: 'info', text: '{file} is writable again' },
   'state.endpoints-ignored': { level: 'warn', text: 'cannot use {file}: {error}', remedy: STATE_IGNORED },
-  'state.endpoints.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'state.endpoints.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'state.endpoints.recovered': { level: 'info', text: '{file} is writable again' },
   'state.trials-ignored': { level: 'warn', text: 'cannot use {file}: {error}', remedy: STATE_IGNORED },
-  'state.trials.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'state.trials.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'state.trials.recovered': { level: 'info', text: '{file} is writable again' },
   'state.subnets-ignored': { level: 'warn', text: 'cannot use {file}: {error}', remedy: STATE_IGNORED },
-  'state.subnets.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'state.subnets.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'state.subnets.recovered': { level: 'info', text: '{file} is writable again' },
 
   // --- layer 2 VIPs -------------------------------------------------------------------------------------------------
@@ -215,7 +215,7 @@ export const LOG_EVENTS = {
       },
     },
   },
-  'address.waiting': { level: 'warn', text: '{ip} is not announced: {reason}', remedy: EXPLAIN },
+  'address.waiting': { level: 'warn', text: '{ip} is not announced: {reason}', remedy: RUN_EXPLAIN },
   'address.conflict': {
     level: 'warn',
     text: '{ip} is not announced: {other|mac} answers for it[ on {interface}]',
@@ -234,12 +234,12 @@ export const LOG_EVENTS = {
   'address.add-failed': {
     level: 'warn',
     text: '{ip} could not be added[ on {interface}]: {reason}',
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'address.renew-failed': {
     level: 'warn',
     text: '{ip} could not be renewed[ on {interface}]: {reason}',
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'address.remove-failed': {
     level: 'warn',
@@ -268,12 +268,12 @@ export const LOG_EVENTS = {
   'address.program-failed': {
     level: 'error',
     text: 'cannot program layer 2 VIPs: {error}',
-    remedy: BUG,
+    remedy: REPORT_BUG,
   },
   'address.record-failed': {
     level: 'warn',
     text: 'cannot record which VIPs lbd has added: {error}',
-    remedy: STATE_DISK,
+    remedy: CHECK_STATE_DISK,
   },
   'address.source-route-failed': {
     level: 'warn',
@@ -300,7 +300,7 @@ export const LOG_EVENTS = {
   'virtual.link-failed': {
     level: 'warn',
     text: 'the interface {interface} is unavailable: {reason}',
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'virtual.programmed': {
     level: 'info',
@@ -314,12 +314,12 @@ export const LOG_EVENTS = {
   'virtual.failed': {
     level: 'warn',
     text: 'cannot program routed VIPs on {interface}: {reason}',
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'virtual.program-failed': {
     level: 'error',
     text: 'cannot program routed VIPs: {error}',
-    remedy: BUG,
+    remedy: REPORT_BUG,
   },
 
   // --- the host -----------------------------------------------------------------------------------------------------
@@ -350,7 +350,7 @@ export const LOG_EVENTS = {
     text: 'packets to unallocated addresses in aggregates loop back to the router, because nf_tables cannot drop them: {error}',
     remedy: 'use a kernel with the modules `nf_tables`, `nft_fib_ipv4` and `nft_fib_ipv6`',
   },
-  'source-routing.failed': { level: 'warn', text: 'cannot set routing rules: {error}', remedy: STATUS },
+  'source-routing.failed': { level: 'warn', text: 'cannot set routing rules: {error}', remedy: RUN_STATUS },
   'neighbours.full': {
     level: 'warn',
     text: "the kernel's {family} neighbour table is full: {refused:entry was:entries were} rejected",
@@ -372,9 +372,17 @@ export const LOG_EVENTS = {
   },
 
   // --- other hosts --------------------------------------------------------------------------------------------------
-  'gossip.joined': { level: 'info', ends: MEMBER_GONE, text: `{member} has joined${STAYING}` },
-  'gossip.returned': { level: 'info', ends: MEMBER_GONE, text: `{member} is back${STAYING}` },
-  'gossip.removed': { level: 'info', ends: MEMBER_GONE, text: '{member} is no longer a member: {reason}' },
+  'gossip.joined': {
+    level: 'info',
+    ends: MEMBER_DOWN_EVENTS,
+    text: `{member} has joined${KEPT_VIPS_SUFFIX}`,
+  },
+  'gossip.returned': { level: 'info', ends: MEMBER_DOWN_EVENTS, text: `{member} is back${KEPT_VIPS_SUFFIX}` },
+  'gossip.removed': {
+    level: 'info',
+    ends: MEMBER_DOWN_EVENTS,
+    text: '{member} is no longer a member: {reason}',
+  },
   'gossip.left': { level: 'info', text: 'lbd has stopped on {member}' },
   'gossip.suspected': {
     level: 'warn or info',
@@ -383,7 +391,11 @@ export const LOG_EVENTS = {
     words: { cause: { '': 'is not responding', restarting: 'is not responding while lbd restarts there' } },
     remedy: 'check that host and the network path to it',
   },
-  'gossip.refuted': { level: 'info', ends: MEMBER_GONE, text: `{member} is responding again${STAYING}` },
+  'gossip.refuted': {
+    level: 'info',
+    ends: MEMBER_DOWN_EVENTS,
+    text: `{member} is responding again${KEPT_VIPS_SUFFIX}`,
+  },
   'gossip.died': {
     level: 'warn',
     mayFollowPause: true,
@@ -395,7 +407,7 @@ export const LOG_EVENTS = {
         refused: 'no longer a member: this host rejects its gossip',
       },
     },
-    remedy: SEE_HOST,
+    remedy: CHECK_HOST,
   },
   'gossip.verdict': {
     level: 'warn or info',
@@ -409,7 +421,7 @@ export const LOG_EVENTS = {
         refused: 'rejected by this host',
       },
     },
-    remedy: SEE_HOST,
+    remedy: CHECK_HOST,
   },
   'gossip.name-conflict': {
     level: 'warn',
@@ -452,22 +464,22 @@ export const LOG_EVENTS = {
   'connections.not-kept': {
     level: 'warn',
     text: 'connections are reset when a layer 2 VIP moves: the kernel rejected the nftables rules that preserve them: {reason}',
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'connections.blocked': {
     level: 'warn',
     text: 'connections are reset when a VIP moves to this host: its firewall drops the packets that lbd forwards to other hosts on {nics}',
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'ports.not-filtered': {
     level: 'warn',
     text: 'service_ports_only is not in effect: the kernel rejected its nftables rules: {reason}',
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'ports.stale': {
     level: 'warn',
     text: 'the service_ports_only filter is stale: lbd cannot read the Services, so it drops ports that are added to them',
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'ports.current': {
     level: 'info',
@@ -477,12 +489,12 @@ export const LOG_EVENTS = {
   'spread.refused': {
     level: 'warn',
     text: 'active-active is not in effect, so each owner serves all connections: the kernel rejected the nftables rules: {reason}',
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'spread.unavailable': {
     level: 'warn',
     text: 'active-active (`spread`) is not in effect: {reason}',
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'spread.blocked': {
     level: 'warn',
@@ -510,12 +522,12 @@ export const LOG_EVENTS = {
   'dead-nodes.refused': {
     level: 'warn',
     text: 'new connections still go to the pods of a dead node: the kernel rejected the nftables rules: {reason}',
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'egress.refused': {
     level: 'warn',
     text: "pods use the node's IP instead of their egress IP: the kernel rejected the nftables rules: {reason}",
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'egress.blocked': {
     level: 'warn',
@@ -535,7 +547,7 @@ export const LOG_EVENTS = {
   'egress.few-ports': {
     level: 'warn',
     text: 'pods on this host have {connections:connection} to one port of {server}; the limit is {possible}',
-    remedy: STATUS,
+    remedy: RUN_STATUS,
   },
   'gossip.moved': {
     level: 'info',
@@ -564,7 +576,7 @@ export const LOG_EVENTS = {
   'gossip.drain-mark.failed': {
     level: 'error',
     text: 'cannot save the drain state: {problem}',
-    remedy: STATE_DISK,
+    remedy: CHECK_STATE_DISK,
   },
   'gossip.keys-refused': {
     level: 'error',
@@ -587,7 +599,7 @@ export const LOG_EVENTS = {
     remedy: 'fix `[gossip] seeds` or the DNS record',
   },
   'gossip.state.ignored': { level: 'warn', text: 'cannot use {file}: {problem}', remedy: STATE_IGNORED },
-  'gossip.state.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'gossip.state.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'gossip.state.recovered': { level: 'info', text: '{file} is writable again' },
   'gossip.connection.ended': { level: 'debug', text: 'the connection to {to} closed: {how}[, {failure}]' },
   'gossip.connection.failed': {
@@ -598,7 +610,7 @@ export const LOG_EVENTS = {
   'gossip.listen.failed': {
     level: 'warn',
     text: 'cannot accept a gossip connection on {ip}: {error}',
-    remedy: FILE_LIMIT,
+    remedy: CHECK_FILE_LIMIT,
   },
   'gossip.bind.waits': { level: 'debug', text: 'cannot listen on {ip} yet: {error}' },
   'gossip.key.refused': {
@@ -787,9 +799,9 @@ export const LOG_EVENTS = {
     level: 'warn',
     text: '{omitted:Service does:Services do} not fit in {file}, and will not be served if lbd restarts while the API server is unreachable',
   },
-  'kube.cache.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'kube.cache.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'kube.cache.recovered': { level: 'info', text: '{file} is writable again' },
-  'kube.config-map-file.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'kube.config-map-file.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'kube.config-map-file.recovered': { level: 'info', text: '{file} is writable again' },
 
   // --- BGP ----------------------------------------------------------------------------------------------------------
@@ -808,6 +820,6 @@ export const LOG_EVENTS = {
     remedy: 'check the router and the network path to it',
   },
   'bgp.state.unreadable': { level: 'warn', text: 'cannot use {file}: {error}', remedy: STATE_IGNORED },
-  'bgp.state.failed': { level: 'error', text: '{problem}', remedy: STATE_DISK },
+  'bgp.state.failed': { level: 'error', text: '{problem}', remedy: CHECK_STATE_DISK },
   'bgp.state.recovered': { level: 'info', text: '{file} is writable again' },
 } as const satisfies Readonly<Record<string, LogEvent>>;

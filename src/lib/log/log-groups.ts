@@ -3,11 +3,11 @@ import type { LogSubjects } from './log-subjects.ts';
 /** Merges log lines that differ only in the VIP into one event for display. A failover of 1,000 VIPs logs 1,000 such lines. */
 
 /** Only lines within this time of a group's first line can join the group. */
-const TOGETHER_MS = 1_000;
+const GROUP_WINDOW_MS = 1_000;
 /** Limits the addresses in a group, so that searching them stays cheap. */
-export const GROUP_MAX = 100;
+export const MAX_GROUP_SIZE = 100;
 /** The placeholder for the address in a pattern. It cannot occur in a sentence, because `sentenceOf()` removes control characters. */
-const SLOT = '\0';
+const ADDRESS_SLOT = '\0';
 
 export type EventGroup<Severity extends string = string> = {
   readonly event: string;
@@ -30,21 +30,21 @@ export function newGroup<Severity extends string>(
   if (addresses !== undefined) subjects.addresses = addresses.slice();
   if (services !== undefined) subjects.services = services.slice();
   if (members !== undefined) subjects.members = members.slice();
-  const pattern = addresses?.length === 1 ? text.replace(addresses[0] ?? '', SLOT) : text;
+  const pattern = addresses?.length === 1 ? text.replace(addresses[0] ?? '', ADDRESS_SLOT) : text;
   return { event, severity, atMs, pattern, subjects };
 }
 
 /** Merges `next` into `group` and returns true if they differ only in the address. */
-export function joins(group: EventGroup, next: EventGroup): boolean {
+export function tryMerge(group: EventGroup, next: EventGroup): boolean {
   const { addresses } = group.subjects;
   const ip = next.subjects.addresses?.[0];
   const isSame =
     group.pattern === next.pattern &&
-    next.pattern.includes(SLOT) &&
+    next.pattern.includes(ADDRESS_SLOT) &&
     group.severity === next.severity &&
-    Math.abs(next.atMs - group.atMs) < TOGETHER_MS;
+    Math.abs(next.atMs - group.atMs) < GROUP_WINDOW_MS;
   if (!isSame || addresses === undefined || ip === undefined) return false;
-  if (addresses.length >= GROUP_MAX || addresses.includes(ip)) return false;
+  if (addresses.length >= MAX_GROUP_SIZE || addresses.includes(ip)) return false;
   addresses.push(ip);
   addNames(group, next, 'services');
   addNames(group, next, 'members');
@@ -60,13 +60,14 @@ function addNames({ subjects }: EventGroup, next: EventGroup, key: 'services' | 
 }
 
 /** Formats a group as the sentence for one address, preferably from `preferred`, plus a count of the other addresses. */
-export function textOf(
+export function groupText(
   { pattern, subjects: { addresses = [] } }: EventGroup,
-  wanted: readonly string[] = [],
+  preferred: readonly string[] = [],
 ): string {
-  if (!pattern.includes(SLOT)) return pattern;
-  const shown = addresses.find((ip) => wanted.includes(ip)) ?? addresses[0] ?? '';
-  const others = addresses.length - 1;
-  const rest = others === 0 ? '' : `; the same for ${others} other ${others === 1 ? 'VIP' : 'VIPs'}`;
-  return `${pattern.replace(SLOT, () => shown)}${rest}`;
+  if (!pattern.includes(ADDRESS_SLOT)) return pattern;
+  const shownIp = addresses.find((ip) => preferred.includes(ip)) ?? addresses[0] ?? '';
+  const otherCount = addresses.length - 1;
+  const suffix =
+    otherCount === 0 ? '' : `; the same for ${otherCount} other ${otherCount === 1 ? 'VIP' : 'VIPs'}`;
+  return `${pattern.replace(ADDRESS_SLOT, () => shownIp)}${suffix}`;
 }

@@ -1,34 +1,36 @@
-import { PLAIN, UNPRINTABLE } from '../text/printable.ts';
+import { PRINTABLE_ASCII, UNPRINTABLE } from '../text/printable.ts';
 import { type EventName, LOG_EVENTS, type LogEvent } from './log-events.ts';
 
 type Fields = Readonly<Record<string, unknown>>;
 
 /** A piece of a sentence template: literal text, or a list of field names, of which the first present field is inserted. */
-type Piece = string | readonly string[];
-type Part = { readonly pieces: readonly Piece[]; readonly isOptional: boolean };
+type TemplatePiece = string | readonly string[];
+type TemplatePart = { readonly pieces: readonly TemplatePiece[]; readonly isOptional: boolean };
 
 /** A longer list is truncated and ends with "and N more". */
-const LISTED_MAX = 10;
+const MAX_LIST_ITEMS = 10;
 /** Longer values are truncated in the sentence. The log line's field has the full value. */
-const VALUE_MAX = 500;
+const MAX_VALUE_LENGTH = 500;
 
-const NO_WORDS: NonNullable<LogEvent['words']> = {};
-const compiled = new Map<string, readonly Part[]>();
+const NO_VALUE_TEXTS: NonNullable<LogEvent['words']> = {};
+const templateCache = new Map<string, readonly TemplatePart[]>();
 
 /** Formats an event as one sentence from its log fields. For an unknown event, from another lbd version, returns the event name. */
 export function sentenceOf(event: string, fields: Fields): string {
   if (!isEventName(event)) return event;
-  const { text, words = NO_WORDS }: LogEvent = LOG_EVENTS[event];
-  let parts = compiled.get(text);
+  const { text, words: valueTexts = NO_VALUE_TEXTS }: LogEvent = LOG_EVENTS[event];
+  let parts = templateCache.get(text);
   if (parts === undefined) {
     parts = compile(text);
-    compiled.set(text, parts);
+    templateCache.set(text, parts);
   }
-  return parts.reduce((sentence, part) => sentence + partText(part, fields, words), '') + remarksOf(fields);
+  return (
+    parts.reduce((sentence, part) => sentence + partText(part, fields, valueTexts), '') + suffixOf(fields)
+  );
 }
 
 /** A suffix for the fields that the logger may add to any event: the repeat count and the duration of a stall. */
-function remarksOf({ repeats, repeatsWithinMs, pausedMs }: Fields): string {
+function suffixOf({ repeats, repeatsWithinMs, pausedMs }: Fields): string {
   const cause =
     typeof pausedMs === 'number' ? `; possible cause: this host was paused for ${pausedMs} ms` : '';
   if (typeof repeats !== 'number') return cause;
@@ -40,7 +42,7 @@ export function isEventName(event: string): event is EventName {
   return Object.hasOwn(LOG_EVENTS, event);
 }
 
-function compile(text: string): readonly Part[] {
+function compile(text: string): readonly TemplatePart[] {
   return [...text.matchAll(/\[([^\]]*)\]|[^[]+/g)].map(([whole, optional]) => ({
     isOptional: optional !== undefined,
     pieces: [...(optional ?? whole).matchAll(/\{([^}]*)\}|[^{]+/g)].map(
@@ -50,27 +52,32 @@ function compile(text: string): readonly Part[] {
 }
 
 function partText(
-  { pieces, isOptional }: Part,
+  { pieces, isOptional }: TemplatePart,
   fields: Fields,
-  words: NonNullable<LogEvent['words']>,
+  valueTexts: NonNullable<LogEvent['words']>,
 ): string {
   let isComplete = true;
-  const text = pieces.reduce((before: string, piece) => {
-    if (typeof piece === 'string') return before + piece;
-    const value = firstValue(piece, fields, words);
+  const text = pieces.reduce((textSoFar: string, piece) => {
+    if (typeof piece === 'string') return textSoFar + piece;
+    const value = firstValue(piece, fields, valueTexts);
     isComplete &&= value !== '';
-    return before + (value === '' ? 'unknown' : value);
+    return textSoFar + (value === '' ? 'unknown' : value);
   }, '');
   return isComplete || !isOptional ? text : '';
 }
 
 /** Formats the first of the named fields that the log line has; empty if it has none. */
-function firstValue(names: readonly string[], fields: Fields, words: NonNullable<LogEvent['words']>): string {
-  for (const written of names) {
-    const [name = '', one, many] = written.split(':');
+function firstValue(
+  names: readonly string[],
+  fields: Fields,
+  valueTexts: NonNullable<LogEvent['words']>,
+): string {
+  for (const fieldSpec of names) {
+    const [name = '', singular, plural] = fieldSpec.split(':');
     const text = valueText(valueAt(fields, name));
-    if (one !== undefined && text !== '') return `${text} ${text === '1' ? one : (many ?? `${one}s`)}`;
-    const value = words[name]?.[text] ?? text;
+    if (singular !== undefined && text !== '')
+      return `${text} ${text === '1' ? singular : (plural ?? `${singular}s`)}`;
+    const value = valueTexts[name]?.[text] ?? text;
     if (value !== '') return value;
   }
   return '';
@@ -93,19 +100,19 @@ function valueText(value: unknown): string {
   if (typeof value === 'number') return String(Number(value.toFixed(Math.abs(value) < 10 ? 1 : 0)));
   const text = typeof value === 'object' ? objectText(value) : String(value);
   // Keep each event on one line, even if a field has control characters from another machine or program.
-  const line = PLAIN.test(text) ? text : text.replaceAll(UNPRINTABLE, ' ');
-  return line.length > VALUE_MAX ? `${line.slice(0, VALUE_MAX)}…` : line;
+  const line = PRINTABLE_ASCII.test(text) ? text : text.replaceAll(UNPRINTABLE, ' ');
+  return line.length > MAX_VALUE_LENGTH ? `${line.slice(0, MAX_VALUE_LENGTH)}…` : line;
 }
 
 function listText(values: readonly unknown[]): string {
-  const shown = values.slice(0, LISTED_MAX).map(valueText).join(', ');
-  return values.length > LISTED_MAX ? `${shown} and ${values.length - LISTED_MAX} more` : shown;
+  const listed = values.slice(0, MAX_LIST_ITEMS).map(valueText).join(', ');
+  return values.length > MAX_LIST_ITEMS ? `${listed} and ${values.length - MAX_LIST_ITEMS} more` : listed;
 }
 
 /** Formats `{ ip: '192.0.2.1', port: 7946 }` as `ip 192.0.2.1, port 7946`. */
 function objectText(value: object): string {
   return Object.entries(value)
-    .slice(0, LISTED_MAX)
+    .slice(0, MAX_LIST_ITEMS)
     .map(([key, inner]) => `${key} ${typeof inner === 'object' ? '…' : String(inner)}`)
     .join(', ');
 }

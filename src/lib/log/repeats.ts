@@ -14,10 +14,10 @@ import type { LogSubjects } from './log-subjects.ts';
  * A summary is the last line plus the fields `repeats` and `repeatsWithinMs`, so filters for the event still match. An event that
  * `ends` the warning resets it. Otherwise the log could say that a session is up while the next "down" is only counted.
  */
-export const BURST = 5;
+export const MAX_BURST = 5;
 export const WINDOW_MS = 60_000;
 /** The limit on tracked warnings. Further warnings are never summarised. */
-export const WARNINGS_MAX = 1_024;
+export const MAX_WARNINGS = 1_024;
 
 type Fields = Readonly<Record<string, unknown>>;
 
@@ -28,101 +28,106 @@ export type LogLine = {
   readonly subjects: LogSubjects;
 };
 
-type Run = {
+type RepeatedWarning = {
   /** The latest log line, with each duration field at its maximum since the last summary. */
   line: LogLine;
   total: number;
   /** The number of lines suppressed since the last summary. */
-  counted: number;
+  suppressed: number;
   windowSince: Instant;
   lastAt: Instant;
 };
 
-export class Repeats {
-  readonly #runs = new Map<string, Run>();
+export class RepeatSuppressor {
+  readonly #warnings = new Map<string, RepeatedWarning>();
 
   /** Records a log line and returns the lines to write now. */
-  take(line: LogLine, now: Instant): readonly LogLine[] {
+  record(line: LogLine, now: Instant): readonly LogLine[] {
     if (line.level === 'debug') return [line];
     if (line.level === 'info') return [...this.#reset(line.event, now), line];
     const key = `${line.event} ${textsOf(line.fields, 2)}`;
-    const run = this.#runs.get(key);
-    if (run === undefined) {
-      if (this.#runs.size < WARNINGS_MAX)
-        this.#runs.set(key, { line, total: 1, counted: 0, windowSince: now, lastAt: now });
+    const warning = this.#warnings.get(key);
+    if (warning === undefined) {
+      if (this.#warnings.size < MAX_WARNINGS)
+        this.#warnings.set(key, { line, total: 1, suppressed: 0, windowSince: now, lastAt: now });
       return [line];
     }
-    run.total += 1;
-    run.lastAt = now;
-    run.line = run.counted === 0 ? line : withLongest(line, run.line.fields);
-    if (run.total > BURST) {
-      run.counted += 1;
+    warning.total += 1;
+    warning.lastAt = now;
+    warning.line = warning.suppressed === 0 ? line : withMaxDurations(line, warning.line.fields);
+    if (warning.total > MAX_BURST) {
+      warning.suppressed += 1;
       return [];
     }
-    run.windowSince = now;
+    warning.windowSince = now;
     return [line];
   }
 
   /** When `advance()` must be called next. `record()` can only move this deadline earlier if it was `NEVER`. */
   deadline(): Instant {
-    return this.#runs.values().reduce((first, run) => earliest(first, dueAt(run)), NEVER);
+    return this.#warnings.values().reduce((first, warning) => earliest(first, dueAt(warning)), NEVER);
   }
 
   /** Returns the summaries that are due, and a `warning.ended` line for each summarised warning that has stopped. */
   advance(now: Instant): readonly LogLine[] {
     const lines: LogLine[] = [];
-    for (const [key, run] of this.#runs) {
-      if (now < dueAt(run)) continue;
-      if (run.counted > 0) {
-        lines.push(summarise(run, now));
+    for (const [key, warning] of this.#warnings) {
+      if (now < dueAt(warning)) continue;
+      if (warning.suppressed > 0) {
+        lines.push(summarise(warning, now));
         continue;
       }
-      this.#runs.delete(key);
-      if (run.total > BURST) lines.push(ended(run, now));
+      this.#warnings.delete(key);
+      if (warning.total > MAX_BURST) lines.push(endedLine(warning, now));
     }
     return lines;
   }
 
   /** Returns summaries of all suppressed lines. Call it before the process exits. */
   flush(now: Instant): readonly LogLine[] {
-    return [...this.#runs.values()].filter(({ counted }) => counted > 0).map((run) => summarise(run, now));
+    return [...this.#warnings.values()]
+      .filter(({ suppressed }) => suppressed > 0)
+      .map((warning) => summarise(warning, now));
   }
 
   #reset(event: EventName, now: Instant): readonly LogLine[] {
-    const warnings = endedBy(event);
+    const warnings = warningsEndedBy(event);
     if (warnings.length === 0) return [];
     const lines: LogLine[] = [];
-    for (const [key, run] of this.#runs) {
-      if (!warnings.includes(run.line.event)) continue;
-      this.#runs.delete(key);
-      if (run.counted > 0) lines.push(summarise(run, now));
+    for (const [key, warning] of this.#warnings) {
+      if (!warnings.includes(warning.line.event)) continue;
+      this.#warnings.delete(key);
+      if (warning.suppressed > 0) lines.push(summarise(warning, now));
     }
     return lines;
   }
 }
 
-function dueAt({ counted, windowSince, lastAt }: Run): Instant {
-  return after(counted > 0 ? windowSince : (Math.max(windowSince, lastAt) as Instant), WINDOW_MS);
+function dueAt({ suppressed, windowSince, lastAt }: RepeatedWarning): Instant {
+  return after(suppressed > 0 ? windowSince : (Math.max(windowSince, lastAt) as Instant), WINDOW_MS);
 }
 
-function endedBy(event: EventName): readonly string[] {
+function warningsEndedBy(event: EventName): readonly string[] {
   if (event.endsWith('.recovered')) return [event.replace(/recovered$/, 'failed')];
-  const known: LogEvent | undefined = LOG_EVENTS[event];
-  return known?.ends ?? [];
+  const definition: LogEvent | undefined = LOG_EVENTS[event];
+  return definition?.ends ?? [];
 }
 
 /** Returns the summary line and starts the next window. */
-function summarise(run: Run, now: Instant): LogLine {
-  const { line, counted, windowSince } = run;
-  run.counted = 0;
-  run.windowSince = now;
+function summarise(warning: RepeatedWarning, now: Instant): LogLine {
+  const { line, suppressed, windowSince } = warning;
+  warning.suppressed = 0;
+  warning.windowSince = now;
   return {
     ...line,
-    fields: { ...line.fields, repeats: counted, repeatsWithinMs: Math.round(now - windowSince) },
+    fields: { ...line.fields, repeats: suppressed, repeatsWithinMs: Math.round(now - windowSince) },
   };
 }
 
-function ended({ line: { event, fields, subjects }, total, lastAt }: Run, now: Instant): LogLine {
+function endedLine(
+  { line: { event, fields, subjects }, total, lastAt }: RepeatedWarning,
+  now: Instant,
+): LogLine {
   const text = sentenceOf(event, fields);
   const quietMs = Math.round(now - lastAt);
   return {
@@ -133,12 +138,12 @@ function ended({ line: { event, fields, subjects }, total, lastAt }: Run, now: I
   };
 }
 
-function withLongest(line: LogLine, before: Fields): LogLine {
+function withMaxDurations(line: LogLine, previousFields: Fields): LogLine {
   const fields = { ...line.fields };
   for (const [name, value] of Object.entries(fields)) {
-    const known = before[name];
-    if (name.endsWith('Ms') && typeof value === 'number' && typeof known === 'number')
-      fields[name] = Math.max(value, known);
+    const previousValue = previousFields[name];
+    if (name.endsWith('Ms') && typeof value === 'number' && typeof previousValue === 'number')
+      fields[name] = Math.max(value, previousValue);
   }
   return { ...line, fields };
 }

@@ -1,9 +1,9 @@
 /** Compiles a glob pattern (`*` for any characters, `?` for one) into an anchored regular expression. */
 export function patternToRegExp(pattern: string): RegExp {
-  return new RegExp(`^${sourceOf(pattern)}$`);
+  return new RegExp(`^${regExpSourceOf(pattern)}$`);
 }
 
-function sourceOf(pattern: string): string {
+function regExpSourceOf(pattern: string): string {
   const escaped = pattern.replace(/[.+^${}()|[\]\\]/g, '\\$&');
   return escaped.replaceAll(/\*+/g, '.*').replaceAll('?', '.');
 }
@@ -20,7 +20,7 @@ export function appliesTo(patterns: readonly string[], name: string): boolean {
 /** A faster `matchesAny()` for many names: compiles the patterns once, and keeps literal names in a set. */
 export function nameMatcher(patterns: readonly string[]): (name: string) => boolean {
   const names = new Set(patterns);
-  const sources = patterns.filter(isPattern).map(sourceOf);
+  const sources = patterns.filter(isPattern).map(regExpSourceOf);
   if (sources.length === 0) return (name) => names.has(name);
   const expression = new RegExp(`^(?:${sources.join('|')})$`);
   return (name) => names.has(name) || expression.test(name);

@@ -4,11 +4,11 @@ type Lookalike = {
   /** The character's Unicode name. */
   readonly name: string;
   /** The ASCII character to use instead; empty if the lookalike should be deleted. */
-  readonly meant: string;
+  readonly replacement: string;
 };
 
 /** Maps each ASCII character to the code points that look like it, with their Unicode names. */
-const TABLE: Readonly<Record<string, Readonly<Record<number, string>>>> = {
+const LOOKALIKES_BY_ASCII: Readonly<Record<string, Readonly<Record<number, string>>>> = {
   '-': {
     8208: 'HYPHEN',
     8209: 'NON-BREAKING HYPHEN',
@@ -80,18 +80,21 @@ const TABLE: Readonly<Record<string, Readonly<Record<number, string>>>> = {
 };
 
 const LOOKALIKES: ReadonlyMap<number, Lookalike> = new Map(
-  Object.entries(TABLE).flatMap(([meant, names]) =>
-    Object.entries(names).map(([code, name]) => [Number(code), { name, meant }] as const),
+  Object.entries(LOOKALIKES_BY_ASCII).flatMap(([replacement, names]) =>
+    Object.entries(names).map(([code, name]) => [Number(code), { name, replacement }] as const),
   ),
 );
 
 /** The characters of words that mix Greek or Cyrillic letters with Latin letters or digits. A word in one alphabet is not a typo. */
-function inMixedWords(text: string): ReadonlySet<string> {
+function mixedScriptCharacters(text: string): ReadonlySet<string> {
   const words = text.match(/[\p{L}\d]+/gu) ?? [];
   return new Set(words.filter((word) => /[a-z\d]/i.test(word) && /[\u0370-\u04ff]/.test(word)).join(''));
 }
 
-const DASHES = new RegExp(`[${String.fromCodePoint(...Object.keys(TABLE['-'] ?? {}).map(Number))}]`, 'g');
+const DASHES = new RegExp(
+  `[${String.fromCodePoint(...Object.keys(LOOKALIKES_BY_ASCII['-'] ?? {}).map(Number))}]`,
+  'g',
+);
 
 /** Replaces every Unicode dash with `-`. Safe for address ranges, where a dash has no other meaning. */
 export function withPlainDashes(text: string): string {
@@ -102,14 +105,14 @@ export function withPlainDashes(text: string): string {
 export function lookalikeIn(text: string): string | undefined {
   // Fast path: nearly every text is ASCII.
   if (!/[^\0-\x7f]/.test(text)) return undefined;
-  const mixed = inMixedWords(text);
+  const mixed = mixedScriptCharacters(text);
   for (const character of text) {
     const code = character.codePointAt(0) ?? 0;
-    const found = LOOKALIKES.get(code);
-    if (found === undefined || (/\p{L}/u.test(character) && !mixed.has(character))) continue;
-    const which = `U+${code.toString(16).toUpperCase().padStart(4, '0')} ${found.name}`;
-    if (found.meant === '') return `it has ${which}, which is invisible: delete it`;
-    return `it has ${which} in place of ${found.meant === '"' ? `'"'` : `"${found.meant}"`}`;
+    const lookalike = LOOKALIKES.get(code);
+    if (lookalike === undefined || (/\p{L}/u.test(character) && !mixed.has(character))) continue;
+    const description = `U+${code.toString(16).toUpperCase().padStart(4, '0')} ${lookalike.name}`;
+    if (lookalike.replacement === '') return `it has ${description}, which is invisible: delete it`;
+    return `it has ${description} in place of ${lookalike.replacement === '"' ? `'"'` : `"${lookalike.replacement}"`}`;
   }
   return undefined;
 }

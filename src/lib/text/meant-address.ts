@@ -4,24 +4,24 @@ import { FAMILY_BITS, familyOf, formatPrefix, type Ip, parseIp, parseRange, pref
  * Suggests a correction for an invalid address, prefix or range, such as `192.0.2.010`, `192.0.2.10-50`, `192.0.2.0/255.255.255.0` or
  * `[2001:db8::1]`. The guess may be wrong, so use it only for "did you mean" hints.
  */
-export function meantAddress(text: string): string | undefined {
-  if (text.length > LONGEST_TEXT) return undefined;
-  let meant = text
+export function suggestAddress(text: string): string | undefined {
+  if (text.length > MAX_TEXT_LENGTH) return undefined;
+  let suggestion = text
     .normalize('NFKC')
     .replace(/^\[([^\]]+)\]:\d+$/, '$1')
     .replaceAll(/[[\]]/g, '')
     .replace(/\s*(?:\.{2,}|~|\bto\b)\s*/, '-')
     .replaceAll(/\s*([-/])\s*/g, '$1')
     .trim();
-  if (!meant.includes(':') || /^[\d.]+:\d+$/.test(meant)) meant = meantV4(meant);
-  const [, address = '', length] = /^(.*)\/(\d+)$/.exec(meant) ?? [];
+  if (!suggestion.includes(':') || /^[\d.]+:\d+$/.test(suggestion)) suggestion = suggestV4(suggestion);
+  const [, address = '', length] = /^(.*)\/(\d+)$/.exec(suggestion) ?? [];
   const ip = parseIp(address);
   if (ip !== undefined && Number(length) <= FAMILY_BITS[familyOf(ip)])
-    meant = formatPrefix(prefixOf(ip, Number(length)));
-  return meant !== text && parseRange(meant).ok ? meant : undefined;
+    suggestion = formatPrefix(prefixOf(ip, Number(length)));
+  return suggestion !== text && parseRange(suggestion).ok ? suggestion : undefined;
 }
 
-const LONGEST_TEXT = 100;
+const MAX_TEXT_LENGTH = 100;
 
 /** Detects a port appended to an IPv6 address without brackets (`2001:db8::1:179`), and returns the address without the port. */
 export function addressBeforePort(text: string, port: number): Ip | undefined {
@@ -30,7 +30,7 @@ export function addressBeforePort(text: string, port: number): Ip | undefined {
   return ip !== undefined && familyOf(ip) === 'v6' ? ip : undefined;
 }
 
-function meantV4(text: string): string {
+function suggestV4(text: string): string {
   return (
     text
       .replace(/^(\d+),(\d+),(\d+),(\d+)$/, '$1.$2.$3.$4')

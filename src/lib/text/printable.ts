@@ -5,7 +5,7 @@
 export const UNPRINTABLE = /[\p{Cc}\p{Zl}\p{Zp}\u200b-\u200f\u202a-\u202e\u2066-\u2069\ufeff]/gu;
 
 /** A fast path: almost all texts are printable ASCII, and this test is much faster than `UNPRINTABLE`. */
-export const PLAIN = /^[ -~]*$/;
+export const PRINTABLE_ASCII = /^[ -~]*$/;
 
 const NOT_PLAIN_JSON = /[^ -~\n]/;
 

@@ -6,102 +6,106 @@ import { printableJson } from './printable.ts';
  */
 
 /** The placeholder for a redacted secret. */
-export const REMOVED = '(removed)';
+export const REDACTED = '(removed)';
 
 /** Shorter secrets are not redacted: they occur in so many words that the gaps would reveal them. */
-export const SHORTEST_BYTES = 4;
+export const MIN_SECRET_BYTES = 4;
 /** A shorter ASCII secret is redacted only where it is a whole word, because a text like "lbd1" is part of many other words. */
-const SHORTEST_PART = 8;
+const MIN_SUBSTRING_LENGTH = 8;
 
 /** Enough characters for the longest private key, including the journal's prefix on each line. */
-const LONGEST_PEM = 16_384;
+const MAX_PEM_LENGTH = 16_384;
 
 type Pattern = readonly [RegExp, string];
 
 /** Matches a PEM block. Stops at a closing quote, so that JSON stays valid, and before the next block, to stay fast. */
 const PEM: Pattern = [
   new RegExp(
-    `-----BEGIN [^-"']{1,60}-----(?:(?:(?!-----BEGIN )[^"']){0,${LONGEST_PEM}}?-----END [^-"']{1,60}-----|(?:\\\\+[nr]|[A-Za-z0-9+/= ])*)`,
+    `-----BEGIN [^-"']{1,60}-----(?:(?:(?!-----BEGIN )[^"']){0,${MAX_PEM_LENGTH}}?-----END [^-"']{1,60}-----|(?:\\\\+[nr]|[A-Za-z0-9+/= ])*)`,
     'g',
   ),
-  REMOVED,
+  REDACTED,
 ];
 
 const PATTERNS: readonly Pattern[] = [
   // The last line of a PEM block whose beginning is missing. `MIN_OPAQUE_LENGTH` catches the earlier lines.
-  [/(?<![A-Za-z0-9+/=])[A-Za-z0-9+/=]{1,76}(?=(?:\\+[nr])+-----END |\r?\n[^\n"']{0,200}-----END )/g, REMOVED],
+  [
+    /(?<![A-Za-z0-9+/=])[A-Za-z0-9+/=]{1,76}(?=(?:\\+[nr])+-----END |\r?\n[^\n"']{0,200}-----END )/g,
+    REDACTED,
+  ],
   // A JSON Web Token (RFC 7519) begins with {" in base64.
-  [/\beyJ[\w-]{8,}\.[\w-]{4,}(?:\.[\w-]*)*/g, REMOVED],
-  [/\b(authorization\\*["']?\s*[:=]\s*\\*["']?)(?:[a-z]+\s+)?[^\s"'\\]+/gi, `$1${REMOVED}`],
-  [/\b(bearer\s+)[^\s"'\\,;)]+/gi, `$1${REMOVED}`],
+  [/\beyJ[\w-]{8,}\.[\w-]{4,}(?:\.[\w-]*)*/g, REDACTED],
+  [/\b(authorization\\*["']?\s*[:=]\s*\\*["']?)(?:[a-z]+\s+)?[^\s"'\\]+/gi, `$1${REDACTED}`],
+  [/\b(bearer\s+)[^\s"'\\,;)]+/gi, `$1${REDACTED}`],
   // Credentials in a URL, including the user name, which many services use for a token.
-  [/(?<=:\/\/)[^\s/"'<>\\]+@/g, `${REMOVED}@`],
+  [/(?<=:\/\/)[^\s/"'<>\\]+@/g, `${REDACTED}@`],
   // password=… and "token": "…", also in escaped JSON. Does not match file settings such as password_file.
   [
     /((?:passw(?:or)?d|passphrase|secret|token|(?:api|access|private)[_-]?key)(?:\\*["'])?\s*[:=]\s*)(\\*["'])(?:(?!\2)[^\n])+/gi,
-    `$1$2${REMOVED}`,
+    `$1$2${REDACTED}`,
   ],
   [
     /((?:passw(?:or)?d|passphrase|secret|token|(?:api|access|private)[_-]?key)\s*[:=]\s*)(?!null\b|true\b|false\b|\d+\b)[^\s"'\\,;&()[\]{}]+/gi,
-    `$1${REMOVED}`,
+    `$1${REDACTED}`,
   ],
 ];
 
 /** Words that may be base64 or hex data. */
-const ENCODED = /[A-Za-z0-9+/_-]{16,}={0,2}/g;
+const ENCODED_WORD = /[A-Za-z0-9+/_-]{16,}={0,2}/g;
 /** A mixed-case word of this length is assumed to be base64, such as a line of a PEM key, and is redacted. */
-const LONGEST_UNKNOWN = 60;
-const LONG_WORD = new RegExp(`[A-Za-z0-9+/_-]{${LONGEST_UNKNOWN},}`, 'g');
+const MIN_OPAQUE_LENGTH = 60;
+const LONG_WORD = new RegExp(`[A-Za-z0-9+/_-]{${MIN_OPAQUE_LENGTH},}`, 'g');
 /** Detects secrets in text that was decoded from base64 or hex. */
-const DECODED = /-----BEGIN |eyJ[\w-]{8,}\.|bearer\s+\S|authorization\W|:\/\/[^\s/]+@|passw(?:or)?d\W/i;
+const SECRET_MARKERS =
+  /-----BEGIN |eyJ[\w-]{8,}\.|bearer\s+\S|authorization\W|:\/\/[^\s/]+@|passw(?:or)?d\W/i;
 
-export type Filtered = {
+export type RedactedText = {
   readonly text: string;
   /** The number of redactions. */
   readonly removed: number;
 };
 
 /** The number of characters that `excerpt()` scans. */
-const LONGEST_READ = 16_384;
+const MAX_SCAN_LENGTH = 16_384;
 
 export class SecretFilter {
   readonly #patterns: readonly Pattern[];
   /** An upper bound on the length of any encoding of a known secret. */
-  readonly #longestForm: number;
+  readonly #maxFormLength: number;
 
   /** Secrets shorter than `MIN_SECRET_BYTES` are ignored. */
   constructor(secrets: readonly Uint8Array[]) {
-    const forms = new Set(secrets.filter(({ length }) => length >= SHORTEST_BYTES).flatMap(formsOf));
+    const forms = new Set(secrets.filter(({ length }) => length >= MIN_SECRET_BYTES).flatMap(formsOf));
     // Match the longest form first. A shorter form inside it would leave the rest unredacted.
     const longestFirst = [...forms].sort((left, right) => right.length - left.length);
-    this.#longestForm = longestFirst[0]?.length ?? 0;
-    const known: readonly Pattern[] =
-      longestFirst.length === 0 ? [] : [[new RegExp(longestFirst.join('|'), 'g'), REMOVED]];
-    this.#patterns = [PEM, ...known, ...PATTERNS];
+    this.#maxFormLength = longestFirst[0]?.length ?? 0;
+    const knownSecrets: readonly Pattern[] =
+      longestFirst.length === 0 ? [] : [[new RegExp(longestFirst.join('|'), 'g'), REDACTED]];
+    this.#patterns = [PEM, ...knownSecrets, ...PATTERNS];
   }
 
   /** Returns at most `length` characters from the start of the redacted text. */
-  beginning(text: string, length: number): string {
-    const { text: filtered } = this.apply(text.slice(0, LONGEST_READ));
+  excerpt(text: string, length: number): string {
+    const { text: filtered } = this.apply(text.slice(0, MAX_SCAN_LENGTH));
     // Truncation may have split a secret, which then is not recognised, so drop the tail too.
-    const end = text.length > LONGEST_READ ? Math.max(0, filtered.length - this.#longestForm) : length;
+    const end = text.length > MAX_SCAN_LENGTH ? Math.max(0, filtered.length - this.#maxFormLength) : length;
     return filtered.slice(0, Math.min(end, length));
   }
 
-  apply(original: string): Filtered {
+  apply(original: string): RedactedText {
     let removed = 0;
     let text = original;
     for (const [pattern, replacement] of this.#patterns) {
       text = text.replace(pattern, (match, ...groups: readonly unknown[]) => {
-        if (match.includes(REMOVED)) return match;
+        if (match.includes(REDACTED)) return match;
         removed += 1;
         return replacement.replaceAll(/\$(\d)/g, (_, index) => String(groups[Number(index) - 1]));
       });
     }
-    text = text.replace(ENCODED, (word) => {
+    text = text.replace(ENCODED_WORD, (word) => {
       if (!mayHideSecret(word)) return word;
       removed += 1;
-      return REMOVED;
+      return REDACTED;
     });
     return { text, removed };
   }
@@ -111,7 +115,7 @@ export class SecretFilter {
 function formsOf(secret: Uint8Array): readonly string[] {
   const bytes = Buffer.from(secret);
   const hex = bytes.toString('hex');
-  const encoded = [hex, hex.toUpperCase(), ...[0, 1, 2].map((before) => base64Form(bytes, before))];
+  const encoded = [hex, hex.toUpperCase(), ...[0, 1, 2].map((offset) => base64Form(bytes, offset))];
   const text = bytes.toString('utf8');
   if (!Buffer.from(text, 'utf8').equals(bytes)) return encoded;
   // The secret may appear verbatim, in JSON, in JSON within JSON, or in a URL.
@@ -122,7 +126,7 @@ function formsOf(secret: Uint8Array): readonly string[] {
   const plain = [text, quoted, jsonForm(quoted), safe, jsonForm(safe), url].map((form) =>
     RegExp.escape(form),
   );
-  if (text.length >= SHORTEST_PART) return [...plain, ...encoded];
+  if (text.length >= MIN_SUBSTRING_LENGTH) return [...plain, ...encoded];
   return [...plain.map((form) => `(?<![A-Za-z0-9])${form}(?![A-Za-z0-9])`), ...encoded];
 }
 
@@ -134,27 +138,27 @@ function jsonForm(text: string): string {
  * A pattern for the secret inside a longer base64 text, at byte `offset` modulo 3. The first and last character may include bits of
  * neighbouring bytes, so any character matches there.
  */
-function base64Form(secret: Buffer, before: number): string {
-  const text = Buffer.concat([Buffer.alloc(before), secret]).toString('base64');
-  const [from, to] = [before * 8, (before + secret.length) * 8];
-  const any = '[A-Za-z0-9+/_-]';
+function base64Form(secret: Buffer, offset: number): string {
+  const text = Buffer.concat([Buffer.alloc(offset), secret]).toString('base64');
+  const [from, to] = [offset * 8, (offset + secret.length) * 8];
+  const anyCharacter = '[A-Za-z0-9+/_-]';
   const whole = text.slice(Math.ceil(from / 6), Math.floor(to / 6));
   const form = whole.replaceAll('+', '[+-]').replaceAll('/', '[/_]');
-  return `${from % 6 === 0 ? '' : any}${form}${to % 6 === 0 ? '' : any}`;
+  return `${from % 6 === 0 ? '' : anyCharacter}${form}${to % 6 === 0 ? '' : anyCharacter}`;
 }
 
 function mayHideSecret(word: string): boolean {
-  if (isUnknown(word)) return true;
+  if (looksLikeBase64(word)) return true;
   const encoding = /^[0-9a-f]+$/i.test(word) ? 'hex' : 'base64';
   // Try each base64 alignment, because the word may have a prefix, as in key/c2VjcmV0.
   return [0, 1, 2, 3].some((offset) => {
     const text = Buffer.from(word.slice(offset), encoding).toString('latin1');
-    return DECODED.test(text) || (text.match(LONG_WORD) ?? []).some(isUnknown);
+    return SECRET_MARKERS.test(text) || (text.match(LONG_WORD) ?? []).some(looksLikeBase64);
   });
 }
 
 /** Whether the word looks like base64. Names and paths are rarely this long, and have few capital letters. */
-function isUnknown(word: string): boolean {
-  if (word.length < LONGEST_UNKNOWN) return false;
+function looksLikeBase64(word: string): boolean {
+  if (word.length < MIN_OPAQUE_LENGTH) return false;
   return [/[A-Z]/g, /[a-z]/g].every((kind) => (word.match(kind) ?? []).length >= 8);
 }

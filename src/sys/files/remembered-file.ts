@@ -2,9 +2,9 @@ import { errorText } from '../../lib/errors.ts';
 import { isAbsent, readStateFile } from './state-file.ts';
 import { StateFileWriter, type StateFileWriterOptions } from './state-file-writer.ts';
 
-export type RememberedFileOptions<Value> = StateFileWriterOptions & {
+export type PersistedFileOptions<Value> = StateFileWriterOptions & {
   /** A larger file is ignored. */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   /** Parses the file's text. Throws if the file is unusable. */
   readonly read: (text: string) => Value;
   /** Called when the file exists but is unusable, to log the reason. */
@@ -12,19 +12,19 @@ export type RememberedFileOptions<Value> = StateFileWriterOptions & {
 };
 
 /** A file in the state directory that is read once at startup and rewritten soon after each change. */
-export class RememberedFile<Value> extends StateFileWriter {
-  readonly #file: RememberedFileOptions<Value>;
+export class PersistedFile<Value> extends StateFileWriter {
+  readonly #file: PersistedFileOptions<Value>;
 
-  constructor(options: RememberedFileOptions<Value>) {
+  constructor(options: PersistedFileOptions<Value>) {
     super(options);
     this.#file = options;
   }
 
   /** Returns the value that the last run saved; undefined if the file is absent or unusable. Never throws. */
   load(): Value | undefined {
-    const { path, bytesMax, read, onIgnored } = this.#file;
+    const { path, maxBytes, read, onIgnored } = this.#file;
     try {
-      return read(readStateFile(path, bytesMax));
+      return read(readStateFile(path, maxBytes));
     } catch (error) {
       if (!isAbsent(error)) onIgnored(path, errorText(error));
       return undefined;

@@ -2,7 +2,7 @@ import { open, rename, rm } from 'node:fs/promises';
 import { dirname } from 'node:path';
 
 /** Text is encoded in chunks of this length, because encoding megabytes at once would block the event loop. */
-const PIECE_LENGTH = 256 * 1_024;
+const CHUNK_LENGTH = 256 * 1_024;
 
 export type FileOwner = { readonly uid: number; readonly gid: number };
 
@@ -13,31 +13,31 @@ export async function replaceFile(
   mode: number,
   owner?: FileOwner,
 ): Promise<void> {
-  const beside = `${path}.new`;
+  const tempPath = `${path}.new`;
   try {
     // Remove any temporary file from an earlier run, which would keep its mode and owner.
-    await rm(beside, { force: true });
-    const file = await open(beside, 'wx', mode);
+    await rm(tempPath, { force: true });
+    const file = await open(tempPath, 'wx', mode);
     try {
       if (owner !== undefined) await file.chown(owner.uid, owner.gid);
       await file.chmod(mode);
-      await file.writeFile(piecesOf(text));
+      await file.writeFile(chunksOf(text));
       await file.sync();
     } finally {
       await file.close();
     }
-    await rename(beside, path);
+    await rename(tempPath, path);
   } catch (error) {
-    await rm(beside, { force: true }).catch(() => {});
+    await rm(tempPath, { force: true }).catch(() => {});
     throw error;
   }
   const directory = await open(dirname(path), 'r');
   await directory.sync().finally(() => directory.close());
 }
 
-function* piecesOf(text: string): Generator<string> {
+function* chunksOf(text: string): Generator<string> {
   for (let at = 0; at < text.length; ) {
-    const end = at + PIECE_LENGTH;
+    const end = at + CHUNK_LENGTH;
     // Do not split a UTF-16 surrogate pair.
     const next = (text.codePointAt(end - 1) ?? 0) > 0xffff ? end + 1 : end;
     yield text.slice(at, next);

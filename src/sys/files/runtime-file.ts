@@ -3,7 +3,7 @@ import { readStateFile, replaceStateFileSync } from './state-file.ts';
 
 /** Small JSON files that pass state from one lbd process to the next across a restart. */
 
-const MEMORY_BYTES_MAX = 1_000;
+const MAX_FILE_BYTES = 1_000;
 
 export type Environment = Readonly<Record<string, string | undefined>>;
 
@@ -14,18 +14,18 @@ export function runtimeFile(environment: Environment, name: string): string | un
 }
 
 /** Returns undefined if the file is unreadable or is not valid JSON. */
-export function remembered(file: string): unknown {
+export function readRuntimeFile(file: string): unknown {
   try {
-    return JSON.parse(readStateFile(file, MEMORY_BYTES_MAX));
+    return JSON.parse(readStateFile(file, MAX_FILE_BYTES));
   } catch {
     return undefined;
   }
 }
 
 /** Returns false if the write fails. */
-export function remember(file: string, memory: unknown): boolean {
+export function writeRuntimeFile(file: string, content: unknown): boolean {
   try {
-    replaceStateFileSync(file, JSON.stringify(memory));
+    replaceStateFileSync(file, JSON.stringify(content));
     return true;
   } catch {
     return false;

@@ -28,9 +28,9 @@ export function readSecretFile(file: string, kind: SecretKind): Buffer {
     const { mode, size } = fstatSync(descriptor);
     if ((mode & constants.S_IFMT) !== constants.S_IFREG) throw badSecret(file, kind, 'expected a file');
     if ((mode & FORBIDDEN_MODE) !== 0) {
-      const shown = (mode & 0o777).toString(8).padStart(4, '0');
+      const octalMode = (mode & 0o777).toString(8).padStart(4, '0');
       const message =
-        `expected a file that only its owner can write and others cannot read (mode 0640 or 0600), got mode ${shown}; ` +
+        `expected a file that only its owner can write and others cannot read (mode 0640 or 0600), got mode ${octalMode}; ` +
         `fix it with "chmod 0640 ${file}", and ${kind.whenExposed}`;
       throw badSecret(file, kind, message);
     }

@@ -7,17 +7,17 @@ import { makeDirectory } from './directory.ts';
 import { replaceStateFile } from './state-file.ts';
 
 /** After writing a large file, wait this many times the write's duration before the next write, to spare slow disks. */
-const REST_FACTOR = 50;
+const COOLDOWN_FACTOR = 50;
 /** Smaller files get no cooldown: if their write is slow, the disk was busy with something else, and waiting only keeps them stale. */
-const LARGE_FILE = 64 * 1_024;
+const LARGE_FILE_CHARS = 64 * 1_024;
 /** The delay after a failed write, such as on a full disk. */
 const RETRY_MS = 30_000;
 
 /** The common prefix `x` of a pair of log events `x.failed` and `x.recovered`. */
 export type WriterEvent =
   Extract<EventName, `${string}.recovered`> extends infer Name
-    ? Name extends `${infer Begin}.recovered`
-      ? Begin
+    ? Name extends `${infer Prefix}.recovered`
+      ? Prefix
       : never
     : never;
 
@@ -38,9 +38,9 @@ export class StateFileWriter {
   #timer: NodeJS.Timeout | undefined;
   #writing: Promise<void> | undefined;
   #isDirty = false;
-  #restUntilMs = 0;
+  #cooldownUntilMs = 0;
   #problem: string | undefined;
-  #written = '';
+  #writtenText = '';
 
   constructor(options: StateFileWriterOptions) {
     this.#options = options;
@@ -55,7 +55,7 @@ export class StateFileWriter {
   changed(): void {
     this.#isDirty = true;
     if (this.#timer !== undefined || this.#writing !== undefined) return;
-    const waitMs = Math.max(this.#options.delayMs, this.#restUntilMs - performance.now());
+    const waitMs = Math.max(this.#options.delayMs, this.#cooldownUntilMs - performance.now());
     this.#timer = setTimeout(() => {
       this.#timer = undefined;
       void this.#write();
@@ -75,14 +75,14 @@ export class StateFileWriter {
 
   async #write(): Promise<void> {
     this.#isDirty = false;
-    this.#writing = this.#attempt().finally(() => {
+    this.#writing = this.#tryWrite().finally(() => {
       this.#writing = undefined;
     });
     await this.#writing;
     if (this.#isDirty) this.changed();
   }
 
-  async #attempt(): Promise<void> {
+  async #tryWrite(): Promise<void> {
     const { path, logger, event, delayMs } = this.#options;
     const startedMs = performance.now();
     try {
@@ -90,8 +90,8 @@ export class StateFileWriter {
       if (this.#problem !== undefined) logger.info({ file: path }, `${event}.recovered`);
       this.#problem = undefined;
       const endedMs = performance.now();
-      const rests = delayMs > 0 && this.#written.length > LARGE_FILE;
-      this.#restUntilMs = rests ? endedMs + (endedMs - startedMs) * REST_FACTOR : 0;
+      const needsCooldown = delayMs > 0 && this.#writtenText.length > LARGE_FILE_CHARS;
+      this.#cooldownUntilMs = needsCooldown ? endedMs + (endedMs - startedMs) * COOLDOWN_FACTOR : 0;
     } catch (error) {
       this.#fail(`cannot write ${path}: ${errorText(error)}`);
     }
@@ -102,15 +102,15 @@ export class StateFileWriter {
     if (this.#problem !== problem) logger.error({ problem }, `${event}.failed`);
     this.#problem = problem;
     this.#isDirty = true;
-    this.#restUntilMs = performance.now() + RETRY_MS;
+    this.#cooldownUntilMs = performance.now() + RETRY_MS;
   }
 
   async #replace(): Promise<void> {
     const { path } = this.#options;
     const text = await this.#options.text();
-    if (text === this.#written) return;
+    if (text === this.#writtenText) return;
     makeDirectory(dirname(path), 0o750);
     await replaceStateFile(path, text);
-    this.#written = text;
+    this.#writtenText = text;
   }
 }

@@ -22,11 +22,11 @@ import { type FileOwner, replaceFile } from './replace-file.ts';
 const MODE = 0o640;
 
 /** Throws the system's error (`ENOENT` if the file is absent), or an error if it is not a regular file or exceeds `maxBytes`. */
-export function readStateFile(path: string, bytesMax: number): string {
+export function readStateFile(path: string, maxBytes: number): string {
   const descriptor = openRegular(path, constants.O_RDONLY);
   try {
     const { size } = fstatSync(descriptor);
-    if (size > bytesMax) throw new Error(`${path} has ${size} bytes, expected at most ${bytesMax}`);
+    if (size > maxBytes) throw new Error(`${path} has ${size} bytes, expected at most ${maxBytes}`);
     // Read no more than the size that was checked, even if the file grows.
     const bytes = Buffer.allocUnsafe(size);
     return bytes.toString('utf8', 0, readSync(descriptor, bytes, 0, size, 0));
@@ -47,14 +47,14 @@ function openRegular(path: string, access: number): number {
   } catch (error) {
     const { code } = error as NodeJS.ErrnoException;
     // Opening a symlink fails with ELOOP, and opening a socket with ENXIO.
-    throw code === 'ELOOP' || code === 'ENXIO' ? notRegular(path) : error;
+    throw code === 'ELOOP' || code === 'ENXIO' ? notRegularError(path) : error;
   }
   if (fstatSync(descriptor).isFile()) return descriptor;
   closeSync(descriptor);
-  throw notRegular(path);
+  throw notRegularError(path);
 }
 
-function notRegular(path: string): Error {
+function notRegularError(path: string): Error {
   return new Error(`${path} is not a regular file: remove it`);
 }
 
@@ -65,19 +65,19 @@ export function replaceStateFile(path: string, text: string): Promise<void> {
 
 /** A synchronous `replaceStateFile()` without fsync, for data that is worthless after a power failure. Throws the system's error. */
 export function replaceStateFileSync(path: string, text: string): void {
-  const beside = `${path}.new`;
+  const tempPath = `${path}.new`;
   try {
-    removeLeftOver(beside);
-    const descriptor = create(beside, MODE);
+    removeIfExists(tempPath);
+    const descriptor = create(tempPath, MODE);
     try {
       writeFileSync(descriptor, text);
     } finally {
       closeSync(descriptor);
     }
-    renameSync(beside, path);
+    renameSync(tempPath, path);
   } catch (error) {
     try {
-      removeLeftOver(beside);
+      removeIfExists(tempPath);
     } catch {
       // Report the original error, which is more informative.
     }
@@ -109,7 +109,7 @@ function create(path: string, mode: number): number {
   }
 }
 
-function removeLeftOver(path: string): void {
+function removeIfExists(path: string): void {
   try {
     unlinkSync(path);
   } catch (error) {

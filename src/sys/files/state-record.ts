@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import type { EventName } from '../../lib/log/log-events.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import { RememberedFile } from './remembered-file.ts';
+import { PersistedFile } from './remembered-file.ts';
 
 /** The format version of all records. A file with another version is ignored. */
 const FORMAT = 1;
@@ -22,7 +22,7 @@ export type StateRecordOptions<Value> = {
   /** `nodes` selects the file `nodes.json` and the log events `state.nodes-ignored`, `state.nodes.failed` and `state.nodes.recovered`. */
   readonly name: RecordName;
   /** A larger file is ignored. */
-  readonly bytesMax: number;
+  readonly maxBytes: number;
   /** Converts the parsed JSON into the value. Throws if it is unusable. */
   readonly read: (document: StateDocument) => Value;
   /** Returns the text to write, in the format of `recordText()`. Called right before each write. */
@@ -33,11 +33,11 @@ export type StateRecordOptions<Value> = {
 };
 
 /** Persists one component's state across restarts, as a JSON object in a file of the state directory. */
-export class StateRecord<Value> extends RememberedFile<Value> {
-  constructor({ directory, name, bytesMax, read, text, isWrittenAtOnce, logger }: StateRecordOptions<Value>) {
+export class StateRecord<Value> extends PersistedFile<Value> {
+  constructor({ directory, name, maxBytes, read, text, isWrittenAtOnce, logger }: StateRecordOptions<Value>) {
     super({
       path: join(directory, `${name}.json`),
-      bytesMax,
+      maxBytes,
       read: (file) => read(readRecord(file)),
       text,
       delayMs: isWrittenAtOnce === true ? 0 : DELAY_MS,
@@ -56,7 +56,7 @@ export function recordText(document: StateDocument): string {
 export function readRecord(text: string): StateDocument {
   const document: unknown = JSON.parse(text);
   if (typeof document !== 'object' || document === null) throw new Error('expected a JSON object');
-  const { format, ...members } = document as StateDocument;
+  const { format, ...fields } = document as StateDocument;
   if (format !== FORMAT) throw new Error(`expected format ${FORMAT}, got ${String(format)}`);
-  return members;
+  return fields;
 }

@@ -13,9 +13,9 @@ import { bootId } from '../boot-id.ts';
  */
 
 /** 2023-01-01. An earlier timestamp means that the wall clock had not been set. */
-const CLOCK_SET_MS = 1_672_531_200_000;
+const MIN_VALID_WALL_MS = 1_672_531_200_000;
 /** A smaller change of the wall clock's offset is normal drift correction, not a jump. */
-const JUMP_MS = 10_000;
+const MAX_DRIFT_MS = 10_000;
 
 /** The field `clock` of a state file. `boot` is the boot ID, and `zeroAt` the wall-clock time in ms at which CLOCK_BOOTTIME was 0. */
 export type StoredClock = {
@@ -48,16 +48,16 @@ export class StoredTimes {
   }
 
   /** Returns a function that converts a file's timestamps, given its `clock` field. Files of older versions have no such field. */
-  reader(clock: unknown, now: Instant): (wall: number) => Instant {
+  reader(clock: unknown, now: Instant): (wallMs: number) => Instant {
     const { boot, zeroAt } = (clock ?? {}) as Readonly<Record<string, unknown>>;
     if (boot === this.#boot && boot !== '' && typeof zeroAt === 'number')
-      return (wall) => earliest(instant(wall - zeroAt), now);
+      return (wallMs) => earliest(instant(wallMs - zeroAt), now);
     const wallNow = this.#wallClock();
-    return (wall) => (wall < CLOCK_SET_MS ? now : earliest(after(now, wall - wallNow), now));
+    return (wallMs) => (wallMs < MIN_VALID_WALL_MS ? now : earliest(after(now, wallMs - wallNow), now));
   }
 
   /** Whether the wall clock has jumped since the last write. If so, rewrite the file, because the next boot needs correct timestamps. */
   hasJumped(now: Instant): boolean {
-    return this.#zeroAt !== undefined && Math.abs(this.#wallClock() - now - this.#zeroAt) > JUMP_MS;
+    return this.#zeroAt !== undefined && Math.abs(this.#wallClock() - now - this.#zeroAt) > MAX_DRIFT_MS;
   }
 }

@@ -13,18 +13,18 @@ const NETLINK_ROUTE = '0';
 /** Returns a description such as `NetworkManager (pid 812)` or `pid 4711, which has exited`; undefined for port 0, the kernel. */
 export function netlinkProcess(portId: number, proc = '/proc'): string | undefined {
   if (portId === 0) return undefined;
-  const inode = socketOf(portId, proc);
+  const inode = socketInodeOf(portId, proc);
   // Port IDs that the kernel picked itself (netlink_autobind) are negative as an int32.
   const pid = portId >>> 31 === 1 ? undefined : portId & PID_MASK;
   if (pid === undefined || pid === 0) return `netlink port ${portId}`;
   if (inode === undefined) return pid === portId ? `pid ${pid}, which has exited` : `netlink port ${portId}`;
-  const name = mayHave(pid, inode, proc) ? nameOf(pid, proc) : undefined;
+  const name = mayOwnSocket(pid, inode, proc) ? nameOf(pid, proc) : undefined;
   if (name !== undefined) return `${name} (pid ${pid})`;
   return pid === portId ? `pid ${pid}` : `netlink port ${portId}`;
 }
 
 /** The inode of the socket with this port; undefined when the socket is closed. */
-function socketOf(portId: number, proc: string): string | undefined {
+function socketInodeOf(portId: number, proc: string): string | undefined {
   const lines = read(join(proc, 'net/netlink'))?.split('\n') ?? [];
   for (const line of lines.slice(1)) {
     const fields = line.trim().split(/\s+/);
@@ -34,7 +34,7 @@ function socketOf(portId: number, proc: string): string | undefined {
 }
 
 /** Whether the process has the socket open. Also true if this user may not list the process's descriptors. */
-function mayHave(pid: number, inode: string, proc: string): boolean {
+function mayOwnSocket(pid: number, inode: string, proc: string): boolean {
   const directory = join(proc, String(pid), 'fd');
   try {
     return readdirSync(directory).some((fd) => linkOf(join(directory, fd)) === `socket:[${inode}]`);

@@ -5,7 +5,7 @@ import type { RawSocket } from './socket.ts';
 /** These values must match native/pulse.c. */
 export const PULSE_BYTES = 20;
 export const PULSE_KEY_BYTES = 16;
-export const PULSE_PEERS_LIMIT = 128;
+export const MAX_PULSE_PEERS = 128;
 
 /** The layout of the array that `readPulse()` fills: a summary, then a row for each peer. */
 const SUMMARY_DOUBLES = 5;
@@ -22,7 +22,7 @@ export type PulseOptions = {
   /** If the send timer fires more than this late, the process counts as having stalled. */
   readonly lateMs: number;
   /** Called after this process has stalled, or when a peer becomes silent or recovers. Call `read()` for the details. */
-  readonly onNews: () => void;
+  readonly onChange: () => void;
   readonly onThrow: (thrown: unknown) => void;
 };
 
@@ -54,14 +54,14 @@ export class Pulse {
   readonly #native: NativeAddon;
   /** Undefined after `stop()`. */
   #handle: PulseHandle | undefined;
-  readonly #numbers = new Float64Array(SUMMARY_DOUBLES + PEER_DOUBLES * PULSE_PEERS_LIMIT);
-  #count = 0;
+  readonly #readings = new Float64Array(SUMMARY_DOUBLES + PEER_DOUBLES * MAX_PULSE_PEERS);
+  #peerCount = 0;
 
   constructor(options: PulseOptions, native: NativeAddon = loadNative()) {
-    const { header, key, everyMs, silentMs, lateMs, onNews, onThrow } = options;
+    const { header, key, everyMs, silentMs, lateMs, onChange, onThrow } = options;
     this.#native = native;
-    const own = Buffer.concat([header, key]);
-    this.#handle = native.startPulse(own, everyMs, silentMs, lateMs, onNews, onThrow);
+    const headerAndKey = Buffer.concat([header, key]);
+    this.#handle = native.startPulse(headerAndKey, everyMs, silentMs, lateMs, onChange, onThrow);
   }
 
   /** Replaces the list of peers, of at most `MAX_PULSE_PEERS`. Peers that remain keep their state. */
@@ -71,38 +71,38 @@ export class Pulse {
       this.#handle,
       peers.map((peer) => ({ ...peer, socket: peer.socket.handle })),
     );
-    this.#count = peers.length;
+    this.#peerCount = peers.length;
   }
 
   /** Reads the sockets and refreshes the getters and `peer()`. If the process has stalled, `dueAt` shows that instead of `onChange`. */
   read(): void {
-    if (this.#handle !== undefined) this.#native.readPulse(this.#handle, this.#numbers);
+    if (this.#handle !== undefined) this.#native.readPulse(this.#handle, this.#readings);
   }
 
   /** When the next packets are due to be sent. In the past if this process has stalled. */
   get dueAt(): Instant {
-    return this.#number(0) as Instant;
+    return this.#readingAt(0) as Instant;
   }
 
   /** `late` counts authentic packets that were delayed in transit, or whose sender does not receive this host's packets. */
   get counters(): Readonly<Record<'sent' | 'received' | 'refused' | 'late', number>> {
     const [sent, received, refused, late] = [
-      this.#number(1),
-      this.#number(2),
-      this.#number(3),
-      this.#number(4),
+      this.#readingAt(1),
+      this.#readingAt(2),
+      this.#readingAt(3),
+      this.#readingAt(4),
     ];
     return { sent, received, refused, late };
   }
 
-  peer(place: number): PulseReading | undefined {
-    const at = SUMMARY_DOUBLES + PEER_DOUBLES * place;
-    if (place >= this.#count) return undefined;
-    const heardAt = this.#number(at);
+  peer(peerIndex: number): PulseReading | undefined {
+    const at = SUMMARY_DOUBLES + PEER_DOUBLES * peerIndex;
+    if (peerIndex >= this.#peerCount) return undefined;
+    const heardAt = this.#readingAt(at);
     return {
       heardAt: Number.isNaN(heardAt) ? undefined : (heardAt as Instant),
-      gapMs: this.#number(at + 1),
-      isSilent: this.#number(at + 2) === 1,
+      gapMs: this.#readingAt(at + 1),
+      isSilent: this.#readingAt(at + 2) === 1,
     };
   }
 
@@ -112,7 +112,7 @@ export class Pulse {
     this.#handle = undefined;
   }
 
-  #number(at: number): number {
-    return this.#numbers[at] ?? Number.NaN;
+  #readingAt(at: number): number {
+    return this.#readings[at] ?? Number.NaN;
   }
 }

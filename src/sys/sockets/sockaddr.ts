@@ -5,7 +5,7 @@ import { AF_INET, AF_INET6, AF_NETLINK, AF_PACKET, AF_UNIX } from '../constants.
 /** sun_path of struct sockaddr_un (linux/un.h), in bytes. */
 const UNIX_PATH_MAX = 108;
 /** sll_addr of struct sockaddr_ll (linux/if_packet.h), in bytes. */
-const LINK_LAYER_ADDRESS_MAX = 8;
+const MAX_LINK_ADDRESS_BYTES = 8;
 
 /** struct sockaddr_nl (netlink(7)). The defaults address the kernel. `groups` is the legacy bit mask of the first 32 groups. */
 export function sockaddrNetlink(pid = 0, groups = 0): Uint8Array {
@@ -30,7 +30,7 @@ export function sockaddrPacket(
   destination: Uint8Array = new Uint8Array(0),
 ): Uint8Array {
   assert(
-    destination.length <= LINK_LAYER_ADDRESS_MAX,
+    destination.length <= MAX_LINK_ADDRESS_BYTES,
     `hardware address of ${destination.length} bytes, at most 8`,
   );
   return new ByteWriter(20)
@@ -41,7 +41,7 @@ export function sockaddrPacket(
     .u8(0) // sll_pkttype
     .u8(destination.length)
     .bytes(destination)
-    .zeros(LINK_LAYER_ADDRESS_MAX - destination.length)
+    .zeros(MAX_LINK_ADDRESS_BYTES - destination.length)
     .finish();
 }
 

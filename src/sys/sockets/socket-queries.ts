@@ -5,7 +5,7 @@ import { sockaddrNetlink } from './sockaddr.ts';
 import { RawSocket } from './socket.ts';
 import {
   decodeSockets,
-  encodeSocketEnd,
+  encodeSocketDestroy,
   encodeSocketQuery,
   type SocketQuery,
   type SocketRow,
@@ -13,24 +13,24 @@ import {
 
 /** Lists this host's sockets that match the query. Empty if the kernel rejects the query. */
 export function socketsOf(query: SocketQuery): readonly SocketRow[] {
-  return ask([encodeSocketQuery(query)]);
+  return sendRequests([encodeSocketQuery(query)]);
 }
 
 /**
  * Resets the TCP connections on these local IPs and returns their number. Call it before removing the IPs, or the kernel cannot send
  * the resets. Needs CONFIG_INET_DIAG_DESTROY. The kernel scans all sockets once per family, which takes 10 ms for 100,000.
  */
-export function endConnections(local: readonly Ip[]): number {
+export function resetConnections(local: readonly Ip[]): number {
   const v4 = local.filter((ip) => familyOf(ip) === 'v4');
   const rows = [
     ...(v4.length === 0 ? [] : socketsOf({ protocol: 'tcp', local: v4, family: 'v4' })),
     ...(local.length === 0 ? [] : socketsOf({ protocol: 'tcp', local, family: 'v6' })),
   ];
-  if (rows.length > 0) ask(rows.map(encodeSocketEnd));
+  if (rows.length > 0) sendRequests(rows.map(encodeSocketDestroy));
   return rows.length;
 }
 
-function ask(requests: readonly Uint8Array[]): readonly SocketRow[] {
+function sendRequests(requests: readonly Uint8Array[]): readonly SocketRow[] {
   const rows: SocketRow[] = [];
   let socket: RawSocket | undefined;
   try {

@@ -51,7 +51,7 @@ export function encodeSocketQuery(query: SocketQuery): Uint8Array {
   const isTcp = query.protocol === 'tcp';
   const port = 'port' in query && query.port !== 'any' ? query.port : 0;
   const state = 'port' in query ? TCP_LISTEN : TCP_ESTABLISHED;
-  return message(SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST | NLM_F_DUMP, {
+  return encodeRequest(SOCK_DIAG_BY_FAMILY, NLM_F_REQUEST | NLM_F_DUMP, {
     family: query.family === 'v4' ? AF_INET : AF_INET6,
     protocol: isTcp ? IPPROTO_TCP : IPPROTO_UDP,
     states: isTcp ? 1 << state : ALL_STATES,
@@ -64,15 +64,15 @@ export function encodeSocketQuery(query: SocketQuery): Uint8Array {
 }
 
 function filterOf(query: SocketQuery): Uint8Array {
-  if ('remote' in query) return anyOf(INET_DIAG_BC_D_COND, query.remote);
-  if ('local' in query) return anyOf(INET_DIAG_BC_S_COND, query.local);
+  if ('remote' in query) return anyAddressFilter(INET_DIAG_BC_D_COND, query.remote);
+  if ('local' in query) return anyAddressFilter(INET_DIAG_BC_S_COND, query.local);
   return new Uint8Array(0);
 }
 
 /** Encodes a request to reset a TCP connection at both ends, as `ss -K` does. The kernel replies with an errno. */
-export function encodeSocketEnd({ key: { family, id } }: Pick<SocketRow, 'key'>): Uint8Array {
+export function encodeSocketDestroy({ key: { family, id } }: Pick<SocketRow, 'key'>): Uint8Array {
   const filter = new Uint8Array(0);
-  return message(SOCK_DESTROY, NLM_F_REQUEST | NLM_F_ACK, {
+  return encodeRequest(SOCK_DESTROY, NLM_F_REQUEST | NLM_F_ACK, {
     family,
     protocol: IPPROTO_TCP,
     states: ALL_STATES,
@@ -90,7 +90,11 @@ type Request = {
   readonly filter: Uint8Array;
 };
 
-function message(type: number, flags: number, { family, protocol, states, id, filter }: Request): Uint8Array {
+function encodeRequest(
+  type: number,
+  flags: number,
+  { family, protocol, states, id, filter }: Request,
+): Uint8Array {
   const out = new ByteWriter()
     .u32Host(0)
     .u16Host(type)
@@ -108,16 +112,18 @@ function message(type: number, flags: number, { family, protocol, states, id, fi
 }
 
 /** Builds a bytecode filter that accepts a socket if its source or destination (by `code`) is any of `ips`, on any port. */
-function anyOf(code: number, ips: readonly Ip[]): Uint8Array {
+function anyAddressFilter(code: number, ips: readonly Ip[]): Uint8Array {
   const conditions = ips.map((ip) => condition(code, ip));
-  let left = conditions.reduce((sum, { length }) => sum + length + JUMP_BYTES, -JUMP_BYTES);
-  const out = new ByteWriter().u16Host(ATTRIBUTE_HEADER_BYTES + left).u16Host(INET_DIAG_REQ_BYTECODE);
+  let remainingBytes = conditions.reduce((sum, { length }) => sum + length + JUMP_BYTES, -JUMP_BYTES);
+  const out = new ByteWriter()
+    .u16Host(ATTRIBUTE_HEADER_BYTES + remainingBytes)
+    .u16Host(INET_DIAG_REQ_BYTECODE);
   for (const each of conditions) {
     out.bytes(each);
-    left -= each.length;
+    remainingBytes -= each.length;
     // After a match, jump to the end of the program, which accepts the socket.
-    if (left > 0) out.u8(INET_DIAG_BC_JMP).u8(JUMP_BYTES).u16Host(left);
-    left -= JUMP_BYTES;
+    if (remainingBytes > 0) out.u8(INET_DIAG_BC_JMP).u8(JUMP_BYTES).u16Host(remainingBytes);
+    remainingBytes -= JUMP_BYTES;
   }
   return out.finish();
 }

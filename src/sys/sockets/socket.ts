@@ -57,7 +57,7 @@ export type OutgoingDatagram = { readonly bytes: Uint8Array; readonly address?: 
 const DEFAULT_DATAGRAM_BYTES = 65_536;
 
 /** How many batches of 64 datagrams one `deliverNow()` reads, so that a flood cannot block the event loop. */
-const BATCHES_AT_ONCE = 1_024;
+const MAX_BATCHES = 1_024;
 
 /** Doubles per datagram in a batch, in the order of struct row in native/receive.c. */
 const ROW_DOUBLES = 9;
@@ -191,7 +191,7 @@ export class RawSocket {
   }
 
   /** Delivers the queued datagrams now, without waiting for the event loop. Does nothing if the socket is not being polled. */
-  deliverNow(batches = BATCHES_AT_ONCE): void {
+  deliverNow(batches = MAX_BATCHES): void {
     for (let batch = 0; batch < batches && this.#native.deliverNow(this.#handle); batch++);
   }
 

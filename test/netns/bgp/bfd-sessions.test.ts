@@ -48,7 +48,7 @@ const TARGET: BfdTarget = {
   ip: ROUTER,
   scopeId: 0,
   source: '127.0.0.1' as Ip,
-  isNeighbour: true,
+  isSingleHop: true,
   intervalMs: 1_000,
 };
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { once } from 'node:events';
 import { connect, createServer, type Socket } from 'node:net';
 import { test } from 'node:test';
-import { OtherSpeakers, type SessionEnds, udpPortHolder } from '../../../src/bgp/io/other-programs.ts';
+import { OtherSpeakers, type SessionEndpoints, udpPortHolder } from '../../../src/bgp/io/other-programs.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { instant } from '../../../src/lib/time.ts';
 import { AF_INET, SOCK_DGRAM } from '../../../src/sys/constants.ts';
@@ -13,7 +13,13 @@ import { enterOwnNamespace, ip, SKIP } from '../own-namespace.ts';
 enterOwnNamespace(import.meta.filename);
 
 const AT = instant(0);
-const failure = () => ({ at: AT, reason: 'refused', cause: undefined, keptUntil: AT, prefixPauseMs: 0 });
+const failure = () => ({
+  at: AT,
+  reason: 'refused',
+  cause: undefined,
+  routesKeptUntil: AT,
+  prefixBackoffMs: 0,
+});
 
 test("lbd finds other programs' BGP sessions with its routers, with one query after each failed attempt", {
   skip: SKIP,
@@ -24,8 +30,8 @@ test("lbd finds other programs' BGP sessions with its routers, with one query af
   t.after(() => server.close());
   await once(server, 'listening');
   const speakers = new OtherSpeakers();
-  const since = (failed: ReturnType<typeof failure>, of: SessionEnds) =>
-    speakers.since(new Map([[failed, of]])).get(failed);
+  const since = (failed: ReturnType<typeof failure>, of: SessionEndpoints) =>
+    speakers.conflictsFor(new Map([[failed, of]])).get(failed);
   const ends = { source, router, scopeId: 0, ownInode: undefined };
   const first = failure();
   assert.equal(since(first, ends), undefined);
@@ -42,7 +48,7 @@ test("lbd finds other programs' BGP sessions with its routers, with one query af
   // The kernel goes through its sockets once for all of them.
   const others = ['127.0.0.4', '127.0.0.5', 'fd77::1'].map((other) => ({ ...ends, router: other as Ip }));
   const failures = new Map([...others, ends, ...others].map((each) => [failure(), each]));
-  assert.deepEqual([...speakers.since(failures).keys()], [[...failures.keys()][3]]);
+  assert.deepEqual([...speakers.conflictsFor(failures).keys()], [[...failures.keys()][3]]);
 });
 
 test('lbd names the user of a UDP port', { skip: SKIP }, (t) => {

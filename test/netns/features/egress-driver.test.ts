@@ -4,7 +4,10 @@ import { once } from 'node:events';
 import { test } from 'node:test';
 import type { EgressRules } from '../../../src/daemon/features/egress/egress-table.ts';
 import { EgressDriver } from '../../../src/daemon/features/egress/io/egress-driver.ts';
-import { countLeaving, endLeaving } from '../../../src/daemon/features/egress/io/leaving-connections.ts';
+import {
+  countEgressFlows,
+  resetEgressFlows,
+} from '../../../src/daemon/features/egress/io/leaving-connections.ts';
 import type { SocketStore } from '../../../src/iface/io/netfilter/table-socket.ts';
 import { PASSED_TTL_MAX } from '../../../src/iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
@@ -63,13 +66,13 @@ test('the tables are as wanted, readable, and gone with their socket', { skip: S
   ])
     assert.match(listed, expected);
   assert.match(list('table ip6 lbd-egress'), /1000000001 \. fd24::2 timeout 30s expires \S+ : fd00::200/);
-  const earlier = await driver.earlier();
+  const earlier = await driver.readInherited();
   assert.deepEqual(earlier.pods, PODS);
   assert.deepEqual(earlier.hosts, RULES.hosts);
   assert.deepEqual(earlier.inside.map(formatPrefix), RULES.inside.map(formatPrefix));
 
   assert.equal(await driver.update({ ...RULES, inside: [] }, PODS.slice(1), 30_000), undefined);
-  assert.deepEqual((await driver.earlier()).pods, PODS.slice(1));
+  assert.deepEqual((await driver.readInherited()).pods, PODS.slice(1));
   assert.doesNotMatch(list('table ip lbd-egress'), /10\.244/);
   assert.equal(await driver.update({ ...RULES, own: [], from: [] }, [], 30_000), undefined);
   assert.doesNotMatch(list('table ip lbd-egress'), /snat/);
@@ -184,8 +187,8 @@ test('a pod with a detour skips that block, and other pods still use it', { skip
       await new Promise((resolve) => socket.send('x', 9, '10.3.0.2', resolve));
       socket.close();
     }
-    const use = await countLeaving([address], new Set(RULES.own));
-    assert.equal(await endLeaving([address], new Set(RULES.own)), 2);
+    const use = await countEgressFlows([address], new Set(RULES.own));
+    assert.equal(await resetEgressFlows([address], new Set(RULES.own)), 2);
     return [...(use?.addresses.get(address)?.blocks.keys() ?? [])].sort();
   };
   const detours = [

@@ -3,10 +3,10 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { after, test } from 'node:test';
 import {
-  BATCH_ELEMENTS,
   FilterDriver,
+  MAX_BATCH_ELEMENTS,
 } from '../../../src/daemon/features/service-ports-only/io/filter-driver.ts';
-import { PORTS_MAX, type VipPorts } from '../../../src/daemon/features/service-ports-only/vip-ports.ts';
+import { MAX_PORTS, type VipPorts } from '../../../src/daemon/features/service-ports-only/vip-ports.ts';
 import type { SocketStore } from '../../../src/iface/io/netfilter/table-socket.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { enterOwnNamespace, ipBatch, type OtherHost, run, SKIP, startOtherHost } from '../own-namespace.ts';
@@ -118,8 +118,8 @@ test('a filtered VIP accepts only its ports, and the firewall still decides', { 
 });
 
 test('more elements than one batch takes all arrive', { skip: SKIP }, async () => {
-  const { ports } = tcp(...Array.from({ length: PORTS_MAX }, (_, index) => index + 1));
-  const count = Math.ceil(BATCH_ELEMENTS / PORTS_MAX) + 1;
+  const { ports } = tcp(...Array.from({ length: MAX_PORTS }, (_, index) => index + 1));
+  const count = Math.ceil(MAX_BATCH_ELEMENTS / MAX_PORTS) + 1;
   const vips = Array.from({ length: count }, (_, index) => `fd00::1:${(index + 1).toString(16)}` as Ip);
   const driver = new FilterDriver(NO_STORE);
   assert.equal(await driver.update(new Map(vips.map((vip) => [vip, { ports }]))), undefined);

@@ -73,7 +73,7 @@ test('an upgrade reads the pods and hosts of egress', { skip: SKIP }, async () =
       ]),
     ),
   );
-  assert.deepEqual(await driver.earlier(), {
+  assert.deepEqual(await driver.readInherited(), {
     pods: [{ pod: POD, address: VIP, ifIndex }],
     hosts: [{ block: 0xa000, ifIndex, host: HOST }],
     inside: [],

@@ -6,12 +6,12 @@ import { OtherSpeakers } from '../../../src/bgp/io/other-programs.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { instant } from '../../../src/lib/time.ts';
 import { RawSocket } from '../../../src/sys/sockets/socket.ts';
-import { endConnections } from '../../../src/sys/sockets/socket-queries.ts';
+import { resetConnections } from '../../../src/sys/sockets/socket-queries.ts';
 import { enterOwnNamespace, ip, SKIP } from '../own-namespace.ts';
 
 enterOwnNamespace(import.meta.filename);
 
-test('endConnections() ends those with any of the addresses, and no others', { skip: SKIP }, async (t) => {
+test('resetConnections() ends those with any of the addresses, and no others', { skip: SKIP }, async (t) => {
   ip('link set lo up');
   ip('-6 addr add fd77::1/128 dev lo nodad');
   const accepted: Socket[] = [];
@@ -32,28 +32,28 @@ test('endConnections() ends those with any of the addresses, and no others', { s
   const ends = clients.flatMap((client, index) =>
     ended.includes(hosts[index] ?? '') ? [new Promise((resolve) => client.once('close', resolve))] : [],
   );
-  endConnections(ended as Ip[]);
+  resetConnections(ended as Ip[]);
   await Promise.all(ends);
   assert.deepEqual(
     hosts.filter((_, index) => clients[index]?.destroyed === false),
     ['127.0.0.2', '::1'],
   );
-  assert.equal(endConnections([]), 0);
+  assert.equal(resetConnections([]), 0);
 });
 
 // Each query makes the kernel go through all its sockets.
 test('the kernel gets one query for each family, however many addresses there are', { skip: SKIP }, (t) => {
   const { mock: sent } = t.mock.method(RawSocket.prototype, 'send');
   const addresses = Array.from({ length: 8 }, (_, index) => `10.0.0.${index}` as Ip);
-  endConnections(addresses);
+  resetConnections(addresses);
   assert.equal(sent.callCount(), 2, 'IPv6 sockets can have IPv4 addresses, too');
 
   sent.resetCalls();
   const at = instant(0);
   const failures = addresses.map((router) => {
-    const failure = { at, reason: 'refused', cause: undefined, keptUntil: at, prefixPauseMs: 0 };
+    const failure = { at, reason: 'refused', cause: undefined, routesKeptUntil: at, prefixBackoffMs: 0 };
     return [failure, { source: '10.0.1.1' as Ip, router, scopeId: 0, ownInode: undefined }] as const;
   });
-  new OtherSpeakers().since(new Map(failures));
+  new OtherSpeakers().conflictsFor(new Map(failures));
   assert.equal(sent.callCount(), 1, 'the search for other BGP speakers');
 });

@@ -1,8 +1,8 @@
 import { PeerHosts } from '../../../src/daemon/features/common/peer-hosts.ts';
 import type { MapElement } from '../../../src/daemon/features/connection-forwarding/former-host-table.ts';
 import { FormerHosts } from '../../../src/daemon/features/connection-forwarding/former-hosts.ts';
-import type { Sweep } from '../../../src/daemon/features/dead-nodes/flows.ts';
-import { type MissedNode, missedNodes } from '../../../src/daemon/features/dead-nodes/missed-nodes.ts';
+import type { SweepLevel } from '../../../src/daemon/features/dead-nodes/flows.ts';
+import { findSuspectNodes, type SuspectNode } from '../../../src/daemon/features/dead-nodes/missed-nodes.ts';
 import { NodeStates, probeTargets } from '../../../src/daemon/features/dead-nodes/node-states.ts';
 import type { MemberName } from '../../../src/election/types.ts';
 import type { NodeName } from '../../../src/kube/types.ts';
@@ -11,7 +11,7 @@ import type { SimHost } from './host.ts';
 import { NIC_INDEX } from './lan-plan.ts';
 import type { SimProcess } from './process.ts';
 
-export type SimNodes = ReadonlyMap<NodeName, MissedNode['node']>;
+export type SimNodes = ReadonlyMap<NodeName, SuspectNode['node']>;
 
 /** The decisions of dead node avoidance and kept connections in one lbd process. */
 export class Reactions {
@@ -32,7 +32,7 @@ export class Reactions {
   update(nodes: SimNodes): void {
     const { election, reachability, hostView } = this.process;
     const now = this.#host.clock();
-    const missed = missedNodes(election.swim, hostView, nodes, this.#states.dead);
+    const missed = findSuspectNodes(election.swim, hostView, nodes, this.#states.dead);
     reachability.watch('dead nodes', probeTargets(missed));
     this.#states.update(missed, reachability.of, false, now);
 
@@ -46,8 +46,8 @@ export class Reactions {
   }
 
   /** Undefined unless new connections avoid the pods of that host. */
-  sweepOf({ name }: SimHost): Sweep | undefined {
-    return this.#states.sweepOf(name as NodeName);
+  sweepOf({ name }: SimHost): SweepLevel | undefined {
+    return this.#states.sweepLevelOf(name as NodeName);
   }
 
   /** The host that gets the packets of connections that this one does not know. */

@@ -1,7 +1,7 @@
 import { createInterface } from 'node:readline';
 import { readPassword } from '../../../src/bgp/io/password.ts';
 import { Speaker } from '../../../src/bgp/io/speaker.ts';
-import type { HostSeen } from '../../../src/bgp/peers.ts';
+import type { BgpHostView } from '../../../src/bgp/peers.ts';
 import { NO_RESTART_STATE } from '../../../src/bgp/restart-state.ts';
 import type { AdvertisableRoute } from '../../../src/bgp/routes.ts';
 import { familyOf, type Ip, type Prefix, parseIp } from '../../../src/lib/ip.ts';
@@ -52,7 +52,7 @@ export type SpeakerStanding = {
 const [toml = '', seen = '{}'] = process.argv.slice(2);
 const { name, gateway, addresses, hasJitter, routes } = JSON.parse(seen) as SpeakerHost;
 const own = addresses.flatMap((text) => parseIp(text) ?? []);
-const host: HostSeen = {
+const host: BgpHostView = {
   name,
   gateways: [{ ip: gateway as Ip, nic: 'eth0' }],
   nics: ['eth0'],
@@ -73,7 +73,7 @@ const speaker = new Speaker({
   random: hasJitter ? Math.random : () => 0,
   onChange: () => say(standing()),
   onAdvertised: () => {},
-  held: () => new Set(),
+  vipsInKernel: () => new Set(),
   restartState: NO_RESTART_STATE,
   descriptors: new Map(),
 });

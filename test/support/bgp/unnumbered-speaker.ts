@@ -37,7 +37,7 @@ const speaker = new Speaker({
   // Later, because a session may be in the middle of a step.
   onChange: () => queueMicrotask(look),
   onAdvertised: () => {},
-  held: () => new Set(),
+  vipsInKernel: () => new Set(),
   restartState: NO_RESTART_STATE,
   descriptors: new Map(),
 });

@@ -1,4 +1,4 @@
-import { type BfdState, bfdRoutine, initialBfd, stepBfd } from '../../../src/bgp/bfd.ts';
+import { type BfdState, bfdSchedule, initialBfd, stepBfd } from '../../../src/bgp/bfd.ts';
 import { decodeBfd } from '../../../src/bgp/bfd-codec.ts';
 import { MAX_MESSAGE_BYTES } from '../../../src/bgp/constants.ts';
 import { initialSession, type SessionEvent, sessionDeadline, stepSession } from '../../../src/bgp/fsm.ts';
@@ -97,7 +97,7 @@ const BFD: DecoderFuzz = {
       if (random() < 0.01) state = stepBfd(state, { kind: 'silence' }).state;
       if (!packet.ok) return false;
       state = stepBfd(state, { kind: 'received', packet: packet.value }).state;
-      const { everyMs, detectMs } = bfdRoutine(state);
+      const { everyMs, detectMs } = bfdSchedule(state);
       assert(everyMs > 0 && Number.isFinite(everyMs), `a packet every ${everyMs} ms`);
       assert(detectMs === undefined || detectMs > 0, `silence after ${detectMs} ms`);
       if (random() < REMAINS_SHARE) {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { AdjRibOut, type Link } from '../../../src/bgp/adj-rib-out.ts';
+import { AdjRibOut, type SessionContext } from '../../../src/bgp/adj-rib-out.ts';
 import type { Asn, Route, RouteAttributes, Session } from '../../../src/bgp/types.ts';
 import { formatPrefix, type Ip, ipFromNumber, prefixOf } from '../../../src/lib/ip.ts';
 import { BgpReceiver } from '../../support/bgp/bgp-receiver.ts';
@@ -15,7 +15,7 @@ const SESSION: Session = {
   hasExtendedNextHop: false,
   holdTimeMs: 9_000,
 };
-const LINK: Link = {
+const LINK: SessionContext = {
   session: SESSION,
   nextHops: { v4: '10.0.0.2' as Ip, v6: '2001:db8::2' as Ip },
 };
@@ -34,7 +34,7 @@ function table(...routes: readonly Route[]): ReadonlyMap<string, Route> {
 }
 
 function want(adjRibOut: AdjRibOut, routes: ReadonlyMap<string, Route>): void {
-  adjRibOut.want(routes, ({ attributes }) => attributes);
+  adjRibOut.setDesired(routes, ({ attributes }) => attributes);
 }
 
 /** Lets the router read everything; returns the number of messages. */

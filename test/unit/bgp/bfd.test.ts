@@ -4,7 +4,7 @@ import {
   type BfdEffect,
   type BfdEvent,
   type BfdState,
-  bfdRoutine,
+  bfdSchedule,
   initialBfd,
   stepBfd,
 } from '../../../src/bgp/bfd.ts';
@@ -27,7 +27,7 @@ class End {
 
   /** Returns the packets that leave at this millisecond. */
   turn(nowMs: number, random: () => number): readonly Uint8Array[] {
-    const { bytes, everyMs, detectMs } = bfdRoutine(this.state);
+    const { bytes, everyMs, detectMs } = bfdSchedule(this.state);
     if (detectMs !== undefined && nowMs - this.#heardAtMs >= detectMs) {
       this.#lastSeen = '';
       return this.step({ kind: 'silence' }, nowMs);
@@ -47,11 +47,11 @@ class End {
   }
 
   step(event: BfdEvent, nowMs: number): readonly Uint8Array[] {
-    const before = bfdRoutine(this.state);
+    const before = bfdSchedule(this.state);
     const { state, effects } = stepBfd(this.state, event);
     this.state = state;
     // A changed packet is sent at once, as far as the interval allows.
-    if (hex(before.bytes) !== hex(bfdRoutine(state).bytes))
+    if (hex(before.bytes) !== hex(bfdSchedule(state).bytes))
       this.#sendAtMs = Math.min(this.#sendAtMs, nowMs + 10);
     this.events.push(...effects.map((effect) => ({ ...effect, atMs: nowMs })));
     return effects.flatMap((effect) => (effect.kind === 'reply' ? [effect.bytes] : []));
@@ -87,9 +87,9 @@ describe('a BFD session', () => {
       ends.map(({ ups }) => ups),
       [['up'], ['up']],
     );
-    assert.equal(bfdRoutine(ends[0].state).everyMs, 300);
-    assert.equal(bfdRoutine(ends[0].state).detectMs, 900);
-    assert.equal(bfdRoutine(ends[1].state).detectMs, 900);
+    assert.equal(bfdSchedule(ends[0].state).everyMs, 300);
+    assert.equal(bfdSchedule(ends[0].state).detectMs, 900);
+    assert.equal(bfdSchedule(ends[1].state).detectMs, 900);
     const passed = run(ends, 4_000, 14_000);
     assert.ok(passed >= 66 && passed <= 92, `${passed} packets in 10 s`);
   });
@@ -110,11 +110,11 @@ describe('a BFD session', () => {
     const ends = [new End(1, 100), new End(2, 100)] as const;
     run(ends, 0, 4_000);
     ends[0].step({ kind: 'interval', intervalMs: 1_000 }, 4_000);
-    assert.equal(bfdRoutine(ends[0].state).everyMs, 100);
+    assert.equal(bfdSchedule(ends[0].state).everyMs, 100);
     run(ends, 4_000, 4_500);
     assert.equal(ends[0].state.isPolling, false);
-    assert.equal(bfdRoutine(ends[0].state).everyMs, 1_000);
-    assert.equal(bfdRoutine(ends[1].state).detectMs, 3_000);
+    assert.equal(bfdSchedule(ends[0].state).everyMs, 1_000);
+    assert.equal(bfdSchedule(ends[1].state).detectMs, 3_000);
     run(ends, 4_500, 7_000, true);
     assert.deepEqual(ends[1].ups, ['up']);
   });
@@ -141,11 +141,11 @@ describe('a BFD session', () => {
   test('stops sending to a peer that asks for no packets, until the peer asks again', () => {
     const ends = [new End(1, 100), new End(2, 100)] as const;
     run(ends, 0, 4_000);
-    const packet = decodeBfd(bfdRoutine(ends[1].state).bytes);
+    const packet = decodeBfd(bfdSchedule(ends[1].state).bytes);
     assert.ok(packet.ok);
     const hear = (requiredRxMs: number): number => {
       ends[0].step({ kind: 'received', packet: { ...packet.value, requiredRxMs } }, 4_000);
-      return bfdRoutine(ends[0].state).everyMs;
+      return bfdSchedule(ends[0].state).everyMs;
     };
     assert.deepEqual([hear(0), hear(300)], [Number.POSITIVE_INFINITY, 300]);
     assert.equal(ends[0].state.status, 'up');

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import {
-  followedGateways,
-  type HostSeen,
+  type BgpHostView,
   isSameRouter,
   peersOf,
+  stickyGateways,
   unnumberedNics,
 } from '../../../src/bgp/peers.ts';
 import type { BgpPeerConfig } from '../../../src/config/types.ts';
@@ -26,7 +26,7 @@ const PEER: BgpPeerConfig = {
   hosts: [],
 };
 
-const HOST: HostSeen = {
+const HOST: BgpHostView = {
   name: 'rack1-a',
   gateways: [{ ip: '10.0.0.1' as Ip, nic: 'eth0' }],
   nics: ['eth0', 'eth1', 'ib0'],
@@ -40,7 +40,7 @@ const HOST: HostSeen = {
 };
 
 /** Each peer of the host as `name address nic source`, and each problem. */
-function found(peer: Partial<BgpPeerConfig>, host: Partial<HostSeen> = {}): readonly string[] {
+function found(peer: Partial<BgpPeerConfig>, host: Partial<BgpHostView> = {}): readonly string[] {
   const bgp = { asn: 64_512, routerId: undefined, peers: [{ ...PEER, ...peer }], rules: [] };
   const { targets, problems } = peersOf(bgp, { ...HOST, ...host });
   return [
@@ -127,11 +127,11 @@ describe('peersOf()', () => {
 test('stickyGateways() keeps the last gateways while there is no default route, and IPv4 gateways while there is only an IPv6 route', () => {
   const [old, other, ipv6] = ['10.0.0.1', '10.0.0.2', 'fe80::1'].map((ip) => [{ ip: ip as Ip, nic: 'eth0' }]);
   assert.ok(old && other && ipv6);
-  assert.deepEqual(followedGateways([], ipv6), ipv6);
-  assert.deepEqual(followedGateways(ipv6, old), old);
-  assert.deepEqual(followedGateways(old, other), other);
-  assert.deepEqual(followedGateways(old, []), old);
-  assert.deepEqual(followedGateways(old, ipv6), old);
+  assert.deepEqual(stickyGateways([], ipv6), ipv6);
+  assert.deepEqual(stickyGateways(ipv6, old), old);
+  assert.deepEqual(stickyGateways(old, other), other);
+  assert.deepEqual(stickyGateways(old, []), old);
+  assert.deepEqual(stickyGateways(old, ipv6), old);
 });
 
 test('rules match all routers of a peer by its configured name', () => {
@@ -145,7 +145,7 @@ test('rules match all routers of a peer by its configured name', () => {
 });
 
 describe('unnumberedNics()', () => {
-  const nics = (peer: Partial<BgpPeerConfig>, host: Partial<HostSeen> = {}) => {
+  const nics = (peer: Partial<BgpPeerConfig>, host: Partial<BgpHostView> = {}) => {
     const bgp = { asn: 64_512, routerId: undefined, peers: [{ ...PEER, ...peer }], rules: [] };
     const { name, nics, gateways } = { ...HOST, ...host };
     return [...unnumberedNics(bgp, name, nics, gateways)];

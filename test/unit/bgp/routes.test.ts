@@ -41,7 +41,7 @@ describe('advertisableRoutes()', () => {
   for (const [what, more, obstacle] of HOST_ROUTES) {
     test(what, () => {
       const routes = advertisableRoutes([address('203.0.113.9', '203.0.113.9/32', more)]);
-      assert.equal(routes.get('203.0.113.9/32')?.obstacle, obstacle);
+      assert.equal(routes.get('203.0.113.9/32')?.withholdReason, obstacle);
     });
   }
 
@@ -50,10 +50,10 @@ describe('advertisableRoutes()', () => {
     const late = address('203.0.113.2', '203.0.113.0/24', { isHeld: false });
     const served = address('203.0.113.3', '203.0.113.0/24');
     const [route] = advertisableRoutes([gone, late, served]).values();
-    assert.equal(route?.obstacle, undefined);
+    assert.equal(route?.withholdReason, undefined);
     assert.deepEqual(route?.services, ['default/s1', 'default/s2', 'default/s3']);
     assert.equal(route?.note, 'aggregate of pool public');
     const [without] = advertisableRoutes([gone, late]).values();
-    assert.equal(without?.obstacle, 'no endpoint is ready');
+    assert.equal(without?.withholdReason, 'no endpoint is ready');
   });
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { PeerRules, type Subject } from '../../../src/bgp/rules.ts';
+import { PeerRules, type RouteSubject } from '../../../src/bgp/rules.ts';
 import type { BgpRuleConfig } from '../../../src/config/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 
@@ -16,22 +16,22 @@ const RULE: BgpRuleConfig = {
   local: false,
   withhold: false,
 };
-const VIRTUAL: Subject = {
+const VIRTUAL: RouteSubject = {
   prefix: { network: '192.0.2.1' as Ip, length: 32 },
   pool: 'public',
-  isLocal: false,
+  isLayer2: false,
   endpoints: undefined,
 };
-const LOCAL: Subject = { ...VIRTUAL, isLocal: true };
+const LOCAL: RouteSubject = { ...VIRTUAL, isLayer2: true };
 
 /** What host rack1-a announces to peer `tor` by the rules: the MED, or the position of the rule that withholds the route. */
-function answer(subject: Subject, ...rules: readonly Partial<BgpRuleConfig>[]): string {
+function answer(subject: RouteSubject, ...rules: readonly Partial<BgpRuleConfig>[]): string {
   const peer = new PeerRules(
     rules.map((rule) => ({ ...RULE, ...rule })),
     'rack1-a',
     'tor',
   );
-  const verdict = peer.verdict(subject);
+  const verdict = peer.decide(subject);
   if (verdict.kind === 'advertise') return `advertise ${verdict.attributes.med}`;
   return verdict.kind === 'withhold' ? `withhold ${verdict.rule}` : verdict.kind;
 }
@@ -88,7 +88,7 @@ describe('PeerRules', () => {
   test('sets weights by the number of endpoints, and the same attributes for the same number', () => {
     const rules = new PeerRules([{ ...RULE, weight: 'endpoints' }], 'h1', 'tor');
     const weightOf = (endpoints: number | undefined) => {
-      const verdict = rules.verdict({ ...VIRTUAL, endpoints });
+      const verdict = rules.decide({ ...VIRTUAL, endpoints });
       assert.equal(verdict.kind, 'advertise');
       return verdict.kind === 'advertise' ? verdict.attributes : undefined;
     };

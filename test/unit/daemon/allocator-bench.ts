@@ -6,7 +6,7 @@ import type { Allocation } from '../../../src/ipam/types.ts';
 import type { EventNote, Service, ServiceKey } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { type Logger, SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
-import { resultOf } from '../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../src/lib/steps.ts';
 import { instant } from '../../../src/lib/time.ts';
 import { pool, usable } from '../ipam/fixtures.ts';
 
@@ -89,7 +89,7 @@ export class AllocatorBench {
     });
     this.allocations = allocations;
     const isReserved = (service: Service) => this.allocator.isReserved(service);
-    this.latest = resultOf(
+    this.latest = runAllSteps(
       computePlan({
         services: this.store,
         allocations,

@@ -7,7 +7,7 @@ import { allocate } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
 import type { Service } from '../../../src/kube/types.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
-import { resultOf } from '../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../src/lib/steps.ts';
 import { instant } from '../../../src/lib/time.ts';
 import { Client } from '../../support/apiserver/client.ts';
 import { pool, usable } from '../ipam/fixtures.ts';
@@ -76,7 +76,7 @@ class AllocatingHost {
     });
     const isReserved = (service: Service) => this.#allocator.isReserved(service);
     const isOwn = () => true;
-    const { writes } = resultOf(computePlan({ services, allocations, isReserved, isOwn, mayAllocate }));
+    const { writes } = runAllSteps(computePlan({ services, allocations, isReserved, isOwn, mayAllocate }));
     this.#former.learn(allocations, services);
     this.#allocator.carryOut(writes, services, mayAllocate);
   }

@@ -40,7 +40,7 @@ import { serviceCacheFile } from '../../../src/kube/io/service-cache-file.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
 import type { Instant } from '../../../src/lib/time.ts';
-import { remember, remembered } from '../../../src/sys/files/runtime-file.ts';
+import { readRuntimeFile, writeRuntimeFile } from '../../../src/sys/files/runtime-file.ts';
 import { replaceStateFile } from '../../../src/sys/files/state-file.ts';
 import { waitFor } from '../../support/wait.ts';
 import { pool, service } from '../ipam/fixtures.ts';
@@ -154,8 +154,8 @@ const FILES: readonly Kept[] = [
   },
   {
     name: 'starts.json',
-    write: (directory) => remember(join(directory, 'starts.json'), [1]),
-    read: (directory) => remembered(join(directory, 'starts.json')),
+    write: (directory) => writeRuntimeFile(join(directory, 'starts.json'), [1]),
+    read: (directory) => readRuntimeFile(join(directory, 'starts.json')),
   },
 ];
 

@@ -20,7 +20,7 @@ import type { IfIndex } from '../../../src/iface/types.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../src/kube/types.ts';
 import { type Ip, prefixContains, prefixOf } from '../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
-import { resultOf } from '../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../src/lib/steps.ts';
 import { instant } from '../../../src/lib/time.ts';
 import { macOf, metaOf, nameOf } from '../election/ownership-cluster.ts';
 import { pool, run } from '../ipam/fixtures.ts';
@@ -84,7 +84,7 @@ export async function decisionsFor(namespace: string, { services: list, slices }
   const { spread, search } = await spreadRulesOf(plan, services);
   const view = { addresses: plan.addresses, services, slices };
   const dead = new Set([DEAD_NODE]);
-  const { redirects } = resultOf(planRedirects(resultOf(findCandidates(view, dead)).candidates, dead));
+  const { redirects } = runAllSteps(planRedirects(runAllSteps(findCandidates(view, dead)).candidates, dead));
   const trials = Map.groupBy(spread.trials, ({ ip }) => ip);
   return {
     addresses,
@@ -99,18 +99,23 @@ export async function decisionsFor(namespace: string, { services: list, slices }
     kept: own(keptElementsOf(plan)),
     routes: routesOf(plan, services, slices)
       .filter((route) => route.services.some(isOwn))
-      .map(({ prefix, pool: name, endpoints, obstacle }) => ({ prefix, name, endpoints, obstacle }))
+      .map(({ prefix, pool: name, endpoints, withholdReason }) => ({
+        prefix,
+        name,
+        endpoints,
+        obstacle: withholdReason,
+      }))
       .sort((left, right) => left.prefix.network.localeCompare(right.prefix.network)),
   };
 }
 
 function planOf(services: Services, slices: readonly EndpointSlice[]): AddressPlan {
   const { allocations } = run(POOLS, services.values());
-  const { desired } = resultOf(
+  const { desired } = runAllSteps(
     computePlan({ services, allocations, isReserved: () => false, isOwn: () => false, mayAllocate: false }),
   );
   const known = { desired, services, endpointsSynced: true };
-  const wanted = resultOf(
+  const wanted = runAllSteps(
     wantedAddresses({
       ...known,
       endpointSlices: new Map(slices.map((slice) => [`${slice.namespace}/${slice.name}`, slice])),
@@ -129,7 +134,7 @@ function planOf(services: Services, slices: readonly EndpointSlice[]): AddressPl
     reserved: undefined,
     isPooled: true,
   };
-  return resultOf(
+  return runAllSteps(
     planAddresses({
       ...known,
       wanted,
@@ -232,5 +237,5 @@ function routesOf({ addresses }: AddressPlan, services: Services, slices: readon
     isLeaving: false,
   };
   const routed = new RoutedAddresses();
-  return [...advertisableRoutes(routed.of(resultOf(routed.read(facts)), facts)).values()];
+  return [...advertisableRoutes(routed.of(runAllSteps(routed.read(facts)), facts)).values()];
 }

@@ -20,7 +20,12 @@ test('pulseTiming() returns only values that the addon accepts, also at the limi
   const timings = [...Object.values(PROFILES), ...settings].flatMap((one) => pulseTiming(one) ?? []);
   assert.ok(timings.length > Object.keys(PROFILES).length);
   for (const timing of timings) {
-    const rest = { header: new Uint8Array(4), key: new Uint8Array(16), onNews: () => {}, onThrow: () => {} };
+    const rest = {
+      header: new Uint8Array(4),
+      key: new Uint8Array(16),
+      onChange: () => {},
+      onThrow: () => {},
+    };
     new Pulse({ ...timing, ...rest }).stop();
   }
 });

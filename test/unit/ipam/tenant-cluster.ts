@@ -15,7 +15,7 @@ import {
   type ServiceKey,
 } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
-import { resultOf } from '../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../src/lib/steps.ts';
 import { instant } from '../../../src/lib/time.ts';
 import { ip, pool, run, type ServiceChange, service, usable } from './fixtures.ts';
 
@@ -110,7 +110,7 @@ export class TenantCluster {
     });
     this.allocations = allocations;
     former.learn(allocations, services, now);
-    const { writes } = resultOf(
+    const { writes } = runAllSteps(
       computePlan({ services, allocations, isReserved: () => false, isOwn: () => false, mayAllocate: true }),
     );
     let hasChanged = false;

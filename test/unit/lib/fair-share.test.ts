@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
 import {
-  beyondDistinct,
-  beyondLimit,
   FairQueue,
   fairOrder,
+  itemsOverKeyLimit,
+  itemsOverLimit,
   namespaceOf,
   tenantOf,
 } from '../../../src/lib/fair-share.ts';
@@ -30,11 +30,11 @@ test('fairOrder() interleaves tenants, and keeps the order within each', () => {
   ]);
 });
 
-test('beyondLimit() keeps the limit, wastes no room, and refuses nothing to a tenant within its share', () => {
+test('itemsOverLimit() keeps the limit, wastes no room, and refuses nothing to a tenant within its share', () => {
   const item = fc.record({ tenant: fc.constantFrom('a', 'b', 'c'), cost: fc.nat(20) });
   fc.assert(
     fc.property(fc.array(item, { maxLength: 30 }), fc.nat(150), (items, limit) => {
-      const refused = beyondLimit(
+      const refused = itemsOverLimit(
         items,
         limit,
         ({ tenant }) => tenant,
@@ -51,9 +51,9 @@ test('beyondLimit() keeps the limit, wastes no room, and refuses nothing to a te
   );
 });
 
-test('beyondDistinct() counts a value once, whoever uses it', () => {
+test('itemsOverKeyLimit() counts a value once, whoever uses it', () => {
   const items = ['a/1', 'a/2', 'a/3', 'a/4', 'b/1', 'b/1', 'b/5', 'a/5'];
-  assert.deepEqual([...beyondDistinct(items, 3, namespaceOf, (item) => item.slice(2))], ['a/3', 'a/4']);
+  assert.deepEqual([...itemsOverKeyLimit(items, 3, namespaceOf, (item) => item.slice(2))], ['a/3', 'a/4']);
 });
 
 test('FairQueue serves tenants round-robin, and evicts from the longest queue', () => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { meantSelector, parseLabelSelector, selects } from '../../../src/lib/label-selector.ts';
+import { parseLabelSelector, selects, suggestSelector } from '../../../src/lib/label-selector.ts';
 
 const LABELS = { app: 'web', 'example.com/tier': 'front', empty: '' };
 
@@ -70,7 +70,7 @@ test('parseLabelSelector() refuses anything else', () => {
   for (const text of refused) assert.equal(parseLabelSelector(text).ok, false, text);
 });
 
-test('meantSelector() corrects brackets, separators and operators, and never guesses a wider selector', () => {
+test('suggestSelector() corrects brackets, separators and operators, and never guesses a wider selector', () => {
   const cases: readonly (readonly [string, string | undefined])[] = [
     ['app in web', 'app in (web)'],
     ['app in web, api', 'app in (web,api)'],
@@ -83,5 +83,5 @@ test('meantSelector() corrects brackets, separators and operators, and never gue
     ['app in', undefined],
     ['a,', undefined],
   ];
-  for (const [text, meant] of cases) assert.equal(meantSelector(text), meant, text);
+  for (const [text, meant] of cases) assert.equal(suggestSelector(text), meant, text);
 });

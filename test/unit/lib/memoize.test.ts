@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { remembered } from '../../../src/lib/memoize.ts';
+import { memoize } from '../../../src/lib/memoize.ts';
 
 test('remembered() computes each text once, also when the result is undefined', () => {
   const asked: string[] = [];
-  const first = remembered(2, (text) => {
+  const first = memoize(2, (text) => {
     asked.push(text);
     return text[0];
   });
@@ -14,7 +14,7 @@ test('remembered() computes each text once, also when the result is undefined', 
 
 test('memoize() evicts results that were not used recently', () => {
   const asked: string[] = [];
-  const length = remembered(2, (text) => asked.push(text));
+  const length = memoize(2, (text) => asked.push(text));
   for (const text of ['a', 'b', 'c', 'a', 'd', 'e', 'b']) length(text);
   assert.deepEqual(asked, ['a', 'b', 'c', 'd', 'e', 'b']);
 });

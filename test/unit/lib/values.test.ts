@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { fail, ok } from '../../../src/lib/result.ts';
-import { after, doublingPauseMs, earliest, instant, NEVER } from '../../../src/lib/time.ts';
+import { after, earliest, exponentialBackoffMs, instant, NEVER } from '../../../src/lib/time.ts';
 
 test('ok() and fail() give distinguishable results', () => {
   assert.deepEqual(ok(1), { ok: true, value: 1 });
@@ -16,6 +16,8 @@ test('earliest() is the smallest instant, and NEVER of none', () => {
 });
 
 test('exponentialBackoffMs() doubles from the first delay to the maximum, for any number of failures', () => {
-  const pauses = [1, 2, 3, 4, 5, 6, 1_000, 1e9].map((failures) => doublingPauseMs(failures, 500, 10_000));
+  const pauses = [1, 2, 3, 4, 5, 6, 1_000, 1e9].map((failures) =>
+    exponentialBackoffMs(failures, 500, 10_000),
+  );
   assert.deepEqual(pauses, [500, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000, 10_000]);
 });

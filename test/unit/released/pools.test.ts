@@ -4,7 +4,7 @@ import { computePlan } from '../../../src/daemon/plan/allocation-plan.ts';
 import { NO_CLUSTER } from '../../../src/kube/cluster-identity.ts';
 import type { Service } from '../../../src/kube/types.ts';
 import { parseCache } from '../../../src/kube/watch/service-cache.ts';
-import { resultOf } from '../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../src/lib/steps.ts';
 import { NO_RELEASED, OLDER_RELEASES } from '../../support/released.ts';
 import { fc } from '../fast-check.ts';
 import { applied, pool, range, run, service, usable } from '../ipam/fixtures.ts';
@@ -23,7 +23,7 @@ async function releasedCache(services: readonly Service[], commit: string | unde
     path,
     commit,
   );
-  return resultOf(cacheText(services, CLUSTER)).text;
+  return runAllSteps(cacheText(services, CLUSTER)).text;
 }
 
 /** Hosts of the released version and of this one share a cluster during an upgrade, and a host starts with the files of the other. */
@@ -62,7 +62,7 @@ for (const [release, commit] of RELEASES)
       fc.assert(
         fc.property(pools, (config) => {
           const { allocations } = run(config, read.values());
-          const plan = resultOf(
+          const plan = runAllSteps(
             computePlan({
               services: read,
               allocations,

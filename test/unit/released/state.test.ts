@@ -24,7 +24,7 @@ import { serviceCacheFile } from '../../../src/kube/io/service-cache-file.ts';
 import { cacheText } from '../../../src/kube/watch/service-cache.ts';
 import { formatPrefix } from '../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
-import { resultOf } from '../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../src/lib/steps.ts';
 import { instant } from '../../../src/lib/time.ts';
 import { StoredTimes } from '../../../src/sys/files/stored-times.ts';
 import { temporaryDirectory } from '../cli/support/fake-daemon.ts';
@@ -91,7 +91,7 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
     const { services, cluster } =
       serviceCacheFile({ directory, cluster: () => own, services: unused, logger }).load() ?? assert.fail();
     return JSON.parse(
-      resultOf(
+      runAllSteps(
         cacheText(
           services.flatMap(({ value }) => value ?? []),
           cluster,

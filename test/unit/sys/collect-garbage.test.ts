@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { runInThisContext } from 'node:vm';
-import { burstWatch, collectGarbage } from '../../../src/sys/collect-garbage.ts';
+import { burstEndDetector, collectGarbage } from '../../../src/sys/collect-garbage.ts';
 
 const HELD_MB = 24;
 
@@ -46,7 +46,7 @@ test('collectGarbage() frees unreferenced objects, unless the heap is so large t
 });
 
 test('burstEndDetector() returns true once after a burst of work', () => {
-  const isOver = burstWatch(1_000);
+  const isOver = burstEndDetector(1_000);
   const looks = [1_010, 2_000, 4_000, 4_010, 4_020, 5_000, 5_010].map(isOver);
   assert.deepEqual(looks, [false, false, false, true, false, false, true]);
 });

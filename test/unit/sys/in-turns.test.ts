@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
-import { inOwnTurn, inTurns } from '../../../src/sys/in-turns.ts';
+import { inOwnLoopTurn, runInSlices } from '../../../src/sys/in-turns.ts';
 import { stopClocks } from '../stop-clocks.ts';
 
 test('runInSlices() does short work in the next event loop turn, and yields between slices of long work', async (t) => {
@@ -14,11 +14,11 @@ test('runInSlices() does short work in the next event loop turn, and yields betw
       yield;
     }
   }
-  inTurns(work(0));
+  runInSlices(work(0));
   assert.deepEqual(done, []);
   await turn();
   assert.deepEqual(done.splice(0), [0, 1, 2, 3]);
-  inTurns(work(11));
+  runInSlices(work(11));
   const seen: number[] = [];
   while (done.length < 4) {
     await turn();
@@ -34,21 +34,21 @@ test("runInSlices() resolves with the work's result, and rejects if a later slic
     yield;
     return end();
   }
-  assert.equal(await inTurns(work(() => 3)), 3);
+  assert.equal(await runInSlices(work(() => 3)), 3);
   const fail = () => {
     throw new Error('no');
   };
-  await assert.rejects(inTurns(work(fail)), /^Error: no$/);
+  await assert.rejects(runInSlices(work(fail)), /^Error: no$/);
 });
 
 test('inOwnLoopTurn() runs one job per event loop turn, in order', async (t) => {
   stopClocks(t, 'cpu', 'performance');
   const done: string[] = [];
-  inOwnTurn(() => {
+  inOwnLoopTurn(() => {
     done.push('first');
-    inOwnTurn(() => done.push('third'));
+    inOwnLoopTurn(() => done.push('third'));
   });
-  inOwnTurn(() => done.push('second'));
+  inOwnLoopTurn(() => done.push('second'));
   const seen: string[] = [];
   while (done.length < 3) {
     await turn();
@@ -61,7 +61,7 @@ test('inOwnLoopTurn() skips one busy event loop turn, but not a second', async (
   const clock = stopClocks(t, 'cpu', 'performance');
   const fillTurn = () => clock.advance(25);
   let isDone = false;
-  inOwnTurn(() => {
+  inOwnLoopTurn(() => {
     isDone = true;
   });
   fillTurn();

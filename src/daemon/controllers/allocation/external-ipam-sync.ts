@@ -18,8 +18,8 @@ import { errorText, LbdError } from '../../../lib/errors.ts';
 import { fairOrder, namespaceOf } from '../../../lib/fair-share.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
-import { after, doublingPauseMs, type Instant } from '../../../lib/time.ts';
-import { inTurns } from '../../../sys/in-turns.ts';
+import { after, exponentialBackoffMs, type Instant } from '../../../lib/time.ts';
+import { runInSlices } from '../../../sys/in-turns.ts';
 
 /**
  * Keeps one register equal to the Services:
@@ -160,7 +160,11 @@ export class RegisterLoop {
       if (!(error instanceof LbdError)) throw error;
       this.#failures++;
       this.#written = new Set();
-      pauseMs = doublingPauseMs(this.#failures, this.#options.retryFirstMs ?? RETRY_FIRST_MS, RETRY_LAST_MS);
+      pauseMs = exponentialBackoffMs(
+        this.#failures,
+        this.#options.retryFirstMs ?? RETRY_FIRST_MS,
+        RETRY_LAST_MS,
+      );
       if (!this.#isClosed && this.#error !== errorText(error))
         logger.warn({ register: config.name, error: errorText(error) }, 'register.failed');
       this.#error = errorText(error);
@@ -177,7 +181,7 @@ export class RegisterLoop {
     const content = await client.read(pools());
     this.#readAt = now();
     if (this.#isClosed || !mayWrite()) return false;
-    const changes = await inTurns(this.#compare(content));
+    const changes = await runInSlices(this.#compare(content));
     if (this.#isClosed || !mayWrite()) return false;
     if (changes === undefined) return true;
     onChange();

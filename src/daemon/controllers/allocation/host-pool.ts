@@ -1,4 +1,4 @@
-import type { HostSeen } from '../../../bgp/peers.ts';
+import type { BgpHostView } from '../../../bgp/peers.ts';
 import type { PoolConfig } from '../../../config/types.ts';
 import { type HostView, hasLbdTag } from '../../../iface/host/nic-selection.ts';
 import type { ObservedChanges } from '../../../iface/host/observed.ts';
@@ -262,7 +262,7 @@ export class HostPool implements HostAddressLookup {
   }
 
   /** The lasting addresses of the host, without those that are about to go. */
-  #seen(): HostSeen {
+  #seen(): BgpHostView {
     const { ownAddresses } = this.#options.view();
     const facts = this.#options.facts();
     const addresses = Array.from(facts.addresses).filter(({ flags }) => (flags & IFA_F_DEPRECATED) === 0);

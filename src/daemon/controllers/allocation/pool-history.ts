@@ -6,7 +6,7 @@ import type { Allocation } from '../../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
-import { address, validItems } from '../../../lib/state-schemas.ts';
+import { ipSchema, validItems } from '../../../lib/state-schemas.ts';
 import { DeadlineTimer } from '../../../sys/deadline-timer.ts';
 import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
 
@@ -14,7 +14,7 @@ import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
 const MAX_SAVED_RANGES = 100_000;
 const MAX_FILE_BYTES = 16 * 1_024 * 1_024;
 
-const SPAN = z.object({ pool: z.string(), first: address, last: address });
+const SPAN = z.object({ pool: z.string(), first: ipSchema, last: ipSchema });
 
 export type PoolHistoryOptions = {
   readonly config: Pick<Config, 'pools' | 'state'>;
@@ -40,7 +40,7 @@ export class PoolHistory {
     this.#record = new StateRecord({
       directory: config.state.directory,
       name: 'pool-ranges',
-      bytesMax: MAX_FILE_BYTES,
+      maxBytes: MAX_FILE_BYTES,
       read: ({ current, former }) => ({ current: spansIn(current), former: spansIn(former) }),
       text: () => recordText(this.#ranges.saved()),
       isWrittenAtOnce: true,

@@ -1,5 +1,5 @@
 import type { Service, ServiceKey } from '../../../kube/types.ts';
-import { doublingPauseMs } from '../../../lib/time.ts';
+import { exponentialBackoffMs } from '../../../lib/time.ts';
 
 /**
  * Decides when the allocator writes back a status that another controller emptied or overwrote: the first time at once, then
@@ -49,7 +49,7 @@ export class StatusRestores {
         this.#watch(key, { uid, count });
         this.#onDue();
       },
-      doublingPauseMs(count, PAUSE_FIRST_MS, PAUSE_LAST_MS),
+      exponentialBackoffMs(count, PAUSE_FIRST_MS, PAUSE_LAST_MS),
     );
     this.#restored.set(key, { uid, count, isPausing: true, timer: timer.unref() });
   }

@@ -1,7 +1,7 @@
 import type { EventNote, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
-import { after, doublingPauseMs, type Instant, NEVER } from '../../../lib/time.ts';
+import { after, exponentialBackoffMs, type Instant, NEVER } from '../../../lib/time.ts';
 import { OTHER_CONTROLLER_REMEDY, type UnwrittenStatus } from '../../messages/unwritten-status.ts';
 import type { StatusWrite } from '../../plan/allocation-plan.ts';
 import { StatusRestores } from './status-restores.ts';
@@ -281,7 +281,7 @@ export class Allocator {
 
   #retryLater(write: StatusWrite, failures: number, outcome: Failed): void {
     const { key } = write.service;
-    const ownPauseMs = doublingPauseMs(failures, RETRY_FIRST_MS, RETRY_LAST_MS);
+    const ownPauseMs = exponentialBackoffMs(failures, RETRY_FIRST_MS, RETRY_LAST_MS);
     const pauseMs = Math.max(ownPauseMs, Math.min(outcome.retryAfterMs ?? 0, RETRY_AFTER_MAX_MS));
     const fields = { service: key, addresses: write.addresses, error: outcome.message, pauseMs };
     this.#options.logger.warn(fields, 'status.write-failed');

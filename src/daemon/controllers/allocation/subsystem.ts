@@ -2,7 +2,7 @@ import { selectsNamespaces } from '../../../config/pool-rules.ts';
 import { TableSocket } from '../../../iface/io/netfilter/table-socket.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
-import { answersAt, connected } from '../../../sys/sockets/answers-at.ts';
+import { isLocalPortOpen, tryConnect } from '../../../sys/sockets/answers-at.ts';
 import { socketsOf } from '../../../sys/sockets/socket-queries.ts';
 import { hostPoolOf } from '../../plan/host-pool.ts';
 import { otherHostNames } from '../../state/cluster-hosts.ts';
@@ -75,7 +75,7 @@ function buildApiPath({ currentConfig, logger, now }: Context, { cluster: { clie
     isAway: () => client.isAway,
     listensOn: (port) =>
       (['v4', 'v6'] as const).some((family) => socketsOf({ protocol: 'tcp', family, port }).length > 0),
-    accepts: async (host, port) => (await connected(host, port)) === 'accepted',
+    accepts: async (host, port) => (await tryConnect(host, port)) === 'accepted',
     // The table is for this process only, so systemd does not keep its socket.
     socket: new TableSocket({ descriptor: undefined, keep: () => {}, drop: () => {} }),
     logger,
@@ -97,7 +97,7 @@ function buildHostPool({ config, election, now, onChange }: Context, sources: So
       client.nodesAnswered() ? otherHostNames(config.host, client.nodes(), election()) : undefined,
     hostWith: (ip) => hosts.addresses.nameOf(ip),
     services: () => client.services(),
-    ports: new HostPorts({ sockets: socketsOf, answersAt, now, onChange }),
+    ports: new HostPorts({ sockets: socketsOf, answersAt: isLocalPortOpen, now, onChange }),
     now,
     onChange,
   });

@@ -120,7 +120,7 @@ export class Gossip {
       state: () => this.election.state(true, bootTimeMs()),
       hello: () => ({ kind: 'hello', from: name, incarnation: this.election.swim.incarnation }),
       pulse: pulse &&
-        pulseKey && { ...pulse, key: pulseKey, onNews: () => failover.dispatch({ kind: 'time-passed' }) },
+        pulseKey && { ...pulse, key: pulseKey, onChange: () => failover.dispatch({ kind: 'time-passed' }) },
       addressesWith: (ip) =>
         this.election.swim
           .members()
@@ -132,7 +132,7 @@ export class Gossip {
       onWatchClosed: (peer, segment, how) => failover.dispatch({ kind: 'watch-closed', peer, segment, how }),
     });
     const shell: MemberShell = {
-      takePulses: () => this.#transport.takePulses(),
+      takePulses: () => this.#transport.pollPulses(),
       perform: (effect) => this.#perform(effect),
       report: options.onReport,
       claimHeard: (ifIndex, claim) => this.#claimHeard(ifIndex, claim),
@@ -235,7 +235,7 @@ export class Gossip {
 
   /** The hosts that refuse this host's key. */
   refusing(): ReadonlySet<Ip> {
-    return this.#transport.refusing;
+    return this.#transport.keyRejecters;
   }
 
   counters(): ReturnType<Transport['counters']> {

@@ -11,16 +11,16 @@ export function deadNodesFeature(core: Core): Feature {
   const nodes = new DeadNodes({
     ...core,
     driver: new RedirectDriver(),
-    askProxy: () => kubeProxy.changedAtMs(),
+    readProxyChangeTime: () => kubeProxy.changedAtMs(),
   });
   changes.on('member-missed', () => nodes.scheduleNow());
-  changes.on('host-answers', () => nodes.answersChanged());
+  changes.on('host-answers', () => nodes.onReachabilityChange());
   changes.onAny(['members', 'cluster', 'api-recovered'], () => nodes.schedule());
   return {
     parts: [nodes],
     start: () => nodes.start(),
     isNeeded: (member) => nodes.isAvoided(election()?.swim.members().get(member)?.meta.node),
-    metrics: () => deadNodeMetrics(nodes.figures),
+    metrics: () => deadNodeMetrics(nodes.counts),
     explainService: (service) => nodes.explain(service),
   };
 }

@@ -24,7 +24,7 @@ export type Flow = Pick<Redirect, 'vip' | 'protocol' | 'port'> & {
   readonly pod: Ip;
   readonly client: Ip;
   readonly clientPort: number;
-  readonly isAnswered: boolean;
+  readonly hasReply: boolean;
   readonly key: ConntrackKey;
 };
 
@@ -32,25 +32,25 @@ export type Flow = Pick<Redirect, 'vip' | 'protocol' | 'port'> & {
  * Which flows to a dead node are deleted. `unanswered`: TCP connections that the pod never accepted, whose retransmitted SYN then
  * reaches another pod. `udp`: also UDP flows, which never expire while the client sends. `all`: also established TCP connections.
  */
-export type Sweep = 'unanswered' | 'udp' | 'all';
+export type SweepLevel = 'unanswered' | 'udp' | 'all';
 
-export function isSweptBy(
+export function sweepFilter(
   redirects: readonly Redirect[],
-  sweepOf: (node: NodeName) => Sweep | undefined,
+  sweepLevelOf: (node: NodeName) => SweepLevel | undefined,
 ): (flow: Flow) => boolean {
   const nodes = new Map<string, NodeName>();
   for (const { vip, protocol, port, dead } of redirects)
     for (const { ip, node } of dead.flat()) nodes.set(`${vip} ${protocol} ${port} ${ip}`, node);
-  return ({ vip, protocol, port, pod, isAnswered }) => {
+  return ({ vip, protocol, port, pod, hasReply }) => {
     const node = nodes.get(`${vip} ${protocol} ${port} ${pod}`);
-    const sweep = node && sweepOf(node);
+    const sweep = node && sweepLevelOf(node);
     if (sweep === undefined) return false;
-    return protocol === IPPROTO_TCP ? sweep === 'all' || !isAnswered : sweep !== 'unanswered';
+    return protocol === IPPROTO_TCP ? sweep === 'all' || !hasReply : sweep !== 'unanswered';
   };
 }
 
 /** Returns undefined if the message is not a complete conntrack entry. */
-export function flowOf(message: NetfilterMessage): Flow | undefined {
+export function decodeFlow(message: NetfilterMessage): Flow | undefined {
   const entry = decodeEntry(message);
   if (entry === undefined) return undefined;
   const { original, reply } = entry;
@@ -58,14 +58,14 @@ export function flowOf(message: NetfilterMessage): Flow | undefined {
   const [pod, protocol, key] = [tupleIp(reply, 'source'), tupleProtocol(original), copyKey(entry)];
   if (!client || !vip || !pod || !key || protocol === undefined) return undefined;
   const [clientPort, port] = [tuplePort(original, 'source'), tuplePort(original, 'destination')];
-  return { vip, protocol, port, pod, client, clientPort, isAnswered: hasSeenReply(entry), key };
+  return { vip, protocol, port, pod, client, clientPort, hasReply: hasSeenReply(entry), key };
 }
 
 /**
  * Builds a SYN-ACK that makes an idle client send a challenge ACK (RFC 5961 4.2), which a live pod then resets. lbd cannot send the
  * reset itself, because conntrack does not export sequence numbers. Unlike a SYN, a SYN-ACK creates no conntrack entry.
  */
-export function promptSegment({ vip, port, client, clientPort }: Flow): Uint8Array {
+export function buildSynAck({ vip, port, client, clientPort }: Flow): Uint8Array {
   const segment = (checksum: number) =>
     new ByteWriter(TCP_HEADER_BYTES)
       .u16(port)

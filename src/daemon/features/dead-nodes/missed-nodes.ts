@@ -5,7 +5,7 @@ import type { Station } from '../../../iface/probing/reachability.ts';
 import type { Node, NodeName } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
-export type MissedNode = {
+export type SuspectNode = {
   /** The node's IPs to probe, one for each local NIC that shares a subnet with it. Pod traffic may use any of them. */
   readonly stations: readonly Station[];
   readonly isBooting: boolean;
@@ -17,13 +17,13 @@ export type MissedNode = {
  * The nodes whose lbd is silent or has exited, and the `dead` nodes that are still booting. Pod traffic usually goes to a node's
  * InternalIP, so a node is omitted if this host cannot probe that address.
  */
-export function missedNodes(
+export function findSuspectNodes(
   swim: Pick<Election['swim'], 'members' | 'silence'>,
   host: HostView,
-  nodes: ReadonlyMap<NodeName, MissedNode['node']>,
+  nodes: ReadonlyMap<NodeName, SuspectNode['node']>,
   dead: ReadonlySet<NodeName>,
-): Map<NodeName, MissedNode> {
-  const missed = new Map<NodeName, MissedNode>();
+): Map<NodeName, SuspectNode> {
+  const suspects = new Map<NodeName, SuspectNode>();
   const running: NodeName[] = [];
   // Skip this host's own IPs: a host-local bridge has the same IP on every host.
   const nicOf = (ip: Ip) =>
@@ -44,9 +44,9 @@ export function missedNodes(
     const stations = [...byNic].flatMap(([nic, [first]]) =>
       nic && first ? { ip: first.ip, mac: first.mac } : [],
     );
-    if (stations.length > 0) missed.set(name, { stations, isBooting, node });
+    if (stations.length > 0) suspects.set(name, { stations, isBooting, node });
   }
   // A renamed host is a member twice, and the running member counts.
-  for (const name of running) missed.delete(name);
-  return missed;
+  for (const name of running) suspects.delete(name);
+  return suspects;
 }

@@ -3,8 +3,8 @@ import type { Target } from '../../../iface/probing/reachability.ts';
 import type { NodeName } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import type { Sweep } from './flows.ts';
-import type { MissedNode } from './missed-nodes.ts';
+import type { SweepLevel } from './flows.ts';
+import type { SuspectNode } from './missed-nodes.ts';
 
 /**
  * Decides which nodes without gossip are dead, and how disruptive lbd's reaction may be (safety rule 15).
@@ -18,72 +18,72 @@ import type { MissedNode } from './missed-nodes.ts';
  * which Kubernetes may not know yet. It then stays dead for BOOT_GRACE_MS.
  */
 
-export const BOOT_WITHIN_MS = 60_000;
+export const BOOT_GRACE_MS = 60_000;
 /** Kubernetes' default `node-monitor-grace-period`: the silence after which a Ready Node becomes NotReady. */
 export const NODE_GRACE_MS = 50_000;
 const PROBE_EVERY_MS = 1_000;
 
-type Dead = {
+type DeadNode = {
   /** The node's state at the moment when it stopped replying. */
-  readonly before: MissedNode;
-  sweep: Sweep;
+  readonly initial: SuspectNode;
+  sweep: SweepLevel;
   /** When the node's kernel began to reply to probes again. */
-  backAt?: Instant | undefined;
+  repliedAt?: Instant | undefined;
 };
 
 export class NodeStates {
   /** Bounded by the number of members. */
-  readonly #dead = new Map<NodeName, Dead>();
+  readonly #dead = new Map<NodeName, DeadNode>();
 
   get dead(): ReadonlySet<NodeName> {
     return new Set(this.#dead.keys());
   }
 
-  sweepOf(node: NodeName): Sweep | undefined {
+  sweepLevelOf(node: NodeName): SweepLevel | undefined {
     return this.#dead.get(node)?.sweep;
   }
 
   /** `resetsEarly` is the setting `[dead_nodes] reset_early`. */
   update(
-    missed: ReadonlyMap<NodeName, MissedNode>,
+    suspects: ReadonlyMap<NodeName, SuspectNode>,
     stateOf: (ip: Ip) => PathState,
     resetsEarly: boolean,
     now: Instant,
   ): void {
-    for (const name of this.#dead.keys()) if (!missed.has(name)) this.#dead.delete(name);
-    for (const [name, present] of missed) {
-      const paths = present.stations.map(({ ip }) => stateOf(ip));
+    for (const name of this.#dead.keys()) if (!suspects.has(name)) this.#dead.delete(name);
+    for (const [name, current] of suspects) {
+      const paths = current.stations.map(({ ip }) => stateOf(ip));
       const unansweredMs = Math.min(...paths.map((path) => path.unansweredMs));
-      const dead = this.#dead.get(name) ?? { before: present, sweep: 'unanswered' };
+      const dead = this.#dead.get(name) ?? { initial: current, sweep: 'unanswered' };
       const isSilent = unansweredMs > 0 && paths.some(({ answer }) => answer === 'no');
       const silentMs = Math.min(unansweredMs, Math.max(...paths.map((path) => path.silentMs)));
-      const isLasting = silentMs >= FREEZE_MS;
-      const isBack = dead.sweep !== 'unanswered' && paths.some(({ answer }) => answer === 'yes');
-      dead.backAt = isBack ? (dead.backAt ?? now) : undefined;
-      if (isSilent || (dead.backAt !== undefined && now < after(dead.backAt, BOOT_WITHIN_MS)))
+      const outlastsStall = silentMs >= FREEZE_MS;
+      const repliesAgain = dead.sweep !== 'unanswered' && paths.some(({ answer }) => answer === 'yes');
+      dead.repliedAt = repliesAgain ? (dead.repliedAt ?? now) : undefined;
+      if (isSilent || (dead.repliedAt !== undefined && now < after(dead.repliedAt, BOOT_GRACE_MS)))
         this.#dead.set(name, dead);
       else this.#dead.delete(name);
-      const isLost = !isReady(present) && (isReady(dead.before) || silentMs >= NODE_GRACE_MS);
+      const isLost = !isReady(current) && (isReady(dead.initial) || silentMs >= NODE_GRACE_MS);
       const isConfirmed = resetsEarly || isLost;
-      if ((isLasting && isConfirmed) || hasRebooted(dead.before, present)) dead.sweep = 'all';
-      else if (isLasting && dead.sweep === 'unanswered') dead.sweep = 'udp';
+      if ((outlastsStall && isConfirmed) || hasRebooted(dead.initial, current)) dead.sweep = 'all';
+      else if (outlastsStall && dead.sweep === 'unanswered') dead.sweep = 'udp';
     }
   }
 }
 
-export function probeTargets(missed: ReadonlyMap<NodeName, MissedNode>): readonly Target[] {
-  const stations = [...missed.values()].flatMap((node) => node.stations);
+export function probeTargets(suspects: ReadonlyMap<NodeName, SuspectNode>): readonly Target[] {
+  const stations = [...suspects.values()].flatMap((node) => node.stations);
   return stations.map((station) => ({ ...station, everyMs: PROBE_EVERY_MS, isUrgent: true }));
 }
 
-function isReady({ node }: MissedNode): boolean {
+function isReady({ node }: SuspectNode): boolean {
   return node?.ready === true && !node.isOutOfService;
 }
 
-function hasRebooted(before: MissedNode, now: MissedNode): boolean {
-  const [oldBoot, newBoot] = [before.node?.bootId, now.node?.bootId];
+function hasRebooted(before: SuspectNode, current: SuspectNode): boolean {
+  const [oldBoot, newBoot] = [before.node?.bootId, current.node?.bootId];
   return (
-    (now.isBooting && !before.isBooting) ||
+    (current.isBooting && !before.isBooting) ||
     (oldBoot !== undefined && newBoot !== undefined && oldBoot !== newBoot)
   );
 }

@@ -54,8 +54,8 @@ const MASQUERADE_MARK = 0x4000;
 /** Replaces both tables. The table of a family without redirects is removed. */
 export function* replaceTables(redirects: readonly Redirect[]): Iterable<NetfilterRequest> {
   for (const family of ['v4', 'v6'] as const) {
-    const own = redirects.filter(({ vip }) => familyOf(vip) === family);
-    yield* own.length === 0 ? TABLES[family].remove() : replaceTable(family, own);
+    const ofFamily = redirects.filter(({ vip }) => familyOf(vip) === family);
+    yield* ofFamily.length === 0 ? TABLES[family].remove() : replaceTable(family, ofFamily);
   }
 }
 
@@ -72,16 +72,16 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
   yield table.set('own-source', { id: 4, key: [type, type], keyBytes: 2 * bytes });
 
   const chains = new Map<string, string>();
-  const chainOfEach: string[] = [];
+  const chainByRedirect: string[] = [];
   for (const redirect of redirects) {
     const key = chainKey(redirect);
     const chain = chains.get(key) ?? `choose-${chains.size + 1}`;
-    chainOfEach.push(chain);
+    chainByRedirect.push(chain);
     if (chains.has(key)) continue;
     chains.set(key, chain);
     yield table.chain(chain);
-    const conditions = redirect.sources?.map((range) => isFrom(family, range)) ?? [[]];
-    if (redirect.allowsVip) conditions.push(isFromVipItself(family));
+    const conditions = redirect.sources?.map((range) => matchSource(family, range)) ?? [[]];
+    if (redirect.allowsVip) conditions.push(matchVipAsSource(family));
     for (const condition of conditions)
       yield table.rule(chain, undefined, [...condition, ...choosePod(family, targetCount(redirect))]);
   }
@@ -111,7 +111,9 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
     'own-source',
     ownSources.map((vip) => ({ key: Uint8Array.of(...ipToBytes(vip), ...ipToBytes(vip)) })),
   );
-  const ports = redirects.values().map((each, at) => ({ key: keyOf(each), value: chainOfEach[at] ?? '' }));
+  const ports = redirects
+    .values()
+    .map((each, at) => ({ key: keyOf(each), value: chainByRedirect[at] ?? '' }));
   yield* table.add('ports', ports);
   yield* table.add('pods', redirects.values().flatMap(podElements));
 }
@@ -165,7 +167,7 @@ function setMarkBit(value: number): readonly Attribute[] {
   ];
 }
 
-function isFromVipItself(family: Family): readonly Attribute[] {
+function matchVipAsSource(family: Family): readonly Attribute[] {
   return [
     payload(source(family), NFT_REG_1),
     payload(destination(family), keyRegister(family, 0)),
@@ -173,7 +175,7 @@ function isFromVipItself(family: Family): readonly Attribute[] {
   ];
 }
 
-function isFrom(family: Family, { network, length }: Prefix): readonly Attribute[] {
+function matchSource(family: Family, { network, length }: Prefix): readonly Attribute[] {
   const bytes = ipToBytes(network);
   const mask = bytes.map((_, at) => 0xff00 >> Math.min(8, Math.max(0, length - 8 * at)));
   return [

@@ -8,10 +8,10 @@ import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 /** Decides for which VIPs and ports lbd chooses the pod instead of kube-proxy, and from which pods. */
 
 /** Table limits, shared fairly among namespaces. On overflow, a namespace's largest Services are left to kube-proxy. */
-export const TARGETS_MAX = 32_768;
-export const RULES_MAX = 256;
+export const MAX_TARGETS = 32_768;
+export const MAX_RULES = 256;
 /** Limit on the (VIP, port, dead pod) combinations whose flows lbd searches for. Overflow is handled as for `MAX_TARGETS`. */
-export const DEAD_MAX = 32_768;
+export const MAX_DEAD_PODS = 32_768;
 
 const PROTOCOLS: Readonly<Record<string, number>> = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP };
 
@@ -32,15 +32,15 @@ export type Redirect = {
 };
 
 /** The result for a Service that has ready pods on the dead `nodes`. */
-export type Outcome = {
+export type ServiceOutcome = {
   readonly nodes: readonly NodeName[];
   /** Why the dead pods cannot be avoided. Absent if new connections avoid them. */
-  readonly obstacle?: 'no-other-pods' | 'too-large';
+  readonly blocker?: 'no-other-pods' | 'too-large';
 };
 
 export type RedirectPlan = {
   readonly redirects: readonly Redirect[];
-  readonly outcomes: ReadonlyMap<ServiceKey, Outcome>;
+  readonly outcomes: ReadonlyMap<ServiceKey, ServiceOutcome>;
 };
 
 export const NO_REDIRECTS: RedirectPlan = { redirects: [], outcomes: new Map() };
@@ -65,10 +65,10 @@ export function exemptionOf(service: Service): 'local' | 'affinity' | 'other-pro
   return isIgnoredByKubeProxy(service.labels) ? 'other-proxy' : undefined;
 }
 
-/** Finds the Services with ready pods on the `missed` nodes, and which of those nodes have such pods. */
+/** Finds the Services with ready pods on the `suspects` nodes, and which of those nodes have such pods. */
 export function* findCandidates(
   { addresses, services, slices }: ClusterView,
-  missed: ReadonlySet<NodeName>,
+  suspects: ReadonlySet<NodeName>,
 ): Steps<{ readonly candidates: readonly Candidate[]; readonly nodes: ReadonlySet<NodeName> }> {
   const all = new Map<ServiceKey, Candidate>();
   yield* eachInSteps(addresses, ({ ip, services: keys }) => {
@@ -86,7 +86,7 @@ export function* findCandidates(
     if (candidate === undefined) return;
     candidate.slices.push(slice);
     for (const { node, ready } of slice.endpoints) {
-      if (!ready || node === undefined || !missed.has(node)) continue;
+      if (!ready || node === undefined || !suspects.has(node)) continue;
       candidates.add(candidate);
       nodes.add(node);
     }
@@ -100,7 +100,7 @@ type Demand = {
   readonly nodes: readonly NodeName[];
   readonly redirects: readonly Redirect[];
   readonly targets: number;
-  readonly dead: number;
+  readonly deadPods: number;
   /** The number of rules per chain key. Other Services may share these chains. */
   readonly chains: ReadonlyMap<string, number>;
 };
@@ -111,18 +111,18 @@ export function* planRedirects(
   deadNodes: ReadonlySet<NodeName>,
   nodeIps: readonly Ip[] = [],
 ): Steps<RedirectPlan> {
-  const outcomes = new Map<ServiceKey, Outcome>();
+  const outcomes = new Map<ServiceKey, ServiceOutcome>();
   const demands: Demand[] = [];
-  const taken = new Set<string>();
+  const usedKeys = new Set<string>();
   for (const candidate of candidates) {
     const { service } = candidate;
     const { nodes, redirects } = yield* redirectsOf(candidate, deadNodes, nodeIps);
     const demand = yield* demandOf(service, nodes, redirects);
     const isTooLarge =
       shareOf(demand, new Set()) > 1 || (nodes.length > 0 && service.sourceRanges?.length === 0);
-    if (isTooLarge) outcomes.set(service.key, { nodes, obstacle: 'too-large' });
+    if (isTooLarge) outcomes.set(service.key, { nodes, blocker: 'too-large' });
     else if (redirects.length > 0) demands.push(demand);
-    else if (nodes.length > 0) outcomes.set(service.key, { nodes, obstacle: 'no-other-pods' });
+    else if (nodes.length > 0) outcomes.set(service.key, { nodes, blocker: 'no-other-pods' });
   }
   const accepted: Redirect[] = [];
   const chains = new Set<string>();
@@ -130,18 +130,18 @@ export function* planRedirects(
   yield* eachInSteps(inFairOrder(demands), (demand) => {
     const { service, nodes, redirects } = demand;
     const targets = used.targets + demand.targets;
-    const dead = used.dead + demand.dead;
+    const dead = used.dead + demand.deadPods;
     const rules = used.rules + newRules(demand, chains);
-    const fits = targets <= TARGETS_MAX && dead <= DEAD_MAX && rules <= RULES_MAX;
-    outcomes.set(service.key, fits ? { nodes } : { nodes, obstacle: 'too-large' });
+    const fits = targets <= MAX_TARGETS && dead <= MAX_DEAD_PODS && rules <= MAX_RULES;
+    outcomes.set(service.key, fits ? { nodes } : { nodes, blocker: 'too-large' });
     if (!fits) return;
     Object.assign(used, { targets, dead, rules });
     for (const chain of demand.chains.keys()) chains.add(chain);
     for (const redirect of redirects) {
       // Services that share a VIP may list the same port, and the kernel rejects the whole table for a duplicate key.
       const key = `${redirect.vip} ${redirect.protocol} ${redirect.port}`;
-      if (!taken.has(key)) accepted.push(redirect);
-      taken.add(key);
+      if (!usedKeys.has(key)) accepted.push(redirect);
+      usedKeys.add(key);
     }
   });
   return { redirects: accepted, outcomes };
@@ -153,13 +153,13 @@ function* demandOf(
   redirects: readonly Redirect[],
 ): Steps<Demand> {
   const chains = new Map<string, number>();
-  let [targets, dead] = [0, 0];
+  let [targets, deadPods] = [0, 0];
   yield* eachInSteps(redirects, (redirect) => {
     targets += targetCount(redirect);
-    dead += redirect.dead.reduce((sum, pods) => sum + pods.length, 0);
+    deadPods += redirect.dead.reduce((sum, pods) => sum + pods.length, 0);
     chains.set(chainKey(redirect), (redirect.sources?.length ?? 1) + (redirect.allowsVip ? 1 : 0));
   });
-  return { service, nodes, redirects, targets, dead, chains };
+  return { service, nodes, redirects, targets, deadPods, chains };
 }
 
 /** Interleaves namespaces fairly, each with its smallest Services first. A namespace is charged once per chain. */
@@ -167,13 +167,13 @@ function inFairOrder(demands: readonly Demand[]): readonly Demand[] {
   const none = new Set<string>();
   const sized = demands.map((demand) => ({ demand, size: shareOf(demand, none) }));
   const sorted = sized.sort((left, right) => left.size - right.size).map(({ demand }) => demand);
-  const paid = new Map<string, Set<string>>();
+  const chargedChains = new Map<string, Set<string>>();
   return fairOrder(
     sorted,
     ({ service }) => service.namespace,
     (demand) => {
-      const chains = paid.get(demand.service.namespace) ?? new Set();
-      paid.set(demand.service.namespace, chains);
+      const chains = chargedChains.get(demand.service.namespace) ?? new Set();
+      chargedChains.set(demand.service.namespace, chains);
       const share = shareOf(demand, chains);
       for (const chain of demand.chains.keys()) chains.add(chain);
       return share;
@@ -182,16 +182,16 @@ function inFairOrder(demands: readonly Demand[]): readonly Demand[] {
 }
 
 /** The largest fraction of any limit that the Service needs, not counting chains that already exist. */
-function shareOf(demand: Demand, present: ReadonlySet<string>): number {
+function shareOf(demand: Demand, existingChains: ReadonlySet<string>): number {
   return Math.max(
-    demand.targets / TARGETS_MAX,
-    demand.dead / DEAD_MAX,
-    newRules(demand, present) / RULES_MAX,
+    demand.targets / MAX_TARGETS,
+    demand.deadPods / MAX_DEAD_PODS,
+    newRules(demand, existingChains) / MAX_RULES,
   );
 }
 
-function newRules({ chains }: Demand, present: ReadonlySet<string>): number {
-  return chains.entries().reduce((sum, [chain, rules]) => sum + (present.has(chain) ? 0 : rules), 0);
+function newRules({ chains }: Demand, existingChains: ReadonlySet<string>): number {
+  return chains.entries().reduce((sum, [chain, rules]) => sum + (existingChains.has(chain) ? 0 : rules), 0);
 }
 
 export function targetCount({ targets }: Redirect): number {
@@ -227,10 +227,10 @@ function* redirectsOf(
     for (const { node } of dead) nodes.add(node);
     for (const { name = '', protocol, port } of slicePorts) {
       const key = `${family} ${protocol} ${name}`;
-      const found = ports.get(key) ?? { targets: [], dead: [] };
-      ports.set(key, found);
-      if (ips.length > 0) found.targets.push({ ips, port });
-      if (dead.length > 0) found.dead.push(dead);
+      const backends = ports.get(key) ?? { targets: [], dead: [] };
+      ports.set(key, backends);
+      if (ips.length > 0) backends.targets.push({ ips, port });
+      if (dead.length > 0) backends.dead.push(dead);
     }
   }
   const redirects: Redirect[] = [];
@@ -239,11 +239,11 @@ function* redirectsOf(
     if (!service.ingress.some(({ ip = '', ipMode }) => parseIp(ip) === vip && ipMode !== 'Proxy')) continue;
     const family = familyOf(vip);
     const clients = clientsOf(service, vip, nodeIps);
-    yield* eachInSteps(service.ports, ({ name = '', protocol: word, port }) => {
-      const [protocol, found] = [PROTOCOLS[word], ports.get(`${family} ${word} ${name}`)];
-      if (protocol === undefined || found === undefined) return;
-      if (found.targets.length > 0 && found.dead.length > 0)
-        redirects.push({ vip, protocol, port, ...clients, ...found });
+    yield* eachInSteps(service.ports, ({ name = '', protocol: protocolName, port }) => {
+      const [protocol, backends] = [PROTOCOLS[protocolName], ports.get(`${family} ${protocolName} ${name}`)];
+      if (protocol === undefined || backends === undefined) return;
+      if (backends.targets.length > 0 && backends.dead.length > 0)
+        redirects.push({ vip, protocol, port, ...clients, ...backends });
     });
   }
   return { nodes: [...nodes].sort(), redirects };

@@ -30,7 +30,7 @@ export class RemovedPods {
     isApplied: (removedAtMs: number) => boolean,
     nowMs: number,
   ): Steps<readonly EndpointSlice[]> {
-    const listed = new Set<string>();
+    const listedKeys = new Set<string>();
     const slices = candidates.values().flatMap((candidate) => candidate.slices);
     yield* eachInSteps(slices, (slice) => {
       for (const { ip, node } of slice.ready ?? []) {
@@ -38,12 +38,12 @@ export class RemovedPods {
         const key = `${slice.namespace}/${slice.name} ${ip}`;
         const endpoint = { node, ready: true, serving: true, terminating: false };
         this.#entries.set(key, { node, slice: { ...slice, endpoints: [endpoint], ready: [{ ip, node }] } });
-        listed.add(key);
+        listedKeys.add(key);
       }
     });
     const removed: EndpointSlice[] = [];
     yield* eachInSteps(this.#entries, ([key, entry]) => {
-      if (listed.has(key)) return;
+      if (listedKeys.has(key)) return;
       entry.removedAtMs ??= nowMs;
       if (isApplied(entry.removedAtMs) || !dead.has(entry.node)) this.#entries.delete(key);
       else removed.push(entry.slice);

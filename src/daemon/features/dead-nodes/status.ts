@@ -3,10 +3,10 @@ import type { Service } from '../../../kube/types.ts';
 import type { ServiceDetails } from '../../status/explain.ts';
 import { type Metric, metric } from '../../status/metrics-text.ts';
 import { EBPF_BYPASS_TEXT } from '../common/ebpf-proxies.ts';
-import { exemptionOf, type Outcome } from './redirects.ts';
+import { exemptionOf, type ServiceOutcome } from './redirects.ts';
 
 /** Why this host cannot avoid dead pods at all, and leaves every Service to kube-proxy. */
-export type HostObstacle = 'disabled' | 'ipvs' | EbpfProxy | 'outdated' | 'refused';
+export type HostBlocker = 'disabled' | 'ipvs' | EbpfProxy | 'outdated' | 'refused';
 
 const REASONS = {
   ...EBPF_BYPASS_TEXT,
@@ -22,21 +22,21 @@ const REASONS = {
 
 export function explainDeadNodes(
   service: Service,
-  host: HostObstacle | undefined,
-  outcome: Outcome | undefined,
+  hostBlocker: HostBlocker | undefined,
+  outcome: ServiceOutcome | undefined,
 ): ServiceDetails {
   const exemption = exemptionOf(service);
   // With `externalTrafficPolicy: Local`, no node sends connections to another node's pods.
   if (exemption === 'local') return {};
-  const obstacle = host ?? exemption ?? outcome?.obstacle;
+  const blocker = hostBlocker ?? exemption ?? outcome?.blocker;
   const nodes = outcome?.nodes ?? [];
-  if (obstacle !== undefined) return { deadNodes: { nodes, reason: REASONS[obstacle] } };
+  if (blocker !== undefined) return { deadNodes: { nodes, reason: REASONS[blocker] } };
   return nodes.length === 0 ? {} : { deadNodes: { nodes } };
 }
 
-export type Figures = { readonly nodes: number; readonly services: number; readonly flows: number };
+export type DeadNodeCounts = { readonly nodes: number; readonly services: number; readonly flows: number };
 
-export function deadNodeMetrics({ nodes, services, flows }: Figures): readonly Metric[] {
+export function deadNodeMetrics({ nodes, services, flows }: DeadNodeCounts): readonly Metric[] {
   return [
     metric('gauge', 'lbd_dead_nodes', 'Dead nodes whose pods get no new connections from this host.', nodes),
     metric(

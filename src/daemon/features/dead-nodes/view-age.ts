@@ -4,17 +4,17 @@
  */
 
 /** lbd and kube-proxy receive the same change within this time of each other. */
-const SAME_CHANGE_MS = 2_000;
+const MAX_WATCH_SKEW_MS = 2_000;
 /** How long lbd trusts its cache when it cannot compare it with kube-proxy's metrics. */
-export const UNVERIFIED_MS = 300_000;
+export const MAX_UNVERIFIED_MS = 300_000;
 
 /** kube-proxy's default `syncPeriod`. Its metrics do not show which changes a sync included, so lbd waits this long. */
 export const PROXY_SYNC_MS = 30_000;
 
 /** Whether kube-proxy has applied a change that lbd saw at `changedAtMs`. Its watch may lag if it went through the dead node. */
 export function isApplied(changedAtMs: number, proxyChangedAtMs: number | undefined, nowMs: number): boolean {
-  const isLagging = proxyChangedAtMs !== undefined && proxyChangedAtMs < changedAtMs - SAME_CHANGE_MS;
-  return nowMs - changedAtMs >= (isLagging ? UNVERIFIED_MS : PROXY_SYNC_MS);
+  const isLagging = proxyChangedAtMs !== undefined && proxyChangedAtMs < changedAtMs - MAX_WATCH_SKEW_MS;
+  return nowMs - changedAtMs >= (isLagging ? MAX_UNVERIFIED_MS : PROXY_SYNC_MS);
 }
 
 /**
@@ -26,6 +26,6 @@ export function isOutdated(
   proxyChangedAtMs: number | undefined,
   nowMs: number,
 ): boolean {
-  if (proxyChangedAtMs === undefined) return nowMs - currentAtMs > UNVERIFIED_MS;
-  return proxyChangedAtMs > currentAtMs + SAME_CHANGE_MS;
+  if (proxyChangedAtMs === undefined) return nowMs - currentAtMs > MAX_UNVERIFIED_MS;
+  return proxyChangedAtMs > currentAtMs + MAX_WATCH_SKEW_MS;
 }

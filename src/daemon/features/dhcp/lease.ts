@@ -2,7 +2,7 @@ import type { RecordedLease } from '../../../ipam/source-record.ts';
 import { unreachable } from '../../../lib/assert.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Random } from '../../../lib/prng.ts';
-import { after, doublingPauseMs, earliest, type Instant } from '../../../lib/time.ts';
+import { after, earliest, exponentialBackoffMs, type Instant } from '../../../lib/time.ts';
 import type { DhcpReply, DhcpRequest } from './dhcp-codec.ts';
 
 /**
@@ -50,30 +50,30 @@ export type LeaseRequest = {
 
 export type Grant = RecordedLease & {
   /** When the lease expires unless it is renewed. `NEVER` for a permanent lease. */
-  readonly until: Instant;
+  readonly expiresAt: Instant;
 };
 
 export type Lease = {
   readonly status: 'confirming' | 'selecting' | 'requesting' | 'bound';
   readonly xid: number;
   /** When this host began to request the lease. Used only while `granted` is undefined. */
-  readonly since: Instant;
+  readonly startedAt: Instant;
   /** When the next `time-passed` event is due. */
-  readonly at: Instant;
+  readonly dueAt: Instant;
   /** How many times the current state's request has been sent. */
-  readonly sent: number;
+  readonly sentCount: number;
   /** The lease that a server last confirmed. Kept after it expires. */
   readonly granted: Grant | undefined;
   /** The offer that is being requested in the `requesting` state. */
-  readonly chosen: Pick<Grant, 'ip' | 'server'> | undefined;
+  readonly chosenOffer: Pick<Grant, 'ip' | 'server'> | undefined;
   /** The address that a server last offered instead of the requested one. */
-  readonly instead: Ip | undefined;
+  readonly offeredIp: Ip | undefined;
   /** The last server whose refusal was ignored because a different server granted the lease. */
-  readonly ignored: Ip | undefined;
+  readonly ignoredServer: Ip | undefined;
   /** Whether any server replied in this round. */
-  readonly isHeard: boolean;
+  readonly hasReply: boolean;
   /** Rounds since the last reply, and rounds with a refusal since the last ACK. */
-  readonly silences: number;
+  readonly timeouts: number;
   readonly denials: number;
 };
 
@@ -98,20 +98,20 @@ type StepContext = {
 
 type Step = { readonly lease: Lease; readonly send?: DhcpRequest };
 
-/** The state of a new lease, whose first message is due at `at`. */
+/** The state of a new lease, whose first message is due at `dueAt`. */
 export function initialLease(dueAt: Instant): Lease {
   return {
     status: 'bound',
     xid: 0,
-    since: dueAt,
-    at: dueAt,
-    sent: 0,
+    startedAt: dueAt,
+    dueAt,
+    sentCount: 0,
     granted: undefined,
-    chosen: undefined,
-    instead: undefined,
-    ignored: undefined,
-    isHeard: true,
-    silences: 0,
+    chosenOffer: undefined,
+    offeredIp: undefined,
+    ignoredServer: undefined,
+    hasReply: true,
+    timeouts: 0,
     denials: 0,
   };
 }
@@ -120,9 +120,9 @@ export function initialLease(dueAt: Instant): Lease {
  * Whether the Service has lost its right to `ip`: the lease expired, is for another address, or is refused. After a restart or
  * failover the expiry is unknown, so the lease counts as expired after one round without a reply.
  */
-export function isLost({ granted, denials, silences: timeouts }: Lease, ip: Ip, now: Instant): boolean {
+export function isLost({ granted, denials, timeouts }: Lease, ip: Ip, now: Instant): boolean {
   if (denials > 0) return true;
-  return granted === undefined ? timeouts > 0 : granted.ip !== ip || granted.until <= now;
+  return granted === undefined ? timeouts > 0 : granted.ip !== ip || granted.expiresAt <= now;
 }
 
 /**
@@ -145,12 +145,14 @@ export function isObsolete(
 export function stepLease(lease: Lease, event: LeaseEvent, context: StepContext): Step {
   switch (event.kind) {
     case 'time-passed':
-      return context.now < lease.at ? { lease } : onTimer(lease, context);
+      return context.now < lease.dueAt ? { lease } : onTimer(lease, context);
     case 'answered':
       return onReply(lease, event.reply, context);
     case 'moved-here':
       // In the other states, a request is already in progress.
-      return { lease: lease.status === 'bound' ? { ...lease, at: earliest(lease.at, context.now) } : lease };
+      return {
+        lease: lease.status === 'bound' ? { ...lease, dueAt: earliest(lease.dueAt, context.now) } : lease,
+      };
     case 'found-taken':
       return decline(lease, context);
     default:
@@ -159,7 +161,7 @@ export function stepLease(lease: Lease, event: LeaseEvent, context: StepContext)
 }
 
 function onTimer(lease: Lease, context: StepContext): Step {
-  const { status, sent: sentCount, chosen: chosenOffer } = lease;
+  const { status, sentCount, chosenOffer } = lease;
   if (status === 'confirming')
     return sentCount < MAX_REQUESTS
       ? sendRequest(lease, { ip: targetOf(lease, context) }, context)
@@ -175,16 +177,16 @@ function targetOf({ granted }: Lease, { request }: Pick<StepContext, 'request'>)
 }
 
 function beginRound(previous: Lease, context: StepContext): Step {
-  const { status, isHeard: hasReply, silences: timeouts, denials, granted } = previous;
+  const { status, hasReply, timeouts, denials, granted } = previous;
   const isFailed = status !== 'bound';
   const lease: Lease = {
     ...previous,
     status: 'confirming',
     xid: Math.floor(context.random() * 0x1_0000_0000),
-    sent: 0,
-    chosen: undefined,
-    isHeard: false,
-    silences: isFailed && !hasReply ? timeouts + 1 : timeouts,
+    sentCount: 0,
+    chosenOffer: undefined,
+    hasReply: false,
+    timeouts: isFailed && !hasReply ? timeouts + 1 : timeouts,
     denials: isFailed && hasReply ? denials + 1 : denials,
   };
   if (granted === undefined && !context.request.isInStatus) return discover(lease, context);
@@ -197,30 +199,30 @@ function sendRequest(
   { now }: StepContext,
 ): Step {
   return {
-    lease: { ...lease, sent: lease.sent + 1, at: after(now, REQUEST_TIMEOUT_MS) },
+    lease: { ...lease, sentCount: lease.sentCount + 1, dueAt: after(now, REQUEST_TIMEOUT_MS) },
     send: { type: 'request', xid: lease.xid, ip, server },
   };
 }
 
 function discover(lease: Lease, context: StepContext): Step {
   return {
-    lease: { ...lease, status: 'selecting', at: nextRoundAt(lease, context) },
+    lease: { ...lease, status: 'selecting', dueAt: nextRoundAt(lease, context) },
     send: { type: 'discover', xid: lease.xid, ip: targetOf(lease, context), server: undefined },
   };
 }
 
-function nextRoundAt({ silences: timeouts, denials }: Lease, { now, random }: StepContext): Instant {
-  const backoffMs = doublingPauseMs(timeouts + denials + 1, MIN_BACKOFF_MS, MAX_BACKOFF_MS);
+function nextRoundAt({ timeouts, denials }: Lease, { now, random }: StepContext): Instant {
+  const backoffMs = exponentialBackoffMs(timeouts + denials + 1, MIN_BACKOFF_MS, MAX_BACKOFF_MS);
   return after(now, backoffMs + JITTER_MS * (2 * random() - 1));
 }
 
 /** The server that granted the lease, or undefined if there is no valid lease. */
 function grantingServerOf(
-  { granted, since: startedAt, denials }: Lease,
+  { granted, startedAt, denials }: Lease,
   { now, request, recordedLease }: StepContext,
 ): Ip | undefined {
   if (denials > 0) return undefined;
-  if (granted !== undefined) return now < granted.until ? granted.server : undefined;
+  if (granted !== undefined) return now < granted.expiresAt ? granted.server : undefined;
   // After a restart or failover, use the recorded lease. Another host may have renewed it until this host took over.
   const lease = request.isInStatus ? recordedLease?.() : undefined;
   return lease !== undefined && lease.ip === request.ip && now < after(startedAt, lease.leaseMs)
@@ -229,13 +231,13 @@ function grantingServerOf(
 }
 
 function onReply(previous: Lease, reply: DhcpReply, context: StepContext): Step {
-  const lease = { ...previous, isHeard: true, silences: 0 };
-  const { status, chosen: chosenOffer } = lease;
+  const lease = { ...previous, hasReply: true, timeouts: 0 };
+  const { status, chosenOffer } = lease;
   if (status === 'bound') return { lease: previous };
   const isForTarget = reply.type !== 'nak' && reply.ip === targetOf(previous, context);
   const grantor = grantingServerOf(previous, context);
   if (grantor !== undefined && reply.server !== grantor && !isForTarget)
-    return { lease: { ...previous, ignored: reply.server } };
+    return { lease: { ...previous, ignoredServer: reply.server } };
   // A server that offers the leased address and then falls silent has not refused the lease.
   if (grantor !== undefined && isForTarget && reply.type === 'offer')
     return status === 'selecting' ? onOffer(previous, reply, context) : { lease: previous };
@@ -265,14 +267,14 @@ function onOffer(lease: Lease, { ip, server }: DhcpReply, context: StepContext):
     (request.acceptsOther === 'late' && lease.denials >= DENIALS_BEFORE_CHANGE);
   // Another server may still offer the right address. Shorten a backoff that built up while no server responded.
   if (ip !== target && !(mayDiffer && isUsable(ip)))
-    return { lease: { ...lease, instead: ip, at: earliest(lease.at, nextRoundAt(lease, context)) } };
+    return { lease: { ...lease, offeredIp: ip, dueAt: earliest(lease.dueAt, nextRoundAt(lease, context)) } };
   const chosenOffer = { ip, server };
-  return sendRequest({ ...lease, status: 'requesting', chosen: chosenOffer, sent: 0 }, chosenOffer, context);
+  return sendRequest({ ...lease, status: 'requesting', chosenOffer, sentCount: 0 }, chosenOffer, context);
 }
 
 function bind({ ip, server, leaseMs }: DhcpReply, { now }: StepContext): Step {
   const renewMs = Math.min(MAX_RENEW_MS, Math.max(MIN_RENEW_MS, leaseMs / 2));
-  const granted = { ip, server, leaseMs, until: after(now, leaseMs) };
+  const granted = { ip, server, leaseMs, expiresAt: after(now, leaseMs) };
   return { lease: { ...initialLease(after(now, renewMs)), granted } };
 }
 

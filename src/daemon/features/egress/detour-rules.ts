@@ -47,10 +47,10 @@ export function* detourElements(
   detours: readonly Detour[],
   snatChain: (block: number) => string,
 ): Iterable<NetfilterRequest> {
-  const own = detours.filter(({ pod }) => familyOf(pod) === family);
-  for (const [block, ofBlock] of Map.groupBy(own, (detour) => detour.block))
+  const ofFamily = detours.filter(({ pod }) => familyOf(pod) === family);
+  for (const [block, ofBlock] of Map.groupBy(ofFamily, (detour) => detour.block))
     yield* table.add(
       detourMap(block),
-      ofBlock.map(({ pod, to }) => ({ key: ipToBytes(pod), value: snatChain(to) })),
+      ofBlock.map(({ pod, to: toBlock }) => ({ key: ipToBytes(pod), value: snatChain(toBlock) })),
     );
 }

@@ -14,32 +14,38 @@ import { abridged } from './namespaces.ts';
  * Maximum number of conflicted egress IPs that an owner gossips. Beyond it, the owner names the namespaces with the most, whose pods
  * then use none of its VIPs. With too many namespaces, and on hosts with an older lbd, no pod uses its VIPs.
  */
-const TAKEN_MAX = 4;
-const MANY_TAKEN = 'many taken';
+const MAX_CONFLICTS = 4;
+const MANY_CONFLICTS = 'many taken';
 const BY_NAMESPACE = 'taken by namespace';
 
-type Used = Pick<PlannedAddress, 'ip' | 'services'>;
+type VipUsers = Pick<PlannedAddress, 'ip' | 'services'>;
 
 /** The gossip texts with which an owner reports that another machine is using these VIPs. */
-export function takenTexts(addresses: readonly Used[]): readonly string[] {
-  const short = abridged(addresses, ({ services }) => services[0], TAKEN_MAX);
-  if (short === undefined) return [MANY_TAKEN];
-  const texts = [...short.items.map(({ ip }) => ip), ...short.namespaces].map(takenText);
-  return short.namespaces.length === 0 ? texts : [MANY_TAKEN, BY_NAMESPACE, ...texts];
+export function conflictTexts(addresses: readonly VipUsers[]): readonly string[] {
+  const short = abridged(addresses, ({ services }) => services[0], MAX_CONFLICTS);
+  if (short === undefined) return [MANY_CONFLICTS];
+  const texts = [...short.items.map(({ ip }) => ip), ...short.namespaces].map(conflictText);
+  return short.namespaces.length === 0 ? texts : [MANY_CONFLICTS, BY_NAMESPACE, ...texts];
 }
 
-export function isAdvertisedAsTaken({ ip, services }: Used, knows: (text: string) => boolean): boolean {
-  if (knows(takenText(ip))) return true;
-  return knows(MANY_TAKEN) && (!knows(BY_NAMESPACE) || knows(takenText(namespaceOf(services[0] ?? ''))));
+export function hasReportedConflict(
+  { ip, services }: VipUsers,
+  hasAcked: (text: string) => boolean,
+): boolean {
+  if (hasAcked(conflictText(ip))) return true;
+  return (
+    hasAcked(MANY_CONFLICTS) &&
+    (!hasAcked(BY_NAMESPACE) || hasAcked(conflictText(namespaceOf(services[0] ?? ''))))
+  );
 }
 
-function takenText(ipOrNamespace: string): string {
+function conflictText(ipOrNamespace: string): string {
   return `taken ${ipOrNamespace}`;
 }
 
 /** The egress IPs of each namespace. All hosts order the groups alike, by each namespace's oldest Service. */
-export function addressGroups(asking: readonly EgressService[]): readonly (readonly Ip[])[] {
-  const groups = Map.groupBy(asking, ({ key }) => namespaceOf(key));
+export function addressGroups(services: readonly EgressService[]): readonly (readonly Ip[])[] {
+  const groups = Map.groupBy(services, ({ key }) => namespaceOf(key));
   return [...groups.values()].map(addressesOf).filter(({ length }) => length > 0);
 }
 
@@ -52,35 +58,39 @@ function addressesOf(services: readonly EgressService[]): readonly Ip[] {
  * The egress IPs that no Service has any more, or only Services of another namespace, which could capture replies to old connections
  * by adding their ports. `served` lists the Services that had each VIP, and is empty where they are unknown.
  */
-export function lostAddresses(served: EgressAddresses['served'], planned: readonly Used[]): ReadonlySet<Ip> {
+export function lostAddresses(
+  served: EgressAddresses['served'],
+  planned: readonly VipUsers[],
+): ReadonlySet<Ip> {
   const lost = new Set(served.keys());
   for (const { ip, services } of planned) {
-    const before = served.get(ip)?.map(namespaceOf);
-    if (before?.length === 0 || services.some((key) => before?.includes(namespaceOf(key)))) lost.delete(ip);
+    const oldNamespaces = served.get(ip)?.map(namespaceOf);
+    if (oldNamespaces?.length === 0 || services.some((key) => oldNamespaces?.includes(namespaceOf(key))))
+      lost.delete(ip);
   }
   return lost;
 }
 
 /** After its owner is lost, pods keep using an egress IP for this long, while it fails over and the new return path is tested. */
-export const TRIAL_MS = 3_000;
+export const FAILOVER_GRACE_MS = 3_000;
 
 export class EgressAddresses {
-  readonly #keptMs: number;
-  readonly #known = new Map<Ip, { readonly address: PlannedAddress; readonly until: Instant }>();
+  readonly #retentionMs: number;
+  readonly #tracked = new Map<Ip, { readonly address: PlannedAddress; readonly until: Instant }>();
   /** Until when pods may use each VIP: `NEVER` while its return path works, else the end of a short grace period. */
-  readonly #untriedUntil = new Map<Ip, Instant>();
+  readonly #usableUntil = new Map<Ip, Instant>();
 
   /** `retentionMs`: how long connections may continue after a Service stops requesting egress. */
-  constructor(keptMs: number) {
-    this.#keptMs = keptMs;
+  constructor(retentionMs: number) {
+    this.#retentionMs = retentionMs;
   }
 
   get size(): number {
-    return this.#known.size;
+    return this.#tracked.size;
   }
 
   get ips(): Iterable<Ip> {
-    return this.#known.keys();
+    return this.#tracked.keys();
   }
 
   /** The tracked VIPs that Services still have, with those Services. */
@@ -89,74 +99,71 @@ export class EgressAddresses {
   }
 
   get all(): readonly PlannedAddress[] {
-    return [...this.#known.values()].map(({ address }) => address);
+    return [...this.#tracked.values()].map(({ address }) => address);
   }
 
   get(ip: Ip): PlannedAddress | undefined {
-    return this.#known.get(ip)?.address;
+    return this.#tracked.get(ip)?.address;
   }
 
   /** Updates the tracked VIPs from `planned`, the VIPs of all Services. Returns the current egress IPs, sorted. */
-  remember(
-    planned: readonly PlannedAddress[],
-    asking: readonly EgressService[],
-    now: Instant,
-  ): readonly Ip[] {
-    const keys = new Set<string>(asking.map(({ key }) => key));
+  track(planned: readonly PlannedAddress[], services: readonly EgressService[], now: Instant): readonly Ip[] {
+    const keys = new Set<string>(services.map(({ key }) => key));
     // Track all VIPs of a Service: connections may use one that was its first VIP before lbd started.
     const used = new Set(planned.filter(({ services }) => services.some((key) => keys.has(key))));
-    for (const address of used) this.#known.set(address.ip, { address, until: after(now, this.#keptMs) });
-    for (const [ip, { address, until }] of this.#known) {
+    for (const address of used)
+      this.#tracked.set(address.ip, { address, until: after(now, this.#retentionMs) });
+    for (const [ip, { address, until }] of this.#tracked) {
       if (until <= now) {
-        this.#known.delete(ip);
-        this.#untriedUntil.delete(ip);
+        this.#tracked.delete(ip);
+        this.#usableUntil.delete(ip);
       } else if (!used.has(address)) {
         // Another Service may have the VIP now.
         const other = planned.find((each) => each.ip === ip) ?? { ...address, services: [] };
-        this.#known.set(ip, { address: other, until });
+        this.#tracked.set(ip, { address: other, until });
       }
     }
-    return addressesOf(asking);
+    return addressesOf(services);
   }
 
   /** After a restart, lets pods keep using these VIPs until `until` without a connectivity test. */
-  goOn(ips: Iterable<Ip>, until: Instant): void {
-    for (const ip of ips) this.#untriedUntil.set(ip, until);
+  allowUntil(ips: Iterable<Ip>, until: Instant): void {
+    for (const ip of ips) this.#usableUntil.set(ip, until);
   }
 
   /**
    * Why pods may not use this VIP yet: the network may drop packets whose source is another host's VIP. `owner` is undefined if this
    * host owns it. `pathState` is the test result for that owner in the VIP's subnet.
    */
-  wayRefusal(
+  pathRefusal(
     { ip, kind }: Pick<PlannedAddress, 'ip' | 'kind'>,
     owner: MemberName | undefined,
-    way: PathState,
+    pathState: PathState,
     now: Instant,
   ): EgressRefusal | undefined {
     // Any host may send from a routed VIP, so it needs no test.
-    if (kind === 'virtual' || owner === undefined || way === 'works') {
-      this.#untriedUntil.set(ip, NEVER);
+    if (kind === 'virtual' || owner === undefined || pathState === 'works') {
+      this.#usableUntil.set(ip, NEVER);
       return undefined;
     }
-    if (way === 'blocked') return { why: 'blocked', hosts: [owner] };
-    return this.#goesOn(ip, now) ? undefined : { why: 'untried', hosts: [owner] };
+    if (pathState === 'blocked') return { why: 'blocked', hosts: [owner] };
+    return this.#isInGrace(ip, now) ? undefined : { why: 'untried', hosts: [owner] };
   }
 
   /** Why pods may not use a VIP without an owner: no host would forward the replies. */
   unownedRefusal(ip: Ip, now: Instant): EgressRefusal | undefined {
-    return this.#goesOn(ip, now) ? undefined : { why: 'no-owner' };
+    return this.#isInGrace(ip, now) ? undefined : { why: 'no-owner' };
   }
 
   /** Whether the VIP is in its grace period. Starts the period if the return path worked until now. */
-  #goesOn(ip: Ip, now: Instant): boolean {
-    if (this.#untriedUntil.get(ip) === NEVER) this.#untriedUntil.set(ip, after(now, TRIAL_MS));
-    return (this.#untriedUntil.get(ip) ?? now) > now;
+  #isInGrace(ip: Ip, now: Instant): boolean {
+    if (this.#usableUntil.get(ip) === NEVER) this.#usableUntil.set(ip, after(now, FAILOVER_GRACE_MS));
+    return (this.#usableUntil.get(ip) ?? now) > now;
   }
 
   /** When the next grace period ends. */
   deadline(now: Instant): Instant {
-    const trials = [...this.#untriedUntil.values()].filter((until) => until > now);
-    return trials.reduce((first, until) => earliest(first, until), NEVER);
+    const graceEnds = [...this.#usableUntil.values()].filter((until) => until > now);
+    return graceEnds.reduce((first, until) => earliest(first, until), NEVER);
   }
 }

@@ -4,7 +4,7 @@ import { ownAddress } from '../../../iface/host/own-address.ts';
 import type { ServiceKey } from '../../../kube/types.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
-import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
+import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
 import type { PlannedAddress } from '../../plan/vip-plan.ts';
 import {
   type PathState,
@@ -13,61 +13,64 @@ import {
   testTargetsIn,
 } from '../common/connectivity-test-owners.ts';
 import type { Detour } from './detour-rules.ts';
-import type { EgressNeighbour, EgressPlace } from './egress-plan.ts';
+import type { EgressNeighbour, EgressPath } from './egress-plan.ts';
 import type { EgressPods } from './egress-pods.ts';
-import type { EgressRules, LeavingPod } from './egress-table.ts';
+import type { EgressRules, SnatPod } from './egress-table.ts';
 import type { AddressUse, PortUse } from './io/leaving-connections.ts';
-import type { LeavingConnection } from './leaving-connections.ts';
+import type { EgressFlow } from './leaving-connections.ts';
 import type { EgressRefusal } from './messages.ts';
 import type { BlocksView, PortBlocks } from './port-blocks.ts';
 
 /** Decides which pods on this host use their Service's VIP as egress IP, and why others do not. */
 
 /** Connectivity tests rotate through this many ports at the end of a block. */
-const TRIAL_PORTS = 8;
+const TEST_PORTS = 8;
 /** A block with this many connections to one server is skipped if another has fewer: the kernel rarely finds its free ports. */
-const NEARLY_FULL = (BLOCK_PORTS * 15) / 16;
+const NEARLY_FULL = (PORTS_PER_BLOCK * 15) / 16;
 /** A host avoids at most this many blocks because of one namespace's Service ports, so that other namespaces keep a choice. */
-export const AVOIDED_MAX = 8;
+export const MAX_AVOIDED_BLOCKS = 8;
 
-export type EgressFacts = {
-  readonly places: ReadonlyMap<Ip, EgressPlace>;
+export type EgressInputs = {
+  readonly paths: ReadonlyMap<Ip, EgressPath>;
   /** The eBPF replacement for kube-proxy on this host, if any. It bypasses lbd's rules. */
   readonly proxy: EbpfProxy | undefined;
-  readonly blocks: Pick<PortBlocks, 'kept' | 'isAgreed' | 'missing'>;
+  readonly blocks: Pick<PortBlocks, 'openBlocks' | 'isAcked' | 'unackedBy'>;
   /** Whether pods used this VIP before lbd restarted, and so may continue before other hosts have acknowledged the block. */
   readonly isContinuing: (ip: Ip) => boolean;
   readonly leftOut: EgressRules['leftOut'];
   /** Why replies to the VIP are not known to reach this host, or undefined if they are. */
-  readonly wayRefusal: (address: PlannedAddress) => EgressRefusal | undefined;
+  readonly pathRefusal: (address: PlannedAddress) => EgressRefusal | undefined;
 };
 
 /** Builds the input of `PortBlocks`. `isReachable`: whether a host without gossip still answers probes. */
 export function blocksView(
   self: MemberName,
   neighbours: readonly EgressNeighbour[],
-  answers: (host: Ip) => boolean,
+  isReachable: (host: Ip) => boolean,
   { pods }: EgressPods,
-  { places, proxy, leftOut }: Pick<EgressFacts, 'places' | 'proxy' | 'leftOut'>,
-): Pick<BlocksView, 'hosts' | 'isGone' | 'isWanted' | 'leftOut'> {
-  const isHere = ({ runs, ways }: EgressNeighbour): boolean => runs || ways.some(({ ip }) => answers(ip));
-  const present = new Set([self, ...neighbours.filter(isHere).map(({ name }) => name)]);
-  const mayLeave = pods.values().some(({ address: { ip } }) => places.get(ip)?.refusal === undefined);
+  { paths, proxy, leftOut }: Pick<EgressInputs, 'paths' | 'proxy' | 'leftOut'>,
+): Pick<BlocksView, 'hosts' | 'isGone' | 'isWanted' | 'excluded'> {
+  const isUp = ({ isRunning, nextHops }: EgressNeighbour): boolean =>
+    isRunning || nextHops.some(({ ip }) => isReachable(ip));
+  const liveHosts = new Set([self, ...neighbours.filter(isUp).map(({ name }) => name)]);
+  const hasEgressPods = pods.values().some(({ address: { ip } }) => paths.get(ip)?.refusal === undefined);
   const namespaces = new Map(
     pods.values().map(({ address: { ip, services } }) => [ip, namespaceOf(services[0] ?? '')]),
   );
-  const here = Map.groupBy(
+  const byNamespace = Map.groupBy(
     leftOut.filter(({ ip }) => namespaces.has(ip)),
     ({ ip }) => namespaces.get(ip),
   );
-  const avoided = here.values().map((own) => new Set(own.map(({ block }) => block)));
+  const avoided = byNamespace.values().map((own) => new Set(own.map(({ block }) => block)));
   return {
     hosts: new Map(
-      neighbours.flatMap(({ name, tag }) => (tag === undefined ? [] : [[name, tag.knows] as const])),
+      neighbours.flatMap(({ name, tag }) => (tag === undefined ? [] : [[name, tag.hasAcked] as const])),
     ),
-    isGone: (name) => !present.has(name),
-    isWanted: proxy === undefined && mayLeave,
-    leftOut: new Set(avoided.filter(({ size }) => size <= AVOIDED_MAX).flatMap((own) => own.values())),
+    isGone: (name) => !liveHosts.has(name),
+    isWanted: proxy === undefined && hasEgressPods,
+    excluded: new Set(
+      avoided.filter(({ size }) => size <= MAX_AVOIDED_BLOCKS).flatMap((own) => own.values()),
+    ),
   };
 }
 
@@ -75,44 +78,47 @@ export type EgressDecision = {
   /** The egress IP of each pod. */
   readonly pods: ReadonlyMap<Ip, Ip>;
   /** The port blocks from which the kernel picks for new connections. */
-  readonly from: readonly number[];
+  readonly activeBlocks: readonly number[];
   /** The usable port blocks for each egress IP of local pods. */
   readonly blocks: ReadonlyMap<Ip, readonly number[]>;
   /** Why the pods of a Service do not use its VIP as their egress IP. */
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
 };
 
-export function decideEgress({ pods: found, refused: before }: EgressPods, all: EgressFacts): EgressDecision {
+export function decideEgress(
+  { pods: candidates, refused: podRefusals }: EgressPods,
+  allInputs: EgressInputs,
+): EgressDecision {
   const pods = new Map<Ip, Ip>();
-  const refused = new Map(before);
+  const refused = new Map(podRefusals);
   const refusals = new Map<Ip, EgressRefusal | undefined>();
-  const ips = new Set(found.values().map(({ address }) => address.ip));
+  const ips = new Set(candidates.values().map(({ address }) => address.ip));
   // Filter early: thousands of Services may have no pods on this host.
-  const facts = { ...all, leftOut: all.leftOut.filter(({ ip }) => ips.has(ip)) };
-  const { kept } = facts.blocks;
-  const usableWith = (ip: Ip) => kept.filter((block) => blockRefusal(ip, block, facts) === undefined);
+  const inputs = { ...allInputs, leftOut: allInputs.leftOut.filter(({ ip }) => ips.has(ip)) };
+  const { openBlocks } = inputs.blocks;
+  const usableWith = (ip: Ip) => openBlocks.filter((block) => blockRefusal(ip, block, inputs) === undefined);
   const blocks = new Map(ips.values().map((ip) => [ip, usableWith(ip)]));
-  for (const [pod, { service, address }] of found) {
+  for (const [pod, { service, address }] of candidates) {
     const { ip } = address;
-    if (!refusals.has(ip)) refusals.set(ip, refusalOf(address, blocks.get(ip)?.[0] ?? kept[0], facts));
+    if (!refusals.has(ip)) refusals.set(ip, refusalOf(address, blocks.get(ip)?.[0] ?? openBlocks[0], inputs));
     const refusal = refusals.get(ip);
     if (refusal === undefined) pods.set(pod, ip);
-    const reason = refusal ?? facts.places.get(ip)?.limit;
+    const reason = refusal ?? inputs.paths.get(ip)?.limitation;
     if (reason !== undefined) refused.set(service, reason);
   }
-  const isKnown = (block: number): boolean =>
-    ips.size === 0 || ips.values().some((ip) => facts.blocks.isAgreed(ip, block) || facts.isContinuing(ip));
-  return { pods, from: kept.filter(isKnown), blocks, refused };
+  const isAcked = (block: number): boolean =>
+    ips.size === 0 || ips.values().some((ip) => inputs.blocks.isAcked(ip, block) || inputs.isContinuing(ip));
+  return { pods, activeBlocks: openBlocks.filter(isAcked), blocks, refused };
 }
 
 /** Diverts each pod from blocks that its VIP cannot use or has nearly filled, so that one Service costs no other Service a block. */
 export function detoursOf(
-  { pods, from, blocks }: Omit<EgressDecision, 'refused'>,
+  { pods, activeBlocks, blocks }: Omit<EgressDecision, 'refused'>,
   use: PortUse['addresses'],
 ): readonly Detour[] {
   return [...pods].flatMap(([pod, ip]) => {
-    const usable = roomyBlocks(blocks.get(ip) ?? [], use.get(ip));
-    return from
+    const usable = blocksWithRoom(blocks.get(ip) ?? [], use.get(ip));
+    return activeBlocks
       .filter((block) => !usable.includes(block))
       .map((block, index) => ({ pod, block, to: usable[index % usable.length] ?? block }));
   });
@@ -121,40 +127,40 @@ export function detoursOf(
 function blockRefusal(
   ip: Ip,
   block: number,
-  { blocks, isContinuing, leftOut }: Pick<EgressFacts, 'blocks' | 'isContinuing' | 'leftOut'>,
+  { blocks, isContinuing, leftOut }: Pick<EgressInputs, 'blocks' | 'isContinuing' | 'leftOut'>,
 ): EgressRefusal | undefined {
-  if (!blocks.isAgreed(ip, block) && !isContinuing(ip))
-    return { why: 'not-agreed', hosts: blocks.missing(ip, block) };
+  if (!blocks.isAcked(ip, block) && !isContinuing(ip))
+    return { why: 'not-agreed', hosts: blocks.unackedBy(ip, block) };
   return leftOut.some((each) => each.ip === ip && each.block === block) ? { why: 'service-port' } : undefined;
 }
 
 /** The blocks that are not nearly full for any server, or all blocks if none qualifies. */
-function roomyBlocks(blocks: readonly number[], use: AddressUse | undefined): readonly number[] {
-  const roomy = blocks.filter((block) => (use?.blocks.get(block) ?? 0) < NEARLY_FULL);
-  return roomy.length > 0 ? roomy : blocks;
+function blocksWithRoom(blocks: readonly number[], use: AddressUse | undefined): readonly number[] {
+  const withRoom = blocks.filter((block) => (use?.blocks.get(block) ?? 0) < NEARLY_FULL);
+  return withRoom.length > 0 ? withRoom : blocks;
 }
 
 function refusalOf(
   address: PlannedAddress,
   block: number | undefined,
-  facts: EgressFacts,
+  inputs: EgressInputs,
 ): EgressRefusal | undefined {
-  const { places, proxy, wayRefusal } = facts;
+  const { paths, proxy, pathRefusal } = inputs;
   const { ip } = address;
-  const ofPlace = places.get(ip)?.refusal;
-  if (ofPlace !== undefined) return ofPlace;
+  const pathError = paths.get(ip)?.refusal;
+  if (pathError !== undefined) return pathError;
   if (proxy !== undefined) return { why: proxy };
   if (block === undefined) return { why: 'no-block' };
-  return blockRefusal(ip, block, facts) ?? wayRefusal(address);
+  return blockRefusal(ip, block, inputs) ?? pathRefusal(address);
 }
 
 /** Pairs each pod with every NIC on which it uses its egress IP. */
-export function leavingPods(
+export function snatPodsOf(
   pods: EgressDecision['pods'],
-  places: ReadonlyMap<Ip, EgressPlace>,
-): readonly LeavingPod[] {
+  paths: ReadonlyMap<Ip, EgressPath>,
+): readonly SnatPod[] {
   return [...pods].flatMap(([pod, address]) =>
-    (places.get(address)?.exits ?? []).map((ifIndex) => ({ pod, address, ifIndex })),
+    (paths.get(address)?.exitNics ?? []).map((ifIndex) => ({ pod, address, ifIndex })),
   );
 }
 
@@ -162,65 +168,67 @@ export function leavingPods(
  * Whether a pod's connection may keep a source IP other than the pod's current egress IP. `served`: all VIPs of Services, such as a
  * former first VIP. `networks`: the cluster's networks.
  */
-export function hasOtherAddress(
-  { pod, address, server }: Pick<LeavingConnection, 'pod' | 'address' | 'server'>,
+export function mayKeepSourceIp(
+  { pod, address, server }: Pick<EgressFlow, 'pod' | 'address' | 'server'>,
   pods: EgressDecision['pods'],
-  places: ReadonlyMap<Ip, EgressPlace>,
+  paths: ReadonlyMap<Ip, EgressPath>,
   served: ReadonlySet<Ip>,
   networks: readonly Prefix[],
   { nics, ownAddresses }: Pick<HostView, 'nics' | 'ownAddresses'>,
 ): boolean {
   if (served.has(address) || networks.some((network) => prefixContains(network, server))) return true;
   // On NICs that are not exits of the VIP, pods rightly use the node's IP.
-  const exits = places.get(pods.get(pod) as Ip)?.exits ?? [];
-  const own = ownAddresses.get(address);
-  return own !== undefined && !nics.some(({ ifIndex, name }) => name === own && exits.includes(ifIndex));
+  const exits = paths.get(pods.get(pod) as Ip)?.exitNics ?? [];
+  const nicName = ownAddresses.get(address);
+  return (
+    nicName !== undefined && !nics.some(({ ifIndex, name }) => name === nicName && exits.includes(ifIndex))
+  );
 }
 
 /** Each namespace is tested separately, because a tenant can make the tests of its own VIP fail. `path` is a `pathKey()`. */
-function trialKey(way: string, { services }: Pick<PlannedAddress, 'services'>): string {
-  return `${way} ${namespaceOf(services[0] ?? '')}`;
+function testKey(path: string, { services }: Pick<PlannedAddress, 'services'>): string {
+  return `${path} ${namespaceOf(services[0] ?? '')}`;
 }
 
 /** One passing test verifies the path for all VIPs of the owner. `testKeys` are the keys of the current tests. */
-export function wayState(
-  way: string,
+export function pathStateOf(
+  path: string,
   address: Pick<PlannedAddress, 'services'>,
-  tried: readonly string[],
+  testKeys: readonly string[],
   stateOf: (key: string) => PathState,
 ): PathState {
-  const works = tried.some((key) => key.startsWith(`${way} `) && stateOf(key) === 'works');
-  return works ? 'works' : stateOf(trialKey(way, address));
+  const works = testKeys.some((key) => key.startsWith(`${path} `) && stateOf(key) === 'works');
+  return works ? 'works' : stateOf(testKey(path, address));
 }
 
 /** The connectivity tests to run, by `testKey()`: one for each other host that owns an egress IP of local pods. */
-export function ownersToTry(
+export function ownersToTest(
   { pods }: EgressPods,
-  { places, blocks, leftOut }: Pick<EgressFacts, 'places' | 'blocks' | 'leftOut'>,
+  { paths, blocks, leftOut }: Pick<EgressInputs, 'paths' | 'blocks' | 'leftOut'>,
   ownerOf: (ip: Ip) => MemberName | undefined,
   neighbours: readonly EgressNeighbour[],
   host: HostView,
 ): ReadonlyMap<string, TestedOwner> {
   const owners = new Map<string, TestedOwner>();
   for (const { address } of pods.values()) {
-    const { ip: as, kind } = address;
-    const name = ownerOf(as);
+    const { ip: vip, kind } = address;
+    const name = ownerOf(vip);
     if (kind !== 'local' || name === undefined) continue;
-    const selection = selectNic(as, host);
-    if (selection.kind !== 'nic' || places.get(as)?.refusal !== undefined) continue;
-    const localIp = ownAddress(host, selection.nic, as);
-    const key = trialKey(pathKey(selection.subnet, name), address);
+    const selection = selectNic(vip, host);
+    if (selection.kind !== 'nic' || paths.get(vip)?.refusal !== undefined) continue;
+    const localIp = ownAddress(host, selection.nic, vip);
+    const key = testKey(pathKey(selection.subnet, name), address);
     if (localIp === undefined || owners.has(key)) continue;
-    const facts = { blocks, leftOut, isContinuing: () => false };
-    const block = blocks.kept.find((each) => blockRefusal(as, each, facts) === undefined);
+    const inputs = { blocks, leftOut, isContinuing: () => false };
+    const block = blocks.openBlocks.find((each) => blockRefusal(vip, each, inputs) === undefined);
     if (block === undefined) continue;
-    const ports = Array.from({ length: TRIAL_PORTS }, (_, index) => block + BLOCK_PORTS - 1 - index);
+    const ports = Array.from({ length: TEST_PORTS }, (_, index) => block + PORTS_PER_BLOCK - 1 - index);
     const members = neighbours
-      .filter((each) => each.runs && each.name !== name)
-      .flatMap(({ ways, port }) => ways.map(({ ip }) => ({ ip, port })));
+      .filter((each) => each.isRunning && each.name !== name)
+      .flatMap(({ nextHops, port }) => nextHops.map(({ ip }) => ({ ip, port })));
     owners.set(key, {
       name,
-      vip: as,
+      vip,
       localIp,
       ports,
       targets: testTargetsIn(selection.subnet, members, host.gateways),

@@ -12,11 +12,11 @@ import {
   parsePrefix,
   prefixContains,
 } from '../../../lib/ip.ts';
-import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
+import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
 import type { PlannedAddress } from '../../plan/vip-plan.ts';
 import { joined } from '../../state/protected-addresses/pod-networks.ts';
 import type { EgressRules } from './egress-table.ts';
-import type { EgressRefusal, EgressWhy } from './messages.ts';
+import type { EgressRefusal, EgressRefusalCode } from './messages.ts';
 import { egressTag } from './tags.ts';
 
 /** Works out on which NICs replies to an egress IP arrive, and how they reach the pod's host. */
@@ -25,24 +25,24 @@ import { egressTag } from './tags.ts';
 export type EgressNeighbour = {
   readonly name: MemberName;
   /** Whether its lbd is running, so that it may own VIPs. */
-  readonly runs: boolean;
+  readonly isRunning: boolean;
   /** What the host advertises about egress. Undefined if it has egress disabled. */
   readonly tag: ReturnType<typeof egressTag>;
   /** The host's TCP port for gossip. */
   readonly port: number;
   /** The host's IPs in subnets that it shares with this host, each with the local NIC. */
-  readonly ways: readonly { readonly ifIndex: IfIndex; readonly ip: Ip }[];
+  readonly nextHops: readonly { readonly ifIndex: IfIndex; readonly ip: Ip }[];
 };
 
-export type EgressPlace = {
+export type EgressPath = {
   /** The NICs on which replies to the VIP arrive. */
-  readonly nics: readonly IfIndex[];
+  readonly replyNics: readonly IfIndex[];
   /** The NICs on which pods use the VIP as their source. Machines behind other NICs may have no route back to it. */
-  readonly exits: readonly IfIndex[];
+  readonly exitNics: readonly IfIndex[];
   /** Why local pods cannot use the VIP at all. */
   readonly refusal: EgressRefusal | undefined;
   /** Why only some connections use the VIP. */
-  readonly limit: EgressRefusal | undefined;
+  readonly limitation: EgressRefusal | undefined;
 };
 
 export function egressNeighbours(
@@ -55,14 +55,14 @@ export function egressNeighbours(
     .filter(({ name }) => name !== self)
     .map((member) => {
       const segments = segmentsOf(member);
-      const runs = member.state === 'alive' || member.state === 'suspect';
-      const ways = host.nics.flatMap(({ ifIndex, subnets }) =>
+      const isRunning = member.state === 'alive' || member.state === 'suspect';
+      const nextHops = host.nics.flatMap(({ ifIndex, subnets }) =>
         subnets.flatMap((subnet) =>
           segments.flatMap(({ ip }) => (prefixContains(subnet, ip) ? [{ ifIndex, ip }] : [])),
         ),
       );
-      const tag = runs ? egressTag(member.meta) : undefined;
-      return { name: member.name, runs, tag, port: member.meta.endpoint.port, ways };
+      const tag = isRunning ? egressTag(member.meta) : undefined;
+      return { name: member.name, isRunning, tag, port: member.meta.endpoint.port, nextHops };
     })
     .toArray();
 }
@@ -76,56 +76,62 @@ export function withEarlierHosts(
   owners: ReadonlyMap<number, MemberName>,
   earlier: EgressRules['hosts'],
 ): readonly EgressNeighbour[] {
-  const known = new Set(neighbours.map(({ name }) => name));
+  const knownNames = new Set(neighbours.map(({ name }) => name));
   const others = [...owners].flatMap(([block, name]): readonly EgressNeighbour[] => {
-    const ways = earlier.flatMap((each) =>
+    const nextHops = earlier.flatMap((each) =>
       each.block === block ? [{ ifIndex: each.ifIndex, ip: each.host }] : [],
     );
-    return known.has(name) || ways.length === 0 ? [] : [{ name, runs: false, tag: undefined, port: 0, ways }];
+    return knownNames.has(name) || nextHops.length === 0
+      ? []
+      : [{ name, isRunning: false, tag: undefined, port: 0, nextHops }];
   });
   return others.length === 0 ? neighbours : [...neighbours, ...others];
 }
 
 /** `routes` are those of the main routing table. */
-export function egressPlace(
+export function egressPathOf(
   { ip, kind }: Pick<PlannedAddress, 'ip' | 'kind'>,
   neighbours: readonly EgressNeighbour[],
   host: HostView,
   routes: readonly KernelRoute[],
-): EgressPlace {
-  const running = neighbours.filter(({ runs }) => runs);
+): EgressPath {
+  const running = neighbours.filter(({ isRunning }) => isRunning);
   if (kind === 'virtual') {
-    const isOfFamily = (way: { readonly ip: Ip }): boolean => familyOf(way.ip) === familyOf(ip);
-    const nics = new Set(neighbours.flatMap(({ ways }) => ways.filter(isOfFamily).map((way) => way.ifIndex)));
-    const far = running.filter(({ ways }) => !ways.some(isOfFamily));
+    const isOfFamily = (hop: { readonly ip: Ip }): boolean => familyOf(hop.ip) === familyOf(ip);
+    const nics = new Set(
+      neighbours.flatMap(({ nextHops }) => nextHops.filter(isOfFamily).map((hop) => hop.ifIndex)),
+    );
+    const offLink = running.filter(({ nextHops }) => !nextHops.some(isOfFamily));
     // Replies may arrive through any router, including that of a default route with a higher metric.
     const uplinks = defaultRoutes(familyOf(ip), routes).map(({ ifIndex }) => ifIndex);
-    const apart = running.filter(({ ways }) =>
-      uplinks.some((uplink) => !ways.some((way) => isOfFamily(way) && way.ifIndex === uplink)),
+    const offUplink = running.filter(({ nextHops }) =>
+      uplinks.some((uplink) => !nextHops.some((hop) => isOfFamily(hop) && hop.ifIndex === uplink)),
     );
-    const refusal = refusalBy('no-common-subnet', far) ?? refusalBy('other-uplink', apart);
+    const refusal = refusalBy('no-common-subnet', offLink) ?? refusalBy('other-uplink', offUplink);
     // Without a default route, any NIC with a subnet may be an exit. Pod links have no subnet.
     const withSubnet = host.nics.filter(({ subnets }) => subnets.length > 0);
-    const exits = uplinks.length > 0 ? uplinks : withSubnet.map(({ ifIndex }) => ifIndex);
+    const exitNics = uplinks.length > 0 ? uplinks : withSubnet.map(({ ifIndex }) => ifIndex);
     return {
-      nics: [...nics],
-      exits: [...new Set(exits)].filter((nic) => nic !== undefined),
-      refusal: refusal ?? notEnabled(running),
-      limit: undefined,
+      replyNics: [...nics],
+      exitNics: [...new Set(exitNics)].filter((nic) => nic !== undefined),
+      refusal: refusal ?? refusalIfDisabled(running),
+      limitation: undefined,
     };
   }
   const selection = selectNic(ip, host);
   if (selection.kind !== 'nic')
-    return { nics: [], exits: [], refusal: { why: 'other-subnet' }, limit: undefined };
-  const hosts = running.filter(({ ways }) => ways.some((way) => prefixContains(selection.subnet, way.ip)));
-  const nics = [selection.nic.ifIndex];
-  const isOtherNic = leavingNics(familyOf(ip), routes).some((nic) => nic !== selection.nic.ifIndex);
-  const limit = isOtherNic ? ({ why: 'other-nic' } as const) : undefined;
-  return { nics, exits: nics, refusal: notEnabled(hosts), limit };
+    return { replyNics: [], exitNics: [], refusal: { why: 'other-subnet' }, limitation: undefined };
+  const hosts = running.filter(({ nextHops }) =>
+    nextHops.some((hop) => prefixContains(selection.subnet, hop.ip)),
+  );
+  const replyNics = [selection.nic.ifIndex];
+  const isOtherNic = defaultRouteNics(familyOf(ip), routes).some((nic) => nic !== selection.nic.ifIndex);
+  const limitation = isOtherNic ? ({ why: 'other-nic' } as const) : undefined;
+  return { replyNics, exitNics: replyNics, refusal: refusalIfDisabled(hosts), limitation };
 }
 
 /** The NICs of the default routes with the lowest metric, which share outbound connections. */
-function leavingNics(family: Family, routes: readonly KernelRoute[]): readonly (IfIndex | undefined)[] {
+function defaultRouteNics(family: Family, routes: readonly KernelRoute[]): readonly (IfIndex | undefined)[] {
   const defaults = defaultRoutes(family, routes);
   const lowest = Math.min(...defaults.map(({ metric }) => metric));
   return defaults.filter(({ metric }) => metric === lowest).map(({ ifIndex }) => ifIndex);
@@ -135,7 +141,7 @@ function defaultRoutes(family: Family, routes: readonly KernelRoute[]): readonly
   return routes.filter((route) => route.family === family && route.destination.length === 0);
 }
 
-function notEnabled(hosts: readonly EgressNeighbour[]): EgressRefusal | undefined {
+function refusalIfDisabled(hosts: readonly EgressNeighbour[]): EgressRefusal | undefined {
   return refusalBy(
     'not-enabled',
     hosts.filter(({ tag }) => tag === undefined),
@@ -143,7 +149,7 @@ function notEnabled(hosts: readonly EgressNeighbour[]): EgressRefusal | undefine
 }
 
 /** Returns undefined if `hosts` is empty. */
-function refusalBy(why: EgressWhy, hosts: readonly EgressNeighbour[]): EgressRefusal | undefined {
+function refusalBy(why: EgressRefusalCode, hosts: readonly EgressNeighbour[]): EgressRefusal | undefined {
   return hosts.length === 0 ? undefined : { why, hosts: hosts.map(({ name }) => name).sort() };
 }
 
@@ -152,13 +158,13 @@ export function hostsOfBlocks(
   owners: ReadonlyMap<number, MemberName>,
   neighbours: readonly EgressNeighbour[],
 ): EgressRules['hosts'] {
-  const ways = new Map(neighbours.map((each) => [each.name, each.ways]));
+  const nextHops = new Map(neighbours.map((each) => [each.name, each.nextHops]));
   return [...owners].flatMap(([block, owner]) => {
     const seen = new Set<string>();
-    return (ways.get(owner) ?? []).flatMap(({ ifIndex, ip }) => {
-      const place = `${ifIndex} ${familyOf(ip)}`;
-      if (seen.has(place)) return [];
-      seen.add(place);
+    return (nextHops.get(owner) ?? []).flatMap(({ ifIndex, ip }) => {
+      const nicAndFamily = `${ifIndex} ${familyOf(ip)}`;
+      if (seen.has(nicAndFamily)) return [];
+      seen.add(nicAndFamily);
       return [{ block, ifIndex, host: ip }];
     });
   });
@@ -171,7 +177,7 @@ export function blocksOfServices(
 ): EgressRules['leftOut'] {
   return addresses.flatMap(({ ip, services: keys }) => {
     const ports = keys.flatMap((key) => services.get(key as ServiceKey)?.ports ?? []);
-    const blocks = new Set(ports.map(({ port }) => port - (port % BLOCK_PORTS)));
+    const blocks = new Set(ports.map(({ port }) => port - (port % PORTS_PER_BLOCK)));
     return PORT_BLOCKS.filter((block) => blocks.has(block)).map((block) => ({ ip, block }));
   });
 }
@@ -184,12 +190,12 @@ const NEVER_OUTSIDE: readonly Prefix[] = ['169.254.0.0/16', '224.0.0.0/4', 'fe80
   },
 );
 
-export type ClusterFacts = {
+export type ClusterInputs = {
   /** The VIPs of all Services. */
   readonly planned: readonly Pick<PlannedAddress, 'ip'>[];
   /** Undefined until the Nodes have been listed. */
   readonly nodes: Iterable<Pick<Node, 'internalIps' | 'externalIps' | 'podNetworks'>> | undefined;
-  readonly neighbours: readonly Pick<EgressNeighbour, 'ways'>[];
+  readonly neighbours: readonly Pick<EgressNeighbour, 'nextHops'>[];
   readonly ownIps: Iterable<Ip>;
   /** The networks in `[egress] inside`. */
   readonly inside: readonly Prefix[];
@@ -202,16 +208,16 @@ export type ClusterFacts = {
  * because a tenant could list another tenant's server there. Traffic that kube-proxy serves on them already has a pod as its
  * destination.
  */
-export function clusterNetworks(facts: ClusterFacts): readonly Prefix[] {
-  const { planned, neighbours, ownIps, inside, earlier } = facts;
-  const nodes = facts.nodes && [...facts.nodes];
+export function clusterNetworks(inputs: ClusterInputs): readonly Prefix[] {
+  const { planned, neighbours, ownIps, inside, earlier } = inputs;
+  const nodes = inputs.nodes && [...inputs.nodes];
   const ips = new Set([
     ...planned.map(({ ip }) => ip),
     ...(nodes ?? []).flatMap(({ internalIps, externalIps }) => [...internalIps, ...externalIps]),
-    ...neighbours.flatMap(({ ways }) => ways.map(({ ip }) => ip)),
+    ...neighbours.flatMap(({ nextHops }) => nextHops.map(({ ip }) => ip)),
     ...ownIps,
   ]);
-  const single = [...ips].map((ip) => ({ network: ip, length: FAMILY_BITS[familyOf(ip)] }));
-  const ofPods = nodes?.flatMap(({ podNetworks = [] }) => podNetworks) ?? earlier;
-  return joined([...NEVER_OUTSIDE, ...ofPods, ...inside, ...single]);
+  const hostRoutes = [...ips].map((ip) => ({ network: ip, length: FAMILY_BITS[familyOf(ip)] }));
+  const podPrefixes = nodes?.flatMap(({ podNetworks = [] }) => podNetworks) ?? earlier;
+  return joined([...NEVER_OUTSIDE, ...podPrefixes, ...inside, ...hostRoutes]);
 }

@@ -11,7 +11,7 @@ import { type Family, familyOf, type Ip, type Prefix, prefixContains } from '../
 import { nameMatcher } from '../../../lib/text/glob.ts';
 import type { PlannedAddress } from '../../plan/vip-plan.ts';
 import type { EgressNeighbour } from './egress-plan.ts';
-import type { EgressRefusal, EgressWhy } from './messages.ts';
+import type { EgressRefusal, EgressRefusalCode } from './messages.ts';
 
 /**
  * Finds the pods on this host that should use their Service's VIP as egress IP.
@@ -36,12 +36,12 @@ export type EgressPods = {
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
 };
 
-export type PodFacts = {
+export type PodNetwork = {
   /** The eBPF replacement for kube-proxy on this host, if any. It bypasses lbd's rules. */
   readonly proxy: EbpfProxy | undefined;
   readonly hasCilium: boolean;
   /** Whether the IP is this host's own, as for a pod with `hostNetwork`. */
-  readonly isOfHost: (ip: Ip) => boolean;
+  readonly isHostIp: (ip: Ip) => boolean;
   /** Whether this host routes the IP directly to a pod link. */
   readonly isRoutedHere: (ip: Ip) => boolean;
   /** Whether the IP is in the cluster's networks. True while those are unknown. */
@@ -51,30 +51,30 @@ export type PodFacts = {
 export type PodProofs = {
   readonly pods: NodePods;
   /** Each pod's egress IP in the kernel's rules. After a restart, these are the pods that the previous process verified. */
-  readonly leaving: ReadonlyMap<Ip, Ip>;
+  readonly podVips: ReadonlyMap<Ip, Ip>;
 };
 
 /** `networks` are the cluster's networks, or empty while unknown. */
-export function podFacts(
+export function podNetworkOf(
   { routes, links }: Pick<Observed, 'routes' | 'links'>,
   { ownAddresses }: Pick<HostView, 'ownAddresses'>,
-  neighbours: readonly Pick<EgressNeighbour, 'ways'>[],
+  neighbours: readonly Pick<EgressNeighbour, 'nextHops'>[],
   networks: readonly Prefix[],
   proxy: EbpfProxy | undefined,
-): PodFacts {
-  const outer = new Set([
-    ...neighbours.flatMap(({ ways }) => ways.map(({ ifIndex }) => ifIndex)),
+): PodNetwork {
+  const uplinks = new Set([
+    ...neighbours.flatMap(({ nextHops }) => nextHops.map(({ ifIndex }) => ifIndex)),
     ...routes.flatMap(({ gateway, ifIndex }) => (gateway === undefined ? [] : [ifIndex])),
   ]);
   return {
     proxy,
     hasCilium: hasCilium(links.values()),
-    isOfHost: (ip) => ownAddresses.has(ip),
+    isHostIp: (ip) => ownAddresses.has(ip),
     isRoutedHere: (ip) => {
       const [route] = routes
         .filter(({ destination }) => destination.length > 0 && prefixContains(destination, ip))
         .sort((left, right) => right.destination.length - left.destination.length);
-      return route?.ifIndex !== undefined && route.gateway === undefined && !outer.has(route.ifIndex);
+      return route?.ifIndex !== undefined && route.gateway === undefined && !uplinks.has(route.ifIndex);
     },
     isInside: (ip) => networks.length === 0 || networks.some((network) => prefixContains(network, ip)),
   };
@@ -82,12 +82,12 @@ export function podFacts(
 
 /** The pods in the kernel's rules, used until the endpoints are known. `podVips` has each pod's egress IP. */
 export function podsOfKernel(
-  leaving: ReadonlyMap<Ip, Ip>,
+  podVips: ReadonlyMap<Ip, Ip>,
   planned: readonly PlannedAddress[],
 ): EgressPods['pods'] {
-  const known = new Map(planned.map((address) => [address.ip, address]));
-  const pods = [...leaving].flatMap(([pod, ip]): readonly (readonly [Ip, EgressPod])[] => {
-    const address = known.get(ip);
+  const byIp = new Map(planned.map((address) => [address.ip, address]));
+  const pods = [...podVips].flatMap(([pod, ip]): readonly (readonly [Ip, EgressPod])[] => {
+    const address = byIp.get(ip);
     return address === undefined ? [] : [[pod, { service: address.services[0] as ServiceKey, address }]];
   });
   return new Map(pods);
@@ -132,45 +132,45 @@ export function egressServices(
   ownAddresses: HostView['ownAddresses'] = new Map(),
   isAllowed: (namespace: string) => boolean = () => true,
 ): readonly EgressService[] {
-  const asking = services
+  const requesting = services
     .values()
     .filter((service) => requestedEgress(service, compat) && !hasHostAddress(service, ownAddresses))
     .filter(({ namespace }) => isAllowed(namespace))
     .toArray();
-  if (asking.length === 0) return [];
+  if (requesting.length === 0) return [];
   const planned = new Map(addresses.map((address) => [address.ip, address]));
-  return asking
+  return requesting
     .toSorted((left, right) => left.createdAt - right.createdAt || (left.key < right.key ? -1 : 1))
     .map(({ key, ingress, hasSelector }) => {
-      const own = new Map<Family, PlannedAddress>();
+      const firstVips = new Map<Family, PlannedAddress>();
       for (const { ip } of ingress) {
         const address = planned.get(ip as Ip);
         if (address === undefined || !address.services.includes(key)) continue;
         const family = familyOf(address.ip);
-        if (!own.has(family)) own.set(family, address);
+        if (!firstVips.has(family)) firstVips.set(family, address);
       }
-      return { key, addresses: own, lacksSelector: hasSelector !== true };
+      return { key, addresses: firstVips, lacksSelector: hasSelector !== true };
     });
 }
 
 export function egressPods(
   services: readonly EgressService[],
   slices: Iterable<EndpointSlice>,
-  facts: PodFacts,
+  podNetwork: PodNetwork,
   proofs: PodProofs,
 ): EgressPods {
-  const found = new Map<ServiceKey, Ip[]>(services.map(({ key }) => [key, []]));
-  for (const { service, pods = [] } of slices) if (service !== undefined) found.get(service)?.push(...pods);
+  const podIps = new Map<ServiceKey, Ip[]>(services.map(({ key }) => [key, []]));
+  for (const { service, pods = [] } of slices) if (service !== undefined) podIps.get(service)?.push(...pods);
   const pods = new Map<Ip, EgressPod>();
   const refused = new Map<ServiceKey, EgressRefusal>();
   for (const { key, addresses, lacksSelector } of services) {
     if (lacksSelector) refused.set(key, { why: 'no-selector' });
     else
-      for (const ip of found.get(key) ?? []) {
+      for (const ip of podIps.get(key) ?? []) {
         const address = addresses.get(familyOf(ip));
-        const refusal = facts.isOfHost(ip)
+        const refusal = podNetwork.isHostIp(ip)
           ? 'host-network'
-          : (doubtOf(ip, key, address, proofs) ?? refusalOf(ip, facts));
+          : (verifyPod(ip, key, address, proofs) ?? refusalOf(ip, podNetwork));
         const older = pods.get(ip);
         if (refusal !== undefined) refused.set(key, { why: refusal });
         else if (addresses.size === 0) refused.set(key, { why: 'no-address' });
@@ -184,23 +184,23 @@ export function egressPods(
 }
 
 /** Why the pod is not verified to be in the Service's namespace, or undefined if it is. */
-function doubtOf(
+function verifyPod(
   ip: Ip,
   service: ServiceKey,
   address: PlannedAddress | undefined,
-  { pods, leaving }: PodProofs,
-): EgressWhy | undefined {
+  { pods, podVips }: PodProofs,
+): EgressRefusalCode | undefined {
   // An upgrade does not grant the permission to list Pods, and must not break egress. The status shows a warning.
   if (pods === 'forbidden') return undefined;
   if (pods !== 'unknown') return pods.get(ip) === namespaceOf(service) ? undefined : 'foreign-pod';
-  return address === undefined || leaving.get(ip) === address.ip ? undefined : 'pods-unknown';
+  return address === undefined || podVips.get(ip) === address.ip ? undefined : 'pods-unknown';
 }
 
-function refusalOf(ip: Ip, facts: PodFacts): EgressWhy | undefined {
-  if (facts.proxy !== undefined) return facts.proxy;
+function refusalOf(ip: Ip, podNetwork: PodNetwork): EgressRefusalCode | undefined {
+  if (podNetwork.proxy !== undefined) return podNetwork.proxy;
   // Cilium routes pods of all nodes alike, through a gateway on its own link, and its eBPF programs decide where packets go.
-  if (!facts.isRoutedHere(ip)) return facts.hasCilium ? 'cilium-routes' : 'not-routed';
-  return facts.isInside(ip) ? undefined : 'unknown-range';
+  if (!podNetwork.isRoutedHere(ip)) return podNetwork.hasCilium ? 'cilium-routes' : 'not-routed';
+  return podNetwork.isInside(ip) ? undefined : 'unknown-range';
 }
 
 /** Whether the Service requests that its pods use its VIP as their egress IP. */

@@ -76,7 +76,7 @@ import {
   prefixesOf,
   prefixRange,
 } from '../../../lib/ip.ts';
-import { BLOCK_PORTS } from '../../../lib/port-ranges.ts';
+import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import { type Detour, detourChains, detourElements, detourMap, viaChain } from './detour-rules.ts';
 
@@ -109,11 +109,11 @@ export type EgressRules = {
 };
 
 /** A pod and its egress IP, which applies only to connections that leave through `ifIndex`. */
-export type LeavingPod = { readonly pod: Ip; readonly address: Ip; readonly ifIndex: IfIndex };
+export type SnatPod = { readonly pod: Ip; readonly address: Ip; readonly ifIndex: IfIndex };
 
 /** Masks a port down to the first port of its block. */
-const BLOCK_MASK = Uint8Array.of((0x10000 - BLOCK_PORTS) >> 8, 0);
-const NOTHING = new Uint8Array(2);
+const BLOCK_MASK = Uint8Array.of((0x10000 - PORTS_PER_BLOCK) >> 8, 0);
+const ZERO_XOR = new Uint8Array(2);
 /** Each connection falls into one of this many slots, which are divided almost evenly among the blocks. A power of two. */
 const SLOTS = 32;
 
@@ -122,7 +122,7 @@ const TABLES = {
   v6: new NftTable(FAMILIES.v6.family, 'lbd-egress'),
 };
 /** NF_INET_POST_ROUTING, just before NF_IP_PRI_NAT_SRC. */
-const LEAVING = { number: 4, priority: 95, type: 'nat' } as const;
+const BEFORE_SNAT = { number: 4, priority: 95, type: 'nat' } as const;
 /** NF_INET_PRE_ROUTING and NF_IP_PRI_RAW. */
 const BEFORE_CONNTRACK = { number: 0, priority: -300 };
 /** Just before NF_IP_PRI_MANGLE, where lbd forwards packets that have no conntrack entry (`passing-rules.ts`). */
@@ -136,7 +136,7 @@ const QUOTED_PORT_AT = { v4: ICMP_BYTES + 20, v6: ICMP_BYTES + 40 } as const;
 export function* replaceEgressTable(
   family: Family,
   rules: EgressRules,
-  pods: readonly LeavingPod[],
+  pods: readonly SnatPod[],
   timeoutMs: number,
 ): Iterable<NetfilterRequest> {
   const table = TABLES[family];
@@ -171,7 +171,7 @@ export function* changeEgressRules(family: Family, rules: EgressRules): Iterable
 /** Replaces the pods and restarts their timeout. Pods that are not listed use the node's IP from now on. */
 export function* renewPods(
   family: Family,
-  pods: readonly LeavingPod[],
+  pods: readonly SnatPod[],
   timeoutMs: number,
 ): Iterable<NetfilterRequest> {
   yield TABLES[family].empty('pods');
@@ -184,7 +184,7 @@ export function dumpPods(family: Family): NetfilterRequest {
 }
 
 /** Decodes the pods in one message of the dump. */
-export function podsIn(message: NetfilterMessage): readonly LeavingPod[] {
+export function decodePods(message: NetfilterMessage): readonly SnatPod[] {
   return elementsOfDump(message).flatMap((dumped) => {
     const [pod, address] = [addressOnNicOf(dumped), ipFromBytes(dumped.value)];
     return pod === undefined || address === undefined ? [] : [{ pod: pod.ip, address, ifIndex: pod.ifIndex }];
@@ -197,13 +197,13 @@ export function dumpHosts(family: Family): NetfilterRequest {
 }
 
 /** Decodes the next hops in one message of the dump. */
-export function hostsIn(message: NetfilterMessage): EgressRules['hosts'] {
+export function decodeHosts(message: NetfilterMessage): EgressRules['hosts'] {
   return elementsOfDump(message).flatMap(({ key, value, isLegacy }) => {
     // In tables of older versions, the key is the block's first port followed by the plain interface index.
     const block = (key[isLegacy ? 0 : 4] ?? 0) << 8;
     const ifIndex = isLegacy ? (new ByteReader(key.subarray(4)).u32Host() as IfIndex) : nicFromBytes(key);
     const host = ipFromBytes(value);
-    return host === undefined || block % BLOCK_PORTS !== 0 ? [] : [{ block, ifIndex, host }];
+    return host === undefined || block % PORTS_PER_BLOCK !== 0 ? [] : [{ block, ifIndex, host }];
   });
 }
 
@@ -213,10 +213,10 @@ export function dumpInside(family: Family): NetfilterRequest {
 }
 
 /** The first address of an interval, or with `isEnd` the first address after it. */
-export type Bound = { readonly ip: Ip; readonly isEnd: boolean };
+export type IntervalBound = { readonly ip: Ip; readonly isEnd: boolean };
 
 /** Decodes the interval bounds in one message of the dump. */
-export function boundsIn(message: NetfilterMessage): readonly Bound[] {
+export function decodeBounds(message: NetfilterMessage): readonly IntervalBound[] {
   return elementsOfDump(message).flatMap(({ key, element }) => {
     const ip = ipFromBytes(key);
     const flags = attributeAt(element, NFTA_SET_ELEM_FLAGS)?.at(-1) ?? 0;
@@ -224,14 +224,14 @@ export function boundsIn(message: NetfilterMessage): readonly Bound[] {
   });
 }
 
-export function networksBetween(family: Family, bounds: readonly Bound[]): readonly Prefix[] {
+export function networksBetween(family: Family, bounds: readonly IntervalBound[]): readonly Prefix[] {
   const ascending = bounds.toSorted((left, right) => compareIps(left.ip, right.ip));
   return ascending.flatMap(({ ip: first, isEnd }, index) => {
     if (isEnd) return [];
     const end = ascending[index + 1]?.ip;
     // An interval that extends to the highest address has no end element.
-    const behind = end === undefined ? 1n << BigInt(8 * FAMILIES[family].bytes) : ipToNumber(end);
-    return prefixesOf({ first, last: ipFromNumber(family, behind - 1n) });
+    const pastEnd = end === undefined ? 1n << BigInt(8 * FAMILIES[family].bytes) : ipToNumber(end);
+    return prefixesOf({ first, last: ipFromNumber(family, pastEnd - 1n) });
   });
 }
 
@@ -241,13 +241,13 @@ export function removeEgressTables(): readonly NetfilterRequest[] {
 
 function* podElements(
   family: Family,
-  pods: readonly LeavingPod[],
+  pods: readonly SnatPod[],
   timeoutMs: number,
 ): Iterable<NetfilterRequest> {
-  const own = pods.filter(({ pod }) => familyOf(pod) === family);
+  const ofFamily = pods.filter(({ pod }) => familyOf(pod) === family);
   yield* TABLES[family].add(
     'pods',
-    own.map(({ pod, address, ifIndex }) => ({
+    ofFamily.map(({ pod, address, ifIndex }) => ({
       key: addressOnNic({ ip: pod, ifIndex }),
       value: ipToBytes(address),
       timeoutMs,
@@ -256,18 +256,18 @@ function* podElements(
 }
 
 function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequest> {
-  const { inside, addresses, hosts, leftOut, own, from } = rules;
+  const { inside, addresses, hosts, leftOut: excluded, own, from } = rules;
   const table = TABLES[family];
-  const isOf = ({ ip }: { readonly ip: Ip }): boolean => familyOf(ip) === family;
-  yield* table.add('inside', intervalsOf(inside.filter(({ network: ip }) => isOf({ ip }))));
+  const hasFamily = ({ ip }: { readonly ip: Ip }): boolean => familyOf(ip) === family;
+  yield* table.add('inside', intervalsOf(inside.filter(({ network: ip }) => hasFamily({ ip }))));
   yield* table.add(
     'addresses',
-    addresses.filter(isOf).map((address) => ({ key: addressOnNic(address) })),
+    addresses.filter(hasFamily).map((address) => ({ key: addressOnNic(address) })),
   );
   yield* table.add(
     'hosts',
     hosts
-      .filter(({ host: ip }) => isOf({ ip }))
+      .filter(({ host: ip }) => hasFamily({ ip }))
       .flatMap(({ block, ifIndex, host }) =>
         highBytesOf(block).map((high) => ({
           key: Uint8Array.of(...nicBytes(ifIndex), high, 0, 0, 0),
@@ -277,7 +277,7 @@ function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequ
   );
   yield* table.add(
     'left-out',
-    leftOut.filter(isOf).map(({ ip, block }) => ({
+    excluded.filter(hasFamily).map(({ ip, block }) => ({
       key: Uint8Array.of(...ipToBytes(ip), ...portBytes(block), 0, 0),
     })),
   );
@@ -318,7 +318,7 @@ function intervalsOf(prefixes: readonly Prefix[]): readonly SetElement[] {
 
 function* outRules(family: Family, blocks: readonly number[]): Iterable<NetfilterRequest> {
   const table = TABLES[family];
-  yield table.chain('out', LEAVING);
+  yield table.chain('out', BEFORE_SNAT);
   yield table.rule('out', 'stays in the cluster', [
     payload(destination(family), NFT_REG_1),
     lookup('inside', NFT_REG_1, undefined),
@@ -329,7 +329,7 @@ function* outRules(family: Family, blocks: readonly number[]): Iterable<Netfilte
     // If a block is full, the SYN finds no free port. Its retransmission gets another random slot.
     [IPPROTO_TCP, [...randomSlot, ...asMark(NFT_REG_1)]],
     // Choose by source port, so that all servers see a UDP socket at the same port, as STUN needs (RFC 4787, 4.1).
-    [IPPROTO_UDP, byteAsMark(SOURCE_PORT_END, NFT_REG_1, SLOTS - 1)],
+    [IPPROTO_UDP, byteAsMark(SOURCE_PORT_LOW_BYTE, NFT_REG_1, SLOTS - 1)],
   ] as const)
     yield table.rule('out', undefined, [...ofProtocol(protocol), ...slot, jumpBy('from', NFT_REG_1)]);
   // nft accepts a port range only in a rule that names the protocol.
@@ -340,7 +340,7 @@ function* outRules(family: Family, blocks: readonly number[]): Iterable<Netfilte
         ...nicKey(NFT_META_OIF, source(family)),
         lookup('pods', NFT_REG_1, NFT_REG_2),
         immediate(NFT_REG_3, portBytes(block)),
-        immediate(NFT_REG_4, portBytes(block + BLOCK_PORTS - 1)),
+        immediate(NFT_REG_4, portBytes(block + PORTS_PER_BLOCK - 1)),
         sourceNat(NFT_REG_2, FAMILIES[family].family, { first: NFT_REG_3, last: NFT_REG_4 }),
       ]);
 }
@@ -349,9 +349,9 @@ function* backRules(family: Family): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   yield table.chain('back', BEFORE_CONNTRACK);
   yield table.chain('answers');
-  yield table.rule('back', undefined, [...isToAddress(family), verdict(NFT_GOTO, 'answers')]);
-  yield* leftOutRules(family, 'answers');
-  for (const { port, expressions } of answersTo(family))
+  yield table.rule('back', undefined, [...matchEgressIp(family), verdict(NFT_GOTO, 'answers')]);
+  yield* excludedBlockRules(family, 'answers');
+  for (const { port, expressions } of replyMatchers(family))
     for (const { ttlAbove, change } of [
       { ttlAbove: PASSED_TTL_MAX, change: setTtl(family, PASSED_TTL_MAX) },
       // A host without lbd routes late replies back. The kernel decrements the TTL of each copy, so the loop ends soon.
@@ -374,11 +374,11 @@ function* strayRules(family: Family): Iterable<NetfilterRequest> {
   yield table.chain('strays');
   yield table.rule('stray', undefined, [
     ...inState(STATE_NEW | STATE_INVALID),
-    ...isToAddress(family),
+    ...matchEgressIp(family),
     verdict(NFT_GOTO, 'strays'),
   ]);
-  yield* leftOutRules(family, 'strays');
-  for (const { port, expressions } of answersTo(family))
+  yield* excludedBlockRules(family, 'strays');
+  for (const { port, expressions } of replyMatchers(family))
     yield table.rule('strays', undefined, [
       ...expressions,
       ...byteAsMark(port, NFT_REG_1),
@@ -388,12 +388,12 @@ function* strayRules(family: Family): Iterable<NetfilterRequest> {
     ]);
 }
 
-function isToAddress(family: Family): readonly Attribute[] {
+function matchEgressIp(family: Family): readonly Attribute[] {
   return [...destinationAndNic(family), lookup('addresses', NFT_REG_1, undefined)];
 }
 
 /** Exempts the blocks that contain a Service port: such packets are for the Service, not replies. */
-function leftOutRules(family: Family, chain: string): readonly NetfilterRequest[] {
+function excludedBlockRules(family: Family, chain: string): readonly NetfilterRequest[] {
   return PROTOCOLS.map((protocol) =>
     TABLES[family].rule(chain, 'a Service has a port of this block', [
       ...ofProtocol(protocol),
@@ -406,10 +406,10 @@ function leftOutRules(family: Family, chain: string): readonly NetfilterRequest[
 }
 
 const PORT = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 };
-const SOURCE_PORT_END = { ...PORT, offset: 1, length: 1 };
+const SOURCE_PORT_LOW_BYTE = { ...PORT, offset: 1, length: 1 };
 
 /** Matchers for replies and for ICMP errors such as "fragmentation needed", each with the location of the local port. */
-function answersTo(family: Family) {
+function replyMatchers(family: Family) {
   const { icmp } = FAMILIES[family];
   return [
     ...PROTOCOLS.map((protocol) => ({ port: PORT, expressions: ofProtocol(protocol) })),
@@ -429,7 +429,7 @@ const ERROR_TYPES = { v4: [3, 11], v6: [1, 2, 3] } as const;
 
 /** Loads the first port of the block that contains `port` into `register`. */
 function blockOf(port: typeof PORT, register: number): readonly Attribute[] {
-  return [payload(port, register), bitwise(register, BLOCK_MASK, NOTHING)];
+  return [payload(port, register), bitwise(register, BLOCK_MASK, ZERO_XOR)];
 }
 
 /**
@@ -437,7 +437,7 @@ function blockOf(port: typeof PORT, register: number): readonly Attribute[] {
  * and in an ICMP error, and would reject one of the rules.
  */
 function highBytesOf(block: number): readonly number[] {
-  return Array.from({ length: BLOCK_PORTS >> 8 }, (_, index) => (block >> 8) + index);
+  return Array.from({ length: PORTS_PER_BLOCK >> 8 }, (_, index) => (block >> 8) + index);
 }
 
 function portBytes(port: number): Uint8Array {

@@ -4,7 +4,7 @@ import type { Peers } from '../connection-forwarding/feature.ts';
 import { isForEgress } from './egress-pods.ts';
 import { Egress } from './io/egress.ts';
 import { EgressDriver } from './io/egress-driver.ts';
-import { countLeaving, endLeaving, endMisaddressed } from './io/leaving-connections.ts';
+import { countEgressFlows, resetEgressFlows, resetMisaddressed } from './io/leaving-connections.ts';
 import { egressMetrics } from './metrics.ts';
 import { egressCondition, egressProblems } from './status.ts';
 import { egressTags } from './tags.ts';
@@ -13,13 +13,13 @@ import { egressTags } from './tags.ts';
 export function egressFeature(core: Core, peers: Peers): Feature {
   const egress = new Egress({
     ...core,
-    kept: peers,
+    peers,
     order: (order) => core.dispatch({ kind: 'port-block', ...order }),
     driver: new EgressDriver(core.socket('egress')),
     tryConnection: runTestConnection,
-    endMisaddressed,
-    endLeaving,
-    countLeaving,
+    endMisaddressed: resetMisaddressed,
+    endLeaving: resetEgressFlows,
+    countLeaving: countEgressFlows,
   });
   core.changes.onAny(['claims', 'members', 'host-answers'], () => egress.schedule());
   return {
@@ -28,7 +28,7 @@ export function egressFeature(core: Core, peers: Peers): Feature {
     meta: () => ({ egress: egressTags(egress.advertised) }),
     isForEgress: (service) => isForEgress(service, core.currentConfig()),
     lacksRules: (ip) => egress.lacksRules(ip),
-    isNeeded: (member) => egress.needs(member),
+    isNeeded: (member) => egress.mustRemember(member),
     problems: () => egressProblems(egress),
     metrics: () => egressMetrics(egress),
     explainService: (service) => {

@@ -11,7 +11,7 @@ import type { Ip } from '../../../lib/ip.ts';
 import { IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 
 /** A conntrack entry of a connection from a pod to a server outside the cluster. */
-export type LeavingConnection = {
+export type EgressFlow = {
   readonly pod: Ip;
   readonly protocol: number;
   /** The destination IP after any DNAT. */
@@ -24,7 +24,7 @@ export type LeavingConnection = {
 };
 
 /** Returns undefined unless the message is the conntrack entry of a TCP or UDP flow. */
-export function leavingConnection(message: NetfilterMessage): LeavingConnection | undefined {
+export function decodeEgressFlow(message: NetfilterMessage): EgressFlow | undefined {
   const entry = decodeEntry(message);
   if (entry === undefined) return undefined;
   const { original, reply } = entry;

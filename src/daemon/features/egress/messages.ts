@@ -36,14 +36,14 @@ const REASONS = {
   kernel: 'the kernel rejected the rules',
 } as const;
 
-export type EgressWhy = keyof typeof REASONS;
+export type EgressRefusalCode = keyof typeof REASONS;
 
-export type EgressRefusal = { readonly why: EgressWhy; readonly hosts?: readonly string[] };
+export type EgressRefusal = { readonly why: EgressRefusalCode; readonly hosts?: readonly string[] };
 
-const NAMED_MAX = 5;
+const MAX_NAMED_HOSTS = 5;
 
 export function egressReason({ why, hosts = [] }: EgressRefusal): string {
-  const named = hosts.slice(0, NAMED_MAX).join(', ');
-  const more = hosts.length - NAMED_MAX;
-  return REASONS[why].replace('{hosts}', more > 0 ? `${named} and ${more} more` : named || 'another host');
+  const names = hosts.slice(0, MAX_NAMED_HOSTS).join(', ');
+  const more = hosts.length - MAX_NAMED_HOSTS;
+  return REASONS[why].replace('{hosts}', more > 0 ? `${names} and ${more} more` : names || 'another host');
 }

@@ -1,13 +1,13 @@
 import { type Metric, metric } from '../../status/metrics-text.ts';
 import type { PortUse } from './io/leaving-connections.ts';
 
-type Figures = {
+type EgressCounts = {
   readonly podCount: number;
-  readonly portUse: Pick<PortUse, 'total' | 'most'>;
+  readonly portUse: Pick<PortUse, 'total' | 'peak'>;
   readonly portCount: number;
 };
 
-export function egressMetrics({ podCount, portUse, portCount }: Figures): readonly Metric[] {
+export function egressMetrics({ podCount, portUse, portCount }: EgressCounts): readonly Metric[] {
   return [
     metric('gauge', 'lbd_egress_pods', 'Pods on this host that use an egress IP.', podCount),
     metric(
@@ -20,7 +20,7 @@ export function egressMetrics({ podCount, portUse, portCount }: Figures): readon
       'gauge',
       'lbd_egress_connections_to_one_server',
       'The highest number of egress connections to one destination IP and port.',
-      portUse.most,
+      portUse.peak,
     ),
     metric(
       'gauge',

@@ -8,17 +8,17 @@ export type Abridged<Item> = { readonly items: readonly Item[]; readonly namespa
 export function abridged<Item>(
   items: readonly Item[],
   serviceOf: (item: Item) => string | undefined,
-  most: number,
+  maxEntries: number,
 ): Abridged<Item> | undefined {
   const groups = Map.groupBy(items, (item) => namespaceOf(serviceOf(item) ?? ''));
-  if (groups.size > most) return undefined;
+  if (groups.size > maxEntries) return undefined;
   const namespaces: string[] = [];
   let count = items.length;
-  for (const [namespace, own] of [...groups].sort(([, left], [, right]) => right.length - left.length)) {
-    if (count <= most) break;
+  for (const [namespace, group] of [...groups].sort(([, left], [, right]) => right.length - left.length)) {
+    if (count <= maxEntries) break;
     groups.delete(namespace);
     namespaces.push(namespace);
-    count -= own.length - 1;
+    count -= group.length - 1;
   }
   return { items: [...groups.values()].flat(), namespaces };
 }

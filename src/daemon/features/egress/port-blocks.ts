@@ -23,16 +23,16 @@ import type { PortUse } from './io/leaving-connections.ts';
  */
 
 /** A released block stays unused for this long, because servers may still send to its previous owner's connections. */
-export const REST_MS = 120_000;
+export const QUARANTINE_MS = 120_000;
 /** Keep unused blocks for this long, so that restarting pods find them again. */
-const KEEP_MS = 600_000;
+const IDLE_RELEASE_MS = 600_000;
 /** Reassign a host's port blocks after it has been down this long. The delay lets a partition heal first. */
-const ABSENT_MS = 3_600_000;
+const RECLAIM_AFTER_MS = 3_600_000;
 /** Claim a full share only after the set of hosts has been stable this long, so that hosts starting together each get a block. */
-const SETTLED_MS = 10_000;
-export const OWN_MAX = 8;
+const STABLE_AFTER_MS = 10_000;
+export const MAX_OWN_BLOCKS = 8;
 /** This many blocks stay free for new hosts, because open connections can keep other hosts from releasing theirs. */
-export const SPARE = 12;
+export const SPARE_BLOCKS = 12;
 
 export type BlocksView = {
   readonly claims: Pick<Claims, 'get' | 'since'>;
@@ -47,7 +47,7 @@ export type BlocksView = {
   /** Whether local pods need a port block. */
   readonly isWanted: boolean;
   /** The blocks that local pods cannot use, because a Service on their VIP has a port there. */
-  readonly leftOut: ReadonlySet<number>;
+  readonly excluded: ReadonlySet<number>;
   /** The connections on this host's blocks. `countedAt` is undefined before the first count. */
   readonly use: Pick<PortUse, 'total' | 'blocks'> & { readonly countedAt: Instant | undefined };
 };
@@ -57,14 +57,14 @@ export type BlockOrder = { readonly command: 'claim' | 'release'; readonly block
 type OwnBlock = {
   readonly claim: Claim;
   /** For each VIP, the hosts that have not acknowledged it together with this claim. If empty, the pair is usable. */
-  readonly missing: Map<Ip, ReadonlySet<MemberName>>;
+  readonly unackedBy: Map<Ip, ReadonlySet<MemberName>>;
   /** When the block was closed to new connections. Undefined while it is open. */
   closedAt: Instant | undefined;
 };
 
 export class PortBlocks {
   readonly #self: MemberName;
-  readonly #own = new Map<number, OwnBlock>();
+  readonly #ownBlocks = new Map<number, OwnBlock>();
   #wantedAt: Instant | undefined;
   /** The hosts among which the blocks are shared. */
   #participants: ReadonlySet<MemberName> = new Set();
@@ -72,7 +72,7 @@ export class PortBlocks {
   /** When each unreachable block owner was first seen to be gone. */
   readonly #goneSince = new Map<MemberName, Instant>();
   /** The block owners that are reachable, whether or not their lbd is running. */
-  #present: ReadonlySet<MemberName> = new Set();
+  #liveOwners: ReadonlySet<MemberName> = new Set();
 
   constructor(self: MemberName) {
     this.#self = self;
@@ -80,13 +80,14 @@ export class PortBlocks {
 
   /** Returns the blocks to claim or release now. Call it again when the claims change. */
   update(view: BlocksView, now: Instant): readonly BlockOrder[] {
-    this.#noteOwn(view);
-    this.#noteHosts(view, now);
+    this.#syncOwnBlocks(view);
+    this.#trackOwners(view, now);
     const { isWanted, use } = view;
-    if (isWanted || use.total > 0 || this.#own.size === 0) this.#wantedAt = now;
-    if (after(this.#wantedAt ?? now, KEEP_MS) <= now) return ordersTo('release', this.#own.keys());
-    this.#agree(view);
-    const surplus = this.#own.size - this.#wantedCount(view);
+    if (isWanted || use.total > 0 || this.#ownBlocks.size === 0) this.#wantedAt = now;
+    if (after(this.#wantedAt ?? now, IDLE_RELEASE_MS) <= now)
+      return ordersTo('release', this.#ownBlocks.keys());
+    this.#collectAcks(view);
+    const surplus = this.#ownBlocks.size - this.#wantedCount(view);
     const idle = this.#close(surplus, view, now);
     if (idle.length > 0) return ordersTo('release', idle);
     return isWanted && surplus < 0 ? ordersTo('claim', this.#choose(-surplus, view, now)) : [];
@@ -94,57 +95,57 @@ export class PortBlocks {
 
   /** All blocks that this host owns, whether or not it may use them yet. */
   get own(): readonly number[] {
-    return [...this.#own.keys()];
+    return [...this.#ownBlocks.keys()];
   }
 
   /** The owned blocks that are not closed for release. */
-  get kept(): readonly number[] {
-    return [...this.#own].flatMap(([block, { closedAt }]) => (closedAt === undefined ? [block] : []));
+  get openBlocks(): readonly number[] {
+    return [...this.#ownBlocks].flatMap(([block, { closedAt }]) => (closedAt === undefined ? [block] : []));
   }
 
   /** Whether all hosts forward the replies for this VIP and block. */
-  isAgreed(ip: Ip, block: number): boolean {
-    return this.#own.get(block)?.missing.get(ip)?.size === 0;
+  isAcked(ip: Ip, block: number): boolean {
+    return this.#ownBlocks.get(block)?.unackedBy.get(ip)?.size === 0;
   }
 
   /** The hosts that have not yet acknowledged the VIP and the block. */
-  missing(ip: Ip, block: number): readonly MemberName[] {
-    return [...(this.#own.get(block)?.missing.get(ip) ?? [])].sort();
+  unackedBy(ip: Ip, block: number): readonly MemberName[] {
+    return [...(this.#ownBlocks.get(block)?.unackedBy.get(ip) ?? [])].sort();
   }
 
   /** Whether the host owns a block and is reachable, whether or not its lbd is running. */
-  isKeptFor(owner: MemberName): boolean {
-    return this.#present.has(owner);
+  isLiveOwner(owner: MemberName): boolean {
+    return this.#liveOwners.has(owner);
   }
 
-  #noteOwn({ claims }: BlocksView): void {
+  #syncOwnBlocks({ claims }: BlocksView): void {
     for (const block of PORT_BLOCKS) {
       const claim = claims.get(claimedAs(block));
-      if (claim?.owner !== this.#self) this.#own.delete(block);
-      else if (claim.epoch !== this.#own.get(block)?.claim.epoch)
-        this.#own.set(block, { claim, missing: new Map(), closedAt: undefined });
+      if (claim?.owner !== this.#self) this.#ownBlocks.delete(block);
+      else if (claim.epoch !== this.#ownBlocks.get(block)?.claim.epoch)
+        this.#ownBlocks.set(block, { claim, unackedBy: new Map(), closedAt: undefined });
     }
   }
 
   /** This host's share. One more while Service ports exclude that many blocks, until it has a block that all its pods can use. */
-  #wantedCount({ leftOut }: BlocksView): number {
+  #wantedCount({ excluded }: BlocksView): number {
     const share = shareOf(this.#participants.size);
-    const others = [...this.#own].filter(([block]) => !leftOut.has(block));
-    if (others.some(([, { missing }]) => missing.values().some(({ size }) => size === 0))) return share;
-    return Math.min(OWN_MAX, this.#own.size - others.length >= share ? share + 1 : share);
+    const others = [...this.#ownBlocks].filter(([block]) => !excluded.has(block));
+    if (others.some(([, { unackedBy }]) => unackedBy.values().some(({ size }) => size === 0))) return share;
+    return Math.min(MAX_OWN_BLOCKS, this.#ownBlocks.size - others.length >= share ? share + 1 : share);
   }
 
   /** Closes `count` blocks, excluded ones first and then the least used, and reopens the rest. Returns the closed blocks that are idle. */
   #close(
     count: number,
-    { use: { blocks, countedAt }, leftOut }: BlocksView,
+    { use: { blocks, countedAt }, excluded }: BlocksView,
     now: Instant,
   ): readonly number[] {
     if (countedAt === undefined) return [];
     const connections = (block: number): number => blocks.get(block)?.total ?? 0;
-    const order = [...this.#own].toSorted(
+    const order = [...this.#ownBlocks].toSorted(
       ([left, { closedAt }], [right, other]) =>
-        Number(leftOut.has(right)) - Number(leftOut.has(left)) ||
+        Number(excluded.has(right)) - Number(excluded.has(left)) ||
         Number(closedAt === undefined) - Number(other.closedAt === undefined) ||
         connections(left) - connections(right),
     );
@@ -156,30 +157,32 @@ export class PortBlocks {
     );
   }
 
-  #agree({ claims, addresses, groups, hosts }: BlocksView): void {
-    const own = [...this.#own.values()];
-    for (const { missing } of own)
-      for (const ip of missing.keys()) if (!addresses.includes(ip)) missing.delete(ip);
+  #collectAcks({ claims, addresses, groups, hosts }: BlocksView): void {
+    const own = [...this.#ownBlocks.values()];
+    for (const { unackedBy } of own)
+      for (const ip of unackedBy.keys()) if (!addresses.includes(ip)) unackedBy.delete(ip);
     // An acknowledgement is never revoked.
-    const pending = addresses.filter((ip) => own.some(({ missing }) => missing.get(ip)?.size !== 0));
+    const pending = addresses.filter((ip) => own.some(({ unackedBy }) => unackedBy.get(ip)?.size !== 0));
     if (pending.length === 0) return;
     const [blocks, textsOf] = [blocksText(claims), addressTexts(addresses, groups)];
-    const informed = [...hosts].filter(([, knows]) => knows(blocks));
+    const informed = [...hosts].filter(([, hasAcked]) => hasAcked(blocks));
     for (const ip of pending) {
-      const aware = new Set(informed.flatMap(([name, knows]) => (textsOf(ip).some(knows) ? [name] : [])));
+      const aware = new Set(
+        informed.flatMap(([name, hasAcked]) => (textsOf(ip).some(hasAcked) ? [name] : [])),
+      );
       const unaware = new Set(hosts.keys()).difference(aware);
-      for (const { missing } of own) missing.set(ip, missing.get(ip)?.intersection(unaware) ?? unaware);
+      for (const { unackedBy } of own) unackedBy.set(ip, unackedBy.get(ip)?.intersection(unaware) ?? unaware);
     }
   }
 
-  #noteHosts({ claims, isGone }: BlocksView, now: Instant): void {
+  #trackOwners({ claims, isGone }: BlocksView, now: Instant): void {
     const owners = new Set(blockOwners(claims).values());
     const gone = new Set([...owners].filter(isGone));
-    this.#present = owners.difference(gone);
+    this.#liveOwners = owners.difference(gone);
     for (const name of this.#goneSince.keys()) if (!gone.has(name)) this.#goneSince.delete(name);
     for (const name of gone) if (!this.#goneSince.has(name)) this.#goneSince.set(name, now);
     const participants = owners.difference(
-      new Set([...gone].filter((name) => this.#isGoneFor(name, ABSENT_MS, now))),
+      new Set([...gone].filter((name) => this.#isGoneFor(name, RECLAIM_AFTER_MS, now))),
     );
     if (participants.symmetricDifference(this.#participants).size > 0) this.#participantsSince = now;
     this.#participants = participants;
@@ -190,42 +193,51 @@ export class PortBlocks {
   }
 
   /** Picks blocks to claim: free ones, then those of dead hosts. Each host has its own order, so that simultaneous claims rarely collide. */
-  #choose(count: number, { claims, leftOut }: BlocksView, now: Instant): readonly number[] {
-    const isFirst = this.#own.size === 0;
-    const lacksUsable = this.own.every((block) => leftOut.has(block));
-    const isSettled = after(this.#participantsSince ?? now, SETTLED_MS) <= now;
-    if (!lacksUsable && !isSettled) return [];
+  #choose(count: number, { claims, excluded }: BlocksView, now: Instant): readonly number[] {
+    const isFirst = this.#ownBlocks.size === 0;
+    const lacksUsable = this.own.every((block) => excluded.has(block));
+    const isStable = after(this.#participantsSince ?? now, STABLE_AFTER_MS) <= now;
+    if (!lacksUsable && !isStable) return [];
     const self = hashText(this.#self);
-    const rested = after(now, -REST_MS);
+    const releasedBefore = after(now, -QUARANTINE_MS);
     const isFree = (block: number): boolean => {
       const ip = claimedAs(block);
       const claim = claims.get(ip);
-      return claim === undefined || (claim.owner === undefined && (claims.since(ip) ?? now) <= rested);
+      return (
+        claim === undefined || (claim.owner === undefined && (claims.since(ip) ?? now) <= releasedBefore)
+      );
     };
-    const isLeft = (block: number): boolean => {
+    const isAbandoned = (block: number): boolean => {
       const owner = claims.get(claimedAs(block))?.owner;
-      return owner !== undefined && this.#isGoneFor(owner, isFirst ? REST_MS : ABSENT_MS, now);
+      return owner !== undefined && this.#isGoneFor(owner, isFirst ? QUARANTINE_MS : RECLAIM_AFTER_MS, now);
     };
     const order = PORT_BLOCKS.toSorted(
       (left, right) =>
         // Prefer high ports, because Services mostly use low ones.
-        Number(right >= CLIENT_PORTS) - Number(left >= CLIENT_PORTS) ||
+        Number(right >= EPHEMERAL_START) - Number(left >= EPHEMERAL_START) ||
         draw(hashText(String(right)), self) - draw(hashText(String(left)), self),
     );
-    const blocks = [...order.filter(isFree), ...order.filter(isLeft)];
-    const usable = blocks.filter((block) => !leftOut.has(block));
+    const blocks = [...order.filter(isFree), ...order.filter(isAbandoned)];
+    const usable = blocks.filter((block) => !excluded.has(block));
     // An excluded block is still useful to the pods of other Services.
-    const preferred = [...usable, ...blocks.filter((block) => leftOut.has(block))];
-    if (isFirst || (lacksUsable && usable.length > 0 && blocks.length > SPARE / 2))
+    const preferred = [...usable, ...blocks.filter((block) => excluded.has(block))];
+    if (isFirst || (lacksUsable && usable.length > 0 && blocks.length > SPARE_BLOCKS / 2))
       return preferred.slice(0, 1);
-    const lacking = Math.min(count, shareOf(this.#participants.size) - this.#own.size, blocks.length - SPARE);
-    return isSettled ? preferred.slice(0, Math.max(0, lacking)) : [];
+    const lacking = Math.min(
+      count,
+      shareOf(this.#participants.size) - this.#ownBlocks.size,
+      blocks.length - SPARE_BLOCKS,
+    );
+    return isStable ? preferred.slice(0, Math.max(0, lacking)) : [];
   }
 }
 
 /** The number of blocks per host when `hosts` hosts share them. */
 export function shareOf(hosts: number): number {
-  return Math.min(OWN_MAX, Math.max(1, Math.floor((PORT_BLOCKS.length - SPARE) / Math.max(1, hosts))));
+  return Math.min(
+    MAX_OWN_BLOCKS,
+    Math.max(1, Math.floor((PORT_BLOCKS.length - SPARE_BLOCKS) / Math.max(1, hosts))),
+  );
 }
 
 function ordersTo(command: BlockOrder['command'], blocks: Iterable<number>): readonly BlockOrder[] {
@@ -233,7 +245,7 @@ function ordersTo(command: BlockOrder['command'], blocks: Iterable<number>): rea
 }
 
 /** The start of Linux's ephemeral port range (net.ipv4.ip_local_port_range). */
-const CLIENT_PORTS = 32_768;
+const EPHEMERAL_START = 32_768;
 
 /** The owner of each claimed port block. */
 export function blockOwners(claims: Pick<Claims, 'get'>): ReadonlyMap<number, MemberName> {
@@ -246,24 +258,24 @@ export function blockOwners(claims: Pick<Claims, 'get'>): ReadonlyMap<number, Me
 }
 
 /** Maximum number of VIPs that hosts acknowledge one by one, because gossip has little room. More are acknowledged as one list. */
-const COMPARED_MAX = 4;
+const MAX_SINGLE_ACKS = 4;
 /**
  * Hosts also acknowledge separate lists for this many namespaces, because they never agree on the full list while one namespace keeps
  * changing its Services. The namespaces with the newest Services depend on the full list.
  */
-const GROUPS_MAX = 8;
+const MAX_GROUPS = 8;
 
 /**
  * The texts with which a host acknowledges the block owners and each VIP. A host without the API server may know different VIPs,
  * which then affects only the pods that use those.
  */
-export function knownTexts(
+export function ackTexts(
   claims: Pick<Claims, 'get'>,
   addresses: readonly Ip[],
   groups: BlocksView['groups'] = [],
 ): readonly string[] {
-  const lists = new Set([addresses, ...groups.slice(0, GROUPS_MAX)].map((ips) => ips.join()));
-  return [blocksText(claims), ...(addresses.length > COMPARED_MAX ? lists : addresses)];
+  const lists = new Set([addresses, ...groups.slice(0, MAX_GROUPS)].map((ips) => ips.join()));
+  return [blocksText(claims), ...(addresses.length > MAX_SINGLE_ACKS ? lists : addresses)];
 }
 
 /** Returns, for a VIP, the texts of which any one proves that a host has acknowledged it. */
@@ -271,7 +283,7 @@ export function addressTexts(
   addresses: readonly Ip[],
   groups: BlocksView['groups'] = [],
 ): (ip: Ip) => readonly string[] {
-  const lists = [...groups.slice(0, GROUPS_MAX), addresses].map((ips) => ({
+  const lists = [...groups.slice(0, MAX_GROUPS), addresses].map((ips) => ({
     ips: new Set(ips),
     text: ips.join(),
   }));

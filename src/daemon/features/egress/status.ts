@@ -13,7 +13,7 @@ import { egressTag } from './tags.ts';
 
 /** Reports which Services' pods use their egress IP, and why others do not. */
 
-export type EgressFacts = {
+export type EgressStatusInputs = {
   readonly compat: Compat;
   readonly slices: Iterable<EndpointSlice>;
   /** The live members, including this host. */
@@ -35,20 +35,20 @@ export type EgressFacts = {
 };
 
 /** Returns a function that lists the egress state of each node with pods of a Service. Undefined for a Service without egress. */
-export function egressOf(facts: EgressFacts): (service: Service) => ServiceEgress | undefined {
-  const { compat, slices, members, here, addresses } = facts;
+export function egressOf(inputs: EgressStatusInputs): (service: Service) => ServiceEgress | undefined {
+  const { compat, slices, members, here, addresses } = inputs;
   // Computed lazily: most clusters have no egress Service, but may have thousands of others.
   let counts: ReadonlyMap<ServiceKey, ReadonlyMap<string, number>> | undefined;
   const hosts = new Map(Iterator.from(members).map((member) => [member.meta.node, member]));
-  const textsOf = addressTexts(addresses, facts.groups);
+  const textsOf = addressTexts(addresses, inputs.groups);
   /** A host gossips its refusals together with its acknowledgements, so "not refused" counts only once it has acknowledged the VIP. */
-  const hasDecided = ({ ingress }: Service, knows: (text: string) => boolean): boolean => {
-    const own = addresses.filter((address) => ingress.some(({ ip }) => ip === address));
-    return own.length > 0 && own.every((ip) => textsOf(ip).some(knows));
+  const hasDecided = ({ ingress }: Service, hasAcked: (text: string) => boolean): boolean => {
+    const serviceVips = addresses.filter((address) => ingress.some(({ ip }) => ip === address));
+    return serviceVips.length > 0 && serviceVips.every((ip) => textsOf(ip).some(hasAcked));
   };
   const reasonOn = (node: string, service: Service): NodeReason => {
     const { key, namespace, hasSelector } = service;
-    if (facts.isAllowed?.(namespace) === false) return { reason: egressReason({ why: 'not-allowed' }) };
+    if (inputs.isAllowed?.(namespace) === false) return { reason: egressReason({ why: 'not-allowed' }) };
     if (node === here.node) {
       if (!here.isEnabled) return { reason: NOT_ENABLED };
       const refusal = here.refused.get(key);
@@ -64,10 +64,10 @@ export function egressOf(facts: EgressFacts): (service: Service) => ServiceEgres
     if (isRefused === undefined)
       return { reason: `run "lbctl explain ${key}" there to check`, isUnknown: true };
     if (isRefused) return { reason: `run "lbctl explain ${key}" there for the reason` };
-    return hasDecided(service, tag.knows) ? {} : UNDECIDED;
+    return hasDecided(service, tag.hasAcked) ? {} : UNDECIDED;
   };
   return (service) => {
-    if (!requestedEgress(service, compat) || hasHostAddress(service, facts.ownAddresses)) return undefined;
+    if (!requestedEgress(service, compat) || hasHostAddress(service, inputs.ownAddresses)) return undefined;
     counts ??= podCounts(slices);
     const nodes = [...(counts.get(service.key) ?? [])].sort(([left], [right]) => (left < right ? -1 : 1));
     return {
@@ -108,30 +108,30 @@ export function egressCondition(service: Service, egress: ServiceEgress | undefi
       message: `All pods use the egress IP ${first.join(', ')}`,
     };
   }
-  const sure = others.filter(({ isUnknown }) => isUnknown !== true);
-  const listed = (nodes: ServiceEgress['nodes']): string =>
+  const certain = others.filter(({ isUnknown }) => isUnknown !== true);
+  const formatNodes = (nodes: ServiceEgress['nodes']): string =>
     nodes.map(({ node, reason }) => `${node} (${reason})`).join(', ');
-  return sure.length === 0
+  return certain.length === 0
     ? {
         status: 'Unknown',
         reason: 'ManyServices',
-        message: `Pods may not be using the egress IP on ${listed(others)}`,
+        message: `Pods may not be using the egress IP on ${formatNodes(others)}`,
       }
     : {
         status: 'False',
         reason: 'OtherAddress',
-        message: `Pods do not use the egress IP on ${listed(sure)}`,
+        message: `Pods do not use the egress IP on ${formatNodes(certain)}`,
       };
 }
 
 /** This host's egress problems, for `lbctl status`. */
 export function egressProblems({
   refused,
-  fewPorts,
+  portShortages,
   isUnverified,
 }: {
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
-  readonly fewPorts: readonly FewPorts[];
+  readonly portShortages: readonly PortShortage[];
   readonly isUnverified: boolean;
 }): readonly Problem[] {
   const problems = problemList([...refused], ([service, refusal]) => {
@@ -143,18 +143,18 @@ export function egressProblems({
       ? [problem('egress-unverified', 'lbd has no permission to list Pods, so egress trusts EndpointSlices')]
       : []),
     ...problems,
-    ...problemList(fewPorts, ({ service, ...use }) =>
-      problem('egress', `pods of ${service} on this host ${useText(use)}`, { service }),
+    ...problemList(portShortages, ({ service, ...use }) =>
+      problem('egress', `pods of ${service} on this host ${shortageText(use)}`, { service }),
     ),
   ];
 }
 
 /** A Service whose pods have almost used up this host's source ports to one server. */
-export type FewPorts = { readonly service: ServiceKey; readonly possible: number } & Pick<
+export type PortShortage = { readonly service: ServiceKey; readonly portLimit: number } & Pick<
   AddressUse,
-  'most' | 'server'
+  'peak' | 'server'
 >;
 
-export function useText({ most, server, possible }: Omit<FewPorts, 'service'>): string {
-  return `have ${most} connections to one port of ${server}, and the limit is ${possible}`;
+export function shortageText({ peak, server, portLimit }: Omit<PortShortage, 'service'>): string {
+  return `have ${peak} connections to one port of ${server}, and the limit is ${portLimit}`;
 }

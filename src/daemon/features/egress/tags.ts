@@ -24,19 +24,19 @@ const ALL_REFUSED = hashText('egress not for many');
 const SOME_REFUSED = hashText('egress not for some');
 /** Sent with `SOME_REFUSED`, which is all that older versions read. It means that the Service and namespace tags are complete. */
 const BY_NAMESPACE = hashText('egress not for some by namespace');
-const knownTag = (text: string): number => hashText(`egress knows ${text}`);
+const ackTag = (text: string): number => hashText(`egress knows ${text}`);
 const refusedTag = (service: string): number => hashText(`egress not for ${service}`);
 const namespaceTag = (namespace: string): number => hashText(`egress not for some in ${namespace}`);
 
 export function egressTags(egress: EgressState | undefined): EgressTags | undefined {
   if (egress === undefined) return undefined;
-  const { known, refused, hasLeaving } = egress;
-  const overflow = hasLeaving ? SOME_REFUSED : ALL_REFUSED;
+  const { known: ackedTexts, refused, hasLeaving: hasEgressPods } = egress;
+  const overflow = hasEgressPods ? SOME_REFUSED : ALL_REFUSED;
   return {
-    always: [EGRESS, ...known.map(knownTag)],
+    always: [EGRESS, ...ackedTexts.map(ackTag)],
     refused:
       refused.length > MAX_REFUSED
-        ? (hasLeaving && byNamespace(refused)) || [overflow]
+        ? (hasEgressPods && byNamespace(refused)) || [overflow]
         : refused.map(refusedTag),
     overflow,
   };
@@ -52,14 +52,14 @@ function byNamespace(refused: readonly string[]): readonly number[] | undefined 
 export function egressTag(meta: Pick<MemberMeta, 'unready'>):
   | {
       /** Whether the member has acknowledged this text, which names port blocks or VIPs whose replies it forwards. */
-      readonly knows: (text: string) => boolean;
+      readonly hasAcked: (text: string) => boolean;
       /** Whether the member's pods of the Service do not use the egress IP. Undefined if it has too many such Services to name. */
       readonly refuses: (service: string) => boolean | undefined;
     }
   | undefined {
   if (!hasTag(meta, EGRESS)) return undefined;
   return {
-    knows: (text) => hasTag(meta, knownTag(text)),
+    hasAcked: (text) => hasTag(meta, ackTag(text)),
     refuses: (service) => {
       const unnamed = hasTag(meta, BY_NAMESPACE) ? namespaceTag(namespaceOf(service)) : SOME_REFUSED;
       return hasTag(meta, unnamed)

@@ -47,9 +47,9 @@ const TABLES = {
   v4: new NftTable(FAMILIES.v4.family, 'lbd-ports'),
   v6: new NftTable(FAMILIES.v6.family, 'lbd-ports'),
 };
-const VIPS = 'vips';
-const MANY_PORTS = 'many-ports';
-const PORTS = 'service-ports';
+const VIP_SET = 'vips';
+const MANY_PORTS_SET = 'many-ports';
+const PORT_SET = 'service-ports';
 const FILTER_CHAIN = 'to-vip';
 const UNPROXIED_CHAIN = 'not-proxied';
 
@@ -78,22 +78,22 @@ export function replaceFilterTable(family: Family, hasKubeProxy: boolean): reado
     ...isToThisHost(true),
     verdict(NFT_GOTO, FILTER_CHAIN),
   ];
-  const pass = (comment: string, match: readonly Attribute[]) =>
+  const accept = (comment: string, match: readonly Attribute[]) =>
     table.rule(FILTER_CHAIN, comment, [...match, verdict(NF_ACCEPT)]);
   return [
     ...table.replace(),
-    table.set(VIPS, { id: 1, key: [type], keyBytes: bytes }),
-    table.set(MANY_PORTS, { id: 2, key: [type], keyBytes: bytes }),
-    table.set(PORTS, { id: 3, key: [type, TYPE.protocol, TYPE.port], keyBytes: bytes + 8 }),
+    table.set(VIP_SET, { id: 1, key: [type], keyBytes: bytes }),
+    table.set(MANY_PORTS_SET, { id: 2, key: [type], keyBytes: bytes }),
+    table.set(PORT_SET, { id: 3, key: [type, TYPE.protocol, TYPE.port], keyBytes: bytes + 8 }),
     table.chain(FILTER_CHAIN),
     table.chain('prerouting', BEFORE_DNAT),
     table.chain('input', AFTER_IPVS),
-    table.rule('prerouting', undefined, filter(VIPS)),
-    table.rule('input', undefined, filter(MANY_PORTS)),
-    pass('established traffic', inState(ESTABLISHED_OR_RELATED)),
-    pass('a port of a Service', toListedPort(family)),
-    pass('ICMP', ofProtocol(icmp)),
-    pass('from this host', byLoopback(NFT_META_IIF)),
+    table.rule('prerouting', undefined, filter(VIP_SET)),
+    table.rule('input', undefined, filter(MANY_PORTS_SET)),
+    accept('established traffic', inState(ESTABLISHED_OR_RELATED)),
+    accept('a port of a Service', toListedPort(family)),
+    accept('ICMP', ofProtocol(icmp)),
+    accept('from this host', byLoopback(NFT_META_IIF)),
     table.rule(FILTER_CHAIN, 'service_ports_only', [counter(), verdict(NF_DROP)]),
     ...(hasKubeProxy ? dropUnproxied(family) : []),
   ];
@@ -126,7 +126,7 @@ function toListedPort(family: Family): readonly Attribute[] {
     payload(destination(family), NFT_REG_1),
     meta(NFT_META_L4PROTO, keyRegister(family, 0)),
     payload(DESTINATION_PORT, keyRegister(family, 1)),
-    lookup(PORTS, NFT_REG_1, undefined),
+    lookup(PORT_SET, NFT_REG_1, undefined),
   ];
 }
 
@@ -150,9 +150,9 @@ export function* changeFilter(
         .values()
         .filter(({ ports }) => (ports === 'unlisted') === isUnlisted)
         .map(({ ip }) => ({ key: ipToBytes(ip) }));
-    yield* table.add(VIPS, vips(false), type);
-    yield* table.add(MANY_PORTS, vips(true), type);
-    yield* table.add(PORTS, entries.values().flatMap(portElements), type);
+    yield* table.add(VIP_SET, vips(false), type);
+    yield* table.add(MANY_PORTS_SET, vips(true), type);
+    yield* table.add(PORT_SET, entries.values().flatMap(portElements), type);
   }
 }
 

@@ -10,7 +10,7 @@ import type { PlannedAddress } from '../../plan/vip-plan.ts';
 /** Decides which VIPs are filtered, and which ports each accepts. */
 
 /** Maximum number of listed ports per VIP. A VIP with more is filtered after kube-proxy, which needs no list (`filter-table.ts`). */
-export const PORTS_MAX = 256;
+export const MAX_PORTS = 256;
 
 export type Port = { readonly protocol: number; readonly port: number };
 
@@ -25,7 +25,7 @@ export type FilterInput = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly statics: StaticAddresses;
   /** The result of the previous call. */
-  readonly before: ReadonlyMap<Ip, FilteredVip>;
+  readonly previous: ReadonlyMap<Ip, FilteredVip>;
 };
 
 const PROTOCOLS: Readonly<Record<string, number>> = {
@@ -40,10 +40,10 @@ export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, Filtere
   yield* eachInSteps(input.addresses, ({ ip, services: keys }) => {
     if (input.statics.has(ip)) return;
     const users = keys.flatMap((key) => input.services.get(key as ServiceKey) ?? []);
-    const before = input.before.get(ip);
+    const previous = input.previous.get(ip);
     // No Services: it was just deleted, or lbd started without the API server and has not cached it. Keep the old ports.
-    const isSame = users.length === 0 || (before !== undefined && isSameList(users, before.users));
-    const vip = isSame ? before : { users, ports: unchanged(portsOf(users), before?.ports) };
+    const isSame = users.length === 0 || (previous !== undefined && isSameList(users, previous.users));
+    const vip = isSame ? previous : { users, ports: reuseIfEqual(portsOf(users), previous?.ports) };
     if (vip !== undefined) filtered.set(ip, vip);
   });
   return filtered;
@@ -52,19 +52,19 @@ export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, Filtere
 function portsOf(users: readonly Service[]): VipPorts {
   // Without a kube-proxy rule, a listed port would reach a host process. Filtering after DNAT passes only the other proxy's traffic.
   if (users.some(({ labels }) => isIgnoredByKubeProxy(labels))) return 'unlisted';
-  if (users.reduce((sum, { ports }) => sum + ports.length, 0) > PORTS_MAX) return 'unlisted';
-  const found = new Map<number, Port>();
+  if (users.reduce((sum, { ports }) => sum + ports.length, 0) > MAX_PORTS) return 'unlisted';
+  const distinct = new Map<number, Port>();
   for (const { protocol: name, port } of users.flatMap(({ ports }) => ports)) {
     const protocol = PROTOCOLS[name];
-    if (protocol !== undefined) found.set((protocol << 16) | port, { protocol, port });
+    if (protocol !== undefined) distinct.set((protocol << 16) | port, { protocol, port });
   }
-  return [...found.values()];
+  return [...distinct.values()];
 }
 
-function unchanged(ports: VipPorts, before: VipPorts | undefined): VipPorts {
-  if (ports === 'unlisted' || typeof before !== 'object' || ports.length !== before.length) return ports;
+function reuseIfEqual(ports: VipPorts, previous: VipPorts | undefined): VipPorts {
+  if (ports === 'unlisted' || typeof previous !== 'object' || ports.length !== previous.length) return ports;
   const isSame = ports.every(
-    ({ protocol, port }, at) => before[at]?.protocol === protocol && before[at].port === port,
+    ({ protocol, port }, at) => previous[at]?.protocol === protocol && previous[at].port === port,
   );
-  return isSame ? before : ports;
+  return isSame ? previous : ports;
 }

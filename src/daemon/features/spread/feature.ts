@@ -1,4 +1,4 @@
-import { connected } from '../../../sys/sockets/answers-at.ts';
+import { tryConnect } from '../../../sys/sockets/answers-at.ts';
 import type { Core, Feature } from '../../controllers/feature.ts';
 import { problem } from '../../messages/problem.ts';
 import { runTestConnection } from '../common/io/test-connection.ts';
@@ -21,7 +21,7 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
   const nodes = new PlainNodes({
     ...core,
     known: () => nodesOutsideGossip(election(), { addresses: core.nodeAddresses(), nodes: core.nodes() }),
-    connect: connected,
+    connect: tryConnect,
     onChange: () => spreading.schedule(),
   });
   const spreading: Spreading = new Spreading({

@@ -2,7 +2,7 @@ import type { AddressPlacement } from '../../../election/ownership/eligibility.t
 import type { MemberName, SegmentKey } from '../../../election/types.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import type { IfIndex } from '../../../iface/types.ts';
-import { beyondDistinct } from '../../../lib/fair-share.ts';
+import { itemsOverKeyLimit } from '../../../lib/fair-share.ts';
 import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
 import { assignTestPorts } from '../common/connectivity-test-ports.ts';
@@ -186,7 +186,7 @@ function beyondSets(
   hostsOf: (address: SpreadAddress) => Iterable<MemberName>,
 ): ReadonlySet<SpreadAddress> {
   if (addresses.length <= limit) return new Set();
-  return beyondDistinct(
+  return itemsOverKeyLimit(
     addresses.toSorted((left, right) => compareIps(left.ip, right.ip)),
     limit,
     ({ tenant }) => tenant,

@@ -2,7 +2,7 @@ import { type PoolsConfig, servingPools } from '../../../config/serving-pools.ts
 import type { Config } from '../../../config/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { ANNOTATIONS, annotationValue } from '../../../lib/annotations.ts';
-import { beyondLimit, tenantOf } from '../../../lib/fair-share.ts';
+import { itemsOverLimit, tenantOf } from '../../../lib/fair-share.ts';
 import { compareIps, formatRange, type Ip, rangeContains } from '../../../lib/ip.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import type { PlannedAddress } from '../../plan/vip-plan.ts';
@@ -169,7 +169,7 @@ function requests(
   const portCount = ({ users }: Request) => users.reduce((sum, { ports }) => sum + ports.length, 0);
   if (granted.reduce((sum, request) => sum + portCount(request), 0) <= PORTS_MAX) return all;
   granted.sort((left, right) => compareIps(left.ip, right.ip));
-  const refused = beyondLimit(granted, PORTS_MAX, ({ keys }) => tenantOf(keys), portCount);
+  const refused = itemsOverLimit(granted, PORTS_MAX, ({ keys }) => tenantOf(keys), portCount);
   return all.map((request) => (refused.has(request) ? { ...request, refusal: 'ports-exhausted' } : request));
 }
 

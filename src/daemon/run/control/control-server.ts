@@ -6,7 +6,7 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { jsonParts } from '../../../lib/text/json-parts.ts';
 import { makeDirectory } from '../../../sys/files/directory.ts';
 import { groupId, OPERATORS_GROUP, SERVICE_GROUP, shareWithGroup } from '../../../sys/files/group.ts';
-import { inTurns } from '../../../sys/in-turns.ts';
+import { runInSlices } from '../../../sys/in-turns.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
 import { limitConnections } from '../metrics/connection-limit.ts';
 import { ResponseQueue } from './answer-queue.ts';
@@ -191,7 +191,7 @@ function buildJson(handler: Handler, query: string | undefined, queue: ResponseQ
     }
     return Buffer.concat([...parts, Buffer.from('\n')]);
   }
-  const serialize = (body: unknown) => inTurns(make(body), (tookMs) => queue.chargeCpu(tookMs));
+  const serialize = (body: unknown) => runInSlices(make(body), (tookMs) => queue.chargeCpu(tookMs));
   const body = handler(new URLSearchParams(query));
   return body instanceof Promise ? body.then(serialize) : serialize(body);
 }

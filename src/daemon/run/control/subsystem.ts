@@ -1,5 +1,5 @@
 import { ebpfProxyOf } from '../../../iface/host/ebpf-proxy.ts';
-import { inTurns } from '../../../sys/in-turns.ts';
+import { runInSlices } from '../../../sys/in-turns.ts';
 import type { AllocationSubsystem } from '../../controllers/allocation/subsystem.ts';
 import type { ChecksSubsystem } from '../../controllers/checks-subsystem.ts';
 import type { ClusterSubsystem } from '../../controllers/cluster-subsystem.ts';
@@ -49,7 +49,11 @@ type Sources = {
 export function buildControl(context: ControlContext, sources: Sources, parts: DocumentSources['parts']) {
   const { config, logger, changes } = context;
   const documents = buildDocuments(context, sources, parts);
-  const problemLog = new ProblemLog({ check: () => void inTurns(status.now()), logger, now: context.now });
+  const problemLog = new ProblemLog({
+    check: () => void runInSlices(status.now()),
+    logger,
+    now: context.now,
+  });
   const status: SharedStatus = new SharedStatus(function* () {
     const document = yield* documents.status();
     problemLog.observe(document.problems);
@@ -69,7 +73,7 @@ export function buildControl(context: ControlContext, sources: Sources, parts: D
     new MetricsService({
       listen,
       logger,
-      sources: () => inTurns(documents.metricSources()),
+      sources: () => runInSlices(documents.metricSources()),
       problems: async () => (await status.recent()).document.problems,
       readiness: () => documents.readiness(),
       paths:

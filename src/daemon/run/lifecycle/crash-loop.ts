@@ -1,5 +1,10 @@
 import { rmSync } from 'node:fs';
-import { type Environment, remember, remembered, runtimeFile } from '../../../sys/files/runtime-file.ts';
+import {
+  type Environment,
+  readRuntimeFile,
+  runtimeFile,
+  writeRuntimeFile,
+} from '../../../sys/files/runtime-file.ts';
 import { backOff } from './restart-backoff.ts';
 
 /**
@@ -36,12 +41,12 @@ export async function backOffAfterCrashes(
   const file = startsFile(environment);
   if (file === undefined) return 'start';
   const { nowMs, lifetimeMs, watched } = options;
-  const crashTimes = parseStartTimes(remembered(file)).filter(
+  const crashTimes = parseStartTimes(readRuntimeFile(file)).filter(
     (atMs) => atMs <= nowMs && nowMs - atMs < CRASH_WINDOW_MS,
   );
   const delayMs = crashBackoffMs(crashTimes.length, lifetimeMs);
   // Ignore a failed write: a full disk must not delay the restart after a kill.
-  remember(file, [...crashTimes, nowMs].slice(-MAX_RECORDS));
+  writeRuntimeFile(file, [...crashTimes, nowMs].slice(-MAX_RECORDS));
   if (delayMs === 0) return 'start';
   options.onBackoff(crashTimes.length, delayMs);
   const status = `crashed ${crashTimes.length} times within a minute; starting in ${delayMs / 1_000} s, or when the configuration changes`;

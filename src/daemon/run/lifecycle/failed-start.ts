@@ -1,6 +1,11 @@
 import { createHash } from 'node:crypto';
 import { rmSync } from 'node:fs';
-import { type Environment, remember, remembered, runtimeFile } from '../../../sys/files/runtime-file.ts';
+import {
+  type Environment,
+  readRuntimeFile,
+  runtimeFile,
+  writeRuntimeFile,
+} from '../../../sys/files/runtime-file.ts';
 import { backOff } from './restart-backoff.ts';
 
 /**
@@ -27,11 +32,11 @@ export async function backOffAfterFailure(
 ): Promise<'failed' | 'stopped'> {
   const file = failureFile(environment);
   if (file === undefined) return 'failed';
-  const saved = remembered(file);
+  const saved = readRuntimeFile(file);
   const hash = createHash('sha256').update(failure).digest('hex');
   const times = isFailureRecord(saved) && saved.failure === hash ? saved.times + 1 : 1;
   // If the failure cannot be saved, repeats cannot be detected, so use the maximum delay.
-  const delayMs = remember(file, { failure: hash, times }) ? failureBackoffMs(times) : MAX_BACKOFF_MS;
+  const delayMs = writeRuntimeFile(file, { failure: hash, times }) ? failureBackoffMs(times) : MAX_BACKOFF_MS;
   if (delayMs === 0) return 'failed';
   const status = `cannot start; retrying in ${delayMs / 1_000} s, or when the configuration changes`;
   const outcome = await backOff({ delayMs, status, watched }, environment);

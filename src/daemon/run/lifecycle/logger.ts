@@ -4,7 +4,7 @@ import { LOG_EVENTS, type LogEvent, type LogLevel } from '../../../lib/log/log-e
 import { sentenceOf } from '../../../lib/log/log-sentence.ts';
 import { subjectsOf } from '../../../lib/log/log-subjects.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
-import { type LogLine, Repeats } from '../../../lib/log/repeats.ts';
+import { type LogLine, RepeatSuppressor } from '../../../lib/log/repeats.ts';
 import { printableJson } from '../../../lib/text/printable.ts';
 import { NEVER } from '../../../lib/time.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
@@ -66,7 +66,7 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
     if (journal === undefined) stderr.write(line);
     else journal.write({ level, event, line, subjects });
   };
-  const repeats = new Repeats();
+  const repeats = new RepeatSuppressor();
   const pauses = new RecentPauses();
   let timer: NodeJS.Timeout | undefined;
   const summariseLater = (): void => {
@@ -90,7 +90,7 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
         subjects,
         fields: pausedMs === undefined ? fields : { ...fields, pausedMs },
       };
-      repeats.take(line, now).forEach(write);
+      repeats.record(line, now).forEach(write);
       if (timer === undefined) summariseLater();
     };
   return {

@@ -4,10 +4,10 @@ import { formatProblem } from '../../../config/problem.ts';
 import type { ConfigProblem } from '../../../config/types.ts';
 import { errorText, LbdError } from '../../../lib/errors.ts';
 import { bootTimeMs, threadCpuMs } from '../../../sys/clock.ts';
-import { burstWatch, collectGarbage, returnFreeMemory } from '../../../sys/collect-garbage.ts';
+import { burstEndDetector, collectGarbage, returnFreeMemory } from '../../../sys/collect-garbage.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { ServiceNotifier, takeDescriptors, watchdogIntervalMs } from '../../../sys/sd-notify.ts';
-import { askStoreUsage } from '../../../sys/systemd-store.ts';
+import { queryStoreUsage } from '../../../sys/systemd-store.ts';
 import { tuneV8 } from '../../../sys/tune-v8.ts';
 import { VerifiedStore } from '../../controllers/verified-store.ts';
 import { type ConfigSource, openConfig } from '../config-map/config-source.ts';
@@ -94,7 +94,7 @@ async function serve(
     };
     const store = new VerifiedStore(
       unverified,
-      process.env['NOTIFY_SOCKET'] ? () => askStoreUsage(UNIT) : undefined,
+      process.env['NOTIFY_SOCKET'] ? () => queryStoreUsage(UNIT) : undefined,
       logger,
     );
     daemon = new Daemon({ configFile: options.configFile, source, store, logger, reload: onHangup });
@@ -166,7 +166,7 @@ function keepAlive(daemon: Daemon, notify: ServiceNotifier): () => void {
     setTimeout(returnFreeMemory, afterMs + SECOND_TRIM_MS).unref();
   };
   reclaimMemory(FIRST_GC_MS + Math.random() * GC_JITTER_MS);
-  const isBurstOver = burstWatch(threadCpuMs());
+  const isBurstOver = burstEndDetector(threadCpuMs());
   const stopNotifying = pollEvery(SUMMARY_EVERY_S, () => {
     sendStatus();
     if (isBurstOver(threadCpuMs())) reclaimMemory(0);

@@ -43,7 +43,7 @@ export class FormerAddressFile {
     this.#record = new StateRecord({
       directory,
       name: 'former-addresses',
-      bytesMax: FILE_BYTES_MAX,
+      maxBytes: FILE_BYTES_MAX,
       read: (document) => toAllFormer(document, times.reader(document['clock'], now())),
       text: () => formerText(this.addresses.all(), times.writer(now())),
       logger,

@@ -1,6 +1,6 @@
 import * as z from 'zod/mini';
 import type { Logger } from '../../../lib/log/logger.ts';
-import { address, converted, lenient, validItems } from '../../../lib/state-schemas.ts';
+import { converted, ipSchema, lenient, validItems } from '../../../lib/state-schemas.ts';
 import type { Instant } from '../../../lib/time.ts';
 import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
 import type { StoredTimes } from '../../../sys/files/stored-times.ts';
@@ -32,7 +32,7 @@ export function hostAddressRecord(options: HostAddressRecordOptions): StateRecor
   return new StateRecord({
     directory,
     name: 'host-addresses',
-    bytesMax: FILE_BYTES_MAX,
+    maxBytes: FILE_BYTES_MAX,
     read: (document) => {
       const known = schemaOf(times.reader(document['clock'], now()));
       const addresses = validItems(known, ADDRESSES_MAX, document['addresses']);
@@ -63,7 +63,7 @@ const IS_TRUE = lenient((stored) => stored === true);
 function schemaOf(instantOf: ReturnType<StoredTimes['reader']>): z.ZodMiniType<KnownAddress> {
   const timeOf = (wall: unknown) => (typeof wall === 'number' ? instantOf(wall) : undefined);
   return z.object({
-    ip: address,
+    ip: ipSchema,
     kind: z.enum(['node', 'member']),
     name: NAME,
     node: NAME,

@@ -142,7 +142,7 @@ export function nodeRecord(options: NodeRecordOptions): StateRecord<SavedNodes> 
   return new StateRecord({
     directory,
     name: 'nodes',
-    bytesMax: FILE_BYTES_MAX,
+    maxBytes: FILE_BYTES_MAX,
     read: (document) => ({ nodes: toNodes(document['nodes']), cluster: parseIdentity(document) }),
     text: () => {
       const entries = nodes().map(({ name, isDeleted }) => [name, isDeleted ? 'deleted' : 'there']);

@@ -1,6 +1,6 @@
 import type { Node, NodeName } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import { nearest } from '../../../lib/text/suggest.ts';
+import { closestMatch } from '../../../lib/text/suggest.ts';
 
 export type OwnNodeFacts = {
   /** The value of `host.node`. */
@@ -54,7 +54,7 @@ function nearestNode(
   const alike = nodes.find((other) => firstLabel(other.name) === firstLabel(name));
   if (alike !== undefined) return alike.name;
   // A Node with addresses that are not this host's is another machine, even if its name is similar.
-  return nearest(
+  return closestMatch(
     name,
     nodes.flatMap((node) => (node.internalIps.length === 0 ? [node.name] : [])),
   );

@@ -6,9 +6,9 @@ import {
   familyOf,
   type Ip,
   ipToNumber,
-  overlap,
   type Prefix,
   prefixContains,
+  prefixesOverlap,
   prefixRange,
 } from '../../../lib/ip.ts';
 
@@ -59,7 +59,7 @@ export class NeededAddresses {
 
   /** A protected address in `prefix`, or a protected range that overlaps it; undefined if there is none. */
   within(prefix: Prefix): NeededAddress | undefined {
-    const range = this.#ranges.find((each) => overlap(each.prefix, prefix));
+    const range = this.#ranges.find((each) => prefixesOverlap(each.prefix, prefix));
     if (range !== undefined) return range;
     this.#sorted ??= { v4: this.#numbered('v4'), v6: this.#numbered('v6') };
     const sorted = this.#sorted[familyOf(prefix.network)];

@@ -25,14 +25,14 @@ import type { GossipKey } from './key-ring.ts';
 export const HEADER_BYTES = 20;
 export const TAG_BYTES = 16;
 export const SESSION_BYTES = 8;
-export const SESSION_AT = 4;
-const NUMBER_AT = 12;
-const CHECK_AT = 16;
+export const SESSION_OFFSET = 4;
+const NUMBER_OFFSET = 12;
+const CHECK_OFFSET = 16;
 const NONCE_BYTES = 12;
 
 /** The high nibble of the first byte: the format version, and whether the payload is encrypted. */
-const SEALED = 0x10;
-const PLAIN = 0x20;
+const FORMAT_ENCRYPTED = 0x10;
+const FORMAT_PLAINTEXT = 0x20;
 
 /** A `pulse` packet is a heartbeat with its own header and signature (native/pulse.c). */
 export type PacketKind = 'data' | 'challenge' | 'echo' | 'stream' | 'pulse';
@@ -47,7 +47,7 @@ const KINDS: readonly (PacketKind | undefined)[] = [
 ];
 
 /** Why a received gossip packet is rejected. The values appear in logs and metrics. */
-export type Refusal =
+export type RejectReason =
   /** The packet is too short or too long. */
   | 'size'
   /** The packet has another format version, or is not from lbd. */
@@ -77,33 +77,33 @@ export class Envelope {
   readonly #label: string;
   readonly #labelHash: number;
   #keys: readonly DerivedKey[];
-  readonly #sealed: boolean;
+  readonly #isEncrypted: boolean;
 
   /** Without `keys`, packets are neither encrypted nor authenticated. */
   constructor(label: string, keys: readonly GossipKey[] | undefined) {
     this.#label = label;
     this.#labelHash = createHash('sha256').update(label).digest().readUIntBE(0, 3);
-    this.#sealed = keys !== undefined;
-    this.#keys = (keys ?? []).map((key) => derive(key, label));
+    this.#isEncrypted = keys !== undefined;
+    this.#keys = (keys ?? []).map((key) => deriveKey(key, label));
   }
 
   /** Replaces the keys. The first key encrypts, and any key may decrypt. */
   setKeys(keys: readonly GossipKey[]): void {
-    assert(this.#sealed && keys.length > 0, 'keys are for those who seal');
-    this.#keys = keys.map((key) => derive(key, this.#label));
+    assert(this.#isEncrypted && keys.length > 0, 'keys are for those who seal');
+    this.#keys = keys.map((key) => deriveKey(key, this.#label));
   }
 
   get tagBytes(): number {
-    return this.#sealed ? TAG_BYTES : 0;
+    return this.#isEncrypted ? TAG_BYTES : 0;
   }
 
   firstByte(kind: PacketKind): number {
-    return (this.#sealed ? SEALED : PLAIN) | KINDS.indexOf(kind);
+    return (this.#isEncrypted ? FORMAT_ENCRYPTED : FORMAT_PLAINTEXT) | KINDS.indexOf(kind);
   }
 
   /** The first four bytes of every packet of this kind: the kind and the hash of the cluster label. */
-  beginning(kind: PacketKind): Buffer {
-    const bytes = Buffer.allocUnsafe(SESSION_AT);
+  headerPrefix(kind: PacketKind): Buffer {
+    const bytes = Buffer.allocUnsafe(SESSION_OFFSET);
     bytes[0] = this.firstByte(kind);
     bytes.writeUIntBE(this.#labelHash, 1, 3);
     return bytes;
@@ -111,9 +111,9 @@ export class Envelope {
 
   /** Writes a packet header at the start of `out`, except for the check field. */
   writeHeader(out: Buffer, kind: PacketKind, session: Buffer, number: number): void {
-    this.beginning(kind).copy(out);
-    session.copy(out, SESSION_AT);
-    out.writeUInt32BE(number, NUMBER_AT);
+    this.headerPrefix(kind).copy(out);
+    session.copy(out, SESSION_OFFSET);
+    out.writeUInt32BE(number, NUMBER_OFFSET);
   }
 
   /** Writes the check field. Call this last, because the check covers the rest of the packet. */
@@ -121,30 +121,30 @@ export class Envelope {
     const [first] = this.#keys;
     const view = viewOf(packet);
     const check = first === undefined ? 0 : checkOf(view, headerHash(view, first.check), first.check);
-    view.setUint32(CHECK_AT, check);
+    view.setUint32(CHECK_OFFSET, check);
   }
 
   /** Validates and parses a packet's header without decrypting. Returns the reason if the packet is not from this cluster. */
-  readHeader(packet: Buffer): Header | Refusal {
+  readHeader(packet: Buffer): Header | RejectReason {
     if (packet.length < HEADER_BYTES) return 'size';
     const first = packet[0] ?? 0;
     const kind = KINDS[first & 0x0f];
-    const sealing = first & 0xf0;
-    if (kind === undefined || (sealing !== SEALED && sealing !== PLAIN)) return 'version';
-    if (sealing !== (this.#sealed ? SEALED : PLAIN)) return 'sealing';
+    const format = first & 0xf0;
+    if (kind === undefined || (format !== FORMAT_ENCRYPTED && format !== FORMAT_PLAINTEXT)) return 'version';
+    if (format !== (this.#isEncrypted ? FORMAT_ENCRYPTED : FORMAT_PLAINTEXT)) return 'sealing';
     if (packet.readUIntBE(1, 3) !== this.#labelHash) return 'label';
-    const check = packet.readUInt32BE(CHECK_AT);
+    const check = packet.readUInt32BE(CHECK_OFFSET);
     const view = viewOf(packet);
-    const isKnown = this.#sealed
+    const hasKnownKey = this.#isEncrypted
       ? this.#keys.some((key) => headerHash(view, key.check) >>> 16 === check >>> 16)
       : check === 0;
-    return isKnown ? { kind, number: packet.readUInt32BE(NUMBER_AT) } : 'key';
+    return hasKnownKey ? { kind, number: packet.readUInt32BE(NUMBER_OFFSET) } : 'key';
   }
 
   /** The index of the key that matches the packet's check field; undefined if the packet was altered. */
-  keyOf(packet: Buffer): number | undefined {
-    if (!this.#sealed) return 0;
-    const check = packet.readUInt32BE(CHECK_AT);
+  keyIndexOf(packet: Buffer): number | undefined {
+    if (!this.#isEncrypted) return 0;
+    const check = packet.readUInt32BE(CHECK_OFFSET);
     const view = viewOf(packet);
     const key = this.#keys.findIndex(({ check: key }) => {
       const header = headerHash(view, key);
@@ -154,11 +154,11 @@ export class Envelope {
   }
 
   /** Encrypts `plain` with the first key, and returns the ciphertext and the tag. */
-  encrypt(nonce: Buffer, bound: Buffer, plain: readonly Uint8Array[]): readonly Uint8Array[] {
+  encrypt(nonce: Buffer, additionalData: Buffer, plain: readonly Uint8Array[]): readonly Uint8Array[] {
     const [first] = this.#keys;
     if (first === undefined) return plain;
     const cipher = createCipheriv('aes-256-gcm', first.cipher, nonce);
-    cipher.setAAD(bound);
+    cipher.setAAD(additionalData);
     const parts: Uint8Array[] = plain.map((part) => cipher.update(part));
     cipher.final();
     parts.push(cipher.getAuthTag());
@@ -166,13 +166,13 @@ export class Envelope {
   }
 
   /** Decrypts with the key at index `key`; undefined if the packet is not authentic. */
-  decrypt(key: number, nonce: Buffer, bound: Buffer, sealed: Buffer): Buffer | undefined {
+  decrypt(key: number, nonce: Buffer, additionalData: Buffer, sealed: Buffer): Buffer | undefined {
     // Copy the payload, as decryption would, so that a queued packet does not keep the receive buffer alive.
-    if (!this.#sealed) return Buffer.from(sealed);
+    if (!this.#isEncrypted) return Buffer.from(sealed);
     const derived = this.#keys[key];
     if (derived === undefined || sealed.length < TAG_BYTES) return undefined;
     const decipher = createDecipheriv('aes-256-gcm', derived.cipher, nonce, { authTagLength: TAG_BYTES });
-    decipher.setAAD(bound);
+    decipher.setAAD(additionalData);
     decipher.setAuthTag(sealed.subarray(sealed.length - TAG_BYTES));
     const plain = decipher.update(sealed.subarray(0, sealed.length - TAG_BYTES));
     return isAuthentic(decipher) ? plain : undefined;
@@ -185,12 +185,12 @@ export class Envelope {
 }
 
 /** The additional authenticated data of a packet: its header without the check field, which is written last. */
-export function boundOf(header: Buffer): Buffer {
-  return header.subarray(0, CHECK_AT);
+export function additionalDataOf(header: Buffer): Buffer {
+  return header.subarray(0, CHECK_OFFSET);
 }
 
 export function nonceOf(header: Buffer): Buffer {
-  return header.subarray(SESSION_AT, SESSION_AT + NONCE_BYTES);
+  return header.subarray(SESSION_OFFSET, SESSION_OFFSET + NONCE_BYTES);
 }
 
 export function nonceFor(session: Buffer, number: number): Buffer {
@@ -200,7 +200,7 @@ export function nonceFor(session: Buffer, number: number): Buffer {
   return nonce;
 }
 
-function derive({ secret }: GossipKey, label: string): DerivedKey {
+function deriveKey({ secret }: GossipKey, label: string): DerivedKey {
   const expand = (purpose: string, length: number): Buffer =>
     Buffer.from(hkdfSync('sha256', secret, label, `lbd gossip 1 ${purpose}`, length));
   const check = expand('check', 8);
@@ -217,7 +217,7 @@ function checkOf(packet: DataView, header: number, [k0, k1]: DerivedKey['check']
 }
 
 function headerHash(packet: DataView, [k0, k1]: DerivedKey['check']): number {
-  return halfSipHash(k0, k1, packet, 0, CHECK_AT);
+  return halfSipHash(k0, k1, packet, 0, CHECK_OFFSET);
 }
 
 function viewOf(packet: Buffer): DataView {

@@ -6,9 +6,9 @@ export function halfSipHash(k0: number, k1: number, bytes: DataView, from: numbe
   let v1 = k1;
   let v2 = 0x6c796765 ^ k0;
   let v3 = 0x74656462 ^ k1;
-  const wholeTo = to - ((to - from) & 3);
-  for (let at = from; at <= wholeTo; at += 4) {
-    const word = at < wholeTo ? bytes.getInt32(at, true) : lastWord(bytes, from, wholeTo, to);
+  const wholeWordsEnd = to - ((to - from) & 3);
+  for (let at = from; at <= wholeWordsEnd; at += 4) {
+    const word = at < wholeWordsEnd ? bytes.getInt32(at, true) : lastWord(bytes, from, wholeWordsEnd, to);
     v3 ^= word;
     for (let round = 0; round < 2; round++) {
       v0 = (v0 + v1) | 0;
@@ -41,8 +41,8 @@ export function halfSipHash(k0: number, k1: number, bytes: DataView, from: numbe
 }
 
 /** The final word: the remaining bytes, with the total length modulo 256 in the highest byte. */
-function lastWord(bytes: DataView, from: number, wholeTo: number, to: number): number {
+function lastWord(bytes: DataView, from: number, wholeWordsEnd: number, to: number): number {
   let word = ((to - from) & 0xff) << 24;
-  for (let at = wholeTo; at < to; at++) word |= bytes.getUint8(at) << ((at - wholeTo) * 8);
+  for (let at = wholeWordsEnd; at < to; at++) word |= bytes.getUint8(at) << ((at - wholeWordsEnd) * 8);
   return word;
 }

@@ -15,7 +15,7 @@ export const KEY_BYTES = 32;
 /** A key rotation needs only two keys. More than this many means that old keys were never removed. */
 export const MAX_KEYS = 8;
 
-function kindOf(file: string): SecretKind {
+function secretKindOf(file: string): SecretKind {
   return {
     code: 'gossip.bad-keys',
     content: 'keys',
@@ -64,7 +64,7 @@ export function parseKeys(text: string): Result<readonly GossipKey[], string> {
 /** Reads and validates the key file. Throws LbdError `gossip.bad-keys`, with `errno` `EACCES` if this user may not read the file. */
 export function loadKeys(file: string): readonly GossipKey[] {
   const parsed = parseKeys(readKeyFile(file));
-  if (!parsed.ok) throw badSecret(file, kindOf(file), parsed.error);
+  if (!parsed.ok) throw badSecret(file, secretKindOf(file), parsed.error);
   return parsed.value;
 }
 
@@ -75,5 +75,5 @@ export function keyFileText(bytes: Buffer): string {
 
 /** Returns the key file's text without validating the keys. Throws like `loadKeys()`. */
 export function readKeyFile(file: string): string {
-  return keyFileText(readSecretFile(file, kindOf(file)));
+  return keyFileText(readSecretFile(file, secretKindOf(file)));
 }

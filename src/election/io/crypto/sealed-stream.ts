@@ -5,9 +5,9 @@ import {
   type Envelope,
   HEADER_BYTES,
   nonceFor,
-  type Refusal,
-  SESSION_AT,
+  type RejectReason,
   SESSION_BYTES,
+  SESSION_OFFSET,
 } from './envelope.ts';
 
 /**
@@ -19,18 +19,18 @@ import {
 /** Limits how much an unauthenticated peer can make this host buffer. */
 export const MAX_RECORD_BYTES = 65_536;
 const LENGTH_BYTES = 4;
-const LAST = 0;
-const MORE = 1;
+const LAST_RECORD = 0;
+const MORE_RECORDS = 1;
 
-export type StreamFailure = Refusal | 'length';
+export type StreamFailure = RejectReason | 'length';
 
 export class SealedStream {
   readonly #envelope: Envelope;
   readonly #session = randomBytes(SESSION_BYTES);
   #peerSession: Buffer | undefined;
-  #sent = 0;
-  #received = 0;
-  #key = 0;
+  #sentRecords = 0;
+  #receivedRecords = 0;
+  #peerKeyIndex = 0;
   #input: Buffer[] = [];
   #inputBytes = 0;
   /** The length of the record being received, once its length field has arrived. */
@@ -57,20 +57,20 @@ export class SealedStream {
 
   /** Whether the peer encrypts with this host's first key, which proves that the peer has that key. */
   get sharesKey(): boolean {
-    return this.isOpen && this.#key === 0;
+    return this.isOpen && this.#peerKeyIndex === 0;
   }
 
   /** Encrypts a message into records. The stream must be open. */
   seal(message: Uint8Array): Buffer {
     assert(this.#peerSession !== undefined, 'a record before the preamble of the peer');
-    const bound = boundTo(this.#session, this.#peerSession);
+    const additionalData = additionalDataFor(this.#session, this.#peerSession);
     const out: Uint8Array[] = [];
     const chunk = MAX_RECORD_BYTES - 1 - this.#envelope.tagBytes;
     for (let at = 0; at === 0 || at < message.length; at += chunk) {
       const part = message.subarray(at, at + chunk);
-      const flag = Buffer.of(at + chunk < message.length ? MORE : LAST);
-      const nonce = nonceFor(this.#session, ++this.#sent);
-      const sealed = this.#envelope.encrypt(nonce, bound, [flag, part]);
+      const flag = Buffer.of(at + chunk < message.length ? MORE_RECORDS : LAST_RECORD);
+      const nonce = nonceFor(this.#session, ++this.#sentRecords);
+      const sealed = this.#envelope.encrypt(nonce, additionalData, [flag, part]);
       const length = Buffer.allocUnsafe(LENGTH_BYTES);
       length.writeUInt32BE(
         sealed.reduce((sum, piece) => sum + piece.length, 0),
@@ -101,17 +101,17 @@ export class SealedStream {
     return messages;
   }
 
-  #readPreamble(): Refusal | undefined {
+  #readPreamble(): RejectReason | undefined {
     if (this.#inputBytes < HEADER_BYTES) return undefined;
     const preamble = this.#take(HEADER_BYTES);
     const header = this.#envelope.readHeader(preamble);
     if (typeof header === 'string') return header;
     if (header.kind !== 'stream') return 'version';
-    const key = this.#envelope.keyOf(preamble);
+    const key = this.#envelope.keyIndexOf(preamble);
     if (key === undefined) return 'forged';
-    const session = preamble.subarray(SESSION_AT, SESSION_AT + SESSION_BYTES);
+    const session = preamble.subarray(SESSION_OFFSET, SESSION_OFFSET + SESSION_BYTES);
     if (session.equals(this.#session)) return 'own';
-    this.#key = key;
+    this.#peerKeyIndex = key;
     this.#peerSession = session;
     return undefined;
   }
@@ -134,13 +134,14 @@ export class SealedStream {
     const plain = this.#decrypt(record, peerSession);
     if (plain === undefined) return 'forged';
     const flag = plain[0];
-    if (flag !== LAST && flag !== MORE) return 'version';
+    if (flag !== LAST_RECORD && flag !== MORE_RECORDS) return 'version';
     this.#parts.push(plain.subarray(1));
     this.#partBytes += plain.length - 1;
     if (this.#partBytes > MAX_STATE_BYTES) return 'length';
-    if (flag === MORE) return undefined;
-    const [only] = this.#parts;
-    const message = this.#parts.length === 1 && only !== undefined ? only : Buffer.concat(this.#parts);
+    if (flag === MORE_RECORDS) return undefined;
+    const [firstChunk] = this.#parts;
+    const message =
+      this.#parts.length === 1 && firstChunk !== undefined ? firstChunk : Buffer.concat(this.#parts);
     this.#parts = [];
     this.#partBytes = 0;
     return message;
@@ -148,29 +149,29 @@ export class SealedStream {
 
   /** Tries the previous record's key first, then the other keys, because the peer may have rotated its key. */
   #decrypt(record: Buffer, peerSession: Buffer): Buffer | undefined {
-    const nonce = nonceFor(peerSession, ++this.#received);
-    const bound = boundTo(peerSession, this.#session);
+    const nonce = nonceFor(peerSession, ++this.#receivedRecords);
+    const additionalData = additionalDataFor(peerSession, this.#session);
     const count = this.#envelope.keyCount;
-    for (let tried = 0; tried < count; tried++) {
-      const key = (this.#key + tried) % count;
-      const plain = this.#envelope.decrypt(key, nonce, bound, record);
+    for (let attempt = 0; attempt < count; attempt++) {
+      const key = (this.#peerKeyIndex + attempt) % count;
+      const plain = this.#envelope.decrypt(key, nonce, additionalData, record);
       if (plain === undefined) continue;
-      this.#key = key;
+      this.#peerKeyIndex = key;
       return plain;
     }
     return undefined;
   }
 
-  #joined(): Buffer {
-    const [only] = this.#input;
-    if (this.#input.length === 1 && only !== undefined) return only;
+  #joinInput(): Buffer {
+    const [firstChunk] = this.#input;
+    if (this.#input.length === 1 && firstChunk !== undefined) return firstChunk;
     const joined = Buffer.concat(this.#input);
     this.#input = [joined];
     return joined;
   }
 
   #take(length: number): Buffer {
-    const joined = this.#joined();
+    const joined = this.#joinInput();
     const rest = joined.subarray(length);
     this.#input = rest.length > 0 ? [rest] : [];
     this.#inputBytes -= length;
@@ -178,6 +179,6 @@ export class SealedStream {
   }
 }
 
-function boundTo(from: Buffer, to: Buffer): Buffer {
+function additionalDataFor(from: Buffer, to: Buffer): Buffer {
   return Buffer.concat([from, to]);
 }

@@ -1,14 +1,14 @@
 import { randomBytes } from 'node:crypto';
 import { RecentSet } from '../../../lib/recent-set.ts';
 import {
-  boundOf,
+  additionalDataOf,
   type Envelope,
   HEADER_BYTES,
   nonceOf,
   type PacketKind,
-  type Refusal,
-  SESSION_AT,
+  type RejectReason,
   SESSION_BYTES,
+  SESSION_OFFSET,
   TAG_BYTES,
 } from './envelope.ts';
 import { Sessions } from './sessions.ts';
@@ -25,26 +25,26 @@ export const PACKET_OVERHEAD_BYTES = HEADER_BYTES + TIME_BYTES + TAG_BYTES;
 const MAX_PACKET_BYTES = 65_507;
 const ECHO_BYTES = 8;
 /** A new session starts before the packet number or the time field overflows. */
-const LAST_NUMBER = 0xffff_fff0;
-const LONGEST_SESSION_MS = 2 ** 31;
+const MAX_PACKET_NUMBER = 0xffff_fff0;
+const MAX_SESSION_MS = 2 ** 31;
 /** The rate limit for replies to challenges. It allows all members to start at once. */
-const ECHOES_PER_SECOND = 2_000;
+const MAX_ECHOES_PER_SECOND = 2_000;
 /** Challenges are cached to reject replays before decryption. This is twice as many as all members can send in a second. */
-const CHALLENGES_REMEMBERED = 4_096;
+const MAX_CACHED_CHALLENGES = 4_096;
 
-export type Opened<Context> =
+export type OpenResult<Context> =
   | { readonly kind: 'fresh'; readonly body: Uint8Array }
   /** The packet is queued until its sender proves that its session is live. `reply` is the challenge to send. */
-  | { readonly kind: 'queued'; readonly answer: Uint8Array | undefined }
+  | { readonly kind: 'queued'; readonly reply: Uint8Array | undefined }
   /** The sender has challenged this host. `reply` is the echo to send. */
-  | { readonly kind: 'challenged'; readonly answer: Uint8Array }
+  | { readonly kind: 'challenged'; readonly reply: Uint8Array }
   /** The sender has proven its session. `queued` has its queued packets, in order. */
-  | { readonly kind: 'proven'; readonly held: readonly Held<Context>[] }
-  | { readonly kind: 'refused'; readonly why: Refusal };
+  | { readonly kind: 'proven'; readonly queued: readonly QueuedMessage<Context>[] }
+  | { readonly kind: 'refused'; readonly why: RejectReason };
 
-export type Held<Context> = { readonly body: Uint8Array; readonly context: Context };
+export type QueuedMessage<Context> = { readonly body: Uint8Array; readonly context: Context };
 
-const REFUSED: Readonly<Record<Refusal, Opened<never>>> = {
+const REFUSED: Readonly<Record<RejectReason, OpenResult<never>>> = {
   size: { kind: 'refused', why: 'size' },
   version: { kind: 'refused', why: 'version' },
   sealing: { kind: 'refused', why: 'sealing' },
@@ -60,15 +60,15 @@ const REFUSED: Readonly<Record<Refusal, Opened<never>>> = {
 export class Sealer<Context> {
   readonly #envelope: Envelope;
   readonly #nowMs: () => number;
-  readonly #sessions = new Sessions<Held<Context>>(() => randomBytes(ECHO_BYTES));
+  readonly #sessions = new Sessions<QueuedMessage<Context>>(() => randomBytes(ECHO_BYTES));
   #session = randomBytes(SESSION_BYTES);
   #sessionId = idOf(this.#session, 0);
   #sessionStartMs: number;
-  #number = 0;
+  #packetNumber = 0;
   /** Recently received authentic challenges, by session ID and packet number. */
-  readonly #challenges = new RecentSet<string>(CHALLENGES_REMEMBERED);
+  readonly #challenges = new RecentSet<string>(MAX_CACHED_CHALLENGES);
   #echoesSinceMs = 0;
-  #echoes = 0;
+  #echoCount = 0;
 
   /** `nowMs` must be a monotonic clock. */
   constructor(envelope: Envelope, nowMs: () => number) {
@@ -92,44 +92,45 @@ export class Sealer<Context> {
   }
 
   /** Decrypts a packet. If its message must be queued, `context` is returned with the message later. Never throws. */
-  open(packet: Buffer, context: Context): Opened<Context> {
+  open(packet: Buffer, context: Context): OpenResult<Context> {
     if (packet.length > MAX_PACKET_BYTES) return REFUSED.size;
     const header = this.#envelope.readHeader(packet);
     if (typeof header === 'string') return REFUSED[header];
     if (header.kind === 'stream' || header.kind === 'pulse') return REFUSED.version;
-    const id = idOf(packet, SESSION_AT);
+    const id = idOf(packet, SESSION_OFFSET);
     if (id === this.#sessionId) return REFUSED.own;
     const { kind, number } = header;
-    const refused = this.#refusedUnread(kind, id, number);
-    if (refused !== undefined) return REFUSED[refused];
-    const key = this.#envelope.keyOf(packet);
+    const rejectReason = this.#checkBeforeDecrypting(kind, id, number);
+    if (rejectReason !== undefined) return REFUSED[rejectReason];
+    const key = this.#envelope.keyIndexOf(packet);
     if (key === undefined) return REFUSED.forged;
     const sealed = packet.subarray(HEADER_BYTES);
-    const plain = this.#envelope.decrypt(key, nonceOf(packet), boundOf(packet), sealed);
+    const plain = this.#envelope.decrypt(key, nonceOf(packet), additionalDataOf(packet), sealed);
     if (plain === undefined) return REFUSED.forged;
     if (plain.length < TIME_BYTES) return REFUSED.size;
     const sentAtMs = plain.readUInt32BE(0);
     const body = plain.subarray(TIME_BYTES);
     if (kind === 'data') return this.#openData(id, number, sentAtMs, { body, context });
-    if (kind === 'challenge') return this.#answer(challengeKey(id, number), body);
+    if (kind === 'challenge') return this.#echoChallenge(challengeKey(id, number), body);
     if (body.length !== ECHO_BYTES) return REFUSED.size;
-    const held = this.#sessions.prove(id, number, sentAtMs, body, this.#nowMs());
-    return held === undefined ? REFUSED.unasked : { kind: 'proven', held };
+    const queued = this.#sessions.prove(id, number, sentAtMs, body, this.#nowMs());
+    return queued === undefined ? REFUSED.unasked : { kind: 'proven', queued };
   }
 
   /** Rejects replays before decryption, so that they cost almost nothing. Returns undefined if the packet should be decrypted. */
-  #refusedUnread(kind: PacketKind, id: string, number: number): Refusal | undefined {
+  #checkBeforeDecrypting(kind: PacketKind, id: string, number: number): RejectReason | undefined {
     if (kind === 'challenge') {
       // A long-lived session sends more challenges than the cache holds, so also reject numbers that have left the replay window.
-      const isKnown = this.#challenges.has(challengeKey(id, number)) || this.#sessions.isOutdated(id, number);
-      return isKnown ? 'replayed' : undefined;
+      const isReplay =
+        this.#challenges.has(challengeKey(id, number)) || this.#sessions.isOutdated(id, number);
+      return isReplay ? 'replayed' : undefined;
     }
     if (this.#sessions.isReplay(id, number)) return 'replayed';
     return kind === 'echo' && !this.#sessions.isChallenged(id) ? 'unasked' : undefined;
   }
 
-  #openData(id: string, number: number, sentAtMs: number, item: Held<Context>): Opened<Context> {
-    const arrival = this.#sessions.arrive(id, number, sentAtMs, item, this.#nowMs());
+  #openData(id: string, number: number, sentAtMs: number, item: QueuedMessage<Context>): OpenResult<Context> {
+    const arrival = this.#sessions.recordPacket(id, number, sentAtMs, item, this.#nowMs());
     switch (arrival.kind) {
       case 'fresh':
         return { kind: 'fresh', body: item.body };
@@ -137,39 +138,39 @@ export class Sealer<Context> {
         return REFUSED.replayed;
       case 'queued': {
         const { challenge } = arrival;
-        if (challenge === undefined) return { kind: 'queued', answer: undefined };
+        if (challenge === undefined) return { kind: 'queued', reply: undefined };
         const session = Buffer.from(id, 'latin1');
-        return { kind: 'queued', answer: this.#seal('challenge', Buffer.concat([challenge, session])) };
+        return { kind: 'queued', reply: this.#seal('challenge', Buffer.concat([challenge, session])) };
       }
     }
   }
 
   /** Echoes a challenge if it names this host's current session. Records the challenge, so that a replay gets no second echo. */
-  #answer(key: string, body: Buffer): Opened<Context> {
+  #echoChallenge(key: string, body: Buffer): OpenResult<Context> {
     if (body.length !== ECHO_BYTES + SESSION_BYTES) return REFUSED.size;
     this.#challenges.add(key);
     if (idOf(body, ECHO_BYTES) !== this.#sessionId) return REFUSED.replayed;
     const nowMs = this.#nowMs();
     if (nowMs - this.#echoesSinceMs >= 1_000) {
       this.#echoesSinceMs = nowMs;
-      this.#echoes = 0;
+      this.#echoCount = 0;
     }
-    if (this.#echoes >= ECHOES_PER_SECOND) return REFUSED.flood;
-    this.#echoes++;
-    return { kind: 'challenged', answer: this.#seal('echo', body.subarray(0, ECHO_BYTES)) };
+    if (this.#echoCount >= MAX_ECHOES_PER_SECOND) return REFUSED.flood;
+    this.#echoCount++;
+    return { kind: 'challenged', reply: this.#seal('echo', body.subarray(0, ECHO_BYTES)) };
   }
 
   #seal(kind: PacketKind, body: Uint8Array): Uint8Array {
     const nowMs = this.#nowMs();
-    if (this.#number >= LAST_NUMBER || nowMs - this.#sessionStartMs >= LONGEST_SESSION_MS) {
+    if (this.#packetNumber >= MAX_PACKET_NUMBER || nowMs - this.#sessionStartMs >= MAX_SESSION_MS) {
       this.#renewSession(nowMs);
     }
-    this.#number++;
+    this.#packetNumber++;
     const header = Buffer.allocUnsafe(HEADER_BYTES);
-    this.#envelope.writeHeader(header, kind, this.#session, this.#number);
+    this.#envelope.writeHeader(header, kind, this.#session, this.#packetNumber);
     const time = Buffer.allocUnsafe(TIME_BYTES);
     time.writeUInt32BE(Math.floor(nowMs - this.#sessionStartMs), 0);
-    const sealed = this.#envelope.encrypt(nonceOf(header), boundOf(header), [time, body]);
+    const sealed = this.#envelope.encrypt(nonceOf(header), additionalDataOf(header), [time, body]);
     const packet = Buffer.concat([header, ...sealed]);
     this.#envelope.writeCheck(packet);
     return packet;
@@ -179,7 +180,7 @@ export class Sealer<Context> {
     this.#session = randomBytes(SESSION_BYTES);
     this.#sessionId = idOf(this.#session, 0);
     this.#sessionStartMs = nowMs;
-    this.#number = 0;
+    this.#packetNumber = 0;
   }
 }
 

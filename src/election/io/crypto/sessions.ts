@@ -15,18 +15,18 @@
 
 export const REPLAY_WINDOW = 1_024;
 /** A packet that may be older than this is not evidence of the sender's current state. */
-export const LATE_MS = 500;
+export const MAX_PACKET_AGE_MS = 500;
 /** In this time, clocks that differ by 800 ppm drift by less than `MAX_PACKET_AGE_MS`. Worse clocks are challenged more often. */
-export const PROOF_MS = 600_000;
+export const PROOF_VALID_MS = 600_000;
 /** A slower echo is useless, because all of the session's packets would count as too old. A new challenge is sent instead. */
-const CHALLENGE_VALID_MS = LATE_MS;
-const CHALLENGE_PAUSE_MS = 50;
+const CHALLENGE_VALID_MS = MAX_PACKET_AGE_MS;
+const MIN_CHALLENGE_INTERVAL_MS = 50;
 /** One session for each member of the largest cluster. */
-export const MAX_PROVEN = 4_096;
-export const MAX_UNPROVEN = 1_024;
+export const MAX_PROVEN_SESSIONS = 4_096;
+export const MAX_UNPROVEN_SESSIONS = 1_024;
 /** Limits on packets that await a proof. The per-session limit drops the oldest packet, and the global limit the newest. */
-export const MAX_HELD_PER_SESSION = 8;
-export const MAX_HELD = 2_048;
+export const MAX_QUEUED_PER_SESSION = 8;
+export const MAX_QUEUED_PACKETS = 2_048;
 
 export type Arrival =
   | { readonly kind: 'fresh' | 'replayed' }
@@ -35,16 +35,16 @@ export type Arrival =
 
 type Session<Item> = {
   proven: boolean;
-  heardAtMs: number;
+  lastSeenMs: number;
   /** The highest packet number received. `window` has a bit for each of the last `REPLAY_WINDOW` numbers. */
-  highest: number;
+  highestNumber: number;
   readonly window: Uint32Array;
   provenAtMs: number;
   /** A lower bound on this host's clock minus the sender's session time. It gives an upper bound on a packet's age. */
-  differenceMs: number;
+  clockOffsetMs: number;
   challenge: Uint8Array | undefined;
   /** The last challenge that the sender echoed. It may have been sent several times, and each copy gets an echo. */
-  answered: Uint8Array | undefined;
+  lastEchoed: Uint8Array | undefined;
   challengedAtMs: number;
   challengeSentAtMs: number;
   held: { readonly sentAtMs: number; readonly item: Item }[];
@@ -57,7 +57,7 @@ export class Sessions<Item> {
   readonly #randomBytes: () => Uint8Array;
   readonly #proven = new Map<string, Session<Item>>();
   readonly #unproven = new Map<string, Session<Item>>();
-  #held = 0;
+  #queuedCount = 0;
   #lateCount = 0;
 
   /** `randomBytes` must be unpredictable. */
@@ -66,7 +66,7 @@ export class Sessions<Item> {
   }
 
   get size(): { readonly proven: number; readonly unproven: number; readonly held: number } {
-    return { proven: this.#proven.size, unproven: this.#unproven.size, held: this.#held };
+    return { proven: this.#proven.size, unproven: this.#unproven.size, held: this.#queuedCount };
   }
 
   /** The number of queued packets that were dropped as too old or on overflow. */
@@ -83,25 +83,25 @@ export class Sessions<Item> {
   /** Whether the packet number has left the replay window, so that a replay can no longer be detected. */
   isOutdated(id: string, number: number): boolean {
     const session = this.#find(id);
-    return session !== undefined && number <= session.highest - REPLAY_WINDOW;
+    return session !== undefined && number <= session.highestNumber - REPLAY_WINDOW;
   }
 
   /** Whether an echo from the session is expected: for a pending challenge, or as a duplicate of the last echo. */
   isChallenged(id: string): boolean {
     const session = this.#find(id);
-    return session?.challenge !== undefined || session?.answered !== undefined;
+    return session?.challenge !== undefined || session?.lastEchoed !== undefined;
   }
 
   /** Records an authentic packet, and marks its number as used. */
-  arrive(id: string, number: number, sentAtMs: number, item: Item, nowMs: number): Arrival {
+  recordPacket(id: string, number: number, sentAtMs: number, item: Item, nowMs: number): Arrival {
     const session = this.#find(id) ?? this.#add(id, number);
     if (isSeen(session, number)) return REPLAYED;
-    mark(session, number);
-    session.heardAtMs = nowMs;
-    const isProven = session.proven && nowMs - session.provenAtMs <= PROOF_MS;
-    if (isProven && oldestMs(session, sentAtMs, nowMs) <= LATE_MS) return FRESH;
+    markSeen(session, number);
+    session.lastSeenMs = nowMs;
+    const isProven = session.proven && nowMs - session.provenAtMs <= PROOF_VALID_MS;
+    if (isProven && maxAgeMs(session, sentAtMs, nowMs) <= MAX_PACKET_AGE_MS) return FRESH;
     session.proven = false;
-    this.#hold(session, sentAtMs, item);
+    this.#enqueue(session, sentAtMs, item);
     return { kind: 'queued', challenge: this.#challenge(session, nowMs) };
   }
 
@@ -109,19 +109,19 @@ export class Sessions<Item> {
   prove(id: string, number: number, sentAtMs: number, echo: Uint8Array, nowMs: number): Item[] | undefined {
     const session = this.#find(id);
     if (session === undefined || isSeen(session, number)) return undefined;
-    mark(session, number);
+    markSeen(session, number);
     if (nowMs - session.challengedAtMs > CHALLENGE_VALID_MS) return undefined;
-    const { challenge, answered } = session;
-    if (answered !== undefined && isSame(answered, echo)) return [];
+    const { challenge, lastEchoed } = session;
+    if (lastEchoed !== undefined && isSame(lastEchoed, echo)) return [];
     if (challenge === undefined || !isSame(challenge, echo)) return undefined;
     session.challenge = undefined;
-    session.answered = challenge;
+    session.lastEchoed = challenge;
     session.proven = true;
-    session.heardAtMs = nowMs;
+    session.lastSeenMs = nowMs;
     session.provenAtMs = nowMs;
-    session.differenceMs = session.challengedAtMs - sentAtMs;
-    if (this.#unproven.delete(id)) this.#remember(id, session);
-    return this.#release(session, nowMs);
+    session.clockOffsetMs = session.challengedAtMs - sentAtMs;
+    if (this.#unproven.delete(id)) this.#addProven(id, session);
+    return this.#releaseQueued(session, nowMs);
   }
 
   #find(id: string): Session<Item> | undefined {
@@ -129,17 +129,17 @@ export class Sessions<Item> {
   }
 
   #add(id: string, number: number): Session<Item> {
-    if (this.#unproven.size >= MAX_UNPROVEN) this.#forgetOldestUnproven();
+    if (this.#unproven.size >= MAX_UNPROVEN_SESSIONS) this.#evictOldestUnproven();
     const session: Session<Item> = {
       proven: false,
-      heardAtMs: 0,
-      highest: number - 1,
+      lastSeenMs: 0,
+      highestNumber: number - 1,
       // Mark all earlier numbers as used, because this host may have seen the session before and evicted it.
       window: new Uint32Array(REPLAY_WINDOW / 32).fill(0xffff_ffff),
       provenAtMs: 0,
-      differenceMs: Number.POSITIVE_INFINITY,
+      clockOffsetMs: Number.POSITIVE_INFINITY,
       challenge: undefined,
-      answered: undefined,
+      lastEchoed: undefined,
       challengedAtMs: 0,
       challengeSentAtMs: 0,
       held: [],
@@ -148,51 +148,51 @@ export class Sessions<Item> {
     return session;
   }
 
-  #forgetOldestUnproven(): void {
+  #evictOldestUnproven(): void {
     for (const [id, session] of this.#unproven) {
-      this.#drop(session);
+      this.#dropQueued(session);
       this.#unproven.delete(id);
       return;
     }
   }
 
-  #remember(id: string, session: Session<Item>): void {
-    if (this.#proven.size >= MAX_PROVEN) this.#forgetQuietest();
+  #addProven(id: string, session: Session<Item>): void {
+    if (this.#proven.size >= MAX_PROVEN_SESSIONS) this.#evictLeastRecent();
     this.#proven.set(id, session);
   }
 
-  #forgetQuietest(): void {
-    let quietest: string | undefined;
-    let heardAtMs = Number.POSITIVE_INFINITY;
+  #evictLeastRecent(): void {
+    let leastRecentId: string | undefined;
+    let lastSeenMs = Number.POSITIVE_INFINITY;
     for (const [id, session] of this.#proven) {
-      if (session.heardAtMs >= heardAtMs) continue;
-      quietest = id;
-      heardAtMs = session.heardAtMs;
+      if (session.lastSeenMs >= lastSeenMs) continue;
+      leastRecentId = id;
+      lastSeenMs = session.lastSeenMs;
     }
-    if (quietest === undefined) return;
-    const session = this.#proven.get(quietest);
-    if (session !== undefined) this.#drop(session);
-    this.#proven.delete(quietest);
+    if (leastRecentId === undefined) return;
+    const session = this.#proven.get(leastRecentId);
+    if (session !== undefined) this.#dropQueued(session);
+    this.#proven.delete(leastRecentId);
   }
 
-  #drop(session: Session<Item>): void {
-    this.#held -= session.held.length;
+  #dropQueued(session: Session<Item>): void {
+    this.#queuedCount -= session.held.length;
     this.#lateCount += session.held.length;
     session.held = [];
   }
 
-  #hold(session: Session<Item>, sentAtMs: number, item: Item): void {
-    if (session.held.length >= MAX_HELD_PER_SESSION) {
+  #enqueue(session: Session<Item>, sentAtMs: number, item: Item): void {
+    if (session.held.length >= MAX_QUEUED_PER_SESSION) {
       session.held.shift();
-      this.#held--;
+      this.#queuedCount--;
       this.#lateCount++;
     }
-    if (this.#held >= MAX_HELD) {
+    if (this.#queuedCount >= MAX_QUEUED_PACKETS) {
       this.#lateCount++;
       return;
     }
     session.held.push({ sentAtMs, item });
-    this.#held++;
+    this.#queuedCount++;
   }
 
   /** Repeats the same challenge while it is valid, so that a slow echo of an earlier copy still counts. */
@@ -200,27 +200,27 @@ export class Sessions<Item> {
     if (session.challenge === undefined || nowMs - session.challengedAtMs > CHALLENGE_VALID_MS) {
       session.challenge = this.#randomBytes();
       session.challengedAtMs = nowMs;
-    } else if (nowMs - session.challengeSentAtMs < CHALLENGE_PAUSE_MS) return undefined;
+    } else if (nowMs - session.challengeSentAtMs < MIN_CHALLENGE_INTERVAL_MS) return undefined;
     session.challengeSentAtMs = nowMs;
     return session.challenge;
   }
 
-  #release(session: Session<Item>, nowMs: number): Item[] {
+  #releaseQueued(session: Session<Item>, nowMs: number): Item[] {
     const { held } = session;
     session.held = [];
-    this.#held -= held.length;
-    const released = held.filter(({ sentAtMs }) => oldestMs(session, sentAtMs, nowMs) <= LATE_MS);
+    this.#queuedCount -= held.length;
+    const released = held.filter(({ sentAtMs }) => maxAgeMs(session, sentAtMs, nowMs) <= MAX_PACKET_AGE_MS);
     this.#lateCount += held.length - released.length;
     return released.map(({ item }) => item);
   }
 }
 
 /** An upper bound on the packet's age. */
-function oldestMs<Item>(session: Session<Item>, sentAtMs: number, nowMs: number): number {
-  const differenceMs = nowMs - sentAtMs;
+function maxAgeMs<Item>(session: Session<Item>, sentAtMs: number, nowMs: number): number {
+  const clockOffsetMs = nowMs - sentAtMs;
   // An offset below the lower bound means that the clocks have drifted, so lower the bound.
-  session.differenceMs = Math.min(session.differenceMs, differenceMs);
-  return differenceMs - session.differenceMs;
+  session.clockOffsetMs = Math.min(session.clockOffsetMs, clockOffsetMs);
+  return clockOffsetMs - session.clockOffsetMs;
 }
 
 function isSame(left: Uint8Array, right: Uint8Array): boolean {
@@ -228,25 +228,25 @@ function isSame(left: Uint8Array, right: Uint8Array): boolean {
 }
 
 function isSeen<Item>(session: Session<Item>, number: number): boolean {
-  if (number > session.highest) return false;
-  if (number <= session.highest - REPLAY_WINDOW) return true;
+  if (number > session.highestNumber) return false;
+  if (number <= session.highestNumber - REPLAY_WINDOW) return true;
   const word = session.window[(number % REPLAY_WINDOW) >>> 5] ?? 0;
   return (word & (1 << (number & 31))) !== 0;
 }
 
-function mark<Item>(session: Session<Item>, number: number): void {
+function markSeen<Item>(session: Session<Item>, number: number): void {
   const { window } = session;
-  if (number > session.highest) {
+  if (number > session.highestNumber) {
     // Slide the window. The skipped packet numbers have not been received yet, so clear their bits.
-    if (number - session.highest >= REPLAY_WINDOW) window.fill(0);
-    else for (let next = session.highest + 1; next < number; next++) clear(window, next);
-    session.highest = number;
+    if (number - session.highestNumber >= REPLAY_WINDOW) window.fill(0);
+    else for (let next = session.highestNumber + 1; next < number; next++) markUnseen(window, next);
+    session.highestNumber = number;
   }
   const at = (number % REPLAY_WINDOW) >>> 5;
   window[at] = (window[at] ?? 0) | (1 << (number & 31));
 }
 
-function clear(window: Uint32Array, number: number): void {
+function markUnseen(window: Uint32Array, number: number): void {
   const at = (number % REPLAY_WINDOW) >>> 5;
   window[at] = (window[at] ?? 0) & ~(1 << (number & 31));
 }

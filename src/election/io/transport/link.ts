@@ -7,7 +7,7 @@ import { SealedStream, type StreamFailure } from '../crypto/sealed-stream.ts';
 /** The connection is closed if the peer leaves more than this unread: one full state and a few messages. */
 const MAX_UNREAD_BYTES = MAX_STATE_BYTES + 65_536;
 /** The limit on messages that are queued until the peer's preamble arrives. */
-const MAX_WAITING = 16;
+const MAX_QUEUED_MESSAGES = 16;
 
 /** How a connection ended: the peer closed it (`fin`), it was refused or reset (`rst`), or anything else (`timeout`). */
 export type LinkEnd = 'fin' | 'rst' | 'timeout';
@@ -27,11 +27,11 @@ export class Link {
   readonly #socket: Socket;
   readonly #stream: SealedStream;
   readonly #events: LinkEvents;
-  readonly #waiting: Uint8Array[] = [];
+  readonly #queuedMessages: Uint8Array[] = [];
   #timer: NodeJS.Timeout | undefined;
   #end: LinkEnd | undefined;
   #failure: string | undefined;
-  #refusal: StreamFailure | undefined;
+  #rejectReason: StreamFailure | undefined;
   #isDone = false;
 
   constructor(id: number, remoteIp: Ip, socket: Socket, envelope: Envelope, events: LinkEvents) {
@@ -54,8 +54,8 @@ export class Link {
   }
 
   /** Why this host rejected the peer's data; undefined if it has not. */
-  get refusal(): StreamFailure | undefined {
-    return this.#refusal;
+  get rejectReason(): StreamFailure | undefined {
+    return this.#rejectReason;
   }
 
   /** Whether the peer has the key that this host encrypts with. */
@@ -72,8 +72,8 @@ export class Link {
   send(message: Uint8Array): boolean {
     if (this.#isDone) return false;
     if (!this.#stream.isOpen) {
-      if (this.#waiting.length >= MAX_WAITING) return false;
-      this.#waiting.push(message);
+      if (this.#queuedMessages.length >= MAX_QUEUED_MESSAGES) return false;
+      this.#queuedMessages.push(message);
       return true;
     }
     if (this.#socket.writableLength + message.length > MAX_UNREAD_BYTES) {
@@ -85,9 +85,9 @@ export class Link {
   }
 
   /** Sets a timeout that ends the connection, replacing any earlier timeout. Undefined cancels it. */
-  expectWithin(ms: number | undefined, what: string): void {
+  expectWithin(ms: number | undefined, expected: string): void {
     clearTimeout(this.#timer);
-    if (ms !== undefined) this.#timer = setTimeout(() => this.#fail(`no ${what} in ${ms} ms`), ms);
+    if (ms !== undefined) this.#timer = setTimeout(() => this.#fail(`no ${expected} in ${ms} ms`), ms);
   }
 
   /** Enables TCP keep-alive, so that the kernel eventually notices a dead peer. */
@@ -115,11 +115,11 @@ export class Link {
     const wasOpen = this.#stream.isOpen;
     const messages = this.#stream.push(data);
     if (!wasOpen && this.#stream.isOpen) {
-      for (const message of this.#waiting.splice(0)) this.send(message);
+      for (const message of this.#queuedMessages.splice(0)) this.send(message);
       this.#events.onOpen();
     }
     if (typeof messages === 'string') {
-      this.#refusal = messages;
+      this.#rejectReason = messages;
       return this.#fail(describe(messages));
     }
     for (const message of messages) {

@@ -16,9 +16,9 @@ const MAX_ACCEPTED = 1_024;
 const MAX_ACCEPTED_PER_IP = 32;
 const MAX_EXCHANGES = 32;
 /** The timeout for the peer's preamble or, on an inbound connection, for its first authenticated message. */
-const OPEN_MS = 2_000;
+const HANDSHAKE_TIMEOUT_MS = 2_000;
 /** The maximum lifetime of any connection except a watch connection. */
-const EXCHANGE_MS = 10_000;
+const EXCHANGE_TIMEOUT_MS = 10_000;
 /** The TCP keep-alive delay, which cleans up inbound watch connections from dead hosts. */
 const KEEP_ALIVE_MS = 60_000;
 const BACKLOG = 256;
@@ -38,7 +38,7 @@ export type LinksOptions = {
   /** Called when this host has rejected and closed a connection. */
   readonly onRefused: (why: StreamFailure | 'source', from: Ip) => void;
   /** Called for each outbound connection, with whether the peer rejected this host's key. */
-  readonly onKeyJudged: (by: Ip, isRefused: boolean) => void;
+  readonly onKeyResult: (peerIp: Ip, isRefused: boolean) => void;
   readonly onWatchOpened: (peer: MemberName, segment: SegmentKey) => void;
   readonly onWatchClosed: (peer: MemberName, segment: SegmentKey, how: LinkEnd) => void;
 };
@@ -60,11 +60,11 @@ export class Links {
   readonly #accepted = new Set<Link>();
   readonly #acceptedPerIp = new Map<string, number>();
   /** Inbound connections without an authenticated message yet, oldest first. A preamble proves nothing, because it can be replayed. */
-  readonly #unproven = new Set<Link>();
+  readonly #unauthenticated = new Set<Link>();
   /** Inbound watch connections, by the peer's name and the local IP. */
-  readonly #watchers = new Map<string, Link>();
+  readonly #inboundWatches = new Map<string, Link>();
   readonly #exchanges = new Map<string, Link>();
-  readonly #watches = new Map<string, Watch>();
+  readonly #outboundWatches = new Map<string, Watch>();
   readonly #counters = { accepted: 0, turnedAway: 0, failed: 0, malformed: 0, undelivered: 0, exchanges: 0 };
   #nextId = 1;
 
@@ -92,7 +92,7 @@ export class Links {
   /** Rejects with an `LbdError` if the port cannot be bound. Skips an address family that the host does not have. */
   start(): Promise<void> {
     const { bind } = this.#options;
-    return bind.length === 0 ? this.#listeners.startEverywhere() : this.#listeners.start(bind);
+    return bind.length === 0 ? this.#listeners.startOnWildcards() : this.#listeners.start(bind);
   }
 
   /** Sets the IPs to listen on. Does nothing if this host listens on all addresses. */
@@ -116,7 +116,7 @@ export class Links {
         if (message.kind === 'state') this.#closeExchange(key, link);
       },
       onOpen: () => {
-        link.expectWithin(EXCHANGE_MS, 'state');
+        link.expectWithin(EXCHANGE_TIMEOUT_MS, 'state');
         link.send(encodeMessage(this.#options.state()));
       },
       onEnd: () => this.#exchanges.delete(key),
@@ -146,29 +146,29 @@ export class Links {
         }
         onMessage(message, link);
       },
-      onOpen: () => link.expectWithin(OPEN_MS, 'hello'),
+      onOpen: () => link.expectWithin(HANDSHAKE_TIMEOUT_MS, 'hello'),
       onEnd: (how) => {
-        this.#watches.delete(key);
+        this.#outboundWatches.delete(key);
         onWatchClosed(peer, segment, how);
       },
     });
     const watch: Watch = { peer, segment, link, isOpened: false };
-    this.#watches.set(key, watch);
+    this.#outboundWatches.set(key, watch);
     link.send(encodeMessage(hello()));
   }
 
   closeWatch(peer: MemberName, segment: SegmentKey): void {
     const key = watchKey(peer, segment);
-    const watch = this.#watches.get(key);
+    const watch = this.#outboundWatches.get(key);
     if (watch === undefined) return;
-    this.#watches.delete(key);
+    this.#outboundWatches.delete(key);
     this.#links.delete(watch.link.id);
     watch.link.close();
   }
 
   /** Sends a message over the peer's watch connection, or drops it if that is not open. */
   sendToWatched(peer: MemberName, segment: SegmentKey, message: Message): void {
-    const watch = this.#watches.get(watchKey(peer, segment));
+    const watch = this.#outboundWatches.get(watchKey(peer, segment));
     const sent = watch?.isOpened === true && watch.link.send(encodeMessage(message));
     if (!sent) this.#counters.undelivered++;
   }
@@ -183,9 +183,9 @@ export class Links {
     this.#listeners.close();
     for (const link of this.#links.values()) link.close();
     this.#links.clear();
-    this.#watches.clear();
+    this.#outboundWatches.clear();
     this.#exchanges.clear();
-    this.#watchers.clear();
+    this.#inboundWatches.clear();
   }
 
   #connect(
@@ -197,22 +197,22 @@ export class Links {
       readonly onEnd: (how: LinkEnd) => void;
     },
   ): Link {
-    const { logger, nowMs, onKeyJudged } = this.#options;
+    const { logger, nowMs, onKeyResult } = this.#options;
     const startedAt = nowMs();
     const family = familyOf(to.ip);
     let isOpen = false;
-    let isAnswered = false;
+    let hasReply = false;
     // Connect from an IP that the other hosts know and allow.
-    const local = [from, ...this.#addresses].find((ip) => ip !== undefined && familyOf(ip) === family);
+    const sourceIp = [from, ...this.#addresses].find((ip) => ip !== undefined && familyOf(ip) === family);
     const socket = connect({
       host: to.ip,
       port: to.port,
-      ...(local === undefined ? {} : { localAddress: local }),
+      ...(sourceIp === undefined ? {} : { localAddress: sourceIp }),
     });
     const link = this.#add(to.ip, socket, {
       onMessage: (message) => {
-        if (!isAnswered) onKeyJudged(to.ip, false);
-        isAnswered = true;
+        if (!hasReply) onKeyResult(to.ip, false);
+        hasReply = true;
         events.onMessage(message);
       },
       onOpen: () => {
@@ -222,13 +222,13 @@ export class Links {
       onEnd: (how, failure) => {
         logger.debug({ to: to.ip, how, failure }, 'gossip.connection.ended');
         // A host that lacks our key sends its preamble and closes at once. A later close may be its timeout, because a host stalled.
-        const isPrompt = nowMs() - startedAt < OPEN_MS / 2;
+        const isImmediate = nowMs() - startedAt < HANDSHAKE_TIMEOUT_MS / 2;
         // A peer that exits right after its preamble looks the same, so exclude peers whose preamble uses our key.
-        if (!isAnswered) onKeyJudged(to.ip, isOpen && how !== 'timeout' && isPrompt && !link.sharesKey);
+        if (!hasReply) onKeyResult(to.ip, isOpen && how !== 'timeout' && isImmediate && !link.sharesKey);
         events.onEnd(how);
       },
     });
-    link.expectWithin(OPEN_MS, 'answer');
+    link.expectWithin(HANDSHAKE_TIMEOUT_MS, 'answer');
     return link;
   }
 
@@ -248,7 +248,7 @@ export class Links {
 
   #accept(socket: Socket): void {
     const remoteIp = parseIp(socket.remoteAddress ?? '');
-    if (remoteIp === undefined || !this.#admits(remoteIp)) {
+    if (remoteIp === undefined || !this.#admit(remoteIp)) {
       this.#counters.turnedAway++;
       socket.destroy();
       return;
@@ -257,42 +257,45 @@ export class Links {
     const link = this.#add(remoteIp, socket, {
       onOpen: () => {},
       onMessage: (message) => {
-        if (this.#unproven.delete(link)) link.expectWithin(EXCHANGE_MS, 'end');
-        if (message.kind === 'hello') watcher = this.#welcome(message, link);
+        if (this.#unauthenticated.delete(link)) link.expectWithin(EXCHANGE_TIMEOUT_MS, 'end');
+        if (message.kind === 'hello') watcher = this.#acceptWatch(message, link);
         this.#options.onMessage(message, link);
       },
       onEnd: (how, failure) => {
-        this.#forget(link);
-        if (watcher !== undefined && this.#watchers.get(watcher) === link) this.#watchers.delete(watcher);
+        this.#untrack(link);
+        if (watcher !== undefined && this.#inboundWatches.get(watcher) === link)
+          this.#inboundWatches.delete(watcher);
         if (failure === undefined) return;
         this.#counters.failed++;
         this.#options.logger.debug({ from: remoteIp, how, failure }, 'gossip.connection.failed');
       },
     });
     this.#accepted.add(link);
-    this.#unproven.add(link);
+    this.#unauthenticated.add(link);
     this.#acceptedPerIp.set(remoteIp, (this.#acceptedPerIp.get(remoteIp) ?? 0) + 1);
     this.#counters.accepted++;
-    link.expectWithin(OPEN_MS, 'message');
+    link.expectWithin(HANDSHAKE_TIMEOUT_MS, 'message');
   }
 
   /** Whether to accept a connection. At the limit, evicts the oldest unauthenticated connection, so that only members can fill the slots. */
-  #admits(remoteIp: Ip): boolean {
+  #admit(remoteIp: Ip): boolean {
     if (!this.#options.filter.allows(remoteIp)) {
       this.#options.onRefused('source', remoteIp);
       return false;
     }
     const isAddressFull = (this.#acceptedPerIp.get(remoteIp) ?? 0) >= MAX_ACCEPTED_PER_IP;
     if (!isAddressFull && this.#accepted.size < MAX_ACCEPTED) return true;
-    const oldest = this.#unproven.values().find((link) => !isAddressFull || link.remoteIp === remoteIp);
+    const oldest = this.#unauthenticated
+      .values()
+      .find((link) => !isAddressFull || link.remoteIp === remoteIp);
     if (oldest === undefined) return false;
     oldest.refuse('closed to make room for another connection');
-    this.#forget(oldest);
+    this.#untrack(oldest);
     return true;
   }
 
-  #forget(link: Link): void {
-    this.#unproven.delete(link);
+  #untrack(link: Link): void {
+    this.#unauthenticated.delete(link);
     if (!this.#accepted.delete(link)) return;
     const count = (this.#acceptedPerIp.get(link.remoteIp) ?? 1) - 1;
     if (count > 0) this.#acceptedPerIp.set(link.remoteIp, count);
@@ -300,15 +303,15 @@ export class Links {
   }
 
   /** Replies to a watch connection's hello with this host's name, and closes any older watch connection from the same peer. */
-  #welcome(message: Hello, link: Link): string {
+  #acceptWatch(message: Hello, link: Link): string {
     const watcher = `${message.from} ${link.localIp ?? ''}`;
-    const older = this.#watchers.get(watcher);
-    if (older !== undefined && older !== link) {
-      this.#forget(older);
-      this.#links.delete(older.id);
-      older.close();
+    const olderLink = this.#inboundWatches.get(watcher);
+    if (olderLink !== undefined && olderLink !== link) {
+      this.#untrack(olderLink);
+      this.#links.delete(olderLink.id);
+      olderLink.close();
     }
-    this.#watchers.set(watcher, link);
+    this.#inboundWatches.set(watcher, link);
     link.expectWithin(undefined, '');
     link.keepAlive(KEEP_ALIVE_MS);
     link.send(encodeMessage(this.#options.hello()));
@@ -335,7 +338,7 @@ export class Links {
       },
       onEnd: (how, failure) => {
         this.#links.delete(id);
-        if (link.refusal !== undefined) this.#options.onRefused(link.refusal, remoteIp);
+        if (link.rejectReason !== undefined) this.#options.onRefused(link.rejectReason, remoteIp);
         events.onEnd(how, failure);
       },
     });

@@ -3,12 +3,12 @@ import { formatEndpoint, type Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 
 /** The errors which mean that the host lacks an address family or cannot use it. */
-const NO_FAMILY: ReadonlySet<unknown> = new Set(['EAFNOSUPPORT', 'EADDRNOTAVAIL']);
+const NO_FAMILY_ERRORS: ReadonlySet<unknown> = new Set(['EAFNOSUPPORT', 'EADDRNOTAVAIL']);
 
 /** The delay before retrying a bind. An address that is missing or still tentative can usually be bound soon. */
 const RETRY_MS = 200;
 
-export const EVERY_ADDRESS: readonly Ip[] = ['0.0.0.0' as Ip, '::' as Ip];
+export const WILDCARD_ADDRESSES: readonly Ip[] = ['0.0.0.0' as Ip, '::' as Ip];
 
 export type ListenersOptions<Socket> = {
   readonly protocol: 'UDP' | 'TCP';
@@ -54,22 +54,22 @@ export class Listeners<Socket> {
         slot.socket = await this.#options.open(ip);
         this.#options.onOpened?.();
       } catch (thrown) {
-        if ((thrown as NodeJS.ErrnoException).code !== 'EADDRNOTAVAIL') throw this.#failure(ip, thrown);
+        if ((thrown as NodeJS.ErrnoException).code !== 'EADDRNOTAVAIL') throw this.#bindError(ip, thrown);
         this.#retry(slot, thrown);
       }
     }
   }
 
   /** Listens on the wildcard addresses. Skips an address family that the host lacks, and rejects if the port is in use. */
-  async startEverywhere(): Promise<void> {
+  async startOnWildcards(): Promise<void> {
     let failure: unknown;
-    for (const ip of EVERY_ADDRESS) {
+    for (const ip of WILDCARD_ADDRESSES) {
       const slot = this.#add(ip);
       try {
         slot.socket = await this.#options.open(ip);
       } catch (thrown) {
-        failure = this.#failure(ip, thrown);
-        if (!NO_FAMILY.has((thrown as NodeJS.ErrnoException).code)) throw failure;
+        failure = this.#bindError(ip, thrown);
+        if (!NO_FAMILY_ERRORS.has((thrown as NodeJS.ErrnoException).code)) throw failure;
         this.#slots.delete(ip);
       }
     }
@@ -79,7 +79,7 @@ export class Listeners<Socket> {
   /** Sets the IPs to listen on. Any wildcard sockets stay open. */
   set(addresses: ReadonlySet<Ip>): void {
     for (const [ip, slot] of this.#slots) {
-      if (addresses.has(ip) || EVERY_ADDRESS.includes(ip)) continue;
+      if (addresses.has(ip) || WILDCARD_ADDRESSES.includes(ip)) continue;
       this.#slots.delete(ip);
       this.#close(slot);
     }
@@ -87,7 +87,7 @@ export class Listeners<Socket> {
   }
 
   /** Replaces a socket that has failed permanently. */
-  failed(ip: Ip, thrown: unknown): void {
+  reopen(ip: Ip, thrown: unknown): void {
     const slot = this.#slots.get(ip);
     if (slot === undefined) return;
     this.#close(slot);
@@ -137,16 +137,20 @@ export class Listeners<Socket> {
   }
 
   /** Builds the bind error for the operator, with a hint at the program that most likely holds the port. */
-  #failure(ip: Ip, cause: unknown): LbdError {
+  #bindError(ip: Ip, cause: unknown): LbdError {
     const { protocol, port } = this.#options;
-    const where = `${protocol} ${formatEndpoint(ip, port)}`;
+    const endpointText = `${protocol} ${formatEndpoint(ip, port)}`;
     const hint =
       (cause as NodeJS.ErrnoException | undefined)?.code === 'EADDRINUSE'
         ? "; another program is using it, such as MetalLB's speaker, which also uses port 7946: set gossip.port"
         : '';
-    return new LbdError('gossip.bind-failed', `cannot listen on ${where}: ${errorText(cause)}${hint}`, {
-      fields: { ip, port },
-      cause,
-    });
+    return new LbdError(
+      'gossip.bind-failed',
+      `cannot listen on ${endpointText}: ${errorText(cause)}${hint}`,
+      {
+        fields: { ip, port },
+        cause,
+      },
+    );
   }
 }

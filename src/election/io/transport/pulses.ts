@@ -2,7 +2,7 @@ import { createHash, randomBytes } from 'node:crypto';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Instant } from '../../../lib/time.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
-import { PULSE_KEY_BYTES, PULSE_PEERS_LIMIT, Pulse, type PulsePeer } from '../../../sys/sockets/pulse.ts';
+import { MAX_PULSE_PEERS, PULSE_KEY_BYTES, Pulse, type PulsePeer } from '../../../sys/sockets/pulse.ts';
 import type { RawSocket } from '../../../sys/sockets/socket.ts';
 import type { PulseNeighbour } from '../../effects.ts';
 import type { PulseTiming } from '../../failure-detector/watch-timing.ts';
@@ -23,10 +23,13 @@ export type PulsesOptions = PulseTiming & {
   readonly socketOf: (ip: Ip) => RawSocket | undefined;
   readonly addressOf: (to: Endpoint) => Uint8Array;
   /** Called when `poll()` has an urgent change to report. */
-  readonly onNews: () => void;
+  readonly onChange: () => void;
 };
 
-type Listened = Pick<PulseHeard, 'name' | 'segment'> & { heardAt: Instant | undefined; isLost: boolean };
+type MonitoredNeighbour = Pick<PulseHeard, 'name' | 'segment'> & {
+  heardAt: Instant | undefined;
+  isLost: boolean;
+};
 
 /** Exchanges pulse packets (native heartbeats) with the neighbours in every subnet, and reports their liveness to the election. */
 export class Pulses {
@@ -34,22 +37,22 @@ export class Pulses {
   readonly #pulse: Pulse;
   #neighbours: ReadonlyMap<SegmentKey, readonly PulseNeighbour[]> = new Map();
   /** The monitored neighbours, in the order of the peers of `#pulse`. */
-  #listened: readonly Listened[] = [];
+  #monitored: readonly MonitoredNeighbour[] = [];
   /** Neighbours that can no longer be monitored because their socket was closed. The next `poll()` reports them as lost. */
-  #unheard: readonly Listened[] = [];
+  #unmonitored: readonly MonitoredNeighbour[] = [];
   #reportedDueAt: Instant | undefined;
   #isClosed = false;
 
   constructor(options: PulsesOptions) {
     this.#options = options;
-    const { header, key, everyMs, silentMs, lateMs, onNews } = options;
+    const { header, key, everyMs, silentMs, lateMs, onChange } = options;
     this.#pulse = new Pulse({
       header,
       key: Buffer.from(key, 'hex'),
       everyMs,
       silentMs,
       lateMs,
-      onNews,
+      onChange,
       onThrow: (thrown) => {
         throw thrown;
       },
@@ -66,28 +69,28 @@ export class Pulses {
   refresh(): void {
     const { addressIn, socketOf, addressOf } = this.#options;
     const peers: PulsePeer[] = [];
-    const listened: Listened[] = [];
+    const monitored: MonitoredNeighbour[] = [];
     for (const [segment, neighbours] of this.#neighbours) {
       const ip = addressIn(segment);
       const socket = ip === undefined ? undefined : socketOf(ip);
       if (socket === undefined) continue;
-      const subnet = numberOf(segment);
+      const subnet = subnetIdOf(segment);
       for (const { name, to, key } of neighbours) {
-        if (key === undefined || peers.length === PULSE_PEERS_LIMIT) continue;
+        if (key === undefined || peers.length === MAX_PULSE_PEERS) continue;
         peers.push({ socket, address: addressOf(to), subnet, key: Buffer.from(key, 'hex') });
-        listened.push({ name, segment, heardAt: undefined, isLost: false });
+        monitored.push({ name, segment, heardAt: undefined, isLost: false });
       }
     }
     this.#pulse.setPeers(peers);
-    this.#unheard = [...this.#unheard, ...this.#listened].filter(
-      (one) => this.#isNeighbour(one) && !listened.some((other) => isSame(one, other)),
+    this.#unmonitored = [...this.#unmonitored, ...this.#monitored].filter(
+      (one) => this.#isNeighbour(one) && !monitored.some((other) => isSameNeighbour(one, other)),
     );
-    this.#listened = listened;
+    this.#monitored = monitored;
     // Defer the callback, because the caller may be in the middle of a state machine step.
-    if (this.#unheard.length > 0) setImmediate(() => this.#isClosed || this.#options.onNews());
+    if (this.#unmonitored.length > 0) setImmediate(() => this.#isClosed || this.#options.onChange());
   }
 
-  #isNeighbour({ segment, name }: Listened): boolean {
+  #isNeighbour({ segment, name }: MonitoredNeighbour): boolean {
     return this.#neighbours.get(segment)?.some((neighbour) => neighbour.name === name) === true;
   }
 
@@ -95,23 +98,23 @@ export class Pulses {
    * Returns the neighbours' changes since the last call, and when this host's next packets are due; undefined if nothing changed. A
    * `dueAt` well before `readAt` means that this process stalled. Each stall is reported only once.
    */
-  take():
+  poll():
     | { readonly readAt: Instant; readonly dueAt: Instant; readonly heard: readonly PulseHeard[] }
     | undefined {
     this.#pulse.read();
     const readAt = bootTimeMs();
-    const heard: PulseHeard[] = this.#unheard.map(({ name, segment }) => {
+    const heard: PulseHeard[] = this.#unmonitored.map(({ name, segment }) => {
       return { name, segment, at: undefined, gapMs: 0, isLost: true };
     });
-    this.#unheard = [];
-    for (const [place, listened] of this.#listened.entries()) {
-      const reading = this.#pulse.peer(place);
+    this.#unmonitored = [];
+    for (const [peerIndex, monitored] of this.#monitored.entries()) {
+      const reading = this.#pulse.peer(peerIndex);
       if (reading === undefined) continue;
       const { heardAt, gapMs, isSilent } = reading;
-      if (heardAt === listened.heardAt && isSilent === listened.isLost) continue;
-      listened.heardAt = heardAt;
-      listened.isLost = isSilent;
-      heard.push({ name: listened.name, segment: listened.segment, at: heardAt, gapMs, isLost: isSilent });
+      if (heardAt === monitored.heardAt && isSilent === monitored.isLost) continue;
+      monitored.heardAt = heardAt;
+      monitored.isLost = isSilent;
+      heard.push({ name: monitored.name, segment: monitored.segment, at: heardAt, gapMs, isLost: isSilent });
     }
     const { dueAt } = this.#pulse;
     const isLate = readAt - dueAt > this.#options.lateMs;
@@ -132,10 +135,10 @@ export class Pulses {
 }
 
 /** A subnet's 24-bit ID in pulse packets. It is part of the protocol, so all neighbours must compute the same value. */
-function numberOf(segment: SegmentKey): number {
+function subnetIdOf(segment: SegmentKey): number {
   return createHash('sha256').update(segment).digest().readUIntBE(0, 3);
 }
 
-function isSame(one: Listened, other: Listened): boolean {
+function isSameNeighbour(one: MonitoredNeighbour, other: MonitoredNeighbour): boolean {
   return one.name === other.name && one.segment === other.segment;
 }

@@ -20,11 +20,11 @@ import { SourceFilter } from './source-filter.ts';
 import { type PacketSource, UdpSockets } from './udp-sockets.ts';
 
 /** Rejected packets are logged at most once per reason in this time. The counters include all of them. */
-const REFUSALS_LOGGED_EVERY_MS = 60_000;
+const REJECT_LOG_INTERVAL_MS = 60_000;
 /** The limit on senders that are recorded for each reject reason. The least recently rejected sender is evicted. */
 const MAX_REFUSED_SENDERS = 64;
 /** The limit on recorded hosts that reject this host's key, equal to the maximum number of members. */
-const MAX_REFUSING = 4_096;
+const MAX_KEY_REJECTERS = 4_096;
 
 export type TransportOptions = {
   readonly port: number;
@@ -52,7 +52,7 @@ export type TransportOptions = {
   readonly nowMs?: () => Instant;
 };
 
-export type PulseOptions = PulseTiming & Pick<PulsesOptions, 'key' | 'onNews'>;
+export type PulseOptions = PulseTiming & Pick<PulsesOptions, 'key' | 'onChange'>;
 
 /** Where and how a gossip message arrived. */
 export type Arrival = {
@@ -90,11 +90,11 @@ export class Transport {
   readonly #nowMs: () => Instant;
   #addresses: ReadonlyMap<SegmentKey, Ip> = new Map();
   #segmentOf: ReadonlyMap<Ip, SegmentKey> = new Map();
-  readonly #refused = new Map<string, number>();
+  readonly #rejectCounts = new Map<string, number>();
   /** When each sender was last rejected, by reason. */
-  readonly #refusals = new Map<string, Map<string, number>>();
+  readonly #rejectedSenders = new Map<string, Map<string, number>>();
   /** Hosts that rejected this host's key on its last connection to them. */
-  readonly #refusing = new Set<Ip>();
+  readonly #keyRejecters = new Set<Ip>();
   readonly #refusalLoggedAtMs = new Map<string, number>();
   #sent = 0;
   #sentBytes = 0;
@@ -120,7 +120,7 @@ export class Transport {
     if (options.pulse !== undefined)
       this.#pulses = new Pulses({
         ...options.pulse,
-        header: this.#envelope.beginning('pulse'),
+        header: this.#envelope.headerPrefix('pulse'),
         addressIn: (segment) => this.#addresses.get(segment),
         socketOf: (ip) => this.#udp.pulseSocket(ip),
         addressOf: (to) => this.#udp.addressOf(to),
@@ -132,7 +132,7 @@ export class Transport {
       nowMs: this.#nowMs,
       onMessage: (message, link) => this.#deliverFromLink(message, link),
       onRefused: (why, from) => this.#refuse(why, from),
-      onKeyJudged: (by, isRefused) => this.#keyJudged(by, isRefused),
+      onKeyResult: (by, isRefused) => this.#recordKeyResult(by, isRefused),
     });
   }
 
@@ -149,12 +149,12 @@ export class Transport {
 
   /** Sets this host's source IP in each subnet. `listenOn` lists all IPs to listen on, and matters only if `bind` is set. */
   setSegments(segments: readonly Segment[], listenOn?: readonly Ip[]): void {
-    const own = segments.map(({ ip }) => ip);
-    const wanted = listenOn ?? [...this.#options.bind, ...own];
+    const segmentIps = segments.map(({ ip }) => ip);
+    const listenIps = listenOn ?? [...this.#options.bind, ...segmentIps];
     this.#addresses = new Map(segments.map((segment) => [segmentKey(segment.subnet), segment.ip]));
     this.#segmentOf = new Map(segments.map((segment) => [segment.ip, segmentKey(segment.subnet)]));
-    this.#udp.setAddresses(wanted);
-    this.#links.setAddresses(wanted);
+    this.#udp.setAddresses(listenIps);
+    this.#links.setAddresses(listenIps);
     this.#pulses?.refresh();
   }
 
@@ -164,8 +164,8 @@ export class Transport {
   }
 
   /** Returns the changes in the neighbours' pulse packets since the last call, if any. */
-  takePulses(): ReturnType<Pulses['take']> {
-    return this.#pulses?.take();
+  pollPulses(): ReturnType<Pulses['poll']> {
+    return this.#pulses?.poll();
   }
 
   perform(effect: NetworkEffect): void {
@@ -192,16 +192,16 @@ export class Transport {
   }
 
   /** The senders that this host rejected within the last `withinMs`, with the reasons. */
-  refusals(withinMs: number): readonly RefusedLately[] {
+  refusals(withinMs: number): readonly RecentRejection[] {
     const sinceMs = this.#nowMs() - withinMs;
-    return [...this.#refusals].flatMap(([why, senders]) =>
+    return [...this.#rejectedSenders].flatMap(([why, senders]) =>
       [...senders].flatMap(([from, atMs]) => (atMs >= sinceMs ? [{ why, from }] : [])),
     );
   }
 
   /** The hosts that rejected this host's key on its last connection to them. */
-  get refusing(): ReadonlySet<Ip> {
-    return this.#refusing;
+  get keyRejecters(): ReadonlySet<Ip> {
+    return this.#keyRejecters;
   }
 
   /** Totals since startup, for metrics. `refused` counts packets and connections together, by reason. */
@@ -218,7 +218,7 @@ export class Transport {
       sendOverflows: overflow,
       late: this.#sealer.lateCount + pulses.late,
       refused: {
-        ...Object.fromEntries(this.#refused),
+        ...Object.fromEntries(this.#rejectCounts),
         ...(pulses.refused > 0 ? { pulse: pulses.refused } : {}),
       },
       sessions: this.#sealer.sessions,
@@ -249,7 +249,7 @@ export class Transport {
     this.#receivedBytes += packet.length;
     // Drop packets from link-local sources, whose zone no message can carry. Do not log them: a member sends from such an address
     // while its global address is still tentative.
-    if (address.includes('%')) return void this.#count('source');
+    if (address.includes('%')) return void this.#countRejection('source');
     if (!this.#filter.allows(address)) return this.#refuse('source', address);
     const origin = { ip: address as Ip, port, localIp, at };
     const opened = this.#sealer.open(packet, origin);
@@ -260,11 +260,11 @@ export class Transport {
         return this.#deliver(opened.body, origin);
       case 'queued':
       case 'challenged':
-        if (opened.answer !== undefined) this.#sendPacket(opened.answer, origin, localIp);
+        if (opened.reply !== undefined) this.#sendPacket(opened.reply, origin, localIp);
         return;
       case 'proven':
         // Packets that were queued until the proof count as received now.
-        for (const { body, context } of opened.held) this.#deliver(body, { ...context, at });
+        for (const { body, context } of opened.queued) this.#deliver(body, { ...context, at });
     }
   }
 
@@ -272,7 +272,7 @@ export class Transport {
     const decoded = decodeMessage(body);
     if (!decoded.ok) return this.#refuse(`malformed-${decoded.error.code}`, ip);
     // The sender now has a valid key, so clear its key warning, including for its other IPs, from which it rarely sends.
-    const refused = this.#refusals.get('key');
+    const refused = this.#rejectedSenders.get('key');
     if (refused?.delete(ip))
       for (const other of this.#options.addressesWith?.(ip) ?? []) refused.delete(other);
     const segment = localIp === undefined ? undefined : this.#segmentOf.get(localIp);
@@ -286,35 +286,35 @@ export class Transport {
     this.#options.onMessage(message, { from, segment, connection: link.id }, this.#nowMs());
   }
 
-  #count(why: string): number {
-    const count = (this.#refused.get(why) ?? 0) + 1;
-    this.#refused.set(why, count);
+  #countRejection(why: string): number {
+    const count = (this.#rejectCounts.get(why) ?? 0) + 1;
+    this.#rejectCounts.set(why, count);
     return count;
   }
 
   #refuse(why: StreamFailure | 'source' | `malformed-${string}`, address: string): void {
-    const count = this.#count(why);
+    const count = this.#countRejection(why);
     // Do not log these reasons. Most are duplicates or floods, and an echo is `unasked` after an outage or a stall delayed it.
     if (why === 'replayed' || why === 'own' || why === 'unasked') return;
     const nowMs = this.#nowMs();
-    this.#rememberRefusal(why, address, nowMs);
+    this.#recordRejection(why, address, nowMs);
     const loggedAtMs = this.#refusalLoggedAtMs.get(why);
-    if (loggedAtMs !== undefined && nowMs - loggedAtMs < REFUSALS_LOGGED_EVERY_MS) return;
+    if (loggedAtMs !== undefined && nowMs - loggedAtMs < REJECT_LOG_INTERVAL_MS) return;
     this.#refusalLoggedAtMs.set(why, nowMs);
     this.#options.logger.warn({ why, from: address, count }, 'gossip.packet.refused');
   }
 
-  #keyJudged(by: Ip, isRefused: boolean): void {
-    if (!isRefused) this.#refusing.delete(by);
-    else if (!this.#refusing.has(by) && this.#refusing.size < MAX_REFUSING) {
-      this.#refusing.add(by);
+  #recordKeyResult(by: Ip, isRefused: boolean): void {
+    if (!isRefused) this.#keyRejecters.delete(by);
+    else if (!this.#keyRejecters.has(by) && this.#keyRejecters.size < MAX_KEY_REJECTERS) {
+      this.#keyRejecters.add(by);
       this.#options.logger.warn({ by }, 'gossip.key.refused');
     }
   }
 
-  #rememberRefusal(why: string, address: string, nowMs: number): void {
-    const senders = this.#refusals.get(why) ?? new Map<string, number>();
-    this.#refusals.set(why, senders);
+  #recordRejection(why: string, address: string, nowMs: number): void {
+    const senders = this.#rejectedSenders.get(why) ?? new Map<string, number>();
+    this.#rejectedSenders.set(why, senders);
     // Re-insert the sender, so that the map stays ordered from oldest to newest.
     senders.delete(address);
     senders.set(address, nowMs);
@@ -324,7 +324,7 @@ export class Transport {
 }
 
 /** A recently rejected packet or connection. `from` is the sender's IP. */
-export type RefusedLately = { readonly why: string; readonly from: string };
+export type RecentRejection = { readonly why: string; readonly from: string };
 
 export type TransportCounters = {
   readonly sent: number;

@@ -19,7 +19,7 @@ import { sockaddrInet, sockaddrInet6 } from '../../../sys/sockets/sockaddr.ts';
 import { type Datagram, RawSocket } from '../../../sys/sockets/socket.ts';
 import { isSystemError } from '../../../sys/system-error.ts';
 import type { Endpoint } from '../../types.ts';
-import { EVERY_ADDRESS, Listeners } from './listeners.ts';
+import { Listeners, WILDCARD_ADDRESSES } from './listeners.ts';
 
 /** Enough for half a second of traffic from a thousand members. The kernel caps it at net.core.rmem_max. */
 const RECEIVE_BUFFER_BYTES = 1 << 20;
@@ -28,17 +28,17 @@ const PULSE_BUFFER_BYTES = 1 << 17;
 /** Enough for one message to each of a thousand members. The kernel caps it at net.core.wmem_max. */
 const SEND_BUFFER_BYTES = 1 << 20;
 /** The size of the caches that convert between IP text and sockaddr bytes. */
-const MAX_REMEMBERED = 2_048;
+const MAX_CACHE_ENTRIES = 2_048;
 /**
  * An accept-all filter, which makes the kernel verify UDP checksums on arrival instead of on read. Otherwise bad checksums cause
  * wake-ups without data, and too many of those make lbd treat the socket as broken.
  */
 const VERIFY_CHECKSUMS = assemble([[RETURN, 0, 0, KEEP_ALL]]);
 /** Offsets of the port, the address and the scope ID in struct sockaddr_in and sockaddr_in6. */
-const PORT_AT = 2;
-const V4_AT = 4;
-const V6_AT = 8;
-const SCOPE_AT = 24;
+const PORT_OFFSET = 2;
+const V4_OFFSET = 4;
+const V6_OFFSET = 8;
+const SCOPE_OFFSET = 24;
 
 export type UdpOptions = {
   readonly port: number;
@@ -61,7 +61,7 @@ export type PacketSource = {
 };
 
 /** The two sockets that share the port on one IP. The kernel steers pulse packets to `pulse`, if it exists. */
-type Pair = { readonly main: RawSocket; readonly pulse: RawSocket | undefined };
+type SocketPair = { readonly main: RawSocket; readonly pulse: RawSocket | undefined };
 
 /**
  * The gossip UDP sockets: the configured ones, and one per subnet so that packets leave from this host's IP in that subnet. They
@@ -69,18 +69,18 @@ type Pair = { readonly main: RawSocket; readonly pulse: RawSocket | undefined };
  */
 export class UdpSockets {
   readonly #options: UdpOptions;
-  readonly #listeners: Listeners<Pair>;
+  readonly #listeners: Listeners<SocketPair>;
   /** The source IP for packets that specify none, or whose source IP has no socket yet. */
   #fallback: Readonly<Record<'v4' | 'v6', Ip | undefined>>;
-  readonly #destinations = new Map<Ip, { readonly port: number; readonly bytes: Uint8Array }>();
-  readonly #sources = new Map<string | number, string>();
+  readonly #sockaddrCache = new Map<Ip, { readonly port: number; readonly bytes: Uint8Array }>();
+  readonly #senderTextCache = new Map<string | number, string>();
   #sendFailures = 0;
   #overflows = 0;
 
   constructor(options: UdpOptions) {
     const { port, logger } = options;
     this.#options = options;
-    this.#fallback = firstOfEach(options.bind.length === 0 ? EVERY_ADDRESS : options.bind);
+    this.#fallback = firstPerFamily(options.bind.length === 0 ? WILDCARD_ADDRESSES : options.bind);
     this.#listeners = new Listeners({
       protocol: 'UDP',
       port,
@@ -98,12 +98,12 @@ export class UdpSockets {
   /** Rejects with an `LbdError` if the port cannot be bound. Skips an address family that the host does not have. */
   start(): Promise<void> {
     const { bind } = this.#options;
-    return bind.length === 0 ? this.#listeners.startEverywhere() : this.#listeners.start(bind);
+    return bind.length === 0 ? this.#listeners.startOnWildcards() : this.#listeners.start(bind);
   }
 
   /** Sets the IPs that get their own socket. */
   setAddresses(addresses: readonly Ip[]): void {
-    if (this.#options.bind.length > 0) this.#fallback = firstOfEach(addresses);
+    if (this.#options.bind.length > 0) this.#fallback = firstPerFamily(addresses);
     this.#listeners.set(new Set(addresses));
   }
 
@@ -111,8 +111,9 @@ export class UdpSockets {
   send(packet: Uint8Array, to: Endpoint, from: Ip | undefined): void {
     const family = familyOf(to.ip);
     const fallback = this.#fallback[family];
-    const named = from !== undefined && familyOf(from) === family ? this.#listeners.get(from) : undefined;
-    const pair = named ?? (fallback === undefined ? undefined : this.#listeners.get(fallback));
+    const preferredPair =
+      from !== undefined && familyOf(from) === family ? this.#listeners.get(from) : undefined;
+    const pair = preferredPair ?? (fallback === undefined ? undefined : this.#listeners.get(fallback));
     if (pair === undefined) {
       this.#sendFailures++;
       return;
@@ -132,7 +133,7 @@ export class UdpSockets {
     this.#listeners.close();
   }
 
-  #open(ip: Ip): Pair {
+  #open(ip: Ip): SocketPair {
     const main = this.#bind(ip, RECEIVE_BUFFER_BYTES);
     const pair = { main, pulse: this.#bindPulse(ip) };
     main.startPolling({
@@ -141,7 +142,7 @@ export class UdpSockets {
         for (const datagram of datagrams) if (this.#listeners.get(ip) === pair) this.#receive(ip, datagram);
       },
       onError: (error) => {
-        if (error.stopped && this.#listeners.get(ip) === pair) this.#listeners.failed(ip, error);
+        if (error.stopped && this.#listeners.get(ip) === pair) this.#listeners.reopen(ip, error);
       },
       onThrow: (thrown) => {
         throw thrown;
@@ -172,12 +173,12 @@ export class UdpSockets {
    * the kernel lacks such filters, and for wildcard addresses, because pulse packets always go to an IP in a shared subnet.
    */
   #bindPulse(ip: Ip): RawSocket | undefined {
-    if (EVERY_ADDRESS.includes(ip)) return undefined;
+    if (WILDCARD_ADDRESSES.includes(ip)) return undefined;
     let socket: RawSocket | undefined;
     try {
       socket = this.#bind(ip, PULSE_BUFFER_BYTES);
       socket.setOption(SOL_SOCKET, SO_TIMESTAMPNS, 1);
-      socket.attachReuseportFilter(pulsesToSecond(this.#options.pulseByte));
+      socket.attachReuseportFilter(pulseSteeringFilter(this.#options.pulseByte));
       return socket;
     } catch (thrown) {
       socket?.close();
@@ -191,42 +192,42 @@ export class UdpSockets {
     // Pulse packets arrive here while their own socket is missing or unsupported. Drop them.
     if (bytes[0] === this.#options.pulseByte) return;
     this.#options.onPacket(Buffer.from(bytes.buffer, bytes.byteOffset, bytes.length), {
-      address: this.#source(sender),
-      port: ((sender[PORT_AT] ?? 0) << 8) | (sender[PORT_AT + 1] ?? 0),
-      localIp: EVERY_ADDRESS.includes(ip) ? undefined : ip,
+      address: this.#senderText(sender),
+      port: ((sender[PORT_OFFSET] ?? 0) << 8) | (sender[PORT_OFFSET + 1] ?? 0),
+      localIp: WILDCARD_ADDRESSES.includes(ip) ? undefined : ip,
       at,
     });
   }
 
   /** Formats the sender's IP, with a cache, because formatting would be the most expensive part of receiving a packet. */
-  #source(sender: Uint8Array): string {
-    const key = sender.length > SCOPE_AT ? v6Key(sender) : v4Key(sender);
-    const known = this.#sources.get(key);
-    if (known !== undefined) return known;
+  #senderText(sender: Uint8Array): string {
+    const key = sender.length > SCOPE_OFFSET ? v6Key(sender) : v4Key(sender);
+    const cached = this.#senderTextCache.get(key);
+    if (cached !== undefined) return cached;
     const source = sourceOf(sender);
-    if (this.#sources.size >= MAX_REMEMBERED) this.#sources.clear();
-    this.#sources.set(key, source);
+    if (this.#senderTextCache.size >= MAX_CACHE_ENTRIES) this.#senderTextCache.clear();
+    this.#senderTextCache.set(key, source);
     return source;
   }
 
   /** The cached sockaddr of an endpoint. */
   addressOf(to: Endpoint): Uint8Array {
-    const known = this.#destinations.get(to.ip);
-    if (known !== undefined && known.port === to.port) return known.bytes;
+    const cached = this.#sockaddrCache.get(to.ip);
+    if (cached !== undefined && cached.port === to.port) return cached.bytes;
     const bytes = sockaddrOf(to);
-    if (this.#destinations.size >= MAX_REMEMBERED) this.#destinations.clear();
-    this.#destinations.set(to.ip, { port: to.port, bytes });
+    if (this.#sockaddrCache.size >= MAX_CACHE_ENTRIES) this.#sockaddrCache.clear();
+    this.#sockaddrCache.set(to.ip, { port: to.port, bytes });
     return bytes;
   }
 }
 
-function closePair({ main, pulse }: Pair): void {
+function closePair({ main, pulse }: SocketPair): void {
   main.close();
   pulse?.close();
 }
 
 /** A SO_REUSEPORT filter that steers datagrams that begin with `pulseByte` to the second socket. */
-function pulsesToSecond(pulseByte: number): Uint8Array {
+function pulseSteeringFilter(pulseByte: number): Uint8Array {
   return assemble([
     [LOAD_BYTE, 0, 0, 0],
     [JUMP_EQUAL, 0, 1, pulseByte],
@@ -235,7 +236,7 @@ function pulsesToSecond(pulseByte: number): Uint8Array {
   ]);
 }
 
-function firstOfEach(addresses: readonly Ip[]): Readonly<Record<'v4' | 'v6', Ip | undefined>> {
+function firstPerFamily(addresses: readonly Ip[]): Readonly<Record<'v4' | 'v6', Ip | undefined>> {
   return {
     v4: addresses.find((ip) => familyOf(ip) === 'v4'),
     v6: addresses.find((ip) => familyOf(ip) === 'v6'),
@@ -249,20 +250,22 @@ function sockaddrOf({ ip, port }: Endpoint): Uint8Array {
 
 function v4Key(sender: Uint8Array): number {
   return (
-    ((sender[V4_AT] ?? 0) << 24) |
-    ((sender[V4_AT + 1] ?? 0) << 16) |
-    ((sender[V4_AT + 2] ?? 0) << 8) |
-    (sender[V4_AT + 3] ?? 0)
+    ((sender[V4_OFFSET] ?? 0) << 24) |
+    ((sender[V4_OFFSET + 1] ?? 0) << 16) |
+    ((sender[V4_OFFSET + 2] ?? 0) << 8) |
+    (sender[V4_OFFSET + 3] ?? 0)
   );
 }
 
 function v6Key(sender: Uint8Array): string {
-  return Buffer.from(sender.buffer, sender.byteOffset + V6_AT, SCOPE_AT + 4 - V6_AT).toString('latin1');
+  return Buffer.from(sender.buffer, sender.byteOffset + V6_OFFSET, SCOPE_OFFSET + 4 - V6_OFFSET).toString(
+    'latin1',
+  );
 }
 
 function sourceOf(sender: Uint8Array): string {
-  if (sender.length <= SCOPE_AT) return ipFromBytes(sender.subarray(V4_AT, V4_AT + 4)) ?? '';
-  const ip = ipFromBytes(sender.subarray(V6_AT, V6_AT + 16)) ?? '';
-  const scope = new DataView(sender.buffer, sender.byteOffset + SCOPE_AT, 4).getUint32(0, true);
+  if (sender.length <= SCOPE_OFFSET) return ipFromBytes(sender.subarray(V4_OFFSET, V4_OFFSET + 4)) ?? '';
+  const ip = ipFromBytes(sender.subarray(V6_OFFSET, V6_OFFSET + 16)) ?? '';
+  const scope = new DataView(sender.buffer, sender.byteOffset + SCOPE_OFFSET, 4).getUint32(0, true);
   return scope === 0 ? ip : `${ip}%${scope}`;
 }

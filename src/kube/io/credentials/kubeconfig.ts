@@ -10,7 +10,7 @@ import { newClusters, newContexts, newUsers } from '@kubernetes/client-node/dist
 import { errorText, LbdError } from '../../../lib/errors.ts';
 import { decodeText } from '../../../lib/text/decode-text.ts';
 import { lookalikeIn } from '../../../lib/text/lookalikes.ts';
-import { nearest } from '../../../lib/text/suggest.ts';
+import { closestMatch } from '../../../lib/text/suggest.ts';
 import { listOf, type RawRecord, recordOf, shortTextOf } from '../../raw.ts';
 import { type ExecPlugin, execPluginOf } from './exec-plugin.ts';
 import { parseSecretYaml } from './secret-yaml.ts';
@@ -133,7 +133,9 @@ function anonymity(written: unknown, name: string | undefined): string | undefin
 /** Suggests a likely typo in a user entry without credentials. Never quotes the entry. */
 function misspeltCredentials(written: unknown): string {
   if (typeof written === 'string') return ': the space after a colon may be missing';
-  const meant = Object.keys(recordOf(written)).map((key) => nearest(key, ['token', 'tokenFile', 'exec']));
+  const meant = Object.keys(recordOf(written)).map((key) =>
+    closestMatch(key, ['token', 'tokenFile', 'exec']),
+  );
   const key = meant.find((each) => each !== undefined);
   return key === undefined ? '' : `: ${key} may be misspelt`;
 }

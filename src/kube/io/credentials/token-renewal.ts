@@ -3,7 +3,7 @@
 import { join } from 'node:path';
 import { errorText } from '../../../lib/errors.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
-import { doublingPauseMs } from '../../../lib/time.ts';
+import { exponentialBackoffMs } from '../../../lib/time.ts';
 import { makeDirectory } from '../../../sys/files/directory.ts';
 import { readStateFile, replaceStateFile } from '../../../sys/files/state-file.ts';
 import {
@@ -122,7 +122,7 @@ export class TokenRenewal {
     if (this.#stopping.signal.aborted) return;
     this.#failures += 1;
     this.#restUntilMs =
-      this.#options.wallNow() + doublingPauseMs(this.#failures, FIRST_RETRY_MS, LAST_RETRY_MS);
+      this.#options.wallNow() + exponentialBackoffMs(this.#failures, FIRST_RETRY_MS, LAST_RETRY_MS);
     this.#error = errorText(error);
     this.#options.logger.warn({ error: this.#error, failures: this.#failures }, 'kube.token.renewal-failed');
   }

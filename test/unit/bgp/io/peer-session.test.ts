@@ -33,7 +33,7 @@ test('PeerSession re-advertises its routes only once for thousands of ROUTE-REFR
     },
     maxPrefixes: undefined,
     nextHops: () => ({ v4: LOOPBACK, v6: undefined }),
-    isAway: () => false,
+    isIpMissing: () => false,
     logger: SILENT_LOGGER,
     random: () => 0,
     onChange: silent,
@@ -45,7 +45,7 @@ test('PeerSession re-advertises its routes only once for thousands of ROUTE-REFR
   const prefixes = Array.from({ length: ROUTES }, (_, index) => {
     return { network: `10.${index >> 8}.${index & 255}.0` as Ip, length: 24 };
   });
-  session.want(new Map(prefixes.map((prefix) => [formatPrefix(prefix), { prefix }])), () => PLAIN);
+  session.setDesired(new Map(prefixes.map((prefix) => [formatPrefix(prefix), { prefix }])), () => PLAIN);
   const accepted = once(server, 'connection');
   session.start();
   const [router] = (await accepted) as [Socket];
@@ -61,7 +61,7 @@ test('PeerSession re-advertises its routes only once for thousands of ROUTE-REFR
   router.write(frame(4, ''));
   await waitFor(() => isUpToDate, { describe: 'the routes' });
   const before = updates;
-  const repeat = t.mock.method(session.adjRibOut, 'repeat');
+  const repeat = t.mock.method(session.adjRibOut, 'readvertise');
   isUpToDate = false;
   router.write(Buffer.concat(Array.from({ length: REFRESHES }, () => frame(5, '00010001'))));
   await waitFor(() => isUpToDate && updates > before, { describe: 'the routes again' });

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer, type Server, type Socket } from 'node:net';
 import { after, describe, test } from 'node:test';
 import { Speaker, type SpeakerOptions } from '../../../../src/bgp/io/speaker.ts';
-import type { HostSeen } from '../../../../src/bgp/peers.ts';
+import type { BgpHostView } from '../../../../src/bgp/peers.ts';
 import { NO_RESTART_STATE, type PeerRestartState } from '../../../../src/bgp/restart-state.ts';
 import type { BgpConfig, BgpPeerConfig } from '../../../../src/config/types.ts';
 import { LbdError } from '../../../../src/lib/errors.ts';
@@ -15,7 +15,7 @@ import { frame } from '../support.ts';
 const LOOPBACK = '127.0.0.1' as Ip;
 const LOOPBACK6 = '::1' as Ip;
 const HOLD_MS = 1_000;
-const HOST: HostSeen = {
+const HOST: BgpHostView = {
   name: 'h1',
   gateways: [],
   nics: ['lo'],
@@ -61,7 +61,7 @@ function speakerOf(
     random: () => 0,
     onChange: silent,
     onAdvertised: silent,
-    held: () => new Set(),
+    vipsInKernel: () => new Set(),
     restartState: NO_RESTART_STATE,
     descriptors: new Map(),
     ...options,
@@ -125,8 +125,8 @@ describe('Speaker', () => {
       const [bytes] = (await once(socket, 'data')) as [Buffer];
       return /400a(.{4})(.{8})(.{8})/.exec(bytes.toString('hex'))?.slice(1).join(' ');
     };
-    const first = speakerOf(() => new Uint8Array(0), { held: () => held });
-    const next = speakerOf(() => new Uint8Array(0), { held: () => held, restartState });
+    const first = speakerOf(() => new Uint8Array(0), { vipsInKernel: () => held });
+    const next = speakerOf(() => new Uint8Array(0), { vipsInKernel: () => held, restartState });
     try {
       assert.equal(await capabilityOf(first, 9_000), '0009 00010100 00020100');
       held.add('203.0.113.9' as Ip);

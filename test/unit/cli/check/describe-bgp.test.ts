@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import type { HostSeen } from '../../../../src/bgp/peers.ts';
+import type { BgpHostView } from '../../../../src/bgp/peers.ts';
 import { describeBgp } from '../../../../src/cli/check/describe-bgp.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 
-const HOST: HostSeen = {
+const HOST: BgpHostView = {
   name: 'rack1-a',
   gateways: [{ ip: '10.0.0.1' as Ip, nic: 'eth0' }],
   nics: ['eth0', 'eth1'],
@@ -19,7 +19,7 @@ const HOST: HostSeen = {
 const MACS: Readonly<Record<string, string>> = { '10.0.0.1': '00:00:5e:00:01:0a' };
 
 /** The output for these peers on a host with a route to 10.0.0.0/8 and to link-local addresses. */
-function said(peers: string, host: Partial<HostSeen> = {}, macs: typeof MACS = {}): readonly string[] {
+function said(peers: string, host: Partial<BgpHostView> = {}, macs: typeof MACS = {}): readonly string[] {
   const parsed = parseConfig(`[bgp]\nasn = 64512\n${peers}`, 'f', { hostName: 'rack1-a' });
   assert.ok(parsed.ok, JSON.stringify(parsed));
   const { bgp } = parsed.value.config;

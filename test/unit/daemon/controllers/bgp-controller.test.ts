@@ -18,7 +18,7 @@ import type { KernelAddress } from '../../../../src/iface/types.ts';
 import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
 import { FAMILY_BITS, familyOf, type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { OneRouter } from '../../../support/bgp/one-router.ts';
 import { waitFor } from '../../../support/wait.ts';
 import { PLAIN } from '../../bgp/support.ts';
@@ -251,7 +251,7 @@ test('after a restart without the API server, a new router gets the routes and a
   bgp.plan(planOf([planned(IP)], { isComplete: false }));
   await fresh.has(['203.0.113.9/32']);
   assert.equal(
-    resultOf(
+    runAllSteps(
       bgp.document(
         () => '',
         () => undefined,
@@ -261,7 +261,7 @@ test('after a restart without the API server, a new router gets the routes and a
   );
   // The endpoints come between the two steps of a plan, and the Service has none.
   const plans = [planOf([planned(IP)]), planOf([planned(IP)])];
-  for (const plan of plans) resultOf(bgp.prepare(plan));
+  for (const plan of plans) runAllSteps(bgp.prepare(plan));
   Object.assign(shown, { hasEndpoints: true, endpoints: 0 });
   for (const plan of plans) bgp.plan(plan);
   await Promise.all([known, fresh].map((router) => router.has([])));
@@ -327,7 +327,7 @@ test('a reload that removes [bgp] ends the sessions, and one that adds it again 
   await router.has([]);
   assert.ok(bgp.mayRemove(IP));
   assert.equal(
-    resultOf(
+    runAllSteps(
       bgp.document(
         () => '',
         () => undefined,

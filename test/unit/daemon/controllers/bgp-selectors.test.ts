@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
 import { GRACEFUL_SHUTDOWN } from '../../../../src/bgp/constants.ts';
-import { LEAVING_MS } from '../../../../src/bgp/io/advertiser.ts';
+import { GRACEFUL_SHUTDOWN_MS } from '../../../../src/bgp/io/advertiser.ts';
 import type { OwnLabels } from '../../../../src/bgp/selectors.ts';
 import { renderPeers, routeText } from '../../../../src/cli/render/render-bgp.ts';
 import { plainPaint } from '../../../../src/cli/render/table.ts';
@@ -17,7 +17,7 @@ import type { Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Labels } from '../../../../src/lib/label-selector.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { OneRouter } from '../../../support/bgp/one-router.ts';
 import { waitFor } from '../../../support/wait.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
@@ -205,7 +205,7 @@ describe('node_selector of a peer', () => {
     await seven.has([route(1)]);
     assert.equal(new Set(node.sessions()).size, 3, 'metrics need a name for each session');
 
-    clock.advance(LEAVING_MS);
+    clock.advance(GRACEFUL_SHUTDOWN_MS);
     node.reload();
     await seven.has([]);
     assert.deepEqual(node.sessions().toSorted(), ['core: 1', 'tor: 1']);
@@ -219,7 +219,7 @@ describe('node_selector of a peer', () => {
     node.label({});
     await hasCommunities(router, 1, GRACEFUL_SHUTDOWN);
     node.label({ bgp: '' });
-    clock.advance(LEAVING_MS);
+    clock.advance(GRACEFUL_SHUTDOWN_MS);
     node.reload();
     await hasCommunities(router, 1);
     assert.deepEqual(node.sessions(), ['tor: 1']);
@@ -234,7 +234,7 @@ describe('node_selector of a peer', () => {
     await before.bgp.handOver();
     const node = new Node(t, toml, {}, before.directory);
     await hasCommunities(router, 1, GRACEFUL_SHUTDOWN);
-    clock.advance(LEAVING_MS);
+    clock.advance(GRACEFUL_SHUTDOWN_MS);
     node.reload();
     await router.has([]);
     assert.deepEqual(node.sessions(), []);
@@ -258,7 +258,7 @@ describe('node_selector of a peer', () => {
       WEB,
     );
     assert.deepEqual([node.sessions(), node.problems(), node.bgp.lacksRouter], [[], [], false]);
-    const document = resultOf(node.bgp.document(String, () => undefined));
+    const document = runAllSteps(node.bgp.document(String, () => undefined));
     assert.ok(document !== undefined);
     const reason = 'node_selector "!edge" does not match a host that is not a node';
     assert.match(renderPeers(document, plainPaint), new RegExp(`^tor .* not selected .* ${reason}$`, 'm'));
@@ -275,7 +275,7 @@ describe('node_selector of a rule', () => {
     assert.equal(node.explain(1), 'advertised to tor; matches node_selector "edge" (rule 1)');
     node.label({});
     await hasCommunities(router, 1, GRACEFUL_SHUTDOWN);
-    clock.advance(LEAVING_MS - 1);
+    clock.advance(GRACEFUL_SHUTDOWN_MS - 1);
     node.label({ other: '' });
     node.serve(WEB, DB);
     assert.equal(node.bgp.peers()[0]?.told.v4, 1);

@@ -14,7 +14,7 @@ import { QUEUE_LIMIT } from '../../../../src/kube/events.ts';
 import type { EventNote, Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { service } from '../../ipam/fixtures.ts';
 
 const X = '192.0.2.10' as Ip;
@@ -41,17 +41,17 @@ function refusal(name: string, note: string, uid = `uid-${name}`): EventNote {
 test('refused() emits one event per refusal while it lasts', () => {
   const told = new Told();
   const notes = [refusal('a', 'exhausted'), refusal('b', 'exhausted')];
-  resultOf(told.reporter.refused(notes));
+  runAllSteps(told.reporter.refused(notes));
   assert.equal(told.take().length, 2);
-  resultOf(told.reporter.refused([...notes]));
-  resultOf(told.reporter.refused([...notes].reverse()));
+  runAllSteps(told.reporter.refused([...notes]));
+  runAllSteps(told.reporter.refused([...notes].reverse()));
   assert.deepEqual(told.take(), []);
 });
 
 test('refused() emits the last events of thousands, because no more can wait', () => {
   const told = new Told();
   const names = Array.from({ length: 2 * QUEUE_LIMIT }, (_, index) => `s${index}`);
-  resultOf(told.reporter.refused(names.map((name) => refusal(name, 'exhausted'))));
+  runAllSteps(told.reporter.refused(names.map((name) => refusal(name, 'exhausted'))));
   const expected = names.slice(QUEUE_LIMIT).map((name) => `${name}: Warning AllocationFailed: exhausted`);
   assert.deepEqual(told.take(), expected);
   assert.equal(told.reporter.skipped, QUEUE_LIMIT);
@@ -62,28 +62,28 @@ test('refused() emits each event once when the next plan comes before its last s
   const notes = ['a', 'b', 'c'].map((name) => refusal(name, 'exhausted'));
   const first = told.reporter.refused(notes);
   first.next();
-  resultOf(told.reporter.refused(notes.slice(0, 2)));
-  resultOf(first);
+  runAllSteps(told.reporter.refused(notes.slice(0, 2)));
+  runAllSteps(first);
   assert.deepEqual(told.notes, notes.slice(0, 2), 'the third refusal is over');
 });
 
 test('refused() emits another event when the reason changes or the refusal returns', () => {
   const told = new Told();
-  resultOf(told.reporter.refused([refusal('a', 'exhausted')]));
-  resultOf(told.reporter.refused([refusal('a', 'unknown pool')]));
+  runAllSteps(told.reporter.refused([refusal('a', 'exhausted')]));
+  runAllSteps(told.reporter.refused([refusal('a', 'unknown pool')]));
   assert.deepEqual(told.take(), [
     'a: Warning AllocationFailed: exhausted',
     'a: Warning AllocationFailed: unknown pool',
   ]);
-  resultOf(told.reporter.refused([]));
-  resultOf(told.reporter.refused([refusal('a', 'unknown pool')]));
+  runAllSteps(told.reporter.refused([]));
+  runAllSteps(told.reporter.refused([refusal('a', 'unknown pool')]));
   assert.equal(told.take().length, 1);
 });
 
 test('refused() emits another event for a Service that was deleted and created again under the same name', () => {
   const told = new Told();
-  resultOf(told.reporter.refused([refusal('a', 'exhausted')]));
-  resultOf(told.reporter.refused([refusal('a', 'exhausted', 'uid-again')]));
+  runAllSteps(told.reporter.refused([refusal('a', 'exhausted')]));
+  runAllSteps(told.reporter.refused([refusal('a', 'exhausted', 'uid-again')]));
   assert.equal(told.take().length, 2);
 });
 
@@ -246,14 +246,14 @@ test('unserved() emits one event per reason while an address does not serve a Se
   const told = new Told();
   const services = [service('a'), service('b')];
   const note = (name: string, text: string) => `${name}: Warning NoEligibleHost: ${text}`;
-  resultOf(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
+  runAllSteps(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
   assert.deepEqual(told.take(), [note('a', 'no endpoint'), note('b', 'no endpoint')]);
-  resultOf(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
+  runAllSteps(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
   assert.deepEqual(told.take(), []);
-  resultOf(told.reporter.unserved([{ ip: X, note: 'all are drained', services: services.slice(0, 1) }]));
+  runAllSteps(told.reporter.unserved([{ ip: X, note: 'all are drained', services: services.slice(0, 1) }]));
   assert.deepEqual(told.take(), [note('a', 'all are drained')]);
-  resultOf(told.reporter.unserved([]));
-  resultOf(told.reporter.unserved([{ ip: X, note: 'no endpoint', services: services.slice(0, 1) }]));
+  runAllSteps(told.reporter.unserved([]));
+  runAllSteps(told.reporter.unserved([{ ip: X, note: 'no endpoint', services: services.slice(0, 1) }]));
   assert.deepEqual(told.take(), [note('a', 'no endpoint')]);
 });
 
@@ -266,7 +266,7 @@ test('unserved() emits one event a step, only the last of thousands, and the res
     .map((name) => `${name}: Warning NoEligibleHost: no endpoint`);
   told.reporter.unserved(addresses).next();
   assert.deepEqual(told.take(), [first]);
-  resultOf(told.reporter.unserved(addresses));
+  runAllSteps(told.reporter.unserved(addresses));
   assert.deepEqual(told.take(), rest);
   assert.equal(told.reporter.skipped, QUEUE_LIMIT);
 });
@@ -288,6 +288,6 @@ test('a flood of Events from one namespace does not displace that of another', (
   const told = new Told();
   const flood = Array.from({ length: 2 * QUEUE_LIMIT }, (_, index) => service(`s${index}`));
   const services = [service('web', { namespace: 'shop' }), ...flood];
-  resultOf(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
+  runAllSteps(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
   assert.equal(told.take()[0], 'web: Warning NoEligibleHost: no endpoint');
 });

@@ -3,7 +3,7 @@ import { beforeEach, type TestContext, test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { KERNEL_FIRST, PlanSchedule } from '../../../../src/daemon/controllers/plan-schedule.ts';
 import { after, instant } from '../../../../src/lib/time.ts';
-import { ownTurn } from '../../../../src/sys/in-turns.ts';
+import { ownLoopTurn } from '../../../../src/sys/in-turns.ts';
 import { stopClocks } from '../../stop-clocks.ts';
 
 function* steps(...all: readonly (() => unknown)[]): Iterable<void> {
@@ -57,7 +57,7 @@ test('a plan is for endpoints only if nothing else has asked for one since the l
   );
   const planAfter = async (...calls: readonly ('soon' | 'later' | 'soonForEndpoints')[]) => {
     for (const call of calls) schedule[call]();
-    await ownTurn();
+    await ownLoopTurn();
     return kinds.splice(0);
   };
   assert.deepEqual(await planAfter('soonForEndpoints'), [false], 'the first plan');
@@ -99,7 +99,7 @@ test('in a flood, later() waits half a second after the last plan, and soon() do
   );
   const plansAfter = async (ms: number) => {
     t.mock.timers.tick(ms);
-    await ownTurn();
+    await ownLoopTurn();
     return plans;
   };
   for (let change = 0; change <= 100; change++) schedule.serviceChanged();
@@ -349,7 +349,7 @@ test('the answers of the kernel are carried out before the rest of a plan', asyn
     () => instant(0),
   );
   // Work of earlier tests has its turn first.
-  await ownTurn();
+  await ownLoopTurn();
   schedule.now();
   while (done.length < 3) await turn();
   socket.close();

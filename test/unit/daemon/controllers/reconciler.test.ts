@@ -10,9 +10,9 @@ import type { AnyNote } from '../../../../src/kube/events.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant } from '../../../../src/lib/time.ts';
-import { ownTurn } from '../../../../src/sys/in-turns.ts';
+import { ownLoopTurn } from '../../../../src/sys/in-turns.ts';
 import { pool, service, usable } from '../../ipam/fixtures.ts';
 
 const POOLS = [pool('p', ['192.0.2.0/28'])];
@@ -203,7 +203,7 @@ test('a Service is told why it lost an address, even if its status is written be
   );
   // The answer asks for another plan, whose rest replaces that of this one.
   reconciler.plan();
-  await ownTurn();
+  await ownLoopTurn();
   assert.deepEqual(
     events.map(({ reason, note }) => `${reason}: ${note}`),
     ['AddressConflict: Cannot keep the VIP in the status: 192.0.2.9 is an address of the host h2'],
@@ -413,7 +413,7 @@ function started(
       },
       begin: (work, then) => {
         counts.allocations++;
-        const result = resultOf(work);
+        const result = runAllSteps(work);
         if (after === 'plan') meanwhile?.();
         then(result);
       },

@@ -22,7 +22,7 @@ import type { IfIndex, Link } from '../../../../src/iface/types.ts';
 import { formatPrefix, type Ip, type Prefix } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { waitFor } from '../../../support/wait.ts';
 import { foreignAddress, prefix } from '../../iface/routed-kernel.ts';
 import { pool } from '../../ipam/fixtures.ts';
@@ -116,7 +116,7 @@ function setUp(
     rmSync(directory, { recursive: true, force: true });
   });
   const plan = (ip: Ip, known: KnownOfCluster) => {
-    const planned = resultOf(
+    const planned = runAllSteps(
       planAddresses({
         desired: [{ ip, services: ['default/web'] }],
         withheld: [],

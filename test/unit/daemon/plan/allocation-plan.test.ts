@@ -4,7 +4,7 @@ import { computePlan, holdBasis, type PlanInput } from '../../../../src/daemon/p
 import type { Allocation } from '../../../../src/ipam/types.ts';
 import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { service } from '../../ipam/fixtures.ts';
 
 const X = '192.0.2.10' as Ip;
@@ -61,7 +61,7 @@ function plan(
   allocations: readonly Allocation[],
   change: Partial<PlanInput> = {},
 ) {
-  return resultOf(
+  return runAllSteps(
     computePlan({
       services: new Map(services.map((each) => [each.key, each])),
       allocations,

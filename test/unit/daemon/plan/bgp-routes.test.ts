@@ -5,14 +5,14 @@ import { RoutedAddresses, type RoutingFacts } from '../../../../src/daemon/plan/
 import type { PlannedAddress } from '../../../../src/daemon/plan/vip-plan.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import { formatPrefix, type Ip, prefixOf } from '../../../../src/lib/ip.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
 import { service } from '../../ipam/fixtures.ts';
 
 const IP = '203.0.113.9' as Ip;
 
 function readAll(routed: RoutedAddresses, facts: RoutingFacts) {
-  return routed.of(resultOf(routed.read(facts)), facts);
+  return routed.of(runAllSteps(routed.read(facts)), facts);
 }
 
 /** The route that routers get for one address, or why they get none. */
@@ -44,7 +44,8 @@ function told(
   const [route] = advertisableRoutes(addresses).values();
   if (route === undefined) return 'no route';
   return (
-    route.obstacle ?? `${formatPrefix(route.prefix)} of ${route.pool}, ${route.endpoints} endpoints here`
+    route.withholdReason ??
+    `${formatPrefix(route.prefix)} of ${route.pool}, ${route.endpoints} endpoints here`
   );
 }
 
@@ -122,7 +123,7 @@ test('RoutedAddresses keeps the objects of what has not changed, and finds every
       addresses: [addressOf(web, IP, { standing: 'elsewhere', isDrained: true }), second],
     };
     const routed = new RoutedAddresses();
-    const reading = resultOf(routed.read(drained));
+    const reading = runAllSteps(routed.read(drained));
     const then = routed.of(reading, drained);
     const now = routed.of(reading, { ...drained, ...change });
     assert.notDeepEqual(now, then, 'what this host has needs no new reading');

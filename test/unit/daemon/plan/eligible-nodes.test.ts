@@ -10,7 +10,7 @@ import type {
   ServiceKey,
 } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 
 const IP = '10.0.0.1' as Ip;
 
@@ -31,7 +31,7 @@ describe('wantedAddresses()', () => {
     assert.deepEqual(nodesOf({ policy: 'Local', endpoints: both }), ['n2']);
     const only = service('web', 'Local');
     const isLastResort = (endpoints: readonly Endpoint[]) =>
-      resultOf(
+      runAllSteps(
         wantedAddresses(
           input({
             desired: [{ ip: IP, services: [only.key] }],
@@ -71,7 +71,7 @@ describe('wantedAddresses()', () => {
   test('lets any host have such an address when none with a ready pod can, and says that it serves no client', () => {
     const [web, dns] = [service('web', 'Local'), service('dns', 'Local')];
     const decided = (more: Partial<WantedInput>, users = [web]) => {
-      const { addresses, unserved } = resultOf(
+      const { addresses, unserved } = runAllSteps(
         wantedAddresses(
           input({
             desired: [{ ip: IP, services: users.map(({ key }) => key) }],
@@ -107,7 +107,7 @@ describe('wantedAddresses()', () => {
   test('uses only endpoints of the address’s own family', () => {
     const only = service('web', 'Local');
     const v6 = 'fd00::1' as Ip;
-    const { addresses } = resultOf(
+    const { addresses } = runAllSteps(
       wantedAddresses(
         input({
           desired: [IP, v6].map((ip) => ({ ip, services: [only.key] })),
@@ -137,7 +137,7 @@ describe('wantedAddresses()', () => {
         const on = endpoints[name] ?? [];
         return [name, slice(key, on === 'Cluster' ? [] : on.map((node) => endpoint(node)))] as const;
       });
-      const { addresses, unserved } = resultOf(
+      const { addresses, unserved } = runAllSteps(
         wantedAddresses(
           input({
             desired: [{ ip: IP, services: services.map(({ key }) => key).reverse() }],
@@ -213,16 +213,16 @@ describe('wantedAddresses()', () => {
       node('n2', { networkUnavailable: true }),
       node('n3'),
     ]);
-    assert.deepEqual([...resultOf(wantedAddresses(input({ nodes }))).excludedNodes], ['n1', 'n2']);
+    assert.deepEqual([...runAllSteps(wantedAddresses(input({ nodes }))).excludedNodes], ['n1', 'n2']);
     const labelsOnly = input({ nodes, excludeNetworkUnavailable: false });
-    assert.deepEqual([...resultOf(wantedAddresses(labelsOnly)).excludedNodes], ['n1']);
+    assert.deepEqual([...runAllSteps(wantedAddresses(labelsOnly)).excludedNodes], ['n1']);
     const neither = input({ nodes, excludeLabelled: false, excludeNetworkUnavailable: false });
-    assert.deepEqual([...resultOf(wantedAddresses(neither)).excludedNodes], []);
+    assert.deepEqual([...runAllSteps(wantedAddresses(neither)).excludedNodes], []);
   });
 
   test('lets hosts with a labelled Node leave their addresses to others, unless the configuration excludes them', () => {
     const nodes = new Map([node('n1', { isExcluded: true }), node('n2')]);
-    const last = resultOf(
+    const last = runAllSteps(
       wantedAddresses(
         input({ nodes, excludeLabelled: 'last', yieldingNodes: new Map([['n2', 'is not ready']]) }),
       ),
@@ -243,8 +243,8 @@ describe('wantedAddresses()', () => {
       { ...deleted, name: 'n1', isExcluded: true },
       { ...deleted, name: 'n2', networkUnavailable: true },
     ];
-    assert.deepEqual([...resultOf(wantedAddresses(input({ remembered }))).excludedNodes], ['n1', 'n2']);
-    const last = resultOf(wantedAddresses(input({ remembered, excludeLabelled: 'last' })));
+    assert.deepEqual([...runAllSteps(wantedAddresses(input({ remembered }))).excludedNodes], ['n1', 'n2']);
+    const last = runAllSteps(wantedAddresses(input({ remembered, excludeLabelled: 'last' })));
     assert.deepEqual([...(last.yieldingNodes?.keys() ?? [])], ['n1']);
   });
 
@@ -254,7 +254,7 @@ describe('wantedAddresses()', () => {
       { ...unlisted, name: 'n1', isExcluded: true },
       { ...unlisted, name: 'n2', networkUnavailable: true },
     ];
-    const { excludedNodes, yieldingForRouted } = resultOf(
+    const { excludedNodes, yieldingForRouted } = runAllSteps(
       wantedAddresses(input({ remembered, excludeLabelled: 'last', endpointsSynced: false })),
     );
     assert.deepEqual([[...excludedNodes], [...(yieldingForRouted?.keys() ?? [])]], [[], ['n1', 'n2']]);
@@ -263,7 +263,7 @@ describe('wantedAddresses()', () => {
   test('knows no labels before the API server has listed the endpoints: a labelled Node may be the only one with an endpoint', () => {
     const nodes = new Map([node('n1', { isExcluded: true })]);
     const yielding = (endpointsSynced: boolean) =>
-      resultOf(wantedAddresses(input({ excludeLabelled: 'last', endpointsSynced, nodes }))).yieldingNodes
+      runAllSteps(wantedAddresses(input({ excludeLabelled: 'last', endpointsSynced, nodes }))).yieldingNodes
         ?.size;
     assert.equal(yielding(false), 0);
     assert.equal(yielding(true), 1);
@@ -275,7 +275,7 @@ function nodesOf(
   more: Partial<WantedInput> = {},
 ): readonly string[] | undefined {
   const only = service('web', one.policy);
-  const { addresses } = resultOf(
+  const { addresses } = runAllSteps(
     wantedAddresses(
       input({
         desired: [{ ip: IP, services: [only.key] }],

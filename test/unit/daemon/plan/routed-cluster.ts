@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { Subject } from '../../../../src/bgp/rules.ts';
+import type { RouteSubject } from '../../../../src/bgp/rules.ts';
 import type { PeerReach } from '../../../../src/bgp/types.ts';
 import { wantedAddresses } from '../../../../src/daemon/plan/eligible-nodes.ts';
 import type { ChoosingPool } from '../../../../src/daemon/plan/node-choices.ts';
@@ -14,7 +14,7 @@ import { HAS_PEERS } from '../../../../src/election/wire/route-tags.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Labels, LabelsByName } from '../../../../src/lib/label-selector.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
 import { service } from '../../ipam/fixtures.ts';
@@ -39,7 +39,7 @@ type Host = {
   isNeeded: boolean;
   isHeld: boolean;
   /** Which peers would get each route. Undefined: a released lbd, which does not say. */
-  reach: ((subject: Subject) => PeerReach) | undefined;
+  reach: ((subject: RouteSubject) => PeerReach) | undefined;
   /** Its lbd is gone, and the others wait for it. */
   isAbsent: boolean;
   /** It has just started. */
@@ -141,7 +141,7 @@ export class Cluster {
     const planning = planAddresses({
       ...common,
       withheld: [],
-      wanted: resultOf(wanted),
+      wanted: runAllSteps(wanted),
       host: host.name,
       node: host.name,
       isComplete: true,
@@ -162,7 +162,7 @@ export class Cluster {
       isHeld: () => host.isHeld,
       keeps: (ip, departure) => host.departures.keeps(ip, departure, instant(this.now)),
     });
-    host.plan = resultOf(planning);
+    host.plan = runAllSteps(planning);
     host.deadline = host.departures.finish();
     const standing = host.plan.addresses[0]?.standing;
     host.isHeld = standing === 'here' || (standing === 'unknown' && host.isHeld);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Subject } from '../../../../src/bgp/rules.ts';
+import type { RouteSubject } from '../../../../src/bgp/rules.ts';
 import type { PeerReach } from '../../../../src/bgp/types.ts';
 import type { ChoosingPool } from '../../../../src/daemon/plan/node-choices.ts';
 import { DELETED } from '../../../../src/daemon/state/unhealthy-nodes.ts';
@@ -9,7 +9,7 @@ import { Cluster, FAST, labelled } from './routed-cluster.ts';
 
 /** Hosts leave routed VIPs only to hosts that advertise them. */
 
-type Reach = ((subject: Subject) => PeerReach) | undefined;
+type Reach = ((subject: RouteSubject) => PeerReach) | undefined;
 
 const ALL: Reach = () => ({ peers: 'all', isUp: true });
 const SOME: Reach = () => ({ peers: 'some', isUp: true });

@@ -15,7 +15,7 @@ import type { AddressState, Wanted } from '../../../../src/election/types.ts';
 import { addressHashes, advertisedStates, decodeTags } from '../../../../src/election/wire/member-tags.ts';
 import type { NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import { formatPrefix, type Ip } from '../../../../src/lib/ip.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { service } from '../../ipam/fixtures.ts';
 
 const LOCAL = '10.0.0.9' as Ip;
@@ -46,7 +46,7 @@ function input(
   policy: Service['externalTrafficPolicy'] = 'Cluster',
 ) {
   const web = service('web', { externalTrafficPolicy: policy });
-  return resultOf(
+  return runAllSteps(
     planAddresses({
       desired: [
         { ip: LOCAL, services: [web.key] },

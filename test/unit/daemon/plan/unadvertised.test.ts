@@ -6,7 +6,7 @@ import { wantedConditions } from '../../../../src/daemon/status/conditions.ts';
 import { unadvertisedIn, unadvertisedProblems } from '../../../../src/daemon/status/unadvertised.ts';
 import { whereIs } from '../../../../src/daemon/status/vip-location.ts';
 import { ANNOUNCED, type Condition } from '../../../../src/kube/types.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
 import { Cluster } from './routed-cluster.ts';
 
@@ -121,7 +121,7 @@ test('the Event is written once, and only when the warning has lasted', () => {
   const reasons: string[] = [];
   const reporter = new EventReporter(({ type, reason }) => void reasons.push(`${type} ${reason}`), 'a');
   const at = (ms: number, plan: typeof a.plan) =>
-    resultOf(reporter.unadvertised(unadvertisedIn(plan), new Map([[service.key, service]]), instant(ms)));
+    runAllSteps(reporter.unadvertised(unadvertisedIn(plan), new Map([[service.key, service]]), instant(ms)));
   assert.equal(at(0, a.plan), UNADVERTISED_AFTER_MS);
   assert.equal(at(1, undefined), NEVER);
   const dueAt = at(UNADVERTISED_AFTER_MS, a.plan);

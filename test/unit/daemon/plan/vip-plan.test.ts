@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { type AddressPlanInput, localHere, planAddresses } from '../../../../src/daemon/plan/vip-plan.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
 
 const noCandidates = () => [];
@@ -12,7 +12,7 @@ const VIRTUAL = '203.0.113.9' as Ip;
 const WITHHELD = '10.0.0.1' as Ip;
 
 function planOf(input: Partial<AddressPlanInput>) {
-  return resultOf(
+  return runAllSteps(
     planAddresses({
       desired: [LOCAL, VIRTUAL].map((ip) => ({ ip, services: ['default/web'] })),
       withheld: [],

@@ -5,7 +5,7 @@ import { EndpointCounts } from '../../../../src/daemon/state/endpoint-counts.ts'
 import { endpointSliceItem } from '../../../../src/kube/objects.ts';
 import type { EndpointSlice, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 
 const KEY = 'default/web' as ServiceKey;
 const [V4, V6] = ['192.0.2.10', 'fd00::10'] as [Ip, Ip];
@@ -23,7 +23,7 @@ const PLACEHOLDER = slice([{ addresses: ['192.192.192.192'] }], {}, 9999);
 
 /** The nodes that may have the VIP, or the cause. */
 function placed(found: EndpointSlice, ciliumNodes: readonly string[], ip = V4): string {
-  const { addresses, unserved } = resultOf(
+  const { addresses, unserved } = runAllSteps(
     wantedAddresses({
       desired: [{ ip, services: [KEY] }],
       services: new Map([[KEY, { key: KEY, externalTrafficPolicy: 'Local', annotations: {} } as Service]]),

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MIN_CACHE_MS, SharedStatus } from '../../../../src/daemon/run/shared-status.ts';
-import { inTurns } from '../../../../src/sys/in-turns.ts';
+import { runInSlices } from '../../../../src/sys/in-turns.ts';
 import { statusDocument } from '../../cli/support/status-document.ts';
 
 /** Documents that take `tookMs` each. Their uptime says when they were made. */
@@ -29,10 +29,10 @@ function shared(tookMs = 0) {
 
 test('recent() makes no document while another reader has just got one, nor within a second', async () => {
   const { status, wait, made } = shared();
-  await inTurns(status.now());
+  await runInSlices(status.now());
   const { document } = await status.recent();
   wait(MIN_CACHE_MS - 1);
-  await inTurns(status.now());
+  await runInSlices(status.now());
   assert.equal((await status.recent()).document, document);
   assert.equal(made(), 2);
   wait(1);

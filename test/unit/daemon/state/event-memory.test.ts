@@ -9,7 +9,7 @@ import {
   EventMemory,
   WAITING_MAX,
 } from '../../../../src/daemon/state/event-memory.ts';
-import { GROUP_MAX } from '../../../../src/lib/log/log-groups.ts';
+import { MAX_GROUP_SIZE } from '../../../../src/lib/log/log-groups.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
 const START = '2026-03-01T03:12:00.000Z';
@@ -117,8 +117,8 @@ test('an event that was read gets no more addresses, nor does one have too many 
   hold(events, 3);
   hold(events, 2);
   assert.deepEqual(sizes(), [1, 2, 1]);
-  for (let index = 0; index <= GROUP_MAX; index++) hold(events, index);
-  assert.deepEqual(sizes(), [1, 2, 1, GROUP_MAX, 1]);
+  for (let index = 0; index <= MAX_GROUP_SIZE; index++) hold(events, index);
+  assert.deepEqual(sizes(), [1, 2, 1, MAX_GROUP_SIZE, 1]);
 });
 
 test('latest() has the last events with certain names, the newest first', () => {

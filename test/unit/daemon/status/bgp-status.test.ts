@@ -11,10 +11,10 @@ const NOW = instant(1_000);
 
 /** A peer with no session, because of one of its settings. */
 function peerWithout(reason: string, cause: NonNullable<PeerView['state']['lastEnd']>['cause']): PeerView {
-  const lastEnd = { at: NOW, reason, cause, keptUntil: NOW, prefixPauseMs: 0 };
+  const lastEnd = { at: NOW, reason, cause, routesKeptUntil: NOW, prefixBackoffMs: 0 };
   return {
     name: 'tor',
-    position: 1,
+    configIndex: 1,
     address: '192.0.2.1' as Ip,
     asn: 64_999,
     state: { status: 'idle', retryAt: NEVER, since: NOW, failures: 1, lastEnd },
@@ -22,7 +22,7 @@ function peerWithout(reason: string, cause: NonNullable<PeerView['state']['lastE
     advertised: { v4: 0, v6: 0 },
     bfd: undefined,
     shortages: [],
-    obstacle: undefined,
+    conflict: undefined,
   };
 }
 

@@ -11,7 +11,7 @@ import { leftAloneWords, RANGES_IN_COMMAND_MAX } from '../../../../src/daemon/me
 import { LEFT_ALONE_LISTED_MAX, leftAloneStatus } from '../../../../src/daemon/status/left-alone-status.ts';
 import type { LeftAlone } from '../../../../src/ipam/types.ts';
 import type { EventNote } from '../../../../src/kube/types.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant } from '../../../../src/lib/time.ts';
 import { statusDocument } from '../../cli/support/status-document.ts';
 import { ip, type ServiceChange, service } from '../../ipam/fixtures.ts';
@@ -44,7 +44,7 @@ function reporter(): (all: readonly LeftAlone[], nowMs?: number) => readonly Eve
   const notes: EventNote[] = [];
   const events = new EventReporter((note) => void notes.push(note), 'edge-1');
   return (all, nowMs = 0) => {
-    resultOf(events.leftAlone(all, SERVED, instant(nowMs)));
+    runAllSteps(events.leftAlone(all, SERVED, instant(nowMs)));
     assert.equal(events.skipped, 0);
     return notes.splice(0);
   };

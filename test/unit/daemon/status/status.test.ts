@@ -10,7 +10,7 @@ import type { AddressStatus, IfIndex } from '../../../../src/iface/types.ts';
 import type { Allocation } from '../../../../src/ipam/types.ts';
 import type { ReflectorStatus, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Family, Ip } from '../../../../src/lib/ip.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { electionStatus, member, owner } from '../../cli/support/election-status.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { toldProblems } from '../support/status-problems.ts';
@@ -403,7 +403,7 @@ test('findProblems() asks for a NIC only for an address that the status of its S
   const found = (allocation: Allocation, status: readonly Ip[], change: Partial<ProblemSources>) => {
     const services = new Map([[KEY, service('a', { status })]]);
     const allocations = [allocation];
-    const { desired: served } = resultOf(
+    const { desired: served } = runAllSteps(
       computePlan({
         services,
         allocations,

@@ -82,7 +82,7 @@ function gossip(): GossipSources {
 const FIGURES = {
   passedPackets: 9,
   shared: new Map([['edge-2', { connections: 8, bytes: 4_000 }]]),
-  egress: { podCount: 2, portUse: { total: 5, most: 3 }, portCount: 8_192 },
+  egress: { podCount: 2, portUse: { total: 5, peak: 3 }, portCount: 8_192 },
 };
 
 /** A host with a value for every metric. */

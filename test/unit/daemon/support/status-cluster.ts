@@ -64,10 +64,10 @@ import type { Ip, Prefix } from '../../../../src/lib/ip.ts';
 import type { Labels } from '../../../../src/lib/label-selector.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { after, type Instant } from '../../../../src/lib/time.ts';
 import { bootTimeMs } from '../../../../src/sys/clock.ts';
-import { inTurns, ownTurn } from '../../../../src/sys/in-turns.ts';
+import { ownLoopTurn, runInSlices } from '../../../../src/sys/in-turns.ts';
 import { defaultRoute, ETH0, kernelAddress, link } from '../../../support/fake-host.ts';
 import { oneElection } from '../../../support/one-election.ts';
 import { statusDocument } from '../../cli/support/status-document.ts';
@@ -179,14 +179,14 @@ export async function tell(t: TestContext, situation: Situation, allocator = 'h1
   host.plan();
   // The conditions follow what the plan changed, and then their pace.
   t.mock.timers.tick(1);
-  await ownTurn();
+  await ownLoopTurn();
   // Now, because a test calls this more than once: its end would restore the clock that the second call found.
   clock.mock.restore();
   t.mock.timers.reset();
   const { documents, conditions, events } = host;
-  const figures = resultOf(documents.metricSources());
+  const figures = runAllSteps(documents.metricSources());
   return {
-    status: await inTurns(documents.status()),
+    status: await runInSlices(documents.status()),
     drain: documents.drainStatus(),
     explain: (subject) => documents.explain(subject),
     conditions,
@@ -349,7 +349,7 @@ class ToldHost {
         isFlooded: false,
         later: () => {},
         within: () => {},
-        begin: (work, then) => then(resultOf(work)),
+        begin: (work, then) => then(runAllSteps(work)),
         isLate: false,
         finish: (rest) => {
           this.#follow = () => Array.from(rest);

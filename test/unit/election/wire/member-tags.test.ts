@@ -87,7 +87,7 @@ test('egressTag() is what a host says of pods that leave with the address of the
   assert.equal(egressTag({ unready: advertisedUnready([], advertisedStates([])) }), undefined);
   const word = wordOf(['default/web']);
   assert.deepEqual(
-    ['1024 h1', '10.0.0.200', ''].map((text) => word?.knows(text)),
+    ['1024 h1', '10.0.0.200', ''].map((text) => word?.hasAcked(text)),
     [true, true, false],
   );
   assert.deepEqual([word?.refuses('default/web'), word?.refuses('default/api')], [true, false]);
@@ -103,7 +103,7 @@ test('egressTag() is what a host says of pods that leave with the address of the
     [[], true, 900, [false, false]],
   ] as const) {
     const word = wordOf(refused, hasLeaving, tables);
-    assert.ok(word?.knows('10.0.0.200'));
+    assert.ok(word?.hasAcked('10.0.0.200'));
     const answers = ['default/s0', 'default/api'].map((service) => word?.refuses(service));
     assert.deepEqual(answers, told, `${refused.length} refused, ${tables} tables`);
   }

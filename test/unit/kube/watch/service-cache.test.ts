@@ -15,7 +15,7 @@ import {
   parseCache,
 } from '../../../../src/kube/watch/service-cache.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
-import { resultOf } from '../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
 const SERVER: ClusterIdentity = { server: 'https://192.0.2.10:6443', authorities: ['ca'], uid: undefined };
@@ -49,7 +49,7 @@ function service(name: string, extra: Record<string, unknown> = {}): Service {
 describe('parseCache()', () => {
   it('returns exactly what cacheText() was given', () => {
     const services = [service('a'), service('b', { deletionTimestamp: '2026-01-02T00:00:00Z' })];
-    const parsed = parseCache(resultOf(cacheText(services, SERVER)).text, SERVER);
+    const parsed = parseCache(runAllSteps(cacheText(services, SERVER)).text, SERVER);
     assert.ok(parsed.ok);
     assert.deepEqual(
       parsed.value.services.map((item) => item.value),
@@ -62,7 +62,7 @@ describe('parseCache()', () => {
       const parsed = parseCache(text, SERVER);
       return parsed.ok && parsed.value.isWithNodes;
     };
-    const { text } = resultOf(cacheText([service('a')], SERVER));
+    const { text } = runAllSteps(cacheText([service('a')], SERVER));
     assert.equal(isWithNodes(text), true);
     assert.equal(isWithNodes(text.replace(/"fields":\d+,/, '')), false);
   });
@@ -71,7 +71,7 @@ describe('parseCache()', () => {
     const annotations = { 'metallb.io/allow-shared-ip': 'k' };
     const [now, known] = [service('a', { annotations }), service('b')];
     // An earlier lbd dropped this annotation, and the Service has not changed since.
-    const { text } = resultOf(cacheText([{ ...now, annotations: {} }, known], SERVER));
+    const { text } = runAllSteps(cacheText([{ ...now, annotations: {} }, known], SERVER));
     const parsed = parseCache(text.replace(/"fields":\d+,/, ''), SERVER);
     assert.ok(parsed.ok);
     const store = emptyStore<Service>('most');
@@ -87,7 +87,7 @@ describe('parseCache()', () => {
     const known = service('a');
     const { hasSelector, ...without } = known;
     assert.ok(hasSelector);
-    const { text } = resultOf(cacheText([{ ...without, ports: [{ protocol: 'TCP', port: 80 }] }], SERVER));
+    const { text } = runAllSteps(cacheText([{ ...without, ports: [{ protocol: 'TCP', port: 80 }] }], SERVER));
     const parsed = parseCache(text.replace(/"fields":\d+,/, '"fields":5,'), SERVER);
     assert.ok(parsed.ok);
     const store = emptyStore<Service>('most');
@@ -97,7 +97,7 @@ describe('parseCache()', () => {
   });
 
   it('refuses a text that is truncated, of another version, of another cluster or not a list', () => {
-    const { text } = resultOf(cacheText([service('a')], SERVER));
+    const { text } = runAllSteps(cacheText([service('a')], SERVER));
     const refusal = (candidate: string, server = SERVER) => {
       const parsed = parseCache(candidate, server);
       assert.ok(!parsed.ok);
@@ -132,13 +132,13 @@ describe('cacheText()', () => {
       name: `s${index}`,
       createdAt: index,
     }));
-    const numbered = resultOf(cacheText(many, SERVER));
+    const numbered = runAllSteps(cacheText(many, SERVER));
     assert.equal(numbered.omitted, 3);
     assert.ok(!numbered.text.includes('"s10000"') && numbered.text.includes('"s9999"'));
     const annotations = Object.fromEntries(
       Array.from({ length: 64 }, (_, index) => [`lbd.io/${index}`, 'x'.repeat(1_000)]),
     );
-    const big = resultOf(
+    const big = runAllSteps(
       cacheText(
         many.slice(0, 1_000).map((each) => ({ ...each, annotations })),
         SERVER,
@@ -152,12 +152,12 @@ describe('cacheText()', () => {
     const large = { ...small, labels: { note: 'x'.repeat(LARGEST_CACHE_BYTES / 100) } };
     const late = { ...large, namespace: 'shop', name: 'late', createdAt: small.createdAt + 1 };
     for (const flood of [Array(MOST_CACHED_SERVICES).fill(small), Array(100).fill(large)])
-      assert(resultOf(cacheText([...flood, late], SERVER)).text.includes('"late"'));
+      assert(runAllSteps(cacheText([...flood, late], SERVER)).text.includes('"late"'));
   });
 
   it('leaves out only a Service that does not fit', () => {
     const large = { ...service('large'), labels: { note: 'x'.repeat(LARGEST_CACHE_BYTES) }, createdAt: 1 };
-    const { text, omitted } = resultOf(cacheText([large, { ...service('small'), createdAt: 2 }], SERVER));
+    const { text, omitted } = runAllSteps(cacheText([large, { ...service('small'), createdAt: 2 }], SERVER));
     assert.equal(omitted, 1);
     assert.match(text, /"small"/);
   });
@@ -227,7 +227,7 @@ describe('cacheText() with tenants', () => {
   it('keeps the newest Service of one namespace when another has filled the cache', () => {
     const old = service('old');
     const web = { ...service('web', { namespace: 'bank' }), createdAt: old.createdAt + 1 };
-    const { text, omitted } = resultOf(cacheText([...Array(MOST_CACHED_SERVICES).fill(old), web], SERVER));
+    const { text, omitted } = runAllSteps(cacheText([...Array(MOST_CACHED_SERVICES).fill(old), web], SERVER));
     assert.deepEqual([text.includes('"bank"'), omitted], [true, 1]);
   });
 });

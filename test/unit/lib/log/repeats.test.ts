@@ -2,17 +2,25 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { EventName, LogLevel } from '../../../../src/lib/log/log-events.ts';
 import { sentenceOf } from '../../../../src/lib/log/log-sentence.ts';
-import { BURST, type LogLine, Repeats, WARNINGS_MAX, WINDOW_MS } from '../../../../src/lib/log/repeats.ts';
+import {
+  type LogLine,
+  MAX_BURST,
+  MAX_WARNINGS,
+  RepeatSuppressor,
+  WINDOW_MS,
+} from '../../../../src/lib/log/repeats.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
 
 class Bench {
-  readonly repeats = new Repeats();
+  readonly repeats = new RepeatSuppressor();
   readonly #written: LogLine[] = [];
   #nowMs = 0;
 
   log(level: LogLevel, event: EventName, fields: LogLine['fields'], times = 1): void {
     for (let count = 0; count < times; count++)
-      this.#written.push(...this.repeats.take({ level, event, fields, subjects: {} }, instant(this.#nowMs)));
+      this.#written.push(
+        ...this.repeats.record({ level, event, fields, subjects: {} }, instant(this.#nowMs)),
+      );
   }
 
   pass(ms: number): void {
@@ -29,8 +37,8 @@ class Bench {
 
 test('a repeating warning is logged a few times, then summarised once per window with its longest duration, then reported as ended', () => {
   const bench = new Bench();
-  bench.log('warn', 'gossip.paused', { forMs: 5_000 }, BURST);
-  assert.equal(bench.take().length, BURST);
+  bench.log('warn', 'gossip.paused', { forMs: 5_000 }, MAX_BURST);
+  assert.equal(bench.take().length, MAX_BURST);
   for (const longest of [900, 200]) {
     for (const forMs of [80, longest, 80]) bench.log('warn', 'gossip.paused', { forMs }, 100);
     bench.pass(WINDOW_MS - 1);
@@ -47,7 +55,7 @@ test('a repeating warning is logged a few times, then summarised once per window
 
 test('warnings about different things, rare warnings and other levels are all written, without an end', () => {
   const bench = new Bench();
-  const times = 2 * BURST;
+  const times = 2 * MAX_BURST;
   for (let index = 0; index < times; index++) {
     bench.log('warn', 'gossip.superseded', { claim: { ip: `192.0.2.${index}`, epoch: 1 } });
     bench.log('info', 'control.command', { command: 'drain' });
@@ -65,11 +73,11 @@ test('an event that ends a warning comes after its summary, and the next such wa
     ['kube.request.failed', 'kube.request.recovered', { error: 'refused', resource: 'services' }],
   ] as const) {
     const bench = new Bench();
-    bench.log('warn', warning, fields, BURST + 1);
+    bench.log('warn', warning, fields, MAX_BURST + 1);
     bench.log('info', end, fields);
     bench.log('warn', warning, fields);
     const down = sentenceOf(warning, fields);
-    assert.deepEqual(bench.take().slice(BURST), [
+    assert.deepEqual(bench.take().slice(MAX_BURST), [
       `${down} (1 more time in 0 s)`,
       sentenceOf(end, fields),
       down,
@@ -79,9 +87,9 @@ test('an event that ends a warning comes after its summary, and the next such wa
 
 test('beyond the limit, warnings are written each time', () => {
   const bench = new Bench();
-  for (let index = 0; index < WARNINGS_MAX; index++)
+  for (let index = 0; index < MAX_WARNINGS; index++)
     bench.log('warn', 'gossip.died', { member: `h${index}` });
   bench.take();
-  bench.log('warn', 'gossip.died', { member: 'other' }, 2 * BURST);
-  assert.equal(bench.take().length, 2 * BURST);
+  bench.log('warn', 'gossip.died', { member: 'other' }, 2 * MAX_BURST);
+  assert.equal(bench.take().length, 2 * MAX_BURST);
 });

@@ -95,10 +95,10 @@ test('the filter takes linear time, whatever the text', () => {
 test('excerpt() contains no part of a secret, even where the text is truncated', () => {
   const secret = 'Kq7vN2xTz9wLmB4r'.repeat(8);
   const filter = new SecretFilter([Buffer.from(secret)]);
-  assert.equal(filter.beginning(`${'x'.repeat(290)} ${secret}`, 300), `${'x'.repeat(290)} (removed)`);
+  assert.equal(filter.excerpt(`${'x'.repeat(290)} ${secret}`, 300), `${'x'.repeat(290)} (removed)`);
   for (const form of [secret, base64(secret), encodeURIComponent(secret)]) {
     for (let before = 0; before < 200; before++) {
-      const said = filter.beginning('. '.repeat(8_000) + 'y'.repeat(before) + form.repeat(20), 20_000);
+      const said = filter.excerpt('. '.repeat(8_000) + 'y'.repeat(before) + form.repeat(20), 20_000);
       assert.ok(!said.includes(form.slice(0, 8)), `${form} after ${before} characters`);
     }
   }

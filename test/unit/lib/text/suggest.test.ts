@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { editDistance, nearest } from '../../../../src/lib/text/suggest.ts';
+import { closestMatch, editDistance } from '../../../../src/lib/text/suggest.ts';
 import { fc } from '../../fast-check.ts';
 
 const KEYS = ['name', 'addresses', 'auto_assign'];
@@ -15,13 +15,13 @@ test('nearest() finds the key behind a misspelling', () => {
     ['auto-assign', 'auto_assign'],
     ['AUTO_ASIGN', 'auto_assign'],
   ];
-  for (const [written, meant] of cases) assert.equal(nearest(written, KEYS), meant, written);
+  for (const [written, meant] of cases) assert.equal(closestMatch(written, KEYS), meant, written);
 });
 
 test('nearest() suggests nothing when no key is similar, for an empty key and for a very long one', () => {
   for (const written of ['protocol', '', 'x', 'n'.repeat(10_000)])
-    assert.equal(nearest(written, KEYS), undefined);
-  assert.equal(nearest('name', []), undefined);
+    assert.equal(closestMatch(written, KEYS), undefined);
+  assert.equal(closestMatch('name', []), undefined);
 });
 
 test('editDistance() counts one for each insertion, deletion, substitution and swap', () => {

@@ -16,7 +16,7 @@ function setUp(t: TestContext) {
     new StateRecord({
       directory: state,
       name: 'nodes',
-      bytesMax: 100,
+      maxBytes: 100,
       read: ({ words }) => {
         if (!Array.isArray(words)) throw new Error('expected words');
         return words as readonly string[];

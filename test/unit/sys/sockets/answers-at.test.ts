@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { test } from 'node:test';
 import type { Ip } from '../../../../src/lib/ip.ts';
-import { answersAt } from '../../../../src/sys/sockets/answers-at.ts';
+import { isLocalPortOpen } from '../../../../src/sys/sockets/answers-at.ts';
 
 for (const [host, type] of [
   ['127.0.0.1', 'udp4'],
@@ -16,16 +16,16 @@ for (const [host, type] of [
     await once(server, 'listening');
     const address = server.address();
     assert.ok(typeof address === 'object' && address !== null);
-    assert.equal(await answersAt(ip, 'TCP', address.port), true);
+    assert.equal(await isLocalPortOpen(ip, 'TCP', address.port), true);
     server.close();
     await once(server, 'close');
-    assert.equal(await answersAt(ip, 'TCP', address.port), false);
+    assert.equal(await isLocalPortOpen(ip, 'TCP', address.port), false);
 
     const socket = createSocket(type).bind(0, host);
     await once(socket, 'listening');
     const { port } = socket.address();
-    assert.equal(await answersAt(ip, 'UDP', port), true);
+    assert.equal(await isLocalPortOpen(ip, 'UDP', port), true);
     socket.close();
     await once(socket, 'close');
-    assert.equal(await answersAt(ip, 'UDP', port), false);
+    assert.equal(await isLocalPortOpen(ip, 'UDP', port), false);
   });

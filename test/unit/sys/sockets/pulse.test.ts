@@ -39,7 +39,7 @@ class Process {
   constructor(seed: number, options: Partial<PulseOptions> = {}) {
     this.key = Uint8Array.from({ length: 16 }, (_, index) => seed + index);
     const timing = { everyMs: 10, silentMs: PATIENT_MS, lateMs: PATIENT_MS };
-    const onNews = (): void => {
+    const onChange = (): void => {
       this.news += 1;
       this.pulse.read();
       this.dueAtNews.push(this.pulse.dueAt);
@@ -47,7 +47,10 @@ class Process {
     const onThrow = (thrown: unknown): never => {
       throw thrown;
     };
-    this.pulse = new Pulse({ header: HEADER, key: this.key, ...timing, onNews, onThrow, ...options }, native);
+    this.pulse = new Pulse(
+      { header: HEADER, key: this.key, ...timing, onChange, onThrow, ...options },
+      native,
+    );
     open.push({ close: () => this.pulse.stop() });
   }
 
@@ -172,7 +175,7 @@ test('a process with a blocked event loop sends no heartbeats, and is notified o
   await sleep(20);
   assert.ok(!one.dueAtNews.includes(missedAt), 'read() has already shown the pause');
   const told: number[] = [];
-  const third = new Process(3, { ...NOTICES, onNews: () => told.push(native.bootTimeMs()) });
+  const third = new Process(3, { ...NOTICES, onChange: () => told.push(native.bootTimeMs()) });
   hang(200);
   await until(() => told.length > 0);
   third.pulse.read();
@@ -302,7 +305,7 @@ test('Pulse survives closed sockets, and can be stopped from its own callback', 
   let news = 0;
   const third: Process = new Process(3, {
     ...NOTICES,
-    onNews: () => {
+    onChange: () => {
       news += 1;
       third.pulse.stop();
     },

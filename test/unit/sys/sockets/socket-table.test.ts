@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import {
   decodeSockets,
-  encodeSocketEnd,
+  encodeSocketDestroy,
   encodeSocketQuery,
 } from '../../../../src/sys/sockets/socket-table.ts';
 import { fromHex, hex } from '../../bgp/support.ts';
@@ -60,11 +60,11 @@ test('encodeSocketQuery() has the kernel pick sockets by remote address or local
   );
 });
 
-test('encodeSocketEnd() names the socket as the kernel did', () => {
+test('encodeSocketDestroy() names the socket as the kernel did', () => {
   const [row] = decodeSockets(fromHex(`${header('1400', 88)} ${V4}`));
   assert.ok(row);
   const id = V4.replaceAll(/\s/g, '').slice(8, 8 + 2 * 48);
-  assert.equal(hex(encodeSocketEnd(row)), `4800000015000500${'00'.repeat(8)}02060000ffffffff${id}`);
+  assert.equal(hex(encodeSocketDestroy(row)), `4800000015000500${'00'.repeat(8)}02060000ffffffff${id}`);
 });
 
 test('encodeSocketQuery() finds connections on a local IPv4 address, including those of IPv6 sockets', () => {

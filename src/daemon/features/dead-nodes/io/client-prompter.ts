@@ -11,21 +11,21 @@ import {
 } from '../../../../sys/constants.ts';
 import { sockaddrInet, sockaddrInet6 } from '../../../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../../../sys/sockets/socket.ts';
-import { type Flow, promptSegment } from '../flows.ts';
+import { buildSynAck, type Flow } from '../flows.ts';
 
 /** Sends raw TCP segments to idle clients, with a VIP as the source. This host need not own the VIP. */
 export class ClientPrompter {
   readonly #socket: RawSocket;
-  readonly #address: (ip: Ip) => Uint8Array;
+  readonly #sockaddrOf: (ip: Ip) => Uint8Array;
 
   /** Throws `SystemError` if the raw socket cannot be set up. */
   constructor(vip: Ip) {
     const isV4 = familyOf(vip) === 'v4';
-    this.#address = (ip) => (isV4 ? sockaddrInet : sockaddrInet6)(ipToBytes(ip), 0);
+    this.#sockaddrOf = (ip) => (isV4 ? sockaddrInet : sockaddrInet6)(ipToBytes(ip), 0);
     this.#socket = new RawSocket(isV4 ? AF_INET : AF_INET6, SOCK_RAW, IPPROTO_TCP);
     try {
       this.#socket.setOption(isV4 ? IPPROTO_IP : IPPROTO_IPV6, isV4 ? IP_TRANSPARENT : IPV6_TRANSPARENT, 1);
-      this.#socket.bind(this.#address(vip));
+      this.#socket.bind(this.#sockaddrOf(vip));
     } catch (thrown) {
       this.#socket.close();
       throw thrown;
@@ -34,7 +34,7 @@ export class ClientPrompter {
 
   /** Never retransmitted. If the segment is lost, the connection is reset at the client's next packet. */
   prompt(flow: Flow): void {
-    this.#socket.send(promptSegment(flow), this.#address(flow.client));
+    this.#socket.send(buildSynAck(flow), this.#sockaddrOf(flow.client));
   }
 
   close(): void {

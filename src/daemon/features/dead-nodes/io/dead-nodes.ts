@@ -2,19 +2,19 @@ import { isDeepStrictEqual } from 'node:util';
 import { isProxyLink } from '../../../../iface/host/proxy-links.ts';
 import type { EndpointSlice, NodeName, Service } from '../../../../kube/types.ts';
 import { mapInSteps } from '../../../../lib/steps.ts';
-import { inTurns } from '../../../../sys/in-turns.ts';
+import { runInSlices } from '../../../../sys/in-turns.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Core } from '../../../controllers/feature.ts';
 import type { Part } from '../../../controllers/part.ts';
 import type { AddressPlan } from '../../../plan/vip-plan.ts';
 import type { ServiceDetails } from '../../../status/explain.ts';
 import { KernelQueue } from '../../common/io/kernel-work.ts';
-import { isSweptBy, type Sweep } from '../flows.ts';
-import { type MissedNode, missedNodes } from '../missed-nodes.ts';
+import { type SweepLevel, sweepFilter } from '../flows.ts';
+import { findSuspectNodes, type SuspectNode } from '../missed-nodes.ts';
 import { NodeStates, probeTargets } from '../node-states.ts';
 import { type Candidate, findCandidates, NO_REDIRECTS, planRedirects, type Redirect } from '../redirects.ts';
 import { RemovedPods } from '../removed-pods.ts';
-import { explainDeadNodes, type Figures, type HostObstacle } from '../status.ts';
+import { type DeadNodeCounts, explainDeadNodes, type HostBlocker } from '../status.ts';
 import { isApplied, isOutdated } from '../view-age.ts';
 import type { RedirectDriver } from './redirect-driver.ts';
 
@@ -38,53 +38,53 @@ export type DeadNodesOptions = Pick<
 > & {
   readonly driver: Pick<RedirectDriver, 'replace' | 'deleteFlows'>;
   /** Resolves with the wall-clock time at which kube-proxy last saw a change, or undefined if its metrics are unavailable. */
-  readonly askProxy: () => Promise<number | undefined>;
+  readonly readProxyChangeTime: () => Promise<number | undefined>;
 };
 
-/** `swept`: which class of flows to the node has already been deleted from conntrack. */
-type Avoided = { swept?: Sweep };
+/** `sweptLevel`: which class of flows to the node has already been deleted from conntrack. */
+type AvoidedNode = { sweptLevel?: SweepLevel };
 
 /** Keeps connections away from the pods of dead nodes: probes the nodes, programs DNAT rules, then deletes conntrack entries. */
 export class DeadNodes implements Part {
   readonly problemCode = 'dead-nodes';
   readonly #options: DeadNodesOptions;
   readonly #states = new NodeStates();
-  readonly #removed = new RemovedPods();
-  readonly #work = new KernelQueue(
-    () => this.#follow(),
-    (reason) => this.#failed(reason),
+  readonly #removedPods = new RemovedPods();
+  readonly #ruleQueue = new KernelQueue(
+    () => this.#sync(),
+    (reason) => this.#recordFailure(reason),
   );
   /** A separate queue, because dumping a large conntrack table takes seconds and must not delay the rules. */
-  readonly #sweeping = new KernelQueue(
+  readonly #sweepQueue = new KernelQueue(
     () => this.#sweep(),
     (reason) => this.#options.logger.warn({ reason }, 'dead-nodes.not-reset'),
   );
   #stopChecking: () => void = () => {};
-  #addresses: AddressPlan['addresses'] = [];
+  #vips: AddressPlan['addresses'] = [];
   /** The nodes whose gossip has stopped and that lbd therefore probes. */
-  #missed: ReadonlyMap<NodeName, MissedNode> = new Map();
+  #suspects: ReadonlyMap<NodeName, SuspectNode> = new Map();
   /** The redirects that are programmed in the kernel. */
   #plan = NO_REDIRECTS;
   /** The dead nodes whose pods the current rules avoid. */
-  readonly #avoided = new Map<NodeName, Avoided>();
-  #refusal: string | undefined;
+  readonly #avoidedNodes = new Map<NodeName, AvoidedNode>();
+  #kernelError: string | undefined;
   #mayRetry = false;
   /** The wall-clock time at which the watches were last healthy. Undefined before their first lists. */
-  #currentAtMs: number | undefined;
+  #watchesOkAtMs: number | undefined;
   #isOutdated = false;
-  #flows = 0;
+  #deletedFlows = 0;
 
   constructor(options: DeadNodesOptions) {
     this.#options = options;
   }
 
   start(): void {
-    this.#work.open();
-    this.#sweeping.open();
+    this.#ruleQueue.open();
+    this.#sweepQueue.open();
     this.#stopChecking = pollEvery(CHECK_EVERY_S, () => {
       this.#mayRetry = true;
       this.#checkWatches();
-      if (this.#missed.size > 0) this.schedule();
+      if (this.#suspects.size > 0) this.schedule();
     });
   }
 
@@ -93,51 +93,51 @@ export class DeadNodes implements Part {
   }
 
   plan({ addresses }: AddressPlan): void {
-    this.#addresses = addresses;
+    this.#vips = addresses;
     this.schedule();
   }
 
   /** Call it when members, Services or endpoints may have changed. */
   schedule(): void {
-    this.#work.schedule();
+    this.#ruleQueue.schedule();
   }
 
   /** Syncs without the rate limit, because connections fail until the rules exist. */
   scheduleNow(): void {
-    this.#work.scheduleNow();
+    this.#ruleQueue.scheduleNow();
   }
 
-  answersChanged(): void {
-    if (this.#missed.size > 0) this.scheduleNow();
+  onReachabilityChange(): void {
+    if (this.#suspects.size > 0) this.scheduleNow();
   }
 
   isAvoided(node: string | undefined): boolean {
-    return this.#avoided.has(node as NodeName);
+    return this.#avoidedNodes.has(node as NodeName);
   }
 
   explain(service: Service): ServiceDetails {
     if (!this.#isInCluster) return {};
-    const failure = this.#isOutdated ? 'outdated' : this.#refusal === undefined ? undefined : 'refused';
-    return explainDeadNodes(service, this.#obstacle ?? failure, this.#plan.outcomes.get(service.key));
+    const failure = this.#isOutdated ? 'outdated' : this.#kernelError === undefined ? undefined : 'refused';
+    return explainDeadNodes(service, this.#blocker ?? failure, this.#plan.outcomes.get(service.key));
   }
 
-  get figures(): Figures {
-    const services = [...this.#plan.outcomes.values()].filter(({ obstacle }) => obstacle === undefined);
-    return { nodes: this.#avoided.size, services: services.length, flows: this.#flows };
+  get counts(): DeadNodeCounts {
+    const services = [...this.#plan.outcomes.values()].filter(({ blocker }) => blocker === undefined);
+    return { nodes: this.#avoidedNodes.size, services: services.length, flows: this.#deletedFlows };
   }
 
   problems(): readonly string[] {
-    if (this.#refusal === undefined) return [];
+    if (this.#kernelError === undefined) return [];
     return [
-      `new connections still go to the pods of a dead node: the kernel rejected the rules (${this.#refusal})`,
+      `new connections still go to the pods of a dead node: the kernel rejected the rules (${this.#kernelError})`,
     ];
   }
 
   async close(): Promise<void> {
     this.#stopChecking();
-    await this.#work.close();
-    this.#avoided.clear();
-    await this.#sweeping.close();
+    await this.#ruleQueue.close();
+    this.#avoidedNodes.clear();
+    await this.#sweepQueue.close();
     await this.#options.driver.replace([]);
   }
 
@@ -152,27 +152,29 @@ export class DeadNodes implements Part {
     return node === undefined ? [] : [...node.internalIps, ...node.externalIps];
   }
 
-  get #obstacle(): HostObstacle | undefined {
+  get #blocker(): HostBlocker | undefined {
     const { currentConfig, observed, proxy } = this.#options;
     if (currentConfig().ignoresDeadNodes) return 'disabled';
     const links = observed().links.values();
     return proxy() ?? (links.some(isProxyLink) ? 'ipvs' : undefined);
   }
 
-  async #follow(): Promise<void> {
+  async #sync(): Promise<void> {
     const isCurrent = this.#checkWatches();
     const candidates = await this.#findCandidates();
-    const silent = this.#states.dead;
-    this.#isOutdated = silent.size > 0 && !isCurrent && (await this.#isBehindProxy());
-    const isIdle = silent.size === 0 || this.#isOutdated;
-    const plan = isIdle ? NO_REDIRECTS : await inTurns(planRedirects(candidates, silent, this.#nodeIps));
-    if (plan.redirects.length > 0 && this.#refusal !== undefined && !this.#mayRetry) return;
-    const isPresent = await isSame(plan.redirects, this.#plan.redirects);
-    const failure = isPresent ? undefined : await this.#options.driver.replace(plan.redirects);
-    if (failure === undefined) this.#refusal = undefined;
-    else this.#failed(failure);
+    const deadNodes = this.#states.dead;
+    this.#isOutdated = deadNodes.size > 0 && !isCurrent && (await this.#isBehindProxy());
+    const isIdle = deadNodes.size === 0 || this.#isOutdated;
+    const plan = isIdle
+      ? NO_REDIRECTS
+      : await runInSlices(planRedirects(candidates, deadNodes, this.#nodeIps));
+    if (plan.redirects.length > 0 && this.#kernelError !== undefined && !this.#mayRetry) return;
+    const isProgrammed = await areRedirectsEqual(plan.redirects, this.#plan.redirects);
+    const failure = isProgrammed ? undefined : await this.#options.driver.replace(plan.redirects);
+    if (failure === undefined) this.#kernelError = undefined;
+    else this.#recordFailure(failure);
     this.#plan = failure === undefined ? plan : NO_REDIRECTS;
-    this.#noteAvoided(silent);
+    this.#updateAvoided(deadNodes);
   }
 
   /** Returns whether Services and endpoints are up to date. */
@@ -181,83 +183,91 @@ export class DeadNodes implements Part {
       .watches()
       .filter(({ resource }) => resource === 'services' || resource === 'endpointslices')
       .every(({ synced, error, doubt }) => synced && error === undefined && doubt === undefined);
-    if (isCurrent) this.#currentAtMs = Date.now();
+    if (isCurrent) this.#watchesOkAtMs = Date.now();
     return isCurrent;
   }
 
   async #isBehindProxy(): Promise<boolean> {
-    if (this.#currentAtMs === undefined) return true;
-    return isOutdated(this.#currentAtMs, await this.#options.askProxy(), Date.now());
+    if (this.#watchesOkAtMs === undefined) return true;
+    return isOutdated(this.#watchesOkAtMs, await this.#options.readProxyChangeTime(), Date.now());
   }
 
   /** Finds the Services with pods on nodes whose gossip has stopped. Also starts and stops the probes of those nodes. */
   async #findCandidates(): Promise<readonly Candidate[]> {
     const { election, host, nodes, services, endpointSlices, reachability, currentConfig, now } =
       this.#options;
-    const swim = this.#isInCluster && this.#obstacle === undefined ? election()?.swim : undefined;
-    const missed = swim ? missedNodes(swim, host(), nodes() ?? new Map(), this.#states.dead) : new Map();
+    const swim = this.#isInCluster && this.#blocker === undefined ? election()?.swim : undefined;
+    const suspects = swim
+      ? findSuspectNodes(swim, host(), nodes() ?? new Map(), this.#states.dead)
+      : new Map();
     const find = (removed: readonly EndpointSlice[]) => {
       const slices = [...endpointSlices().values(), ...removed];
-      const view = { addresses: this.#addresses, services: services(), slices };
-      return inTurns(findCandidates(view, new Set(missed.keys())));
+      const view = { addresses: this.#vips, services: services(), slices };
+      return runInSlices(findCandidates(view, new Set(suspects.keys())));
     };
-    const { candidates = [], nodes: withPods = new Set() } = missed.size === 0 ? {} : await find([]);
-    const relevant = this.#removed.nodes.union(withPods);
-    this.#missed = new Map([...missed].filter(([node]) => relevant.has(node)));
-    reachability.watch('dead nodes', probeTargets(this.#missed));
-    this.#states.update(this.#missed, reachability.of, currentConfig().resetsEarly === true, now());
-    const proxyChangedAtMs = this.#removed.isEmpty ? undefined : await this.#options.askProxy();
+    const { candidates = [], nodes: withPods = new Set() } = suspects.size === 0 ? {} : await find([]);
+    const relevant = this.#removedPods.nodes.union(withPods);
+    this.#suspects = new Map([...suspects].filter(([node]) => relevant.has(node)));
+    reachability.watch('dead nodes', probeTargets(this.#suspects));
+    this.#states.update(this.#suspects, reachability.of, currentConfig().resetsEarly === true, now());
+    const proxyChangedAtMs = this.#removedPods.isEmpty
+      ? undefined
+      : await this.#options.readProxyChangeTime();
     const isGone = (removedAtMs: number) => isApplied(removedAtMs, proxyChangedAtMs, Date.now());
-    const removed = await inTurns(this.#removed.update(candidates, this.#states.dead, isGone, Date.now()));
+    const removed = await runInSlices(
+      this.#removedPods.update(candidates, this.#states.dead, isGone, Date.now()),
+    );
     return removed.length === 0 ? candidates : (await find(removed)).candidates;
   }
 
-  #noteAvoided(silent: ReadonlySet<NodeName>): void {
+  #updateAvoided(deadNodes: ReadonlySet<NodeName>): void {
     const { logger } = this.#options;
-    const outcomes = this.#plan.outcomes.values().filter(({ obstacle }) => obstacle === undefined);
+    const outcomes = this.#plan.outcomes.values().filter(({ blocker }) => blocker === undefined);
     const byNode = Map.groupBy(
       outcomes.flatMap(({ nodes }) => nodes),
       (node) => node,
     );
-    for (const node of this.#avoided.keys()) {
+    for (const node of this.#avoidedNodes.keys()) {
       if (byNode.has(node)) continue;
-      this.#avoided.delete(node);
+      this.#avoidedNodes.delete(node);
       logger.info({ node }, 'dead-nodes.ended');
     }
-    for (const node of silent) {
+    for (const node of deadNodes) {
       const services = byNode.get(node)?.length;
-      if (services === undefined || this.#avoided.has(node)) continue;
-      this.#avoided.set(node, {});
+      if (services === undefined || this.#avoidedNodes.has(node)) continue;
+      this.#avoidedNodes.set(node, {});
       logger.info({ node, services }, 'dead-nodes.avoided');
     }
-    if (this.#avoided.size > 0) this.#sweeping.schedule();
+    if (this.#avoidedNodes.size > 0) this.#sweepQueue.schedule();
   }
 
   async #sweep(): Promise<void> {
     const { driver, logger } = this.#options;
-    const sweeps = new Map<NodeName, { readonly state: Avoided; readonly sweep: Sweep }>();
-    for (const [node, state] of this.#avoided) {
-      const sweep = this.#states.sweepOf(node);
-      if (sweep !== undefined && sweep !== state.swept) sweeps.set(node, { state, sweep });
+    const sweeps = new Map<NodeName, { readonly state: AvoidedNode; readonly sweep: SweepLevel }>();
+    for (const [node, state] of this.#avoidedNodes) {
+      const sweep = this.#states.sweepLevelOf(node);
+      if (sweep !== undefined && sweep !== state.sweptLevel) sweeps.set(node, { state, sweep });
     }
     if (sweeps.size === 0) return;
     // A node may recover during the conntrack dump.
-    const sweepOf = (node: NodeName) => (this.#avoided.has(node) ? sweeps.get(node)?.sweep : undefined);
-    const flows = await driver.deleteFlows(isSweptBy(this.#plan.redirects, sweepOf));
-    for (const { state, sweep } of sweeps.values()) state.swept = sweep;
-    this.#flows += flows;
+    const sweepOf = (node: NodeName) => (this.#avoidedNodes.has(node) ? sweeps.get(node)?.sweep : undefined);
+    const flows = await driver.deleteFlows(sweepFilter(this.#plan.redirects, sweepOf));
+    for (const { state, sweep } of sweeps.values()) state.sweptLevel = sweep;
+    this.#deletedFlows += flows;
     if (flows > 0) logger.info({ nodes: [...sweeps.keys()].join(', '), flows }, 'dead-nodes.reset');
   }
 
-  #failed(reason: string): void {
-    if (this.#refusal === undefined) this.#options.logger.warn({ reason }, 'dead-nodes.refused');
-    this.#refusal = reason;
+  #recordFailure(reason: string): void {
+    if (this.#kernelError === undefined) this.#options.logger.warn({ reason }, 'dead-nodes.refused');
+    this.#kernelError = reason;
     this.#mayRetry = false;
   }
 }
 
-async function isSame(left: readonly Redirect[], right: readonly Redirect[]): Promise<boolean> {
+async function areRedirectsEqual(left: readonly Redirect[], right: readonly Redirect[]): Promise<boolean> {
   if (left.length !== right.length) return false;
   if (left.length === 0) return true;
-  return (await inTurns(mapInSteps(left, (each, at) => isDeepStrictEqual(each, right[at])))).every(Boolean);
+  return (await runInSlices(mapInSteps(left, (each, at) => isDeepStrictEqual(each, right[at])))).every(
+    Boolean,
+  );
 }

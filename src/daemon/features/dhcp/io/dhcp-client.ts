@@ -183,7 +183,9 @@ export class DhcpClient {
     const isWaiting = this.#outbox.queued.length > 0;
     this.#flush();
     if (isWaiting) this.#updateSockets();
-    const byDeadline = [...this.#entries.values()].sort((left, right) => left.lease.at - right.lease.at);
+    const byDeadline = [...this.#entries.values()].sort(
+      (left, right) => left.lease.dueAt - right.lease.dueAt,
+    );
     this.#dispatch(byDeadline, { kind: 'time-passed' });
   }
 
@@ -228,17 +230,17 @@ export class DhcpClient {
   #log(
     { name: service, request }: WantedLease,
     previous: Lease,
-    { granted, denials, silences, instead }: Lease,
+    { granted, denials, timeouts, offeredIp }: Lease,
   ): void {
     const { logger } = this.#options;
     const { ip: address, server } = granted ?? {};
-    const isNew = address !== previous.granted?.ip || previous.denials + previous.silences > 0;
-    if (address !== undefined && isNew && denials + silences === 0)
+    const isNew = address !== previous.granted?.ip || previous.denials + previous.timeouts > 0;
+    if (address !== undefined && isNew && denials + timeouts === 0)
       logger.info({ service, address, server }, 'dhcp.leased');
     const wanted = address ?? request.ip;
     if (denials > 0 && previous.denials === 0)
-      logger.warn({ service, address: wanted, instead }, 'dhcp.refused');
-    if (silences > 0 && previous.silences === 0) logger.warn({ service, address: wanted }, 'dhcp.silent');
+      logger.warn({ service, address: wanted, instead: offeredIp }, 'dhcp.refused');
+    if (timeouts > 0 && previous.timeouts === 0) logger.warn({ service, address: wanted }, 'dhcp.silent');
   }
 
   #setTimer(): void {
@@ -246,14 +248,14 @@ export class DhcpClient {
     const { readyAt, queued } = this.#outbox;
     let deadline = queued.length > 0 ? readyAt : NEVER;
     for (const { lease } of this.#entries.values()) {
-      const until = lease.granted?.until ?? NEVER;
-      deadline = earliest(deadline, latest(lease.at, readyAt), until > now ? until : NEVER);
+      const until = lease.granted?.expiresAt ?? NEVER;
+      deadline = earliest(deadline, latest(lease.dueAt, readyAt), until > now ? until : NEVER);
     }
     this.#timer.set(deadline);
   }
 }
 
-function summaryOf({ granted, denials, silences, instead }: Lease, now: Instant): string {
-  const isExpired = granted !== undefined && granted.until <= now;
-  return [granted?.ip, granted?.server, isExpired, denials > 0, silences > 0, instead].join();
+function summaryOf({ granted, denials, timeouts, offeredIp }: Lease, now: Instant): string {
+  const isExpired = granted !== undefined && granted.expiresAt <= now;
+  return [granted?.ip, granted?.server, isExpired, denials > 0, timeouts > 0, offeredIp].join();
 }

@@ -175,7 +175,8 @@ export class LeaseService implements Part {
     return {
       ...identity,
       ...(granted && { ip: granted.ip, server: granted.server }),
-      ...(granted && Number.isFinite(granted.until) && { leftMs: Math.round(granted.until - bootTimeMs()) }),
+      ...(granted &&
+        Number.isFinite(granted.expiresAt) && { leftMs: Math.round(granted.expiresAt - bootTimeMs()) }),
       ...(problemText === undefined ? {} : { problem: problemText }),
     };
   }
@@ -222,16 +223,16 @@ export class LeaseService implements Part {
     if (nic === undefined) return `no NIC of this host is up in the subnet of pool "${pool}"`;
     const lease = this.#stateOf(service);
     if (lease === undefined) return undefined;
-    const { granted, silences, denials, instead, ignored } = lease;
+    const { granted, timeouts, denials, offeredIp, ignoredServer } = lease;
     const ip = granted?.ip ?? request.ip;
     if (denials > 0) {
-      const offer = instead === undefined ? '' : `, and offers ${instead}`;
+      const offer = offeredIp === undefined ? '' : `, and offers ${offeredIp}`;
       return `the DHCP server refuses to lease ${ip ?? `an address of pool "${pool}"`}${offer}`;
     }
-    if (silences === 0) return undefined;
-    return ignored === undefined
+    if (timeouts === 0) return undefined;
+    return ignoredServer === undefined
       ? `no DHCP server responds on ${nic.name}`
-      : `the DHCP server that granted its lease does not respond on ${nic.name}; lbd ignores the server ${ignored} until the lease expires`;
+      : `the DHCP server that granted its lease does not respond on ${nic.name}; lbd ignores the server ${ignoredServer} until the lease expires`;
   }
 
   #nicFor({ pool, request: { ip } }: PlannedLease): Nic | undefined {

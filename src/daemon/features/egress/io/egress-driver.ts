@@ -2,25 +2,25 @@ import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/ta
 import { inOrder, type NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import type { Family, Prefix } from '../../../../lib/ip.ts';
 import {
-  type Bound,
-  boundsIn,
   changeEgressRules,
+  decodeBounds,
+  decodeHosts,
+  decodePods,
   dumpHosts,
   dumpInside,
   dumpPods,
   type EgressRules,
-  hostsIn,
-  type LeavingPod,
+  type IntervalBound,
   networksBetween,
-  podsIn,
   removeEgressTables,
   renewPods,
   replaceEgressTable,
+  type SnatPod,
 } from '../egress-table.ts';
 
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
-export type EarlierEgress = Pick<EgressRules, 'inside' | 'hosts'> & { readonly pods: readonly LeavingPod[] };
+export type InheritedEgress = Pick<EgressRules, 'inside' | 'hosts'> & { readonly pods: readonly SnatPod[] };
 
 /**
  * Programs the egress tables. They last as long as their socket, so each pod's entry has a timeout: if lbd hangs, a new pod that
@@ -29,7 +29,7 @@ export type EarlierEgress = Pick<EgressRules, 'inside' | 'hosts'> & { readonly p
 export class EgressDriver {
   readonly #socket: TableSocket;
   /** A fingerprint of the rules that this process programmed. Undefined if there are none or their state is unknown. */
-  #present: { readonly own: string; readonly rules: string } | undefined;
+  #programmed: { readonly own: string; readonly rules: string } | undefined;
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
@@ -41,45 +41,41 @@ export class EgressDriver {
   }
 
   /** Reads the elements that an earlier process left in the kernel. */
-  async earlier(): Promise<EarlierEgress> {
-    const [pods, inside, hosts]: [LeavingPod[], Prefix[], EgressRules['hosts'][number][]] = [[], [], []];
+  async readInherited(): Promise<InheritedEgress> {
+    const [pods, inside, hosts]: [SnatPod[], Prefix[], EgressRules['hosts'][number][]] = [[], [], []];
     for (const family of FAMILIES) {
-      const bounds: Bound[] = [];
-      await this.#socket.ask(dumpPods(family), (part) => pods.push(...podsIn(part)));
-      await this.#socket.ask(dumpHosts(family), (part) => hosts.push(...hostsIn(part)));
-      await this.#socket.ask(dumpInside(family), (part) => bounds.push(...boundsIn(part)));
+      const bounds: IntervalBound[] = [];
+      await this.#socket.ask(dumpPods(family), (part) => pods.push(...decodePods(part)));
+      await this.#socket.ask(dumpHosts(family), (part) => hosts.push(...decodeHosts(part)));
+      await this.#socket.ask(dumpInside(family), (part) => bounds.push(...decodeBounds(part)));
       inside.push(...networksBetween(family, bounds));
     }
     return { pods, inside, hosts };
   }
 
   /** Resolves with the reason if the kernel rejects the change. Calls must not overlap. */
-  async update(
-    rules: EgressRules,
-    pods: readonly LeavingPod[],
-    timeoutMs: number,
-  ): Promise<string | undefined> {
+  async update(rules: EgressRules, pods: readonly SnatPod[], timeoutMs: number): Promise<string | undefined> {
     const wanted = { own: rules.own.join(), rules: JSON.stringify(rules) };
-    const present = this.#present;
-    this.#present = undefined;
+    const programmed = this.#programmed;
+    this.#programmed = undefined;
     const changes = FAMILIES.flatMap((family): readonly Iterable<NetfilterRequest>[] => {
-      if (present?.own !== wanted.own) return [replaceEgressTable(family, rules, pods, timeoutMs)];
+      if (programmed?.own !== wanted.own) return [replaceEgressTable(family, rules, pods, timeoutMs)];
       const renewal = renewPods(family, pods, timeoutMs);
-      return present.rules === wanted.rules ? [renewal] : [changeEgressRules(family, rules), renewal];
+      return programmed.rules === wanted.rules ? [renewal] : [changeEgressRules(family, rules), renewal];
     });
     const failure = await this.#socket.change(inOrder(...changes));
-    if (failure === undefined) this.#present = wanted;
+    if (failure === undefined) this.#programmed = wanted;
     return failure;
   }
 
   async remove(): Promise<undefined> {
-    this.#present = undefined;
+    this.#programmed = undefined;
     await this.#socket.remove(removeEgressTables());
   }
 
   /** The tables stay in the kernel as long as systemd keeps the socket. */
   async close(): Promise<void> {
-    this.#present = undefined;
+    this.#programmed = undefined;
     await this.#socket.close();
   }
 }

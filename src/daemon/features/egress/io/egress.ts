@@ -16,7 +16,7 @@ import type {
 } from '../../../../kube/types.ts';
 import type { Ip, Prefix } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
-import { BLOCK_PORTS } from '../../../../lib/port-ranges.ts';
+import { PORTS_PER_BLOCK } from '../../../../lib/port-ranges.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
@@ -30,29 +30,29 @@ import type { Peers } from '../../connection-forwarding/feature.ts';
 import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
 import {
   addressGroups,
+  conflictTexts,
   EgressAddresses,
-  isAdvertisedAsTaken,
+  hasReportedConflict,
   lostAddresses,
-  takenTexts,
 } from '../egress-addresses.ts';
 import {
   blocksView,
   decideEgress,
   detoursOf,
   type EgressDecision,
-  type EgressFacts,
-  hasOtherAddress,
-  leavingPods,
-  ownersToTry,
-  wayState,
+  type EgressInputs,
+  mayKeepSourceIp,
+  ownersToTest,
+  pathStateOf,
+  snatPodsOf,
 } from '../egress-decision.ts';
 import {
   blocksOfServices,
   clusterNetworks,
   type EgressNeighbour,
-  type EgressPlace,
+  type EgressPath,
   egressNeighbours,
-  egressPlace,
+  egressPathOf,
   hostsOfBlocks,
   withEarlierHosts,
 } from '../egress-plan.ts';
@@ -63,31 +63,36 @@ import {
   egressPods,
   egressServices,
   isForEgress,
-  podFacts,
+  podNetworkOf,
   podsOfKernel,
 } from '../egress-pods.ts';
-import type { EgressRules, LeavingPod } from '../egress-table.ts';
+import type { EgressRules, SnatPod } from '../egress-table.ts';
 import type { EgressRefusal } from '../messages.ts';
-import { type BlockOrder, type BlocksView, blockOwners, knownTexts, PortBlocks } from '../port-blocks.ts';
-import { egressOf, type FewPorts, useText } from '../status.ts';
+import { ackTexts, type BlockOrder, type BlocksView, blockOwners, PortBlocks } from '../port-blocks.ts';
+import { egressOf, type PortShortage, shortageText } from '../status.ts';
 import type { EgressState } from '../tags.ts';
-import type { EarlierEgress, EgressDriver } from './egress-driver.ts';
-import type { countLeaving, endLeaving, endMisaddressed, PortUse } from './leaving-connections.ts';
+import type { EgressDriver, InheritedEgress } from './egress-driver.ts';
+import type {
+  countEgressFlows,
+  PortUse,
+  resetEgressFlows,
+  resetMisaddressed,
+} from './leaving-connections.ts';
 
 /** Kernel timeout of a pod's entry: how long pods keep their egress IP if lbd hangs. */
-const TIMEOUT_MS = 30_000;
+const POD_TIMEOUT_MS = 30_000;
 /** How many times per timeout lbd renews the pod entries, or retries after a failure. */
 const RENEWALS = 3;
 /** At startup, how often to check whether the election's hold-down has ended. */
 const RECHECK_MS = 200;
 /** After a restart, pods keep their egress IP for this long while other hosts acknowledge this host's port blocks. */
-const CONTINUE_MS = 30_000;
+const RESTART_GRACE_MS = 30_000;
 const COUNT_EVERY_S = 10;
 /** Warn when the connections to one server use this fraction of the available ports. */
-const MANY = 3 / 4;
+const PORT_WARNING_RATIO = 3 / 4;
 
-const NO_USE: PortUse = { total: 0, most: 0, blocks: new Map(), addresses: new Map() };
-const NO_BLOCKS = { from: [], blocks: new Map() };
+const NO_USE: PortUse = { total: 0, peak: 0, blocks: new Map(), addresses: new Map() };
+const NO_BLOCKS = { activeBlocks: [], blocks: new Map() };
 
 export type EgressOptions = {
   readonly config: Config;
@@ -104,16 +109,16 @@ export type EgressOptions = {
   readonly pods: (isNeeded: boolean) => NodePods;
   /** The eBPF replacement for kube-proxy on this host, if any. */
   readonly proxy: () => EbpfProxy | undefined;
-  readonly kept: Pick<Peers, 'watchHosts' | 'isReachable'>;
+  readonly peers: Pick<Peers, 'watchHosts' | 'isReachable'>;
   /** Asks the election to claim or release a port block. */
   readonly order: (order: BlockOrder) => void;
   /** Called when `advertised` changes, to gossip the new state. */
   readonly announce: () => void;
   readonly tryConnection: ConnectivityTestsOptions['run'];
-  readonly driver: Pick<EgressDriver, 'hasEarlierRules' | 'earlier' | 'update' | 'remove' | 'close'>;
-  readonly endMisaddressed: typeof endMisaddressed;
-  readonly endLeaving: typeof endLeaving;
-  readonly countLeaving: typeof countLeaving;
+  readonly driver: Pick<EgressDriver, 'hasEarlierRules' | 'readInherited' | 'update' | 'remove' | 'close'>;
+  readonly endMisaddressed: typeof resetMisaddressed;
+  readonly endLeaving: typeof resetEgressFlows;
+  readonly countLeaving: typeof countEgressFlows;
   readonly event: (note: EventNote) => void;
   readonly logger: Logger;
   readonly now: () => Instant;
@@ -123,51 +128,51 @@ export type EgressOptions = {
 export class Egress implements Part {
   readonly #options: EgressOptions;
   readonly #blocks: PortBlocks;
-  readonly #trials: ConnectivityTests;
-  readonly #work = new KernelQueue(
-    () => this.#follow(),
-    (reason) => this.#failed(reason),
+  readonly #tests: ConnectivityTests;
+  readonly #queue = new KernelQueue(
+    () => this.#sync(),
+    (reason) => this.#recordFailure(reason),
   );
   readonly #timer = new DeadlineTimer(() => this.schedule());
   #stopCounting: () => void = () => {};
   #config: Config;
   #plan: AddressPlan | undefined;
   /** Each pod's egress IP as programmed in the kernel. At startup, as the previous process left it. */
-  #leaving: ReadonlyMap<Ip, Ip> = new Map();
+  #podVips: ReadonlyMap<Ip, Ip> = new Map();
   /** The egress IPs that Services had when the rules were last programmed. */
   #served: EgressAddresses['served'] = new Map();
   /** The programmed pairs of egress IP and outgoing NIC, as `exitText()`. */
   #exits: ReadonlySet<string> = new Set();
   /** When the pod entries were last renewed. The kernel expires them after `POD_TIMEOUT_MS`. */
   #renewedAt: Instant = NEVER;
-  #continuesUntil: Instant = NEVER;
+  #graceEndsAt: Instant = NEVER;
   readonly #addresses = new EgressAddresses(OWNER_EXPIRY_MS);
   #refused: ReadonlyMap<ServiceKey, EgressRefusal> = new Map();
   /** The elements that the previous lbd process left in the kernel. */
-  #earlier: EarlierEgress = { pods: [], inside: [], hosts: [] };
+  #inherited: InheritedEgress = { pods: [], inside: [], hosts: [] };
   /** The cluster's networks, cached. Undefined if they must be recomputed. */
   #networks: readonly Prefix[] | undefined;
   /** True while this or an earlier process may have left rules or port blocks, to be removed if `[egress]` is disabled. */
-  #needsEnd = true;
+  #needsCleanup = true;
   /** The egress IPs of the whole cluster, as last programmed. */
-  #present: Pick<BlocksView, 'addresses' | 'groups'> = { addresses: [] };
+  #egressIps: Pick<BlocksView, 'addresses' | 'groups'> = { addresses: [] };
   #nodePods: NodePods = 'unknown';
   /** Whether this process has programmed rules. */
   #hasRules = false;
   /** Texts that describe the programmed blocks and VIPs. Hosts compare their hashes through gossip. */
-  #known: readonly string[] = [];
+  #ackTexts: readonly string[] = [];
   #lastAdvertised = '';
-  #use: PortUse & { readonly countedAt?: Instant } = NO_USE;
+  #portUse: PortUse & { readonly countedAt?: Instant } = NO_USE;
   /** The port blocks that pods currently use. */
-  #decided: Pick<EgressDecision, 'from' | 'blocks'> = NO_BLOCKS;
-  #fewPorts: readonly FewPorts[] = [];
+  #decision: Pick<EgressDecision, 'activeBlocks' | 'blocks'> = NO_BLOCKS;
+  #shortages: readonly PortShortage[] = [];
   #problem: string | undefined;
 
   constructor(options: EgressOptions) {
     this.#options = options;
     this.#config = options.config;
     this.#blocks = new PortBlocks(this.#self);
-    this.#trials = new ConnectivityTests({
+    this.#tests = new ConnectivityTests({
       run: options.tryConnection,
       onChange: () => this.schedule(),
       onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'egress.blocked'),
@@ -182,7 +187,7 @@ export class Egress implements Part {
     const refused = [...this.#refused].flatMap(([service, { why }]) =>
       why === 'no-selector' ? [] : [service],
     );
-    return { known: this.#known, refused: refused.sort(), hasLeaving: this.podCount > 0 };
+    return { known: this.#ackTexts, refused: refused.sort(), hasLeaving: this.podCount > 0 };
   }
 
   /** Why the local pods of a Service do not use its egress IP. */
@@ -191,26 +196,26 @@ export class Egress implements Part {
   }
 
   /** Whether gossip must remember a silent host: its pods' connections continue without lbd, and their replies may arrive here. */
-  needs(host: MemberName): boolean {
-    return this.#config.egress !== undefined && this.#addresses.size > 0 && this.#blocks.isKeptFor(host);
+  mustRemember(host: MemberName): boolean {
+    return this.#config.egress !== undefined && this.#addresses.size > 0 && this.#blocks.isLiveOwner(host);
   }
 
   /** The number of local pods that use an egress IP. */
   get podCount(): number {
-    return this.#problem === undefined ? this.#leaving.size : 0;
+    return this.#problem === undefined ? this.#podVips.size : 0;
   }
 
   get portUse(): PortUse {
-    return this.#use;
+    return this.#portUse;
   }
 
   /** The number of source ports for new connections, which is the connection limit per destination IP and port. */
   get portCount(): number {
-    return this.#decided.from.length * BLOCK_PORTS;
+    return this.#decision.activeBlocks.length * PORTS_PER_BLOCK;
   }
 
-  get fewPorts(): readonly FewPorts[] {
-    return this.#fewPorts;
+  get portShortages(): readonly PortShortage[] {
+    return this.#shortages;
   }
 
   /** Whether this host lacks its first rules since boot for an egress IP. Owning the VIP would then reset all its pods' connections. */
@@ -247,24 +252,29 @@ export class Egress implements Part {
       compat: kubernetes.compat,
       slices: this.#options.endpointSlices().values(),
       members: election === undefined ? [] : livingMembers(election),
-      here: { node: host.node, isEnabled: egress !== undefined, refused: this.#refused, known: this.#known },
+      here: {
+        node: host.node,
+        isEnabled: egress !== undefined,
+        refused: this.#refused,
+        known: this.#ackTexts,
+      },
       ownAddresses: this.#options.host().ownAddresses,
       isAllowed: allowedNamespaces(egress),
-      ...this.#present,
+      ...this.#egressIps,
     });
   }
 
   /** Adopts the rules of the previous lbd process, or removes them if `[egress]` is now disabled. */
   async start(): Promise<void> {
     const { driver, now } = this.#options;
-    this.#earlier = await driver.earlier().catch(() => this.#earlier);
-    this.#leaving = new Map(this.#earlier.pods.map(({ pod, address }) => [pod, address]));
-    this.#served = new Map(this.#leaving.values().map((ip) => [ip, []]));
-    this.#continuesUntil = after(now(), CONTINUE_MS);
-    this.#addresses.goOn(this.#leaving.values(), this.#continuesUntil);
-    this.#work.open();
+    this.#inherited = await driver.readInherited().catch(() => this.#inherited);
+    this.#podVips = new Map(this.#inherited.pods.map(({ pod, address }) => [pod, address]));
+    this.#served = new Map(this.#podVips.values().map((ip) => [ip, []]));
+    this.#graceEndsAt = after(now(), RESTART_GRACE_MS);
+    this.#addresses.allowUntil(this.#podVips.values(), this.#graceEndsAt);
+    this.#queue.open();
     this.schedule();
-    this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#work.enqueue(() => this.#count()));
+    this.#stopCounting = pollEvery(COUNT_EVERY_S, () => void this.#queue.enqueue(() => this.#countPortUse()));
   }
 
   reconfigure(config: Config): void {
@@ -285,28 +295,28 @@ export class Egress implements Part {
 
   /** Call it when members, claims, endpoints or this host's NICs may have changed. */
   schedule(): void {
-    if (this.#config.egress !== undefined || this.#needsEnd) this.#work.schedule();
+    if (this.#config.egress !== undefined || this.#needsCleanup) this.#queue.schedule();
   }
 
   async close(): Promise<void> {
-    this.#trials.close();
+    this.#tests.close();
     this.#timer.close();
     this.#stopCounting();
-    await this.#work.close();
+    await this.#queue.close();
     await this.#options.driver.close();
   }
 
-  async #follow(): Promise<void> {
+  async #sync(): Promise<void> {
     const { driver, election: electionOf, endpointsSynced, now } = this.#options;
     const { egress, gossip, kubernetes } = this.#config;
     const wasUnverified = this.isUnverified;
     this.#nodePods = this.#options.pods(egress !== undefined);
     if (this.isUnverified && !wasUnverified) this.#options.logger.warn({}, 'egress.unverified');
-    if (egress === undefined) return this.#end();
-    this.#needsEnd = true;
+    if (egress === undefined) return this.#disable();
+    this.#needsCleanup = true;
     const plan = this.#plan;
     if (plan === undefined) return;
-    const asking = egressServices(
+    const requesting = egressServices(
       plan.addresses,
       this.#options.services(),
       kubernetes.compat,
@@ -314,8 +324,8 @@ export class Egress implements Part {
       allowedNamespaces(egress),
     );
     if (gossip === undefined) {
-      this.#refuse(this.#pods(plan, asking, [], []).pods, { why: 'no-gossip' });
-      this.#leaving = new Map();
+      this.#refuse(this.#findPods(plan, requesting, [], []).pods, { why: 'no-gossip' });
+      this.#podVips = new Map();
       return;
     }
     const election = electionOf();
@@ -323,181 +333,190 @@ export class Egress implements Part {
     if (election === undefined) return;
     if (!election.ownership.inspect().settling.isSettled) {
       // After a boot there are no rules, and this host may acquire a VIP as soon as the hold-down ends.
-      if (!driver.hasEarlierRules && this.#known.length === 0)
-        await this.#passOnAnswers(election, plan, asking);
+      if (!driver.hasEarlierRules && this.#ackTexts.length === 0)
+        await this.#forwardRepliesOnly(election, plan, requesting);
       return this.#timer.set(after(now(), RECHECK_MS));
     }
-    if (!plan.isComplete || !endpointsSynced()) this.#continuesUntil = after(now(), CONTINUE_MS);
-    await this.#carryOut(election, plan, asking);
+    if (!plan.isComplete || !endpointsSynced()) this.#graceEndsAt = after(now(), RESTART_GRACE_MS);
+    await this.#apply(election, plan, requesting);
   }
 
   /** Programs only the forwarding of replies to other hosts' pods. Local pods still use the node's IP. */
-  async #passOnAnswers(
+  async #forwardRepliesOnly(
     election: Election,
     plan: AddressPlan,
-    asking: readonly EgressService[],
+    requesting: readonly EgressService[],
   ): Promise<void> {
     const { driver, now } = this.#options;
-    this.#addresses.remember(plan.addresses, asking, now());
+    this.#addresses.track(plan.addresses, requesting, now());
     if (this.#addresses.size === 0) return;
     const neighbours = this.#neighbours(election);
-    const rules = this.#answerRules(election, neighbours, this.#places(neighbours));
-    const failure = await driver.update({ own: [], from: [], inside: [], ...rules }, [], TIMEOUT_MS);
+    const rules = this.#replyRules(election, neighbours, this.#pathsOf(neighbours));
+    const failure = await driver.update({ own: [], from: [], inside: [], ...rules }, [], POD_TIMEOUT_MS);
     if (failure === undefined) this.#hasRules = true;
-    else this.#failed(failure);
+    else this.#recordFailure(failure);
   }
 
   #neighbours({ swim, ownership }: Election): readonly EgressNeighbour[] {
     const host = this.#options.host();
     const neighbours = egressNeighbours(swim.members().values(), this.#self, host, segmentsOf);
-    return withEarlierHosts(neighbours, blockOwners(ownership.claims()), this.#earlier.hosts);
+    return withEarlierHosts(neighbours, blockOwners(ownership.claims()), this.#inherited.hosts);
   }
 
-  #places(neighbours: readonly EgressNeighbour[]): ReadonlyMap<Ip, EgressPlace> {
+  #pathsOf(neighbours: readonly EgressNeighbour[]): ReadonlyMap<Ip, EgressPath> {
     const { host, observed } = this.#options;
-    const place = (address: PlannedAddress): EgressPlace =>
-      egressPlace(address, neighbours, host(), observed().routes);
-    return new Map(this.#addresses.all.map((address) => [address.ip, place(address)]));
+    const pathOf = (address: PlannedAddress): EgressPath =>
+      egressPathOf(address, neighbours, host(), observed().routes);
+    return new Map(this.#addresses.all.map((address) => [address.ip, pathOf(address)]));
   }
 
-  #answerRules(
+  #replyRules(
     election: Election,
     neighbours: readonly EgressNeighbour[],
-    places: ReadonlyMap<Ip, EgressPlace>,
+    paths: ReadonlyMap<Ip, EgressPath>,
   ): Pick<EgressRules, 'addresses' | 'hosts' | 'leftOut'> {
     return {
-      addresses: [...places].flatMap(([ip, { nics }]) => nics.map((ifIndex) => ({ ip, ifIndex }))),
+      addresses: [...paths].flatMap(([ip, { replyNics }]) => replyNics.map((ifIndex) => ({ ip, ifIndex }))),
       hosts: hostsOfBlocks(blockOwners(election.ownership.claims()), neighbours),
       leftOut: blocksOfServices(this.#addresses.all, this.#options.services()),
     };
   }
 
-  async #carryOut(election: Election, plan: AddressPlan, asking: readonly EgressService[]): Promise<void> {
+  async #apply(election: Election, plan: AddressPlan, requesting: readonly EgressService[]): Promise<void> {
     const { host, driver, now, proxy } = this.#options;
     const claims = election.ownership.claims();
     const neighbours = this.#neighbours(election);
-    const addresses = this.#addresses.remember(plan.addresses, asking, now());
-    const present = { addresses, groups: addressGroups(asking) };
+    const addresses = this.#addresses.track(plan.addresses, requesting, now());
+    const egressIps = { addresses, groups: addressGroups(requesting) };
     // There may be egress Services that are not listed yet, so keep the previous process's rules.
     if (this.#addresses.size === 0 && !plan.isComplete) return;
     if (this.#networks === undefined && this.#addresses.size > 0)
       this.#networks = this.#clusterNetworks(plan, neighbours);
     const networks = this.#networks ?? [];
-    const found = this.#pods(plan, asking, networks, neighbours);
-    const places = this.#places(neighbours);
-    const answerRules = this.#answerRules(election, neighbours, places);
-    const { leftOut } = answerRules;
-    this.#updateBlocks(election, present, neighbours, found, { places, leftOut });
+    const candidates = this.#findPods(plan, requesting, networks, neighbours);
+    const paths = this.#pathsOf(neighbours);
+    const replyRules = this.#replyRules(election, neighbours, paths);
+    const { leftOut } = replyRules;
+    this.#updateBlocks(election, egressIps, neighbours, candidates, { paths, leftOut });
     const ownerOf = (ip: Ip): MemberName | undefined => {
       const owner = claims.get(ip)?.owner;
       return owner === this.#self ? undefined : owner;
     };
-    const toTry = ownersToTry(found, { places, blocks: this.#blocks, leftOut }, ownerOf, neighbours, host());
-    this.#trials.update(toTry);
+    const toTest = ownersToTest(
+      candidates,
+      { paths, blocks: this.#blocks, leftOut },
+      ownerOf,
+      neighbours,
+      host(),
+    );
+    this.#tests.update(toTest);
     const { holdings } = election.ownership.inspect();
-    const own = addresses.filter((ip) => claims.get(ip)?.owner === this.#self);
-    const taken = new Set(own.filter((ip) => holdings.local(ip) === 'conflict'));
-    const isAdvertisedByOwner = (address: PlannedAddress): boolean => {
+    const ownVips = addresses.filter((ip) => claims.get(ip)?.owner === this.#self);
+    const conflicted = new Set(ownVips.filter((ip) => holdings.local(ip) === 'conflict'));
+    const ownerReportsConflict = (address: PlannedAddress): boolean => {
       const tag = neighbours.find(({ name }) => name === ownerOf(address.ip))?.tag;
-      return tag !== undefined && isAdvertisedAsTaken(address, tag.knows);
+      return tag !== undefined && hasReportedConflict(address, tag.hasAcked);
     };
-    const decision = decideEgress(found, {
-      places,
+    const decision = decideEgress(candidates, {
+      paths,
       proxy: proxy(),
       blocks: this.#blocks,
-      isContinuing: (ip) =>
-        now() < this.#continuesUntil && this.#leaving.values().some((each) => each === ip),
+      isContinuing: (ip) => now() < this.#graceEndsAt && this.#podVips.values().some((each) => each === ip),
       leftOut,
-      wayRefusal: (address) => {
-        if (taken.has(address.ip) || isAdvertisedByOwner(address)) return { why: 'taken' };
+      pathRefusal: (address) => {
+        if (conflicted.has(address.ip) || ownerReportsConflict(address)) return { why: 'taken' };
         if (isUnowned(address, election)) return this.#addresses.unownedRefusal(address.ip, now());
         const owner = ownerOf(address.ip);
-        return this.#addresses.wayRefusal(
+        return this.#addresses.pathRefusal(
           address,
           owner,
-          this.#wayState(address, owner, [...toTry.keys()]),
+          this.#pathState(address, owner, [...toTest.keys()]),
           now(),
         );
       },
     });
-    const { pods, from, refused } = decision;
-    const ofOthers = [...taken].flatMap((ip) => this.#addresses.get(ip) ?? []);
-    const known = [...knownTexts(claims, addresses, present.groups), ...takenTexts(ofOthers)];
-    const detours = detoursOf(decision, this.#use.addresses);
-    const rules = { own: this.#blocks.own, from, detours, inside: networks, ...answerRules };
-    const leaving = leavingPods(pods, places);
+    const { pods, activeBlocks, refused } = decision;
+    const conflictedVips = [...conflicted].flatMap((ip) => this.#addresses.get(ip) ?? []);
+    const ackedTexts = [...ackTexts(claims, addresses, egressIps.groups), ...conflictTexts(conflictedVips)];
+    const detours = detoursOf(decision, this.#portUse.addresses);
+    const rules = { own: this.#blocks.own, from: activeBlocks, detours, inside: networks, ...replyRules };
+    const snatPods = snatPodsOf(pods, paths);
     // The previous process's entries may have expired since startup.
-    if (this.#renewedAt === NEVER && leaving.length > 0)
-      this.#exits = new Set((await driver.earlier().catch(() => undefined))?.pods.map(exitText));
+    if (this.#renewedAt === NEVER && snatPods.length > 0)
+      this.#exits = new Set((await driver.readInherited().catch(() => undefined))?.pods.map(exitText));
     const renewedAt = now();
     // Without an egress IP, no table is needed.
     const failure =
-      this.#addresses.size === 0 ? await driver.remove() : await driver.update(rules, leaving, TIMEOUT_MS);
+      this.#addresses.size === 0
+        ? await driver.remove()
+        : await driver.update(rules, snatPods, POD_TIMEOUT_MS);
     if (failure !== undefined) {
-      this.#failed(failure);
-      return this.#refuse(found.pods, { why: 'kernel' });
+      this.#recordFailure(failure);
+      return this.#refuse(candidates.pods, { why: 'kernel' });
     }
     this.#problem = undefined;
     this.#hasRules = true;
-    this.#present = present;
-    this.#known = known;
+    this.#egressIps = egressIps;
+    this.#ackTexts = ackedTexts;
     this.#refused = refused;
-    this.#decided = decision;
+    this.#decision = decision;
     // If the kernel expired the pod entries, pods may have opened connections with the node's IP.
-    const areForgotten = after(this.#renewedAt, TIMEOUT_MS) <= renewedAt;
+    const haveExpired = after(this.#renewedAt, POD_TIMEOUT_MS) <= renewedAt;
     this.#renewedAt = renewedAt;
-    const isNew = (entry: LeavingPod): boolean =>
-      areForgotten || this.#leaving.get(entry.pod) !== entry.address || !this.#exits.has(exitText(entry));
-    const added = new Map(leaving.filter(isNew).map(({ pod, address }) => [pod, address]));
-    this.#leaving = pods;
-    this.#exits = new Set(leaving.map(exitText));
+    const isNew = (entry: SnatPod): boolean =>
+      haveExpired || this.#podVips.get(entry.pod) !== entry.address || !this.#exits.has(exitText(entry));
+    const added = new Map(snatPods.filter(isNew).map(({ pod, address }) => [pod, address]));
+    this.#podVips = pods;
+    this.#exits = new Set(snatPods.map(exitText));
     this.#advertise();
     // A host that owns blocks also wakes up to check whether they are still in use.
-    const isDue = pods.size > 0 || this.#blocks.own.length > 0 || taken.size > 0;
-    const renewal = isDue ? after(now(), TIMEOUT_MS / RENEWALS) : NEVER;
+    const isDue = pods.size > 0 || this.#blocks.own.length > 0 || conflicted.size > 0;
+    const renewal = isDue ? after(now(), POD_TIMEOUT_MS / RENEWALS) : NEVER;
     this.#timer.set(earliest(renewal, this.#addresses.deadline(now())));
-    if (plan.isComplete) await this.#endLost(plan);
+    if (plan.isComplete) await this.#resetLostVips(plan);
     if (added.size === 0) return;
     // Spare connections from any Service's VIP, even if the Service stopped requesting egress before lbd started.
     const served = new Set(plan.addresses.map(({ ip }) => ip));
     // Connections that began before the pod's entry for their NIC existed would keep the node's IP forever, so reset them.
-    const ended = await this.#options.endMisaddressed(added, (connection) =>
-      hasOtherAddress(connection, added, places, served, networks, host()),
+    const resetCount = await this.#options.endMisaddressed(added, (connection) =>
+      mayKeepSourceIp(connection, added, paths, served, networks, host()),
     );
-    if (ended > 0) this.#options.logger.info({ connections: ended }, 'egress.connections-ended');
+    if (resetCount > 0) this.#options.logger.info({ connections: resetCount }, 'egress.connections-ended');
   }
 
   /** Resets the connections from a VIP that their namespace no longer has. They would keep using it and get no replies. */
-  async #endLost({ addresses }: AddressPlan): Promise<void> {
+  async #resetLostVips({ addresses }: AddressPlan): Promise<void> {
     // A VIP whose Service merely stopped requesting egress is not lost, so its connections continue.
     const lost = lostAddresses(this.#served, addresses);
     this.#served = this.#addresses.served;
     const { own } = this.#blocks;
     if (lost.size === 0 || own.length === 0) return;
-    const ended = await this.#options.endLeaving(lost, new Set(own));
-    if (ended > 0) this.#options.logger.info({ connections: ended }, 'egress.connections-ended');
+    const resetCount = await this.#options.endLeaving(lost, new Set(own));
+    if (resetCount > 0) this.#options.logger.info({ connections: resetCount }, 'egress.connections-ended');
   }
 
-  #wayState(address: PlannedAddress, owner: MemberName | undefined, tried: readonly string[]): PathState {
+  #pathState(address: PlannedAddress, owner: MemberName | undefined, testKeys: readonly string[]): PathState {
     const selection = selectNic(address.ip, this.#options.host());
     if (owner === undefined || selection.kind !== 'nic') return 'untried';
-    return wayState(pathKey(selection.subnet, owner), address, tried, (key) => this.#trials.stateOf(key));
+    return pathStateOf(pathKey(selection.subnet, owner), address, testKeys, (key) =>
+      this.#tests.stateOf(key),
+    );
   }
 
   /** The local pods that should use an egress IP. Until the endpoints are listed, those in the kernel's rules. */
-  #pods(
+  #findPods(
     plan: AddressPlan,
-    asking: readonly EgressService[],
+    requesting: readonly EgressService[],
     networks: readonly Prefix[],
     neighbours: readonly EgressNeighbour[],
   ): EgressPods {
     const { endpointSlices, endpointsSynced, host, observed, proxy } = this.#options;
     if (!plan.isComplete || !endpointsSynced())
-      return { pods: podsOfKernel(this.#leaving, plan.addresses), refused: new Map() };
-    const facts = podFacts(observed(), host(), neighbours, networks, proxy());
-    return egressPods(asking, endpointSlices().values(), facts, {
+      return { pods: podsOfKernel(this.#podVips, plan.addresses), refused: new Map() };
+    const inputs = podNetworkOf(observed(), host(), neighbours, networks, proxy());
+    return egressPods(requesting, endpointSlices().values(), inputs, {
       pods: this.#nodePods,
-      leaving: this.#leaving,
+      podVips: this.#podVips,
     });
   }
 
@@ -509,26 +528,26 @@ export class Egress implements Part {
       neighbours,
       ownIps: host().ownAddresses.keys(),
       inside: this.#config.egress?.inside ?? [],
-      earlier: this.#earlier.inside,
+      earlier: this.#inherited.inside,
     });
   }
 
   #updateBlocks(
     election: Election,
-    present: Pick<BlocksView, 'addresses' | 'groups'>,
+    egressIps: Pick<BlocksView, 'addresses' | 'groups'>,
     neighbours: readonly EgressNeighbour[],
-    found: EgressPods,
-    facts: Pick<EgressFacts, 'places' | 'leftOut'>,
+    candidates: EgressPods,
+    inputs: Pick<EgressInputs, 'paths' | 'leftOut'>,
   ): void {
-    const { kept, now, order, proxy } = this.#options;
+    const { peers, now, order, proxy } = this.#options;
     const claims = election.ownership.claims();
     const owners = new Set(blockOwners(claims).values());
     const hosts = neighbours.filter(({ name }) => owners.has(name));
-    kept.watchHosts('egress', new Set(hosts.flatMap(({ ways }) => ways.map(({ ip }) => ip))));
-    const answers = (ip: Ip): boolean => kept.isReachable(ip);
-    const view = blocksView(this.#self, neighbours, answers, found, { ...facts, proxy: proxy() });
-    const use = { countedAt: undefined, ...this.#use };
-    for (const next of this.#blocks.update({ claims, ...present, ...view, use }, now())) order(next);
+    peers.watchHosts('egress', new Set(hosts.flatMap(({ nextHops }) => nextHops.map(({ ip }) => ip))));
+    const isReachable = (ip: Ip): boolean => peers.isReachable(ip);
+    const view = blocksView(this.#self, neighbours, isReachable, candidates, { ...inputs, proxy: proxy() });
+    const use = { countedAt: undefined, ...this.#portUse };
+    for (const next of this.#blocks.update({ claims, ...egressIps, ...view, use }, now())) order(next);
   }
 
   /** Gossips this host's egress state if it has changed. */
@@ -545,7 +564,7 @@ export class Egress implements Part {
   }
 
   /** Counts the connections on this host's port blocks, and warns if ports are running out. */
-  async #count(): Promise<void> {
+  async #countPortUse(): Promise<void> {
     if (this.#config.egress === undefined) return this.schedule();
     const { own } = this.#blocks;
     const { services, countLeaving, now } = this.#options;
@@ -554,40 +573,41 @@ export class Egress implements Part {
     const countedAt = now();
     const use = await countLeaving(this.#addresses.ips, new Set(own));
     if (use === undefined) return;
-    this.#use = { ...use, countedAt };
-    const warned = new Set(this.#fewPorts.map(({ service }) => service));
-    this.#fewPorts = [...use.addresses].flatMap(([ip, { most, server }]) => {
+    this.#portUse = { ...use, countedAt };
+    const warned = new Set(this.#shortages.map(({ service }) => service));
+    this.#shortages = [...use.addresses].flatMap(([ip, { peak, server }]) => {
       const service = services().get(this.#addresses.get(ip)?.services[0] as ServiceKey);
-      const possible = (this.#decided.blocks.get(ip) ?? this.#decided.from).length * BLOCK_PORTS;
-      if (service === undefined || possible === 0 || most < MANY * possible) return [];
-      if (!warned.has(service.key)) this.#warnOfPorts(service, { most, server, possible });
-      return [{ service: service.key, most, server, possible }];
+      const portLimit =
+        (this.#decision.blocks.get(ip) ?? this.#decision.activeBlocks).length * PORTS_PER_BLOCK;
+      if (service === undefined || portLimit === 0 || peak < PORT_WARNING_RATIO * portLimit) return [];
+      if (!warned.has(service.key)) this.#warnOfShortage(service, { peak, server, portLimit });
+      return [{ service: service.key, peak, server, portLimit }];
     });
   }
 
-  #warnOfPorts({ namespace, name, uid }: Service, use: Omit<FewPorts, 'service'>): void {
+  #warnOfShortage({ namespace, name, uid }: Service, use: Omit<PortShortage, 'service'>): void {
     const { event, logger } = this.#options;
-    logger.warn({ connections: use.most, server: use.server, possible: use.possible }, 'egress.few-ports');
-    const note = `Pods on ${this.#config.host.name} ${useText(use)}`;
+    logger.warn({ connections: use.peak, server: use.server, possible: use.portLimit }, 'egress.few-ports');
+    const note = `Pods on ${this.#config.host.name} ${shortageText(use)}`;
     event({ service: { namespace, name, uid }, type: 'Warning', reason: 'FewPorts', action: 'Egress', note });
   }
 
-  async #end(): Promise<void> {
-    this.#trials.update(new Map());
-    this.#options.kept.watchHosts('egress', new Set());
-    this.#leaving = new Map();
+  async #disable(): Promise<void> {
+    this.#tests.update(new Map());
+    this.#options.peers.watchHosts('egress', new Set());
+    this.#podVips = new Map();
     this.#refused = new Map();
-    this.#known = [];
+    this.#ackTexts = [];
     this.#advertise();
-    this.#use = NO_USE;
-    this.#decided = NO_BLOCKS;
-    this.#fewPorts = [];
+    this.#portUse = NO_USE;
+    this.#decision = NO_BLOCKS;
+    this.#shortages = [];
     await this.#options.driver.remove();
-    this.#needsEnd = await this.#keepsBlock();
+    this.#needsCleanup = await this.#releaseIdleBlocks();
   }
 
   /** Releases this host's idle port blocks. Resolves with true if this host may still own one. */
-  async #keepsBlock(): Promise<boolean> {
+  async #releaseIdleBlocks(): Promise<boolean> {
     const { election: electionOf, order, countLeaving } = this.#options;
     if (this.#config.gossip === undefined) return false;
     const election = electionOf();
@@ -602,8 +622,8 @@ export class Egress implements Part {
     return true;
   }
 
-  #failed(reason: string): void {
-    this.#timer.set(after(this.#options.now(), TIMEOUT_MS / RENEWALS));
+  #recordFailure(reason: string): void {
+    this.#timer.set(after(this.#options.now(), POD_TIMEOUT_MS / RENEWALS));
     if (this.#problem === undefined) this.#options.logger.warn({ reason }, 'egress.refused');
     this.#problem = reason;
   }
@@ -616,6 +636,6 @@ function isUnowned({ ip, kind, standing }: PlannedAddress, { ownership }: Electi
   return viewAddress(ownership.inspect(), ip)?.state === 'nobody';
 }
 
-function exitText({ address, ifIndex }: LeavingPod): string {
+function exitText({ address, ifIndex }: SnatPod): string {
   return `${address} ${ifIndex}`;
 }

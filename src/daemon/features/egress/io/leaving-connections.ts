@@ -2,40 +2,43 @@ import { NetfilterSocket } from '../../../../iface/io/netfilter/netfilter-socket
 import { deleteEntry, dumpEntriesBy } from '../../../../iface/netfilter/conntrack-codec.ts';
 import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import { familyOf, type Ip } from '../../../../lib/ip.ts';
-import { BLOCK_PORTS } from '../../../../lib/port-ranges.ts';
-import { type LeavingConnection, leavingConnection } from '../leaving-connections.ts';
+import { PORTS_PER_BLOCK } from '../../../../lib/port-ranges.ts';
+import { decodeEgressFlow, type EgressFlow } from '../leaving-connections.ts';
 
 /** Maximum number of connections reset at once per pod or VIP. The rest keep their source IP. */
-const ENDED_MAX = 65_536;
+const MAX_RESETS = 65_536;
 
 /**
  * Deletes the conntrack entries of these pods that have the wrong source IP because they predate the pod's rule. TCP is reset, and
  * UDP continues with the right IP. `isExempt` selects connections to keep. Resolves with the number deleted.
  */
-export async function endMisaddressed(
+export async function resetMisaddressed(
   pods: ReadonlyMap<Ip, Ip>,
-  isRight: (connection: LeavingConnection) => boolean,
+  isExempt: (connection: EgressFlow) => boolean,
 ): Promise<number> {
-  return withSocket(async (ask) => {
+  return withSocket(async (send) => {
     let count = 0;
     for (const [pod, address] of pods)
-      count += await end(
-        ask,
+      count += await deleteMatching(
+        send,
         dumpEntriesBy('original-source', pod),
-        (each) => each.pod === pod && each.address !== address && !isRight(each),
+        (each) => each.pod === pod && each.address !== address && !isExempt(each),
       );
     return count;
   });
 }
 
 /** Deletes the conntrack entries that use these VIPs and port blocks as their source. Resolves with their number. */
-export async function endLeaving(addresses: Iterable<Ip>, blocks: ReadonlySet<number>): Promise<number> {
-  return withSocket(async (ask) => {
+export async function resetEgressFlows(
+  addresses: Iterable<Ip>,
+  blocks: ReadonlySet<number>,
+): Promise<number> {
+  return withSocket(async (send) => {
     let count = 0;
     // An entry without SNAT is a connection of the host itself.
     for (const address of addresses)
-      count += await end(
-        ask,
+      count += await deleteMatching(
+        send,
         dumpEntriesBy('reply-destination', address),
         (each) => each.address === address && each.pod !== address && blocks.has(blockOf(each)),
       );
@@ -43,27 +46,27 @@ export async function endLeaving(addresses: Iterable<Ip>, blocks: ReadonlySet<nu
   });
 }
 
-async function end(
-  ask: Ask,
+async function deleteMatching(
+  send: SendRequest,
   dump: NetfilterRequest,
-  isOver: (connection: LeavingConnection) => boolean,
+  shouldDelete: (connection: EgressFlow) => boolean,
 ): Promise<number> {
-  const found: LeavingConnection[] = [];
-  await ask(dump, (connection) => {
-    if (found.length < ENDED_MAX && isOver(connection)) found.push(connection);
+  const matches: EgressFlow[] = [];
+  await send(dump, (connection) => {
+    if (matches.length < MAX_RESETS && shouldDelete(connection)) matches.push(connection);
   });
-  for (const { pod, key } of found) await ask(deleteEntry(familyOf(pod), key), () => {});
-  return found.length;
+  for (const { pod, key } of matches) await send(deleteEntry(familyOf(pod), key), () => {});
+  return matches.length;
 }
 
-function blockOf({ port }: LeavingConnection): number {
-  return port - (port % BLOCK_PORTS);
+function blockOf({ port }: EgressFlow): number {
+  return port - (port % PORTS_PER_BLOCK);
 }
 
 /** Port usage of one egress IP. Ports run out separately for each destination IP and port. */
 export type AddressUse = {
   /** The highest number of connections to one destination IP and port. `server` is that IP. */
-  readonly most: number;
+  readonly peak: number;
   readonly server: string;
   /** The highest number of connections to one destination, per port block. */
   readonly blocks: ReadonlyMap<number, number>;
@@ -72,29 +75,29 @@ export type AddressUse = {
 export type PortUse = {
   readonly total: number;
   /** The highest number of connections to one destination, over all egress IPs. */
-  readonly most: number;
+  readonly peak: number;
   /** Only the blocks and egress IPs that have connections. */
   readonly blocks: ReadonlyMap<number, { readonly total: number }>;
   readonly addresses: ReadonlyMap<Ip, AddressUse>;
 };
 
 /** Connection counts by destination (IP, port and protocol), then by port block. */
-type Servers = ReadonlyMap<string, ReadonlyMap<number, number>>;
+type CountsByServer = ReadonlyMap<string, ReadonlyMap<number, number>>;
 
 /** Counts the egress connections on these port blocks, per destination. Undefined if a conntrack dump fails. */
-export async function countLeaving(
+export async function countEgressFlows(
   addresses: Iterable<Ip>,
   blocks: ReadonlySet<number>,
 ): Promise<PortUse | undefined> {
-  return withSocket(async (ask) => {
-    const all = new Map<Ip, Servers>();
+  return withSocket(async (send) => {
+    const all = new Map<Ip, CountsByServer>();
     for (const address of addresses) {
       const servers = new Map<string, Map<number, number>>();
       all.set(address, servers);
-      const failure = await ask(dumpEntriesBy('reply-destination', address), (connection) => {
-        const { address: seen, protocol, server, serverPort } = connection;
+      const failure = await send(dumpEntriesBy('reply-destination', address), (connection) => {
+        const { address: sourceIp, protocol, server, serverPort } = connection;
         const block = blockOf(connection);
-        if (seen !== address || !blocks.has(block)) return;
+        if (sourceIp !== address || !blocks.has(block)) return;
         const key = `${server} ${serverPort} ${protocol}`;
         const counts = servers.get(key) ?? new Map<number, number>();
         servers.set(key, counts.set(block, (counts.get(block) ?? 0) + 1));
@@ -106,39 +109,39 @@ export async function countLeaving(
 }
 
 /** Summarises connection counts that are keyed by egress IP, destination and port block. */
-export function portUseOf(servers: ReadonlyMap<Ip, Servers>): PortUse {
+export function portUseOf(servers: ReadonlyMap<Ip, CountsByServer>): PortUse {
   const blocks = new Map<number, { readonly total: number }>();
   const addresses = new Map<Ip, AddressUse>();
   let total = 0;
-  for (const [address, own] of servers) {
-    const use = { most: 0, server: '', blocks: new Map<number, number>() };
-    for (const [key, counts] of own) {
+  for (const [address, byServer] of servers) {
+    const use = { peak: 0, server: '', blocks: new Map<number, number>() };
+    for (const [key, counts] of byServer) {
       const sum = Iterator.from(counts.values()).reduce((left, right) => left + right, 0);
       total += sum;
-      if (sum > use.most) [use.most, use.server] = [sum, key.split(' ', 1).join()];
+      if (sum > use.peak) [use.peak, use.server] = [sum, key.split(' ', 1).join()];
       for (const [block, count] of counts) {
         blocks.set(block, { total: (blocks.get(block)?.total ?? 0) + count });
         use.blocks.set(block, Math.max(use.blocks.get(block) ?? 0, count));
       }
     }
-    if (use.most > 0) addresses.set(address, use);
+    if (use.peak > 0) addresses.set(address, use);
   }
-  const most = addresses.values().reduce((highest, use) => Math.max(highest, use.most), 0);
-  return { total, most, blocks, addresses };
+  const peak = addresses.values().reduce((highest, use) => Math.max(highest, use.peak), 0);
+  return { total, peak, blocks, addresses };
 }
 
-type Ask = (
+type SendRequest = (
   request: NetfilterRequest,
-  take: (connection: LeavingConnection) => void,
+  onConnection: (connection: EgressFlow) => void,
 ) => ReturnType<NetfilterSocket['ask']>;
 
-async function withSocket<Result>(work: (ask: Ask) => Promise<Result>): Promise<Result> {
+async function withSocket<Result>(work: (send: SendRequest) => Promise<Result>): Promise<Result> {
   const socket = NetfilterSocket.open();
   try {
-    return await work((request, take) =>
+    return await work((request, onConnection) =>
       socket.ask(request, (message) => {
-        const connection = leavingConnection(message);
-        if (connection !== undefined) take(connection);
+        const connection = decodeEgressFlow(message);
+        if (connection !== undefined) onConnection(connection);
       }),
     );
   } finally {

@@ -12,7 +12,7 @@ import type { VipPorts } from '../vip-ports.ts';
 
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
 /** A batch is closed after the VIP that reaches this many elements, so that it fits the socket's send buffer. */
-export const BATCH_ELEMENTS = 50_000;
+export const MAX_BATCH_ELEMENTS = 50_000;
 
 type Filters = ReadonlyMap<Ip, { readonly ports: VipPorts }>;
 type Batch = { readonly removed: FilterEntry[]; readonly added: FilterEntry[] };
@@ -21,7 +21,7 @@ type Batch = { readonly removed: FilterEntry[]; readonly added: FilterEntry[] };
 export class FilterDriver {
   readonly #socket: TableSocket;
   /** The filters in the kernel. A family is absent while its state is unknown: at startup, and after a rejected change. */
-  readonly #present = new Map<Family, Filters>();
+  readonly #programmed = new Map<Family, Filters>();
   #hasKubeProxy = false;
   #isInherited: boolean;
 
@@ -38,7 +38,7 @@ export class FilterDriver {
   /** Updates the VIPs whose `ports` changed identity. Resolves with the reason if the kernel rejects them. Calls must not overlap. */
   async update(wanted: Filters, hasKubeProxy = false): Promise<string | undefined> {
     this.#isInherited = false;
-    if (hasKubeProxy !== this.#hasKubeProxy) this.#present.clear();
+    if (hasKubeProxy !== this.#hasKubeProxy) this.#programmed.clear();
     this.#hasKubeProxy = hasKubeProxy;
     if (wanted.size === 0) {
       await this.remove();
@@ -47,53 +47,53 @@ export class FilterDriver {
     let failure: string | undefined;
     for (const family of FAMILIES) {
       const ofFamily = new Map(wanted.entries().filter(([ip]) => familyOf(ip) === family));
-      const refusal = await this.#updateFamily(family, ofFamily);
-      if (refusal === undefined) this.#present.set(family, ofFamily);
-      else this.#present.delete(family);
-      failure ??= refusal;
+      const error = await this.#updateFamily(family, ofFamily);
+      if (error === undefined) this.#programmed.set(family, ofFamily);
+      else this.#programmed.delete(family);
+      failure ??= error;
     }
     return failure;
   }
 
   async remove(): Promise<void> {
     this.#isInherited = false;
-    this.#present.clear();
+    this.#programmed.clear();
     await this.#socket.remove(FAMILIES.flatMap(removeFilterTable));
   }
 
   /** The tables stay in the kernel as long as systemd keeps the socket. */
   async close(): Promise<void> {
-    this.#present.clear();
+    this.#programmed.clear();
     await this.#socket.close();
   }
 
   /** A family without VIPs has no table. */
   async #updateFamily(family: Family, wanted: Filters): Promise<string | undefined> {
-    const present = this.#present.get(family);
+    const programmed = this.#programmed.get(family);
     if (wanted.size === 0)
-      return present?.size === 0 ? undefined : this.#socket.change(removeFilterTable(family));
-    let first =
-      present === undefined || present.size === 0 ? replaceFilterTable(family, this.#hasKubeProxy) : [];
-    for (const batch of batchesOf(present ?? new Map(), wanted)) {
-      const failure = await this.#socket.change(requestsOf(family, first, batch));
+      return programmed?.size === 0 ? undefined : this.#socket.change(removeFilterTable(family));
+    let setup =
+      programmed === undefined || programmed.size === 0 ? replaceFilterTable(family, this.#hasKubeProxy) : [];
+    for (const batch of batchesOf(programmed ?? new Map(), wanted)) {
+      const failure = await this.#socket.change(requestsOf(family, setup, batch));
       if (failure !== undefined) return failure;
-      first = [];
+      setup = [];
     }
     return undefined;
   }
 }
 
 /** Splits the difference into batches, keeping all changes of one VIP in the same batch. */
-function* batchesOf(present: Filters, wanted: Filters): Iterable<Batch> {
+function* batchesOf(programmed: Filters, wanted: Filters): Iterable<Batch> {
   let batch: Batch = { removed: [], added: [] };
   let elements = 0;
-  for (const ip of new Set([...present.keys(), ...wanted.keys()])) {
-    const [before, now] = [present.get(ip)?.ports, wanted.get(ip)?.ports];
-    if (before === now) continue;
-    if (before !== undefined) batch.removed.push({ ip, ports: before });
-    if (now !== undefined) batch.added.push({ ip, ports: now });
-    for (const ports of [before, now]) if (ports !== undefined) elements += elementCount(ports);
-    if (elements < BATCH_ELEMENTS) continue;
+  for (const ip of new Set([...programmed.keys(), ...wanted.keys()])) {
+    const [oldPorts, newPorts] = [programmed.get(ip)?.ports, wanted.get(ip)?.ports];
+    if (oldPorts === newPorts) continue;
+    if (oldPorts !== undefined) batch.removed.push({ ip, ports: oldPorts });
+    if (newPorts !== undefined) batch.added.push({ ip, ports: newPorts });
+    for (const ports of [oldPorts, newPorts]) if (ports !== undefined) elements += elementCount(ports);
+    if (elements < MAX_BATCH_ELEMENTS) continue;
     yield batch;
     batch = { removed: [], added: [] };
     elements = 0;
@@ -103,9 +103,9 @@ function* batchesOf(present: Filters, wanted: Filters): Iterable<Batch> {
 
 function* requestsOf(
   family: Family,
-  first: readonly NetfilterRequest[],
+  setup: readonly NetfilterRequest[],
   { removed, added }: Batch,
 ): Iterable<NetfilterRequest> {
-  yield* first;
+  yield* setup;
   yield* changeFilter(family, removed, added);
 }

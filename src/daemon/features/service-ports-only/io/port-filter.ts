@@ -4,7 +4,7 @@ import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import { after, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
-import { inTurns } from '../../../../sys/in-turns.ts';
+import { runInSlices } from '../../../../sys/in-turns.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Part } from '../../../controllers/part.ts';
 import { problem } from '../../../messages/problem.ts';
@@ -18,10 +18,10 @@ import type { FilterDriver } from './filter-driver.ts';
 /** Delay before retrying rules that the kernel rejected. */
 const RETRY_MS = 5_000;
 /** At startup, wait this long for the first list of Services before reporting the filter as stale. */
-export const FIRST_LIST_MS = 5_000;
+export const FIRST_LIST_GRACE_MS = 5_000;
 const CHECK_EVERY_S = 1;
 
-const STALE =
+const STALE_TEXT =
   'the service_ports_only filter is stale: it drops ports that were added since lbd last read the Services';
 
 export type PortFilterOptions = {
@@ -37,14 +37,14 @@ export type PortFilterOptions = {
 /** Keeps the kernel's port filter in sync with the plan and the configuration, and reports failures. */
 export class PortFilter implements Part {
   readonly #options: PortFilterOptions;
-  readonly #work = new KernelQueue(
-    () => this.#follow(),
-    (reason) => this.#failed(reason),
+  readonly #queue = new KernelQueue(
+    () => this.#sync(),
+    (reason) => this.#recordFailure(reason),
   );
-  readonly #retry = new DeadlineTimer(() => this.#work.schedule());
-  #addresses: AddressPlan['addresses'] | undefined;
+  readonly #retryTimer = new DeadlineTimer(() => this.#queue.schedule());
+  #vips: AddressPlan['addresses'] | undefined;
   #filtered: ReadonlyMap<Ip, FilteredVip> = new Map();
-  #refusal: string | undefined;
+  #kernelError: string | undefined;
   #listDueAt: Instant = NEVER;
   #isLoggedAsStale = false;
   #stopChecking: () => void = () => {};
@@ -54,42 +54,43 @@ export class PortFilter implements Part {
   }
 
   start(): void {
-    this.#listDueAt = after(this.#options.now(), FIRST_LIST_MS);
+    this.#listDueAt = after(this.#options.now(), FIRST_LIST_GRACE_MS);
     this.#stopChecking = pollEvery(CHECK_EVERY_S, () => this.#logStaleness());
-    this.#work.open();
-    this.#work.schedule();
+    this.#queue.open();
+    this.#queue.schedule();
   }
 
   reconfigure(): void {
-    this.#work.schedule();
+    this.#queue.schedule();
   }
 
   plan({ addresses }: Pick<AddressPlan, 'addresses'>): void {
-    this.#addresses = addresses;
-    if (this.#options.currentConfig().servicePortsOnly === true) this.#work.schedule();
+    this.#vips = addresses;
+    if (this.#options.currentConfig().servicePortsOnly === true) this.#queue.schedule();
   }
 
   codedProblems(): readonly Problem[] {
-    if (this.#refusal === undefined) return this.#isStale() ? [problem('port-filter-stale', STALE)] : [];
-    const text = `service_ports_only is not in effect: the kernel rejected its rules (${this.#refusal})`;
+    if (this.#kernelError === undefined)
+      return this.#isStale() ? [problem('port-filter-stale', STALE_TEXT)] : [];
+    const text = `service_ports_only is not in effect: the kernel rejected its rules (${this.#kernelError})`;
     return [problem('ports-not-filtered', text)];
   }
 
   async close(): Promise<void> {
     this.#stopChecking();
-    await this.#work.close();
-    this.#retry.close();
+    await this.#queue.close();
+    this.#retryTimer.close();
     await this.#options.driver.close();
   }
 
-  get #watch() {
+  get #serviceWatch() {
     return this.#options.watches().find(({ resource }) => resource === 'services');
   }
 
   #isStale(): boolean {
     const { currentConfig, now } = this.#options;
     if (currentConfig().servicePortsOnly !== true) return false;
-    const watch = this.#watch;
+    const watch = this.#serviceWatch;
     if (watch === undefined) return false;
     return watch.error !== undefined || (!watch.synced && now() >= this.#listDueAt);
   }
@@ -101,32 +102,32 @@ export class PortFilter implements Part {
     else this.#options.logger.info({}, 'ports.current');
   }
 
-  async #follow(): Promise<void> {
+  async #sync(): Promise<void> {
     const { currentConfig, services, lacksKubeProxy, driver } = this.#options;
     const config = currentConfig();
     if (config.servicePortsOnly !== true) {
       this.#filtered = new Map();
-      this.#refusal = undefined;
+      this.#kernelError = undefined;
       return driver.remove();
     }
     // Keep the previous process's rules until the first list arrives: the cache may lack Services whose VIPs this host has.
-    if (this.#addresses === undefined || (driver.isInherited && this.#watch?.synced === false)) return;
-    this.#filtered = await inTurns(
+    if (this.#vips === undefined || (driver.isInherited && this.#serviceWatch?.synced === false)) return;
+    this.#filtered = await runInSlices(
       filteredVips({
-        addresses: this.#addresses,
+        addresses: this.#vips,
         services: services(),
         statics: staticAddresses(config.addresses),
-        before: this.#filtered,
+        previous: this.#filtered,
       }),
     );
-    const refusal = await driver.update(this.#filtered, !lacksKubeProxy());
-    if (refusal === undefined) this.#refusal = undefined;
-    else this.#failed(refusal);
+    const error = await driver.update(this.#filtered, !lacksKubeProxy());
+    if (error === undefined) this.#kernelError = undefined;
+    else this.#recordFailure(error);
   }
 
-  #failed(reason: string): void {
-    if (this.#refusal === undefined) this.#options.logger.warn({ reason }, 'ports.not-filtered');
-    this.#refusal = reason;
-    this.#retry.set(after(this.#options.now(), RETRY_MS));
+  #recordFailure(reason: string): void {
+    if (this.#kernelError === undefined) this.#options.logger.warn({ reason }, 'ports.not-filtered');
+    this.#kernelError = reason;
+    this.#retryTimer.set(after(this.#options.now(), RETRY_MS));
   }
 }

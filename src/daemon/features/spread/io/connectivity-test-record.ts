@@ -21,7 +21,7 @@ export class TrialRecord {
     this.#record = new StateRecord({
       directory,
       name: 'trials',
-      bytesMax: FILE_BYTES_MAX,
+      maxBytes: FILE_BYTES_MAX,
       read: ({ owners }) => validItems(z.string(), OWNERS_MAX, owners) as readonly MemberName[],
       text: () => recordText({ owners: this.#owners }),
       isWrittenAtOnce: true,

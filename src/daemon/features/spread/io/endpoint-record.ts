@@ -2,7 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import * as z from 'zod/mini';
 import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
-import { address, validItems } from '../../../../lib/state-schemas.ts';
+import { ipSchema, validItems } from '../../../../lib/state-schemas.ts';
 import { recordText, StateRecord } from '../../../../sys/files/state-record.ts';
 
 /** For each VIP, the nodes with a usable endpoint. Undefined if any node may serve it, because of another Service on the VIP. */
@@ -19,7 +19,7 @@ const NAMES_MAX = 100_000;
 /** Enough for that many names of maximum length. */
 const FILE_BYTES_MAX = 32 << 20;
 
-const ENTRY = z.object({ ip: address, nodes: z.optional(z.array(z.string())) });
+const ENTRY = z.object({ ip: ipSchema, nodes: z.optional(z.array(z.string())) });
 const YIELDING = z.object({ node: z.string(), reason: z.string() });
 
 /**
@@ -35,7 +35,7 @@ export class EndpointRecord {
     this.#record = new StateRecord({
       directory,
       name: 'endpoints',
-      bytesMax: FILE_BYTES_MAX,
+      maxBytes: FILE_BYTES_MAX,
       read: ({ addresses, yielding }) => ({
         endpoints: new Map(
           validItems(ENTRY, NAMES_MAX, addresses).map(({ ip, nodes }) => [ip, nodes && new Set(nodes)]),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { parseToml } from '../../../../../src/config/toml/syntax.ts';
-import { checkedSelector, type Labels, selects } from '../../../../../src/lib/label-selector.ts';
+import { type Labels, parseValidSelector, selects } from '../../../../../src/lib/label-selector.ts';
 import { nameMatcher } from '../../../../../src/lib/text/glob.ts';
 import { fc } from '../../../fast-check.ts';
 
@@ -45,7 +45,7 @@ export function importedOf(toml: string): Imported {
 }
 
 export function allows(texts: Texts | undefined, labels: Labels): boolean {
-  return texts === undefined || [texts].flat().some((text) => selects(checkedSelector(text), labels));
+  return texts === undefined || [texts].flat().some((text) => selects(parseValidSelector(text), labels));
 }
 
 function isNamed(patterns: readonly string[] | undefined, name: string): boolean {

@@ -46,7 +46,7 @@ test('lbd reads and compares the records of a large register in steps, between w
     now: bootTimeMs,
   });
   t.after(() => loop.close());
-  // `inTurns()` reads the clock after each step.
+  // `runInSlices()` reads the clock after each step.
   const clock = t.mock.method(performance, 'now', () => 0);
   loop.schedule();
   await isRead.promise;

@@ -9,7 +9,7 @@ import type { KernelAddress } from '../../../../../src/iface/types.ts';
 import { ALLOCATED, HOST_PART, type Service, type ServiceKey } from '../../../../../src/kube/types.ts';
 import { hostPartOf, networkOf } from '../../../../../src/lib/host-part.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
-import { resultOf } from '../../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { ETH0, kernelAddress, link } from '../../../../support/fake-host.ts';
 import { fc, runs } from '../../../fast-check.ts';
 import { applied, pool, run, service } from '../../../ipam/fixtures.ts';
@@ -63,7 +63,7 @@ class PrefixHost {
     const { followed } = this.#pool;
     const { allocations } = run(pools, services.map(followed));
     const facts = { allocations, followed, isReserved: () => false, isOwn: () => false, mayAllocate: true };
-    const { writes } = resultOf(computePlan({ ...facts, services: byKey(services) }));
+    const { writes } = runAllSteps(computePlan({ ...facts, services: byKey(services) }));
     return services.map((before) => {
       const addresses = writes.find((write) => write.service === before)?.addresses;
       if (addresses === undefined) return before;

@@ -10,7 +10,7 @@ import { ALLOCATED, HOST_PART, type Service } from '../../../../../src/kube/type
 import { MOST_ADDRESSES } from '../../../../../src/lib/annotation-parsers.ts';
 import { networkOf } from '../../../../../src/lib/host-part.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
-import { resultOf } from '../../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { ETH0, kernelAddress, link } from '../../../../support/fake-host.ts';
 import { pool, run, type ServiceChange, service, summary } from '../../../ipam/fixtures.ts';
 
@@ -53,7 +53,7 @@ class Bench {
     const { followed } = this.pool;
     const known = new Map(services.map((each) => [each.key, each]));
     const facts = { allocations, isReserved: () => false, isOwn: () => false, mayAllocate: true, followed };
-    const { desired, writes } = resultOf(computePlan({ ...facts, services: known }));
+    const { desired, writes } = runAllSteps(computePlan({ ...facts, services: known }));
     return {
       summary: summary({ allocations } as never),
       held: desired.map(({ ip }) => ip),

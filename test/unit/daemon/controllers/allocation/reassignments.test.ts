@@ -13,7 +13,7 @@ import type { ReassignDocument } from '../../../../../src/daemon/types.ts';
 import type { KubeStatus } from '../../../../../src/kube/io/cluster.ts';
 import type { Service } from '../../../../../src/kube/types.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
-import { resultOf } from '../../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { applied, pool, run, service, usable } from '../../../ipam/fixtures.ts';
 
 const POOLS = [pool('new', ['198.51.100.0/30'])];
@@ -54,7 +54,7 @@ class Host {
         verdict: usable,
         probeAheadCount: 0,
       };
-      this.services = applied(services, resultOf(this.#reassignments.allocate(input)));
+      this.services = applied(services, runAllSteps(this.#reassignments.allocate(input)));
     }
   }
 

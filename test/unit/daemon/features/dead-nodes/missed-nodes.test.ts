@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { missedNodes } from '../../../../../src/daemon/features/dead-nodes/missed-nodes.ts';
+import { findSuspectNodes } from '../../../../../src/daemon/features/dead-nodes/missed-nodes.ts';
 import { EMPTY_HOST } from '../../../../../src/iface/host/nic-selection.ts';
 import { type Ip, prefixOf } from '../../../../../src/lib/ip.ts';
 
@@ -31,7 +31,7 @@ function probed(hosts: readonly Host[], wasDead = false): readonly string[] {
   const swim = { members: () => members, silence: () => undefined };
   const nodes = new Map(isDeleted ? [] : [['n', { internalIps }]]);
   const args = [swim, HOST, nodes, new Set(wasDead ? ['n'] : [])];
-  const [node] = missedNodes(...(args as unknown as Parameters<typeof missedNodes>)).values();
+  const [node] = findSuspectNodes(...(args as unknown as Parameters<typeof findSuspectNodes>)).values();
   return node?.stations.map(({ ip }) => ip) ?? [];
 }
 

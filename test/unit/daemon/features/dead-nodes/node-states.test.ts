@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { MissedNode } from '../../../../../src/daemon/features/dead-nodes/missed-nodes.ts';
+import type { SuspectNode } from '../../../../../src/daemon/features/dead-nodes/missed-nodes.ts';
 import {
-  BOOT_WITHIN_MS,
+  BOOT_GRACE_MS,
   NODE_GRACE_MS,
   NodeStates,
 } from '../../../../../src/daemon/features/dead-nodes/node-states.ts';
@@ -20,11 +20,11 @@ const unwitnessed = (ms: number): PathState => ({ ...UNKNOWN, unansweredMs: ms }
 /** Returns a function that applies what is known about the node, and returns how far lbd may go. */
 function observing(resetsEarly = false) {
   const states = new NodeStates();
-  return (paths: readonly PathState[], facts: Partial<MissedNode> = {}, atMs = 0) => {
+  return (paths: readonly PathState[], facts: Partial<SuspectNode> = {}, atMs = 0) => {
     const stations = paths.map((_, index) => ({ ip: String(index) as Ip }));
     const missed = new Map([[NAME, { stations, isBooting: false, node: NODE, ...facts }]]);
     states.update(missed, (ip) => paths[Number(ip)] ?? UNKNOWN, resetsEarly, instant(atMs));
-    return states.sweepOf(NAME);
+    return states.sweepLevelOf(NAME);
   };
 }
 
@@ -41,7 +41,7 @@ test('silence alone never resets a connection, unless reset_early is set', () =>
   }
 });
 
-for (const [name, facts] of Object.entries<Partial<MissedNode>>({
+for (const [name, facts] of Object.entries<Partial<SuspectNode>>({
   'is not ready': { node: { ...NODE, ready: false } },
   'is out of service': { node: { ...NODE, isOutOfService: true } },
   'is deleted': { node: undefined },
@@ -83,7 +83,7 @@ test('a node whose kernel is back stays dead for a minute, unless it was only si
   const [long, short] = [observing(), observing()];
   long([no(5_000)]);
   assert.deepEqual(
-    [1_000, BOOT_WITHIN_MS + 999, BOOT_WITHIN_MS + 1_000].map((atMs) => long([YES], {}, atMs)),
+    [1_000, BOOT_GRACE_MS + 999, BOOT_GRACE_MS + 1_000].map((atMs) => long([YES], {}, atMs)),
     ['udp', 'udp', undefined],
   );
   short([no(60)]);

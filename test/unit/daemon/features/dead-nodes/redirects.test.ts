@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  DEAD_MAX,
   findCandidates,
+  MAX_DEAD_PODS,
+  MAX_RULES,
+  MAX_TARGETS,
   planRedirects,
-  RULES_MAX,
-  TARGETS_MAX,
 } from '../../../../../src/daemon/features/dead-nodes/redirects.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import { formatPrefix, type Ip } from '../../../../../src/lib/ip.ts';
-import { resultOf } from '../../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { PODS, service, slice, VIP } from './cluster-view.ts';
 
 const NODE_IPS = ['fd00::7', '10.7.0.1', '10.8.0.1'] as Ip[];
@@ -18,12 +18,12 @@ const DEAD = new Set(['dead' as NodeName]);
 function plan(services: readonly Service[], slices: readonly EndpointSlice[], vips: readonly Ip[] = [VIP]) {
   const addresses = vips.map((ip) => ({ ip, services: services.map(({ key }) => key) }));
   const view = { addresses, services: new Map(services.map((each) => [each.key, each])), slices };
-  const { redirects, outcomes } = resultOf(
-    planRedirects(resultOf(findCandidates(view, DEAD)).candidates, DEAD, NODE_IPS),
+  const { redirects, outcomes } = runAllSteps(
+    planRedirects(runAllSteps(findCandidates(view, DEAD)).candidates, DEAD, NODE_IPS),
   );
   return {
     redirects,
-    obstacles: Object.fromEntries([...outcomes].map(([key, { obstacle }]) => [key, obstacle])),
+    obstacles: Object.fromEntries([...outcomes].map(([key, { blocker }]) => [key, blocker])),
   };
 }
 
@@ -108,7 +108,7 @@ for (const [name, loadBalancerSourceRanges, expected] of [
   });
 
 test('source ranges beyond the limit do not open their family to all clients', () => {
-  const others = Array.from({ length: RULES_MAX }, (_, index) => `fd00:${index}::/32`);
+  const others = Array.from({ length: MAX_RULES }, (_, index) => `fd00:${index}::/32`);
   const guarded = service('web', { loadBalancerSourceRanges: [...others, '10.2.0.0/16'] });
   assert.deepEqual(plan([guarded], [slice('web', PODS)]), {
     redirects: [],
@@ -118,7 +118,7 @@ test('source ranges beyond the limit do not open their family to all clients', (
 
 test('at the limit of targets, the largest Service is left out', () => {
   const ports = Array.from({ length: 64 }, (_, index) => ({ name: `p${index}`, port: 1_000 + index }));
-  const pods = Array.from({ length: TARGETS_MAX / 64 }, (_, index) => [
+  const pods = Array.from({ length: MAX_TARGETS / 64 }, (_, index) => [
     `10.2.${index >> 8}.${index & 255}`,
     'alive',
   ]);
@@ -135,7 +135,7 @@ test('at the limit of targets, the largest Service is left out', () => {
 });
 
 test('at the limit of rules, the Service with the most source ranges is left out', () => {
-  const loadBalancerSourceRanges = Array.from({ length: RULES_MAX }, (_, index) => `10.3.0.${index}/32`);
+  const loadBalancerSourceRanges = Array.from({ length: MAX_RULES }, (_, index) => `10.3.0.${index}/32`);
   const large = service('large', { loadBalancerSourceRanges, ports: [{ port: 81 }] });
   const slices = [slice('large', PODS), slice('web', PODS)];
   assert.deepEqual(plan([large], slices).obstacles, { 'default/large': undefined });
@@ -152,7 +152,7 @@ function podsOn(node: string, length: number): Record<string, string> {
 }
 
 test('many small Services of one namespace do not displace a larger one of another', () => {
-  const greedy = Array.from({ length: RULES_MAX }, (_, index) => {
+  const greedy = Array.from({ length: MAX_RULES }, (_, index) => {
     const key = `greedy/s${index}` as ServiceKey;
     const spec = { loadBalancerSourceRanges: [`10.3.0.${index}/32`], ports: [{ port: 1_000 + index }] };
     return [
@@ -176,7 +176,7 @@ test('pods on dead nodes count against a limit, too', () => {
       [service('web', { ports })],
       [slice('web', { ...podsOn('dead', count), '10.1.0.1': 'alive' }, ports)],
     ).obstacles['default/web'];
-  assert.deepEqual([DEAD_MAX / 64, DEAD_MAX / 64 + 1].map(obstacleWith), [undefined, 'too-large']);
+  assert.deepEqual([MAX_DEAD_PODS / 64, MAX_DEAD_PODS / 64 + 1].map(obstacleWith), [undefined, 'too-large']);
 });
 
 test('a port that two Services of a VIP name is redirected once', () => {

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { Candidate } from '../../../../../src/daemon/features/dead-nodes/redirects.ts';
 import { RemovedPods } from '../../../../../src/daemon/features/dead-nodes/removed-pods.ts';
 import type { NodeName } from '../../../../../src/kube/types.ts';
-import { resultOf } from '../../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { service, slice } from './cluster-view.ts';
 
 const LINGER_MS = 100;
@@ -17,7 +17,7 @@ function watch() {
     const slices = pods.map((each, at) => ({ ...slice('web', each), name: `web-${at}` }));
     const candidates: Candidate[] = [{ service: service('web'), vips: [], slices }];
     const isApplied = (atMs: number) => nowMs >= atMs + LINGER_MS;
-    const remembered = resultOf(removed.update(candidates, new Set(dead as NodeName[]), isApplied, nowMs));
+    const remembered = runAllSteps(removed.update(candidates, new Set(dead as NodeName[]), isApplied, nowMs));
     return remembered.flatMap(({ ready = [] }) => ready.map(({ ip }) => ip));
   };
 }

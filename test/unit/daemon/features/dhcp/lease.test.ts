@@ -52,7 +52,7 @@ class Client {
 
   /** Lets the time pass up to the next message. */
   wait(): this {
-    this.now = this.lease.at;
+    this.now = this.lease.dueAt;
     return this.step({ kind: 'time-passed' });
   }
 
@@ -71,13 +71,13 @@ test('a new Service takes what the server offers, and renews it at half time', (
   const client = new Client(NEW).wait().answer('offer', OWN);
   assert.deepEqual(client.takeSaid(), ['discover', `request ${OWN} ${SERVER}`]);
   client.answer('ack', OWN);
-  assert.deepEqual(client.lease.granted, { ip: OWN, server: SERVER, leaseMs: HOUR_MS, until: HOUR_MS });
-  assert.equal(client.lease.at, HOUR_MS / 2);
+  assert.deepEqual(client.lease.granted, { ip: OWN, server: SERVER, leaseMs: HOUR_MS, expiresAt: HOUR_MS });
+  assert.equal(client.lease.dueAt, HOUR_MS / 2);
   client.wait();
   // Without a server: any one may confirm the address.
   assert.deepEqual(client.takeSaid(), [`request ${OWN}`]);
   client.answer('ack', OWN);
-  assert.equal(client.lease.granted?.until, 1.5 * HOUR_MS);
+  assert.equal(client.lease.granted?.expiresAt, 1.5 * HOUR_MS);
 });
 
 test('a new Service wishes for the address that it had, and takes another one', () => {
@@ -90,7 +90,7 @@ test('a Service that names its address takes no other one, and says what the ser
   const client = new Client({ ip: OWN, isInStatus: false, acceptsOther: 'never' })
     .wait()
     .answer('offer', OTHER);
-  assert.equal(client.lease.instead, OTHER);
+  assert.equal(client.lease.offeredIp, OTHER);
   assert.deepEqual(client.wait().takeSaid(), [`discover ${OWN}`, `discover ${OWN}`]);
   client.answer('offer', OWN).answer('ack', OWN);
   assert.equal(client.lease.granted?.ip, OWN);
@@ -98,7 +98,7 @@ test('a Service that names its address takes no other one, and says what the ser
 
 test('a Service takes no address that the pool does not have', () => {
   const client = new Client(NEW, (ip) => ip !== OTHER).wait().answer('offer', OTHER);
-  assert.deepEqual([client.lease.status, client.lease.instead], ['selecting', OTHER]);
+  assert.deepEqual([client.lease.status, client.lease.offeredIp], ['selecting', OTHER]);
   client.answer('offer', OWN);
   assert.equal(client.lease.status, 'requesting');
 });
@@ -138,11 +138,11 @@ test('a silent server is asked for ever, at last every minute, and the lease end
     assert.equal(client.lease.granted?.ip, OWN);
   }
   assert.equal(longest, HOUR_MS / 2);
-  assert.equal(client.lease.at - client.now <= 64_000, true);
-  assert.ok(client.lease.silences > 10);
+  assert.equal(client.lease.dueAt - client.now <= 64_000, true);
+  assert.ok(client.lease.timeouts > 10);
   client.answer('ack', OWN);
   assert.equal(isLost(client.lease, OWN, client.now), false);
-  assert.equal(client.lease.silences, 0);
+  assert.equal(client.lease.timeouts, 0);
 });
 
 test('a lease of which lbd does not know the end is lost after a round without an answer, until a server confirms it', () => {
@@ -196,7 +196,7 @@ test('an address that another machine has is declined, and another one is asked 
   client.takeSaid();
   client.step({ kind: 'found-taken' });
   assert.deepEqual(client.takeSaid(), [`decline ${OWN} ${SERVER}`]);
-  assert.equal(client.lease.at, 10_000);
+  assert.equal(client.lease.dueAt, 10_000);
   assert.deepEqual(client.wait().takeSaid(), ['discover']);
 });
 
@@ -208,8 +208,8 @@ test('short and endless leases are renewed every 5 s to every hour', () => {
     [Number.POSITIVE_INFINITY, HOUR_MS],
   ] as const) {
     const client = new Client(OWNER).wait().answer('ack', OWN, leaseMs);
-    assert.equal(client.lease.at, renewMs);
-    assert.equal(client.lease.granted?.until, after(client.now, leaseMs));
+    assert.equal(client.lease.dueAt, renewMs);
+    assert.equal(client.lease.granted?.expiresAt, after(client.now, leaseMs));
   }
 });
 
@@ -235,8 +235,8 @@ test('whatever servers answer, a lease sends at most one message for each event,
             assert.equal(client.said.length, 1);
           } else client.answer(each.type, each.ip, each.leaseMs);
           assert.ok(client.said.length <= 1);
-          assert.ok(client.lease.at > client.now || each !== 'wait');
-          assert.ok(client.lease.at <= client.now + HOUR_MS);
+          assert.ok(client.lease.dueAt > client.now || each !== 'wait');
+          assert.ok(client.lease.dueAt <= client.now + HOUR_MS);
           if (request === OWNER) assert.notEqual(client.lease.granted?.ip, OTHER);
         }
       },
@@ -248,7 +248,7 @@ test('isObsolete() is true for a lease of another address once this host is no l
   const [inStatus, granted] = ['192.0.2.5', '192.0.2.80'] as [Ip, Ip];
   const lease = {
     ...initialLease(instant(0)),
-    granted: { ip: granted, server: granted, leaseMs: 9, until: instant(9) },
+    granted: { ip: granted, server: granted, leaseMs: 9, expiresAt: instant(9) },
   };
   const before = { ip: inStatus, isInStatus: true, acceptsOther: 'late' } as const;
   assert.equal(isObsolete(lease, before, before), false);
@@ -258,7 +258,7 @@ test('isObsolete() is true for a lease of another address once this host is no l
 
 /** Until `until`, only `server` answers. It knows nothing of the lease, and has a range of its own. */
 function refuseUntil(client: Client, until: number, server = SECOND): void {
-  while (client.lease.at < until && client.lease.granted?.ip !== OTHER) {
+  while (client.lease.dueAt < until && client.lease.granted?.ip !== OTHER) {
     client.wait();
     client.answer('nak', undefined, 0, server).answer('offer', OTHER, HOUR_MS, server);
     client.answer('ack', OTHER, HOUR_MS, server);
@@ -268,7 +268,10 @@ function refuseUntil(client: Client, until: number, server = SECOND): void {
 test('a second server changes nothing while the lease is valid, and gives an address after its end', () => {
   const client = new Client(ALLOCATOR).wait().answer('ack', OWN);
   refuseUntil(client, HOUR_MS);
-  assert.deepEqual([client.lease.granted?.ip, client.lease.denials, client.lease.ignored], [OWN, 0, SECOND]);
+  assert.deepEqual(
+    [client.lease.granted?.ip, client.lease.denials, client.lease.ignoredServer],
+    [OWN, 0, SECOND],
+  );
   assert.equal(isLost(client.lease, OWN, client.now), false);
   refuseUntil(client, 1.1 * HOUR_MS);
   assert.equal(client.lease.granted?.ip, OTHER);
@@ -320,14 +323,14 @@ test('a lease stays protected when its server offers the VIP and then falls sile
 
 test('the partner of a redundant server extends the lease', () => {
   const client = new Client(ALLOCATOR).wait().answer('ack', OWN).wait().answer('ack', OWN, HOUR_MS, SECOND);
-  assert.deepEqual([client.lease.granted?.server, client.lease.granted?.until], [SECOND, 1.5 * HOUR_MS]);
+  assert.deepEqual([client.lease.granted?.server, client.lease.granted?.expiresAt], [SECOND, 1.5 * HOUR_MS]);
 });
 
 test('a server that returns and confirms the VIP wins against a faster one that offers another', () => {
   const client = new Client(ALLOCATOR);
   for (let round = 0; round < 3; round++) client.wait().answer('nak', undefined, 0, SECOND);
   client.answer('offer', OTHER, HOUR_MS, SECOND);
-  assert.equal(client.lease.chosen?.ip, OTHER);
+  assert.equal(client.lease.chosenOffer?.ip, OTHER);
   client.answer('ack', OWN).answer('ack', OTHER, HOUR_MS, SECOND);
   assert.equal(client.lease.granted?.ip, OWN);
 });

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { PathState } from '../../../../../src/daemon/features/common/connectivity-test-owners.ts';
 import {
+  conflictTexts,
   EgressAddresses,
-  isAdvertisedAsTaken,
+  FAILOVER_GRACE_MS,
+  hasReportedConflict,
   lostAddresses,
-  TRIAL_MS,
-  takenTexts,
 } from '../../../../../src/daemon/features/egress/egress-addresses.ts';
 import type { EgressService } from '../../../../../src/daemon/features/egress/egress-pods.ts';
 import type { PlannedAddress } from '../../../../../src/daemon/plan/vip-plan.ts';
@@ -30,16 +30,13 @@ function asking(...addresses: readonly PlannedAddress[]): readonly EgressService
 test('an address is remembered for as long as connections may go on, also when another Service has it', () => {
   const known = new EgressAddresses(KEPT_MS);
   const [first, second] = [planned('10.0.0.201', 'a'), planned('10.0.0.200', 'a')];
-  assert.deepEqual(known.remember([first, second], asking(first, second), START), [
-    '10.0.0.200',
-    '10.0.0.201',
-  ]);
+  assert.deepEqual(known.track([first, second], asking(first, second), START), ['10.0.0.200', '10.0.0.201']);
   const other = planned('10.0.0.201', 'b');
   const later = after(START, KEPT_MS - 1);
-  assert.deepEqual(known.remember([other], asking(), later), []);
+  assert.deepEqual(known.track([other], asking(), later), []);
   assert.deepEqual(known.get('10.0.0.201' as Ip)?.services, ['b']);
   assert.deepEqual(known.get('10.0.0.200' as Ip)?.services, [], 'no Service has it');
-  known.remember([other], asking(), after(START, KEPT_MS));
+  known.track([other], asking(), after(START, KEPT_MS));
   assert.equal(known.size, 0);
 });
 
@@ -48,7 +45,7 @@ test('an address that is not the first of its Service is known for as long as th
   const [first, old] = [planned('10.0.0.201', 'a'), planned('10.0.0.200', 'a')];
   const all = [first, old, planned('10.0.0.202', 'b')];
   for (const now of [START, after(START, KEPT_MS)]) {
-    assert.deepEqual(known.remember(all, asking(first), now), [first.ip]);
+    assert.deepEqual(known.track(all, asking(first), now), [first.ip]);
     assert.deepEqual(new Set(known.served.keys()), new Set([first.ip, old.ip]));
   }
 });
@@ -57,26 +54,26 @@ test('pods leave with an address when the way by its owner was tried, and for a 
   const known = new EgressAddresses(KEPT_MS);
   const address = planned('10.0.0.200', 'a');
   const refusal = (owner: MemberName | undefined, way: PathState = 'untried', at = START) =>
-    known.wayRefusal(address, owner, way, at)?.why;
+    known.pathRefusal(address, owner, way, at)?.why;
   assert.equal(refusal(OWNER), 'untried');
   assert.equal(refusal(OWNER, 'blocked'), 'blocked');
   assert.equal(refusal(OWNER, 'works'), undefined);
   assert.equal(refusal(NEW_OWNER), undefined);
-  const over = after(START, TRIAL_MS);
+  const over = after(START, FAILOVER_GRACE_MS);
   assert.equal(known.deadline(START), over);
   assert.equal(refusal(NEW_OWNER, 'untried', over), 'untried');
   assert.equal(refusal(undefined), undefined, 'this host has it');
-  assert.equal(known.wayRefusal({ ...address, kind: 'virtual' }, OWNER, 'untried', over), undefined);
+  assert.equal(known.pathRefusal({ ...address, kind: 'virtual' }, OWNER, 'untried', over), undefined);
 });
 
 test('after a restart, pods go on without a trial for a while', () => {
   const known = new EgressAddresses(KEPT_MS);
   const address = planned('10.0.0.200', 'a');
   const until = after(START, 5_000);
-  known.goOn([address.ip], until);
-  assert.equal(known.wayRefusal(address, OWNER, 'untried', START), undefined);
+  known.allowUntil([address.ip], until);
+  assert.equal(known.pathRefusal(address, OWNER, 'untried', START), undefined);
   assert.equal(known.deadline(START), until);
-  assert.equal(known.wayRefusal(address, OWNER, 'untried', until)?.why, 'untried');
+  assert.equal(known.pathRefusal(address, OWNER, 'untried', until)?.why, 'untried');
   assert.equal(known.deadline(until), NEVER);
 });
 
@@ -86,12 +83,12 @@ function used(host: number, ...services: readonly string[]) {
 
 test('many addresses of one namespace that other machines have stop no pods of another', () => {
   const taken = [used(1, 'shop/a'), ...[10, 11, 12, 13, 14].map((host) => used(host, `tenant/s${host}`))];
-  const texts = takenTexts(taken);
-  const isTaken = (address: PlannedAddress) => isAdvertisedAsTaken(address, (text) => texts.includes(text));
+  const texts = conflictTexts(taken);
+  const isTaken = (address: PlannedAddress) => hasReportedConflict(address, (text) => texts.includes(text));
   assert.ok(taken.every(isTaken));
   assert.equal(isTaken(used(2, 'shop/b')), false);
   assert.ok(texts.includes('many taken'), 'for older hosts');
-  const everywhere = takenTexts([1, 2, 3, 4, 5].map((host) => used(host, `n${host}/a`)));
+  const everywhere = conflictTexts([1, 2, 3, 4, 5].map((host) => used(host, `n${host}/a`)));
   assert.deepEqual(everywhere, ['many taken']);
 });
 

@@ -5,17 +5,17 @@ import {
   pathKey,
 } from '../../../../../src/daemon/features/common/connectivity-test-owners.ts';
 import {
-  AVOIDED_MAX,
   blocksView,
   decideEgress,
   detoursOf,
-  type EgressFacts,
-  hasOtherAddress,
-  leavingPods,
-  ownersToTry,
-  wayState,
+  type EgressInputs,
+  MAX_AVOIDED_BLOCKS,
+  mayKeepSourceIp,
+  ownersToTest,
+  pathStateOf,
+  snatPodsOf,
 } from '../../../../../src/daemon/features/egress/egress-decision.ts';
-import type { EgressNeighbour, EgressPlace } from '../../../../../src/daemon/features/egress/egress-plan.ts';
+import type { EgressNeighbour, EgressPath } from '../../../../../src/daemon/features/egress/egress-plan.ts';
 import type { EgressPods } from '../../../../../src/daemon/features/egress/egress-pods.ts';
 import { portUseOf } from '../../../../../src/daemon/features/egress/io/leaving-connections.ts';
 import type { PlannedAddress } from '../../../../../src/daemon/plan/vip-plan.ts';
@@ -31,7 +31,7 @@ const ADDRESS = '10.0.0.200' as Ip;
 const POD = '10.244.1.2' as Ip;
 const WEB = 'default/web' as ServiceKey;
 const BLOCK = 40_960;
-const PLACE: EgressPlace = { nics: [NIC], exits: [NIC], refusal: undefined, limit: undefined };
+const PLACE: EgressPath = { replyNics: [NIC], exitNics: [NIC], refusal: undefined, limitation: undefined };
 const PLACES = new Map([[ADDRESS, PLACE]]);
 
 function prefix(text: string): Prefix {
@@ -57,44 +57,44 @@ function found(ip = ADDRESS, kind = 'local', pod = POD, service: string = WEB): 
   return { pods: new Map([[pod, { service: service as ServiceKey, address }]]), refused: new Map() };
 }
 
-function neighbour(name: string, ip: string, runs = true): EgressNeighbour {
-  const ways = [{ ifIndex: NIC, ip: ip as Ip }];
-  return { name: name as MemberName, runs, tag: undefined, port: 7_946, ways };
+function neighbour(name: string, ip: string, isRunning = true): EgressNeighbour {
+  const nextHops = [{ ifIndex: NIC, ip: ip as Ip }];
+  return { name: name as MemberName, isRunning, tag: undefined, port: 7_946, nextHops };
 }
 
-const BLOCKS = { kept: [BLOCK], isAgreed: () => true, missing: () => [] };
-const FACTS: EgressFacts = {
-  places: PLACES,
+const BLOCKS = { openBlocks: [BLOCK], isAcked: () => true, unackedBy: () => [] };
+const FACTS: EgressInputs = {
+  paths: PLACES,
   proxy: undefined,
   blocks: BLOCKS,
   isContinuing: () => false,
   leftOut: [],
-  wayRefusal: () => undefined,
+  pathRefusal: () => undefined,
 };
 
 test('pods leave with the address when nothing keeps them from it, and their Service says what does', () => {
-  const decide = (facts: Partial<EgressFacts>) => {
+  const decide = (facts: Partial<EgressInputs>) => {
     const { pods, refused } = decideEgress(found(), { ...FACTS, ...facts });
     return [pods.get(POD), refused.get(WEB)?.why];
   };
-  const notAgreed = { ...BLOCKS, isAgreed: () => false };
-  const cases: readonly (readonly [Partial<EgressFacts>, string | undefined])[] = [
+  const notAgreed = { ...BLOCKS, isAcked: () => false };
+  const cases: readonly (readonly [Partial<EgressInputs>, string | undefined])[] = [
     [{}, undefined],
-    [{ places: new Map([[ADDRESS, { ...PLACE, refusal: { why: 'other-subnet' } }]]) }, 'other-subnet'],
+    [{ paths: new Map([[ADDRESS, { ...PLACE, refusal: { why: 'other-subnet' } }]]) }, 'other-subnet'],
     [{ proxy: 'cilium' }, 'cilium'],
     // The other 60 hosts have the blocks.
-    [{ blocks: { ...BLOCKS, kept: [] } }, 'no-block'],
+    [{ blocks: { ...BLOCKS, openBlocks: [] } }, 'no-block'],
     [{ blocks: notAgreed }, 'not-agreed'],
     [{ blocks: notAgreed, isContinuing: () => true }, undefined],
     [{ leftOut: [{ ip: ADDRESS, block: BLOCK }] }, 'service-port'],
     [{ leftOut: [{ ip: '10.0.0.201' as Ip, block: BLOCK }] }, undefined],
     [{ leftOut: [{ ip: ADDRESS, block: 1_024 }] }, undefined],
-    [{ wayRefusal: () => ({ why: 'untried' }) }, 'untried'],
+    [{ pathRefusal: () => ({ why: 'untried' }) }, 'untried'],
   ];
   for (const [facts, why] of cases)
     assert.deepEqual(decide(facts), why === undefined ? [ADDRESS, undefined] : [undefined, why]);
-  const limited = new Map([[ADDRESS, { ...PLACE, limit: { why: 'other-nic' } as const }]]);
-  assert.deepEqual(decide({ places: limited }), [ADDRESS, 'other-nic'], 'only some connections have it');
+  const limited = new Map([[ADDRESS, { ...PLACE, limitation: { why: 'other-nic' } as const }]]);
+  assert.deepEqual(decide({ paths: limited }), [ADDRESS, 'other-nic'], 'only some connections have it');
 });
 
 const [SECOND, OTHER_POD] = ['10.0.0.201' as Ip, '10.244.1.3' as Ip];
@@ -104,14 +104,14 @@ const BOTH = {
   refused: new Map(),
 };
 
-function decideBoth(facts: Partial<EgressFacts>, isAgreed = (_ip: Ip, _block: number) => true) {
-  return decideEgress(BOTH, { ...FACTS, ...facts, blocks: { ...BLOCKS, kept: THREE, isAgreed } });
+function decideBoth(facts: Partial<EgressInputs>, isAcked = (_ip: Ip, _block: number) => true) {
+  return decideEgress(BOTH, { ...FACTS, ...facts, blocks: { ...BLOCKS, openBlocks: THREE, isAcked } });
 }
 
 test('pods leave with all ports of their host that can be used with their own address', () => {
   const decide = (...parameters: Parameters<typeof decideBoth>) => {
     const decision = decideBoth(...parameters);
-    return [decision.from, [...decision.pods.values()].sort(), detoursOf(decision, new Map())];
+    return [decision.activeBlocks, [...decision.pods.values()].sort(), detoursOf(decision, new Map())];
   };
   assert.deepEqual(decide({}), [THREE, [ADDRESS, SECOND], []]);
   const detour = { pod: OTHER_POD, block: BLOCK, to: THREE[1] };
@@ -144,18 +144,21 @@ test('a namespace with ports in very many blocks has no say in which blocks the 
       { ip: ADDRESS, block: BLOCK },
       ...PORT_BLOCKS.slice(0, count).map((block) => ({ ip: SECOND, block })),
     ];
-    return blocksView('h1' as MemberName, [], () => true, BOTH, { ...FACTS, leftOut }).leftOut.size;
+    return blocksView('h1' as MemberName, [], () => true, BOTH, { ...FACTS, leftOut }).excluded.size;
   };
-  assert.deepEqual([avoided(AVOIDED_MAX), avoided(AVOIDED_MAX + 1)], [AVOIDED_MAX + 1, 1]);
+  assert.deepEqual(
+    [avoided(MAX_AVOIDED_BLOCKS), avoided(MAX_AVOIDED_BLOCKS + 1)],
+    [MAX_AVOIDED_BLOCKS + 1, 1],
+  );
 });
 
 test('a failed trial counts only for its namespace, and one that works for all', () => {
   const hosts = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3')];
-  const keys = [...ownersToTry(BOTH, FACTS, () => 'h2' as MemberName, hosts, HOST).keys()];
+  const keys = [...ownersToTest(BOTH, FACTS, () => 'h2' as MemberName, hosts, HOST).keys()];
   const way = pathKey(prefix('10.0.0.0/24'), 'h2' as MemberName);
   const states = (...tried: readonly PathState[]) =>
     [...BOTH.pods.values()].map(({ address }) =>
-      wayState(way, address, keys, (key) => tried[keys.indexOf(key)] ?? assert.fail(key)),
+      pathStateOf(way, address, keys, (key) => tried[keys.indexOf(key)] ?? assert.fail(key)),
     );
   assert.deepEqual(states('untried', 'blocked'), ['untried', 'blocked']);
   assert.deepEqual(states('works', 'untried'), ['works', 'works']);
@@ -163,9 +166,9 @@ test('a failed trial counts only for its namespace, and one that works for all',
 
 test('pods leave with the address by the NICs where answers find back', () => {
   const pods = new Map([[POD, ADDRESS]]);
-  assert.deepEqual(leavingPods(pods, PLACES), [{ pod: POD, address: ADDRESS, ifIndex: NIC }]);
+  assert.deepEqual(snatPodsOf(pods, PLACES), [{ pod: POD, address: ADDRESS, ifIndex: NIC }]);
   const isRight = (address: string, server = '198.51.100.1') =>
-    hasOtherAddress(
+    mayKeepSourceIp(
       { pod: POD, address: address as Ip, server: server as Ip },
       pods,
       PLACES,
@@ -183,7 +186,7 @@ test('pods leave with the address by the NICs where answers find back', () => {
 test('a host tries the ways by other owners with the last ports of its block, and another host or the gateway at the end', () => {
   const [owner, third] = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3')];
   const tried = (neighbours: readonly EgressNeighbour[], pods = found(), of: string | undefined = 'h2') =>
-    [...ownersToTry(pods, FACTS, () => of as MemberName, neighbours, HOST).values()].map(
+    [...ownersToTest(pods, FACTS, () => of as MemberName, neighbours, HOST).values()].map(
       ({ name, localIp, ports, targets }) => [
         name,
         localIp,
@@ -196,11 +199,11 @@ test('a host tries the ways by other owners with the last ports of its block, an
   assert.deepEqual(tried([owner, third]), [[...expected, '10.0.0.3']]);
   assert.deepEqual(tried([owner, neighbour('h3', '10.0.0.3', false)]), [[...expected, '10.0.0.254']]);
   assert.deepEqual(tried([owner], found('203.0.113.9' as Ip, 'virtual')), []);
-  assert.deepEqual([...ownersToTry(found(), FACTS, () => undefined, [owner], HOST)], [], 'this host has it');
+  assert.deepEqual([...ownersToTest(found(), FACTS, () => undefined, [owner], HOST)], [], 'this host has it');
 });
 
 test('a host needs a block for pods that could leave with an address, and another one keeps its own while it answers', () => {
-  const view = (facts: Partial<EgressFacts> = {}, pods = found()) => {
+  const view = (facts: Partial<EgressInputs> = {}, pods = found()) => {
     const [running, ended] = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3', false)];
     const off = neighbour('h4', '10.0.0.4', false);
     const answers = (ip: Ip) => ip === '10.0.0.3';
@@ -213,9 +216,9 @@ test('a host needs a block for pods that could leave with an address, and anothe
     { ip: ADDRESS, block: BLOCK },
     { ip: '10.0.0.201' as Ip, block: 1_024 },
   ];
-  assert.deepEqual(view({ leftOut }).leftOut, new Set([BLOCK]), 'only for the addresses of pods here');
+  assert.deepEqual(view({ leftOut }).excluded, new Set([BLOCK]), 'only for the addresses of pods here');
   assert.equal(view({}, { pods: new Map(), refused: new Map() }).isWanted, false);
   assert.equal(view({ proxy: 'calico' }).isWanted, false);
   const elsewhere = new Map([[ADDRESS, { ...PLACE, refusal: { why: 'other-subnet' } as const }]]);
-  assert.equal(view({ places: elsewhere }).isWanted, false);
+  assert.equal(view({ paths: elsewhere }).isWanted, false);
 });

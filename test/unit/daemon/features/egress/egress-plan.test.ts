@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   blocksOfServices,
-  type ClusterFacts,
+  type ClusterInputs,
   clusterNetworks,
   type EgressNeighbour,
   egressNeighbours,
-  egressPlace,
+  egressPathOf,
   hostsOfBlocks,
   withEarlierHosts,
 } from '../../../../../src/daemon/features/egress/egress-plan.ts';
@@ -56,25 +56,25 @@ function neighbours(...members: readonly Member[]): readonly EgressNeighbour[] {
   return egressNeighbours(members, 'h1' as MemberName, HOST, segmentsOf);
 }
 
-test('egressPlace() names the hosts that keep pods from leaving with an address', () => {
+test('egressPathOf() names the hosts that keep pods from leaving with an address', () => {
   const near = member('h2', '10.0.0.2');
   const far = member('h3', '10.9.0.3', false);
   const old = member('h4', '10.0.0.4', false);
   const refusal = (address: typeof LOCAL | typeof VIRTUAL, ...members: readonly Member[]) =>
-    egressPlace(address, neighbours(...members), HOST, []).refusal;
+    egressPathOf(address, neighbours(...members), HOST, []).refusal;
   assert.equal(refusal(LOCAL, near, far), undefined, 'a host in another subnet cannot have it');
   assert.deepEqual(refusal(LOCAL, near, old), { why: 'not-enabled', hosts: ['h4'] });
   assert.deepEqual(refusal(VIRTUAL, near, far), { why: 'no-common-subnet', hosts: ['h3'] });
   assert.equal(refusal(VIRTUAL, near), undefined);
   const elsewhere = { ip: '10.9.0.200' as Ip, kind: 'local' } as const;
-  assert.deepEqual(egressPlace(elsewhere, neighbours(near), HOST, []).refusal, { why: 'other-subnet' });
+  assert.deepEqual(egressPathOf(elsewhere, neighbours(near), HOST, []).refusal, { why: 'other-subnet' });
 });
 
-test('pods leave with a local address by its own NIC only, and egressPlace() says when the default route is over another one', () => {
+test('pods leave with a local address by its own NIC only, and egressPathOf() says when the default route is over another one', () => {
   const limit = (...routes: readonly KernelRoute[]) => {
-    const place = egressPlace(LOCAL, neighbours(member('h2', '10.0.0.2')), HOST, routes);
-    assert.deepEqual([place.exits, place.refusal], [[NIC], undefined]);
-    return place.limit;
+    const place = egressPathOf(LOCAL, neighbours(member('h2', '10.0.0.2')), HOST, routes);
+    assert.deepEqual([place.exitNics, place.refusal], [[NIC], undefined]);
+    return place.limitation;
   };
   assert.equal(limit(defaultRoute(NIC, 100), defaultRoute(OTHER_NIC, 200)), undefined);
   assert.equal(limit(defaultRoute(NIC, 0), defaultRoute(OTHER_NIC, 0, '::/0')), undefined);
@@ -86,15 +86,15 @@ test('pods leave with a local address by its own NIC only, and egressPlace() say
 test('pods leave with a virtual address by NICs with a default route, by which routers know it', () => {
   const nics = [...HOST.nics, { ifIndex: 9 as IfIndex, name: 'cali1', up: true, subnets: [] }];
   const host = { ...HOST, nics } as unknown as HostView;
-  const exits = (...routes: readonly KernelRoute[]) => egressPlace(VIRTUAL, [], host, routes).exits;
+  const exits = (...routes: readonly KernelRoute[]) => egressPathOf(VIRTUAL, [], host, routes).exitNics;
   assert.deepEqual(exits(defaultRoute(OTHER_NIC, 0), defaultRoute(NIC, 0, '::/0')), [OTHER_NIC]);
   assert.deepEqual(exits(), [NIC], 'the link of a pod has no subnet');
 });
 
-test('egressPlace() refuses a virtual address when answers may arrive where this host cannot pass them on', () => {
+test('egressPathOf() refuses a virtual address when answers may arrive where this host cannot pass them on', () => {
   const near = member('h2', '10.0.0.2');
   const refusal = (members: readonly Member[], ...routes: readonly KernelRoute[]) =>
-    egressPlace(VIRTUAL, neighbours(...members), HOST, routes).refusal;
+    egressPathOf(VIRTUAL, neighbours(...members), HOST, routes).refusal;
   assert.equal(refusal([near], defaultRoute(NIC, 100), defaultRoute(OTHER_NIC, 0, '::/0')), undefined);
   const expected = { why: 'other-uplink', hosts: ['h2'] };
   assert.deepEqual(refusal([near], defaultRoute(NIC, 100), defaultRoute(OTHER_NIC, 200)), expected);
@@ -127,7 +127,7 @@ test('blocksOfServices() has each block with a port of a Service, for its own ad
 });
 
 /** Without the networks that are never outside. */
-function inside(facts: Partial<ClusterFacts>): readonly string[] {
+function inside(facts: Partial<ClusterInputs>): readonly string[] {
   const none = {
     planned: [],
     services: [],

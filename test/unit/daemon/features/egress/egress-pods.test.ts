@@ -4,9 +4,9 @@ import {
   egressPods,
   egressServices,
   isForEgress,
-  type PodFacts,
+  type PodNetwork,
   type PodProofs,
-  podFacts,
+  podNetworkOf,
 } from '../../../../../src/daemon/features/egress/egress-pods.ts';
 import type { PlannedAddress } from '../../../../../src/daemon/plan/vip-plan.ts';
 import type { IfIndex, KernelRoute, Link } from '../../../../../src/iface/types.ts';
@@ -22,10 +22,10 @@ const POD = '10.244.1.2' as Ip;
 const ANNOTATIONS = { 'lbd.io/egress': 'true' };
 /** A pod that ends still has connections. */
 const ENDING = { ready: false, serving: false, terminating: true };
-const FACTS: PodFacts = {
+const FACTS: PodNetwork = {
   proxy: undefined,
   hasCilium: false,
-  isOfHost: () => false,
+  isHostIp: () => false,
   isRoutedHere: () => true,
   isInside: () => true,
 };
@@ -65,7 +65,7 @@ function slice(of: Service, ips: readonly string[], by = 'endpointslice-controll
 function found(
   services: readonly Service[],
   slices: readonly EndpointSlice[],
-  facts: Partial<PodFacts> = {},
+  facts: Partial<PodNetwork> = {},
   proofs: Partial<PodProofs> = {},
 ) {
   const asking = egressServices(planned(services), new Map(services.map((each) => [each.key, each])), [
@@ -75,7 +75,7 @@ function found(
     asking,
     slices,
     { ...FACTS, ...facts },
-    { pods: 'forbidden', leaving: new Map(), ...proofs },
+    { pods: 'forbidden', podVips: new Map(), ...proofs },
   );
   return {
     pods: [...pods].map(([pod, { address }]) => `${pod} ${address.ip}`),
@@ -142,7 +142,7 @@ test('until the Pods are listed, only those count that the kernel has with the s
   const forger = web('forger', [SECOND], { createdAt: 1 });
   const one = web('web', [FIRST], { createdAt: 2 });
   const slices = [slice(forger, [POD]), slice(one, [POD, '10.244.1.3'])];
-  assert.deepEqual(found([forger, one], slices, {}, { pods: 'unknown', leaving: new Map([[POD, FIRST]]) }), {
+  assert.deepEqual(found([forger, one], slices, {}, { pods: 'unknown', podVips: new Map([[POD, FIRST]]) }), {
     pods: [`${POD} ${FIRST}`],
     refused: ['default/forger pods-unknown', 'default/web pods-unknown'],
   });
@@ -161,9 +161,9 @@ test('isForEgress() is true only in the namespaces of [egress] namespaces', () =
 test('pods that cannot leave with the address are refused with the reason', () => {
   const one = web('web', [FIRST]);
   const slices = [slice(one, [POD])];
-  const refused = (facts: Partial<PodFacts>) => found([one], slices, facts);
+  const refused = (facts: Partial<PodNetwork>) => found([one], slices, facts);
   for (const [facts, why] of [
-    [{ isOfHost: () => true }, 'host-network'],
+    [{ isHostIp: () => true }, 'host-network'],
     [{ isRoutedHere: () => false }, 'not-routed'],
     [{ isInside: () => false }, 'unknown-range'],
   ] as const)
@@ -183,19 +183,19 @@ test('a pod is behind a link of this node: not on its network, not on another no
   ];
   const [own, other] = ['10.0.0.2', '10.0.0.9'] as Ip[];
   const host = { ownAddresses: new Map([[own ?? FIRST, 'eth0']]) };
-  const neighbours = [{ ways: [{ ifIndex: eth0 ?? (2 as IfIndex), ip: '10.0.0.3' as Ip }] }];
+  const neighbours = [{ nextHops: [{ ifIndex: eth0 ?? (2 as IfIndex), ip: '10.0.0.3' as Ip }] }];
   const networks = [{ network: '10.244.0.0' as Ip, length: 16 }];
   const web1 = web('web', [FIRST]);
   const observed = { routes, links: new Map<IfIndex, Link>() };
-  const reasonOf = (pod: Ip, proxy?: PodFacts['proxy']) =>
-    found([web1], [slice(web1, [pod])], podFacts(observed, host, neighbours, networks, proxy)).refused;
+  const reasonOf = (pod: Ip, proxy?: PodNetwork['proxy']) =>
+    found([web1], [slice(web1, [pod])], podNetworkOf(observed, host, neighbours, networks, proxy)).refused;
   assert.deepEqual(reasonOf(POD), []);
   assert.deepEqual(reasonOf(own ?? FIRST), ['default/web host-network']);
   // A machine in the subnet of the NIC, and a pod of another node.
   assert.deepEqual(reasonOf(other ?? FIRST), ['default/web not-routed']);
   assert.deepEqual(reasonOf('10.244.2.7' as Ip), ['default/web not-routed']);
   const others = [{ network: '10.99.0.0' as Ip, length: 16 }];
-  const unknown = podFacts(observed, host, neighbours, others, undefined);
+  const unknown = podNetworkOf(observed, host, neighbours, others, undefined);
   assert.deepEqual(found([web1], [slice(web1, [POD])], unknown).refused, ['default/web unknown-range']);
 
   // Cilium in place of kube-proxy, and beside it.

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  knownTexts,
-  OWN_MAX,
+  ackTexts,
+  MAX_OWN_BLOCKS,
   PortBlocks,
-  REST_MS,
-  SPARE,
+  QUARANTINE_MS,
+  SPARE_BLOCKS,
   shareOf,
 } from '../../../../../src/daemon/features/egress/port-blocks.ts';
 import { Claims } from '../../../../../src/election/ownership/claims.ts';
@@ -52,7 +52,7 @@ class Bench {
         hosts: new Map([[OTHER, (text: string) => this.known.includes(text)]]),
         isGone: (name) => this.gone.includes(name),
         isWanted: this.isWanted,
-        leftOut: new Set(this.leftOut),
+        excluded: new Set(this.leftOut),
         use: { total, blocks: new Map(counts), countedAt: this.connections && this.now },
       },
       this.now,
@@ -94,27 +94,27 @@ test('a host uses a block only when the others know it, and keeps it until its p
   const block = bench.first();
   assert.deepEqual(bench.look(), []);
   assert.deepEqual(bench.blocks.own, [block]);
-  assert.equal(bench.blocks.isAgreed(ADDRESS, block), false);
-  assert.deepEqual(bench.blocks.missing(ADDRESS, block), [OTHER]);
-  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  assert.equal(bench.blocks.isAcked(ADDRESS, block), false);
+  assert.deepEqual(bench.blocks.unackedBy(ADDRESS, block), [OTHER]);
+  bench.known = ackTexts(bench.claims, [ADDRESS]);
   bench.look();
-  assert.equal(bench.blocks.isAgreed(ADDRESS, block), true);
+  assert.equal(bench.blocks.isAcked(ADDRESS, block), true);
   // Another host claims a block as well. Who knew this one's still does.
   bench.claim(PORT_BLOCKS.find((each) => each !== block) ?? 0, OTHER);
   bench.look();
-  assert.equal(bench.blocks.isAgreed(ADDRESS, block), true);
+  assert.equal(bench.blocks.isAcked(ADDRESS, block), true);
 
   // Another Service asks for it.
   const second = '10.0.0.201' as Ip;
   bench.addresses = [ADDRESS, second];
   bench.look();
   assert.deepEqual(
-    bench.addresses.map((ip) => bench.blocks.isAgreed(ip, block)),
+    bench.addresses.map((ip) => bench.blocks.isAcked(ip, block)),
     [true, false],
   );
-  bench.known = knownTexts(bench.claims, bench.addresses);
+  bench.known = ackTexts(bench.claims, bench.addresses);
   bench.look();
-  assert.equal(bench.blocks.isAgreed(second, block), true);
+  assert.equal(bench.blocks.isAcked(second, block), true);
 
   bench.isWanted = false;
   bench.connections = { [block]: 1 };
@@ -133,13 +133,13 @@ test('a host that has lost its block to another one takes the next', () => {
   const bench = new Bench();
   const first = bench.first();
   bench.look();
-  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  bench.known = ackTexts(bench.claims, [ADDRESS]);
   bench.look();
   bench.claim(first, OTHER);
   const second = bench.first();
   assert.notEqual(second, first);
   bench.look();
-  assert.equal(bench.blocks.isAgreed(ADDRESS, second), false);
+  assert.equal(bench.blocks.isAcked(ADDRESS, second), false);
 });
 
 test('a block rests after it was given up, and that of a host which is gone is the last to be taken', () => {
@@ -152,7 +152,7 @@ test('a block rests after it was given up, and that of a host which is gone is t
   for (const block of others) bench.claim(block, OTHER);
   bench.gone = ['dead'];
   assert.deepEqual(bench.look(), []);
-  bench.wait(REST_MS - 1);
+  bench.wait(QUARANTINE_MS - 1);
   assert.deepEqual(bench.look(), []);
   bench.wait(1);
   assert.equal(bench.first(), released);
@@ -163,15 +163,15 @@ test('a block rests after it was given up, and that of a host which is gone is t
 
 test('each host has the same share, and blocks stay free for hosts that come', () => {
   assert.deepEqual([1, 6, 7, 10, 12, 16, 24, 25, 60, 100].map(shareOf), [8, 8, 6, 4, 4, 3, 2, 1, 1, 1]);
-  for (let hosts = 1; hosts <= PORT_BLOCKS.length - SPARE; hosts += 1)
-    assert.ok(hosts * shareOf(hosts) <= PORT_BLOCKS.length - SPARE, `${hosts} hosts`);
+  for (let hosts = 1; hosts <= PORT_BLOCKS.length - SPARE_BLOCKS; hosts += 1)
+    assert.ok(hosts * shareOf(hosts) <= PORT_BLOCKS.length - SPARE_BLOCKS, `${hosts} hosts`);
 });
 
 test('a host takes its share when no host has come for a moment, and other hosts know each block before it is used', () => {
   const bench = new Bench();
   const first = bench.first();
   bench.look();
-  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  bench.known = ackTexts(bench.claims, [ADDRESS]);
   bench.wait(9_000);
   bench.look();
   bench.claim(PORT_BLOCKS.find((block) => block !== first) ?? 0, OTHER);
@@ -180,19 +180,19 @@ test('a host takes its share when no host has come for a moment, and other hosts
   assert.deepEqual(bench.look(), []);
   bench.wait(1);
   const more = bench.look();
-  assert.equal(more.length, OWN_MAX - 1);
+  assert.equal(more.length, MAX_OWN_BLOCKS - 1);
   assert.deepEqual(bench.look(), []);
-  const agreed = () => bench.blocks.own.filter((block) => bench.blocks.isAgreed(ADDRESS, block));
+  const agreed = () => bench.blocks.own.filter((block) => bench.blocks.isAcked(ADDRESS, block));
   assert.deepEqual(agreed(), [first]);
-  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  bench.known = ackTexts(bench.claims, [ADDRESS]);
   bench.look();
-  assert.equal(agreed().length, OWN_MAX);
+  assert.equal(agreed().length, MAX_OWN_BLOCKS);
 });
 
 test('when more hosts come, a host gives blocks back: without new connections first, and then without any', () => {
   const bench = new Bench();
   const own = bench.share();
-  assert.equal(own.length, OWN_MAX);
+  assert.equal(own.length, MAX_OWN_BLOCKS);
   // All are in use, those at the end the least.
   const connections = (count: number) =>
     Object.fromEntries(own.map((block, index) => [block, Math.max(0, count - index)]));
@@ -201,12 +201,12 @@ test('when more hosts come, a host gives blocks back: without new connections fi
   const others = free.slice(0, 11).map((block, index) => ({ block, name: `other-${index}` as MemberName }));
   for (const { block, name } of others) bench.claim(block, name);
   assert.deepEqual(bench.look(), []);
-  assert.deepEqual(bench.blocks.kept, own.slice(0, 4), 'those with the fewest connections are closed');
+  assert.deepEqual(bench.blocks.openBlocks, own.slice(0, 4), 'those with the fewest connections are closed');
   // Now the others have fewer. That changes nothing.
   bench.connections = { ...connections(20), [own[0] ?? 0]: 1 };
   bench.wait(10_000);
   assert.deepEqual(bench.look(), []);
-  assert.deepEqual(bench.blocks.kept, own.slice(0, 4));
+  assert.deepEqual(bench.blocks.openBlocks, own.slice(0, 4));
   bench.connections = connections(6);
   bench.wait(10_000);
   assert.deepEqual(
@@ -217,7 +217,7 @@ test('when more hosts come, a host gives blocks back: without new connections fi
   // Some of the other hosts have no pods any more.
   for (const { block } of others.slice(0, 4)) bench.claim(block, undefined);
   bench.look();
-  assert.deepEqual(bench.blocks.kept, own.slice(0, 6), 'it needs some of them again');
+  assert.deepEqual(bench.blocks.openBlocks, own.slice(0, 6), 'it needs some of them again');
 });
 
 test('the blocks of a host that is gone are shared out after an hour, when the network may have healed', () => {
@@ -232,7 +232,7 @@ test('the blocks of a host that is gone are shared out after an hour, when the n
   bench.wait(1);
   bench.look();
   bench.wait(10_000);
-  assert.equal(bench.look().length, OWN_MAX - 1);
+  assert.equal(bench.look().length, MAX_OWN_BLOCKS - 1);
 });
 
 test('a block that was idle before it was closed is given back only when it still is', () => {
@@ -242,9 +242,9 @@ test('a block that was idle before it was closed is given back only when it stil
     if (!bench.blocks.own.includes(block) && bench.claims.get(claimedAs(block)) === undefined)
       bench.claim(block, `other-${index}` as MemberName);
   assert.deepEqual(bench.look(), [], 'a connection may have begun since lbd counted');
-  assert.equal(bench.blocks.kept.length, 1);
+  assert.equal(bench.blocks.openBlocks.length, 1);
   bench.wait(10_000);
-  assert.equal(bench.look().length, OWN_MAX - 1);
+  assert.equal(bench.look().length, MAX_OWN_BLOCKS - 1);
 });
 
 test('a host takes a block with a port of a Service only when no other is free', () => {
@@ -252,12 +252,12 @@ test('a host takes a block with a port of a Service only when no other is free',
   const bench = new Bench();
   bench.leftOut = [favourite];
   const own = bench.share();
-  assert.equal(own.length, OWN_MAX);
+  assert.equal(own.length, MAX_OWN_BLOCKS);
   assert.ok(!own.includes(favourite));
 
   const last = new Bench();
   last.leftOut = PORT_BLOCKS;
-  assert.equal(last.share().length, OWN_MAX, 'pods of other Services can use it');
+  assert.equal(last.share().length, MAX_OWN_BLOCKS, 'pods of other Services can use it');
 });
 
 test('a host replaces its only block when a Service has a port of it', () => {
@@ -267,7 +267,7 @@ test('a host replaces its only block when a Service has a port of it', () => {
     .slice(0, 50)
     .entries())
     bench.claim(block, `other-${index}` as MemberName);
-  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  bench.known = ackTexts(bench.claims, [ADDRESS]);
   assert.deepEqual(bench.look(), []);
   bench.leftOut = [old];
   bench.connections = { [old]: 1 };
@@ -275,13 +275,13 @@ test('a host replaces its only block when a Service has a port of it', () => {
   bench.wait(10_000);
   assert.deepEqual(bench.look(), []);
   assert.deepEqual(
-    bench.blocks.kept,
+    bench.blocks.openBlocks,
     [old, next],
     'pods of other Services use it until all hosts know the next',
   );
-  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  bench.known = ackTexts(bench.claims, [ADDRESS]);
   assert.deepEqual(bench.look(), []);
-  assert.deepEqual(bench.blocks.kept, [next]);
+  assert.deepEqual(bench.blocks.openBlocks, [next]);
   bench.connections = {};
   bench.wait(10_000);
   assert.deepEqual(bench.look(), [{ command: 'release', block: old }]);
@@ -292,7 +292,7 @@ test('a host replaces its only block when a Service has a port of it', () => {
 test('ports of Services make a host take one more block at most, and never one of the last spare ones', () => {
   for (const [others, expected] of [
     [30, 2],
-    [PORT_BLOCKS.length - 1 - SPARE / 2, 1],
+    [PORT_BLOCKS.length - 1 - SPARE_BLOCKS / 2, 1],
   ] as const) {
     const bench = new Bench();
     const old = bench.first();
@@ -300,7 +300,7 @@ test('ports of Services make a host take one more block at most, and never one o
       .slice(0, others)
       .entries())
       bench.claim(block, `other-${index}` as MemberName);
-    for (let round = 0; round < OWN_MAX; round++) {
+    for (let round = 0; round < MAX_OWN_BLOCKS; round++) {
       bench.leftOut = bench.blocks.own;
       bench.look();
       bench.wait(10_000);
@@ -316,10 +316,10 @@ test('hosts agree on the addresses of one namespace while they differ about thos
   const [shop, here, there] = [ips(200, 201), ips(10, 11, 12, 13), ips(10, 11, 12, 14)];
   bench.groups = [here, shop];
   bench.addresses = [...here, ...shop];
-  bench.known = knownTexts(bench.claims, [...there, ...shop], [there, shop]);
+  bench.known = ackTexts(bench.claims, [...there, ...shop], [there, shop]);
   bench.look();
   assert.deepEqual(
-    bench.addresses.filter((ip) => bench.blocks.isAgreed(ip, block)),
+    bench.addresses.filter((ip) => bench.blocks.isAcked(ip, block)),
     shop,
   );
 });
@@ -329,15 +329,15 @@ test('a host that does not know one address does not keep pods from leaving with
   const block = bench.first();
   const ips = ['10.0.0.201', '10.0.0.202', '10.0.0.203', '10.0.0.204'] as Ip[];
   bench.addresses = [ADDRESS, ...ips];
-  bench.known = knownTexts(bench.claims, [ADDRESS]);
+  bench.known = ackTexts(bench.claims, [ADDRESS]);
   bench.look();
   assert.deepEqual(
-    bench.addresses.filter((ip) => bench.blocks.isAgreed(ip, block)),
+    bench.addresses.filter((ip) => bench.blocks.isAcked(ip, block)),
     [ADDRESS],
   );
   // Too many to tell each.
-  bench.known = knownTexts(bench.claims, bench.addresses);
+  bench.known = ackTexts(bench.claims, bench.addresses);
   assert.equal(bench.known.length, 2);
   bench.look();
-  assert.ok(bench.addresses.every((ip) => bench.blocks.isAgreed(ip, block)));
+  assert.ok(bench.addresses.every((ip) => bench.blocks.isAcked(ip, block)));
 });

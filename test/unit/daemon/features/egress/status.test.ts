@@ -177,8 +177,8 @@ test('a Service that does not ask for it has no such condition', () => {
 
 test('lbctl status names Services with pods that leave with another address, and ports that are almost used up', () => {
   const refused = new Map([[WEB.key, { why: 'host-network' } as const]]);
-  const fewPorts = [{ service: WEB.key, most: 800, server: '198.51.100.2', possible: 1_024 }];
-  const problems = egressProblems({ refused, fewPorts, isUnverified: false });
+  const portShortages = [{ service: WEB.key, peak: 800, server: '198.51.100.2', portLimit: 1_024 }];
+  const problems = egressProblems({ refused, portShortages, isUnverified: false });
   assert.match(
     problems[0]?.text ?? '',
     /^pods of default\/web on this host do not use the egress IP: a pod uses/,

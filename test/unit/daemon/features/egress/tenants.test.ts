@@ -4,7 +4,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import type { Config } from '../../../../../src/config/types.ts';
-import type { EgressRules, LeavingPod } from '../../../../../src/daemon/features/egress/egress-table.ts';
+import type { EgressRules, SnatPod } from '../../../../../src/daemon/features/egress/egress-table.ts';
 import { Egress, type EgressOptions } from '../../../../../src/daemon/features/egress/io/egress.ts';
 import type { BlockOrder } from '../../../../../src/daemon/features/egress/port-blocks.ts';
 import { egressTag, egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
@@ -112,7 +112,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     claims: () => ({ get: (ip: Ip) => claims.get(ip), since: bootTimeMs }),
   };
   const podNetwork = prefixOf('10.244.1.0' as Ip, 24);
-  const updated = Promise.withResolvers<{ rules: EgressRules; pods: readonly LeavingPod[] }>();
+  const updated = Promise.withResolvers<{ rules: EgressRules; pods: readonly SnatPod[] }>();
   const orders: BlockOrder[] = [];
   const reset: Ip[] = [];
   const egress = new Egress({
@@ -141,7 +141,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     announce() {},
     driver: {
       earlier: async () => ({ pods: [], inside: [], hosts: [] }),
-      update: async (rules: EgressRules, pods: readonly LeavingPod[]) => updated.resolve({ rules, pods }),
+      update: async (rules: EgressRules, pods: readonly SnatPod[]) => updated.resolve({ rules, pods }),
       close: async () => {},
     },
     endMisaddressed: async (pods: ReadonlyMap<Ip, Ip>) => reset.push(...pods.keys()),
@@ -169,7 +169,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     reset: reset.filter((ip) => PODS.includes(ip)),
     status: own.map(egress.explain()),
     statusOnOtherHosts: own.map(({ key }) => tag?.refuses(key)),
-    isKnownToOtherHosts: VIPS.every((ip) => tag?.knows(ip) || tag?.knows(VIPS.join())),
+    isKnownToOtherHosts: VIPS.every((ip) => tag?.hasAcked(ip) || tag?.hasAcked(VIPS.join())),
   };
   await egress.close();
   return outcome;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  FIRST_LIST_MS,
+  FIRST_LIST_GRACE_MS,
   PortFilter,
 } from '../../../../../src/daemon/features/service-ports-only/io/port-filter.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
@@ -57,9 +57,9 @@ test('the filter is stale while the watch of Services fails, or its first list i
   t.after(() => filter.close());
   filter.start();
   for (const [change, codes] of [
-    [{ nowMs: FIRST_LIST_MS }, []],
-    [{ synced: false, nowMs: FIRST_LIST_MS - 1 }, []],
-    [{ synced: false, nowMs: FIRST_LIST_MS }, ['port-filter-stale']],
+    [{ nowMs: FIRST_LIST_GRACE_MS }, []],
+    [{ synced: false, nowMs: FIRST_LIST_GRACE_MS - 1 }, []],
+    [{ synced: false, nowMs: FIRST_LIST_GRACE_MS }, ['port-filter-stale']],
     [{ synced: false, error: 'connection refused' }, ['port-filter-stale']],
     [{ error: 'the token has expired' }, ['port-filter-stale']],
     [{ error: 'the token has expired', isOn: false }, []],

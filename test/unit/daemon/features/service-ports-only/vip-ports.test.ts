@@ -3,12 +3,12 @@ import { test } from 'node:test';
 import {
   type FilteredVip,
   filteredVips,
-  PORTS_MAX,
+  MAX_PORTS,
 } from '../../../../../src/daemon/features/service-ports-only/vip-ports.ts';
 import type { StaticAddresses } from '../../../../../src/daemon/plan/static-addresses.ts';
 import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
-import { resultOf } from '../../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../../src/lib/steps.ts';
 
 const [A, B] = ['192.0.2.1', '2001:db8::1'] as [Ip, Ip];
 
@@ -24,15 +24,20 @@ function service(key: string, ...ports: readonly (number | `${string}/${number}`
 function filtered(
   users: Readonly<Record<string, readonly string[]>>,
   services: readonly Service[],
-  before: ReadonlyMap<Ip, FilteredVip> = new Map(),
+  previous: ReadonlyMap<Ip, FilteredVip> = new Map(),
   statics: StaticAddresses = new Map(),
 ): ReadonlyMap<Ip, FilteredVip> {
   const addresses = Object.entries(users).map(([ip, keys]) => ({
     ip: ip as Ip,
     services: keys as ServiceKey[],
   }));
-  return resultOf(
-    filteredVips({ addresses, services: new Map(services.map((each) => [each.key, each])), statics, before }),
+  return runAllSteps(
+    filteredVips({
+      addresses,
+      services: new Map(services.map((each) => [each.key, each])),
+      statics,
+      previous,
+    }),
   );
 }
 
@@ -67,9 +72,9 @@ test('a Service with too many ports loses only its own list', () => {
   const range = (length: number) => Array.from({ length }, (_, index) => index + 1);
   const users = { [A]: ['a/many'], [B]: ['b/web'] };
   const web = service('b/web', 80);
-  const atLimit = filtered(users, [service('a/many', ...range(PORTS_MAX)), web]);
-  assert.equal(atLimit.get(A)?.ports.length, PORTS_MAX);
-  const over = filtered(users, [service('a/many', ...range(PORTS_MAX + 1)), web], atLimit);
+  const atLimit = filtered(users, [service('a/many', ...range(MAX_PORTS)), web]);
+  assert.equal(atLimit.get(A)?.ports.length, MAX_PORTS);
+  const over = filtered(users, [service('a/many', ...range(MAX_PORTS + 1)), web], atLimit);
   assert.equal(over.get(A)?.ports, 'unlisted');
   assert.equal(over.get(B), atLimit.get(B));
 });

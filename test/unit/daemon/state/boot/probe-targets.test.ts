@@ -8,7 +8,7 @@ import {
 } from '../../../../../src/daemon/state/boot/probe-targets.ts';
 import { endpointSliceItem, nodeItem, serviceItem } from '../../../../../src/kube/objects.ts';
 import { formatEndpoint, type Ip, prefixOf } from '../../../../../src/lib/ip.ts';
-import { resultOf } from '../../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../../src/lib/steps.ts';
 
 function node(name: string, ips: readonly string[], podCIDRs: readonly string[] = []) {
   const addresses = ips.map((address) => ({ type: 'InternalIP', address }));
@@ -51,7 +51,7 @@ function targets(apps: readonly App[], more: Partial<ClusterView> = {}): readonl
     hasCilium: false,
     ...more,
   };
-  return resultOf(findTargets(view)).map(({ kind, ip, port }) => `${kind} ${formatEndpoint(ip, port)}`);
+  return runAllSteps(findTargets(view)).map(({ kind, ip, port }) => `${kind} ${formatEndpoint(ip, port)}`);
 }
 
 describe('findTargets()', () => {

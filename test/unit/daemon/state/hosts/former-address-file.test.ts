@@ -11,7 +11,7 @@ import {
 import type { ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
-import { resultOf } from '../../../../../src/lib/steps.ts';
+import { runAllSteps } from '../../../../../src/lib/steps.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { StoredTimes } from '../../../../../src/sys/files/stored-times.ts';
 import { pool, run, service } from '../../../ipam/fixtures.ts';
@@ -44,13 +44,13 @@ describe('FormerAddressFile', () => {
     const byKey = new Map(services.map((each) => [each.key, each]));
     const { allocations } = run([pool('p', ['192.0.2.0/24', '2001:db8::/64'])], services);
     const first = open();
-    resultOf(first.learn(allocations, byKey));
+    runAllSteps(first.learn(allocations, byKey));
     await first.close();
     const second = open();
     const expected = { service: WEB, uid: 'uid-web', addresses: ['192.0.2.5', '2001:db8::5'] };
     assert.partialDeepStrictEqual(second.addresses.of(WEB), expected);
     rmSync(path());
-    resultOf(second.learn(allocations, byKey));
+    runAllSteps(second.learn(allocations, byKey));
     await second.close();
     assert.throws(() => readFileSync(path()), { code: 'ENOENT' });
     assert.deepEqual(logged, []);
@@ -68,11 +68,11 @@ describe('FormerAddressFile', () => {
         new StoredTimes({ wallClock: () => clock.wall, boot }),
       );
     const first = start('first');
-    resultOf(
+    runAllSteps(
       first.learn(run(pools, services).allocations, new Map(services.map((each) => [each.key, each]))),
     );
     clock.now = instant(2_000);
-    resultOf(first.learn([], new Map()));
+    runAllSteps(first.learn([], new Map()));
     clock.now = instant(5_000);
     await first.close();
     clock.now = instant(10);
@@ -95,7 +95,7 @@ describe('FormerAddressFile', () => {
     const whole = cluster(['192.0.2.5']);
     const file = start();
     assert.equal(file.mayLack(new Map()), true, 'before the Services are known');
-    resultOf(file.learn(emptied.allocations, emptied.services));
+    runAllSteps(file.learn(emptied.allocations, emptied.services));
     assert.equal(file.mayLack(emptied.services), true);
     const later = now;
     now = instant(20 * 60_000);
@@ -106,11 +106,11 @@ describe('FormerAddressFile', () => {
     );
     now = later;
     assert.equal(file.mayLack(new Map()), false, 'the Service is gone');
-    resultOf(file.learn(whole.allocations, whole.services));
+    runAllSteps(file.learn(whole.allocations, whole.services));
     assert.equal(file.mayLack(emptied.services), false, 'it was written back');
     await file.close();
     const again = start();
-    resultOf(again.learn(emptied.allocations, emptied.services));
+    runAllSteps(again.learn(emptied.allocations, emptied.services));
     assert.equal(again.mayLack(emptied.services), false, 'this host has a record');
   });
 
@@ -118,13 +118,13 @@ describe('FormerAddressFile', () => {
     const services = new Map([['default/web' as ServiceKey, service('web', { status: [] })]]);
     const { allocations } = run([pool('p', ['192.0.2.0/24'])], [...services.values()]);
     const first = open();
-    resultOf(first.learn(allocations, services));
+    runAllSteps(first.learn(allocations, services));
     assert.equal(first.mayLack(services), true);
     first.complete();
     assert.equal(first.mayLack(services), false);
     await first.close();
     const second = open();
-    resultOf(second.learn(allocations, services));
+    runAllSteps(second.learn(allocations, services));
     assert.equal(second.mayLack(services), false);
     await second.close();
   });

@@ -3,8 +3,8 @@ import { test } from 'node:test';
 import { Envelope, HEADER_BYTES } from '../../../../../src/election/io/crypto/envelope.ts';
 import { halfSipHash } from '../../../../../src/election/io/crypto/half-siphash.ts';
 import { type GossipKey, newKey } from '../../../../../src/election/io/crypto/key-ring.ts';
-import { type Opened, Sealer } from '../../../../../src/election/io/crypto/sealer.ts';
-import { LATE_MS, PROOF_MS } from '../../../../../src/election/io/crypto/sessions.ts';
+import { type OpenResult, Sealer } from '../../../../../src/election/io/crypto/sealer.ts';
+import { MAX_PACKET_AGE_MS, PROOF_VALID_MS } from '../../../../../src/election/io/crypto/sessions.ts';
 import { seededRandom } from '../../../../../src/lib/prng.ts';
 import { bootTimeMs } from '../../../../../src/sys/clock.ts';
 
@@ -23,7 +23,7 @@ class Host {
     return Buffer.from(this.sealer.seal(Buffer.from(text)));
   }
 
-  open(packet: Buffer | Uint8Array, context = ''): Opened<string> {
+  open(packet: Buffer | Uint8Array, context = ''): OpenResult<string> {
     return this.sealer.open(Buffer.from(packet), context);
   }
 }
@@ -39,18 +39,18 @@ function textOf(body: Uint8Array): string {
   return Buffer.from(body).toString();
 }
 
-function answerOf(opened: Opened<string>): Uint8Array {
-  assert.ok('answer' in opened && opened.answer !== undefined, JSON.stringify(opened));
-  return opened.answer;
+function answerOf(opened: OpenResult<string>): Uint8Array {
+  assert.ok('reply' in opened && opened.reply !== undefined, JSON.stringify(opened));
+  return opened.reply;
 }
 
 /** Delivers the packet, its challenge and the echo. Returns what `to` makes of the echo. */
-function introduce(from: Host, to: Host, text = 'first'): Opened<string> {
+function introduce(from: Host, to: Host, text = 'first'): OpenResult<string> {
   const challenge = answerOf(to.open(from.seal(text), text));
   return to.open(answerOf(from.open(challenge)));
 }
 
-function refusal(opened: Opened<string>): string {
+function refusal(opened: OpenResult<string>): string {
   return opened.kind === 'refused' ? opened.why : opened.kind;
 }
 
@@ -72,7 +72,7 @@ for (const [how, keys] of [
     const opened = introduce(alice, bob);
     assert.ok(opened.kind === 'proven');
     assert.deepEqual(
-      opened.held.map(({ body, context }) => [textOf(body), context]),
+      opened.queued.map(({ body, context }) => [textOf(body), context]),
       [['first', 'first']],
     );
     const second = bob.open(alice.seal('second'));
@@ -148,7 +148,7 @@ test('open() never answers a recorded challenge again, however many there are', 
   // More than bob remembers. An attacker on the path delays each packet of bob for a moment.
   while (recorded.length < 9_000) {
     const kept = bob.seal('beat');
-    for (const host of [alice, bob]) host.nowMs += LATE_MS + 1;
+    for (const host of [alice, bob]) host.nowMs += MAX_PACKET_AGE_MS + 1;
     const challenge = answerOf(alice.open(kept));
     recorded.push(challenge);
     alice.open(answerOf(bob.open(challenge)));
@@ -187,11 +187,11 @@ test('open() sends a new challenge when packets were delayed, and drops the late
   introduce(alice, bob);
   assert.equal(refusal(bob.open(alice.seal('at once'))), 'fresh');
   const kept = alice.seal('kept back');
-  for (const host of [alice, bob]) host.nowMs += LATE_MS + 500;
+  for (const host of [alice, bob]) host.nowMs += MAX_PACKET_AGE_MS + 500;
   const challenge = answerOf(bob.open(kept));
   const opened = bob.open(answerOf(alice.open(challenge)));
   assert.ok(opened.kind === 'proven');
-  assert.deepEqual(opened.held, []);
+  assert.deepEqual(opened.queued, []);
   assert.equal(bob.sealer.lateCount, 1);
   assert.equal(refusal(bob.open(alice.seal('at once'))), 'fresh');
 });
@@ -203,7 +203,7 @@ test("open() accepts packets after one round trip when a host's clock was paused
   const opened = introduce(alice, bob, 'after the pause');
   assert.ok(opened.kind === 'proven');
   assert.deepEqual(
-    opened.held.map(({ body }) => textOf(body)),
+    opened.queued.map(({ body }) => textOf(body)),
     ['after the pause'],
   );
 });
@@ -214,7 +214,7 @@ test('open() rejects no packet and sends no new challenge when wall clocks are s
   const [alice, bob] = [new Envelope('default', KEYS), new Envelope('default', KEYS)].map(
     (envelope) => new Sealer<string>(envelope, clock),
   ) as [Sealer<string>, Sealer<string>];
-  const pass = (from: Sealer<string>, to: Sealer<string>): Opened<string> =>
+  const pass = (from: Sealer<string>, to: Sealer<string>): OpenResult<string> =>
     to.open(Buffer.from(from.seal(Buffer.from('heartbeat'))), '');
   const challenge = answerOf(pass(alice, bob));
   const echo = answerOf(alice.open(Buffer.from(challenge), ''));
@@ -239,10 +239,10 @@ test('open() sends a new challenge every ten minutes, and not more often when cl
     const opened = bob.open(alice.seal('heartbeat'));
     if (opened.kind === 'fresh') continue;
     const proven = bob.open(answerOf(alice.open(answerOf(opened))));
-    assert.equal(proven.kind === 'proven' && proven.held.length, 1, 'the packet is not lost');
+    assert.equal(proven.kind === 'proven' && proven.queued.length, 1, 'the packet is not lost');
     proofs += 1;
   }
-  assert.equal(proofs, (24 * 3_600_000) / PROOF_MS);
+  assert.equal(proofs, (24 * 3_600_000) / PROOF_VALID_MS);
 });
 
 test('open() accepts no packet that was delayed for long, however slowly an attacker on the path increases the delay', () => {
@@ -260,24 +260,24 @@ test('open() accepts no packet that was delayed for long, however slowly an atta
       const { packet, sentAtMs } = onTheWay.shift() as (typeof onTheWay)[0];
       const opened = bob.open(packet);
       if (opened.kind === 'fresh') oldestMs = Math.max(oldestMs, bob.nowMs - sentAtMs);
-      if (opened.kind !== 'queued' || opened.answer === undefined) continue;
-      const echo = answerOf(alice.open(opened.answer));
+      if (opened.kind !== 'queued' || opened.reply === undefined) continue;
+      const echo = answerOf(alice.open(opened.reply));
       for (const host of [alice, bob]) host.nowMs += keptMs;
       bob.open(echo);
     }
   }
-  assert.ok(oldestMs > 0 && oldestMs <= LATE_MS, `${oldestMs} ms`);
+  assert.ok(oldestMs > 0 && oldestMs <= MAX_PACKET_AGE_MS, `${oldestMs} ms`);
 });
 
 test('open() accepts no older packets when the echo was delayed as well', () => {
-  for (const keptMs of [100, LATE_MS - 1, LATE_MS, 900]) {
+  for (const keptMs of [100, MAX_PACKET_AGE_MS - 1, MAX_PACKET_AGE_MS, 900]) {
     const { alice, bob } = twoHosts();
     introduce(alice, bob);
     const pass = (ms: number) => {
       for (const host of [alice, bob]) host.nowMs += ms;
     };
     const late = alice.seal('late enough to ask for proof');
-    pass(LATE_MS + 1);
+    pass(MAX_PACKET_AGE_MS + 1);
     const echo = answerOf(alice.open(answerOf(bob.open(late))));
     // The last packets before alice dies.
     const last = Array.from({ length: 100 }, () => alice.seal('heartbeat'));
@@ -290,7 +290,7 @@ test('open() accepts no older packets when the echo was delayed as well', () => 
       pass(20);
       ageMs += 20;
     }
-    assert.ok(oldestMs <= LATE_MS, `${oldestMs} ms old, echo after ${keptMs} ms`);
+    assert.ok(oldestMs <= MAX_PACKET_AGE_MS, `${oldestMs} ms old, echo after ${keptMs} ms`);
   }
 });
 
@@ -312,12 +312,12 @@ test('open() accepts the second echo of a repeated challenge, but trusts no furt
   const [first, second] = challenges.map((challenge) => answerOf(alice.open(challenge)));
   assert.ok(first !== undefined && second !== undefined);
   const proven = bob.open(first);
-  assert.equal(proven.kind === 'proven' && proven.held.length, 2);
+  assert.equal(proven.kind === 'proven' && proven.queued.length, 2);
   // An attacker delays the echo until the session needs a new proof.
-  bob.nowMs += LATE_MS + 500;
+  bob.nowMs += MAX_PACKET_AGE_MS + 500;
   assert.equal(refusal(bob.open(alice.seal('late'))), 'queued');
   const repeated = bob.open(second);
-  assert.equal(repeated.kind === 'proven' && repeated.held.length, 0);
+  assert.equal(repeated.kind === 'proven' && repeated.queued.length, 0);
   assert.notEqual(refusal(bob.open(alice.seal('next'))), 'fresh');
 });
 
@@ -325,7 +325,7 @@ test('open() refuses an echo that arrives too late', () => {
   const { alice, bob } = twoHosts();
   const challenge = answerOf(bob.open(alice.seal('first')));
   const echo = answerOf(alice.open(challenge));
-  bob.nowMs += LATE_MS + 1;
+  bob.nowMs += MAX_PACKET_AGE_MS + 1;
   assert.equal(refusal(bob.open(echo)), 'unasked');
 });
 
@@ -335,13 +335,13 @@ test('open() sends at most one challenge in 50 ms, and queues 8 packets of a ses
   for (let count = 1; count < 20; count++) {
     const opened = bob.open(alice.seal(String(count)));
     assert.ok(opened.kind === 'queued');
-    assert.equal(opened.answer, undefined);
+    assert.equal(opened.reply, undefined);
   }
   assert.equal(bob.sealer.sessions.held, 8);
   const opened = bob.open(answerOf(alice.open(challenge)));
   assert.ok(opened.kind === 'proven');
   assert.deepEqual(
-    opened.held.map(({ body }) => textOf(body)),
+    opened.queued.map(({ body }) => textOf(body)),
     ['12', '13', '14', '15', '16', '17', '18', '19'],
   );
 });

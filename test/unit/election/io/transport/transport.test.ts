@@ -213,7 +213,7 @@ async function pulsing({
   const news: string[] = [];
   const timing = { everyMs: 10, silentMs, lateMs };
   const options = (name: string, key: PulseKey): Partial<TransportOptions> => ({
-    pulse: { key, ...timing, onNews: () => news.push(name) },
+    pulse: { key, ...timing, onChange: () => news.push(name) },
   });
   const [keyOfAlice, keyOfBob] = [newPulseKey(), newPulseKey()];
   const alice = await start('alice', ALICE_IP, options('alice', keyOfAlice));
@@ -230,7 +230,7 @@ function hear(host: Host, { name, endpoint: to }: Host, key: PulseKey | undefine
 
 /** Waits for a change in the other host's pulse, and returns it. */
 function pulse(host: Host): Promise<PulseHeard> {
-  return waitFor(() => host.transport.takePulses()?.heard[0], { describe: `a pulse at ${host.name}` });
+  return waitFor(() => host.transport.pollPulses()?.heard[0], { describe: `a pulse at ${host.name}` });
 }
 
 test("neighbours receive each other's pulse packets", async () => {
@@ -242,7 +242,7 @@ test("neighbours receive each other's pulse packets", async () => {
   await pulse(bob);
   await waitFor(
     () => {
-      alice.transport.takePulses();
+      alice.transport.pollPulses();
       const { sent, received } = alice.transport.counters();
       return sent > 5 && received > 5;
     },
@@ -268,9 +268,9 @@ test('a host that was paused for a moment is reported once, with the delay of it
   await pulse(alice);
   // The event loop is blocked, as on a host that gets no CPU time.
   Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 400);
-  const late = alice.transport.takePulses();
+  const late = alice.transport.pollPulses();
   assert.ok(late !== undefined && late.readAt - late.dueAt > 300, `${late && late.readAt - late.dueAt} ms`);
-  const next = alice.transport.takePulses();
+  const next = alice.transport.pollPulses();
   assert.ok(next === undefined || next.dueAt > late.dueAt + 300);
 });
 
@@ -292,14 +292,14 @@ test('a host refuses pulses under another key, and sends none to a neighbour tha
   hear(alice, bob, newPulseKey());
   await waitFor(
     () => {
-      assert.deepEqual(alice.transport.takePulses()?.heard ?? [], []);
+      assert.deepEqual(alice.transport.pollPulses()?.heard ?? [], []);
       return alice.transport.counters().refused['pulse'];
     },
     { describe: 'a pulse refused' },
   );
   hear(bob, alice, undefined);
   const sent = (): number => {
-    bob.transport.takePulses();
+    bob.transport.pollPulses();
     return bob.transport.counters().sent;
   };
   const before = sent();
@@ -320,7 +320,7 @@ test('pulses are not delivered as messages when the kernel does not filter them'
   bob.send(nack(bob, 1), alice);
   await alice.message('nack');
   assert.deepEqual(alice.transport.counters().refused, {});
-  assert.equal(alice.transport.takePulses(), undefined);
+  assert.equal(alice.transport.pollPulses(), undefined);
   socket.close();
 });
 
@@ -488,14 +488,14 @@ test('a host records that a peer rejects its key, until the peer accepts it', as
   const bob = await start('bob', BOB_IP);
   alice.watch(bob);
   await alice.event('closed');
-  assert.deepEqual([...alice.transport.refusing], [BOB_IP]);
+  assert.deepEqual([...alice.transport.keyRejecters], [BOB_IP]);
   assert.deepEqual(alice.warnings, [{ by: BOB_IP }]);
   assert.deepEqual(alice.transport.refusals(60_000), []);
   assert.deepEqual(bob.transport.refusals(60_000), [{ why: 'key', from: ALICE_IP }]);
   bob.transport.setKeys([old, added]);
   alice.watch(bob);
   await alice.event('opened');
-  assert.deepEqual([...alice.transport.refusing], []);
+  assert.deepEqual([...alice.transport.keyRejecters], []);
   alice.send(nack(alice, 1), bob);
   await bob.message('nack');
   assert.deepEqual(bob.transport.refusals(60_000), [], 'the warning ends with its cause');
@@ -514,7 +514,7 @@ test('a peer that closes a connection after a stall does not count as refusing t
   await once(server, 'listening');
   alice.watch(new Host('bob', BOB_IP));
   await alice.event('closed');
-  assert.deepEqual([[...alice.transport.refusing], alice.warnings], [[], []]);
+  assert.deepEqual([[...alice.transport.keyRejecters], alice.warnings], [[], []]);
 });
 
 test('a peer that stops right after its preamble does not count as refusing the key', async () => {
@@ -527,7 +527,7 @@ test('a peer that stops right after its preamble does not count as refusing the 
   await once(server, 'listening');
   alice.watch(new Host('bob', BOB_IP));
   await alice.event('closed');
-  assert.deepEqual([[...alice.transport.refusing], alice.warnings], [[], []]);
+  assert.deepEqual([[...alice.transport.keyRejecters], alice.warnings], [[], []]);
 });
 
 test("a packet with a known key ends the warning for all of its sender's addresses", async () => {
@@ -579,12 +579,12 @@ test('an unexpected echo, as after an outage, is counted but not logged', async 
   const sealer = () => new Sealer<undefined>(new Envelope('default', KEYS), () => 0);
   const [alice, earlier] = [sealer(), sealer()];
   const challenge = earlier.open(Buffer.from(alice.seal(Buffer.of(1))), undefined);
-  assert.ok(challenge.kind === 'queued' && challenge.answer !== undefined);
-  const echo = alice.open(Buffer.from(challenge.answer), undefined);
+  assert.ok(challenge.kind === 'queued' && challenge.reply !== undefined);
+  const echo = alice.open(Buffer.from(challenge.reply), undefined);
   assert.ok(echo.kind === 'challenged');
   const socket = createSocket('udp4');
   closers.push(() => socket.close());
-  socket.send(echo.answer, PORT, BOB_IP);
+  socket.send(echo.reply, PORT, BOB_IP);
   assert.equal(await bob.refusals('unasked'), 1);
   assert.deepEqual([bob.warnings, bob.transport.refusals(60_000)], [[], []]);
 });

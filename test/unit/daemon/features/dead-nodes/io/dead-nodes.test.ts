@@ -8,8 +8,8 @@ import {
 import type { Redirect } from '../../../../../../src/daemon/features/dead-nodes/redirects.ts';
 import {
   isOutdated,
+  MAX_UNVERIFIED_MS,
   PROXY_SYNC_MS,
-  UNVERIFIED_MS,
 } from '../../../../../../src/daemon/features/dead-nodes/view-age.ts';
 import type { AddressPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import { EMPTY_HOST } from '../../../../../../src/iface/host/nic-selection.ts';
@@ -31,11 +31,11 @@ const WEB = service('web', { ports: [{ port: 80 }, { name: 'udp', port: 80, prot
 const POD_PORTS = [{ port: 8080 }, { name: 'udp', port: 8080, protocol: 'UDP' }];
 const silentFor = (ms: number) => ({ answer: 'no', silentMs: ms, unansweredMs: ms });
 const FLOWS = {
-  connecting: { protocol: 6, port: 80, pod: '10.1.0.2', isAnswered: false },
-  established: { protocol: 6, port: 80, pod: '10.1.0.2', isAnswered: true },
-  udp: { protocol: 17, port: 80, pod: '10.1.0.2', isAnswered: true },
-  'to a living pod': { protocol: 6, port: 80, pod: '10.1.0.1', isAnswered: false },
-  'to another port': { protocol: 6, port: 81, pod: '10.1.0.2', isAnswered: false },
+  connecting: { protocol: 6, port: 80, pod: '10.1.0.2', hasReply: false },
+  established: { protocol: 6, port: 80, pod: '10.1.0.2', hasReply: true },
+  udp: { protocol: 17, port: 80, pod: '10.1.0.2', hasReply: true },
+  'to a living pod': { protocol: 6, port: 80, pod: '10.1.0.1', hasReply: false },
+  'to another port': { protocol: 6, port: 81, pod: '10.1.0.2', hasReply: false },
 };
 
 /** A host on which gossip misses the node `dead`, which answers no probe. A test changes `world`. */
@@ -111,7 +111,7 @@ test('UDP flows move when a freeze is ruled out, and TCP connections are reset w
   await until('the first sweep', () => world.deleted.length > 0);
   assert.deepEqual([world.rules.length, world.deleted], [2, ['connecting']]);
   world.path = silentFor(30_000);
-  nodes.answersChanged();
+  nodes.onReachabilityChange();
   await until('the second sweep', () => world.deleted.length > 1);
   assert.deepEqual(world.deleted, ['connecting', 'udp']);
   // The two watches may deliver the endpoints before the Node.
@@ -119,12 +119,12 @@ test('UDP flows move when a freeze is ruled out, and TCP connections are reset w
   nodes.schedule();
   await until('the third sweep', () => world.deleted.length > 2);
   assert.deepEqual(world.deleted, ['connecting', 'established', 'udp']);
-  assert.deepEqual(nodes.figures, { nodes: 1, services: 1, flows: 6 });
+  assert.deepEqual(nodes.counts, { nodes: 1, services: 1, flows: 6 });
 });
 
 for (const [name, lagMs, lastMs] of [
   ['has had time to sync', 0, PROXY_SYNC_MS],
-  ['has had five minutes, if its watch lags', 10_000, UNVERIFIED_MS],
+  ['has had five minutes, if its watch lags', 10_000, MAX_UNVERIFIED_MS],
 ] as const)
   test(`after the pods have left the endpoints, the rules follow them until kube-proxy ${name}`, async (context) => {
     const { world, nodes } = running(context);
@@ -172,7 +172,7 @@ test('without the API server, the rules stay until kube-proxy knows more than lb
 
 test('without the metrics of kube-proxy, a copy is outdated after five minutes', () => {
   assert.deepEqual(
-    [UNVERIFIED_MS, UNVERIFIED_MS + 1].map((now) => isOutdated(0, undefined, now)),
+    [MAX_UNVERIFIED_MS, MAX_UNVERIFIED_MS + 1].map((now) => isOutdated(0, undefined, now)),
     [false, true],
   );
 });

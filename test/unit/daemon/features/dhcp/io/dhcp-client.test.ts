@@ -21,7 +21,7 @@ test('after a restart or a failover, leases ask in turn, and their timeouts begi
       isUsable: () => false,
     }),
   );
-  const asked = () => wanted.filter(({ identity }) => client.leaseOf(identity.mac)?.sent !== 0).length;
+  const asked = () => wanted.filter(({ identity }) => client.leaseOf(identity.mac)?.sentCount !== 0).length;
   const frames: { readonly at: number; readonly askedBefore: number }[] = [];
   const done = Promise.withResolvers<void>();
   const send = () => {

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
 import type { Config } from '../../../../../../src/config/types.ts';
-import { TRIAL_MS } from '../../../../../../src/daemon/features/egress/egress-addresses.ts';
-import type { EgressRules, LeavingPod } from '../../../../../../src/daemon/features/egress/egress-table.ts';
+import { FAILOVER_GRACE_MS } from '../../../../../../src/daemon/features/egress/egress-addresses.ts';
+import type { EgressRules, SnatPod } from '../../../../../../src/daemon/features/egress/egress-table.ts';
 import { Egress, type EgressOptions } from '../../../../../../src/daemon/features/egress/io/egress.ts';
 import type { BlockOrder } from '../../../../../../src/daemon/features/egress/port-blocks.ts';
 import { egressProblems } from '../../../../../../src/daemon/features/egress/status.ts';
@@ -52,7 +52,7 @@ class Host {
   readonly calls: string[] = [];
   readonly claims = new Map<Ip, Claim>([[ADDRESS, { ip: ADDRESS, owner: SELF, epoch: 1 }]]);
   rules: EgressRules | undefined;
-  pods: readonly LeavingPod[] = [{ pod: POD, address: ADDRESS, ifIndex: NIC }];
+  pods: readonly SnatPod[] = [{ pod: POD, address: ADDRESS, ifIndex: NIC }];
   nodes: ReadonlyMap<NodeName, Node> | undefined;
   services: readonly Service[] = [WEB];
   members: ReadonlyMap<MemberName, Member> = new Map();
@@ -122,7 +122,7 @@ class Host {
           inside: [prefix('10.244.0.0/16')],
           hosts: [{ block: 1_024, ifIndex: NIC, host: '10.0.0.2' as Ip }],
         }),
-        update: async (rules: EgressRules, pods: readonly LeavingPod[]) => {
+        update: async (rules: EgressRules, pods: readonly SnatPod[]) => {
           this.rules = rules;
           this.pods = pods;
           this.#note('update');
@@ -423,7 +423,7 @@ test('pods leave with the address of their node when no host has had that of the
   host.claims.set(ADDRESS, { ip: ADDRESS, owner: undefined, epoch: 2 });
   for (const [pauseMs, why] of [
     [0, undefined],
-    [TRIAL_MS, 'no-owner'],
+    [FAILOVER_GRACE_MS, 'no-owner'],
   ] as const) {
     host.now = after(host.now, pauseMs);
     host.forget();
@@ -527,9 +527,9 @@ test('a host without lbd keeps its block, and answers go on to it, while it answ
     host.plan();
     await host.called();
     assert.deepEqual(host.rules?.hosts, [{ block: 1_024, ifIndex: NIC, host: ip }]);
-    assert.equal(host.egress.needs(other), isAnswered);
+    assert.equal(host.egress.mustRemember(other), isAnswered);
   }
-  assert.equal(host.egress.needs('h3' as MemberName), false);
+  assert.equal(host.egress.mustRemember('h3' as MemberName), false);
   // The other lbd that knew h2 has restarted.
   host.members = new Map();
   host.plan();
