@@ -3,8 +3,8 @@ import { hasCilium } from '../../iface/host/ebpf-proxy.ts';
 import type { Link } from '../../iface/types.ts';
 
 /**
- * Why the pool with `addresses = ["host"]` serves no new Service on a host with these links; undefined when it does. lbd cannot read
- * Cilium's settings, so the operator has to confirm this one.
+ * Why Cilium makes a pool with `addresses = ["host"]` unsafe for new Services; undefined if it does not. lbd cannot read Cilium's
+ * settings, so the operator must confirm them with `cilium_lb_ipam`.
  */
 export function ciliumObjection(
   pool: Pick<PoolConfig, 'name' | 'rules'> | undefined,

@@ -1,8 +1,8 @@
 import { LbdError } from '../../lib/errors.ts';
 
-/** lbd cannot answer a request, and the message says why. This is not a failure of lbd. */
+/** The rejection of a request on the control socket, with the reason as its message. It is not a failure of lbd. */
 export class ControlRefusal extends LbdError {
-  /** HTTP status: 400 for a wrong request, 404 for something unknown, 409 if this host cannot do it. */
+  /** HTTP status: 400 for an invalid request, 404 for an unknown object, 409 if this host cannot fulfil the request. */
   readonly status: 400 | 404 | 409;
 
   constructor(status: 400 | 404 | 409, message: string) {

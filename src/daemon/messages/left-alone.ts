@@ -4,14 +4,14 @@ import { ignoringAnnotation, type ServedClasses, servedClasses } from '../../lib
 import { formatPrefix } from '../../lib/ip.ts';
 import type { LeftAloneWords } from '../types.ts';
 
-/** Why lbd leaves a Service alone, and the command that hands it to lbd. Status, `explain`, Events and `lbd check` share these texts. */
+/** Messages on why lbd does not manage a Service, with the command that moves it to lbd. For status, `explain`, Events and `lbd check`. */
 
-/** Further entries of a status are only counted. */
+/** Further ingress entries of a Service's status are only counted. */
 const ENTRIES_NAMED_MAX = 2;
-/** The command that changes the class repeats the source ranges. Of a very long list, lbd knows only the first. */
+/** The command that changes the class must repeat the source ranges, and lbd keeps only the start of a longer list. */
 export const RANGES_IN_COMMAND_MAX = 64;
 
-/** Whether the Service asks for another load balancer. Otherwise it is probably left over from one. */
+/** Whether the Service explicitly requests another load balancer. Otherwise it is probably left over from a previous one. */
 export function isDeliberate({ cause }: Pick<LeftAlone, 'cause'>): boolean {
   return cause === 'class' || cause === 'annotation';
 }
@@ -49,7 +49,7 @@ export function leftAloneWords(left: LeftAlone, served: ServedClasses): LeftAlon
   }
 }
 
-/** Undefined when the Service has no finalizer of another load balancer. */
+/** The message about another load balancer's finalizer on the Service; undefined if there is none. */
 export function finalizerWords(
   service: Pick<Service, 'namespace' | 'name' | 'deleting' | 'foreignFinalizers'>,
 ): LeftAloneWords | undefined {
@@ -63,14 +63,14 @@ export function finalizerWords(
   };
 }
 
-/** All in one line, with the command last, so that it is easy to copy. */
+/** Formats the message as one line, with the command last so that it is easy to copy. */
 export function inOneLine({ reason, advice, command }: LeftAloneWords): string {
   return `${reason}. ${advice}${command === undefined ? '' : `: ${command}`}`;
 }
 
 /**
- * spec.loadBalancerClass can change only together with the type. So the command gives the Service another type for a moment, which
- * also empties its status, and then restores the fields that only a LoadBalancer may have.
+ * The message for a Service of another class. spec.loadBalancerClass can change only together with the type, so the command switches
+ * the type briefly, which also clears the status, and then restores the fields that only a LoadBalancer may have.
  */
 function classWords(service: Service, served: ServedClasses): LeftAloneWords {
   const own = servedClasses(served).map(className).join(' or ');
@@ -110,7 +110,7 @@ function withoutAnnotation(service: Service, served: ServedClasses): readonly st
   return name === undefined ? [] : [`kubectl annotate ${objectOf(service)} ${name}-`];
 }
 
-/** lbd takes over an address of its pools, and one that it gave. */
+/** The command that clears the Service's status. Not needed for an address in lbd's pools or written by lbd, which lbd adopts. */
 function withoutForeignStatus({ service, hasPoolAddress }: LeftAlone): readonly string[] {
   return service.ingress.length === 0 || hasPoolAddress || service.isIngressOwn ? [] : [emptyStatus(service)];
 }

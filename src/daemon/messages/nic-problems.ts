@@ -6,7 +6,7 @@ import { formatPrefix } from '../../lib/ip.ts';
 import type { Problem } from '../types.ts';
 import { problem } from './problem.ts';
 
-/** A problem of a NIC that carries addresses, which other problems may follow from. */
+/** The problem for a NIC that should carry VIPs but is down, has no carrier or has no IP address. */
 export function nicProblem(trouble: NicTrouble, link: Pick<Link, 'flags'> | undefined): Problem {
   const { kind, name: nic, subnets, lost } = trouble;
   const where = subnets.length === 0 ? 'on it' : `in ${subnets.map(formatPrefix).join(' and ')}`;

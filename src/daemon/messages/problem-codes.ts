@@ -2,9 +2,8 @@ import type { ProblemKind } from './problem-kind.ts';
 import { ROUTER_PROBLEM_KINDS } from './router-problem-codes.ts';
 
 /**
- * Every problem that `lbctl status` and the alerts name, by its code. docs/reference/problems.md is generated from this
- * table. Codes are stable: other programs and links use them. `{name}` stands for what differs from case to case. In
- * texts it is for the reader, in a remedy `problem()` fills it in.
+ * Every kind of problem in `lbctl status` and the alerts, by code. docs/reference/problems.md is generated from this table. Codes are
+ * stable, because programs and links use them. `{name}` is a placeholder; `problem()` fills in those of the remedy.
  */
 
 export const PROBLEM_KINDS = {
@@ -884,7 +883,7 @@ export const PROBLEM_KINDS = {
   },
   'port-filter-stale': {
     severity: 'warning',
-    // lbctl doctor shows this topic even after the API server's error, which hides other warnings.
+    // With this topic, `lbctl doctor` shows the problem even after an API server error, which hides other warnings.
     topic: 'Configuration',
     lines: [
       'the service_ports_only filter is stale: it drops ports that were added since lbd last read the Services',

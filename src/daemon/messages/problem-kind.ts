@@ -2,17 +2,17 @@
 export type ProblemKind = {
   readonly severity: 'error' | 'warning';
   readonly topic: Topic;
-  /** What lbctl prints, in its status or its events. It may go on after that. */
+  /** Samples of how the message begins in `lbctl status` or `lbctl events`. */
   readonly lines: readonly string[];
-  /** The cause and the impact. Markdown, with links relative to docs/reference, like `action`. */
+  /** The cause and the impact, in Markdown with links relative to docs/reference. */
   readonly meaning: string;
-  /** What to do, in words. */
+  /** What the operator should do, in Markdown. */
   readonly action: string;
-  /** What to type. */
+  /** The shell command that the operator should run. */
   readonly remedy: string;
 };
 
-/** The chapters of the page, in their order. */
+/** The sections of docs/reference/problems.md, in order. */
 export const TOPICS = [
   'NICs',
   'Hosts',

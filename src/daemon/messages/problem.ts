@@ -23,10 +23,7 @@ export function problem<Code extends ProblemCode>(
   return { severity, text, code, remedy: command, ...(entries.length > 0 && { subjects }) };
 }
 
-/**
- * A value as one word for a shell. Some values come from other machines: one that would be an option is left out, as in
- * docs/reference/problems.md.
- */
+/** Quotes a value as one shell word. Values can come from other machines, so one that looks like an option becomes a placeholder. */
 function shellWord(name: string, value = ''): string {
   if (value === '' || value.startsWith('-')) return name.toUpperCase();
   return /^[\w./:@%+-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`;
@@ -34,16 +31,13 @@ function shellWord(name: string, value = ''): string {
 
 const LISTED_MAX = 10;
 
-/** The first texts of a list, and how many more there are. */
+/** Truncates a list of texts, and appends a count of the rest. */
 export function listed(texts: readonly string[]): readonly string[] {
   if (texts.length <= LISTED_MAX) return texts;
   return [...texts.slice(0, LISTED_MAX), moreText(texts.length - LISTED_MAX)];
 }
 
-/**
- * The problems of the first items, and how many more there are. There may be tens of thousands, so `problemOf` is not called
- * for the others.
- */
+/** Builds problems for the first items, plus an entry that counts the rest. There may be tens of thousands of items. */
 export function problemList<Item>(
   items: readonly Item[],
   problemOf: (item: Item) => Problem,
@@ -56,7 +50,7 @@ export function problemList<Item>(
   return [...shown, { ...kind, text: moreText(omitted), omitted }];
 }
 
-/** The same for problems that are there already, because there are few of them. */
+/** Truncates a list of problems that are already built, like `problemList()`. */
 export function listAll(problems: readonly Problem[]): readonly Problem[] {
   return problemList(problems, (one) => one);
 }

@@ -1,6 +1,6 @@
 import type { ProblemKind } from './problem-kind.ts';
 
-/** The chapter "Routers" of `problem-codes.ts`. */
+/** The entries of `PROBLEM_KINDS` with the topic "Routers". */
 export const ROUTER_PROBLEM_KINDS = {
   'bgp-starting': {
     severity: 'warning',

@@ -2,14 +2,14 @@ import type { AddressStatus } from '../../iface/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Explanation, ServiceStatus } from '../types.ts';
 
-/** What the status of a Service says of each of its addresses. */
+/** Derives the state and the reason of each VIP from the status of its Service. */
 
-/** The text of a row that is about one address of a Service. */
+/** The reason to show in the row for one VIP of a Service. */
 export function reasonOf({ reason, reasons }: ServiceStatus, ip: Ip | undefined): string | undefined {
   return reasons === undefined || ip === undefined ? reason : reasons[ip];
 }
 
-/** Why an address does not answer for the Service; undefined when it does. */
+/** Why a VIP does not serve the Service; undefined if it does. */
 export function whySilent(
   { state, reason, reasons }: Pick<Explanation['services'][number], 'state' | 'reason' | 'reasons'>,
   ip: Ip,
@@ -19,7 +19,7 @@ export function whySilent(
   return state === 'partial' ? own : (own ?? reason ?? `${ip} is ${state}`);
 }
 
-/** The state in such a row. `local`: what this host does with the address. */
+/** The state to show in the row for one VIP of a Service. `local` is the VIP's state on this host. */
 export function stateOf(
   { state, reasons }: ServiceStatus,
   ip: Ip | undefined,
@@ -27,11 +27,11 @@ export function stateOf(
 ): ServiceStatus['state'] | AddressStatus['state'] {
   if (state !== 'partial' || ip === undefined) return state;
   if (reasons?.[ip] === undefined) return 'announced';
-  // A host can have it, and yet no router knows of it, or it answers only for other Services.
+  // A host may have the VIP although it is not advertised, or serves only other Services.
   return local === undefined || local === 'held' || local === 'elsewhere' ? 'allocated' : local;
 }
 
-/** `texts`: one for each address. Where all are the same, `reason` of the Service is enough. */
+/** Maps each VIP to its text. Empty if all texts are equal, because the Service's `reason` is then enough. */
 export function reasonsOf(
   ips: readonly Ip[],
   texts: readonly (string | undefined)[],
@@ -43,7 +43,7 @@ export function reasonsOf(
 
 export const REASON_SEPARATOR = '; ';
 
-/** Each text once; undefined when there is none. */
+/** Joins the distinct reasons; undefined if there is none. */
 export function joined(texts: readonly (string | undefined)[]): string | undefined {
   const said = texts.filter((text) => text !== undefined && text !== '');
   return said.length < 2 ? said[0] : [...new Set(said)].join(REASON_SEPARATOR);

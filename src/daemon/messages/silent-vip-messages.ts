@@ -1,14 +1,14 @@
 import type { Refusal } from '../../election/types.ts';
 import { SILENCE_WORDS } from '../../election/wire/silence.ts';
 
-/** The member refuses this host's gossip key. */
+/** The member rejects this host's gossip key. */
 export const REFUSES_KEY = 'refuses-key' satisfies Refusal;
-/** This host refuses what the member sends, for one of the reasons in `REFUSAL_WORDS`. */
+/** This host rejects the member's packets, for one of the reasons in `REJECTION_TEXTS`. */
 export const REFUSED = 'refused' satisfies Refusal;
 
 const WORDS: Readonly<Record<string, string>> = SILENCE_WORDS;
 
-/** Why a member counts as gone, in words; undefined when lbd knows no reason. */
+/** Converts the code for why a member is down to a message; undefined if the reason is unknown. */
 export function silenceWords(silence: string | undefined): string | undefined {
   return silence === undefined ? undefined : (WORDS[silence] ?? silence);
 }
@@ -16,10 +16,7 @@ export function silenceWords(silence: string | undefined): string | undefined {
 export const COMPARE_KEYS = 'compare "lbctl keys list" on both hosts';
 const OTHER_VERSION = 'uses a different gossip protocol version';
 
-/**
- * Why this host refuses a sender. Only reasons that an operator can fix: the others are duplicates, attacks and broken networks,
- * and the counters have them.
- */
+/** Why this host rejects a sender. Has only reasons that an operator can fix; duplicates, attacks and corruption are just counted. */
 export const REFUSAL_WORDS: Readonly<Record<string, string>> = {
   version: OTHER_VERSION,
   'malformed-version': OTHER_VERSION,

@@ -1,6 +1,6 @@
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 
-/** The status of a local address that no host may announce. */
+/** The status of a layer 2 VIP that no host may announce. */
 export function unservedStatus({ ip, services }: DesiredAddress, reason: string): AddressStatus {
   return {
     ip,
@@ -18,5 +18,5 @@ export function unservedStatus({ ip, services }: DesiredAddress, reason: string)
   };
 }
 
-/** Of an address that a Service has by a pool with `addresses = ["host"]`. */
+/** The reason for a VIP from a pool with `addresses = ["host"]` whose host no longer has that address. */
 export const NO_HOST_HAS_IT = 'it was a host IP, and no host has it any longer';

@@ -1,6 +1,6 @@
 import type { ServiceKey } from '../../kube/types.ts';
 
-/** A status that could not be written so far. */
+/** A Service whose status lbd has not been able to write, with the last error. */
 export type UnwrittenStatus = { readonly service: ServiceKey; readonly error: string };
 
 /** The remedy when another controller writes the statuses of Services that lbd manages. */

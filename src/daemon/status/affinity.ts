@@ -9,8 +9,8 @@ type Sources = {
 };
 
 /**
- * A warning for a Service with `sessionAffinity: ClientIP` whose routed VIP several nodes serve, whichever program advertises it.
- * Each node remembers the pods of its own clients only. Without gossip no members are known, and any node may serve the VIP.
+ * Warns if several nodes serve a routed VIP of a Service with `sessionAffinity: ClientIP`, because each node remembers only its own
+ * clients. Without gossip no members are known, and any node may serve the VIP.
  */
 export function affinityWarning(
   { isSticky }: Pick<Service, 'isSticky'>,

@@ -14,7 +14,7 @@ import type { BgpExportStatus, BgpPeerStatus, BgpRouteStatus, Problem } from '..
 
 const BYTES_OF_ENDPOINT = 1_000_000;
 
-/** File and line of a key of a `[[bgp.peer]]`, which is given by its position. */
+/** Returns the file and line of a key of the `[[bgp.peer]]` with this index. */
 export type PlaceOfSetting = (peer: number, setting: PeerSetting) => string | undefined;
 
 export function peerStatus(view: PeerView, now: Instant, placeOf?: PlaceOfSetting): BgpPeerStatus {
@@ -33,7 +33,7 @@ export function peerStatus(view: PeerView, now: Instant, placeOf?: PlaceOfSettin
   };
 }
 
-/** Why there is no session. The cause is followed by the place of the setting that it is about. */
+/** Why the last session ended. If a setting caused that, its file and line follow the cause. */
 function endText(
   { state: { lastEnd }, configIndex }: PeerView,
   placeOf?: PlaceOfSetting,
@@ -58,7 +58,7 @@ export function unreachablePeer({ name, problem }: PeerProblem): BgpPeerStatus {
   };
 }
 
-/** `placeOf` gives the file and line of a rule: `/etc/lbd.toml:31`. */
+/** The status of a route and its export to each peer. `locationOf` returns the file and line of a rule: `/etc/lbd.toml:31`. */
 export function routeStatus(
   route: AdvertisableRoute,
   routeExports: readonly RouteExport[],
@@ -105,7 +105,7 @@ function whyNot(verdict: ExportDecision, placeOf: (rule: number) => string): str
   }
 }
 
-/** For `lbctl explain`: the peers that this node does not have, unless it has one of the same name. */
+/** For `lbctl explain`: the configured peers that do not apply to this node, unless a peer with the same name does. */
 export function excludedExports(
   excluded: readonly ExcludedPeer[],
   present: readonly BgpExportStatus[],
@@ -126,12 +126,12 @@ function attributeTexts(attributes: RouteAttributes): readonly string[] {
   ];
 }
 
-/** A router without a session counts as an error once lbd has run for this long. */
+/** A peer without a session counts as an error once lbd has run for this long. */
 const PATIENCE_MS = 10_000;
-/** A healthy lbd has its sessions and its Services within this time after its start, so status does not warn before. */
+/** A healthy lbd has its BGP sessions and its Services within this time after startup, so the status does not warn earlier. */
 export const START_MS = 2_000;
 
-/** Problems for an operator to look at. `uptimeMs` is the uptime of lbd. */
+/** The BGP and BFD problems for the status. `uptimeMs` is the uptime of lbd. */
 export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): readonly Problem[] {
   const hasSession = peers.some(({ state }) => state === 'established');
   const sessions = peers.flatMap(({ name: peer, address, state, reason }) => {
@@ -152,7 +152,7 @@ export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): 
   return [...listAll(sessions), ...listAll(unwatched)];
 }
 
-/** Where a rule of `[[bgp.advertise]]` is written: `/etc/lbd.toml:31`. */
+/** The file and line of a `[[bgp.advertise]]` rule: `/etc/lbd.toml:31`. */
 export function placeOfRule({ values }: ConfigListing, rule: number): string {
   const isOfRule = ({ path }: ConfigValue) =>
     path[0] === 'bgp' && path[1] === 'advertise' && path[2] === rule;
@@ -160,7 +160,7 @@ export function placeOfRule({ values }: ConfigListing, rule: number): string {
   return origin === undefined ? `rule ${rule + 1}` : `${origin.file}:${origin.line}`;
 }
 
-/** Where the value of a key of `[[bgp.peer]]` is written. Without a `local_asn`, that of [bgp] applies. */
+/** The file and line of a `[[bgp.peer]]` key. For a peer without `local_asn`, those of `asn` in [bgp]. */
 export function placeOfSetting(
   { values }: ConfigListing,
   peer: number,

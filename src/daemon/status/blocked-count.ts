@@ -1,6 +1,6 @@
 import type { PoolUsage } from '../../ipam/types.ts';
 
-/** How many addresses of a pool are blocked: an entry may stand for a range. */
+/** The number of blocked addresses in a pool. One entry may stand for a whole range. */
 export function blockedCount({ blocked }: Pick<PoolUsage, 'blocked'>): number {
   return blocked.reduce((sum, { count = 1 }) => sum + count, 0);
 }

@@ -1,7 +1,7 @@
 import { someOf } from '../messages/endpoint-messages.ts';
 import type { CheckStatus } from '../types.ts';
 
-/** What status, `lbctl explain` and `lbctl doctor` say of the health check of an [[address]]. Pure. */
+/** Describes the health check of an [[address]], for `lbctl status`, `explain` and `doctor`. Pure. */
 
 /** `tcp://:53 passes on edge-1, edge-2; does not pass on edge-3`. Gossip does not say whether another host fails the check or lacks it. */
 export function checkSummary({ text, passingOn, failingOn }: CheckStatus): string {
@@ -12,7 +12,7 @@ export function checkSummary({ text, passingOn, failingOn }: CheckStatus): strin
   return `${text} ${results.join('; ') || 'does not run on any host that this one knows'}`;
 }
 
-/** Where the check fails, and why if that is on `host`, the one that answers. Undefined when it fails nowhere. */
+/** On which hosts the check fails, with the error if it fails on this `host`. Undefined if it passes everywhere. */
 export function checkFailure({ text, failingOn, failure }: CheckStatus, host: string): string | undefined {
   if (failingOn.length === 0) return undefined;
   const others = someOf(new Set(failingOn.filter((name) => name !== host)));

@@ -18,18 +18,18 @@ import type { Ip } from '../../lib/ip.ts';
 import type { StatusWrite } from '../plan/allocation-plan.ts';
 import { BY_ROUTING, type Where } from './vip-location.ts';
 
-/** What the conditions of a Service say. Pure. */
+/** Computes the status conditions that lbd sets on a Service. Pure. */
 
-/** The Service is not lbd's, so neither are its conditions. */
+/** Removes all of lbd's conditions, for a Service that lbd does not manage. */
 const NONE: ConditionChanges = { [ALLOCATED]: null, [ANNOUNCED]: null, [EGRESS]: null };
 
-/** A reason of `ALLOCATED` by which lbd later knows where the addresses came from. */
+/** A `reason` of the Allocated condition that records where the VIPs came from. */
 type Origin = typeof HOST_ADDRESS | typeof HOST_PART | typeof TAKEN_OVER;
 
-/** Tells where addresses of the Service came from; undefined for those of an ordinary pool. */
+/** Returns where a Service's VIPs came from; undefined for VIPs from an ordinary pool. */
 export type OriginOf = (service: Service, ips: readonly Ip[]) => Origin | undefined;
 
-/** The conditions that go with a write of addresses. Whether a host answers for them shows only later. */
+/** The conditions to write together with new VIPs. Announced is set later, once a host answers for them. */
 export function conditionsOfWrite(
   write: StatusWrite,
   originOf: OriginOf = () => undefined,
@@ -37,11 +37,11 @@ export function conditionsOfWrite(
   const { service, addresses, isRestored } = write;
   if (addresses.length === 0) return NONE;
   const conditions = { [ALLOCATED]: allocated(write, originOf(service, addresses)) };
-  // Hosts never stopped answering for an address that is only written back.
+  // A VIP that is only restored to the status was announced all along, so keep Announced.
   return isRestored ? conditions : { ...conditions, [ANNOUNCED]: null };
 }
 
-/** What the conditions of `service` should say; undefined: leave them until its addresses are settled. */
+/** The conditions that `service` should have; undefined to leave them unchanged until its VIPs are written. */
 export function wantedConditions(
   service: Service,
   allocation: Allocation | undefined,
@@ -57,7 +57,7 @@ export function wantedConditions(
   if (addresses.length === 0) return NONE;
   const places = addresses.map((ip) => {
     const where = whereOf(ip, service);
-    // Only the allocator writes conditions, and without gossip it never learns more. Scripts would wait for ever.
+    // Without gossip, the allocator never learns whether other hosts serve the VIP. Assume so, or scripts would wait forever.
     return { ip, where: 'isLeftToOthers' in where ? { place: BY_ROUTING } : where };
   });
   const taken = isTakenOver(service, allocation) ? TAKEN_OVER : undefined;
@@ -77,7 +77,7 @@ function announced(places: Places, known: Condition | undefined): ConditionChang
     const listed = places.map(({ ip, where }) => `${ip} ${where.place}`).join(', ');
     return { [ANNOUNCED]: condition('True', 'Announced', listed) };
   }
-  // Unlike a pod that is still starting, this does not pass, so it is written before the first True as well.
+  // A missing nodeName is permanent, unlike a pod that is starting, so write False even before the first True.
   const nodeless = unplaced.find(({ where }) => 'lacksNodeName' in where);
   if (nodeless !== undefined && nodeless.where.place === undefined)
     return {
@@ -85,9 +85,9 @@ function announced(places: Places, known: Condition | undefined): ConditionChang
     };
   const silent = unplaced.filter(({ where }) => !('isUnknown' in where));
   const unsent = unplaced.filter(({ where }) => 'isUnsent' in where);
-  // Another host may answer for each of them: leave the condition as it is.
+  // Another host may serve each of these VIPs, so leave the condition unchanged.
   if (silent.length + unsent.length === 0) return {};
-  // Write no False before the first True: a program that waits for this condition does not need it.
+  // Skip False before the first True: a client that waits for this condition does not need the extra write.
   if (known === undefined) return { [ANNOUNCED]: null };
   if (silent.length === 0) {
     const text = `The allocator cannot advertise ${unsent.map(({ ip }) => ip).join(', ')}, and does not know whether another host does`;
@@ -107,11 +107,11 @@ function silenceText(silent: Places): string {
   );
 }
 
-/** Gives the same object while the conditions of a Service should say the same: there are thousands, and few change at a time. */
+/** Caches the desired conditions of each Service, and returns the same object while they are unchanged. Few of thousands change. */
 export class WantedConditions {
   readonly #known = new WeakMap<Service, Known>();
 
-  /** Like `wantedConditions()`. */
+  /** A cached `wantedConditions()`. */
   of(
     service: Service,
     allocation: Allocation | undefined,
@@ -134,17 +134,17 @@ export class WantedConditions {
   }
 }
 
-/** What decides about the conditions beside the Service, and what they should say. */
+/** The desired conditions of a Service, and their inputs other than the Service itself. */
 type Known = {
   readonly allocation: Allocation | undefined;
-  /** Where each address answers. Without such a place, what is known of that. Then what `lbd.io/Egress` says. */
+  /** The location of each VIP, or the flags of an unserved VIP, followed by the message of `lbd.io/Egress`. */
   readonly places: readonly string[];
   readonly wanted: ConditionChanges | undefined;
 };
 
 /**
- * Another program wrote the addresses, and they are in lbd's pools, or were when lbd wrote this condition. The reason shows that
- * they are lbd's when the pools are gone (`provenance.ts`).
+ * Whether lbd adopted VIPs that another controller wrote and that are, or once were, in lbd's pools. The condition's reason marks
+ * them as lbd's even after the pools are removed (`provenance.ts`).
  */
 function isTakenOver(
   { isIngressOwn, ingressManager, conditions }: Service,
@@ -154,7 +154,7 @@ function isTakenOver(
   return foreign.length === 0 || conditions?.[ALLOCATED]?.reason === TAKEN_OVER;
 }
 
-/** The grant comes from the allocation: the Service may have changed since. */
+/** Builds the Allocated condition. The grant comes from the allocation, because the Service may have changed since. */
 function allocated(
   {
     addresses,
@@ -172,7 +172,7 @@ function condition(status: Condition['status'], reason: string, message: string)
   return { status, reason, message: textOf(message, LONGEST_MESSAGE) ?? '' };
 }
 
-/** `pool-exhausted` as Kubernetes writes codes: `PoolExhausted`. */
+/** Converts a refusal code to a condition's reason: `pool-exhausted` becomes `PoolExhausted`. */
 function codeOf({ code }: Pick<Refusal, 'code'>): string {
   return code.replaceAll(/(?:^|-)([a-z])/g, (_, letter: string) => letter.toUpperCase());
 }

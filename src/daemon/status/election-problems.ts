@@ -17,17 +17,17 @@ import type {
   SegmentStatus,
 } from '../types.ts';
 
-/** Problems of gossip. Pure. */
+/** Finds the gossip problems for the status. Pure. */
 
 export type ElectionProblemSources = {
-  /** Undefined on a host that does not gossip. */
+  /** Undefined on a host without gossip. */
   readonly election: ElectionStatus | undefined;
   readonly hostName: string;
   readonly allocator: { readonly holder: string | undefined; readonly self: boolean };
   readonly addresses: readonly AddressStatus[];
 };
 
-/** Of 8. From this score on, the host waits about five times as long as others before it judges a neighbour. */
+/** From this health score on (of at most 8), a host waits about five times as long before it declares a neighbour dead. */
 const UNHEALTHY_SCORE = 4;
 
 export function electionProblems(sources: ElectionProblemSources): readonly Problem[] {
@@ -36,7 +36,7 @@ export function electionProblems(sources: ElectionProblemSources): readonly Prob
   return withPauseAsCause(gossipProblems(sources, election), election);
 }
 
-/** Problems that blame the network or the configuration for missing answers, which a paused host misses as well. */
+/** Problems that blame the network or the configuration for missing replies. A pause of this host has the same symptoms. */
 const OF_MISSING_ANSWERS: ReadonlySet<Problem['code']> = new Set([
   'isolated',
   'subnet-unheard',
@@ -45,7 +45,7 @@ const OF_MISSING_ANSWERS: ReadonlySet<Problem['code']> = new Set([
   'allocator-unknown',
 ]);
 
-/** Names the pause in their place. One that has another cause comes back when the pause is no longer recent. */
+/** Replaces problems that a recent pause explains with `host-paused`. Those with another cause reappear after the pause has aged. */
 function withPauseAsCause(
   problems: readonly Problem[],
   { name, pausedMs, segments }: ElectionStatus,
@@ -62,7 +62,7 @@ function withPauseAsCause(
 
 function gossipProblems(sources: ElectionProblemSources, election: ElectionStatus): readonly Problem[] {
   const { segments, conflictingName } = election;
-  // The record of a name that two hosts use changes between them, so nothing else in it is true.
+  // Skip a name that two hosts use: its member record alternates between them and is unreliable.
   const members = election.members.filter(({ name }) => name !== conflictingName);
   const differing = members.filter(({ state, drift }) => drift !== undefined && state === 'alive');
   return [
@@ -109,16 +109,16 @@ function problemIfAny(text: string | undefined, problemOf: (text: string) => Pro
   return text === undefined ? [] : [problemOf(text)];
 }
 
-/** The member whose MAC address is in `text`. */
+/** The name of the other member whose MAC address occurs in `text`. */
 export function memberOfMac(text: string, election: ElectionStatus | undefined): string | undefined {
   const mac = /\b(?:[0-9a-f]{2}:){5}[0-9a-f]{2}\b/.exec(text)?.[0];
   if (mac === undefined) return undefined;
   return election?.members.find(({ isSelf, macs }) => !isSelf && macs.includes(mac))?.name;
 }
 
-/** Two hosts without gossip both take every local address. The holder of the Lease shows that there is another host. */
+/** Warns if another host holds the Lease while this host has no gossip: both would announce every layer 2 VIP. */
 function missingGossip({ hostName, allocator, addresses }: ElectionProblemSources): readonly Problem[] {
-  // Virtual addresses belong on every host and need no gossip.
+  // Routed VIPs belong on every host and need no gossip.
   if (addresses.length > 0 && addresses.every(({ kind }) => kind === 'virtual')) return [];
   const { holder, self } = allocator;
   if (self || holder === undefined || holder === hostName) return [];
@@ -132,7 +132,7 @@ function unknownAllocator(
 ): readonly Problem[] {
   const { holder, self } = allocator;
   if (self || holder === undefined || holder === hostName) return [];
-  // A dead host holds the Lease until that expires.
+  // A dead host remains the holder until the Lease expires.
   if (members.some(({ name }) => name === holder) || removed.includes(holder)) return [];
   const text = `the allocator ${holder} is not a gossip member: until it joins, it announces the same VIPs as these hosts; compare its [gossip] table with this host's`;
   return [problem('allocator-unknown', text, { host: holder })];
@@ -177,7 +177,7 @@ function absentSubnet({ subnet, ip, why }: AbsentSubnet): Problem {
 function memberProblem(member: MemberStatus): readonly Problem[] {
   const { name, state, isSelf, udpLost, endpoint } = member;
   if (isSelf || state === 'left') return [];
-  // It may well live. `refusal()` and `keyRefusal()` say what is wrong.
+  // The member may be alive. `rejectedSenderProblem()` and `keyRejectedProblem()` report the real cause.
   if (member.silence === REFUSED || member.silence === REFUSES_KEY) return [];
   const silence = silenceWords(member.silence);
   const reason = silence === undefined ? '' : `: ${silence}`;
@@ -203,7 +203,7 @@ function keyRefusal({ from, member = from }: RefusedSender): Problem {
 }
 
 function slowness({ healthScore, segments, refusedBy }: ElectionStatus): readonly Problem[] {
-  // A host that is cut off, or whose key others refuse, gets no answers. So its score says nothing about its speed.
+  // A host that is isolated, or whose key is rejected, gets no replies. Its health score then says nothing about its speed.
   const isUnanswered = refusedBy !== undefined || segments.some(({ isolated }) => isolated);
   if (healthScore < UNHEALTHY_SCORE || isUnanswered) return [];
   const text = `this host responds too slowly (health score ${healthScore} of 8): it waits longer before it declares another host dead`;

@@ -39,15 +39,15 @@ export type ElectionFacts = {
   readonly pausedMs?: number | undefined;
   readonly counters: ElectionOverview['traffic'];
   readonly refusedLately?: ElectionOverview['refusedLately'];
-  /** The hosts that refuse this host's key. */
+  /** The IPs of the hosts that reject this host's gossip key. */
   readonly refusing?: ReadonlySet<Ip>;
   readonly absent?: ElectionOverview['absent'];
-  /** How a member's settings differ from this host's, by the digest that the member announces. */
+  /** Describes how a member's configuration differs from this host's, based on the digest that the member gossips. */
   readonly drift: (theirs: MemberMeta) => string | undefined;
   readonly now: Instant;
 };
 
-/** Members and segments of the election for the status document. Pure. */
+/** The election's members and segments, for the status document. Pure. */
 export function electionOverview(election: Election, facts: ElectionFacts): ElectionOverview {
   const neighbours = Map.groupBy(election.watch.peers(), ({ name }) => name);
   const refusals = refusalsOf(election, facts);
@@ -98,10 +98,10 @@ export function livingMembers({ swim }: Election): IteratorObject<Member> {
     .filter((member) => isUsable(member, swim.silence(member.name) !== undefined));
 }
 
-/** Subnets in which this host may have no address now, because it is cut off there or its NIC is down. */
+/** The subnets in which this host may not own VIPs now, because it is isolated there or its NIC is down. */
 export function closedSubnets(election: Election): readonly string[] {
   const own = election.segments().map(({ subnet }) => segmentKey(subnet));
-  // Without its NIC this host may consider all others dead, so count these too.
+  // Include dead members: with its NIC down, this host may consider all others dead.
   const others = election.swim
     .members()
     .values()
@@ -111,16 +111,10 @@ export function closedSubnets(election: Election): readonly string[] {
   return [...own.filter((key) => !election.mayRenew(key)), ...lost];
 }
 
-/**
- * The search for an heir looks at every candidate, which takes 50 ns each. lbd looks at this many in total: if a host stands
- * still for longer, its neighbours notice.
- */
+/** How many candidates one status examines in total to find standbys. Each takes 50 ns, and neighbours would notice a longer pause. */
 const HEIR_BUDGET = 200_000;
 
-/**
- * The owner of each Service address that is in a host's subnet. With thousands of addresses among hundreds of hosts, the last
- * ones come without their heirs.
- */
+/** The owner of each layer 2 VIP. With thousands of VIPs and hundreds of hosts, the last entries lack their standby. */
 export function ownerStatuses(
   election: Election,
   now: Instant,
@@ -137,7 +131,7 @@ export function ownerStatuses(
   });
 }
 
-/** The owner of each address without its heir, which is quick for all addresses. */
+/** Looks up the owner of a VIP without computing its standby, which is fast enough for all VIPs. */
 export function answeringHosts(election: Election, now: Instant) {
   const state = election.ownership.inspect();
   const get = (ip: Ip): OwnerStatus | undefined => {
@@ -175,7 +169,7 @@ function withoutHeir(state: OwnershipState, place: AddressPlacement, now: Instan
 
 const UNOWNED = { state: 'nobody', owner: undefined, epoch: 0, sinceMs: undefined, heir: undefined } as const;
 
-/** The addresses that no host may have now. The time depends on how many have no owner, not on how many there are. */
+/** The VIPs that have no eligible host. Only VIPs without a live owner are examined in detail. */
 export function homelessAddresses(election: Election, now: Instant): readonly OwnerStatus[] {
   const state = election.ownership.inspect();
   if (!state.settling.isSettled) return [];
@@ -192,14 +186,14 @@ export function homelessAddresses(election: Election, now: Instant): readonly Ow
   });
 }
 
-/** The owner of one address; undefined when the address is in no host's subnet, or no Service has it. */
+/** The owner of one VIP; undefined if the address is in no host's subnet, or is not a VIP. */
 export function ownerStatus(election: Election, ip: Ip, now: Instant): OwnerStatus | undefined {
   const state = election.ownership.inspect();
   const view = viewAddress(state, ip);
   return view && toOwnerStatus(state, view, now, nobodyReasons(state));
 }
 
-/** The move by which the owner got the address, if this host saw one. */
+/** The move by which the current owner acquired the VIP, if this host saw it. */
 export function lastMoveOf(election: Election, ip: Ip, now: Instant): Pick<AddressExplanation, 'lastMove'> {
   const move = election.ownership.lastMove(ip);
   if (move === undefined || move === 'pending') return {};
@@ -207,14 +201,14 @@ export function lastMoveOf(election: Election, ip: Ip, now: Instant): Pick<Addre
   return { lastMove: { from, to, why, agoMs: Math.round(now - at) } };
 }
 
-/** The role of each member for an address, the owner first. */
+/** Each member's role for a VIP, the owner first. */
 export function membersOf(election: Election, ip: Ip): readonly MemberView[] {
   return explainAddress(election.ownership.inspect(), ip);
 }
 
 /**
- * Why no host may have an address. Thousands of addresses can share a reason, so lbd finds it once for each combination of
- * subnets and selectors. For addresses that follow endpoints it also depends on the address.
+ * Returns a lookup of why a VIP has no eligible host. Reasons are cached by subnets and selectors, because thousands of VIPs can
+ * share one. The reason for a VIP that follows its endpoints is not cached.
  */
 function nobodyReasons(state: OwnershipState): (ip: Ip) => string | undefined {
   const known = new Map<string, string | undefined>();
@@ -248,13 +242,13 @@ function toOwnerStatus(
   return withObserved(ownership, { ip, state, owner, epoch, sinceMs, heir, reason });
 }
 
-/** Its kernel keeps its VIPs meanwhile. If lbd does not come back, the member soon counts as dead. */
+/** Whether the member's lbd is restarting. Its kernel keeps the VIPs meanwhile; if lbd does not return, the member is declared dead. */
 function isRestarting({ standings }: OwnershipState, name: MemberName | undefined): boolean {
   const standing = name && standings.of(name);
   return standing?.member?.state === 'suspect' && standing.silence?.why === 'restarting';
 }
 
-/** Adds that the VIP does not answer, or that another owner says that it does not hold it or has to defend it. */
+/** Adds what probes and gossip show: the VIP does not answer, or its owner reports a conflict with another machine. */
 function withObserved(state: OwnershipState, status: OwnerStatus): OwnerStatus {
   const { ip, owner } = status;
   const silent = state.silentVips.get(ip);
@@ -320,7 +314,7 @@ function memberStatus(
 
 type Refusals = Pick<ElectionOverview, 'refusedLately' | 'refusedBy'>;
 
-/** Who refuses whom, with the names of the hosts that are members. */
+/** The senders that this host rejects, and the hosts that reject its key, with their member names if known. */
 function refusalsOf(
   election: Election,
   { refusedLately = [], refusing = new Set() }: ElectionFacts,
@@ -332,7 +326,7 @@ function refusalsOf(
   for (const member of election.swim.members().values()) {
     for (const ip of addressesOf(member)) {
       names.set(ip, member.name);
-      // A host that exits closes a new connection just like one that refuses the key, and no later connection corrects that.
+      // Skip a host that has left: its exit closes a new connection just as a key rejection does, and no later connection corrects that.
       if (member.state === 'left') refusers.delete(ip);
     }
   }
@@ -345,7 +339,7 @@ function refusalsOf(
   };
 }
 
-/** Why a member that counts as gone may live: it and this host do not understand each other. */
+/** Why a member that seems dead may be alive: it rejects this host's gossip, or this host rejects the member's. */
 export function refusalOf(
   member: Pick<Member, 'meta'>,
   refusing: ReadonlySet<Ip>,
@@ -358,7 +352,7 @@ export function refusalOf(
     : undefined;
 }
 
-/** Each host is there once for a reason, however many addresses it has. */
+/** Adds member names, and keeps one entry per host and reason, however many addresses the host has. */
 function withNames(
   refused: readonly RefusedSender[],
   names: ReadonlyMap<string, string>,
@@ -372,7 +366,7 @@ function withNames(
   return known.size === 0 ? undefined : [...known.values()];
 }
 
-/** Why a member counts as gone, as a code. */
+/** The code for why a member is considered down. */
 function silenceOf(
   { swim, ownership }: Election,
   member: Member,

@@ -24,63 +24,63 @@ import type {
 import { STATUS_VERSION } from '../types.ts';
 import { affinityWarning } from './affinity.ts';
 
-/** Answers `lbctl explain`: why a Service has its address, and why a host serves it or does not. */
+/** Builds the response to `lbctl explain`: why a Service has its VIP, and why each host does or does not serve it. */
 
 type ExplainedPool = Pick<PoolConfig, 'name' | 'ranges' | 'rules'> & Partial<Pick<PoolConfig, 'autoAssign'>>;
 
 export type ExplainSources = {
   readonly hostName: string;
-  /** What serves Services on this host in place of kube-proxy. */
+  /** The eBPF proxy that replaces kube-proxy on this host, if any. */
   readonly proxy?: EbpfProxy | undefined;
   readonly served: ServedClasses;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly allocations: readonly Allocation[];
   readonly leftAlone?: readonly LeftAlone[];
   readonly pools: readonly ExplainedPool[];
-  /** lbd has not listed the Services yet, so any address may be in use. */
+  /** True until lbd has listed the Services, so any address may be in use. */
   readonly awaitsList?: boolean;
   readonly statusOf: (service: Service, allocation: Allocation) => ServiceStatus | undefined;
-  /** The addresses of [[address]]. */
+  /** The entries for the VIPs of [[address]]. */
   readonly statics?: () => Explanation['services'];
-  /** Whether lbd chose addresses for the Service but could not write them into its status yet. */
+  /** Whether lbd has chosen VIPs for the Service but not written them to its status yet. */
   readonly isUnwritten: (service: ServiceKey) => boolean;
   readonly localOf: (ip: Ip) => AddressStatus | undefined;
-  /** Why no Service would get the address now; undefined when lbd knows no reason. */
+  /** Why the address cannot be allocated now; undefined if lbd knows no reason. */
   readonly obstacle: (ip: Ip) => string | undefined;
-  /** Who gave the address up; undefined when nobody did lately. */
+  /** Which Services released the address; undefined if none did recently. */
   readonly releaseOf: (ip: Ip) => Release | undefined;
-  /** Undefined while the endpoints are not known. */
+  /** The Service's ports and endpoint counts; undefined while the endpoints are not known. */
   readonly trafficOf?: (service: Service) => ServiceTraffic | undefined;
-  /** Undefined for a Service without an address from DHCP. */
+  /** The Service's DHCP lease; undefined if it has none. */
   readonly leaseOf?: (service: Service) => ServiceLease | undefined;
   readonly serviceDetails?: (service: Service) => ServiceDetails;
-  /** See `AddressExplanation`. */
+  /** For a VIP from a pool with `addresses = ["host"]`: the host whose address it is. */
   readonly hostOf?: ((ip: Ip, service: ServiceKey) => AddressExplanation['ofHost']) | undefined;
-  /** The route for the address, with its routers; undefined without `[bgp]` or when there is no such route. */
+  /** The BGP route for the VIP, with its peers; undefined without `[bgp]` or without such a route. */
   readonly routeOf: (ip: Ip) => BgpRouteStatus | undefined;
-  /** Undefined on a host that does not gossip. */
+  /** Undefined on a host without gossip. */
   readonly ownerOf: ((ip: Ip) => OwnerStatus | undefined) | undefined;
-  /** The hosts and what each is to the address, as far as this one knows. */
+  /** Each host's role for the VIP, as far as this host knows. */
   readonly membersOf: (ip: Ip) => readonly MemberView[];
   readonly addressDetails?: (ip: Ip) => AddressDetails;
 };
 
-/** What optional features add. */
+/** The fields that optional features add to the explanation of a Service. */
 export type ServiceDetails = Pick<Explanation['services'][number], 'deadNodes' | 'egress'>;
 export type AddressDetails = Pick<
   AddressExplanation,
   'lastMove' | 'dampers' | 'formerHost' | 'sharing' | 'client'
 >;
 
-/** A client, as `lbctl explain --from` names it. */
+/** The client given to `lbctl explain --from`. */
 export type Client = { readonly ip: Ip; readonly port: number | undefined };
 
-/** Another load balancer may give one address to all its Services. */
+/** Limit on the unmanaged Services listed for one address: another load balancer may give the same address to all its Services. */
 const LEFT_ALONE_AT_ADDRESS_MAX = 20;
 
 export const ALONE = 'the owner serves all connections';
 
-/** Which host serves a client of a VIP that is not spread. */
+/** Which host serves a client of a VIP that is not active-active. */
 export function unspreadClient(
   kind: AddressStatus['kind'] | undefined,
   owner: string | undefined,
@@ -89,7 +89,7 @@ export function unspreadClient(
   return { host: owner, ports: [], reason: owner === undefined ? 'the VIP has no owner' : ALONE };
 }
 
-/** `subject` is an address, `namespace/name` or a name that only one namespace has. Throws `ControlRefusal`. */
+/** Explains `subject`: an address, `namespace/name`, or a name that is unique across namespaces. Throws `ControlRefusal`. */
 export function explain(subject: string, sources: ExplainSources): Explanation {
   const ip = parseIp(subject);
   const statics = sources.statics?.() ?? [];
@@ -115,7 +115,7 @@ export function explain(subject: string, sources: ExplainSources): Explanation {
   };
 }
 
-/** The Service with this key, or with a name that only one namespace has, also as `service/web`. Throws `ControlRefusal`. */
+/** Finds a Service by key or by a name that is unique across namespaces, also as `service/web`. Throws `ControlRefusal`. */
 export function findService(subject: string, services: ReadonlyMap<ServiceKey, Service>): Service {
   const exact = services.get(subject as ServiceKey);
   if (exact !== undefined) return exact;
@@ -181,7 +181,7 @@ function notServed(service: Service, { leftAlone, served }: ExplainSources): Exp
   const left = leftAlone?.find((one) => one.service.uid === service.uid);
   if (left === undefined) return { ...common, allocation: 'lbd has not processed it yet' };
   const words = leftAloneWords(left, served);
-  // The load balancer that a Service asks for needs its finalizer.
+  // Do not flag the finalizer of a load balancer that the Service explicitly requests.
   const finalizer = isDeliberate(left) || left.cause === 'deleting' ? undefined : finalizerWords(service);
   return {
     ...common,
@@ -210,19 +210,19 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
     ...(users.length > 0 ? { obstacle: sources.obstacle(ip) } : availability(ip, pool, sources)),
     ...(release === undefined ? {} : { released: releaseStatus(release, pool?.rules?.keepReleasedMs) }),
     ...(isWaiting ? { isUnwritten: true } : {}),
-    // An eBPF proxy takes the packets before lbd's rules can forward them to the former owner.
+    // An eBPF proxy intercepts packets before lbd's rules can forward them to the previous owner.
     ...(formerHost === undefined || sources.proxy !== undefined ? {} : { formerHost }),
     ...details,
   };
 }
 
-/** Why no Service can get an address that none has, or which Services can. */
+/** For an unused address: why it cannot be allocated, or which Services may get it. */
 function availability(
   ip: Ip,
   pool: ExplainedPool | undefined,
   sources: ExplainSources,
 ): Pick<AddressExplanation, 'obstacle' | 'restriction'> {
-  // Other pools skip the address of a host, but this one consists of it.
+  // Other pools skip host addresses, but this pool consists of them.
   if (pool?.rules?.isOfHost === true)
     return {
       obstacle: undefined,

@@ -4,10 +4,10 @@ import { fairOrder } from '../../lib/fair-share.ts';
 import { isDeliberate, leftAloneWords } from '../messages/left-alone.ts';
 import type { StatusDocument } from '../types.ts';
 
-/** Status lists this many Services that lbd leaves alone, and counts the others. Namespaces share the limit. */
+/** The status lists at most this many unmanaged Services, shared fairly among namespaces, and counts the rest. */
 export const LEFT_ALONE_LISTED_MAX = 500;
 
-/** The part of the status document about Services that lbd leaves alone. They are not problems: another load balancer may serve them. */
+/** The status of the Services that lbd does not manage. They are not problems, because another load balancer may serve them. */
 export function leftAloneStatus(
   all: readonly LeftAlone[],
   served: ServedClasses,

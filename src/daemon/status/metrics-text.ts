@@ -1,14 +1,11 @@
-/**
- * The text format of Prometheus, version 0.0.4. Every figure of lbd is read from what it knows at the time of the
- * scrape, so that there is nothing to register and nothing that could differ from status.
- */
+/** The Prometheus text format, version 0.0.4. There is no registry: all values are read at scrape time, so they match the status. */
 
 export type Metric = {
   readonly name: string;
   readonly help: string;
   /**
-   * A counter only ever grows, and its name ends in `_total`. OpenMetrics leaves that off the name of its family. So a counter
-   * beside a gauge of that name is declared as `untyped`: a strict parser refuses two families with one name.
+   * A counter's name ends in `_total`, which OpenMetrics strips from the family name. So a counter that would collide with a gauge is
+   * declared `untyped`: strict parsers reject two families with the same name.
    */
   readonly type: 'counter' | 'gauge' | 'untyped';
   readonly samples: readonly Sample[];
@@ -21,7 +18,7 @@ type Sample = {
 
 export const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
 
-/** One figure. It has no sample when `value` is undefined, because an unknown value is no number. */
+/** A metric without labels. It has no sample if `value` is undefined. */
 export function metric(
   type: Metric['type'],
   name: string,
@@ -32,7 +29,7 @@ export function metric(
   return { name, help, type, samples };
 }
 
-/** One figure for each value of a label. */
+/** A metric with one sample for each value of a label. */
 export function metrics(
   type: Metric['type'],
   name: string,
@@ -44,7 +41,7 @@ export function metrics(
   return { name, help, type, samples };
 }
 
-/** Metrics without a sample are left out. */
+/** Formats the response to a scrape. Metrics without samples are omitted. */
 export function formatMetrics(all: readonly Metric[]): string {
   const lines = all.flatMap(({ name, help, type, samples }) => {
     if (samples.length === 0) return [];

@@ -32,27 +32,27 @@ export type MetricSources = {
   readonly pools: readonly PoolStatus[];
   readonly addresses: readonly AddressStatus[];
   readonly problems: readonly Pick<Problem, 'severity'>[];
-  /** Events of this host's addresses since the start, by kind. */
+  /** Counts of this host's VIP events since startup, by kind. */
   readonly addressEvents: ReadonlyMap<string, number>;
   readonly announcements: number;
-  /** Repairs of virtual addresses, of their link and of their routes. */
+  /** How often lbd has repaired routed VIPs, their link or their routes. */
   readonly virtualRepairs: number;
   readonly sourceRoutingRepairs: number;
-  /** Services for which lbd asks this host's kube-proxy, by its last answer; undefined when these checks are off. */
+  /** The number of Services by the last result of their kube-proxy health check; undefined if these checks are off. */
   readonly kubeProxy: Readonly<Record<string, number>> | undefined;
   /** Whether the check of each [[address]] passes on this host. */
   readonly checks: ReadonlyMap<string, boolean>;
-  /** How often somebody else changed a sysctl that lbd had set. */
+  /** How often another program has changed a sysctl that lbd had set. */
   readonly sysctlDrifts: number;
   readonly netlink: RtnetlinkCounters;
   readonly wire: FrameCounters;
-  /** How long ago the kernel last confirmed an address, in ms; undefined when it never did. */
+  /** Time since the kernel last acknowledged adding or renewing a VIP; undefined if it never has. */
   readonly renewalAgeMs: number | undefined;
   readonly lifetimeMs: number;
   /** The BGP peers of this host; undefined without `[bgp]`. */
   readonly routers: readonly BgpPeerStatus[] | undefined;
   readonly gossip: GossipSources | undefined;
-  /** Those of the optional features. */
+  /** The metrics of the optional features. */
   readonly features: readonly Metric[];
 };
 
@@ -63,7 +63,7 @@ export type GossipSources = {
   readonly claims: number;
   readonly owned: number;
   readonly homeless: number;
-  /** VIPs whose live owner does not answer probes. */
+  /** The number of VIPs whose live owner does not answer probes. */
   readonly silent: number;
 };
 
@@ -71,7 +71,7 @@ export function collectMetrics(sources: MetricSources): readonly Metric[] {
   return Object.values(metricsByTopic(sources)).flat();
 }
 
-/** The keys are the headings of the reference page. */
+/** All metrics, grouped by their heading in docs/reference/metrics.md. */
 export function metricsByTopic(sources: MetricSources): Readonly<Record<string, readonly Metric[]>> {
   const { gossip, routers } = sources;
   return {
@@ -265,7 +265,7 @@ function addressMetrics(sources: MetricSources): readonly Metric[] {
   const { addresses, addressEvents, announcements, renewalAgeMs, lifetimeMs, netlink } = sources;
   const { virtualRepairs, sourceRoutingRepairs, sysctlDrifts, kubeProxy, checks } = sources;
   const states = tally(addresses.map(({ state }) => state));
-  // Always include these states, so that an alert on them needs no special case.
+  // Always include these states, so that alerts need no special case for an absent series.
   for (const state of ['held', 'conflict', 'failed', 'unserved'] as const)
     states.set(state, states.get(state) ?? 0);
   return [
@@ -338,11 +338,11 @@ function addressMetrics(sources: MetricSources): readonly Metric[] {
   ];
 }
 
-/** Every series costs Prometheus memory, and a host may hold tens of thousands of addresses. */
+/** Limit on per-VIP series: each costs Prometheus memory, and a host may hold tens of thousands of VIPs. */
 const ADDRESSES_LISTED = 1_000;
 
 function heldAddressMetrics(addresses: readonly AddressStatus[]): readonly Metric[] {
-  // Also held: an address that another machine claims, too.
+  // Includes VIPs that this host holds while another machine also claims them.
   const held = addresses.filter(({ heldSinceMs }) => heldSinceMs !== undefined);
   return [
     {

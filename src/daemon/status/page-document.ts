@@ -7,46 +7,46 @@ import { silenceWords } from '../messages/silent-vip-messages.ts';
 import type { EventMemory, LatestEvent } from '../state/event-memory.ts';
 import type { OwnerStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
 
-/** `GET /status.json`: what the status page shows, from the status document. Pure. */
+/** Builds the status page's data (`GET /status.json`) from the status document. Pure. */
 
 export const PAGE_VERSION = 1;
 
-/** An answer lists at most this many of each, and counts the rest. */
+/** A response lists at most this many rows of each kind, and counts the rest. */
 export const ADDRESSES_MAX = 500;
 export const HOSTS_MAX = 100;
 export const PROBLEMS_MAX = 100;
 export const HISTORY_MAX = 50;
-/** Services listed for one address. */
+/** Limit on the Services listed for one VIP. */
 export const SERVICES_MAX = 5;
-/** Longer texts are cut. `lbctl` has all of them. */
+/** Longer texts are truncated. `lbctl` shows them in full. */
 export const TEXT_MAX = 400;
 
-/** What one part of the page lists, and how many more there are that match the filter. */
+/** The rows of one section of the page, and the number of further rows that match the filter. */
 type Listed<Row> = { readonly rows: readonly Row[]; readonly more: number };
 
-/** Durations are in milliseconds, so that a reader does not need this host's clock. */
+/** The page's data. Times are durations in milliseconds, so the browser does not depend on this host's clock. */
 export type PageDocument = {
   readonly version: typeof PAGE_VERSION;
-  /** The host that answers. All of the document is as this host sees it. */
+  /** The responding host. The whole document reflects its view. */
   readonly host: string;
   readonly lbd: string;
   readonly uptimeMs: number;
-  /** Most urgent first. */
+  /** Sorted with the most urgent problem first. */
   readonly problems: Listed<PageProblem>;
-  /** How many Services are not announced, and how many only have a remark, such as that no endpoint is ready. */
+  /** The number of Services that are not announced, and of those that only have a remark, such as "no endpoint is ready". */
   readonly services: { readonly unannounced: number; readonly remarked: number };
   readonly hosts: Listed<PageHost>;
-  /** The words that the addresses were searched for; absent: none. */
+  /** The search terms that `addresses` was filtered by, if any. */
   readonly filter?: string;
-  /** Those that are not announced first. */
+  /** The VIPs, with unannounced ones first. */
   readonly addresses: Listed<PageAddress>;
-  /** Absent without `[bgp]`. */
+  /** The BGP peers; absent without `[bgp]`. */
   readonly peers?: readonly PagePeer[];
-  /** The last moves of addresses, and what happened to hosts; the newest first. */
+  /** Recent VIP moves and membership changes, newest first. */
   readonly history: readonly LatestEvent[];
 };
 
-/** The events of the history. */
+/** The log events that the page's history shows. */
 const HISTORY: ReadonlySet<EventName> = new Set([
   'gossip.moved',
   'gossip.joined',
@@ -60,9 +60,9 @@ const HISTORY: ReadonlySet<EventName> = new Set([
 ]);
 
 export type PageProblem = Problem & {
-  /** Equal for problems that differ only in their subject. The page shows them as one. */
+  /** A grouping key, equal for problems that differ only in their subject. The page shows each group as one entry. */
   readonly cause: string;
-  /** The address, Service or host that the problem is about; absent when there is no such name. */
+  /** The VIP, Service or pool that distinguishes this problem within its group, if any. */
   readonly subject?: string;
 };
 
@@ -70,31 +70,31 @@ export type PageHost = {
   readonly name: string;
   readonly state: 'alive' | 'suspect' | 'dead' | 'left';
   readonly sinceMs: number;
-  /** How many addresses it owns, or has when it is alone. */
+  /** The number of VIPs that the host owns, or holds if it has no gossip. */
   readonly addresses: number;
   readonly version: string;
-  /** Remarks, such as `drained`, or why the host counts as gone. */
+  /** Remarks, such as `drained` or why the host is considered down. */
   readonly notes: readonly string[];
 };
 
 export type PageAddress = {
-  /** Absent when a Service has none. */
+  /** Absent for a Service without a VIP. */
   readonly ip?: Ip;
   readonly services: readonly string[];
-  /** How many more Services share it. */
+  /** The number of further Services that share the VIP. */
   readonly moreServices?: number;
   readonly state: ServiceStatus['state'] | AddressStatus['state'];
-  /** Absent while there is none, and for a virtual address, which several hosts have. */
+  /** Absent while the VIP has no owner, and for a routed VIP, which several hosts serve. */
   readonly owner?: string;
-  /** How many other hosts serve its connections, too. */
+  /** The number of other hosts that also serve this active-active VIP. */
   readonly otherSharers?: number;
   readonly isVirtual?: true;
   readonly sinceMs?: number;
   readonly heir?: string;
   readonly reason?: string;
-  /** As in `ServiceStatus`: this state is normal. */
+  /** The route is withdrawn because no endpoint is ready, which is normal. */
   readonly isIdle?: true;
-  /** It is virtual, and none of its Services is announced, idle or left to other hosts. */
+  /** The VIP is routed, and none of its Services is announced, idle or left to other hosts. */
   readonly isUnserved?: true;
   readonly isLeftToOthers?: true;
 };
@@ -103,12 +103,12 @@ export type PagePeer = {
   readonly name: string;
   readonly state: 'idle' | 'connecting' | 'established';
   readonly sinceMs?: number;
-  /** How many routes it was told. */
+  /** The number of routes advertised to the peer. */
   readonly routes: number;
   readonly reason?: string;
 };
 
-/** An address with the Services that share it, or a Service without an address. */
+/** A VIP with the Services that share it, or a Service without a VIP. */
 type Entry = { readonly ip: Ip | undefined; readonly services: ServiceStatus[] };
 
 export class PageContent {
@@ -127,7 +127,7 @@ export class PageContent {
     this.#entries = entries.toSorted((one, other) => urgencyOf(other) - urgencyOf(one));
   }
 
-  /** `words` are in lower case. An address is listed when each of them is in its row. */
+  /** Builds the document. A VIP is listed if its row contains all of the lower-case search `terms`. */
   document(words: readonly string[]): PageDocument {
     const { host, lbd, problems, services, bgp } = this.#status;
     const well = services.filter(isWell);
@@ -209,7 +209,7 @@ export class PageContent {
     return local.heldSinceMs === undefined ? {} : { owner: this.#status.host.name, ...since };
   }
 
-  /** Those that need attention first. */
+  /** The rows for the hosts, with dead and suspect hosts first. */
   #hosts(): readonly PageHost[] {
     const { host, lbd, kubernetes, election, addresses } = this.#status;
     const { holder, self } = kubernetes.allocator;
@@ -238,7 +238,7 @@ export class PageContent {
 
 const ALLOCATES = 'allocator';
 
-/** One entry for each address, in the order of the Services. */
+/** One entry for each VIP, in the order of the Services. */
 function entriesOf(services: readonly ServiceStatus[]): readonly Entry[] {
   const entries = new Map<Ip | ServiceStatus, Entry>();
   for (const service of services) {
@@ -252,12 +252,12 @@ function entriesOf(services: readonly ServiceStatus[]): readonly Entry[] {
   return [...entries.values()];
 }
 
-/** It is announced, or would be if it had an endpoint, or only other hosts know. */
+/** Whether the Service is announced, lacks only a ready endpoint, or is left to other hosts. */
 function isWell({ state, isIdle, isLeftToOthers }: ServiceStatus): boolean {
   return state === 'announced' || isIdle === true || isLeftToOthers === true;
 }
 
-/** Those that are not announced come first, then those with a remark. */
+/** Sort key: unannounced VIPs come first, then VIPs with a remark. */
 function urgencyOf({ services }: Entry): number {
   if (!services.every(isWell)) return 2;
   return services.some(({ reason }) => reason !== undefined) ? 1 : 0;
@@ -292,7 +292,7 @@ function groupedSubjects({ code, text, subjects = {} }: Problem): readonly strin
   return [inspected, address].filter((name) => name !== undefined);
 }
 
-/** What a filter looks at: all that the row shows, and the Services that it has no room for. */
+/** The text that the filter searches: everything in the row, plus the Services that do not fit in it. */
 function searchText(
   { ip, state, owner = '', heir = '', reason = '' }: PageAddress,
   { services }: Entry,

@@ -19,15 +19,15 @@ import type { OtherNetwork } from '../state/cluster-hosts.ts';
 import type { FamilyFigures, PoolAddressStatus, PoolStatus, PoolsDocument, Problem } from '../types.ts';
 import { STATUS_VERSION } from '../types.ts';
 
-/** The figures of each pool and family, and the addresses of a pool that are not free. Pure. */
+/** Computes each pool's usage by IP family, and lists its addresses that are not free. Pure. */
 
 export type PoolSources = {
   readonly ledger: ReadonlyLedger;
-  /** Has the addresses of other machines and of hosts. */
+  /** Each pool's blocked addresses: those of hosts and of other machines. */
   readonly usage: readonly Pick<PoolUsage, 'blocked'>[];
-  /** What outside registers have for others. */
+  /** The addresses that an external IPAM has assigned to other users. */
   readonly registered: PoolUsage['blocked'];
-  /** How long ago this host read an outside register; undefined when it has not. */
+  /** Time since this host last read an external IPAM; undefined if it never has. */
   readonly readAgoMs: (register: string) => number | undefined;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly allocations: readonly Allocation[];
@@ -38,20 +38,20 @@ export type PoolSources = {
 type Listed = {
   readonly place: PoolPlace;
   readonly state: PoolAddressStatus['state'];
-  /** What is known of it; for one that somebody has, who that is. */
+  /** The address's status, or for a blocked address, the entry that says who uses it. */
   readonly known: Described | PoolUsage['blocked'][number];
   readonly count?: number | undefined;
 };
 type Described = Omit<PoolAddressStatus, 'ip'>;
 
-/** The figures of each family that a pool has, by the name of the pool. */
+/** The usage of each of a pool's IP families, by pool name. */
 export type PoolFigures = ReadonlyMap<string, readonly FamilyFigures[]>;
 
 export function poolFigures(sources: PoolSources): PoolFigures {
   return figuresWith(listUnused(sources), sources);
 }
 
-/** Says which hosts are in another IPv6 network, whose VIPs do not follow the prefix of this host. */
+/** Reports the hosts in another IPv6 network, whose VIPs are not renumbered to this host's prefix. */
 export function prefixProblems(foreign: readonly OtherNetwork[]): readonly Problem[] {
   return problemList(foreign, ({ host, network }) => {
     const text = `${host} is in the IPv6 network ${formatPrefix(network)}, and this host is not: it leaves the VIPs in that network as they are`;
@@ -59,12 +59,12 @@ export function prefixProblems(foreign: readonly OtherNetwork[]): readonly Probl
   });
 }
 
-/** Adds the figures of each family. */
+/** Adds the usage of each IP family to each pool. */
 export function withFigures(usage: readonly PoolUsage[], figures: PoolFigures): readonly PoolStatus[] {
   return usage.map((pool) => ({ ...pool, families: figures.get(pool.name) ?? [] }));
 }
 
-/** With `name`: only this pool, with its addresses. Throws `ControlRefusal` when there is no such pool. */
+/** Builds the response to `lbctl pools`. With `name`, only that pool and its addresses; throws `ControlRefusal` if it does not exist. */
 export function poolsDocument(
   sources: PoolSources,
   { host, allocator }: Pick<PoolsDocument, 'host' | 'allocator'>,
@@ -98,7 +98,7 @@ export function poolsDocument(
   };
 }
 
-/** The addresses without a Service that no other Service gets, each once. */
+/** The addresses that no Service uses but that are not free: blocked, reserved, or kept after a release. */
 function listUnused(sources: PoolSources): readonly Listed[] {
   const { ledger, allocations, releaseOf } = sources;
   const { pools } = ledger;
@@ -147,7 +147,7 @@ function statusOf({ place: { ip, range }, known }: Listed): PoolAddressStatus {
   return { ip, state: 'taken', services: range.pool.reservedFor.get(ip) ?? [], reason: known.reason };
 }
 
-/** Why none of the Services has the address that is reserved for them. */
+/** Why none of the Services uses the address that is reserved for them. */
 function whyUnused(
   keys: readonly string[],
   services: PoolSources['services'],
@@ -192,10 +192,10 @@ function figuresOf(
     states[state] += count;
     if (!place.isWithheld) free -= BigInt(count);
   }
-  // All its Services share it.
+  // A host pool never fills up, because all its Services share the host's address.
   if (isOfHost(pool)) free = pool.sizes[family];
   const { maxLeases } = pool.rules ?? {};
-  // A DHCP server has other clients, too.
+  // `max_leases` caps the free addresses, because the DHCP server has other clients too.
   const most = maxLeases === undefined ? free : BigInt(Math.max(0, maxLeases - used));
   return {
     family,
@@ -206,10 +206,10 @@ function figuresOf(
   };
 }
 
-/** Addresses listed of one pool. Overflow: the others are only counted. */
+/** Limit on the addresses listed for one pool. The rest are only counted. */
 export const ADDRESSES_LISTED = 1_000;
 
-/** First the addresses that no Service has, then those in use, each in ascending order. */
+/** Lists a pool's unavailable addresses, then those in use, each in ascending order. */
 function listAddresses(
   pool: Pool,
   unused: readonly Listed[],
@@ -230,7 +230,7 @@ function listAddresses(
   return { addresses, addressCount: others.length + used.length };
 }
 
-/** The addresses that Services get but do not have yet. */
+/** The addresses that are chosen for Services but not in their status yet. */
 function chosenIn(pool: Pool, { ledger, allocations }: PoolSources): readonly PoolPlace[] {
   return allocations.flatMap((allocation) => {
     if (allocation.kind !== 'assign' && allocation.kind !== 'probing') return [];
@@ -246,7 +246,7 @@ function describeUsed(place: PoolPlace, isChosen: boolean, ledger: ReadonlyLedge
   return { ip: place.ip, state: 'used', services, ...(reason && { reason }) };
 }
 
-/** For an address that is reserved for others than those who have it. */
+/** A note for an address that is reserved for other Services than those that use it. */
 function reservationOf({ ip, range }: PoolPlace, services: readonly ServiceKey[]): string | undefined {
   const reservedFor = range.pool.reservedFor.get(ip);
   const isPromised = reservedFor !== undefined && !services.some((key) => reservedFor.includes(key));

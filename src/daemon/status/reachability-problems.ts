@@ -12,7 +12,7 @@ import type { Problem } from '../types.ts';
 
 /** The problems that this host's ARP and NDP probes have found. Pure. */
 
-/** What follows for the users of `Reachability` that have an effect even if the host has left on purpose. */
+/** What an unreachable host means for each feature that probes it. These apply even if the host has left gossip on purpose. */
 const EFFECTS: Readonly<Record<string, string>> = {
   'dead nodes': 'new connections avoid its pods if its other addresses do not answer either',
   'nodes without lbd': 'it gets no connections to active-active VIPs',
@@ -50,7 +50,7 @@ function silentHosts({ swim }: Election, { silent, nics }: ReachabilityFacts): r
   });
 }
 
-/** Confirmed ones are `address-silent` on all hosts. */
+/** VIPs that do not answer this host's probes, without a second witness. Confirmed ones are reported as `address-silent`. */
 function unconfirmedVips({ ownership }: Election, { reports }: ReachabilityFacts): readonly Problem[] {
   return reports.flatMap(({ owner, segment, isAll, ips }) => {
     const owned = ownership.claims().ownedBy(owner).values();

@@ -8,11 +8,11 @@ import type { LabelsByName } from '../../lib/label-selector.ts';
 import { someOf } from '../messages/endpoint-messages.ts';
 import { choosesNodes, nodeChoice, nodeSelector } from '../plan/node-choices.ts';
 
-/** Texts about label selectors for nodes, for `lbctl status` and `lbd check`. Pure. */
+/** Messages about node selectors, for `lbctl status` and `lbd check`. Pure. */
 
 type Use = { readonly selector: NodeSelector; readonly effect: string };
 
-/** One text for each selector of the configuration that matches no node. Undefined `labels`: lbd does not know the Nodes. */
+/** A message for each configured selector that matches no node. `labels` is undefined while the Nodes are not known. */
 export function unmatchedSelectors(
   config: Pick<Config, 'pools' | 'bgp'>,
   labels: LabelsByName | undefined,
@@ -25,7 +25,7 @@ export function unmatchedSelectors(
     .map(({ selector, effect }) => `${start} matches ${selector.name}: ${effect}`);
 }
 
-/** One text for each selector of the configuration that matches nodes, with their names. */
+/** A message for each configured selector that matches nodes, with their names. */
 export function matchedSelectors(
   config: Pick<Config, 'pools' | 'bgp'>,
   labels: LabelsByName,
@@ -55,7 +55,7 @@ function usesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly Use[] {
   ];
 }
 
-/** One text for each Service whose choice of nodes does not count. `services` share the VIP. */
+/** A message for each of the Services sharing a VIP whose node selection is overruled by an older Service. */
 export function overruledServices(ip: Ip, services: readonly Service[]): readonly string[] {
   const [first] = decidingServices(services);
   return services

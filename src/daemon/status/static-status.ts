@@ -13,9 +13,9 @@ import { checkFailure, failureHere } from './check-status.ts';
 import { livingMembers } from './election-status.ts';
 import { areLeftToOthers, type WhereFacts, whereIs } from './vip-location.ts';
 
-/** Addresses of [[address]] as status and `lbctl explain` show them: like Services, by their names. Pure. */
+/** Presents the VIPs of [[address]] like Services, under their names, for the status and `lbctl explain`. Pure. */
 
-/** Why the check of an address fails on this host; undefined when it passes, or when this host does not ask it. */
+/** Returns why the health check of an [[address]] fails on this host; undefined if it passes or does not run here. */
 export type FailureOf = (name: string) => string | undefined;
 
 export function staticStatuses(
@@ -42,7 +42,7 @@ export function staticStatuses(
   });
 }
 
-/** The result of the check on this host and on each living member that runs it; undefined without a check. */
+/** The health check's result on this host and on each live member that runs it; undefined without a check. */
 function checkStatus(
   { name, check, hosts }: StaticAddressConfig,
   host: string,
@@ -68,7 +68,7 @@ function checkStatus(
   };
 }
 
-/** Checks that fail on some host. A VIP without an owner is a problem already, so its check is not listed as another one. */
+/** Reports health checks that fail on some host. Skips VIPs without an owner, which are already reported as problems. */
 export function checkProblems(
   configured: readonly StaticAddressConfig[] = [],
   where: WhereFacts,
@@ -82,7 +82,7 @@ export function checkProblems(
     if (check === undefined || text === undefined) return [];
     const places = ips.map((ip) => whereIs(ip, name as ServiceKey, where));
     if (places.every((found) => found.place === undefined && found.problem !== undefined)) return [];
-    // Without gossip, it may pass on a host that this one does not know.
+    // Without gossip, the check may pass on a host that this host does not know.
     return check.passingOn.length === 0 && !areLeftToOthers(places)
       ? [
           problem('check-fails-everywhere', `${name} has no healthy server: ${text}`, {
@@ -94,7 +94,7 @@ export function checkProblems(
   return [...Map.groupBy(problems, ({ code }) => code).values()].flatMap(listAll);
 }
 
-/** A pool passes these addresses over because the configuration says so: that is no problem. */
+/** Hides the VIPs of [[address]] from the pools' blocked addresses: skipping them is intended, and not a problem. */
 export function withoutStatic<Usage extends Pick<PoolUsage, 'blocked'>>(
   pools: readonly Usage[],
   statics: Pick<ReadonlySet<Ip>, 'has'>,
@@ -119,7 +119,7 @@ export function explainStatics(
   });
 }
 
-/** `members`: the hosts, as they see the first address. */
+/** Explains one [[address]]. `members` has the hosts' roles for its first VIP. */
 function explainStatic(
   { check, hosts }: StaticAddressConfig,
   { name, state, addresses, reason, reasons, isLeftToOthers }: ServiceStatus,

@@ -22,10 +22,9 @@ import {
   withoutEndpoints,
 } from './vip-location.ts';
 
-/** Turns the snapshots of the daemon into the status document. Pure. */
+/** Builds the Service statuses and the problems of the status document from the daemon's snapshots. Pure. */
 
 type Kubernetes = StatusDocument['kubernetes'];
-/** Which host is the allocator. */
 type Allocating = Pick<Kubernetes['allocator'], 'self' | 'holder'>;
 
 /** The status of each LoadBalancer Service that lbd manages, oldest first. */
@@ -43,13 +42,13 @@ export function serviceStatuses(
 }
 
 export type Whereabouts = WhereFacts & {
-  /** Services whose status lbd could not write yet, and why. */
+  /** Services whose status lbd could not write yet, with the error. */
   readonly unwritten?: ReadonlyMap<string, string>;
-  /** How many endpoints of a Service get traffic; undefined until lbd knows them. */
+  /** Looks up how many endpoints of a Service get traffic; undefined until the endpoints are known. */
   readonly endpoints?: EndpointsOf | undefined;
 };
 
-/** The allocations, with the refusals of the allocator in place of what this host would decide. */
+/** The allocations, with the allocator's refusals overriding what this host would decide. */
 export function asAllocated(
   allocations: readonly Allocation[],
   services: ReadonlyMap<ServiceKey, Service>,
@@ -62,7 +61,7 @@ export function asAllocated(
   });
 }
 
-/** Goes by the API server's copy, not by the allocation: a VIP that is chosen but never written leaves the Service pending. */
+/** Counts Services without a VIP in the API server's copy: a VIP that is chosen but never written leaves the Service pending. */
 export function countPending(
   allocations: readonly Pick<Allocation, 'kind' | 'service'>[],
   services: ReadonlyMap<ServiceKey, Pick<Service, 'ingress'>>,
@@ -79,14 +78,14 @@ function serviceStatus(
   allocator: Allocating,
 ): ServiceStatus {
   const name = service.key;
-  // The reason of the allocator counts, which knows more of addresses in use than this host.
+  // Prefer the allocator's reason, because it knows more about addresses in use than this host.
   if (!allocator.self && isRefused(service))
     return refused(service, service.conditions?.[ALLOCATED]?.message);
   if (allocation.kind === 'refused') return refused(service, allocation.reason);
   const isRestored = allocation.kind === 'assign' && allocation.isRestored === true;
   const isSettled = allocation.kind === 'settled' || isRestored;
   if (!isSettled && !allocator.self) {
-    // This host is not the allocator, which may choose other addresses.
+    // Show only the VIPs in the status, because the allocator may choose other addresses than this host would.
     return { name, addresses: allocation.current, state: 'allocated', reason: waitingFor(allocator) };
   }
   const wanted = allocation.addresses;
@@ -114,7 +113,7 @@ function serviceStatus(
     const reason = joined([remark, silent.text]);
     return { name, addresses: wanted, state: 'announced', reason, ...reasonsOf(wanted, remarks) };
   }
-  // The allocation treats a write under way as done, but the API server may still refuse it.
+  // The allocation treats a write in flight as done, but the API server may still reject it.
   const addresses = statusAddresses(service);
   const isWritten = allocation.kind === 'settled' && wanted.every((ip) => addresses.includes(ip));
   const error = where.unwritten?.get(service.key);
@@ -146,26 +145,25 @@ function waitingFor({ holder }: Allocating): string {
     : `waiting for the allocator; if this lasts, run "lbctl status" on ${holder}`;
 }
 
-/** The addresses in the status of the Service. */
 export function statusAddresses(service: Service): readonly Ip[] {
   return service.ingress.flatMap(({ ip }) => (ip === undefined ? [] : (parseIp(ip) ?? [])));
 }
 
 export type ProblemSources = {
-  /** Problems of NICs. They come first, because others may follow from them. */
+  /** Problems of NICs. They come first, because they may cause other problems. */
   readonly nics?: readonly Problem[];
   readonly kubernetes: Kubernetes;
-  /** There is a cluster, and its list of Services is late. */
+  /** True if a cluster is configured and the first list of Services is overdue. */
   readonly awaitsList?: boolean;
   readonly unwritten: readonly UnwrittenStatus[];
-  /** Services whose status another controller changed lately. */
+  /** Services whose status another controller has changed recently. */
   readonly overwritten: readonly ServiceKey[];
   readonly unservedServices?: readonly UnservedService[];
-  /** The problem of this host's Node; undefined when there is none. */
+  /** What is wrong with this host's Node; undefined if nothing is. */
   readonly node?: string | undefined;
   readonly pools: readonly PoolUsage[];
   readonly services: readonly ServiceStatus[];
-  /** Addresses that answer for no Service. */
+  /** VIPs that no host answers for. */
   readonly silent: readonly SilentAddress[];
   readonly addresses: readonly AddressStatus[];
   readonly virtual?: VirtualLinkStatus;
@@ -175,16 +173,13 @@ export type ProblemSources = {
   readonly election: ElectionStatus | undefined;
   readonly hostAddresses?: readonly Problem[];
   readonly routers?: readonly Problem[];
-  /** An operator drained this host; with gossip, `election` says so. */
+  /** Whether an operator has drained this host. Used only without gossip; otherwise `election` reports the drain. */
   readonly isDrained?: boolean;
-  /** Warnings of the configuration and of the parts of the daemon. */
+  /** Configuration warnings and the controllers' problems. */
   readonly others?: readonly Problem[];
 };
 
-/**
- * Problems for an operator to look at, errors before warnings, causes before what follows from them. Long lists are cut and
- * end with a count.
- */
+/** Collects all problems: errors before warnings, causes before their effects. Long lists are truncated and end with a count. */
 export function findProblems(sources: ProblemSources): readonly Problem[] {
   const { kubernetes, config, election } = sources;
   const problems = [
@@ -215,7 +210,7 @@ function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
   const { kubernetes, node } = sources;
   const { server = '', fromCache, reflectors, token, certificate, allocator } = kubernetes;
   const kind = kubernetes.reachable ? 'api-refuses' : 'api-unreachable';
-  // While the API server does not answer, every request fails: only the cause is an error.
+  // While the API server is unreachable, every request fails, so report only that cause.
   const isAway = !kubernetes.reachable && kubernetes.error !== undefined;
   const leaseError = isAway ? undefined : allocator.error;
   const errors = apiErrors(kubernetes);
@@ -315,9 +310,9 @@ function withMember(text: string, election: ElectionStatus | undefined): string 
   return member === undefined ? text : `${text} (a NIC of ${member})`;
 }
 
-/** The error of the API server and those of the resources, without duplicates. */
+/** The errors of the API server and of the watches, without duplicates. */
 function apiErrors({ reachable, error, reflectors }: Kubernetes): readonly string[] {
-  // The errors of the watches then have the same cause.
+  // If the API server is unreachable, the watches fail for that same reason.
   if (!reachable && error !== undefined) return [error];
   return [...new Set([error, ...reflectors.map((one) => one.error)].filter((text) => text !== undefined))];
 }
@@ -331,13 +326,13 @@ function leftText(expiresInMs: number): string {
     : `${Math.floor(expiresInMs / HOUR_MS)} h`;
 }
 
-/** lbd cannot renew it: whoever wrote the kubeconfig has to. */
+/** Reports an expiring client certificate. lbd cannot renew it; the operator must replace the kubeconfig. */
 function certificateProblem({ expiresInMs }: CertificateStatus): Problem {
   const when = expiresInMs <= 0 ? 'has expired' : `expires in ${leftText(expiresInMs)}`;
   return problem('certificate-expiring', `the client certificate of the kubeconfig ${when}`);
 }
 
-/** A token that cannot be renewed is a warning, one that nears its end an error. */
+/** A token that cannot be renewed is a warning, and becomes an error near its expiry. */
 function tokenProblems({ account, expiresInMs, isLate, error }: TokenStatus): readonly Problem[] {
   const what = `the token of the ServiceAccount ${account}`;
   const subjects = { name: account };

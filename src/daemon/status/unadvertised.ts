@@ -4,7 +4,7 @@ import { problem } from '../messages/problem.ts';
 import type { AddressPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';
 
-/** The warning about routed VIPs that nothing advertises, in status, doctor and Events. Its usual cause is a typo in a pool. Pure. */
+/** The warning about routed VIPs that nothing advertises, for status, doctor and Events. The usual cause is a typo in a pool. Pure. */
 
 export function unadvertisedIn(plan: AddressPlan | undefined): AddressPlan['addresses'] {
   return plan?.addresses.filter(({ isUnadvertised }) => isUnadvertised) ?? [];

@@ -3,7 +3,7 @@ import { lifeOf } from '../../election/member-segments.ts';
 import type { EndpointSlice, ServiceKey } from '../../kube/types.ts';
 import type { ServiceTraffic } from '../types.ts';
 
-/** Finds the endpoints that Kubernetes calls ready although gossip cannot reach their node. Pure. */
+/** Finds the endpoints that Kubernetes reports as ready although gossip cannot reach their node. Pure. */
 
 type Members = Pick<Election['swim'], 'members' | 'silence'>;
 
@@ -23,7 +23,7 @@ export function unreachableEndpoints(
   return { unreachable: [...counts.keys()].sort().map((node) => ({ node, ready: counts.get(node) ?? 0 })) };
 }
 
-/** Pods keep running when only lbd stops, crashes or restarts. After a change of its host name, a node is a member twice. */
+/** The nodes whose members are all silent. A node is not down if only lbd has stopped, and after a rename it has two members. */
 function unreachableNodes(swim: Members): ReadonlySet<string> {
   const [silent, heard] = [new Set<string>(), new Set<string>()];
   for (const member of swim.members().values()) {

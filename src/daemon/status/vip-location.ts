@@ -9,28 +9,27 @@ import { type EndpointFacts, type EndpointsOf, hasEndpoints } from '../state/end
 import type { OwnerStatus } from '../types.ts';
 
 /**
- * Where an address answers for a Service (`on edge-1`, `by routing`), or why nobody does. Status with its problems, conditions,
- * `lbctl explain` and `lbctl doctor` go by this. Events and the metric count the same addresses, by `homelessIn()` and by those
- * that the election gives to `nobody`.
+ * Where a Service's VIP is served (`on edge-1`, `by routing`), or why no host serves it. The status, conditions, `explain` and
+ * `doctor` all use this. Events and the metric count the same VIPs, using `unplacedVips()` and the election's state `nobody`.
  */
 export type Where =
   | { readonly place: string }
   | {
       readonly place?: undefined;
       readonly reason: string;
-      /** This host cannot tell yet whether another one answers. */
+      /** This host does not know yet whether another host serves the VIP. */
       readonly isUnknown?: true;
-      /** Unknown, because this host leaves it to others and does not know what they do. That is normal without gossip, and lasts. */
+      /** This host leaves the VIP to other hosts and cannot see whether they serve it. Without gossip, this is normal and permanent. */
       readonly isLeftToOthers?: true;
-      /** No BGP peer gets its route from this host, although the rules allow it. With `isUnknown`, that outdates an earlier `True`. */
+      /** No BGP peer gets the route from this host, although the rules allow it. With `isUnknown`, this invalidates an earlier `True`. */
       readonly isUnsent?: true;
-      /** It answers, but only for other Services with the same address. */
+      /** The VIP is served, but only for other Services that share it. */
       readonly isForOthers?: true;
-      /** See `UnservedService`. */
+      /** The Service is `Local`, and its ready endpoints have no nodeName. */
       readonly lacksNodeName?: true;
-      /** Hosts have it, and no router learns of it, because no endpoint would answer. That is normal for a Service that is scaled to zero. */
+      /** Hosts have the VIP, but do not advertise it because no endpoint is ready. This is normal for a Service scaled to zero. */
       readonly isIdle?: true;
-      /** What an operator should look at; undefined when this is normal, or when another problem tells it. */
+      /** The problem to report; undefined if the state is normal or another problem covers it. */
       readonly problem?: SilenceCode | undefined;
     };
 
@@ -39,7 +38,7 @@ const LEFT_TO_NODES = 'other Nodes should serve it, but lbd cannot verify that w
 const NO_SLICE = 'it has no EndpointSlice';
 const NO_OTHER_KNOWN = 'no other host is known to serve it yet';
 
-/** The kinds of problems of addresses that do not answer. */
+/** The problem codes for VIPs that no host answers for. */
 export type SilenceCode = Extract<
   ProblemCode,
   | 'address-unowned'
@@ -54,28 +53,28 @@ type Known<T> = { readonly get: (ip: Ip) => T | undefined };
 
 export type WhereFacts = {
   readonly host: string;
-  /** What the last plan decided; undefined until there is one. */
+  /** The VIPs of the last plan; undefined until the first reconciliation. */
   readonly planned: Known<PlannedAddress> | undefined;
-  /** What this host has. */
+  /** The state of each VIP on this host. */
   readonly addresses: Known<
     Pick<AddressStatus, 'state' | 'reason'> & Partial<Pick<AddressStatus, 'heldSinceMs'>>
   >;
-  /** Undefined on a host that does not gossip. */
+  /** The owner of each layer 2 VIP; undefined on a host without gossip. */
   readonly owners:
     | Known<Pick<OwnerStatus, 'state' | 'owner' | 'reason' | 'isInConflict' | 'isSilent'>>
     | undefined;
   readonly unserved: readonly UnservedService[];
-  /** For an address of a host that the Service has by a pool with `addresses = ["host"]`. */
+  /** Locates a VIP that is a host's own address, from a pool with `addresses = ["host"]`. */
   readonly ofHost?: ((ip: Ip, service: ServiceKey) => Where | undefined) | undefined;
-  /** Undefined without `[bgp]`: then other programs tell routers of virtual addresses, whether they have endpoints or not. */
+  /** Undefined without `[bgp]`. Other programs then advertise routed VIPs, whether or not they have endpoints. */
   readonly bgp?: EndpointFacts | undefined;
-  /** See `BgpService.whyUnsent()`. Undefined if other programs may route the VIP. */
+  /** Why no BGP peer gets the VIP's route from this host. Undefined if other programs may advertise it. */
   readonly whyUnsent?: ((ip: Ip) => UnsentReason | undefined) | undefined;
-  /** Whether a host may answer for the address although gossip counts it as gone. */
+  /** Whether a host that gossip considers down may still answer for the VIP. */
   readonly mayBeUnheard?: ((ip: Ip) => boolean) | undefined;
 };
 
-/** Why BGP tells no router of a virtual address that hosts have; undefined when it does, and without `[bgp]`. */
+/** Why BGP does not advertise a routed VIP for lack of endpoints; undefined if it has endpoints, and without `[bgp]`. */
 export function whyIdle(
   address: Pick<PlannedAddress, 'ip' | 'services'>,
   { bgp }: Pick<WhereFacts, 'bgp'>,
@@ -100,7 +99,7 @@ export function whereIs(ip: Ip, service: ServiceKey, facts: WhereFacts): Where {
 
 export type SilentAddress = { readonly ip: Ip; readonly reason: string; readonly problem: SilenceCode };
 
-/** Those of the addresses that answer for no Service, if an operator should look at them. */
+/** The VIPs among `ips` that no host answers for and that count as a problem. */
 export function silentAddresses(ips: readonly Ip[], facts: WhereFacts): readonly SilentAddress[] {
   return ips.flatMap((ip) => {
     const found = whereIsAddress(ip, facts);
@@ -118,7 +117,7 @@ function whereIsAddress(ip: Ip, facts: WhereFacts): Where {
   if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };
   if (owner?.isSilent) return { reason: owner.reason ?? '', problem: 'address-silent' };
   if (owner?.state === 'theirs') return { place: `on ${owner.owner}` };
-  // This host also answers for an address that it defends against another machine.
+  // This host also answers for a VIP that it defends against another machine.
   if (own?.state === 'held' || own?.heldSinceMs !== undefined) return { place: `on ${facts.host}` };
   if (own !== undefined) return { reason: own.reason ?? owner?.reason ?? `${ip} is ${own.state}`, problem };
   if (facts.planned === undefined)
@@ -135,7 +134,7 @@ function whereIsVirtual(planned: PlannedAddress, problem: SilenceCode | undefine
   const reason = own?.reason ?? planned.reason ?? `${ip} is ${own?.state ?? 'adding'}`;
   if (!isHere) {
     if (others === 'none') return { reason, problem };
-    // What keeps it off this host, such as the link of another program, may keep it off the others as well.
+    // Whatever keeps the VIP off this host, such as another program's link, may affect the other hosts as well.
     const isUnknown = others === undefined || standing === 'here';
     if (isUnknown && outage === undefined) return { reason, isUnknown, problem };
   }
@@ -143,16 +142,16 @@ function whereIsVirtual(planned: PlannedAddress, problem: SilenceCode | undefine
   if (idle !== undefined) return { reason: idle, isIdle: true };
   if (outage !== undefined) return { reason: outage, problem };
   const unsent = isHere ? facts.whyUnsent?.(ip) : undefined;
-  // Gossip says which address families other hosts can advertise, and `outage` covers that. It says nothing about their limits.
+  // Gossip reports which IP families other hosts can advertise (`outage`), but not their prefix limits.
   if (unsent !== undefined && (unsent.isOverLimit || facts.owners === undefined))
     return { reason: unsent.reason, isUnsent: true, ...(others !== 'none' && { isUnknown: true }) };
   if (isHere || others === 'serve') return { place: BY_ROUTING };
-  // With gossip, this host only has to hear of the others.
+  // With gossip, this is temporary: this host has not seen the other hosts yet.
   if (facts.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_KNOWN}`, isUnknown: true };
   return { reason: `${reason}; ${LEFT_TO_NODES}`, isUnknown: true, isLeftToOthers: true };
 }
 
-/** Whether all that keeps these addresses from being announced is that this host does not know what the others do. */
+/** Whether the only reason that these VIPs do not count as announced is that this host cannot see what other hosts do. */
 export function areLeftToOthers(places: readonly Where[]): boolean {
   const silent = places.filter((found) => found.place === undefined);
   return silent.length > 0 && silent.every((found) => found.isLeftToOthers === true);
@@ -160,7 +159,7 @@ export function areLeftToOthers(places: readonly Where[]): boolean {
 
 export const NO_SUBNET = 'no host has a NIC that is up in its subnet';
 
-/** `addressProblems()` tells of this host's conflicts, and of addresses that the kernel refuses. */
+/** The problem code for an unserved VIP. `addressProblems()` reports this host's conflicts and the VIPs that the kernel rejects. */
 function problemOf(
   planned: PlannedAddress | undefined,
   own: Pick<AddressStatus, 'state'> | undefined,
@@ -173,19 +172,19 @@ function problemOf(
   return isNotHere ? 'address-not-here' : undefined;
 }
 
-/** Whether it is a virtual address that neither this host nor another one may add. */
+/** Whether a routed VIP has no eligible host. */
 function isWithoutHost({ standing, others }: PlannedAddress): boolean {
   return others === 'none' && standing !== 'here';
 }
 
-/** The addresses that no host may have or can serve now, without those that the election shares out. Events and the metric go by this list. */
+/** The VIPs that no host can serve now, except those in the election. Used for Events and the metric. */
 export function homelessIn(
   plan: AddressPlan | undefined,
   virtual: { readonly present: () => ReadonlySet<Ip> },
   bgp: WhereFacts['bgp'],
 ): readonly Pick<AddressStatus, 'ip' | 'reason'>[] {
   if (plan === undefined) return [];
-  // This host goes on serving a kept address that it has. There are few of them.
+  // This host goes on serving a `kept` VIP that it already has. Such VIPs are rare.
   const stays = ({ ip, standing }: PlannedAddress) => standing === 'kept' && virtual.present().has(ip);
   const isOut = (address: PlannedAddress) =>
     address.outage !== undefined && whyIdle(address, { bgp }) === undefined;
@@ -197,17 +196,17 @@ export function homelessIn(
 
 const NOT_SILENT = { families: new Set<Family>(), text: undefined };
 
-/** Why nobody answers at announced addresses. That is normal for a Service that is scaled to zero. */
+/** The IP families in which an announced Service has no endpoints, with a remark. This is normal for a Service scaled to zero. */
 export function withoutEndpoints(
   service: ServiceKey,
   addresses: readonly Ip[],
   endpoints: EndpointsOf | undefined,
 ): { readonly families: ReadonlySet<Family>; readonly text: string | undefined } {
   if (endpoints === undefined) return NOT_SILENT;
-  // Fast path: most of thousands of Services.
+  // Fast path for the usual case, since there may be thousands of Services.
   if (addresses.every((ip) => (endpoints(service, familyOf(ip))?.anywhere ?? 0) > 0)) return NOT_SILENT;
   const families = [...new Set(addresses.map(familyOf))];
-  // Only the fact: a program on the hosts may answer for such a Service.
+  // Do not claim that connections fail: a program on the hosts may serve a Service without an EndpointSlice.
   if (families.every((family) => endpoints(service, family) === undefined))
     return { families: new Set(families), text: NO_SLICE };
   const silent = families.filter((family) => endpoints(service, family)?.anywhere === 0);
