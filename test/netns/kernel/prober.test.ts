@@ -73,7 +73,7 @@ describe('in a lab', () => {
     assert.ok(prober.duplicates(V6).probes > 0);
   });
 
-  test('Prober measures the gap while a host is cut off', async () => {
+  test('Prober measures the gap while a host is isolated', async () => {
     const h1 = lab.host('h1');
     await add(h1);
     const client = lab.host('client');

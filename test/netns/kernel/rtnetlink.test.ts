@@ -97,20 +97,24 @@ function messages(outcomes: Awaited<ReturnType<Rtnetlink['apply']>>): readonly s
   return outcomes.map((outcome) => (outcome.ok ? 'ok' : outcome.message));
 }
 
-test('the outcome of a short apply() comes before other work, once in a turn', OPTIONS, async (t) => {
-  const nic = makeNic(t);
-  const { rtnetlink } = await open(t);
-  await nextTurn();
-  const order: string[] = [];
-  process.nextTick(() => order.push('other work'));
-  await rtnetlink.apply([add(nic, '192.0.2.10')]);
-  order.push('first');
-  await rtnetlink.apply([add(nic, '192.0.2.11')]);
-  order.push('second');
-  assert.deepEqual(order, ['first', 'other work', 'second']);
-});
+test(
+  'the outcome of a short apply() is delivered before other work, once per event loop turn',
+  OPTIONS,
+  async (t) => {
+    const nic = makeNic(t);
+    const { rtnetlink } = await open(t);
+    await nextTurn();
+    const order: string[] = [];
+    process.nextTick(() => order.push('other work'));
+    await rtnetlink.apply([add(nic, '192.0.2.10')]);
+    order.push('first');
+    await rtnetlink.apply([add(nic, '192.0.2.11')]);
+    order.push('second');
+    assert.deepEqual(order, ['first', 'other work', 'second']);
+  },
+);
 
-test('apply() has sent its requests when it returns, if no others are under way', OPTIONS, async (t) => {
+test('apply() has sent its requests when it returns, if no others are in progress', OPTIONS, async (t) => {
   const nic = makeNic(t);
   const { rtnetlink } = await open(t);
   const applied = rtnetlink.apply([add(nic, '192.0.2.10')]);
@@ -238,35 +242,39 @@ test('apply() adds addresses with flags, lifetimes and tag, as ip sees them', OP
   assert.equal(hasAddress('192.0.2.10/32'), false);
 });
 
-test('apply() reports each failure in the kernel’s words and does the rest', OPTIONS, async (t) => {
-  const nic = makeNic(t);
-  const { rtnetlink } = await open(t);
-  const outcomes = await rtnetlink.apply([
-    add(nic, '192.0.2.10'),
-    add(nic, '192.0.2.10'),
-    add(99_999 as IfIndex, '192.0.2.11'),
-    remove(add(nic, '192.0.2.12')),
-    add(nic, '127.0.0.9', 30),
-    add(nic, '2001:db8::10'),
-    add(nic, '2001:db8::10'),
-    add(nic, '192.0.2.13'),
-  ]);
-  // The texts come from the kernel. Versions before 6.4 have fewer of them.
-  const expected = [
-    /^ok$/,
-    /^add 192\.0\.2\.10\/32 on nic0: EEXIST(: ipv4: Address already assigned)?$/,
-    /^add 192\.0\.2\.11\/32 on interface 99999: ENODEV(: ipv4: Device not found)?$/,
-    /^delete 192\.0\.2\.12\/32 on nic0: EADDRNOTAVAIL(: ipv4: Address not found)?$/,
-    /^ok$/,
-    /^ok$/,
-    /^add 2001:db8::10\/128 on nic0: EEXIST(: ipv6: address already assigned)?$/,
-    /^ok$/,
-  ];
-  const texts = messages(outcomes);
-  assert.equal(texts.length, expected.length);
-  for (const [at, pattern] of expected.entries()) assert.match(texts[at] ?? '', pattern);
-  assert.ok(hasAddress('192.0.2.13/32'));
-});
+test(
+  'apply() reports each failure with the kernel’s message, and applies the other requests',
+  OPTIONS,
+  async (t) => {
+    const nic = makeNic(t);
+    const { rtnetlink } = await open(t);
+    const outcomes = await rtnetlink.apply([
+      add(nic, '192.0.2.10'),
+      add(nic, '192.0.2.10'),
+      add(99_999 as IfIndex, '192.0.2.11'),
+      remove(add(nic, '192.0.2.12')),
+      add(nic, '127.0.0.9', 30),
+      add(nic, '2001:db8::10'),
+      add(nic, '2001:db8::10'),
+      add(nic, '192.0.2.13'),
+    ]);
+    // The texts come from the kernel. Versions before 6.4 have fewer of them.
+    const expected = [
+      /^ok$/,
+      /^add 192\.0\.2\.10\/32 on nic0: EEXIST(: ipv4: Address already assigned)?$/,
+      /^add 192\.0\.2\.11\/32 on interface 99999: ENODEV(: ipv4: Device not found)?$/,
+      /^delete 192\.0\.2\.12\/32 on nic0: EADDRNOTAVAIL(: ipv4: Address not found)?$/,
+      /^ok$/,
+      /^ok$/,
+      /^add 2001:db8::10\/128 on nic0: EEXIST(: ipv6: address already assigned)?$/,
+      /^ok$/,
+    ];
+    const texts = messages(outcomes);
+    assert.equal(texts.length, expected.length);
+    for (const [at, pattern] of expected.entries()) assert.match(texts[at] ?? '', pattern);
+    assert.ok(hasAddress('192.0.2.13/32'));
+  },
+);
 
 test('apply() with replace renews an address and creates an absent one', OPTIONS, async (t) => {
   const nic = makeNic(t);
@@ -347,7 +355,7 @@ test('a link that leaves its bridge is not reported as gone', OPTIONS, async (t)
   assert.ok(state.links.has(nic));
 });
 
-test('onChange is called at most once a turn, with all changes', OPTIONS, async (t) => {
+test('onChange is called at most once per event loop turn, with all changes', OPTIONS, async (t) => {
   const nic = makeNic(t);
   const { changes } = await open(t);
   // All notifications are queued before this process reads the first one.

@@ -162,7 +162,7 @@ test('announcements make the neighbour cache the address with our MAC', OPTIONS,
   const { nic, other } = await makeCable(t);
   const { wire } = open(t);
   wire.watch(nic, OUR_MAC);
-  // Another station had both addresses, as before a takeover.
+  // Another machine had both addresses, as before a failover.
   for (const address of ['192.0.2.10', '2001:db8::10']) {
     other.ip(`neigh add ${address} lladdr 02:00:00:00:00:99 dev peer0 nud stale`);
   }
@@ -325,7 +325,7 @@ const LOOKUP = encodeArpRequest(THEIR_MAC, '192.0.2.66' as Ip, '192.0.2.9' as Ip
 const arpOf = (heard: readonly Heard[]) => heard.filter(({ message }) => message.kind === 'arp');
 
 test(
-  'requests of stations for each other queue while they come densely, and other frames pass them',
+  'ordinary ARP requests are queued while they arrive in a burst, and other frames overtake them',
   OPTIONS,
   async (t) => {
     const { heard, sender } = listening(t);
@@ -353,7 +353,7 @@ test(
   },
 );
 
-test('a request after a pause in which none came has not waited', OPTIONS, async (t) => {
+test('a request after a quiet period is not marked as delayed', OPTIONS, async (t) => {
   const { heard, sender } = listening(t);
   t.mock.timers.enable({ apis: ['setTimeout'] });
   sender.sendMany([{ bytes: LOOKUP }, { bytes: LOOKUP }]);
@@ -373,43 +373,53 @@ test('a routine probe is answered by the kernel that has the address', OPTIONS, 
   await waitFor(() => claims(heard).includes(`${THEIR_MAC} has 192.0.2.2`), { describe: 'the answer' });
 });
 
-test('routine probes of other hosts are not heard, and other frames with padding are', OPTIONS, async (t) => {
-  const { heard, sender } = listening(t);
-  const padded = (frame: Uint8Array, padding = '') =>
-    Buffer.concat([frame, Buffer.from(padding), Buffer.alloc(18)], 60);
-  const routine = routineProbeFrame(THEIR_MAC, '192.0.2.70' as Ip);
-  sender.send(routine);
-  sender.send(padded(routine));
-  // An ordinary request from a host's own address, which would count as a lookup without the mark.
-  const request = requestFrame(THEIR_MAC, '192.0.2.2' as Ip, '192.0.2.70' as Ip);
-  sender.send(routineProbeFrame(THEIR_MAC, '192.0.2.70' as Ip, request));
-  sender.send(padded(encodeArpProbe(THEIR_MAC, '192.0.2.71' as Ip)));
-  sender.send(padded(encodeArpAnnouncement(THEIR_MAC, '192.0.2.72' as Ip, 'request'), 'lbd?'));
-  await waitFor(() => claims(heard).includes(`${THEIR_MAC} has 192.0.2.72`), { describe: 'the last frame' });
-  assert.deepEqual(claims(arpOf(heard)), [`${THEIR_MAC} wants 192.0.2.71`, `${THEIR_MAC} has 192.0.2.72`]);
-});
+test(
+  'routine probes of other hosts are not received, and other frames with padding are',
+  OPTIONS,
+  async (t) => {
+    const { heard, sender } = listening(t);
+    const padded = (frame: Uint8Array, padding = '') =>
+      Buffer.concat([frame, Buffer.from(padding), Buffer.alloc(18)], 60);
+    const routine = routineProbeFrame(THEIR_MAC, '192.0.2.70' as Ip);
+    sender.send(routine);
+    sender.send(padded(routine));
+    // An ordinary request from a host's own address, which would count as a lookup without the mark.
+    const request = requestFrame(THEIR_MAC, '192.0.2.2' as Ip, '192.0.2.70' as Ip);
+    sender.send(routineProbeFrame(THEIR_MAC, '192.0.2.70' as Ip, request));
+    sender.send(padded(encodeArpProbe(THEIR_MAC, '192.0.2.71' as Ip)));
+    sender.send(padded(encodeArpAnnouncement(THEIR_MAC, '192.0.2.72' as Ip, 'request'), 'lbd?'));
+    await waitFor(() => claims(heard).includes(`${THEIR_MAC} has 192.0.2.72`), {
+      describe: 'the last frame',
+    });
+    assert.deepEqual(claims(arpOf(heard)), [`${THEIR_MAC} wants 192.0.2.71`, `${THEIR_MAC} has 192.0.2.72`]);
+  },
+);
 
-test('a reply is heard although a switch has copied the mark of the probe into it', OPTIONS, async (t) => {
+test('a reply is received although a switch has copied the mark of the probe into it', OPTIONS, async (t) => {
   const { heard, sender } = listening(t);
   const vip = '192.0.2.73' as Ip;
   sender.send(routineProbeFrame(THEIR_MAC, vip, encodeArpAnnouncement(THEIR_MAC, vip, 'reply')));
   await waitFor(() => claims(heard).includes(`${THEIR_MAC} has ${vip}`), { describe: 'the reply' });
 });
 
-test('a NIC that goes down keeps its sockets, so it hears as soon as it is up again', OPTIONS, async (t) => {
-  const { wire, heard, sender } = listening(t);
-  // Without timers, a closed socket would stay closed.
-  t.mock.timers.enable({ apis: ['setTimeout'] });
-  ip('link set nic0 down');
-  await nextTurn();
-  await nextTurn();
-  ip('link set nic0 up');
-  assert.doesNotMatch(wire.send(indexOf('nic0'), [LOOKUP]).error ?? '', /broke/);
-  while (arpOf(heard).length === 0) {
-    sender.sendMany([{ bytes: encodeArpProbe(THEIR_MAC, '192.0.2.70' as Ip) }]);
-    await nextTurn(undefined, { signal: t.signal });
-  }
-});
+test(
+  'a NIC that goes down keeps its sockets, so it receives frames as soon as it is up again',
+  OPTIONS,
+  async (t) => {
+    const { wire, heard, sender } = listening(t);
+    // Without timers, a closed socket would stay closed.
+    t.mock.timers.enable({ apis: ['setTimeout'] });
+    ip('link set nic0 down');
+    await nextTurn();
+    await nextTurn();
+    ip('link set nic0 up');
+    assert.doesNotMatch(wire.send(indexOf('nic0'), [LOOKUP]).error ?? '', /broke/);
+    while (arpOf(heard).length === 0) {
+      sender.sendMany([{ bytes: encodeArpProbe(THEIR_MAC, '192.0.2.70' as Ip) }]);
+      await nextTurn(undefined, { signal: t.signal });
+    }
+  },
+);
 
 test('a storm of requests does not displace an announcement', OPTIONS, async (t) => {
   const { heard, sender } = listening(t);
@@ -443,34 +453,30 @@ test('unwatch() inside onFrame stops the frames of that NIC', OPTIONS, async (t)
   assert.equal(count, 1);
 });
 
-test(
-  'readBacklog() delivers the answers that one turn of the event loop leaves queued',
-  OPTIONS,
-  async (t) => {
-    const { nic } = await makeCable(t);
-    // The socket that was bound first gets each frame last. It shows without a turn of the event loop that all answers are queued.
-    const witness = new RawSocket(AF_PACKET, SOCK_RAW, 0);
-    t.after(() => witness.close());
-    witness.bind(sockaddrPacket(nic, ETH_P_ARP));
-    let queued = 0;
-    witness.startPolling({
-      onDatagrams: (datagrams) => {
-        queued += datagrams.length;
-      },
-      onError: assert.ifError,
-      onThrow: assert.ifError,
-    });
-    const { wire, heard } = open(t);
-    wire.watch(nic, OUR_MAC);
-    const probes = Array.from({ length: 200 }, () => encodeArpProbe(OUR_MAC, '192.0.2.2' as Ip));
-    assert.equal(wire.send(nic, probes).sent, probes.length);
-    for (const until = bootTimeMs() + TIMEOUT_MS; queued < probes.length; witness.deliverNow())
-      assert.ok(bootTimeMs() < until, `${queued} answers`);
+test('readBacklog() delivers the replies that one event loop turn leaves queued', OPTIONS, async (t) => {
+  const { nic } = await makeCable(t);
+  // The socket that was bound first gets each frame last. It shows without a turn of the event loop that all answers are queued.
+  const witness = new RawSocket(AF_PACKET, SOCK_RAW, 0);
+  t.after(() => witness.close());
+  witness.bind(sockaddrPacket(nic, ETH_P_ARP));
+  let queued = 0;
+  witness.startPolling({
+    onDatagrams: (datagrams) => {
+      queued += datagrams.length;
+    },
+    onError: assert.ifError,
+    onThrow: assert.ifError,
+  });
+  const { wire, heard } = open(t);
+  wire.watch(nic, OUR_MAC);
+  const probes = Array.from({ length: 200 }, () => encodeArpProbe(OUR_MAC, '192.0.2.2' as Ip));
+  assert.equal(wire.send(nic, probes).sent, probes.length);
+  for (const until = bootTimeMs() + TIMEOUT_MS; queued < probes.length; witness.deliverNow())
+    assert.ok(bootTimeMs() < until, `${queued} answers`);
 
-    const answers = () => claims(heard).filter((claim) => claim === `${THEIR_MAC} has 192.0.2.2`).length;
-    while (answers() === 0) await nextTurn();
-    assert.ok(answers() < probes.length);
-    wire.readBacklog();
-    assert.equal(answers(), probes.length);
-  },
-);
+  const answers = () => claims(heard).filter((claim) => claim === `${THEIR_MAC} has 192.0.2.2`).length;
+  while (answers() === 0) await nextTurn();
+  assert.ok(answers() < probes.length);
+  wire.readBacklog();
+  assert.equal(answers(), probes.length);
+});

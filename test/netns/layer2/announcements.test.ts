@@ -20,7 +20,7 @@ addresses = ["10.77.1.0/31"]
 type Frame = { readonly ip: string; readonly mac: string; readonly isReply: boolean };
 
 /**
- * The announcements of VIPs that a host on the segment receives. Their pace is tested in virtual time, in
+ * The announcements of VIPs that a host on the segment receives. Their timing is tested in virtual time, in
  * test/unit/iface/layer2/announcing.test.ts and arp-rate-limit.test.ts.
  */
 describe('announcements on the segment', { skip: SKIP }, () => {
@@ -76,7 +76,7 @@ describe('announcements on the segment', { skip: SKIP }, () => {
     assert.match(stdout, /"announcements": ?[5-9]/, stderr);
   });
 
-  test('are repeated with the new hardware address when the hardware address of the NIC changes', async () => {
+  test('are repeated with the new MAC when the MAC of the NIC changes', async () => {
     const mac = '02:00:00:00:77:01';
     await h1.ipBatch([`link set eth0 address ${mac}`]);
     await announced(mac, SERIES);
@@ -108,7 +108,7 @@ describe('announcements on the segment', { skip: SKIP }, () => {
     await announced(mac);
   });
 
-  test('are sent with the new hardware address when lbd adopts addresses after the NIC was given another', async () => {
+  test('are sent with the new MAC when lbd adopts addresses after the NIC was given another', async () => {
     await lbd.stop('SIGKILL');
     const mac = '02:00:00:00:77:04';
     await h1.ipBatch([`link set eth0 address ${mac}`]);

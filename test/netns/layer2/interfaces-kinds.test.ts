@@ -16,7 +16,7 @@ describe('a link', { skip: SKIP }, () => {
   afterEach(() => scenario.reset());
   after(() => scenario?.close());
 
-  test("that is a bridge gets the Service addresses when it takes over the host's address from its member, which keeps none", async () => {
+  test("that is a bridge gets the VIPs when it takes over the host's address from its member, which keeps none", async () => {
     const { host, client } = scenario;
     const { lbd, ip } = await scenario.startWithService();
     const mac = host.nic('eth0').mac;
@@ -90,7 +90,7 @@ describe('a link', { skip: SKIP }, () => {
     }
   });
 
-  test('carries no Service address while its ARP is switched off', async () => {
+  test('carries no VIP while its ARP is switched off', async () => {
     const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService();
     try {
@@ -108,7 +108,7 @@ describe('a link', { skip: SKIP }, () => {
     await scenario.ping(ip);
   });
 
-  test('that is a macvlan carries Service addresses, and keeps them when it is renamed', async () => {
+  test('that is a macvlan carries VIPs, and keeps them when it is renamed', async () => {
     const { host, client } = scenario;
     const ip = '10.88.0.200';
     try {

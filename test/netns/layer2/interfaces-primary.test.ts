@@ -149,7 +149,7 @@ describe("the host's own address", { skip: SKIP }, () => {
     watcher.endInput();
   });
 
-  test('stays the first when another program removes the anchor address of the Service addresses', async () => {
+  test("stays the first when another program removes the VIPs' anchor address", async () => {
     const { host } = scenario;
     for (const promotes of [0, 1]) {
       await promote(promotes);
@@ -194,7 +194,7 @@ describe("the host's own address", { skip: SKIP }, () => {
     await waitForEqual(promotes, '0\n', 'promote_secondaries as the operator has it');
   });
 
-  test('passes its new prefix length on to the Service addresses', async () => {
+  test('passes its new prefix length on to the VIPs', async () => {
     const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService({ toml: '[local]\nprefix = "subnet"' });
     await host.ipBatch([`addr add ${host.ip}/23 brd + dev eth0`, `addr del ${host.ip}/24 dev eth0`]);

@@ -7,7 +7,7 @@ import { FOREVER, held, inState, onNic, Scenario, SKIP, shown, VIP } from '../..
 import { waitFor } from '../../support/wait.ts';
 
 /** Service addresses in the kernel and on the wire, and every reason not to add one. */
-describe('a local address', { skip: SKIP }, () => {
+describe('a layer 2 VIP', { skip: SKIP }, () => {
   let scenario: Scenario;
 
   before(async () => {
@@ -65,7 +65,7 @@ describe('a local address', { skip: SKIP }, () => {
     await monitor.stop();
   });
 
-  test('of v6 is on the NIC without duplicate address detection, is not preferred, and is announced by NA', async () => {
+  test('with IPv6 is added without duplicate address detection, is deprecated, and is announced by NA', async () => {
     const { host, client } = scenario;
     const pool = ['fd77::200-fd77::220'];
     const ip = 'fd77::200';

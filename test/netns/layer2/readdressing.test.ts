@@ -132,7 +132,7 @@ describe('a NIC of a running lbd', { skip: SKIP }, () => {
     await ping(SAN_VIP);
   });
 
-  test('of a single host that moves to another subnet loses the addresses of the old one, which do not become virtual, until it returns', async () => {
+  test('of a single host that moves to another subnet loses the addresses of the old one, which do not become routed, until it returns', async () => {
     const [h1] = hosts as [LabHost];
     const lbd = await startLbd(h1, SETTINGS + POOLS);
     await held(lbd, SAN_VIP);
@@ -152,7 +152,7 @@ describe('a NIC of a running lbd', { skip: SKIP }, () => {
     await ping(SAN_VIP);
   });
 
-  test('keeps its Service addresses when it swaps names with the other NIC, and when both lose and regain their own addresses', async () => {
+  test('keeps its VIPs when it swaps names with the other NIC, and when both lose and regain their own addresses', async () => {
     const [h1] = hosts as [LabHost];
     const lbd = await startLbd(h1, `${SETTINGS}prefix = "subnet"\n${POOLS}`);
     const placed = async (lan: string, san: string) => {

@@ -160,7 +160,7 @@ describe('what others change on a host', { skip: SKIP }, () => {
     assert.ok(virtual <= VIRTUAL_REPAIRS_PER_S * seconds, `${virtual} repairs in ${seconds} s`);
   });
 
-  test('lbd restores a route of the local table also when it renews the address during the pause of its repairs', async () => {
+  test('lbd restores a route in the local table even when it renews the VIP during the repair backoff', async () => {
     await lbd.reload(`${TOML}\n[local]\nlifetime = "3s"\n`);
     await lbd.waitForLog('config.reloaded');
     // The pause grows to a second, and lbd renews the address each second.

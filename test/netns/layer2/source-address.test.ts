@@ -59,7 +59,7 @@ describe("the host's connections to its own VIP", { skip: SKIP }, () => {
     assert.equal((await lbd.status()).addresses[0]?.repairs, 0);
   });
 
-  test('a start adds the route to a VIP of a release without them, and removes outdated routes', async () => {
+  test('startup adds the source route to a VIP from a release that had none, and removes outdated routes', async () => {
     const { host } = scenario;
     const { lbd } = await scenario.startWithService();
     await lbd.stop('SIGKILL');

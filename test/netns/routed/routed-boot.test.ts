@@ -42,7 +42,7 @@ describe('two hosts that gossip', { skip: SKIP }, () => {
   });
   after(() => cluster?.close());
 
-  test('one that starts without its own addresses does not treat addresses of the other as virtual, or answer for them', async () => {
+  test('one that starts without its own addresses does not treat addresses of the other as routed, or answer for them', async () => {
     const spec = { ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' };
     await cluster.lab.api.createService({ name: 'web', spec });
     const { addresses } = await cluster.lab.api.waitForAddresses('web', { count: 2 });
@@ -108,7 +108,7 @@ describe('two hosts that gossip', { skip: SKIP }, () => {
   });
 });
 
-describe('a host alone', { skip: SKIP }, () => {
+describe('a single host', { skip: SKIP }, () => {
   let lab: VirtualLab;
   let host: LabHost;
   const POOL = '[[pool]]\nname = "default"\naddresses = ["203.0.113.0/24"]\naggregate = { v4 = 24 }\n';
@@ -123,7 +123,7 @@ describe('a host alone', { skip: SKIP }, () => {
   });
   after(() => lab?.close());
 
-  test('serves remembered virtual addresses while the API server is down, and removes those that are local by now', async () => {
+  test('serves remembered routed VIPs while the API server is down, and removes those that have become layer 2 VIPs', async () => {
     const first = await lab.startLbd(host, POOL);
     await lab.serve('web', ['203.0.113.1']);
     await expectOnLink(host, ['203.0.113.1/24']);
@@ -155,7 +155,7 @@ describe('a host alone', { skip: SKIP }, () => {
     assert.deepEqual(await textsOnLink(host), []);
   });
 
-  test('adds no virtual address in the subnet of a link that cannot carry Service addresses, and no aggregate that overlaps a tunnel’s subnet', async () => {
+  test('adds no routed VIP in the subnet of a link that cannot carry VIPs, and no aggregate that overlaps a tunnel’s subnet', async () => {
     const member = [
       'link add br9 type bridge',
       'link add v9 type veth peer name w9',

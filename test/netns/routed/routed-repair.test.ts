@@ -23,8 +23,8 @@ const ALONE = '[[pool]]\nname = "alone"\naddresses = ["fd56::/120"]\nauto_assign
 const ROUTE_ROUNDS = 3;
 const OTHERS_EVERY_MS = 10;
 
-/** Changes to virtual addresses and to the host that has them, on real kernels. */
-describe('virtual addresses', { skip: SKIP }, () => {
+/** Changes to routed VIPs and to the host that has them, on real kernels. */
+describe('routed VIPs', { skip: SKIP }, () => {
   let lab: VirtualLab;
   let h1: LabHost;
   let h2: LabHost;
@@ -114,7 +114,7 @@ describe('virtual addresses', { skip: SKIP }, () => {
     }
   });
 
-  test('are listed by lbctl addresses with the local ones, and status says why the link is no dummy, also after a restart', async () => {
+  test('are listed by lbctl addresses with the layer 2 VIPs, and status says why the link is not a dummy, also after a restart', async () => {
     const local = '[[pool]]\nname = "office"\naddresses = ["10.77.0.200-10.77.0.220"]\nauto_assign = false\n';
     const first = await lab.startLbd(h1, POOL + local);
     await lab.serve('web', ['203.0.113.1', 'fd55::1']);
@@ -145,7 +145,7 @@ describe('virtual addresses', { skip: SKIP }, () => {
     else assert.match(status, /kube-lb0 +a dummy with 2 routed VIPs\n/);
   });
 
-  test('of a Local Service go by endpoints that terminate only when there is no other', async () => {
+  test('of a Local Service use terminating endpoints only when there are no others', async () => {
     await lab.startLbd(h1, POOL);
     const other = await lab.startLbd(h2, POOL);
     const spec = { externalTrafficPolicy: 'Local' };

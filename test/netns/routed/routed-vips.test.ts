@@ -17,7 +17,7 @@ import {
 import { waitFor } from '../../support/wait.ts';
 
 /** Addresses that are in no host's subnet, on real kernels. */
-describe('a virtual address', { skip: SKIP }, () => {
+describe('a routed VIP', { skip: SKIP }, () => {
   let lab: VirtualLab;
   let h1: LabHost;
   let h2: LabHost;
@@ -90,7 +90,7 @@ describe('a virtual address', { skip: SKIP }, () => {
     }
   });
 
-  test('is no source of the host: a server sees the address of the NIC', async () => {
+  test("is never the host's source address: a server sees the NIC's address", async () => {
     await lab.startLbd(h1, AGGREGATED);
     await lab.serve('web', ['203.0.113.1', 'fd55::1']);
     await expectOnLink(h1, ['203.0.113.1/24', 'fd55::1/64']);
@@ -346,7 +346,7 @@ describe('a virtual address', { skip: SKIP }, () => {
     await expectRoutesOverLink(h1, [], table);
   });
 
-  test('becomes local when a NIC gets its subnet', async () => {
+  test('becomes a layer 2 VIP when a NIC gets its subnet', async () => {
     const lbd = await lab.startLbd(h1, AGGREGATED);
     await lab.serve('web', ['203.0.113.1']);
     await expectOnLink(h1, ['203.0.113.1/24']);
@@ -362,7 +362,7 @@ describe('a virtual address', { skip: SKIP }, () => {
     }
   });
 
-  test('is routed alone where its aggregate would take the host’s own network away', async () => {
+  test('gets a host route when its aggregate would shadow the host’s own network', async () => {
     const toml = `[[pool]]\nname = "default"\naddresses = ["10.79.0.0/24"]\naggregate = { v4 = 12 }\n`;
     const lbd = await lab.startLbd(h1, toml);
     await lab.serve('web', ['10.79.0.1']);

@@ -62,7 +62,7 @@ const CASES: readonly Case[] = [
 ];
 
 /** The examples in packaging/examples, on hosts that run lbd. The tests check the routes that a router learns. */
-describe('a router learns of virtual addresses from', { skip: SKIP || NO_ROUTING }, () => {
+describe('a router learns of routed VIPs from', { skip: SKIP || NO_ROUTING }, () => {
   for (const { name, start, toml = '', verify } of CASES) {
     test(name, async () => {
       const lab = await VirtualLab.start({

@@ -59,16 +59,16 @@ function reason(host: FakeHost): string {
   return addressStatuses(host.machine, host.now).find(({ ip }) => ip === VIP)?.reason ?? '';
 }
 
-describe('a local address', () => {
+describe('a layer 2 VIP', () => {
   for (const errno of ERRNOS) {
-    test(`that the kernel refuses with ${errno} is shown in status, retried with growing pauses, and held once the kernel accepts it`, () => {
+    test(`that the kernel rejects with ${errno} is shown in status, retried with exponential backoff, and held once the kernel accepts it`, () => {
       const host = new FakeHost().start();
       refuse(host, errno);
       host.want(VIP, OTHER).advance(FAULT_MS);
       assert.equal(host.status(OTHER), 'held', 'others do not suffer');
       assert.equal(host.holds(VIP), false);
       const attempts = asked(host, 'add');
-      // With EEXIST lbd looks every second whether somebody else's address is gone.
+      // After EEXIST, lbd checks every second whether the other program's address is gone.
       const most = errno === 'EEXIST' ? FAULT_MS / 1_000 : ATTEMPTS_MAX;
       assert.ok(attempts >= 2 && attempts <= most, `${attempts} attempts`);
       const expected = errno === 'EEXIST' ? /already on this NIC/ : new RegExp(errno);
@@ -82,7 +82,7 @@ describe('a local address', () => {
       assert.equal(reason(host), '');
     });
 
-    test(`whose renewals fail with ${errno} is shown in status, retried a few times, and renewed or taken anew`, () => {
+    test(`whose renewals fail with ${errno} is shown in status, retried a few times, and renewed or reacquired`, () => {
       const host = new FakeHost().start().want(VIP, OTHER).advance(500);
       host.programs.length = 0;
       refuse(host, errno);
@@ -116,7 +116,7 @@ describe('a local address', () => {
       assert.equal(host.status(VIP), 'held');
     });
 
-    test(`that cannot be removed because of ${errno} is reported, not retried in a tight loop, and can be taken again later`, () => {
+    test(`that cannot be removed because of ${errno} is reported, not retried in a tight loop, and can be acquired again later`, () => {
       const host = new FakeHost().start().want(VIP, OTHER).advance(5_000);
       host.programs.length = 0;
       refuse(host, errno);
@@ -134,7 +134,7 @@ describe('a local address', () => {
     });
   }
 
-  test('that somebody else put on the NIC is left alone, and taken when it is gone', () => {
+  test('that another program put on the NIC is left alone, and acquired when it is gone', () => {
     const host = new FakeHost().start();
     host.putHostAddress(2 as never, VIP as Ip, 32);
     host.observe();
@@ -148,7 +148,7 @@ describe('a local address', () => {
   });
 });
 
-/** The state machine of virtual addresses, run as by its driver: after each answer and at its deadline. */
+/** The routed VIP state machine, run as its driver does: after each kernel response and at its deadline. */
 class VirtualHost {
   readonly kernel = new VirtualKernel();
   readonly #machine: VirtualAddresses;
@@ -225,10 +225,10 @@ const VIRTUAL: readonly (readonly [KernelRequest['kind'], readonly string[]])[] 
   ['add-route', ['EPERM', 'EEXIST', 'ENODEV', 'ENETDOWN', 'ENOBUFS', 'ENOMEM', 'EIO']],
 ];
 
-describe('a virtual address', () => {
+describe('a routed VIP', () => {
   for (const [kind, errnos] of VIRTUAL) {
     for (const errno of errnos) {
-      test(`is added once the kernel no longer refuses ${kind} with ${errno}; until then lbd retries with growing pauses and reports it once`, () => {
+      test(`is added once the kernel no longer refuses ${kind} with ${errno}; until then lbd retries with exponential backoff and reports it once`, () => {
         const routes = kind === 'add-route' ? { table: 100, protocol: 108 } : undefined;
         const host = new VirtualHost({ routes });
         host.kernel.errors.set(kind, errno);
@@ -253,7 +253,7 @@ describe('a virtual address', () => {
   }
 
   for (const errno of ['EPERM', 'EADDRNOTAVAIL', 'ENODEV', 'ENOBUFS', 'ENOMEM', 'EIO']) {
-    test(`that cannot be removed because of ${errno} is retried with growing pauses, and removed when the fault is over`, () => {
+    test(`that cannot be removed because of ${errno} is retried with exponential backoff, and removed when the fault is over`, () => {
       const host = new VirtualHost({ routes: undefined });
       host.want(A, B);
       host.run(5_000);
@@ -271,7 +271,7 @@ describe('a virtual address', () => {
   }
 
   for (const errno of ['EPERM', 'ESRCH', 'ENOBUFS', 'ENOMEM', 'EIO']) {
-    test(`whose route cannot be removed because of ${errno} is retried with growing pauses, and removed when the fault is over`, () => {
+    test(`whose route cannot be removed because of ${errno} is retried with exponential backoff, and removed when the fault is over`, () => {
       const host = new VirtualHost({ routes: { table: 100, protocol: 108 } });
       const other = { ...B, ip: '198.51.100.1' as Ip, route: prefix('198.51.100.0/24') };
       host.want(A, other);

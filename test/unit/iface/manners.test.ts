@@ -51,7 +51,7 @@ test('return: an address is added after three probes 20 ms apart, whatever earli
   assert.deepEqual(kinds(host), ['probe', 'probe', 'probe', 'announce']);
 });
 
-test('return: an answer is a conflict, and the address is probed again after 1, 2, 4 … s until it is silent', () => {
+test('return: a reply is a conflict, and the address is probed again after 1, 2, 4 … s until it is silent', () => {
   const host = new FakeHost().start();
   host.neighbours.set(VIP as Ip, NEIGHBOUR);
   host.grant(RETURN, VIP).advance(100);
@@ -133,7 +133,7 @@ test('hand-over: an offer is void when the NIC comes up after the offer has ende
   assert.equal(host.status(VIP), 'conflict');
 });
 
-test('hand-over: an address that is lost later is probed before it is taken back', () => {
+test('hand-over: an address that is lost later is probed before it is reacquired', () => {
   const host = new FakeHost().start();
   host.grant(handOver(host), VIP).advance(100);
   host.neighbours.set(VIP as Ip, NEIGHBOUR);
@@ -141,7 +141,7 @@ test('hand-over: an address that is lost later is probed before it is taken back
   assert.equal(host.status(VIP), 'conflict');
 });
 
-test('take-over: a silent address is added at the floor, not before, and announced at once', () => {
+test('failover: a silent VIP is added at the earliest failover time, not before, and announced at once', () => {
   const host = new FakeHost().start();
   host.grant(takeOver(host), VIP, OTHER).advance(49);
   assert.deepEqual(states(host, VIP), ['taking']);
@@ -152,7 +152,7 @@ test('take-over: a silent address is added at the floor, not before, and announc
   assert.deepEqual(kinds(host).slice(-2), ['announce', 'announce']);
 });
 
-test('take-over: status names a predecessor that still answers and since when; the address is taken when it stops', () => {
+test('failover: status names a previous owner that still answers and since when; the VIP is acquired when it stops', () => {
   const host = new FakeHost().start();
   for (const ip of [VIP as Ip, OLD_IP]) host.neighbours.set(ip, OLD);
   host.grant(takeOver(host), VIP).advance(2_000);
@@ -169,7 +169,7 @@ test('take-over: status names a predecessor that still answers and since when; t
   assert.ok(heldAt - from <= 41, `held after ${heldAt - from} ms`);
 });
 
-test('take-over: status reports a fabric that answers for the predecessor, and until when lbd waits', () => {
+test('failover: status reports a switch that answers for the previous owner, and how long lbd waits', () => {
   const host = new FakeHost().start();
   host.neighbours.set(VIP as Ip, OLD);
   host.grant(takeOver(host), VIP).advance(1_000);
@@ -181,7 +181,7 @@ test('take-over: status reports a fabric that answers for the predecessor, and u
   assert.equal(host.holds(VIP), true);
 });
 
-test('take-over: an answer from a third MAC is a conflict, and the address is probed again soon', () => {
+test('failover: a reply from a third MAC is a conflict, and the address is probed again soon', () => {
   const host = new FakeHost().start();
   host.neighbours.set(VIP as Ip, NEIGHBOUR);
   host.grant(takeOver(host), VIP, OTHER).advance(500);
@@ -192,7 +192,7 @@ test('take-over: an answer from a third MAC is a conflict, and the address is pr
   assert.equal(host.status(VIP), 'held');
 });
 
-test('an answer from a member whose lbd has ended is a conflict on first use only, not on a return or take-over', () => {
+test('a reply from a member whose lbd has exited is a conflict on first use only, not on a return or failover', () => {
   const claim = { ip: VIP as Ip, mac: NEIGHBOUR, kind: 'has' } as const;
   const hear = (entry: (host: FakeHost) => Acquisition, member: 'runs' | 'ended'): string | undefined => {
     const host = new FakeHost().start();
@@ -210,7 +210,7 @@ test('an answer from a member whose lbd has ended is a conflict on first use onl
   );
 });
 
-test('take-over: lbd waits for an owner whose lbd has ended, also when it probes each address by itself', () => {
+test('failover: lbd waits for an owner whose lbd has exited, even when it probes each VIP individually', () => {
   const host = new FakeHost().start();
   host.members.set(OLD, 'ended');
   const ips = [VIP, OTHER, '192.0.2.12', '192.0.2.13'];
@@ -225,7 +225,7 @@ test('take-over: lbd waits for an owner whose lbd has ended, also when it probes
   );
 });
 
-test('take-over: an earlier answer is forgotten when it came from the host that is now the predecessor', () => {
+test('failover: an earlier reply is forgotten when it came from the host that is now the previous owner', () => {
   const host = new FakeHost().start();
   host.neighbours.set(VIP as Ip, OLD);
   host.grant(RETURN, VIP).advance(100);
@@ -235,7 +235,7 @@ test('take-over: an earlier answer is forgotten when it came from the host that 
   assert.equal(host.status(VIP), 'held');
 });
 
-test('take-over: lbd yields to another host that probes for the address, and then finds that host has it', () => {
+test('failover: lbd yields to another host that probes for the address, and then finds that host has it', () => {
   const host = new FakeHost().start();
   host.grant(takeOver(host), VIP).advance(20);
   host.hear(VIP, '02:00:00:00:00:01' as Mac, 'wants').advance(40);
@@ -244,7 +244,7 @@ test('take-over: lbd yields to another host that probes for the address, and the
   assert.equal(host.status(VIP), 'conflict');
 });
 
-test('take-over: lbd probes again when the process was frozen during the add', () => {
+test('failover: lbd probes again when the process was frozen during the add', () => {
   const host = new FakeHost().start().grant(RETURN);
   host.grant(takeOver(host), VIP).advance(49);
   host.freezeMs = 2_000;
@@ -255,7 +255,7 @@ test('take-over: lbd probes again when the process was frozen during the add', (
   assert.equal(host.status(VIP), 'conflict');
 });
 
-test('a new way to acquire an address changes nothing while the address is held', () => {
+test('a changed acquisition kind has no effect while the VIP is held', () => {
   const host = new FakeHost().start().want(VIP).advance(500);
   host.frames.length = 0;
   host.programs.length = 0;
@@ -273,7 +273,7 @@ test('an address found in the kernel at start is held, however this host acquire
   assert.ok(host.frames.every(({ frame }) => frame === 'announce'));
 });
 
-test('withdraw: the address is removed at once, and probed before it is taken again', () => {
+test('withdraw: the address is removed at once, and probed before it is reacquired', () => {
   const host = new FakeHost().start().want(VIP, OTHER).advance(500);
   host.deliver({ kind: 'withdraw', ips: [VIP as Ip] });
   assert.deepEqual([host.holds(VIP), host.holds(OTHER)], [false, true]);
@@ -346,7 +346,7 @@ test('renewals forbidden: an address that had an owner is probed again afterward
   assert.equal(host.holds(VIP), false);
 });
 
-test('renewals forbidden: an address on first use is probed again afterwards too, as the probes may not have been heard', () => {
+test('renewals forbidden: a new VIP is probed again afterwards too, because its probes may not have got through', () => {
   const host = new FakeHost().start();
   host.deliver({ kind: 'renewals', allowed: false, ifIndex: ETH0 });
   host.plan([VIP], [OTHER]).advance(2_000);
@@ -357,7 +357,7 @@ test('renewals forbidden: an address on first use is probed again afterwards too
   assert.equal(host.machine.evidence(OTHER as Ip, host.now)?.kind, 'answered');
 });
 
-test('isMeant() is false for a request that is out of date', () => {
+test('isStillValid() is false for a stale request', () => {
   const host = new FakeHost().start().want(VIP).advance(500);
   const request = {
     op: 'renew',
@@ -397,7 +397,7 @@ test('a permanent address has a lease without end', () => {
   assert.equal(host.machine.lifetimes.lifetimeLeftMs(host.now), undefined);
 });
 
-test('1,000 addresses are taken over at the floor and announced within the frame budget', () => {
+test('1,000 VIPs fail over at the earliest failover time, and are announced within the frame budget', () => {
   const ips = Array.from({ length: 1_000 }, (_, index) => `10.0.${16 + (index >> 8)}.${index & 255}`);
   const host = new FakeHost();
   host.putHostAddress(ETH0, '10.0.0.1' as Ip, 16);
@@ -437,7 +437,7 @@ test('announce: held addresses are announced again in a series, others are not',
   assert.ok(frames.every(({ ip, frame }) => ip === VIP && frame === 'announce'));
 });
 
-test('a late announcement from the former owner is answered at once after a hand-over', () => {
+test('a late announcement from the previous owner is answered at once after a hand-over', () => {
   const former = '02:00:00:00:00:10' as Mac;
   const host = new FakeHost().start();
   host.members.set(former, 'runs');

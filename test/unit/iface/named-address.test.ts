@@ -45,12 +45,12 @@ test('the address is held 40 ms after its Service appeared, including 8 ms in wh
   );
 });
 
-test('an address that another station answers for is not allocated', () => {
+test('an address that another machine answers for is not allocated', () => {
   const { host } = named(({ neighbours }) => neighbours.set(X, NEIGHBOUR));
   assert.equal(verdict(host), 'blocked');
 });
 
-test('an answer while the status is being written keeps the address off the host', () => {
+test('a reply while the status is being written keeps the address off the host', () => {
   const host = new FakeHost().start().plan([], [X]).advance(24);
   assert.equal(verdict(host), 'usable');
   host.hear(X, NEIGHBOUR).want(X).advance(100);
@@ -58,7 +58,7 @@ test('an answer while the status is being written keeps the address off the host
   assert.deepEqual(host.programs, []);
 });
 
-describe('a station that answers late', () => {
+describe('a machine that answers late', () => {
   const answer = { ip: X, mac: NEIGHBOUR, kind: 'has', isReply: true } as const;
 
   test(`gets the address back within ${LATE_ANSWER_MS} ms`, () => {
@@ -80,7 +80,7 @@ describe('a station that answers late', () => {
     assert.equal(host.status(X), 'conflict');
   });
 
-  test('is a rival after that time, and at once when it is a member or sends a request', () => {
+  test('is a conflict after that time, and at once when it is a member or sends a request', () => {
     const { host } = named();
     host.hear(X, NEIGHBOUR);
     host.deliver({ kind: 'claim-heard', ifIndex: ETH0, claim: answer, member: 'runs' });
@@ -91,7 +91,7 @@ describe('a station that answers late', () => {
   });
 });
 
-test('a station that recently had the address gets time to answer, unless it is a member', () => {
+test('a machine that recently had the address gets time to answer, unless it is a member', () => {
   const recentClaims = new RecentClaims();
   const member = '02:00:00:00:00:51' as Mac;
   const questions = new AddressProbes(undefined, {

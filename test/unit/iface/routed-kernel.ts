@@ -32,14 +32,14 @@ import type { Mac } from '../../../src/lib/mac.ts';
 import { link } from '../../support/fake-host.ts';
 
 /**
- * The parts of Linux that virtual addresses use: links by name, v4 addresses with a primary one for each subnet, v6
- * addresses that a link has only once, connected routes, routes of a table. test/netns/routed/routed-vips.test.ts shows errors here.
+ * The parts of Linux that routed VIPs use: links by name, v4 addresses with a primary one for each subnet, v6 addresses that a link
+ * has only once, connected routes, routes of a table. test/netns/routed/routed-vips.test.ts shows errors here.
  */
 export class VirtualKernel implements Observed {
   readonly links = new Map<IfIndex, Link>();
   readonly addresses = new Map<AddressKey, KernelAddress>();
   ownRoutes: KernelRoute[] = [];
-  /** Connected routes that somebody deleted, by prefix. */
+  /** Connected routes that another program deleted, by prefix. */
   readonly lostRoutes = new Set<string>();
   routesKnown = true;
   readonly v6Count = 0;
@@ -253,7 +253,7 @@ export function prefix(text: string): Prefix {
   return { network: network as Ip, length: Number(length) };
 }
 
-/** An address that somebody else put there. */
+/** An address that another program put there. */
 export function foreignAddress(ifIndex: IfIndex, text: string): KernelAddress {
   const { network: ip, length: prefixLength } = prefix(text);
   const forever = Number.POSITIVE_INFINITY;

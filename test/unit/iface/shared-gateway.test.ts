@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { parseMac } from '../../../src/iface/mac.ts';
 import { sharingProtocol } from '../../../src/iface/shared-gateway.ts';
 
-test('sharingProtocol() knows the MACs that routers share', () => {
+test('redundancyProtocolOf() recognises the virtual MACs of VRRP and HSRP', () => {
   for (const [text, expected] of [
     ['00:00:5E:00:01:0A', 'VRRP'],
     ['00:00:5e:00:02:ff', 'VRRP'],

@@ -10,7 +10,7 @@ function host(values: Readonly<Record<string, number>>): (place: SysctlPlace) =>
   };
 }
 
-test('planRestore() gives back what lbd had written, also for a NIC with a dot', () => {
+test('planRestore() restores the values that lbd changed, also for a NIC with a dot in its name', () => {
   const now = { 'net.ipv4.conf.eth0.arp_ignore': 1, 'net.ipv4.conf.eth0/100.arp_announce': 2 };
   const before = new Map([
     ['net.ipv4.conf.eth0.arp_ignore', '0'],
@@ -22,7 +22,7 @@ test('planRestore() gives back what lbd had written, also for a NIC with a dot',
   ]);
 });
 
-test('planRestore() leaves what somebody changed since, and what is gone', () => {
+test('planRestore() skips values that have changed since, and NICs that are gone', () => {
   const now = { 'net.ipv4.conf.eth0.arp_ignore': 2 };
   const before = new Map([
     ['net.ipv4.conf.eth0.arp_ignore', '0'],
@@ -31,7 +31,7 @@ test('planRestore() leaves what somebody changed since, and what is gone', () =>
   assert.deepEqual(planRestore(before, host(now)), []);
 });
 
-test('planRestore() acts on no name and no value that lbd does not write', () => {
+test('planRestore() ignores names and values that lbd never writes', () => {
   const everything = (): SysctlReading => ({ kind: 'value', value: 1 });
   const before = new Map([
     ['net.ipv4.conf.eth0.rp_filter', '0'],

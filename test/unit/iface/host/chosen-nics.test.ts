@@ -34,7 +34,7 @@ function runOf(chosen = new ChosenNics()) {
   };
 }
 
-test('a default route that moves to another NIC selects nothing anew', () => {
+test('a default route that moves to another NIC does not change the selection', () => {
   const selected = runOf();
   assert.equal(selected({ routes: [OVER_ETH0] }), 'eth0');
   assert.equal(selected({ routes: [{ ...OVER_ETH0, metric: 200 }, OVER_ETH1] }), 'eth0');
@@ -42,7 +42,7 @@ test('a default route that moves to another NIC selects nothing anew', () => {
   assert.equal(selected({ routes: [] }), 'eth0');
 });
 
-test('the choice of an earlier run counts', () => {
+test('the selection saved by an earlier run is restored', () => {
   const before = new ChosenNics();
   runOf(before)({ routes: [OVER_ETH0] });
   const next = new ChosenNics();
@@ -50,13 +50,13 @@ test('the choice of an earlier run counts', () => {
   assert.equal(runOf(next)({ routes: [OVER_ETH1] }), 'eth0');
 });
 
-test('a default route that comes later takes nothing from a host that was meant to have none', () => {
+test('a late default route does not deselect NICs on a host that had none by design', () => {
   const selected = runOf();
   assert.equal(selected({ routes: [] }), 'eth0,eth1');
   assert.equal(selected({ routes: [OVER_ETH0] }), 'eth0,eth1');
 });
 
-test('the default route selects when it comes within seconds of the first address', () => {
+test('a default route selects its NIC when it appears within seconds of the first address', () => {
   const chosen = new ChosenNics();
   const selected = runOf(chosen);
   assert.equal(selected({ routes: [], addresses: [] }), 'eth0,eth1', 'no network yet');
@@ -64,7 +64,7 @@ test('the default route selects when it comes within seconds of the first addres
   assert.deepEqual(chosen.at(MINUTE_MS as Instant), { v4: ['eth0'] });
 });
 
-test('the present default route selects as well when no chosen NIC has a subnet any more', () => {
+test('the current default route selects its NIC when no chosen NIC has a subnet any more', () => {
   const selected = runOf();
   assert.equal(selected({ routes: [OVER_ETH0] }), 'eth0');
   assert.equal(selected({ routes: [OVER_ETH1], addresses: [SECOND] }), 'eth1');

@@ -30,7 +30,7 @@ function flap(damping: LinkDamping, transitions: number, everyMs: number): reado
   });
 }
 
-test('the first changes of a link count at once, further ones only when they last', () => {
+test("a link's first transitions take effect at once, and further ones only when they last", () => {
   const damping = new LinkDamping();
   assert.deepEqual(flap(damping, 8, 10), [false, true, false, true, true, true, true, true]);
   const lastAt = after(START, 70);
@@ -78,14 +78,14 @@ test('a link that stays down after it flapped counts as down a moment later', ()
   assert.equal(believesUp(damping, DOWN), false);
 });
 
-test('each change counts when a link changes slowly', () => {
+test('every transition takes effect when a link changes slowly', () => {
   const damping = new LinkDamping();
   const everyMs = FLAPPING_WITHIN_MS / (FLAPPING_TRANSITIONS - 1);
   assert.deepEqual(flap(damping, 6, everyMs), [false, true, false, true, false, true]);
   assert.equal(damping.isFlapping(), false);
 });
 
-test('a link that went down and up between two looks is reported, and other links are unchanged', () => {
+test('a link that went down and up between two updates is reported, and other links are unchanged', () => {
   const damping = new LinkDamping();
   assert.equal(damping.changed(UP, 2, START), true);
   assert.equal(damping.changed(UP, 20, after(START, 10)), false, 'it flaps');

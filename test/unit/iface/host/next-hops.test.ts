@@ -18,7 +18,7 @@ function route(destination: string, gateway: string, changes: Partial<KernelRout
   return { ...common, destination: parsed.value, gateway: gateway as Ip, ...changes };
 }
 
-test('all has the routers of static routes, and not those of routing daemons and other tables', () => {
+test('NextHops tracks the gateways of static routes, but not those of routing daemons or other tables', () => {
   const hops = new NextHops();
   hops.replace([
     route('0.0.0.0/0', '192.0.2.1', { protocol: 16 }),
@@ -36,14 +36,14 @@ test('all has the routers of static routes, and not those of routing daemons and
   assert.deepEqual([...hops.all], ['192.0.2.1', '192.0.2.9']);
 });
 
-test('all has the routers of so many routes at most', () => {
+test('NextHops limits the number of routes whose gateways it tracks', () => {
   const hops = new NextHops();
   for (let index = 0; index < NEXT_HOPS_MAX + 9; index++)
     hops.notified(route(`10.${index >> 8}.${index & 255}.0/24`, `192.${index >> 8}.2.${index & 255}`), true);
   assert.equal(hops.all.size, NEXT_HOPS_MAX);
 });
 
-test('ofDaemons has the machines to which routing daemons send packets, each once', () => {
+test('NextHops lists each next hop of routing daemons once', () => {
   const hops = new NextHops();
   const bird = { protocol: 12 };
   const routes = [

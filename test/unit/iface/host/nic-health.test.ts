@@ -28,7 +28,7 @@ function host(eth0: NicState, eth1: NicState = ['down'], more: readonly KernelRo
   return viewHost({ links, addresses, routes: [...routes, ...more] }, { interfaces: [] }, hasLbdTag);
 }
 
-/** This host needs the NIC with the subnets of A. Without a default route nobody can tell of another one. */
+/** This host needs the NIC with the subnets of A. Without a default route, it is unknown whether it needs any other. */
 function isNeeded({ nics }: HostView): (nic: Nic) => boolean | undefined {
   const hasRoute = nics.some(({ name, up, subnets }) => name === 'eth0' && up && subnets.length > 0);
   return ({ subnets }) =>
@@ -103,7 +103,7 @@ test('NicHealth knows from an earlier run which NICs carried addresses, and repo
   assert.deepEqual(troublesAfter([host(['up'])]), [], 'a host that never had addresses there');
 });
 
-test('NicHealth reports no bridge of containers, also on a host without a default route', () => {
+test('NicHealth does not report container bridges, even on a host without a default route', () => {
   const routeless = (bridge: NicState) => host(['down'], bridge);
   assert.deepEqual(troublesAfter([routeless(['up', B]), routeless(['unplugged', B])]), []);
 });

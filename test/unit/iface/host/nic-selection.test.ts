@@ -66,7 +66,7 @@ function placed(ip: string, host: HostView): string {
 
 const TWO = [link(ETH0, 'eth0'), link(ETH1, 'eth1')];
 
-test('selectNic() takes the NIC whose subnet holds the address, in each family', () => {
+test('selectNic() picks the NIC whose subnet contains the address, in each family', () => {
   assert.equal(placed('192.0.2.77', view()), 'eth0 192.0.2.0/24');
   assert.equal(placed('2001:db8::77', view()), 'eth0 2001:db8::/64');
 });
@@ -302,7 +302,7 @@ test('the longest subnet wins even when its NIC is down, as a shorter one elsewh
   }
 });
 
-test('of two NICs with the same subnet the one that is up is taken, and of two such the first', () => {
+test('among NICs with the same subnet, the first one that is up wins', () => {
   const addresses = [address(ETH0, '192.0.2.2/24'), address(ETH1, '192.0.2.3/24')];
   const host = (first: number) =>
     view({ links: [link(ETH0, 'eth0', { flags: first }), link(ETH1, 'eth1')], addresses, patterns: ['*'] });
@@ -355,7 +355,7 @@ test("a network address of another, shorter subnet of the same NIC is free: only
   assert.equal(placed('11.0.0.0', host), 'eth0 10.0.0.0/7');
 });
 
-test("the host's own address and the gateway of a route are never given, in each family", () => {
+test("the host's own address and a route's gateway are blocked, in each family", () => {
   const host = view({
     links: [...TWO, link(LO, 'lo', { flags: UP | LOOPBACK, type: 772 })],
     addresses: [address(ETH0, '192.0.2.2/24'), address(ETH0, '2001:db8::2/64'), address(LO, '192.0.2.99/32')],
@@ -382,7 +382,7 @@ test('an own /32 on another NIC blocks that address and makes no subnet', () => 
   );
 });
 
-test('an address on kube-ipvs0 does not count as taken, because kube-proxy binds every Service address there', () => {
+test('an address on kube-ipvs0 does not count as taken, because kube-proxy binds every VIP there', () => {
   const ipvs = link(OTHER, 'kube-ipvs0', { flags: NO_ARP });
   const addresses = [address(ETH0, '192.0.2.2/24'), address(OTHER, '192.0.2.7/32')];
   const host = view({ links: [link(ETH0, 'eth0'), ipvs], addresses });

@@ -320,7 +320,7 @@ test('the host route of an IPv6 address follows notifications, and is reported o
   assert.equal(state.takeChanges(), undefined, 'it goes after its address');
 });
 
-test('a notification about the host route of an IPv6 address overrides a route dump that was under way', () => {
+test('a notification about the host route of an IPv6 address overrides a route dump that was in progress', () => {
   const state = new ObservedState();
   const own = link(3, { name: 'kube-lb0', kind: 'bridge', mac: '02:6c:62:64:00:00' as Mac });
   const alone = (host: number) =>
@@ -374,7 +374,7 @@ test('routes over the link of lbd are reported when they are known again, even i
   state.takeChanges();
   state.replaceRoutes([]);
   assert.equal(state.takeChanges(), undefined, 'they were known');
-  // The address brings a route, which somebody removes before it was read.
+  // The address creates a route, which another program removes before lbd reads it.
   state.apply(addressMessage('new', address('203.0.113.1', 24, { ...over, protocol: 108 })));
   state.apply(routeMessage(route('203.0.113.0/24', over)));
   state.apply({ ...HEADER, kind: 'route', event: 'del', routes: [route('203.0.113.0/24', over)] });
@@ -425,7 +425,7 @@ test('a link of lbd is still recognised when its MAC changes, unless it was dele
   assert.equal(state.links.get(own.index)?.hasLostMark, undefined);
 });
 
-test('an address of lbd is still recognised when somebody changes it in place and removes its tag', () => {
+test('an address of lbd is still recognised when another program changes it in place and removes its tag', () => {
   const state = new ObservedState();
   const ours = address('192.0.2.13', 32, { protocol: 108, validSeconds: 30, preferredSeconds: 30 });
   const changed = address('192.0.2.13', 32);
@@ -441,7 +441,7 @@ test('an address of lbd is still recognised when somebody changes it in place an
   assert.equal(other?.protocol, undefined, 'one that somebody else put there');
 });
 
-test('an address of lbd is marked when somebody deletes its local route, until it is added again', () => {
+test('an address of lbd is marked when another program deletes its local route, until it is added again', () => {
   const state = new ObservedState();
   const ours = address('203.0.113.1', 24, { protocol: 108 });
   const [beside, foreign] = [address('203.0.113.2', 24, { protocol: 108 }), address('203.0.113.3', 24)];
@@ -475,7 +475,7 @@ test('an address of lbd is marked when somebody deletes its local route, until i
   assert.deepEqual(has(), [false, false, false]);
 });
 
-test("an address no longer counts as lbd's when somebody gives it another tag", () => {
+test("an address no longer counts as lbd's when another program gives it another tag", () => {
   const state = new ObservedState();
   state.apply(addressMessage('new', address('192.0.2.13', 32, { protocol: 108 })));
   state.apply(addressMessage('new', address('192.0.2.13', 32, { protocol: 3 })));
@@ -509,7 +509,7 @@ test('a dump shows that an address has lost its tag, unless the address was dele
   ]);
 });
 
-test('replaceAll() learns a tentative address, but does not take it for a missed notification', () => {
+test('replaceAll() stores a tentative address, but does not report it as a missed notification', () => {
   const state = new ObservedState();
   const dump = { links: [link(1)], addresses: [], routes: [] };
   state.replaceAll(dump);

@@ -61,7 +61,7 @@ function placed(text: string): readonly string[] {
   });
 }
 
-test('placeRange() splits a range where its addresses belong in different places', () => {
+test('placeRange() splits a range by the NIC that each part belongs to', () => {
   const cases: readonly (readonly [string, readonly string[]])[] = [
     ['10.0.0.10-10.0.0.20', ['10.0.0.10-10.0.0.20 local eth0 10.0.0.0/24']],
     ['192.168.0.0/16', ['192.168.0.0-192.168.255.255 virtual']],
@@ -92,7 +92,7 @@ test('placeRange() splits a range where its addresses belong in different places
   for (const [text, expected] of cases) assert.deepEqual(placed(text), expected, text);
 });
 
-test('placeRange() says which member of another link has the subnet', () => {
+test('placeRange() names the bridge or bond member that has the subnet', () => {
   const member = { name: 'eth3', subnets: nic(3, ['10.85.0.0/25']).subnets, why: 'it is in the VRF red' };
   const host = { ...HOST, unusable: [{ ...member, isMember: true }] };
   const parts = placeRange(range('10.85.0.0/24'), host).map((part) => {

@@ -33,7 +33,7 @@ class State {
   }
 }
 
-test('with the tag nothing is recorded, and only the tag counts', (t) => {
+test('with IFA_PROTO support, nothing is recorded and only the tag counts', (t) => {
   const state = new State(t);
   const ownership = state.open(true);
   assert.equal(ownership.claim([X]), undefined);
@@ -43,7 +43,7 @@ test('with the tag nothing is recorded, and only the tag counts', (t) => {
   assert.equal(existsSync(state.file), false);
 });
 
-test('without the tag an address is on disk before claim() returns', (t) => {
+test('without IFA_PROTO support, an address is on disk before claim() returns', (t) => {
   const state = new State(t);
   const ownership = state.open();
   assert.equal(ownership.isOurs(X), false);
@@ -159,7 +159,7 @@ test('a record that cannot be removed is logged, and removed with the next succe
   assert.deepEqual(state.recorded(), ['2 2001:db8::10/128']);
 });
 
-test("an address does not count as lbd's own when the kernel refused it", (t) => {
+test("an address does not count as lbd's own when the kernel rejected it", (t) => {
   const state = new State(t);
   const ownership = state.open();
   ownership.claim([X]);
@@ -168,7 +168,7 @@ test("an address does not count as lbd's own when the kernel refused it", (t) =>
   assert.equal(state.open().isOurs(X), false);
 });
 
-test('an address of lbd stays its own when the kernel refuses to add it a second time', (t) => {
+test('an address of lbd stays its own when the kernel rejects to add it a second time', (t) => {
   const ownership = new State(t).open();
   ownership.claim([X]);
   ownership.present([X]);
@@ -187,7 +187,7 @@ test("an address does not count as lbd's own any more when it is gone", (t) => {
   assert.equal(state.open().isOurs(X), false);
 });
 
-test('absent() is ignored while the address is being added, as the notification is about the earlier one', (t) => {
+test('a removal notification is ignored while the address is being added, because it is about the earlier address', (t) => {
   const ownership = new State(t).open();
   ownership.claim([X]);
   ownership.present([X]);
@@ -200,7 +200,7 @@ test('absent() is ignored while the address is being added, as the notification 
   assert.equal(ownership.isOurs(X), false);
 });
 
-test("an address stays lbd's own when somebody removes it during a renewal", (t) => {
+test("an address stays lbd's own when another program removes it during a renewal", (t) => {
   const ownership = new State(t).open();
   ownership.claim([X]);
   ownership.present([X]);
@@ -209,7 +209,7 @@ test("an address stays lbd's own when somebody removes it during a renewal", (t)
   assert.equal(ownership.isOurs(X), true);
 });
 
-test("an address that expired while lbd was down is forgotten at start, as a later one is somebody else's", (t) => {
+test('an address that expired while lbd was down is forgotten at startup, because a later one belongs to another program', (t) => {
   const state = new State(t);
   state.open().claim([X, Y]);
   const restarted = state.open();

@@ -86,7 +86,7 @@ test('moveToAnchor() does not add addresses that expired while the host was paus
   assert.deepEqual(kernel.shown(), [`${Y} peer ${ANCHOR} until 28`]);
 });
 
-test('moveToAnchor() leaves an address unchanged when the kernel refuses to add the new one', async () => {
+test('moveToAnchor() leaves an address unchanged when the kernel rejects to add the new one', async () => {
   const kernel = new Kernel([X, 20], [Y, 30]);
   kernel.refused.add(X);
   await kernel.move();

@@ -8,7 +8,7 @@ import { instant } from '../../../../src/lib/time.ts';
 
 const NAMES = 'entries  allocs   lookups  table_fulls';
 
-/** Writes a /proc file in which two processors have refused this many entries. */
+/** Writes a /proc file in which two CPUs have rejected this many entries. */
 function write(root: string, file: string, refused: readonly [number, number]): void {
   const rows = refused.map((count) => `00000005 00000010 000000a0 ${count.toString(16).padStart(8, '0')}`);
   mkdirSync(join(root, 'net/stat'), { recursive: true });

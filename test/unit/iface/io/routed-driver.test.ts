@@ -75,7 +75,7 @@ class Host {
       asked = this.kernel.asked.length;
   }
 
-  /** Somebody else removes an address. */
+  /** Another program removes an address. */
   remove(ip: string): KernelAddress {
     const found = [...this.kernel.addresses.values()].find((address) => address.ip === ip);
     assert.ok(found !== undefined, ip);
@@ -138,7 +138,7 @@ test('a repair names the program that made the change it repairs', async (t) => 
   );
 });
 
-test('isProgramming is true from the plan of a new address to the answer of the kernel', async (t) => {
+test('isProgramming is true from when a new VIP is planned until the kernel responds', async (t) => {
   const host = new Host(t);
   assert.equal(host.driver.isProgramming, false);
   host.want('203.0.113.1');

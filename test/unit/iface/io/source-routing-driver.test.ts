@@ -156,7 +156,7 @@ for (const kind of REMOVING) {
   });
 }
 
-test('the aggregates are known whose rules the kernel refuses, until it takes them', async () => {
+test('the driver lists the aggregates whose rules the kernel rejects, until it accepts them', async () => {
   const aggregate = prefix('203.0.113.0/24');
   const bypass = wantedBypass({
     aggregates: [aggregate],
@@ -174,7 +174,7 @@ test('the aggregates are known whose rules the kernel refuses, until it takes th
   driver.close();
 });
 
-test('status says that packets for free addresses go back when the kernel refuses to drop them', async (t) => {
+test('status reports that packets for unallocated addresses loop back when the kernel rejects the drop rules', async (t) => {
   const options = { aggregates: [prefix('203.0.113.0/24')], routes: [], link: 'kube-lb0', sourceRouting: [] };
   let bypass = wantedBypass({ ...options, routerNics: ['eth1'] });
   const warnings: string[] = [];

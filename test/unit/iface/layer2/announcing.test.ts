@@ -36,14 +36,14 @@ test('an address is announced at once and again over the first seconds', () => {
   assert.equal(announcing.deadline(), NEVER);
 });
 
-test('once() announces once, now', () => {
+test('announceOnce() sends one announcement immediately', () => {
   const announcing = new Announcing();
   announcing.once(X, ETH0, T0);
   assert.deepEqual(drain(announcing), [{ at: 0, ip: X, ifIndex: ETH0, form: 'both' }]);
   assert.equal(announcing.count(X), 1);
 });
 
-test('once() adds nothing to a series under way', () => {
+test('announceOnce() adds nothing to a series in progress', () => {
   const announcing = new Announcing();
   announcing.start(X, ETH0, T0);
   announcing.advance(T0);
@@ -51,7 +51,7 @@ test('once() adds nothing to a series under way', () => {
   assert.deepEqual(announcing.advance(after(T0, 10)), []);
 });
 
-test('start() begins a series anew, on another NIC too', () => {
+test('start() restarts a series, even on another NIC', () => {
   const announcing = new Announcing();
   announcing.start(X, ETH0, T0);
   announcing.advance(T0);
@@ -147,7 +147,7 @@ test('single announcements of many addresses are sent at 2,000 frames a second',
   assert.ok(isPaced(sent, 2_000));
 });
 
-test('every() announces each held address once per interval, until the interval is 0', () => {
+test('setPeriod() announces each held VIP once per interval, until the interval is 0', () => {
   const announcing = new Announcing();
   announcing.start(X, ETH0, T0);
   const seen: number[] = [];

@@ -52,7 +52,7 @@ function takeTwo(host: FakeHost, used: number): void {
   host.planCandidates([...held, ...wanted.map((ip) => ({ ip, services: [] }))], candidates(used + 2));
 }
 
-test('an idle host that allocates keeps its next addresses probed with at most 5 ARP frames a second', () => {
+test('an idle allocator keeps its next free addresses probed with at most 5 ARP frames a second', () => {
   const host = new FakeHost().start().planCandidates([], candidates(0)).advance(10_000);
   for (let second = 0; second < 300; second++) {
     host.advance(1_000);
@@ -104,7 +104,7 @@ test('the next address is already probed each time when Services appear one afte
   }
 });
 
-test('lbd leaves room for urgent frames after a restart and after a ban on renewals', () => {
+test('lbd leaves room for urgent frames after a restart and after renewals were forbidden', () => {
   const host = new FakeHost();
   const held = POOL.slice(0, 20);
   for (const ip of held) host.putOwnAddress(ETH0, ip, 32, 30);
@@ -194,7 +194,7 @@ function probesFor(host: FakeHost, ip: Ip): number {
 }
 
 for (const gapMs of [0, 3, 10, 30, 60, 100, 150, 300, 700]) {
-  test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when ten Services name their address, ${gapMs} ms apart`, () => {
+  test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when ten Services request an address, ${gapMs} ms apart`, () => {
     const [aloneMs = 0] = nameInTurn(idleHost(), NAMED.slice(0, 1), 0);
     const host = idleHost();
     const heldMs = nameInTurn(host, NAMED, gapMs);
@@ -213,7 +213,7 @@ for (const gapMs of [0, 3, 10, 30, 60, 100, 150, 300, 700]) {
   });
 }
 
-test('each named address gets three probes when it comes alone, or when the first probes exceed the limit anyway', () => {
+test('each requested address gets three probes when it comes alone, or when the first probes exceed the limit anyway', () => {
   for (const ips of [NAMED.slice(0, 1), POOL.slice(50, 70)]) {
     const host = idleHost();
     nameInTurn(host, ips, 0);
@@ -221,7 +221,7 @@ test('each named address gets three probes when it comes alone, or when the firs
   }
 });
 
-test('a machine that missed the only probe for a named address gets it back when lbd asks once more', () => {
+test('a machine that missed the only probe for a requested address gets it back after the confirmation probe', () => {
   const host = idleHost();
   nameInTurn(host, NAMED, 0);
   const ip = NAMED.at(-1) as Ip;
@@ -232,7 +232,7 @@ test('a machine that missed the only probe for a named address gets it back when
   assert.equal(host.holds(ip), false);
 });
 
-test('a probe that the NIC did not send is repeated, also when there is no room', () => {
+test('a probe that the NIC failed to send is repeated, even at the rate limit', () => {
   const host = idleHost();
   const ip = NAMED.at(-1) as Ip;
   const waiting = NAMED.map((each) => ({ ip: each, need: 'now' }) as const);
@@ -243,7 +243,7 @@ test('a probe that the NIC did not send is repeated, also when there is no room'
   assert.ok(probesFor(host, ip) > before);
 });
 
-test('a machine that came since the last probe keeps its address: the host of the Service does not take it', () => {
+test("a machine that appeared since the last probe keeps its address, and the VIP's owner does not add it", () => {
   const host = new FakeHost().start().planCandidates([], AHEAD_16.slice(0, 8)).advance(10_000);
   const [ip] = POOL as [Ip];
   host.neighbours.set(ip, NEIGHBOUR);
@@ -255,7 +255,7 @@ test('a machine that came since the last probe keeps its address: the host of th
   assert.ok(host.frames.every((each) => each.frame === 'probe'));
 });
 
-test('a host that learns of its new address only from the status asks as well, and gives the address back', () => {
+test('a host that learns of its new VIP only from the status also sends a confirmation probe, and releases the VIP', () => {
   const host = new FakeHost().start().planCandidates([], AHEAD_16.slice(0, 8)).advance(10_000);
   const [ip] = POOL as [Ip];
   host.neighbours.set(ip, NEIGHBOUR);
@@ -268,7 +268,7 @@ test('a host that learns of its new address only from the status asks as well, a
   );
 });
 
-test('a machine that takes one of 40 addresses of a host is shown within 10 s, and the host keeps the address', () => {
+test("a machine that starts to use one of a host's 40 VIPs is reported within 10 s, and the host keeps the VIP", () => {
   const held = POOL.slice(0, 40);
   const host = new FakeHost().start();
   host.planCandidates(
@@ -293,7 +293,7 @@ test('a machine that takes one of 40 addresses of a host is shown within 10 s, a
   assert.equal(host.machine.lifetimes.roundMs, 8_440);
 });
 
-test('each of up to 40 addresses is asked for every 8.5 s, in steps that leave room for nine urgent frames', () => {
+test('the conflict scan probes each of up to 40 VIPs every 8.5 s, in bursts that leave room for nine urgent frames', () => {
   for (const count of [1, 7, 11, 23, 30, 39, 40]) {
     const host = new FakeHost().start();
     const ips = POOL.slice(0, count);
@@ -314,7 +314,7 @@ test('each of up to 40 addresses is asked for every 8.5 s, in steps that leave r
   }
 });
 
-test('a round that catches up after other frames sends no more than five probes in a second', () => {
+test('a conflict scan that catches up after other frames sends no more than five probes in a second', () => {
   const host = new FakeHost().start();
   host.planCandidates(firstOfPool(37), []).advance(300_000);
   host.frames.length = 0;
@@ -323,7 +323,7 @@ test('a round that catches up after other frames sends no more than five probes 
   assert.equal(mostInASecond({ arpSentAt }), 5);
 });
 
-test('addresses that a host has released do not make its round longer', () => {
+test('released VIPs do not make the conflict scan longer', () => {
   const host = new FakeHost().start();
   host.planCandidates(firstOfPool(80), []).advance(300_000);
   host.frames.length = 0;
@@ -331,7 +331,7 @@ test('addresses that a host has released do not make its round longer', () => {
   assert.equal(new Set(host.frames.flatMap(({ ip, isRoutine }) => (isRoutine ? [ip] : []))).size, 40);
 });
 
-test('a round over more addresses takes longer, as status says', () => {
+test('a conflict scan of more VIPs takes longer, and status reports its period', () => {
   const host = new FakeHost().start();
   const ips = POOL.slice(0, 80);
   host.planCandidates(
@@ -347,7 +347,7 @@ test('a round over more addresses takes longer, as status says', () => {
   assert.equal(asked.size, ips.length);
 });
 
-test('the allocator finds the machine that came since the last probe, also when another host is to own the address', () => {
+test('the allocator detects a machine that appeared since the last probe, even when another host will own the VIP', () => {
   const host = idleHost();
   const [taken, free] = POOL as [Ip, Ip];
   host.neighbours.set(taken, NEIGHBOUR);
@@ -356,7 +356,7 @@ test('the allocator finds the machine that came since the last probe, also when 
   assert.deepEqual([host.machine.isTakenByOther(taken), host.machine.isTakenByOther(free)], [true, false]);
 });
 
-test('a member that answers for a new VIP can be told from another machine', () => {
+test('a member that answers for a new VIP is distinguished from a machine outside the cluster', () => {
   const host = idleHost();
   const [ofMember, ofOther] = POOL as [Ip, Ip];
   const member = '02:00:00:00:00:77' as Mac;
@@ -369,7 +369,7 @@ test('a member that answers for a new VIP can be told from another machine', () 
   assert.deepEqual(taken(true), [false, true]);
 });
 
-test('a batch of named addresses does not delay the probe for an address that a Service gets meanwhile', () => {
+test('a burst of requested addresses does not delay the probe for an address that a Service gets meanwhile', () => {
   const host = idleHost();
   nameInTurn(host, NAMED.slice(0, 4), 0);
   const [ip] = POOL as [Ip];
@@ -378,7 +378,7 @@ test('a batch of named addresses does not delay the probe for an address that a 
   assert.equal(probesFor(host, ip), before + 1);
 });
 
-test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when statuses of ten named addresses are written slowly`, () => {
+test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when statuses of ten requested addresses are written slowly`, () => {
   for (const gapMs of [0, 30, 90]) {
     const host = idleHost();
     nameInTurn(host, NAMED, gapMs, 150);
@@ -393,7 +393,7 @@ for (const order of [
   ['machine', 'owner'],
   ['owner', 'machine'],
 ]) {
-  test(`the allocator finds a new address taken when it hears the ${order.join(', then the ')}`, () => {
+  test(`the allocator finds a new address in use when it receives the ${order.join(', then the ')}`, () => {
     const host = idleHost();
     const [ip] = POOL as [Ip];
     host.deliver({ kind: 'allocated', ips: [ip] });
@@ -421,7 +421,7 @@ for (const order of [
   });
 }
 
-test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when nine named addresses follow the first one later`, () => {
+test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when nine requested addresses follow the first one later`, () => {
   for (const laterMs of [70, 200, 600, 900]) {
     const host = idleHost();
     const [first, ...others] = NAMED as [Ip, ...Ip[]];

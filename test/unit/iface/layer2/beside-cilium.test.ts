@@ -28,21 +28,21 @@ const changes = (host: FakeHost) =>
     requests.flatMap(({ op, prefixLength }) => (op === 'renew' ? [] : [`${op} /${prefixLength}`])),
   );
 
-test('beside Cilium, IPv4 VIPs get the prefix length of the subnet, and IPv6 VIPs do not', () => {
+test('with Cilium, IPv4 VIPs get the prefix length of the subnet, and IPv6 VIPs do not', () => {
   const host = withCilium(new FakeHost());
   host.putHostAddress(ETH0, '2001:db8::2' as Ip, 64);
   host.start().want(VIP, V6).advance(500);
   assert.deepEqual(places(host).sort(), [`${VIP}/24`, `${V6}/128`]);
 });
 
-test('a held VIP is added at its new place before it leaves the old one, and stays held', () => {
+test('a held VIP is added with its new prefix length before the old one is removed, and stays held', () => {
   const host = withCilium(holding()).observe().advance(120_000);
   assert.deepEqual(changes(host), ['add /24', 'remove /32']);
   assert.deepEqual(places(host), [`${VIP}/24`]);
   assert.deepEqual([host.states, host.reports], [[], []]);
 });
 
-test('a VIP of the previous lbd is adopted and moved, also when that one died in the middle of the move', () => {
+test('a VIP of the previous lbd process is adopted and gets the new prefix length, even if that process died halfway', () => {
   for (const [left, expected] of [
     [[32], ['add /24', 'remove /32']],
     [[32, 24], ['remove /32']],
@@ -58,7 +58,7 @@ test('a VIP of the previous lbd is adopted and moved, also when that one died in
   }
 });
 
-test('a VIP is not moved while lbd may not renew it', () => {
+test('a VIP keeps its prefix length while lbd may not renew it', () => {
   const host = holding();
   host.deliver({ kind: 'renewals', ifIndex: ETH0, allowed: false });
   withCilium(host).observe().advance(2_000);
@@ -67,7 +67,7 @@ test('a VIP is not moved while lbd may not renew it', () => {
   assert.deepEqual(changes(host.advance(1_000)), ['add /24', 'remove /32']);
 });
 
-test('a move does not bring back a VIP that expired during a freeze', () => {
+test('a prefix length change does not bring back a VIP that expired during a freeze', () => {
   const host = holding();
   host.freezeMs = 60_000;
   host.neighbours.set(VIP, NEIGHBOUR);
@@ -76,7 +76,7 @@ test('a move does not bring back a VIP that expired during a freeze', () => {
   assert.equal(host.status(VIP), 'conflict');
 });
 
-test('a VIP stays at its old place while the kernel refuses the new one, and lbd tries again', () => {
+test('a VIP keeps its old prefix length while the kernel rejects the new one, and lbd retries', () => {
   const host = holding();
   host.refusals.set(VIP, { errno: 'EINVAL', message: 'refused' });
   withCilium(host).observe().advance(500);
@@ -86,7 +86,7 @@ test('a VIP stays at its old place while the kernel refuses the new one, and lbd
   assert.deepEqual(changes(host.advance(1_000)), ['add /24', 'add /24', 'remove /32']);
 });
 
-test('the addition of a move is not sent once the VIP is withdrawn', () => {
+test('the add request of a prefix length change is not sent once the VIP is withdrawn', () => {
   const host = withCilium(holding());
   const [request] = host.machine
     .step({ kind: 'host-changed', host: host.view() }, host.now)
@@ -97,7 +97,7 @@ test('the addition of a move is not sent once the VIP is withdrawn', () => {
   assert.deepEqual(places(host), []);
 });
 
-test('a move counts as a renewal, because a queued renewal of the old place is dropped', () => {
+test('a prefix length change counts as a renewal, because a queued renewal of the old address is dropped', () => {
   const host = withCilium(holding().advance(5_000)).observe();
   const entry = host.machine.entries().get(VIP);
   assert.ok(entry?.status === 'held');

@@ -59,7 +59,7 @@ test('a candidate that was probed ahead is added at once', () => {
   assert.equal(host.status(VIP), 'held');
 });
 
-test('a candidate stays usable, as lbd probes it again before the evidence is too old', () => {
+test('a candidate stays usable, as lbd probes it again before its probe result expires', () => {
   const host = new FakeHost().start().plan([], [VIP]).advance(200);
   for (let second = 0; second < 300; second++) {
     host.advance(1_000);
@@ -148,7 +148,7 @@ test('repairs are rate-limited when another program keeps removing the address',
   assert.ok(host.programs.length <= 4, `${host.programs.length} programs in 100 ms`);
 });
 
-test('addresses of the host, of the gateway and of the subnet itself are never taken', () => {
+test('addresses of the host, of the gateway and of the subnet itself are never acquired', () => {
   const host = new FakeHost().start();
   host.want('192.0.2.2', '192.0.2.1', '192.0.2.0', '192.0.2.255').advance(1_000);
   assert.deepEqual(
@@ -159,7 +159,7 @@ test('addresses of the host, of the gateway and of the subnet itself are never t
   assert.equal(host.frames.length, 0);
 });
 
-test('an address that somebody else put on the NIC is left alone, also when no Service wants it any more', () => {
+test('an address that another program put on the NIC is left alone, also when no Service wants it any more', () => {
   const host = new FakeHost().start();
   host.putHostAddress(ETH0, VIP as Ip, 32);
   host.observe().want(VIP).advance(1_000);
@@ -172,7 +172,7 @@ test('an address that somebody else put on the NIC is left alone, also when no S
 test('lbd removes nothing when the kernel answers EEXIST', () => {
   const host = new FakeHost().start();
   host.want(VIP).advance(149);
-  // Somebody adds it after lbd last read the addresses and before its request.
+  // Another program adds the address after lbd last read the addresses, and before lbd's request.
   host.putHostAddress(ETH0, VIP as Ip, 32);
   host.advance(1);
   assert.equal(host.status(VIP), 'waiting');
@@ -291,7 +291,7 @@ test('an address that no Service wants any more is removed', () => {
   assert.equal(host.status(VIP), undefined);
 });
 
-test('an address that was released is taken again without probes, unless another host has claimed it since', () => {
+test('an address that was released is reacquired without probes, unless another host has claimed it since', () => {
   const host = held(VIP);
   host.want().frames.length = 0;
   host.want(VIP);
@@ -302,7 +302,7 @@ test('an address that was released is taken again without probes, unless another
   assert.equal(host.status(VIP), 'probing');
 });
 
-test('an add that the kernel refuses is repeated with growing pauses, and status shows the error', () => {
+test('an add that the kernel rejects is repeated with exponential backoff, and status shows the error', () => {
   const host = new FakeHost().start();
   host.refusals.set(VIP as Ip, { errno: 'EPERM', message: 'RTM_NEWADDR: EPERM' });
   host.want(VIP).advance(60_000);
@@ -327,7 +327,7 @@ test('lbd defends a held address against a foreign claim once per ten seconds, a
   assert.ok(host.holds(VIP));
 });
 
-test('lbd lets go of an address whose DHCP lease is over, once another machine claims it', () => {
+test('lbd releases a VIP whose DHCP lease has expired, once another machine claims it', () => {
   const host = held(VIP).advance(5_000);
   const isLost = { ip: VIP as Ip, services: [], isLost: true } as const;
   host.deliver({ kind: 'desired-changed', addresses: [isLost], candidates: [] });
@@ -477,7 +477,7 @@ for (const failures of [1, 2, 5]) {
   });
 }
 
-test('a repair that the kernel refuses is repeated, also for a permanent address', () => {
+test('a repair that the kernel rejects is repeated, also for a permanent address', () => {
   const host = new FakeHost({ prefix: 'host', lifetimeMs: 0 }).start().want(VIP).advance(200);
   host.refusals.set(VIP as Ip, { errno: 'ENOMEM', message: 'no memory' });
   host.removeByHand(VIP);
@@ -488,7 +488,7 @@ test('a repair that the kernel refuses is repeated, also for a permanent address
   assert.equal(host.holds(VIP), true);
 });
 
-test('reports are rate-limited when a thousand stations claim the address', () => {
+test('reports are rate-limited when a thousand machines claim the address', () => {
   const host = held(VIP);
   for (let liar = 0; liar < 1_000; liar++) {
     const mac = `02:00:00:00:${(liar >> 8).toString(16).padStart(2, '0')}:${(liar & 255).toString(16).padStart(2, '0')}`;
@@ -526,7 +526,7 @@ test('an address stays on the working NIC when another NIC in the same subnet co
   assert.equal(host.programs.length, 0);
 });
 
-test('a claim is ignored when it is heard on another NIC than the one with the address', () => {
+test("a claim is ignored when it arrives on a different NIC than the VIP's", () => {
   const host = held(VIP);
   assert.equal(host.machine.isInterestedIn(VIP as Ip, ETH0), true);
   assert.equal(host.machine.isInterestedIn(VIP as Ip, ETH1), false);
@@ -610,7 +610,7 @@ test('property: lbd holds only wanted addresses, adds them only after silence, a
   );
 });
 
-test('a removal that the kernel refuses is repeated with growing pauses', () => {
+test('a removal that the kernel rejects is repeated with exponential backoff', () => {
   const host = held(VIP);
   host.refusals.set(VIP as Ip, { errno: 'ENOBUFS', message: 'no buffer space' });
   host.want();
@@ -633,7 +633,7 @@ test('an address stays when it is wanted again before lbd repeats a refused remo
   assert.equal(host.status(VIP), 'held');
 });
 
-test('a late answer to a renewal does not restore an address that is being removed', () => {
+test('a late response to a renewal does not restore an address that is being removed', () => {
   const host = held(VIP);
   const [ip, ifIndex] = [VIP as Ip, ETH0];
   const removed = host.machine.step({ kind: 'withdraw', ips: [ip] }, host.now);

@@ -44,7 +44,7 @@ for (const [v4, v6, virtualV6, lifetimeMs] of [
   // The kernel looks at virtual ones as well, each time.
   [0, 300, 10_000, 150_000],
 ] as const) {
-  test(`lifetimeFor() gives ${lifetimeMs / 1000} s for ${v4} IPv4 and ${v6} IPv6 addresses beside ${virtualV6} virtual ones`, () => {
+  test(`lifetimeFor() gives ${lifetimeMs / 1000} s for ${v4} IPv4 and ${v6} IPv6 addresses beside ${virtualV6} routed VIPs`, () => {
     const load: RenewalLoad = { v4, v6, v6OfHost: v6 + virtualV6 };
     assert.equal(lifetimeFor(30_000, load), lifetimeMs);
     const share = renewalCostMs(load) / (nextRenewal(instant(0), lifetimeMs) - 0);

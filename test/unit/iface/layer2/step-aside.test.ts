@@ -27,7 +27,7 @@ function countProbes(host: FakeHost): number {
   return host.frames.filter(({ frame }) => frame === 'probe').length;
 }
 
-test("with the subnet prefix, an address is removed while the host's own one is away, and restored without probes", () => {
+test("with the subnet prefix, a VIP is removed while the host's own address is missing, and restored without probes", () => {
   const host = held('subnet');
   const probes = countProbes(host);
   host.removeByHand(OWN);
@@ -48,7 +48,7 @@ test("with the subnet prefix, an address is removed while the host's own one is 
   );
 });
 
-test("an address that goes right before the host's own one is not restored in between", () => {
+test("a VIP that disappears just before the host's own address is not restored in between", () => {
   const host = held('subnet');
   // The kernel reports the removal of secondary addresses first.
   host.removeByHand(VIP);
@@ -65,7 +65,7 @@ test("an address that goes right before the host's own one is not restored in be
   );
 });
 
-test('an address that is removed alone is restored 20 ms later', () => {
+test('a VIP that is the only address removed is restored 20 ms later', () => {
   const host = held('subnet');
   for (let round = 1; round <= 2; round++) {
     host.removeByHand(VIP);
@@ -81,7 +81,7 @@ test('an address that is removed alone is restored 20 ms later', () => {
   );
 });
 
-test("an address is released when the host's own one stays away, and probed before it is added again", () => {
+test("a VIP is released when the host's own address stays missing, and probed before it is added again", () => {
   const host = held('subnet');
   const probes = countProbes(host);
   host.removeByHand(OWN);
@@ -94,7 +94,7 @@ test("an address is released when the host's own one stays away, and probed befo
   assert.equal(countProbes(host), probes + 3);
 });
 
-test("an address is removed for a moment when the host's own one is secondary, so that this becomes the primary one", () => {
+test("a VIP is removed briefly when the host's own address is secondary, so that the host's address becomes primary", () => {
   const host = held('subnet');
   putOwn(host, IFA_F_SECONDARY);
   assert.equal(host.holds(VIP), false);
@@ -106,7 +106,7 @@ test("an address is removed for a moment when the host's own one is secondary, s
   assert.equal(host.holds(VIP), true);
 });
 
-test("isMeant() is false for a renewal from before the host's own address went", () => {
+test("isStillValid() is false for a renewal queued before the host's own address disappeared", () => {
   const host = held('subnet');
   const renewal = {
     op: 'renew',
@@ -120,7 +120,7 @@ test("isMeant() is false for a renewal from before the host's own address went",
   assert.equal(host.machine.isMeant(renewal), false);
 });
 
-test('an address is probed before it is restored when it was away for too long to be renewed', () => {
+test('a VIP is probed before it is restored when it was suspended for too long to be renewed', () => {
   const host = new FakeHost({ prefix: 'subnet', lifetimeMs: 2_000 }).start().want(VIP).advance(500);
   host.removeByHand(OWN);
   host.now = instant(host.now + 3_000);
@@ -128,7 +128,7 @@ test('an address is probed before it is restored when it was away for too long t
   assert.equal(host.status(VIP), 'probing');
 });
 
-test("with the host prefix, an address stays, whatever happens to the host's own one", () => {
+test("with the host prefix, a VIP stays whatever happens to the host's own address", () => {
   const host = held('host');
   host.removeByHand(OWN);
   assert.equal(host.holds(VIP), true);

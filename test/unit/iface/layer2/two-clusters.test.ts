@@ -17,7 +17,7 @@ function hostOf(mac: Mac): FakeHost {
   return host.start().plan([], [VIP]).advance(1_000);
 }
 
-test('two clusters give out the same address: both hosts name the other one and the remedy while the conflict lasts', () => {
+test('when two clusters allocate the same VIP, each host reports the other and the remedy while the conflict lasts', () => {
   const hosts = [hostOf(MACS[0]), hostOf(MACS[1])] as const;
   for (const [index, host] of hosts.entries()) {
     host.want(VIP);
@@ -65,7 +65,7 @@ test('two clusters give out the same address: both hosts name the other one and 
   assert.equal(askedAlone().length, 3, 'it is not asked any more');
 });
 
-test('a station is named by its own address after it has sent a request from that address', () => {
+test('a machine is identified by its IP after it has sent a request from that IP', () => {
   const stations = new Stations();
   stations.note({ ip: VIP, mac: MACS[0], kind: 'has' });
   assert.equal(stations.nameOf(MACS[0]), MACS[0]);

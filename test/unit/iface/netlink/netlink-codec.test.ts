@@ -129,7 +129,7 @@ test('decodeDatagram() reads default, connected, multipath and other-family rout
   assert.ok(dump.messages.length > 3 && dump.messages.every((message) => message.kind === 'route'));
 });
 
-test('decodeDatagram() gives the kernel’s own words on a failure', () => {
+test('decodeDatagram() returns the kernel’s error message for a failure', () => {
   const cases: [string, string, number, string | undefined][] = [
     [vectors.ackOk, 'ack', 0, undefined],
     [vectors.ackExists, 'ack', 17, 'ipv4: Address already assigned'],
@@ -241,7 +241,7 @@ test('writeRequests() and decodeDatagram() agree on every request', () => {
   );
 });
 
-test('writeRequests() asks for an answer to the last request only, and stops when full', () => {
+test('writeRequests() requests an ack for the last request only, and stops when the datagram is full', () => {
   const flagsAt = (datagram: Uint8Array, at: number) => new DataView(datagram.buffer).getUint16(at + 6, true);
   const writer = new ByteWriter(4096);
   assert.equal(writeRequests(writer, 1, [VIP, VIP, { ...VIP, kind: 'replace' }, VIP], 76 * 3 + 50), 3);
@@ -267,7 +267,7 @@ test('writeRequests() never sets a broadcast address', () => {
   assert.deepEqual(types, [2, 1, 8, 6, 11]);
 });
 
-test('encodeDumpRoutes() asks for the main table alone', () => {
+test('encodeDumpRoutes() requests only the main table', () => {
   const request = Buffer.from(encodeDumpRoutes(9, 'v4', MAIN_ROUTES)).toString('hex');
   assert.equal(
     request,

@@ -99,7 +99,7 @@ test('property: the kernel reads a requested route as lbd wrote it', () => {
   );
 });
 
-test('isVirtualLink() knows the mark, on links of the kinds that lbd makes', () => {
+test('isRoutedLink() recognises lbd’s MAC, on the link types that lbd creates', () => {
   const of = (kind: string | undefined, mac: string): Link => link(LINK, 'any', { kind, mac: mac as Mac });
   for (const protocol of [5, 255]) {
     const mac = virtualMac({ table: 4_294_967_295, protocol });

@@ -57,10 +57,10 @@ function takeOver(ips: readonly Ip[], endOf: (ip: Ip) => Instant): ReadonlyMap<I
   return taken;
 }
 
-test('addresses that the kernel of an ended lbd still has are taken when they expire, even if the first ones are gone', () => {
+test('VIPs left in the kernel by an exited lbd are acquired when they expire, even if the first ones are already gone', () => {
   const ips = Array.from({ length: 3 * SAMPLES }, (_, index) => `192.0.2.${100 + index}` as Ip);
   const endsAt = after(PREDECESSOR.lifetimeEndsAt, 200);
-  // That lbd was killed before it had added the first ones, or somebody removed them by hand.
+  // That lbd was killed before it had added the first VIPs, or an operator removed them.
   const isGone = (ip: Ip) => ips.indexOf(ip) < SAMPLES;
   const taken = takeOver(ips, (ip) => (isGone(ip) ? T0 : endsAt));
   for (const ip of ips) {
@@ -70,7 +70,7 @@ test('addresses that the kernel of an ended lbd still has are taken when they ex
   }
 });
 
-test('an address that a kernel removes a little after others is taken soon, while it keeps many for a second more', () => {
+test('a VIP that a kernel removes shortly after others is acquired soon, while the kernel keeps many for another second', () => {
   const ips = Array.from({ length: 150 }, (_, index) => `192.0.2.${100 + index}` as Ip);
   const [last] = ips;
   assert.ok(last !== undefined);

@@ -43,7 +43,7 @@ const HUNDREDS = Array.from(
 
 type Frame = { readonly at: number; readonly ip: Ip; readonly to: Mac | undefined };
 
-/** A segment on which stations answer for addresses. It runs the take-overs from deadline to deadline. */
+/** A segment on which machines answer for addresses. It runs the failover probes from deadline to deadline. */
 class Bench {
   now: Instant = T0;
   /** When this host last heard another host on the segment. */
@@ -124,7 +124,7 @@ function polls(bench: Bench, ip: Ip): readonly number[] {
   return bench.frames.filter((frame) => frame.ip === ip && frame.to === OLD).map(({ at }) => at);
 }
 
-test('a silent address is free at the floor, after three broadcasts 15 ms apart and one probe for the own address of its host', () => {
+test('a silent VIP is free at the earliest failover time, after three broadcasts 15 ms apart and one probe for the node IP', () => {
   const bench = new Bench().join(X).run(1_000);
   const probe = { ip: X, to: undefined };
   assert.deepEqual(bench.frames, [
@@ -137,12 +137,12 @@ test('a silent address is free at the floor, after three broadcasts 15 ms apart 
   assert.equal(bench.takeOvers.deadline(), NEVER);
 });
 
-test('a silent address is free as soon as the probes are over when the floor has already passed', () => {
+test('a silent VIP is free as soon as the probes end when the earliest failover time has already passed', () => {
   const bench = new Bench().joinWith({ ...PREDECESSOR, notBefore: T0 }, X).run(1_000);
   assert.deepEqual(bench.concluded, [{ at: ASKING_MS, ip: X, how: 'free' }]);
 });
 
-test('silence proves nothing while this host hears nobody; it probes again once it hears somebody', () => {
+test('silence proves nothing while this host has no connectivity, and it probes again once a peer replies', () => {
   const bench = new Bench();
   bench.answeredUntil = after(T0, -1);
   bench.join(X).run(400);
@@ -154,7 +154,7 @@ test('silence proves nothing while this host hears nobody; it probes again once 
   assert.equal(bench.served.length, 1);
 });
 
-test('silence counts when this host hears somebody during the probes or just after them', () => {
+test('silence counts when a peer replies to this host during the probes or just after them', () => {
   const bench = new Bench();
   bench.answeredUntil = after(T0, 20);
   bench.join(X).run(200);
@@ -167,7 +167,7 @@ test('silence counts when this host hears somebody during the probes or just aft
   assert.deepEqual(late.concluded, [{ at: 80, ip: X, how: 'free' }]);
 });
 
-test('a host that heard nobody for a while repeats all probes', () => {
+test('a host that had no connectivity for a while repeats all probes', () => {
   const bench = new Bench();
   bench.answeredUntil = after(T0, -1);
   bench.join(X).run(400);
@@ -179,7 +179,7 @@ test('a host that heard nobody for a while repeats all probes', () => {
   assert.equal(bench.concluded.length, 1);
 });
 
-test('silence counts on a segment without other hosts when the predecessor answers for its own address', () => {
+test('silence counts on a segment without other hosts when the previous owner answers for its node IP', () => {
   const stopped = new Bench();
   stopped.answeredUntil = after(T0, -1_000);
   stopped.stations.set(PREDECESSOR.ip, OLD);
@@ -192,7 +192,7 @@ test('silence counts on a segment without other hosts when the predecessor answe
   assert.equal(served.concluded.length, 1, 'not later either when it answered until now');
 });
 
-test('silence counts on a segment where nobody answers only after the last lifetime has ended', () => {
+test('silence counts on a segment where no machine replies only after the last lifetime has expired', () => {
   const bench = new Bench();
   bench.answeredUntil = after(T0, -1_000);
   const lifetimeEndsAt = after(T0, 5_000);
@@ -200,14 +200,14 @@ test('silence counts on a segment where nobody answers only after the last lifet
     .joinWith({ ...PREDECESSOR, lifetimeEndsAt }, X)
     .serves(X)
     .run(1_000);
-  // Either the predecessor lost power, or this host is cut off.
+  // Either the previous owner lost power, or this host is isolated.
   bench.silence(X, PREDECESSOR.ip).run(4_900);
   assert.deepEqual(bench.concluded, []);
   bench.run(200);
   assert.equal(bench.concluded.length, 1);
 });
 
-test('a host that nobody answers probes less and less often, and still takes over at once when the last lifetime ends', () => {
+test('a host that gets no replies backs off, and still fails over at once when the last lifetime expires', () => {
   const bench = new Bench();
   bench.answeredUntil = after(T0, -1_000);
   const lifetimeEndsAt = after(T0, 60_000);
@@ -229,7 +229,7 @@ test('this host also probes for the samples of a host with a higher MAC, so that
   assert.deepEqual(new Set(bench.concluded.map(({ at }) => at)), new Set([50]), 'and no later for it');
 });
 
-test('a host that expects peers and hears none takes nothing, however long ago the last lifetime ended', () => {
+test('a host that expects peers but reaches none acquires nothing, however long ago the last lifetime expired', () => {
   const bench = new Bench();
   bench.isExpected = true;
   bench.answeredUntil = after(T0, -1_000);
@@ -248,14 +248,14 @@ test('the end of a lifetime is detected just as fast when no other host answers'
   assert.equal(bench.concluded.length, 1);
 });
 
-test('a host whose own port fails around the end of a lifetime does not take the silence for that end', () => {
+test("a host whose own port fails around a lifetime's expiry does not mistake the silence for that expiry", () => {
   for (const lifetimeEndsAt of [after(T0, 5_000), after(T0, 3_600)]) {
     const bench = new Bench();
     bench
       .joinWith({ ...PREDECESSOR, lifetimeEndsAt }, X)
       .serves(X)
       .run(5_000);
-    // Somebody answered until now. An owner that answers beyond its lifetime has a newer one, unknown here.
+    // A peer replied until now. An owner that answers beyond its lifetime has renewed it, unknown to this host.
     bench.answeredUntil = bench.now;
     bench.silence(X, PREDECESSOR.ip).run(150);
     assert.deepEqual(bench.concluded, []);
@@ -273,7 +273,7 @@ test('silent samples free only themselves before the last lifetime of their owne
   assert.deepEqual(counts, [SAMPLES, 2]);
 });
 
-test('addresses of an ended lbd are probed one by one until the last lifetime ends, even when all samples are silent at once', () => {
+test('VIPs of an exited lbd are probed individually until the last lifetime expires, even when all samples are silent at once', () => {
   const ips = Array.from({ length: SAMPLES + 2 }, (_, index) => `192.0.2.${100 + index}` as Ip);
   const bench = new Bench();
   bench.stations.set(PREDECESSOR.ip, OLD);
@@ -303,7 +303,7 @@ test('hundreds of addresses that the kernel removes one after the other are free
   }
 });
 
-test('each address is probed by itself when the kernel removes some and keeps the last renewed ones for a second more', () => {
+test('each address is probed individually when the kernel removes some and keeps the last renewed ones for a second more', () => {
   const stay: readonly ((index: number) => boolean)[] = [
     (index) => index % 20 === 0,
     (index) => index >= 200,
@@ -322,7 +322,7 @@ test('each address is probed by itself when the kernel removes some and keeps th
   }
 });
 
-test('an heir that begins while the kernel has removed only some addresses takes none of the others', () => {
+test('a standby that starts while the kernel has removed only some VIPs acquires none of the others', () => {
   const stay = HUNDREDS.filter((_, index) => index >= SAMPLES && index % 2 === 0);
   for (const endedMs of [0, 50, 900]) {
     const bench = new Bench().serves(...stay);
@@ -333,7 +333,7 @@ test('an heir that begins while the kernel has removed only some addresses takes
   }
 });
 
-test('an address that another host has taken does not split the group that waits with it', () => {
+test('a VIP that another host has acquired does not split its failover group', () => {
   const bench = new Bench().serves(X, Y).join(X, Y).run(1_000);
   bench.silence(X);
   bench.stations.set(X, STRANGER);
@@ -343,7 +343,7 @@ test('an address that another host has taken does not split the group that waits
   assert.ok(bench.takeOvers.state(Y) !== undefined);
 });
 
-test('three frames lost in a row are not taken for the end of a lifetime', () => {
+test("three frames lost in a row are not mistaken for a lifetime's expiry", () => {
   const bench = new Bench()
     .joinWith({ ...PREDECESSOR, lifetimeEndsAt: after(T0, 500) }, X)
     .serves(X)
@@ -354,7 +354,7 @@ test('three frames lost in a row are not taken for the end of a lifetime', () =>
   assert.deepEqual(bench.concluded, []);
 });
 
-test('one more probe is sent as late as possible when the probes end a little before the floor', () => {
+test('one more probe is sent as late as possible when the probes end a little before the earliest failover time', () => {
   const bench = new Bench().joinWith({ ...PREDECESSOR, notBefore: after(T0, 70) }, X).run(1_000);
   assert.deepEqual(
     bench.frames.flatMap(({ ip, at }) => (ip === X ? [at] : [])),
@@ -363,7 +363,7 @@ test('one more probe is sent as late as possible when the probes end a little be
   assert.equal(bench.concluded[0]?.at, 70);
 });
 
-test('the probes are repeated right before the floor when they ended long before it', () => {
+test('the probes are repeated right before the earliest failover time when they ended long before it', () => {
   const bench = new Bench().joinWith({ ...PREDECESSOR, notBefore: after(T0, 200) }, X);
   bench.run(100).serves(X).run(60);
   assert.equal(bench.concluded.length, 0);
@@ -372,7 +372,7 @@ test('the probes are repeated right before the floor when they ended long before
   assert.equal(bench.concluded.length, 1);
 });
 
-test('a few samples stand for all addresses, whatever their number', () => {
+test('a few samples represent all VIPs, whatever their number', () => {
   const ips = Array.from({ length: 10_000 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
   const bench = new Bench().join(...ips).run(1_000);
   assert.equal(bench.frames.length, 3 * SAMPLES + 1);
@@ -408,7 +408,7 @@ test('RecentClaims is bounded and keeps the latest claims', () => {
   assert.deepEqual(known, ips.slice(-known.length));
 });
 
-test('a predecessor that answers is polled by unicast every 50 ms, also for its own address, and reported once', () => {
+test('a previous owner that answers is polled by unicast every 50 ms, also for its node IP, and reported once', () => {
   const bench = new Bench().serves(X, Y).join(X, Y).run(2_000);
   assert.equal(bench.concluded.length, 0);
   assert.deepEqual(
@@ -446,7 +446,7 @@ test('polls are sent every 5 ms from 100 ms before the lifetime ends until 1.5 s
   assert.ok(between(11_600, 12_600) <= 21);
 });
 
-test('one lost answer to a poll does not free an address', () => {
+test('one lost reply to a poll does not free an address', () => {
   const bench = new Bench().serves(X).join(X);
   let count = 0;
   bench.lossy = ({ ip, to }) => ip === X && to !== undefined && ++count % 2 === 1;
@@ -463,7 +463,7 @@ test('two missed polls and five unanswered broadcasts free an address before its
   assert.equal(asked.length, 5);
 });
 
-test('an address is free only after silence for the whole floor when its host falls silent too, as this host may be cut off', () => {
+test('a VIP is free only after the whole minimum delay when its host falls silent too, because this host may be isolated', () => {
   for (let atMs = 0; atMs < 50; atMs += 7) {
     const bench = new Bench()
       .serves(X)
@@ -476,7 +476,7 @@ test('an address is free only after silence for the whole floor when its host fa
   }
 });
 
-test('each address is probed by itself when only one of two falls silent long before the lifetime ends', () => {
+test('each address is probed individually when only one of two falls silent long before the lifetime ends', () => {
   const bench = new Bench().serves(X, Y).join(X, Y).run(1_000);
   bench.silence(X).run(300);
   assert.deepEqual(bench.concluded.map(({ ip, how }) => `${ip} ${how}`).sort(), [
@@ -485,7 +485,7 @@ test('each address is probed by itself when only one of two falls silent long be
   ]);
 });
 
-test('a host that hears its predecessor but is not heard does not take over some of its addresses', () => {
+test('a host that receives from the previous owner but cannot reach it does not acquire some of its VIPs', () => {
   for (const announced of [X, Y]) {
     const bench = new Bench().serves(X, Y).join(X, Y).run(1_000);
     bench.answeredUntil = bench.now;
@@ -497,7 +497,7 @@ test('a host that hears its predecessor but is not heard does not take over some
   }
 });
 
-test('occasional frame loss does not make a host look like a fabric, and rarely splits its addresses', () => {
+test('occasional frame loss does not make a host look like a proxying switch, and rarely splits its VIPs', () => {
   const ips = Array.from({ length: 40 }, (_, index) => `192.0.2.${100 + index}` as Ip);
   const predecessor = { ...PREDECESSOR, lifetimeEndsAt: after(T0, 500) };
   let parted = 0;
@@ -513,7 +513,7 @@ test('occasional frame loss does not make a host look like a fabric, and rarely 
   assert.ok(parted <= 2, `${parted} of 200`);
 });
 
-test('a permanent address is not taken over while its owner answers', () => {
+test('a permanent VIP does not fail over while its owner answers', () => {
   const bench = new Bench()
     .serves(X)
     .joinWith({ ...PREDECESSOR, lifetimeEndsAt: NEVER }, X)
@@ -523,7 +523,7 @@ test('a permanent address is not taken over while its owner answers', () => {
   assert.equal(bench.concluded.length, 1);
 });
 
-test('a fabric that answers for a dead host is believed until a second after the lifetime', () => {
+test('a switch that answers for a dead host blocks the failover until a second after the lifetime expires', () => {
   const bench = new Bench().join(X);
   bench.stations.set(X, OLD);
   bench.run(1_000);
@@ -533,7 +533,7 @@ test('a fabric that answers for a dead host is believed until a second after the
   assert.deepEqual(bench.concluded, [{ at: 11_000, ip: X, how: 'free' }]);
 });
 
-test('a fabric that answers late is detected too', () => {
+test('a proxying switch that answers late is detected too', () => {
   const bench = new Bench();
   bench.roundTripMs = 12;
   bench.stations.set(X, OLD);
@@ -542,7 +542,7 @@ test('a fabric that answers late is detected too', () => {
   assert.ok(how === 'free' && at >= 11_000 && at < 11_100, `${how} at ${at}`);
 });
 
-test('a fabric is detected after five probes 50 ms apart', () => {
+test('a proxying switch is detected after five probes 50 ms apart', () => {
   const bench = new Bench().join(X);
   bench.stations.set(X, OLD);
   bench.run(249);
@@ -551,7 +551,7 @@ test('a fabric is detected after five probes 50 ms apart', () => {
   assert.notEqual(bench.takeOvers.state(X)?.fabricUntil, undefined);
 });
 
-test('a host that answers for its own address again is no longer taken for a fabric, and keeps its addresses', () => {
+test('a host that answers for its node IP again no longer counts as a proxying switch, and keeps its VIPs', () => {
   const bench = new Bench().join(X);
   bench.stations.set(X, OLD);
   bench.run(2_000).serves(X).run(15_000);
@@ -559,20 +559,20 @@ test('a host that answers for its own address again is no longer taken for a fab
   assert.equal(bench.takeOvers.state(X)?.fabricUntil, undefined);
 });
 
-test('a host that was silent and answers again around the end of its lifetime is not taken for a fabric', () => {
+test("a host that was silent and answers again around its lifetime's expiry is not mistaken for a proxying switch", () => {
   const bench = new Bench().joinWith({ ...PREDECESSOR, lifetimeEndsAt: T0 }, X);
   bench.serves(X).run(780).silence(X, PREDECESSOR.ip).run(190).serves(X).run(2_000);
   assert.deepEqual(bench.concluded, []);
 });
 
-test('an address behind a fabric is free as soon as the fabric falls silent', () => {
+test('a VIP behind a proxying switch is free as soon as the switch falls silent', () => {
   const bench = new Bench().join(X);
   bench.stations.set(X, OLD);
   bench.run(2_000).silence(X).run(1_000);
   assert.equal(bench.concluded.length, 1);
 });
 
-test('a permanent address behind a fabric is freed only by silence', () => {
+test('a permanent VIP behind a proxying switch is freed only by silence', () => {
   const bench = new Bench();
   bench.stations.set(X, OLD);
   bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt: NEVER }, X).run(600_000);
@@ -580,7 +580,7 @@ test('a permanent address behind a fabric is freed only by silence', () => {
   assert.ok(bench.frames.length < 10 * 600, `${bench.frames.length} frames in 10 minutes`);
 });
 
-test('an address that a third MAC answers for leaves the group, and the others are probed one by one', () => {
+test('an address that a third MAC answers for leaves the group, and the others are probed individually', () => {
   const bench = new Bench().join(X, Y);
   assert.equal(bench.takeOvers.heard({ ip: X, mac: STRANGER, kind: 'has' }, ETH0, bench.now), 'other');
   bench.run(1_000);
@@ -588,7 +588,7 @@ test('an address that a third MAC answers for leaves the group, and the others a
   assert.equal(bench.takeOvers.isFree(Y, bench.now), false);
 });
 
-test('samples that other hosts answer for are replaced until the predecessor is known to be silent', () => {
+test('samples that other hosts answer for are replaced until the previous owner is known to be silent', () => {
   const ips = Array.from({ length: 20 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
   const bench = new Bench();
   for (const ip of ips.slice(0, 10)) bench.stations.set(ip, STRANGER);
@@ -612,7 +612,7 @@ test('this host yields to another one that probes for the address with a lower M
   assert.equal(first.concluded[0]?.at, 50);
 });
 
-test('only one of two hosts takes an address when both believe that they should', () => {
+test('only one of two standbys acquires a VIP when both believe that they should', () => {
   const macs = ['02:00:00:00:00:21', '02:00:00:00:00:22'] as unknown as readonly Mac[];
   for (let offset = 0; offset < 60; offset += 3) {
     const heirs = macs.map(() => new TakeOvers());
@@ -665,7 +665,7 @@ test('polls that were not sent do not count as missed', () => {
   assert.equal(bench.concluded.length, 0);
 });
 
-test('an address that joins after the others were found free is probed anew, as another host may have taken it since', () => {
+test('an address that joins after the others were found free is probed again, as another host may have taken it since', () => {
   for (const laterMs of [100, 1_000]) {
     const bench = new Bench().join(X).run(laterMs);
     bench.join(Y).run(1);
@@ -675,7 +675,7 @@ test('an address that joins after the others were found free is probed anew, as 
   }
 });
 
-test('an address that joins while the samples are probed is probed by itself, as another host may have begun sooner', () => {
+test('an address that joins while the samples are probed is probed individually, as another host may have begun sooner', () => {
   const asked = [X, '192.0.2.12', '192.0.2.13'] as Ip[];
   const bench = new Bench().run(60).join(...asked);
   bench.run(20).join(Y).run(100);
@@ -685,7 +685,7 @@ test('an address that joins while the samples are probed is probed by itself, as
   );
 });
 
-test('a new floor applies when the predecessor was heard again after the silence', () => {
+test('a new earliest failover time applies when the previous owner was seen again after the silence', () => {
   const bench = new Bench().join(X).run(100);
   bench.joinWith({ ...PREDECESSOR, notBefore: after(T0, 300) }, Y).run(1_000);
   assert.equal(bench.concluded.at(-1)?.at, 300);
@@ -701,7 +701,7 @@ test('leave() ends the wait for an address, and the group ends with its last add
   assert.equal(bench.takeOvers.state(Y), undefined);
 });
 
-test('join() with another predecessor moves the address to that group', () => {
+test('join() with another previous owner moves the address to that group', () => {
   const other: Predecessor = { ...PREDECESSOR, name: 'node-b' as MemberName, ip: '192.0.2.4' as Ip };
   const bench = new Bench().join(X).run(30).joinWith(other, X).run(1_000);
   assert.equal(bench.takeOvers.state(X), undefined);
@@ -717,7 +717,7 @@ test('a claim on another NIC is ignored', () => {
   assert.equal(takeOvers.isInterestedIn('192.0.2.77' as Ip, ETH0), false);
 });
 
-test('take-overs from a hundred dead hosts behind a fabric stay within the frame budget', () => {
+test('failovers from a hundred dead hosts behind a proxying switch stay within the frame budget', () => {
   const bench = new Bench();
   for (let host = 0; host < 100; host++) {
     const mac = `02:00:00:00:01:${host.toString(16).padStart(2, '0')}` as Mac;
@@ -742,7 +742,7 @@ test('an address on another NIC is probed on that NIC', () => {
   assert.ok(bench.takeOvers.advance(T0).frames.every(({ ifIndex }) => ifIndex === ETH1));
 });
 
-test('property: an address is never free before the floor or while its owner answers, and always soon after that', () => {
+test('property: an address is never free before the earliest failover time or while its owner answers, and always soon after that', () => {
   const phase = fc.record({ serves: fc.boolean(), ms: fc.integer({ min: 60, max: 400 }) });
   const options = {
     lifetimeLeftMs: fc.integer({ min: 0, max: 3_000 }),
@@ -775,7 +775,7 @@ test('property: an address is never free before the floor or while its owner ans
         if (bench.stations.size > 0) silentSince = bench.now - T0;
         bench.silence(X, Y, PREDECESSOR.ip).run(1_000);
         const took = (bench.concluded[0]?.at ?? Number.NaN) - Math.max(silentSince, floorMs);
-        // If the predecessor answered before, this host may be cut off.
+        // If the previous owner answered before, this host may be isolated.
         const cutMs = bench.served.length > 0 ? PREDECESSOR.floorMs : 0;
         assert.ok(took <= cutMs + 150, `${took} ms`);
       },

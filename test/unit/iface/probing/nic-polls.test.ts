@@ -41,7 +41,7 @@ function mostInASecond({ arpSentAt }: FakeHost): number {
   );
 }
 
-test('a host takes over within 2 s of the end of the other load balancer, whenever that comes', () => {
+test('a host acquires the VIPs within 2 s after the other load balancer stops, whenever that happens', () => {
   for (let offsetMs = 0; offsetMs < 1_200; offsetMs += 100) {
     const ips = addresses(4);
     const host = waiting(ips, 2).advance(offsetMs);
@@ -80,7 +80,7 @@ test('an address that moved to the NIC of another host stays there', () => {
   assert.equal(host.status(ip), 'held');
 });
 
-test('a machine outside the cluster is asked as rarely as before', () => {
+test('a machine outside the cluster is not polled, and is probed only with the conflict backoff', () => {
   const host = new FakeHost();
   const [ip = assert.fail()] = addresses(1);
   host.neighbours.set(ip, macOf(0));

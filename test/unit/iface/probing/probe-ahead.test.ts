@@ -30,7 +30,7 @@ function setUp(select: (ip: Ip) => NicSelection = () => ON_ETH0) {
   return { probing, candidates: new ProbeAhead(probing, select) };
 }
 
-test('candidates are probed at once, and again before their evidence is too old', () => {
+test('candidates are probed at once, and again before their probe results expire', () => {
   const { probing, candidates } = setUp();
   candidates.replace(later(X));
   assert.ok(candidates.deadline() <= T0);
@@ -92,7 +92,7 @@ test("a candidate that belongs on no NIC is not probed until the host's network 
   assert.equal(probing.isAsking(X), true);
 });
 
-test('an address that somebody answered for is probed until it is free, even when it is no candidate any more', () => {
+test('an address that a machine answered for is probed until it is free, even when it is no longer a candidate', () => {
   const { probing, candidates } = setUp();
   candidates.replace(later(X));
   candidates.advance(T0, NOBODY);
@@ -109,7 +109,7 @@ test('an address that somebody answered for is probed until it is free, even whe
   assert.equal(candidates.deadline(), NEVER);
 });
 
-test('an address that a station outside the cluster answered for stays blocked when a member releases it', () => {
+test('an address that a machine outside the cluster answered for stays blocked when a member releases it', () => {
   const host = new FakeHost().start();
   host.neighbours.set(X, NEIGHBOUR);
   host
@@ -149,7 +149,7 @@ test('an address that moves to another NIC is probed there, despite silence on t
   assert.equal(host.status(X), 'held');
 });
 
-test("evidence is kept when the host's network changes but the address stays on its NIC", () => {
+test("a probe result is kept when the host's network changes but the address stays on its NIC", () => {
   const host = new FakeHost().start().plan([], [X]).advance(200);
   host.links = [link(ETH0, 'lan0')];
   host.observe();

@@ -79,7 +79,7 @@ test('probes are closer together while a Service waits, and its status may name 
   assert.equal(probing.evidence(X, after(T0, 40))?.kind, 'silent');
 });
 
-test('an address is no longer presumed free after an answer, an unsent probe or a restart of the probes', () => {
+test('an address is no longer presumed free after a reply, an unsent probe or a restart of the probes', () => {
   for (const end of [
     (probing: Probing) => probing.heard(X, NEIGHBOUR, after(T0, 31)),
     (probing: Probing) => probing.unsent(X),
@@ -120,7 +120,7 @@ test('request() restarts the probes only when the address is on another NIC', ()
   assert.deepEqual(probing.advance(after(T0, 20)).frames, [{ ifIndex: ETH1, ip: X }]);
 });
 
-test('an answer ends the probes at once, and counts until the next ones', () => {
+test('a reply ends the probes at once, and counts until the next ones', () => {
   const probing = new Probing();
   probing.request(X, ETH0, T0);
   probing.advance(T0);
@@ -137,7 +137,7 @@ test('an answer ends the probes at once, and counts until the next ones', () => 
   );
 });
 
-test('an answer after silence counts; an answer for an address that was never probed does not', () => {
+test('a reply after silence counts; a reply for an address that was never probed does not', () => {
   const probing = silent();
   assert.equal(probing.heard(X, NEIGHBOUR, after(SILENT_AT, 5_000)), true);
   assert.equal(probing.evidence(X, after(SILENT_AT, 5_000))?.kind, 'answered');
@@ -145,7 +145,7 @@ test('an answer after silence counts; an answer for an address that was never pr
   assert.equal(probing.evidence(Y, T0), undefined);
 });
 
-test('a later answer from another MAC replaces the first and postpones the next probes', () => {
+test('a later reply from another MAC replaces the first and postpones the next probes', () => {
   const probing = silent();
   probing.heard(X, NEIGHBOUR, SILENT_AT);
   const other = '02:00:00:00:00:98' as Mac;
@@ -156,7 +156,7 @@ test('a later answer from another MAC replaces the first and postpones the next 
   assert.equal(probing.dueAt(X), after(SILENT_AT, 1_000 + CONFLICT_RETRY_MS));
 });
 
-test('silence after an answer ends the conflict', () => {
+test('silence after a reply ends the conflict', () => {
   const probing = silent();
   probing.heard(X, NEIGHBOUR, SILENT_AT);
   const again = probing.dueAt(X);
@@ -185,14 +185,14 @@ test('an address that was never probed is due at once; one that is being probed 
   assert.equal(probing.dueAt(X), NEVER);
 });
 
-test('an address that somebody answered for is due at its retry time', () => {
+test('an address that a machine answered for is due at its retry time', () => {
   const probing = silent();
   probing.heard(X, NEIGHBOUR, T0);
   assert.equal(probing.isDue(X, after(T0, CONFLICT_RETRY_MS - 1)), false);
   assert.equal(probing.isDue(X, after(T0, CONFLICT_RETRY_MS)), true);
 });
 
-test('forget() stops the probes and drops the evidence', () => {
+test('forget() stops the probes and drops the result', () => {
   const probing = silent();
   probing.request(Y, ETH0, T0);
   probing.forget(X);
@@ -202,7 +202,7 @@ test('forget() stops the probes and drops the evidence', () => {
   assert.equal(probing.deadline(), NEVER);
 });
 
-test('trust() counts as silence', () => {
+test('markFree() counts as a probe series without a reply', () => {
   const probing = new Probing();
   probing.trust(X, ETH0, T0);
   assert.equal(probing.evidence(X, T0)?.kind, 'silent');
@@ -220,7 +220,7 @@ test('an unsent probe is repeated before silence counts', () => {
   assert.equal(rounds.at(-1)?.at, PROBE_COUNT * AHEAD.intervalMs);
 });
 
-test('keepOnly() drops probes and evidence from any NIC other than the current one of the address', () => {
+test('keepOnly() drops probes and results from any NIC other than the current one of the address', () => {
   const nicOf = (expected: IfIndex | undefined) => (ip: Ip) => (ip === X || ip === Y ? expected : undefined);
   for (const [nic, kept] of [
     [ETH0, true],
@@ -253,7 +253,7 @@ test('a thousand addresses are probed within the budget of 5,000 frames a second
   assert.equal(sent, 3_000);
 });
 
-test('the oldest evidence is dropped when the limit is exceeded', () => {
+test('the oldest result is dropped when the limit is exceeded', () => {
   const probing = new Probing();
   const at = (index: number) => ipFromNumber('v4', 0x0a000000n + BigInt(index));
   for (let index = 0; index <= EVIDENCE_LIMIT; index++) probing.trust(at(index), ETH0, T0);
@@ -262,7 +262,7 @@ test('the oldest evidence is dropped when the limit is exceeded', () => {
   assert.equal(probing.evidence(at(EVIDENCE_LIMIT), T0)?.kind, 'silent');
 });
 
-test('one more probe is sent when the host was paused during the probes, as it may have missed an answer', () => {
+test('one more probe is sent when the host was paused during the probes, as it may have missed a reply', () => {
   const probing = new Probing();
   probing.request(X, ETH0, T0);
   for (const ms of [0, 50, 100]) assert.equal(probing.advance(after(T0, ms)).frames.length, 1);
@@ -273,7 +273,7 @@ test('one more probe is sent when the host was paused during the probes, as it m
   assert.deepEqual(drain(probing, after(wokeAt, AHEAD.intervalMs)).at(-1)?.concluded, [X]);
 });
 
-test('the only probe that renews old silence is not skipped in a batch of new Services', () => {
+test('the only probe that refreshes a cached result is not skipped in a burst of new Services', () => {
   const probing = silent();
   const now = after(T0, EVIDENCE_FRESH_MS);
   assert.ok(probing.requestSpare(X, ETH0, now));
@@ -281,7 +281,7 @@ test('the only probe that renews old silence is not skipped in a batch of new Se
   assert.ok(drain(probing, now).some(({ at, probes }) => at === 0 && probes.includes(`${X} on ${ETH0}`)));
 });
 
-test('a batch of new Services delays the probe that confirms recent silence, and does not drop it', () => {
+test('a burst of new Services delays the confirmation probe for a recent result, but does not drop it', () => {
   const probing = new Probing();
   probing.trust(X, ETH0, T0);
   const now = after(T0, 600);

@@ -63,7 +63,7 @@ for (const [name, prepare] of Object.entries<(segment: ProbedSegment) => unknown
     assert.ok(state().unansweredMs > 55_000);
   });
 
-test('a reply on another NIC is no witness, and an address outside all subnets is unknown', () => {
+test('a reply on another NIC does not count as a witness, and an address outside all subnets is unknown', () => {
   const { segment, state } = watching(({ macs }) => macs.clear());
   const far = '192.0.2.1' as Ip;
   segment.watch([{ ip: far, everyMs: 1_000 }], 'far');
@@ -81,7 +81,7 @@ test('a witness whose MAC is not known yet counts after its first reply', () => 
   assert.equal(state().answer, 'no');
 });
 
-test('announcements are no replies', () => {
+test('announcements do not count as replies', () => {
   const { segment, state } = watching();
   for (const claim of [{}, { isReply: true, isUnsolicited: true }] as const) {
     segment.run(2_000);
@@ -173,7 +173,7 @@ test('an outage of this host does not count as silence of a host that returns a 
   }
 });
 
-test('users share the probes of a target, which end with its last user', () => {
+test('watchers share the probes of a target, which stop when its last watcher leaves', () => {
   const { segment, state } = watching(({ macs }) => macs.set(HOST, MAC));
   segment.watch([{ ...TARGET, everyMs: 500 }], 'other');
   segment.run(1_900);
@@ -195,7 +195,7 @@ test('many dead hosts stay within the ARP rate of a switch port, and each gets i
     assert.ok((segment.frames[index + PORT_LIMIT]?.at ?? Number.POSITIVE_INFINITY) - at >= 1_000);
 });
 
-test('only an urgent target is probed while a failover uses up that rate', () => {
+test("only an urgent target is probed while a failover exhausts the port's ARP rate", () => {
   for (const isUrgent of [true, false]) {
     const segment = new ProbedSegment();
     for (let frame = 0; frame < PORT_LIMIT - 1; frame++) segment.pace.sent(NIC, HOST, segment.now);

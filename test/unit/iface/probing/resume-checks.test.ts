@@ -79,7 +79,7 @@ test('each check probes other samples than the last one', () => {
   assert.equal(asked.size, 12);
 });
 
-test('isMeant() is false for a queued renewal until the probes are over', () => {
+test('isStillValid() is false for a queued renewal until the probes are over', () => {
   const host = holding(1);
   const request = {
     op: 'renew',
@@ -136,7 +136,7 @@ test('an address is renewed when this host has the higher epoch, although a memb
   assert.equal(new Set(renewed(host)).size, 3);
 });
 
-test('an address is defended and renewed when a station that is not a member answers', () => {
+test('an address is defended and renewed when a machine that is not a member answers', () => {
   const host = holding(1);
   host.neighbours.set(VIP as Ip, NEIGHBOUR);
   paused(host).advance(WIRE_CHECK_MS);

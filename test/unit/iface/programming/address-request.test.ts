@@ -14,7 +14,7 @@ function program(op: Program['op'], ip: string, lifetimeMs = 30_000): Program {
   return { op, ip: ip as Ip, ifIndex: ETH0, prefixLength: ip.includes(':') ? 128 : 32, lifetimeMs };
 }
 
-test('a v4 address is added with a finite lifetime, the tag, no prefix route and a scope that makes it no source', () => {
+test('a v4 VIP is added with a finite lifetime, the tag, no prefix route, and a scope that keeps it from being a source', () => {
   assert.deepEqual(toAddressRequest(program('add', '192.0.2.10')), {
     kind: 'add',
     ifIndex: ETH0,
@@ -29,12 +29,12 @@ test('a v4 address is added with a finite lifetime, the tag, no prefix route and
   });
 });
 
-test("a v4 address with the prefix of the subnet has the scope of the host's own, whose secondary it is", () => {
+test("a v4 VIP with the subnet's prefix length has the scope of the host's own address, to which it is secondary", () => {
   const request = toAddressRequest({ ...program('add', '192.0.2.10'), prefixLength: 24 });
   assert.equal(request.kind === 'add' && request.scope, 0);
 });
 
-test('a v6 address is added without DAD and as deprecated, so that it is no source address', () => {
+test('a v6 VIP is added without DAD and as deprecated, so that it is never a source address', () => {
   const request = toAddressRequest(program('add', '2001:db8::10'));
   assert.ok(request.kind === 'add');
   assert.equal(request.flags, IFA_F_NOPREFIXROUTE | IFA_F_NODAD);

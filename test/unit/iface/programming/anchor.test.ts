@@ -24,7 +24,7 @@ function summary(request: AddressRequest): readonly unknown[] {
   return [kind, ifIndex, ip, peer, ...(request.kind === 'delete' ? [] : [request.validSeconds])];
 }
 
-test('anchorsFor() requests one anchor on each NIC, which outlives the addresses beside it', () => {
+test('anchorsFor() requests one anchor on each NIC, which outlives its VIPs', () => {
   const programs = [
     program(),
     program({ ip: Y, op: 'renew', lifetimeMs: 60_000 }),
@@ -45,7 +45,7 @@ test('anchorsFor() requests no anchor for removals, v6 addresses and addresses w
   assert.deepEqual(anchorsFor(programs), []);
 });
 
-test('idleAnchors() removes the anchor with the last address beside it', () => {
+test('unusedAnchorRemovals() removes the anchor with its last VIP', () => {
   const beside = (ifIndex: IfIndex, ip: Ip) => ({
     ...kernelAddress(ifIndex, ip, 32, LBD_PROTOCOL, 30),
     peer: ANCHOR,
@@ -59,7 +59,7 @@ test('idleAnchors() removes the anchor with the last address beside it', () => {
   assert.deepEqual(idleAnchors([program({ op: 'renew' })], []), []);
 });
 
-test('movesToAnchor() adds the addresses of an older lbd beside the anchor, without extending their lifetime', () => {
+test("migrateToAnchor() re-adds an older lbd's VIPs with the anchor as their peer, without extending their lifetime", () => {
   const old = kernelAddress(ETH0, X, 32, LBD_PROTOCOL, 20);
   assert.deepEqual(movesToAnchor([old]).map(summary), [
     ['replace', ETH0, ANCHOR, undefined, 40],
@@ -68,7 +68,7 @@ test('movesToAnchor() adds the addresses of an older lbd beside the anchor, with
   assert.deepEqual(movesToAnchor([{ ...old, validSeconds: 2 }]), [], 'it is about to expire');
 });
 
-test('movesToAnchor() skips anchors, addresses beside one, v6 addresses and those with the prefix of the subnet', () => {
+test("migrateToAnchor() skips anchors, migrated VIPs, v6 addresses and those with the subnet's prefix length", () => {
   const right = [
     kernelAddress(ETH0, ANCHOR, 32, LBD_PROTOCOL, 60),
     { ...kernelAddress(ETH0, X, 32, LBD_PROTOCOL, 30), peer: ANCHOR },
@@ -78,7 +78,7 @@ test('movesToAnchor() skips anchors, addresses beside one, v6 addresses and thos
   assert.deepEqual(movesToAnchor(right), []);
 });
 
-test('isBesideAnchor() is true only for local addresses that lbd put beside the anchor', () => {
+test('hasExpectedPeer() is true only for addresses in the form that lbd gives to layer 2 VIPs', () => {
   const address = kernelAddress(ETH0, X, 32, undefined, 30);
   assert.equal(isBesideAnchor({ ...address, peer: ANCHOR }), true);
   assert.equal(isBesideAnchor(address), false);

@@ -68,7 +68,7 @@ test('neighbouring aggregates share their rules, and one inside another has none
   assert.deepEqual(targets(['fd00:1::/64', '10.0.0.0/24']), ['10.0.0.0/24 24', 'fd00:1::/64 64']);
 });
 
-test('there is a limit of aggregates with rules, and the others are known', () => {
+test('the number of aggregates with rules is limited, and the others are listed', () => {
   const many = Array.from({ length: BYPASSES_MAX + 3 }, (_, index) => `10.${index}.0.0/24`);
   assert.equal(wanted(many, { routerNics: [] }).rules.length, 2 * BYPASSES_MAX);
   assert.deepEqual(unbypassed(many.map(prefix)), many.slice(BYPASSES_MAX).map(prefix));
@@ -100,7 +100,7 @@ test('rules and routes are read back as written, and belong to no other feature'
   }
 });
 
-test('of several next hops, the copy has always the same one', () => {
+test('the copy of a multipath route always has the same next hop', () => {
   const second = defaultRoute(ETH1, '10.1.0.1' as Ip);
   const hops = (routes: readonly KernelRoute[]) =>
     wanted(['203.0.113.0/24'], { routes }).routes.map(({ gateway }) => gateway);
@@ -109,7 +109,7 @@ test('of several next hops, the copy has always the same one', () => {
   assert.deepEqual(hops([DEFAULT, { ...second, metric: 100 }]), ['192.0.2.1', '10.1.0.1']);
 });
 
-test('ObservedState knows the routes around aggregates, and nothing of them without an aggregate', () => {
+test('ObservedState tracks the routes that cover aggregates, and none without an aggregate', () => {
   const state = new ObservedState();
   const around = { ...DEFAULT, destination: prefix('203.0.0.0/16') };
   const inside = { ...DEFAULT, destination: prefix('203.0.113.128/25') };

@@ -12,7 +12,7 @@ function at(ms: number): Instant {
   return ms as Instant;
 }
 
-test('isLocal() is true for addresses in a known subnet, in both families', () => {
+test('isLayer2() is true for addresses in a known subnet, in both families', () => {
   const knownSubnets = new KnownSubnets();
   assert.ok(!knownSubnets.isLocal('192.0.2.1' as Ip));
   knownSubnets.update([LAN, LAN6], at(0));
@@ -24,7 +24,7 @@ test('isLocal() is true for addresses in a known subnet, in both families', () =
   assert.ok(!knownSubnets.isLocal('2001:db9::' as Ip));
 });
 
-test('a subnet still counts for an hour after it has gone, and the hour starts anew when it comes back', () => {
+test('a subnet still counts for an hour after it has gone, and the hour restarts when it comes back', () => {
   const knownSubnets = new KnownSubnets();
   knownSubnets.update([LAN], at(0));
   assert.equal(knownSubnets.deadline(), NEVER);
@@ -38,7 +38,7 @@ test('a subnet still counts for an hour after it has gone, and the hour starts a
   assert.ok(!knownSubnets.isLocal('192.0.2.1' as Ip));
 });
 
-test('generation changes only when the answers of isLocal() may change', () => {
+test('generation changes only when the results of isLayer2() may change', () => {
   const knownSubnets = new KnownSubnets();
   const generations = [[LAN], [LAN, LAN6], [LAN], [LAN6], []].map((subnets, index) => {
     knownSubnets.update(subnets, at(index));

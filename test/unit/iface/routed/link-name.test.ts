@@ -25,7 +25,7 @@ function own(name: string): Pick<Link, 'name' | 'kind' | 'mac'> {
   return { name, kind: 'dummy', mac: virtualMac(undefined) };
 }
 
-test('chooseVirtualName() passes kube-lb0 over beside Calico, unless it is configured or there already', () => {
+test('chooseRoutedLinkName() avoids kube-lb0 with Calico, unless that name is configured or already in use', () => {
   assert.equal(choose({}), 'kube-lb0');
   assert.equal(choose({ hasCalico: true }), 'dummy-lb0');
   assert.equal(choose({ hasCalico: true, isConfigured: true }), 'kube-lb0');
@@ -38,7 +38,7 @@ test('chooseVirtualName() passes kube-lb0 over beside Calico, unless it is confi
   );
 });
 
-test('chooseVirtualName() keeps dummy-lb0 when Calico is not seen, as it is after a boot', () => {
+test('chooseRoutedLinkName() keeps dummy-lb0 when Calico is not seen, as it is after a boot', () => {
   assert.equal(choose({ links: [own('dummy-lb0')] }), 'dummy-lb0');
   assert.equal(choose({ remembered: 'dummy-lb0' }), 'dummy-lb0');
   assert.equal(choose({ remembered: 'dummy-lb0', isConfigured: true }), 'kube-lb0');

@@ -31,7 +31,7 @@ const SETTINGS: readonly VirtualSettings[] = [
 type Action =
   | { readonly kind: 'want'; readonly wanted: readonly DesiredVirtual[] }
   | { readonly kind: 'restart'; readonly settings: VirtualSettings }
-  /** Somebody changes what lbd created. */
+  /** Another program changes what lbd created. */
   | { readonly kind: 'lose'; readonly pick: number }
   | { readonly kind: 'alter'; readonly pick: number; readonly change: Partial<KernelAddress> }
   | { readonly kind: 'link-down' | 'link-gone' | 'routes-gone' }
@@ -65,7 +65,7 @@ const action: fc.Arbitrary<Action> = fc.oneof(
   fc
     .record({
       pick: fc.nat(20),
-      // The tag is not changed here: `ObservedState` keeps it when somebody removes it.
+      // The tag is not changed here: `ObservedState` keeps it when another program removes it.
       change: fc.constantFrom<Partial<KernelAddress>>(
         { validSeconds: 10, preferredSeconds: 5 },
         { scope: 0 },
@@ -92,7 +92,7 @@ class World {
   machine: VirtualAddresses;
   wanted: readonly DesiredVirtual[] = [];
   nowMs = 0;
-  /** Somebody else's: NICs, and addresses on them and on lbd's link. */
+  /** Objects of other programs: NICs, and addresses on those NICs and on lbd's link. */
   readonly strangers: Link;
   #foreign: KernelAddress[] = [];
 

@@ -17,7 +17,7 @@ import { foreignAddress, prefix, VirtualKernel } from '../routed-kernel.ts';
 const SETTINGS: VirtualSettings = { interface: 'kube-lb0', type: 'auto', routes: undefined };
 const OWN_ROUTES: VirtualSettings = { ...SETTINGS, routes: { table: 1000, protocol: 108 } };
 
-/** A host with virtual addresses. Its kernel executes each request at once. */
+/** A host with routed VIPs. Its kernel executes each request at once. */
 class Host {
   readonly kernel = new VirtualKernel();
   machine: VirtualAddresses;
@@ -141,7 +141,7 @@ test('addresses are permanent, tagged, and never chosen as source addresses by t
   assert.deepEqual([v6?.validSeconds, v6?.preferredSeconds, v6?.flags], [Infinity, 0, 0x02]);
 });
 
-test('lbd requests nothing after a restart when all addresses are present, nor when a standing is unknown', () => {
+test('lbd requests nothing after a restart when all addresses are present, nor when a placement is unknown', () => {
   const host = new Host();
   host.want(A, B, SIX);
   host.restart();
@@ -198,7 +198,7 @@ test('a new aggregate applies without a gap for IPv4 addresses; IPv6 addresses a
   );
 });
 
-test('an address that belongs on other hosts is removed, and one whose standing is unknown stays', () => {
+test('an address that belongs on other hosts is removed, and one whose placement is unknown stays', () => {
   const host = new Host();
   host.want(A, B, SIX);
   host.want(away(A), away(B, 'unknown'), away(SIX, 'nowhere'));
@@ -221,7 +221,7 @@ test('an address missing from an incomplete list stays', () => {
   assert.deepEqual(host.addresses(), ['2001:db8::1/64']);
 });
 
-test('an address missing from an incomplete list is removed when it is known to be local', () => {
+test('an address missing from an incomplete list is removed when it is known to be a layer 2 VIP', () => {
   const host = new Host();
   host.want(A, B);
   host.restart().machine.want([SIX], false, (ip) => ip === B.ip);
@@ -252,7 +252,7 @@ test('a link of the same name that lbd did not create is left alone, and reporte
   }
 });
 
-test('the link of another program is no obstacle once it is gone, also while this host serves nothing', () => {
+test("another program's link is no longer reported once it is gone, even while this host serves nothing", () => {
   const host = new Host();
   host.kernel.addLink('kube-lb0', 'bridge', '02:00:00:00:01:00');
   host.want();
@@ -295,7 +295,7 @@ test('type = "dummy" says which command to run when the kernel has no dummy devi
   assert.equal(host.machine.linkStatus(host.kernel).obstacle, undefined);
 });
 
-test('the link is created anew when the configuration needs another one', () => {
+test('the link is recreated when the configuration needs another one', () => {
   for (const settings of [OWN_ROUTES, { ...SETTINGS, type: 'bridge' } satisfies VirtualSettings]) {
     const host = new Host();
     host.want(A);
@@ -318,7 +318,7 @@ test('a link of lbd with an earlier name is removed', () => {
   );
 });
 
-test('an address that somebody else put on the link stays, and so does the link', () => {
+test('an address that another program put on the link stays, and so does the link', () => {
   const host = new Host();
   host.want(A);
   host.kernel.put(foreignAddress(host.link, '198.51.100.1/32'));
@@ -387,7 +387,7 @@ test('a lost address is restored at once, but at most three times a second', () 
   assert.equal(host.machine.linkStatus(host.kernel).repairs, 4);
 });
 
-test('the link and its addresses are restored when somebody takes it down or deletes it', () => {
+test('the link and its addresses are restored when another program takes it down or deletes it', () => {
   const host = new Host();
   host.want(A, SIX);
   host.advance(5_000);
@@ -401,7 +401,7 @@ test('the link and its addresses are restored when somebody takes it down or del
   assert.equal(host.addresses().length, 2);
 });
 
-test('an address without its local route is removed and added again, also when its standing is unknown', () => {
+test('an address without its local route is removed and added again, also when its placement is unknown', () => {
   for (const standing of ['here', 'unknown'] as const) {
     const host = new Host();
     host.want(A, SIX);
@@ -416,7 +416,7 @@ test('an address without its local route is removed and added again, also when i
   }
 });
 
-test('a link that goes down and then disappears is created anew at once, also the third time within a second', () => {
+test('a link that goes down and then disappears is recreated at once, also the third time within a second', () => {
   const host = new Host();
   host.want(A, SIX);
   for (let round = 0; round < 2; round++) {
@@ -433,7 +433,7 @@ test('a link that goes down and then disappears is created anew at once, also th
   }
 });
 
-test('an address is restored when somebody changes its lifetime, scope, tag or flags', () => {
+test('an address is restored when another program changes its lifetime, scope, tag or flags', () => {
   const host = new Host();
   for (const change of [
     { validSeconds: 10, preferredSeconds: 10 },
@@ -455,7 +455,7 @@ test('an address is restored when somebody changes its lifetime, scope, tag or f
   }
 });
 
-test('a request that the kernel refuses is reported, shown in status and retried with growing pauses', () => {
+test('a request that the kernel rejects is reported, shown in status and retried with exponential backoff', () => {
   const host = new Host();
   host.kernel.errors.set('add', 'ENOBUFS');
   host.want(A);
@@ -614,7 +614,7 @@ test('the deleted host route of an IPv6 address is restored as the kernel made i
   assert.equal(host.machine.linkStatus(host.kernel).repairs, 1);
 });
 
-test('losses while other requests are under way are counted too', () => {
+test('losses while other requests are in progress are counted too', () => {
   for (const settings of [SETTINGS, OWN_ROUTES]) {
     const host = new Host(settings);
     host.want(A, SIX);
@@ -646,7 +646,7 @@ test('a lost route is not restored when its last address is being removed, or wh
   );
 });
 
-test("the MAC of lbd's link is restored when somebody changes it, as one repair", () => {
+test("the MAC of lbd's link is restored when another program changes it, as one repair", () => {
   const host = new Host();
   host.want(A, B);
   host.reports();
@@ -659,7 +659,7 @@ test("the MAC of lbd's link is restored when somebody changes it, as one repair"
   assert.equal(host.machine.linkStatus(host.kernel).repairs, 1);
 });
 
-test('addresses lost with a link that somebody else has replaced do not count as repairs', () => {
+test('addresses lost with a link that another program has replaced do not count as repairs', () => {
   const host = new Host();
   host.want(A, B);
   host.reports();

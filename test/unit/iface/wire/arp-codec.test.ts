@@ -66,7 +66,7 @@ test('encodeArp…() writes the bytes that real peers write', () => {
   assert.equal(hex(encodeArp(decoded(vectors.arpReply))), unpadded(vectors.arpReply));
 });
 
-test('encodeArpAnnouncement() claims the address to everybody in both forms', () => {
+test('encodeArpAnnouncement() broadcasts a claim on the address in both forms', () => {
   for (const form of ['request', 'reply'] as const) {
     const result = decodeArp(encodeArpAnnouncement(ONE, IP_ONE, form));
     assert.ok(result.ok);
@@ -76,7 +76,7 @@ test('encodeArpAnnouncement() claims the address to everybody in both forms', ()
   }
 });
 
-test('claimOf() distinguishes a station that has the address from one that probes for it', () => {
+test('claimOf() distinguishes a machine that has the address from one that probes for it', () => {
   assert.deepEqual(claimOf(decoded(vectors.arpReply)), { ip: IP_TWO, mac: TWO, kind: 'has', isReply: true });
   assert.deepEqual(claimOf(decoded(vectors.arpWhoHas)), { ip: IP_ONE, mac: ONE, kind: 'has', isOwn: true });
   assert.deepEqual(claimOf(decoded(vectors.arpGratuitousReply)), { ip: IP_ONE, mac: ONE, kind: 'has' });

@@ -29,7 +29,7 @@ function nd(frame: Uint8Array | undefined): NdMessage {
   return decoded.value;
 }
 
-test('a v4 probe asks with the sender 0.0.0.0, so that it changes no cache (RFC 5227 2.1.1)', () => {
+test('a v4 probe has the sender 0.0.0.0, so that it changes no cache (RFC 5227 2.1.1)', () => {
   assert.deepEqual(arp(probeFrame(MINE, V4)), {
     kind: 'arp',
     operation: 'request',

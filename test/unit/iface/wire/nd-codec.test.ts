@@ -65,12 +65,12 @@ test('encodeN…() writes the bytes that Linux writes', () => {
   assert.equal(hex(encodeNd(decoded(vectors.naReply))), vectors.naReply);
 });
 
-test('encodeNsProbe() asks as Linux does, without its nonce', () => {
+test('encodeNsProbe() writes the probe that Linux writes, without its nonce', () => {
   const probe = decoded(encodeNsProbe(TWO, '2001:db8::99' as Ip));
   assert.deepEqual(probe, decoded(vectors.nsProbe));
 });
 
-test('claimOf() distinguishes a station that has the address from one that probes for it', () => {
+test('claimOf() distinguishes a machine that has the address from one that probes for it', () => {
   assert.deepEqual(claimOf(decoded(vectors.naReply)), { ip: IP_TWO, mac: TWO, kind: 'has', isReply: true });
   assert.deepEqual(claimOf(decoded(vectors.nsRequest)), { ip: IP_ONE, mac: ONE, kind: 'has', isOwn: true });
   assert.deepEqual(claimOf(decoded(vectors.nsProbe)), { ip: '2001:db8::99', mac: TWO, kind: 'wants' });

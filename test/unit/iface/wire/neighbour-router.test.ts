@@ -69,7 +69,7 @@ test('a NIC that comes up solicits and advertises at once, solicits three times,
   assert.deepEqual(new Link(() => 0).ready().wait(25).times('advertise'), [0, 10, 20]);
 });
 
-test('the first router that is heard becomes the peer, and soon gets an advertisement', () => {
+test('the first router that advertises becomes the peer, and soon gets an advertisement', () => {
   const link = new Link().ready().wait(5).hear(ONE).wait(7);
   assert.equal(link.state.router, ONE);
   assert.deepEqual(link.times('solicit'), [0, 4]);
@@ -98,7 +98,7 @@ test('another router replaces a peer that is silent and has no session', () => {
   assert.deepEqual(otherRouters(link.state), []);
 });
 
-test('a silent router stays the peer while its session is up, even if others are heard', () => {
+test('a silent router stays the peer while its session is up, even if others advertise', () => {
   const link = new Link().ready().hear(ONE);
   link.session = ONE;
   link.ready(false).ready().wait(1).hear(TWO).wait(60);

@@ -60,7 +60,7 @@ test('encodeRouterSolicitation() writes the bytes that Linux writes', () => {
   assert.equal(decoded(bytes(vectors.routerSolicitation)).type, 'router-solicitation');
 });
 
-test('encodeRouterAdvertisement() offers nobody a default router or a prefix', () => {
+test('encodeRouterAdvertisement() offers no default router and no prefix', () => {
   const frame = encodeRouterAdvertisement(MAC, IP);
   assert.deepEqual(decoded(frame), {
     type: 'router-advertisement',
