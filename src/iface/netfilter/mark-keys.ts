@@ -7,7 +7,7 @@ import { bitwise, type Field, meta, payload, setMeta } from './nft-expressions.t
  * such keys, so the value is passed through the packet mark, and the set declares it as `TYPE.mark` (ADR 21).
  */
 
-/** Makes nft treat the register's value as a mark. The value and the packet's mark end up unchanged. Overwrites NFT_REG_4. */
+/** Makes nft treat the value in `register` as a mark. The value and the packet's mark end up unchanged. Overwrites NFT_REG_4. */
 export function asMark(register: number): readonly Attribute[] {
   return [
     meta(NFT_META_MARK, NFT_REG_4),

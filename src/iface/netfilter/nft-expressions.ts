@@ -246,7 +246,7 @@ export function forward(address: number, nic: number, family: number): Attribute
   );
 }
 
-/** SNAT to the IP in register `address`, optionally with a port in the range that the registers `first` and `last` hold. */
+/** SNAT to the IP in register `address`, optionally with a port in the range held by registers `first` and `last`. */
 export function sourceNat(
   address: number,
   family: number,
@@ -260,7 +260,7 @@ export function destinationNat(address: number, family: number, port?: number): 
   return nat(NFT_NAT_DNAT, address, family, port);
 }
 
-/** The registers `first` and `last` hold the port range. Without `last`, it is a single port. */
+/** Registers `first` and `last` hold the port range. Without `last`, it is a single port. */
 function nat(type: number, address: number, family: number, first?: number, last?: number): Attribute {
   return expression(
     'nat',

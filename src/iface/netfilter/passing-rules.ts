@@ -117,7 +117,7 @@ export function nicFromBytes(bytes: Uint8Array): IfIndex {
   return (new ByteReader(bytes).u32Host() ^ NIC_OFFSET) as IfIndex;
 }
 
-/** Converts the interface index in the register to its `nicBytes()` form, or back. */
+/** Converts the interface index in `register` to its `nicBytes()` form, or back. */
 function convertNic(register: number): Attribute {
   return bitwise(register, u32Host(~0), u32Host(NIC_OFFSET));
 }

@@ -29,10 +29,10 @@ import {
 /**
  * Decides whether lbd may add a VIP (safety rule 3). The probe result that it requires depends on how this host acquires the VIP:
  *
- *   first       no reply. A result cached ahead of time (`probing.ts`) counts, unless another machine has claimed the VIP since
- *   return      no reply to a new, fast probe series. Cached results do not count
- *   hand-over   none, because the owner agreed and still answers. After the owner's deadline, the same as `return`
- *   take-over   no reply from the failed owner (`failover-probes.ts`). Once this host has held the VIP, the same as `return`
+ *   `first`       no reply. A result cached ahead of time (`probing.ts`) counts, unless another machine has claimed the VIP since
+ *   `return`      no reply to a new, fast probe series. Cached results do not count
+ *   `hand-over`   none, because the owner agreed and still answers. After the owner's deadline, the same as `return`
+ *   `take-over`   no reply from the failed owner (`failover-probes.ts`). Once this host has held the VIP, the same as `return`
  *
  * A reply from any other machine is a conflict. lbd probes again with exponential backoff, or, if the reply came from a cluster
  * member's NIC, as soon as that NIC stops answering (`nic-polls.ts`).
