@@ -29,7 +29,7 @@ describe('lbd cleanup without daemon, configuration and state', { skip: SKIP }, 
   });
   after(() => lab?.close());
 
-  /** Leaves the local and virtual addresses of an lbd that was killed. */
+  /** Leaves behind the layer 2 and routed VIPs of an lbd that was killed. */
   async function leaveBehind(): Promise<void> {
     const lbd = await lab.startLbd(h1, TOML);
     await lab.serve('local', ['10.77.0.200', 'fd77::200']);

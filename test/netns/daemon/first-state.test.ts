@@ -7,8 +7,8 @@ import { addressOf, SKIP } from '../../support/scenario.ts';
 import { expectOnLink } from '../../support/virtual-lab.ts';
 
 /**
- * The state directory that commit 04aa40e left on the host h1 of a cluster of two, which it ran in such a lab: h1 owned a local
- * address, and both had a routed one.
+ * The state directory that commit 04aa40e left on the host h1 of a cluster of two, which it ran in such a lab: h1 owned a layer 2
+ * VIP, and both had a routed one.
  */
 const STATE = fileURLToPath(new URL('../../fixtures/state-04aa40e', import.meta.url));
 const [LOCAL, ROUTED] = ['10.77.0.200', '203.0.113.1'];
@@ -35,7 +35,7 @@ describe('the state of the first release', { skip: SKIP }, () => {
     }
   });
 
-  test('lbd takes no address that a host is known to have, whatever that state says', async () => {
+  test('lbd does not use a known host IP as a VIP, whatever the saved state says', async () => {
     const [first, second] = cluster.hosts;
     assert.ok(first !== undefined && second !== undefined);
     for (const host of cluster.hosts) await cluster.lbd(host).stop('SIGKILL');

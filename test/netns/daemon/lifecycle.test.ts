@@ -52,7 +52,7 @@ describe('lbd', { skip: SKIP }, () => {
   after(() => scenario?.close());
 
   for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
-    test(`leaves its addresses on ${signal} and adopts them at the next start, without a gap`, async () => {
+    test(`leaves its VIPs on ${signal} and adopts them at the next start, without a gap`, async () => {
       const { host, client } = scenario;
       const { lbd: first, ip } = await scenario.startWithService();
       await using removals = await AddressRemovals.watch(host);
@@ -76,7 +76,7 @@ describe('lbd', { skip: SKIP }, () => {
     });
   }
 
-  test('that is killed and does not come back loses its addresses to the kernel after their lifetime', async () => {
+  test('that is killed and does not restart loses its VIPs when their kernel lifetime expires', async () => {
     const { host } = scenario;
     const v6 = 'fd77::200';
     const lbd = await scenario.startLbd({ toml: SHORT, pool: ['10.77.0.200/29', 'fd77::200-fd77::20f'] });
@@ -94,7 +94,7 @@ describe('lbd', { skip: SKIP }, () => {
     assert.deepEqual(await scenario.tagged(), []);
   });
 
-  test('starts at once after each of three crashes, waits after the fourth, and keeps its address', async () => {
+  test('starts at once after each of three crashes, waits after the fourth, and keeps its VIP', async () => {
     const { host } = scenario;
     const env = { RUNTIME_DIRECTORY: '/run/lbd' };
     const { lbd: first, ip } = await scenario.startWithService({ env });
@@ -151,20 +151,20 @@ describe('lbd', { skip: SKIP }, () => {
     assert.deepEqual(again, { code: 0, stdout: 'nothing to clean up on this host\n', stderr: '' });
   });
 
-  test('removes its addresses on SIGINT', async () => {
+  test('removes its VIPs on SIGINT', async () => {
     const { lbd, ip } = await scenario.startWithService();
     assert.deepEqual(await lbd.stop('SIGINT'), { code: 0, signal: null });
     assert.equal(await shown(scenario.host, ip), undefined);
     assert.deepEqual(await scenario.tagged(), []);
   });
 
-  test('removes its addresses on SIGTERM when it runs in the foreground', async () => {
+  test('removes its VIPs on SIGTERM when it runs in the foreground', async () => {
     const { lbd, ip } = await scenario.startWithService({ args: ['--foreground'] });
     assert.deepEqual(await lbd.stop('SIGTERM'), { code: 0, signal: null });
     assert.equal(await shown(scenario.host, ip), undefined);
   });
 
-  test('does not restore an address that another host took while lbd was paused for longer than the lifetime', async () => {
+  test('does not restore a VIP that another host acquired while lbd was paused for longer than the lifetime', async () => {
     const { host, rival, client } = scenario;
     const { lbd, ip } = await scenario.startWithService({ toml: SHORT });
     await using prober = await Prober.start(client, { addresses: [ip] });
@@ -188,7 +188,7 @@ describe('lbd', { skip: SKIP }, () => {
     assert.equal(prober.seen(ip, 'arp-announcement').some(isOurs), false);
   });
 
-  test('probes for an address, and takes it again if it is free, after a pause longer than the lifetime', async () => {
+  test('probes for a VIP, and reacquires it if it is free, after a pause longer than the lifetime', async () => {
     const { host, client } = scenario;
     const { lbd, ip } = await scenario.startWithService({ toml: SHORT });
     await using prober = await Prober.start(client, { addresses: [ip] });
@@ -366,7 +366,7 @@ describe('lbd', { skip: SKIP }, () => {
     await scenario.ping(ip);
   });
 
-  test('becomes ready, and holds the addresses already there, while the API server is down', async () => {
+  test('becomes ready, and keeps its existing VIPs, while the API server is down', async () => {
     const { lbd: first, ip } = await scenario.startWithService();
     await first.stop('SIGTERM');
     await using _cut = await scenario.lab

@@ -46,7 +46,7 @@ async function hasTable(host: LabHost): Promise<boolean> {
   return (await host.run(['nft', 'list', 'tables'])).stdout.includes('table ip lbd \n');
 }
 
-describe('connections to a local address that moves', { skip: SKIP }, () => {
+describe('connections to a layer 2 VIP that moves', { skip: SKIP }, () => {
   let cluster: Cluster;
   let nodes: Nodes;
 
@@ -101,7 +101,7 @@ describe('connections to a local address that moves', { skip: SKIP }, () => {
   }
 
   // First, because a rebalance and a drain concern all VIPs.
-  test('all live on when an operator has an address handed over, and when lbd stops for good', async () => {
+  test('all survive a planned hand-over, and a stop of lbd', async () => {
     const { ip, owner } = await serve('moves', 'Local');
     const standby = await moveByDrain(cluster, ip, owner);
     await cluster.undrain(owner);
@@ -144,17 +144,17 @@ describe('connections to a local address that moves', { skip: SKIP }, () => {
     await cluster.undrain(owner);
   });
 
-  test('all live on after three moves in a row, with the policy Cluster', async () => {
+  test('all survive three moves in a row, with the policy Cluster', async () => {
     const { ip, owner } = await serve('cluster', 'Cluster');
     assert.equal((await outliveMoves(ip, owner, 'around')).size, 3);
   });
 
-  test('all live on after moves there and back, with IPv6', async () => {
+  test('all survive moves there and back, with IPv6', async () => {
     const { ip, owner } = await serve('six', 'Local', ['IPv6']);
     assert.equal((await outliveMoves(ip, owner, 'there and back')).size, 2);
   });
 
-  test('a packet of a connection that no host knows is reset, and does not circle', async () => {
+  test('a packet of a connection that no host knows is reset, and does not loop', async () => {
     const { ip, owner } = await serve('circle', 'Cluster');
     const second = await moveByDrain(cluster, ip, owner);
     await moveByDrain(cluster, ip, second);
@@ -191,10 +191,10 @@ describe('connections to a local address that moves', { skip: SKIP }, () => {
     await cluster.settled();
   });
 
-  test('a firewall that drops forwarded packets has them reset, and the rule that status names keeps them', async () => {
+  test('a firewall that drops forwarded packets causes resets, and the rule that status suggests prevents them', async () => {
     const { ip, owner } = await serve('firewall', 'Cluster');
     const connections = await connect(ip);
-    // It comes after the last trial, so the move itself has to cause another one.
+    // The change comes after the last test, so the move itself has to trigger another.
     for (const host of cluster.hosts) await host.run(['nft', '-f', '-'], { stdin: OUTPUT_FIREWALL });
     const now = await drainOwner(cluster, ip, owner);
     await connections.closeAndAssert({ ended: COUNT });
@@ -216,7 +216,7 @@ describe('connections to a local address that moves', { skip: SKIP }, () => {
     for (const host of cluster.hosts) await host.run(['nft', 'delete', 'table', 'inet', 'filter']);
   });
 
-  test('keep_connections = false lets them end, and removes the rules', async () => {
+  test('keep_connections = false resets them, and removes the rules', async () => {
     const { ip, owner } = await serve('off', 'Cluster');
     for (const host of cluster.hosts) {
       await cluster.lbd(host).reload(`[local]\nkeep_connections = false\n${cluster.toml(host)}`);

@@ -37,7 +37,7 @@ const SERVER = `const name = require('node:os').hostname();
   .listen({ port, host: '::', backlog: 1024 }, () => port === 80 && console.log('listening'))`;
 
 /** Three hosts without a cluster, each with a server of its own. */
-describe('an [[address]] whose connections all hosts serve', { skip: SKIP }, () => {
+describe('an active-active [[address]]', { skip: SKIP }, () => {
   let cluster: Cluster;
   const servers = new Map<LabHost, LabProcess>();
 

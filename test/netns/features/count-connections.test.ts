@@ -114,7 +114,7 @@ function connection(index: number): Uint8Array {
   return encodeRequest(request, 1);
 }
 
-test('16,000 connections and UDP flows, made by iptables and IPVS, are counted without holding the event loop', {
+test('16,000 connections and UDP flows, made by iptables and IPVS, are counted without blocking the event loop', {
   skip: SKIP,
 }, async () => {
   const socket = NetfilterSocket.open();

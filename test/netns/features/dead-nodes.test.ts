@@ -142,7 +142,7 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
     await nodes.resetConnections();
   });
 
-  test('get no new connections, and their connections are reset when the Node is not ready, while the others go on', async () => {
+  test('get no new connections, and their connections are reset when the Node is NotReady, while others continue', async () => {
     const long = await LongConnections.open(cluster.client, vips.v4, LONG);
     const { hanging } = await nodes.connectionsOn(h3);
     assert.notEqual(hanging, 0);
@@ -189,7 +189,7 @@ describe('the pods of a dead node', { skip: SKIP }, () => {
     await firewall('iptables -P FORWARD ACCEPT');
   });
 
-  test('a reload turns the rules off and on, and they end with lbd', async () => {
+  test('a reload turns the rules off and on, and they vanish when lbd exits', async () => {
     const lbd = cluster.lbd(h1);
     await lbd.reload(`${cluster.toml(h1)}\n[dead_nodes]\nenabled = false\n`);
     await untilRules([h1], false);

@@ -50,7 +50,9 @@ const PODS = [
   { pod: 'fd24::2' as Ip, address: SIX, ifIndex: LO },
 ];
 
-test('the tables are as wanted, readable, and gone with their socket', { skip: SKIP }, async () => {
+test('the tables match the desired state, are readable by nft, and vanish with their socket', {
+  skip: SKIP,
+}, async () => {
   const driver = new EgressDriver(NO_STORE);
   assert.equal(await driver.update(RULES, PODS, 30_000), undefined);
   const listed = list('table ip lbd-egress');
@@ -80,7 +82,7 @@ test('the tables are as wanted, readable, and gone with their socket', { skip: S
   assert.equal(run('nft', 'list', 'tables'), '');
 });
 
-test('late answers end: on the node that had the connection, and soon when a host without lbd sends them back', {
+test('late replies are dropped on the node that had the connection, and do not loop through a host without lbd', {
   skip: SKIP,
 }, async () => {
   const [host, client] = [await startOtherHost(), await startOtherHost()];

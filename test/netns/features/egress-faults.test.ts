@@ -63,7 +63,7 @@ async function renumberPod(host: LabHost, from: string, to: string): Promise<voi
   await host.run(['ip', '-n', `pod-${host.name}`, '-batch', '-'], { stdin: `${steps.join('\n')}\n` });
 }
 
-describe('what happens to pods that leave with the address of their Service', { skip: SKIP }, () => {
+describe('egress IPs under faults and special cases', { skip: SKIP }, () => {
   let lab: EgressLab;
   let first: LabHost;
 
@@ -74,7 +74,7 @@ describe('what happens to pods that leave with the address of their Service', { 
   });
   after(() => lab?.close());
 
-  test('a virtual address: answers come to any host, and each passes them on', async () => {
+  test('a routed VIP: replies arrive at any host, and each forwards them', async () => {
     const { cluster } = lab;
     const { client, hosts } = cluster;
     const hops = hosts.map(({ ip }) => `nexthop via ${ip}`).join(' ');
@@ -110,7 +110,7 @@ describe('what happens to pods that leave with the address of their Service', { 
       await server.stop('SIGTERM');
     });
 
-  test('a port of a Service is for the Service: pods leave with others', async () => {
+  test("a Service's port stays with the Service, and pods use other source ports", async () => {
     const { cluster } = lab;
     const { ip } = await lab.serve('ports', [first]);
     await lab.untilSeenAs(ip, [first]);
@@ -132,7 +132,7 @@ describe('what happens to pods that leave with the address of their Service', { 
     assert.equal((await lab.seen(first))?.ip, ip);
   });
 
-  test('an EndpointSlice names a pod of another namespace: its connections go on, with the address of the node', async () => {
+  test("an EndpointSlice names a pod of another namespace: its connections continue, with the node's IP", async () => {
     const { api } = lab.cluster.lab;
     await lab.stopServing();
     await lab.untilSeenAs(first.ip, [first]);
@@ -164,7 +164,7 @@ describe('what happens to pods that leave with the address of their Service', { 
     await api.expect('DELETE', '/api/v1/namespaces/tenant/services/forged');
   });
 
-  test('a host that could have the address and does not take part: pods leave with the address of their node', async () => {
+  test("a host that could own the VIP has egress disabled: pods use their node's IP", async () => {
     const { cluster } = lab;
     const last = cluster.lab.host('h3');
     const { ip } = await lab.serve('part', [first]);
@@ -183,7 +183,7 @@ describe('what happens to pods that leave with the address of their Service', { 
     await lab.untilSeenAs(ip, [first]);
   });
 
-  test('a pod on the network of its node, and any pod on a node with Cilium, leaves with the address of the node, and lbctl explain says why', async () => {
+  test("a hostNetwork pod, and any pod on a node with Cilium, uses the node's IP, and lbctl explain says why", async () => {
     const { cluster } = lab;
     const { api } = cluster.lab;
     const { ip } = await lab.serve('refused', [first]);
@@ -215,7 +215,7 @@ describe('what happens to pods that leave with the address of their Service', { 
     assert.match(asked.stdout, new RegExp(`^${first.ip} `));
   });
 
-  test('a Service gets another first address: connections with the old one go on until no Service has it', async () => {
+  test('a Service gets a different first VIP: connections from the old one continue until no Service has it', async () => {
     const { cluster } = lab;
     const { ip } = await lab.serve('second', [first]);
     await lab.untilSeenAs(ip, [first]);
@@ -248,11 +248,11 @@ describe('what happens to pods that leave with the address of their Service', { 
     for (const host of cluster.others(restarted)) await cluster.undrain(host);
 
     await cluster.lbd(allocator).lbctl(['reassign', 'default/second', '--finish']);
-    // Nobody would pass their answers on.
+    // No host would forward their replies.
     await connections.closeAndAssert({ ended: COUNT });
   });
 
-  test('hosts that share the connections to an address pass answers to pods on, too', async () => {
+  test('hosts that serve a VIP active-active also forward replies to pods', async () => {
     const { cluster } = lab;
     const { ip, owner } = await lab.serve('spread', cluster.hosts, {
       annotations: { 'lbd.io/spread': 'true' },
@@ -265,7 +265,7 @@ describe('what happens to pods that leave with the address of their Service', { 
   });
 
   // Last, because the hosts would need a while to find the API server again.
-  test('the API server is away: pods go on as before, and new ones or those with a new address leave with that of their node', async () => {
+  test("the API server is unreachable: existing pods keep their egress IP, and new pods or those with a new VIP use their node's IP", async () => {
     const { cluster } = lab;
     const [, second] = cluster.hosts;
     assert.ok(second);

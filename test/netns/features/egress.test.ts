@@ -45,7 +45,7 @@ for _ in range(40):
 
 for (const mode of MODES)
   describe(
-    `pods leave with the address of their Service, with flannel and kube-proxy in the mode ${mode}`,
+    `pods use their Service's VIP as egress IP, with flannel and kube-proxy in the mode ${mode}`,
     {
       skip: SKIP,
     },
@@ -64,7 +64,7 @@ function testsWith(mode: FlannelMode): void {
   const openOn = (hosts: readonly LabHost[], server?: string) =>
     Promise.all(hosts.map((host) => lab.connections(host, COUNT, server)));
 
-  test('each node has ports of its own, by TCP and UDP, also when the owner changes', async () => {
+  test('each node has its own source ports, for TCP and UDP, even when the owner changes', async () => {
     const { cluster } = lab;
     const { ip, owner } = await lab.serve('web');
     await lab.untilSeenAs(ip);
@@ -89,7 +89,7 @@ function testsWith(mode: FlannelMode): void {
     await cluster.undrain(owner);
   });
 
-  test('a node has many ports, and all servers see a UDP socket with the same one', async () => {
+  test('a node has many source ports, and all servers see a UDP socket at the same port', async () => {
     const { client, hosts } = lab.cluster;
     const [host] = hosts;
     assert.ok(host);
@@ -107,7 +107,7 @@ function testsWith(mode: FlannelMode): void {
     assert.ok(used.size > 1 && used.isSubsetOf(blocks), `used ${[...used]} of ${[...blocks]}`);
   });
 
-  test('a pod connected before lbd knew it: TCP is reset once, UDP goes on with the right address', async () => {
+  test('a pod connected before lbd knew it: TCP is reset once, and UDP continues with the egress IP', async () => {
     const { cluster } = lab;
     const [host] = cluster.hosts;
     assert.ok(host);
@@ -123,7 +123,7 @@ function testsWith(mode: FlannelMode): void {
     await datagrams.stop('SIGTERM');
   });
 
-  test('the Service is deleted: UDP goes on with the address of the node', async () => {
+  test("the Service is deleted: UDP continues with the node's IP", async () => {
     const { client, hosts } = lab.cluster;
     const [host] = hosts;
     assert.ok(host);
@@ -150,7 +150,7 @@ function testsWith(mode: FlannelMode): void {
       assert.equal((await lab.seen(host, 'udp', { server, length: 4_000 }))?.ip, ip, host.name);
   });
 
-  test('nothing changes inside the cluster, for answers to requests from outside, and for ping', async () => {
+  test('nothing changes inside the cluster, for replies to requests from outside, and for ping', async () => {
     const { client, hosts } = lab.cluster;
     const { ip, owner } = await lab.serve('inside');
     await lab.untilSeenAs(ip);
@@ -158,7 +158,7 @@ function testsWith(mode: FlannelMode): void {
     assert.ok(other);
     await lab.answer(other);
     await lab.answer(other, inPod(other, []));
-    // The network plugin masquerades only what leaves the pods' networks.
+    // The CNI masquerades only traffic that leaves the pod networks.
     assert.equal((await lab.seen(host, 'tcp', { server: other.ip }))?.ip, host.ip, 'to a node');
     assert.equal(
       (await lab.seen(host, 'tcp', { server: lab.podOf(other) }))?.ip,
@@ -185,7 +185,7 @@ function testsWith(mode: FlannelMode): void {
     await client.run(['nft', 'delete', 'table', 'ip', 'pings']);
   });
 
-  test('the owner dies: only connections of its own pods end', async () => {
+  test('the owner dies: only the connections of its own pods are lost', async () => {
     const { cluster } = lab;
     const { ip, owner } = await lab.serve('dies');
     await lab.untilSeenAs(ip);
@@ -198,7 +198,7 @@ function testsWith(mode: FlannelMode): void {
     await cluster.settled();
   });
 
-  test('a Service says whether its pods leave with its address, and lbctl explain why not', async () => {
+  test("a Service's condition says whether its pods use the egress IP, and lbctl explain says why not", async () => {
     const { cluster } = lab;
     const { ip } = await lab.serve('told');
     const [host] = cluster.hosts;

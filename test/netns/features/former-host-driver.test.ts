@@ -32,7 +32,9 @@ function tables(): string {
   return run('nft', 'list', 'tables');
 }
 
-test('the table is as wanted, readable, and gone with its socket', { skip: SKIP }, async () => {
+test('the table matches the desired state, is readable by nft, and vanishes with its socket', {
+  skip: SKIP,
+}, async () => {
   ip('link add eth0 type veth peer name port');
   const ifIndex = indexOf('eth0');
   const element = (last: number): MapElement => ({
@@ -67,7 +69,7 @@ test('the table is as wanted, readable, and gone with its socket', { skip: SKIP 
   assert.equal(tables(), '');
 });
 
-test('an answer that nobody read is not taken for the answer to a later request', {
+test('an unread netlink reply is not mistaken for the reply to a later request', {
   skip: SKIP,
 }, async () => {
   let descriptor = -1;
@@ -88,7 +90,7 @@ test('an answer that nobody read is not taken for the answer to a later request'
   await next.close();
 });
 
-test('20,000 elements are written without holding the event loop', { skip: SKIP }, async () => {
+test('20,000 elements are written without blocking the event loop', { skip: SKIP }, async () => {
   const driver = new FormerHostDriver(NO_STORE);
   const elements = manyElements(20_000);
   const { total, mostInOneTurn } = await countPerTurn(async (count) => {

@@ -19,7 +19,7 @@ async function outcomes(): Promise<readonly string[]> {
   return found;
 }
 
-test('a trial finds what the firewall does with forwarded packets, and sends nothing', {
+test('the test packet shows what the firewall does with forwarded packets, and does not leave the host', {
   skip: SKIP,
 }, async () => {
   ipBatch([
@@ -52,7 +52,7 @@ test('a trial finds what the firewall does with forwarded packets, and sends not
   assert.deepEqual(await outcomes(), ['unknown', 'unknown']);
 });
 
-test('nft reads its own listing of the trial tables', { skip: SKIP }, async () => {
+test('nft parses its own listing of the test tables', { skip: SKIP }, async () => {
   const socket = NetfilterSocket.open();
   for (const [vip, host] of ADDRESSES)
     assert.equal(await socket.change(packetTestTable({ vip, host, nic: 'eth0', port: 9 })), undefined);

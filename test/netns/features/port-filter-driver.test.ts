@@ -17,7 +17,7 @@ const NO_STORE: SocketStore = { descriptor: undefined, keep: () => {}, drop: () 
 const [OWN, VIP, VIP6, MANY] = ['10.0.0.2', '10.0.0.200', 'fd00::200', '10.0.0.201'] as [Ip, Ip, Ip, Ip];
 const NODE_PORT = 30_080;
 
-/** As kube-proxy: port 80 of the VIPs, and a NodePort at every local address, go to a backend. */
+/** Like kube-proxy: port 80 of the VIPs, and a NodePort on every IP of the host, go to a backend. */
 const PROXY = `table ip proxy { chain nat { type nat hook prerouting priority dstnat;
   ip daddr { ${VIP}, ${MANY} } tcp dport 80 dnat to ${OWN}:8080; fib daddr type local tcp dport ${NODE_PORT} dnat to ${OWN}:8080; }; }`;
 
@@ -92,7 +92,7 @@ test('a filtered VIP accepts only its ports, and the firewall still decides', { 
   const connect = (to: string, from: string) =>
     `import socket; socket.create_connection((${to}), 20, ('${from}', 0))`;
   run('python3', '-c', connect(`'${VIP}', 22`, OWN));
-  // The reply to a connection from the VIP, as with egress and trials, is established traffic. Here it is a reset.
+  // The reply to a connection from the VIP, as with egress and connectivity tests, is established traffic. Here it is a reset.
   assert.throws(() => run('python3', '-c', connect("'10.0.0.9', 81", VIP)), /ConnectionRefusedError/);
 
   // kube-proxy has no rule for port 443, as if it was removed from the Service.
@@ -117,7 +117,7 @@ test('a filtered VIP accepts only its ports, and the firewall still decides', { 
   assert.equal(run('nft', 'list', 'tables'), '');
 });
 
-test('more elements than one batch takes all arrive', { skip: SKIP }, async () => {
+test('elements that exceed one batch are all programmed', { skip: SKIP }, async () => {
   const { ports } = tcp(...Array.from({ length: MAX_PORTS }, (_, index) => index + 1));
   const count = Math.ceil(MAX_BATCH_ELEMENTS / MAX_PORTS) + 1;
   const vips = Array.from({ length: count }, (_, index) => `fd00::1:${(index + 1).toString(16)}` as Ip);

@@ -75,7 +75,7 @@ describe('two hosts with lbd in front of nodes without it', { skip: SKIP }, () =
         });
   }
 
-  test('the nodes serve all connections, and go on when the address moves', async () => {
+  test('the nodes serve all connections, which survive a move of the VIP', async () => {
     const { ip, owner } = await serve('moves');
     for (const host of cluster.hosts)
       await waitFor(async () => String(await sharersOn(host, ip)) === String(NODES), {
@@ -132,7 +132,7 @@ describe('two hosts with lbd in front of nodes without it', { skip: SKIP }, () =
     });
   });
 
-  test('with externalTrafficPolicy Local, a host that is no node owns the address, and nodes with an endpoint serve it', async () => {
+  test('with externalTrafficPolicy Local, a host that is not a node owns the VIP, and nodes with an endpoint serve it', async () => {
     const { api } = cluster.lab;
     const spec = { externalTrafficPolicy: 'Local', ports: [{ port: 80, nodePort: 30_080 }] };
     await cluster.setEndpoints('local', nodes.slice(0, 2));

@@ -25,7 +25,7 @@ for _ in range(24):
 print(*(s.getsockname()[0] for s in select.select([], begun, [], 0.2)[1]))
 `;
 
-describe('Services whose address all hosts serve together', { skip: SKIP }, () => {
+describe('Services with an active-active VIP', { skip: SKIP }, () => {
   let lab: SpreadLab;
   let cluster: Cluster;
   let clients: readonly string[];
@@ -68,7 +68,7 @@ describe('Services whose address all hosts serve together', { skip: SKIP }, () =
     assert.equal(stdout.trim(), '');
   });
 
-  test('several Services on one address are all served by all hosts', async () => {
+  test('several Services on one VIP are all served by all hosts', async () => {
     const annotations = { 'lbd.io/sharing-key': 'one' };
     const { api } = cluster.lab;
     await api.createService({ name: 'tcp', annotations, spec: { ports: [{ port: 80 }] } });

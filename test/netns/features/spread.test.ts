@@ -77,7 +77,7 @@ async function connectionsOn(host: LabHost): Promise<number> {
   return JSON.parse(text).connections;
 }
 
-describe('a local address that all hosts serve together', { skip: SKIP }, () => {
+describe('an active-active layer 2 VIP', { skip: SKIP }, () => {
   let lab: SpreadLab;
   let cluster: Cluster;
 
@@ -107,7 +107,7 @@ describe('a local address that all hosts serve together', { skip: SKIP }, () => 
     await cluster.undrain(other);
   });
 
-  test('connections outlive the end of sharing, and a drain still counts them', async () => {
+  test('connections survive turning active-active off, and a drain still counts them', async () => {
     const { ip, owner } = await lab.serve({ name: 'ends' });
     const other = cluster.others(owner)[0] ?? assert.fail();
     const connections = await lab.connect(ip);
@@ -201,13 +201,15 @@ describe('a local address that all hosts serve together', { skip: SKIP }, () => 
       });
     });
 
-  test('a dead owner ends only the connections that it served', async () => {
+  test('a dead owner loses only the connections that it served', async () => {
     const { ip, owner } = await lab.serve({ name: 'owner-dies' });
     await lab.assertLosesOnlyItsOwn(ip, owner);
   });
 });
 
-test('a host whose switch drops its answers gets no share, and says so', { skip: SKIP }, async (context) => {
+test('a host whose switch drops its replies gets no share, and reports it', {
+  skip: SKIP,
+}, async (context) => {
   const lab = await SpreadLab.start();
   context.after(() => lab.close());
   const { cluster } = lab;

@@ -12,10 +12,10 @@ const OWN = '10.0.0.2';
 const THIRD = '10.0.0.3' as Ip;
 const OWNERS = '10.0.0.200' as Ip;
 
-test('two trials at the same time do not disturb each other', { skip: SKIP }, async () => {
+test('two concurrent test connections do not disturb each other', { skip: SKIP }, async () => {
   ip('link set lo up');
   for (const address of [OWN, THIRD, OWNERS]) ip(`address add ${address}/32 dev lo`);
-  // No trial ends before both have their connection.
+  // Neither test finishes before both have connected.
   const open: Socket[] = [];
   const seen: string[] = [];
   const server = createServer({ allowHalfOpen: true }, (socket) => {

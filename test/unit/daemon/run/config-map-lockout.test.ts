@@ -35,7 +35,7 @@ class Host {
   /** The texts of the hosts where the check passes. */
   healthy: readonly string[] = [];
   readonly notes: AnyNote[] = [];
-  /** What the daemon was last told to run with. */
+  /** The configuration that was last applied to the daemon. */
   applied: string | undefined;
   readonly #directory: string;
   readonly #file: string;
@@ -135,7 +135,7 @@ for (const [what, text, isRouted] of [
   ['names a wrong NIC', `${GOOD}${WRONG_NIC}`, false],
   ['changes BGP for a routed VIP', `${GOOD}${BGP}`, true],
 ] as const)
-  test(`a text that ${what} is rolled back after 10 s without the API server`, async (context) => {
+  test(`a revision that ${what} is rolled back after 10 s without the API server`, async (context) => {
     const host = await Host.with(context, GOOD);
     host.isRouted = isRouted;
     host.offer(text);
@@ -157,7 +157,7 @@ for (const [what, text, server] of [
   ['changes BGP beside a layer 2 VIP', `${GOOD}${BGP}`, VIP],
   ['removes a VIP that the kubeconfig does not name', POOL, '192.0.2.211'],
 ] as const)
-  test(`a text that ${what} is never rolled back`, async (context) => {
+  test(`a revision that ${what} is never rolled back`, async (context) => {
     const host = await Host.with(context, GOOD);
     host.contact = { ...host.contact, server: `https://${server}:6443` };
     host.offer(text);
@@ -191,7 +191,7 @@ test('a revision that was rolled back is reported and skipped, also after a rest
 });
 
 for (const server of [VIP, 'api.example'])
-  test(`a trial survives a restart without the API server, which the kubeconfig names as ${server}`, async (context) => {
+  test(`probation survives a restart without the API server, which the kubeconfig names as ${server}`, async (context) => {
     const host = await Host.with(context, GOOD);
     host.contact = { server: `https://${server}:6443`, proxyUrl: undefined, address: VIP };
     host.offer(WRONG_PORT);
@@ -208,7 +208,7 @@ for (const [what, text, healthy, isRouted] of [
   ['it removes the VIP', POOL, [POOL], false],
   ['it waits for a restart', `${GOOD}[virtual]\ntable = 120\n`, [POOL], true],
 ] as const)
-  test(`a text stays on trial although the API server responds, while ${what}`, async (context) => {
+  test(`a revision stays on probation although the API server responds, while ${what}`, async (context) => {
     const host = await Host.with(context, GOOD);
     Object.assign(host, { healthy, isRouted });
     host.offer(text);
@@ -219,7 +219,7 @@ for (const [what, text, healthy, isRouted] of [
     assert.equal(host.applied, GOOD);
   });
 
-test('a text that works becomes the last good one, but not before the old result of its check has expired', async (context) => {
+test('a working revision becomes the last good one, but not before the old result of its health check has expired', async (context) => {
   const host = await Host.with(context, GOOD);
   const better = `${GOOD.replace('readyz', 'livez')}timeout = "30s"\n`;
   host.healthy = [better];
@@ -257,7 +257,7 @@ for (const seconds of [5, 10])
     assert.deepEqual([host.applied, host.problems(), host.isTicking], [POOL, '', false]);
   });
 
-test('a first text that disables the VIP of the files is rolled back to the files alone', async (context) => {
+test('a first revision that disables the VIP of the files is rolled back to the files alone', async (context) => {
   const host = await Host.with(context, undefined, ADDRESS);
   host.offer(WRONG_NIC);
   await host.restart();

@@ -65,7 +65,7 @@ async function serviceOn(context: TestContext) {
   return { service, cluster, taken, offer, addToFile, directory };
 }
 
-test('a text is taken once, kept on disk, and told by the allocator alone', async (context) => {
+test('a revision is applied once, saved to disk, and reported only by the allocator', async (context) => {
   const { service, cluster, taken, offer, directory } = await serviceOn(context);
   offer(POOL);
   offer(POOL);
@@ -81,7 +81,7 @@ test('a text is taken once, kept on disk, and told by the allocator alone', asyn
   assert.equal(JSON.parse(readFileSync(join(directory, 'config-map.json'), 'utf8')).text, `${POOL}# again\n`);
 });
 
-test('a mistake in the text is told by the allocator, also by one that becomes it later', async (context) => {
+test('an error in the ConfigMap is reported by the allocator, including a host that becomes the allocator later', async (context) => {
   const { service, cluster, taken, offer } = await serviceOn(context);
   const wrong = '[[pool]]\naddresses = ["192.0.2.300"]\n';
   offer(wrong);
@@ -103,7 +103,7 @@ test('a mistake in the text is told by the allocator, also by one that becomes i
   await service.close();
 });
 
-test('a host whose own files do not go with the text tells that itself', async (context) => {
+test('a host whose own files conflict with the ConfigMap reports that itself', async (context) => {
   const { service, cluster, offer } = await serviceOn(context);
   offer(POOL.replace('shop', 'own'));
   assert.equal(cluster.notes.length, 1);
@@ -114,7 +114,7 @@ test('a host whose own files do not go with the text tells that itself', async (
   await service.close();
 });
 
-test('a host without the [[ipam]] of a pool tells that itself, and only of itself', async (context) => {
+test('a host without the [[ipam]] of a pool reports that itself, and only for itself', async (context) => {
   for (const isHolder of [false, true]) {
     const { service, cluster, offer } = await serviceOn(context);
     cluster.isHolder = isHolder;
@@ -125,7 +125,7 @@ test('a host without the [[ipam]] of a pool tells that itself, and only of itsel
   }
 });
 
-test('a new allocator does not tell a refusal that a change of its files has ended', async (context) => {
+test('a new allocator does not report a rejection that a change of its files has resolved', async (context) => {
   const { service, cluster, offer, addToFile } = await serviceOn(context);
   offer('[[bgp.peer]]\naddress = "192.0.2.1"\nasn = 64513\n');
   assert.deepEqual([service.isRefused, cluster.notes], [true, []]);
@@ -136,7 +136,7 @@ test('a new allocator does not tell a refusal that a change of its files has end
   await service.close();
 });
 
-test('a ConfigMap that is missing, without a text or out of reach changes nothing', async (context) => {
+test('a ConfigMap that is missing, has no lbd.toml or is unreachable changes nothing', async (context) => {
   const { service, cluster, taken, offer } = await serviceOn(context);
   offer(POOL);
   const { revision } = service.status();
@@ -171,7 +171,7 @@ test('a ConfigMap that is missing, without a text or out of reach changes nothin
   await service.close();
 });
 
-test('a ConfigMap without a text is refused, and told once, on a host that has no text yet', async (context) => {
+test('a ConfigMap without lbd.toml is rejected, and reported once, on a host that has no revision yet', async (context) => {
   const { service, cluster, taken, offer } = await serviceOn(context);
   cluster.isHolder = true;
   offer(undefined);

@@ -60,7 +60,7 @@ async function opened(file: string): Promise<ConfigSource> {
 
 const poolsOf = ({ loaded }: ConfigSource) => loaded.config.pools.map(({ name }) => name);
 
-test('openConfig() starts with the last good text while the API server is away', async (context) => {
+test('openConfig() starts with the last good text while the API server is unreachable', async (context) => {
   const { directory, file } = host(context);
   await save(directory, pool('shop'));
   assert.deepEqual(poolsOf(await opened(file)), ['shop']);
@@ -69,7 +69,7 @@ test('openConfig() starts with the last good text while the API server is away',
   assert.equal(loaded.value.configMap?.text, pool('shop'));
 });
 
-test('openConfig() starts without a text of another cluster or ConfigMap, or a damaged one', async (context) => {
+test('openConfig() ignores a saved text that is damaged or from another cluster or ConfigMap', async (context) => {
   const { directory, file } = host(context);
   assert.deepEqual(poolsOf(await opened(file)), []);
   await save(directory, pool('shop'), 'https://192.0.2.1:6443');
@@ -80,7 +80,7 @@ test('openConfig() starts without a text of another cluster or ConfigMap, or a d
   assert.deepEqual(poolsOf(await opened(file)), []);
 });
 
-test('openConfig() refuses files that do not go with the last good text', async (context) => {
+test('openConfig() rejects files that conflict with the last good text', async (context) => {
   const { directory, file, write } = host(context);
   await save(directory, pool('shop'));
   write(pool('shop', '198.51.100.1'));
@@ -127,7 +127,7 @@ test('a change of the files that does not help leaves a text refused', async (co
   assert.notEqual(source.refusal, undefined);
 });
 
-test('a ConfigMap that the files name since a reload waits for a restart', async (context) => {
+test('a reload that names a different ConfigMap needs a restart to take effect', async (context) => {
   const { file, write } = host(context);
   writeFileSync(file, pool('own'));
   const source = await opened(file);

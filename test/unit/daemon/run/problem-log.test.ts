@@ -24,7 +24,7 @@ function setUp(t: TestContext) {
   return { host, log, pass };
 }
 
-test('the end of each problem is logged once, and a new text is no end', (t) => {
+test('the end of each problem is logged once, and a changed text is not an end', (t) => {
   const { host, log, pass } = setUp(t);
   host.problems = [dead('h2'), dead('h3')];
   log.onWarning();
@@ -37,7 +37,7 @@ test('the end of each problem is logged once, and a new text is no end', (t) => 
   assert.deepEqual(host.ended, ['h2 is dead', 'h3 is dead: nothing is heard from it']);
 });
 
-test('a healthy host makes no status, and one with a lasting problem one a minute', (t) => {
+test('a healthy host builds no status, and one with a lasting problem builds one a minute', (t) => {
   const { host, log, pass } = setUp(t);
   log.onWarning();
   pass(10 * MAX_CHECK_GAP_MS);
@@ -62,7 +62,7 @@ test('a problem that a long list no longer shows has not ended', (t) => {
   assert.deepEqual(host.ended, ['last is dead']);
 });
 
-test('no end is logged for a problem of a moment, nor for one that another one about the same host replaces', (t) => {
+test('no end is logged for a transient problem, nor for one that another problem of the same host replaces', (t) => {
   const { host, log, pass } = setUp(t);
   log.observe([dead('h3')]);
   host.problems = [problem('member-suspected', 'h2 is suspected', { host: 'h2' })];

@@ -27,7 +27,7 @@ function shared(tookMs = 0) {
   return { status, wait, made: () => made };
 }
 
-test('recent() makes no document while another reader has just got one, nor within a second', async () => {
+test('recent() reuses a document that was built within the last second, even for another reader', async () => {
   const { status, wait, made } = shared();
   await runInSlices(status.now());
   const { document } = await status.recent();
@@ -42,7 +42,7 @@ test('recent() makes no document while another reader has just got one, nor with
   assert.equal((await status.recent()).atMs, 2 * MIN_CACHE_MS);
 });
 
-test('readers of recent() share the document that is being made', async () => {
+test('callers of recent() share the document that is being built', async () => {
   const { status, made } = shared();
   const [first, second] = await Promise.all([status.recent(), status.recent()]);
   assert.equal(first, second);

@@ -27,7 +27,7 @@ function probing(members: readonly object[], which: 'all' | 'missed'): 'none' | 
   return watched[0].isUrgent ? 'urgent' : 'routine';
 }
 
-test('a host that gossips in that subnet is probed only for users that ask for all hosts', () => {
+test('a host that gossips in the subnet is probed only for callers that watch all hosts', () => {
   assert.equal(probing([HEARD], 'missed'), 'none');
   assert.equal(probing([HEARD], 'all'), 'routine');
 });
@@ -38,11 +38,11 @@ test('a host is probed at once if it is dead, unknown, or gossips only in anothe
     assert.equal(probing(members, 'missed'), 'urgent', JSON.stringify(members));
 });
 
-test('a host that was renamed counts as heard, although its old name is dead', () => {
+test('a renamed host counts as reachable, although its old name is dead', () => {
   assert.equal(probing([HEARD, { ...HEARD, state: 'dead' }], 'missed'), 'none');
 });
 
-test('forwarding to a host stops after 0.7 s of proven silence, or 5 s without a witness', () => {
+test('forwarding to a host stops after 0.7 s of proven silence, or after 5 s if no other machine replies either', () => {
   const answers = (state: Partial<PathState>) =>
     peerHosts([], { ...UNKNOWN, ...state }).hosts.isReachable(PEER);
   assert.equal(answers({}), true);

@@ -33,7 +33,7 @@ const ELEMENT: MapElement = {
   host: 'fd00::2' as Ip,
 };
 
-test('the elements of a map are read with their packets', () => {
+test('map elements are decoded with their packet counts', () => {
   const messages = decodeMessages(Uint8Array.of(...DUMPED, ...DONE)) ?? [];
   assert.deepEqual(
     messages.flatMap((message) => decodeElements('last-host', message)),
@@ -42,7 +42,7 @@ test('the elements of a map are read with their packets', () => {
   assert.deepEqual(messages.at(-1), { kind: 'answer', sequence: 2, errno: 0 });
 });
 
-test('nothing from the kernel makes the decoder throw', () => {
+test('the decoder never throws, whatever the bytes', () => {
   const sample = Uint8Array.of(...DUMPED, ...DONE);
   const changes = fc.array(fc.tuple(fc.nat(sample.length - 1), fc.nat(255)), { maxLength: 8 });
   fc.assert(
@@ -82,7 +82,7 @@ function lengthOf(hex: string): string {
   return new Uint8Array(Uint16Array.of(hex.length / 2 + 4).buffer).toHex();
 }
 
-test('thousands of elements are divided among messages, because an attribute has 64 KiB', () => {
+test('thousands of elements are split across messages, because an attribute holds at most 64 KiB', () => {
   const elements = Array.from({ length: 1_200 }, (_, index) => ({
     ...ELEMENT,
     ip: `fd00::1:${index.toString(16)}` as Ip,

@@ -94,7 +94,7 @@ class Cluster {
   }
 }
 
-test('a packet finds the host where its connection began, and no host twice', () => {
+test('a packet reaches the host where its connection began, and visits no host twice', () => {
   const cluster = new Cluster();
   for (const owner of [H1, H2, H3, H2, H4]) cluster.own(owner);
   assert.deepEqual(cluster.wayOf(H1), [H4, H2, H3, H1]);
@@ -103,7 +103,7 @@ test('a packet finds the host where its connection began, and no host twice', ()
   assert.deepEqual(cluster.wayOf(undefined), [H1, H4, H2, H3]);
 });
 
-test('the rules are there before the address comes, also while the former owner has not heard that it went', () => {
+test('the rules exist before the VIP arrives, even while the previous owner does not know that it moved', () => {
   const cluster = new Cluster();
   for (const owner of [H1, H2, H3]) cluster.own(owner);
   cluster.own(H2, HOSTS);
@@ -112,7 +112,7 @@ test('the rules are there before the address comes, also while the former owner 
   assert.deepEqual(cluster.wayOf(H1), [H2, H3, H2, H1]);
 });
 
-test('while a former owner does not answer, its packets go to the host before it, and it is still probed', () => {
+test('while a previous owner is unreachable, its packets go to the owner before it, and it is still probed', () => {
   const cluster = new Cluster();
   for (const owner of [H1, H2, H3]) cluster.own(owner);
   const host = cluster.hosts.get(H3) ?? assert.fail();
@@ -129,7 +129,7 @@ test('while a former owner does not answer, its packets go to the host before it
   assert.deepEqual(wayWithout(), [H3, H2, H1]);
 });
 
-test('a former owner that was down is not named as having connections, until it has had the VIP again', () => {
+test('a previous owner that was down is not reported as having connections, until it has owned the VIP again', () => {
   const cluster = new Cluster();
   for (const owner of [H1, H2]) cluster.own(owner);
   const host = cluster.hosts.get(H2) ?? assert.fail();
@@ -142,14 +142,14 @@ test('a former owner that was down is not named as having connections, until it 
   assert.equal(host.formerHostOf(VIP), H1);
 });
 
-test('a host probes nobody for the VIPs that it never had', () => {
+test('a host sends no probes for VIPs that it never owned', () => {
   const cluster = new Cluster();
   for (const owner of [H1, H2]) cluster.own(owner);
   assert.deepEqual([...(cluster.hosts.get(H3)?.hostsToProbe ?? [VIP])], []);
   assert.equal(cluster.hosts.get(H3)?.formerHostOf(VIP), undefined);
 });
 
-test('former owners are forgotten when nobody has used them for a day', () => {
+test('previous owners expire after a day without traffic', () => {
   const cluster = new Cluster();
   for (const owner of [H1, H2]) cluster.own(owner);
   const host = cluster.hosts.get(H2);
@@ -168,13 +168,13 @@ test('former owners are forgotten when nobody has used them for a day', () => {
   assert.deepEqual(cluster.wayOf(undefined), [H2]);
 });
 
-test('an address remembers a limited number of owners', () => {
+test('the number of remembered owners per VIP is limited', () => {
   const cluster = new Cluster();
   for (const owner of HOSTS) cluster.own(owner);
   assert.equal(cluster.wayOf(undefined).length, MAX_OWNERS);
 });
 
-test('a restarted lbd goes on with what the kernel has', () => {
+test('a restarted lbd restores the owner history from the kernel', () => {
   const cluster = new Cluster();
   for (const owner of [H1, H2, H3]) cluster.own(owner);
   for (const name of HOSTS) {
@@ -191,7 +191,7 @@ test('a restarted lbd goes on with what the kernel has', () => {
   assert.deepEqual(cluster.wayOf(undefined), [H3, H2, H1]);
 });
 
-test('the rule for an address comes when its owner becomes known, as after a start of lbd', () => {
+test('a VIP gets its rule once its owner is a known member, as after a start of lbd', () => {
   const host = new FormerHosts(H2, () => NIC);
   const sources = { claims: [{ ip: VIP, owner: H1, epoch: 1 }] };
   host.update({ ...sources, members: new Map() });

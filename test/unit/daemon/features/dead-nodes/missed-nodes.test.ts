@@ -56,6 +56,6 @@ test('a node that boots or was deleted is probed only if it was dead before', ()
   }
 });
 
-test('a node that runs under a new host name is not missed', () => {
+test('a node that runs under a new host name is not suspect', () => {
   assert.deepEqual(probed(['left', 'alive'].map((state) => ({ state, ips: ['10.0.0.5'] }))), []);
 });

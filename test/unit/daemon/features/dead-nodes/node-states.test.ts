@@ -68,7 +68,7 @@ test('connections are reset when the node has rebooted, but not if it was still 
   }
 });
 
-test('a node is dead only if no path replies and one has a witness', () => {
+test('a node is dead only if it replies on no path, and a third machine replies on one', () => {
   const table = [
     [[no(5_000), YES], undefined],
     [[no(5_000), UNKNOWN], undefined],
@@ -79,7 +79,7 @@ test('a node is dead only if no path replies and one has a witness', () => {
   for (const [paths, sweep] of table) assert.equal(observing()(paths), sweep, JSON.stringify(paths));
 });
 
-test('a node whose kernel is back stays dead for a minute, unless it was only silent for a moment', () => {
+test('a node whose kernel replies again stays dead for a minute, unless it was only briefly silent', () => {
   const [long, short] = [observing(), observing()];
   long([no(5_000)]);
   assert.deepEqual(
@@ -90,7 +90,7 @@ test('a node whose kernel is back stays dead for a minute, unless it was only si
   assert.equal(short([YES]), undefined);
 });
 
-test('a node is no longer dead when the "no" has expired', () => {
+test('a node is no longer dead once its negative probe result has expired', () => {
   const observe = observing();
   observe([no(5_000)]);
   assert.equal(observe([unwitnessed(10_000)]), undefined);

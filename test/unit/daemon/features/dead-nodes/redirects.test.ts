@@ -179,7 +179,7 @@ test('pods on dead nodes count against a limit, too', () => {
   assert.deepEqual([MAX_DEAD_PODS / 64, MAX_DEAD_PODS / 64 + 1].map(obstacleWith), [undefined, 'too-large']);
 });
 
-test('a port that two Services of a VIP name is redirected once', () => {
+test('a port that two Services on one VIP both list is redirected once', () => {
   assert.equal(
     plan([service('one'), service('two')], [slice('one', PODS), slice('two', PODS)]).redirects.length,
     1,

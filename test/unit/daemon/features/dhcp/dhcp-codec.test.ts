@@ -29,7 +29,7 @@ type Answers = { readonly offer: string; readonly ack: string; readonly nak?: st
 const CAPTURED: readonly (readonly [string, Answers])[] = Object.entries(ANSWERS);
 
 for (const [server, { offer, ack, nak }] of CAPTURED) {
-  test(`decodeDhcp() reads the answers of ${server}`, () => {
+  test(`decodeDhcp() decodes the replies of ${server}`, () => {
     const given = { client: CLIENT, server: SERVER, ip: IP, leaseMs: 3_600_000 };
     const texts = [offer, ack, ...(nak === undefined ? [] : [nak])];
     const answers = texts.map((text) => decoded(bytes(text)));
@@ -72,7 +72,7 @@ test('encodeDhcp() gives a release its address in ciaddr, and a decline in optio
   assert.match(decline ?? '', /32040a4d0096/);
 });
 
-test('decodeDhcp() refuses what is no answer of a server, and says why', () => {
+test("decodeDhcp() rejects a frame that is not a server's reply, and says why", () => {
   const { ack } = ANSWERS.dnsmasq;
   const altered = (at: number, ...values: readonly number[]) => {
     const frame = bytes(ack);
@@ -116,13 +116,13 @@ test('decodeDhcp() refuses what is no answer of a server, and says why', () => {
   }
 });
 
-test('decodeDhcp() knows leases without an end, and skips padding', () => {
+test('decodeDhcp() decodes permanent leases, and skips padding', () => {
   const frame = bytes(ANSWERS.dnsmasq.ack);
   frame.set([0, 0, 53, 1, 5, 0, 54, 4, 10, 0, 0, 1, 51, 4, 255, 255, 255, 255, 255], OPTIONS);
   assert.equal(decoded(frame).leaseMs, Number.POSITIVE_INFINITY);
 });
 
-test('decodeDhcp() never throws on a mutated answer', () => {
+test('decodeDhcp() never throws on a mutated reply', () => {
   const samples = CAPTURED.flatMap(([, answers]) => Object.values(answers));
   const changes = fc.array(fc.tuple(fc.nat(400), fc.nat(255)), { maxLength: 6 });
   fc.assert(

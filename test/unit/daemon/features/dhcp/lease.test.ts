@@ -67,7 +67,7 @@ class Client {
   }
 }
 
-test('a new Service takes what the server offers, and renews it at half time', () => {
+test("a new Service accepts the server's offer, and renews it after half the lease time", () => {
   const client = new Client(NEW).wait().answer('offer', OWN);
   assert.deepEqual(client.takeSaid(), ['discover', `request ${OWN} ${SERVER}`]);
   client.answer('ack', OWN);
@@ -80,13 +80,13 @@ test('a new Service takes what the server offers, and renews it at half time', (
   assert.equal(client.lease.granted?.expiresAt, 1.5 * HOUR_MS);
 });
 
-test('a new Service wishes for the address that it had, and takes another one', () => {
+test('a new Service requests its former address, and accepts a different one', () => {
   const client = new Client({ ...NEW, ip: OWN }).wait().answer('offer', OTHER).answer('ack', OTHER);
   assert.deepEqual(client.takeSaid(), [`discover ${OWN}`, `request ${OTHER} ${SERVER}`]);
   assert.equal(client.lease.granted?.ip, OTHER);
 });
 
-test('a Service that names its address takes no other one, and says what the server offers', () => {
+test("a Service that requests a specific address accepts no other, and reports the server's offer", () => {
   const client = new Client({ ip: OWN, isInStatus: false, acceptsOther: 'never' })
     .wait()
     .answer('offer', OTHER);
@@ -96,20 +96,20 @@ test('a Service that names its address takes no other one, and says what the ser
   assert.equal(client.lease.granted?.ip, OWN);
 });
 
-test('a Service takes no address that the pool does not have', () => {
+test('a Service accepts no address outside its pool', () => {
   const client = new Client(NEW, (ip) => ip !== OTHER).wait().answer('offer', OTHER);
   assert.deepEqual([client.lease.status, client.lease.offeredIp], ['selecting', OTHER]);
   client.answer('offer', OWN);
   assert.equal(client.lease.status, 'requesting');
 });
 
-test('an heir confirms the address at once, with no DISCOVER', () => {
+test('a new owner confirms the lease at once, with no DISCOVER', () => {
   const client = new Client(OWNER).wait().answer('ack', OWN);
   assert.deepEqual(client.takeSaid(), [`request ${OWN}`]);
   assert.equal(client.lease.status, 'bound');
 });
 
-test('so does an heir that has kept the lease as the allocator, unless it is asking already', () => {
+test('a new owner that maintained the lease as the allocator also confirms it, unless a request is in progress', () => {
   const client = new Client(ALLOCATOR).wait().answer('ack', OWN);
   client.takeSaid();
   for (let count = 0; count < 2; count++) client.step({ kind: 'moved-here' }).step({ kind: 'time-passed' });
@@ -117,7 +117,7 @@ test('so does an heir that has kept the lease as the allocator, unless it is ask
   assert.equal(isLost(client.lease, OWN, client.now), false);
 });
 
-test('a server that forgot its leases says no or nothing, and gives the same address to a DISCOVER', () => {
+test('a server that lost its leases sends a NAK or nothing, and offers the same address to a DISCOVER', () => {
   const refused = new Client(OWNER).wait().answer('nak').answer('offer', OWN).answer('ack', OWN);
   assert.deepEqual(refused.takeSaid(), [`request ${OWN}`, `discover ${OWN}`, `request ${OWN} ${SERVER}`]);
   assert.equal(isLost(refused.lease, OWN, refused.now), false);
@@ -127,7 +127,7 @@ test('a server that forgot its leases says no or nothing, and gives the same add
   assert.equal(silent.lease.granted?.ip, OWN);
 });
 
-test('a silent server is asked for ever, at last every minute, and the lease ends only by the clock', () => {
+test('a silent server is retried forever, backing off to a minute, and the lease lasts until it expires', () => {
   const client = new Client(OWNER).wait().answer('ack', OWN);
   let [last, longest] = [client.now, 0];
   while (client.now < 3 * HOUR_MS) {
@@ -145,7 +145,7 @@ test('a silent server is asked for ever, at last every minute, and the lease end
   assert.equal(client.lease.timeouts, 0);
 });
 
-test('a lease of which lbd does not know the end is lost after a round without an answer, until a server confirms it', () => {
+test('a lease with an unknown expiry is lost after a round without a reply, until a server confirms it', () => {
   const client = new Client(OWNER).wait().wait().wait().wait();
   assert.equal(isLost(client.lease, OWN, client.now), false);
   client.wait();
@@ -155,7 +155,7 @@ test('a lease of which lbd does not know the end is lost after a round without a
   assert.equal(isLost(client.lease, OWN, client.now), false);
 });
 
-test('the allocator takes another address for a Service only after the server refused its own for two rounds', () => {
+test('the allocator accepts a different address only after the server has refused the VIP for two rounds', () => {
   const client = new Client(ALLOCATOR).wait();
   for (const denials of [0, 1]) {
     assert.equal(client.lease.denials, denials);
@@ -169,7 +169,7 @@ test('the allocator takes another address for a Service only after the server re
   assert.equal(isLost(client.lease, OWN, client.now), true);
 });
 
-test('a server that comes back after a long silence is asked soon again', () => {
+test('the backoff is reset when a server returns after a long silence', () => {
   const client = new Client(ALLOCATOR);
   for (let message = 0; message < 40; message++) client.wait();
   const backAt = client.wait().now;
@@ -181,7 +181,7 @@ test('a server that comes back after a long silence is asked soon again', () => 
   assert.ok(client.now - backAt < 30_000, `${client.now - backAt} ms`);
 });
 
-test('the owner of an address never takes another one', () => {
+test("a VIP's owner never accepts a different address", () => {
   const client = new Client(OWNER).wait();
   for (let round = 0; round < 20; round++) client.answer('nak').answer('offer', OTHER).wait();
   assert.equal(client.lease.granted, undefined);
@@ -191,7 +191,7 @@ test('the owner of an address never takes another one', () => {
   );
 });
 
-test('an address that another machine has is declined, and another one is asked for after 10 s', () => {
+test('an address that another machine uses is declined, and a new one is requested after 10 s', () => {
   const client = new Client(NEW).wait().answer('offer', OWN).answer('ack', OWN);
   client.takeSaid();
   client.step({ kind: 'found-taken' });
@@ -200,7 +200,7 @@ test('an address that another machine has is declined, and another one is asked 
   assert.deepEqual(client.wait().takeSaid(), ['discover']);
 });
 
-test('short and endless leases are renewed every 5 s to every hour', () => {
+test('the renewal interval of short and permanent leases is between 5 s and an hour', () => {
   for (const [leaseMs, renewMs] of [
     [1_000, 5_000],
     [30_000, 15_000],
@@ -213,7 +213,7 @@ test('short and endless leases are renewed every 5 s to every hour', () => {
   }
 });
 
-test('whatever servers answer, a lease sends at most one message for each event, and time always leads on', () => {
+test('whatever servers reply, a lease sends at most one message per event, and its deadline always advances', () => {
   const event = fc.oneof(
     fc.constant('wait' as const),
     fc.record({
@@ -265,7 +265,7 @@ function refuseUntil(client: Client, until: number, server = SECOND): void {
   }
 }
 
-test('a second server changes nothing while the lease is valid, and gives an address after its end', () => {
+test('a second server changes nothing while the lease is valid, and can grant an address after it expires', () => {
   const client = new Client(ALLOCATOR).wait().answer('ack', OWN);
   refuseUntil(client, HOUR_MS);
   assert.deepEqual(
@@ -291,7 +291,7 @@ test('after a restart or a failover, the status says which server may refuse the
   assert.equal(changesAt(undefined), 0);
 });
 
-test('no order of answers of a second server changes or voids a valid lease', () => {
+test('no sequence of replies from a second server changes or voids a valid lease', () => {
   const answer = fc.tuple(fc.constantFrom('nak', 'offer', 'ack', 'wait'), fc.constantFrom(OWN, OTHER));
   const property = fc.property(
     fc.boolean(),

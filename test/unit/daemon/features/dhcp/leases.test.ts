@@ -42,7 +42,7 @@ function brief({ leases }: LeasePlan): readonly string[] {
   );
 }
 
-test('planLeases() has a lease for each Service with an address of a pool with DHCP', () => {
+test('planLeases() has a lease for each Service with a VIP from a DHCP pool', () => {
   const services = [
     service('web', { status: ['192.0.2.5'] }),
     service('other', { status: ['198.51.100.5'] }),
@@ -57,7 +57,7 @@ test('planLeases() keeps a lease while its address is probed and written', () =>
   assert.deepEqual(brief(plan([service('new')], true, { new: '192.0.2.57' })), ['new 192.0.2.57 now']);
 });
 
-test('planLeases() gives one lease to Services that share an address: to the oldest', () => {
+test('planLeases() gives the lease of a shared VIP to the oldest Service', () => {
   const shared = { status: ['192.0.2.5'], annotations: { 'lbd.io/sharing-key': 'dns' } };
   const udp = service('udp', { ...shared, ports: [{ protocol: 'UDP', port: 80 }] });
   const found = plan([service('tcp', { ...shared, createdAt: 1 }), udp]);
@@ -65,7 +65,7 @@ test('planLeases() gives one lease to Services that share an address: to the old
   assert.deepEqual([...found.formerVips], []);
 });
 
-test('planLeases() has no lease for what a Service had before the server gave it another address', () => {
+test("planLeases() has no lease for a Service's old VIP after the server granted a different address", () => {
   const found = plan([service('web', { status: ['192.0.2.80', '192.0.2.5'] })]);
   assert.deepEqual(brief(found), ['web 192.0.2.80+ late']);
   assert.deepEqual([...found.formerVips], ['192.0.2.5']);
@@ -83,13 +83,13 @@ test('planLeases() keeps no more leases than max_leases, and names the Services 
   );
 });
 
-test('planLeases() asks for one lease for new Services that will share an address', () => {
+test('planLeases() requests one lease for new Services that will share a VIP', () => {
   const shared = { annotations: { 'lbd.io/sharing-key': 'dns' } };
   const udp = service('udp', { ...shared, createdAt: 1, ports: [{ protocol: 'UDP', port: 80 }] });
   assert.deepEqual(brief(plan([service('tcp', shared), udp])), ['tcp any now']);
 });
 
-test('the address of the lease comes first in the status, also the third one and one that the Service had before', () => {
+test('the leased address comes first in the status, even if it is the third one or a former VIP', () => {
   const web = service('web', { status: ['192.0.2.80', '192.0.2.5'] });
   const [lease = assert.fail()] = plan([web]).leases;
   const after = (granted: string) => {
@@ -103,7 +103,7 @@ test('the address of the lease comes first in the status, also the third one and
   assert.equal(after('192.0.2.9'), 'assign 192.0.2.9 192.0.2.80 192.0.2.5');
 });
 
-test('isTaken() is true for the address of another Service although nobody answers for it, and false for its own although a host does', () => {
+test("isTaken() is true for another Service's VIP even if it answers no probe, and false for the Service's own even if it does", () => {
   const found = plan([
     service('a', { status: ['192.0.2.80', '192.0.2.5'] }),
     service('b', { createdAt: 1, status: ['192.0.2.6'] }),

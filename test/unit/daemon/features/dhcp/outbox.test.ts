@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { MAX_FRAMES_PER_SECOND, Outbox } from '../../../../../src/daemon/features/dhcp/outbox.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 
-test('frames leave in their order, and no second has more than the limit', () => {
+test('frames are sent in order, and never more than the limit per second', () => {
   const outbox = new Outbox<number>();
   const sentAt: number[] = [];
   let added = 0;

@@ -27,7 +27,7 @@ function asking(...addresses: readonly PlannedAddress[]): readonly EgressService
   return [{ key: 'a', addresses: new Map(addresses.map((address, index) => [index, address])) }] as never;
 }
 
-test('an address is remembered for as long as connections may go on, also when another Service has it', () => {
+test('an egress IP is tracked as long as connections may continue, even when another Service has it', () => {
   const known = new EgressAddresses(KEPT_MS);
   const [first, second] = [planned('10.0.0.201', 'a'), planned('10.0.0.200', 'a')];
   assert.deepEqual(known.track([first, second], asking(first, second), START), ['10.0.0.200', '10.0.0.201']);
@@ -40,7 +40,7 @@ test('an address is remembered for as long as connections may go on, also when a
   assert.equal(known.size, 0);
 });
 
-test('an address that is not the first of its Service is known for as long as the Service has it', () => {
+test("a Service's additional VIP is tracked as long as the Service has it", () => {
   const known = new EgressAddresses(KEPT_MS);
   const [first, old] = [planned('10.0.0.201', 'a'), planned('10.0.0.200', 'a')];
   const all = [first, old, planned('10.0.0.202', 'b')];
@@ -50,7 +50,7 @@ test('an address that is not the first of its Service is known for as long as th
   }
 });
 
-test('pods leave with an address when the way by its owner was tried, and for a moment when the owner is new', () => {
+test('pods use an egress IP once the path through its owner is tested, and for a grace period when the owner is new', () => {
   const known = new EgressAddresses(KEPT_MS);
   const address = planned('10.0.0.200', 'a');
   const refusal = (owner: MemberName | undefined, way: PathState = 'untried', at = START) =>
@@ -66,7 +66,7 @@ test('pods leave with an address when the way by its owner was tried, and for a 
   assert.equal(known.pathRefusal({ ...address, kind: 'virtual' }, OWNER, 'untried', over), undefined);
 });
 
-test('after a restart, pods go on without a trial for a while', () => {
+test('after a restart, pods keep their egress IP for a while without a connectivity test', () => {
   const known = new EgressAddresses(KEPT_MS);
   const address = planned('10.0.0.200', 'a');
   const until = after(START, 5_000);
@@ -81,7 +81,7 @@ function used(host: number, ...services: readonly string[]) {
   return { ip: `10.0.0.${host}`, services } as unknown as PlannedAddress;
 }
 
-test('many addresses of one namespace that other machines have stop no pods of another', () => {
+test('many conflicted VIPs in one namespace do not affect the pods of another', () => {
   const taken = [used(1, 'shop/a'), ...[10, 11, 12, 13, 14].map((host) => used(host, `tenant/s${host}`))];
   const texts = conflictTexts(taken);
   const isTaken = (address: PlannedAddress) => hasReportedConflict(address, (text) => texts.includes(text));
@@ -92,7 +92,7 @@ test('many addresses of one namespace that other machines have stop no pods of a
   assert.deepEqual(everywhere, ['many taken']);
 });
 
-test('an address is lost when it is gone or has passed to another namespace', () => {
+test('an egress IP is lost when no Service has it or it passes to another namespace', () => {
   const before = [used(1, 'shop/a'), used(2, 'shop/a'), used(3, 'shop/a'), used(4)];
   const now = [used(2, 'tenant/x'), used(3, 'shop/b'), used(4, 'shop/a')];
   const served = new Map(before.map(({ ip, services }) => [ip, services]));

@@ -72,7 +72,7 @@ const FACTS: EgressInputs = {
   pathRefusal: () => undefined,
 };
 
-test('pods leave with the address when nothing keeps them from it, and their Service says what does', () => {
+test('pods use the egress IP unless something prevents it, and their Service reports the reason', () => {
   const decide = (facts: Partial<EgressInputs>) => {
     const { pods, refused } = decideEgress(found(), { ...FACTS, ...facts });
     return [pods.get(POD), refused.get(WEB)?.why];
@@ -108,7 +108,7 @@ function decideBoth(facts: Partial<EgressInputs>, isAcked = (_ip: Ip, _block: nu
   return decideEgress(BOTH, { ...FACTS, ...facts, blocks: { ...BLOCKS, openBlocks: THREE, isAcked } });
 }
 
-test('pods leave with all ports of their host that can be used with their own address', () => {
+test('pods use all port blocks of their host that are usable with their egress IP', () => {
   const decide = (...parameters: Parameters<typeof decideBoth>) => {
     const decision = decideBoth(...parameters);
     return [decision.activeBlocks, [...decision.pods.values()].sort(), detoursOf(decision, new Map())];
@@ -126,7 +126,7 @@ test('pods leave with all ports of their host that can be used with their own ad
   );
 });
 
-test('a block that is nearly full towards one server gets no more connections with that address while another one has room', () => {
+test('a block that is nearly full for one server gets no more connections from that VIP while another block has room', () => {
   const detours = (...most: readonly number[]) => {
     const counts = new Map(THREE.map((block, index) => [block, most[index] ?? 0]));
     return detoursOf(
@@ -138,7 +138,7 @@ test('a block that is nearly full towards one server gets no more connections wi
   assert.deepEqual(detours(1_000, 960, 960), []);
 });
 
-test('a namespace with ports in very many blocks has no say in which blocks the host takes', () => {
+test('a namespace with ports in very many blocks does not influence which blocks the host claims', () => {
   const avoided = (count: number) => {
     const leftOut = [
       { ip: ADDRESS, block: BLOCK },
@@ -152,7 +152,7 @@ test('a namespace with ports in very many blocks has no say in which blocks the 
   );
 });
 
-test('a failed trial counts only for its namespace, and one that works for all', () => {
+test('a failed connectivity test counts only for its namespace, and a passed one for all', () => {
   const hosts = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3')];
   const keys = [...ownersToTest(BOTH, FACTS, () => 'h2' as MemberName, hosts, HOST).keys()];
   const way = pathKey(prefix('10.0.0.0/24'), 'h2' as MemberName);
@@ -164,7 +164,7 @@ test('a failed trial counts only for its namespace, and one that works for all',
   assert.deepEqual(states('works', 'untried'), ['works', 'works']);
 });
 
-test('pods leave with the address by the NICs where answers find back', () => {
+test('pods use the egress IP only on NICs that have a return path', () => {
   const pods = new Map([[POD, ADDRESS]]);
   assert.deepEqual(snatPodsOf(pods, PLACES), [{ pod: POD, address: ADDRESS, ifIndex: NIC }]);
   const isRight = (address: string, server = '198.51.100.1') =>
@@ -183,7 +183,7 @@ test('pods leave with the address by the NICs where answers find back', () => {
   assert.equal(isRight(POD, '10.244.2.2'), true, 'it stays in the cluster');
 });
 
-test('a host tries the ways by other owners with the last ports of its block, and another host or the gateway at the end', () => {
+test('a host tests the paths through other owners from the last ports of its block, against another host or the gateway', () => {
   const [owner, third] = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3')];
   const tried = (neighbours: readonly EgressNeighbour[], pods = found(), of: string | undefined = 'h2') =>
     [...ownersToTest(pods, FACTS, () => of as MemberName, neighbours, HOST).values()].map(
@@ -202,7 +202,7 @@ test('a host tries the ways by other owners with the last ports of its block, an
   assert.deepEqual([...ownersToTest(found(), FACTS, () => undefined, [owner], HOST)], [], 'this host has it');
 });
 
-test('a host needs a block for pods that could leave with an address, and another one keeps its own while it answers', () => {
+test('a host needs a block for pods that could use an egress IP, and another host keeps its block while it is reachable', () => {
   const view = (facts: Partial<EgressInputs> = {}, pods = found()) => {
     const [running, ended] = [neighbour('h2', '10.0.0.2'), neighbour('h3', '10.0.0.3', false)];
     const off = neighbour('h4', '10.0.0.4', false);

@@ -56,7 +56,7 @@ function neighbours(...members: readonly Member[]): readonly EgressNeighbour[] {
   return egressNeighbours(members, 'h1' as MemberName, HOST, segmentsOf);
 }
 
-test('egressPathOf() names the hosts that keep pods from leaving with an address', () => {
+test('egressPathOf() names the hosts that prevent pods from using an egress IP', () => {
   const near = member('h2', '10.0.0.2');
   const far = member('h3', '10.9.0.3', false);
   const old = member('h4', '10.0.0.4', false);
@@ -70,7 +70,7 @@ test('egressPathOf() names the hosts that keep pods from leaving with an address
   assert.deepEqual(egressPathOf(elsewhere, neighbours(near), HOST, []).refusal, { why: 'other-subnet' });
 });
 
-test('pods leave with a local address by its own NIC only, and egressPathOf() says when the default route is over another one', () => {
+test('pods use a layer 2 VIP only on its own NIC, and egressPathOf() reports a default route over another NIC', () => {
   const limit = (...routes: readonly KernelRoute[]) => {
     const place = egressPathOf(LOCAL, neighbours(member('h2', '10.0.0.2')), HOST, routes);
     assert.deepEqual([place.exitNics, place.refusal], [[NIC], undefined]);
@@ -83,7 +83,7 @@ test('pods leave with a local address by its own NIC only, and egressPathOf() sa
   assert.deepEqual(limit(...shared), { why: 'other-nic' }, 'some connections leave by the other one');
 });
 
-test('pods leave with a virtual address by NICs with a default route, by which routers know it', () => {
+test('pods use a routed VIP on the NICs that have a default route', () => {
   const nics = [...HOST.nics, { ifIndex: 9 as IfIndex, name: 'cali1', up: true, subnets: [] }];
   const host = { ...HOST, nics } as unknown as HostView;
   const exits = (...routes: readonly KernelRoute[]) => egressPathOf(VIRTUAL, [], host, routes).exitNics;
@@ -91,7 +91,7 @@ test('pods leave with a virtual address by NICs with a default route, by which r
   assert.deepEqual(exits(), [NIC], 'the link of a pod has no subnet');
 });
 
-test('egressPathOf() refuses a virtual address when answers may arrive where this host cannot pass them on', () => {
+test('egressPathOf() refuses a routed VIP if replies may arrive at a host that cannot forward them here', () => {
   const near = member('h2', '10.0.0.2');
   const refusal = (members: readonly Member[], ...routes: readonly KernelRoute[]) =>
     egressPathOf(VIRTUAL, neighbours(...members), HOST, routes).refusal;
@@ -101,7 +101,7 @@ test('egressPathOf() refuses a virtual address when answers may arrive where thi
   assert.equal(refusal([], defaultRoute(OTHER_NIC, 0)), undefined, 'a single host has all answers itself');
 });
 
-test('hostsOfBlocks() has the address of each host, and none of this one', () => {
+test('hostsOfBlocks() has the next hop of each other host, and none for this host', () => {
   const known = neighbours(member('h1', '10.0.0.1'), member('h2', '10.0.0.2'));
   const owners = new Map([
     [1_024, 'h1' as MemberName],
@@ -111,7 +111,7 @@ test('hostsOfBlocks() has the address of each host, and none of this one', () =>
   assert.deepEqual(hostsOfBlocks(owners, known), [{ block: 2_048, ifIndex: NIC, host: '10.0.0.2' }]);
 });
 
-test('blocksOfServices() has each block with a port of a Service, for its own address only', () => {
+test("blocksOfServices() lists each block with a Service port, for that Service's VIP only", () => {
   const web = {
     ...service('web', {}),
     ports: [80, 1_024, 2_047, 40_000].map((port) => ({ protocol: 'TCP', port })),
@@ -143,7 +143,7 @@ function inside(facts: Partial<ClusterInputs>): readonly string[] {
     .filter((network) => !never.includes(network));
 }
 
-test('clusterNetworks() joins what overlaps, because the kernel refuses it', () => {
+test('clusterNetworks() merges overlapping networks, which the kernel would reject', () => {
   const podNetworks = [prefix('10.244.1.0/24'), prefix('10.244.0.0/24')];
   const nodes = [{ internalIps: ['10.244.1.7' as Ip], externalIps: [], podNetworks }];
   assert.deepEqual(inside({ planned: [LOCAL], nodes }), ['10.0.0.200/32', '10.244.0.0/23']);
@@ -163,7 +163,7 @@ test('clusterNetworks() has pods, nodes and hosts, and what the configuration ad
   assert.deepEqual(inside({ ...facts, nodes }), known, 'the Nodes are known');
 });
 
-test('hosts that gossip does not know go on to get the answers for their block, as an earlier lbd had it', () => {
+test("hosts that gossip does not know still get the replies for their block, as in the previous process's rules", () => {
   const known = neighbours(member('h2', '10.0.0.2'));
   const owners = new Map([
     [1_024, 'h2' as MemberName],

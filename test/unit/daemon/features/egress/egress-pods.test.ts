@@ -83,13 +83,13 @@ function found(
   };
 }
 
-test('pods on this host leave with the first address of their family, from their start to their end', () => {
+test("local pods use the Service's first VIP of their family, whether or not they are ready", () => {
   const one = web('web', [SIX, FIRST, SECOND]);
   assert.deepEqual(found([one], [slice(one, [POD])]), { pods: [`${POD} ${FIRST}`], refused: [] });
   assert.deepEqual(found([web('web', [SIX])], [slice(one, [POD])]), { pods: [], refused: [] });
 });
 
-test('only Services that ask for it count, also by the annotation of kube-vip', () => {
+test("only Services that request egress count, including by kube-vip's annotation", () => {
   const annotations = (annotation: object) => web('web', [FIRST], { annotations: { ...annotation } });
   for (const [annotation, count] of [
     [{}, 0],
@@ -102,13 +102,13 @@ test('only Services that ask for it count, also by the annotation of kube-vip', 
   }
 });
 
-test('without gossip no pod leaves with an address, so none keeps it on a host', () => {
+test('without gossip no pod uses an egress IP, so none keeps its VIP on a host', () => {
   const config = { egress: { inside: [] }, kubernetes: {} };
   assert.equal(isForEgress(web('web', [FIRST]), config), false);
   assert.equal(isForEgress(web('web', [FIRST]), { ...config, gossip: {} as never }), true);
 });
 
-test('of several Services with one pod, the oldest counts, and the others say so', () => {
+test('of several Services that select one pod, the oldest wins, and the others report it', () => {
   const young = web('a', [FIRST], { createdAt: 2 });
   const old = web('b', [SECOND], { createdAt: 1 });
   assert.deepEqual(found([young, old], [slice(young, [POD]), slice(old, [POD])]), {
@@ -122,7 +122,7 @@ test('of several Services with one pod, the oldest counts, and the others say so
   );
 });
 
-test('nobody but Kubernetes names pods', () => {
+test('only pods that Kubernetes selects count, not manual endpoints', () => {
   const one = web('web', [FIRST]);
   assert.deepEqual(found([one], [slice(one, [POD], 'somebody')]), { pods: [], refused: [] });
   const { hasSelector, ...without } = one;
@@ -138,7 +138,7 @@ test('a pod counts only if its Pod is in the namespace of the Service', () => {
     assert.deepEqual(withPods(pods), { pods: [], refused: ['default/web foreign-pod'] });
 });
 
-test('until the Pods are listed, only those count that the kernel has with the same address', () => {
+test("until the Pods are listed, only pods that the kernel's rules have with the same egress IP count", () => {
   const forger = web('forger', [SECOND], { createdAt: 1 });
   const one = web('web', [FIRST], { createdAt: 2 });
   const slices = [slice(forger, [POD]), slice(one, [POD, '10.244.1.3'])];
@@ -158,7 +158,7 @@ test('isForEgress() is true only in the namespaces of [egress] namespaces', () =
   assert.deepEqual([isFor('mail', 'def*'), isFor('mail')], [true, false]);
 });
 
-test('pods that cannot leave with the address are refused with the reason', () => {
+test('pods that cannot use the egress IP are refused with the reason', () => {
   const one = web('web', [FIRST]);
   const slices = [slice(one, [POD])];
   const refused = (facts: Partial<PodNetwork>) => found([one], slices, facts);
@@ -171,7 +171,7 @@ test('pods that cannot leave with the address are refused with the reason', () =
   assert.deepEqual(found([web('web', [])], slices).refused, ['default/web no-address']);
 });
 
-test('a pod is behind a link of this node: not on its network, not on another node, and in a network of the cluster', () => {
+test('a pod must be behind a local link and in a cluster network, not on the host network or another node', () => {
   const [eth0, cni0] = [2, 5] as IfIndex[];
   const route = (network: string, length: number, ifIndex?: IfIndex, gateway?: string) =>
     ({ destination: { network, length }, ifIndex, gateway }) as unknown as KernelRoute;

@@ -84,12 +84,12 @@ class Bench {
   }
 }
 
-test('no block has ports of servers or of NodePorts', () => {
+test('no block contains well-known ports or NodePorts', () => {
   assert.equal(PORT_BLOCKS.length, 60);
   for (const block of PORT_BLOCKS) assert.ok(block >= 1_024 && (block + 1_023 < 30_000 || block > 32_767));
 });
 
-test('a host uses a block only when the others know it, and keeps it until its pods are gone for long', () => {
+test('a host uses a block only once the others acknowledge it, and keeps it until long after its pods are gone', () => {
   const bench = new Bench();
   const block = bench.first();
   assert.deepEqual(bench.look(), []);
@@ -129,7 +129,7 @@ test('a host uses a block only when the others know it, and keeps it until its p
   assert.deepEqual(bench.blocks.own, []);
 });
 
-test('a host that has lost its block to another one takes the next', () => {
+test('a host that loses its block to another host claims the next', () => {
   const bench = new Bench();
   const first = bench.first();
   bench.look();
@@ -142,7 +142,7 @@ test('a host that has lost its block to another one takes the next', () => {
   assert.equal(bench.blocks.isAcked(ADDRESS, second), false);
 });
 
-test('a block rests after it was given up, and that of a host which is gone is the last to be taken', () => {
+test("a released block is quarantined, and a dead host's block is claimed last", () => {
   const bench = new Bench();
   const [released, left, ...others] = PORT_BLOCKS;
   assert.ok(released !== undefined && left !== undefined);
@@ -161,13 +161,13 @@ test('a block rests after it was given up, and that of a host which is gone is t
   assert.equal(bench.first(), left);
 });
 
-test('each host has the same share, and blocks stay free for hosts that come', () => {
+test('each host has the same share, and spare blocks stay free for new hosts', () => {
   assert.deepEqual([1, 6, 7, 10, 12, 16, 24, 25, 60, 100].map(shareOf), [8, 8, 6, 4, 4, 3, 2, 1, 1, 1]);
   for (let hosts = 1; hosts <= PORT_BLOCKS.length - SPARE_BLOCKS; hosts += 1)
     assert.ok(hosts * shareOf(hosts) <= PORT_BLOCKS.length - SPARE_BLOCKS, `${hosts} hosts`);
 });
 
-test('a host takes its share when no host has come for a moment, and other hosts know each block before it is used', () => {
+test('a host claims its share once the set of hosts is stable, and each block is acknowledged before it is used', () => {
   const bench = new Bench();
   const first = bench.first();
   bench.look();
@@ -189,7 +189,7 @@ test('a host takes its share when no host has come for a moment, and other hosts
   assert.equal(agreed().length, MAX_OWN_BLOCKS);
 });
 
-test('when more hosts come, a host gives blocks back: without new connections first, and then without any', () => {
+test('when more hosts join, a host first closes blocks to new connections, then releases the idle ones', () => {
   const bench = new Bench();
   const own = bench.share();
   assert.equal(own.length, MAX_OWN_BLOCKS);
@@ -220,7 +220,7 @@ test('when more hosts come, a host gives blocks back: without new connections fi
   assert.deepEqual(bench.blocks.openBlocks, own.slice(0, 6), 'it needs some of them again');
 });
 
-test('the blocks of a host that is gone are shared out after an hour, when the network may have healed', () => {
+test("a dead host's blocks are reassigned after an hour, which lets a partition heal first", () => {
   const bench = new Bench();
   const [free, ...others] = PORT_BLOCKS.toReversed();
   for (const block of others) bench.claim(block, (block % 2_048 === 0 ? 'dead' : OTHER) as MemberName);
@@ -235,7 +235,7 @@ test('the blocks of a host that is gone are shared out after an hour, when the n
   assert.equal(bench.look().length, MAX_OWN_BLOCKS - 1);
 });
 
-test('a block that was idle before it was closed is given back only when it still is', () => {
+test('a block that was idle before it was closed is released only if it is still idle', () => {
   const bench = new Bench();
   bench.share();
   for (const [index, block] of PORT_BLOCKS.entries())
@@ -247,7 +247,7 @@ test('a block that was idle before it was closed is given back only when it stil
   assert.equal(bench.look().length, MAX_OWN_BLOCKS - 1);
 });
 
-test('a host takes a block with a port of a Service only when no other is free', () => {
+test('a host claims a block with a Service port only when no other is free', () => {
   const favourite = new Bench().first();
   const bench = new Bench();
   bench.leftOut = [favourite];
@@ -260,7 +260,7 @@ test('a host takes a block with a port of a Service only when no other is free',
   assert.equal(last.share().length, MAX_OWN_BLOCKS, 'pods of other Services can use it');
 });
 
-test('a host replaces its only block when a Service has a port of it', () => {
+test('a host replaces its only block when a Service has a port in it', () => {
   const bench = new Bench();
   const old = bench.first();
   for (const [index, block] of PORT_BLOCKS.filter((each) => each !== old)
@@ -289,7 +289,7 @@ test('a host replaces its only block when a Service has a port of it', () => {
   assert.deepEqual(bench.blocks.own, [next]);
 });
 
-test('ports of Services make a host take one more block at most, and never one of the last spare ones', () => {
+test('Service ports make a host claim at most one extra block, and never one of the last spare blocks', () => {
   for (const [others, expected] of [
     [30, 2],
     [PORT_BLOCKS.length - 1 - SPARE_BLOCKS / 2, 1],
@@ -309,7 +309,7 @@ test('ports of Services make a host take one more block at most, and never one o
   }
 });
 
-test('hosts agree on the addresses of one namespace while they differ about those of another', () => {
+test('hosts agree on the egress IPs of one namespace while they disagree on those of another', () => {
   const bench = new Bench();
   const block = bench.first();
   const ips = (...hosts: readonly number[]) => hosts.map((host) => `10.0.0.${host}` as Ip);
@@ -324,7 +324,7 @@ test('hosts agree on the addresses of one namespace while they differ about thos
   );
 });
 
-test('a host that does not know one address does not keep pods from leaving with others', () => {
+test('a host that does not know one egress IP does not prevent pods from using others', () => {
   const bench = new Bench();
   const block = bench.first();
   const ips = ['10.0.0.201', '10.0.0.202', '10.0.0.203', '10.0.0.204'] as Ip[];

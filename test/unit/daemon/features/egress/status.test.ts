@@ -59,7 +59,7 @@ function toldOf(
   return { egress, condition: egressCondition(asked, egress) };
 }
 
-test('the condition is True when all pods leave with the address of the Service', () => {
+test('the condition is True when all pods use the egress IP', () => {
   const { egress, condition } = told(undefined, member('h1', []), member('h2', []));
   assert.deepEqual(egress?.nodes, [
     { node: 'node-h1', pods: 2 },
@@ -72,7 +72,7 @@ test('the condition is True when all pods leave with the address of the Service'
   });
 });
 
-test('it names the first address of each family, and a Service with the address of the host needs none', () => {
+test("the condition names the first VIP of each family, and a Service with the host's own IP has none", () => {
   const conditionOf = (...status: readonly string[]) => {
     const asked = { ...WEB, ingress: service('web', { status: status as readonly Ip[] }).ingress };
     return toldOf(asked, undefined, [member('h1', []), member('h2', [])]).condition;
@@ -82,7 +82,7 @@ test('it names the first address of each family, and a Service with the address 
   assert.equal(conditionOf('10.0.0.1'), null);
 });
 
-test('otherwise it names the nodes that keep them from it, with what this host knows of the reason', () => {
+test('a False condition names the nodes whose pods do not use the egress IP, with the reason if known', () => {
   for (const [hosts, refused, text] of [
     [[member('h1', [])], undefined, 'node-h2 (lbd is not running there)'],
     [
@@ -108,7 +108,7 @@ test('otherwise it names the nodes that keep them from it, with what this host k
   }
 });
 
-test('of 20 Services, a host refuses 9: only they have the condition False. It says of more than 16 that it does not know', () => {
+test('if a host refuses 9 of 20 Services, only those are False; if it refuses more than 16, the condition is Unknown', () => {
   const all = Array.from({ length: 20 }, (_, index) => web(`s${index}`));
   const statuses = (refused: number) => {
     const keys = all.slice(0, refused).map(({ key }) => key);
@@ -133,7 +133,7 @@ test('many refused Services of one namespace leave the conditions of others alon
   assert.ok(tags?.refused.includes(tags.overflow));
 });
 
-test('every host knows why pods of a Service without a selector leave with another address', () => {
+test('every host knows why the pods of a Service without a selector do not use the egress IP', () => {
   const { hasSelector, ...without } = WEB;
   assert.ok(hasSelector);
   const { egress } = toldOf(without, { why: 'no-selector' }, [member('h1', []), member('h2', [])]);
@@ -144,7 +144,7 @@ test('every host knows why pods of a Service without a selector leave with anoth
   );
 });
 
-test('a host without [egress] says so of itself', () => {
+test('a host without [egress] reports that for its own node', () => {
   const endpoints = [{ node: 'node-h1' as NodeName, ready: true, serving: true, terminating: false }];
   const slices = [{ namespace: 'default', name: 'web-1', service: WEB.key, addressType: 'IPv4', endpoints }];
   const here = { ...HERE, isEnabled: false, refused: new Map() };
@@ -165,7 +165,7 @@ test('a Service outside of [egress] namespaces says so for each node', () => {
   );
 });
 
-test('a Service that does not ask for it has no such condition', () => {
+test('a Service that does not request egress has no Egress condition', () => {
   const other = service('other', { status: ['10.0.0.201' as Ip] });
   const here = { ...HERE, refused: new Map() };
   assert.equal(
@@ -175,7 +175,7 @@ test('a Service that does not ask for it has no such condition', () => {
   assert.equal(egressCondition(other, undefined), null);
 });
 
-test('lbctl status names Services with pods that leave with another address, and ports that are almost used up', () => {
+test('lbctl status names Services whose pods do not use the egress IP, and ports that are almost used up', () => {
   const refused = new Map([[WEB.key, { why: 'host-network' } as const]]);
   const portShortages = [{ service: WEB.key, peak: 800, server: '198.51.100.2', portLimit: 1_024 }];
   const problems = egressProblems({ refused, portShortages, isUnverified: false });

@@ -8,7 +8,7 @@ import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 import { waitFor } from '../../../../support/wait.ts';
 
-test('a refusal by the kernel is reported, and tried again without another plan', async (t) => {
+test('rules that the kernel rejects are reported, and retried without another plan', async (t) => {
   let refusal: string | undefined = 'ENOENT';
   const filter = new PortFilter({
     currentConfig: () => ({ servicePortsOnly: true }),

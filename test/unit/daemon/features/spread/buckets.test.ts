@@ -37,7 +37,7 @@ test('sharesOf() gives each host its share, by weight', () => {
   for (const count of counted.slice(1)) assert.ok(Math.abs(count - share) < 0.3 * share, `${counted}`);
 });
 
-test('a host that goes leaves the buckets of the others alone', () => {
+test('removing a host does not move the buckets of the others', () => {
   const before = sharesOf(seenBy(0, [1, 2, 3, 4]));
   const then = sharesOf(seenBy(0, [1, 2, 4]));
   for (const [bucket, ip] of before.entries()) if (ip !== ipOf(3)) assert.equal(then[bucket], ip);
@@ -89,7 +89,7 @@ function passesTo(
   return undefined;
 }
 
-test('a host that passes nothing on is the last of a search, and one that never had a share is in none', () => {
+test('a host that forwards nothing is searched last, and one that never had a share is not searched', () => {
   const roles: Readonly<Record<number, SearchRole>> = { 2: 'ended', 3: 'never' };
   const roleOf = (host: number): SearchRole => roles[host] ?? 'passes-on';
   const reaches = (host: number, bucket: number) =>
@@ -130,7 +130,7 @@ test('a search finds connections while only some hosts know that another one is 
   );
 });
 
-test('among 100 hosts, a search soon finds the host that had the bucket before hosts went and came', () => {
+test('among 100 hosts, a search soon finds the host that had the bucket before hosts left and joined', () => {
   const all = Array.from({ length: 100 }, (_, index) => index + 1);
   const changes = fc.uniqueArray(fc.integer({ min: 1, max: 100 }), { maxLength: 5 });
   fc.assert(

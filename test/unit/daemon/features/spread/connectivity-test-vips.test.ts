@@ -17,7 +17,7 @@ test('the first VIP is the lowest, as in released versions, whatever its ports a
   assert.deepEqual(chosen([10, 'a'], [9, 'a', 61_000]), [9, 10]);
 });
 
-test('the spare is the lowest VIP of another tenant that leaves the trial ports of all hosts free', () => {
+test('the spare is the lowest VIP of another tenant that leaves the test ports of all hosts free', () => {
   assert.deepEqual(chosen([1, 'a'], [2, 'a'], [3, 'b', 61_023], [4, 'b', 61_024], [5, 'c']), [1, 4]);
   assert.deepEqual(chosen([1, 'a'], [2, 'b', 61_000]), [1]);
 });

@@ -17,7 +17,7 @@ function hosts(drained?: MemberName): readonly Neighbour[] {
   });
 }
 
-test('among many hosts, those are searched that had a share within a day, and drained ones for as long as they are', () => {
+test('among many hosts, the search covers those that had a share within a day, and all drained hosts', () => {
   const former = new FormerSpreadHosts();
   const [, first, second, third] = NAMES as [MemberName, MemberName, MemberName, MemberName];
   const searched = (spreadHosts: readonly MemberName[], atMs: number, drained?: MemberName) =>
@@ -28,7 +28,7 @@ test('among many hosts, those are searched that had a share within a day, and dr
   assert.deepEqual(searched([first], OWNER_EXPIRY_MS), ['h0', first]);
 });
 
-test('the host that served an address alone stays known while all share it and it moves', () => {
+test('the host that served a VIP alone is remembered while the VIP is active-active and moves', () => {
   const former = new FormerSpreadHosts();
   const [, first, second, third] = NAMES as [MemberName, MemberName, MemberName, MemberName];
   const lone = (owner: MemberName, spreadHosts: readonly MemberName[]) =>

@@ -12,7 +12,7 @@ const TERMS = { settings: 'true', needsNode: true };
 const [FORMER, HEIR, OTHER] = [0, 1, 2].map(nameOf) as [MemberName, MemberName, MemberName];
 const TRIED = { triedBy: [FORMER] };
 
-/** Why hosts get no share from the heir, by what the heir and the other host say of their trials. */
+/** Why hosts get no share from the new owner, given the test results that it and the other host gossip. */
 function obstacles(
   heir: Partial<SpreadState>,
   other: Partial<SpreadState>,
@@ -41,12 +41,12 @@ function obstacles(
   );
 }
 
-test('an heir gives shares at once to the same hosts as the former owner, dead or alive', () => {
+test('a new owner gives shares at once to the same hosts as the previous owner, dead or alive', () => {
   assert.deepEqual(obstacles(TRIED, TRIED), {});
   assert.deepEqual(obstacles(TRIED, TRIED, 'dead'), {});
 });
 
-test('a trial with the former owner counts only if that of the heir worked, too, and until the way to the heir fails', () => {
+test("a test with the previous owner counts only if the new owner's passed too, and until a test with the new owner fails", () => {
   assert.deepEqual(obstacles({}, TRIED), { [OTHER]: 'untried' });
   assert.deepEqual(obstacles(TRIED, {}), { [OTHER]: 'untried' });
   assert.deepEqual(obstacles(TRIED, { ...TRIED, blockedBy: [HEIR] }), { [OTHER]: 'blocked' });

@@ -39,7 +39,7 @@ test('lbd runs on a node when a member names it, has its name or has its address
     assert.equal(inState(state), 'n1:last n2:last n3:last n4 n5');
 });
 
-test('a node without lbd gets nothing while it is excluded, out of service or deleted, and comes last while it yields', () => {
+test('a node without lbd gets nothing while it is excluded, out of service or deleted, and is a last resort while it has a low priority', () => {
   const rules = { excludedNodes: new Set(['n1']), yieldingNodes: new Map([['n2', 'has a label']]) };
   const nodes = nodesWith({ n1: {}, n2: {}, n3: { isOutOfService: true }, n4: {} });
   assert.equal(found({ rules, nodes }), 'n1:excluded n2:last n3:excluded n4');

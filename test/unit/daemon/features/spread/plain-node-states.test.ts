@@ -29,7 +29,7 @@ function started(...ips: readonly Ip[]) {
   return { segment, states, run };
 }
 
-test('a dead node is out within a second, or two behind a firewall, and back when it replies', () => {
+test('a dead node is detected within a second, or two behind a firewall, and is up again when it replies', () => {
   for (const [port, withinMs] of [
     ['accepted', 500],
     ['dropped', 2_000],
@@ -41,7 +41,7 @@ test('a dead node is out within a second, or two behind a firewall, and back whe
   }
 });
 
-test('while no node replies, all stay: this host may be isolated', () => {
+test('while no node replies, all stay up, because this host may be isolated', () => {
   const { run } = started(N1, N2, N3);
   run([N1, N2], 5_000);
   assert.deepEqual(run([], 15_000), [N1, N2]);
@@ -55,7 +55,7 @@ test('a new node counts as up until its probes have gone unanswered', () => {
   assert.deepEqual([there(), states.isSettled], [[N1, N2], true]);
 });
 
-test('a node whose port answers needs few ARP probes, and these find its new MAC', () => {
+test('a node whose port responds needs few ARP probes, and these find its new MAC', () => {
   const { segment, states, run } = started(N1, N2);
   run([N1, N2], 5_000);
   const before = segment.frames.length;
@@ -65,7 +65,7 @@ test('a node whose port answers needs few ARP probes, and these find its new MAC
   assert.ok(segment.frames.length - before <= 4);
 });
 
-test('a node whose port answers stays, although a switch drops the ARP probes for it', () => {
+test('a node whose port responds stays up, although a switch drops the ARP probes for it', () => {
   const { segment, run } = started(N1, N2);
   run([N1, N2], 5_000);
   segment.isLost = ({ ip }) => ip === N2;

@@ -57,7 +57,7 @@ function planOf(...addresses: readonly SpreadAddress[]) {
   return planner.finish(7);
 }
 
-test('the owner forwards the trial ports that no Service uses, also at a VIP that it serves alone', () => {
+test('the owner forwards the test ports that no Service uses, even at a VIP that it serves alone', () => {
   const { ip, nic, hosts } = address(1, 20);
   const { spread } = new SpreadPlanner().finish(7, [{ ip, nic, hosts, takenPorts: [61_008, 61_015] }]);
   assert.deepEqual(spread.nics, [nic]);
@@ -67,7 +67,7 @@ test('the owner forwards the trial ports that no Service uses, also at a VIP tha
   );
 });
 
-test('an address that one host serves alone is searched for connections, and not shared out', () => {
+test('a VIP that one host serves alone is searched for connections, but not distributed', () => {
   const { spread, search } = planOf(address(1, 20, { isHere: false, spreadHosts: new Set() }));
   assert.deepEqual([spread.ports, spread.shares, spread.trials], [[], [], []]);
   assert.equal(search.addresses.length, 1);
@@ -82,7 +82,7 @@ test('a host that is not a node has the rules for a VIP that another owner serve
   assert.deepEqual(targets(new Map()), []);
 });
 
-test('a search begins at the host that served the address alone, if that host passes packets on or owns the address', () => {
+test('a search begins at the host that served the VIP alone, if that host forwards packets or owns the VIP', () => {
   const lone = (search: SearchRole, owner: string) => {
     const { hosts: two } = address(1, 20);
     const third = { ...(two[1] ?? assert.fail()), name: 'h3' as MemberName, ip: '10.0.1.3' as Ip, search };
@@ -107,7 +107,7 @@ test('a search begins at the host that served the address alone, if that host pa
   );
 });
 
-test('spreadHostsOf() has no host while the hosts disagree, unless the owner can only pass connections on', () => {
+test('spreadHostsOf() is empty while the hosts disagree, unless the owner can only forward connections', () => {
   const names = (...all: readonly string[]) => all as readonly MemberName[];
   const able = new Set(names('h1', 'h2', 'h3'));
   const spreadHosts = (obstacles: Readonly<Record<string, SpreadObstacle>>, isClear = true) => [
@@ -122,7 +122,7 @@ test('spreadHostsOf() has no host while the hosts disagree, unless the owner can
   assert.deepEqual(spreadHosts({ h1: 'no-node', h2: 'other-settings', h3: 'blocked' }), ['h2']);
 });
 
-test('a node on which lbd has ended gets connections when nobody else can serve the address', () => {
+test('a node whose lbd has stopped gets connections when no other host can serve the VIP', () => {
   const [h1, h2, n1] = ['h1', 'h2', 'n1'] as [MemberName, MemberName, MemberName];
   const node = { name: h2, weight: 100, ip: '10.0.1.2' as Ip, mac: undefined, isThere: true, isLast: true };
   const other = { ...node, name: n1, ip: '10.0.1.3' as Ip, isLast: false };
@@ -139,7 +139,7 @@ test('a node on which lbd has ended gets connections when nobody else can serve 
   assert.deepEqual(bucketHostsOf(shared), [node]);
 });
 
-test('limitSets() leaves the lowest addresses of each owner their hosts; one host serves each of the others', () => {
+test("limitSets() keeps the hosts of each owner's lowest VIPs, and reduces the others to one host", () => {
   const hosts = Array.from({ length: 6 }, (_, index) => `h${index + 1}` as MemberName);
   const of = (last: number, owner: string, spreadHosts: readonly number[], obstacle?: SpreadObstacle) =>
     address(1, last, {
@@ -177,7 +177,7 @@ function crowded(more: Partial<SpreadAddress> = {}): readonly SpreadAddress[] {
   );
 }
 
-test('one namespace cannot use up the sets of hosts, nor those to search', () => {
+test('one namespace cannot use up the host sets or the search orders', () => {
   const all = crowded();
   const limited = limitRules(limitSets(all), 'h1' as MemberName);
   assert.deepEqual(limited.at(-1), all.at(-1));

@@ -38,7 +38,7 @@ function found(settings: Pick<Config, 'local' | 'pools'>, ...services: readonly 
   return spreadPorts([{ ip: IP, kind: 'local', services: keys }], known, settings).get(IP);
 }
 
-test('the annotation counts before the pool, and the pool before [local]', () => {
+test('the annotation overrides the pool, and the pool overrides [local]', () => {
   const annotated = (spread: string) => service({ annotations: { 'lbd.io/spread': spread } });
   assert.equal(found(config(false), service()), undefined);
   assert.ok(found(config(true), service()));
@@ -49,14 +49,14 @@ test('the annotation counts before the pool, and the pool before [local]', () =>
   assert.ok(found(config(true), annotated('yes')), 'a word that lbd does not know changes nothing');
 });
 
-test('Services that share an address have to agree', () => {
+test('Services that share a VIP must all request spread', () => {
   const no = service({ annotations: { 'lbd.io/spread': 'false' } });
   assert.equal(found(config(true), service(), no), undefined);
   const other = service({ ports: [{ protocol: 'TCP', port: 443 }] });
   assert.equal(found(config(true), service(), other)?.length, 3);
 });
 
-test('an address with ipMode Proxy stays with its owner, and so does one on a host without gossip', () => {
+test('the owner serves a VIP alone with ipMode Proxy, and without gossip', () => {
   const ingress = [{ ip: IP, hostname: undefined, ipMode: 'Proxy' }];
   assert.equal(found(config(true), service({ ingress })), undefined);
   const why = (spread: boolean, one: Service, gossip?: object) => {
@@ -71,7 +71,7 @@ test('an address with ipMode Proxy stays with its owner, and so does one on a ho
   assert.equal(why(true, service(), {}), undefined);
 });
 
-test('hosts share the port of the check of an [[address]] with spread, whatever [local] says', () => {
+test('an [[address]] with spread is active-active on the port of its check, whatever [local] says', () => {
   const check = { port: 6443 };
   const ports = (spread: boolean, kind: 'local' | 'virtual' = 'local') => {
     const addresses = [{ name: 'api', ips: [IP], check, ...(spread ? { spread } : {}) }];
@@ -83,7 +83,7 @@ test('hosts share the port of the check of an [[address]] with spread, whatever 
   assert.equal(ports(true, 'virtual'), undefined, 'routers share out what they route');
 });
 
-test('UDP and sessionAffinity ClientIP go by the client alone', () => {
+test('UDP and sessionAffinity ClientIP hash the client IP alone', () => {
   const by = (one: Service) => found(config(true), one)?.map((port) => port.by);
   assert.deepEqual(by(service()), ['connection', 'client']);
   assert.deepEqual(by(service({ isSticky: true })), ['client', 'client']);
@@ -102,7 +102,7 @@ test('hosts that exclude other Nodes do not share the connections of Services: e
   assert.deepEqual(one?.statics, other?.statics, 'an [[address]] needs no Node');
 });
 
-test('a port that two Services of a VIP name enters the tables once', () => {
+test('a port that two Services on one VIP both list enters the tables once', () => {
   const [one, other] = [30_001, 30_002].map((nodePort) =>
     service({ ports: [{ protocol: 'TCP', port: 80, nodePort }] }),
   );
@@ -132,7 +132,7 @@ function cluster(
   ] as const;
 }
 
-test('a Service with too many ports is not spread, and released hosts can still run trials at its VIP', () => {
+test('a Service with too many ports is not spread, and released versions can still run tests at its VIP', () => {
   const [large, fitting] = [withPorts(SERVICE_PORTS_MAX + 1), withPorts(SERVICE_PORTS_MAX)];
   const facts = cluster(config(true), [
     ['a/large', large],
@@ -182,7 +182,7 @@ test('where the annotation is forbidden, it can only turn spread off', () => {
   assert.notEqual(forbidden, allowed);
 });
 
-test('only TCP ports of a Service are in the way of trials', () => {
+test('only the TCP ports of a Service conflict with test ports', () => {
   const ports = [
     { protocol: 'UDP', port: 61_000 },
     { protocol: 'TCP', port: 61_001 },

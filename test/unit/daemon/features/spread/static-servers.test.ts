@@ -39,7 +39,7 @@ function states(state: AddressState): ReadonlyMap<string, AddressState> {
   return new Map([[NAME, state]]);
 }
 
-test('connections go to the own server while it is able, then to one that is, and without any to the own one', () => {
+test('connections go to the local server while it is healthy, else to a healthy host, else to the local server anyway', () => {
   const hosts = ['h1', 'h2', 'h3'].map(
     (name, index) => ({ name, ip: index === 0 ? undefined : `10.0.0.1${index + 1}` }) as unknown as NearHost,
   );

@@ -86,7 +86,7 @@ test('spreadStatus() gives the share of each host, and why another has none', ()
   ]);
 });
 
-test('spreadStatus() names the host that keeps the owner from sharing', () => {
+test('spreadStatus() names the host that prevents active-active', () => {
   const { hosts, obstacle } = spreadStatus(facts({ spreadHosts: [], obstacles: [['h2', 'other-settings']] }));
   assert.equal(
     obstacle,
@@ -112,7 +112,7 @@ test('spreadStatus() says that a host that has never reached the API server does
   );
 });
 
-test('spreadStatus() names a network plugin that takes packets before lbd does', () => {
+test("spreadStatus() names a CNI that bypasses lbd's rules", () => {
   const { obstacle } = spreadStatus(facts({ spreadHosts: [], obstacles: [['h1', 'cilium']] }));
   assert.match(obstacle ?? '', /^the owner serves all connections: Cilium .*maglev$/);
   const { obstacle: none, hosts } = spreadStatus(
@@ -122,7 +122,7 @@ test('spreadStatus() names a network plugin that takes packets before lbd does',
   assert.match(hosts[1]?.reason ?? '', /^Calico's eBPF /);
 });
 
-test('spreadStatus() lists the nodes without lbd of an owner that is no node', () => {
+test('spreadStatus() lists the nodes without lbd of an owner that is not a node', () => {
   const { address, ...more } = facts({ spreadHosts: ['n1'], obstacles: [['h1', 'no-node']] });
   const node = (name: string, isThere: boolean, isLast = false) => {
     return {
@@ -147,7 +147,7 @@ test('spreadStatus() lists the nodes without lbd of an owner that is no node', (
   assert.equal(alone.hosts[0]?.share, 0);
 });
 
-test('spreadStatus() says why an owner that is no node does not use a node without lbd', () => {
+test('spreadStatus() says why an owner that is not a node does not use a node without lbd', () => {
   const known = ['n1', 'n2', 'n3'].map((name) => ({
     name,
     ips: [],
@@ -169,12 +169,12 @@ test('spreadStatus() says why an owner that is no node does not use a node witho
   );
 });
 
-test('spreadStatus() gives all to the owner while the kernel refuses the rules', () => {
+test('spreadStatus() gives all traffic to the owner while the kernel rejects the rules', () => {
   const { hosts, obstacle } = spreadStatus(facts({ refusal: 'the kernel refuses' }));
   assert.deepEqual([obstacle, hosts[0]?.share, hosts[1]?.share], ['the kernel refuses', 1, 0]);
 });
 
-test('withSpreadHosts() counts the hosts that serve an address besides its owner', () => {
+test('withSpreadHosts() counts the hosts that serve a VIP besides its owner', () => {
   const [one, two, alone] = ['192.0.2.10', '192.0.2.11', '192.0.2.12'].map((ip) => owner(ip as Ip));
   assert.ok(one && two && alone);
   const spreadHosts = (...names: readonly string[]) => ({ spreadHosts: new Set(names as MemberName[]) });
@@ -191,7 +191,7 @@ test('withSpreadHosts() counts the hosts that serve an address besides its owner
   );
 });
 
-test('spreadProblems() names each host that keeps others from sharing or gets no share, once', () => {
+test('spreadProblems() names each host that prevents active-active or gets no share, once', () => {
   const obstacles = new Map([
     ['h2' as MemberName, 'other-settings' as const],
     ['h3' as MemberName, 'no-node' as const],
@@ -246,7 +246,7 @@ test('spreadProblems() names each host that keeps others from sharing or gets no
   );
 });
 
-test('refusalTexts() names the addresses of each reason, unless the configuration has a warning already', () => {
+test('refusalTexts() names the VIPs for each reason, unless the configuration already has a warning', () => {
   const refused = new Map([
     ['192.0.2.10' as Ip, 'no-gossip' as const],
     ['192.0.2.11' as Ip, 'proxy-mode' as const],
@@ -274,7 +274,7 @@ test('clientStatuses() names the same host on each host', () => {
   assert.deepEqual([...names].sort(), ['h1', 'h2']);
 });
 
-test('clientStatuses() asks for the port where it decides', () => {
+test("clientStatuses() requests the client's port when the result depends on it", () => {
   const client = { ip: '2001:db8::7' as Ip, port: undefined };
   const [tcp, udp] = clientStatuses(facts(), client, 7);
   assert.equal(tcp?.host, undefined);
@@ -282,7 +282,7 @@ test('clientStatuses() asks for the port where it decides', () => {
   assert.ok(udp?.host);
 });
 
-test('a client is on the owner of an address that is not shared out', () => {
+test('the owner serves every client of a VIP that is not distributed', () => {
   const client = { ip: '198.51.100.7' as Ip, port: 40_000 };
   const reason = 'the owner serves all connections';
   const ports = ['TCP 80', 'UDP 53'];
@@ -291,7 +291,7 @@ test('a client is on the owner of an address that is not shared out', () => {
   assert.equal(unspreadClient('virtual', undefined).reason, 'routers choose the host');
 });
 
-test('the measured share of each host stands beside the planned one, also where they differ', () => {
+test("each host's measured share is shown next to its planned share, even where they differ", () => {
   const known = facts();
   const measured = {
     byHost: new Map([

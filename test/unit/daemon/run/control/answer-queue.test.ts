@@ -31,7 +31,7 @@ function queueOf(t: TestContext, tookMs: number) {
   return { queue, ask, pass, made, times: () => made.map(({ atMs }) => atMs) };
 }
 
-test('answers take at most a fifth of the time, whoever asks and for what', (t) => {
+test('responses use at most a fifth of the time, whatever the requests', (t) => {
   const { ask, pass, made } = queueOf(t, 10);
   for (let index = 0; index < 20; index++) ask(index);
   pass(1_000);
@@ -42,14 +42,14 @@ test('answers take at most a fifth of the time, whoever asks and for what', (t) 
   );
 });
 
-test('answers that take no time have pauses between them as well', (t) => {
+test('responses that take no time are still separated by a delay', (t) => {
   const { ask, pass, times } = queueOf(t, 0);
   for (let index = 0; index < 3; index++) ask(index);
   pass(3 * MIN_DELAY_MS);
   assert.deepEqual(times(), [1, 1 + MIN_DELAY_MS, 1 + 2 * MIN_DELAY_MS]);
 });
 
-test('requests that have waited for long are answered without pauses', (t) => {
+test('requests that have waited too long skip the delay', (t) => {
   const { ask, pass, times } = queueOf(t, 30);
   // As many as there can be connections.
   for (let index = 0; index < 64; index++) ask(index);
@@ -58,7 +58,7 @@ test('requests that have waited for long are answered without pauses', (t) => {
   assert.equal(times().length, 64);
 });
 
-test('equal requests that wait share an answer, which is made after the last of them came', async (t) => {
+test('identical waiting requests share a response, which is built after the last of them arrived', async (t) => {
   const { ask, pass, made } = queueOf(t, 10);
   const first = ask('status');
   pass(1);
@@ -73,7 +73,7 @@ test('equal requests that wait share an answer, which is made after the last of 
   );
 });
 
-test('an answer for which nobody waits any more is not made', (t) => {
+test('no response is built for an aborted request', (t) => {
   const { ask, pass, made } = queueOf(t, 10);
   let isGone = false;
   ask('first');
@@ -88,7 +88,7 @@ test('an answer for which nobody waits any more is not made', (t) => {
   );
 });
 
-test('an answer that fails is no obstacle to the next', async (t) => {
+test('a failed response does not block the next', async (t) => {
   const { queue, ask, pass } = queueOf(t, 0);
   const failing = queue.add(
     'broken',
@@ -101,7 +101,7 @@ test('an answer that fails is no obstacle to the next', async (t) => {
   assert.equal(await next, 1);
 });
 
-test('an answer that goes on in later turns counts with all of its time', (t) => {
+test('a response that spans several event loop turns is charged for all of its time', (t) => {
   const { queue, ask, pass, times } = queueOf(t, 0);
   ask('first');
   ask('second');

@@ -34,7 +34,7 @@ function eventsAsked(query: string): readonly unknown[] {
   return asked;
 }
 
-test('GET /v1/events knows an address in any spelling', () => {
+test('GET /v1/events accepts an IP address in any notation', () => {
   assert.deepEqual(eventsAsked('subject=2001:DB8:0:0::00a'), [0, '2001:db8::a']);
   assert.deepEqual(eventsAsked('after=7&subject=default/web'), [7, 'default/web']);
   assert.deepEqual(eventsAsked('subject='), [0, undefined]);

@@ -137,7 +137,7 @@ test('only the owner and group can use the socket, and the server creates its di
 
 const needsRoot = process.geteuid?.() !== 0 && 'needs root, to be somebody else';
 
-test('shareWithGroup() gives one more group access to the socket, and nobody else', {
+test('shareWithGroup() gives exactly one more group access to the socket', {
   skip: needsRoot,
 }, async (t) => {
   const path = await listening(t, STATUS, { path: join(temporaryDirectory(t), 'open', 'lbd.sock') });
@@ -236,7 +236,7 @@ test('listen() throws control.listen-failed with the path when it cannot listen'
   }
 });
 
-test('close() removes the socket and ends the connections', async (t) => {
+test('close() removes the socket and closes the connections', async (t) => {
   const path = join(temporaryDirectory(t), 'lbd.sock');
   const server = new ControlServer(path, reading(STATUS), SILENT_LOGGER);
   await server.listen();
@@ -332,7 +332,7 @@ test('the server goes on when clients disconnect in the middle of a request', as
   assert.equal((await ask(path, '/v1/status')).body.length, JSON.stringify(big).length + 1);
 });
 
-test('a client beyond the limit replaces the youngest of those that wait for their turn', async (t) => {
+test('a client beyond the limit replaces the newest of those that are waiting in the queue', async (t) => {
   const turn = Promise.withResolvers<object>();
   let asked = 0;
   const documents = {
@@ -357,7 +357,7 @@ test('a client beyond the limit replaces the youngest of those that wait for the
   assert.match(await textFrom(first), /^HTTP\/1\.1 200/);
 });
 
-test('a client that ends its side of the connection after the request gets its answer', async (t) => {
+test('a client that half-closes the connection after the request gets its response', async (t) => {
   const socket = await connect(t, await listening(t));
   socket.end('GET /v1/status HTTP/1.0\r\n\r\n');
   assert.match(await textFrom(socket), /^HTTP\/1\.1 200/);

@@ -36,7 +36,7 @@ class Runtime {
   }
 }
 
-test('crashBackoffMs() is nothing for the first four restarts, then doubles from 1 s to 10 s', () => {
+test('crashBackoffMs() is 0 for the first four restarts, then doubles from 1 s to 10 s', () => {
   const crashes = [0, 1, 3, 4, 5, 6, 7, 8, 2_000];
   assert.deepEqual(
     crashes.map((count) => crashBackoffMs(count, LIFETIME_MS)),
@@ -44,13 +44,13 @@ test('crashBackoffMs() is nothing for the first four restarts, then doubles from
   );
 });
 
-test('crashBackoffMs() is never longer than a third of the lifetime of addresses', () => {
+test('crashBackoffMs() is never longer than a third of the VIP lifetime', () => {
   assert.equal(crashBackoffMs(8, 6_000), 2_000);
   assert.equal(crashBackoffMs(4, 1_500), 500);
   assert.equal(crashBackoffMs(8, 0), 10_000);
 });
 
-test('backOffAfterCrashes() pauses before the fifth start within a minute, and again before the sixth', async (t) => {
+test('backOffAfterCrashes() waits before the fifth start within a minute, and again before the sixth', async (t) => {
   const runtime = new Runtime(t);
   for (const atMs of [0, 50, 100, 150]) assert.equal(await runtime.start(NOW_MS + atMs), 'start');
   assert.deepEqual(runtime.paused, []);
@@ -95,7 +95,7 @@ test('recordCleanExit() clears the record, so the next start counts as the first
   recordCleanExit({});
 });
 
-test('backOffAfterCrashes() ends its pause when the configuration changes', {
+test('backOffAfterCrashes() stops waiting when the configuration changes', {
   timeout: TIMEOUT_MS,
 }, async (t) => {
   // The pause never ends by itself.
@@ -107,7 +107,7 @@ test('backOffAfterCrashes() ends its pause when the configuration changes', {
   assert.equal(await started, 'start');
 });
 
-test('backOffAfterCrashes() ends its pause at SIGTERM and clears the record', async (t) => {
+test('backOffAfterCrashes() stops waiting at SIGTERM and clears the record', async (t) => {
   const runtime = new Runtime(t);
   runtime.write(...Array.from({ length: 9 }, () => NOW_MS));
   const started = runtime.start();
@@ -117,7 +117,7 @@ test('backOffAfterCrashes() ends its pause at SIGTERM and clears the record', as
   assert.equal(existsSync(runtime.notes), false);
 });
 
-test('backOffAfterCrashes() does not pause without a service manager or a writable runtime directory', async (t) => {
+test('backOffAfterCrashes() does not wait without a service manager or a writable runtime directory', async (t) => {
   const runtime = new Runtime(t);
   for (const environment of [{}, { RUNTIME_DIRECTORY: join(runtime.directory, 'none') }]) {
     for (let start = 0; start < 9; start++) {
@@ -129,7 +129,7 @@ test('backOffAfterCrashes() does not pause without a service manager or a writab
 });
 
 for (const torn of ['', '{', '{}', '5', 'null', '[null,"x",{}]', `[${'1,'.repeat(900)}1]`]) {
-  test(`beforeStart() ignores and replaces the damaged record ${JSON.stringify(torn.slice(0, 24))}`, async (t) => {
+  test(`backOffAfterCrashes() ignores and replaces the damaged record ${JSON.stringify(torn.slice(0, 24))}`, async (t) => {
     const runtime = new Runtime(t);
     writeFileSync(runtime.notes, torn);
     assert.equal(await runtime.start(), 'start');

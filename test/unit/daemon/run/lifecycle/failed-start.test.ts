@@ -40,13 +40,13 @@ class Runtime {
   }
 }
 
-test('failureBackoffMs() is nothing for a first failure, then doubles from 1 s to 10 s', () => {
+test('failureBackoffMs() is 0 for a first failure, then doubles from 1 s to 10 s', () => {
   const times = [1, 2, 3, 4, 5, 6, 2_000];
   assert.deepEqual(times.map(failureBackoffMs), [0, 1_000, 2_000, 4_000, 8_000, 10_000, 10_000]);
 });
 
 test(
-  'afterFailedStart() returns at once for a new failure, and pauses when the previous start failed the same way',
+  'backOffAfterFailure() returns at once for a new failure, and waits if the previous start had the same failure',
   WAITS,
   async (t) => {
     t.mock.timers.enable({ apis: ['setTimeout'] });
@@ -62,7 +62,7 @@ test(
   },
 );
 
-test('backOffAfterFailure() does not pause without a service manager that restarts lbd', async (t) => {
+test('backOffAfterFailure() does not wait without a service manager that restarts lbd', async (t) => {
   const runtime = new Runtime(t);
   await runtime.failOften();
   assert.equal(await backOffAfterFailure(FAILURE, [runtime.config], {}), 'failed');
@@ -73,7 +73,7 @@ for (const [what, change] of [
   ['the file is gone', (runtime: Runtime) => rmSync(runtime.config)],
   ['a drop-in is added', (runtime: Runtime) => writeFileSync(join(runtime.dropIns, 'a.toml'), '')],
 ] as const) {
-  test(`afterFailedStart() ends its pause when ${what}`, WAITS, async (t) => {
+  test(`backOffAfterFailure() stops waiting when ${what}`, WAITS, async (t) => {
     t.mock.timers.enable({ apis: ['setTimeout'] });
     const runtime = new Runtime(t);
     await runtime.failOften();
@@ -83,7 +83,7 @@ for (const [what, change] of [
   });
 }
 
-test('backOffAfterFailure() ends its pause at SIGTERM, and the next failure counts as new', async (t) => {
+test('backOffAfterFailure() stops waiting at SIGTERM, and the next failure counts as new', async (t) => {
   const runtime = new Runtime(t);
   await runtime.failOften();
   const ended = runtime.fail();
@@ -93,7 +93,7 @@ test('backOffAfterFailure() ends its pause at SIGTERM, and the next failure coun
   assert.equal(existsSync(runtime.memory), false);
 });
 
-test('backOffAfterFailure() pauses when it cannot record the failure', async (t) => {
+test('backOffAfterFailure() waits when it cannot record the failure', async (t) => {
   const runtime = new Runtime(t);
   const environment = { RUNTIME_DIRECTORY: join(runtime.directory, 'none') };
   const ended = backOffAfterFailure(FAILURE, [runtime.config], environment);
@@ -102,7 +102,7 @@ test('backOffAfterFailure() pauses when it cannot record the failure', async (t)
 });
 
 for (const torn of ['', '{', '[]', '{"failure":1,"times":2}', '"'.padEnd(2_000, 'x')]) {
-  test(`afterFailedStart() ignores and replaces the damaged record ${JSON.stringify(torn.slice(0, 24))}`, async (t) => {
+  test(`backOffAfterFailure() ignores and replaces the damaged record ${JSON.stringify(torn.slice(0, 24))}`, async (t) => {
     const runtime = new Runtime(t);
     writeFileSync(runtime.memory, torn);
     assert.equal(await runtime.fail(), 'failed');

@@ -146,7 +146,7 @@ test('lbd starts when another user has the socket’s name, and a second lbd is 
   assert.deepEqual(warned, [['host-lock.name-taken', holder]]);
 });
 
-test('lbd starts when a container of root has the socket’s name but does not answer as lbd does', {
+test('lbd starts when a root container has bound the socket’s name but does not reply as lbd does', {
   skip: needsRoot,
 }, async (t) => {
   for (const answer of ['', '"hello\\n"', '"1\\n"', '"1".repeat(1e6)']) {
@@ -159,7 +159,7 @@ test('lbd starts when a container of root has the socket’s name but does not a
   }
 });
 
-test('lbd finds another one in a container, which answers with the pid that it has there', {
+test('lbd detects another lbd in a container, which replies with its pid in that container', {
   skip: needsRoot,
 }, async (t) => {
   const place = ownPlace(t);

@@ -23,7 +23,7 @@ const ENTRY: JournalEntry = {
   subjects: { addresses: ['192.0.2.1', '2001:db8::1'], services: ['default/web'], members: ['h2'] },
 };
 
-/** A socket in the place of journald's. Until `read()`, nobody takes what is sent. */
+/** A stand-in for journald's socket. Nothing is received until `read()` is called. */
 function journald(t: TestContext) {
   const path = join(temporaryDirectory(t), 'socket');
   const socket = new RawSocket(AF_UNIX, SOCK_DGRAM);
@@ -64,7 +64,7 @@ LBD_SERVICE=default/web
   assert.deepEqual(stderr, []);
 });
 
-test('no entry has more fields than journald takes, and no subject can add a field', async (t) => {
+test('no entry has more fields than journald accepts, and no subject can add a field', async (t) => {
   const { path, entries, read } = journald(t);
   const { writer } = writerTo(path);
   read();
@@ -76,7 +76,7 @@ test('no entry has more fields than journald takes, and no subject can add a fie
   assert.equal(fields.filter((field) => field.startsWith('PRIORITY')).length, 1);
 });
 
-test('stderr gets what the socket refuses, with the priority: nobody listens, or the entry is too large', async (t) => {
+test('an entry goes to stderr with its priority if the socket has no listener or the entry is too large', async (t) => {
   const { path } = journald(t);
   const { writer, stderr } = writerTo(path);
   const large = { ...ENTRY, level: 'error', line: `${'x'.repeat(1 << 20)}\n` } as const;
@@ -118,7 +118,7 @@ test('a journald that does not read blocks nothing, and no line is lost or doubl
   assert.ok(entries.length > 0);
 });
 
-test('flush() writes to stderr what was not sent yet, and after ending() all lines go there', async (t) => {
+test('flush() writes unsent entries to stderr, and after prepareForExit() all lines go there', async (t) => {
   const { path, entries, read } = journald(t);
   const { writer, stderr } = writerTo(path);
   read();

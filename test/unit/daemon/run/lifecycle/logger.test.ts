@@ -39,7 +39,7 @@ test('createLogger() writes one JSON line on stderr for each event, with its lev
   assert.deepEqual([error?.['level'], error?.['error']], ['error', 'no']);
 });
 
-test('no text in a line can steer a terminal or hide the line in journalctl, and programs read what it was', async (t) => {
+test('control characters in a line are escaped for terminals and journalctl, and still parse to the original text', async (t) => {
   const text = 'ü \u001b[31m \u007f \u009b31m \u202e \u2028';
   const child = Child.script(
     t,
@@ -98,7 +98,7 @@ test('the logger writes fields that JSON cannot represent, and does not throw', 
   assert.equal(lines(stderr)[0]?.['event'], 'odd');
 });
 
-test('a process that ends right after flush() has written everything', async (t) => {
+test('a process that exits right after flush() has written everything', async (t) => {
   const child = Child.script(
     t,
     `${LOGGER}

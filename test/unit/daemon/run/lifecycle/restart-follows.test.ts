@@ -35,7 +35,7 @@ for (const [what, result, jobs, expected] of CASES) {
   });
 }
 
-test('isRestart() logs why it cannot ask systemd', (t) => {
+test('isRestart() logs why it cannot query systemd', (t) => {
   const { PATH } = process.env;
   t.after(() => Object.assign(process.env, { PATH }));
   // No systemctl runs.

@@ -66,7 +66,7 @@ class Host {
   }
 }
 
-test('lbd run ends with 1 and every problem of the configuration on stderr, with its line', async (t) => {
+test('lbd run exits with 1 and prints every problem of the configuration on stderr, with its line', async (t) => {
   const host = new Host(t);
   host.write(
     'lbd.toml',
@@ -90,7 +90,7 @@ test('lbd run ends with 1 and every problem of the configuration on stderr, with
   assert.deepEqual(readdirSync(host.directory), ['lbd.toml']);
 });
 
-test('lbd run ends with 1 and the place when the file is no TOML', async (t) => {
+test('lbd run exits with 1 and the position when the file is not valid TOML', async (t) => {
   const host = new Host(t);
   host.write('lbd.toml', '[local]\nprefix = "host\n');
   const { code, stderr } = await host.run(t).ended();
@@ -98,14 +98,14 @@ test('lbd run ends with 1 and the place when the file is no TOML', async (t) => 
   assert.match(stderr, new RegExp(`^${host.config}:2`));
 });
 
-test('lbd run ends with 1 and the name of the file when there is none', async (t) => {
+test('lbd run exits with 1 and the file name when the file is missing', async (t) => {
   const host = new Host(t);
   const { code, stderr } = await host.run(t).ended();
   assert.equal(code, 1);
   assert.ok(stderr.includes(host.config), stderr);
 });
 
-test('lbd run ends with 1 and one line when the kubeconfig is missing', async (t) => {
+test('lbd run exits with 1 and one line when the kubeconfig is missing', async (t) => {
   const host = new Host(t);
   host.writeConfig(join(host.directory, 'none'));
   const { code, stderr } = await host.run(t).ended();
@@ -125,7 +125,7 @@ test('lbd run waits longer each time a service manager restarts it with the same
   assert.ok(performance.now() - startedAt >= 2_990);
 });
 
-test('lbd run ends, and does not linger, when it cannot start for something that comes after its first sockets', {
+test('lbd run exits, and does not linger, when startup fails after its first sockets are open', {
   skip: hasNamespaces ? false : 'user namespaces are not allowed here',
 }, async (t) => {
   const host = new Host(t);
@@ -140,7 +140,7 @@ for (const [what, mode, said] of [
   ['missing', undefined, 'expected a file with keys, got none'],
   ['open to others', 0o644, 'expected a file that only its owner can write and others cannot read'],
 ] as const) {
-  test(`lbd run ends with 1 and says why when the file with the gossip keys is ${what}`, {
+  test(`lbd run exits with 1 and says why when the file with the gossip keys is ${what}`, {
     skip: hasNamespaces ? false : 'user namespaces are not allowed here',
   }, async (t) => {
     const host = new Host(t);
@@ -155,7 +155,7 @@ for (const [what, mode, said] of [
   });
 }
 
-test('lbd run serves without a state directory, says that it cannot make it, and stops in order when told so while it starts', {
+test('lbd run serves without a state directory, logs that it cannot create it, and stops cleanly on a signal during startup', {
   skip: hasNamespaces ? false : 'user namespaces are not allowed here',
 }, async (t) => {
   const host = new Host(t);
@@ -174,7 +174,7 @@ test('lbd run serves without a state directory, says that it cannot make it, and
   assert.match(said, /"event":"daemon\.stopped"/);
 });
 
-test('lbd run ends with 1 when another lbd has the host, which goes on', {
+test('lbd run exits with 1 when another lbd holds the host lock, and the other keeps running', {
   skip: hasNamespaces ? false : 'user namespaces are not allowed here',
 }, async (t) => {
   const host = new Host(t);

@@ -12,7 +12,7 @@ function ready(fields: Partial<ReadinessSources>) {
 
 const address = (text: string, state: AddressStatus['state']) => ({ ip: ip(text), state });
 
-test('GET /readyz is 200 when this host has all that it should, also when that is nothing', () => {
+test('GET /readyz is 200 when this host has all the VIPs that it should, even if that is none', () => {
   assert.deepEqual(ready({}), [200, 'ok\n']);
   const addresses = [
     address('192.0.2.10', 'held'),
@@ -23,7 +23,7 @@ test('GET /readyz is 200 when this host has all that it should, also when that i
   assert.deepEqual(ready({ addresses }), [200, 'ok\n']);
 });
 
-test('GET /readyz is 503 with a line for each reason, and names of each state one address', () => {
+test('GET /readyz is 503 with a line for each reason, and names one VIP per state', () => {
   const addresses = [
     address('192.0.2.10', 'held'),
     address('192.0.2.11', 'conflict'),
@@ -37,7 +37,7 @@ test('GET /readyz is 503 with a line for each reason, and names of each state on
   ]);
 });
 
-test('GET /readyz is 503 until lbd knows what this host should have', () => {
+test('GET /readyz is 503 until lbd knows which VIPs this host should have', () => {
   const [status, body] = ready({ hasPlan: false });
   assert.equal(status, 503);
   assert.match(String(body), /API server to list the Services/);

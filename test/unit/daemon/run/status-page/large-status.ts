@@ -2,7 +2,7 @@ import type { StatusDocument } from '../../../../../src/daemon/types.ts';
 import { electionStatus, member, owner } from '../../../cli/support/election-status.ts';
 import { ip, statusDocument } from '../../../cli/support/status-document.ts';
 
-/** The status of one of `hosts` healthy hosts that share out an address for each of `services` Services. */
+/** The status of one of `hosts` healthy hosts that together own a VIP for each of `services` Services. */
 export function largeStatus({ services, hosts }: { services: number; hosts: number }): StatusDocument {
   const names = Array.from({ length: hosts }, (_, index) => `edge-${index + 1}`);
   const addresses = Array.from({ length: services }, (_, index) =>

@@ -18,7 +18,7 @@ import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { statusDocument } from '../../../cli/support/status-document.ts';
 import { largeStatus } from './large-status.ts';
 
-/** The port with a page for `status`, on a clock that stands still until `wait()`. `made()` counts the documents. */
+/** A server with a page for `status`, on a clock that advances only in `wait()`. `made()` counts the documents. */
 async function serving(t: TestContext, status: () => StatusDocument = () => statusDocument()) {
   let made = 0;
   let nowMs = 0;
@@ -79,7 +79,7 @@ test('the policy of the page allows its own script and style, and nothing else',
   assert.doesNotMatch(policy, /unsafe|\*/);
 });
 
-test('a request by a name of another site is refused', async (t) => {
+test("a request with another site's name in its Host header is rejected", async (t) => {
   const { port } = await serving(t);
   const ask = (path: string, host: string) => {
     const { promise, resolve, reject } = Promise.withResolvers<[number | undefined, string]>();
@@ -97,7 +97,7 @@ test('a request by a name of another site is refused', async (t) => {
   }
 });
 
-test('isHostHeaderAllowed() takes addresses, localhost and the names of this host', () => {
+test('isHostHeaderAllowed() accepts IP addresses, localhost and the names of this host', () => {
   const names = ['Edge-1', 'node-1.example'];
   const allowed = `192.0.2.1 192.0.2.1:7472 [2001:db8::1]:7472 [::1] localhost:7472 LOCALHOST edge-1 EDGE-1:7472 node-1.example:80`;
   for (const header of allowed.split(' ')) assert.equal(isHostHeaderAllowed(header, names), true, header);
@@ -106,7 +106,7 @@ test('isHostHeaderAllowed() takes addresses, localhost and the names of this hos
     assert.equal(isHostHeaderAllowed(header, names), false, String(header));
 });
 
-test('at most one document a second is made, however many read', async (t) => {
+test('at most one document a second is built, however many clients read', async (t) => {
   const { url, get, made, wait } = await serving(t);
   await Promise.all(Array.from({ length: 10 }, () => get()));
   wait(MIN_CACHE_MS - 1);
@@ -118,7 +118,7 @@ test('at most one document a second is made, however many read', async (t) => {
   assert.equal(made(), 2);
 });
 
-test('a document that takes long to make is kept for up to 5 s, and says how old it is', async (t) => {
+test('a document that is slow to build is cached for up to 5 s, and reports its age', async (t) => {
   const slow = () => {
     page.wait(400);
     return statusDocument();
@@ -144,7 +144,7 @@ test('too many filters at a time get the document without a filter', async (t) =
   assert.deepEqual([next.filter, next.addresses.rows.length], ['edge-1 length-3', 1]);
 });
 
-test('with 1,000 Services and 7 hosts an answer has at most 200 kB', async (t) => {
+test('with 1,000 Services and 7 hosts, a response has at most 200 kB', async (t) => {
   const { url } = await serving(t, () => largeStatus({ services: 1_000, hosts: 7 }));
   const bytes = (await (await fetch(`${url}/status.json`)).arrayBuffer()).byteLength;
   assert.ok(bytes <= 200_000, `${bytes} bytes`);

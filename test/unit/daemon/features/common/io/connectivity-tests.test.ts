@@ -21,7 +21,7 @@ function fastClock(): () => Instant {
   };
 }
 
-/** What is known after so many trials to h1, which all end with `failure`. */
+/** The state after this many tests of the path through h1, which all end with `failure`. */
 async function tried(
   third: Pick<TestTarget, 'isHost'>,
   failure: string | undefined,
@@ -50,7 +50,7 @@ async function tried(
   return { verifiedOwners, blockedOwners, isInconclusive };
 }
 
-test('only a machine that takes connections shows that the network drops answers', async () => {
+test('a failed test blocks the path only if its target is known to accept connections', async () => {
   assert.deepEqual(await tried({ isHost: true }, 'ETIMEDOUT', 2), {
     verifiedOwners: [],
     blockedOwners: [],
@@ -79,12 +79,12 @@ test('only a machine that takes connections shows that the network drops answers
   });
 });
 
-test('a trial from before a restart counts until the network drops answers', async () => {
+test('a test result from before a restart counts until a new test fails', async () => {
   assert.deepEqual((await tried({ isHost: true }, 'ETIMEDOUT', 2, [OWNER])).verifiedOwners, [OWNER]);
   assert.deepEqual((await tried({ isHost: true }, 'ETIMEDOUT', 3, [OWNER])).verifiedOwners, []);
 });
 
-test('the way to one owner may work in one subnet and be blocked in another', async () => {
+test('the path through one owner may work in one subnet and be blocked in another', async () => {
   const { promise, resolve } = Promise.withResolvers<void>();
   const trials = new ConnectivityTests({
     run: async ({ vip }) => (vip === '10.1.0.200' ? 'ETIMEDOUT' : undefined),
@@ -112,7 +112,7 @@ test('the way to one owner may work in one subnet and be blocked in another', as
   trials.close();
 });
 
-test('a trial that fails at one VIP of the owner passes at the spare, and the way is never blocked', async () => {
+test('a test that fails at one VIP of the owner passes at the spare VIP, and the path is never blocked', async () => {
   const changed = Promise.withResolvers<void>();
   const [vip, spareVip, localIp, to] = ['10.0.0.200', '10.0.0.201', '10.0.0.2', '10.0.0.3'] as [
     Ip,

@@ -6,7 +6,7 @@ import { stopClocks } from '../../../../stop-clocks.ts';
 
 const WORK_MS = 40;
 
-test('while something changes all the time, lbd follows for at most a quarter of the time', async (t) => {
+test('under constant change, syncs use at most a quarter of the time', async (t) => {
   const clock = stopClocks(t, 'performance');
   t.mock.timers.enable({ apis: ['setTimeout'] });
   let rounds = 0;
@@ -28,7 +28,7 @@ test('while something changes all the time, lbd follows for at most a quarter of
   await work.close();
 });
 
-test('a change during the work is followed after it', async () => {
+test('a change during a sync causes another sync', async () => {
   const followed: string[] = [];
   let state = 'first';
   const second = Promise.withResolvers<void>();
@@ -48,7 +48,7 @@ test('a change during the work is followed after it', async () => {
   assert.deepEqual(followed, ['first', 'second']);
 });
 
-test('urgent changes that come together are followed once, and a later one again', async () => {
+test('simultaneous urgent changes cause one sync, and a later one causes another', async () => {
   let rounds = 0;
   const work = new KernelQueue(async () => void rounds++, assert.fail);
   work.open();

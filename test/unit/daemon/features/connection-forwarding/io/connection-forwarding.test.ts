@@ -48,7 +48,7 @@ function keptWith(options: Partial<ConnectionForwardingOptions>): ConnectionForw
   });
 }
 
-test('after a refusal, only a minute and a reload have the kernel try the table again', async (t) => {
+test('a table that the kernel rejected is retried only after a minute or a reload', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   let refusal: string | undefined = 'EOPNOTSUPP';
   let tries = 0;
@@ -90,7 +90,7 @@ test('after a refusal, only a minute and a reload have the kernel try the table 
   await kept.close();
 });
 
-test('connections() counts those to an address that left a moment ago, or before lbd was stopped', async () => {
+test('connections() counts those to a VIP that has just moved away, or did before lbd was stopped', async () => {
   const ip = '10.0.0.7' as Ip;
   const subnet = { network: '10.0.0.0', length: 24 };
   const segments = [{ subnet, ip: '10.0.0.2', mac: '02:00:00:00:00:02' }];
@@ -161,7 +161,7 @@ function besideOwner(
   return { kept, changes };
 }
 
-test('an address that moves while lbd prepares its rules: the kernel removes only what it has', async () => {
+test('if a VIP moves while lbd prepares its rules, lbd removes only elements that the kernel has', async () => {
   const { kept, changes } = besideOwner();
   await kept.start();
   setImmediate(() =>
@@ -172,7 +172,7 @@ test('an address that moves while lbd prepares its rules: the kernel removes onl
   assert.deepEqual(changes, ['+ 10.0.0.3']);
 });
 
-test('the rules for a silent owner are there before its VIP comes', async () => {
+test('the rules for a silent owner exist before its VIP fails over', async () => {
   const { kept, changes } = besideOwner({ why: 'silent' });
   await kept.start();
   await kept.connections();
@@ -180,7 +180,7 @@ test('the rules for a silent owner are there before its VIP comes', async () => 
   await kept.close();
 });
 
-test('with Cilium or Calico in place of kube-proxy, the count is unknown, and a move ends connections', async () => {
+test('with Cilium or Calico instead of kube-proxy, the count is unknown, and a move resets connections', async () => {
   let proxy: EbpfProxy | undefined;
   let members = new Map([['h1', {}]]);
   const election = {
@@ -204,7 +204,7 @@ test('with Cilium or Calico in place of kube-proxy, the count is unknown, and a 
   await kept.close();
 });
 
-test('keep_connections = false holds while spread uses other hosts', async (t) => {
+test('keep_connections = false stays in effect while spread forwards to other hosts', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const config = { ...CONFIG, local: { ...CONFIG.local, keepConnections: false } };
   const tryForwarding = t.mock.fn(async () => 'passed' as const);
@@ -221,7 +221,7 @@ test('keep_connections = false holds while spread uses other hosts', async (t) =
   assert.equal(tryForwarding.mock.callCount(), 0);
 });
 
-/** Each look takes a minute, and all of it is long ago: the next trial is due at once. */
+/** Each clock reading advances a minute and lies far in the past, so the next test is due at once. */
 function hurriedClock(): ConnectionForwardingOptions['now'] {
   let now = -1e12;
   return () => {
@@ -230,7 +230,7 @@ function hurriedClock(): ConnectionForwardingOptions['now'] {
   };
 }
 
-test('a firewall that drops forwarded packets removes the rules and is reported, until a trial passes', async () => {
+test('a firewall that drops forwarded packets removes the rules and is reported, until a test passes', async () => {
   let outcome: 'passed' | 'dropped' | 'unknown' = 'dropped';
   const tried: unknown[] = [];
   const { kept, changes } = besideOwner(undefined, {

@@ -6,7 +6,7 @@ import type { Config } from '../../../../../../src/config/types.ts';
 import { ConntrackWatch } from '../../../../../../src/daemon/features/connection-forwarding/io/conntrack-watch.ts';
 import { temporaryDirectory } from '../../../../cli/support/fake-daemon.ts';
 
-test('problems() names the sysctl with which connections hang after a move, as long as it is 0 and addresses can move', (t) => {
+test('problems() reports nf_conntrack_tcp_loose while it is 0 and VIPs can move', (t) => {
   const file = join(temporaryDirectory(t), 'nf_conntrack_tcp_loose');
   const [gossips, alone] = [{ gossip: {} }, { gossip: undefined }] as unknown as [Config, Config];
   const watch = new ConntrackWatch(gossips, file);

@@ -106,7 +106,7 @@ function running(context: TestContext) {
 
 const until = (describe: string, isTrue: () => boolean) => waitFor(isTrue, { describe, everyMs: 5 });
 
-test('UDP flows move when a freeze is ruled out, and TCP connections are reset when the Node stops being ready', async (context) => {
+test('UDP flows move once a stall is ruled out, and TCP connections are reset when the Node becomes NotReady', async (context) => {
   const { world, nodes } = running(context);
   await until('the first sweep', () => world.deleted.length > 0);
   assert.deepEqual([world.rules.length, world.deleted], [2, ['connecting']]);
@@ -145,7 +145,7 @@ for (const [name, lagMs, lastMs] of [
     await until('no rules', () => world.rules.length === 0);
   });
 
-test('a sweep that fails is repeated', async (context) => {
+test('a failed conntrack sweep is retried', async (context) => {
   const { world, nodes } = running(context);
   Object.assign(world, { path: silentFor(700), canSweep: false });
   await until('a failure', () => world.failedSweeps > 0);
@@ -155,7 +155,7 @@ test('a sweep that fails is repeated', async (context) => {
   assert.deepEqual(world.deleted, ['connecting', 'udp']);
 });
 
-test('without the API server, the rules stay until kube-proxy knows more than lbd', async (context) => {
+test('without the API server, the rules stay until kube-proxy has newer data than lbd', async (context) => {
   const { world, nodes, reason } = running(context);
   await until('rules', () => world.rules.length > 0);
   world.watchError = 'unauthorized';
@@ -170,7 +170,7 @@ test('without the API server, the rules stay until kube-proxy knows more than lb
   assert.match(reason(), /may be outdated/);
 });
 
-test('without the metrics of kube-proxy, a copy is outdated after five minutes', () => {
+test("without the metrics of kube-proxy, lbd's cache is stale after five minutes", () => {
   assert.deepEqual(
     [MAX_UNVERIFIED_MS, MAX_UNVERIFIED_MS + 1].map((now) => isOutdated(0, undefined, now)),
     [false, true],
@@ -186,7 +186,7 @@ test('in IPVS mode there are no rules, and explain says so', async (context) => 
   assert.match(reason(), /IPVS/);
 });
 
-test('rules that the kernel refuses are a problem until a later attempt succeeds, and reset nothing', async (context) => {
+test('rules that the kernel rejects are a problem until a retry succeeds, and reset no connection', async (context) => {
   const { world, nodes, reason } = running(context);
   world.refusal = 'ENOENT';
   await until('a problem', () => nodes.problems().length > 0);

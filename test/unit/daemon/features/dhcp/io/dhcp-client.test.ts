@@ -10,7 +10,7 @@ import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../../../src/lib/mac.ts';
 import { bootTimeMs } from '../../../../../../src/sys/clock.ts';
 
-test('after a restart or a failover, leases ask in turn, and their timeouts begin when their frame leaves', async (t) => {
+test('after a restart or a failover, lease requests are rate-limited, and their timeouts begin when the frame is sent', async (t) => {
   const wanted = Array.from(
     { length: MAX_FRAMES_PER_SECOND + 2 },
     (_, index): WantedLease => ({

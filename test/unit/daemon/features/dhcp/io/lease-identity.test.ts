@@ -9,11 +9,11 @@ import type { ServiceKey } from '../../../../../../src/kube/types.ts';
 const CLUSTER = '3f2a91c0-1b2c-4d5e-8f90-0a1b2c3d4e5f';
 const identityOf = (key: string, cluster = CLUSTER) => leaseIdentity(cluster, key as ServiceKey);
 
-test('leaseIdentity() never changes: fixed leases in routers name the MAC', () => {
+test('leaseIdentity() never changes, because static leases in routers refer to the MAC', () => {
   assert.deepEqual(identityOf('shop/web'), { mac: '02:31:7c:62:1d:92', hostName: 'lbd-shop-web' });
 });
 
-test('leaseIdentity() differs for each Service and each cluster, and is a label of DNS', () => {
+test('leaseIdentity() differs for each Service and each cluster, and its host name is a DNS label', () => {
   const long = 'n'.repeat(63);
   const keys = ['shop/web', 'shop/api', 'crm/web', `${long}/web`, `${long}/${long}`];
   const found = [...keys.map((key) => identityOf(key)), identityOf('shop/web', 'other')];

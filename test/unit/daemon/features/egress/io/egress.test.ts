@@ -64,7 +64,7 @@ class Host {
   readonly warnings: string[] = [];
   /** The subnet of each NIC. */
   subnets = new Map([[NIC, '10.0.0.0/24']]);
-  /** Told of each trial. Returns why it fails. */
+  /** Called for each connectivity test. Returns why it fails. */
   tryAs: (address: Ip) => string | undefined = () => undefined;
   /** Whether other hosts answer on the wire. */
   isAnswered = false;
@@ -156,7 +156,7 @@ class Host {
     t.after(() => this.egress.close());
   }
 
-  /** Resolves when the kernel or the election was told something since the last plan or `forget()`. */
+  /** Resolves once the kernel or the election has received a call since the last plan or `forget()`. */
   async called(): Promise<void> {
     await this.#called.promise;
     await setImmediate();
@@ -207,7 +207,7 @@ class Host {
   }
 }
 
-test('until lbd knows the Nodes, the networks count that an earlier lbd knew', async (t) => {
+test("until the Nodes are listed, the networks in the previous process's rules are used", async (t) => {
   const host = new Host(t);
   await host.egress.start();
   host.plan();
@@ -225,7 +225,7 @@ test('until lbd knows the Nodes, the networks count that an earlier lbd knew', a
   assert.ok(inside().includes('10.245.0.0/16') && !inside().includes('10.244.0.0/16'), inside().join());
 });
 
-test('the rules of an earlier lbd stay while lbd does not know the Services', async (t) => {
+test("the previous process's rules stay until the Services are listed", async (t) => {
   const host = new Host(t);
   await host.egress.start();
   host.services = [];
@@ -237,7 +237,7 @@ test('the rules of an earlier lbd stay while lbd does not know the Services', as
   assert.deepEqual(host.calls, ['remove']);
 });
 
-test('the rules of an earlier lbd go when [egress] is off, after a restart or a reload', async (t) => {
+test("the previous process's rules are removed when [egress] is off, after a restart or a reload", async (t) => {
   const restarted = new Host(t, config(false));
   await restarted.egress.start();
   await restarted.called();
@@ -249,7 +249,7 @@ test('the rules of an earlier lbd go when [egress] is off, after a restart or a 
   assert.deepEqual(reloaded.calls, ['remove']);
 });
 
-test('after a failure, lbd renews the pods before the kernel forgets them', async (t) => {
+test('after a failure, lbd renews the pod entries before they expire', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const host = new Host(t);
   host.claim(1_024);
@@ -270,7 +270,7 @@ test('after a failure, lbd renews the pods before the kernel forgets them', asyn
   assert.equal(host.egress.advertised?.hasLeaving, true);
 });
 
-test('a host does not tell the others of Services without a selector: they know', async (t) => {
+test('a host does not gossip refusals for Services without a selector', async (t) => {
   const host = new Host(t);
   const { hasSelector, ...without } = WEB;
   assert.ok(hasSelector);
@@ -327,7 +327,7 @@ test('a Service outside of [egress] namespaces gets no rules, also none from an 
   assert.deepEqual(host.rules?.addresses, [{ ip: '10.0.0.201', ifIndex: NIC }]);
 });
 
-test('after a restart, connections with the address of the node end if the kernel has forgotten the pods meanwhile', async (t) => {
+test("after a restart, connections from the node's IP are reset if the pod entries expired meanwhile", async (t) => {
   const host = new Host(t);
   // Its pods left with its address until a moment ago.
   const former = '10.0.0.201' as Ip;
@@ -342,7 +342,7 @@ test('after a restart, connections with the address of the node end if the kerne
   assert.deepEqual(['10.0.0.1' as Ip, former].map(goesOn), [false, true]);
 });
 
-test('pods that the kernel has forgotten count as new: connections with the address of the node end', async (t) => {
+test("pods whose entries expired count as new, so their connections from the node's IP are reset", async (t) => {
   const host = await startedHost(t);
   for (const [pauseMs, calls] of [
     [29_000, ['update']],
@@ -356,7 +356,7 @@ test('pods that the kernel has forgotten count as new: connections with the addr
   }
 });
 
-test('connections with the address of the node also end when pods leave by another NIC than before', async (t) => {
+test("connections from the node's IP are also reset when pods get a different exit NIC", async (t) => {
   const host = await startedHost(t);
   host.subnets = new Map([[3 as IfIndex, '10.0.0.0/24']]);
   for (const calls of [['update', `end connections of ${POD}`], ['update']]) {
@@ -367,7 +367,7 @@ test('connections with the address of the node also end when pods leave by anoth
   }
 });
 
-test('connections with an address end when no Service has it, not when its Service only stops asking', async (t) => {
+test('connections from an egress IP are reset when no Service has it, not when its Service only stops requesting egress', async (t) => {
   const host = await startedHost(t);
   host.isSynced = true;
   for (const [services, calls] of [
@@ -383,7 +383,7 @@ test('connections with an address end when no Service has it, not when its Servi
   }
 });
 
-test('connections with an address also end if its Service was deleted during a short restart of lbd', async (t) => {
+test('connections from an egress IP are also reset if its Service was deleted during a short restart of lbd', async (t) => {
   const host = new Host(t);
   host.services = [];
   host.isSynced = true;
@@ -394,7 +394,7 @@ test('connections with an address also end if its Service was deleted during a s
   assert.deepEqual(host.calls, ['remove', `end connections as ${ADDRESS} from 1024`]);
 });
 
-test('after a restart, connections with an address go on while lbd has no list of the Services', async (t) => {
+test('after a restart, connections from an egress IP continue until the Services are listed', async (t) => {
   const host = new Host(t);
   host.services = [{ ...WEB, ingress: service('web', { status: ['10.0.0.201'] }).ingress }];
   host.claim(1_024);
@@ -407,7 +407,7 @@ test('after a restart, connections with an address go on while lbd has no list o
   );
 });
 
-test('connections with an address go on if its Service stopped asking while lbd restarted', async (t) => {
+test('connections from an egress IP continue if its Service stopped requesting egress while lbd restarted', async (t) => {
   const host = new Host(t);
   host.services = [service('web', { status: [ADDRESS] })];
   host.isSynced = true;
@@ -418,7 +418,7 @@ test('connections with an address go on if its Service stopped asking while lbd 
   assert.deepEqual(host.calls, ['remove']);
 });
 
-test('pods leave with the address of their node when no host has had that of the Service for a moment', async (t) => {
+test("pods fall back to their node's IP when the egress IP has had no owner for the grace period", async (t) => {
   const host = await startedHost(t);
   host.claims.set(ADDRESS, { ip: ADDRESS, owner: undefined, epoch: 2 });
   for (const [pauseMs, why] of [
@@ -434,7 +434,7 @@ test('pods leave with the address of their node when no host has had that of the
   }
 });
 
-test('pods leave with an address only when the trial in its own subnet worked, though its owner is the same', async (t) => {
+test('pods use an egress IP only if the test in its own subnet passed, even if the owner is the same', async (t) => {
   const host = new Host(t);
   const [second, otherPod, otherNic] = ['10.1.0.200' as Ip, '10.244.1.3' as Ip, 3 as IfIndex];
   host.subnets.set(otherNic, '10.1.0.0/24');
@@ -480,7 +480,7 @@ test('pods leave with an address only when the trial in its own subnet worked, t
   assert.deepEqual(host.pods, [{ pod: POD, address: ADDRESS, ifIndex: NIC }]);
 });
 
-test('a host that boots passes answers on before the election lets it have an address', async (t) => {
+test('a booting host forwards replies before the election lets it own a VIP', async (t) => {
   for (const hasBooted of [true, false]) {
     const host = new Host(t, config(), hasBooted);
     const other = 'h2' as MemberName;
@@ -514,7 +514,7 @@ test('a host that boots declines the hand-over of an egress IP until the kernel 
   assert.equal(host.egress.lacksRules(ADDRESS), false);
 });
 
-test('a host without lbd keeps its block, and answers go on to it, while it answers on the wire', async (t) => {
+test('a host without lbd keeps its block and still gets its replies while it answers probes', async (t) => {
   const host = new Host(t);
   const other = 'h2' as MemberName;
   const [ip, port] = ['10.0.0.2' as Ip, 7_946];
@@ -537,7 +537,7 @@ test('a host without lbd keeps its block, and answers go on to it, while it answ
   assert.deepEqual(host.rules?.hosts, [{ block: 1_024, ifIndex: NIC, host: ip }]);
 });
 
-test('a host without [egress] gives up its block when no connection uses it', async (t) => {
+test('a host without [egress] releases its block when no connection uses it', async (t) => {
   const host = new Host(t, config(false));
   host.claim(1_024);
   host.claim(2_048, 'h2' as MemberName);
@@ -558,7 +558,7 @@ test('a host without [egress] gives up its block when no connection uses it', as
   }
 });
 
-test('lbd that stops while the kernel takes the rules leaves no timer, which would keep the process', async (t) => {
+test('stopping lbd while it programs the rules leaves no timer that would keep the process alive', async (t) => {
   const timers = () => process.getActiveResourcesInfo().filter((kind) => kind === 'Timeout').length;
   const before = timers();
   const host = new Host(t);
@@ -574,7 +574,7 @@ test('lbd that stops while the kernel takes the rules leaves no timer, which wou
 });
 
 // Last, because all polls of the process share its timer.
-test('when other hosts need blocks, no new connection gets the ports of some, and those without any are given up', async (t) => {
+test('when other hosts need blocks, some are closed to new connections, and the idle ones are released', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const host = new Host(t);
   const own = PORT_BLOCKS.slice(0, 8);

@@ -31,7 +31,7 @@ async function afterRestart(directory: string, learned: NodesOfAddresses) {
   return after?.endpoints;
 }
 
-test('the next run knows the nodes with endpoints, also that there was none', async (t) => {
+test('the next run loads the nodes with endpoints, including an empty list', async (t) => {
   const directory = directoryFor(t);
   assert.equal(new EndpointRecord(directory, SILENT_LOGGER).known, undefined);
   const first = known({ '10.0.0.1': ['n1', 'n2'], '10.0.0.2': [] });
@@ -42,7 +42,7 @@ test('the next run knows the nodes with endpoints, also that there was none', as
     assert.deepEqual(await afterRestart(directory, next), next);
 });
 
-test('a record without news is not written again', async (t) => {
+test('an unchanged record is not written again', async (t) => {
   const directory = directoryFor(t);
   const same = () => known({ '10.0.0.1': ['n1'] });
   await afterRestart(directory, same());
@@ -53,7 +53,7 @@ test('a record without news is not written again', async (t) => {
   assert.equal(readFileSync(file, 'utf8'), before);
 });
 
-test('addresses beyond the limit of names are left out', async (t) => {
+test('VIPs beyond the limit of names are left out', async (t) => {
   const nodes = Array.from({ length: 60_000 }, (_, index) => `n${index}`);
   const many = known({ '10.0.0.1': nodes, '10.0.0.2': nodes });
   assert.deepEqual([...((await afterRestart(directoryFor(t), many)) ?? []).keys()], ['10.0.0.1']);

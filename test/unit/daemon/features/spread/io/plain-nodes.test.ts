@@ -21,7 +21,7 @@ const HOST = {
 const YES = { ...UNKNOWN, answer: 'yes', mac: macOf(1) } as const;
 const NO = { answer: 'no', silentMs: 60, unansweredMs: 60 } as const;
 
-test('a node whose port stops answering is probed at once, and is out until it replies', {
+test('a node whose port stops responding is probed at once, and gets no traffic until it replies', {
   timeout: TIMEOUT_MS,
 }, async () => {
   const there = new Set([NODE]);
@@ -68,7 +68,7 @@ test('a node whose port stops answering is probed at once, and is out until it r
   }
 });
 
-test('nodes are not asked at the health check port of a Service that kube-proxy ignores', {
+test('nodes are not polled at the health check port of a Service that kube-proxy ignores', {
   timeout: TIMEOUT_MS,
 }, async () => {
   const services = [

@@ -41,7 +41,7 @@ function tried(...owners: readonly MemberName[]): SpreadingOptions['tried'] {
   return { owners, save: () => {}, close: async () => {} };
 }
 
-test('a reason against sharing is logged when it comes up, not at each plan', () => {
+test('a reason that prevents active-active is logged once, not for each plan', () => {
   let annotations: Readonly<Record<string, string>> = {};
   const logged: unknown[] = [];
   const spreading = new Spreading({
@@ -68,7 +68,7 @@ test('a reason against sharing is logged when it comes up, not at each plan', ()
   assert.deepEqual(logged, [entry, entry]);
 });
 
-test('a host that restarts says the same as before, also where only annotations ask for sharing; one that boots does not', () => {
+test('a host gossips the same state after a restart, even if only annotations enable spread, but not after a boot', () => {
   const config = { local: {}, pools: [], gossip: undefined } as unknown as Config;
   const [booted, restarted] = [false, true].map((hasEarlierRules) => {
     const spreading = new Spreading({
@@ -218,7 +218,7 @@ async function workOfHeir(
   }
 }
 
-test('a host that is no node has the rules for an address before it takes it over from a dead owner', async () => {
+test('a host that is not a node has the rules for a VIP before it takes over from a dead owner', async () => {
   const silence = {
     why: 'silent',
     lastHeardAt: instant(0),
@@ -233,7 +233,7 @@ test('a host that is no node has the rules for an address before it takes it ove
   }
 });
 
-test('a host says that it is no node before it knows the others, and lacks rules until it has written them', async () => {
+test('a host gossips that it is not a node before it knows its peers, and lacks rules until it has programmed them', async () => {
   const told = Promise.withResolvers<void>();
   const unsettled = { ownership: { inspect: () => ({ settling: { isSettled: false } }) } } as Election;
   const done = async () => undefined;
@@ -265,7 +265,7 @@ test('a host says that it is no node before it knows the others, and lacks rules
   assert.equal((await workOfHeir({})).spreading.lacksRules(IP), false);
 });
 
-test('after a start without the API server, a host goes by the endpoints that it knew last', async () => {
+test('after a start without the API server, a host uses the last known endpoints', async () => {
   const localService = service('web', { status: [IP], externalTrafficPolicy: 'Local' });
   const spreadHosts = async (endpointsSynced: boolean, before?: NodesOfAddresses) => {
     const services = () => new Map([[KEY, localService]]);
@@ -281,7 +281,7 @@ test('after a start without the API server, a host goes by the endpoints that it
   assert.deepEqual(await spreadHosts(true, known), ['n1', false], 'the election knows better');
 });
 
-test('a host remembers the endpoints of each shared address, also of one whose NIC is down', async () => {
+test('a host saves the endpoints of each active-active VIP, including one whose NIC is down', async () => {
   let learned: KnownSpreadHosts | undefined;
   const endpoints: SpreadingOptions['endpoints'] = {
     known: undefined,
@@ -295,7 +295,7 @@ test('a host remembers the endpoints of each shared address, also of one whose N
   assert.deepEqual([...(learned?.endpoints.keys() ?? [])], [IP, OTHER_IP]);
 });
 
-test('after a start without the API server, a host whose Node did not work gets a share only if no other may', async () => {
+test('after a start without the API server, a host with an unhealthy Node gets a share only if no other host can', async () => {
   const localService = service('web', { status: [IP], externalTrafficPolicy: 'Local' });
   const [other, node] = [nameOf(1), nameOf(2)];
   const spreadHosts = async (...yielding: readonly MemberName[]) => {
@@ -319,7 +319,7 @@ test('after a start without the API server, a host whose Node did not work gets 
   assert.deepEqual(await spreadHosts(other, node), [other, node]);
 });
 
-test('the kernel goes on sharing an address out for as long as it keeps it, which grows with the number of addresses', async () => {
+test("a VIP's entry times out with the VIP's lifetime, which grows with the number of VIPs", async () => {
   const { held } = await workOfHeir({}, undefined, { isHeld: () => true, lifetimeMs: () => 390_000 });
   assert.deepEqual(
     held,

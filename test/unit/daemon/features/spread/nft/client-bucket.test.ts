@@ -4,7 +4,7 @@ import { bucketOfClient, jhash } from '../../../../../../src/daemon/features/spr
 import { BUCKETS } from '../../../../../../src/daemon/features/spread/nft/spread-table.ts';
 import type { Ip } from '../../../../../../src/lib/ip.ts';
 
-test('jhash() gives the results that lookup3.c names', () => {
+test('jhash() matches the test vectors of lookup3.c', () => {
   const text = new TextEncoder().encode('Four score and seven years ago');
   assert.equal(jhash(new Uint8Array(0), 0), 0xdeadbeef);
   assert.equal(jhash(text, 0), 0x17770551);
