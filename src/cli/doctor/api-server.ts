@@ -5,14 +5,14 @@ import { describeAccess, describeNodes } from '../check/describe-access.ts';
 import { formatAge } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding, findingsOf, mostUrgentFirst } from './findings.ts';
 
-/** Whether lbd can use the API server, and for how long still. Pure. */
+/** Doctor's section on the API server: whether lbd can use it, and when its credentials expire. Pure. */
 
-/** With a larger difference, a new token or certificate may not be valid yet. Hosts with NTP differ by milliseconds. */
+/** With more clock skew, a new token or certificate may not be valid yet. Hosts with NTP differ by milliseconds. */
 const CLOCK_DIFFERENCE_MAX_MS = 10_000;
-/** kubeadm renews certificates once a year, at an upgrade. */
+/** Warn this long before the API server's certificate expires. kubeadm renews certificates about once a year, during an upgrade. */
 const CERTIFICATE_LEFT_MIN_MS = 7 * 86_400_000;
 
-/** `cutOff`: why this host may reach no other one. */
+/** `isolationCause` is a fault of this host's network that would explain a failed request. */
 export function diagnoseApiServer(
   config: Config,
   access: AccessReport,
@@ -23,7 +23,7 @@ export function diagnoseApiServer(
   const { api, kubeconfig } = access;
   if (api?.kind === 'failed' && cutOff !== undefined) return { title, cause: cutOff };
   const expired = kubeconfig.kind === 'usable' && (kubeconfig.token?.expiresInMs ?? 1) <= 0;
-  // The API server refuses an expired token: do not report the same cause twice.
+  // The API server rejects an expired token, so do not report that failure a second time.
   const reported = expired && api?.kind === 'failed' ? { kubeconfig, api: undefined } : access;
   const sections = [describeAccess(config, reported, ownIps), describeNodes(config, reported)];
   const findings = findingsOf(sections);

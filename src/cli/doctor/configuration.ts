@@ -10,10 +10,7 @@ import { type Diagnosis, type Finding, finding, statusFindings } from './finding
 /** Further problems are only counted; `lbd check` shows all. */
 const MAX_PROBLEMS_SHOWN = 3;
 
-/**
- * Compares the configuration on disk with the one in use. `problems` are those of status, which knows the one in use and those of
- * the `hosts` that live.
- */
+/** Compares the configuration on disk with the running one. `problems` come from the status, and `hosts` is the number of live hosts. */
 export function diagnoseConfiguration(
   file: string,
   loaded: Result<LoadedFiles, readonly ConfigProblem[]>,
@@ -29,7 +26,7 @@ export function diagnoseConfiguration(
       : isHidden(loaded.error)
         ? [finding('unseen', `cannot validate ${file}: no permission to read it`)]
         : refusals(file, loaded.error, running);
-  // Of a file that lbd has not read, only the difference to other hosts is news.
+  // If the file has changed since lbd loaded it, only the differences from other hosts still apply.
   const reported = statusFindings(
     isRead ? problems : problems.filter(({ code }) => code === 'config-differs'),
     'Configuration',
@@ -38,7 +35,7 @@ export function diagnoseConfiguration(
   return { title: 'Configuration', summary, findings: [...findings, ...reported] };
 }
 
-/** Whether this user may not read a file of the configuration. The daemon may. */
+/** Whether this user lacks permission to read a configuration file. The daemon may still have it. */
 function isHidden(problems: readonly ConfigProblem[]): boolean {
   return problems.some(({ file }) => {
     try {
@@ -50,7 +47,7 @@ function isHidden(problems: readonly ConfigProblem[]): boolean {
   });
 }
 
-/** Why lbd could not start with this file; undefined when it could. */
+/** The configuration error that would keep lbd from starting; undefined if there is none. */
 export function configObstacle(loaded: Result<LoadedFiles, readonly ConfigProblem[]>): Finding | undefined {
   const errors =
     loaded.ok || isHidden(loaded.error) ? [] : loaded.error.filter(({ severity }) => severity === 'error');

@@ -47,7 +47,7 @@ import { addressesToAsk, askWire, diagnoseWire } from './wire.ts';
 /** Time limit for all requests to the API server together. */
 const API_TIMEOUT_MS = 2_500;
 
-/** Why lbd cannot answer questions that only it can. The first section says more. */
+/** Why sections that need the daemon are skipped, by the daemon's state. The Service section gives the details. */
 const SILENCE = {
   dead: NOT_RUNNING,
   hung: 'lbd is not responding',
@@ -56,12 +56,12 @@ const SILENCE = {
 
 const STATUS_PROBLEMS_SHOWN_MAX = 3;
 
-/** What doctor asks outside of lbd, so that tests can replace it. */
+/** Doctor's sources outside lbd, which tests replace. */
 export type DoctorSources = {
   readonly run: RunProgram;
-  /** The root of the process table. */
+  /** The path of procfs. */
   readonly proc: string;
-  /** Asks kube-proxy on this host for its mode. Undefined where nothing answers. */
+  /** Queries this host's kube-proxy for its mode. Resolves with undefined if it does not respond. */
   readonly kubeProxyMode: () => Promise<string | undefined>;
 };
 
@@ -72,8 +72,8 @@ const SOURCES: DoctorSources = {
 };
 
 /**
- * `lbctl doctor`: looks for the causes of problems, also those that the daemon cannot know, and with lbd dead. Changes
- * nothing. `file` is the configuration if lbd does not name it. Resolves with the exit status: 1 with an error.
+ * `lbctl doctor`: looks for the causes of problems, even if lbd is not running, and changes nothing. `file` is the configuration to
+ * use if the daemon does not report one. Resolves with the exit status: 1 if there is an error.
  */
 export async function doctor(
   socket: string,
@@ -85,7 +85,7 @@ export async function doctor(
   return report(await diagnose(socket, file, sources), json, io);
 }
 
-/** `lbctl doctor SUBJECT`: follows one address to its pods. Resolves with the exit status, as `doctor()` does. */
+/** `lbctl doctor SUBJECT`: traces one VIP from its Service to its pods. Resolves with the exit status. */
 export async function followAddress(
   socket: string,
   subject: string,
@@ -120,7 +120,7 @@ async function diagnose(socket: string, file: string, sources: DoctorSources): P
     : undefined;
   const begin = [
     diagnoseService(daemon, unit, { version: VERSION, commit: COMMIT }, obstacle),
-    // The first finding says already what is wrong with the file of a dead lbd.
+    // If lbd is down because of an invalid file, the Service section already reports that.
     ...(isDead && obstacle !== undefined && !loaded.ok
       ? []
       : [diagnoseConfiguration(source, loaded, running, status?.problems ?? [], livingHosts(status))]),
@@ -141,7 +141,7 @@ function livingHosts(status: StatusDocument | undefined): number {
   return (status?.election?.members ?? []).filter(({ state }) => state === 'alive').length;
 }
 
-/** Everything for which a configuration is needed. */
+/** Runs all checks that need a valid configuration. */
 async function inspect(
   socket: string,
   config: Config,
@@ -169,7 +169,7 @@ async function inspect(
   ]);
   const nodes = access.api?.kind === 'answers' ? access.api.nodes : undefined;
   const hasCalico = nodes?.some((node) => node.hasCalico === true) === true;
-  // Once there are routed VIPs, status warns about them, and it also knows what other hosts advertise.
+  // Once routed VIPs exist, leave the warning to the status, which also knows what other hosts advertise.
   const hasRoutedVips = status?.addresses.some(({ kind }) => kind === 'virtual') === true;
   const mayBeAdvertised = config.bgp !== undefined || hasRoutingDaemon(programs) || hasRoutedVips;
   const sections = [
@@ -180,7 +180,7 @@ async function inspect(
   ];
   const { diagnosis, cutOff } = diagnoseHost(config, observed, sections, roomIn(config), status);
   const seen = typeof observed === 'string' ? undefined : observed;
-  /** What only the daemon knows. */
+  /** Builds a section that needs the daemon's status, or marks it as skipped. */
   const fromDaemon = (title: string, ask: (known: StatusDocument) => Diagnosis): Diagnosis => {
     if (cutOff !== undefined) return { title, cause: cutOff };
     if (daemon.kind === 'runs') return ask(daemon.status);
@@ -197,13 +197,10 @@ async function inspect(
   ];
 }
 
-/** The topics that have a section. */
+/** The problem topics that have their own section in doctor's output. */
 const SECTIONS: ReadonlySet<Topic | undefined> = new Set<Topic>(['Hosts', 'Configuration', 'Routers']);
 
-/**
- * The first problems of `lbctl status` that no section shows. After an error that doctor found, only other errors: it is usually the cause of
- * the warnings.
- */
+/** The first few problems of `lbctl status` that no other section shows. After an error, omits warnings, which it has probably caused. */
 export function otherProblems(problems: readonly Problem[], isAfterError = false): readonly Diagnosis[] {
   const others = problems.filter(
     ({ code, severity }) => !SECTIONS.has(topicOf(code)) && (severity === 'error' || !isAfterError),
@@ -237,13 +234,13 @@ function ignoreFailure(error: unknown): undefined {
   if (!(error instanceof LbdError)) throw error;
 }
 
-/** The configuration in use, made from its values, because the file may have become invalid. */
+/** Rebuilds the running configuration from the daemon's listing, because the file may have become invalid. */
 function configOf(listing: ConfigListing): Config | undefined {
   const parsed = parseConfig(renderConfig(listing, plainPaint), 'lbd', { hostName: hostname() });
   return parsed.ok ? parsed.value.config : undefined;
 }
 
-/** Undefined before lbd has made the directory. */
+/** The free space in the state directory; undefined until lbd has created the directory. */
 function roomIn({ state }: Config): Room | undefined {
   try {
     const { bavail, bsize, files, ffree } = statfsSync(state.directory);

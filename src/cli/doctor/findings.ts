@@ -5,31 +5,31 @@ import type { Remark, Section } from '../check/check-report.ts';
 import type { Paint, Style } from '../render/table.ts';
 import { printable } from '../render/text.ts';
 
-/** What `lbctl doctor` found, and how it prints that. Pure. */
+/** The findings of `lbctl doctor`, and their text and JSON output. Pure. */
 
-/** Increases when a field changes its meaning or is removed, not when one is added. */
+/** The version of the JSON output. Increases when a field changes its meaning or is removed, not when one is added. */
 const DOCTOR_VERSION = 1;
 
-/** A remark as `lbd check` makes them, without the full stop, and what to type. */
+/** A remark like those of `lbd check`, without the full stop, plus a command to run. */
 export type Finding = Remark & { readonly remedy?: string };
 
-/** One thing that doctor looks at. */
+/** The result of one section of doctor's output. */
 export type Diagnosis =
   | {
       readonly title: string;
-      /** What is right, in a few words. It is shown when there are no findings. */
+      /** A short description of the healthy state, shown if there are no findings. */
       readonly summary: string;
-      /** Without notes, most urgent first. */
+      /** Sorted with the most urgent finding first. Contains no notes. */
       readonly findings: readonly Finding[];
     }
-  /** Not checked. `cause` is a problem that an earlier finding names. */
+  /** A skipped section. `cause` is a problem that an earlier section reports. */
   | { readonly title: string; readonly cause: string };
 
 export function finding(severity: Remark['severity'], text: string, remedy?: string): Finding {
   return { severity, text, ...(remedy === undefined ? {} : { remedy }) };
 }
 
-/** What `lbctl status` says about a topic, with its severity. */
+/** Converts the status problems of one topic to findings. */
 export function statusFindings(problems: readonly Problem[], topic: Topic): readonly Finding[] {
   return problems.filter(({ code }) => topicOf(code) === topic).map(toFinding);
 }
@@ -38,14 +38,14 @@ export function toFinding({ severity, text, remedy }: Problem): Finding {
   return finding(severity, text, remedy);
 }
 
-/** Undefined for a problem of another version of lbd. */
+/** The topic of a problem code; undefined for a code that this version does not know. */
 export function topicOf(code: string | undefined): Topic | undefined {
   return code !== undefined && Object.hasOwn(PROBLEM_KINDS, code)
     ? PROBLEM_KINDS[code as ProblemCode].topic
     : undefined;
 }
 
-/** The remarks of sections of `lbd check` that are more than information. */
+/** Converts the remarks of `lbd check` sections to findings, except the notes. */
 export function findingsOf(sections: readonly Section[]): readonly Finding[] {
   return sections
     .flatMap(({ remarks }) => remarks)
@@ -73,7 +73,7 @@ const LABELS: Readonly<Record<Remark['severity'], readonly [string, Style]>> = {
 };
 const SKIPPED = 'skipped';
 
-/** The title of a section identifies it in JSON, so it stays. These have another name in the text. */
+/** Headings for the text output. The titles themselves cannot change, because they identify the sections in JSON. */
 const HEADINGS: Readonly<Record<string, string>> = {
   Others: 'Other LBs',
   Wire: 'ARP/NDP',
@@ -86,7 +86,7 @@ function headingOf({ title }: Diagnosis): string {
 
 const GAP = '  ';
 
-/** One line for what is right, one for each finding with its remedy below, and one for all that one cause prevented. */
+/** Renders one line per healthy section, one per finding with its remedy below, and one per cause of skipped sections. */
 export function renderDiagnoses(diagnoses: readonly Diagnosis[], paint: Paint): string {
   const titles = diagnoses.flatMap((each) => ('findings' in each ? [headingOf(each).length] : []));
   const width = Math.max(0, ...titles);
@@ -119,7 +119,7 @@ const STATES: Readonly<Record<Remark['severity'], string>> = {
   error: 'error',
 };
 
-/** The same for programs. `state` is that of the most urgent finding. */
+/** Builds the JSON output. A section's `state` is that of its most urgent finding. */
 export function diagnosesDocument(diagnoses: readonly Diagnosis[]) {
   return {
     version: DOCTOR_VERSION,

@@ -9,12 +9,12 @@ import type { Section } from '../check/check-report.ts';
 import type { ObservedHost } from '../check/observe-host.ts';
 import { type Diagnosis, type Finding, finding, findingsOf, toFinding } from './findings.ts';
 
-/** The links of this host and room for the state of lbd. Pure. */
+/** Doctor's section on this host: its NICs, routes and free disk space. Pure. */
 
-/** Below this, lbd may not be able to write what it has to remember. */
+/** With less free space, lbd may be unable to write its state files. */
 const ROOM_MIN_BYTES = 1 << 20;
 
-/** What is left for lbd in the file system of its state directory. `files` is undefined where that has no limit. */
+/** The free bytes and inodes in the state directory's file system. `files` is undefined if inodes are unlimited. */
 export type Room = {
   readonly directory: string;
   readonly bytes: number;
@@ -23,11 +23,11 @@ export type Room = {
 
 export type HostFindings = {
   readonly diagnosis: Diagnosis;
-  /** Why this host may reach no other one; undefined when nothing here prevents that. */
+  /** A fault that may cut this host off from all others; undefined if there is none. */
   readonly cutOff: string | undefined;
 };
 
-/** `sections`: those of `lbd check` for this host. */
+/** Diagnoses this host. `sections` are the results of `lbd check` for it. */
 export function diagnoseHost(
   config: Config,
   observed: ObservedHost | string,
@@ -65,7 +65,7 @@ export function diagnoseHost(
   if (troubles.length > 0) {
     const cause = shortCause(down[0], withoutAddress[0]) ?? troubles[0]?.text;
     const hasWay = hasRoute && host.nics.some((nic) => nic.up && v4Subnets(nic).length > 0);
-    // Leave out what only follows from a NIC that is down or has no address.
+    // Omit the findings of `lbd check`, which mostly follow from a NIC that is down or has no address.
     return build([...troubles, ...lostRoutes, ...full], '', hasWay ? undefined : cause);
   }
   const names = interfacesInUse(host).map(
@@ -82,8 +82,8 @@ function shortCause(downNic: Nic | undefined, addressProblem: Problem | undefine
 }
 
 /**
- * Whether addresses of Services or the way to other hosts depend on the NIC. Bridges of container runtimes are down while no
- * container runs, and other NICs may be unplugged on purpose.
+ * Whether VIPs or the route to other hosts depend on the NIC. Bridges of container runtimes are down while no container runs, and
+ * other NICs may be unplugged on purpose.
  */
 function isNeeded(
   { name, subnets }: Nic,
@@ -96,7 +96,7 @@ function isNeeded(
   return !hasRoute && links.find((link) => link.name === name)?.kind !== 'bridge';
 }
 
-/** A NIC that is down, or has no link to the switch, in the words of status, and who has its addresses. */
+/** The finding for a NIC that is down or has no carrier: the status message, plus the hosts that now own its VIPs. */
 function unusable(
   { ifIndex, name, subnets }: Nic,
   links: ObservedHost['links'],
@@ -115,7 +115,7 @@ function unusable(
   return finding(severity, `${text}${now}`, remedy);
 }
 
-/** IPv4 addresses of pools need a NIC with an IPv4 address. A host without any has probably lost it. */
+/** Reports a host that has IPv4 pools but no NIC with an IPv4 address. It has probably lost the address. */
 function addressless({ pools }: Config, nics: readonly Nic[]): Finding | undefined {
   const needsV4 = pools.some(({ ranges }) => ranges.some(({ first }) => familyOf(first) === 'v4'));
   const hasV4 = nics.some((nic) => v4Subnets(nic).length > 0);

@@ -2,16 +2,16 @@ import type { ElectionStatus, MemberStatus, Problem } from '../../daemon/types.t
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding, mostUrgentFirst, statusFindings } from './findings.ts';
 
-/** The other hosts: what status says of them, and whether they can be reached in every way that gossip needs. Pure. */
+/** Doctor's section on the other hosts: their problems in the status, and whether gossip's traffic can reach them. Pure. */
 
-/** What this host found out about a member by asking it. */
+/** The results of probing one member. */
 export type Reach = {
   readonly name: string;
-  /** Why no TCP connection could be made; undefined when one could. */
+  /** Why the TCP connection failed; undefined if it succeeded. */
   readonly tcp: string | undefined;
   /**
-   * Whether a packet as large as the largest of gossip arrives in one piece. `local`: this host cannot send it.
-   * `unknown`: the member answers no ping, or this user may not send one.
+   * Whether a ping as large as the largest gossip packet arrives unfragmented. `local`: this host's MTU is too small. `unknown`: the
+   * member does not reply to ping, or this user may not send one.
    */
   readonly packets: 'whole' | 'lost' | 'local' | 'unknown';
 };
@@ -30,7 +30,7 @@ export function diagnoseMembers(
     const member = others.find(({ name }) => name === reach.name);
     return member === undefined ? [] : reachFindings(member, reach);
   });
-  // Status takes a member with a blocked port for dead.
+  // Gossip mistakes a member with a blocked port for dead, so drop that problem.
   const blocked = new Set<string | undefined>(reached.filter(isBlocked).map(({ name }) => name));
   const unrefuted = problems.filter(
     ({ code, subjects }) => code !== 'member-dead' || !blocked.has(subjects?.host),
@@ -49,7 +49,7 @@ export function diagnoseMembers(
   };
 }
 
-/** The member answers ping, but not on its port. A host without lbd refuses the connection. */
+/** Whether the member replies to ping but a firewall blocks its gossip port. A host without lbd would refuse the connection. */
 function isBlocked({ packets, tcp }: Reach): boolean {
   return (packets === 'whole' || packets === 'lost') && tcp !== undefined && !tcp.includes('ECONNREFUSED');
 }
@@ -69,7 +69,7 @@ function reachFindings({ name, state, endpoint }: MemberStatus, reach: Reach): r
   return [finding('error', text, `tracepath ${endpoint.ip}`)];
 }
 
-/** Members without a common subnet cannot take over local addresses from each other. */
+/** Warns if no live member shares a subnet with this host, because its layer 2 VIPs then cannot fail over. */
 function apart(members: readonly MemberStatus[], others: readonly MemberStatus[]): readonly Finding[] {
   const own = members.find(({ isSelf }) => isSelf)?.segments ?? [];
   const alive = others.filter(({ state, segments }) => state === 'alive' && segments.length > 0);

@@ -6,12 +6,12 @@ import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 import type { Listener, Program } from './processes.ts';
 
-/** Programs on this host that do what lbd does, or have its ports. Pure. */
+/** Doctor's section on other load balancers on this host, and on programs that use lbd's ports. Pure. */
 
 type Kind = {
   readonly title: string;
   readonly isIt: (program: Program) => boolean;
-  /** It gives out and announces addresses of Services, too. */
+  /** Whether the program also allocates and announces VIPs for Services. */
   readonly isRival: boolean;
 };
 
@@ -28,14 +28,14 @@ const KINDS: readonly Kind[] = [
   { title: 'ucarp', isIt: ({ name }) => name === 'ucarp', isRival: false },
 ];
 
-/** They may tell routers of the virtual addresses on lbd's link. */
+/** Process names of routing daemons, which may advertise the routed VIPs on kube-lb0. */
 const ROUTING_DAEMONS: ReadonlySet<string> = new Set(['bird', 'bird6', 'bgpd', 'gobgpd']);
 
 export function hasRoutingDaemon(programs: readonly Program[]): boolean {
   return programs.some(({ name }) => ROUTING_DAEMONS.has(name));
 }
 
-/** `kubeProxy`: its mode, where it says so. */
+/** Lists the other load balancers and the Service proxy. `kubeProxy` is kube-proxy's mode, if it reports one. */
 export function diagnoseOthers(
   programs: readonly Program[],
   links: readonly { readonly name: string }[],
@@ -80,7 +80,7 @@ function kubeProxyText(
   return ipvsProxyOf(links) ?? (isRunning ? 'kube-proxy is running' : undefined);
 }
 
-/** Names a port of lbd that another program has while lbd does not run; undefined when all are free. */
+/** Reports a port of lbd that another program listens on while lbd is down; undefined if all are free. */
 export function portObstacle(
   { gossip, metrics }: Pick<Config, 'gossip' | 'metrics'>,
   open: readonly Listener[],
@@ -108,7 +108,7 @@ export function portObstacle(
   return undefined;
 }
 
-/** The name of its file: some programs, such as Node, name their threads otherwise. */
+/** The name of the program's executable. Some programs, such as Node, give their threads other names. */
 function fileName({ name, command }: Program): string {
   return basename(command.split(' ')[0] ?? '') || name;
 }

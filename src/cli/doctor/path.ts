@@ -12,10 +12,10 @@ import { type Diagnosis, type Finding, finding } from './findings.ts';
 import { connectOnce } from './reach.ts';
 import { type Asked, askWire, strangers } from './wire.ts';
 
-/** Follows one address from its Service to its pods: `lbctl doctor SERVICE|ADDRESS`. */
+/** `lbctl doctor SERVICE|ADDRESS`: traces one VIP from its Service to its pods. */
 
 const TITLES = ['Service', 'Owner', 'Wire', 'Endpoints', 'Traffic'] as const;
-/** An [[address]] has neither a Service nor endpoints. */
+/** The sections for an [[address]], which has neither a Service nor endpoints. */
 const STATIC_TITLES = ['Configuration', 'Owner', 'Wire', 'Health', 'Traffic'] as const;
 const PORTS_TRIED_MAX = 8;
 
@@ -34,7 +34,7 @@ export async function followPath(socket: string, subject: string): Promise<reado
   }
   const address = addressToFollow(explanation);
   const [first] = explanation.services;
-  // Only Services have a namespace.
+  // A name without a namespace belongs to an [[address]].
   if (address !== undefined && first !== undefined && !first.name.includes('/'))
     return followStatic(socket, first, address, explanation);
   const service = diagnoseStatus(explanation, address);
@@ -42,7 +42,7 @@ export async function followPath(socket: string, subject: string): Promise<reado
     return withRest([service], 'there is no VIP to check');
   const owner = diagnoseOwner(address, explanation);
   const endpoints = diagnoseEndpoints(explanation.services);
-  // With externalTrafficPolicy: Local, missing endpoints are why no host may have the address.
+  // Show the endpoints anyway: with externalTrafficPolicy Local, missing endpoints explain why the VIP has no owner.
   if (owner.findings.some(isError))
     return withRest([service, owner, endpoints], `${address.ip} has no owner`);
   const begin = [service, owner, await probe(socket, address), endpoints];
@@ -51,7 +51,7 @@ export async function followPath(socket: string, subject: string): Promise<reado
   return [...begin, diagnoseTraffic(address.ip, tried, explanation.proxy)];
 }
 
-/** Of several VIPs, one that does not work: otherwise a healthy IPv4 VIP would hide a broken IPv6 one. */
+/** Picks the VIP to trace, preferring a broken one, so that a healthy IPv4 VIP does not hide a broken IPv6 VIP. */
 export function addressToFollow({ addresses, services }: Explanation): AddressExplanation | undefined {
   const isSilent = ({ ip }: AddressExplanation) =>
     services.every((each) => whySilent(each, ip) !== undefined);
@@ -86,7 +86,7 @@ async function followStatic(
   return [...begin, { title, summary: `TCP port ${port} of ${ip} accepts connections`, findings }];
 }
 
-/** Where the health check of an [[address]] fails. That is an error when it passes on no host. */
+/** Reports the hosts on which the health check of an [[address]] fails. It is an error if the check passes nowhere. */
 function diagnoseCheck({ name, check }: ExplainedService, host: string) {
   const title = 'Health';
   if (check === undefined) return { title, summary: 'none is configured', findings: [] };
@@ -98,7 +98,7 @@ function diagnoseCheck({ name, check }: ExplainedService, host: string) {
   return { title, summary, findings: check.passingOn.length === 0 ? [finding('unseen', summary)] : [] };
 }
 
-/** Only a layer 2 VIP is probed. */
+/** Sends an ARP or NDP probe, if the address is a layer 2 VIP. */
 async function probe(socket: string, address: AddressExplanation): Promise<Diagnosis> {
   if (address.ofHost !== undefined)
     return { title: 'Wire', summary: "not probed: it is a host's own address", findings: [] };
@@ -123,7 +123,7 @@ function withRest(
   return [...diagnoses, ...rest.map((title) => ({ title, cause }))];
 }
 
-/** Whether a Service has the address in its status. */
+/** Checks that a Service has the VIP in its status. */
 export function diagnoseStatus({ services }: Explanation, address: AddressExplanation | undefined) {
   const title = 'Service';
   const [service] = services;
@@ -149,7 +149,7 @@ export function diagnoseStatus({ services }: Explanation, address: AddressExplan
   return { title, summary: `${name} has the VIP ${address.ip}, ${pool}${others}`, findings: [] };
 }
 
-/** Whether a host has it, as the daemon decided for the state of the Service. */
+/** Checks that a host serves the VIP, based on the Service's state as the daemon reports it. */
 export function diagnoseOwner(address: AddressExplanation, { host, gossips, services }: Explanation) {
   const title = 'Owner';
   const { ip, owner, local } = address;
@@ -168,7 +168,7 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
       summary: '',
       findings: [...findings, finding('unseen', `cannot tell which host serves ${ip}: ${why}`)],
     };
-  // A host that cannot tell yet knows others that serve a virtual address.
+  // Not an error if this host is still unsure, but knows other hosts that serve the routed VIP.
   const isElsewhere = hosts !== undefined && address.members.some(({ role }) => role === 'owner');
   if (why !== undefined && (!isElsewhere || local?.state === 'held'))
     return { title, summary: '', findings: [finding('error', why, `lbctl explain ${ip}`)] };
@@ -178,7 +178,7 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
   return well(`${owner.owner}, epoch ${owner.epoch}${since}`);
 }
 
-/** The hosts that have a virtual address; undefined when this host knows none. */
+/** Names the hosts that have a routed VIP; undefined if this host knows none. */
 function hostsOf({ local, members }: AddressExplanation, host: string): string | undefined {
   const others = members.filter(({ name, role }) => role !== 'ineligible' && name !== host);
   const places = [
@@ -188,7 +188,7 @@ function hostsOf({ local, members }: AddressExplanation, host: string): string |
   return places.join(' and on ') || undefined;
 }
 
-/** `asked` is undefined for an address for which nobody answers ARP. */
+/** Reports who replied to the ARP or NDP probe. `probed` is undefined for a routed VIP, which is not probed. */
 export function diagnoseAnswer(ip: Ip, asked: Asked | undefined): Diagnosis {
   const title = 'Wire';
   if (asked === undefined) return { title, summary: 'not probed: it is a routed VIP', findings: [] };
@@ -206,7 +206,7 @@ function answerText({ isHere, host, owner, answers, askFrom }: WireDocument): st
   return `only ${answers.map(({ mac }) => mac).join(', ')} answers, a NIC of ${owner}`;
 }
 
-/** Whether there are pods to send traffic to. */
+/** Checks that the Services have ready endpoints. */
 export function diagnoseEndpoints(services: Explanation['services']) {
   const title = 'Endpoints';
   const findings = services.flatMap(({ name, traffic, deadNodes }) => {
@@ -226,7 +226,10 @@ export function diagnoseEndpoints(services: Explanation['services']) {
   return { title, summary: ready === all ? `all ${all} ready` : `${ready} of ${all} ready`, findings };
 }
 
-/** Kubernetes keeps the pods of a dead node ready for about a minute. Only lbd's probes prove the death: gossip may just be blocked. */
+/**
+ * Reports ready endpoints on dead or unreachable nodes: Kubernetes keeps them ready for about a minute. Only lbd's probes prove that
+ * a node is dead, because gossip may just be blocked.
+ */
 function staleEndpoints(
   name: string,
   { ready, unreachable = [] }: ServiceTraffic,
@@ -262,7 +265,7 @@ function tryPorts(ip: Ip, services: Explanation['services']): Promise<readonly T
   return Promise.all(tried.map(async (port) => ({ port, problem: await connectOnce(ip, port) })));
 }
 
-/** Whether connections are accepted. kube-proxy or its replacement on this host handles them before they would reach the network. */
+/** Reports whether the VIP's ports accept connections. On a node, the local Service proxy handles them, so the network is not tested. */
 export function diagnoseTraffic(ip: Ip, tried: readonly Tried[], proxy?: Explanation['proxy']): Diagnosis {
   const title = 'Traffic';
   const name = proxyName(proxy);
@@ -273,7 +276,7 @@ export function diagnoseTraffic(ip: Ip, tried: readonly Tried[], proxy?: Explana
       : [finding('error', `${ip} port ${port}: ${problem}: check ${name} and firewalls`, 'lbctl doctor')],
   );
   const ports = `${plural(tried.length, 'TCP port')} of ${ip} ${tried.length === 1 ? 'accepts' : 'accept'} connections`;
-  // These translate a local connection in connect(2), so it passes neither their programs on the NIC nor their SNAT.
+  // eBPF proxies translate a local connection in connect(2), so it bypasses their NIC programs and their SNAT.
   const proof =
     proxy === undefined
       ? 'kube-proxy and pods, not the network'

@@ -15,9 +15,9 @@ import { type Datagram, RawSocket } from '../../sys/sockets/socket.ts';
 import { isSystemError } from '../../sys/system-error.ts';
 import type { Reach } from './members.ts';
 
-/** Finds out by ICMP whether packets as large as the largest of gossip arrive in one piece. */
+/** Tests with ICMP echo whether packets as large as the largest gossip packet arrive unfragmented. */
 
-/** Rounds of one small and one large packet. A lost packet on a good network hardly happens three times in a row. */
+/** Each round sends one small and one large packet. A healthy network rarely loses three in a row. */
 const PING_ROUNDS = 3;
 const PING_EVERY_MS = 300;
 const SMALL_BYTES = 56;
@@ -26,7 +26,7 @@ const SMALL_BYTES = 56;
 const IPPROTO_ICMP = 1;
 const IP_MTU_DISCOVER = 10;
 const IPV6_MTU_DISCOVER = 23;
-/** Never fragment, and ignore what the kernel remembers of the path. */
+/** Never fragment, and ignore the kernel's cached path MTU. */
 const IP_PMTUDISC_PROBE = 3;
 const ECHO = {
   v4: { domain: AF_INET, protocol: IPPROTO_ICMP, request: 8, reply: 0 },
@@ -53,7 +53,7 @@ export function pingLarge(ip: Ip): Promise<Reach['packets']> {
       resolve(answer);
     };
     const next = (): void => {
-      // On a busy host, answers may have come and not been read yet.
+      // On a busy host, replies may have arrived without being read yet.
       socket.deliverNow();
       if (hasEnded) return;
       if (round === PING_ROUNDS) return end(hasSmall ? 'lost' : 'unknown');
@@ -81,8 +81,8 @@ export function pingLarge(ip: Ip): Promise<Reach['packets']> {
 }
 
 /**
- * A socket that hears only this address. Any user may open the first kind where net.ipv4.ping_group_range allows it, which
- * systemd sets for all, and root the second. Undefined when this user may open neither.
+ * Opens an ICMP socket connected to `ip`. Any user may open a datagram socket if net.ipv4.ping_group_range allows it, as under
+ * systemd; root may open a raw socket. Undefined if this user may open neither.
  */
 function openPinger(ip: Ip, family: Family): Pinger | undefined {
   const { domain, protocol } = ECHO[family];
@@ -102,7 +102,7 @@ function openPinger(ip: Ip, family: Family): Pinger | undefined {
   return undefined;
 }
 
-/** An ICMP echo request (RFC 792, RFC 4443). Its header is as long as that of UDP. */
+/** Builds an ICMP echo request (RFC 792, RFC 4443). Its header has the same length as a UDP header. */
 export function echoRequest(
   family: Family,
   identifier: number,
@@ -122,7 +122,7 @@ export function echoRequest(
   return build(family === 'v4' ? internetChecksum(build(0)) : 0);
 }
 
-/** RFC 1071, for an even number of bytes. */
+/** The Internet checksum (RFC 1071), for an even number of bytes. */
 function internetChecksum(bytes: Uint8Array): number {
   const reader = new ByteReader(bytes);
   let sum = 0;
@@ -131,10 +131,7 @@ function internetChecksum(bytes: Uint8Array): number {
   return ~sum & 0xffff;
 }
 
-/**
- * Whether a received packet is an echo reply. `identifier` is given for a raw socket, which hears the answers to other
- * programs as well, and for IPv4 the header of IP.
- */
+/** Whether a packet is an echo reply. Pass `identifier` for a raw socket, which also receives other programs' replies and the IPv4 header. */
 export function isReply(family: Family, bytes: Uint8Array, identifier: number | undefined): boolean {
   const headerBytes = family === 'v4' && identifier !== undefined ? ((bytes[0] ?? 0) & 0x0f) * 4 : 0;
   const reader = new ByteReader(bytes.subarray(headerBytes));

@@ -1,11 +1,11 @@
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { join } from 'node:path';
 
-/** Reads from /proc which programs run here and who listens on a port. */
+/** Reads the running processes and the listening sockets from /proc. */
 
 export type Program = { readonly pid: number; readonly name: string; readonly command: string };
 
-/** More than a host runs. */
+/** Far more processes than a host normally runs. */
 const PROCESSES_MAX = 50_000;
 
 export function runningPrograms(root = '/proc'): readonly Program[] {
@@ -22,13 +22,13 @@ export function runningPrograms(root = '/proc'): readonly Program[] {
 export type Listener = {
   readonly protocol: 'UDP' | 'TCP';
   readonly port: number;
-  /** Of its socket. */
+  /** The socket's inode, which identifies it in /proc/PID/fd. */
   readonly inode: string;
 };
 
 const TCP_LISTEN = '0A';
 
-/** The sockets that listen on a port of this host. Any user may read them, but not whose they are. */
+/** This host's listening sockets. Any user may list them, but not see which process owns them. */
 export function listeners(root = '/proc'): readonly Listener[] {
   return (['udp', 'udp6', 'tcp', 'tcp6'] as const).flatMap((table) => {
     const protocol = table.startsWith('udp') ? 'UDP' : 'TCP';
@@ -42,7 +42,7 @@ export function listeners(root = '/proc'): readonly Listener[] {
   });
 }
 
-/** The program with this socket; undefined when this user may not see it. */
+/** The process that owns a socket; undefined if this user may not inspect it. */
 export function ownerOf(inode: string, programs: readonly Program[], root = '/proc'): Program | undefined {
   const link = `socket:[${inode}]`;
   return programs.find(({ pid }) => {
@@ -55,7 +55,7 @@ function namesIn(directory: string): readonly string[] {
   try {
     return readdirSync(directory);
   } catch {
-    // The process has ended, or belongs to another user.
+    // The process has exited, or belongs to another user.
     return [];
   }
 }

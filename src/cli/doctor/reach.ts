@@ -5,15 +5,15 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Reach } from './members.ts';
 import { pingLarge } from './ping.ts';
 
-/** Asks other hosts whether they can be reached. It speaks no gossip, so that nothing changes there. */
+/** Probes the other hosts with a TCP connection and ping. Sends no gossip, so their state does not change. */
 
 const TCP_TIMEOUT_MS = 1_500;
-/** Members that are asked at once, and at all: each costs a connection and some packets. */
+/** Limit on the members probed, all concurrently. Each costs a connection and a few packets. */
 const MEMBERS_ASKED_MAX = 64;
 
 export function reachMembers(members: readonly MemberStatus[]): Promise<readonly Reach[]> {
   const others = members.filter(({ isSelf, state }) => !isSelf && state !== 'left');
-  // The living first. Of the others, the answer shows whether only the port is closed.
+  // Probe live members first. For the others, the result shows whether only the gossip port is blocked.
   const asked = others.toSorted(
     (one, other) => Number(other.state === 'alive') - Number(one.state === 'alive'),
   );
@@ -28,7 +28,7 @@ export function reachMembers(members: readonly MemberStatus[]): Promise<readonly
   );
 }
 
-/** Connects and closes at once. Resolves with why that failed; undefined when it worked. */
+/** Opens a TCP connection and closes it. Resolves with the error message, or undefined on success. */
 export function connectOnce(ip: Ip, port: number, timeoutMs = TCP_TIMEOUT_MS): Promise<string | undefined> {
   return new Promise((resolve) => {
     const socket = connect({ host: ip, port });
@@ -38,7 +38,7 @@ export function connectOnce(ip: Ip, port: number, timeoutMs = TCP_TIMEOUT_MS): P
       resolve(problem);
     };
     const late = () => end(`no answer within ${timeoutMs / 1_000} s`);
-    // On a busy host, the answer may have come and not been read yet.
+    // Wait one more event loop turn: on a busy host, the reply may have arrived without being read yet.
     const timer = setTimeout(() => setImmediate(late), timeoutMs);
     socket.on('connect', () => end(undefined));
     socket.on('error', (error) => end(errorText(error)));

@@ -2,10 +2,7 @@ import type { Section } from '../check/check-report.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, findingsOf, mostUrgentFirst } from './findings.ts';
 
-/**
- * What status says of routers, and whether the registers of addresses answer. `sessions` is undefined without `[bgp]`. Pure.
- * Undefined when there is nothing to say.
- */
+/** Doctor's section on BGP peers and external IPAM; undefined if there are none. `sessions` is undefined without `[bgp]`. Pure. */
 export function diagnoseRouters(
   sessions: number | undefined,
   reported: readonly Finding[],

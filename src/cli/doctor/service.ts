@@ -4,14 +4,14 @@ import { formatAge, plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 import type { UnitState } from './unit-state.ts';
 
-/** Whether lbd runs, whether it keeps running, and whether it is the installed one. Pure. */
+/** Doctor's section on the systemd service: whether lbd runs, has crashed, and is the installed version. Pure. */
 
 /** The daemon's status, or why there is none. */
 export type Daemon =
   | { readonly kind: 'runs'; readonly status: StatusDocument }
-  /** It may run, but this lbctl cannot ask it: this user may not, or it is of another version. */
+  /** lbd may be running, but lbctl cannot query it: permission is denied, or the versions are incompatible. */
   | { readonly kind: 'hidden'; readonly why: string }
-  /** It runs, but does not answer in time. */
+  /** lbd is running, but does not respond in time. */
   | { readonly kind: 'hung'; readonly why: string }
   | { readonly kind: 'dead' };
 
@@ -21,7 +21,7 @@ export const NOT_RUNNING = 'lbd is not running';
 const DAY_MS = 86_400_000;
 const LOG = 'journalctl -u lbd -n 50';
 
-/** `obstacle`: what keeps lbd from starting, as far as the rest of doctor has found it. */
+/** Diagnoses the lbd service. `startupError` is what keeps lbd from starting, if doctor has found it. */
 export function diagnoseService(
   daemon: Daemon,
   unit: Result<UnitState, string>,
@@ -33,7 +33,7 @@ export function diagnoseService(
   const { host, lbd } = daemon.status;
   const age = `active for ${formatAge(host.uptimeMs)}`;
   const isQuiet = unit.ok && unit.value.ends?.length === 0;
-  // Somebody may have restarted it, which is no fault.
+  // A short uptime may come from a manual restart, which is not a fault.
   const quiet = host.uptimeMs >= DAY_MS ? 'no restart in the last day' : 'no crash in the last day';
   return {
     title,

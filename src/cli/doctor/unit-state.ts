@@ -2,27 +2,27 @@ import { execFile } from 'node:child_process';
 import { errorText } from '../../lib/errors.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 
-/** What systemd knows of lbd's unit. */
+/** Reads the state of lbd's systemd unit. */
 
 const UNIT = 'lbd.service';
 const TIMEOUT_MS = 1_500;
 const OUTPUT_BYTES_MAX = 1 << 20;
 
-/** systemd's message for a main process that ended by itself (SD_MESSAGE_UNIT_PROCESS_EXIT in sd-messages.h). */
+/** The journal's message ID for the exit of a unit's main process (SD_MESSAGE_UNIT_PROCESS_EXIT in sd-messages.h). */
 const PROCESS_ENDED = '98e322203f7a4ed290d09fe03c09fe15';
 
 export type UnitState = {
-  /** `active`, `activating`, `failed`, `inactive`. */
+  /** systemd's ActiveState: `active`, `activating`, `failed` or `inactive`. */
   readonly active: string;
-  /** `success`, `exit-code`, `signal`, `watchdog`. */
+  /** systemd's Result: `success`, `exit-code`, `signal` or `watchdog`. */
   readonly result: string;
-  /** How often systemd started it again since the last start by hand. */
+  /** How often systemd has restarted lbd since the last manual start. */
   readonly restarts: number;
-  /** Why it ended by itself in the last day, oldest first; undefined when this user may not read the journal. */
+  /** The messages about lbd's unexpected exits in the last day, oldest first; undefined if this user may not read the journal. */
   readonly ends: readonly string[] | undefined;
 };
 
-/** Runs a program and resolves with its standard output and standard error, or with why that failed. Never rejects. */
+/** Runs a program, and resolves with its stdout and stderr or with the error message. Never rejects. */
 export type RunProgram = (
   name: string,
   args: readonly string[],
@@ -37,7 +37,7 @@ export const runProgram: RunProgram = (name, args) =>
     });
   });
 
-/** Asks systemctl and journalctl, which change nothing. Fails with the reason where systemd or the unit is missing. */
+/** Queries systemctl and journalctl. Returns an error if systemd or the unit is missing. */
 export async function unitState(run: RunProgram): Promise<Result<UnitState, string>> {
   const properties = '--property=LoadState,ActiveState,Result,NRestarts';
   const [shown, journal] = await Promise.all([
@@ -67,7 +67,7 @@ export async function unitState(run: RunProgram): Promise<Result<UnitState, stri
   });
 }
 
-/** Without the right to read the system's journal, journalctl prints a hint and nothing else. */
+/** Extracts the exit messages. Without permission to read the system journal, journalctl prints only a hint. */
 function endsIn({ stdout, stderr }: { stdout: string; stderr: string }): readonly string[] | undefined {
   if (/^(?:Hint:|No journal files)/m.test(stderr)) return undefined;
   return stdout

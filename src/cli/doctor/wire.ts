@@ -5,15 +5,15 @@ import { fetchProbeReplies } from '../control-client.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 
-/** Who answers for addresses of Services on their segment. The daemon asks, because only it has the privilege. */
+/** Doctor's section on who answers ARP and NDP for layer 2 VIPs. The daemon sends the probes, because only it has the privilege. */
 
-/** lbd asks five times a second for all callers together. */
+/** Limit on the VIPs probed: the daemon sends five probes per second for all callers together. */
 const ADDRESSES_ASKED_MAX = 8;
 
-/** What lbd heard about one address, or why it could not ask. */
+/** The replies to the probe for one VIP, or why the daemon could not send it. */
 export type Asked = { readonly ip: Ip; readonly heard: WireDocument | string };
 
-/** Local addresses that some host should answer for. Those of other hosts come first: only there can the owner be heard. */
+/** The layer 2 VIPs to probe. Other hosts' VIPs come first, because this host cannot receive its own replies. */
 export function addressesToAsk({ addresses, election }: StatusDocument): readonly Ip[] {
   const theirs = (election?.owners ?? []).filter(({ state }) => state === 'theirs').map(({ ip }) => ip);
   const own = addresses.filter(
@@ -26,7 +26,7 @@ export function askWire(socket: string, ips: readonly Ip[]): Promise<readonly As
   return Promise.all(ips.map((ip) => askOne(socket, ip)));
 }
 
-/** Asks again when nobody answered, because a frame may get lost. */
+/** Probes one VIP, and retries once if there is no reply, because a frame may get lost. */
 async function askOne(socket: string, ip: Ip): Promise<Asked> {
   try {
     const heard = await fetchProbeReplies(socket, ip);
@@ -49,7 +49,7 @@ export function diagnoseWire(asked: readonly Asked[]): Diagnosis {
   return { title: 'Wire', summary, findings };
 }
 
-/** Machines that answer and should not, or an owner that does not answer. */
+/** Reports machines that answer for the VIP but should not, or an owner that does not answer. */
 export function strangers({ ip, isHere, owner, host, answers }: WireDocument): readonly Finding[] {
   const expected = isHere ? host : owner;
   const wrong = answers.filter((answer) => answer.host === undefined || answer.host !== expected);

@@ -1,7 +1,7 @@
 import { REASON_SEPARATOR } from '../../daemon/messages/service-reason.ts';
 import type { Problem } from '../../daemon/types.ts';
 
-/** The problems at the top of `lbctl status`, so that the rows below do not print them again. */
+/** The problems listed at the top of `lbctl status`. Used to avoid repeating their text in the rows below. */
 export class ListedProblems {
   readonly #problems: readonly Problem[];
 
@@ -9,14 +9,14 @@ export class ListedProblems {
     this.#problems = problems;
   }
 
-  /** Whether a problem quotes the text. */
+  /** Whether any listed problem contains `text`. */
   has(text: string): boolean {
     return this.#problems.some((each) => each.text.includes(text));
   }
 
   /**
-   * The reason for a row about `rowSubjects`, a Service and its VIP, with a pointer in place of the parts that a problem about them quotes.
-   * Status lists only the first problems of a kind, so another Service with the same reason keeps it.
+   * Replaces each part of a row's reason with "see error above" if a problem about the row's Service or VIP already contains it.
+   * Problems about other Services do not count, because the status lists only the first problems of each kind.
    */
   shorten(reason: string, rowSubjects: readonly string[]): string {
     if (reason === '') return reason;

@@ -2,7 +2,7 @@ import type { FamilyFigures } from '../../daemon/types.ts';
 import { type Cell, type Column, dispensable } from './table.ts';
 import { roundCount } from './text.ts';
 
-/** Pool usage has these columns in all commands. They are the states that `lbctl pools NAME` lists. */
+/** The columns for pool usage in all commands. They match the address states that `lbctl pools NAME` lists. */
 export const USAGE_HEADER: readonly Column[] = [
   'POOL',
   'FAMILY',
@@ -16,7 +16,7 @@ export type Usage = Pick<FamilyFigures, 'used' | 'free' | 'reserved' | 'kept' | 
   readonly family?: FamilyFigures['family'];
 };
 
-/** A row for each family. The first has the name of the pool, and ends with `last`. */
+/** One row for each IP family. The first row starts with the pool's name and ends with `lastCell`. */
 export function usageRows(
   name: string,
   families: readonly Usage[],

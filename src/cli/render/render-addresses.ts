@@ -16,11 +16,11 @@ import { formatAge, plural } from './text.ts';
 
 type Origin = {
   readonly family: Family;
-  /** The pool of the address; undefined when only a Service's status has it. */
+  /** The VIP's pool; undefined if the VIP is only in a Service's status. */
   readonly pool: string | undefined;
 };
 
-/** One address of a Service: its state on this host, or its owner elsewhere. */
+/** One VIP: its state on this host, or its owner on another. */
 export type ListedAddress = Origin & (HereAddress | AwayAddress);
 
 type HereAddress = AddressStatus & { readonly owner?: OwnerStatus | undefined };
@@ -28,12 +28,12 @@ type HereAddress = AddressStatus & { readonly owner?: OwnerStatus | undefined };
 type AwayAddress = {
   readonly ip: Ip;
   readonly services: readonly string[];
-  /** `elsewhere`: another host owns it. `unowned`: nobody serves it now. */
+  /** `elsewhere`: another host owns the VIP. `unowned`: no host serves it now. */
   readonly state: 'elsewhere' | 'unowned';
   readonly owner: OwnerStatus;
 };
 
-/** Every address of the Services in numeric order; with gossip, also those on other hosts. */
+/** All VIPs in numeric order. With gossip, this includes VIPs on other hosts. */
 export function listAddresses(document: StatusDocument): readonly ListedAddress[] {
   const originOf = originsOf(document.pools);
   return allAddresses(document)
@@ -78,7 +78,7 @@ function allAddresses({
   ];
 }
 
-/** The same as a table, one line each. */
+/** Renders the table of `lbctl addresses`, one VIP per line. */
 export function renderAddresses(document: StatusDocument, paint: Paint, width?: number): string {
   const listed = listAddresses(document);
   if (listed.length === 0) return 'no VIPs\n';

@@ -13,23 +13,23 @@ const PEER_HEADER = [
   'REASON',
 ];
 const ROUTE_HEADER = ['ROUTE', 'ADVERTISED TO', dispensable('ATTRIBUTES'), dispensable('SERVICES'), 'REASON'];
-/** Services named per route; further ones are only counted. */
+/** A route with more Services than this shows only their count. */
 const SERVICES_NAMED = 2;
-/** Reasons named per route: with a router in each rack, most peers have their own. */
+/** Limit on the reasons shown per route: with a router in each rack, most peers have a different reason. */
 const REASONS_NAMED = 6;
 
-/** The BGP peers of this host. */
+/** Renders the table of this host's BGP peers. */
 export function renderPeers({ peers, excluded = [] }: BgpDocument, paint: Paint, width?: number): string {
   const rows = [...peers.map(peerRow), ...excluded.map(excludedRow)];
   return `${renderTable(PEER_HEADER, rows, paint, width).join('\n')}\n`;
 }
 
-/** The routes that this host could advertise, and the state of each. */
+/** Renders the table of the routes that this host could advertise, with the state of each. */
 export function renderRoutes({ routes }: BgpDocument, paint: Paint, width?: number): string {
   return `${renderTable(ROUTE_HEADER, routes.map(routeRow), paint, width).join('\n')}\n`;
 }
 
-/** The line of `lbctl status`. */
+/** The BGP summary in the header of `lbctl status`. */
 export function bgpCell(peers: readonly BgpPeerStatus[]): Cell {
   if (peers.length === 0) return 'no [[bgp.peer]] applies to this host';
   const up = peers.filter(({ state }) => state === 'established');
@@ -93,7 +93,7 @@ function routeRow(route: BgpRouteStatus): readonly Cell[] {
   ];
 }
 
-/** Why some peers do not get the route, and the selectors that decided. Each reason once. */
+/** The distinct reasons why peers do not get the route, followed by the selectors that decided. */
 function reasonsOf({ peers }: BgpRouteStatus): readonly string[] {
   const excluded = peers.filter(({ told, reason }) => !told && reason !== undefined);
   const selectors = new Set(peers.flatMap(({ selector }) => selector ?? []));

@@ -3,12 +3,10 @@ import { printableJson } from '../../lib/text/printable.ts';
 import type { Paint } from './table.ts';
 import { printable } from './text.ts';
 
-/** Comments are aligned up to this column. After longer lines, they follow directly. */
+/** Comments are aligned up to this column. On longer lines, the comment follows directly. */
 const WIDEST_ALIGNED = 60;
 
-/**
- * Without this key, lbd may choose another name than the default. So the default is not written out, which would fix the name.
- */
+/** If this key is unset, lbd may choose a name other than the default. So its default is commented out, to avoid pinning the name. */
 const CHOSEN_BY_LBD = 'virtual.interface';
 
 /**
@@ -92,7 +90,7 @@ export function toToml(value: NonNullable<ConfigValue['value']>): string {
   return String(value);
 }
 
-/** A basic string of TOML. JSON's escapes are valid there. */
+/** Quotes a TOML basic string. JSON's escapes are also valid in TOML. */
 function tomlString(text: string): string {
   return printableJson(JSON.stringify(text));
 }

@@ -2,10 +2,10 @@ import type { EventsDocument } from '../../daemon/types.ts';
 import type { Paint, Style } from './table.ts';
 import { formatAge, formatClock, formatDay, plural, printable, twoDigits } from './text.ts';
 
-/** An event with its time by the clock of this host, from the memory of lbd or from the journal. */
+/** An event from the daemon's buffer or from the journal, with its wall-clock time. */
 export type ShownEvent = Omit<EventsDocument['events'][number], 'id' | 'agoMs'> & { readonly atMs: number };
 
-/** What needs no attention has no mark. */
+/** The label and style of each severity. Only errors and warnings have a label. */
 const MARKS: Readonly<Record<ShownEvent['severity'], readonly [string, Style | undefined]>> = {
   error: ['ERROR', 'red'],
   warning: ['WARNING', 'yellow'],
@@ -14,14 +14,11 @@ const MARKS: Readonly<Record<ShownEvent['severity'], readonly [string, Style | u
 };
 const MARK_WIDTH = 7;
 
-/**
- * Renders events as lines in local time. A line with the date comes before the first event of another day than today.
- * Equal events in a row are one line.
- */
+/** Renders events as lines in local time, with a date line whenever the day changes. Consecutive equal events share one line. */
 export class EventLines {
   readonly #paint: Paint;
   #day: string;
-  /** The last second that was rendered: most events come in bursts. */
+  /** Cache of the last formatted second, because most events come in bursts. */
   #second = { at: Number.NaN, day: '', clock: '' };
 
   constructor(paint: Paint, nowMs: number) {

@@ -2,7 +2,7 @@ import type { LeftAloneWords, StatusDocument } from '../../daemon/types.ts';
 import { type Paint, wrap } from './table.ts';
 import { plural, printable } from './text.ts';
 
-/** So many are shown when the status has to fit a screen, and otherwise. */
+/** How many unmanaged Services are shown if the status must fit the screen. Otherwise `MAX_SHOWN` applies. */
 const ON_SCREEN_MAX = 2;
 const SHOWN_MAX = 20;
 
@@ -12,7 +12,7 @@ type Layout = {
   readonly isVerbose: boolean;
 };
 
-/** The block of `lbctl status` about Services that lbd leaves alone. Only the verbose form has the commands that change that. */
+/** Renders the block of `lbctl status` about unmanaged Services. Only `--verbose` adds the commands that move them to lbd. */
 export function renderLeftAlone(
   { leftAlone }: StatusDocument,
   paint: Paint,
@@ -37,7 +37,7 @@ function indented(raw: string, width: number | undefined): readonly string[] {
   return (width === undefined ? [text] : wrap(text, width - 2)).map((line) => `  ${line}`);
 }
 
-/** `before` and the advice, then the command. That is never wrapped, so that it can be copied. */
+/** Renders `prefix` and the advice, then the command. The command is never wrapped, so that it can be copied. */
 export function adviceLines(
   before: string,
   { advice, command }: Omit<LeftAloneWords, 'reason'>,

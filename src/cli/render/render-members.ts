@@ -3,7 +3,7 @@ import type { ElectionOverview, MemberStatus, SegmentStatus } from '../../daemon
 import { type Cell, dispensable, type Paint, renderTable, type Style } from './table.ts';
 import { formatAge, plural } from './text.ts';
 
-/** The revision has a column only where a host has one. */
+/** The header of the members table. The CONFIGMAP column appears only if some host reports a revision. */
 function memberHeader(hasConfigMap: boolean) {
   return [
     'NAME',
@@ -39,7 +39,7 @@ export function renderMembers(election: ElectionOverview, paint: Paint, width?: 
   return blocks.map((lines) => `${lines.join('\n')}\n`).join('\n');
 }
 
-/** The line of `lbctl status`: the number of members, and the state of this host. */
+/** The gossip summary in the header of `lbctl status`: the number of members, and the state of this host. */
 export function membersCell(election: ElectionOverview): Cell {
   const others = election.members.filter(({ isSelf, state }) => !isSelf && state !== 'left');
   const alive = others.filter(({ state }) => state === 'alive').length;
@@ -82,7 +82,7 @@ function memberRow(member: MemberStatus, configMap: readonly Cell[]): readonly C
   ];
 }
 
-/** All problems of a member. */
+/** Lists everything that is wrong with a member. */
 function reasonText({ silence, udpLost, drift, state, isStopping }: MemberStatus): string {
   const reasons = [
     state === 'left'

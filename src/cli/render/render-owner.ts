@@ -2,10 +2,10 @@ import type { OwnerStatus } from '../../daemon/types.ts';
 import { type Cell, type Column, dispensable } from './table.ts';
 import { formatAge } from './text.ts';
 
-/** Columns about the owner of a VIP. */
+/** The table columns that describe a VIP's owner. */
 export type OwnerColumns = {
   readonly header: readonly Column[];
-  /** `owner` is undefined for an address that is in no host's subnet, or that no Service has. */
+  /** `owner` is undefined for an address that is in no host's subnet, or is not a VIP. */
   readonly cells: (owner: OwnerStatus | undefined) => readonly Cell[];
 };
 

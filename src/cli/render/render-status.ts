@@ -22,26 +22,26 @@ import { fitHeight, leftOutText, renderStatusTable, type StatusTable } from './s
 import { type Cell, dispensable, type Paint, renderColumns, type Style } from './table.ts';
 import { formatAge, formatShare, plural, printable } from './text.ts';
 
-/** Further ones are only counted; the whole list is in `--json`. */
+/** A pool's further blocked addresses are only counted; `--json` has the whole list. */
 const MAX_BLOCKED_SHOWN = 5;
 
-/** What a terminal has room for, in characters. Without `rows`, everything is shown. */
+/** The terminal's size in characters. Without `rows`, the height is unlimited. */
 export type Room = { readonly columns: number; readonly rows?: number };
 
 export type RenderOptions = Partial<Room> & {
-  /** Adds the details, such as sysctls, and leaves out no row. Each row has its own reason, even if a problem has it too. */
+  /** Adds details such as sysctls, and omits no rows. Each row shows its full reason, even if a problem repeats it. */
   readonly verbose?: boolean;
 };
 
 type Kubernetes = StatusDocument['kubernetes'];
 
-/** What the parts of the text go by. */
+/** The rendering context that all sections of the status share. */
 type View = { readonly isVerbose: boolean; readonly listed: ListedProblems };
 
 /**
- * Renders the status of one host, the most urgent first: whether there are problems, then the problems, then all Services
- * with the troubled ones first, then pools. With `columns`, tables fit that width, and problems have their code and remedy. With `rows`,
- * healthy rows beyond that height are only counted.
+ * Renders `lbctl status`, most urgent first: a summary line, the problems, the Services (unhealthy ones first), then the pools. With
+ * `columns`, tables fit that width and problems show their code and remedy. With `rows`, healthy rows that do not fit are only
+ * counted.
  */
 export function renderStatus(document: StatusDocument, paint: Paint, options: RenderOptions = {}): string {
   const { columns: width, verbose: isVerbose = false } = options;
@@ -66,7 +66,6 @@ export function renderStatus(document: StatusDocument, paint: Paint, options: Re
   return count === undefined ? textOf(shown) : `${textOf(shown)}\n${paint('dim', count)}\n`;
 }
 
-/** The lines of all blocks, with an empty line between two blocks. */
 function joinBlocks(blocks: readonly (readonly string[])[]): string {
   const lines = blocks.filter((block) => block.length > 0).flatMap((block) => [...block, '']);
   return lines.join('\n');
@@ -93,13 +92,13 @@ function headerRows(document: StatusDocument, view: View): readonly (readonly Ce
   ];
 }
 
-/** Whether the problems have the error of a request, or its cause: while the API server is unreachable, all requests fail. */
+/** Whether a listed problem contains a request's error or its cause: while the API server is unreachable, all requests fail. */
 function isErrorListed(error: string | undefined, kubernetes: Kubernetes, { listed }: View): boolean {
   const cause = (kubernetes.reachable ? undefined : kubernetes.error) ?? error;
   return cause !== undefined && listed.has(cause);
 }
 
-/** Objects that are missing from a list are always a problem. */
+/** Whether a watch's fault is already listed as a problem. Objects missing from a list always are. */
 function isAmongProblems({ doubt, error }: ReflectorStatus, kubernetes: Kubernetes, view: View): boolean {
   return doubt !== undefined || isErrorListed(error, kubernetes, view);
 }
@@ -113,13 +112,13 @@ function configMapCell({ name, revision, refused }: ConfigMapStatus): Cell {
   return `${name}, revision ${revision}`;
 }
 
-/** A row only if the host has so many addresses that a conflict may show late. */
+/** The row for the interval of conflict checks. Shown only if the host has so many VIPs that a conflict may be detected late. */
 function conflictCheckRows(roundMs: number | undefined): readonly (readonly Cell[])[] {
   if (roundMs === undefined) return [];
   return [['  conflicts', `each VIP is checked every ${formatAge(roundMs)}`]];
 }
 
-/** A row only if the host has the link or needs it. */
+/** The row for kube-lb0. Shown only if the host has that link or needs it. */
 function virtualRows(virtual: StatusDocument['virtual']): readonly (readonly Cell[])[] {
   if (virtual === undefined) return [];
   const { interface: name, type, addresses, obstacle, note } = virtual;
@@ -132,7 +131,7 @@ function virtualRows(virtual: StatusDocument['virtual']): readonly (readonly Cel
   return [[`  ${name}`, obstacle === undefined ? text : { text, style: 'red' }]];
 }
 
-/** The first line, which says whether there are problems. */
+/** The first line of the status, which says whether there are problems. */
 function verdict(document: StatusDocument, paint: Paint): string {
   const errors = document.problems.filter((problem) => problem.severity === 'error').length;
   const warnings = document.problems.length - errors;
@@ -147,7 +146,7 @@ function verdict(document: StatusDocument, paint: Paint): string {
 }
 
 function countServices(services: readonly ServiceStatus[]): string {
-  // Those of [[address]] have no namespace.
+  // Entries for [[address]] have no namespace.
   const addresses = services.filter(({ name }) => !name.includes('/')).length;
   const counted = [
     ...(addresses === 0 ? [] : [`${addresses} [[address]]`]),
@@ -162,7 +161,7 @@ function countServices(services: readonly ServiceStatus[]): string {
   return `${counted.join(', ')}: ${parts.join(', ')}`;
 }
 
-/** False while lbd serves addresses of [[address]] only, because there is no kubeconfig. */
+/** False while there is no kubeconfig, so that lbd serves only the VIPs of [[address]]. */
 function hasCluster({ kubernetes }: StatusDocument): boolean {
   return kubernetes.server !== undefined || kubernetes.error !== undefined;
 }
@@ -177,7 +176,7 @@ function apiServerCell(kubernetes: Kubernetes, { listed, isVerbose }: View): Cel
   return { text: `${server}, unreachable${error}${cache}`, style: 'red' };
 }
 
-/** A row only for a token that expires. */
+/** The row for the ServiceAccount token. Shown only if the token expires. */
 function tokenRows(token: StatusDocument['kubernetes']['token']): readonly (readonly Cell[])[] {
   if (token === undefined) return [];
   const { account, expiresInMs, renewsInMs } = token;
@@ -235,7 +234,7 @@ function renderProblems(
   const rows = problems.flatMap(({ severity, text, code, remedy }, index): (readonly Cell[])[] => {
     const mark: Cell = { text: severity.toUpperCase(), style: severity === 'error' ? 'red' : 'yellow' };
     if (width === undefined || code === undefined) return [[mark, text]];
-    // Problems of one kind follow each other, and have the same remedy for other names.
+    // Show the remedy once per kind: problems of one kind are adjacent, and their remedies differ only in names.
     if (remedy === undefined || problems[index - 1]?.code === code) return [[mark, text]];
     return [
       [mark, `${text} [${code}]`],
@@ -245,7 +244,7 @@ function renderProblems(
   return renderColumns(rows, paint, width);
 }
 
-/** States with problems first. */
+/** The sort order of Service states, unhealthy ones first. */
 const STATE_ORDER = [
   'refused',
   'partial',
@@ -279,7 +278,7 @@ function servicesTable(document: StatusDocument, { isVerbose, listed }: View): S
   const repeated = new RepeatedReasons(isVerbose ? [] : all.flatMap(({ rows }) => rows));
   const groups = all.map(({ service, rows }) => ({
     rows: rows.map((row) => [...row.cells, repeated.markOf(row) ?? row.reason]),
-    // A footnote stays when its rows are left out.
+    // A row whose reason is a footnote may be omitted, because the footnote stays.
     isWell:
       service.state === 'announced' &&
       rows.every((row) => row.reason === '' || repeated.markOf(row) !== undefined),
@@ -299,12 +298,12 @@ type ServiceRow = RowReason & { readonly cells: readonly Cell[] };
 type RowSources = {
   readonly byIp: ReadonlyMap<string, AddressStatus>;
   readonly owners: ReadonlyMap<string, OwnerStatus>;
-  /** Undefined without gossip. */
+  /** The owner columns; undefined without gossip. */
   readonly columns: OwnerColumns | undefined;
   readonly listed: ListedProblems;
 };
 
-/** One row for each address. The first row also has the Service's own data. */
+/** One row for each VIP of the Service. Only the first row has the Service's name. */
 function serviceRows(
   service: ServiceStatus,
   { byIp, owners, columns, listed }: RowSources,
@@ -340,7 +339,7 @@ function isServiceState(state: string): state is ServiceStatus['state'] {
   return state in STATE_STYLES;
 }
 
-/** Shows `held` as "announced", the word for the Service's state; other states are shown as they are. */
+/** Shows the state `held` as "announced", to match the Service's state. Other states keep their names. */
 export function addressStateCell(state: AddressStatus['state']): Cell {
   if (state === 'held') return { text: 'announced', style: 'green' };
   if (state === 'elsewhere') return state;
@@ -350,7 +349,7 @@ export function addressStateCell(state: AddressStatus['state']): Cell {
   };
 }
 
-/** The VIPs of this host with `spread` that had connections. */
+/** The table of this host's active-active VIPs that have had connections. */
 function sharesTable(owners: readonly OwnerStatus[]): StatusTable {
   return {
     header: ['SPREAD', 'CONNECTIONS', 'HOST', 'PLANNED', 'MEASURED'],
@@ -384,7 +383,7 @@ function poolsTable(pools: readonly PoolStatus[], { isVerbose }: View): StatusTa
   };
 }
 
-/** An older lbd gives only totals, and a pool may have no addresses yet. */
+/** A pool's usage by IP family. Falls back to the totals for an older lbd, or for a pool without addresses. */
 function usageOf(pool: PoolStatus): readonly Usage[] {
   const { families = [], size, allocated: used, withheld = '0' } = pool;
   if (families.length > 0) return families;
@@ -420,10 +419,10 @@ function sysctlsTable(sysctls: readonly SysctlState[]): StatusTable {
   };
 }
 
-/** A value may differ without an error: it is stricter than needed, or lbd does not enforce the sysctls. */
+/** A sysctl's value may differ without an error, if it is stricter than needed or lbd does not enforce sysctls. */
 function sysctlValueCell({ current, expected, error }: SysctlState): Cell {
   const value = current ?? 'unknown';
-  // `expected` is `1 or 2` if several values are right.
+  // `expected` is `1 or 2` if several values are acceptable.
   const isRight = expected.split(' or ').includes(value);
   const text = isRight ? value : `${value} (expected ${expected})`;
   return error === undefined ? text : { text, style: 'red' };

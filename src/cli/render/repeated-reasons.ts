@@ -1,4 +1,4 @@
-/** A shorter reason is easier to read in each row than in a footnote. */
+/** A reason up to this length is easier to read in each row than in a footnote. */
 const MAX_REPEATED_LENGTH = 40;
 
 /** The reason in a row of a table, and the VIP that the row is about. */
@@ -18,7 +18,7 @@ export class RepeatedReasons {
     }
   }
 
-  /** The mark of the row's footnote; undefined when the row has the reason itself. */
+  /** The row's footnote mark; undefined if the row shows its reason in full. */
   markOf(row: RowReason): string | undefined {
     return row.reason.length <= MAX_REPEATED_LENGTH ? undefined : this.#marks.get(generalText(row));
   }

@@ -1,26 +1,23 @@
 import type { TerminalSize } from '../cli-io.ts';
 
-/** Control functions of ECMA-48, and DEC's for lines that are longer than the terminal is wide: cut them, do not wrap. */
+/** Terminal control sequences: DEC's switch between truncating and wrapping long lines, and ECMA-48's erase functions. */
 const CUT_LINES = '\u001b[?7l';
 const WRAP_LINES = '\u001b[?7h';
 const CLEAR_ALL = '\u001b[H\u001b[2J';
 const CLEAR_LINE_END = '\u001b[K';
 const CLEAR_BELOW = '\u001b[J';
 
-/**
- * Draws frames one over the other, below what the terminal has already. The last one stays there when the program ends, and
- * the terminal needs no repair then.
- */
+/** Redraws a frame in place, below the terminal's existing output. The last frame stays on exit, and no terminal state needs restoring. */
 export class Screen {
   #height = 0;
   #size: TerminalSize | undefined;
 
-  /** The text that draws `lines`. Lines beyond the height of the terminal are left out. */
+  /** Returns the output that draws `lines`. Lines beyond the terminal's height are dropped. */
   draw(lines: readonly string[], size: TerminalSize): string {
     const isSame = this.#size?.columns === size.columns && this.#size.rows === size.rows;
-    // After a change of its size, nobody knows where the terminal has the old lines.
+    // After a resize, the position of the previous frame is unknown, so clear the screen.
     const start = this.#size === undefined ? '' : isSame ? upBy(this.#height) : CLEAR_ALL;
-    // The cursor waits on the line below the frame.
+    // Leave one line below the frame for the cursor.
     const shown = lines.slice(0, Math.max(1, size.rows - 1));
     this.#height = shown.length;
     this.#size = size;

@@ -4,11 +4,11 @@ import { plural } from './text.ts';
 /** A table of `lbctl status`. */
 export type StatusTable = {
   readonly header: readonly Column[];
-  /** The rows of a Service, a pool or a sysctl. */
+  /** Each group holds the rows of one Service, pool or sysctl. */
   readonly groups: readonly Group[];
   /** Lines below the table. */
   readonly notes?: readonly string[];
-  /** What a group is: `Service`. */
+  /** The noun for one group, such as `Service`. */
   readonly unit: string;
 };
 
@@ -25,16 +25,15 @@ export function renderStatusTable(
 }
 
 /**
- * Leaves out groups that are well until the tables need at most `height` lines, with the line that counts these groups: of the
- * last table first, and of each table the last groups first. The others always stay. `linesOf` tells how many lines some tables
- * need.
+ * Drops healthy groups, from the end of the last table backwards, until the tables and the line that counts the dropped groups fit in
+ * `height` lines. Unhealthy groups always stay. `linesOf` measures the rendered tables.
  */
 export function fitHeight(
   tables: readonly StatusTable[],
   linesOf: (tables: readonly StatusTable[]) => number,
   height: number,
 ): readonly StatusTable[] {
-  // First cut each table to the height by itself: there may be thousands of Services, and measuring them all takes long.
+  // First cut each table to the height on its own, because measuring thousands of Services is slow.
   let shown = tables.map((table) => without(table, rowsOf(table) - Math.max(0, height)));
   for (let index = shown.length - 1; index >= 0; index--) {
     for (;;) {
@@ -49,10 +48,10 @@ export function fitHeight(
   return shown;
 }
 
-/** The line with the count, and an empty one before it. */
+/** The line that counts the omitted groups, and the empty line before it. */
 const COUNT_LINES = 2;
 
-/** `Healthy and not shown: 38 Services, 1 pool`; undefined when nothing was left out. */
+/** `Healthy and not shown: 38 Services, 1 pool`; undefined if nothing was omitted. */
 export function leftOutText(
   tables: readonly StatusTable[],
   shown: readonly StatusTable[],
@@ -68,7 +67,7 @@ function rowsOf({ groups }: StatusTable): number {
   return groups.reduce((sum, { rows }) => sum + rows.length, 0);
 }
 
-/** The table without its last healthy groups: as many as have `rows` rows, if it has so many. */
+/** Drops healthy groups from the end of the table, until `rows` rows are gone or no healthy group remains. */
 function without(table: StatusTable, rows: number): StatusTable {
   if (rows <= 0) return table;
   let missing = rows;

@@ -16,7 +16,7 @@ const CODES: Readonly<Record<Style, readonly [number, number]>> = {
   yellow: [33, 39],
 };
 
-/** ECMA-48 select graphic rendition, each style ended by its own reset. */
+/** Paints with ECMA-48 SGR sequences, and ends each style with its own reset. */
 export const colourPaint: Paint = (style, text) => {
   const [start, end] = CODES[style];
   return text === '' ? text : `\u001b[${start}m${text}\u001b[${end}m`;
@@ -26,7 +26,7 @@ export const plainPaint: Paint = (_style, text) => text;
 
 const GAP = '  ';
 
-/** A column of a table. A terminal that is too narrow for all does without the dispensable ones. */
+/** A column's title. Dispensable columns are dropped if the terminal is too narrow. */
 export type Column = string | { readonly title: string; readonly isDispensable: true };
 
 export function dispensable(title: string): Column {
@@ -34,8 +34,8 @@ export function dispensable(title: string): Column {
 }
 
 /**
- * Lines of left-aligned columns, two spaces apart, without trailing space; cells are made printable. With a `width`, the lines
- * fit it: dispensable columns are left out, the last of them first, and the last column wraps.
+ * Renders left-aligned columns, two spaces apart, with control characters escaped. To fit `width`, it drops dispensable columns from
+ * the right, and wraps the last column.
  */
 export function renderTable(
   header: readonly Column[],
@@ -55,7 +55,7 @@ export function renderTable(
   );
 }
 
-/** The same without a header, for lists of names and values. */
+/** Renders aligned columns without a header, for lists of names and values. */
 export function renderColumns(
   rows: readonly (readonly Cell[])[],
   paint: Paint,
@@ -68,12 +68,12 @@ export function renderColumns(
   );
 }
 
-/** A wrapped column has at least this width, or that of its longest cell. Otherwise its text goes below the row. */
+/** Minimum width of the wrapped last column, unless its longest cell is shorter. With less room, its text goes below the row. */
 const WRAPPED_MIN = 30;
-/** The indent of text below its row. */
+/** The indent of text that is moved below its row. */
 const BELOW = '    ';
 
-/** The indexes of the columns that a line of `width` has room for. */
+/** The indexes of the columns that fit in `width`. */
 function fittingColumns(
   header: readonly Column[],
   widths: readonly number[],
@@ -130,7 +130,7 @@ function layOut(
 
 function lineOf(row: readonly NormalizedCell[], widths: readonly number[], paint: Paint): string {
   let line = '';
-  // Where the text so far ends, and where the column begins.
+  // `end` is where the text so far ends, and `start` is where the next column begins.
   let end = 0;
   let start = 0;
   row.forEach((cell, column) => {
@@ -166,7 +166,7 @@ export function wrap(text: string, width: number): readonly string[] {
   return [...lines, line];
 }
 
-/** The number of characters. JavaScript's `length` counts some as two. */
+/** The number of code points. JavaScript's `length` counts some as two. */
 function lengthOf(text: string): number {
   return PRINTABLE_ASCII.test(text) ? text.length : [...text].length;
 }
@@ -176,7 +176,7 @@ type NormalizedCell = { readonly text: string; readonly style: Style | undefined
 function normalize(cell: Cell): NormalizedCell {
   const raw = typeof cell === 'string' ? cell : cell.text;
   const style = typeof cell === 'string' ? undefined : cell.style;
-  // Most texts need no change, and a table has thousands of them.
+  // Fast path: a table has thousands of cells, and most need no escaping.
   if (PRINTABLE_ASCII.test(raw)) return { text: raw, style, width: raw.length };
   const text = printable(raw);
   return { text, style, width: lengthOf(text) };

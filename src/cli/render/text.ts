@@ -1,8 +1,8 @@
 import { PRINTABLE_ASCII, printableJson, UNPRINTABLE } from '../../lib/text/printable.ts';
 
-/** Makes text from outside (the cluster, a file, the daemon) safe for a terminal: no escapes, one line. */
+/** Makes untrusted text safe for a terminal: control characters are escaped, and newlines become spaces. */
 export function printable(text: string): string {
-  // Most texts need no change, and a table has thousands of them.
+  // Fast path: a table has thousands of cells, and most need no escaping.
   if (PRINTABLE_ASCII.test(text)) return text;
   return text.replaceAll(UNPRINTABLE, (character) => {
     const code = character.codePointAt(0) ?? 0;
@@ -10,12 +10,12 @@ export function printable(text: string): string {
   });
 }
 
-/** A document for `--json`, also safe for a terminal. Without `indent`, it is one line. */
+/** Serializes a document for `--json`, safely for a terminal. With an `indent` of 0, it is one line. */
 export function jsonText(value: unknown, indent = 2): string {
   return `${printableJson(JSON.stringify(value, undefined, indent))}\n`;
 }
 
-/** A duration in milliseconds by its two largest units: `3d4h`, `12m5s`, `0s`. */
+/** Formats a duration with its two largest units: `3d4h`, `12m5s`, `0s`. */
 export function formatAge(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1000));
   const largest = AGE_UNITS.findIndex(([length]) => seconds >= length);
@@ -25,7 +25,7 @@ export function formatAge(ms: number): string {
   return `${Math.floor(seconds / length)}${letter}${rest === 0 ? '' : `${rest}${smallerLetter}`}`;
 }
 
-/** In seconds. */
+/** Each unit's length in seconds, and its suffix. */
 const AGE_UNITS: readonly (readonly [length: number, letter: string])[] = [
   [86_400, 'd'],
   [3600, 'h'],
@@ -33,13 +33,13 @@ const AGE_UNITS: readonly (readonly [length: number, letter: string])[] = [
   [1, 's'],
 ];
 
-/** `2026-03-01`, local time. */
+/** Formats a date in local time: `2026-03-01`. */
 export function formatDay(ms: number): string {
   const date = new Date(ms);
   return [date.getFullYear(), twoDigits(date.getMonth() + 1), twoDigits(date.getDate())].join('-');
 }
 
-/** `03:12:07`, local time. */
+/** Formats a time of day in local time: `03:12:07`. */
 export function formatClock(ms: number): string {
   const date = new Date(ms);
   return [date.getHours(), date.getMinutes(), date.getSeconds()].map(twoDigits).join(':');
@@ -49,12 +49,12 @@ export function twoDigits(value: number): string {
   return String(value).padStart(2, '0');
 }
 
-/** `33 %`, of a number from 0 to 1. */
+/** Formats a fraction from 0 to 1 as a percentage: `33 %`. */
 export function formatShare(share: number): string {
   return `${Math.round(share * 100)} %`;
 }
 
-/** `1 Service`, `2 Services`. */
+/** A count with its noun: `1 Service`, `2 Services`. */
 export function plural(count: number, singular: string): string {
   return `${count} ${singular}${count === 1 ? '' : 's'}`;
 }
@@ -65,7 +65,7 @@ export function formatCount(count: bigint): string {
   return `${isExact ? '' : 'about '}${roundCount(count)}`;
 }
 
-/** The same without "about", for the columns of a table. */
+/** Like `formatCount()` but without "about", for table columns. */
 export function roundCount(count: bigint): string {
   return count < EXACT_BELOW ? String(count) : `2^${Math.round(Math.log2(Number(count)))}`;
 }
