@@ -11,8 +11,8 @@ import type { Context } from './context.ts';
 import type { Features } from './feature.ts';
 import type { HostsSubsystem } from './hosts-subsystem.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
-import { PlanSchedule } from './plan-schedule.ts';
-import { Reconciler, type ReconcilerOptions } from './reconciler.ts';
+import { ReconcileScheduler } from './reconcile/scheduler.ts';
+import { Reconciler, type ReconcilerDeps } from './reconciler.ts';
 import { ReportLog } from './report-log.ts';
 import type { RoutedSubsystem } from './routed-subsystem.ts';
 
@@ -31,46 +31,50 @@ type Sources = {
 };
 
 /** Makes a plan whenever its inputs change, gives it to `parts`, and reports the outcome in the log, conditions and Events. */
-export function buildPlanner(context: Context, sources: Sources, parts: ReconcilerOptions['parts']) {
+export function buildPlanner(context: Context, sources: Sources, parts: ReconcilerDeps['controllers']) {
   const { logger, now, changes } = context;
   const { cluster, network, hosts, routed, allocation, checks, features } = sources;
   const { history } = sources.configuration;
-  const schedule: PlanSchedule = new PlanSchedule((only) => reconciler.plan(only), now, threadCpuMs);
-  const reconciler = new Reconciler({
+  const scheduler = new ReconcileScheduler(
+    (isForEndpoints) => reconciler.reconcile(isForEndpoints),
+    now,
+    threadCpuMs,
+  );
+  const reconciler: Reconciler = new Reconciler({
     config: context.currentConfig,
     election: context.election,
     cluster: cluster.client,
     endpointsOf: cluster.endpointsOf,
-    former: cluster.former,
+    formerAddresses: cluster.former,
     nodeWatch: cluster.nodeWatch,
-    local: network.local,
+    layer2: network.local,
     hostAddresses: hosts.addresses,
     prefixPool: hosts.prefixPool,
     ciliumNodes: hosts.ciliumNodes,
-    places: routed.places,
-    virtual: routed.virtual,
+    vipModes: routed.places,
+    routed: routed.virtual,
     outages: routed.outages,
-    departures: routed.selectors.departures,
+    delayedWithdrawals: routed.selectors.departures,
     standby: routed.standby,
     routeClasses: routed.routeClasses,
     bgp: routed.bgp,
-    needs: allocation.needs,
-    registers: allocation.registers,
+    protectedAddresses: allocation.needs,
+    externalIpam: allocation.registers,
     reassignments: allocation.reassignments,
     hostPool: allocation.hostPool,
-    checks: checks.statics,
-    health: checks.kubeProxy,
+    addressChecks: checks.statics,
+    kubeProxyHealth: checks.kubeProxy,
     podMoves: checks.podMoves,
     features,
-    history,
-    sources: new SourceRecords({
+    poolHistory: history,
+    sourceRecords: new SourceRecords({
       spanOf: (ip) => history.spanOf(ip),
       leaseOf: (service) => sources.dhcp.leaseOf(service),
       version: context.currentConfig,
     }),
-    schedule,
+    scheduler,
     // BGP needs the counts of endpoints. After thousands of EndpointSlices changed, they take a turn of their own.
-    parts: () => [{ plan: () => void cluster.endpointsOf() }, ...parts()],
+    controllers: () => [{ plan: () => void cluster.endpointsOf() }, ...parts()],
     logger,
     now,
   });
@@ -88,11 +92,12 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
     if (!isTaken) return reconciler.events.reported(named, users);
     reconciler.events.reported(named, users, named.entry, context.election()?.ownership.lastMove(what.ip));
   };
-  changes.onAny(['plan-input', 'config'], () => schedule.soon());
-  changes.on('cluster', (change) => reconciler.clusterChanged(change));
-  changes.on('api-recovered', () => reconciler.serverRecovered());
-  changes.on('layer2-vips', () => reconciler.addressesChanged());
-  changes.on('address-free', () => reconciler.silenceFound());
+  const { triggers } = reconciler;
+  changes.onAny(['plan-input', 'config'], () => scheduler.soon());
+  changes.on('cluster', (change) => triggers.clusterChanged(change));
+  changes.on('api-recovered', () => triggers.serverRecovered());
+  changes.on('layer2-vips', () => triggers.addressesChanged());
+  changes.on('address-free', () => triggers.addressFoundFree());
   changes.onAny(['claims', 'members', 'routed-vips'], () => reconciler.conditions.schedule());
   changes.on('vip-report', report);
   changes.on('moves', (moves) => reconciler.events.moved(moves));
@@ -100,11 +105,11 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
   changes.on('vips-leaving', (ips) => resetConnections(ips.filter((ip) => reconciler.wasStatic(ip))));
   return {
     reconciler,
-    planNow: () => schedule.now(),
+    planNow: () => scheduler.now(),
     /** Makes the first plan. Until then, changes lead to none. */
     start(): void {
       reconciler.start();
-      schedule.now();
+      scheduler.now();
     },
     /** No more plans. VIPs are still logged while they are removed. */
     quiesce: () => reconciler.close(),

@@ -1,19 +1,17 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
-import { KERNEL_FIRST } from '../../../../src/daemon/controllers/plan-schedule.ts';
-import { Reconciler, type ReconcilerOptions } from '../../../../src/daemon/controllers/reconciler.ts';
+import { KERNEL_FIRST } from '../../../../src/daemon/controllers/reconcile/scheduler.ts';
+import { Reconciler, type ReconcilerDeps } from '../../../../src/daemon/controllers/reconciler.ts';
 import { type AddressPlan, localHere } from '../../../../src/daemon/plan/vip-plan.ts';
-import { NeededAddresses } from '../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
 import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
-import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
 import type { AnyNote } from '../../../../src/kube/events.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
-import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant } from '../../../../src/lib/time.ts';
 import { ownLoopTurn } from '../../../../src/sys/in-turns.ts';
 import { pool, service, usable } from '../../ipam/fixtures.ts';
+import { configWith, standInDeps } from '../support/reconciler-deps.ts';
 
 const POOLS = [pool('p', ['192.0.2.0/28'])];
 
@@ -23,12 +21,12 @@ test('a plan that was made of the cache is not carried out when the first list h
   let services: ReadonlyMap<ServiceKey, Service> = new Map([[cached.key, cached]]);
   let isListed = false;
   const { reconciler, follow, plans } = started(t, { services: () => services, synced: () => isListed });
-  reconciler.plan();
+  reconciler.reconcile();
   services = new Map([cached, newest].map((each) => [each.key, each]));
   isListed = true;
   follow();
   assert.equal(plans.length, 0, 'the plan of the cache lacks the newest address');
-  reconciler.plan();
+  reconciler.reconcile();
   follow();
   assert.deepEqual(
     plans.map(({ addresses }) => addresses.length),
@@ -41,18 +39,18 @@ test('a host that is too slow for its time slice still reads all Services, and p
   const byKey = new Map(services.map((each) => [each.key, each]));
   const { reconciler, clock, counts } = started(t, { services: () => byKey });
   clock.stepMs = 100;
-  for (const _ of services) reconciler.plan();
+  for (const _ of services) reconciler.reconcile();
   assert.equal(counts.allocations, 1);
 });
 
 test('silence for a free address asks for a plan while a Service lacks an address, and while lbd decides', (t) => {
   const asksFor = (services: readonly Service[], isMeanwhile = false): number => {
     const byKey = new Map(services.map((each) => [each.key, each]));
-    const meanwhile = isMeanwhile ? () => host.reconciler.silenceFound() : undefined;
+    const meanwhile = isMeanwhile ? () => host.reconciler.triggers.addressFoundFree() : undefined;
     const host = started(t, { services: () => byKey }, undefined, meanwhile);
-    host.reconciler.plan();
-    if (isMeanwhile) host.reconciler.plan();
-    else host.reconciler.silenceFound();
+    host.reconciler.reconcile();
+    if (isMeanwhile) host.reconciler.reconcile();
+    else host.reconciler.triggers.addressFoundFree();
     return host.asked();
   };
   const served = service('web', { status: ['192.0.2.1'] });
@@ -64,11 +62,11 @@ test('silence for a free address asks for a plan while a Service lacks an addres
 test('changes of Services count towards a flood, but not those of endpoints or of conditions', (t) => {
   const host = started(t, {});
   const web = service('web', { status: ['192.0.2.1'] });
-  host.reconciler.clusterChanged(undefined);
-  host.reconciler.clusterChanged('endpoints');
-  host.reconciler.clusterChanged({ before: web, after: web, isOfConditions: true });
+  host.reconciler.triggers.clusterChanged(undefined);
+  host.reconciler.triggers.clusterChanged('endpoints');
+  host.reconciler.triggers.clusterChanged({ before: web, after: web, isOfConditions: true });
   assert.equal(host.flood.changes, 0);
-  host.reconciler.clusterChanged({ before: undefined, after: web });
+  host.reconciler.triggers.clusterChanged({ before: undefined, after: web });
   assert.equal(host.flood.changes, 1);
 });
 
@@ -81,15 +79,15 @@ test('in a flood, only a new address that a machine has taken asks for an early 
     mayAllocate: () => true,
     writeStatus: () => new Promise(() => {}),
   });
-  host.reconciler.plan();
+  host.reconciler.reconcile();
   host.flood.isOn = true;
   const change = () => {
-    host.reconciler.clusterChanged({ before: undefined, after: web });
-    host.reconciler.addressesChanged();
+    host.reconciler.triggers.clusterChanged({ before: undefined, after: web });
+    host.reconciler.triggers.addressesChanged();
     t.mock.timers.tick(50);
   };
   change();
-  host.reconciler.clusterChanged('endpoints');
+  host.reconciler.triggers.clusterChanged('endpoints');
   assert.deepEqual([host.asked(), host.flood.delayed], [0, 3]);
   const [allocation] = host.reconciler.allocations;
   assert.equal(allocation?.kind, 'assign');
@@ -108,12 +106,12 @@ test('silence asks for a plan when a blocked address is free again', (t) => {
   const { reconciler, follow, asked, wire } = started(t, {});
   wire.blocked.add('192.0.2.1' as Ip);
   wire.ofAbsentHosts.add('192.0.2.2' as Ip);
-  reconciler.plan();
+  reconciler.reconcile();
   follow();
-  reconciler.silenceFound();
+  reconciler.triggers.addressFoundFree();
   assert.equal(asked(), 0);
   wire.blocked.clear();
-  reconciler.silenceFound();
+  reconciler.triggers.addressFoundFree();
   assert.equal(asked(), 1);
 });
 
@@ -129,7 +127,7 @@ test('the status of a new Service is sent before lbd looks for the next free add
       return new Promise(() => {});
     },
   });
-  reconciler.plan();
+  reconciler.reconcile();
   follow();
   assert.equal(judged.length, 1);
   assert.ok(wire.judged.size > 1);
@@ -137,7 +135,7 @@ test('the status of a new Service is sent before lbd looks for the next free add
 
 test('the first parts get the plan before lbd looks for the next free addresses', (t) => {
   const { reconciler, rest, plans, wire } = started(t, {});
-  reconciler.plan();
+  reconciler.reconcile();
   for (const _ of rest()) if (plans.length > 0) break;
   assert.equal(wire.judged.size, 0);
   assert.equal(plans[0]?.candidates()[0]?.ip, '192.0.2.0');
@@ -148,7 +146,7 @@ test('a plan for endpoints uses the last allocation, if that was carried out, an
   const slices = new Map<string, EndpointSlice>();
   const cluster = { services: () => new Map([[web.key, web]]), endpointSlices: () => slices };
   const { reconciler, follow, plans, counts } = started(t, cluster);
-  reconciler.plan();
+  reconciler.reconcile();
   follow();
   const endpoints = [{ node: 'n1' as NodeName, ready: true, serving: true, terminating: false }];
   slices.set('default/web-1', {
@@ -158,33 +156,46 @@ test('a plan for endpoints uses the last allocation, if that was carried out, an
     addressType: 'IPv4',
     endpoints,
   });
-  reconciler.clusterChanged('endpoints');
+  reconciler.triggers.clusterChanged('endpoints');
   follow();
   assert.deepEqual(
     plans.map((plan) => localHere(plan).length),
     [0, 1],
   );
   assert.deepEqual(counts, { allocations: 1, timers: 1 });
-  reconciler.plan();
-  reconciler.plan(true);
+  reconciler.reconcile();
+  reconciler.reconcile(true);
   follow();
   assert.deepEqual(counts, { allocations: 3, timers: 2 });
 });
 
 test('a plan for endpoints never uses an allocation that a newer one has replaced', (t) => {
   const { reconciler, rest, counts } = started(t, {});
-  reconciler.plan();
+  reconciler.reconcile();
   const older = rest();
-  reconciler.plan();
+  reconciler.reconcile();
   Array.from(older);
-  reconciler.plan(true);
+  reconciler.reconcile(true);
   assert.equal(counts.allocations, 3);
 });
 
 test('a plan goes on after the answers of the kernel when a part waits for them', (t) => {
   const { reconciler, follow } = started(t, {});
-  reconciler.plan();
+  reconciler.reconcile();
   assert.ok(follow().includes(KERNEL_FIRST));
+});
+
+test('no controller gets the plan after close(), whichever step was the last', (t) => {
+  for (let closeAfter = 0, isDone = false; !isDone; closeAfter++) {
+    const { reconciler, rest, plans } = started(t, {});
+    reconciler.reconcile();
+    const steps = rest()[Symbol.iterator]();
+    for (let step = 0; step < closeAfter; step++) steps.next();
+    isDone = plans.length > 0;
+    reconciler.close();
+    runAllSteps(steps);
+    assert.equal(plans.length, isDone ? 1 : 0);
+  }
 });
 
 test('a Service is told why it lost an address, even if its status is written before the rest of the plan', async (t) => {
@@ -202,7 +213,7 @@ test('a Service is told why it lost an address, even if its status is written be
     (ip) => (ip === '192.0.2.9' ? `${ip} is an address of the host h2` : undefined),
   );
   // The answer asks for another plan, whose rest replaces that of this one.
-  reconciler.plan();
+  reconciler.reconcile();
   await ownLoopTurn();
   assert.deepEqual(
     events.map(({ reason, note }) => `${reason}: ${note}`),
@@ -231,10 +242,10 @@ test('a Service that changes while lbd decides gets its address by the next plan
     undefined,
     () => meanwhile(),
   );
-  reconciler.plan();
+  reconciler.reconcile();
   assert.deepEqual(writes, [], 'the address was for what the Service was before');
   meanwhile = () => {};
-  reconciler.plan();
+  reconciler.reconcile();
   assert.deepEqual(writes, ['2: 192.0.2.9']);
 });
 
@@ -252,7 +263,7 @@ test('an address that left the status of a Service while lbd allocated is held n
     empty,
     'allocation',
   );
-  reconciler.plan();
+  reconciler.reconcile();
   follow();
   assert.deepEqual(
     plans.map(({ addresses }) => addresses),
@@ -275,7 +286,7 @@ test('a host that is not the allocator any more when lbd has decided writes no a
       mayAllocate = false;
     },
   );
-  reconciler.plan();
+  reconciler.reconcile();
 });
 
 /**
@@ -285,7 +296,7 @@ test('a host that is not the allocator any more when lbd has decided writes no a
  */
 function started(
   t: TestContext,
-  cluster: Partial<ReconcilerOptions['cluster']>,
+  cluster: Partial<ReconcilerDeps['cluster']>,
   hostOf: (ip: Ip) => string | undefined = () => undefined,
   meanwhile?: () => void,
   after: 'allocation' | 'plan' = 'plan',
@@ -321,74 +332,20 @@ function started(
   const counts = { allocations: 0, timers: 0 };
   let rest: Iterable<unknown> = [];
   const plans: AddressPlan[] = [];
-  const former = new FormerAddresses();
+  const deps = standInDeps(configWith({ name: 'h1', node: 'n1' }, POOLS));
   const reconciler: Reconciler = new Reconciler({
-    config: () => ({
-      host: { name: 'h1', node: 'n1' },
-      pools: POOLS,
-      gossip: undefined,
-      kubernetes: { loadBalancerClass: undefined },
-    }),
-    cluster: {
-      services: () => new Map(),
-      endpointSlices: () => new Map(),
-      nodes: () => new Map(),
-      namespaceLabels: () => undefined,
-      rememberedNodes: () => [],
-      nodeLabels: () => undefined,
-      nodesSteadySince: () => undefined,
-      isConfigured: true,
-      synced: () => true,
-      isServedWithoutNodes: () => false,
-      endpointsSynced: () => true,
-      nodesAnswered: () => true,
-      isAllocator: () => false,
-      mayAllocate: () => false,
-      reachable: true,
-      isAway: false,
-      writeStatus: () => assert.fail('this host does not allocate'),
-      event: () => {},
-      ...cluster,
-    },
-    endpointsOf: () => undefined,
-    election: () => undefined,
-    local: {
-      state: () => 'absent',
-      statuses: () => [],
-      given: () => {},
+    ...deps,
+    cluster: { ...deps.cluster, ...cluster },
+    layer2: {
+      ...deps.layer2,
       verdict,
       isTakenByOther: (ip, options) =>
         wire.blocked.has(ip) && !(options?.ignoreMembers && wire.ofMembers.has(ip)),
-      isStillServed: () => false,
     },
-    virtual: { present: () => new Set() },
-    places: {
-      isVirtual: () => false,
-      kinds: () => ({
-        isBooting: false,
-        isDrained: false,
-        unsure: { v4: undefined, v6: undefined },
-        placeOf: () => undefined,
-      }),
-    },
-    hostAddresses: {
-      nodesAnswered: true,
-      update: () => {},
-      hostOf,
-      withhold: (free) => ({ free, withheld: [] }),
-      inAggregates: () => [],
-      named: (usage) => usage,
-      events: () => [],
-    },
-    former: { addresses: former, lookups: { former }, learn: function* () {}, complete: () => {} },
-    needs: { list: () => new NeededAddresses(), judge: (verdict) => verdict },
-    registers: {
-      pools: () => POOLS,
+    hostAddresses: { ...deps.hostAddresses, hostOf },
+    externalIpam: {
+      ...deps.externalIpam,
       verdict: (ip) => (wire.ofAbsentHosts.has(ip) ? { kind: 'blocked', reason: 'h2 has it' } : verdict(ip)),
-      objection: () => undefined,
-      isTaken: () => false,
-      recordedFor: () => [],
-      waiting: () => [],
     },
     reassignments: {
       *allocate(input) {
@@ -397,11 +354,9 @@ function started(
         return result;
       },
     },
-    nodeWatch: { update: () => new Map() },
-    health: undefined,
-    schedule: {
+    scheduler: {
       soon: () => void asked++,
-      soonForEndpoints: () => reconciler.plan(true),
+      soonForEndpoints: () => reconciler.reconcile(true),
       serviceChanged: () => void flood.changes++,
       get isFlooded() {
         return flood.isOn;
@@ -421,8 +376,7 @@ function started(
         rest = steps;
       },
     },
-    parts: () => [{ plan: (plan) => void plans.push(plan), awaitsKernel: true }],
-    logger: SILENT_LOGGER,
+    controllers: () => [{ plan: (plan) => void plans.push(plan), awaitsKernel: true }],
     now: () => {
       clock.ms += clock.stepMs;
       return instant(clock.ms);

@@ -47,7 +47,6 @@ import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
 import { hasLbdTag, viewHost } from '../../../../src/iface/host/nic-selection.ts';
 import { VirtualAddresses } from '../../../../src/iface/routed/routed-vips.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
-import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
 import type { AddressAvailability } from '../../../../src/ipam/types.ts';
 import type { AnyNote } from '../../../../src/kube/events.ts';
@@ -62,7 +61,6 @@ import type {
 } from '../../../../src/kube/types.ts';
 import type { Ip, Prefix } from '../../../../src/lib/ip.ts';
 import type { Labels } from '../../../../src/lib/label-selector.ts';
-import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { after, type Instant } from '../../../../src/lib/time.ts';
@@ -73,6 +71,7 @@ import { oneElection } from '../../../support/one-election.ts';
 import { statusDocument } from '../../cli/support/status-document.ts';
 import { VirtualKernel } from '../../iface/routed-kernel.ts';
 import { held, metricSources } from './metric-sources.ts';
+import { standInDeps } from './reconciler-deps.ts';
 
 /**
  * What all of lbd's texts say of one situation of a cluster. Facts go in, texts come out: the decisions are those of the
@@ -290,30 +289,28 @@ class ToldHost {
     };
     const endpoints = new EndpointCounts('h1');
     const endpointsOf = () => endpoints.count(slices.values());
+    const deps = standInDeps(config);
     this.reconciler = new Reconciler({
-      config: () => config,
+      ...deps,
       cluster,
       endpointsOf,
       election: () => (isAlone ? undefined : election),
-      local: {
+      layer2: {
+        ...deps.layer2,
         ...local,
         state: (ip) => (this.#held().some((address) => address.ip === ip) ? 'held' : 'absent'),
-        given: () => {},
         verdict,
-        isTakenByOther: () => false,
         isStillServed: (ip) => situation.isStillServed === true && places.of(ip) === undefined,
       },
       outages: { outage: situation.outages?.['h1'], fault: undefined },
-      departures: { keeps: () => situation.isDeparting === true },
-      virtual,
-      places: {
+      delayedWithdrawals: { keeps: () => situation.isDeparting === true },
+      routed: virtual,
+      vipModes: {
         isVirtual: (ip) => places.of(ip) !== undefined,
         kinds: () => ({ isBooting: false, isDrained: isDraining, unsure, placeOf: (ip) => places.of(ip) }),
       },
       hostAddresses: {
-        nodesAnswered: true,
-        update: () => {},
-        hostOf: () => undefined,
+        ...deps.hostAddresses,
         withhold: (desired) => ({
           free: desired.filter(({ ip }) => ofHosts[ip] === undefined),
           withheld: desired.flatMap((address) => {
@@ -321,28 +318,14 @@ class ToldHost {
             return whose === undefined ? [] : [unservedStatus(address, whose)];
           }),
         }),
-        inAggregates: () => [],
-        named: (usage) => usage,
-        events: () => [],
       },
-      former: { addresses: former, lookups: { former }, learn: function* () {}, complete: () => {} },
-      needs: { list: () => needed, judge: (answer) => answer },
-      registers: {
-        pools: () => config.pools,
-        verdict,
-        objection: () => undefined,
-        isTaken: () => false,
-        recordedFor: () => [],
-        waiting: () => [],
-      },
-      reassignments: { allocate: allocateInSteps },
-      nodeWatch: { update: () => new Map() },
-      health: undefined,
-      checks: {
+      protectedAddresses: { ...deps.protectedAddresses, list: () => needed },
+      externalIpam: { ...deps.externalIpam, verdict },
+      addressChecks: {
         advertised: () => statesOf('h1', situation),
         untaken: () => new Map(),
       },
-      schedule: {
+      scheduler: {
         soon: () => {},
         soonForEndpoints: () => {},
         serviceChanged: () => {},
@@ -355,8 +338,7 @@ class ToldHost {
           this.#follow = () => Array.from(rest);
         },
       },
-      parts: () => [{ plan: (plan) => this.#carryOut(plan) }],
-      logger: SILENT_LOGGER,
+      controllers: () => [{ plan: (plan) => this.#carryOut(plan) }],
       now: () => now,
     });
     const sources: ConstructorParameters<typeof HostDocuments>[0] = {
@@ -402,7 +384,7 @@ class ToldHost {
 
   plan(): void {
     this.reconciler.start();
-    this.reconciler.plan();
+    this.reconciler.reconcile();
     this.#follow();
   }
 

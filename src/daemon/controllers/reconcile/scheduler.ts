@@ -1,6 +1,6 @@
-import { after, type Instant, instant } from '../../lib/time.ts';
-import { TokenBucket } from '../../lib/token-bucket.ts';
-import { inOwnLoopTurn } from '../../sys/in-turns.ts';
+import { after, type Instant, instant } from '../../../lib/time.ts';
+import { TokenBucket } from '../../../lib/token-bucket.ts';
+import { inOwnLoopTurn } from '../../../sys/in-turns.ts';
 
 /** Planning up to this long causes no pause, so that a single new Service does not wait after the previous plan. */
 const FREE_MS = 20;
@@ -28,6 +28,9 @@ export const KERNEL_FIRST = Symbol('the kernel first');
 const SHORTEST_PAUSE_MS = 1;
 const LONGEST_PAUSE_MS = 0x7fff_ffff;
 
+/** What the reconciler needs from its scheduler. */
+export type Scheduler = Omit<ReconcileScheduler, 'now' | 'pauseMs'>;
+
 /**
  * Decides when to plan: once for all changes of one turn of the event loop, at its end. By then the requests of the previous
  * plan have left for the kernel and the API server. A plan in the same turn would delay them.
@@ -36,7 +39,7 @@ const LONGEST_PAUSE_MS = 0x7fff_ffff;
  * changes, so that there are fewer. While Services change in a flood, the plans for them are further apart even if they are short.
  * Then claims, probes and requests to the kernel go in batches too, which saves more than the plans themselves.
  */
-export class PlanSchedule {
+export class ReconcileScheduler {
   readonly #plan: (isForEndpoints: boolean) => void;
   readonly #clock: () => Instant;
   readonly #cpuMs: () => number;

@@ -1,10 +1,13 @@
 import assert from 'node:assert/strict';
 import { beforeEach, type TestContext, test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
-import { KERNEL_FIRST, PlanSchedule } from '../../../../src/daemon/controllers/plan-schedule.ts';
-import { after, instant } from '../../../../src/lib/time.ts';
-import { ownLoopTurn } from '../../../../src/sys/in-turns.ts';
-import { stopClocks } from '../../stop-clocks.ts';
+import {
+  KERNEL_FIRST,
+  ReconcileScheduler,
+} from '../../../../../src/daemon/controllers/reconcile/scheduler.ts';
+import { after, instant } from '../../../../../src/lib/time.ts';
+import { ownLoopTurn } from '../../../../../src/sys/in-turns.ts';
+import { stopClocks } from '../../../stop-clocks.ts';
 
 function* steps(...all: readonly (() => unknown)[]): Iterable<void> {
   for (const step of all) {
@@ -18,7 +21,7 @@ beforeEach((t) => void stopClocks(t as TestContext, 'cpu'));
 
 test('a plan’s kernel requests are sent before the next plan runs, even when that plan is already scheduled', async () => {
   const done: string[] = [];
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => {
       done.push('plan');
       if (done.length > 1) return;
@@ -39,7 +42,7 @@ test('a plan’s kernel requests are sent before the next plan runs, even when t
 
 test('all changes in one turn of the event loop make one plan', async () => {
   let plans = 0;
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => (plans += 1),
     () => instant(0),
   );
@@ -51,7 +54,7 @@ test('all changes in one turn of the event loop make one plan', async () => {
 
 test('a plan is for endpoints only if nothing else has asked for one since the last plan began', async () => {
   const kinds: boolean[] = [];
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     (isForEndpoints) => kinds.push(isForEndpoints),
     () => instant(0),
   );
@@ -72,7 +75,7 @@ test('a plan is for endpoints only if nothing else has asked for one since the l
 
 test('more than 100 changes of Services at once, or 40 a second, are a flood', () => {
   let now = instant(1_000);
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => {},
     () => now,
   );
@@ -93,7 +96,7 @@ test('more than 100 changes of Services at once, or 40 a second, are a flood', (
 test('in a flood, later() waits half a second after the last plan, and soon() does not wait', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   let plans = 0;
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => (plans += 1),
     () => instant(1_000),
   );
@@ -113,7 +116,7 @@ test('in a flood, later() waits half a second after the last plan, and soon() do
 
 test('single plans need no pause, and a burst of plans uses an eighth of the time', () => {
   let now = instant(0);
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => (now = after(now, 8)),
     () => now,
   );
@@ -133,7 +136,7 @@ test('single plans need no pause, and a burst of plans uses an eighth of the tim
 
 test('time in which other programs had the processor causes no pause', () => {
   let now = instant(0);
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => (now = after(now, 500)),
     () => now,
     () => 0,
@@ -145,7 +148,7 @@ test('time in which other programs had the processor causes no pause', () => {
 test('a plan that sent API requests leaves its rest to the plan that their answers ask for', () => {
   const done: string[] = [];
   let hasSent = true;
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => {
       const plan = done.push('plan');
       schedule.finish(
@@ -165,7 +168,7 @@ test('without answers, and while each plan sends more requests, the rest of the 
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const rests: number[] = [];
   let plans = 0;
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => {
       const plan = ++plans;
       schedule.finish(
@@ -188,7 +191,7 @@ test('without answers, and while each plan sends more requests, the rest of the 
 test('later() plans a change together with the next urgent one, or alone after 50 ms', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   let plans = 0;
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => (plans += 1),
     () => instant(0),
   );
@@ -210,7 +213,7 @@ test('later() plans a change together with the next urgent one, or alone after 5
 test('within() plans after the time although nothing changes, and forgets an earlier time', async (context) => {
   context.mock.timers.enable({ apis: ['setTimeout'] });
   let plans = 0;
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => (plans += 1),
     () => instant(0),
   );
@@ -232,7 +235,7 @@ test('within() plans after the time although nothing changes, and forgets an ear
 test('after a long first half of a plan, the rest has a turn of its own', async () => {
   let now = 0;
   const done: string[] = [];
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => {
       now += 30;
       schedule.finish(
@@ -258,7 +261,7 @@ test('long steps of a plan have turns of their own, and the next plan waits for 
     done.push(name);
     inTurns.add(turns);
   };
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => {
       done.push('plan');
       schedule.finish(steps(step('decision'), step('BGP'), step('addresses')), false);
@@ -289,7 +292,7 @@ test('a long first half of a plan has several turns, and the next plan waits for
     }
     return 'decided';
   }
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => {
       done.push('plan');
       schedule.begin(decide(), (result) => {
@@ -319,7 +322,7 @@ test('now() begins a plan anew whose first half is not done', async () => {
   let now = 0;
   const done: number[] = [];
   let plans = 0;
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => {
       const plan = ++plans;
       schedule.begin(steps(() => (now += 30))[Symbol.iterator](), () => done.push(plan));
@@ -344,7 +347,7 @@ test('the answers of the kernel are carried out before the rest of a plan', asyn
     yield KERNEL_FIRST;
     done.push('rest');
   }
-  const schedule = new PlanSchedule(
+  const schedule = new ReconcileScheduler(
     () => schedule.finish(addresses(), false),
     () => instant(0),
   );

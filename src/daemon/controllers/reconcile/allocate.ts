@@ -1,0 +1,195 @@
+/**
+ * Stage 2: decides which VIPs each Service keeps or gets (`ipam/allocate.ts`), and which statuses must be written for that.
+ * Every host runs this stage, because it also validates the VIPs in existing statuses. Only the allocator writes.
+ */
+import type { LocalDriver } from '../../../iface/io/layer2-driver.ts';
+import type { Allocated } from '../../../ipam/allocate.ts';
+import { Ledger } from '../../../ipam/ledger.ts';
+import { compilePools } from '../../../ipam/pools.ts';
+import type { AddressAvailability, PoolUsage } from '../../../ipam/types.ts';
+import type { Service } from '../../../kube/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { Steps } from '../../../lib/steps.ts';
+import { computePlan, type Plan } from '../../plan/allocation-plan.ts';
+import type { FormerAddressFile } from '../../state/hosts/former-address-file.ts';
+import type { HostAddressService } from '../../state/hosts/host-address-watch.ts';
+import { NeedsInPools } from '../../state/protected-addresses/pool-overlaps.ts';
+import type { NeedsService } from '../../state/protected-addresses/protected-address-watch.ts';
+import type { RegisterService } from '../allocation/external-ipam-controller.ts';
+import type { HostPool } from '../allocation/host-pool.ts';
+import { outlivedVips, type PoolHistory } from '../allocation/pool-history.ts';
+import type { PrefixPool } from '../allocation/prefix-pool.ts';
+import { Provenance } from '../allocation/provenance.ts';
+import type { Reassignments } from '../allocation/reassignments.ts';
+import type { Allocator } from '../allocation/status-writes.ts';
+import type { Inputs } from './read-inputs.ts';
+import type { CommonDeps } from './types.ts';
+
+/** Free IPs to probe in advance per pool and family, so that a burst of new Services does not wait for ARP or NDP probes. */
+const PROBE_AHEAD_COUNT = 16;
+/** A host that is not the allocator predicts the VIPs of at most this many new Services, to probe them in advance. */
+const MAX_PREDICTIONS = 32;
+
+type IpamInput = Parameters<Reassignments['allocate']>[0];
+
+export type AllocateDeps = CommonDeps & {
+  /** Wraps `allocateInSteps()` of `ipam/allocate.ts`, and adds the requests of `lbctl reassign`. */
+  readonly reassignments: Pick<Reassignments, 'allocate'>;
+  readonly externalIpam: IpamInput['register'] & Pick<RegisterService, 'verdict' | 'renumberings'>;
+  readonly hostPool: IpamInput['ofHost'] & Pick<HostPool, 'renumberings' | 'isGiven' | 'lost'>;
+  readonly prefixPool: Pick<PrefixPool, 'followed'>;
+  readonly poolHistory: Pick<PoolHistory, 'observe' | 'spanOf'>;
+  readonly formerAddresses: Pick<FormerAddressFile, 'addresses' | 'lookups' | 'learn'>;
+  readonly hostAddresses: Pick<HostAddressService, 'update' | 'hostOf' | 'named'>;
+  readonly protectedAddresses: Pick<NeedsService, 'list' | 'judge'>;
+  readonly layer2: Pick<LocalDriver, 'verdict' | 'isTakenByOther'>;
+};
+
+type AllocationResult = Allocated &
+  Inputs & {
+    readonly plan: Plan;
+    /** Unallocated IPs that were found unusable, for example because another machine answers ARP for them. */
+    readonly blockedIps: ReadonlySet<Ip>;
+  };
+
+/** The allocation that the later stages of one reconciliation work from. */
+export type Reconciliation = AllocationResult & {
+  /** Every Service has all the VIPs that it requests. */
+  readonly isSatisfied: boolean;
+  /** The controllers have applied this allocation at least once. */
+  isApplied: boolean;
+};
+
+export class AllocateStage {
+  /** Undefined while a new allocation is being computed. */
+  current: Reconciliation | undefined;
+  /** The last completed allocation. Unlike `current`, it stays readable during the next one. */
+  last: Omit<Allocated, 'outlook'> & Partial<Allocated> = {
+    allocations: [],
+    leftAlone: [],
+    ledger: new Ledger(compilePools([]), () => undefined),
+  };
+  /** True once this host has read the former pool ranges that are recorded in the Services' conditions. */
+  hasPoolHistory = false;
+  readonly #deps: AllocateDeps;
+  readonly #statusWrites: Allocator;
+  readonly #provenance: Provenance;
+  readonly #poolOverlaps = new NeedsInPools();
+
+  constructor(deps: AllocateDeps, statusWrites: Allocator) {
+    this.#deps = deps;
+    this.#statusWrites = statusWrites;
+    this.#provenance = new Provenance(
+      () => deps.formerAddresses.addresses,
+      (ip) => deps.layer2.isTakenByOther(ip),
+    );
+  }
+
+  invalidate(): void {
+    this.current = undefined;
+  }
+
+  *allocate(inputs: Inputs): Steps<AllocationResult> {
+    const { cluster, reassignments, hostAddresses, hostPool, prefixPool, formerAddresses } = this.#deps;
+    hostAddresses.update(this.last.allocations);
+    const blockedIps = new Set<Ip>();
+    const allocated = yield* reassignments.allocate(this.#ipamInput(inputs, blockedIps));
+    const plan = yield* computePlan({
+      services: cluster.services(),
+      allocations: allocated.allocations,
+      isReserved: (service) => this.#statusWrites.isReserved(service) || inputs.hasChanged(service),
+      isOfHost: hostPool.isGiven,
+      followed: prefixPool.followed,
+      isOwn: (service, ip) => inputs.isListed && formerAddresses.addresses.isOwn(service, ip),
+      mayAllocate: inputs.mayAllocate,
+    });
+    return { ...inputs, ...allocated, plan, blockedIps };
+  }
+
+  /** Makes `result` the current allocation. */
+  commit(result: AllocationResult): Reconciliation {
+    // This host may have lost the Lease while it computed the allocation.
+    const mayAllocate = result.mayAllocate && this.#deps.cluster.mayAllocate();
+    const isSatisfied = result.allocations.every(
+      (each) => each.kind === 'settled' && each.unmet === undefined,
+    );
+    this.current = { ...result, mayAllocate, isSatisfied, isApplied: false };
+    this.last = this.current;
+    return this.current;
+  }
+
+  /** Records each Service's VIPs and their pool ranges, so that it keeps them if its status is overwritten or its pool removed. */
+  *recordHistory({ allocations, ledger, configuredPools, isListed, isApplied }: Reconciliation): Steps<void> {
+    const { cluster, config, poolHistory, formerAddresses, now } = this.#deps;
+    const services = cluster.services();
+    // An allocation from before a reload does not show which VIPs have just lost their range.
+    if (!isApplied && config().pools === configuredPools) {
+      const outlived = outlivedVips(allocations, services, ledger.pools);
+      const seesAllocator = cluster.reachable && !cluster.isAllocator();
+      poolHistory.observe({ outlived, isListed, seesAllocator, now: now() });
+      this.hasPoolHistory ||= isListed;
+    }
+    // Wait until the Nodes are known: a status may contain a node IP, which does not belong to the Service.
+    if (!isListed || !cluster.endpointsSynced()) return;
+    yield* formerAddresses.learn(allocations, services);
+    yield;
+  }
+
+  /** How much of each pool is in use, and which unallocated IPs are blocked. */
+  poolUsage(): readonly PoolUsage[] {
+    const { hostAddresses, protectedAddresses } = this.#deps;
+    const usage = hostAddresses.named(this.last.outlook?.().usage ?? []);
+    return this.#poolOverlaps.named(usage, protectedAddresses.list(), this.last.ledger);
+  }
+
+  availabilityOf(ip: Ip): AddressAvailability {
+    const { protectedAddresses, externalIpam } = this.#deps;
+    return protectedAddresses.judge(externalIpam.verdict(ip));
+  }
+
+  /** Ignores ARP and NDP replies from members: such a member may be the VIP's owner, whose claim has not arrived yet. */
+  isUsedByNonMember(ip: Ip): boolean {
+    return this.#deps.layer2.isTakenByOther(ip, { ignoreMembers: true });
+  }
+
+  #ipamInput(
+    { snapshot, protectedAddresses, mayAllocate, isListed }: Inputs,
+    blockedIps: Set<Ip>,
+  ): IpamInput {
+    const { cluster, externalIpam, hostPool, hostAddresses, poolHistory, formerAddresses } = this.#deps;
+    return {
+      ...snapshot,
+      verdict: (ip) => {
+        const availability = this.availabilityOf(ip);
+        if (availability.kind === 'blocked') blockedIps.add(ip);
+        return availability;
+      },
+      register: externalIpam,
+      renumberings: new Map([...(externalIpam.renumberings() ?? []), ...hostPool.renumberings()]),
+      ofHost: hostPool,
+      formerPoolOf: (ip) => poolHistory.spanOf(ip)?.pool,
+      hostOf: (ip) => hostAddresses.hostOf(ip),
+      // While its status write is pending, nothing in a Service shows that lbd gave it a shared VIP outside the pools.
+      isOthers: (service, ip) =>
+        !(ip !== undefined && this.#statusWrites.isNew(service, ip)) &&
+        this.#provenance.isOthers(service, ip),
+      // Report a host's IP under the host's name, even if the IP is also protected as a gossip seed.
+      needOf: (ip, isExempt) =>
+        hostAddresses.hostOf(ip) === undefined ? protectedAddresses.of(ip, isExempt) : undefined,
+      ...(mayAllocate && { foundTaken: (service: Service, ip: Ip) => this.#conflictOf(service, ip) }),
+      // Until the first list of Services, lbd keeps every VIP that it holds, so it does not need the former addresses.
+      ...(isListed && formerAddresses.lookups),
+      probeAheadCount: PROBE_AHEAD_COUNT,
+      ...(!cluster.isAllocator() && { mostChoices: MAX_PREDICTIONS }),
+    };
+  }
+
+  /** Why the Service must give up `ip`: it was a host IP that is gone, or it was just allocated and another machine uses it. */
+  #conflictOf(service: Service, ip: Ip): string | undefined {
+    const lossReason = this.#deps.hostPool.lost(service, ip);
+    if (lossReason !== undefined) return lossReason;
+    if (!this.#statusWrites.isNew(service, ip) || !this.isUsedByNonMember(ip)) return undefined;
+    const availability = this.#deps.layer2.verdict(ip);
+    return availability.kind === 'blocked' ? availability.reason : undefined;
+  }
+}

@@ -1,0 +1,266 @@
+/**
+ * Stage 4: builds the `VipPlan`, which says for each VIP whether it is layer 2 or routed, and which hosts may serve it. This file
+ * collects the inputs. The rules are pure functions in `plan/eligible-nodes.ts` and `plan/vip-plan.ts`.
+ */
+import type { LocalDriver } from '../../../iface/io/layer2-driver.ts';
+import type { DesiredAddress } from '../../../iface/types.ts';
+import { locateNow, type Pools } from '../../../ipam/pools.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import type { Steps } from '../../../lib/steps.ts';
+import { holdBasis } from '../../plan/allocation-plan.ts';
+import {
+  type UnservedService,
+  type WantedForServices,
+  type WantedInput,
+  wantedAddresses,
+} from '../../plan/eligible-nodes.ts';
+import { selectsNodes } from '../../plan/node-choices.ts';
+import { nodesWithHost, refusingHosts } from '../../plan/shared-endpoints.ts';
+import { type StaticAddresses, staticAddresses, withStatic } from '../../plan/static-addresses.ts';
+import { type AddressPlan, type AddressPlanInput, planAddresses } from '../../plan/vip-plan.ts';
+import { otherMembers, otherNodes, stoppedMembers } from '../../state/cluster-hosts.ts';
+import type { Departures } from '../../state/delayed-withdrawals.ts';
+import type { HostAddressService } from '../../state/hosts/host-address-watch.ts';
+import type { NodeWatch } from '../../state/hosts/node-watch.ts';
+import type { OutageWatch } from '../../state/hosts/outage-watch.ts';
+import type { PodMoves } from '../../state/pod-moves.ts';
+import type { NeedsService } from '../../state/protected-addresses/protected-address-watch.ts';
+import { machineAt, outsideAggregates } from '../../state/protected-addresses/protected-addresses.ts';
+import type { AddressPlaces } from '../../state/vip-modes.ts';
+import { livingMembers } from '../../status/election-status.ts';
+import type { CheckService } from '../address-check-controller.ts';
+import type { PoolHistory } from '../allocation/pool-history.ts';
+import type { Features } from '../feature.ts';
+import { nodeExclusions } from '../gossip/gossip-options.ts';
+import type { HealthCheckService } from '../kube-proxy-health-controller.ts';
+import type { VirtualService } from '../routed-controller.ts';
+import type { StandbyService } from '../standby-controller.ts';
+import type { Reconciliation } from './allocate.ts';
+import type { CommonDeps } from './types.ts';
+
+/** What decides which Nodes are eligible for a VIP. */
+type EligibilityDeps = {
+  readonly nodeWatch: Pick<NodeWatch, 'update'>;
+  readonly podMoves: Pick<PodMoves, 'usable'>;
+  readonly poolHistory: Pick<PoolHistory, 'spanOf'>;
+  readonly features: Pick<Features, 'isSpread' | 'isForEgress'>;
+  readonly ciliumNodes: () => ReadonlySet<string>;
+};
+
+/** What decides whether this host is healthy enough to serve a VIP. */
+type HealthDeps = {
+  /** Undefined if the configuration turns these checks off. */
+  readonly kubeProxyHealth: Pick<HealthCheckService, 'checked'> | undefined;
+  readonly addressChecks: Pick<CheckService, 'advertised' | 'untaken'>;
+  readonly outages: Pick<OutageWatch, 'outage' | 'fault'>;
+};
+
+type RoutingDeps = {
+  readonly vipModes: Pick<AddressPlaces, 'isVirtual' | 'kinds'>;
+  readonly routed: Pick<VirtualService, 'present'>;
+  readonly standby: Pick<StandbyService, 'others'>;
+  readonly delayedWithdrawals: Pick<Departures, 'keeps'>;
+  readonly routeClasses: () => AddressPlanInput['classOf'];
+};
+
+export type PlacementDeps = CommonDeps &
+  EligibilityDeps &
+  HealthDeps &
+  RoutingDeps & {
+    readonly layer2: Pick<LocalDriver, 'state' | 'statuses'>;
+    readonly hostAddresses: Pick<HostAddressService, 'nodesAnswered' | 'withhold' | 'inAggregates'>;
+    readonly protectedAddresses: Pick<NeedsService, 'list' | 'isStarting'>;
+  };
+
+export class PlacementStage {
+  addressPlan: AddressPlan | undefined;
+  /** Services that get no traffic, because their shared VIP is on hosts without one of their endpoints. */
+  unservedServices: readonly UnservedService[] = [];
+  readonly #deps: PlacementDeps;
+  readonly #pools: () => Pools;
+  /** Every VIP that has been in `[[address]]` since lbd started. */
+  readonly #everStaticIps = new Set<Ip>();
+
+  constructor(deps: PlacementDeps, pools: () => Pools) {
+    this.#pools = pools;
+    this.#deps = deps;
+  }
+
+  /** Returns undefined if lbd does not know the Services or Nodes yet. The host then keeps the VIPs that it has. */
+  *placeVips({ plan, outlook }: Reconciliation): Steps<AddressPlan | undefined> {
+    const { cluster, config, hostAddresses } = this.#deps;
+    const statics = staticAddresses(config().addresses);
+    const basis = holdBasis({
+      hasServices: cluster.synced(),
+      hasCachedServices: cluster.services().size > 0,
+      hasNodes: hostAddresses.nodesAnswered || cluster.isServedWithoutNodes(),
+    });
+    // VIPs of `[[address]]` do not wait for the API server: one of them may be the control plane VIP.
+    if (basis === 'before' && statics.size + this.#everStaticIps.size === 0) return undefined;
+    const serviceVips =
+      basis === 'list' ? plan.desired : this.#withHeldVips(basis === 'cache' ? plan.desired : []);
+    for (const ip of statics.keys()) this.#everStaticIps.add(ip);
+    const { free: desired, withheld } = hostAddresses.withhold(withStatic(serviceVips, statics), (ip) =>
+      statics.has(ip),
+    );
+    const snapshot = takeSnapshot(this.#deps);
+    const eligibility = yield* findEligibleNodes(this.#deps, snapshot, desired, statics, this.#pools);
+    yield;
+    this.addressPlan = yield* planAddresses({
+      ...hostInputs(this.#deps, snapshot, desired, eligibility),
+      before: this.addressPlan,
+      desired,
+      withheld,
+      candidates: () => (basis === 'before' ? [] : outlook().probeAhead),
+    });
+    this.unservedServices = eligibility.unserved;
+    return this.addressPlan;
+  }
+
+  /** Whether the VIP is in `[[address]]`, or has been since lbd started. */
+  wasStatic(ip: Ip): boolean {
+    return this.#everStaticIps.has(ip) || staticAddresses(this.#deps.config().addresses).has(ip);
+  }
+
+  /** Whether an unplanned VIP may be removed before the Services are listed: it was in `[[address]]`, or there is no cluster. */
+  isUnwanted(ip: Ip): boolean {
+    const { cluster } = this.#deps;
+    return this.#everStaticIps.has(ip) || (!cluster.isConfigured && cluster.services().size === 0);
+  }
+
+  /** Adds the VIPs that this host already holds. The disk cache may be a second old, so only a full list may remove a VIP. */
+  #withHeldVips(desired: readonly DesiredAddress[]): readonly DesiredAddress[] {
+    const desiredIps = new Set(desired.map(({ ip }) => ip));
+    const adopted = this.#deps.layer2
+      .statuses()
+      .filter(({ ip, state }) => state === 'held' && !desiredIps.has(ip) && !this.isUnwanted(ip));
+    return [...desired, ...adopted.map(({ ip }) => ({ ip, services: [] }))];
+  }
+}
+
+type Snapshot = ReturnType<typeof takeSnapshot>;
+
+/** The state that must not change between the steps of this stage. */
+function takeSnapshot({ config, election, cluster }: CommonDeps) {
+  return {
+    config: config(),
+    election: election(),
+    services: cluster.services(),
+    nodes: cluster.nodes(),
+    endpointsSynced: cluster.endpointsSynced(),
+    isComplete: cluster.synced(),
+  };
+}
+
+/** Finds the Nodes that may serve each VIP, from endpoints, node selectors and Node health. */
+function findEligibleNodes(
+  deps: PlacementDeps,
+  { config: { gossip, host }, election, services, nodes, endpointsSynced, isComplete }: Snapshot,
+  desired: readonly DesiredAddress[],
+  statics: StaticAddresses,
+  pools: () => Pools,
+): Steps<WantedForServices> {
+  const { cluster, vipModes, features, poolHistory, podMoves, now } = deps;
+  const members = election?.swim.members().values();
+  const hosts = new Set(members?.map(({ meta }) => meta.node) ?? [host.node]);
+  const knowsHosts = election?.ownership.inspect().settling.isSettled !== false;
+  const remembered = cluster.rememberedNodes(knowsHosts ? hosts : undefined);
+  const unhealthyNodes = deps.nodeWatch.update({
+    nodes,
+    hosts,
+    unlabelled: new Set(remembered.flatMap(({ name, state }) => (state === 'recreated' ? name : []))),
+    steadySince: cluster.nodesSteadySince(),
+    excludeNotReady: gossip?.excludeNotReady === true,
+  });
+  const poolOf = (ip: Ip) =>
+    locateNow(pools(), ip).range?.pool ?? pools().byName.get(poolHistory.spanOf(ip)?.pool ?? '');
+  const isRefused = refusingHosts(() => (election ? livingMembers(election) : []));
+  const usable: WantedInput['usable'] = (service, ip, endpoints) => {
+    const port = services.get(service)?.healthCheckNodePort;
+    const isRefusedBy = (node: string) => isRefused(node, ip);
+    return podMoves.usable(
+      { ip, service, port, isRouted: vipModes.isVirtual(ip), isRefusedBy },
+      endpoints,
+      now(),
+    );
+  };
+  return wantedAddresses({
+    desired,
+    statics,
+    services,
+    endpointSlices: cluster.endpointSlices(),
+    nodes,
+    remembered,
+    labels: cluster.nodeLabels(),
+    poolOf: pools().list.some(selectsNodes) ? poolOf : undefined,
+    endpointsSynced,
+    isSpread: (ip, users) => !vipModes.isVirtual(ip) && features.isSpread(ip, users),
+    ciliumNodes: deps.ciliumNodes(),
+    usable,
+    fresh: isComplete && endpointsSynced && cluster.reachable,
+    isForEgress: (service) => features.isForEgress(service),
+    ...nodeExclusions(gossip),
+    // Without gossip this host cannot know whether lbd runs elsewhere, so it keeps its VIPs even if its Node is unhealthy.
+    yieldingNodes: election === undefined ? new Map() : unhealthyNodes,
+    nodesWithHost: (ip, isSpread) => {
+      if (election !== undefined) return nodesWithHost(livingMembers(election), ip, isSpread);
+      // Other hosts may serve routed VIPs even without gossip.
+      return vipModes.isVirtual(ip) ? undefined : new Set([host.node]);
+    },
+  });
+}
+
+/** The inputs of `planVips()` that describe the health and routing of this host and the other hosts. */
+function hostInputs(
+  deps: PlacementDeps,
+  { config, election, services, nodes, endpointsSynced, isComplete }: Snapshot,
+  desired: readonly DesiredAddress[],
+  eligibility: WantedForServices,
+): Omit<AddressPlanInput, 'before' | 'desired' | 'withheld' | 'candidates'> {
+  const { cluster, addressChecks, protectedAddresses, outages, now } = deps;
+  const { name, node } = config.host;
+  const served = new Set(desired.map(({ ip }) => ip));
+  const protectedList = protectedAddresses.list();
+  const needed = protectedAddresses.isStarting
+    ? undefined
+    : outsideAggregates([...protectedList.all, ...deps.hostAddresses.inAggregates()], (ip) => served.has(ip));
+  const hasCalico = endpointsSynced ? nodes.values().some((each) => each.hasCalico === true) : undefined;
+  const checked = deps.kubeProxyHealth?.checked(eligibility, desired, services, nodes) ?? eligibility;
+  const neverPassed = election === undefined ? addressChecks.untaken() : undefined;
+  let routedIps: ReadonlySet<Ip> | undefined;
+  return {
+    wanted: neverPassed
+      ? { ...checked, unready: new Map([...(checked.unready ?? []), ...neverPassed]) }
+      : checked,
+    yieldingNodes: eligibility.yieldingForRouted,
+    states: addressChecks.advertised(),
+    outage: outages.outage,
+    fault: outages.fault,
+    isHeld: (ip) => {
+      routedIps ??= deps.routed.present();
+      return routedIps.has(ip) || deps.layer2.state(ip) === 'held';
+    },
+    keeps: (ip, departure) => deps.delayedWithdrawals.keeps(ip, departure, now()),
+    host: name,
+    node,
+    others: election ? deps.standby.others(otherMembers(election, name)) : otherNodes(nodes, node),
+    stopped: election && stoppedMembers(election),
+    classOf: deps.routeClasses(),
+    hasExternalRouting: config.hasExternalRouting,
+    hasBgpPeers: (config.bgp?.peers.length ?? 0) > 0,
+    services,
+    endpointsSynced,
+    isComplete,
+    isAllocator: cluster.isAllocator(),
+    needHere: (ip) => machineAt(protectedList, ip),
+    gossips: election !== undefined,
+    ...deps.vipModes.kinds({
+      endpointsSynced,
+      isComplete,
+      isServerAway: cluster.isAway,
+      hasCalico,
+      needed,
+      served,
+    }),
+  };
+}

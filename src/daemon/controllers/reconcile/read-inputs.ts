@@ -1,0 +1,51 @@
+/** Stage 1: takes a snapshot of the Services and pools, and parses what each Service requests. */
+import { selectsNamespaces } from '../../../config/pool-rules.ts';
+import { prepareAllocation } from '../../../ipam/allocate.ts';
+import type { NeedsService } from '../../state/protected-addresses/protected-address-watch.ts';
+import type { RegisterService } from '../allocation/external-ipam-controller.ts';
+import type { HostPool } from '../allocation/host-pool.ts';
+import type { PrefixPool } from '../allocation/prefix-pool.ts';
+import type { Allocator } from '../allocation/status-writes.ts';
+import type { Scheduler } from './scheduler.ts';
+import { changeDetector, readBudget } from './time-slices.ts';
+import type { CommonDeps } from './types.ts';
+
+export type InputDeps = CommonDeps & {
+  readonly externalIpam: Pick<RegisterService, 'pools'>;
+  readonly prefixPool: Pick<PrefixPool, 'pools' | 'isFollowing' | 'followed'>;
+  readonly hostPool: Pick<HostPool, 'pools'>;
+  readonly protectedAddresses: Pick<NeedsService, 'list'>;
+  readonly scheduler: Pick<Scheduler, 'isLate'>;
+};
+
+export type Inputs = NonNullable<ReturnType<typeof readInputs>>;
+
+/** Returns undefined if the time budget ran out. Parsed Services are cached, so the next call continues from there. */
+export function readInputs(deps: InputDeps, statusWrites: Allocator) {
+  const { cluster, externalIpam, prefixPool, hostPool } = deps;
+  const protectedAddresses = deps.protectedAddresses.list();
+  const { pools: configuredPools, kubernetes } = deps.config();
+  const stored = cluster.services();
+  const mayAllocate = cluster.mayAllocate();
+  const poolsWithPrefixes = prefixPool.pools(externalIpam.pools());
+  // The allocator counts its pending status writes as done, so that it does not allocate their IPs again.
+  const services = [...(mayAllocate ? statusWrites.reserve(stored) : stored.values())];
+  const snapshot = {
+    pools: hostPool.pools(poolsWithPrefixes),
+    services: prefixPool.isFollowing ? services.map(prefixPool.followed) : services,
+    loadBalancerClass: kubernetes.loadBalancerClass,
+    compat: kubernetes.compat,
+    namespaces: cluster.namespaceLabels(selectsNamespaces(configuredPools)),
+  };
+  if (!prepareAllocation(snapshot, readBudget(deps.now))) return undefined;
+  return {
+    snapshot,
+    configuredPools,
+    protectedAddresses,
+    mayAllocate,
+    /** True if the Services come from the API server, false if from the disk cache. */
+    isListed: cluster.synced(),
+    /** Whether the Service has changed since the snapshot. If so, another reconciliation follows. */
+    hasChanged: changeDetector(services, deps.scheduler),
+  };
+}

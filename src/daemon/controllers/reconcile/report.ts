@@ -1,0 +1,149 @@
+/** Stage 6: the allocator reports, in conditions and Events on the Services, where each VIP is served or why it is not. */
+import { allowsSome } from '../../../election/ownership/node-choice.ts';
+import type { LocalDriver } from '../../../iface/io/layer2-driver.ts';
+import type { Service } from '../../../kube/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import { earliest, type Instant, NEVER } from '../../../lib/time.ts';
+import { unheardNodes } from '../../state/cluster-hosts.ts';
+import type { EndpointFacts, EndpointsOf } from '../../state/endpoint-counts.ts';
+import type { HostAddressService } from '../../state/hosts/host-address-watch.ts';
+import { WantedConditions } from '../../status/conditions.ts';
+import { answeringHosts, homelessAddresses } from '../../status/election-status.ts';
+import { unadvertisedIn } from '../../status/unadvertised.ts';
+import { homelessIn, whereIs } from '../../status/vip-location.ts';
+import type { HostPool } from '../allocation/host-pool.ts';
+import type { SourceRecords } from '../allocation/source-records.ts';
+import type { BgpService } from '../bgp-controller.ts';
+import { type ConditionSource, ConditionWriter } from '../condition-writer.ts';
+import { type EventReporter, homelessOf, withoutTrafficOf } from '../event-reporter.ts';
+import type { Features } from '../feature.ts';
+import type { VirtualService } from '../routed-controller.ts';
+import type { AllocateStage, Reconciliation } from './allocate.ts';
+import type { PlacementStage } from './place-vips.ts';
+import type { CommonDeps } from './types.ts';
+import type { StatusStage } from './write-statuses.ts';
+
+const HELD = { state: 'held', reason: undefined } as const;
+
+export type ReportDeps = CommonDeps & {
+  /** Returns undefined until the EndpointSlices are listed. */
+  readonly endpointsOf: () => EndpointsOf | undefined;
+  readonly layer2: Pick<LocalDriver, 'state' | 'isStillServed'>;
+  readonly routed: Pick<VirtualService, 'present'>;
+  readonly bgp: Pick<BgpService, 'whyUnsent'>;
+  readonly hostPool: Pick<HostPool, 'whereIs'>;
+  readonly hostAddresses: Pick<HostAddressService, 'events'>;
+  readonly sourceRecords: Pick<SourceRecords, 'add'>;
+  readonly features: Pick<Features, 'egressConditions'>;
+};
+
+type EarlierStages = { allocation: AllocateStage; statuses: StatusStage; placement: PlacementStage };
+
+export class ReportStage {
+  readonly conditions: ConditionWriter;
+  readonly #deps: ReportDeps;
+  readonly #stages: EarlierStages;
+  readonly #events: EventReporter;
+  readonly #wantedConditions = new WantedConditions();
+
+  constructor(deps: ReportDeps, stages: EarlierStages, events: EventReporter) {
+    this.#deps = deps;
+    this.#stages = stages;
+    this.#events = events;
+    this.conditions = new ConditionWriter({
+      source: () => this.#conditionSource(),
+      write: (service, conditions) => stages.statuses.patchStatus(service, { conditions }),
+      logger: deps.logger,
+      now: deps.now,
+    });
+  }
+
+  /** `onNextEvents` receives the time at which the next batch of Events is due, or `NEVER`. */
+  *report(
+    { plan, leftAlone, mayAllocate }: Reconciliation,
+    onNextEvents: (at: Instant) => void,
+  ): Iterable<unknown> {
+    const { cluster, config, hostAddresses, routed, now } = this.#deps;
+    const { addressPlan, unservedServices } = this.#stages.placement;
+    const services = cluster.services();
+    this.conditions.schedule();
+    if (!mayAllocate) return this.#events.notAllocating();
+    yield;
+    for (const note of hostAddresses.events()) cluster.event(note);
+    const election = this.#deps.election();
+    const mayHaveUnseenOwner = this.#unseenOwnerTest();
+    const unplaced = [
+      ...(election ? homelessAddresses(election, now()) : []),
+      ...homelessIn(addressPlan, routed, this.#bgpEndpoints()),
+    ].filter(({ ip }) => !mayHaveUnseenOwner(ip));
+    yield;
+    yield* this.#events.unserved([
+      ...homelessOf(unplaced, plan.desired, services),
+      ...withoutTrafficOf(unservedServices, services),
+    ]);
+    const unadvertisedAt = yield* this.#events.unadvertised(unadvertisedIn(addressPlan), services, now());
+    const unmanagedAt = yield* this.#events.leftAlone(leftAlone, config().kubernetes, now());
+    onNextEvents(earliest(unadvertisedAt, unmanagedAt ?? NEVER));
+  }
+
+  /** Returns undefined unless this host is the allocator and knows the owner of each VIP. */
+  #conditionSource(): ConditionSource | undefined {
+    const { cluster, config, layer2, routed, bgp, hostPool, features, sourceRecords, now } = this.#deps;
+    const { allocation, statuses, placement } = this.#stages;
+    const { addressPlan } = placement;
+    const election = this.#deps.election();
+    const isReady = cluster.isAllocator() && cluster.nodesAnswered() && cluster.endpointsSynced();
+    // Conditions store the former pool ranges. Writing them before the ranges are read would erase those.
+    if (!isReady || addressPlan?.isAllocator !== true || !allocation.hasPoolHistory) return undefined;
+    if (election?.ownership.inspect().settling.isSettled === false) return undefined;
+    const { host, hasExternalRouting } = config();
+    const services = cluster.services();
+    const routedIps = routed.present();
+    const locations = {
+      host: host.name,
+      bgp: this.#bgpEndpoints(),
+      whyUnsent: hasExternalRouting ? undefined : (ip: Ip) => bgp.whyUnsent(ip),
+      planned: new Map(addressPlan.addresses.map((address) => [address.ip, address])),
+      addresses: { get: (ip: Ip) => (routedIps.has(ip) || layer2.state(ip) === 'held' ? HELD : undefined) },
+      owners: election && answeringHosts(election, now()),
+      unserved: placement.unservedServices,
+      ofHost: hostPool.whereIs,
+      mayBeUnheard: this.#unseenOwnerTest(),
+    };
+    const locationOf = (ip: Ip, { key }: Service) => whereIs(ip, key, locations);
+    const egressConditionOf = features.egressConditions();
+    const allocations = new Map(allocation.last.allocations.map((each) => [each.service, each]));
+    return {
+      services,
+      wanted: (service) => {
+        if (statuses.writes.isBusyWith(service.key)) return undefined;
+        const allocated = allocations.get(service.key);
+        const egress = egressConditionOf(service);
+        const wanted = this.#wantedConditions.of(service, allocated, locationOf, statuses.originOf, egress);
+        if (wanted === undefined || allocated?.kind !== 'settled') return wanted;
+        return sourceRecords.add(wanted, service, allocated.addresses);
+      },
+    };
+  }
+
+  /** Returns a test for whether a host that gossip cannot reach may still serve a VIP. Such a VIP is not reported as unserved. */
+  #unseenOwnerTest(): (ip: Ip) => boolean {
+    const { cluster, config, layer2 } = this.#deps;
+    const election = this.#deps.election();
+    const wanted = this.#stages.placement.addressPlan?.wanted;
+    if (election === undefined || wanted === undefined) return (ip) => layer2.isStillServed(ip);
+    const unreachable = unheardNodes(election, config().host.name, cluster.nodes()).difference(
+      wanted.excludedNodes,
+    );
+    return (ip) => {
+      const { nodes, choice } = wanted.addresses.get(ip) ?? {};
+      const suspects = nodes?.intersection(unreachable) ?? unreachable;
+      return layer2.isStillServed(ip) || (suspects.size > 0 && allowsSome(choice, wanted.labels, suspects));
+    };
+  }
+
+  #bgpEndpoints(): EndpointFacts | undefined {
+    const { config, cluster, endpointsOf } = this.#deps;
+    return config().bgp && { services: cluster.services(), endpointsOf: endpointsOf() };
+  }
+}

@@ -1,0 +1,40 @@
+/** A reconciliation may span several event loop turns. These helpers limit its slices and detect what changed in between. */
+import type { Service, ServiceKey } from '../../../kube/types.ts';
+import type { Instant } from '../../../lib/time.ts';
+import type { Scheduler } from './scheduler.ts';
+
+/** Time budget for parsing Services in one event loop turn. After a start or a reload, parsing all may take several turns. */
+const MAX_READ_MS = 5;
+
+/** Returns a function that reports whether `MAX_READ_MS` has passed since its first call. */
+export function readBudget(now: () => Instant): () => boolean {
+  // Count from the first unparsed Service. On a slow host, skipping the parsed ones could use up every budget.
+  let endsAt: number | undefined;
+  return () => {
+    const at = now();
+    endsAt ??= at + MAX_READ_MS;
+    return at >= endsAt;
+  };
+}
+
+/** Returns a function that reports whether a Service differs from its version in `snapshot`. */
+export function changeDetector(
+  snapshot: readonly Service[],
+  scheduler: Pick<Scheduler, 'isLate'>,
+): (service: Service) => boolean {
+  let versions: ReadonlyMap<ServiceKey, string> | undefined;
+  return ({ key, resourceVersion }) => {
+    if (!scheduler.isLate) return false;
+    versions ??= new Map(snapshot.map((service) => [service.key, service.resourceVersion]));
+    return versions.get(key) !== resourceVersion;
+  };
+}
+
+/** Runs `steps` if `canStart()` is true before the first step, and for as long as `canContinue()` is true. */
+export function* stepsWhile(steps: Iterable<unknown>, canStart: () => boolean, canContinue: () => boolean) {
+  if (!canContinue() || !canStart()) return;
+  for (const step of steps) {
+    yield step;
+    if (!canContinue()) return;
+  }
+}

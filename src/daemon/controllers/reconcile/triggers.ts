@@ -1,0 +1,107 @@
+/** Decides for each kind of change whether it needs a reconciliation now, later or not at all. `scheduler.ts` does the timing. */
+import type { ClusterChange, ServiceChange } from '../../../kube/types.ts';
+import type { Ip } from '../../../lib/ip.ts';
+import { type Instant, NEVER } from '../../../lib/time.ts';
+import { isWaitedFor } from '../../plan/urgent-services.ts';
+import type { AddressPlaces } from '../../state/vip-modes.ts';
+import type { HostPool } from '../allocation/host-pool.ts';
+import type { Allocator } from '../allocation/status-writes.ts';
+import type { ConditionWriter } from '../condition-writer.ts';
+import type { AllocateStage, Reconciliation } from './allocate.ts';
+import type { Scheduler } from './scheduler.ts';
+import type { CommonDeps } from './types.ts';
+
+/** During a flood of Service changes, check the newly allocated VIPs for conflicts at this interval. There may be thousands. */
+const CONFLICT_CHECK_MS = 50;
+
+export type TriggerDeps = CommonDeps & {
+  readonly scheduler: Scheduler;
+  readonly vipModes: Pick<AddressPlaces, 'isVirtual'>;
+  readonly hostPool: Pick<HostPool, 'validForMs'>;
+};
+
+export class ReconcileTriggers {
+  readonly #deps: TriggerDeps;
+  readonly #allocation: AllocateStage;
+  readonly #statusWrites: Allocator;
+  readonly #conditions: ConditionWriter;
+  #conflictTimer: NodeJS.Timeout | undefined;
+  #eventsTimer: NodeJS.Timeout | undefined;
+
+  constructor(deps: TriggerDeps, allocation: AllocateStage, writes: Allocator, conditions: ConditionWriter) {
+    this.#deps = deps;
+    this.#allocation = allocation;
+    this.#statusWrites = writes;
+    this.#conditions = conditions;
+  }
+
+  /** A watch delivered a changed Service, changed endpoints, or anything else (`undefined`). */
+  clusterChanged(change: ClusterChange): void {
+    const { scheduler } = this.#deps;
+    if (change === 'endpoints') return scheduler.isFlooded ? scheduler.later() : scheduler.soonForEndpoints();
+    const key = change?.after?.key;
+    if (change?.isOfConditions && key !== undefined && !this.#statusWrites.isBusyWith(key))
+      return this.#conditions.schedule();
+    if (change !== undefined) scheduler.serviceChanged();
+    if (scheduler.isFlooded) this.addressesChanged();
+    else if (change === undefined || this.#isUrgent(change)) scheduler.soon();
+    else scheduler.later();
+  }
+
+  /** A NIC, or a VIP's owner, probe or status changed. During a flood this waits, unless a new VIP has a conflict. */
+  addressesChanged(): void {
+    const { scheduler } = this.#deps;
+    if (!scheduler.isFlooded) return scheduler.soon();
+    scheduler.later();
+    this.#conflictTimer ??= setTimeout(() => {
+      this.#conflictTimer = undefined;
+      if (this.#statusWrites.noteTaken((ip) => this.#allocation.isUsedByNonMember(ip))) scheduler.soon();
+    }, CONFLICT_CHECK_MS);
+  }
+
+  /** Probes found an IP unused. That matters only if a Service may be waiting for a VIP, or if the IP was blocked. */
+  addressFoundFree(): void {
+    const { current } = this.#allocation;
+    const isUnblocked = (ip: Ip) => this.#allocation.availabilityOf(ip).kind !== 'blocked';
+    if (!current?.isSatisfied || current.blockedIps.values().some(isUnblocked)) this.addressesChanged();
+  }
+
+  /** The API server is reachable again: retries the failed writes now. */
+  serverRecovered(): void {
+    this.#statusWrites.serverRecovered();
+    this.#conditions.serverRecovered();
+  }
+
+  /** Reconciles again when the allocation expires. Call this once per allocation, because it restarts the timer. */
+  reconcileOnExpiry({ outlook }: Reconciliation): void {
+    const { scheduler, hostPool } = this.#deps;
+    scheduler.within(Math.min(outlook().validForMs, hostPool.validForMs));
+  }
+
+  /** Reconciles again when the next batch of Events is due. */
+  reconcileForEventsAt(at: Instant): void {
+    const { scheduler, now } = this.#deps;
+    clearTimeout(this.#eventsTimer);
+    if (at !== NEVER)
+      this.#eventsTimer = setTimeout(() => scheduler.later(), Math.max(0, at - now())).unref();
+  }
+
+  close(): void {
+    clearTimeout(this.#conflictTimer);
+    clearTimeout(this.#eventsTimer);
+  }
+
+  #isUrgent(change: ServiceChange): boolean {
+    const { config, cluster, election, vipModes } = this.#deps;
+    const { loadBalancerClass, compat } = config().kubernetes;
+    const mayTake = (ip: Ip) => election()?.ownership.mayTake(ip) !== false;
+    const mayProbe = (ip: Ip) => !vipModes.isVirtual(ip) && mayTake(ip);
+    return isWaitedFor(change, {
+      isAllocator: cluster.isAllocator(),
+      loadBalancerClass,
+      compat,
+      mayTake,
+      mayProbe,
+    });
+  }
+}

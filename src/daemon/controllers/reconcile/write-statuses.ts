@@ -1,0 +1,94 @@
+/** Stage 3: the allocator writes new and released VIPs to `status.loadBalancer.ingress` of the Services. */
+import type { LocalDriver } from '../../../iface/io/layer2-driver.ts';
+import type { StatusChange } from '../../../kube/status-patch.ts';
+import { HOST_ADDRESS, HOST_PART, type Service } from '../../../kube/types.ts';
+import { errorText } from '../../../lib/errors.ts';
+import { runInSlices } from '../../../sys/in-turns.ts';
+import type { StatusWrite } from '../../plan/allocation-plan.ts';
+import type { FormerAddressFile } from '../../state/hosts/former-address-file.ts';
+import type { AddressPlaces } from '../../state/vip-modes.ts';
+import { conditionsOfWrite, type OriginOf } from '../../status/conditions.ts';
+import type { RegisterService } from '../allocation/external-ipam-controller.ts';
+import type { HostPool } from '../allocation/host-pool.ts';
+import type { PrefixPool } from '../allocation/prefix-pool.ts';
+import type { SourceRecords } from '../allocation/source-records.ts';
+import { Allocator, type WriteOutcome } from '../allocation/status-writes.ts';
+import type { EventReporter } from '../event-reporter.ts';
+import type { Reconciliation } from './allocate.ts';
+import type { CommonDeps } from './types.ts';
+
+export type StatusDeps = CommonDeps & {
+  readonly sourceRecords: Pick<SourceRecords, 'add'>;
+  readonly formerAddresses: Pick<FormerAddressFile, 'complete'>;
+  readonly externalIpam: Pick<RegisterService, 'waiting'>;
+  readonly hostPool: Pick<HostPool, 'areGiven'>;
+  readonly prefixPool: Pick<PrefixPool, 'areOfHostParts'>;
+  readonly vipModes: Pick<AddressPlaces, 'isVirtual'>;
+  readonly layer2: Pick<LocalDriver, 'given'>;
+};
+
+export class StatusStage {
+  /** Tracks the pending writes and retries the failed ones. */
+  readonly writes: Allocator;
+  readonly #deps: StatusDeps;
+  readonly #events: EventReporter;
+
+  /** `onChange` is called when a write has failed or can be retried. */
+  constructor(deps: StatusDeps, events: EventReporter, onChange: () => void) {
+    this.#deps = deps;
+    this.#events = events;
+    this.writes = new Allocator({
+      writeStatus: (write) => {
+        const { service, addresses } = write;
+        const conditions = deps.sourceRecords.add(
+          conditionsOfWrite(write, this.originOf),
+          service,
+          addresses,
+        );
+        return this.patchStatus(service, { ips: addresses, conditions });
+      },
+      event: (note) => deps.cluster.event(note),
+      logger: deps.logger,
+      now: deps.now,
+      onGiven: (ips) => {
+        const layer2Ips = ips.filter((ip) => !deps.vipModes.isVirtual(ip));
+        // Probe the new VIPs once more, but after the HTTP request has left, so that the probe does not delay it.
+        if (layer2Ips.length > 0) setImmediate(() => deps.layer2.given(layer2Ips));
+      },
+      onChange,
+    });
+  }
+
+  /** Starts the status writes, and emits the Events about the allocation. Returns whether a request was sent. */
+  writeStatuses({ plan, allocations, mayAllocate, hasChanged }: Reconciliation): boolean {
+    const { cluster, formerAddresses, externalIpam } = this.#deps;
+    const services = cluster.services();
+    const isCurrent = ({ service: { key } }: StatusWrite): boolean => {
+      const service = services.get(key);
+      return service !== undefined && !hasChanged(service);
+    };
+    const writes = mayAllocate ? plan.writes.filter(isCurrent) : [];
+    if (mayAllocate) formerAddresses.complete();
+    const hasSent = this.writes.carryOut(writes, services, mayAllocate);
+    // Refusals cannot wait for the report stage: the responses start a new reconciliation that replaces it, and a write may
+    // remove the reason for an Event. There may be thousands, so they get their own event loop turns.
+    const refusals = [...(mayAllocate ? plan.refusals : []), ...externalIpam.waiting()];
+    void runInSlices(this.#events.refused(refusals));
+    // Do this before a VIP is added, so that a Service that is deleted right afterwards still gets its `Released` Event.
+    if (mayAllocate) this.#events.allocated(allocations, services);
+    return hasSent;
+  }
+
+  /** The reason of the `Allocated` condition for VIPs that are a host's own IP or follow an IPv6 prefix. */
+  readonly originOf: OriginOf = (service, ips) => {
+    if (this.#deps.hostPool.areGiven(service, ips)) return HOST_ADDRESS;
+    return this.#deps.prefixPool.areOfHostParts(service, ips) ? HOST_PART : undefined;
+  };
+
+  async patchStatus(service: Service, change: StatusChange): Promise<WriteOutcome> {
+    const outcome = await this.#deps.cluster.writeStatus(service, change);
+    if (typeof outcome === 'string') return { kind: outcome };
+    const { error } = outcome;
+    return { kind: 'failed', message: errorText(error), retryAfterMs: error.failure.retryAfterMs };
+  }
+}

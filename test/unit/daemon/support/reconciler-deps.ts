@@ -1,0 +1,130 @@
+import assert from 'node:assert/strict';
+import { parseConfig } from '../../../../src/config/parse.ts';
+import type { Config, PoolConfig } from '../../../../src/config/types.ts';
+import { combineFeatures } from '../../../../src/daemon/controllers/feature.ts';
+import type { ReconcilerDeps } from '../../../../src/daemon/controllers/reconciler.ts';
+import { NeededAddresses } from '../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
+import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
+import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
+import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
+
+/** The default configuration without gossip, with these pools. */
+export function configWith(
+  host: Pick<Config['host'], 'name' | 'node'>,
+  pools: readonly PoolConfig[],
+): Config {
+  const parsed = parseConfig('[[pool]]\nname = "p"\naddresses = ["192.0.2.0/28"]\n', 'lbd.toml', {
+    hostName: host.name,
+  });
+  assert.ok(parsed.ok);
+  const { config } = parsed.value;
+  return { ...config, host: { ...config.host, ...host }, pools };
+}
+
+/** Stand-ins for the reconciler's dependencies: a healthy host that is not the allocator, in an empty cluster, without features. */
+export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 'controllers' | 'now'> {
+  const former = new FormerAddresses();
+  return {
+    config: () => config,
+    election: () => undefined,
+    logger: SILENT_LOGGER,
+    cluster: {
+      services: () => new Map(),
+      endpointSlices: () => new Map(),
+      nodes: () => new Map(),
+      namespaceLabels: () => undefined,
+      rememberedNodes: () => [],
+      nodeLabels: () => undefined,
+      nodesSteadySince: () => undefined,
+      isConfigured: true,
+      synced: () => true,
+      isServedWithoutNodes: () => false,
+      endpointsSynced: () => true,
+      nodesAnswered: () => true,
+      isAllocator: () => false,
+      mayAllocate: () => false,
+      reachable: true,
+      isAway: false,
+      writeStatus: () => assert.fail('this host does not allocate'),
+      event: () => {},
+    },
+    endpointsOf: () => undefined,
+    layer2: {
+      state: () => 'absent',
+      statuses: () => [],
+      given: () => {},
+      verdict: () => ({ kind: 'usable' }),
+      isTakenByOther: () => false,
+      isStillServed: () => false,
+    },
+    routed: { present: () => new Set() },
+    vipModes: {
+      isVirtual: () => false,
+      kinds: () => ({
+        isBooting: false,
+        isDrained: false,
+        unsure: { v4: undefined, v6: undefined },
+        placeOf: () => undefined,
+      }),
+    },
+    hostAddresses: {
+      nodesAnswered: true,
+      update: () => {},
+      hostOf: () => undefined,
+      withhold: (free) => ({ free, withheld: [] }),
+      inAggregates: () => [],
+      named: (usage) => usage,
+      events: () => [],
+    },
+    formerAddresses: { addresses: former, lookups: { former }, learn: function* () {}, complete: () => {} },
+    protectedAddresses: {
+      list: () => new NeededAddresses(),
+      judge: (availability) => availability,
+      isStarting: false,
+    },
+    externalIpam: {
+      pools: () => config.pools,
+      verdict: () => ({ kind: 'usable' }),
+      objection: () => undefined,
+      isTaken: () => false,
+      recordedFor: () => [],
+      waiting: () => [],
+      renumberings: () => undefined,
+    },
+    hostPool: {
+      pools: (pools) => pools,
+      isGiven: () => false,
+      areGiven: () => false,
+      judge: () => ({ kind: 'unknown' }),
+      lost: () => undefined,
+      renumberings: () => new Map(),
+      whereIs: () => undefined,
+      validForMs: Number.POSITIVE_INFINITY,
+    },
+    prefixPool: {
+      pools: (pools) => pools,
+      isFollowing: false,
+      followed: (service) => service,
+      areOfHostParts: () => false,
+    },
+    reassignments: { allocate: allocateInSteps },
+    poolHistory: { observe: () => {}, spanOf: () => undefined },
+    sourceRecords: { add: (conditions) => conditions },
+    nodeWatch: { update: () => new Map() },
+    podMoves: {
+      usable: (_vip, { ready, terminating }) => {
+        const isLastResort = ready.size === 0 && terminating.size > 0;
+        return { nodes: isLastResort ? terminating : ready, isLastResort };
+      },
+    },
+    features: combineFeatures([]),
+    ciliumNodes: () => new Set(),
+    kubeProxyHealth: undefined,
+    addressChecks: { advertised: () => new Map(), untaken: () => new Map() },
+    outages: { outage: undefined, fault: undefined },
+    standby: { others: (members) => members },
+    delayedWithdrawals: { keeps: () => false },
+    routeClasses: () => undefined,
+    bgp: { whyUnsent: () => undefined },
+  };
+}
