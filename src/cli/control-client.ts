@@ -225,9 +225,7 @@ function rejectionOf(status: number, path: string, body: string): LbdError | und
     const message = `the running lbd does not support ${path.split('?', 1)[0]}: its version differs from that of lbctl; run "systemctl restart lbd"`;
     return new LbdError('control.unknown-path', message, { fields: { path } });
   }
-  return new LbdError('control.request-refused', error.slice(0, MAX_ERROR_LENGTH), {
-    fields: { path },
-  });
+  return new LbdError('control.request-refused', error.slice(0, MAX_ERROR_LENGTH), { fields: { path } });
 }
 
 function toControlError(thrown: unknown, socket: string, timedOutMs?: number): LbdError {

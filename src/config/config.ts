@@ -27,9 +27,7 @@ import { parseSeed } from './seed.ts';
  * do not rename them, and keep unset keys absent (`omitUndefined()`).
  */
 
-export type ConfigDefaults = {
-  readonly hostName: string;
-};
+export type ConfigDefaults = { readonly hostName: string };
 
 /** `isNamed`: `virtual.interface` is set explicitly. Otherwise lbd may choose another interface name to suit Calico. */
 export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isNamed: boolean) {

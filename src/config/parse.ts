@@ -107,11 +107,10 @@ function reportConfigMap(configMapLayer: Layer, merged: MergedDocument, report: 
     report.problems.push({ severity: 'error', file, line: locate(path), key: formatKey(path), message });
   for (const { path, message } of hostSpecificKeys(document))
     report.problems.push({ severity: 'warning', file, line: locate(path), key: formatKey(path), message });
-  for (const { path, line } of overriddenValues(toConfigMapLayer(configMapLayer), merged))
-    report.warn(
-      path,
-      `expected the value of ${file}:${line}, got a different one, which overrides it on this host`,
-    );
+  for (const { path, line } of overriddenValues(toConfigMapLayer(configMapLayer), merged)) {
+    const text = `expected the value of ${file}:${line}, got a different one, which overrides it on this host`;
+    report.warn(path, text);
+  }
 }
 
 type Report = {

@@ -47,11 +47,10 @@ function multiProblems(pool: unknown, index: number): readonly PoolProblem[] {
   const problems: PoolProblem[] = [];
   const report = (key: string, message: string) =>
     problems.push({ severity: 'error', path: ['pool', index, key], message });
-  if (Array.isArray(addresses) && addresses.length > MOST_ADDRESSES_OF_SERVICE)
-    report(
-      'addresses',
-      `expected at most ${MOST_ADDRESSES_OF_SERVICE} entries with multi, got ${addresses.length}`,
-    );
+  if (Array.isArray(addresses) && addresses.length > MOST_ADDRESSES_OF_SERVICE) {
+    const text = `expected at most ${MOST_ADDRESSES_OF_SERVICE} entries with multi, got ${addresses.length}`;
+    report('addresses', text);
+  }
   if (field(pool, 'order') === 'balanced')
     report('order', 'expected "lowest" with multi, which allocates a VIP from each entry, got "balanced"');
   return problems;

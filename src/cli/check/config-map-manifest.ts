@@ -203,11 +203,7 @@ function checkEntries(
   // Warn even if the folded text is valid TOML, because a comment then swallows the lines joined to it.
   const isBroken = !parseToml(text).ok;
   const cause = 'YAML joins the lines of this entry, because it uses ">", quotes or no block indicator';
-  report.add(
-    isBroken ? 'error' : 'warning',
-    entry,
-    CONFIG_KEY,
-    `${cause}; ${BLOCK_HINT} to keep the line breaks`,
-  );
+  const message = `${cause}; ${BLOCK_HINT} to keep the line breaks`;
+  report.add(isBroken ? 'error' : 'warning', entry, CONFIG_KEY, message);
   return isBroken ? undefined : { text, location };
 }

@@ -88,10 +88,7 @@ export function describeServices(config: Config, view: ClusterView): Section {
     ...describeSpread(services, config, view.host),
     ...truncateRemarks(view.services.flatMap(describeFinalizers)),
   ];
-  return {
-    title: 'Services',
-    remarks: remarks.length > 0 ? remarks : [note('none of type LoadBalancer')],
-  };
+  return { title: 'Services', remarks: remarks.length > 0 ? remarks : [note('none of type LoadBalancer')] };
 }
 
 /** Returns a lookup that says which Node has an IP, as a reason not to allocate it. `vips` are exempt. */

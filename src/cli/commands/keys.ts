@@ -31,10 +31,8 @@ export async function generateKey(out: string | undefined, io: CliIo): Promise<v
   if (out === undefined) return io.out(`${keyText(key)}\n`);
   const path = resolve(out);
   if (existsSync(path)) {
-    throw new LbdError(
-      'cli.keys-exist',
-      `${out}: the file already exists; "lbctl keys add ${out}" adds a key to it`,
-    );
+    const message = `${out}: the file already exists; "lbctl keys add ${out}" adds a key to it`;
+    throw new LbdError('cli.keys-exist', message);
   }
   const permissions = await writeSecret(path, `${keyText(key)}\n`);
   io.out(`${printable(out)}: key ${key.id} written (${permissions}); ${RELOAD_HINT}\n`);
@@ -81,10 +79,8 @@ export async function removeKey(file: string, id: string, io: CliIo): Promise<vo
   const { lines, lineIndex } = await findKeyLine(file, id);
   const [first] = loadKeys(file);
   if (first?.id === id) {
-    throw new LbdError(
-      'cli.key-in-use',
-      `${file}: cannot remove key ${id}, which is used for encryption; run "lbctl keys use" with another key first`,
-    );
+    const message = `${file}: cannot remove key ${id}, which is used for encryption; run "lbctl keys use" with another key first`;
+    throw new LbdError('cli.key-in-use', message);
   }
   await rewrite(file, lines.toSpliced(lineIndex, 1).join('\n'));
   printResult(file, `key ${id} removed`, undefined, io);

@@ -30,11 +30,10 @@ export async function reassignServices(
   );
   if (selections.length !== 1)
     throw new LbdError('cli.bad-selection', 'expected one of: names of Services, --pool, --poolless');
-  if (services.length > MAX_SERVICES)
-    throw new LbdError(
-      'cli.bad-selection',
-      `expected at most ${MAX_SERVICES} Services, got ${services.length}: use --pool, or reassign them in batches`,
-    );
+  if (services.length > MAX_SERVICES) {
+    const message = `expected at most ${MAX_SERVICES} Services, got ${services.length}: use --pool, or reassign them in batches`;
+    throw new LbdError('cli.bad-selection', message);
+  }
   const query = new URLSearchParams(services.map((name) => ['service', name]));
   if (pool !== undefined) query.set('pool', pool);
   const flags = { poolless, 'keep-old': keepOld, finish, 'dry-run': dryRun };

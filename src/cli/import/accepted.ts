@@ -80,11 +80,8 @@ function withoutRejected(
     const error = errors.find(({ key }) => key === path || key.startsWith(`${path}.`));
     if (error === undefined) return true;
     const message = stripLineNumbers(error.message);
-    warnings.add(
-      origin,
-      '',
-      `${consequence}, because lbd refuses it: ${error.key.slice(path.length + 1) || 'table'}: ${message}`,
-    );
+    const text = `${consequence}, because lbd refuses it: ${error.key.slice(path.length + 1) || 'table'}: ${message}`;
+    warnings.add(origin, '', text);
     isChanged = true;
     return false;
   };

@@ -104,12 +104,10 @@ function advertisementFor(
   const selected = simplifyFor(audience, advert.services);
   const services = labelsOnly(selected);
   const lengths = aggregateWithin(addresses, advert.lengths ?? {}) ?? {};
-  if (JSON.stringify(aggregateOf(addresses, advert.lengths ?? {}) ?? {}) !== JSON.stringify(lengths))
-    warnings.add(
-      advert.origin,
-      '',
-      `its aggregate is larger than pool "${name}", so lbd advertises each VIP instead`,
-    );
+  if (JSON.stringify(aggregateOf(addresses, advert.lengths ?? {}) ?? {}) !== JSON.stringify(lengths)) {
+    const text = `its aggregate is larger than pool "${name}", so lbd advertises each VIP instead`;
+    warnings.add(advert.origin, '', text);
+  }
   const isExpressible = covers(selected, services);
   return [{ ...advert, pools: [name], peers, nodes: EVERYTHING, services, lengths, isExpressible }];
 }

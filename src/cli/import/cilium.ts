@@ -80,12 +80,11 @@ function sourcePool(
         'an lbd pool cannot select Services by name, so "service_selector" matches none: list new ones in [pool.reserve]';
       spec.warn('serviceSelector', text);
     }
-    if (!isComplete)
-      warnings.add(
-        spec.resource,
-        '',
-        'its L2 policies differ in their namespaces: only the namespaces of the first policy get VIPs',
-      );
+    if (!isComplete) {
+      const text =
+        'its L2 policies differ in their namespaces: only the namespaces of the first policy get VIPs';
+      warnings.add(spec.resource, '', text);
+    }
     // By default, Cilium shares a VIP only between Services of the same namespace.
     return {
       ...keys,

@@ -67,11 +67,8 @@ export function convert(project: Project, resources: readonly Resource[], warnin
     ({ type }) => type,
   );
   for (const [type, { length }] of unreadByType) {
-    warnings.add(
-      type,
-      '',
-      `${plural(length, 'object')} of this kind ${length === 1 ? 'is' : 'are'} not imported`,
-    );
+    const text = `${plural(length, 'object')} of this kind ${length === 1 ? 'is' : 'are'} not imported`;
+    warnings.add(type, '', text);
   }
   return acceptedTables({ ...tables, pool: separatePools(tables.pool, warnings) }, warnings);
 }

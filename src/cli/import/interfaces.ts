@@ -134,10 +134,9 @@ export function interfaceName(fields: Fields, key: string): string | undefined {
 export function interfaceNames(fields: Fields, key: string): readonly string[] | undefined {
   const names = [...new Set(fields.texts(key))];
   const valid = names.filter((name) => INTERFACE_NAME.test(name)).slice(0, MAX_INTERFACES);
-  if (valid.length < names.length)
-    fields.warn(
-      key,
-      `expected up to ${MAX_INTERFACES} names of network interfaces, at most 15 characters each; the others are left out`,
-    );
+  if (valid.length < names.length) {
+    const text = `expected up to ${MAX_INTERFACES} names of network interfaces, at most 15 characters each; the others are left out`;
+    fields.warn(key, text);
+  }
   return fields.has(key) ? valid : undefined;
 }

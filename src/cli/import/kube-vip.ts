@@ -8,11 +8,7 @@ import { disablePool } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
 
 /** Imports the ConfigMap of kube-vip-cloud-provider, kube-vip's allocator. Services are read only to warn about annotations. */
-export const KUBE_VIP: Project = {
-  title: 'kube-vip',
-  types: ['ConfigMap'],
-  convert,
-};
+export const KUBE_VIP: Project = { title: 'kube-vip', types: ['ConfigMap'], convert };
 
 /** ConfigMap keys end with a namespace, or with this suffix for the default of all other namespaces. */
 const GLOBAL = 'global';
@@ -84,17 +80,15 @@ function poolTable(data: Fields, name: string): readonly PoolTable[] {
   const isUnused = key.startsWith('range-') && data.has(`cidr-${GLOBAL}`);
   if (key.startsWith('cidr-') && data.has(`range-${name}`))
     data.warn(`range-${name}`, `kube-vip did not allocate these addresses, because ${key} takes precedence`);
-  if (isUnused)
-    data.warn(
-      key,
-      `kube-vip did not allocate these addresses, because cidr-${GLOBAL} takes precedence; neither does lbd`,
-    );
+  if (isUnused) {
+    const text = `kube-vip did not allocate these addresses, because cidr-${GLOBAL} takes precedence; neither does lbd`;
+    data.warn(key, text);
+  }
   const text = data.text(key) ?? '';
   if (text === DHCP_CIDR) {
-    data.warn(
-      key,
-      'these addresses come from DHCP: add a [[pool]] with the subnet of the hosts and ipam = "dhcp"',
-    );
+    const message =
+      'these addresses come from DHCP: add a [[pool]] with the subnet of the hosts and ipam = "dhcp"';
+    data.warn(key, message);
     return [];
   }
   const addresses = distinctEntries(

@@ -93,11 +93,10 @@ function sourcePool({ resource, spec }: SourceObject): readonly SourcePool[] {
   const isLayer2 = protocol === 'layer2' || protocol === 'vip';
   if (!isLayer2 && protocol !== 'bgp') spec.reject('protocol', 'expected bgp, layer2 or vip');
   const isByRoute = spec.text('interface')?.startsWith('can_reach:') === true;
-  if (isByRoute && isLayer2)
-    spec.reject(
-      'interface',
-      'lbd cannot choose an interface by a route: set "interfaces" to its name or subnet',
-    );
+  if (isByRoute && isLayer2) {
+    const text = 'lbd cannot choose an interface by a route: set "interfaces" to its name or subnet';
+    spec.reject('interface', text);
+  }
   const nic = isByRoute ? undefined : interfaceName(spec, 'interface');
   const addresses = entriesOf(spec, 'address', [spec.text('address') ?? '']);
   if (addresses.length === 0) return [];
@@ -144,14 +143,8 @@ function peerOf(
   spec.table('ebgpMultihop').ignore('enabled', 'multihopTtl');
   const conf = spec.table('conf');
   conf.ignore('description');
-  conf.warnIfSet(
-    'peerType',
-    'removePrivateAs',
-    'routeFlapDamping',
-    'sendCommunity',
-    'allowOwnAs',
-    'replacePeerAs',
-  );
+  const text = 'routeFlapDamping';
+  conf.warnIfSet('peerType', 'removePrivateAs', text, 'sendCommunity', 'allowOwnAs', 'replacePeerAs');
   conf.rejectIfSet('peerGroup', 'neighborInterface', 'vrf', 'adminDown');
   const transport = spec.table('transport');
   transport.warnIfSet('mtuDiscovery', 'remoteAddress', 'tcpMss');

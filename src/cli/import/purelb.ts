@@ -227,11 +227,10 @@ function agentsOf(resources: readonly Resource[], warnings: ImportWarnings): Age
     agents.reduceRight((nodes, agent) => {
       const isSame = JSON.stringify(agent[key]) === JSON.stringify(value);
       if (!understood.includes(agent)) return difference(nodes, agent.nodes);
-      if (!isSame)
-        agent.spec.warn(
-          'local',
-          `its nodes serve no ${kind} group, because they need other interfaces: set these in the files of these hosts, and widen "node_selector"`,
-        );
+      if (!isSame) {
+        const text = `its nodes serve no ${kind} group, because they need other interfaces: set these in the files of these hosts, and widen "node_selector"`;
+        agent.spec.warn('local', text);
+      }
       return isSame ? union(agent.nodes, nodes) : difference(nodes, agent.nodes);
     }, NOTHING);
   return {
@@ -275,14 +274,8 @@ function peersOf(spec: Fields, dummy: string, peerNames: Set<string>): readonly 
   global.warnIfSet('listenAddresses', 'routeSelectionOptions', 'defaultRouteDistance', 'confederation');
   global.rejectIfSet('applyPolicy', 'bindToDevice');
   // These definitions take effect only through fields such as `applyPolicy`, which are rejected where they occur.
-  spec.warnIfSet(
-    'peerGroups',
-    'dynamicNeighbors',
-    'vrfs',
-    'policyDefinitions',
-    'definedSets',
-    'netlinkExport',
-  );
+  const text = 'policyDefinitions';
+  spec.warnIfSet('peerGroups', 'dynamicNeighbors', 'vrfs', text, 'definedSets', 'netlinkExport');
   if (global.has('routerID')) global.warn('routerID', ROUTER_ID_WARNING);
   if (global.has('listenPort')) global.warn('listenPort', NO_LISTEN_WARNING);
   const asn = global.number('asn', 1, MAX_ASN);
@@ -339,9 +332,7 @@ function familyIn(afiSafi: Fields): readonly Family[] {
   const family = afiSafi.text('family');
   if (afiSafi.flag('enabled') && (family === 'ipv4-unicast' || family === 'ipv6-unicast'))
     return [family === 'ipv4-unicast' ? 'v4' : 'v6'];
-  afiSafi.warn(
-    'family',
-    'left out, because lbd advertises only enabled families of IPv4 and IPv6 unicast routes',
-  );
+  const text = 'left out, because lbd advertises only enabled families of IPv4 and IPv6 unicast routes';
+  afiSafi.warn('family', text);
   return [];
 }

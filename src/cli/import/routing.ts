@@ -229,11 +229,8 @@ function rulesFor(
   const unsentFamilies = families.filter((family) => servedPeers.some((name) => lacks(name, family)));
   for (const family of unsentFamilies) {
     const names = servedPeers.filter((name) => lacks(name, family)).join(', ');
-    warnings.add(
-      origin,
-      '',
-      `${FAMILY_NAMES[family]} routes are withheld from ${names}, which had only the other address family`,
-    );
+    const text = `${FAMILY_NAMES[family]} routes are withheld from ${names}, which had only the other address family`;
+    warnings.add(origin, '', text);
   }
   const everywhere = { nodes: EVERYTHING, services: EVERYTHING, communities: [], localPref: undefined };
   return [

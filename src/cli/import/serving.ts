@@ -83,10 +83,8 @@ export function servedPool(
     if (!routed.has(name)) return disable(table, 'no imported advertisement announces it');
     const node = nodeInSubnetOf(table, resources);
     if (node === undefined) return table;
-    return disable(
-      table,
-      `it is for BGP only, but seems to be in the subnet of Node ${node}, where lbd answers ARP and NDP`,
-    );
+    const message = `it is for BGP only, but seems to be in the subnet of Node ${node}, where lbd answers ARP and NDP`;
+    return disable(table, message);
   }
   for (const each of announcements.filter((one) => !contains(scope, one))) {
     const text = `only partly imported for pool "${name}": in lbd all Services of a pool have the same nodes and interfaces`;
@@ -119,11 +117,8 @@ export function servedPool(
 export function disablePool(table: PoolTable, reason: string, warnings: ImportWarnings): PoolTable {
   const { node_selector: nodes } = table;
   if (nodes === MATCHES_NOTHING) return table;
-  warnings.add(
-    table.origin,
-    '',
-    `no node serves this pool, because ${reason}. To serve it, ${remedyFor(nodes)}`,
-  );
+  const text = `no node serves this pool, because ${reason}. To serve it, ${remedyFor(nodes)}`;
+  warnings.add(table.origin, '', text);
   return { ...table, node_selector: MATCHES_NOTHING };
 }
 

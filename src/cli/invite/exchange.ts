@@ -71,10 +71,7 @@ export class Invitation {
     this.#handshakes = new PendingHandshakes(options.handshakeTimeoutMs ?? HANDSHAKE_TIMEOUT_MS);
     const psk = Buffer.from(options.code);
     this.#server = createServer(
-      {
-        minVersion: 'TLSv1.3',
-        pskCallback: (_socket, identity) => (identity === PSK_IDENTITY ? psk : null),
-      },
+      { minVersion: 'TLSv1.3', pskCallback: (_socket, identity) => (identity === PSK_IDENTITY ? psk : null) },
       (socket) => void this.#serve(socket),
     );
     this.#server.maxConnections = MAX_HANDSHAKES + MAX_EXCHANGES;

@@ -67,10 +67,8 @@ export function parseJoinBundle(text: string): JoinBundle {
   }
   const foreignFile = bundle.files.find(({ path }) => !isConfigPath(path) && !isSecretPath(path));
   if (foreignFile === undefined) return bundle;
-  throw new LbdError(
-    'invite.foreign-file',
-    `expected files of lbd only, got ${JSON.stringify(foreignFile.path)}`,
-  );
+  const message = `expected files of lbd only, got ${JSON.stringify(foreignFile.path)}`;
+  throw new LbdError('invite.foreign-file', message);
 }
 
 export function isSecretPath(path: string): boolean {
@@ -106,10 +104,8 @@ async function kubeconfigFor({ kubernetes, state, addresses }: Config): Promise<
 function sharedText(path: string): string {
   const text = withoutHost(textOf(path));
   if (text !== undefined) return text;
-  throw new LbdError(
-    'invite.host-table',
-    `${path}: cannot remove this host's names from the copy: write them in a [host] table, one key per line`,
-  );
+  const message = `${path}: cannot remove this host's names from the copy: write them in a [host] table, one key per line`;
+  throw new LbdError('invite.host-table', message);
 }
 
 function textOf(path: string): string {

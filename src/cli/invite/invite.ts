@@ -38,10 +38,8 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
   if (print) {
     if (process.stdout.isTTY) {
       const remedy = 'pipe it: lbctl invite --print | ssh HOST lbctl setup --join -';
-      throw new LbdError(
-        'invite.terminal',
-        `the output of --print contains secrets, so it is not written to a terminal; ${remedy}`,
-      );
+      const message = `the output of --print contains secrets, so it is not written to a terminal; ${remedy}`;
+      throw new LbdError('invite.terminal', message);
     }
     io.out(`${serializeBundle(firstBundle)}\n`);
     return EXIT_OK;
@@ -95,10 +93,8 @@ function loadShareableConfig(): LoadedFiles {
   }
   if (loaded.value.config.gossip !== undefined) return loaded.value;
   const reason = 'a second host would announce the same VIPs';
-  throw new LbdError(
-    'invite.no-gossip',
-    `${DEFAULT_CONFIG_FILE} has no [gossip] table, so ${reason}; "lbctl setup" adds it`,
-  );
+  const message = `${DEFAULT_CONFIG_FILE} has no [gossip] table, so ${reason}; "lbctl setup" adds it`;
+  throw new LbdError('invite.no-gossip', message);
 }
 
 /** Returns the IP at which other hosts reach this one: its IP among the seeds, or in `gossip.bind`, or on its default NIC. */

@@ -71,10 +71,8 @@ async function joinOverNetwork(
 async function readPiped(io: CliIo): Promise<string> {
   if (io.prompt === undefined) return readFirstLine(MAX_PAYLOAD_BYTES);
   const remedy = 'ssh HOST lbctl invite --print | lbctl setup --join -';
-  throw new LbdError(
-    'invite.terminal',
-    `--join -: expected the output of "lbctl invite --print", got a terminal; ${remedy}`,
-  );
+  const message = `--join -: expected the output of "lbctl invite --print", got a terminal; ${remedy}`;
+  throw new LbdError('invite.terminal', message);
 }
 
 /** Reads the first line of standard input, without waiting for it to close. */

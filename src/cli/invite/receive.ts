@@ -51,10 +51,7 @@ type ComparedFile = BundledFile & {
 function compare({ path, text: receivedText }: BundledFile, hosts: HostPair): ComparedFile {
   const existingText = existsSync(path) ? readFileSync(path, 'utf8') : undefined;
   const copy = isConfigPath(path) ? `${receivedText}${hostTable(existingText ?? '')}` : receivedText;
-  const file = {
-    path,
-    ...(isConfigPath(path) ? withOwnValues(copy, hosts) : { text: copy, changes: [] }),
-  };
+  const file = { path, ...(isConfigPath(path) ? withOwnValues(copy, hosts) : { text: copy, changes: [] }) };
   if (existingText === undefined) return { ...file, state: 'new' };
   if (existingText === file.text) return { ...file, state: 'same' };
   // An unadapted copy is safe to replace: it was made by hand, or by an older version's join.
@@ -68,8 +65,6 @@ function refuseConflicts(files: readonly ComparedFile[], { from }: JoinBundle): 
   const paths = files.flatMap(({ path, state }) => (state === 'conflict' ? [path] : []));
   if (paths.length === 0) return;
   const moveCommand = `mkdir -p /root/lbd.old && mv ${paths.map(shellQuote).join(' ')} /root/lbd.old/`;
-  throw new LbdError(
-    'invite.conflict',
-    `these files differ from those on ${from}: ${paths.join(', ')}; nothing was changed. To join ${from}, move them away: ${moveCommand}`,
-  );
+  const message = `these files differ from those on ${from}: ${paths.join(', ')}; nothing was changed. To join ${from}, move them away: ${moveCommand}`;
+  throw new LbdError('invite.conflict', message);
 }

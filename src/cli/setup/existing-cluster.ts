@@ -46,11 +46,8 @@ export async function refuseSecondCluster(
   const worksWithoutGossip = config.gossip === undefined && hasPools && adminKubeconfig === undefined;
   if (!createsKey || worksWithoutGossip)
     return warn(`${situation}. All hosts need the same gossip key and pools. To copy them, ${remedy}`);
-  throw new LbdError(
-    'setup.cluster-exists',
-    `${situation}. A new gossip key would create a second cluster that competes for the same VIPs, so nothing was changed. To add this host, ${remedy}`,
-    { fields: { holder } },
-  );
+  const message = `${situation}. A new gossip key would create a second cluster that competes for the same VIPs, so nothing was changed. To add this host, ${remedy}`;
+  throw new LbdError('setup.cluster-exists', message, { fields: { holder } });
 }
 
 /** Returns the live holder of the allocator Lease; undefined if there is none, or if it is this host. */

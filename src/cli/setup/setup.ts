@@ -74,10 +74,8 @@ async function planSetup(
   const primary = primarySubnet(host);
   const ownIp = primary && ownAddress(host, primary.nic, primary.subnet.network);
   if (ownIp === undefined) {
-    throw new LbdError(
-      'setup.no-subnet',
-      'expected a NIC that is up and has an address in a subnet, got none',
-    );
+    const message = 'expected a NIC that is up and has an address in a subnet, got none';
+    throw new LbdError('setup.no-subnet', message);
   }
   const keys = planKeys(config, host, io);
   const admin = await promptAdminKubeconfig(config, options, questions, io);

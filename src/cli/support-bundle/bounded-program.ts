@@ -9,10 +9,7 @@ export type Output = {
   readonly cut?: string | undefined;
 };
 
-export type Limits = {
-  readonly timeoutMs: number;
-  readonly maxBytes: number;
-};
+export type Limits = { readonly timeoutMs: number; readonly maxBytes: number };
 
 const MAX_STDERR_LENGTH = 500;
 

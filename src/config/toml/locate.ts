@@ -57,11 +57,7 @@ export function lineAndColumn(
 
 /** The subset of the toml package's syntax tree that positions need. Offsets are in UTF-16 units. */
 type TomlNode =
-  | {
-      readonly type: 'ObjectPath' | 'ArrayPath';
-      readonly value: readonly string[];
-      readonly offset: number;
-    }
+  | { readonly type: 'ObjectPath' | 'ArrayPath'; readonly value: readonly string[]; readonly offset: number }
   | TomlAssignment
   | { readonly type: 'Comment' };
 
