@@ -5,12 +5,11 @@ import {
   familyOf,
   formatPrefix,
   type IpRange,
-  parseRange,
   prefixOf,
   prefixRange,
   rangesOverlap,
 } from '../lib/ip.ts';
-import { field, type KeyLocations, type PoolProblem } from './pools.ts';
+import { field, type KeyLocations, type PoolProblem, parsedRanges } from './pools.ts';
 import { quote } from './problem.ts';
 
 /** The address range that a pool's aggregate routes cover in one IP family. Overlapping aggregates are merged. */
@@ -131,12 +130,7 @@ function overlapWarning(
 }
 
 function rangesOf(pool: unknown): readonly IpRange[] {
-  const addresses = field(pool, 'addresses');
-  if (!Array.isArray(addresses)) return [];
-  return addresses.flatMap((text: unknown) => {
-    const range = typeof text === 'string' ? parseRange(text) : undefined;
-    return range?.ok ? [range.value] : [];
-  });
+  return parsedRanges(field(pool, 'addresses')).map(({ range }) => range);
 }
 
 function aggregateLengthOf(pool: unknown, family: Family): number | undefined {

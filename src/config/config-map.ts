@@ -30,7 +30,7 @@ export function forbiddenKeys(
   document: TomlTable,
   isKnownTable: (table: string) => boolean,
 ): readonly KeyProblem[] {
-  if (isEmpty(document))
+  if (hasNoValues(document))
     return [{ path: [], message: 'expected at least one table such as [[pool]], got none' }];
   return Object.entries(document).flatMap(([name, content]) => {
     if (ALLOWED_TABLES.has(name)) return fileKeys(content, [name]);
@@ -59,8 +59,8 @@ export function hostSpecificKeys(document: TomlTable): readonly KeyProblem[] {
 }
 
 /** True if a table contains no values at any depth, for example only an empty `[[pool]]`. */
-function isEmpty(value: unknown): boolean {
-  return typeof value === 'object' && value !== null && Object.values(value).every(isEmpty);
+export function hasNoValues(value: unknown): boolean {
+  return typeof value === 'object' && value !== null && Object.values(value).every(hasNoValues);
 }
 
 function fileKeys(value: unknown, path: KeyPath): readonly KeyProblem[] {

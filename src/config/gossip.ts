@@ -4,6 +4,7 @@ import { formatFineDuration, parseFineDuration } from './duration.ts';
 import { type KeyPath, quote } from './problem.ts';
 import { DEFAULT_GOSSIP_PORT, KNOBS } from './schema/gossip-schema.ts';
 import type { ConfigDocument } from './schema/schema.ts';
+import { isTable } from './toml/merge.ts';
 import type { GossipConfig } from './types.ts';
 
 /** Finds errors and likely mistakes in `[gossip]` that involve more than one value. */
@@ -22,15 +23,14 @@ type Problem = { readonly path: KeyPath; readonly message: string };
 type TimingKey = keyof typeof KNOBS;
 
 /** Finds conflicts in the unvalidated `[gossip]` table. The schema checks the types. */
-export function gossipProblems(gossipTable: unknown): readonly Problem[] {
-  const gossip = tableOf(gossipTable);
-  if (gossip === undefined) return [];
+export function gossipProblems(gossip: unknown): readonly Problem[] {
+  if (!isTable(gossip)) return [];
   const problems: Problem[] = [];
   if (gossip['insecure'] === true && gossip['key_file'] !== undefined) {
     const message = 'expected either gossip.key_file or insecure = true, got both';
     problems.push({ path: ['gossip', 'insecure'], message });
   }
-  const timing = tableOf(gossip['timing']) ?? {};
+  const timing = isTable(gossip['timing']) ? gossip['timing'] : {};
   const profile = profileIndex(gossip['profile']);
   problems.push(...timerOrderErrors(timing, profile), ...tooSlowHeartbeat(timing, profile));
   return problems;
@@ -156,9 +156,4 @@ export function profileTiming(profile: GossipConfig['profile']): ReadonlyMap<str
 
 function msOf(value: unknown): number | undefined {
   return typeof value === 'string' ? parseFineDuration(value) : undefined;
-}
-
-function tableOf(value: unknown): Readonly<Record<string, unknown>> | undefined {
-  if (typeof value !== 'object' || value === null || Array.isArray(value)) return undefined;
-  return value as Readonly<Record<string, unknown>>;
 }

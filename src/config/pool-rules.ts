@@ -1,5 +1,5 @@
-import { type Ip, type IpRange, overlapFinder, parseRange, rangeContains } from '../lib/ip.ts';
-import { field, type PoolProblem } from './pools.ts';
+import { type Ip, type IpRange, overlapFinder, rangeContains } from '../lib/ip.ts';
+import { field, type PoolProblem, parsedRanges } from './pools.ts';
 import { quote } from './problem.ts';
 import { MOST_ADDRESSES_OF_SERVICE } from './schema/pool-schema.ts';
 import type { PoolConfig } from './types.ts';
@@ -20,7 +20,7 @@ export function ruleProblems(pools: unknown): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   return pools.flatMap((pool: unknown, index) => {
     const keyProblems = [...confineProblems(pool, index), ...multiProblems(pool, index)];
-    const addresses = rangesOf(field(pool, 'addresses')).map(({ range }) => range);
+    const addresses = parsedRanges(field(pool, 'addresses')).map(({ range }) => range);
     if (addresses.length === 0) return keyProblems;
     const overlapsPool = overlapFinder(addresses);
     return [
@@ -61,7 +61,7 @@ function uselessExclusions(
   index: number,
   overlapsPool: (range: IpRange) => boolean,
 ): readonly PoolProblem[] {
-  return rangesOf(field(pool, 'exclude')).flatMap(({ text, range, position }) => {
+  return parsedRanges(field(pool, 'exclude')).flatMap(({ text, range, position }) => {
     if (overlapsPool(range)) return [];
     const message = `expected addresses of this pool, got ${quote(text)}, which is outside the pool and has no effect`;
     return [{ severity: 'warning', path: ['pool', index, 'exclude', position], message }];
@@ -76,20 +76,10 @@ function reservationsOutsidePool(
   const reserve = field(pool, 'reserve');
   if (typeof reserve !== 'object' || reserve === null) return [];
   return Object.entries(reserve).flatMap(([service, addresses]) =>
-    rangesOf(addresses).flatMap(({ text, range, position }): readonly PoolProblem[] => {
+    parsedRanges(addresses).flatMap(({ text, range, position }): readonly PoolProblem[] => {
       if (range.first !== range.last || overlapsPool(range)) return [];
       const message = `expected an address of this pool, got ${quote(text)}`;
       return [{ severity: 'error', path: ['pool', index, 'reserve', service, position], message }];
     }),
   );
-}
-
-type ParsedRange = { readonly text: string; readonly range: IpRange; readonly position: number };
-
-function rangesOf(list: unknown): readonly ParsedRange[] {
-  if (!Array.isArray(list)) return [];
-  return list.flatMap((text: unknown, position) => {
-    const range = typeof text === 'string' ? parseRange(text) : undefined;
-    return typeof text === 'string' && range?.ok ? [{ text, range: range.value, position }] : [];
-  });
 }

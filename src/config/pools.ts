@@ -53,12 +53,16 @@ export function poolProblems(pools: unknown, locations: KeyLocations): readonly 
 }
 
 function entriesOf(pool: unknown, index: number): readonly RangeEntry[] {
-  const addresses = field(pool, 'addresses');
-  if (!Array.isArray(addresses)) return [];
-  return addresses.flatMap((text: unknown, position) => {
+  return parsedRanges(field(pool, 'addresses')).map(({ text, range, position }) => {
+    return { path: ['pool', index, 'addresses', position], pool: index, text, range };
+  });
+}
+
+/** Returns the valid ranges in an unvalidated list, each with its text and its index in the list. */
+export function parsedRanges(list: unknown): readonly { text: string; range: IpRange; position: number }[] {
+  return (Array.isArray(list) ? list : []).flatMap((text: unknown, position) => {
     const range = typeof text === 'string' ? parseRange(text) : undefined;
-    if (typeof text !== 'string' || !range?.ok) return [];
-    return [{ path: ['pool', index, 'addresses', position], pool: index, text, range: range.value }];
+    return typeof text === 'string' && range?.ok ? [{ text, range: range.value, position }] : [];
   });
 }
 

@@ -1,4 +1,5 @@
 import { profileTiming } from './gossip.ts';
+import { field } from './pools.ts';
 import type { KeyPath } from './problem.ts';
 import type { ConfigDocument } from './schema/schema.ts';
 import { type ConfigTable, configTables } from './schema/tables.ts';
@@ -61,8 +62,4 @@ export function isWritten(document: unknown, path: KeyPath): boolean {
     value = (value as Record<string | number, unknown>)[part];
   }
   return true;
-}
-
-function field(table: unknown, key: string): unknown {
-  return table === undefined ? undefined : (table as Readonly<Record<string, unknown>>)[key];
 }

@@ -1,4 +1,5 @@
 import { statSync } from 'node:fs';
+import type { Config } from '../../config/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { SERVICE_GROUP } from '../../sys/files/group.ts';
 import { error, note, type Remark, unseen, warning } from './check-report.ts';
@@ -38,4 +39,14 @@ export function isRootOnly(file: string, serviceGroup: number): boolean {
 export function rootOnlyText(file: string): string {
   const remedy = `run chgrp ${SERVICE_GROUP} ${file} and chmod 0640 ${file}`;
   return `${file} is readable only by root, but lbd.service runs as user ${SERVICE_GROUP}: ${remedy}.`;
+}
+
+/** Lists the secret and CA files that the configuration refers to. */
+export function secretFilesOf({ gossip, bgp, registers = [] }: Config): readonly string[] {
+  const paths = [
+    gossip?.keyFile,
+    ...(bgp?.peers ?? []).map(({ passwordFile }) => passwordFile),
+    ...registers.flatMap(({ tokenFile, caFile }) => [tokenFile, caFile]),
+  ];
+  return [...new Set(paths.flatMap((path) => path ?? []))];
 }

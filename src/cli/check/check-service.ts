@@ -6,7 +6,7 @@ import { type LoadedKubeconfig, loadKubeconfig } from '../../kube/io/credentials
 import { LbdError } from '../../lib/errors.ts';
 import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
 import { error, type Remark, type Section, warning } from './check-report.ts';
-import { isRootOnly, rootOnlyText } from './check-secret.ts';
+import { isRootOnly, rootOnlyText, secretFilesOf } from './check-secret.ts';
 
 /** Directories that lbd.service cannot see (`ProtectHome=`, `TemporaryFileSystem=`). */
 const HIDDEN_DIRECTORY = /^\/(?:root|home|run\/user|tmp|var\/tmp)(?=\/)/;
@@ -21,12 +21,8 @@ export function checkService(
 ): Section {
   const title = 'lbd.service';
   if (serviceGroup === undefined) return { title, remarks: [] };
-  const { kubernetes, gossip, bgp, registers = [] } = loaded.config;
-  const secrets = [
-    gossip?.keyFile,
-    ...(bgp?.peers ?? []).map(({ passwordFile }) => passwordFile),
-    ...registers.flatMap(({ tokenFile, caFile }) => [tokenFile, caFile]),
-  ].flatMap((file) => file ?? []);
+  const { kubernetes } = loaded.config;
+  const secrets = secretFilesOf(loaded.config);
   const loadedKubeconfig = openKubeconfig(kubernetes);
   const configFiles = [
     // The service reads only the default configuration file, so skip any other.

@@ -14,6 +14,7 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import { makeDirectory } from '../../sys/files/directory.ts';
 import { replaceFile } from '../../sys/files/replace-file.ts';
 import type { CliIo } from '../cli-io.ts';
+import { readInput } from '../read-input.ts';
 import { plainPaint, renderTable } from '../render/table.ts';
 import { printable } from '../render/text.ts';
 import { writeSecret } from './write-secret.ts';
@@ -87,7 +88,8 @@ export async function removeKey(file: string, id: string, io: CliIo): Promise<vo
 }
 
 async function keysFrom(from: string): Promise<readonly GossipKey[]> {
-  const parsed = parseKeys(from === '-' ? await readStandardInput() : await readKeysFrom(from));
+  const text = from === '-' ? keyFileText(await readInput(from, Infinity)) : await readKeysFrom(from);
+  const parsed = parseKeys(text);
   if (!parsed.ok) throw new LbdError('gossip.bad-keys', `${from}: ${parsed.error}`);
   return parsed.value;
 }
@@ -111,12 +113,6 @@ async function readKeysFrom(file: string): Promise<string> {
   } catch (error) {
     throw new LbdError('cli.read-failed', `${file}: expected a file of keys, got ${errorText(error)}`);
   }
-}
-
-async function readStandardInput(): Promise<string> {
-  const chunks: Buffer[] = [];
-  for await (const chunk of process.stdin) chunks.push(chunk as Buffer);
-  return keyFileText(Buffer.concat(chunks));
 }
 
 /** Returns the key file's lines, including comments, and the index of the line with this key ID. */

@@ -7,7 +7,7 @@ import { fetchDrain, fetchExplanation, fetchMembers, startOwnershipCommand } fro
 import { renderExplanation } from '../render/render-explain.ts';
 import { renderMembers } from '../render/render-members.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
-import { jsonText } from '../render/text.ts';
+import { jsonText, plural } from '../render/text.ts';
 
 /** Implements `lbctl members`, `explain`, `drain`, `undrain` and `rebalance` (see docs/maintenance.md). */
 
@@ -132,7 +132,7 @@ function drainText({ drained, done, left, connections }: DrainStatus): string {
 
 function connectionsText(count: number): string {
   if (count === 0) return 'it serves no connections to VIPs that moved';
-  return `it still serves ${count === 1 ? '1 connection' : `${count} connections`} to VIPs that moved; a reboot resets them`;
+  return `it still serves ${plural(count, 'connection')} to VIPs that moved; a reboot resets them`;
 }
 
 function udpText(count: number): string {

@@ -15,7 +15,7 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { instant } from '../../lib/time.ts';
 import type { CliIo } from '../cli-io.ts';
-import { printable } from '../render/text.ts';
+import { plural, printable } from '../render/text.ts';
 import { adminKubeconfig } from './kubeconfig.ts';
 
 /** The holder renews the allocator Lease every 4 s, and the other hosts read it at least every 9 s. */
@@ -101,7 +101,7 @@ function removalsOf(
         events.slice(first, first + EVENT_DELETE_BATCH).map((event) => deleteObject(client, event)),
       );
   };
-  const what = events.length === 1 ? '1 Event' : `${events.length} Events`;
+  const what = plural(events.length, 'Event');
   return [...objects, ...statuses, ...(events.length === 0 ? [] : [{ what, run: deleteEvents }])];
 }
 

@@ -2,6 +2,7 @@ import { CONFIG_KEY } from '../../kube/objects.ts';
 import { DEFAULT_CONFIG_MAP } from '../../kube/permissions.ts';
 import { toToml } from '../render/render-config.ts';
 import { printable } from '../render/text.ts';
+import { isMapping } from './leftovers.ts';
 import type { Tables } from './types.ts';
 
 /** Renders imported tables as TOML. Input strings are quoted, or kept on one line in comments, so they cannot inject keys. */
@@ -60,8 +61,8 @@ function renderTable(header: string, table: Table | undefined): readonly (readon
   const { origin, ...values } = table ?? {};
   const setEntries = Object.entries(values).filter(([, value]) => value !== undefined);
   const [nestedTables, ownKeys] = [
-    setEntries.filter(([, value]) => isTable(value)),
-    setEntries.filter(([, value]) => !isTable(value)),
+    setEntries.filter(([, value]) => isMapping(value)),
+    setEntries.filter(([, value]) => !isMapping(value)),
   ];
   if (setEntries.length === 0) return [];
   const name = header.replaceAll(/[[\]]/g, '');
@@ -79,10 +80,6 @@ type TomlValue = Parameters<typeof toToml>[0];
 
 /** Arrays that exceed this line width get one line per element. */
 const MAX_LINE_WIDTH = 110;
-
-function isTable(value: unknown): value is Table {
-  return typeof value === 'object' && value !== null && !Array.isArray(value);
-}
 
 function renderAssignment(key: string, value: TomlValue): string {
   const prefix = `${/^[\w-]+$/.test(key) ? key : toToml(key)} = `;

@@ -7,6 +7,7 @@ import { kubeconfigForAnother } from '../../kube/io/provision.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
 import { VERSION } from '../../lib/version.ts';
+import { secretFilesOf } from '../check/check-secret.ts';
 import { MAX_PAYLOAD_BYTES } from './exchange.ts';
 import { isDefaultConfig, withoutHost } from './host-table.ts';
 import { readOwnAddresses } from './own-addresses.ts';
@@ -33,7 +34,7 @@ const SECRETS_DIRECTORY = '/etc/lbd/';
 
 /** Collects this host's configuration and secrets, plus a new kubeconfig for the joining host. Throws `LbdError`. */
 export async function collectJoinBundle({ config, files }: LoadedFiles): Promise<JoinBundle> {
-  const secrets = secretsOf(config);
+  const secrets = secretFilesOf(config);
   const bundle: JoinBundle = {
     format: BUNDLE_FORMAT,
     from: config.host.name,
@@ -81,16 +82,6 @@ export function isConfigPath(path: string): boolean {
     path === DEFAULT_CONFIG_FILE ||
     (directory === dropInDirectory(DEFAULT_CONFIG_FILE) && /^[^.].*\.toml$/.test(name))
   );
-}
-
-/** Lists the secret and CA files that the configuration refers to. */
-function secretsOf({ gossip, bgp, registers = [] }: Config): readonly string[] {
-  const paths = [
-    gossip?.keyFile,
-    ...(bgp?.peers ?? []).map(({ passwordFile }) => passwordFile),
-    ...registers.flatMap(({ tokenFile, caFile }) => [tokenFile, caFile]),
-  ];
-  return [...new Set(paths.flatMap((path) => path ?? []))];
 }
 
 /** Creates a kubeconfig for the joining host, unless its path is outside /etc/lbd or lbd runs without a cluster. */

@@ -1,3 +1,4 @@
+import { hasNoValues } from '../../config/config-map.ts';
 import { withoutEmptyTables } from '../../config/toml/empty-tables.ts';
 import { withShippedPool } from '../../config/toml/shipped-pool.ts';
 import { parseToml, type TomlTable } from '../../config/toml/syntax.ts';
@@ -21,13 +22,14 @@ export function withoutHost(text: string): string | undefined {
   });
   const stripped = keptLines.join('\n');
   const document = tablesOf(stripped);
-  return document !== undefined && isEmpty(document['host']) ? stripped : undefined;
+  const { host = {} } = document ?? {};
+  return document !== undefined && hasNoValues(host) ? stripped : undefined;
 }
 
 /** Extracts a configuration's `[host]` table as text to append to another one; empty if it has none. */
 export function hostTable(text: string): string {
-  const host = tablesOf(text)?.['host'];
-  if (isEmpty(host)) return '';
+  const { host = {} } = tablesOf(text) ?? {};
+  if (hasNoValues(host)) return '';
   const keys = Object.entries(host as Readonly<Record<string, string>>);
   return `\n[host]\n${keys.map(([key, value]) => `${key} = ${toToml(value)}\n`).join('')}`;
 }
@@ -35,16 +37,10 @@ export function hostTable(text: string): string {
 /** True if the configuration sets nothing outside `[host]`, like the packaged file. */
 export function isDefaultConfig(text: string): boolean {
   const { host: _, ...otherTables } = tablesOf(text) ?? { broken: true };
-  return isEmpty(otherTables);
+  return hasNoValues(otherTables);
 }
 
 function tablesOf(text: string): TomlTable | undefined {
   const parsed = parseToml(withoutEmptyTables(withShippedPool(text)));
   return parsed.ok ? parsed.value : undefined;
-}
-
-/** True if a value is absent or contains only empty tables. */
-function isEmpty(value: unknown): boolean {
-  if (value === undefined) return true;
-  return typeof value === 'object' && value !== null && Object.values(value).every(isEmpty);
 }

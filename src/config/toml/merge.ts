@@ -158,7 +158,7 @@ function originOf(path: KeyPath, root: Source, layers: readonly Layer[]): Origin
   };
 }
 
-function isTable(value: unknown): value is TomlTable {
+export function isTable(value: unknown): value is TomlTable {
   return typeof value === 'object' && value !== null && !Array.isArray(value);
 }
 
