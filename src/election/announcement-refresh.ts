@@ -3,31 +3,28 @@ import { after, type Instant } from '../lib/time.ts';
 import { WakeUps } from './ownership/wake-ups.ts';
 
 /**
- * A member that was paused or cut off may announce or defend an address that another has taken over meanwhile. It lets go as
- * soon as it learns of that, but clients may have learnt its hardware address. So the owner announces the address again.
+ * A member that was paused or isolated may announce a VIP that has failed over meanwhile, and clients may cache its MAC. So the
+ * current owner announces the VIP again.
  */
 
-/**
- * When to announce, counted from when the member was heard. It lets go within 200 ms of waking; the later
- * announcements make up for lost frames.
- */
+/** Announcement times after the stale owner is seen. It releases within 200 ms of resuming; later announcements cover lost frames. */
 const ANNOUNCE_AFTER_MS: readonly number[] = [10, 250, 1_000];
-/** Limit of addresses. For further ones there is only the defence of iface. */
+/** Overflow: further VIPs rely on the ARP/NDP defence in `src/iface`. */
 const ADDRESS_LIMIT = 16_384;
 
 export class AnnouncementRefresh {
   readonly #stages = new Map<Ip, { readonly from: Instant; next: number }>();
   readonly #wakeUps = new WakeUps();
 
-  /** Another member said that it has `ip`, which this host owns; or it had `ip` before and is back. */
+  /** Another member claims `ip`, which this host owns, or its previous owner has returned. */
   heard(ip: Ip, now: Instant): void {
-    // One round at a time. Otherwise a member that keeps on saying so would keep the segment busy.
+    // One round at a time, so that a member that repeats its claim cannot flood the segment.
     if (this.#stages.has(ip) || this.#stages.size >= ADDRESS_LIMIT) return;
     this.#stages.set(ip, { from: now, next: 0 });
     this.#wakeUps.set(ip, after(now, ANNOUNCE_AFTER_MS[0] ?? 0));
   }
 
-  /** The addresses to announce now. */
+  /** Returns the VIPs to announce now. */
   take(now: Instant): readonly Ip[] {
     const due = this.#wakeUps.take(now);
     for (const ip of due) {

@@ -2,11 +2,11 @@ import type { Instant } from '../lib/time.ts';
 import type { Effect } from './effects.ts';
 import type { Endpoint, MemberName } from './types.ts';
 
-/** Two neighbours whose tables of claims differ for this long do a push/pull: gossip has had its time. */
+/** Neighbours whose claim tables differ for this long start a push/pull, because gossip has not repaired the difference. */
 const DIFFERENCE_MS = 300;
 const EXCHANGE_PAUSE_MS = 1_000;
 
-/** Two neighbours whose tables stay different exchange them, so that no claim is ever lost to lost packets. */
+/** Starts a push/pull with a neighbour whose claim table stays different, so that packet loss never loses a claim. */
 export class AntiEntropy {
   readonly #out: Effect[];
   readonly #since = new Map<MemberName, { readonly since: Instant; exchangedAt: Instant | undefined }>();
@@ -15,7 +15,7 @@ export class AntiEntropy {
     this.#out = out;
   }
 
-  /** A heartbeat shows that the member's table differs from this host's. `to` is where the member was just heard. */
+  /** A heartbeat showed that the member's claim table differs from ours. `to`: the member's address on that segment. */
   found(name: MemberName, to: Endpoint, now: Instant): void {
     const difference = this.#since.get(name);
     if (difference === undefined) {
@@ -29,7 +29,7 @@ export class AntiEntropy {
     this.#out.push({ kind: 'exchange', with: to });
   }
 
-  /** The tables are the same again, or the member is gone. */
+  /** The claim tables match again, or the member is gone. */
   over(name: MemberName): void {
     if (this.#since.size > 0) this.#since.delete(name);
   }

@@ -8,10 +8,7 @@ import type { Swim } from './membership/swim.ts';
 import type { Ownership } from './ownership/ownership.ts';
 import type { Claim, LocalState, MemberName } from './types.ts';
 
-/**
- * Handles members that answer, or may have answered, for addresses that this host owns. It tells them who the owner is,
- * and announces the addresses to clients again.
- */
+/** Resolves duplicate owners: sends the current claim to a member that may answer for our VIPs, and announces them again. */
 export class DuplicateOwners {
   readonly #name: MemberName;
   readonly #swim: Swim;
@@ -27,13 +24,13 @@ export class DuplicateOwners {
     this.#out = out;
   }
 
-  /** The state of an address changed. After a take-over, remembers the former owner, which may come back. */
+  /** After a failover to this host, remembers the VIP's previous owner, which may return. */
   localChanged(ip: Ip, state: LocalState, now: Instant): void {
     const entry = state === 'held' ? this.#ownership.grants().get(ip)?.entry : undefined;
     if (entry?.kind === 'take-over') this.#formerOwners.tookOver(ip, entry.predecessor.name, now);
   }
 
-  /** A member that claims an address of this host, as after a network was cut in two, may have answered for it. */
+  /** A member that claims one of our VIPs, as after a partition, may have answered ARP for it. */
   claimed(claims: readonly Claim[], from: MemberName, now: Instant): void {
     const lost: Ip[] = [];
     for (const { ip, owner } of claims) {
@@ -44,8 +41,8 @@ export class DuplicateOwners {
   }
 
   /**
-   * `mac` answers for an address that this host holds. If it is a member's, the claims decide: the member that is
-   * wrong is told, and lets go. Otherwise it may be a host that started while this one could not hear it.
+   * `mac` answers ARP or NDP for one of our VIPs. A member gets the current claim, and releases the VIP if its own is older. An
+   * unknown MAC may be a host that started while we were unreachable, so contact the seeds.
    */
   heardOnWire(ip: Ip, mac: Mac, now: Instant): void {
     for (const { name, meta } of this.#swim.members().values()) {
@@ -57,7 +54,6 @@ export class DuplicateOwners {
     this.#swim.askSeedsSoon(now);
   }
 
-  /** A member is back. */
   isBack(name: MemberName, now: Instant): void {
     for (const ip of this.#formerOwners.forget(name)) this.#announcementRefresh.heard(ip, now);
   }

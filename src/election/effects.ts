@@ -7,26 +7,26 @@ import type { Message } from './wire/message.ts';
 export type PulseNeighbour = {
   readonly name: MemberName;
   readonly to: Endpoint;
-  /** Undefined until the neighbour has sent it. */
+  /** The key that signs the neighbour's pulse packets; undefined until it has been received. */
   readonly key: PulseKey | undefined;
 };
 
-/** What the election asks of its shell, as data. */
+/** The I/O that the election requests from its driver. */
 export type Effect =
-  /** Send one UDP packet. With a segment, send it from this host's own address there, which shows that this NIC works. */
+  /** Send a UDP packet. With `segment`, use this host's address there as the source, which proves that the NIC works. */
   | {
       readonly kind: 'send';
       readonly to: Endpoint;
       readonly message: Message;
       readonly segment: SegmentKey | undefined;
     }
-  /** From now on, send this host's pulse to these neighbours on that segment, and listen for theirs. */
+  /** Exchange pulse (liveness) packets with these neighbours from now on. */
   | { readonly kind: 'pulse'; readonly segment: SegmentKey; readonly neighbours: readonly PulseNeighbour[] }
-  /** Start a push/pull over TCP: send this host's state; the other's comes back as a message. */
+  /** Start a push/pull over TCP. The peer's state arrives as a message. */
   | { readonly kind: 'exchange'; readonly with: Endpoint }
-  /** Answer on the TCP connection that a message came on. */
+  /** Reply on the TCP connection on which a message arrived. */
   | { readonly kind: 'reply'; readonly connection: number; readonly message: Message }
-  /** Keep a TCP connection to a neighbour. Its end shows that the neighbour's process has ended. */
+  /** Keep a TCP connection to a neighbour. When it closes, the neighbour's lbd may have exited. */
   | {
       readonly kind: 'watch-open';
       readonly peer: MemberName;
@@ -40,28 +40,25 @@ export type Effect =
       readonly segment: SegmentKey;
       readonly message: Message;
     }
-  /** Ask the reference addresses of that segment by ARP or ND. */
+  /** Probe the segment's reference addresses, such as gateways, by ARP or NDP. */
   | { readonly kind: 'ask-reference'; readonly segment: SegmentKey }
-  /** Read `grants()` again at once. */
+  /** The driver must read `grants()` again. */
   | { readonly kind: 'grants-changed' }
-  /**
-   * Ask `mayRenew()` again at once. On `doubted` segments, probe the wire before you renew anything,
-   * whatever `mayRenew()` says.
-   */
+  /** The driver must call `mayRenew()` again. On `staleSegments` it must send ARP or NDP probes before it renews any VIP. */
   | { readonly kind: 'renewals-changed'; readonly doubted: readonly SegmentKey[] }
-  /** Remove these addresses: an earlier process left them in the kernel, and another member has them by now. */
+  /** Remove these VIPs: an earlier process left them in the kernel, and another member now owns them. */
   | { readonly kind: 'withdraw'; readonly ips: readonly Ip[] }
-  /** Announce these addresses, which this host holds: clients may have learnt another host's hardware address for them. */
+  /** Announce these VIPs again, because clients may have cached another host's MAC for them. */
   | { readonly kind: 'announce'; readonly ips: readonly Ip[] }
-  /** The owners of these addresses have released them: nobody should answer for them any more. */
+  /** The owners have released these VIPs, so no host should answer for them. */
   | { readonly kind: 'released'; readonly ips: readonly Ip[] }
-  /** `persistent()` changed. */
+  /** The driver must save `persistentState()`. */
   | { readonly kind: 'persist' }
-  /** Members came, went or say something else of themselves. */
+  /** A member joined, left or changed its metadata. */
   | { readonly kind: 'members-changed' }
   | { readonly kind: 'report'; readonly report: Report };
 
-/** What happened among the members, for the log, for Events and for counters. */
+/** A cluster event, for the log, Kubernetes Events and counters. */
 export type Report =
   | {
       readonly kind: 'joined' | 'suspected' | 'died' | 'left' | 'returned' | 'refuted';
@@ -70,12 +67,12 @@ export type Report =
   /** Two hosts use the same name. */
   | { readonly kind: 'name-conflict'; readonly name: MemberName; readonly endpoints: readonly Endpoint[] }
   | { readonly kind: 'verdict'; readonly name: MemberName; readonly silence: Silence }
-  /** A neighbour is heard over TCP only. */
+  /** Only TCP packets of a neighbour arrive. */
   | { readonly kind: 'udp-lost'; readonly name: MemberName; readonly segment: SegmentKey }
   | { readonly kind: 'isolated' | 'reconnected'; readonly segment: SegmentKey }
-  /** This host was paused for `forMs`, by its own clock, or else the neighbour `by` was: it did not hear this host for so long. */
+  /** This host stalled for `forMs`, by its own clock or as the neighbour `by` observed. The neighbour itself may have stalled instead. */
   | { readonly kind: 'paused'; readonly forMs: number; readonly by?: MemberName }
-  /** A live member claims these VIPs, and `more`, but a neighbour's probes for them get no answer. */
+  /** A live member claims these VIPs, but does not answer ARP or NDP for them. `more` counts those not listed. */
   | {
       readonly kind: 'no-answer';
       readonly name: MemberName;
@@ -84,7 +81,7 @@ export type Report =
     }
   | { readonly kind: 'claimed' | 'superseded' | 'released'; readonly claim: Claim }
   | { readonly kind: 'handed-over'; readonly claim: Claim; readonly tookMs: number }
-  /** Addresses that went from one host to another, here or elsewhere. */
+  /** VIPs that changed their owner, anywhere in the cluster. */
   | { readonly kind: 'moved'; readonly moves: readonly Move[] };
 
 export type Move = {
@@ -92,8 +89,8 @@ export type Move = {
   readonly from: MemberName;
   readonly to: MemberName;
   readonly epoch: number;
-  /** When this host learnt of it. */
+  /** When this host learned of the move. */
   readonly at: Instant;
-  /** As far as this host knows (`ownership/move-reasons.ts`). */
+  /** The reason, as this host infers it (`ownership/move-reasons.ts`). */
   readonly why: MoveReason;
 };

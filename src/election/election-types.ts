@@ -18,25 +18,28 @@ import type {
 } from './types.ts';
 import type { Message } from './wire/message.ts';
 
-/** What the election takes from its shell. Types only. */
+/** The options and input events of `Election`. */
 
 export type ElectionOptions = {
   readonly name: MemberName;
   readonly meta: MemberMeta;
   readonly settings: ElectionSettings;
-  /** `auto`: release addresses when isolated, if there were ever three members or more. */
+  /** What an isolated host does with its VIPs. `auto` releases them if the cluster ever had three members or more. */
   readonly isolation: 'release' | 'hold' | 'auto';
   readonly random: Random;
   readonly restored: PersistentState | undefined;
-  /** Undefined when this host has no pulse. */
+  /** Signs this host's pulse packets; undefined if it sends none. */
   readonly pulseKey?: PulseKey | undefined;
-  /** How long this host's addresses stay in its kernel if lbd stops now, in ms; undefined when they are permanent. */
+  /** How long this host's VIPs stay in the kernel if lbd stops now; undefined if they are permanent. */
   readonly lifetimeLeftMs: (now: Instant) => number | undefined;
-  /** Only texts ask for it: a member that counts as gone may live. */
+  /** Detects a key mismatch with a member that seems dead but may be alive. Used only for messages. */
   readonly refusal?: ((member: Member) => Refusal | undefined) | undefined;
-  /** Whether this host passes packets on to a member, also when that has been dead for long. Then the election does not forget it. */
+  /** Whether this host still forwards packets to a member. The election then remembers it, however long it has been dead. */
   readonly isNeeded?: ((name: MemberName) => boolean) | undefined;
-  /** Whether this host would reset connections to the address for now. Then it declines offers. An owner that must give the address away offers it again. */
+  /**
+   * Whether this host still lacks nftables rules for the VIP and would reset its connections. It then declines hand-over offers, and
+   * an owner that must release the VIP repeats them.
+   */
   readonly lacksRules?: ((ip: Ip) => boolean) | undefined;
   readonly now: Instant;
 };
@@ -46,17 +49,14 @@ export type ElectionEvent =
       readonly kind: 'message';
       readonly message: Message;
       readonly from: Endpoint;
-      /** The segment of the address that it came to; undefined when that is in none of this host's segments. */
+      /** The segment of the packet's destination address; undefined if it is in none. */
       readonly segment: SegmentKey | undefined;
-      /** The TCP connection that it came on, for a reply. */
+      /** The TCP connection on which the message arrived, for the reply. */
       readonly connection: number | undefined;
-      /** For an offer, whose time limit runs while it waits in the socket. Default: now. */
+      /** When the message reached the socket, because an offer's timeout runs while it is queued. Default: now. */
       readonly arrivedAt?: Instant;
     }
-  /**
-   * News from the pulse listener, which the shell delivers before any other event. `dueAt`: when this host's
-   * own next beat is or was due.
-   */
+  /** Updates from the pulse thread, delivered before any other event. `dueAt`: when this host's own next pulse packet is due. */
   | { readonly kind: 'pulses'; readonly dueAt: Instant; readonly heard: readonly PulseHeard[] }
   | { readonly kind: 'watch-opened'; readonly peer: MemberName; readonly segment: SegmentKey }
   | {
@@ -65,21 +65,21 @@ export type ElectionEvent =
       readonly segment: SegmentKey;
       readonly how: WatchEnd;
     }
-  /** A reference address was heard on that segment; `isReply`: in answer to a request of this host. */
+  /** An ARP or NDP packet came from a reference address, such as a gateway. `isReply`: it answers our probe. */
   | { readonly kind: 'reference-heard'; readonly segment: SegmentKey; readonly isReply: boolean }
   | { readonly kind: 'wanted-changed'; readonly wanted: Wanted }
-  /** The host's own NICs, weight or configuration. */
+  /** This host's NICs, weight or configuration changed. */
   | { readonly kind: 'meta-changed'; readonly meta: MemberMeta }
-  /** New states of granted addresses, or of addresses that an earlier process left in the kernel. */
+  /** State changes of granted VIPs, or of VIPs that an earlier process left in the kernel. */
   | { readonly kind: 'local-changed'; readonly changes: readonly (readonly [Ip, LocalState])[] }
-  /** Another machine on the wire says that it has an address that this host holds. */
+  /** Another machine answers ARP or NDP for a VIP that this host holds. */
   | { readonly kind: 'rival-heard'; readonly ip: Ip; readonly mac: Mac }
   | { readonly kind: 'seeds'; readonly endpoints: readonly Endpoint[] }
   | { readonly kind: 'command'; readonly command: 'drain' | 'undrain' | 'rebalance' }
-  /** This host takes a block of ports (`port-blocks.ts`), or gives its own up. */
+  /** Claim or release a block of egress source ports (`port-blocks.ts`). */
   | { readonly kind: 'port-block'; readonly command: 'claim' | 'release'; readonly block: number }
-  /** A member that is dead or has left will not return. */
+  /** Permanently remove a member that is dead or has left. */
   | { readonly kind: 'remove-member'; readonly name: MemberName }
-  /** lbd ends: `restarting` keeps the addresses, `leaving` has given them up. */
+  /** lbd is exiting. `restarting` keeps its VIPs; `leaving` has released them. */
   | { readonly kind: 'farewell'; readonly why: 'restarting' | 'leaving' }
   | { readonly kind: 'time-passed' };

@@ -26,9 +26,9 @@ import type {
 import { removalLateMs } from './wire/lifetime.ts';
 import type { Farewell, Heartbeat, State } from './wire/message.ts';
 
-/** Limit of saved member endpoints, for a start while no seed answers. */
+/** How many member endpoints are saved, for a start when no seed is reachable. */
 const REMEMBERED_PEERS = 64;
-/** Events read from sockets. More may be queued, so silence proves nothing yet. */
+/** Events read from sockets. More packets may be queued behind them, so timeouts are not evaluated after these. */
 const FROM_SOCKETS: ReadonlySet<ElectionEvent['kind']> = new Set([
   'pulses',
   'message',
@@ -38,8 +38,8 @@ const FROM_SOCKETS: ReadonlySet<ElectionEvent['kind']> = new Set([
 ]);
 
 /**
- * One host's view of who owns each local address. It joins membership (`Swim`), the close watch between neighbours on
- * each segment (`Watch`) and the claims (`Ownership`): what one part learns, the others learn in the same step.
+ * Decides which host owns each layer 2 VIP. Combines membership (`Swim`), fast failure detection between neighbours
+ * (`FailureDetector`) and claims (`Ownership`), and passes events between them within one step.
  */
 export class Election {
   readonly #name: MemberName;
@@ -54,11 +54,11 @@ export class Election {
   readonly #remembered: readonly Endpoint[];
   #meta: MemberMeta;
   readonly #isolationPolicy: IsolationPolicy;
-  /** The earliest deadline of all parts but `Watch`. */
+  /** The earliest deadline of all components except the failure detector. */
   #restAt: Instant;
   /** The time of the current step, for callbacks within it. */
   #now: Instant;
-  /** Whether, while a segment is isolated, members are heard on a network that is none of the segments. */
+  /** True if packets of members arrive outside all segments while a segment is isolated. */
   #isHeardElsewhere = false;
   readonly #differences = new AntiEntropy(this.#out);
 
@@ -120,16 +120,15 @@ export class Election {
   step(event: ElectionEvent, now: Instant): readonly Effect[] {
     this.#now = now;
     if (event.kind === 'pulses') this.#watch.pulseDue(event.dueAt);
-    // Check first whether this host was paused. If so, its claims are unconfirmed before it handles the event.
+    // Check for a stall of this host first, so that its claims count as unconfirmed when the event is handled.
     if (this.#watch.notice(now)) this.#onOverrun(now);
     this.#handle(event, now);
-    // Fast path: heartbeats and pulses are a thousand times more frequent than other events, and most only update when
-    // their sender was last heard.
+    // Fast path: heartbeats and pulse packets are 1,000 times more frequent than other events, and most only update a timestamp.
     const isLife =
       event.kind === 'pulses' || (event.kind === 'message' && event.message.kind === 'heartbeat');
     const isQuiet = isLife && this.#out.length === 0;
     if (!this.#join(now) && isQuiet) return NOTHING;
-    // More packets may be queued behind an event from a socket. Judge silence only after other events.
+    // More packets may be queued behind a socket event, so evaluate timeouts only after other events.
     if (!FROM_SOCKETS.has(event.kind)) this.#listen(now);
     if (event.kind !== 'message' && now >= this.#ownership.deadline()) this.#ownership.advance(now);
     this.#duplicateOwners.advance(now);
@@ -139,7 +138,7 @@ export class Election {
       this.#ownership.deadline(),
       this.#duplicateOwners.deadline(),
     );
-    // A heartbeat would tell the neighbours that the announced restart is over.
+    // A heartbeat would make the neighbours think that the announced restart is over.
     if (event.kind === 'farewell') return this.#out.splice(0).filter((effect) => !isHeartbeat(effect));
     return this.#out.length === 0 ? NOTHING : this.#out.splice(0);
   }
@@ -149,24 +148,22 @@ export class Election {
     if (now >= this.#watch.deadline()) this.#watch.advance(now);
   }
 
-  /** When `step()` wants a `time-passed` event next. */
+  /** When `step()` needs the next `time-passed` event. */
   deadline(): Instant {
     return earliest(this.#restAt, this.#watch.deadline());
   }
 
-  // --- queries of the shell -------------------------------------------------------------------------------------
-
-  /** The addresses that this host should hold now. The map is live: read it again after each `grants-changed`. */
+  /** The VIPs that this host should hold. The map is live: read it again after each `grants-changed`. */
   grants(): ReadonlyMap<Ip, Grant> {
     return this.#ownership.grants();
   }
 
-  /** Whether this host may renew and add addresses on that segment. Ask again after each `renewals-changed`. */
+  /** Whether this host may renew and add VIPs on the segment. Call again after each `renewals-changed`. */
   mayRenew(segment: SegmentKey): boolean {
     return this.#watch.mayRenew(segment);
   }
 
-  /** This host's side of a push/pull. */
+  /** The message that this host sends in a push/pull. */
   state(wantsReply: boolean, now: Instant): State {
     return {
       kind: 'state',
@@ -178,8 +175,8 @@ export class Election {
   }
 
   /**
-   * Whether a member's lbd has ended while its kernel may still hold its addresses. Silence alone does not count, and
-   * another living member must be there that would report its return.
+   * Whether a member's lbd has exited while its kernel may still hold its VIPs. Missing heartbeats are not enough, and a third live
+   * member must exist that would report a restart.
    */
   hasEnded(name: MemberName, now: Instant): boolean {
     const isWitness = (member: Member): boolean => member.name !== name && member.name !== this.#name;
@@ -187,19 +184,19 @@ export class Election {
     const { state, meta } = this.#swim.member(name) ?? {};
     const { why, lifetimeEndsAt = NEVER } = this.#swim.silence(name) ?? {};
     if (now > after(lifetimeEndsAt, removalLateMs(meta?.lifetimeMs ?? 0))) return false;
-    // After a cut, unreachable members count as alive for many seconds. They report nothing.
+    // After a partition, unreachable members count as alive for many seconds, but cannot report a restart.
     const neighbours = this.#watch.peers();
     if (neighbours.length > 0 && !neighbours.some(({ armed, silence }) => armed && silence === undefined))
       return false;
     return why === 'process-gone' || why === 'restarting' || state === 'left';
   }
 
-  /** The largest number of members that were here at a time, less those that left for good. */
+  /** The peak number of live members, minus those that left permanently. */
   get memberCount(): number {
     return this.#isolationPolicy.count;
   }
 
-  /** The state to save in the state directory. `claims` is live: it is listed when it is read. */
+  /** The state to save in the state directory. `claims` is evaluated lazily. */
   persistent(): PersistentState {
     const claims = this.#ownership.claims();
     const peers: Endpoint[] = [];
@@ -218,7 +215,6 @@ export class Election {
     };
   }
 
-  /** This host's own segments. */
   segments(): readonly Segment[] {
     return this.#meta.segments;
   }
@@ -234,8 +230,6 @@ export class Election {
   get ownership(): Ownership {
     return this.#ownership;
   }
-
-  // --- events ---------------------------------------------------------------------------------------------------
 
   #handle(event: ElectionEvent, now: Instant): void {
     switch (event.kind) {
@@ -269,7 +263,7 @@ export class Election {
         return this.#ownership.portBlock(event.command, event.block, now);
       case 'remove-member':
         this.#swim.declareLeft(event.name, now);
-        // The other parts must see it leave. A record that only disappears does not lower the count of hosts.
+        // The other components must see the member leave: a record that just disappears does not lower the host count.
         this.#join(now);
         return this.#swim.forgetLeft(event.name);
       case 'farewell':
@@ -283,7 +277,7 @@ export class Election {
 
   #onMessage(event: Extract<ElectionEvent, { kind: 'message' }>, now: Instant): void {
     const { message, from, segment, connection } = event;
-    // One of the seeds may be this host: ignore its own packets.
+    // This host may be one of its own seeds, so ignore its own packets.
     if (message.from === this.#name) return;
     if (segment === undefined && !this.#isHeardElsewhere && this.#watch.isAnyIsolated) {
       this.#isHeardElsewhere = true;
@@ -343,25 +337,19 @@ export class Election {
     this.#duplicateOwners.claimed(claims, from, now);
   }
 
-  /**
-   * This host was paused, so peers have to confirm its claims. In a cluster of three hosts or more (`hadCompany`), it has
-   * to hear a peer first where it has never heard one.
-   */
+  /** After a stall, peers must confirm this host's claims. With three hosts or more, it also waits for a first peer on each segment. */
   #onOverrun(now: Instant): void {
     const { hadCompany } = this.#isolationPolicy;
     const segments = keysOf(this.#meta);
     for (const key of segments)
       if (hadCompany && !this.#watch.hadPeers(key)) this.#watch.expectPeers(key, now);
-    // Others may have taken this host's addresses meanwhile, even where it knows no peer to ask.
+    // This host's VIPs may have failed over meanwhile, even on segments where it knows no peer.
     this.#trustChanged(segments, now);
     if (hadCompany) this.#watch.findLonely(this.#swim.members());
     this.#join(now);
   }
 
-  /**
-   * The metadata for the other members. While one segment is cut off and another works, they learn over the working one
-   * that this host is not on the first, and heirs take over its addresses there.
-   */
+  /** The metadata to gossip. It omits isolated segments while another network works, so that standbys acquire our VIPs there. */
   #publicMeta(): MemberMeta {
     const meta = this.#meta;
     const isCutOff = ({ subnet }: Segment): boolean => this.#watch.isIsolated(segmentKey(subnet));
@@ -383,9 +371,8 @@ export class Election {
   }
 
   /**
-   * This host got the segments `added`. In a cluster of three hosts or more (`hadCompany`), it has to hear a peer on each
-   * before it renews or takes addresses there. A segment that it lost and got back is isolated already. In a smaller
-   * cluster it only waits `settleMs` on a segment that is new to it.
+   * With three hosts or more, this host must receive from a peer on each added segment before it renews or acquires VIPs there. A
+   * segment that was lost and is back counts as isolated already. Smaller clusters only wait `settleMs` on a new segment.
    */
   #begin(added: ReadonlySet<SegmentKey>, now: Instant): void {
     if (!this.#isolationPolicy.hadCompany) {
@@ -426,9 +413,7 @@ export class Election {
     this.#out.push({ kind: 'persist' });
   }
 
-  // --- events between the parts -----------------------------------------------------------------------------------
-
-  /** Passes events between the parts until none are left. Returns whether there were any. */
+  /** Passes events between the components until none are left. Returns whether there were any. */
   #join(now: Instant): boolean {
     for (let rounds = 0; ; rounds++) {
       if (this.#swim.takeBurial()) this.#watch.doubtAll(now);
@@ -474,8 +459,7 @@ export class Election {
         break;
       case 'returned':
         this.#isHeardElsewhere &&= this.#watch.isAnyIsolated;
-        // Probe the wire only after a peer has answered. While nobody hears this host, its ARP and ND probes meet
-        // silence, which proves nothing.
+        // Send ARP and NDP probes only after a peer has replied: while our packets get lost, an unanswered probe proves nothing.
         this.#trustChanged([event.segment], now);
         this.#swim.setMeta(this.#publicMeta(), now);
         this.#ownership.returned(event.segment, event.afterMs, now);
@@ -491,7 +475,7 @@ export class Election {
     this.#trustChanged([], now);
   }
 
-  /** On the segments `doubted`, others may have taken this host's addresses, even if it knows better by now. */
+  /** On `staleSegments`, our VIPs may have failed over, even if the claims have been confirmed since. */
   #trustChanged(doubted: Iterable<SegmentKey>, now: Instant): void {
     this.#ownership.doubtsChanged(this.#watch.doubts(), now);
     this.#out.push({ kind: 'renewals-changed', doubted: [...doubted] });

@@ -10,16 +10,11 @@ import type { VerdictMessage } from './wire/message.ts';
 import { fromSilenceUpdate, SILENCE_TOLERANCE_MS, toSilenceUpdate } from './wire/silence.ts';
 
 /**
- * Sends and takes verdicts: a watcher tells those that may have to act that a neighbour no longer serves its addresses.
- *
- * Another member may have heard the neighbour later than the watcher, for example through others. It says so at once,
- * because no host takes an address before its owner was silent to everybody for long enough.
+ * Sends and receives failure reports (`verdict` on the wire), which say that a neighbour no longer serves its VIPs. A member that saw
+ * the neighbour more recently sends a correction at once, because the failover delay counts from the last time that any host saw it.
  */
 
-/**
- * In a cluster of up to this many members, a verdict goes to all of them directly. In a larger one, gossip
- * brings it to all but the heirs.
- */
+/** Up to this cluster size, a failure report goes directly to all members. Above it, only to the standbys; gossip reaches the rest. */
 const DIRECT_VERDICTS = 128;
 
 export type Judged = Omit<Extract<WatchEvent, { kind: 'verdict' }>, 'kind'>;
@@ -39,7 +34,7 @@ export class Verdicts {
     this.#out = out;
   }
 
-  /** Sends a verdict of this host. */
+  /** Sends this host's failure report about a neighbour. */
   give({ name, incarnation, segment, silence: found }: Judged, now: Instant): void {
     const silence = withLaterLifetime(found, this.#swim.member(name)?.meta.lifetimeMs);
     this.#swim.judge(name, incarnation, silence, this.#name, now);
@@ -53,25 +48,22 @@ export class Verdicts {
       segment,
       silence: advertised,
     };
-    // Send it to the member's address on that segment: the heirs are there, and their usual endpoint may be out of reach.
+    // Use the member's address on that segment: the standbys are there, and their gossip endpoint may be unreachable.
     for (const member of this.#concerned(name)) {
       const to = addressOn(member, segment) ?? member.meta.endpoint;
       this.#out.push({ kind: 'send', to, message, segment: undefined });
     }
   }
 
-  /**
-   * Takes a verdict of another watcher. If this host heard the member later, it tells the others, which
-   * may know only this verdict.
-   */
+  /** Applies another host's failure report, and corrects it if this host saw the member more recently. */
   hear({ target, incarnation, silence: advertised, from }: VerdictMessage, now: Instant): void {
     const silence = fromSilenceUpdate(advertised, now);
     this.#swim.judge(target, incarnation, silence, from, now);
-    // A verdict on an earlier incarnation changes nothing, and gets no answer.
+    // A report about an earlier incarnation has no effect and is not corrected.
     if (this.#swim.silence(target) !== undefined) this.#correct(target, silence, now);
   }
 
-  /** These members changed. If this host heard one later than the verdict on it says, it tells the others. */
+  /** Corrects the failure reports about these changed members, if this host saw them more recently. */
   review(names: Iterable<MemberName>, now: Instant): void {
     for (const name of names) {
       const silence = this.#swim.silence(name);
@@ -79,7 +71,7 @@ export class Verdicts {
     }
   }
 
-  /** Tells the others when this host last heard the member, if that was later than the verdict says. */
+  /** Sends a new failure report if this host saw the member later than `silence` says. */
   #correct(name: MemberName, silence: Silence, now: Instant): void {
     const member = this.#swim.member(name);
     const heard = this.#watch.lastHeard(name);
@@ -90,7 +82,7 @@ export class Verdicts {
     this.give({ name, incarnation, segment, silence: { ...silence, lastHeardAt, lifetimeEndsAt } }, now);
   }
 
-  /** The members that must know at once: all, or in a large cluster the heirs of the silent member's addresses. */
+  /** The members to notify directly: all, or in a large cluster the standbys of the failed member's VIPs. */
   #concerned(name: MemberName): readonly Member[] {
     const members = this.#swim.members();
     const heirs = members.size > DIRECT_VERDICTS ? this.#ownership.heirsOf(name) : undefined;
@@ -102,8 +94,8 @@ export class Verdicts {
 }
 
 /**
- * Postpones the end of the lifetime where needed. This host does not learn of renewals when it reaches a member only through
- * others. If the member was heard after its last known lifetime had expired, it may have renewed its VIPs just then.
+ * A member seen after its last known VIP lifetime expired may have renewed its VIPs just then, so extend the lifetime. This host
+ * misses renewals when it reaches the member only indirectly.
  */
 function withLaterLifetime(silence: Silence, lifetimeMs: number | undefined): Silence {
   const { why, lastHeardAt, lifetimeEndsAt } = silence;

@@ -4,16 +4,15 @@ import { MEMBER_LIMIT } from './membership/member-table.ts';
 import type { MemberName } from './types.ts';
 
 /**
- * Members from which this host took addresses over, until they are back. Such a member may only have been out of reach,
- * or paused without noticing, and may answer again for its old addresses. This host tells it again and again who owns
- * them now, because it may hear this host long before this host hears it.
+ * Tracks the members whose VIPs failed over to this host. Such a member may only be unreachable or stalled, and answer ARP again. It
+ * gets the new claims repeatedly, because our packets may reach it long before its packets reach us.
  */
 
 const REMIND_EVERY_MS = 1_000;
-/** How many members get a reminder at a time, in turn, and of how many addresses each. */
+/** Reminders go round-robin, to this many members at a time. */
 const MEMBERS_AT_ONCE = 8;
 const ADDRESSES_AT_ONCE = 32;
-/** Limit per member. It learns of further addresses when it is back. */
+/** Overflow: the member learns of further VIPs when it returns. */
 const ADDRESS_LIMIT = 16_384;
 
 export type Reminder = { readonly to: MemberName; readonly ips: readonly Ip[] };
@@ -31,7 +30,7 @@ export class FormerOwners {
     } else if (taken.size < ADDRESS_LIMIT) taken.add(ip);
   }
 
-  /** The member is back, or will never be. Returns the addresses that it had. */
+  /** Stops the reminders to a member. Returns the VIPs that failed over from it. */
   forget(member: MemberName): Iterable<Ip> {
     const taken = this.#taken.get(member);
     this.#taken.delete(member);
@@ -39,7 +38,7 @@ export class FormerOwners {
     return taken ?? [];
   }
 
-  /** The reminders to send now. Forgets addresses that this host does not own any more. */
+  /** Returns the reminders that are due, and forgets VIPs that this host no longer owns. */
   take(now: Instant, isMine: (ip: Ip) => boolean): readonly Reminder[] {
     if (now < this.#remindAt) return [];
     const reminders = first(this.#taken.keys(), MEMBERS_AT_ONCE).map((to) => {

@@ -1,9 +1,9 @@
 import type { Member, MemberName } from './types.ts';
 
-/** With fewer hosts, none can tell whether it was cut off itself or the other was (docs/internals/failures.md, "Two hosts"). */
+/** With fewer hosts, a host cannot tell its own isolation from its peer's (docs/internals/failures.md, "Two hosts"). */
 const MAJORITY_FROM = 3;
 
-/** Counts the hosts of the cluster, and decides by that what this host does when it hears nobody. */
+/** Counts the cluster's hosts, and decides from the count whether an isolated host releases its VIPs. */
 export class IsolationPolicy {
   readonly #isolation: 'release' | 'hold' | 'auto';
   #count: number;
@@ -17,19 +17,18 @@ export class IsolationPolicy {
     return this.#count;
   }
 
-  /** Whether an isolated host lets go of its addresses. */
   get releases(): boolean {
     return this.#isolation === 'auto' ? this.#count >= MAJORITY_FROM : this.#isolation === 'release';
   }
 
-  /** Whether a host that hears nobody must assume that it is cut off: then it can let go, because a majority goes on serving. */
+  /** True if a host that receives no packets should assume that it is isolated: the majority keeps serving, so it can release its VIPs. */
   get hadCompany(): boolean {
     return this.releases && this.#count >= MAJORITY_FROM;
   }
 
   /**
-   * Updates the count. It grows to the number of members that are alive at a time. When a member leaves for good, it shrinks to
-   * those that have not left. Dead ones still count, because they may only be out of reach. Returns whether the count changed.
+   * Raises the count to the number of live members, and lowers it when a member leaves permanently. Dead members still count, because
+   * they may only be unreachable. Returns whether the count changed.
    */
   membersChanged(members: ReadonlyMap<MemberName, Member>, changed: readonly MemberName[]): boolean {
     const anyLeft = changed.some((name) => members.get(name)?.state === 'left');

@@ -2,21 +2,18 @@ import type { Ip } from '../lib/ip.ts';
 import { segmentOf } from './member-segments.ts';
 import type { Endpoint, Member, SegmentKey } from './types.ts';
 
-/** Addresses at which a member can be reached, beside its gossip endpoint. */
+/** The addresses at which a member can be reached besides its gossip endpoint. */
 
-/** How many other addresses to try: a member whose endpoint does not answer may do so on another NIC. */
+/** A member whose gossip endpoint is unreachable may reply on another NIC. This many are tried. */
 const OTHER_WAYS = 2;
 
-/** The member's address on `segment`, at which it was heard; undefined when it is not known to be on that segment. */
+/** The member's endpoint on `segment`; undefined if it is not known to be there. */
 export function addressOn({ meta }: Member, segment: SegmentKey): Endpoint | undefined {
   const there = segmentOf({ meta }, segment);
   return there === undefined ? undefined : { ip: there.ip, port: meta.endpoint.port };
 }
 
-/**
- * Other addresses of a member. Those on segments from which it is cut off come first, because it may be back there first.
- * Further addresses of the NICs on its segments come last.
- */
+/** A member's other endpoints: first those on its isolated segments, where it may return first; last the secondary IPs of its NICs. */
 export function otherWays({ meta }: Member): readonly Endpoint[] {
   const { endpoint, segments, cutOff = [], others = [] } = meta;
   const known = [...cutOff, ...segments];
@@ -26,7 +23,7 @@ export function otherWays({ meta }: Member): readonly Endpoint[] {
   return [...ways].slice(0, OTHER_WAYS).map((ip) => ({ ip, port: endpoint.port }));
 }
 
-/** All addresses by which other hosts know a member. */
+/** All IPs that a member gossips as its own. */
 export function addressesOf({ meta }: Pick<Member, 'meta'>): readonly Ip[] {
   const { endpoint, segments, others = [] } = meta;
   return [endpoint, ...segments, ...others].map(({ ip }) => ip);

@@ -2,9 +2,9 @@ import type { Ip } from '../lib/ip.ts';
 import { segmentKey } from './segment-key.ts';
 import type { Member, Segment, SegmentKey, Silence } from './types.ts';
 
-/** What gossip knows about a member and each of its subnets. */
+/** Queries on a member's liveness and segments, as known from gossip. */
 
-/** `ended`: its lbd said so, or its kernel closed the connection. */
+/** `ended`: the member's lbd announced its exit, or its kernel closed the TCP connection. */
 export type Life = 'runs' | 'ended' | 'silent';
 
 export function lifeOf({ state }: Member, silence: Silence | undefined): Life {
@@ -22,7 +22,7 @@ export function segmentOf(member: Pick<Member, 'meta'> | undefined, key: Segment
   return member?.meta.segments.find(({ subnet }) => segmentKey(subnet) === key);
 }
 
-/** Whether lbd runs on the member, and is not isolated in the subnet where it has this address. */
+/** Whether lbd runs on the member, and is not isolated on the segment of its address `ip`. */
 export function isHeardAt(member: Member, silence: Silence | undefined, ip: Ip): boolean {
   return lifeOf(member, silence) === 'runs' && member.meta.segments.some((segment) => segment.ip === ip);
 }

@@ -1,22 +1,22 @@
-/** Times in milliseconds. docs/reference/timers.md says what each of them trades. */
+/** The election's timers. docs/reference/timers.md explains the trade-offs. */
 export type ElectionSettings = {
-  /** Between two heartbeats to a neighbour. */
+  /** Interval between heartbeats to a neighbour. */
   readonly heartbeatMs: number;
-  /** How many heartbeats in a row must be missing before the inquiry into a neighbour begins. */
+  /** After this many missed heartbeats in a row, the inquiry begins: the neighbour is also probed through other members. */
   readonly missedHeartbeats: number;
-  /** On top of the missed heartbeats, for the jitter of a busy host's timers. */
+  /** Added to the missed heartbeats, to allow for timer jitter on a busy host. */
   readonly heartbeatSlackMs: number;
-  /** How long the inquiry asks a neighbour, directly and through others, before the verdict. */
+  /** How long a neighbour is probed, directly and through other members, before it is declared failed. */
   readonly inquiryMs: number;
   readonly inquiryEveryMs: number;
-  /** How many members get a ping-request for a silent one. */
+  /** How many members relay a ping to an unresponsive member. */
   readonly indirect: number;
-  /** Nobody takes an address of a silent owner sooner than this after the owner was last heard. */
+  /** Minimum delay between the last sign of life from an owner and the failover of its VIPs. */
   readonly takeoverFloorMs: number;
-  /** An owner that hears nobody for this long lets go. Less than `takeoverFloorMs` by the time that its kernel and timers take. */
+  /** An owner that receives nothing for this long releases its VIPs. Below `takeoverFloorMs`, to allow for kernel and timer latency. */
   readonly isolationMs: number;
   readonly isolation: 'release' | 'hold';
-  /** A timer that is later than this shows that this host was paused. */
+  /** A timer that fires this late means that this host stalled. */
   readonly overrunMs: number;
   readonly probeIntervalMs: number;
   readonly probeTimeoutMs: number;
@@ -24,19 +24,19 @@ export type ElectionSettings = {
   readonly suspicionMaxMs: number;
   readonly gossipIntervalMs: number;
   readonly gossipFanout: number;
-  /** How often an update is sent on: this many times log10 of the number of members. */
+  /** An update is retransmitted this many times log10 of the member count. */
   readonly retransmitMult: number;
   readonly pushPullMs: number;
   /** How often this host probes some of the dead members. */
   readonly deadRetryMs: number;
-  /** How long a host waits after its start before it claims anything. */
+  /** Hold-down after startup, before a host claims any VIP. */
   readonly settleMs: number;
-  /** How long a host waits after an isolation before it claims addresses of others. */
+  /** Hold-down after an isolation, before a host claims other hosts' VIPs. */
   readonly returnSettleMs: number;
   readonly handOverTimeoutMs: number;
-  /** How long the old owner still answers after the new one has announced. */
+  /** In a hand-over, how long the previous owner still answers ARP after the new one has announced the VIP. */
   readonly handOverOverlapMs: number;
-  /** Rebalance automatically after members have changed. */
+  /** Rebalance VIPs automatically after a membership change. */
   readonly preempt: boolean;
 };
 
@@ -67,7 +67,7 @@ const LAN: ElectionSettings = {
   preempt: false,
 };
 
-/** `lan`: one switched network. `fast`: a quiet one. `wan`: hosts whose packets take tens of milliseconds or get lost. */
+/** `lan`: one switched network. `fast`: a quiet LAN. `wan`: tens of milliseconds of latency, or packet loss. */
 export const PROFILES: Readonly<Record<'lan' | 'fast' | 'wan', ElectionSettings>> = {
   lan: LAN,
   fast: {

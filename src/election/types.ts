@@ -3,257 +3,235 @@ import type { LabelSelector, LabelsByName } from '../lib/label-selector.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Instant } from '../lib/time.ts';
 
-/** The shared types of src/election: members, claims, and its interface to the rest of lbd. Types only. */
+/** The shared types of the election: members, claims, and its interface to the rest of lbd. */
 
-/** A host's name among lbd hosts, 1 to 63 characters. If two hosts on a network use the same name, the log says so. */
+/** A host's name in gossip, 1 to 63 characters. Duplicate names are logged. */
 export type MemberName = string & { readonly __brand: 'MemberName' };
 
-/** One subnet of a NIC that is up, with the member's addresses on it. */
+/** A subnet on one of a member's NICs that are up. */
 export type Segment = {
   readonly subnet: Prefix;
-  /** The member's own address in it, to which others send heartbeats for this segment. */
+  /** The member's own IP in the subnet, to which neighbours send heartbeats. */
   readonly ip: Ip;
-  /** The NIC's hardware address: an answer from it on the wire shows that this member still serves. */
+  /** The NIC's MAC. An ARP or NDP reply from it shows that this member still serves a VIP. */
   readonly mac: Mac;
 };
 
-/** The text of a segment's subnet, `10.0.0.0/24`: a map key. */
+/** A segment's subnet in CIDR notation, used as a map key. */
 export type SegmentKey = string & { readonly __brand: 'SegmentKey' };
 
-/**
- * The key that signs the pulse of a process (`src/sys/sockets/pulse.ts`), 32 hex digits. Each process draws one at its start and
- * sends it to its neighbours.
- */
+/** Signs a process's pulse packets (`src/sys/sockets/pulse.ts`): 32 hex digits, chosen at startup and sent to the neighbours. */
 export type PulseKey = string & { readonly __brand: 'PulseKey' };
 
-/** Where a member is reached by gossip. */
+/** The IP and port at which a member receives gossip. */
 export type Endpoint = { readonly ip: Ip; readonly port: number };
 
-/** What a member says of itself; changes come with a higher incarnation. At most MAX_META_BYTES encoded. */
+/** The metadata that a member gossips about itself. A change raises its incarnation. At most MAX_META_BYTES when encoded. */
 export type MemberMeta = {
   readonly endpoint: Endpoint;
-  /** The name of its Node object. */
+  /** The name of the member's Kubernetes Node. */
   readonly node: string;
   readonly version: string;
   /** At most MAX_SEGMENTS, sorted by subnet. */
   readonly segments: readonly Segment[];
-  /** Segments on which it hears nobody, while it hears others elsewhere. It serves nothing there for now. */
+  /** Segments on which the member is isolated and serves no VIP, while it still reaches peers elsewhere. */
   readonly cutOff?: readonly Segment[];
-  /**
-   * Further addresses on its NICs that lbd did not put there. With the segments at most MAX_SEGMENTS; what does not fit is
-   * left out.
-   */
+  /** Other IPs on the member's NICs, except VIPs. Truncated so that, with `segments`, there are at most MAX_SEGMENTS. */
   readonly others?: readonly Pick<Segment, 'ip' | 'mac'>[];
-  /**
-   * Single addresses on which it lives, such as that of its router: free for no Service. With all addresses above at most
-   * MAX_SEGMENTS; what does not fit is left out.
-   */
+  /** Addresses that the member depends on, such as its router's, which no Service may get. They share the limit MAX_SEGMENTS. */
   readonly needed?: readonly Ip[];
   readonly drained: boolean;
-  /** It booted and cannot forward traffic to pods yet, so it ranks behind the others. */
+  /** The member has booted and cannot forward traffic to pods yet, so it ranks last. */
   readonly isBooting?: boolean;
   /**
-   * Addresses with `externalTrafficPolicy: Local` that it may not have, because its kube-proxy is not ready for them: the
-   * `hashText()` of each, ascending, at most MAX_UNREADY; or `all` of them. Also what it says of [[address]] (`wire/member-tags.ts`).
+   * The `hashText()` of each VIP for which the member's kube-proxy is not ready, and the member's tags (`wire/member-tags.ts`):
+   * ascending, at most MAX_UNREADY. `all`: kube-proxy is not ready for any VIP with `externalTrafficPolicy: Local`.
    */
   readonly unready?: readonly number[] | 'all' | undefined;
-  /** Its share of the addresses, 1 to 1000; 100 is the normal share. */
+  /** The member's relative share of the VIPs, 1 to 1000; the default is 100. */
   readonly weight: number;
-  /** Digest of its configuration in sixteen hex digits; older versions of lbd send only the first eight. */
+  /** Digest of the member's configuration: 16 hex digits, or the first 8 from older versions. */
   readonly configDigest: string;
-  /** The revision of the ConfigMap that it goes by, eight hex digits; absent when there is none. */
+  /** The ConfigMap revision that the member has applied, as 8 hex digits. */
   readonly configMap?: string;
-  /** The names of its pools, or the first of them when there is no room for all; absent from older versions. */
+  /** The member's pool names, as many as fit; absent from older versions. */
   readonly pools?: readonly string[];
-  /** Kernel lifetime of its addresses; 0 is permanent. */
+  /** Kernel lifetime of the member's VIPs; 0 is permanent. */
   readonly lifetimeMs: number;
-  /** Fields of a later version, by ascending type. This version forwards them unchanged and has none of its own. */
+  /** Fields from a later version, by ascending type. This version forwards them unchanged. */
   readonly extensions?: readonly MetaExtension[];
 };
 
 export type MetaExtension = { readonly type: number; readonly value: Uint8Array };
 
 /**
- *   alive ──nobody reaches it──► suspect ──no refutation in time──► dead
- *     ▲ ◄──refuted, higher incarnation──┘                            │
- *     └────────────higher incarnation: restarted, or healed──────────┘      alive ──said so──► left
+ *   alive ──unreachable──► suspect ──not refuted in time──► dead
+ *     ▲ ◄──refuted, higher incarnation──┘                    │
+ *     └──────higher incarnation: restarted, or healed────────┘      alive ──announced leave──► left
  */
 export type MemberState = 'alive' | 'suspect' | 'dead' | 'left';
 
-/** One member's record of another. Immutable: a change makes a new record. */
+/** An entry in the member table. Immutable: a change creates a new record. */
 export type Member = {
   readonly name: MemberName;
   readonly incarnation: number;
   readonly state: MemberState;
   readonly meta: MemberMeta;
-  /** When this member learnt of the state. */
+  /** When this host learned of the state. */
   readonly since: Instant;
 };
 
-/** Why a member no longer serves its addresses, or seems not to. */
+/** A detected failure: why a member no longer serves its VIPs, or seems not to. */
 export type Silence = {
   /**
-   * `silent`: nobody on its segment hears it. `process-gone`: its watch connection ended, so lbd has ended while its kernel
-   * lives and answers until the lifetime ends. `restarting`: it said so before. `isolated`: it says that it has let go.
+   * `silent`: no host on its segment receives its packets. `process-gone`: lbd has exited, and the kernel answers ARP until the VIPs
+   * expire. `restarting`: lbd announced a restart. `isolated`: lbd reports that it has released its VIPs.
    */
   readonly why: 'silent' | 'process-gone' | 'restarting' | 'isolated';
-  /** The last time that anybody heard it, as far as known here. */
+  /** The last time that any host saw the member, as far as this host knows. */
   readonly lastHeardAt: Instant;
-  /** When the kernel of that host removes its addresses, if lbd no longer renews them; NEVER when they are permanent. */
+  /** When the member's kernel removes its VIPs unless lbd renews them; NEVER if they are permanent. */
   readonly lifetimeEndsAt: Instant;
 };
 
-/** Why two hosts that live do not understand each other: a member `refuses-key` of this host, or is `refused` by it. */
+/** A gossip key mismatch between live hosts. `refuses-key`: the member rejects our key. `refused`: we reject the member's. */
 export type Refusal = 'refuses-key' | 'refused';
 
-/** Who owns a local address. A higher epoch wins; of one epoch, the owner of higher rank for this address. */
+/** Says who owns a layer 2 VIP. The higher epoch wins; at equal epochs, the owner that ranks higher for the VIP. */
 export type Claim = {
   readonly ip: Ip;
-  /** Undefined: released, so a host that is entitled to the address may take it. */
+  /** Undefined if the VIP was released, so an eligible host may acquire it. */
   readonly owner: MemberName | undefined;
-  /** From 1; raised by every takeover, hand-over and release. */
+  /** Starts at 1. Each failover, hand-over and release raises it. */
   readonly epoch: number;
 };
 
-/** A local or virtual address of a Service, from the plan. The election handles those in a segment of any member. */
+/** A VIP of the desired state. The election handles those that are in any member's segment. */
 export type WantedAddress = {
   readonly ip: Ip;
-  /** Nodes that may own it (externalTrafficPolicy Local: those with a usable endpoint); undefined is any. */
+  /** For `externalTrafficPolicy: Local`, the nodes with a usable endpoint; undefined allows any node. */
   readonly nodes: ReadonlySet<string> | undefined;
-  /** No endpoint is ready anywhere; those on these nodes still serve while they terminate (KEP-1669). */
+  /** No endpoint is ready, but those on `nodes` still serve while they terminate (KEP-1669). */
   readonly isLastResort?: boolean;
-  /** Hosts serve its connections together. So a host that is no node may own it as well: it passes them on to `nodes`. */
+  /** Active-active VIP. A host that is not a node may own it too, and forwards its connections to `nodes`. */
   readonly isSpread?: boolean;
-  /** For an address of [[address]]. The same object until the configuration changes. */
+  /** Only for the VIP of an [[address]]. The same object until the configuration changes. */
   readonly rule?: HostRule | undefined;
-  /** Absent when neither its pool nor its Services have label selectors for nodes. */
+  /** Absent if neither the VIP's pool nor its Services have node selectors. */
   readonly choice?: NodeChoice | undefined;
 };
 
-/** Which nodes may serve a VIP and which come first, by their labels. */
+/** The label selectors that say which nodes may serve a VIP, and which are preferred. */
 export type NodeChoice = {
-  /** Equal for equal choices, also on other hosts. */
+  /** Equal selectors have equal keys, on all hosts. */
   readonly key: string;
-  /** A node must match all of them. */
+  /** A node must match all of these selectors. */
   readonly required: readonly NodeSelector[];
   /** The most preferred first. */
   readonly preferred: readonly NodeSelector[];
-  /** An annotation contributes, so other VIPs of the pool may be on other nodes. */
+  /** A Service annotation contributes selectors, so other VIPs of the pool may be on other nodes. */
   readonly isOfService: boolean;
 };
 
-/** `name`: its text and where it was written, for messages. */
+/** `name`: the selector's text and where it was configured, for messages. */
 export type NodeSelector = { readonly name: string; readonly anyOf: readonly LabelSelector[] };
 
-/** Decides which hosts may have an address of [[address]], instead of Nodes and endpoints. */
+/** Decides which hosts may serve the VIP of an [[address]], in place of Nodes and endpoints. */
 export type HostRule = {
-  /** Whether the table has this host, by its name. */
+  /** Whether the `hosts` list of the [[address]] includes this host name. */
   readonly allows: (host: string) => boolean;
   readonly hashes: AddressHashes;
 };
 
-/** How hosts tell each other whether they can take an address of [[address]]. */
+/** The gossip tags by which a host reports its health check state for an [[address]]. */
 export type AddressHashes = {
   readonly able: number;
   readonly unable: number;
   /**
-   * Its check fails because answers were late. Hosts count these moves, so that they become rare. With `able`: it may fail soon, so the
-   * host keeps the address and does not take it.
+   * The check timed out; the moves that this causes are damped. Together with `able`: it may time out soon, so the host only keeps the VIP.
    */
   readonly late: number;
 };
 
-/** Why no traffic to virtual addresses reaches a host: it cannot have `kube-lb0`, or none of its BGP sessions is up. */
+/** Why no traffic for routed VIPs reaches a host: `kube-lb0` cannot be created, no BGP session is up, or IPv6 is disabled. */
 export type Outage = 'no-link' | 'no-router' | 'no-ipv6';
 
-/** A network plugin whose eBPF programs serve Services in place of kube-proxy. They take packets before nf_tables sees them. */
+/** A CNI whose eBPF programs replace kube-proxy. They handle packets before nf_tables sees them. */
 export type EbpfProxy = 'cilium' | 'calico';
 
 /**
- * What a host says of an [[address]] that it knows: whether its check passes there. `keeps`: it passes for what the host has, but the
- * host takes none, as a good answer is due. `late`: it fails because answers were late. Without a check, the host is always able.
+ * A host's health check state for an [[address]]. `able`: passing, or there is no check. `keeps`: a response is overdue, so the host
+ * keeps its VIPs but acquires none. `late`: timed out.
  */
 export type AddressState = 'able' | 'keeps' | 'unable' | 'late';
 
-/** What the plan says of the cluster. Level-triggered: always complete. */
+/** The desired state that the election works from. Level-triggered: always complete. */
 export type Wanted = {
   readonly addresses: ReadonlyMap<Ip, WantedAddress>;
-  /** Nodes that must not own any address: labelled out of load balancing, or their network is unavailable. */
+  /** Nodes that must not own any VIP: they are labelled out of load balancing, or their network is unavailable. */
   readonly excludedNodes: ReadonlySet<string>;
-  /**
-   * Nodes whose hosts own only what no other host may have, and why, such as `was deleted`. They hand over the rest, as in a
-   * drain.
-   */
+  /** Unhealthy Nodes, each with a reason such as `was deleted`. Their hosts hand over every VIP that another host can serve. */
   readonly yieldingNodes?: ReadonlyMap<string, string>;
-  /** The labels of each Node; undefined while lbd does not know them. The same object until they change. */
+  /** The labels of each Node; undefined until they are known. The same object until they change. */
   readonly labels?: LabelsByName | undefined;
-  /** The choice that a new Service would have for a free address. */
+  /** The node selectors that a new Service would get with this free address. */
   readonly poolChoiceOf?: ((ip: Ip) => NodeChoice | undefined) | undefined;
-  /** False while the API server is away. Then this host trusts a member with a fresh view that asks for an address. */
+  /** False while the API server is unreachable. This host then trusts hand-over requests from members with a fresh view. */
   readonly fresh: boolean;
-  /** Addresses that this host may not have by its own checks, and why. */
+  /** VIPs that this host may not serve because its own health checks fail, each with the reason. */
   readonly unready?: ReadonlyMap<Ip, string>;
 };
 
-/** How an address that this host is entitled to may be taken. */
+/** How this host acquires a VIP that it has been granted. */
 export type Acquisition =
-  /** Nobody had it: probe the wire as for any first use. */
+  /** The VIP had no owner: send the full series of ARP or NDP probes. */
   | { readonly kind: 'first' }
-  /** This host owned it and let go, and its claim still stands: probe the wire quickly, and trust no older answer. */
+  /** This host released the VIP but still has the claim: probe briefly, and ignore older probe results. */
   | { readonly kind: 'return' }
-  /** Its owner agreed and still answers: take it at once. Do not take it after `until`, when the owner asks others. */
+  /** The owner offered the VIP and still serves it: add it at once, but not after `until`, when the owner tries other standbys. */
   | { readonly kind: 'hand-over'; readonly from: MemberName; readonly until: Instant }
-  /** Its owner is gone: the wire decides when. */
+  /** The owner is gone: add the VIP once ARP or NDP probes get no reply. */
   | { readonly kind: 'take-over'; readonly predecessor: Predecessor };
 
-/** The former owner of an address that this host is to take over. */
+/** The previous owner of a VIP that fails over to this host. */
 export type Predecessor = {
   readonly name: MemberName;
-  /** Its hardware address on the segment; any other that answers is a conflict. */
+  /** The previous owner's MAC on the segment. A reply from any other MAC is a conflict. */
   readonly mac: Mac;
-  /**
-   * Its own address on the segment. A host that does not answer for this one serves no other either, even
-   * if a switch answers for it.
-   */
+  /** The previous owner's own IP on the segment. If it does not answer for that, it serves no VIP, even if a switch answers for one. */
   readonly ip: Ip;
-  /** No address is added before this. */
+  /** No VIP fails over before this time. */
   readonly notBefore: Instant;
-  /** Nor sooner than this after its last answer on the wire, which may be later than anybody else heard it. */
+  /** Minimum delay after the previous owner's last ARP or NDP reply, which may be later than its last gossip packet. */
   readonly floorMs: number;
   readonly lifetimeEndsAt: Instant;
-  /** How long after `lifetimeEndsAt` its kernel may still have the addresses. */
+  /** How long after `lifetimeEndsAt` the previous owner's kernel may still have the VIPs. */
   readonly lifetimeLateMs: number;
 };
 
-/** Whether others hear this host, on a segment where there are others. */
+/** Evidence that this host's packets reach others on a segment that has peers. */
 export type Answered = {
-  /** When this host last sent something that was answered, as far as it knows. */
+  /** When this host sent the last packet that is known to have got a reply. */
   readonly until: Instant;
-  /**
-   * True for one of three hosts or more: without an answer it is cut off itself. Two hosts cannot tell
-   * which of them is cut off.
-   */
+  /** True with three hosts or more: without a reply, this host is the isolated one. Two hosts cannot tell. */
   readonly isExpected: boolean;
 };
 
-/** An address that this host should hold now. */
+/** The election's decision that this host should hold a VIP. */
 export type Grant = { readonly ip: Ip; readonly epoch: number; readonly entry: Acquisition };
 
-/** The state of a local address on this host, as far as the election needs it. */
+/** The state of a layer 2 VIP on this host, reduced to what the election needs. */
 export type LocalState = 'absent' | 'taking' | 'held' | 'conflict' | 'failed';
 
 /** What lbd saves in the state directory. */
 export type PersistentState = {
-  /** The next start begins with it. If the others have seen a higher one, this host goes above that. */
+  /** The SWIM incarnation for the next start. If peers have seen a higher one, this host goes above that. */
   readonly incarnation: number;
-  /**
-   * The most members ever seen at once, less those that left for good. With fewer than three, a host cannot tell a dead
-   * peer from its own isolation.
-   */
+  /** The peak number of live members, minus those that left. Below three, a host cannot tell a dead peer from its own isolation. */
   readonly memberCount: number;
-  /** Endpoints of members, for a start while no seed answers. */
+  /** Endpoints of members, for a start when no seed is reachable. */
   readonly peers: readonly Endpoint[];
-  /** The claims last known. Those of members that are dead at the next start do not count. */
+  /** The last known claims. At the next start, those of dead members do not count. */
   readonly claims: readonly Claim[];
 };
 

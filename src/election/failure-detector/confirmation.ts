@@ -2,21 +2,21 @@ import { after, type Instant, NEVER } from '../../lib/time.ts';
 import type { WatchTiming } from './watch-timing.ts';
 
 /**
- * After a pause or a cut, others may have taken this host's addresses. It renews none until a peer has answered a
- * heartbeat sent since then, and knows the same claims of this host.
+ * After a stall or isolation, this host's VIPs may have failed over. It renews none until a peer acknowledges a new heartbeat and
+ * agrees on our claims.
  *
- *   confirmed ──paused, cut off──► asking ──an answer that matches──► confirmed
- *                                    └──an answer that does not──► exchange of states, asked again
+ *   confirmed ──stall, isolation──► pending ──matching reply──► confirmed
+ *                                     └──other reply──► push/pull, then probe again
  */
 
-/** Least time between two push/pulls while claims differ. */
+/** Minimum interval between push/pulls while the claims differ. */
 const EXCHANGE_PAUSE_MS = 100;
 
 export class Confirmation {
   readonly #timing: WatchTiming;
   #asking = false;
   #startedAt: Instant = NEVER;
-  /** The first heartbeat whose answer counts. */
+  /** The first heartbeat whose acknowledgement counts. */
   #seq = 0;
   #askAt: Instant = NEVER;
   #exchangeAt: Instant = NEVER;
@@ -29,7 +29,7 @@ export class Confirmation {
     return this.#asking;
   }
 
-  /** `seq` is the number of the next heartbeat: answers to earlier ones prove nothing. */
+  /** `seq` is the next heartbeat's number: acknowledgements of earlier ones prove nothing. */
   start(seq: number, now: Instant): void {
     this.#asking = true;
     this.#startedAt = now;
@@ -43,19 +43,19 @@ export class Confirmation {
     this.#askAt = NEVER;
   }
 
-  /** Whether `seq` was sent since the last start. */
+  /** Whether heartbeat `seq` was sent since the last `start()`. */
   covers(seq: number): boolean {
     return seq >= this.#seq;
   }
 
-  /** Whether to start a push/pull now, because claims differ. */
+  /** Rate-limits the push/pulls that differing claims cause. */
   mayExchange(now: Instant): boolean {
     if (now < this.#exchangeAt) return false;
     this.#exchangeAt = after(now, EXCHANGE_PAUSE_MS);
     return true;
   }
 
-  /** Whether to ask now: often at first, then at the pace of the heartbeats. */
+  /** Returns whether to probe the peers now: often at first, then at the heartbeat interval. */
   advance(now: Instant): boolean {
     if (!this.#asking || now < this.#askAt) return false;
     const fresh = now - this.#startedAt < this.#timing.isolationMs;

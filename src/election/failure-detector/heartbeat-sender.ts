@@ -5,10 +5,10 @@ import { type AdvertisedLifetime, isAsAdvertised } from '../wire/lifetime.ts';
 import type { Heartbeat, PingRequest } from '../wire/message.ts';
 import type { Digests, WatchOptions } from './watch-types.ts';
 
-/** Ping-requests of the watch are numbered from here. Probes of SWIM count from 1, so the two never meet. */
+/** The failure detector numbers its ping-requests from here, so they never collide with SWIM's, which start at 1. */
 export const WATCH_PING_SEQ = 2 ** 40;
 
-/** Makes and sends the heartbeats of this host, on every segment in one sequence. */
+/** Builds and sends this host's heartbeats, with one sequence number space for all segments. */
 export class HeartbeatSender {
   readonly name: MemberName;
   readonly #out: Effect[];
@@ -17,13 +17,10 @@ export class HeartbeatSender {
   readonly #lifetimeMs: () => number;
   readonly #incarnation: () => number;
   readonly #pulseKey: PulseKey | undefined;
-  /** Starts at random, so that an answer to an earlier process of this host is not taken for one to this process. */
+  /** Starts at random, so that a reply to an earlier process is not mistaken for a reply to this one. */
   #seq: number;
   #pingSeq = WATCH_PING_SEQ;
-  /**
-   * The incarnation and the lifetime in the last heartbeat, and the first heartbeat that carried both. Without a lifetime,
-   * this host has no addresses.
-   */
+  /** The incarnation and VIP lifetime in the last heartbeat, and the first heartbeat that carried both. No lifetime means no VIPs. */
   #advertisedIncarnation = 0;
   #advertisedLifetime: AdvertisedLifetime | undefined;
   #advertisedFrom = 0;
@@ -39,7 +36,7 @@ export class HeartbeatSender {
     this.#seq = 1 + Math.floor(options.random() * 2 ** 30);
   }
 
-  /** The number of the last heartbeat sent. */
+  /** The sequence number of the last heartbeat sent. */
   get seq(): number {
     return this.#seq;
   }
@@ -49,12 +46,12 @@ export class HeartbeatSender {
     return this.#digests.table();
   }
 
-  /** Whether `seq` is a ping-request of the watch, finished or not. */
+  /** Whether `seq` belongs to one of the failure detector's ping-requests, pending or not. */
   isPing(seq: number): boolean {
     return seq > WATCH_PING_SEQ && seq <= this.#pingSeq;
   }
 
-  /** The number of a new inquiry. */
+  /** The sequence number for a new ping-request. */
   nextPing(): number {
     this.#pingSeq += 1;
     return this.#pingSeq;
@@ -82,10 +79,7 @@ export class HeartbeatSender {
     return leftMs === 0 ? undefined : after(now, leftMs ?? NEVER);
   }
 
-  /**
-   * Makes the next heartbeat to `peer`. The last one from there was `peerSeq`, after `gapMs` of silence; `theirDigest` is
-   * what it said of its own claims.
-   */
+  /** Builds the next heartbeat to `peer`. `peerSeq`, `gapMs` and `theirDigest` describe the last heartbeat received from it. */
   make(
     segment: SegmentKey,
     peer: MemberName,
@@ -122,7 +116,7 @@ export class HeartbeatSender {
     this.#out.push({ kind: 'send', to, message, segment });
   }
 
-  /** Sends the key of this host's pulse to `to`, if it has a pulse; `asks` for the other's key. */
+  /** Sends the key that signs our pulse packets, if there is one. `wantsReply` requests the peer's key. */
   sendPulseKey(to: Endpoint, segment: SegmentKey, asks: boolean): void {
     if (this.#pulseKey === undefined) return;
     const message = { kind: 'pulse-key', from: this.name, key: this.#pulseKey, asks } as const;

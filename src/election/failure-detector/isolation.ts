@@ -2,33 +2,32 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { MIN_SEGMENT_SLOTS, type WatchTiming } from './watch-timing.ts';
 
 /**
- * Whether this host still hears anybody on one segment: any peer, or a reference address.
+ * Detects that this host receives nothing on a segment, from any peer or reference address (such as a gateway).
  *
- *   alone ──first peer──► hearing ──silence──► asking ──isolationMs──► isolated
- *                            ▲ ◄──anybody────────┘                      │  ▲
- *                            ├──────────────anybody─────────────────────┘  │
- *                         unheard ──────────────patienceMs─────────────────┘
+ *   alone ──first peer──► receiving ──silence──► probing ──isolationMs──► isolated
+ *                            ▲ ◄──any packet───────┘                       │  ▲
+ *                            ├──────────────any packet─────────────────────┘  │
+ *                         unheard ──────────firstPeerTimeoutMs────────────────┘
  *
- * alone: there has never been a peer, so hearing nobody means nothing.
- * unheard: the same, but others should be there. This host may be cut off, and asks its gateways.
+ * alone: there has never been a peer, so silence is normal. unheard: peers are expected but none was seen, so this host probes its gateways.
  */
 
-/** How often a host that has heard nobody asks its gateways. */
+/** How often a host that has not seen any peer yet probes its gateways. */
 const GREET_EVERY_MS = 200;
 
 export class Isolation {
   readonly #timing: WatchTiming;
   #heardAt: Instant;
-  /** Since when nothing was heard, pauses of this host included; undefined when the silence is older than this object. */
+  /** When the silence began, including this host's own stalls; undefined if it predates this object. */
   #silentSince: Instant | undefined;
   #hadPeers = false;
   #isolated = false;
-  /** Since when this host expects others that it has never heard. Kept when it becomes isolated because of that. */
+  /** Since when this host has waited for its first peer. Kept if that wait ends in isolation. */
   #expectedSince: Instant | undefined;
   #greetAt: Instant = NEVER;
   #askAt: Instant = NEVER;
   #slots = 0;
-  /** Whether this host has already put off calling itself isolated. It does so once per silence. */
+  /** Whether the decision for isolation has been postponed, which happens once per silence. */
   #hasWaited = false;
   #seekAt: Instant = NEVER;
 
@@ -42,7 +41,7 @@ export class Isolation {
     return this.#isolated;
   }
 
-  /** Whether nobody was ever heard, although somebody should have been. */
+  /** Whether peers are expected, but no packet has arrived yet. */
   get isNeverHeard(): boolean {
     return this.#expectedSince !== undefined;
   }
@@ -55,7 +54,7 @@ export class Isolation {
     return this.#heardAt;
   }
 
-  /** If this ends an isolation, returns how long nothing was heard; infinite when that is unknown. */
+  /** Records a packet. If it ends an isolation, returns the length of the silence in ms; infinite if that is unknown. */
   heard(peer: boolean, now: Instant): number | undefined {
     const silentMs = this.#silentSince === undefined ? Number.POSITIVE_INFINITY : now - this.#silentSince;
     this.#heardAt = now;
@@ -68,41 +67,41 @@ export class Isolation {
     return silentMs;
   }
 
-  /** Isolated from the start, as the NIC had no carrier. */
+  /** Enters the isolated state at once, as when the NIC had no carrier. */
   begin(): void {
     this.#hadPeers = true;
     this.#isolated = true;
     this.#silentSince = undefined;
   }
 
-  /** Others should be there: `advance()` returns `greet` until one is heard. */
+  /** Makes `advance()` return `greet` until the first packet arrives. */
   expectPeers(now: Instant): void {
     this.#expectedSince = now;
     this.#greetAt = now;
   }
 
-  /** This host was paused: count the silence from now. */
+  /** This host stalled, so restart the silence timer. */
   woke(now: Instant): void {
     if (this.#isolated) return;
     this.#heardAt = now;
     this.#askNobody();
   }
 
-  /** The last peer has left: silence is normal from now on. */
+  /** The last peer has left, so silence is normal from now on. */
   leftAlone(): void {
     this.#expectedSince = undefined;
     this.#hadPeers = false;
     this.#isolated = false;
   }
 
-  /** While isolated, `advance()` returns `seek` once, at that time. */
+  /** Makes `advance()` return `seek` once at that time, if this host is still isolated. */
   seekAt(at: Instant): void {
     this.#seekAt = at;
   }
 
   /**
-   * What to do now. `ask`: probe everybody who might answer. `isolated`, once: this host has become isolated. `seek`:
-   * probe everybody who may be back. `greet`: ask the gateways.
+   * The action that is due. `ask`: probe all peers. `isolated`: isolation begins. `seek`: probe peers that may be back. `greet`:
+   * probe the gateways.
    */
   advance(now: Instant): 'ask' | 'isolated' | 'seek' | 'greet' | undefined {
     if (this.#isolated) {
@@ -119,7 +118,7 @@ export class Isolation {
     }
     if (!this.#hadPeers) return undefined;
     if (now < after(this.#heardAt, this.#timing.isolationAskMs)) return undefined;
-    // If this call comes late, an answer may still wait in a socket. Wait one more round: sockets are read before that.
+    // If this timer is late, a reply may be queued in a socket. Wait one more round, before which the sockets are read.
     const isLate = now >= after(this.#askAt, this.#timing.everyMs);
     const isOver = now >= this.#endsAt && this.#slots >= MIN_SEGMENT_SLOTS;
     if (isOver && (this.#hasWaited || !isLate)) {
@@ -134,7 +133,7 @@ export class Isolation {
     return 'ask';
   }
 
-  /** When to ask again or to give up, once this host has begun to ask; NEVER before that. */
+  /** The deadline while this host is probing; NEVER otherwise. */
   get askedAt(): Instant {
     return this.#slots === 0 && this.#expectedSince === undefined ? NEVER : this.deadline();
   }
@@ -147,7 +146,7 @@ export class Isolation {
     return this.#slots >= MIN_SEGMENT_SLOTS ? earliest(this.#endsAt, this.#askAt) : this.#askAt;
   }
 
-  /** When silence counts as isolation, if this host has asked at least MIN_SEGMENT_SLOTS times. */
+  /** When the silence counts as isolation, provided that MIN_ISOLATION_ROUNDS rounds of probes were sent. */
   get #endsAt(): Instant {
     return this.#hasWaited ? this.#askAt : after(this.#heardAt, this.#timing.isolationMs);
   }

@@ -7,26 +7,23 @@ import type { RingMember } from './ring.ts';
 import type { PeerView } from './watch-types.ts';
 
 /**
- * What this host knows of one neighbour on one segment.
+ * Failure detection state for one neighbour on one segment. A neighbour cannot fail before its first heartbeat: it may not know us yet.
  *
- *   quiet ──nudgeAfter──► nudging ──inquireAfter──► inquiring ──nobody heard it──► judged
- *     ▲ ◄──any packet of it──┘ ◄──or another heard it──┘                             │
- *     └──────────────────────────a heartbeat of it───────────────────────────────────┘
- *
- * A neighbour is unarmed until its first heartbeat, because it may not know of this host yet. This host does not
- * judge an unarmed neighbour.
+ *   quiet ──directProbeAfterMs──► probing ──indirectProbeAfterMs──► probing-indirectly ──no reply──► failed
+ *     ▲ ◄──any packet from it───────┘ ◄──or a relayed ack─────────────────┘                           │
+ *     └──────────────────────────────────a heartbeat from it──────────────────────────────────────────┘
  */
 export type SessionPhase = 'quiet' | 'nudging' | 'inquiring' | 'judged';
 
 /**
  *   closed ──open──► opening ──opened──► open ──fin, rst──► verifying ──opened, or it answers──► open, closed
- *     ▲ ◄──────────────┘ failed                                 └──refused, or VERIFY_MS──► verdict
+ *     ▲ ◄──────────────┘ failed                                 └──refused, or VERIFY_MS──► failed
  */
 export type Connection = 'closed' | 'opening' | 'open' | 'verifying';
 
-/** The longest planned restart. After it, this host probes the neighbour, and the heirs watch the wire. */
+/** The longest planned restart. After it, this host probes the neighbour, and the standbys send ARP or NDP probes. */
 const RESTART_MS = 300;
-/** How far heartbeats may arrive out of order. A number further back comes from a restarted sender. */
+/** How far heartbeats may be reordered. An older sequence number means that the sender has restarted. */
 const REORDER_LIMIT = 64;
 
 type Sent = { readonly seq: number; readonly at: Instant };
@@ -36,39 +33,39 @@ export class NeighbourSession {
   incarnation: number;
   phase: SessionPhase = 'quiet';
   armed = false;
-  /** When it was last heard, directly or through another member, or when this host began to count its silence anew. */
+  /** When the neighbour was last seen, directly or through a relay, or when its silence timer was restarted. */
   lastHeardAt: Instant;
   udpHeardAt: Instant;
-  /** When its own last packet came, and the longest gap between its packets since its last heartbeat. */
+  /** When the neighbour's last direct packet arrived; below, the longest gap between packets since its last heartbeat. */
   #directAt: Instant;
   #widestGapMs = 0;
-  /** When to ask again, while nudging, inquiring or judged. */
+  /** When to send the next probe, in all phases except `quiet`. */
   askAt: Instant = NEVER;
   inquiredAt: Instant = NEVER;
   inquirySlots = 0;
   pingSeq = 0;
 
-  /** The number of its last heartbeat, and how long it had been silent before that one. */
+  /** The sequence number of the neighbour's last heartbeat; below, the silence before it. */
   peerSeq = 0;
   gapMs = 0;
-  /** The number of the last heartbeat to it, and the last number that it has acknowledged. */
+  /** The sequence numbers of the last heartbeat sent to the neighbour, and of the last one that it acknowledged. */
   #sentSeq = 0;
   ackedSeq = 0;
-  /** Two heartbeats to it, sent at least `answerMs` apart: what `isLate()` compares with. */
+  /** Two sent heartbeats at least `maxDelayMs` apart, with which `isLate()` compares. */
   #sentLately: Sent;
   #sentBefore: Sent;
   readonly #answerMs: number;
   theirDigest: number | undefined;
-  /** Digest of all claims that it knows. */
+  /** The digest of the neighbour's claim table. */
   theirTable: number | undefined;
   #advertised: AdvertisedLifetime;
-  /** Whether it was still renewing its addresses when it sent `#advertised`. */
+  /** Whether the neighbour was still renewing its VIPs when it advertised their lifetime. */
   #isRenewing = false;
-  /** When its own last packet came. Unlike `#directAt`, a pause of this host does not reset it. */
+  /** When the neighbour's last direct packet arrived. Unlike `#directAt`, a stall of this host does not reset it. */
   #ownPacketAt: Instant;
   letGoSince: Instant | undefined;
 
-  /** The last urgent heartbeat, for the round trip. */
+  /** The last heartbeat that requested an immediate reply, to measure the round trip. */
   urgentSeq = 0;
   urgentAt: Instant;
   rttMs: number | undefined;
@@ -77,22 +74,22 @@ export class NeighbourSession {
   openAt: Instant;
   verifyUntil: Instant = NEVER;
   verifySeq = 0;
-  /** It hears no UDP from this host and asked over TCP: until then it gets heartbeats over TCP as well. */
+  /** Until this time the neighbour also gets heartbeats over TCP, because it reported that our UDP packets are lost. */
   tcpUntil: Instant;
   udpLost = false;
 
   pulseKey: PulseKey | undefined;
-  /** When to ask for its pulse key again, while its pulse is not heard. */
+  /** When to request the neighbour's pulse key again, while none of its pulse packets arrive. */
   askKeyAt: Instant;
-  /** Its pulse is heard. The pulse listener reports a lost pulse at once, so no timer is needed. */
+  /** The neighbour's pulse packets arrive. The pulse thread reports their loss at once, so no timer is needed. */
   isPulsing = false;
 
   silence: Silence | undefined;
   vouchedAt: Instant | undefined;
-  /** It said farewell: don't probe it before this. */
+  /** The neighbour announced a restart or stop, so it is not probed before this time. */
   excusedUntil: Instant | undefined;
 
-  /** `answerMs`: how long a heartbeat takes at most to reach a living neighbour. */
+  /** `maxDelayMs`: the longest time that a heartbeat takes to reach a live neighbour. */
   constructor(member: RingMember, answerMs: number, openAt: Instant, now: Instant) {
     this.member = member;
     this.#answerMs = answerMs;
@@ -109,26 +106,26 @@ export class NeighbourSession {
     this.askKeyAt = now;
   }
 
-  /** When its addresses expire, if it renewed them last just before its own last packet. */
+  /** When the neighbour's VIPs expire, assuming that it renewed them just before its last packet. */
   get lifetimeEndsAt(): Instant {
     if (!this.#isRenewing) return this.#advertised.endsAt;
     return lifetimeEndBy(this.#ownPacketAt, this.#advertised, this.member.lifetimeMs);
   }
 
-  /** `leftMs`: how long its addresses stay if it stops renewing now; undefined is for ever, 0 means that it has none. */
+  /** `leftMs`: how long the neighbour's VIPs stay if it stops renewing now; undefined is permanent, and 0 means that it has none. */
   heardLifetime(leftMs: number | undefined, now: Instant): void {
     this.#advertised = { endsAt: after(now, leftMs ?? NEVER), at: now };
     this.#isRenewing = leftMs !== 0;
   }
 
-  /** Whether its pulse is heard, and this host neither probes it nor waits for it. */
+  /** Whether the neighbour's pulse packets arrive, and this host neither probes it nor waits for it. */
   isCalm(now: Instant): boolean {
     const { armed, phase, excusedUntil, connection, member, tcpUntil } = this;
     const isWell = armed && member.alive && phase === 'quiet' && excusedUntil === undefined;
     return isWell && this.isPulsing && connection !== 'verifying' && now >= tcpUntil;
   }
 
-  /** When to connect to it; NEVER while there is a connection, or while it does not answer. */
+  /** When to open the TCP connection; NEVER if there is one, or if the neighbour is unresponsive. */
   get connectAt(): Instant {
     return this.connection === 'closed' && this.armed && this.phase !== 'judged' ? this.openAt : NEVER;
   }
@@ -137,7 +134,7 @@ export class NeighbourSession {
     return this.#sentSeq;
   }
 
-  /** Heartbeat `seq` goes to it. */
+  /** Records that heartbeat `seq` was sent to the neighbour. */
   sent(seq: number, now: Instant): void {
     this.#sentSeq = seq;
     if (now - this.#sentLately.at < this.#answerMs) return;
@@ -146,21 +143,20 @@ export class NeighbourSession {
   }
 
   /**
-   * Whether a heartbeat that acknowledges `ackSeq` is outdated: its sender should have received a later number by now.
-   * Somebody on the path may have delayed it, so it does not show that its sender lives. An `ackSeq` of 0 is never late:
-   * it comes from a new process or a new neighbour.
+   * Whether a heartbeat that acknowledges `ackSeq` was delayed on the path, and so does not prove that its sender is alive: the
+   * sender should have received a later number by now. 0 is never late: it comes from a new process or neighbour.
    */
   isLate(ackSeq: number, now: Instant): boolean {
     const { seq } = now - this.#sentLately.at >= this.#answerMs ? this.#sentLately : this.#sentBefore;
     return ackSeq > 0 && ackSeq < seq;
   }
 
-  /** Whether heartbeat `seq` is new, not one that a later one has overtaken. */
+  /** Whether heartbeat `seq` is new, and has not been overtaken by a later one. */
   isNews(seq: number): boolean {
     return seq > this.peerSeq || this.peerSeq - seq > REORDER_LIMIT;
   }
 
-  /** It sent a packet itself. */
+  /** Records a packet that came directly from the neighbour. */
   heard(now: Instant): void {
     const gapMs = now - this.#directAt;
     if (gapMs > this.#widestGapMs) this.#widestGapMs = gapMs;
@@ -171,10 +167,7 @@ export class NeighbourSession {
     if (this.phase !== 'quiet' && this.phase !== 'judged') this.calm(now);
   }
 
-  /**
-   * Its pulse was heard, last at `at`, with gaps of `gapMs` at most. Returns how long no other packet
-   * had come before it either.
-   */
+  /** Records pulse packets up to `at`, with gaps of at most `gapMs`. Returns how long no packet of any kind had arrived. */
   pulsed(at: Instant, gapMs: number): number {
     if (at > this.#ownPacketAt) this.#ownPacketAt = at;
     if (at > this.udpHeardAt) {
@@ -189,25 +182,25 @@ export class NeighbourSession {
     return silentMs;
   }
 
-  /** How long it was silent before the heartbeat that came now; 0 for its first. */
+  /** Returns and resets the longest silence before the current heartbeat; 0 for the first one. */
   takeGap(): number {
     const gapMs = this.armed ? this.#widestGapMs : 0;
     this.#widestGapMs = 0;
     return gapMs;
   }
 
-  /** It says that it restarts or leaves: its silence is expected. */
+  /** The neighbour announced a restart or stop, so its silence is expected. */
   excuse({ why, lifetimeLeftMs }: Farewell, takeoverFloorMs: number, now: Instant): void {
     this.heardLifetime(lifetimeLeftMs, now);
     this.#isRenewing = false;
-    // If it is not back soon, its heirs watch the wire: it may have stopped instead of restarting, and then its addresses go.
+    // The neighbour may have stopped instead of restarting, so its standbys must start probing before its VIPs expire.
     const remainingMs = lifetimeLeftMs ?? Number.POSITIVE_INFINITY;
     const backInMs = Math.min(RESTART_MS, Math.max(0, remainingMs - takeoverFloorMs));
     this.excusedUntil = why === 'leaving' ? NEVER : after(now, backInMs);
     if (this.phase !== 'judged') this.calm(now);
   }
 
-  /** Ends all probing: it was heard, or this host begins to count its silence anew. */
+  /** Stops probing and restarts the silence timer. */
   calm(now: Instant): void {
     this.lastHeardAt = now;
     this.phase = 'quiet';
@@ -216,7 +209,7 @@ export class NeighbourSession {
     this.inquirySlots = 0;
   }
 
-  /** This host was paused: don't hold the silence against the neighbour. */
+  /** This host stalled, so the silence does not count against the neighbour. */
   woke(now: Instant): void {
     this.#directAt = now;
     this.udpHeardAt = now;
@@ -224,7 +217,7 @@ export class NeighbourSession {
     if (this.phase !== 'judged') this.calm(now);
   }
 
-  /** The same, and don't judge it before its next heartbeat. */
+  /** Like `resumed()`, and the neighbour cannot fail before its next heartbeat. */
   disarm(now: Instant): void {
     this.woke(now);
     this.armed = false;
@@ -232,12 +225,12 @@ export class NeighbourSession {
 
   measured(sampleMs: number): void {
     const known = this.rttMs;
-    // When an answer is lost, the next heartbeat acknowledges instead, and the sample is too large. So trust a smaller
-    // sample at once, and a larger one slowly.
+    // If a reply is lost, the next heartbeat acknowledges instead and inflates the sample. So follow smaller samples at once, larger
+    // ones slowly.
     this.rttMs = known === undefined || sampleMs < known ? sampleMs : known + (sampleMs - known) / 8;
   }
 
-  /** When this host has to act on it next; it probes after `nudgeAfterMs` of silence. */
+  /** The session's next deadline. Probing starts after `directProbeAfterMs` of silence. */
   deadline(nudgeAfterMs: number): Instant {
     let at = earliest(this.verifyUntil, this.connectAt);
     if (this.phase === 'quiet' && this.isPulsing && this.excusedUntil === undefined) return at;

@@ -8,14 +8,11 @@ import type { NeighbourSession } from './neighbour-session.ts';
 import type { Ring } from './ring.ts';
 import { ASKS_PER_SLOT, SEGMENT_ASKS } from './watch-timing.ts';
 
-/** Limit of dead members that this host probes during and after an isolation; the oldest is dropped first. */
+/** How many dead members this host probes during and after an isolation. Overflow: the oldest is dropped. */
 const FORMER_LIMIT = 16;
-/**
- * How often this host asks for the pulse key of a neighbour whose pulse it does not hear. That one may
- * be new, or have no pulse.
- */
+/** How often to request the pulse key of a neighbour whose pulse packets do not arrive. It may be new, or send none. */
 const KEY_PAUSE_MS = 1_000;
-/** Least time between two requests to the references while isolated: switches count ARP frames, and may disable a busy port. */
+/** Minimum interval between gateway probes while isolated: switches count ARP frames, and may disable a busy port. */
 const ISOLATED_REFERENCE_MS = 250;
 
 export type ProbeEscalationOptions = {
@@ -23,14 +20,13 @@ export type ProbeEscalationOptions = {
   readonly heartbeatSender: HeartbeatSender;
   readonly ring: Ring;
   readonly isolation: Isolation;
-  /** How many members get a ping-request for a silent neighbour, as in SWIM. */
+  /** How many members relay a ping to an unresponsive neighbour, as in SWIM. */
   readonly indirect: number;
   readonly random: Random;
-  /** Whether an isolated host releases its addresses. */
   readonly releases: () => boolean;
 };
 
-/** Sends this host's heartbeats, answers and probes on one segment. The longer the silence, the more ways it tries. */
+/** Sends this host's heartbeats, replies and probes on one segment. The longer the silence, the more paths it tries. */
 export class ProbeEscalation {
   readonly #key: SegmentKey;
   readonly #heartbeatSender: HeartbeatSender;
@@ -39,7 +35,7 @@ export class ProbeEscalation {
   readonly #indirect: number;
   readonly #random: Random;
   readonly #releases: () => boolean;
-  /** When an isolated host asks its references again. */
+  /** When an isolated host next probes its gateways. */
   #referenceAt: Instant = instant(0);
   readonly #former: { readonly name: MemberName; readonly to: Endpoint }[] = [];
 
@@ -53,7 +49,7 @@ export class ProbeEscalation {
     this.#releases = options.releases;
   }
 
-  /** A heartbeat; an urgent one is answered at once. */
+  /** Sends a heartbeat. `urgent` requests an immediate reply. */
   send(session: NeighbourSession, urgent: boolean, now: Instant): void {
     const { member } = session;
     const message = this.#make(member.name, session.peerSeq, session.gapMs, session.theirDigest, urgent, now);
@@ -67,8 +63,7 @@ export class ProbeEscalation {
       session.askKeyAt = after(now, KEY_PAUSE_MS);
       this.#heartbeatSender.sendPulseKey(member.to, this.#key, true);
     }
-    // Ask over TCP only while this host hears no UDP from the neighbour. Otherwise two hosts would make
-    // each other use TCP for ever.
+    // Request TCP only while the neighbour's UDP packets are lost. Otherwise two hosts would keep each other on TCP for ever.
     const asksForTcp = urgent && session.udpLost;
     if ((now >= session.tcpUntil && !asksForTcp) || session.connection !== 'open') return;
     const copy = urgent && !asksForTcp ? { ...message, urgent: false } : message;
@@ -79,7 +74,7 @@ export class ProbeEscalation {
     for (const session of sessions) this.send(session, urgent, now);
   }
 
-  /** Answers a neighbour's heartbeat over UDP or TCP, as it came. */
+  /** Replies to a neighbour's heartbeat on the transport on which it arrived. */
   answer(session: NeighbourSession, connection: number | undefined, now: Instant): void {
     if (connection === undefined) return this.send(session, false, now);
     const message = this.#make(
@@ -94,7 +89,6 @@ export class ProbeEscalation {
     this.#heartbeatSender.push({ kind: 'reply', connection, message });
   }
 
-  /** Answers a heartbeat from a host that is no neighbour. */
   answerStranger(beat: Heartbeat, from: Endpoint, connection: number | undefined, now: Instant): void {
     const message = this.#make(beat.from, beat.seq, 0, beat.ownDigest, false, now);
     if (connection === undefined) this.#heartbeatSender.send(from, this.#key, message);
@@ -105,7 +99,7 @@ export class ProbeEscalation {
     for (let asks = 0; asks < ASKS_PER_SLOT; asks++) this.send(session, true, now);
   }
 
-  /** A nudge, an urgent heartbeat over TCP, and ping-requests to other members. */
+  /** Probes a neighbour directly, over TCP, and through other members. */
   inquire(session: NeighbourSession, now: Instant): void {
     this.nudge(session, now);
     const { name, to } = session.member;
@@ -125,7 +119,7 @@ export class ProbeEscalation {
     }
   }
 
-  /** Asks others than the silent neighbour of `session` for an answer, which shows that this host hears and is heard. */
+  /** Probes hosts other than the unresponsive neighbour. A reply proves that this host can send and receive. */
   witnesses(
     session: NeighbourSession | undefined,
     sessions: readonly NeighbourSession[],
@@ -136,7 +130,7 @@ export class ProbeEscalation {
     this.#reference();
   }
 
-  /** Asks everybody who might answer: neighbours, other members on the segment, and the references. */
+  /** Probes everything that might reply: neighbours, other members on the segment, and the gateways. */
   anybody(sessions: readonly NeighbourSession[], now: Instant): void {
     for (const session of sessions)
       if (session.phase === 'quiet' || session.phase === 'judged') this.send(session, true, now);
@@ -150,10 +144,7 @@ export class ProbeEscalation {
     this.#reference();
   }
 
-  /**
-   * While isolated, at each tick, in addition to heartbeats: asks the references, other members, and members
-   * that this host believes dead.
-   */
+  /** Runs at each tick while isolated: probes the gateways, a random member, and a member that seems dead. */
   farAndWide(sessions: readonly NeighbourSession[], now: Instant): void {
     if (now >= this.#referenceAt) {
       this.#referenceAt = after(now, ISOLATED_REFERENCE_MS);
@@ -164,18 +155,18 @@ export class ProbeEscalation {
     if (former !== undefined) this.#urge(former, now);
   }
 
-  /** Sends an urgent heartbeat to each of the members that died or were cut off. */
+  /** Sends an urgent heartbeat to each member that died or became isolated. */
   allFormer(now: Instant): void {
     for (const former of this.#former) this.#urge(former, now);
   }
 
-  /** While isolated, between two ticks. */
+  /** Probes between two ticks while this host is isolated. */
   seek(sessions: readonly NeighbourSession[], now: Instant): void {
     this.sendAll(sessions, true, now);
     this.farAndWide(sessions, now);
   }
 
-  /** Sends an urgent heartbeat to up to `count` random members, if the segment has others than the neighbours. */
+  /** Sends an urgent heartbeat to up to `count` random members, if the segment has more than the neighbours. */
   strangers(count: number, sessions: readonly NeighbourSession[], now: Instant): void {
     if (this.#ring.size <= sessions.length) return;
     for (let asked = 0; asked < count; asked++) {
@@ -187,7 +178,7 @@ export class ProbeEscalation {
     }
   }
 
-  /** Remembers a member that died or is cut off: it may be the first to be back after an isolation. */
+  /** Remembers a dead or isolated member, which may be the first to return after our own isolation. */
   remember(name: MemberName, to: Endpoint | undefined): void {
     if (to === undefined || this.#former.some((one) => one.name === name && one.to.ip === to.ip)) return;
     if (this.#former.push({ name, to }) > FORMER_LIMIT) this.#former.shift();

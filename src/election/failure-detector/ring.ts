@@ -3,34 +3,33 @@ import type { Instant } from '../../lib/time.ts';
 import type { Endpoint, MemberName, SegmentKey } from '../types.ts';
 
 /**
- * Decides which members watch each other on one segment. The members form a ring in the order of a hash of segment and
- * name, and each watches its two neighbours. The order is the same on every host that knows the same members, so watching
- * is mutual: one heartbeat each way. Adding and removing a member takes a binary search, not a scan.
+ * Orders a segment's members in a ring, by a hash of segment and name. Each member monitors its two neighbours. All hosts compute the
+ * same order, so monitoring is mutual. Adding and removing a member uses a binary search.
  */
 
-/** What SWIM knows of a member. */
+/** What the ring needs from a member's SWIM record. */
 export type RingNews = {
   readonly name: MemberName;
-  /** Its own address on the segment. */
+  /** The member's endpoint on this segment. */
   readonly to: Endpoint;
-  /** Its endpoint for all other gossip. */
+  /** The member's endpoint for all other gossip. */
   readonly gossip: Endpoint;
   readonly incarnation: number;
-  /** Alive, not suspected. */
+  /** The member is alive and not suspect. */
   readonly alive: boolean;
-  /** Kernel lifetime of its addresses; 0 is permanent. */
+  /** Kernel lifetime of the member's VIPs; 0 is permanent. */
   readonly lifetimeMs: number;
 };
 
 export type RingMember = RingNews & {
   readonly place: number;
-  /** This host has judged it silent; stays true when it is no neighbour any more. */
+  /** This host has declared the member failed. Stays true when it is no longer a neighbour. */
   silent: boolean;
-  /** When it was last heard on this segment, directly or through another member. */
+  /** When the member was last seen on this segment, directly or through a relay. */
   heardAt: Instant | undefined;
 };
 
-/** Suspected or silent neighbours that are still watched, on each side. */
+/** How many suspect or failed neighbours are still monitored on each side. */
 const PASSED_LIMIT = 2;
 export const NEIGHBOUR_LIMIT = 2 * (PASSED_LIMIT + 1);
 
@@ -38,7 +37,7 @@ export class Ring {
   readonly #segment: SegmentKey;
   readonly #self: { readonly name: MemberName; readonly place: number };
   readonly #members = new Map<MemberName, RingMember>();
-  /** All members but this host, in the order of the ring. */
+  /** All members except this host, in ring order. */
   readonly #order: RingMember[] = [];
 
   constructor(segment: SegmentKey, self: MemberName) {
@@ -54,7 +53,7 @@ export class Ring {
     return this.#members.get(name);
   }
 
-  /** Adds or updates a member; one with a new address counts as new. Returns whether neighbours may have changed. */
+  /** Adds or updates a member; one with a new address counts as new. Returns whether the neighbours may have changed. */
   put(news: RingNews): boolean {
     const { name, to, alive } = news;
     const known = this.#members.get(name);
@@ -83,10 +82,7 @@ export class Ring {
     return true;
   }
 
-  /**
-   * The next and the previous member. Where these are suspected or silent: up to PASSED_LIMIT of them on each side, and
-   * the nearest member beyond that is neither. No member is listed twice.
-   */
+  /** The nearest healthy member on each side, and up to MAX_SKIPPED suspect or failed ones before it, without duplicates. */
   neighbours(): readonly RingMember[] {
     const found: RingMember[] = [];
     const start = this.#indexOf(this.#self);
@@ -95,7 +91,7 @@ export class Ring {
     return found;
   }
 
-  /** Up to `count` members that can send a ping to `target` for this host: first the two next to it, then any. */
+  /** Up to `count` members that can relay a ping to `target`: first its two neighbours, then random ones. */
   relays(target: MemberName, count: number, random: Random): readonly RingMember[] {
     const found: RingMember[] = [];
     const { length } = this.#order;
@@ -111,7 +107,7 @@ export class Ring {
     return found;
   }
 
-  /** Any member but this host; undefined when there is none. */
+  /** A random member other than this host, if there is one. */
   any(random: Random): RingMember | undefined {
     return this.#order[Math.floor(random() * this.#order.length)];
   }
@@ -141,7 +137,7 @@ export class Ring {
   }
 }
 
-/** How many members to look at for a relay; suspected and silent ones are skipped. */
+/** How many members to consider as a relay, including skipped suspect and failed ones. */
 const RELAY_STEPS = 16;
 
 function addRelay(found: RingMember[], member: RingMember | undefined, target: MemberName, count: number) {
@@ -155,7 +151,7 @@ function comesBefore(left: RingPosition, right: RingPosition): boolean {
   return left.place === right.place ? left.name < right.name : left.place < right.place;
 }
 
-/** FNV-1a over the UTF-16 units, then mixed, as FNV leaves names that differ in the last letter close together. */
+/** FNV-1a over UTF-16 units, then mixed, because FNV keeps names that differ in the last letter close together. */
 function placeOf(segment: SegmentKey, name: MemberName): number {
   let hash = 0x811c9dc5;
   for (const text of [segment, ' ', name]) {

@@ -11,8 +11,8 @@ import type { WatchTiming } from './watch-timing.ts';
 import type { SegmentState, WatchEvent } from './watch-types.ts';
 
 /**
- * This host's own health on one segment, which it checks before it judges others: whether it hears somebody (`isolation.ts`),
- * whether somebody hears it (`two-way-check.ts`), and whether its own claims are still confirmed (`confirmation.ts`).
+ * This host's own health on one segment, which it checks before it declares others failed: whether it receives packets
+ * (`isolation.ts`), whether its packets arrive (`two-way-check.ts`), and whether its claims are confirmed (`confirmation.ts`).
  */
 
 export type SegmentHealthOptions = {
@@ -20,9 +20,8 @@ export type SegmentHealthOptions = {
   readonly heartbeatSender: HeartbeatSender;
   readonly timing: WatchTiming;
   readonly events: WatchEvent[];
-  /** Whether an isolated host releases its addresses. */
   readonly releases: () => boolean;
-  /** Asks peers on the segment whether they know the same claims of this host. */
+  /** Probes the peers on the segment, to learn whether they agree on this host's claims. */
   readonly ask: (now: Instant) => void;
 };
 
@@ -32,9 +31,9 @@ export class SegmentHealth {
   readonly #confirmation: Confirmation;
   readonly #options: SegmentHealthOptions;
   readonly #timing: WatchTiming;
-  /** Since when no peer was heard in this confirmation. Pauses of this host do not count: it reads no packets then. */
+  /** Since when no peer's packet has arrived during this confirmation, not counting this host's own stalls. */
   #peersSilentSince: Instant;
-  /** Whether a reference was heard during that silence. */
+  /** Whether a gateway's packet has arrived since `#peersSilentSince`. */
   #isReferenceHeard = false;
 
   constructor(options: SegmentHealthOptions, now: Instant) {
@@ -56,22 +55,20 @@ export class SegmentHealth {
     return !this.isolation.isolated && !this.#confirmation.asking;
   }
 
-  /** Until when others are known to have heard this host; undefined where it never had peers. */
+  /** Until when this host's packets are known to have arrived; undefined if the segment never had peers. */
   get answeredUntil(): Instant | undefined {
     return this.isolation.hadPeers ? this.answers.until : undefined;
   }
 
-  // --- hearing ------------------------------------------------------------------------------------------------
-
-  /** This host heard a peer or a reference. If that ends an isolation, returns how long it heard nobody; call `returned()` next. */
+  /** Records a packet from a peer or gateway. If it ends an isolation, returns the silence in ms; call `reconnected()` next. */
   heard(isPeer: boolean, now: Instant): number | undefined {
-    // Count from the last packet of any peer: it may have died before it could answer.
+    // Count from the last packet of any peer, because that peer may have died before it could reply.
     if (isPeer) this.#restartSilence(now);
     else this.#isReferenceHeard = true;
     const isFirst = this.state === 'unheard';
     const silentMs = this.isolation.heard(isPeer, now);
     if (isFirst) {
-      // Another host may own by now what an earlier process left in the kernel, or what this host claimed before.
+      // Another host may now own VIPs that an earlier process left in the kernel, or that this host claimed before.
       this.#options.events.push({ kind: 'found', segment: this.#options.key });
       this.doubt(0, now);
     }
@@ -92,7 +89,7 @@ export class SegmentHealth {
     heartbeatSender.push({ kind: 'report', report: { kind: 'isolated', segment: key } });
   }
 
-  /** The last peer has left by itself: silence is normal from now on. */
+  /** The last peer has left gracefully, so silence is normal from now on. */
   leftAlone(): void {
     const { state } = this;
     const was = state === 'isolated';
@@ -103,27 +100,25 @@ export class SegmentHealth {
     if (was || this.#confirmation.asking) this.#confirm();
   }
 
-  // --- claims of this host ------------------------------------------------------------------------------------
-
-  /** This host was paused for `forMs`, by its own clock. */
+  /** This host stalled for `forMs`, by its own clock. */
   woke(forMs: number, now: Instant): void {
     this.isolation.woke(now);
     this.answers.woke();
     this.#peersSilentSince = earliest(now, after(this.#peersSilentSince, forMs));
-    // If each pause restarted a running confirmation, hosts that get the CPU in turns would never finish one. An answer from
-    // before this pause is safe: the ARP or NDP probes that follow every pause decide.
+    // Do not restart a running confirmation, or hosts that share a CPU would never finish one. A reply from before the stall is safe,
+    // because ARP or NDP probes follow every stall.
     if (this.#confirmation.asking) {
-      // This host may never run long enough at a time for `isolation` to ask.
+      // This host may never run long enough at a time for `isolation` to send probes.
       const { key, heartbeatSender } = this.#options;
       if (!this.#isReferenceHeard) heartbeatSender.push({ kind: 'ask-reference', segment: key });
       this.advance(now);
     } else if (this.isolation.hadPeers && !this.isolation.isolated) this.doubt(forMs, now);
   }
 
-  /** A neighbour acknowledged this host's heartbeat `beat.ackSeq`; until now it had acknowledged `knownSeq`. */
+  /** A neighbour acknowledged our heartbeat `beat.ackSeq`. `previousAckSeq` is its acknowledgement before that. */
   acknowledged(beat: Heartbeat, knownSeq: number, peer: RingMember, now: Instant): void {
     if (!this.#confirmation.covers(beat.ackSeq)) return;
-    // The first answer in a confirmation reports the gap that led to it. Only a gap in a later answer is a new pause.
+    // The first reply in a confirmation reports the gap that caused it. Only a gap in a later reply is a new stall.
     const isKnown = !this.#confirmation.covers(knownSeq);
     if (beat.gapMs <= this.#timing.isolationMs || isKnown) return this.#answered(beat, peer, now);
     this.#options.heartbeatSender.push({
@@ -133,7 +128,7 @@ export class SegmentHealth {
     this.doubt(beat.gapMs, now);
   }
 
-  /** The same from a host that is no neighbour. */
+  /** A host that is not a neighbour acknowledged our heartbeat `beat.ackSeq`. */
   acknowledgedByStranger(beat: Heartbeat, peer: RingMember | undefined, now: Instant): void {
     const { ackSeq } = beat;
     if (ackSeq === 0 || ackSeq > this.#options.heartbeatSender.seq || !this.#confirmation.covers(ackSeq))
@@ -141,7 +136,7 @@ export class SegmentHealth {
     this.#answered(beat, peer, now);
   }
 
-  /** Starts a confirmation of this host's claims. Not for an isolated host: nobody can answer it. */
+  /** Starts a confirmation of this host's claims. Do not call while isolated: no peer could reply. */
   doubt(forMs: number, now: Instant): void {
     const { key, heartbeatSender, events } = this.#options;
     if (!this.#confirmation.asking) events.push({ kind: 'unconfirmed', segment: key, forMs });
@@ -150,7 +145,7 @@ export class SegmentHealth {
     this.advance(now);
   }
 
-  /** A peer answered what was sent since the confirmation began. */
+  /** A peer acknowledged a heartbeat that was sent since the confirmation began. */
   #answered(beat: Heartbeat, peer: RingMember | undefined, now: Instant): void {
     if (!this.#confirmation.asking) return;
     if (beat.claimsMatch) return this.#confirm();
@@ -169,25 +164,22 @@ export class SegmentHealth {
     else this.#options.ask(now);
   }
 
-  /** A reference answers, but no peer is heard any more: nobody is left that could know other claims. */
+  /** True if a gateway replies but no peer does, so no host is left that could have conflicting claims. */
   #isNobodyLeft(now: Instant): boolean {
     const { verdictMs, isolationMs } = this.#timing;
     const silentMs = now - this.#peersSilentSince;
     if (this.#isReferenceHeard) return silentMs >= verdictMs;
-    // A host that keeps its addresses would renew them once it is isolated, but each pause restarts that timer.
+    // A host that keeps its VIPs would renew them once it is isolated, but each stall restarts the isolation timer.
     return !this.#options.releases() && silentMs >= Math.max(verdictMs, isolationMs);
   }
 
   #restartSilence(now: Instant): void {
-    // A pulse may be reported after later events.
+    // A pulse packet may be reported after later events.
     this.#peersSilentSince = latest(this.#peersSilentSince, now);
     this.#isReferenceHeard = false;
   }
 
-  /**
-   * `isPulsing`: this host hears the pulse of a neighbour. The pulse listener reports when the last pulse ends, so no
-   * timer for isolation is needed before that.
-   */
+  /** `isPulsing`: a neighbour's pulse packets arrive. The pulse thread reports their loss, so no isolation timer is needed until then. */
   deadline(isPulsing: boolean): Instant {
     const { isolation } = this;
     const isolatedAt = isPulsing && !isolation.isolated ? isolation.askedAt : isolation.deadline();

@@ -13,22 +13,19 @@ import type { WatchTiming } from './watch-timing.ts';
 import type { PeerView, PulseHeard, SegmentState, SignOfLife, WatchEnd, WatchEvent } from './watch-types.ts';
 
 /**
- * The close watch on one segment: the neighbours on its ring, whether this host hears anybody, and whether its own claims
- * are confirmed. Hot path: each packet touches one `NeighbourSession` and allocates nothing.
- *
- * This host judges a neighbour only while it hears others and they answer it: not while it is isolated or
- * unconfirmed, and not before another host has answered a question from the inquiry. If nobody answers it for long,
- * its own claims become unconfirmed.
+ * Failure detection on one segment. Hot path: each packet touches one `NeighbourSession` and allocates nothing. A neighbour is
+ * declared failed only if this host is neither isolated nor unconfirmed, and another host has replied since indirect probing began.
+ * If no host replies for long, this host's own claims become unconfirmed.
  */
 
-/** Delay before this host connects to a new neighbour: the ring may still change. */
+/** Delay before connecting to a new neighbour, because the ring may still change. */
 const OPEN_DELAY_MS = 200;
-/** After a neighbour asked over TCP, it gets heartbeats over TCP as well for this long. */
+/** After a neighbour's request over TCP, it also gets heartbeats over TCP for this long. */
 const TCP_HOLD_MS = 5_000;
-/** How often this host probes a neighbour that it has judged. */
+/** How often a failed neighbour is probed. */
 const RECHECK_MS = 1_000;
 export const VOUCH_PAUSE_MS = 100;
-/** After this many heartbeats without any answer, while others are heard, this host counts as mute. */
+/** If packets arrive but this many of our heartbeats get no acknowledgement, our packets are probably being lost. */
 const MUTE_TICKS = 20;
 
 export type SegmentContext = {
@@ -37,9 +34,8 @@ export type SegmentContext = {
   readonly takeoverFloorMs: number;
   readonly random: Random;
   readonly events: WatchEvent[];
-  /** Whether an isolated host releases its addresses. */
   readonly releases: () => boolean;
-  /** Whether this host has a take-over pending. */
+  /** Whether a failover to this host is pending. */
   readonly isTakingOver: () => boolean;
 };
 
@@ -54,7 +50,7 @@ export class SegmentWatch {
   readonly #probeEscalation: ProbeEscalation;
   readonly #connections: WatchConnections;
   #sessions: readonly NeighbourSession[] = [];
-  /** Whether the last member that went had left the segment by itself, instead of dying. */
+  /** Whether the last removed member left the segment gracefully. */
   #hasLeft = false;
   #wokeAt: Instant = instant(0);
 
@@ -80,7 +76,7 @@ export class SegmentWatch {
     return this.#segmentHealth.isolation.isolated;
   }
 
-  /** Whether this host hears nobody here, though others should be here. */
+  /** Whether peers are expected on this segment, but no packets arrive. */
   get isSilent(): boolean {
     return this.isolated || this.isNeverHeard;
   }
@@ -101,10 +97,7 @@ export class SegmentWatch {
     return this.#segmentHealth.isolation.hadPeers;
   }
 
-  /**
-   * Whether heartbeats can pause: this host hears every neighbour's pulse, and every neighbour knows all
-   * that a heartbeat would say.
-   */
+  /** Whether heartbeats can slow down: every neighbour's pulse packets arrive, and a heartbeat would carry nothing new. */
   isCalm(now: Instant): boolean {
     if (!this.confirmed || this.#context.isTakingOver() || this.#segmentHealth.answers.isWaiting)
       return false;
@@ -123,18 +116,16 @@ export class SegmentWatch {
     );
   }
 
-  /** The NIC is back: this host counts as isolated until it hears somebody, which it may never have (`isNeverHeard`). */
+  /** The NIC is back up. This host counts as isolated until a packet arrives. `isAwaitingFirstPeer`: none ever has. */
   beginIsolated(isNeverHeard: boolean, now: Instant): void {
     if (isNeverHeard) this.expectPeers(now);
     this.#segmentHealth.isolation.begin();
   }
 
-  /** Others should be here: this host trusts the segment only when it has heard somebody. */
+  /** Peers are expected here, so the segment is trusted only after a packet has arrived. */
   expectPeers(now: Instant): void {
     this.#segmentHealth.isolation.expectPeers(now);
   }
-
-  // --- what is heard ------------------------------------------------------------------------------------------
 
   heartbeat(beat: Heartbeat, from: Endpoint, connection: number | undefined, now: Instant): void {
     const session = this.#session(beat.from);
@@ -156,12 +147,12 @@ export class SegmentWatch {
       if (session.phase === 'judged') this.#revive(session, now);
       if (!session.member.alive) this.#vouch(session, now);
     }
-    // After a long gap the neighbour may have been paused without noticing. Answer at once: the answer tells it of the gap.
+    // After a long gap the neighbour may have stalled without noticing. Reply at once, because the reply reports the gap.
     if (beat.urgent || gapMs > this.#timing.isolationMs)
       this.#probeEscalation.answer(session, connection, now);
   }
 
-  /** Any other packet from a peer on this segment. */
+  /** Records a peer's packet other than a heartbeat. */
   heard(name: MemberName, now: Instant): void {
     this.#heard(true, now);
     const member = this.ring.get(name);
@@ -189,7 +180,7 @@ export class SegmentWatch {
     session.isPulsing = !isLost;
     if (isLost || at === undefined) return;
     if (!session.member.alive && session.letGoSince === undefined) this.#vouch(session, at);
-    // The neighbour may not know that it was paused or judged. An urgent heartbeat tells it and makes it answer.
+    // The neighbour may not know that it stalled or was declared failed. An urgent heartbeat notifies it and forces a reply.
     const mayNotKnow = session.phase === 'judged' || silentMs > this.#timing.isolationMs;
     if (mayNotKnow && at - session.urgentAt >= this.#timing.heartbeatMs)
       this.#probeEscalation.send(session, true, at);
@@ -200,7 +191,7 @@ export class SegmentWatch {
     this.#heard(false, now);
   }
 
-  /** Another member reached the neighbour that ping-request `pingSeq` asked for. Ignored if that was on another segment. */
+  /** A relay reached the target of ping-request `pingSeq`. Ignored if the request belongs to another segment. */
   acked(pingSeq: number, now: Instant): void {
     for (const session of this.#sessions) {
       if (session.pingSeq !== pingSeq) continue;
@@ -213,10 +204,10 @@ export class SegmentWatch {
 
   farewell(message: Farewell, now: Instant): void {
     const session = this.#session(message.from);
-    // A farewell of an older incarnation may have been delayed or replayed on the path: it does not excuse silence now.
+    // A farewell from an older incarnation may be delayed or replayed, and does not excuse the current silence.
     if (session === undefined || message.incarnation < session.incarnation) return;
     session.excuse(message, this.#context.takeoverFloorMs, now);
-    // The end of its connection arrives on another socket, and may have been read first.
+    // The TCP close arrives on another socket, and may have been read before the farewell.
     if (session.connection === 'verifying') this.#connections.closeForNow(session, now);
   }
 
@@ -267,26 +258,23 @@ export class SegmentWatch {
     this.#events.push({ kind: 'vouched', name: session.member.name, segment: this.key });
   }
 
-  // --- this host ------------------------------------------------------------------------------------------------
-
   #heard(isPeer: boolean, now: Instant): void {
     const afterMs = this.#segmentHealth.heard(isPeer, now);
     if (afterMs === undefined) return;
-    // After a cut shorter than a verdict, neighbours stay armed: one that stays silent is judged as usual. After a longer
-    // cut, wait for each neighbour's next heartbeat.
+    // After an isolation shorter than the detection time, keep monitoring the neighbours. After a longer one, wait for their next heartbeat.
     const isMoment = afterMs < this.#timing.verdictMs;
     for (const session of this.#sessions) isMoment ? session.woke(now) : session.disarm(now);
     this.#segmentHealth.returned(afterMs, now);
   }
 
-  /** This host was paused for `forMs`, by its own clock. */
+  /** This host stalled for `forMs`, by its own clock. */
   woke(forMs: number, now: Instant): void {
     this.#wokeAt = now;
     for (const session of this.#sessions) session.woke(now);
     this.#segmentHealth.woke(forMs, now);
   }
 
-  /** Starts a confirmation of this host's claims, unless one is running or this host never had peers here. */
+  /** Starts a confirmation of this host's claims, unless one is running or the segment never had peers. */
   doubt(now: Instant): void {
     if (this.confirmed && this.hadPeers) this.#segmentHealth.doubt(0, now);
   }
@@ -294,7 +282,7 @@ export class SegmentWatch {
   #askForClaims(now: Instant): void {
     this.#probeEscalation.sendAll(this.#sessions, true, now);
     this.#probeEscalation.strangers(1, this.#sessions, now);
-    // After a long cut this host believes all others dead, and one of them may have its addresses by now.
+    // After a long isolation all peers seem dead, but one of them may own our VIPs by now.
     if (this.#sessions.length === 0) this.#probeEscalation.allFormer(now);
   }
 
@@ -304,9 +292,7 @@ export class SegmentWatch {
     this.#segmentHealth.isolated();
   }
 
-  // --- neighbours -----------------------------------------------------------------------------------------------
-
-  /** Call after changes of `ring`: opens and ends sessions to match the current neighbours. */
+  /** Opens and closes sessions to match the current neighbours. Call after `ring` changes. */
   relink(now: Instant): void {
     const neighbours = this.ring.neighbours();
     const kept = this.#sessions;
@@ -330,21 +316,20 @@ export class SegmentWatch {
   }
 
   /**
-   * Takes a member off the ring because it died, left, or is cut off from this segment, where its address was `to`.
-   * Unless it left, this host remembers its address: while isolated it sees all others die, and probes them because any
-   * may be back first. Returns whether the member was on the ring.
+   * Removes a member from the ring, and returns whether it was there. Unless it left gracefully, its address `to` is remembered: an
+   * isolated host sees all peers die, and must probe them to notice the recovery.
    */
   remove(name: MemberName, left: boolean, to: Endpoint | undefined): boolean {
     const member = this.ring.get(name);
     if (!left) this.#probeEscalation.remember(name, member?.to ?? to);
     if (member === undefined) return false;
     this.ring.remove(name);
-    // While it hears nobody, this host cannot tell whether it is alone: members that it believes dead may only be out of reach.
+    // An isolated host cannot tell whether it is alone, because members that seem dead may only be unreachable.
     this.#hasLeft = left && !this.isSilent;
     return true;
   }
 
-  /** The last peer has left by itself: hearing nobody is normal from now on. */
+  /** The last peer has left gracefully, so silence is normal from now on. */
   leftAlone(): void {
     this.#hasLeft = false;
     if (this.ring.size === 0) this.#segmentHealth.leftAlone();
@@ -356,7 +341,7 @@ export class SegmentWatch {
     this.#updatePulses();
   }
 
-  /** Sends a heartbeat to each neighbour. `measures` asks for an immediate answer, to measure the round trip. */
+  /** Sends a heartbeat to each neighbour. `measuresRtt` requests an immediate reply. */
   tick(measures: boolean, now: Instant): void {
     const isTakingOver = this.#context.isTakingOver();
     const pressing =
@@ -368,13 +353,12 @@ export class SegmentWatch {
     if (isTakingOver) this.askWhoHears(now);
     if (!this.isolated) return this.#listenForAnswers(now);
     this.#probeEscalation.farAndWide(this.#sessions, now);
-    // An isolated host that keeps its addresses may answer beside a new owner. It probes twice as often, to notice
-    // sooner that the cut has healed.
+    // An isolated host that keeps its VIPs may be a duplicate owner. It probes twice as often, to notice the recovery sooner.
     if (!this.#context.releases())
       this.#segmentHealth.isolation.seekAt(after(now, this.#timing.heartbeatMs / 2));
   }
 
-  /** Checks that others hear this host. Without that, a silent wire does not show that an address is free to take over. */
+  /** Checks that our packets arrive. Otherwise an unanswered ARP or NDP probe does not prove that a VIP is free. */
   askWhoHears(now: Instant): void {
     this.#segmentHealth.answers.ask(this.#heartbeatSender.seq, now);
     this.#probeEscalation.witnesses(undefined, this.#sessions, now);
@@ -384,14 +368,13 @@ export class SegmentWatch {
     const muteMs = MUTE_TICKS * this.#timing.heartbeatMs;
     const { unansweredMs } = this.#segmentHealth.answers;
     if (unansweredMs < muteMs / 2) return;
-    // The neighbours may be gone, or may have judged this host: ask other members too.
+    // The neighbours may be gone, or may have declared this host failed, so probe other members too.
     this.#probeEscalation.strangers(1, this.#sessions, now);
     if (unansweredMs >= muteMs && this.confirmed) this.#segmentHealth.doubt(0, now);
   }
 
   advance(now: Instant): void {
-    // Decide this here, not in `remove()`, and not in the step that noticed a pause: this message or a queued one may
-    // name another member on this segment.
+    // Not in `remove()`, and not in the step that noticed a stall: a queued message may name another member on this segment.
     if (this.#hasLeft && now > this.#wokeAt) this.leftAlone();
     for (const session of this.#sessions) this.#connections.maintain(session, now);
     if (!this.isolated) for (const session of this.#sessions) this.#attend(session, now);
@@ -413,7 +396,7 @@ export class SegmentWatch {
     return first;
   }
 
-  /** Probes a silent neighbour, and judges it when nobody hears it. */
+  /** Probes an unresponsive neighbour, and declares it failed if no host reaches it. */
   #attend(session: NeighbourSession, now: Instant): void {
     if (now >= session.verifyUntil) this.#gone(session, now);
     if (session.phase === 'judged') {
@@ -444,7 +427,7 @@ export class SegmentWatch {
     const judgeAt = after(session.inquiredAt, inquiryMs);
     if (now < judgeAt && judgeAt < session.askAt) session.askAt = judgeAt;
     this.#probeEscalation.inquire(session, now);
-    // A verdict needs an answer from somebody else, which shows that this host is heard.
+    // Declare the neighbour failed only if another peer has replied. Otherwise our own link may be down.
     if (this.#segmentHealth.answers.until < session.inquiredAt)
       this.#probeEscalation.witnesses(session, this.#sessions, now);
   }
@@ -489,8 +472,6 @@ export class SegmentWatch {
     this.relink(now);
   }
 
-  // --- watch connections ----------------------------------------------------------------------------------------
-
   watchOpened(peer: MemberName): void {
     const session = this.#session(peer);
     if (session !== undefined) this.#connections.opened(session);
@@ -519,8 +500,6 @@ export class SegmentWatch {
     for (const session of this.#sessions) if (session.member.name === name) return session;
     return undefined;
   }
-
-  // --- views ----------------------------------------------------------------------------------------------------
 
   neighbours(): readonly MemberName[] {
     return this.#sessions.map(({ member }) => member.name);

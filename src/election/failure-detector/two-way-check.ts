@@ -1,19 +1,19 @@
 import type { Instant } from '../../lib/time.ts';
 
 /**
- * Whether others on one segment hear this host. An answer is a heartbeat that acknowledges one of this host's, or a reply of a
- * reference. A mute host hears others, but nobody answers it: all others seem to have died, and every address seems to be free.
+ * Checks that this host's packets arrive on a segment, by heartbeat acknowledgements and gateway replies. To a host that can only
+ * receive, all peers would seem dead and every VIP free.
  */
 
-/** When full, the oldest question is dropped: an answer to a later one says more. */
+/** Overflow: the oldest probe is dropped, because a reply to a later one proves more. */
 const QUESTION_LIMIT = 16;
 
 export class TwoWayCheck {
-  /** The last heartbeat of this host that anybody has acknowledged. */
+  /** Our last heartbeat that any peer has acknowledged. */
   #seq = 0;
-  /** The first and the last heartbeat of others since any of them answered. Pulses do not count: they cannot answer. */
+  /** The span in which peers' heartbeats have acknowledged nothing new. Pulse packets carry no acknowledgement and do not count. */
   #unanswered: { readonly since: Instant; until: Instant } | undefined;
-  /** Questions without an answer: this host's last heartbeat before each, and when it was asked. */
+  /** Unanswered probes: the last heartbeat sent before each, and its time. */
   readonly #questions: { readonly seq: number; readonly at: Instant }[] = [];
   #until: Instant;
 
@@ -21,29 +21,29 @@ export class TwoWayCheck {
     this.#until = now;
   }
 
-  /** When this host sent the last question that was answered: others heard it until then, at least. */
+  /** When the last answered probe was sent. Our packets arrived at least until then. */
   get until(): Instant {
     return this.#until;
   }
 
-  /** Whether others have sent heartbeats that answer nothing, and nobody has answered since. */
+  /** Whether the peers' latest heartbeats have acknowledged nothing new. */
   get isWaiting(): boolean {
     return this.#unanswered !== undefined;
   }
 
-  /** For how long others have sent heartbeats that answer nothing. */
+  /** How long the peers' heartbeats have acknowledged nothing new. */
   get unansweredMs(): number {
     return this.#unanswered === undefined ? 0 : this.#unanswered.until - this.#unanswered.since;
   }
 
-  /** This host asks somebody now; `sentSeq` is its last heartbeat before that. */
+  /** Records a probe. `sentSeq` is the last heartbeat sent before it. */
   ask(sentSeq: number, now: Instant): void {
     if (this.#questions.push({ seq: sentSeq, at: now }) > QUESTION_LIMIT) this.#questions.shift();
   }
 
-  /** A heartbeat acknowledged `ackSeq`. `sentSeq` is this host's last heartbeat to anybody, `toIt` the last to that sender. */
+  /** A heartbeat acknowledged `ackSeq`. `sentSeq` is our last heartbeat to any peer, `sentToPeerSeq` the last to that sender. */
   acknowledged(ackSeq: number, sentSeq: number, toIt: number | undefined, now: Instant): void {
-    // A sender that has acknowledged the last heartbeat to it has missed nothing, however long ago that was.
+    // A sender that has acknowledged our last heartbeat to it has missed nothing, however old that heartbeat is.
     if (ackSeq <= sentSeq && (ackSeq > this.#seq || ackSeq === toIt)) this.#unanswered = undefined;
     else if (this.#unanswered === undefined) this.#unanswered = { since: now, until: now };
     else this.#unanswered.until = now;
@@ -62,7 +62,7 @@ export class TwoWayCheck {
     this.#unanswered = undefined;
   }
 
-  /** This host was paused. */
+  /** Call after this host has stalled. */
   woke(): void {
     this.#unanswered = undefined;
   }

@@ -6,13 +6,12 @@ import type { NeighbourSession } from './neighbour-session.ts';
 import type { WatchEnd } from './watch-types.ts';
 
 /**
- * TCP connections to the neighbours on one segment; `Connection` in `neighbour-session.ts` has their states. When a process
- * ends, its kernel closes its connections, which tells the neighbours. This host connects to every neighbour that answers, and
- * again after a connection has ended. When the other side ended it, this host checks whether that process still lives.
+ * Keeps a TCP connection to each responsive neighbour on one segment, because the kernel closes it when the neighbour's lbd exits.
+ * After a close, checks whether that process is still alive. `Connection` in `neighbour-session.ts` has the states.
  */
 
 const OPEN_RETRY_MS = 1_000;
-/** How long a peer whose watch connection ended has to answer. */
+/** How long a neighbour has to reply after its TCP connection closed. */
 const VERIFY_MS = 20;
 
 export class WatchConnections {
@@ -26,7 +25,7 @@ export class WatchConnections {
     this.#random = random;
   }
 
-  /** closed → opening, when it is time. */
+  /** closed → opening, once the retry delay is over. */
   maintain(session: NeighbourSession, now: Instant): void {
     if (now < session.connectAt) return;
     session.connection = 'opening';
@@ -40,11 +39,9 @@ export class WatchConnections {
   }
 
   /**
-   * open → verifying, or closed. Either the process has ended or only the connection. A new connection, or an answer to a
-   * heartbeat sent from now on, shows that the process lives. Returns `verify` when the neighbour is to be probed now,
-   * and `gone` when it refused the new connection.
-   *
-   * @param isHeeded whether this host may conclude anything from it; false while it is isolated.
+   * open → verifying, or closed. A new connection, or a reply to a new heartbeat, proves that the process is still alive. Returns
+   * `verify` to probe the neighbour now, and `gone` if it refused the new connection. `isTrusted` is false while this host is
+   * isolated.
    */
   ended(
     session: NeighbourSession,
@@ -71,12 +68,12 @@ export class WatchConnections {
     return 'verify';
   }
 
-  /** verifying → closed, until the next attempt: the check is over. */
+  /** verifying → closed, until the next connection attempt. */
   closeForNow(session: NeighbourSession, now: Instant): void {
     this.close(session, after(now, OPEN_RETRY_MS));
   }
 
-  /** Any → closed, until `openAt`. */
+  /** Any state → closed, until `openAt`. */
   close(session: NeighbourSession, openAt: Instant): void {
     session.verifyUntil = NEVER;
     session.openAt = openAt;

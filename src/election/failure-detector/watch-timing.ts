@@ -1,28 +1,23 @@
 import type { ElectionSettings } from '../settings.ts';
 
 /**
- * When this host probes and judges a silent neighbour, and when it counts itself as isolated on a silent segment. All
- * times count from the last packet heard. With the `lan` profile:
+ * The timers of failure detection and isolation, counted from the last packet received. With the `lan` profile:
  *
  *   neighbour   0 ··50··100────────150─────────────200      heartbeats expected at 50, 100, 150
- *                        └ nudges ─┴─ inquiry ──────┴ verdict
+ *                        └ direct ─┴─ indirect ─────┴ failed
  *   segment     0 ··50··100────────150
- *                        └ asks ────┴ isolated
+ *                        └ probes ──┴ isolated
  *
- * A nudge is ASKS_PER_SLOT urgent heartbeats, every `inquiryEveryMs`. The inquiry also asks through `indirect` other
- * members and over the watch connection. On a silent segment, this host also sends SEGMENT_ASKS urgent heartbeats to
- * other members there, if there are any, and asks the reference addresses.
+ * A direct round is PROBES_PER_ROUND urgent heartbeats, every `inquiryEveryMs`. An indirect round adds TCP and `indirect` relays. On
+ * a silent segment, this host also sends SEGMENT_PROBES urgent heartbeats to other members, and probes the gateways.
  *
- * How likely is it that all of this is lost to a healthy neighbour, when each packet is lost with probability p? A
- * heartbeat is lost with p, an ask or its answer with a = 1 - (1-p)^2, an ask through another member with
- * b = 1 - (1-p)^4. With m missed heartbeats, s slots of nudges, i slots of inquiry, k members asked each time, n neighbours of this host:
+ * With packet loss p, a probe or its reply is lost with a = 1 - (1-p)^2, and a relayed one with b = 1 - (1-p)^4. With m missed
+ * heartbeats, s direct rounds, i indirect rounds, k relays and n neighbours, the odds for each heartbeat received are:
  *
- *   false verdict    p^m · a^(2s) · (a^2 · b^k)^i         lan, p = 0.05, k = 0:  8e-25    p = 0.3, k = 0:  4e-8
+ *   false failure    p^m · a^(2s) · (a^2 · b^k)^i         lan, p = 0.05, k = 0:  8e-25    p = 0.3, k = 0:  4e-8
  *   false isolation  p^(2n) · a^((3+2n)s)                 lan, p = 0.05, n = 1:  1e-28    p = 0.3, n = 1:  4e-9
  *
- * These odds are for each heartbeat heard, and leave out the watch connection and the references.
- * `test/unit/election/failure-detector/watch-odds.test.ts` checks the code against the formulas. A burst of loss that outlasts the asks is
- * an outage: then the wire (ARP or ND) decides.
+ * This ignores TCP and the gateways. `watch-odds.test.ts` checks the formulas. A longer burst of loss is an outage: ARP or NDP then decides.
  */
 export type WatchTiming = {
   readonly heartbeatMs: number;
@@ -31,19 +26,13 @@ export type WatchTiming = {
   readonly inquireAfterMs: number;
   readonly inquiryMs: number;
   readonly verdictMs: number;
-  /**
-   * Least number of asks in an inquiry, however late the timer is. With fewer, this host could judge a neighbour
-   * because of its own pause.
-   */
+  /** Minimum number of indirect probe rounds, however late the timer is, so that our own stall cannot fail a neighbour. */
   readonly inquirySlots: number;
   readonly isolationMs: number;
   readonly isolationAskMs: number;
-  /** A host that has heard nobody for this long, where others should be, counts as isolated. */
+  /** A host that waits this long for its first expected peer counts as isolated. */
   readonly patienceMs: number;
-  /**
-   * How long a neighbour must say that it is isolated before this host believes it: an answer may reach the
-   * neighbour at this very moment.
-   */
+  /** How long a neighbour must report isolation before it counts as failed, because our reply may be about to reach it. */
   readonly letGoMs: number;
   readonly overrunMs: number;
   readonly indirect: number;
@@ -51,25 +40,24 @@ export type WatchTiming = {
 
 export const ASKS_PER_SLOT = 2;
 export const SEGMENT_ASKS = 3;
-/** The least number of rounds of asks before a host calls itself isolated; late timers make it wait for them. */
+/** Minimum number of probe rounds before a host counts as isolated, even if timers are late. */
 export const MIN_SEGMENT_SLOTS = 2;
 
-/** From the last packet of a member to its neighbours' verdict. */
+/** The time from a member's last packet until its neighbours declare it failed. */
 export function verdictMs(settings: ElectionSettings): number {
   const { heartbeatMs, missedHeartbeats, heartbeatSlackMs, inquiryMs } = settings;
   return heartbeatMs * missedHeartbeats + heartbeatSlackMs + inquiryMs;
 }
 
 /**
- * Milliseconds between two beats of the pulse, until a neighbour's pulse counts as lost, and until a late beat shows a
- * pause of this host. Undefined: no pulse with these settings.
+ * `everyMs`: interval of pulse packets. `silentMs`: until a neighbour's count as lost. `lateMs`: a later own packet means that we stalled.
  */
 export type PulseTiming = { readonly everyMs: number; readonly silentMs: number; readonly lateMs: number };
 
 export function pulseTiming(settings: ElectionSettings): PulseTiming | undefined {
   const { heartbeatMs, overrunMs } = settings;
   const silentMs = watchTiming(settings).nudgeAfterMs;
-  // Otherwise a neighbour would be probed before its next beat is due, and so all the time: then there is no pulse.
+  // Without this margin, a neighbour would always be probed before its next pulse packet is due, so send none.
   return silentMs > heartbeatMs ? { everyMs: heartbeatMs, silentMs, lateMs: overrunMs } : undefined;
 }
 

@@ -4,9 +4,9 @@ import type { Effect } from '../effects.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { MemberName, PulseKey, SegmentKey, Silence } from '../types.ts';
 
-/** What the watch needs of the parts around it. Types only. */
+/** The options, events and views of the failure detector. */
 
-/** 32-bit digests of claims, each O(1). */
+/** 32-bit digests of claims, each computed in O(1). */
 export type Digests = {
   /** The digest of this host's own claims. */
   readonly own: () => number;
@@ -20,42 +20,39 @@ export type WatchOptions = {
   readonly name: MemberName;
   readonly settings: ElectionSettings;
   readonly random: Random;
-  /** The watch pushes effects to it; the caller empties it. */
+  /** The failure detector appends its effects here, and the caller drains them. */
   readonly out: Effect[];
   readonly digests: Digests;
-  /** How long this host's addresses stay in its kernel if lbd stops now, in ms; undefined when they are permanent. */
+  /** How long this host's VIPs stay in the kernel if lbd stops now; undefined if they are permanent. */
   readonly lifetimeLeftMs: (now: Instant) => number | undefined;
-  /** Kernel lifetime of this host's addresses, as its metadata says; 0 is permanent. */
+  /** Kernel lifetime of this host's VIPs, as gossiped in its metadata; 0 is permanent. */
   readonly lifetimeMs: () => number;
   readonly incarnation: () => number;
-  /** Whether this host has a take-over pending. */
+  /** Whether a failover to this host is pending. */
   readonly isTakingOver: () => boolean;
-  /** The key of this process's pulse; undefined when it has no pulse and relies on heartbeats. */
+  /** Signs this process's pulse packets; undefined if it sends only heartbeats. */
   readonly pulseKey?: PulseKey | undefined;
 };
 
 /**
- * How far this host may trust what it hears on a segment, and what it may do with the addresses there.
+ * How far this host trusts its view of a segment, and what it may do with VIPs there.
  *
- *   state      this host                                        renews  takes  next
- *   trusted    hears others, or nobody else is there            yes     yes
- *   unheard    has heard nobody yet where others should be      no      no     hears anybody: paused; in vain: isolated
- *   paused     was paused or cut off: others may have taken     no      no     a peer confirms its claims: trusted
- *              its addresses
- *   isolated   hears nobody any more                            no (1)  no (1) hears anybody: paused
+ *   state      this host                                    renews  acquires  next
+ *   trusted    receives from peers, or is alone             yes     yes
+ *   unheard    expects peers, but has seen none yet         no      no        any packet: paused; timeout: isolated
+ *   paused     stalled or was isolated; VIPs may have moved no      no        a peer confirms its claims: trusted
+ *   isolated   no longer receives anything                  no (1)  no (1)    any packet: paused
  *
- * When it turns out that no other member is on the segment, the next state is `trusted`.
- * (1) A host that holds its addresses while isolated renews them, and takes those that no silent member can still have.
- *
- * `ownership/hold-down.ts` may have it wait longer before it takes addresses of others.
+ * A host that turns out to be alone becomes `trusted`. `ownership/hold-down.ts` may delay acquiring further. (1) A host that is set
+ * to hold its VIPs renews them, and acquires those that no unreachable member can still have.
  */
 export type SegmentState = 'trusted' | Doubt | 'isolated';
-/** Why this host may know too little of a segment. */
+/** Why this host's view of a segment may be stale: it has seen no peer there yet, or it stalled or was isolated. */
 export type Doubt = 'unheard' | 'paused';
 
-/** What the watch found out, in the order in which it happened. */
+/** What the failure detector reports to the election, in order. */
 export type WatchEvent =
-  /** This host judges that a neighbour no longer serves its addresses on that segment. Stands until `revived`. */
+  /** A failure report: a neighbour no longer serves its VIPs on the segment. Valid until `revived`. */
   | {
       readonly kind: 'verdict';
       readonly name: MemberName;
@@ -63,65 +60,62 @@ export type WatchEvent =
       readonly segment: SegmentKey;
       readonly silence: Silence;
     }
-  /** This host hears a judged neighbour on that segment again, and the neighbour has not released its addresses. */
+  /** A failed neighbour's packets arrive again, and it has not released its VIPs. */
   | {
       readonly kind: 'revived';
       readonly name: MemberName;
       readonly incarnation: number;
       readonly segment: SegmentKey;
     }
-  /** This host hears a neighbour that SWIM suspects; at most once per VOUCH_PAUSE_MS. */
+  /** Packets arrive from a neighbour that SWIM suspects. At most once per VOUCH_INTERVAL_MS. */
   | { readonly kind: 'vouched'; readonly name: MemberName; readonly segment: SegmentKey }
-  /** This host hears nobody on that segment. Unless it is set to hold, it releases its addresses there at once. */
+  /** This host receives nothing on the segment. Unless it is set to hold its VIPs, it releases them at once. */
   | { readonly kind: 'isolated'; readonly segment: SegmentKey }
-  /** This host has heard somebody for the first time where it expected others, or learned that nobody is there. */
+  /** The first expected peer was seen on the segment, or there turned out to be none. */
   | { readonly kind: 'found'; readonly segment: SegmentKey }
-  /** Somebody is heard again after `afterMs` of silence; `unconfirmed` follows. */
+  /** Packets arrive again after `afterMs` of silence. An `unconfirmed` event follows. */
   | { readonly kind: 'returned'; readonly segment: SegmentKey; readonly afterMs: number }
-  /**
-   * This host was paused for `forMs`, or was cut off (0). Others may have taken its addresses, so it
-   * renews none until `confirmed`.
-   */
+  /** This host stalled for `forMs`, or was isolated (0). Its VIPs may have failed over, so it renews none until `confirmed`. */
   | { readonly kind: 'unconfirmed'; readonly segment: SegmentKey; readonly forMs: number }
-  /** A peer knows the same claims of this host as this host does, or no peer is left that could know others. */
+  /** A peer agrees on this host's claims, or no peer is left that could disagree. */
   | { readonly kind: 'confirmed'; readonly segment: SegmentKey };
 
-/** What was heard of a neighbour's pulse since the last report. */
+/** The pulse thread's update on one neighbour. */
 export type PulseHeard = {
   readonly name: MemberName;
   readonly segment: SegmentKey;
-  /** When it was last heard; undefined when this process of the neighbour was never heard at this address. */
+  /** When the last pulse packet arrived; undefined if none has from this process and address. */
   readonly at: Instant | undefined;
-  /** The longest gap between two beats. */
+  /** The longest gap between two pulse packets. */
   readonly gapMs: number;
-  /** No beat has come for `WatchTiming.nudgeAfterMs`. */
+  /** No pulse packet has arrived for `directProbeAfterMs`. */
   readonly isLost: boolean;
 };
 
-/** When a member was last heard, by this host or by another member that this host had asked to reach it. */
+/** When a member was last seen, directly or through a relay. */
 export type SignOfLife = {
   readonly segment: SegmentKey;
   readonly lastHeardAt: Instant;
-  /** As its heartbeats say; undefined unless it is a neighbour. */
+  /** When the member's VIPs expire, from its heartbeats; undefined unless it is a neighbour. */
   readonly lifetimeEndsAt: Instant | undefined;
 };
 
-/** How a watch connection ended: closed by the peer, refused or reset, or no answer. */
+/** How a neighbour's TCP connection closed: by the peer, refused or reset, or timed out. */
 export type WatchEnd = 'fin' | 'rst' | 'timeout';
 
 /** One neighbour for `lbctl members`. */
 export type PeerView = {
   readonly name: MemberName;
   readonly segment: SegmentKey;
-  /** Smoothed round trip of urgent heartbeats; undefined until one was answered. */
+  /** Smoothed round-trip time of urgent heartbeats; undefined before the first reply. */
   readonly rttMs: number | undefined;
   readonly lastHeardAt: Instant;
-  /** Whether it has sent a heartbeat since it became a neighbour. */
+  /** Whether the neighbour has sent a heartbeat since it became a neighbour. */
   readonly armed: boolean;
   readonly connected: boolean;
-  /** Whether it is heard over its watch connection only. */
+  /** Whether only the neighbour's TCP packets arrive. */
   readonly udpLost: boolean;
-  /** Whether it has sent a farewell since its last heartbeat. */
+  /** Whether the neighbour has announced a restart or stop since its last heartbeat. */
   readonly isExcused: boolean;
   readonly silence: Silence | undefined;
 };

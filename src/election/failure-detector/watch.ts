@@ -26,19 +26,16 @@ import type {
 } from './watch-types.ts';
 
 /**
- * Fast failure detection between neighbours on a segment. They exchange heartbeats every few tens of milliseconds, and
- * keep a TCP connection whose end shows that the other process has ended. Before a verdict, a host asks other members. It
- * also checks itself: whether it hears anybody, whether anybody hears it, and whether it was paused.
+ * Fast failure detection between neighbours on a segment. They exchange heartbeats every few tens of milliseconds, and keep a TCP
+ * connection that closes when the process exits. Before declaring a neighbour failed, a host probes it through other members and
+ * checks its own health.
  *
- *   segment-watch.ts      one segment: neighbours, verdicts
+ *   segment-watch.ts      one segment: neighbours and failure reports
  *   ring.ts               which members are neighbours
  *   neighbour-session.ts  one neighbour
- *   watch-connections.ts  TCP connections whose end shows that a process has ended
- *   segment-health.ts     this host's own health on the segment:
- *   isolation.ts            does it hear anybody there
- *   two-way-check.ts        does anybody there hear it
- *   confirmation.ts         are its own claims still confirmed
- *   watch-timing.ts       when, and how likely a false verdict is
+ *   watch-connections.ts  the TCP connections
+ *   segment-health.ts     this host's own health: isolation.ts, two-way-check.ts and confirmation.ts
+ *   watch-timing.ts       the timers, and the odds of a false positive
  *
  * All segments share one tick, whose phase is random on each host. Mutable; time and randomness are arguments.
  */
@@ -46,19 +43,16 @@ export class Watch {
   readonly #settings: ElectionSettings;
   readonly #context: SegmentContext;
   readonly #segments = new Map<SegmentKey, SegmentWatch>();
-  /** The same as an array, each with this host's own record of the segment, for the work at every tick. */
+  /** The segments as an array, with this host's own address on each, for fast iteration at every tick. */
   #list: readonly { readonly own: Segment; readonly watch: SegmentWatch }[] = [];
-  /** Segments that this host lost while it had peers there, and whether it never heard any of them. */
+  /** Segments that this host lost while it had peers there. True if it was still waiting for the first one. */
   readonly #left = new Map<SegmentKey, boolean>();
   #events: WatchEvent[] = [];
   #releases: boolean;
-  /** When the last heartbeats went out, or would have; NEVER without a segment. */
+  /** When the last heartbeats were sent or due; NEVER without a segment. */
   #tickedAt: Instant = NEVER;
   #measuredAt: Instant = instant(0);
-  /**
-   * When the next beat of this host's own pulse is or was due; undefined without a pulse. The pulse never
-   * pauses, unlike heartbeats.
-   */
+  /** When our next pulse packet is due; undefined if we send none. Unlike heartbeats, pulse packets never slow down. */
   #pulseDueAt: Instant | undefined;
   /** The time of the last event. */
   #now: Instant = instant(0);
@@ -77,14 +71,12 @@ export class Watch {
     };
   }
 
-  /** Whether this host releases its addresses while isolated. Its heartbeats say so, and `mayRenew()` depends on it. */
+  /** Sets whether this host releases its VIPs while isolated. Its heartbeats and `mayRenew()` depend on it. */
   setReleases(releases: boolean): void {
     this.#releases = releases;
   }
 
-  // --- segments and members -------------------------------------------------------------------------------------
-
-  /** `own` are this host's current segments. `members` are all known members, with or without this host. */
+  /** `own`: this host's current segments. `members`: all known members, with or without this host. */
   segmentsChanged(own: readonly Segment[], members: ReadonlyMap<MemberName, Member>, now: Instant): void {
     const before = this.#list;
     const list = own.map((segment) => {
@@ -104,7 +96,7 @@ export class Watch {
       watch.closeAll();
       this.#segments.delete(watch.key);
       if (!watch.hadPeers) continue;
-      // A NIC without carrier counts as isolated until it is back and hears somebody.
+      // A NIC without carrier counts as isolated until it is back up and receives a packet.
       if (this.#left.size < SEGMENTS_REMEMBERED) this.#left.set(watch.key, watch.isNeverHeard);
       if (!watch.isolated) this.#events.push({ kind: 'isolated', segment: watch.key });
     }
@@ -115,7 +107,7 @@ export class Watch {
     this.membersChanged(members.keys(), members, now);
   }
 
-  /** `names` are those whose record may have changed since the last call; one that is gone from `members` is forgotten. */
+  /** `names`: the members that may have changed. One that is missing from `members` is forgotten. */
   membersChanged(names: Iterable<MemberName>, members: ReadonlyMap<MemberName, Member>, now: Instant): void {
     const touched = new Set<SegmentWatch>();
     for (const name of names) {
@@ -126,9 +118,7 @@ export class Watch {
     for (const watch of touched) watch.relink(now);
   }
 
-  // --- what is heard --------------------------------------------------------------------------------------------
-
-  /** A heartbeat that came to this host's own address on `segment`; `connection` is the TCP connection, if not by UDP. */
+  /** Handles a heartbeat sent to our address on `segment`. `connection` is undefined for UDP. */
   heartbeat(
     beat: Heartbeat,
     from: Endpoint,
@@ -147,7 +137,7 @@ export class Watch {
     if (segment !== undefined) this.#segments.get(segment)?.pulseKey(notice);
   }
 
-  /** Any other authentic packet; it proves life only on the segment that it came on. */
+  /** Records any other authenticated packet. It proves liveness only on the segment where it arrived. */
   heard(name: MemberName, segment: SegmentKey | undefined, now: Instant): void {
     if (segment === undefined) return;
     const watch = this.#segments.get(segment);
@@ -156,17 +146,17 @@ export class Watch {
     watch.heard(name, now);
   }
 
-  /** News of a neighbour's pulse. The pulse listener reports a lost pulse at once, so a neighbour with a pulse needs no timer. */
+  /** Applies an update from the pulse thread, which reports lost pulse packets at once and so replaces a timer. */
   pulsed(pulse: PulseHeard): void {
     this.#segments.get(pulse.segment)?.pulsed(pulse);
   }
 
-  /** `at` is when the next beat of this host's own pulse is or was due. A late beat shows that this host was paused. */
+  /** Records when our next pulse packet is due. A late one shows that this host stalled. */
   pulseDue(at: Instant): void {
     this.#pulseDueAt = at;
   }
 
-  /** Takes an ack. Returns whether it answers a ping-request of the watch. */
+  /** Handles an ack. Returns whether it belongs to one of the failure detector's ping-requests. */
   acked(seq: number, now: Instant): boolean {
     if (!this.#context.heartbeatSender.isPing(seq)) return false;
     this.notice(now);
@@ -189,21 +179,21 @@ export class Watch {
     this.#segments.get(segment)?.watchClosed(peer, how, now);
   }
 
-  /** Has peers confirm this host's claims on every segment. */
+  /** Starts a confirmation of this host's claims on every segment. */
   doubtAll(now: Instant): void {
     for (const { watch } of this.#list) watch.doubt(now);
   }
 
-  /** Others should be on that segment: this host trusts it only when it has heard somebody there. */
+  /** Peers are expected on the segment, so it is trusted only after a packet has arrived. */
   expectPeers(segment: SegmentKey, now: Instant): void {
     this.#segments.get(segment)?.expectPeers(now);
   }
 
-  /** Where this host hears nobody and no other member is, silence is normal: there is nobody to wait for. */
+  /** Stops waiting for peers on silent segments that no other member has. */
   findLonely(members: ReadonlyMap<MemberName, Member>): void {
     const silent = this.#list.filter(({ watch }) => watch.isSilent);
     if (silent.length === 0) return;
-    // With 1,000 members this runs for each that changes, so stop at the first that answers.
+    // With 1,000 members this runs for each change, so stop at the first match.
     const { name: self } = this.#context.heartbeatSender;
     const has = (isSought: (member: Member) => boolean): boolean =>
       members.values().some((member) => member.name !== self && isSought(member));
@@ -216,7 +206,7 @@ export class Watch {
     }
   }
 
-  /** This host has just probed the wire for a take-over: check now whether others hear it. */
+  /** Call after the ARP or NDP probes for a failover: checks that our packets arrive. */
   takingOver(now: Instant): void {
     if (this.#context.isTakingOver()) for (const { watch } of this.#list) watch.askWhoHears(now);
   }
@@ -225,8 +215,6 @@ export class Watch {
     this.notice(now);
     for (const { watch } of this.#list) watch.farewell(message, now);
   }
-
-  // --- time -----------------------------------------------------------------------------------------------------
 
   advance(now: Instant): void {
     this.notice(now);
@@ -243,7 +231,7 @@ export class Watch {
     this.#tickedAt = after(due, heartbeatMs) > now ? due : now;
   }
 
-  /** When heartbeats are due: at each beat, or every CALM_BEATS beats while `isCalm`. */
+  /** When the next heartbeats are due: every interval, or every IDLE_INTERVALS intervals while `isIdle`. */
   #tickAt(): Instant {
     const beats = this.isCalm ? CALM_BEATS : 1;
     return after(this.#tickedAt, beats * this.#settings.heartbeatMs);
@@ -259,8 +247,8 @@ export class Watch {
   }
 
   /**
-   * Detects a pause of this host: a beat that is more than `overrunMs` late. Every event checks this, because packets
-   * that queued up during the pause are read before the timer fires. Returns whether there was a pause.
+   * Returns whether this host stalled: a heartbeat or pulse packet is over `overrunMs` late. Every event checks this, because queued
+   * packets are read before the timer fires.
    */
   notice(now: Instant): boolean {
     this.#now = now;
@@ -275,20 +263,18 @@ export class Watch {
     return true;
   }
 
-  // --- views ----------------------------------------------------------------------------------------------------
-
-  /** Events since the last call. */
+  /** Returns and clears the pending events. */
   take(): readonly WatchEvent[] {
     return this.#events.length === 0 ? NONE : this.#events.splice(0);
   }
 
-  /** Whether addresses of that segment may be renewed now. */
+  /** Whether this host may renew VIPs on the segment. */
   mayRenew(segment: SegmentKey): boolean {
     const state = this.#segments.get(segment)?.state;
     return state === 'trusted' || (state === 'isolated' && !this.#releases);
   }
 
-  /** Segments where this host may know too little, and why. */
+  /** The segments on which this host's view may be stale, and why. */
   doubts(): ReadonlyMap<SegmentKey, Doubt> {
     const doubts = new Map<SegmentKey, Doubt>();
     for (const { watch } of this.#list) {
@@ -298,7 +284,7 @@ export class Watch {
     return doubts;
   }
 
-  /** Whether heartbeats can pause, on every segment. */
+  /** Whether heartbeats can slow down on every segment, because pulse packets suffice. */
   get isCalm(): boolean {
     if (this.#pulseDueAt === undefined) return false;
     for (const { watch } of this.#list) if (!watch.isCalm(this.#now)) return false;
@@ -309,7 +295,7 @@ export class Watch {
     return this.#segments.get(segment)?.hadPeers === true;
   }
 
-  /** Also true of a segment that this host lost while it had peers there. */
+  /** Also true for a segment that this host lost while it had peers there. */
   isIsolated(segment: SegmentKey): boolean {
     return this.#segments.get(segment)?.isolated ?? this.#left.has(segment);
   }
@@ -318,23 +304,23 @@ export class Watch {
     return this.#left.size > 0 || this.#list.some(({ watch }) => watch.isolated);
   }
 
-  /** Segments where this host had peers and has no NIC now that is up. */
+  /** Segments on which this host had peers, and now has no NIC that is up. */
   lost(): IteratorObject<SegmentKey> {
     return this.#left.keys();
   }
 
-  /** Whether nobody was ever heard there, although somebody should have been. */
+  /** Whether peers are expected on the segment, but no packet has arrived yet. */
   isNeverHeard(segment: SegmentKey): boolean {
     return this.#segments.get(segment)?.isNeverHeard === true;
   }
 
-  /** Whether anybody there hears this host; undefined when it is alone. */
+  /** Evidence that our packets arrive on the segment; undefined if this host is alone there. */
   answered(segment: SegmentKey): Answered | undefined {
     const until = this.#segments.get(segment)?.answeredUntil;
     return until === undefined ? undefined : { until, isExpected: this.#releases };
   }
 
-  /** Whether this host hears somebody there and its own claims are confirmed. */
+  /** Whether this host receives packets on the segment, and its claims are confirmed. */
   isConfirmed(segment: SegmentKey): boolean {
     return this.#segments.get(segment)?.confirmed === true;
   }
@@ -343,7 +329,7 @@ export class Watch {
     return this.#segments.get(segment)?.neighbours() ?? [];
   }
 
-  /** The member's last sign of life that this host noticed itself, without what gossip says. */
+  /** The member's last sign of life that this host observed itself, ignoring gossip. */
   lastHeard(name: MemberName): SignOfLife | undefined {
     let last: SignOfLife | undefined;
     for (const { watch } of this.#list) {
@@ -353,7 +339,7 @@ export class Watch {
     return last;
   }
 
-  /** This host's current verdict on a neighbour. */
+  /** This host's current failure report about a neighbour. */
   silence(name: MemberName, segment: SegmentKey): Silence | undefined {
     return this.#segments.get(segment)?.silence(name);
   }
@@ -368,14 +354,14 @@ export class Watch {
 }
 
 const NONE: readonly WatchEvent[] = [];
-/** How many beats apart a heartbeat asks for an immediate answer, which measures the round trip. */
+/** Every this many heartbeat intervals, a heartbeat requests an immediate reply to measure the round trip. */
 const MEASURE_BEATS = 64;
-/** How many beats apart heartbeats are while `isCalm`. */
+/** Heartbeat intervals between two heartbeats while `isIdle`. */
 const CALM_BEATS = 200;
-/** Limit of remembered segments, for a host whose subnets change all the time. */
+/** Bounds the lost segments of a host whose subnets keep changing. */
 const SEGMENTS_REMEMBERED = 64;
 
-/** Adds a member to the ring of a segment, updates it or removes it. Returns whether the neighbours may have changed. */
+/** Adds, updates or removes a member in a segment's ring. Returns whether the neighbours may have changed. */
 function place(watch: SegmentWatch, own: Segment, name: MemberName, member: Member | undefined): boolean {
   const there =
     member !== undefined && (member.state === 'alive' || member.state === 'suspect')
@@ -387,8 +373,7 @@ function place(watch: SegmentWatch, own: Segment, name: MemberName, member: Memb
     const to = there.ip === gossip.ip ? gossip : { ip: there.ip, port: gossip.port };
     return watch.ring.put({ name, to, gossip, incarnation, alive: state === 'alive', lifetimeMs });
   }
-  // A living member that no longer lists this segment has left it, like a member that leaves the cluster. A member that
-  // is cut off from it has not left.
+  // A live member that no longer lists this segment has left it gracefully, unless it is isolated there.
   const cutOff = member?.meta.cutOff?.find((segment) => isSameSubnet(segment, own));
   const hasLeft = member?.state === 'left' || (member?.state === 'alive' && cutOff === undefined);
   const port = member?.meta.endpoint.port;

@@ -4,21 +4,20 @@ import type { MemberName } from '../types.ts';
 import type { OwnClaims } from './own-claims.ts';
 
 /**
- * Removes claims on addresses that no Service has any more. Their owner releases them. When the owner is gone for long,
- * every host that sees this releases them, with the same next epoch. Each host forgets a released claim a day later.
+ * Expires claims on VIPs that no Service uses. Normally the owner releases them. If the owner has long been gone, every host does,
+ * with the same next epoch. Each host forgets a released claim a day later.
  *
- * Forgetting cannot bring an old claim back. A first claim on an address goes above every known release (`Claims.floor`).
- * The highest release is never forgotten, so that hosts that join learn it. When a host returns after a long time, its
- * old claims are below that, whatever happened to the addresses meanwhile.
+ * Forgetting cannot revive an old claim: a VIP's first claim starts above every known release (`Claims.baseEpoch`), and the highest
+ * release is never forgotten, so that joining hosts learn it. The old claims of a returning host are below that epoch.
  */
 
-/** Claims of this age are checked. */
+/** Only claims of at least this age expire. */
 export const AGED_MS = 24 * 3_600_000;
 export const CHECK_EVERY_MS = 3_600_000;
 
 export type ClaimExpiryHost = {
   readonly holdings: OwnClaims;
-  /** Undefined while this host has no fresh view of the Services. */
+  /** Returns undefined while this host's view of the Services is stale. */
   readonly isWanted: () => ((ip: Ip) => boolean) | undefined;
   readonly isGone: (owner: MemberName) => boolean;
 };

@@ -7,15 +7,11 @@ import type { Claim, Member, MemberName, SegmentKey } from '../types.ts';
 import { updateBytes } from '../wire/codec-updates.ts';
 import { type ClaimUpdate, MAX_HANDOVER_CLAIMS, MAX_UPDATES_BYTES } from '../wire/message.ts';
 
-/**
- * Sends claims directly to members that must know them sooner than gossip brings them: a former owner that may still
- * answer, or an owner that may not have the address any more. They are collected per receiver, so that a thousand
- * addresses take a few packets.
- */
+/** Sends claims directly, ahead of gossip, to a previous or ineligible owner. Batched per receiver: 1,000 VIPs take a few packets. */
 
-/** Claims within this time go out together. */
+/** Claims within this time are sent together. */
 const NOTIFY_AFTER_MS = 2;
-/** How many members this host asks for news after an isolation. */
+/** How many members this host starts a push/pull with after an isolation. */
 const CATCH_UP_MEMBERS = 3;
 
 export class ClaimNotices {
@@ -39,14 +35,14 @@ export class ClaimNotices {
     this.#out = out;
   }
 
-  /** Tells `to` of the current claim. */
+  /** Queues the current claim for `to`. */
   notify(to: MemberName, claim: Claim, now: Instant): void {
     if (to === this.#self) return;
     append(this.#notices, to, { kind: 'claim', ...claim });
     this.#sendAt = earliest(this.#sendAt, after(now, NOTIFY_AFTER_MS));
   }
 
-  /** Asks `owner` to hand the address over. */
+  /** Queues a hand-over request to `owner`. */
   ask(owner: MemberName, claim: Claim, now: Instant): void {
     append(this.#asked, owner, claim);
     this.#sendAt = earliest(this.#sendAt, after(now, NOTIFY_AFTER_MS));
@@ -59,7 +55,7 @@ export class ClaimNotices {
     for (const member of this.#members().values()) {
       if (member.name === this.#self || member.state === 'left') continue;
       if (!member.meta.segments.some(({ subnet }) => segmentKey(subnet) === segment)) continue;
-      // Reservoir sampling: each of those seen is as likely to be chosen as any other.
+      // Reservoir sampling: each member so far is equally likely to be chosen.
       seen += 1;
       const index = seen <= CATCH_UP_MEMBERS ? chosen.length : Math.floor(this.#random() * seen);
       if (index < CATCH_UP_MEMBERS) chosen[index] = member;
@@ -83,8 +79,7 @@ export class ClaimNotices {
   #sendNotices(name: MemberName, updates: readonly ClaimUpdate[]): void {
     const member = this.#members().get(name);
     if (member === undefined) return;
-    // Send to all its known addresses: it may answer for the claimed ones on a network that works, while its
-    // endpoint is on one that does not.
+    // Send to all the member's addresses: it may answer ARP on a working network while its gossip endpoint is on a broken one.
     const ways = [member.meta.endpoint, ...otherWays(member)];
     let packet: ClaimUpdate[] = [];
     let bytes = 0;

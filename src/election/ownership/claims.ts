@@ -4,31 +4,23 @@ import type { Claim, MemberName } from '../types.ts';
 import { hashText, mix, winsTie } from '../wire/rank.ts';
 
 /**
- * The table of claims: who owns which address. All hosts end up with the same table, in whatever order they hear the
- * claims. Of two claims for one address the higher epoch wins. At equal epochs a claim with an owner wins over a release,
- * and `winsTie()` in `rank.ts` decides between two owners.
+ * The claim table: which member owns which VIP. All hosts converge, in whatever order claims arrive. The higher epoch wins. At equal
+ * epochs an owner wins over a release, and `winsTie()` decides between two owners.
  *
- * Two hosts compare digests to see whether they know the same owners. A digest is the XOR of a hash of each claim. There
- * is one for the whole table and one for each owner, and a heartbeat carries both. Released claims are in no digest,
- * because each host forgets them at a time of its own (`claim-expiry.ts`). A host that missed a release still counts the
- * old owner, so its digest differs.
+ * Heartbeats carry digests, the XOR of the claims' hashes, of the whole table and of the sender's claims. Released claims are in no
+ * digest, because each host forgets them at a different time. A host that missed a release still counts the old owner, so its digest
+ * differs.
  */
 
-/**
- * When full, a sixteenth of the table is dropped, the oldest claims first: those that no Service wants, then others. This
- * host's own claims are never dropped.
- */
+/** Overflow: the oldest sixteenth is evicted, unwanted claims first. This host's own claims are never evicted. */
 export const CLAIM_LIMIT = 65_536;
-/**
- * Limit of wanted addresses, which the plan enforces. So no wanted claim is ever dropped, which would let two hosts claim
- * the address. The rest of the table is for claims that nobody needs any more (`claim-expiry.ts`).
- */
+/** The plan enforces this limit, so no wanted claim is evicted, which would allow two owners. The rest of the table holds unwanted claims. */
 export const WANTED_LIMIT = 50_000;
-/** Epochs grow by one per move. A larger one than this is a mistake of its sender, and would leave no room above it. */
+/** Epochs grow by one per move. A larger epoch is the sender's bug, and would leave no room above it. */
 export const MAX_EPOCH = 2 ** 40;
-/** Limit of the first epoch that is heard for an address: it leaves room for as many moves again. */
+/** Limits the first epoch received for a VIP, to leave room for as many moves again. */
 const MAX_FIRST_EPOCH = 2 ** 39;
-/** Limit of a jump between epochs: more moves than any host could have missed. */
+/** More moves than any host could have missed. */
 const MAX_EPOCH_JUMP = 2 ** 20;
 
 export type Merge = 'newer' | 'same' | 'older';
@@ -37,7 +29,7 @@ type Entry = {
   readonly claim: Claim;
   readonly since: Instant;
   readonly digest: number;
-  /** Who owned a released address. */
+  /** The last owner of a released VIP. */
   readonly former: MemberName | undefined;
 };
 
@@ -66,34 +58,34 @@ export class Claims {
     return this.#entries.get(ip)?.claim;
   }
 
-  /** When this host learnt of the current claim. */
+  /** When this host learned of the current claim. */
   since(ip: Ip): Instant | undefined {
     return this.#entries.get(ip)?.since;
   }
 
-  /** The owner, or who released the address. */
+  /** The VIP's owner, or the member that released it. */
   lastOwner(ip: Ip): MemberName | undefined {
     const entry = this.#entries.get(ip);
     return entry?.claim.owner ?? entry?.former;
   }
 
-  /** The addresses of an owner, wanted or not. Not to be held across a `merge()`. */
+  /** A member's VIPs, wanted or not. Do not keep the set across a `merge()`. */
   ownedBy(name: MemberName): ReadonlySet<Ip> {
     return this.#ownedBy.get(name) ?? NOTHING;
   }
 
-  /** All claims, the oldest first; the same array until one changes, because pushes and pulls ask often. */
+  /** All claims, oldest first. Cached until one changes, because each push/pull needs them. */
   list(): readonly Claim[] {
     this.#list ??= Array.from(this.#entries.values(), ({ claim }) => claim);
     return this.#list;
   }
 
-  /** The highest epoch of any release or dropped claim that this host has known. A first claim for an address goes above it. */
+  /** The highest epoch of any known release or evicted claim. A VIP's first claim starts above it. */
   get floor(): number {
     return this.#floor;
   }
 
-  /** The claims that have stood since `at` or longer, as a copy. */
+  /** A copy of the claims that have not changed since `at`. */
   until(at: Instant): readonly Claim[] {
     const claims: Claim[] = [];
     for (const { claim, since } of this.#entries.values()) {
@@ -103,7 +95,7 @@ export class Claims {
     return claims;
   }
 
-  /** Forgets a released claim, unless other hosts learn the floor from it. */
+  /** Forgets a released claim, unless other hosts learn `baseEpoch` from it. */
   forget(ip: Ip): void {
     const entry = this.#entries.get(ip);
     if (entry === undefined || entry.claim.owner !== undefined || entry.claim.epoch >= this.#floor) return;
@@ -111,20 +103,20 @@ export class Claims {
     this.#list = undefined;
   }
 
-  /** The digest of all claims with an owner; tables of equal owners have equal digests. */
+  /** The digest of all claims that have an owner. */
   digest(): number {
     return this.#digest;
   }
 
-  /** The digest of the claims of one owner; 0 when it has none. */
+  /** The digest of one owner's claims; 0 if it has none. */
   digestOf(owner: MemberName): number {
     return this.#ownerDigests.get(owner) ?? 0;
   }
 
-  /** How `claim` compares with the current claim for its address; a newer one replaces that. */
+  /** Compares `claim` with the VIP's current claim, and stores it if it is newer. */
   merge(claim: Claim, now: Instant): Merge {
     const before = this.#entries.get(claim.ip);
-    // A release that is not above the floor may have been forgotten here. Ignore it: any later claim is above the floor.
+    // Ignore a release at or below `baseEpoch`: this host may have forgotten it, and any later claim is above that epoch.
     const isReleased = before === undefined && claim.owner === undefined;
     if (isReleased && claim.epoch <= this.#floor && !this.#isWanted(claim.ip)) return 'same';
     const limit = before === undefined ? MAX_FIRST_EPOCH : before.claim.epoch + MAX_EPOCH_JUMP;
@@ -140,7 +132,7 @@ export class Claims {
 
   #insert({ ip, owner, epoch }: Claim, now: Instant, before: MemberName | undefined): void {
     const digest = mix(mix(hashText(ip) + this.#hashOf(owner)) ^ mix(epoch) ^ Math.floor(epoch / 2 ** 32));
-    // Insert again at the end: the map is in the order of age.
+    // Delete and insert, to keep the map ordered by age.
     this.#entries.delete(ip);
     const former = owner === undefined ? before : undefined;
     this.#entries.set(ip, { claim: { ip, owner, epoch }, since: now, digest, former });
@@ -191,7 +183,7 @@ export class Claims {
         if (owner === this.#self || isKept(ip)) continue;
         this.#remove(entry);
         this.#entries.delete(ip);
-        // Raise the floor, so that a new claim for this address is above what others may still know.
+        // A new claim for this VIP must start above the epoch that other hosts may still know.
         this.#raiseFloor(entry.claim.epoch);
         surplus -= 1;
       }

@@ -2,14 +2,11 @@ import { type DamperStatus, FlapDamper } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
 
-/**
- * Decides when a host gives up a VIP because of labels. The reason must last, and a preferred host that keeps failing must stay
- * healthy for longer each time. The election uses this for layer 2 VIPs, the plan for routed ones. Pure.
- */
+/** Delays moves that node labels cause, and damps failback to a preferred host that keeps failing. For layer 2 and routed VIPs. Pure. */
 
-/** The wait after a change of labels or a drain. Meanwhile the other hosts' copies of the labels catch up. */
+/** The delay after a label change or a drain, during which the other hosts' copies of the labels catch up. */
 export const LABEL_WAIT_MS = 5_000;
-/** The wait after the first failure of a preferred host. */
+/** The failback delay after the first failure of a preferred host. */
 export const FAILBACK_WAIT_MS = 10_000;
 export const LONGEST_FAILBACK_WAIT_MS = 3_600_000;
 const DAMPING = {
@@ -19,7 +16,7 @@ const DAMPING = {
   expiryMs: 3_600_000,
 };
 
-/** Stands for all preferred hosts, where the caller does not tell them apart. */
+/** Stands for all preferred hosts, for callers that do not distinguish them. */
 const ANY_HOST = 'any';
 
 /** Both maps are bounded by the wanted VIPs, because the caller forgets the others. */

@@ -5,24 +5,24 @@ import type { Claim, Endpoint, MemberName } from '../types.ts';
 import type { HandOver } from '../wire/message.ts';
 
 /**
- * The taking side of a planned move. An accepted address is granted at once. When the kernel has it and it was announced,
- * this host sends `taken` to the old owner until that one answers `released`.
+ * The receiving side of a planned hand-over. An accepted VIP is granted at once. When it has been added and announced, this host
+ * repeats `taken` until the previous owner replies `released`.
  *
  *   accepted ──held──► taken ──"released", or TAKEN_TRIES──► (nothing)
- *      └──too late, or the wire or the kernel refused──► declined
+ *      └──timeout, conflict or kernel error──► declined
  *
- * A decline is final for that offer. The owner asks the next standby at once, while copies of the offer may still wait in this
- * host's socket. If this host accepted one of them, two hosts would take the VIP with the same epoch.
+ * A decline is final for that offer. The owner tries the next standby at once, while copies of the offer may still be queued in our
+ * socket. Accepting one would let two hosts claim the VIP with the same epoch.
  */
 
-/** How often and how fast `taken` is repeated: both hosts have the address until it arrives. */
+/** `taken` is repeated quickly, because both hosts have the VIP until it arrives. */
 const TAKEN_TRIES = 20;
 const TAKEN_RETRY_MS = 15;
-/** How long to collect held addresses of a batch for one `taken`: most of them follow each other within this. */
+/** How long to collect the VIPs of a batch for one `taken`; most are added within this time of each other. */
 const TAKEN_GATHER_MS = 2;
-/** Addresses accepted at a time; what is offered beyond is declined, and offered again later. */
+/** Overflow: further offers are declined, and the owner repeats them later. */
 const INCOMING_LIMIT = 4_096;
-/** Offers whose declines this host remembers. Each owner has at most two open offers for it. */
+/** How many declined offers are remembered. Each owner has at most two open offers to this host. */
 const DECLINED_LIMIT = 256;
 
 type Batch = {
@@ -42,7 +42,7 @@ export class IncomingHandOvers {
   readonly #send: (to: Endpoint, message: HandOver) => void;
   readonly #batches = new Map<string, Batch>();
   readonly #pending = new Map<Ip, Batch>();
-  /** By offer, the oldest first. */
+  /** The declined VIPs of each offer, oldest first. */
   readonly #declined = new Map<string, Set<Ip>>();
 
   constructor(self: MemberName, settings: ElectionSettings, send: (to: Endpoint, message: HandOver) => void) {
@@ -51,25 +51,22 @@ export class IncomingHandOvers {
     this.#send = send;
   }
 
-  /** Batches that are not yet finished with their old owner. */
+  /** The number of unfinished batches. */
   get size(): number {
     return this.#batches.size;
   }
 
-  /** Whether `ip` was accepted from `from` and is not yet held. */
+  /** Whether `ip` was accepted from `from` and has not been added yet. */
   isPending(ip: Ip, from: MemberName): boolean {
     return this.#pending.get(ip)?.from === from;
   }
 
-  /** Until when this host may take an address that it has accepted and does not hold yet. */
+  /** The deadline for adding an accepted VIP. */
   patientUntil(ip: Ip): Instant | undefined {
     return this.#pending.get(ip)?.expiresAt;
   }
 
-  /**
-   * Handles an offer and returns the accepted addresses, which are to be granted. If this host already owns some, it
-   * sends `taken` for them again. It declines the rest. A repeated offer changes nothing while its batch is under way.
-   */
+  /** Returns the VIPs of an offer to grant. Repeats `taken` for those already owned, and declines the rest. Idempotent within a batch. */
   offered(
     offer: HandOver,
     endpoint: Endpoint,
@@ -103,14 +100,14 @@ export class IncomingHandOvers {
     return accepted;
   }
 
-  /** The addresses in a repeated offer for which this host has sent `taken`: the owner did not receive that. */
+  /** The VIPs in a repeated offer whose `taken` did not reach the owner. */
   missed(offer: HandOver): readonly Ip[] {
     const batch = this.#batches.get(keyOf(offer));
     if (batch === undefined || batch.tries === 0) return [];
     return offer.claims.map(({ ip }) => ip).filter((ip) => batch.taken.has(ip));
   }
 
-  /** This host holds the address and has claimed it: tells the old owner. */
+  /** This host has added and claimed the VIP: schedules `taken`. */
   held(claim: Claim, now: Instant): void {
     const batch = this.#pending.get(claim.ip);
     if (batch === undefined) return;
@@ -122,7 +119,7 @@ export class IncomingHandOvers {
     if (soon < batch.resendAt) batch.resendAt = soon;
   }
 
-  /** This host cannot hold the address after all. It declines, and the owner, whose claim stands, asks the next heir. */
+  /** Declines an accepted VIP after all. The owner's claim stands, and it tries the next standby. */
   decline(ip: Ip, standing: Claim | undefined): void {
     const batch = this.#pending.get(ip);
     this.forget(ip);
@@ -138,7 +135,7 @@ export class IncomingHandOvers {
     this.#send(batch.endpoint, this.#message('declined', batch.seq, claims));
   }
 
-  /** Ends the hand-over of an address without a message: the owner knows, or is gone. */
+  /** Cancels a VIP's hand-over without a message, because the owner knows or is gone. */
   forget(ip: Ip): void {
     const batch = this.#pending.get(ip);
     if (batch === undefined) return;
@@ -147,7 +144,7 @@ export class IncomingHandOvers {
     this.#forgetIfDone(batch);
   }
 
-  /** The old owner has let go of all addresses taken with this batch. Returns them. */
+  /** The previous owner has removed the VIPs of this batch. Returns them. */
   released(from: MemberName, seq: number): readonly Ip[] {
     const batch = this.#batches.get(keyOf({ from, seq }));
     if (batch === undefined) return [];
@@ -158,7 +155,7 @@ export class IncomingHandOvers {
     return taken;
   }
 
-  /** Returns accepted addresses that took too long: the owner is about to ask somebody else. */
+  /** Returns the accepted VIPs that timed out: the owner is about to try another standby. */
   advance(now: Instant): readonly Ip[] {
     const late: Ip[] = [];
     for (const batch of [...this.#batches.values()]) {
@@ -182,7 +179,7 @@ export class IncomingHandOvers {
     batch.resendAt = after(now, TAKEN_RETRY_MS);
     this.#send(batch.endpoint, this.#message('taken', batch.seq, [...batch.taken.values()]));
     if (batch.tries < TAKEN_TRIES) return;
-    // Give up: gossip brings the claims as well, and failure detection handles an owner that hears nothing.
+    // Stop retrying: gossip carries the claims too, and failure detection handles an unreachable owner.
     batch.taken.clear();
     batch.resendAt = NEVER;
     this.#forgetIfDone(batch);
@@ -193,7 +190,7 @@ export class IncomingHandOvers {
   }
 
   #newBatch({ seq, from }: HandOver, endpoint: Endpoint, arrivedAt: Instant): Batch {
-    // Expire before the owner's own timeout, so that two heirs never take the same address.
+    // Expire before the owner's timeout, so that two standbys never acquire the same VIP.
     const expiresAt = after(arrivedAt, this.#settings.handOverTimeoutMs * 0.8);
     const pending = new Set<Ip>();
     return { seq, from, endpoint, pending, taken: new Map(), expiresAt, resendAt: NEVER, tries: 0 };

@@ -7,38 +7,33 @@ import type { HandOver, HandOverDone } from '../wire/message.ts';
 import { MAX_HANDOVER_CLAIMS } from '../wire/message.ts';
 
 /**
- * The giving side of a planned move, make-before-break. This host offers addresses that should move to their heirs, in batches.
+ * The sending side of a planned hand-over, make-before-break. This host offers VIPs to their standbys, in batches.
  *
- *   wished ──room──► offered ──taken──► overlapping ──handOverOverlapMs──► let go, "released"
+ *   queued ──room──► offered ──taken──► overlapping ──handOverOverlapMs──► removed, "released"
  *     ▲                 │
- *     └──declined, or no answer in handOverTimeoutMs: the next heir; none left: given up
+ *     └──declined, or no reply in handOverTimeoutMs: the next standby; none left: abandoned
  *
- * This host keeps its grant until the overlap ends, so it still answers while the heir takes the address. Urgent moves (a
- * drain, the last endpoint gone) and others (rebalance, requests) have separate limits.
+ * This host answers ARP until the overlap ends. Urgent moves (a drain, the last endpoint gone) and others have separate limits.
  */
 
-/**
- * How an address should move. `leave`: to any standby, because this host may not have it. The others: only to the
- * member named in the wish.
- */
+/** `leave`: this host is ineligible, so any standby will do. The other kinds move the VIP only to one named member. */
 export type HandOverKind = 'leave' | 'rebalance' | 'request';
 
-/** Urgent moves under way at a time. */
+/** Concurrent urgent hand-overs. */
 export const LEAVING_LIMIT = 512;
-/** Other moves under way at a time; the next begin when these are done. */
+/** Concurrent hand-overs that are not urgent. */
 export const REBALANCE_BATCH = 16;
 /**
- * An offer is repeated until it is answered. The repetition tells an heir that its answer was lost; until an answer
- * arrives, both hosts have the address.
+ * An offer is repeated until it gets a reply, which also shows the standby that its reply was lost. Until then both hosts may have the VIP.
  */
 const OFFER_RETRY_MS = 15;
 
 export type OutgoingHost = {
   readonly heirOf: (ip: Ip, tried: ReadonlySet<MemberName>) => MemberName | undefined;
-  /** Whether this host may not have it any more. If so, it asks one heir after the other. */
+  /** Whether this host has become ineligible for the VIP. If so, it tries one standby after another. */
   readonly mustLeave: (ip: Ip) => boolean;
   readonly endpointOf: (name: MemberName) => Endpoint | undefined;
-  /** The current claim, if this host still owns the address. */
+  /** The current claim, if this host still owns the VIP. */
   readonly ownClaim: (ip: Ip) => Claim | undefined;
   readonly send: (to: Endpoint, message: HandOver | HandOverDone) => void;
 };
@@ -74,9 +69,9 @@ type Lane = {
 type Overlap = { readonly at: Instant; readonly seq: number; readonly endpoint: Endpoint };
 
 export type OutgoingRound = {
-  /** The overlap of these addresses is over: withdraw them. */
+  /** VIPs whose overlap has ended. The caller withdraws them. */
   readonly over: readonly Ip[];
-  /** Nobody took these: wish for them again later, if they still have to move. */
+  /** VIPs that no standby accepted. The caller requests their hand-over again later, if they still have to move. */
   readonly givenUp: readonly Ip[];
 };
 
@@ -100,12 +95,12 @@ export class OutgoingHandOvers {
     this.#host = host;
   }
 
-  /** Addresses that wait, are offered or overlap. */
+  /** The number of VIPs that are queued, offered or overlapping. */
   get size(): number {
     return this.#moves.size + this.#overlaps.size;
   }
 
-  /** Why and to whom `ip` is to move; undefined when it is not. */
+  /** The pending hand-over of `ip`, if there is one. */
   moveOf(
     ip: Ip,
   ): { readonly reason: HandOverKind; readonly to: MemberName; readonly isOffered: boolean } | undefined {
@@ -113,18 +108,18 @@ export class OutgoingHandOvers {
     return move && { reason: move.reason, to: move.to, isOffered: move.offer !== undefined };
   }
 
-  /** Why this host has offered `ip` to that member; undefined when it has not. */
+  /** Why this host has offered `ip` to that member; undefined if it has not. */
   whyOffered(ip: Ip, to: MemberName): MoveReason | undefined {
     const move = this.#moves.get(ip);
     return move?.offer?.to === to ? move.why : undefined;
   }
 
-  /** Whether the new owner has it while this host still answers for a moment. */
+  /** Whether the new owner has the VIP while this host briefly still answers for it. */
   isOverlapping(ip: Ip): boolean {
     return this.#overlaps.has(ip);
   }
 
-  /** Asks for `ip` to be moved to `to`. A more urgent reason replaces one that waits. */
+  /** Queues a hand-over of `ip`. An urgent one replaces a queued one that is not. */
   request(ip: Ip, reason: HandOverKind, to: MemberName, why: MoveReason): void {
     const known = this.#moves.get(ip);
     if (
@@ -141,16 +136,13 @@ export class OutgoingHandOvers {
     this.#enqueue(move);
   }
 
-  /**
-   * The address may stay after all. If it has been offered, the heir may have taken it by now, so that
-   * hand-over runs to its end.
-   */
+  /** Cancels a queued `leave`. A hand-over that has been offered continues, because the standby may already have the VIP. */
   stay(ip: Ip): void {
     const move = this.#moves.get(ip);
     if (move?.reason === 'leave' && move.offer === undefined) this.forget(ip);
   }
 
-  /** The address is no longer ours to give; an overlap runs to its end. */
+  /** Drops the hand-over of a VIP that this host no longer owns. An overlap continues. */
   forget(ip: Ip): void {
     const move = this.#moves.get(ip);
     if (move === undefined) return;
@@ -159,10 +151,7 @@ export class OutgoingHandOvers {
     else this.#leaveOffer(move, move.offer);
   }
 
-  /**
-   * A member can take no addresses any more. Those that wait for it go to the next heir. Those already offered stay with
-   * it, because it may have taken them.
-   */
+  /** Moves the VIPs queued for this member to the next standby. Open offers stay, because the member may have accepted them. */
   memberGone(name: MemberName): void {
     for (const { queues } of [this.#leaving, this.#ordering]) {
       for (const move of [...(queues.get(name) ?? [])]) this.#next(move);
@@ -170,8 +159,8 @@ export class OutgoingHandOvers {
   }
 
   /**
-   * A newer claim ended this host's ownership of an address. If that completes a hand-over, the overlap begins, and the
-   * result is how long the move took, in ms. Otherwise returns undefined, and this host must let go at once.
+   * A newer claim replaced ours. If it completes a hand-over, starts the overlap and returns the hand-over's duration in ms.
+   * Otherwise returns undefined, and the caller must remove the VIP at once.
    */
   superseded(claim: Claim, now: Instant): number | undefined {
     const move = this.#moves.get(claim.ip);
@@ -183,7 +172,7 @@ export class OutgoingHandOvers {
     return now - offer.startedAt;
   }
 
-  /** Call this after merging the claims of a `taken`. Sends `released` if this host answers for none of them any more. */
+  /** Call after merging the claims of a `taken`. Sends `released` if this host no longer answers for any of its VIPs. */
   taken(message: HandOver, from: Endpoint): void {
     if (message.claims.some(({ ip }) => this.#overlaps.has(ip) || this.#host.ownClaim(ip) !== undefined))
       return;
@@ -245,7 +234,7 @@ export class OutgoingHandOvers {
     this.#host.send(to, { kind: 'released', from: this.#self, seq });
   }
 
-  /** One open offer per heir, so that a slow one holds up nobody else. */
+  /** Opens one offer per standby, so that a slow standby delays no other. */
   #fill(lane: Lane, now: Instant): void {
     for (const [to, queue] of lane.queues) {
       if (lane.underWay >= lane.limit) return;
@@ -287,7 +276,7 @@ export class OutgoingHandOvers {
     this.#host.send(offer.endpoint, { kind: 'offer', from: this.#self, seq: offer.seq, claims });
   }
 
-  /** On to the next heir, if the reason allows another and there is one. */
+  /** Queues the VIP for the next standby, or abandons the hand-over if there is none or its kind allows no other. */
   #next(move: PendingMove): void {
     this.forget(move.ip);
     move.tried.add(move.to);

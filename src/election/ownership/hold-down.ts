@@ -5,32 +5,28 @@ import type { ElectionSettings } from '../settings.ts';
 import type { MemberName, SegmentKey } from '../types.ts';
 
 /**
- * Decides when this host may take addresses that nobody serves. It waits while it may know too little:
- * - After a start, it waits for the other hosts to be heard. So it does on a segment that it has for the first time, as
- *   when its NIC gets an address long after lbd was started.
- * - After an isolation, it waits for others that may have been isolated as well. Otherwise a switch that comes up port
- *   by port would give everything to its first port.
- * - After a pause, it waits until a peer has confirmed its claims.
- * Each segment waits by itself, so that trouble on one does not leave the addresses of another unserved.
+ * Decides when this host may acquire unserved VIPs. It waits, on each segment separately, while its view may be incomplete:
+ * - After startup, and on a new segment, for the other hosts' first packets.
+ * - After an isolation, for other isolated hosts. Otherwise a switch that starts port by port would give all VIPs to its first port.
+ * - After a stall, until a peer has confirmed this host's claims.
  */
 
-/** After an isolation this host waits for members that were alive before it, but no longer than this. */
+/** The longest wait after an isolation for members that were alive before it. */
 const RETURN_SETTLE_LIMIT_MS = 10_000;
-/** Limit of segments for which this host keeps state. */
 const SEGMENTS_REMEMBERED = 64;
 
-/** State of a segment on which this host waits or is in doubt. */
+/** The state of a segment that is in hold-down or whose claims are unconfirmed. */
 type SegmentHoldDown = {
-  /** From then on this host may take addresses of others. */
+  /** When this host may acquire other hosts' VIPs. */
   openAt: Instant;
-  /** The latest instant to which `openAt` may be put off. */
+  /** The latest time to which `openAt` may be postponed. */
   limit: Instant;
   isOpen: boolean;
-  /** The host has this segment for the first time, and waits for the other hosts there. */
+  /** The segment is new to this process, which waits for the other hosts there. */
   isCold: boolean;
   doubt: Doubt | undefined;
   doubtedAt: Instant;
-  /** Members that were alive when this host became isolated; after its return, those that are still away. */
+  /** Members that were alive when this host became isolated, and have not returned yet. */
   readonly awaited: Set<MemberName>;
 };
 
@@ -38,29 +34,29 @@ export class HoldDown {
   readonly #settings: ElectionSettings;
   readonly #coldUntil: Instant;
   #isSettled = false;
-  /** Segments that this process has had. After SEGMENTS_REMEMBERED of them, every other segment counts as had. */
+  /** The segments that this process has seen. Once the set is full, every segment counts as seen. */
   readonly #had: Set<SegmentKey>;
-  /** Without an entry: open, and not in doubt. */
+  /** A segment without an entry is open and confirmed. */
   readonly #segments = new Map<SegmentKey, SegmentHoldDown>();
 
-  /** `segments` are those that the host starts with. */
+  /** `segments`: those that the host has at startup. */
   constructor(settings: ElectionSettings, segments: Iterable<SegmentKey>, startedAt: Instant) {
     this.#settings = settings;
     this.#had = new Set(segments);
     this.#coldUntil = after(startedAt, settings.settleMs);
   }
 
-  /** Whether the cold start is over: this host may now add addresses of its own that the kernel lacks. */
+  /** Whether the startup hold-down is over, so this host may add its own VIPs that the kernel lacks. */
   get isSettled(): boolean {
     return this.#isSettled;
   }
 
-  /** The same on one of these segments. */
+  /** Whether the startup hold-down is over on at least one of these segments. */
   isSettledOn(keys: readonly SegmentKey[]): boolean {
     return this.#isSettled && keys.some((key) => this.#segments.get(key)?.isCold !== true);
   }
 
-  /** The host got a segment. */
+  /** Starts the hold-down if the segment is new to this process. */
   begun(key: SegmentKey, now: Instant): void {
     if (this.#had.has(key) || this.#had.size >= SEGMENTS_REMEMBERED) return;
     this.#had.add(key);
@@ -73,12 +69,12 @@ export class HoldDown {
     segment.isCold = true;
   }
 
-  /** Whether at least one of these segments is not in doubt. */
+  /** Whether this host's claims are confirmed on at least one of these segments. */
   isConfirmed(keys: readonly SegmentKey[]): boolean {
     return keys.some((key) => this.#segments.get(key)?.doubt === undefined);
   }
 
-  /** Since when no peer confirms this host's claims on any of these segments; NEVER if it does not wait for that. */
+  /** Since when this host has waited for a peer to confirm its claims on all these segments; NEVER if it is not waiting. */
   unconfirmedSince(keys: readonly SegmentKey[]): Instant {
     const since = keys
       .map((key) => this.#segments.get(key))
@@ -87,21 +83,21 @@ export class HoldDown {
   }
 
   /**
-   * Whether this host may take addresses without an owner on one of these segments. The cold start waits for owners that
-   * may still appear. `isOutlived`: this host has heard the owner, which is gone since, so it need not wait.
+   * Whether this host may acquire unowned VIPs on one of these segments. `sawOwnerFail` skips the startup hold-down, which only waits
+   * for owners that may still appear.
    */
   mayTake(keys: readonly SegmentKey[], isOutlived = false): boolean {
     return (this.#isSettled || isOutlived) && keys.some((key) => isFree(this.#segments.get(key)));
   }
 
-  /** When the first host could act on these segments: lower ranks count their wait from then. */
+  /** When the hold-down ends on the first of these segments. Rank delays count from this time. */
   openAt(keys: readonly SegmentKey[]): Instant {
     let first: Instant = NEVER;
     for (const key of keys) first = earliest(first, this.#segments.get(key)?.openAt ?? this.#coldUntil);
     return keys.length === 0 ? this.#coldUntil : first;
   }
 
-  /** Why this host takes nothing there now; undefined when it may. */
+  /** Why this host may not acquire VIPs on these segments; undefined if it may. */
   reason(keys: readonly SegmentKey[]): 'cold-start' | 'returning' | Doubt | undefined {
     if (!this.#isSettled) return 'cold-start';
     if (keys.length === 0 || this.mayTake(keys)) return undefined;
@@ -110,7 +106,7 @@ export class HoldDown {
     return doubts.includes(undefined) ? 'returning' : doubts[0];
   }
 
-  /** Sets which segments are in doubt. Returns whether that changed, and whether a doubt ended. */
+  /** Sets the segments on which this host's view is stale. Returns whether the set changed, and whether a segment recovered. */
   setDoubts(
     doubts: ReadonlyMap<SegmentKey, Doubt>,
     now: Instant,
@@ -130,7 +126,7 @@ export class HoldDown {
       segment.doubt = undefined;
       isNews = true;
       isEnd = true;
-      // After so long without an answer, this host may believe living members dead: wait for them as after an isolation.
+      // After this long without a reply, this host may consider live members dead, so wait for them as after an isolation.
       if (now - segment.doubtedAt >= this.#settings.suspicionMinMs && this.#isSettled)
         this.returned(key, () => false, Number.POSITIVE_INFINITY, now);
       this.#forgetIfCalm(key, segment);
@@ -138,11 +134,11 @@ export class HoldDown {
     return { isNews, isEnd };
   }
 
-  /** This host hears nobody there any more. `living` are the members that were alive until now. */
+  /** This host receives nothing on the segment. `liveMembers`: those that were alive until now. */
   isolated(key: SegmentKey, living: Iterable<MemberName>, now: Instant): void {
     if (this.#segments.size >= SEGMENTS_REMEMBERED && !this.#segments.has(key)) return;
     const segment = this.#segment(key);
-    // End the wait: `returned()` starts a new one.
+    // End the hold-down: `reconnected()` starts a new one.
     segment.isOpen = true;
     segment.isCold = false;
     segment.doubt = undefined;
@@ -150,13 +146,12 @@ export class HoldDown {
     if (now >= segment.openAt) this.#forgetIfCalm(key, segment);
   }
 
-  /** This host hears somebody there again, after `afterMs`. A wait that was not over goes on. */
+  /** This host receives packets on the segment again, after `afterMs`. A running hold-down is never shortened. */
   returned(key: SegmentKey, isAway: (name: MemberName) => boolean, afterMs: number, now: Instant): void {
     const segment = this.#segment(key);
     const { returnSettleMs } = this.#settings;
     for (const name of segment.awaited) if (!isAway(name)) segment.awaited.delete(name);
-    // After so short a silence, others have neither judged nor replaced anybody, and no switch restarts that fast. So
-    // wait only as long as the silence lasted.
+    // In so short an outage no host is declared failed, and no switch restarts. So wait only as long as the outage lasted.
     const isMoment = afterMs < Math.min(verdictMs(this.#settings), returnSettleMs);
     const openAt = after(now, isMoment ? afterMs : returnSettleMs);
     segment.openAt = Math.max(segment.openAt, openAt) as Instant;
@@ -166,7 +161,7 @@ export class HoldDown {
     segment.isCold = false;
   }
 
-  /** Another member is back in the segments for which `isIn` holds. It needs a moment to take back its own addresses. */
+  /** Extends the hold-down on the segments for which `isIn` holds, so that a returning member can restore its own VIPs. */
   memberBack(name: MemberName, isIn: (key: SegmentKey) => boolean, now: Instant): void {
     for (const [key, segment] of this.#segments) {
       if (!isIn(key)) continue;
@@ -177,7 +172,7 @@ export class HoldDown {
     }
   }
 
-  /** Returns which wait has just ended. `cold-start`: check all addresses again. `return`: check those without an owner. */
+  /** Returns which hold-down has just ended. After `cold-start`, reconcile all VIPs; after `return`, the unowned ones. */
   advance(now: Instant): 'cold-start' | 'return' | undefined {
     let opens = false;
     let begins = false;

@@ -10,14 +10,14 @@ import {
 } from './ineligibility.ts';
 import { allowsSome, excludingSelector, preferenceRank } from './node-choice.ts';
 
-/** The words for each obstacle, for every text of lbd: status, explanations, Events, problems. "It" is the host. */
+/** The text for each ineligibility, used in status, `explain`, Events and problems. In these texts, "it" is the host. */
 
-/** What the words name. */
+/** The host and VIP that a text is about. */
 export type ObstacleContext = {
   readonly host: Pick<HostFacts, 'node' | 'isStopping'>;
   readonly address: Pick<AddressFacts, 'ip' | 'nodes' | 'choice'>;
   readonly rules: Pick<NodeRules, 'yieldingNodes' | 'labels'>;
-  /** What became of a host that is gone. */
+  /** For the reason `gone`: what happened to the host. */
   readonly whyGone: string | undefined;
 };
 
@@ -65,7 +65,7 @@ function drainWords({ isStopping }: Pick<HostFacts, 'isStopping'>): string {
   return isStopping === true ? 'its lbd is stopping' : 'it is drained';
 }
 
-/** The preference that the host matches, or the first one that it lacks; undefined when the address has none. */
+/** Names the preferred selector that the host matches, or else the first one; undefined if the VIP has none. */
 export function preferenceWords(
   { node }: ObstacleContext['host'],
   { choice }: Pick<AddressFacts, 'choice'>,
@@ -77,7 +77,7 @@ export function preferenceWords(
   return matched === undefined ? `it does not match ${first.name}` : `it is preferred by ${matched.name}`;
 }
 
-/** Why a host serves an address only because no better one may; undefined when it serves it anyway. */
+/** Why a host serves a VIP only as a last resort; undefined if it is in the normal priority tier. */
 export function reluctanceWords(
   host: Omit<HostFacts, 'isUsable'>,
   address: Pick<AddressFacts, 'rule'>,
@@ -105,10 +105,7 @@ export const OUTAGE_WORDS: Readonly<Record<Outage, string>> = {
   'no-router': 'none of its BGP sessions is up',
 };
 
-/**
- * `nobodyWords()` for an address that may have selectors. Hosts that these exclude are named only if there are no others, and not at all
- * if no node matches.
- */
+/** `noHostText()` for a VIP that may have selectors. Unselected hosts are named only if there are no others and some node matches. */
 export function nobodySelectedWords(
   hosts: readonly { readonly name: string; readonly node: string; readonly words: string }[],
   { choice }: Pick<AddressFacts, 'choice'>,
@@ -120,10 +117,9 @@ export function nobodySelectedWords(
   return nobodyWords((selected.length > 0 ? selected : hosts).map(({ name, words }) => [name, words]));
 }
 
-/** How many hosts `nobodyWords()` names. */
 const HOSTS_NAMED = 3;
 
-/** Why no host may serve an address, with the first few hosts by name; undefined when there is no host to name. */
+/** Why no host may serve a VIP, naming the first few hosts; undefined if `hosts` is empty. */
 export function nobodyWords(hosts: Iterable<readonly [name: string, words: string]>): string | undefined {
   const found = Array.from(hosts, ([name, words]) => `${name}: ${words}`).sort();
   if (found.length === 0) return undefined;

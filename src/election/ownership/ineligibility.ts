@@ -6,34 +6,33 @@ import { type SilenceSubject, wasSilent } from '../wire/silence-tags.ts';
 import { excludingSelector } from './node-choice.ts';
 
 /**
- * Whether a host may serve an address, and if not, the one reason. The election, the plan and every text ask here, for local
- * addresses and virtual ones, so what lbd says is what it does. Pure. It returns constants: a search among 1,000 hosts
- * costs no memory, and the words are made when somebody reads them (`ineligibility-messages.ts`).
+ * Decides whether a host may serve a layer 2 or routed VIP, and if not, why. The election, the plan and all messages use this one
+ * decision. Pure. It returns constants, so a search among 1,000 hosts allocates nothing; `ineligibility-messages.ts` has the texts.
  */
 
-/** The gravest first. Only when all before it are gone, the next one counts. */
+/** Why a host may not serve a VIP. If several reasons apply, the first one is reported. */
 export type Obstacle =
-  /** It left, is dead, or serves nothing now. */
+  /** The host has left, is dead, or has been reported as failed. */
   | 'gone'
-  /** It has no NIC that is up in the subnet of a local address. */
+  /** The host has no NIC that is up in the subnet of the layer 2 VIP. */
   | 'no-subnet'
-  /** The address is in an [[address]] whose `hosts` leaves it out. */
+  /** The `hosts` list of the VIP's [[address]] omits the host. */
   | 'not-listed'
-  /** Its Node has no network, or has the label that excludes it while `exclude_labelled_nodes` is true. */
+  /** The host's Node has no network, or has the exclusion label while `exclude_labelled_nodes` is true. */
   | 'excluded'
-  /** Its Node does not match a label selector of the pool or Service, or it has no Node. */
+  /** The host has no Node, or its Node does not match a selector of the pool or Service. */
   | 'not-selected'
-  /** externalTrafficPolicy Local, and its Node has no usable endpoint. */
+  /** The Service has `externalTrafficPolicy: Local`, and the host's Node has no usable endpoint. */
   | 'no-endpoint'
-  /** kube-proxy there says that it is not ready for the Service. */
+  /** The host's kube-proxy is not ready for the Service. */
   | 'not-ready'
-  /** Drained, and a host that is not may serve the address now. */
+  /** The host is drained, and an undrained host is eligible. */
   | 'drained'
-  /** It has booted and cannot forward traffic to pods yet, and a host that can, drained or not, may serve the address. */
+  /** The host has booted and cannot forward traffic yet, and a host that can is eligible, even if drained. */
   | 'booting'
-  /** Its Node was deleted, does not work or has that label, and a host with a better one may serve the address. */
+  /** The host's Node is deleted, not ready or has the exclusion label, and a host with a healthy Node is eligible. */
   | 'yields'
-  /** The check of the address fails there, and passes on a host that may serve it. */
+  /** The VIP's health check fails on the host, and passes on an eligible one. */
   | 'check-fails'
   /** A preferred host serves the routed VIP. In the election, preference only ranks the candidates. */
   | 'not-preferred';
@@ -41,13 +40,13 @@ export type Obstacle =
 /** Priority tiers, best first. A host serves a VIP only if no host in a better tier may. */
 export const TIER = {
   normal: 0,
-  /** Its Node is deleted, not ready, or labelled out of load balancing. */
+  /** The host's Node is deleted, not ready, or labelled out of load balancing. */
   unhealthyNode: 1,
   drained: 2,
-  /** It has booted and cannot forward traffic yet, or the layer 2 VIP was silent there. A drained host keeps its VIPs meanwhile. */
+  /** The host has booted and cannot forward traffic yet, or did not answer ARP for the VIP. Even a drained host ranks higher. */
   unproven: 3,
   unprovenAndDrained: 4,
-  /** The check of the [[address]] fails there. It acquires no VIP, but keeps its own until the check passes on another host. */
+  /** The VIP's health check fails on the host. It acquires no VIP, but keeps its own until the check passes on another host. */
   checkFailing: 5,
 } as const;
 
@@ -60,12 +59,12 @@ export type HostFacts = {
   readonly name: string;
   readonly node: string;
   readonly isUsable: boolean;
-  /** For routed VIPs: its lbd is gone or starting, and routers still have its routes. It counts as usable, with its last tags. */
+  /** The host's lbd is down or starting, but routers still have its routes. For routed VIPs it counts as usable, with its last tags. */
   readonly isAbsent?: boolean;
-  /** Why it is not, in words. */
+  /** Why the host is not usable, as text for people. */
   readonly whyGone?: string;
   readonly isDrained: boolean;
-  /** It is drained only because its lbd is stopping. */
+  /** The host is drained only because its lbd is stopping. */
   readonly isStopping?: boolean;
   readonly isBooting: boolean;
   readonly unready: Unready;
@@ -74,32 +73,32 @@ export type HostFacts = {
 export type AddressFacts = {
   readonly ip: Ip;
   readonly hash: number;
-  /** Nodes with a usable endpoint; undefined: any node will do. */
+  /** The nodes with a usable endpoint; undefined allows any node. */
   readonly nodes: ReadonlySet<string> | undefined;
-  /** A host that is not a node may forward its connections to the nodes that `nodes` and `choice` allow. */
+  /** Active-active VIP: a host that is not a node may forward connections to the eligible nodes. */
   readonly isSpread?: boolean | undefined;
-  /** For an address of [[address]]: decides instead of Nodes and endpoints. */
+  /** For the VIP of an [[address]]: replaces the rules on Nodes and endpoints. */
   readonly rule?: HostRule | undefined;
   readonly choice?: NodeChoice | undefined;
 };
 
-/** A host that lives, as the choice among hosts needs it. `reluctance`: for addresses of Services. */
+/** A live host, with what is needed to rank it. `tier` applies to VIPs of Services. */
 export type Contender = Pick<HostFacts, 'name' | 'node' | 'isDrained' | 'unready'> & {
   readonly isExcluded: boolean;
-  /** Undefined when it has no Node, or lbd does not know the Nodes. */
+  /** Undefined if the host has no Node, or the Nodes are not known yet. */
   readonly labels: Labels | undefined;
   readonly reluctance: PriorityTier;
 };
 
 export type NodeRules = {
   readonly excludedNodes: ReadonlySet<string>;
-  /** Nodes whose hosts leave their addresses to others, and why. */
+  /** Unhealthy Nodes, whose hosts own VIPs only as a last resort, each with the reason. */
   readonly yieldingNodes: ReadonlyMap<string, string>;
-  /** Undefined while lbd does not know them. */
+  /** The labels of each Node; undefined until they are known. */
   readonly labels?: LabelsByName | undefined;
 };
 
-/** `isNear`: the host has a NIC in the subnet; true for a virtual address. `hasBetter`: a less reluctant host may serve it. */
+/** `isInSubnet`: always true for a routed VIP. `hasBetter`: whether a host in a better priority tier is eligible. */
 export function obstacleOf(
   host: HostFacts,
   address: AddressFacts,
@@ -117,16 +116,13 @@ export function obstacleOf(
   return TIER_REASONS[reluctance];
 }
 
-/**
- * Why a host without an obstacle leaves a virtual address as it is: it keeps the address if it has it, and adds none. Only that host
- * knows these reasons. Local addresses have none, because hosts probe for them.
- */
+/** Why an eligible host neither adds nor removes a routed VIP. Only that host knows the reason. Layer 2 VIPs are probed instead. */
 export type Hesitation =
-  /** It is in no pool. Anybody who can write a status could otherwise make all hosts drop their traffic for any address. */
+  /** The VIP is in no pool. Otherwise any client that can write a status could make all hosts blackhole any address. */
   | 'no-pool'
-  /** The host itself talks to a machine at this address, such as its router. The allocator does not know that. */
+  /** This host depends on a machine at that address, such as its router, which the allocator does not know. */
   | 'needed-here'
-  /** The host cannot tell yet whether the address is in a subnet of another host, and so local. */
+  /** This host cannot tell yet whether the VIP is in another host's subnet, and so a layer 2 VIP. */
   | 'too-early';
 
 export function hesitationOf(known: {
@@ -146,7 +142,7 @@ export function contenderOf(host: Omit<HostFacts, 'isUsable'>, rules: NodeRules)
   return { name, node, isDrained, unready, isExcluded, labels, reluctance: reluctanceOf(host, rules) };
 }
 
-/** How reluctant a host is to serve addresses of Services. */
+/** A host's priority tier for VIPs of Services. */
 export function reluctanceOf(
   { isDrained, isBooting, node }: Pick<HostFacts, 'isDrained' | 'isBooting' | 'node'>,
   { yieldingNodes }: Pick<NodeRules, 'yieldingNodes'>,
@@ -156,7 +152,7 @@ export function reluctanceOf(
   return yieldingNodes.has(node) ? TIER.unhealthyNode : TIER.normal;
 }
 
-/** The same for one address. An address of [[address]] needs neither a Node nor kube-proxy. */
+/** A host's priority tier for one VIP. An [[address]] needs neither a Node nor kube-proxy. */
 export function reluctanceFor(
   address: Pick<AddressFacts, 'rule'> & SilenceSubject,
   host: Contender,
@@ -167,13 +163,13 @@ export function reluctanceFor(
   return host.isDrained ? TIER.drained : TIER.normal;
 }
 
-/** Whether it is an [[address]] whose check fails on the host. */
+/** Whether the VIP belongs to an [[address]] whose health check fails on the host. */
 export function failsCheck({ rule }: Pick<AddressFacts, 'rule'>, host: Pick<HostFacts, 'unready'>): boolean {
   const state = rule && stateOf(host.unready, rule.hashes);
   return state === 'unable' || state === 'late';
 }
 
-/** Whether a living host may take the address, from another host or while nobody has it, and is less reluctant than `than`. */
+/** Whether a live host may acquire the VIP, and is in a better priority tier than `than`. */
 export function mayTake(
   address: Omit<AddressFacts, 'ip'>,
   host: Contender,
@@ -184,7 +180,7 @@ export function mayTake(
   return rule === undefined || stateOf(host.unready, rule.hashes) === 'able';
 }
 
-/** What speaks against a living host, whatever other hosts there are. The election asks this for each candidate. */
+/** Why a live host is ineligible regardless of the other hosts. The election calls this for each candidate. */
 export function lastingObstacle(
   { nodes, hash, rule, isSpread, choice }: Omit<AddressFacts, 'ip'>,
   { name, node, unready, isExcluded, labels }: Contender,

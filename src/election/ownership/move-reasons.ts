@@ -10,21 +10,21 @@ import type { SelfState } from './self-state.ts';
 import type { SilentVips } from './silent-vips.ts';
 
 /**
- * Finds the reason for a move. Claims carry none, so each host derives it. The first of these that has an answer counts:
+ * Derives why a VIP moved, because claims carry no reason. The first source that has one wins:
  *
- *   decided   the former owner gave the VIP up, and noted why     only on that host
- *   observed  something speaks against the former owner           on all hosts, once the news has arrived
- *   inferred  from the way in which the claim changed             on all hosts, after waiting for such news
+ *   decided   the previous owner recorded why it released the VIP   only on that host
+ *   observed  the previous owner is ineligible or gone              on all hosts, once the update has arrived
+ *   inferred  from how the claim changed                            on all hosts, after waiting for such an update
  */
 
 /** Claims that arrive this soon after their hosts became reachable may have changed during a partition. */
 const CATCH_UP_MS = 1_000;
 
-/** A move whose reason is still to be found. */
+/** A move whose reason is not known yet. */
 export type SeenMove = Omit<Move, 'why'> & {
-  /** `direct`: the next epoch of the former owner's claim. `released`: it had no owner in between. `gap`: this host missed something. */
+  /** `direct`: the new claim has the next epoch. `released`: the VIP had no owner in between. `gap`: this host missed a claim. */
   readonly path: 'direct' | 'released' | 'gap';
-  /** Why this host gave the VIP up, if it is the former owner. */
+  /** Why this host released the VIP, if it is the previous owner. */
   readonly decided: MoveReason | undefined;
 };
 
@@ -43,7 +43,7 @@ export class MoveReasons {
     this.#sources = sources;
   }
 
-  /** The reason, if no later news would change it. `place` is undefined for a VIP that this host does not know. */
+  /** The reason, if no later update would change it. `vip` is undefined for a VIP that this host does not know. */
   certain(move: SeenMove, place: AddressPlacement | undefined): MoveReason | undefined {
     const { ip, from, decided } = move;
     if (this.#sources.silentVips.hasLeft(ip, from)) return 'no-answer';
@@ -52,7 +52,7 @@ export class MoveReasons {
     return this.observed(from, place);
   }
 
-  /** The reason when nothing speaks against the former owner. */
+  /** The likely reason for a move from an owner that is still eligible. */
   inferred(move: SeenMove, place: AddressPlacement | undefined): MoveReason {
     const { host, eligibility } = this.#sources;
     const { from, to, path, decided } = move;
@@ -65,22 +65,22 @@ export class MoveReasons {
     return decided ?? 'unknown';
   }
 
-  /** What speaks against a host as the owner of the VIP now. */
+  /** Why a host should not own the VIP now, as a move reason. */
   observed(name: MemberName, place: AddressPlacement | undefined): MoveReason | undefined {
     const { eligibility } = this.#sources;
     const obstacle = place && eligibility.obstacle(name, place);
     const failure = place && eligibility.failure(name, place);
-    // This host's view may lack the better host to which a drained one gave the VIP.
+    // This host may not know the better host to which a drained owner handed the VIP over.
     const drain = this.isDrained(name) ? this.#drainOf(name) : undefined;
     if (obstacle === undefined) return failure ?? this.absenceOf(name) ?? drain;
     return this.absenceOf(name) ?? this.of(obstacle, name, place);
   }
 
-  /** The obstacle of a host as the reason for a move. */
+  /** Maps a host's ineligibility to a move reason. */
   of(obstacle: Obstacle, name: MemberName, place: AddressPlacement | undefined): MoveReason {
     switch (obstacle) {
       case 'gone':
-        // A host that is not a member any more has been gone for long.
+        // A host that is no longer in the member table died long ago.
         return 'died';
       case 'drained':
         return this.#drainOf(name);
@@ -95,7 +95,7 @@ export class MoveReasons {
     }
   }
 
-  /** Why a member counts as gone; undefined when it does not. */
+  /** Why a member counts as gone; undefined if it is live. */
   absenceOf(name: MemberName): MoveReason | undefined {
     const { member, silence } = this.#sources.ownerHealth.of(name);
     if (member?.state === 'left') return 'left';
@@ -107,7 +107,7 @@ export class MoveReasons {
     return this.#metaOf(name)?.drained === true;
   }
 
-  /** To the election, a stop is a drain and then a farewell. Reports give the same reason before and after the farewell. */
+  /** A stop is a drain followed by a farewell message. Report the same reason before and after the farewell. */
   #drainOf(name: MemberName): MoveReason {
     return isStopping(this.#metaOf(name)) ? 'left' : 'drained';
   }

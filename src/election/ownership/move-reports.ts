@@ -5,25 +5,23 @@ import type { Move } from '../effects.ts';
 import type { AddressPlacement } from './eligibility.ts';
 import type { MoveReasons, SeenMove } from './move-reasons.ts';
 
-/**
- * The moves that this host reports next, and the last one of each VIP. The claim of a new owner may arrive before the news that
- * explains it, such as a drain or a change of endpoints. Such a move waits for its reason.
- */
+/** How long a move waits for its reason: the new claim may arrive before the update that explains it, such as a drain. */
 
 export const REASON_WITHIN_MS = 1_000;
-/** Hosts count the moves that late answers to a health check caused (`src/health-checks/check-state.ts`), so these must not miss theirs. */
+/** Flap damping counts the moves that health check timeouts cause (`src/health-checks/check-state.ts`), so wait longer for that reason. */
 const CHECK_REASON_WITHIN_MS = 3_000;
 
-/** `inferred`: as things stood when the claim arrived. */
+/** `inferred`: the likely reason at the time the claim arrived. */
 type Unexplained = { readonly move: SeenMove; readonly inferred: MoveReason; readonly until: Instant };
 
+/** Queues moves for reporting until their reason is known, and remembers each VIP's last move. */
 export class MoveReports {
   readonly #reasons: Pick<MoveReasons, 'certain' | 'inferred'>;
   readonly #placeOf: (ip: Ip) => AddressPlacement | undefined;
   #ready: Move[] = [];
   /** Bounded by the claims. */
   readonly #unexplained = new Map<Ip, Unexplained>();
-  /** Bounded by the wanted VIPs. */
+  /** The last move of each VIP. Bounded by the wanted VIPs. */
   readonly #last = new Map<Ip, Move>();
   #deadline: Instant = NEVER;
   #hasNews = false;
@@ -47,7 +45,7 @@ export class MoveReports {
     this.#deadline = earliest(this.#deadline, until);
   }
 
-  /** Members, Nodes or endpoints changed. A rebalance leaves thousands of moves waiting, too many to check in every step. */
+  /** Call when members, Nodes or endpoints change. A rebalance leaves too many moves pending to check them in every step. */
   recheck(): void {
     this.#hasNews = this.#unexplained.size > 0;
   }
@@ -63,7 +61,7 @@ export class MoveReports {
     return this.#deadline;
   }
 
-  /** The move that led to the claim with this epoch; `pending` while it waits for its reason. */
+  /** The move that led to the claim with this epoch; `pending` while its reason is unknown. */
   leadingTo(ip: Ip, epoch: number): Move | 'pending' | undefined {
     if (this.#unexplained.get(ip)?.move.epoch === epoch) return 'pending';
     const move = this.#last.get(ip);

@@ -1,7 +1,7 @@
 import { type Labels, type LabelsByName, selects } from '../../lib/label-selector.ts';
 import type { NodeChoice, NodeSelector } from '../types.ts';
 
-/** Applies the label selectors of a VIP to a host. `labels` is undefined for a host without a Node, which matches no selector. */
+/** Matches a VIP's node selectors against a host. `labels` is undefined for a host without a Node, which matches no selector. */
 
 export function matches({ anyOf }: NodeSelector, labels: Labels | undefined): boolean {
   return labels !== undefined && anyOf.some((selector) => selects(selector, labels));
@@ -26,7 +26,7 @@ export function preferenceRank(choice: NodeChoice | undefined, labels: Labels | 
   return index < 0 ? choice.preferred.length : index;
 }
 
-/** Whether the required selectors allow one of these nodes. Undefined `nodes`: all nodes. */
+/** Whether the required selectors allow at least one of `nodes`, or of all nodes if it is undefined. */
 export function allowsSome(
   choice: NodeChoice | undefined,
   labels: LabelsByName | undefined,

@@ -6,12 +6,11 @@ import type { ClaimUpdate } from '../wire/message.ts';
 import { Claims } from './claims.ts';
 import type { SeenMove } from './move-reasons.ts';
 
-/** `isOwn`: this host has just made the claim. `releasedAt`: when the previous owner lost the address. */
+/** `isOwn`: this host has just made the claim. `releasedAt`: when the previous owner lost the VIP. */
 type OnMove = (move: Omit<SeenMove, 'decided'>, isOwn: boolean, releasedAt: Instant) => void;
 
 /**
- * The table of claims, this host's grants, and the states of addresses in iface. All changes go through here, which tells
- * the other hosts and the shell. `ownership.ts` decides what to change.
+ * Holds the claim table, this host's grants and the kernel state of its VIPs, and publishes each change. `ownership.ts` makes the decisions.
  */
 export class OwnClaims {
   readonly claims: Claims;
@@ -20,13 +19,13 @@ export class OwnClaims {
   readonly #broadcast: (update: ClaimUpdate) => void;
   readonly #onMove: OnMove;
   readonly #grants = new Map<Ip, Grant>();
-  /** Addresses granted as a take-over that this host does not hold yet. */
+  /** VIPs that are failing over to this host and have not been added yet. */
   readonly #takeOvers = new Set<Ip>();
-  /** All granted addresses that this host has not held yet. */
+  /** Granted VIPs that have not been added yet. */
   readonly #untaken = new Set<Ip>();
-  /** `absent` is not kept. */
+  /** The state of each VIP on this host, unless it is `absent`. */
   readonly #local = new Map<Ip, LocalState>();
-  /** Addresses that another owner has released since the last `flush()`. */
+  /** VIPs that other owners have released since the last `flush()`. */
   #released: Ip[] = [];
   #grantsChanged = false;
   #claimsChanged = false;
@@ -45,20 +44,18 @@ export class OwnClaims {
     this.claims = new Claims(self, isWanted);
   }
 
-  // --- claims -----------------------------------------------------------------------------------------------------
-
   /** The current claim, if this host is the owner. */
   ownClaim(ip: Ip): Claim | undefined {
     const claim = this.claims.get(ip);
     return claim?.owner === this.#self ? claim : undefined;
   }
 
-  /** A copy, because callers change claims while they go through it. */
+  /** Returns a copy, because callers change claims while they iterate. */
   ownAddresses(): readonly Ip[] {
     return [...this.claims.ownedBy(this.#self)];
   }
 
-  /** Takes in a claim; returns whether it was news. */
+  /** Merges a claim; returns whether it was newer. */
   learn(claim: Claim, now: Instant, isOwn = false): boolean {
     const { owner: before, epoch: epochBefore = 0 } = this.claims.get(claim.ip) ?? {};
     const last = this.claims.lastOwner(claim.ip);
@@ -75,26 +72,25 @@ export class OwnClaims {
     return true;
   }
 
-  /** Sends the claim on by gossip. */
   passOn(claim: Claim): void {
     this.#broadcast({ kind: 'claim', ...claim });
   }
 
-  /** Claims the address for this host, with an epoch above the current claim. */
+  /** Claims the VIP for this host, with the next epoch. */
   claim(ip: Ip, now: Instant): Claim {
     const claim = this.#raise(ip, this.#self, now);
     this.report({ kind: 'claimed', claim });
     return claim;
   }
 
-  /** Releases the address: nobody has it any more. Returns false at MAX_EPOCH, where no claim can go above the current one. */
+  /** Releases the VIP. Returns false at MAX_EPOCH, where no claim can replace the current one. */
   release(ip: Ip, now: Instant): boolean {
     const claim = this.#raise(ip, undefined, now);
     this.report({ kind: 'released', claim });
     return this.claims.get(ip)?.epoch === claim.epoch;
   }
 
-  /** Claims a block of ports for this host, or releases it. That is no news about an address. */
+  /** Claims or releases a port block for this host, without the report that a VIP would cause. */
   setBlock(ip: Ip, isOwn: boolean, now: Instant): void {
     this.#raise(ip, isOwn ? this.#self : undefined, now);
   }
@@ -106,18 +102,16 @@ export class OwnClaims {
     return claim;
   }
 
-  // --- grants -----------------------------------------------------------------------------------------------------
-
   get grants(): ReadonlyMap<Ip, Grant> {
     return this.#grants;
   }
 
-  /** Whether a take-over is pending. */
+  /** Whether a failover to this host is pending. */
   get isTakingOver(): boolean {
     return this.#takeOvers.size > 0;
   }
 
-  /** Whether this host has held the address since it was granted. */
+  /** Whether this host has held the VIP since it was granted. */
   isServed(ip: Ip): boolean {
     return this.local(ip) === 'held' || (this.#grants.has(ip) && !this.#untaken.has(ip));
   }
@@ -130,10 +124,7 @@ export class OwnClaims {
     this.#grantsChanged = true;
   }
 
-  /**
-   * This host holds the address. If it gets lost, this host takes it back as its own (`return`). The shell has nothing to
-   * do now, so there is no `grants-changed`.
-   */
+  /** This host holds and owns the VIP, so it would reacquire it as `return`. Emits no `grants-changed`: the driver has nothing to do. */
   settled({ ip, epoch }: Claim): void {
     this.#grants.set(ip, { ip, epoch, entry: RETURN });
     this.#takeOvers.delete(ip);
@@ -145,8 +136,6 @@ export class OwnClaims {
     if (this.#grants.delete(ip)) this.#grantsChanged = true;
   }
 
-  // --- states from iface ------------------------------------------------------------------------------------------
-
   setLocal(ip: Ip, state: LocalState): void {
     if (state === 'absent') this.#local.delete(ip);
     else this.#local.set(ip, state);
@@ -157,18 +146,16 @@ export class OwnClaims {
     return this.#local.get(ip) ?? 'absent';
   }
 
-  /** Announces these again: somebody may have missed that this host has them. */
+  /** Announces these VIPs again, because a machine may have missed the first announcement. */
   announce(ips: readonly Ip[]): void {
     if (ips.length > 0) this.#out.push({ kind: 'announce', ips });
   }
-
-  // --- the shell ----------------------------------------------------------------------------------------------------
 
   report(report: Report): void {
     this.#out.push({ kind: 'report', report });
   }
 
-  /** Call this at the end of a step: tells the shell what changed. */
+  /** Emits the effects for all changes. Call at the end of a step. */
   flush(): void {
     if (this.#claimsChanged) this.#out.push({ kind: 'persist' });
     if (this.#grantsChanged) this.#out.push({ kind: 'grants-changed' });

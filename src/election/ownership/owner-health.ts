@@ -7,27 +7,27 @@ import { sameUnready } from '../wire/member-tags.ts';
 import { sameSilence } from '../wire/silence.ts';
 import { isUsable } from './eligibility.ts';
 
-/** Whether a member serves the addresses that it owns, and what its heirs need to know if it does not. */
+/** Whether a member serves its VIPs, and what its standbys need to know if it does not. */
 export type Standing = {
-  /** Undefined: never heard of, or forgotten. */
+  /** Undefined if the member is unknown or forgotten. */
   readonly member: Member | undefined;
   readonly silence: Silence | undefined;
-  /** Dead, left, or judged by a watcher. */
+  /** The member is dead, has left, or has been reported as failed. */
   readonly isGone: boolean;
-  /** Whether this host itself has heard it since lbd started here; updated only when the member changes. */
+  /** Whether this process has received a packet from the member. Updated only when the member changes. */
   readonly wasHeard: boolean;
-  /** The subnets that it had before they last changed, and when they did. */
+  /** The member's segments before their last change, at `segmentsChangedAt`. */
   readonly formerSegments: readonly Segment[];
   readonly movedAt: Instant;
-  /** When it last came back, or got a subnet. */
+  /** When the member last returned or gained a subnet. */
   readonly backAt: Instant;
 };
 
 export type StandingNews = {
   readonly standing: Standing;
-  /** It is back, or back in a subnet. */
+  /** The member has returned, or gained a subnet. */
   readonly isBack: boolean;
-  /** Something changed that may move its addresses. */
+  /** The change may move the member's VIPs. */
   readonly concernsClaims: boolean;
 };
 
@@ -35,7 +35,7 @@ export class OwnerHealth {
   readonly #members: () => ReadonlyMap<MemberName, Member>;
   readonly #silence: (name: MemberName) => Silence | undefined;
   readonly #isHeard: (name: MemberName) => boolean;
-  /** Only members in the member table, which bounds this map. */
+  /** Bounded by the member table. */
   readonly #known = new Map<MemberName, Standing>();
 
   constructor(
@@ -52,22 +52,19 @@ export class OwnerHealth {
     return this.#known.get(name) ?? UNKNOWN;
   }
 
-  /** Whether a host is no member any more, or is gone. False for this host. */
+  /** Whether a host is gone or no longer a member. False for this host. */
   isAway(name: MemberName): boolean {
     const member = this.#members().get(name);
     return member === undefined || this.of(name).isGone;
   }
 
-  /**
-   * Whether there is more than silence: the member itself said that it ends, leaves or has let go, or its
-   * kernel closed its connection.
-   */
+  /** Whether there is more evidence than missing heartbeats: the member announced its exit or isolation, or its TCP connection closed. */
   hasEnded(name: MemberName): boolean {
     const { member, silence } = this.of(name);
     return member?.state === 'left' || (silence !== undefined && silence.why !== 'silent');
   }
 
-  /** Living members that are in the subnet `key`, or were until a moment ago: all may have been cut off together with this host. */
+  /** Live members that are in the subnet, or were until just now: all may have been isolated together with this host. */
   *livingIn(key: SegmentKey, now: Instant): Iterable<MemberName> {
     for (const [name, standing] of this.#known) {
       const { isGone, formerSegments, movedAt } = standing;
@@ -76,13 +73,12 @@ export class OwnerHealth {
     }
   }
 
-  /** Whether it lives and is in the subnet `key`. A host that is cut off there may still live on another network. */
+  /** Whether the member is live and in the subnet. A host that is isolated there may still be alive on another network. */
   serves(name: MemberName, key: SegmentKey): boolean {
     const { member, isGone } = this.of(name);
     return member !== undefined && !isGone && hasSegment(member.meta.segments, key);
   }
 
-  /** Updates what is known of a member. */
   update(name: MemberName, now: Instant): StandingNews {
     const before = this.of(name);
     const member = this.#members().get(name);
@@ -112,10 +108,7 @@ export class OwnerHealth {
     return { standing, isBack, concernsClaims };
   }
 
-  /**
-   * What an heir has to know of the former owner of an address in one of the segments `keys`; undefined when nothing is
-   * known of that owner there.
-   */
+  /** What a standby needs to know about a VIP's previous owner on one of these segments; undefined if it was on none of them. */
   predecessor(
     name: MemberName,
     keys: readonly SegmentKey[],
@@ -136,8 +129,7 @@ export class OwnerHealth {
       const notBefore = after(silence.lastHeardAt, floorMs);
       return { ...known, notBefore, lifetimeEndsAt: silence.lifetimeEndsAt };
     }
-    // There is no verdict. A member that left or lost its subnet said so itself, and one that died without a watcher has
-    // been silent for long: count from that news.
+    // Without a failure report, the member announced the change itself or has long been unreachable, so count from that update.
     const notBefore = current === undefined ? standing.movedAt : member.since;
     const lifetimeEndsAt = lifetimeMs === 0 ? NEVER : after(notBefore, lifetimeMs);
     return { ...known, notBefore, lifetimeEndsAt };
@@ -158,7 +150,7 @@ export function samePredecessor(left: Predecessor, right: Predecessor): boolean 
   );
 }
 
-/** Hosts on a switch that dies notice it within this time of each other. */
+/** Hosts on a failing switch notice the failure within this time of each other. */
 const MOVED_LATELY_MS = 1_000;
 const UNKNOWN: Standing = {
   member: undefined,

@@ -20,8 +20,8 @@ export type OwnershipState = {
   readonly outgoing: OutgoingHandOvers;
   readonly silentVips: SilentVips;
   readonly members: () => ReadonlyMap<MemberName, Member>;
-  /** Why this host and a member that counts as gone do not understand each other. */
+  /** Detects a gossip key mismatch with a member that seems to be gone. */
   readonly refusal: (member: Member) => Refusal | undefined;
-  /** This host's segments that contain the address and on which it hears somebody. */
+  /** This host's segments that contain the VIP and are not isolated. */
   readonly segmentsHere: (place: AddressPlacement) => readonly SegmentKey[];
 };

@@ -3,9 +3,9 @@ import { type Ip, ipFromNumber, ipToNumber, parseIp } from '../../lib/ip.ts';
 import { NODE_PORTS, PORTS_PER_BLOCK } from '../../lib/port-ranges.ts';
 
 /**
- * Blocks of ports, each named by its first one. A host claims a block as it claims an address, so that all hosts agree who has it. Among the
- * claims, a block is an address that no packet has (100::/64, RFC 6666) with the first port at its end. Older versions of lbd pass such
- * claims on like all others.
+ * Blocks of egress source ports, each named by its first port. A host claims a block like a VIP, so that all hosts agree on its
+ * owner. The claim's address is the first port within the discard prefix 100::/64 (RFC 6666). Older versions gossip such claims like
+ * any other.
  */
 
 const LAST_PORT = 65_535;
@@ -13,10 +13,7 @@ const DISCARDED = parseIp('100::');
 assert(DISCARDED !== undefined, 'the prefix of RFC 6666');
 const FIRST_CLAIM = ipToNumber(DISCARDED);
 
-/**
- * The blocks that hosts can have, in ascending order. Ports below 1,024 belong to servers. Clients use NodePorts at each address of a node,
- * also at those of Services.
- */
+/** The claimable blocks, ascending. Excludes ports below 1,024 and NodePorts, which clients use at every address of a node, VIPs included. */
 export const PORT_BLOCKS: readonly number[] = Array.from(
   { length: (LAST_PORT + 1) / PORTS_PER_BLOCK },
   (_, index) => index * PORTS_PER_BLOCK,
@@ -27,7 +24,7 @@ const CLAIMS: ReadonlyMap<number, Ip> = new Map(
 );
 const NAMES: ReadonlySet<Ip> = new Set(CLAIMS.values());
 
-/** By what the claims know the block. */
+/** The address that stands for the block in the claim table. */
 export function claimedAs(block: number): Ip {
   const ip = CLAIMS.get(block);
   assert(ip !== undefined, `no block begins with port ${block}`);
@@ -38,7 +35,7 @@ export function isPortBlock(ip: Ip): boolean {
   return NAMES.has(ip);
 }
 
-/** How many of the addresses that somebody has claimed are none. */
+/** How many of these claimed addresses are port blocks. */
 export function countBlocks(claimed: ReadonlySet<Ip>): number {
   return claimed.size === 0 ? 0 : NAMES.intersection(claimed).size;
 }

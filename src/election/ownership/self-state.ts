@@ -2,12 +2,12 @@ import { segmentKey } from '../segment-key.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
 import type { AddressPlacement } from './eligibility.ts';
 
-/** This host's metadata, the segments on which it hears others, and whether its view of the cluster is fresh. */
+/** This host's metadata, its isolation on each segment, and whether its view of the cluster is fresh. */
 export class SelfState {
   readonly name: MemberName;
-  /** Whether what the API server said is still current. */
+  /** Whether the data from the API server is current. */
   isClusterFresh = false;
-  /** Whether the API server has said anything since lbd started. */
+  /** Whether the API server has responded since lbd started. */
   isClusterKnown = false;
   readonly #isolated = new Set<SegmentKey>();
   readonly #deaf = new Set<SegmentKey>();
@@ -29,7 +29,7 @@ export class SelfState {
     this.#segments = new Set(meta.segments.map(({ subnet }) => segmentKey(subnet)));
   }
 
-  /** Returns whether that is news. */
+  /** Returns whether the state changed. */
   setIsolated(segment: SegmentKey, isIsolated: boolean): boolean {
     if (this.#isolated.has(segment) === isIsolated) return false;
     if (isIsolated) this.#isolated.add(segment);
@@ -37,7 +37,7 @@ export class SelfState {
     return true;
   }
 
-  /** This host hears nobody there and keeps its addresses. Returns whether that is news. */
+  /** Marks a segment on which this host is isolated but keeps its VIPs. Returns whether the state changed. */
   setDeaf(segment: SegmentKey, isDeaf: boolean): boolean {
     if (this.#deaf.has(segment) === isDeaf) return false;
     if (isDeaf) this.#deaf.add(segment);
@@ -45,27 +45,26 @@ export class SelfState {
     return true;
   }
 
-  /** Whether this host knows which hosts may have the address now. For an address of [[address]], gossip tells all of it. */
+  /** Whether this host's data on the VIP's eligible hosts is current. An [[address]] needs only gossip. */
   isViewFresh({ rule }: AddressPlacement): boolean {
     return this.isClusterFresh || rule !== undefined;
   }
 
-  /** Whether it ever knew that, since lbd started. */
+  /** Whether this host has known the VIP's eligible hosts at any time since lbd started. */
   hasView({ rule }: AddressPlacement): boolean {
     return this.isClusterKnown || rule !== undefined;
   }
 
-  /** Whether this host is deaf in all its subnets that contain the address. */
+  /** Whether this host is isolated, but keeps its VIPs, in all its subnets that contain the VIP. */
   isDeafTo(place: AddressPlacement): boolean {
     return this.segmentsOf(place).every((key) => this.#deaf.has(key));
   }
 
-  /** Its subnets on which it hears somebody. */
   heard(): readonly SegmentKey[] {
     return [...this.#segments].filter((key) => !this.#isolated.has(key));
   }
 
-  /** Those that contain the address. */
+  /** This host's segments that contain the VIP and are not isolated. */
   segmentsOf(place: AddressPlacement): readonly SegmentKey[] {
     const keys: SegmentKey[] = [];
     for (const { key } of place.groups)
@@ -73,7 +72,7 @@ export class SelfState {
     return keys;
   }
 
-  /** A NIC of this host that is up and hears somebody is in the address's subnet. */
+  /** Whether this host has a working, connected NIC in the VIP's subnet. */
   reaches(place: AddressPlacement): boolean {
     return this.segmentsOf(place).length > 0;
   }

@@ -10,31 +10,30 @@ import { unreadyOf } from '../wire/member-tags.ts';
 import { canVerify, reportsOwner, reportsVip } from '../wire/silence-tags.ts';
 
 /**
- * The VIPs that a live owner claims and that do not answer, by the reports of all members (`failover/vip-verifier.ts`). A standby
- * takes such a VIP (safety rule 12). If the VIP stays silent on its new owner, the network is the likely cause, and further moves
- * back off. Each host derives that from the reports and claims that it sees.
+ * Tracks silent VIPs: members report that their live owner does not answer ARP or NDP for them (`failover/vip-verifier.ts`). A
+ * standby acquires such a VIP (safety rule 12). If it stays silent there, the network is the likely cause, and further moves are
+ * damped.
  *
- * One host's report may only mean that this host cannot reach the owner (safety rule 15). So it counts only when a second host reports
- * the VIP too, or when no second host can probe.
+ * A single reporter may just be unable to reach the owner (safety rule 15), so a second report is needed unless no other host can probe.
  */
 
 const DAMPING = { firstDelay: 60_000, factor: 2, maxDelay: 3_600_000, isExpiryExclusive: true };
 /** A report against the new owner within this many verification intervals means that the move did not help. */
 const REMEMBERED_INTERVALS = 8;
-/** Moved VIPs are verified in turn, so each further one adds to that time, up to a limit. */
+/** Moved VIPs are verified one after another, so each one extends the expiry, up to a limit. */
 const INTERVALS_PER_VIP = 2;
 const MOST_REMEMBERED_INTERVALS = 40;
 
-/** How often a host verifies one VIP of each neighbour. Slower failure detection slows this down, too. */
+/** How often a host probes one VIP of each neighbour. Grows with the failure detection time. */
 export function verifyIntervalMs(settings: ElectionSettings): number {
   return Math.max(1_500, 2 * verdictMs(settings));
 }
 
 export type SilentVip = {
   readonly owner: MemberName;
-  /** Moves in a row after which it stayed silent. */
+  /** Consecutive moves after which the VIP stayed silent. */
   readonly moves: number;
-  /** When the first standby may act. */
+  /** When the first standby may acquire the VIP. */
   readonly actAt: Instant;
 };
 
@@ -53,18 +52,18 @@ export class SilentVips {
   readonly #options: SilentVipsOptions;
   /** The live members, this host included. */
   readonly #members = new Map<MemberName, MemberMeta>();
-  /** Those of them that have reports. */
+  /** The live members that report silent VIPs. */
   readonly #reporters = new Map<MemberName, MemberMeta>();
   /** Bounded by the wanted VIPs. */
   readonly #entries = new Map<Ip, Entry>();
   /** Silent VIPs that have moved, and that this host has not verified since. */
   readonly unverified = new Set<Ip>();
-  /** The VIPs that have one report and need a second, and those of them that this host has not probed since. */
+  /** VIPs whose single report needs a second one. `unconfirmed`: those that this host has not probed yet. */
   #reportedOnce: ReadonlySet<Ip> = new Set();
   readonly unconfirmed = new Set<Ip>();
-  /** The owners that have a report against them. */
+  /** The owners of VIPs that a member reports as silent. */
   reportedOwners: readonly MemberName[] = [];
-  /** Changes when VIPs become silent or stop being so. */
+  /** Incremented when the set of silent VIPs changes. */
   revision = 0;
   #isOutdated = false;
   readonly #damping: DamperPolicy;
@@ -92,12 +91,11 @@ export class SilentVips {
     return actAt > now ? { kind: 'silent-vip', flaps, remainingMs: actAt - now } : undefined;
   }
 
-  /** How many VIPs are silent now. */
   count(): number {
     return this.#entries.values().reduce((sum, { damper }) => sum + Number(damper.stableSince === NEVER), 0);
   }
 
-  /** Whether the VIP has just left that owner because it was silent there. */
+  /** Whether the VIP has just moved away from `owner` because it was silent there. */
   hasLeft(ip: Ip, owner: MemberName): boolean {
     const entry = this.#entries.get(ip);
     return entry?.hasMoved === true && entry.owner === owner && this.unverified.has(ip);
@@ -107,7 +105,7 @@ export class SilentVips {
     return this.#members.values().some(({ version }) => isBefore030(version));
   }
 
-  /** The live hosts that check reports about an owner on a segment. Drained hosts count. */
+  /** The live hosts, drained or not, that can verify reports about `owner` on a segment. */
   probers(owner: MemberName, segment: SegmentKey): readonly MemberName[] {
     const canProbe = (meta: MemberMeta) =>
       segmentOf({ meta }, segment) !== undefined &&
@@ -116,9 +114,9 @@ export class SilentVips {
     return [...this.#members].flatMap(([name, meta]) => (name !== owner && canProbe(meta) ? name : []));
   }
 
-  /** `meta` is undefined for a member that is gone: its reports may be outdated. */
+  /** `meta` is undefined for a member that is gone, whose reports may be outdated. */
   memberChanged(name: MemberName, meta: MemberMeta | undefined): void {
-    // Any member matters: an owner can exempt its VIPs, and another host may be needed for a second report.
+    // Every member matters: an owner's tags can exempt its VIPs, and any host may be needed for a second report.
     this.changed();
     if (meta === undefined) this.#members.delete(name);
     else this.#members.set(name, meta);
@@ -127,15 +125,15 @@ export class SilentVips {
     this.changed();
   }
 
-  /** Claims or wanted VIPs changed. */
+  /** Call when claims or wanted VIPs change. */
   changed(): void {
     this.#isOutdated ||= this.#reporters.size > 0;
   }
 
-  /** The VIP has another owner than `from` now. The report may have ended first, because the new owner answers already. */
+  /** The VIP has moved away from `from`. Its report may have ended already, because the new owner answers ARP. */
   moved(ip: Ip, from: MemberName, now: Instant, to?: MemberName): void {
     const entry = this.#entries.get(ip);
-    // It is back where it was silent, perhaps because of a report that this host has not seen. The next move must back off.
+    // The VIP is back on the host where it was silent, perhaps after a report that we missed. The next move must be damped.
     if (entry?.hasMoved === true && entry.owner === to && !entry.damper.hasExpired(now)) return;
     if (entry?.owner !== from || entry.hasMoved || entry.damper.hasExpired(now)) return this.#forget(ip);
     entry.hasMoved = true;
@@ -143,7 +141,7 @@ export class SilentVips {
     this.unverified.add(ip);
   }
 
-  /** Applies the reports. Returns the VIPs that became silent, and those that no longer are. */
+  /** Applies the reports. Returns the VIPs that became silent, and those that recovered. */
   update(now: Instant): { readonly begun: readonly Ip[]; readonly ended: readonly Ip[] } | undefined {
     if (!this.#isOutdated) return undefined;
     this.#isOutdated = false;
@@ -165,7 +163,7 @@ export class SilentVips {
     return { begun, ended };
   }
 
-  /** The VIPs whose reports count, with their owners. Notes the others as unconfirmed. */
+  /** The VIPs with enough reports, and their owners. Records the other reported VIPs as unconfirmed. */
   #reported(): ReadonlyMap<Ip, MemberName> {
     const { self, ownedBy, expectedOn } = this.#options;
     const isOff = unreadyOf(this.#members.get(self) ?? {}).isVerificationOff;

@@ -1,10 +1,10 @@
 import type { Ip } from '../../lib/ip.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
 
-/** When to check which address again. Many addresses share an instant, so one scan finds many of them. */
+/** A timer for each VIP. Many VIPs share a deadline, so a linear scan is cheap enough. */
 export class WakeUps {
   readonly #at = new Map<Ip, Instant>();
-  /** The earliest instant. After a delete it may be too early, which costs one wake-up for nothing. */
+  /** The earliest deadline. After a delete it may be too early, which costs one spurious wake-up. */
   #first: Instant = NEVER;
 
   set(ip: Ip, at: Instant): void {
@@ -21,7 +21,7 @@ export class WakeUps {
     return this.#first;
   }
 
-  /** Removes and returns the addresses that are due. */
+  /** Removes and returns the VIPs that are due. */
   take(now: Instant): readonly Ip[] {
     if (this.#first > now) return [];
     const due: Ip[] = [];
