@@ -27,7 +27,7 @@ describe('the API server', { skip: SKIP || NO_FAULTS }, () => {
   afterEach(() => resetWithApiServer(scenario));
   after(() => scenario?.close());
 
-  test('a host that reboots while the API server is away, under another name in the kubeconfig, serves what it served before', async () => {
+  test('a host that reboots while the API server is unreachable, under another name in the kubeconfig, serves what it served before', async () => {
     const { host, lab } = scenario;
     await scenario.startWithService();
     await waitFor(async () => (await host.readFile('/var/lib/lbd/services.json')).includes(VIP), {

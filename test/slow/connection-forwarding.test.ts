@@ -29,7 +29,7 @@ describe('connections to a VIP whose owner has lost its lbd', { skip: SKIP }, ()
     return { ip, owner, connections: await LongConnections.open(cluster.client, ip, COUNT) };
   }
 
-  test('they live on when lbd on their host hangs', async () => {
+  test('they survive when lbd on their host hangs', async () => {
     const { ip, owner, connections } = await serve('hangs');
     cluster.lbd(owner).kill('SIGSTOP');
     await followOwner(cluster, ip, owner);
@@ -40,7 +40,7 @@ describe('connections to a VIP whose owner has lost its lbd', { skip: SKIP }, ()
     await connections.closeAndAssert();
   });
 
-  test('they live on when only lbd on their host was killed, and are reset when that host dies later', async () => {
+  test('they survive when only lbd on their host was killed, and are reset when that host dies later', async () => {
     const { ip, owner, connections } = await serve('killed');
     await cluster.lbd(owner).stop('SIGKILL');
     assert.doesNotMatch((await owner.run(['nft', 'list', 'tables'])).stdout, /^table ip lbd $/m);

@@ -13,7 +13,7 @@ const KUBE_VIP = ['kube-vip, which left it on a NIC', kubeVip, false] as const;
 const KEEPALIVED = ['keepalived', keepalived, LACKS_KEEPALIVED] as const;
 
 /** `make bench ONLY=control-plane` measures how long clients get no answer. */
-describe('the address of a control plane comes to lbd', { skip: SKIP }, () => {
+describe('migrating a control plane VIP to lbd', { skip: SKIP }, () => {
   for (const [name, create, skip] of IS_TEST_ALL ? [KUBE_VIP, KEEPALIVED] : [KUBE_VIP])
     for (const isSameHost of [true, false])
       test(`from ${name}, on ${isSameHost ? 'the same' : 'another'} host`, { skip }, async (context) => {

@@ -24,7 +24,7 @@ const obstacle = SKIP || (spawnSync('etcd', ['--version']).error === undefined ?
  * The life of a control plane, as docs/control-plane.md has it: each host has an etcd member and an API server, which is ready while etcd has
  * a quorum. lbd's own kubeconfig names the address that it serves.
  */
-describe('a control plane behind an address of lbd', { skip: obstacle }, () => {
+describe('a control plane behind a VIP of lbd', { skip: obstacle }, () => {
   let cluster: Cluster;
   const members = new Map<LabHost, LabProcess>();
   const servers = new Map<LabHost, ApiEndpoint>();
@@ -109,7 +109,7 @@ describe('a control plane behind an address of lbd', { skip: obstacle }, () => {
     assert.deepEqual(await cluster.holders(VIP), [first]);
   });
 
-  test('lbctl kubeconfig names the address itself, and lbd goes on with the cluster when the API server behind it ends', async () => {
+  test('lbctl kubeconfig uses the VIP itself, and lbd stays connected when the API server behind it exits', async () => {
     const authority = Buffer.from(authorityOfEndpoints().certPem).toString('base64');
     const kubeconfig = (await cluster.lab.kubeconfig())
       .replace(/server: .*/, `server: https://${VIP}:6443`)

@@ -15,7 +15,7 @@ const WITH_UDHCPD = { skip: SKIP || lacksServer('udhcpd') };
 /** The DHCP client of the host, which has its port. */
 const CLIENT = "require('dgram').createSocket('udp4').bind(68, () => console.log('bound'))";
 
-test('the owner renews at half time and an heir at once, while the API server is away and port 68 is in use', {
+test('the owner renews at half the lease and a standby immediately, while the API server is unreachable and port 68 is in use', {
   skip: WITH_UDHCPD.skip || NO_FAULTS,
 }, async () => {
   const cluster = await dhcpCluster(2);
@@ -49,7 +49,7 @@ test('the owner renews at half time and an heir at once, while the API server is
 });
 
 test(
-  'a Service keeps its address while the server is silent, gets the one that the server gives instead beside it, and leaves the old one to another machine',
+  'a Service keeps its VIP while the DHCP server is silent, adds the new address that the server leases, and releases the old one to another machine',
   WITH_UDHCPD,
   async () => {
     const cluster = await dhcpCluster(1);

@@ -69,7 +69,7 @@ describe('lbctl doctor', { skip: SKIP }, () => {
     await cluster.lbd(h3).reload();
     const gone = ({ election }: StatusDocument) =>
       election?.members.every(({ isSelf, state }) => isSelf || state === 'dead');
-    // A host that hears nobody suspects itself, and probes up to nine times slower.
+    // A host that receives no replies suspects itself, and probes up to nine times slower.
     await cluster.lbd(h3).waitForStatus(gone, { describe: 'h3 to see nobody', timeoutMs: 180_000 });
     await sees(cluster.lbd(h1), 'h3 dead', ({ election }) =>
       election?.members.some(({ name, state }) => name === 'h3' && state === 'dead'),

@@ -37,7 +37,7 @@ describe('egress IPs with older hosts, long timeouts and many connections', { sk
   });
   after(() => lab?.close());
 
-  test('pods keep the address on a host when they are not ready, and when no host with a ready one runs lbd', async () => {
+  test('pods keep the egress IP when they are not ready, and when no host with a ready pod runs lbd', async () => {
     const { cluster } = lab;
     const [host, other] = cluster.hosts;
     assert.ok(host && other);
@@ -62,7 +62,7 @@ describe('egress IPs with older hosts, long timeouts and many connections', { sk
     await cluster.ownerOf(ip, { but: cluster.others(host) });
   });
 
-  test('an older host that knows one block for each host: pods on all hosts leave with the address', {
+  test('with an older host that supports one port block per host, pods on all hosts use the egress IP', {
     skip: NO_RELEASED,
   }, async () => {
     const { cluster } = lab;
@@ -89,7 +89,7 @@ describe('egress IPs with older hosts, long timeouts and many connections', { sk
     await cluster.joined();
   });
 
-  test('a host that could have the address and is older: pods leave with the address of their node', {
+  test('with an older host that is eligible for the VIP, pods use their node IP', {
     skip: NO_RELEASED,
   }, async () => {
     const { cluster } = lab;
@@ -111,7 +111,7 @@ describe('egress IPs with older hosts, long timeouts and many connections', { sk
     await lab.untilSeenAs(ip, [first]);
   });
 
-  test('another machine has the address: pods leave with the address of their node until it is gone', async () => {
+  test('while another machine has the VIP, pods use their node IP', async () => {
     const { cluster } = lab;
     const [, second] = cluster.hosts;
     assert.ok(second);
@@ -129,7 +129,7 @@ describe('egress IPs with older hosts, long timeouts and many connections', { sk
     await lab.untilSeenAs(ip, [first, second], { timeoutMs: 2 * TIMEOUT_MS });
   });
 
-  test('a switch that drops the address of another host: pods leave with that of their node', async () => {
+  test('behind a switch that drops packets from the VIP of another host, pods use their node IP', async () => {
     const { cluster } = lab;
     const guarded = cluster.hosts[2] ?? assert.fail();
     const guard = `table netdev guard {
@@ -153,7 +153,7 @@ describe('egress IPs with older hosts, long timeouts and many connections', { sk
     await cluster.undrain(guarded);
   });
 
-  test('lbd hangs: connections go on, and new ones have the address of the node after 30 s', async () => {
+  test('when lbd hangs, connections continue, and new ones use the node IP after 30 s', async () => {
     const { cluster } = lab;
     const { ip, owner } = await lab.serve('hangs');
     await lab.untilSeenAs(ip);
@@ -169,7 +169,7 @@ describe('egress IPs with older hosts, long timeouts and many connections', { sk
   });
 
   // Last, because conntrack remembers the connections for two minutes, and their ports are not free.
-  test('a node has more than 1,024 connections to one server, and says before its ports are used up', async () => {
+  test('a node opens more than 1,024 connections to one server, and warns before its ports are used up', async () => {
     const { cluster } = lab;
     const { ip } = await lab.serve('busy', [first]);
     await lab.untilSeenAs(ip, [first]);

@@ -48,7 +48,7 @@ describe('pods on nodes with two NICs', { skip: SKIP }, () => {
   const untilExplained = (name: string, pattern: RegExp) =>
     lab.untilExplained(lab.cluster.lab.host('h1'), name, pattern);
 
-  test('an address on the second NIC: what leaves there has it, and the rest that of the node', async () => {
+  test('with the VIP on the second NIC, traffic through that NIC uses the egress IP, and the rest uses the node IP', async () => {
     const { cluster } = lab;
     const { ip, owner } = await lab.serve('san', cluster.hosts, {
       annotations: { 'lbd.io/addresses': ON_SAN },
@@ -71,7 +71,7 @@ describe('pods on nodes with two NICs', { skip: SKIP }, () => {
     await cluster.undrain(owner);
   });
 
-  test('an address on the first NIC: machines behind the second one see the node, as they may have no way back', async () => {
+  test('with the VIP on the first NIC, machines behind the second NIC see the node IP, because they may have no return path', async () => {
     const { cluster } = lab;
     const [host] = cluster.hosts;
     assert.ok(host);
@@ -91,7 +91,7 @@ describe('pods on nodes with two NICs', { skip: SKIP }, () => {
     assert.equal((await early.close()).alive, COUNT, 'connections that keep their address go on');
   });
 
-  test('a node that is not in the subnet of the address: its pods leave with the address of the node', async () => {
+  test('on a node outside the subnet of the VIP, pods use the node IP', async () => {
     const { cluster } = lab;
     const [host] = cluster.hosts;
     assert.ok(host);

@@ -13,7 +13,7 @@ const KEY = '[firewall]\nservice_ports_only = true\n';
 const NO_UNTRACKED =
   'table inet filter { chain output { type filter hook output priority filter; meta l4proto tcp ct state untracked drop; }; }';
 
-test('with service_ports_only, the trials of spread pass and a drain keeps all connections', {
+test('with service_ports_only, the connectivity tests for active-active pass and a drain keeps all connections', {
   skip: SKIP,
 }, async (context) => {
   const lab = await SpreadLab.start({ toml: `${KEY}[local]\nspread = true\n` });

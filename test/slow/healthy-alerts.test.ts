@@ -10,7 +10,7 @@ import {
   selectorsOf,
 } from '../unit/monitoring/queries.ts';
 
-/** What three healthy hosts told (scripts/record-metrics.ts), as promtool reads it: unchanged for 25 hours. */
+/** The metrics of three healthy hosts (scripts/record-metrics.ts), as promtool input that stays constant for 25 hours. */
 function recorded(): RuleTest['input_series'] {
   const text = readFileSync(new URL('../unit/monitoring/three-hosts.txt', import.meta.url), 'utf8');
   return text.split(/^# /m).flatMap((section) => {
@@ -52,7 +52,7 @@ test('on three healthy hosts no alert finds anything, and every selector and pan
   assert.equal(testRules([], [healthy]), '');
 });
 
-test('the documented alert on renewals finds a host that does not renew, and none without local addresses or lifetime', {
+test('the documented alert on renewals finds a host that does not renew, and none without layer 2 VIPs or lifetime', {
   skip: SKIP,
 }, () => {
   const { text } =

@@ -174,7 +174,7 @@ describe('a host with two NICs', { skip: SKIP }, () => {
     assert.match(await ip('rule'), /20000: from 10\.77\.1\.0\/24 lookup 100/);
   });
 
-  test('sends answers of pods through the right NIC with the marks of docs/layer2.md, and not without them', async () => {
+  test('sends replies of pods through the right NIC with the marks of docs/layer2.md, and not without them', async () => {
     const lbd = await lab.startLbd(host, { binary: BINARY, toml: WITH_ROUTING });
     await held(lbd, VIP);
     const server =

@@ -52,7 +52,7 @@ describe('beside kube-proxy', {
   }
 
   for (const mode of MODES) {
-    test(`mode ${mode}: connections outlive a drain, and pods leave with the address`, async () => {
+    test(`mode ${mode}: connections outlive a drain, and pods use the egress IP`, async () => {
       const { cluster, nodes } = lab;
       for (const host of cluster.hosts) await nodes.proxies.restart(host, mode);
       const { ip, owner } = await lab.serve(`${mode}-cluster`);
@@ -73,7 +73,7 @@ describe('beside kube-proxy', {
       assert.deepEqual(await ask(ip), { host: host.name, client: lab.cluster.client.ip });
     });
 
-    test(`mode ${mode}: all hosts serve an address together, also while one is drained`, async () => {
+    test(`mode ${mode}: all hosts serve an active-active VIP, also while one is drained`, async () => {
       const { cluster } = lab;
       const annotations = { 'lbd.io/spread': 'true' };
       const spec = { externalTrafficPolicy: 'Local' };

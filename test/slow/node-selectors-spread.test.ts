@@ -111,7 +111,7 @@ describe('the shares of an active-active VIP follow node_selector and prefer_nod
   });
 });
 
-test('connections outlive label changes in a subnet with more hosts than a packet can visit', {
+test('connections outlive label changes in a subnet with more hosts than a forwarded packet can visit', {
   skip: SKIP,
 }, async (context) => {
   const lab = await SpreadLab.start({ hosts: VISITED_MAX + 6, toml: TOML });

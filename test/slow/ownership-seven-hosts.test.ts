@@ -32,7 +32,7 @@ describe('of seven hosts', { skip: SKIP }, () => {
     assert.ok(Math.max(...counts) <= 2, `asked for by ${counts.join(', ')} hosts`);
   });
 
-  test('a third host takes over when the owner and its successor are cut off at once', async () => {
+  test('a third host takes over when the owner and its standby are isolated at the same time', async () => {
     const { ip, owner } = await cluster.serve({ name: 'web' });
     await cluster.settled();
     const { election } = await cluster.lbd(owner).status();

@@ -23,7 +23,7 @@ describe('the image for systemd-sysext', { skip: skipWithout('mksquashfs', 'unsq
   });
   after(scratch.remove);
 
-  test('has only /usr, and fits any distribution with this processor', () => {
+  test('has only /usr, and fits any distribution with this architecture', () => {
     assert.deepEqual(readdirSync(tree), ['usr']);
     const machine = process.arch === 'arm64' ? 'arm64' : 'x86-64';
     const release = inTree('usr/lib/extension-release.d/extension-release.lbd');

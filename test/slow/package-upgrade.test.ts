@@ -1,4 +1,4 @@
-/** Upgrades from the real packages of all releases, in a minimal Debian in a directory. Nobody is there to answer a prompt. */
+/** Upgrades from the real packages of all releases, in a minimal Debian in a directory. No operator is there to answer a prompt. */
 
 import assert from 'node:assert/strict';
 import { execFileSync } from 'node:child_process';

@@ -64,7 +64,7 @@ spec: { aggregationLength: 24, aggregationLengthV6: 64 }
 
 type Case = {
   readonly name: string;
-  /** Absent: lbd itself tells the router. */
+  /** If absent, lbd itself advertises to the router. */
   readonly start?: (host: LabHost, router: LabHost) => Promise<RoutingDaemon>;
   readonly toml?: string;
 };
@@ -208,14 +208,14 @@ describe('a host with aggregates that hold other machines', { skip: SKIP || NO_R
   }
 
   for (const { name, start, toml = EXTERNAL_ROUTING } of CASES) {
-    test(`reaches them, and drops packets for free addresses, while ${name} tells the router of aggregates`, async () => {
+    test(`reaches them, and drops packets for free addresses, while ${name} advertises the aggregates`, async () => {
       const daemons = [
         await RoutingDaemon.startBird(router, routerConfig(router, lab.hosts)),
         ...(start === undefined ? [] : [await start(h1, router)]),
       ];
       try {
         const lbd = await lab.startLbd(h1, toml + (await imported()));
-        // lbd itself tells no router of a Service without an endpoint.
+        // lbd itself does not advertise a Service without an endpoint.
         for (const service of ['web', 'far', 'part', 'rest', 'node']) await lab.setEndpoints(service, [h1]);
         await lab.serve('web', ['10.79.2.3', 'fd99:2::3']);
         await lab.serve('far', ['10.79.1.3']);

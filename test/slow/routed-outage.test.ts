@@ -6,7 +6,7 @@ import { SKIP } from '../support/scenario.ts';
 import { ServiceManager } from '../support/stand-ins/service-manager.ts';
 import { waitFor } from '../support/wait.ts';
 
-test('a routed address is not announced while no traffic reaches the only host with a pod', {
+test('a routed VIP is not announced while no traffic reaches the only host with a pod', {
   skip: SKIP,
 }, async (t) => {
   const cluster = await Cluster.start({ hosts: 3, pool: ['203.0.113.0/28'] });

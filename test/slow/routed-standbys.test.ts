@@ -58,7 +58,7 @@ test('standbys advertise before the router drops the route of an lbd that does n
   assert.deepEqual(lab.router.routes.lossesSince(VIP, 0), []);
 });
 
-test('a standby that is cut off advertises nothing, and one without a gateway takes over from a dead host', {
+test('an isolated standby advertises nothing, and one without a gateway takes over from a dead host', {
   skip,
 }, async (context) => {
   const lab = await routedLab(context, { ...PREFERRING, hosts: 2, gateway: false });
@@ -80,7 +80,7 @@ test('a standby that is cut off advertises nothing, and one without a gateway ta
   });
 });
 
-test('a cut between the preferred node and one standby changes no route', { skip }, async (context) => {
+test('a partition between the preferred node and one standby changes no route', { skip }, async (context) => {
   const lab = await routedLab(context, PREFERRING);
   const [h1, h2] = [lab.lbd('h1').host, lab.lbd('h2').host];
   const segment = lab.cluster.lab.segment();

@@ -6,7 +6,7 @@ import { Scenario, SKIP } from '../support/scenario.ts';
 
 const SHARED = { annotations: { 'lbd.io/spread': 'true' } };
 
-describe('an address that its owner serves alone, although hosts are to share it', { skip: SKIP }, () => {
+describe('an active-active VIP that only its owner serves', { skip: SKIP }, () => {
   let scenario: Scenario;
 
   before(async () => {

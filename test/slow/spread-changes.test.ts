@@ -54,7 +54,7 @@ test('hosts whose lbd restarts without the API server go on with the same shares
     );
     return more.every((each) => each === first) ? first : undefined;
   };
-  // Before its trial has ended, another reason speaks against the first node.
+  // Until its connectivity test has ended, the first node is ineligible for another reason.
   const isShared = (shares = '') =>
     shares.match(/"share":0\.\d+/g)?.length === 2 * others.length && !shares.includes('has not yet verified');
   const out = {

@@ -31,7 +31,7 @@ async function hasRules(host: LabHost, ips: readonly string[]): Promise<boolean>
   return ips.every((ip) => stdout.includes(`${ip} . tcp . 80`));
 }
 
-test('a host that is no node passes the first connections on, whenever an address moves to it', {
+test('a host that is not a node forwards the first connections whenever a VIP moves to it', {
   skip: SKIP,
 }, async (context) => {
   const cluster = await Cluster.start({ hosts: 3, toml: '[local]\nspread = true\n' });
@@ -69,7 +69,7 @@ test('a host that is no node passes the first connections on, whenever an addres
   }
 });
 
-test('a host that is no node and has just started takes an address over only with its rules', {
+test('a host that is not a node and has just started acquires a VIP only once its rules are in place', {
   skip: SKIP,
 }, async () => {
   const toml = '[local]\nspread = true\n';

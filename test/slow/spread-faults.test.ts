@@ -47,7 +47,7 @@ describe('faults of hosts that share the connections to a VIP', { skip: SKIP }, 
     await cluster.undrain(other);
   });
 
-  test('connections outlive the end of lbd on a host, whose kernel then passes nothing on', async () => {
+  test('connections survive the exit of lbd on a host, whose kernel then forwards nothing', async () => {
     const { ip, owner } = await lab.serve({ name: 'lbd-ends' });
     const [back, ended] = cluster.others(owner) as [LabHost, LabHost];
     await cluster.drain(back);

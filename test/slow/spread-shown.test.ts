@@ -50,7 +50,7 @@ function sum(counts: ReadonlyMap<string, number>): number {
   return counts.values().reduce((all, one) => all + one, 0);
 }
 
-describe('what people see of an address that hosts serve together', { skip: SKIP }, () => {
+describe('what operators see of an active-active VIP', { skip: SKIP }, () => {
   let lab: SpreadLab;
   let cluster: Cluster;
   let keys: string;
@@ -158,7 +158,7 @@ describe('what people see of an address that hosts serve together', { skip: SKIP
     assert.deepEqual([...seeds], [digest.readUInt32BE(0)]);
   });
 
-  test('a packet that another host has passed on stays, whatever the tables say', async () => {
+  test('a packet that another host has forwarded is not forwarded again, whatever the tables say', async () => {
     const { ip, owner } = await serve('once');
     const before = await newConnections(owner, ip);
     const { mac } = owner.nic('eth0');
@@ -177,7 +177,7 @@ describe('what people see of an address that hosts serve together', { skip: SKIP
     );
   });
 
-  test('the owner passes nothing on that is for another machine, as a switch floods frames to all ports', async () => {
+  test('the owner does not forward frames for another machine that a switch floods to all ports', async () => {
     const { ip, owner } = await serve('flooded');
     const before = await newConnections(owner, ip);
     const send = (mac: string, port: number) =>
@@ -199,7 +199,7 @@ describe('what people see of an address that hosts serve together', { skip: SKIP
     assert.equal((await explain(owner, ip)).sharing, undefined);
   });
 
-  test('the documentation explains each chain, set and map of the table that shares connections out', async () => {
+  test('the documentation explains each chain, set and map of the active-active table', async () => {
     const { owner } = await serve('documented');
     const stdout = await listed(owner, 'table netdev lbd');
     const page = readFileSync(new URL('../../docs/internals/active-active.md', import.meta.url), 'utf8');
@@ -271,7 +271,7 @@ describe('what people see of an address that hosts serve together', { skip: SKIP
     await waitFor(async () => !(await isShared()), { describe: 'the end of sharing' });
   });
 
-  test("a host with Cilium or Calico's eBPF in place of kube-proxy neither shares connections out nor gets any", async () => {
+  test("a host with Cilium or Calico's eBPF in place of kube-proxy neither distributes connections nor gets any", async () => {
     const { ip, owner } = await serve('cilium');
     const other = cluster.hosts.find((host) => host !== owner) ?? assert.fail();
     const install = (host: LabHost, link: string) =>

@@ -38,12 +38,12 @@ async function spreadBeside(
   return explain(owner, lowest.ip);
 }
 
-describe('spread beside the Service of another tenant', { skip: SKIP || NO_RELEASED }, () => {
-  test('hosts pass their trials at another VIP when the lowest uses all trial ports', async (t) => {
+describe('active-active beside the Service of another tenant', { skip: SKIP || NO_RELEASED }, () => {
+  test('hosts pass their connectivity tests at another VIP when the lowest uses all test ports', async (t) => {
     await spreadBeside(t, portRange('TCP', 61_000, 24));
   });
 
-  test('hosts of 4329bb10 pass their trials at a VIP with too many ports, and explain names the limit', async (t) => {
+  test('hosts of 4329bb10 pass their connectivity tests at a VIP with too many ports, and explain names the limit', async (t) => {
     const ports = portRange('UDP', 61_000, SERVICE_PORTS_MAX + 1);
     const { sharing } = await spreadBeside(t, ports, {
       others: { binary: releasedBinary(OLDER_RELEASES['4329bb10']) },
@@ -51,7 +51,7 @@ describe('spread beside the Service of another tenant', { skip: SKIP || NO_RELEA
     assert.match(sharing?.obstacle ?? '', /has more than 4096 ports/);
   });
 
-  test('hosts pass their trials with an owner of 4329bb10 whose lowest VIP has too many ports', async (t) => {
+  test('hosts pass their connectivity tests with an owner of 4329bb10 whose lowest VIP has too many ports', async (t) => {
     await spreadBeside(t, portRange('UDP', 1, SERVICE_PORTS_MAX + 1), {
       owner: { binary: releasedBinary(OLDER_RELEASES['4329bb10']) },
     });

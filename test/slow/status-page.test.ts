@@ -71,14 +71,14 @@ describe('the status page in a browser', { skip: SKIP || NO_BROWSER }, () => {
     assert.deepEqual(browser.complaints, []);
   });
 
-  test('a Service that nobody serves stands at the top of a page without problems', async () => {
+  test('a Service that no host serves stands at the top of a page without problems', async () => {
     await openStandIn('7474', '');
     await browser.until(says('#verdict', '2 Services not announced'));
     await browser.until(says('#addresses', 'a/routed'));
     assert.equal(await browser.evaluate(says('#addresses', 'all eligible')), false);
   });
 
-  test('a takeover shows with its cause while the page is open', async () => {
+  test('a failover shows with its cause while the page is open', async () => {
     await browser.open(`http://${asked.ip}:7472/`);
     await browser.until(isOwner(owner));
     await owner.linkDown();

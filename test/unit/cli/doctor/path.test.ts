@@ -52,7 +52,7 @@ function said(diagnoses: readonly Diagnosis[]): string {
   return renderDiagnoses(diagnoses, plainPaint).replaceAll(/ {2,}/g, ' ');
 }
 
-test('followPath() follows an address from its Service to its pods, up to the first fault', async (context) => {
+test('tracePath() traces a VIP from its Service to its pods, up to the first fault', async (context) => {
   let answers: { explanation: Explanation; wire: WireDocument };
   const socket = await listen(context, (request, response) => {
     const isWire = request.url?.startsWith('/v1/wire') === true;
@@ -129,7 +129,7 @@ ok Traffic no TCP port to test
   );
 });
 
-test('followPath() follows an [[address]] to its health check, and says nothing of Services, endpoints or pods', async (context) => {
+test('tracePath() traces an [[address]] to its health check, and says nothing of Services, endpoints or pods', async (context) => {
   const server = createServer((connection) => connection.destroy()).listen(0, '127.0.0.1');
   context.after(() => server.close());
   await once(server, 'listening');
@@ -175,7 +175,7 @@ test('followPath() follows an [[address]] to its health check, and says nothing 
   ]);
 });
 
-test('diagnoseWire() accepts the answer of the owner only', () => {
+test('diagnoseWire() accepts a reply only from the owner', () => {
   const asked = (fields: Partial<WireDocument>) =>
     said([diagnoseWire([{ ip: IP, heard: { ...HEARD, ...fields } }])]);
   assert.match(asked({}), /^ok ARP\/NDP 1 VIP probed/);
@@ -193,7 +193,7 @@ test('diagnoseWire() accepts the answer of the owner only', () => {
   assert.match(said([diagnoseWire([])]), /^ok ARP\/NDP no layer 2 VIP/);
 });
 
-test('addressesToAsk() takes eight, those of other hosts first', () => {
+test('vipsToProbe() picks eight VIPs, those of other hosts first', () => {
   const owners = Array.from({ length: 9 }, (_, index) =>
     owner(`192.0.2.${index + 1}`, index === 0 ? { state: 'mine' } : {}),
   );

@@ -7,7 +7,7 @@ test('echoRequest() has the checksum of RFC 1071', () => {
   assert.equal(Buffer.from(echoRequest('v6', 0x1234, 1, 2)).toString('hex'), '80000000123400010000');
 });
 
-test('isReply() finds the answers to this program behind the header of IP', () => {
+test('isReply() recognizes the replies to this process behind the IP header', () => {
   const header = Buffer.from('45000024000000004001000000000000000000', 'hex');
   const packet = (type: number, identifier: number) =>
     Buffer.concat([

@@ -60,7 +60,7 @@ skipped  API server, Members: eth0 is down
   );
 });
 
-test('diagnoseService() says since when lbd runs, why it ended, and which version runs', () => {
+test('diagnoseService() says since when lbd runs, why it exited, and which version runs', () => {
   assert.equal(
     said(diagnoseService(RUNS, QUIET, BUILD, undefined)),
     'ok Service active for 3d4h, no restart in the last day',
@@ -124,7 +124,7 @@ test('unitState() reads what systemctl and journalctl say', async () => {
   assert.deepEqual(await unitState(missing), fail('systemd has no unit lbd.service'));
 });
 
-test('diagnoseConfiguration() compares the file with the running one, and has what status says of that', () => {
+test('diagnoseConfiguration() compares the file with the running configuration, and includes the status problems', () => {
   const text = '[[pool]]\naddresses = ["192.0.2.10"]\n';
   const parsed = parseConfig(text, 'f', { hostName: 'edge-1' });
   assert.ok(parsed.ok);
@@ -255,7 +255,7 @@ test('diagnoseHost() finds the NIC of a problem in its subjects, and loses no pr
   assert.match(said(diagnose(nic([], false), ofOlderDaemon).diagnosis), /^ERROR Host in any words/);
 });
 
-test('diagnoseHost() names a default route that lbd misses, which cuts no neighbour off', () => {
+test('diagnoseHost() reports a lost default route, which does not isolate the host from its neighbours', () => {
   const text = 'eth0 lost its default route via 10.0.0.1';
   const status = statusDocument({ problems: [{ severity: 'error', code: 'default-route-lost', text }] });
   const host = observed(nic(['10.0.0.0/24']), false);
@@ -265,7 +265,7 @@ test('diagnoseHost() names a default route that lbd misses, which cuts no neighb
   assert.deepEqual([said(diagnosis), cutOff], [`ERROR Host ${text}`, undefined]);
 });
 
-test('diagnoseHost() names a state directory without room', () => {
+test('diagnoseHost() reports a full state directory', () => {
   const at = (room: { bytes: number; files: number | undefined }) =>
     said(
       diagnoseHost(
@@ -322,7 +322,7 @@ test('diagnoseApiServer() names what is wrong once: token, clock, certificates, 
   );
 });
 
-test('diagnoseMembers() has what status says, and what separates two hosts', () => {
+test('diagnoseMembers() includes the status problems, and reports what blocks traffic between two hosts', () => {
   const other = member('edge-2');
   const self = member('edge-1', { isSelf: true });
   const reach = { name: 'edge-2', tcp: undefined, packets: 'whole' } as const;
@@ -356,7 +356,7 @@ test('diagnoseMembers() has what status says, and what separates two hosts', () 
   assert.match(said(diagnoseMembers(undefined, [], [])), /^ok Members none/);
 });
 
-test('diagnoseOthers() and portObstacle() name the programs that are in the way', () => {
+test('diagnoseOthers() and portConflictFinding() name the programs that conflict with lbd', () => {
   const speaker = { pid: 12, name: 'speaker', command: '/speaker --port=7472' };
   const keepalived = { pid: 13, name: 'keepalived', command: 'keepalived' };
   assert.match(
@@ -382,7 +382,7 @@ test('diagnoseOthers() and portObstacle() name the programs that are in the way'
   );
 });
 
-test('diagnoseRouters() has what status says of routers, and silent registers', () => {
+test('diagnoseRouters() includes the BGP problems of the status, and reports an unreachable external IPAM', () => {
   const none = { title: 'Registers', remarks: [] };
   assert.equal(diagnoseRouters(undefined, [], none), undefined);
   assert.equal(said(diagnoseRouters(1, [], none)), 'ok BGP and IPAM 1 BGP session');

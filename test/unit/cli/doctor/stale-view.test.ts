@@ -40,7 +40,7 @@ test('diagnoseEndpoints() only warns about a node that no probe has found dead',
   assert.match(endpoints(3, { nodes: [], reason: 'kube-proxy runs in IPVS mode' }), expected);
 });
 
-test('addressToFollow() prefers the VIP with a problem', () => {
+test('addressToTrace() prefers the VIP with a problem', () => {
   const followed = (service: Partial<Service>, second: { readonly isUnadvertised?: true } = {}) => {
     const common = { pool: 'default', local: undefined, owner: undefined, members: [], obstacle: undefined };
     const addresses = [

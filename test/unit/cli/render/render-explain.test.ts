@@ -4,7 +4,7 @@ import { renderExplanation } from '../../../../src/cli/render/render-explain.ts'
 import { plainPaint } from '../../../../src/cli/render/table.ts';
 import type { Explanation, ServiceEgress } from '../../../../src/daemon/types.ts';
 
-test('lbctl explain says where pods leave with the address of the Service, where not, and where only the node knows', () => {
+test('lbctl explain says on which nodes pods use the egress IP, on which they do not, and where that is unknown', () => {
   const egress: ServiceEgress = {
     nodes: [
       { node: 'n1', pods: 1 },

@@ -50,7 +50,7 @@ function verboseLines(document: Parameters<typeof renderStatus>[0]): readonly st
   return renderStatus(document, plainPaint, { verbose: true }).split('\n');
 }
 
-test('renderStatus() says in its first line that all is well, and shows the state of lbd below', () => {
+test('renderStatus() says in its first line that the host is healthy, and shows the state of lbd below', () => {
   assert.deepEqual(lines(statusDocument()), [
     'edge-1: ok, no Services',
     '  lbd         0.1.0 (abc1234), pid 4242, up 3d4h',
@@ -342,7 +342,7 @@ function busyHost(count: number): Parameters<typeof renderStatus>[0] {
   return statusDocument({ problems: [DOWN], services, sysctls });
 }
 
-test('renderStatus() shows as much as the terminal has room for, and counts the rest of what is well', () => {
+test('renderStatus() shows as much as fits the terminal, and counts the remaining healthy rows', () => {
   const shown = renderStatus(busyHost(1_000), plainPaint, { columns: 80, rows: 18 }).split('\n').slice(0, -1);
   assert.equal(shown.length, 18);
   assert.deepEqual(shown.slice(9), [
@@ -485,7 +485,7 @@ test('renderStatus() prints no problem twice', () => {
   assert.match(text, /^a\/web .* refused .* see warning above$/m);
 });
 
-test('renderStatus() keeps the reason of a Service, or the part of it, that no problem about it has', () => {
+test('renderStatus() keeps each part of the reason of a Service that no problem about that Service contains', () => {
   const refused = (name: string, reason: string) =>
     ({ name, addresses: [], state: 'refused', reason }) as const;
   const document = statusDocument({

@@ -15,7 +15,7 @@ test('problem() gives a problem the severity and the remedy of its kind', () => 
   );
 });
 
-test('problem() makes one harmless word of a name that another machine chose', () => {
+test('problem() quotes a name from another machine as one harmless shell word', () => {
   const remedyFor = (host: string) => problem('member-dead', '', { host }).remedy;
   assert.equal(remedyFor("a'; reboot"), "ssh 'a'\\''; reboot' systemctl status lbd");
   assert.equal(remedyFor('-oProxyCommand=reboot'), 'ssh HOST systemctl status lbd');

@@ -58,7 +58,7 @@ function waitedMs({ why, kernel, tags = waitTags(WAITS), isHeard, seen, isNew }:
 const replies = () => 'yes' as const;
 const diesAt = (diedMs: number) => (atMs: number) => (atMs < diedMs ? 'yes' : 'no');
 
-test('standbys wait for an lbd that exited or hangs for as long as its host allows', () => {
+test('standbys wait for an lbd that exited or hangs for as long as its gossip tags specify', () => {
   assert.equal(waitedMs({ why: 'restarting' }), WAITS.restart);
   assert.equal(waitedMs({ why: 'process-gone' }), WAITS.crash);
   assert.equal(waitedMs({ why: 'silent', kernel: replies }), WAITS.silence);
@@ -66,12 +66,12 @@ test('standbys wait for an lbd that exited or hangs for as long as its host allo
   assert.equal(waitedMs({ why: 'restarting', tags: [] }), UNTAGGED_WAIT_MS);
 });
 
-test('they do not wait when routers drop the routes, or the host says that it is isolated', () => {
+test('standbys do not wait when routers drop the routes, or the host reports that it is isolated', () => {
   assert.equal(waitedMs({ why: 'process-gone', tags: waitTags({ ...WAITS, crash: 0 }) }), 200);
   assert.equal(waitedMs({ why: 'isolated' }), 200);
 });
 
-test('they only rule out a short outage when the kernel does not reply', () => {
+test('standbys wait only for a short outage when the kernel does not reply', () => {
   assert.equal(waitedMs({ why: 'silent' }), OUTAGE_MS);
   assert.equal(waitedMs({ why: 'silent', kernel: diesAt(0) }), OUTAGE_MS);
   assert.equal(waitedMs({ why: 'restarting', kernel: diesAt(2_000) }), 2_000);
@@ -88,7 +88,7 @@ test('the wait goes on while the next lbd starts, and a crash loop does not exte
   assert.equal(waitedMs({ why: 'process-gone', seen: looping }), WAITS.crash);
 });
 
-test('a host that may be isolated itself begins to wait only when it is heard again', () => {
+test('a host that may itself be isolated starts its wait only when its network works again', () => {
   const waited = waitedMs({ isHeard: (atMs) => atMs > 60_000 });
   assert.equal(waited, 60_000 + OUTAGE_MS);
 });

@@ -99,7 +99,7 @@ test('of() returns the aggregate that the address’s pool has for its family', 
   assert.equal(routeOf(found, '203.0.113.255'), '203.0.113.255/32', 'in the aggregate, but in no pool');
 });
 
-test('of() routes an address as a host route when its aggregate would cover addresses that the host needs', () => {
+test('of() uses a host route when the aggregate would cover addresses that the host depends on', () => {
   const pools = [aggregated('a', ['10.1.0.0/24'], { v4: 12 })];
   const cases: readonly (readonly [HostView, RegExp])[] = [
     [host(['10.5.0.0/24']), /aggregate 10\.0\.0\.0\/12 of pool "a" overlaps 10\.5\.0\.0\/24 of eth0/],
@@ -142,7 +142,7 @@ test('of() is undefined before the classifier has seen the host', () => {
   assert.equal(new AddressClassifier().of('203.0.113.5' as Ip), undefined);
 });
 
-test('of() tells whether a pool holds the address', () => {
+test('of() reports whether a pool contains the address', () => {
   const found = places([pool('far', ['203.0.113.0/28'])]);
   assert.equal(found.of('203.0.113.15' as Ip)?.isPooled, true);
   assert.equal(found.of('203.0.113.16' as Ip)?.isPooled, false);
@@ -170,7 +170,7 @@ test('of() is undefined for an hour for an address that was in a known subnet or
   assert.equal(found.deadline(), NEVER);
 });
 
-test('remembered() returns the subnets that the next run needs, with the time each one disappeared', () => {
+test('savedSubnets() returns the subnets that the next run needs, with the time each one disappeared', () => {
   const found = places([], host(['10.0.0.0/24']), ['10.0.9.0/24']);
   found.update(host(['10.0.0.0/24']), [], 5 as Instant);
   assert.deepEqual(
@@ -182,7 +182,7 @@ test('remembered() returns the subnets that the next run needs, with the time ea
   );
 });
 
-test('of an aggregate with addresses that others need, routers are told parts of 64 addresses or more', () => {
+test('an aggregate with protected addresses is advertised in parts of at least 64 addresses', () => {
   const found = places([aggregated('a', ['203.0.113.0/24'], { v4: 24 })]);
   assert.equal(routeOf(found, '203.0.113.5'), '203.0.113.0/24');
   const update = (prefix: string) =>

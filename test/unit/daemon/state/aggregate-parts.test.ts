@@ -31,7 +31,7 @@ function partsOf(parts: AggregateParts, aggregate: string, first: string, last: 
 
 const need = (text: string) => ({ prefix: prefix(text), why: 'a router' });
 
-test('partOf() is the aggregate when pools have all of it, also together and without the ends that no machine can have', () => {
+test('partOf() returns the whole aggregate when pools cover it, except perhaps for its reserved first and last address', () => {
   const parts = new AggregateParts([
     pool('a', ['203.0.113.1-203.0.113.99', '2001:db8::1-2001:db8::ffff']),
     pool('b', ['203.0.113.100-203.0.113.254']),
@@ -42,7 +42,7 @@ test('partOf() is the aggregate when pools have all of it, also together and wit
   assert.deepEqual(partsOf(needed, '203.0.113.0/24', '203.0.113.64', '203.0.113.70'), ['203.0.113.64/26']);
 });
 
-test('partOf() leaves out what is in no pool and what others need, and parts of fewer than 64 addresses', () => {
+test('partOf() excludes protected addresses, addresses outside all pools, and parts of fewer than 64 addresses', () => {
   const parts = new AggregateParts(
     [pool('a', ['10.1.0.0-10.1.2.200', '10.9.0.0/28', '2001:db8::/120'])],
     [need('10.1.1.7/32'), need('10.1.0.0/26'), need('10.3.0.0/16')],
@@ -61,7 +61,7 @@ test('partOf() leaves out what is in no pool and what others need, and parts of 
   assert.deepEqual(partsOf(parts, '2001:db8::/64', '2001:db8::', '2001:db8::ff'), ['2001:db8::/120']);
 });
 
-test('partOf() takes the first and last address of a part from no Service that has it', () => {
+test('partOf() never makes the VIP of a Service the first or last address of a part', () => {
   const parts = new AggregateParts([pool('a', ['203.0.113.0/25'])]);
   const part = () => partsOf(parts, '203.0.113.0/24', '203.0.113.64', '203.0.113.127');
   assert.deepEqual(part(), ['203.0.113.0/25']);

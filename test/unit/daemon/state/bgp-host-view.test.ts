@@ -73,7 +73,7 @@ function seen(
   return hostSeen({ name: 'a', facts: { links, addresses, routes }, isOurs: hasLbdTag });
 }
 
-describe('hostSeen()', () => {
+describe('bgpHostViewOf()', () => {
   for (const [what, routes, expected] of [
     ['returns no gateway without a default route', [], []],
     [
@@ -112,14 +112,14 @@ describe('hostSeen()', () => {
   }
 });
 
-test('hostSeen() returns the IPv6 gateway also beside one of IPv4', () => {
+test('returns the IPv6 gateway even if there is an IPv4 gateway', () => {
   const { ipv6Gateways } = seen({
     routes: [defaultVia('fe80::1', 2, 1, 'v6'), defaultVia('10.0.0.1', 2, 100)],
   });
   assert.deepEqual(ipv6Gateways, [{ ip: 'fe80::1', nic: 'eth0' }]);
 });
 
-test('hostSeen() tells NICs that are up, without those that are part of another or have addresses of Services', () => {
+test('lists the NICs that are up, except enslaved links and links for VIPs', () => {
   const { nics } = seen({
     links: [
       ...LINKS,
@@ -133,7 +133,7 @@ test('hostSeen() tells NICs that are up, without those that are part of another 
   assert.deepEqual(nics, ['bond0', 'eth0', 'eth1']);
 });
 
-test('hostSeen() tells own global addresses, the steadiest first, and none of a Service', () => {
+test('lists the global addresses of the host, the most stable first, without VIPs', () => {
   const links = [
     ...LINKS,
     link(7, 'kube-lb0', { kind: 'dummy', mac: virtualMac(undefined) }),
@@ -166,7 +166,7 @@ test('hostSeen() tells own global addresses, the steadiest first, and none of a 
   );
 });
 
-test('hostSeen() tells the subnets of the host, and the other end of a point-to-point link', () => {
+test('lists the subnets of the host, and the other end of a point-to-point link', () => {
   const addresses = [
     ...ADDRESSES,
     address(2, '10.0.0.100/32', { protocol: LBD_PROTOCOL }),
@@ -179,13 +179,13 @@ test('hostSeen() tells the subnets of the host, and the other end of a point-to-
   ]);
 });
 
-test('hostSeen() tells the IPv4 address of the NIC with the default route', () => {
+test('returns the IPv4 address of the NIC with the default route', () => {
   assert.equal(seen({ routes: [defaultVia('10.1.0.1', 3)] }).primary, '10.1.0.12');
   assert.equal(seen({ routes: [defaultVia('fe80::1', 2, 0, 'v6')] }).primary, '10.0.0.12');
   assert.equal(seen().primary, undefined);
 });
 
-test('hostSeen() gives the same for the same state in another order', () => {
+test('does not depend on the order of its input', () => {
   const facts = {
     links: LINKS,
     addresses: [...ADDRESSES, address(2, '2001:db8::12/64'), address(2, '10.0.0.3/24', { flags: 0x01 })],

@@ -54,12 +54,12 @@ test('a host that booted long ago waits only seconds for an address of the other
   assert.deepEqual(reasonsAfter(RESTART_WAIT_MS, []), { v4: NO_ADDRESS_V4, v6: NO_ADDRESS_V6 });
 });
 
-test('a host that gossips is not ready before the end of its cold start', () => {
+test('a host with gossip is not ready until its hold-down ends', () => {
   const own = ['10.0.0.1', 'fd00::1'];
   assert.deepEqual(reasons(facts(own, { isSettled: false }), LATER), [ELSEWHERE, ELSEWHERE]);
 });
 
-test('a host that had other members waits until it hears one, but only for a limited time: they may be dead', () => {
+test('a host that had other members waits until one is alive, but with a timeout, because all may be dead', () => {
   const own = ['10.0.0.1', 'fd00::1'];
   const alone = facts(own, { memberCount: 2 });
   assert.deepEqual(reasons(alone), [ELSEWHERE, ELSEWHERE]);

@@ -34,7 +34,7 @@ test('EndpointCounts counts terminating endpoints when there are no others', () 
   assert.deepEqual(both(WEB, 'v4'), { here: 0, anywhere: 1 });
 });
 
-test('a pod that starts counts when its answers come to the address of the Service', () => {
+test('a starting pod counts if it needs replies to its egress IP', () => {
   const starting = slice('a', [on('n2', { ready: false, serving: false })]);
   const address = { ip: '192.0.2.10' as Ip, services: [WEB] };
   for (const isForEgress of [true, false]) {

@@ -83,7 +83,7 @@ function hold(events: EventMemory, index: number): void {
   events.add('info', 'address.held', fields);
 }
 
-test('events that differ in the address alone are one, which each of its subjects finds with its own address', () => {
+test('events that differ only in their address are merged, and each address still finds the event', () => {
   const { events, pass } = memory();
   for (let index = 1; index <= 20; index++) {
     hold(events, index);
@@ -108,7 +108,7 @@ test('events that differ in the address alone are one, which each of its subject
   ]);
 });
 
-test('an event that was read gets no more addresses, nor does one have too many or one of them twice', () => {
+test('no address is merged into an event that was read, is full, or already has that address', () => {
   const { events } = memory();
   const sizes = () => events.document('h1', 0).events.map(({ addresses }) => addresses?.length);
   hold(events, 1);
@@ -121,7 +121,7 @@ test('an event that was read gets no more addresses, nor does one have too many 
   assert.deepEqual(sizes(), [1, 2, 1, MAX_GROUP_SIZE, 1]);
 });
 
-test('latest() has the last events with certain names, the newest first', () => {
+test('latest() returns the last events with the given names, newest first', () => {
   const { events, pass } = memory();
   for (const member of ['h2', 'h3', 'h4']) {
     events.add('warn', 'gossip.died', { member });
@@ -161,7 +161,7 @@ test('long events take at most 2 MiB, and the newest one is always there', () =>
   assert.ok(JSON.stringify(document).length < BYTES_MAX, `${document.events.length} events`);
 });
 
-test('strangers that connect again and again displace only their own events', () => {
+test('debug events from repeated connections of unknown hosts displace only other debug events', () => {
   const { events } = memory();
   events.add('warn', 'gossip.died', { member: 'h2' });
   for (let count = 0; count < 2 * EVENTS_MAX; count++)
@@ -171,7 +171,7 @@ test('strangers that connect again and again displace only their own events', ()
   assert.equal(forgotten, 2 * EVENTS_MAX - DEBUG_MAX);
 });
 
-test('thousands of events at once delay nothing: their sentences are made in later turns', async () => {
+test('thousands of events at once do not block the event loop, because they are formatted in later turns', async () => {
   const { events } = memory();
   let sentences = 0;
   const fields = {

@@ -129,7 +129,7 @@ test('hosts without an endpoint send no probes, and among many nodes each probes
   assert.deepEqual(host.pass(1_000, 'ready').probed, new Set('a'));
 });
 
-test('arrivals are limited, in all and for each namespace, and end with their Service', () => {
+test('probes of new nodes are limited in total and per namespace, and end with their Service', () => {
   const moves = new PodMoves('a');
   const now = instant(0);
   const probesAfter = (namespace: string): number => {

@@ -58,7 +58,7 @@ function node(name: string, more: Partial<Node> = {}): [NodeName, Node] {
 
 const WAS_DELETED = { h1: 'was deleted' };
 
-test('a Node yields once it has been missing from the API server for 30 s, until it is back', () => {
+test('a Node is unhealthy once it has been missing from the API server for 30 s, until it is back', () => {
   const bench = new Bench();
   bench.look();
   assert.equal(bench.yielding.deadline(), NEVER);
@@ -72,7 +72,7 @@ test('a Node yields once it has been missing from the API server for 30 s, until
   assert.deepEqual(bench.look(), {});
 });
 
-test('a recreated Node without its labels goes on yielding, but does not begin to', () => {
+test('a recreated Node without its labels stays unhealthy, but does not become so', () => {
   for (const [deletedMs, expected] of [
     [CONFIRM_MS, WAS_DELETED],
     [CONFIRM_MS - 1, {}],
@@ -90,7 +90,7 @@ test('a recreated Node without its labels goes on yielding, but does not begin t
   }
 });
 
-test('a Node that comes back and is deleted again yields only after another 30 s', () => {
+test('a Node that comes back and is deleted again is unhealthy only after another 30 s', () => {
   const bench = new Bench();
   bench.look();
   bench.delete('h1');
@@ -102,7 +102,7 @@ test('a Node that comes back and is deleted again yields only after another 30 s
   assert.deepEqual(bench.look(CONFIRM_MS), WAS_DELETED);
 });
 
-test('nothing changes while the API server is away, and the 30 s start again afterwards', () => {
+test('nothing changes while the API server is unreachable, and the 30 s start again afterwards', () => {
   const bench = new Bench();
   bench.look();
   bench.delete('h1');
@@ -119,7 +119,7 @@ test('nothing changes while the API server is away, and the 30 s start again aft
   assert.deepEqual(bench.look(10 * CONFIRM_MS), WAS_DELETED);
 });
 
-test('a host that never had a Node does not yield', () => {
+test('a Node that never existed is not unhealthy', () => {
   const bench = new Bench();
   bench.view = { hosts: new Set([...HOSTS, 'edge']) };
   bench.look();
@@ -149,7 +149,7 @@ test('the Nodes that existed, and those that were deleted, are remembered over a
   assert.deepEqual(deleted.look(), {}, 'it is there again');
 });
 
-test('a Node that is not ready or out of service yields when exclude_not_ready is on, up to half of the Nodes', () => {
+test('a Node that is not ready or out of service is unhealthy when exclude_not_ready is on, up to half of the Nodes', () => {
   const bench = new Bench();
   bench.set('h1', { ready: false });
   bench.set('h2', { isOutOfService: true });
@@ -164,7 +164,7 @@ test('a Node that is not ready or out of service yields when exclude_not_ready i
   assert.deepEqual(bench.look(CONFIRM_MS), { ...both }, 'h3 is new');
 });
 
-test('no Node yields while more than half of them are not ready, nor for 30 s after that', () => {
+test('no Node is unhealthy while more than half of them are not ready, nor for 30 s after that', () => {
   const bench = new Bench();
   bench.look();
   for (const name of HOSTS) {
@@ -191,7 +191,7 @@ test('a full record forgets deleted Nodes without a host first', () => {
   assert.ok(!bench.yielding.hasSeen('old-0'));
 });
 
-test('Nodes that are deleted one after the other yield together, so that the last one does not take all addresses', () => {
+test('Nodes that are deleted one after another are confirmed together, so that the last does not acquire all VIPs', () => {
   const bench = new Bench();
   bench.look();
   for (const name of HOSTS) {

@@ -26,7 +26,7 @@ function peerWithout(reason: string, cause: NonNullable<PeerView['state']['lastE
   };
 }
 
-test('the status of a peer says in which line the setting is that keeps it from a session', () => {
+test('the status of a peer gives the line of the setting that prevents its session', () => {
   const text = '[bgp]\nasn = 64512\n[[bgp.peer]]\n[[bgp.peer]]\naddress = "192.0.2.1"\nasn = 64999\n';
   const parsed = parseConfig(text, '/etc/lbd.toml', { hostName: 'h1' });
   assert.ok(parsed.ok);

@@ -133,7 +133,7 @@ test('the hosts in the messages follow moves at one write a second', async (t) =
   assert.equal(bench.writes.length, 40);
 });
 
-test('a refusal is written with its code, and another sentence with the same code 5 minutes later', async (t) => {
+test('a refusal is written with its code, and a new message with the same code only 5 minutes later', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new Bench((ms) => t.mock.timers.tick(ms)).put(service('web'));
   const refuse = (code: 'pool-exhausted' | 'no-pool', reason: string) =>
@@ -162,7 +162,7 @@ test('a new grant is written at once', async (t) => {
   assert.match(bench.conditions('web')?.[ALLOCATED]?.message ?? '', / \[ports TCP\/80; sharing key k\]$/);
 });
 
-test('a new allocator writes what is missing at once, and another sentence only after 5 minutes', async (t) => {
+test('a new allocator writes missing conditions immediately, and a new message only after 5 minutes', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new Bench((ms) => t.mock.timers.tick(ms));
   const conditions = {
@@ -197,7 +197,7 @@ test('both conditions are removed from a Service that lbd no longer serves', asy
   }
 });
 
-test('a patch that the API server refuses is tried again less and less often', async (t) => {
+test('a patch that the API server rejects is retried with backoff', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new Bench((ms) => t.mock.timers.tick(ms)).put(web);
   bench.outcome = { kind: 'failed', message: 'denied by a webhook', retryAfterMs: undefined };
@@ -217,7 +217,7 @@ test('a patch that failed is tried again as soon as the API server answers', asy
   assert.equal(bench.conditions('web')?.[ALLOCATED]?.status, 'True');
 });
 
-test('answers of the API server do not hurry a patch that it goes on refusing', async (t) => {
+test('other responses of the API server do not shorten the backoff of a patch that it keeps rejecting', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new Bench((ms) => t.mock.timers.tick(ms)).put(web);
   bench.outcome = { kind: 'failed', message: 'denied by a webhook', retryAfterMs: undefined };
@@ -253,7 +253,7 @@ test('Allocated says that an address is the host’s own, whatever else there is
   assert.equal(wanted?.[ALLOCATED]?.reason, 'HostAddress');
 });
 
-test('no second comparison begins before the first one has had its turn', async (t) => {
+test('a second comparison does not start before the first has run', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new Bench((ms) => t.mock.timers.tick(ms)).put(web);
   for (let look = 0; look < 3; look++) {

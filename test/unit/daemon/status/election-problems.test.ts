@@ -39,7 +39,7 @@ function segmentWith(fields: Partial<SegmentStatus>): Partial<ElectionProblemSou
   return electionWith({ segments: [{ ...segment, ...fields }] });
 }
 
-test('electionProblems() finds nothing where all is well', () => assert.deepEqual(found({}), []));
+test('electionProblems() finds nothing in a healthy cluster', () => assert.deepEqual(found({}), []));
 
 const CASES: readonly (readonly [Partial<ElectionProblemSources>, string])[] = [
   [membersWith({ state: 'suspect' }), 'warning: edge-2 is suspected'],
@@ -178,7 +178,7 @@ test('electionProblems() reports nothing for normal states', () => {
   }
 });
 
-test('electionProblems() does not ask for gossip when all addresses are virtual', () => {
+test('electionProblems() does not require gossip when all VIPs are routed', () => {
   const address = (kind: AddressStatus['kind']): AddressStatus => ({
     ip: X,
     kind,
@@ -225,7 +225,7 @@ test('a name conflict names the name that two hosts have, and nothing else about
   ]);
 });
 
-test('a host that was paused blames missing answers on that, not on the network or the configuration', () => {
+test('a host that was paused blames missing replies on the pause, not on the network or the configuration', () => {
   const [segment = assert.fail()] = overview().segments;
   const missing: Partial<ElectionStatus> = {
     segments: [{ ...segment, isolated: true, mayRenew: false }],

@@ -170,7 +170,7 @@ test('electionOverview() does not report that a host which has left refuses the 
   assert.equal(electionOverview(one, { ...FACTS, refusing }).refusedBy, undefined);
 });
 
-test('closedSubnets() has the subnet of a NIC that is down, and until a host is heard there again', () => {
+test('unusableSubnets() has the subnet of a NIC that is down, until a host is seen there again', () => {
   const one = election();
   one.step(
     {
@@ -201,7 +201,7 @@ test('ownerStatuses() names the owner of each address in a known subnet', () => 
   ]);
 });
 
-test('ownerStatuses() leaves out only heirs and reasons beyond its limit of work', () => {
+test('ownerStatuses() omits only standbys and reasons beyond its work limit', () => {
   const all = ownerStatuses(election(), LATER);
   const quick = ownerStatuses(election(), LATER, 0);
   for (const [index, { ip, state, owner, epoch, sinceMs, heir, reason }] of quick.entries()) {
@@ -211,7 +211,7 @@ test('ownerStatuses() leaves out only heirs and reasons beyond its limit of work
     assert.equal(heir, undefined);
     assert.equal(reason === undefined, full.state === 'mine' || full.state === 'theirs');
   }
-  // With three members and a limit of 3, only the first of the four addresses gets an heir.
+  // With three members and a limit of 3, only the first of the four VIPs gets a standby.
   const some = ownerStatuses(election(), LATER, 3);
   assert.deepEqual(
     some.map(({ heir }) => heir),
@@ -219,7 +219,7 @@ test('ownerStatuses() leaves out only heirs and reasons beyond its limit of work
   );
 });
 
-test('homelessAddresses() returns addresses that no host may have, with the reason, once the cold start is over', () => {
+test('unplacedLayer2Vips() returns the VIPs without an eligible host, with the reason, once the hold-down is over', () => {
   const one = election();
   assert.deepEqual(homelessAddresses(one, NOW), []);
   one.step({ kind: 'time-passed' }, LATER);
@@ -266,7 +266,7 @@ test('GossipStatistics counts reports, and shows a name conflict for a minute', 
   assert.deepEqual(statistics.nameConflict(instant(91_000)), { nameConflict: undefined });
 });
 
-test('homelessAddresses() gives the reason for each host when all are excluded or drained', () => {
+test('unplacedLayer2Vips() gives the reason for each host when all are excluded or drained', () => {
   const one = election();
   const addresses = new Map([wanted(FREE), wanted(NOBODYS, ['n1'])]);
   const excludedNodes = new Set(['n0', 'n1', 'n2']);

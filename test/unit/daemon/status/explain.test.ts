@@ -105,7 +105,7 @@ test('explain() says why this lbd does not serve a Service', () => {
   );
 });
 
-test('explain() finds a Service that lbd leaves alone by its address, and gives the command', () => {
+test('explain() finds an unmanaged Service by its address, and gives the command', () => {
   const theirs = service('c', { status: ['198.51.100.7'], ingressManager: 'cloud' });
   const leftAlone = [{ service: theirs, cause: 'foreign-address', hasPoolAddress: false }] as const;
   const known = sources({ services: new Map([[theirs.key, theirs]]), leftAlone });
@@ -148,7 +148,7 @@ test('explain() says when an address is not in the Service’s status because th
   assert.equal(addresses[0]?.isUnwritten, true);
 });
 
-test('explain() tells who had an address until when, and how long it is kept', () => {
+test('explain() shows which Service released an address, when, and how long it stays reserved', () => {
   const services = ['shop/old' as ServiceKey];
   const [pool] = sources().pools;
   const released = (keepReleasedMs?: number) => {

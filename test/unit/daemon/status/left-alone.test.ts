@@ -70,7 +70,7 @@ test('lbctl status stays ok and short beside a second load balancer, and does no
   assert.match(renderStatus(document, plainPaint), /^ {2}and 981 more: see --json/m);
 });
 
-test('a Service that is left alone gets one Event, which is a warning only for a leftover', () => {
+test('an unmanaged Service gets one Event, which is a warning only for a leftover', () => {
   const report = reporter();
   const kinds = report([OF_TENANT, LEFTOVER]).map(
     ({ service: { name }, type, reason }) => `${name} ${type} ${reason}`,

@@ -226,7 +226,7 @@ test('MetricsServer answers GET of its paths and nothing else', async (t) => {
     assert.equal((await fetch(url + path)).status, 404);
 });
 
-test('cacheFor() makes nothing anew until the interval is over', () => {
+test('cacheFor() reuses its result until the interval is over', () => {
   let made = 0;
   let nowMs = 0;
   const ask = cacheFor(

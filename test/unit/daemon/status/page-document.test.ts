@@ -46,7 +46,7 @@ function held(text: string, fields: Partial<AddressStatus> = {}): AddressStatus 
   };
 }
 
-test('an address has its Services, owner, since when, and its next owner', () => {
+test('a VIP has its Services, its owner, the age of the claim, and its standby', () => {
   const { addresses } = page({
     services: [service('default/web'), service('default/api')],
     election: electionStatus({ owners: [owner('192.0.2.10')] }),
@@ -77,7 +77,7 @@ test('an address says how many hosts serve it besides its owner', () => {
   );
 });
 
-test('without gossip, what this host holds is its own, and virtual addresses are of several hosts', () => {
+test('without gossip, this host owns the layer 2 VIPs that it holds, and routed VIPs have no single owner', () => {
   const { addresses, hosts } = page({
     services: [service('a/b', { addresses: [ip('192.0.2.10'), ip('203.0.113.1')] })],
     addresses: [held('192.0.2.10'), held('203.0.113.1', { kind: 'virtual' })],
@@ -95,7 +95,7 @@ test('without gossip, what this host holds is its own, and virtual addresses are
   );
 });
 
-test('what is not announced comes first, with the reason', () => {
+test('unannounced VIPs come first, with the reason', () => {
   const { addresses } = page({
     services: [
       service('a/good'),
@@ -142,7 +142,7 @@ test('the page counts omitted problems whatever their text is', () => {
   assert.equal(rows.at(-1)?.subject, '2 more');
 });
 
-test('a virtual address is unserved only if none of its Services is announced', () => {
+test('a routed VIP is unserved only if none of its Services is announced', () => {
   const addresses = [held('192.0.2.10', { kind: 'virtual' })];
   const lost = service('a/lost', { state: 'allocated' });
   const isUnserved = (...services: readonly ServiceStatus[]) =>
@@ -168,7 +168,7 @@ test('one machine that has several addresses is one cause for pools, and one for
   );
 });
 
-test('Services that nobody serves are counted though there is no problem', () => {
+test('Services that no host serves are counted even if there is no problem', () => {
   const { services, addresses } = page({
     services: [
       service('a/good'),
@@ -186,7 +186,7 @@ test('Services that nobody serves are counted though there is no problem', () =>
   );
 });
 
-test('hosts that are gone come first, and notes say what is unusual', () => {
+test('hosts that are down come first, and notes say what is unusual', () => {
   const members = [
     member('edge-1', { isSelf: true }),
     member('edge-2', { drained: true, drift: 'pool "a" differs' }),
@@ -221,7 +221,7 @@ test('a filter finds each of its words in any column, and also Services for whic
   assert.deepEqual([first?.services.length, first?.moreServices], [SERVICES_MAX, 2]);
 });
 
-test('an answer has at most so many addresses, hosts and problems, and counts the rest', () => {
+test('a response limits its VIPs, hosts and problems, and counts the rest', () => {
   const status = largeStatus({ services: ADDRESSES_MAX + 7, hosts: HOSTS_MAX + 1 });
   const problem = { severity: 'warning' as const, text: 'x'.repeat(TEXT_MAX + 1) };
   const problems = Array.from({ length: PROBLEMS_MAX + 2 }, () => problem);
@@ -235,7 +235,7 @@ test('an answer has at most so many addresses, hosts and problems, and counts th
   assert.deepEqual([some.rows.length, some.more], [ADDRESSES_MAX, 7]);
 });
 
-test('BGP peers are there with [bgp] only', () => {
+test('BGP peers are listed only with [bgp]', () => {
   assert.equal('peers' in page({}), false);
   const peer = {
     name: 'tor-1',
@@ -252,7 +252,7 @@ test('BGP peers are there with [bgp] only', () => {
   ]);
 });
 
-test('the history has moves and what happened to hosts, with texts that are not too long', () => {
+test('the history has VIP moves and membership changes, with truncated texts', () => {
   const events = new EventMemory(() => instant(0), '');
   events.add('info', 'gossip.moved', { addresses: ['192.0.2.10'], from: 'edge-2', to: 'edge-3' });
   events.add('info', 'control.command', { command: 'drain' });

@@ -139,7 +139,7 @@ test('poolsDocument() lists the addresses of one pool that are not free, and why
   ]);
 });
 
-test('poolsDocument() counts an address that a register has for others as taken, unless a Service has it', () => {
+test('poolsDocument() counts an address that an external IPAM assigned elsewhere as taken, unless a Service has it', () => {
   const reason = 'netbox has it: "camera"';
   const registered = ['192.0.2.1', '192.0.2.6'].map((each) => ({ ip: ip(each), reason }));
   const [before, after] = [[], registered].map((each) =>
@@ -153,7 +153,7 @@ test('poolsDocument() counts an address that a register has for others as taken,
   );
 });
 
-test('poolsDocument() names the register of a pool, and when this host read it', () => {
+test('poolsDocument() names the external IPAM of a pool, and when this host read it', () => {
   const { ledger } = run([pool('p', ['192.0.2.0/28'], true, { register: 'netbox' })], []);
   const registerAfter = (agoMs: number | undefined) => {
     const document = poolsDocument(sources([], { ledger, readAgoMs: () => agoMs }), HOST);
@@ -195,7 +195,7 @@ test('poolsDocument() names the pools when it is asked for another one', () => {
   );
 });
 
-test('poolsDocument() counts only so many addresses as free as max_leases allows', () => {
+test('poolsDocument() caps the free addresses at max_leases', () => {
   const home = pool('home', ['192.0.2.0/24'], true, { maxLeases: 3 });
   const services = [service('web', { status: ['192.0.2.57'] })];
   const { ledger, allocations } = run([home], services);

@@ -68,7 +68,7 @@ test('explain says why a VIP is not yet where the labels want it', async (t) => 
   );
 });
 
-test('when no node matches, the conditions and Events say so, also while an excluded host is unheard', async (t) => {
+test('when no node matches, the conditions and Events say so, also while an excluded host is unreachable', async (t) => {
   const labels = { h1: {}, h2: {} };
   const told = await tell(t, {
     ...SITUATION,

@@ -17,8 +17,8 @@ import { type Situation, type Told, tell } from '../support/status-cluster.ts';
 import { toldProblems } from '../support/status-problems.ts';
 
 /**
- * The tellers agree: a row for each situation, and everything that lbd says of it. `near` has a local address, `far` a virtual
- * one, and both have worked until now.
+ * Checks that status, explain, doctor, conditions and Events agree, with one row per situation. `near` has a layer 2 VIP and `far` a
+ * routed VIP, and both have worked until now.
  */
 
 const NEAR = '10.0.0.10' as Ip;
@@ -41,9 +41,9 @@ const WELL: Situation = {
 const BGP = '[bgp]\nasn = 65000\n[[bgp.peer]]\naddress = "10.0.0.254"\nasn = 65001\n';
 
 /**
- * Who answers for an address: hosts, or nobody and why. Without gossip, h1 knows only the `owner`. `idle`: no router learns of it,
- * because the Service has no endpoint, which is no fault. `early`: lbd on h1 cannot tell yet, and leaves to the others what they have.
- * `left`: h1 leaves it to others, and does not know whether they serve it.
+ * Which hosts answer for a VIP, or why none does. Without gossip, h1 knows only the `owner`. `idle`: the VIP is not advertised
+ * because the Service has no endpoint, which is no fault. `early`: lbd on h1 does not know yet, and leaves the other hosts their
+ * VIPs. `left`: h1 leaves the VIP to other hosts, and does not know whether they serve it.
  */
 type Answer =
   | { readonly hosts: readonly string[]; readonly remark?: string; readonly owner?: string }
@@ -403,7 +403,7 @@ test('every host gives the reason of the allocator when a Service gets no addres
   const condition = allocator.conditions['near']?.[ALLOCATED];
   assert.equal(condition?.status, 'False');
   const conditions = { [ALLOCATED]: condition };
-  // The other host has heard nobody answer, and would take the first address.
+  // The other host has received no reply to its probe, and would choose the first address.
   const other = await tell(t, { ...situation, services: [service('near', { conditions }), far] }, 'h2');
   for (const told of [allocator, other]) {
     const [ofStatus] = told.status.services.filter(({ name }) => name === 'default/near');
@@ -421,7 +421,7 @@ test('every host gives the reason of the allocator when a Service gets no addres
   );
 });
 
-test('a Service that an address passes over is told so, and not that no host answers', async (t) => {
+test('a Service that its shared VIP does not serve gets that reason, and not that no host answers', async (t) => {
   // The older one has the host.
   const services = ['near', 'far'].map((name, index) =>
     service(name, {
@@ -480,7 +480,7 @@ test('a Service that is scaled to zero is no problem, with BGP or without', asyn
   }
 });
 
-test('without gossip, an address that is left to other Nodes gets the True that scripts wait for, and alarms nobody', async (t) => {
+test('without gossip, a VIP that is left to other Nodes gets the True that scripts wait for, and causes no warning', async (t) => {
   const lost: Conditions = { [ANNOUNCED]: { status: 'False', reason: 'NoEndpoint', message: BEFORE } };
   for (const conditions of [{}, lost]) {
     const services = [service('far', { status: [FAR], conditions })];
@@ -491,7 +491,7 @@ test('without gossip, an address that is left to other Nodes gets the True that 
   }
 });
 
-test('a host that cannot tell yet does not say that others serve what it may not', async (t) => {
+test('a host that does not know yet does not claim that others serve a VIP for which it is ineligible', async (t) => {
   const early: Situation = { ...WELL, owners: {}, ownAddresses: [['169.254.7.7' as Ip, 16]] };
   const excluded = await tell(t, { ...early, excluded: ALL });
   const why = `${EXCLUDED_HERE}; ${NO_ADDRESS}; no other host is known to serve it yet`;
@@ -559,7 +559,7 @@ test('no text says that a host serves an address that its kernel does not have',
   }
 });
 
-test('explain names no owner of a routed address that no traffic reaches', async (t) => {
+test('explain names no owner of a routed VIP that no traffic reaches', async (t) => {
   const outages = { h1: 'no-router', h2: 'no-router', h3: 'no-router' } as const;
   const told = await tell(t, { ...WELL, outages, toml: BGP });
   const explained = renderExplanation(told.explain('far'), plainPaint);
@@ -567,7 +567,7 @@ test('explain names no owner of a routed address that no traffic reaches', async
   assert.doesNotMatch(explained, /announced/);
 });
 
-test('explain names a host that goes on serving a routed address that it would not add', async (t) => {
+test('explain names a host that goes on serving a routed VIP that it would not add', async (t) => {
   const onlyHere = { services: LOCAL, endpoints: { near: ALL, far: ['h1'] } };
   const told = await tell(t, { ...WELL, ...onlyHere, router: FAR, hadVirtual: true });
   const { states, hosts } = answerOf(told, 'far', FAR);
@@ -580,7 +580,7 @@ test('explain names a host that goes on serving a routed address that it would n
   );
 });
 
-test('the allocator leaves the condition as it is while a host that it does not hear may answer', async (t) => {
+test('the allocator leaves the condition unchanged while an unreachable host may still answer', async (t) => {
   const onH3: Situation = {
     services: LOCAL,
     endpoints: { near: ['h3'], far: ['h3'] },
@@ -613,7 +613,7 @@ test('the allocator leaves the condition as it is while a host that it does not 
   }
 });
 
-test('no Event and no condition says that nobody answers while the lbd of the only eligible host restarts', async (t) => {
+test('no Event and no condition says that no host answers while the lbd of the only eligible host restarts', async (t) => {
   const onH3: Situation = {
     services: LOCAL,
     endpoints: { near: ['h3'], far: ['h3'] },

@@ -236,7 +236,7 @@ function problems(change: Partial<ProblemSources>): readonly string[] {
   return toldProblems(findProblems({ ...WELL, ...change }));
 }
 
-test('findProblems() finds nothing where all is well', () => assert.deepEqual(problems({}), []));
+test('findProblems() finds nothing on a healthy host', () => assert.deepEqual(problems({}), []));
 
 test('findProblems() reminds of a drain also without gossip', () => {
   assert.deepEqual(problems({ isDrained: true }), [
@@ -244,7 +244,7 @@ test('findProblems() reminds of a drain also without gossip', () => {
   ]);
 });
 
-test('findProblems() tells what is wrong with Kubernetes', () => {
+test('findProblems() reports the problems of Kubernetes', () => {
   const { kubernetes } = WELL;
   assert.deepEqual(
     problems({
@@ -267,7 +267,7 @@ test('findProblems() tells what is wrong with Kubernetes', () => {
   );
 });
 
-test('findProblems() tells what is wrong on the host, errors before warnings', () => {
+test('findProblems() reports the problems of the host, errors before warnings', () => {
   const sysctl = {
     interface: 'eth0',
     key: 'net.ipv4.conf.eth0.arp_ignore',
@@ -454,7 +454,7 @@ test('findProblems() cuts the list of addresses without an owner', () => {
   assert.equal(cut.at(-1), 'error: … and 15 more of the same kind');
 });
 
-test('findProblems() names an API server that is away once, and not for each request that fails', () => {
+test('findProblems() reports an unreachable API server once, and not for each request that fails', () => {
   const reflectors = ['services', 'nodes'].map((resource) => ({
     ...REFLECTOR,
     error: `cannot watch ${resource}`,

@@ -202,7 +202,7 @@ describe('the limit', () => {
   });
 });
 
-test('the watch goes on asking, and forgets a kube-proxy only when it has been absent for ten minutes', async (t) => {
+test('the watch keeps polling, and forgets kube-proxy only when it has been absent for ten minutes', async (t) => {
   const { watch, seen, after } = await start(t, undefined, { upMs: LIMIT_MS });
   const hasProxyAfter = async (ms: number, rules: ProxyRules) => {
     await after(ms, { rules });

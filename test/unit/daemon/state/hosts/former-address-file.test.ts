@@ -83,7 +83,7 @@ describe('FormerAddressFile', () => {
     assert.equal(ago(), 0, 'a clock that was set back does not end it early');
   });
 
-  it('mayLack() is true while a Service may have had an address that this host never saw', async () => {
+  it('mayBeIncomplete() is true while a Service may have had an address that this host never saw', async () => {
     const pools = [pool('p', ['192.0.2.0/24'])];
     let now = instant(0);
     const start = () => new FormerAddressFile(directory, SILENT_LOGGER, () => now);
@@ -114,7 +114,7 @@ describe('FormerAddressFile', () => {
     assert.equal(again.mayLack(emptied.services), false, 'this host has a record');
   });
 
-  it('mayLack() is false once this host is the allocator, also after a restart', async () => {
+  it('mayBeIncomplete() is false once this host is the allocator, also after a restart', async () => {
     const services = new Map([['default/web' as ServiceKey, service('web', { status: [] })]]);
     const { allocations } = run([pool('p', ['192.0.2.0/24'])], [...services.values()]);
     const first = open();
@@ -141,7 +141,7 @@ describe('FormerAddressFile', () => {
 });
 
 describe('parseFormer()', () => {
-  it('skips invalid entries, and reads back what formerText() wrote', () => {
+  it('skips invalid entries, and reads back what serializeFormer() wrote', () => {
     const good = {
       service: WEB,
       uid: undefined,

@@ -72,7 +72,7 @@ test('load() counts the time that the host was off towards how long an address h
   assert.equal(ownerAt(now + FORGET_MS - 13 * HOUR_MS + 60_000), undefined);
 });
 
-test('an address is still of its host when the record is from before the clock was set', async (t) => {
+test('an address still belongs to its host when the record was written before the clock was set', async (t) => {
   const directory = await written(t, 0);
   const known = recordAt(t, directory, 60_000, WALL_MS).load()?.addresses;
   const addresses = new HostAddresses(known);

@@ -88,7 +88,7 @@ function setUp(t: TestContext, rules = '') {
   return { facts, start, warnings, changes, file: join(directory, 'host-addresses.json') };
 }
 
-test('the service knows the addresses of Nodes after a restart while the API server is away', async (t) => {
+test('the watch knows the addresses of Nodes after a restart while the API server is unreachable', async (t) => {
   const { facts, start, file, warnings } = setUp(t);
   facts.nodes = nodesOf({ n1: OWN, n2: OTHER });
   const first = start();
@@ -107,7 +107,7 @@ test('the service knows the addresses of Nodes after a restart while the API ser
   assert.deepEqual(warnings, ['state.host-addresses-ignored']);
 });
 
-test('the service remembers over a restart that the API server refuses access to Nodes', async (t) => {
+test('the watch remembers over a restart that the API server refuses access to Nodes', async (t) => {
   const { facts, start } = setUp(t);
   const first = start();
   first.update([]);
@@ -122,7 +122,7 @@ test('the service remembers over a restart that the API server refuses access to
   assert.equal(start().nodesAnswered, true);
 });
 
-test('the service reports a Node that lists a Service’s address once, with the remedy', (t) => {
+test('the watch reports a Node that lists a Service’s address once, with the remedy', (t) => {
   const { facts, start } = setUp(t);
   const service = start();
   facts.nodes = nodesOf({ n1: OWN });
@@ -140,7 +140,7 @@ test('the service reports a Node that lists a Service’s address once, with the
   assert.deepEqual(service.events(), []);
 });
 
-test('the service decides by the addresses that this host holds when it has no record from an earlier run', (t) => {
+test('without a record from an earlier run, the watch recognizes VIPs by what this host holds', (t) => {
   const { facts, start } = setUp(t);
   facts.nodes = nodesOf({ n1: VIP, n2: OTHER });
   facts.held.add(VIP);
@@ -177,7 +177,7 @@ test('withhold() withholds a secondary address of another host, and the Service 
   );
 });
 
-test('withhold() leaves an address of [[address]] that another host has, unless it is the main one of that host', (t) => {
+test('withhold() allows an [[address]] that another host has, unless it is the main address of that host', (t) => {
   const { facts, start } = setUp(t);
   facts.election = electionWith([VIP], [OTHER]);
   const service = start();
@@ -190,7 +190,7 @@ test('withhold() leaves an address of [[address]] that another host has, unless 
   );
 });
 
-test('named() adds hosts’ addresses inside a pool to the pool’s blocked addresses', (t) => {
+test('withHostAddresses() adds hosts’ addresses inside a pool to the pool’s blocked addresses', (t) => {
   const { facts, start } = setUp(t);
   facts.nodes = nodesOf({ n1: OWN, n2: OTHER, n3: '10.0.0.1' });
   const service = start();
@@ -253,7 +253,7 @@ test('forget() frees the address of an absent host, and names the host when it i
   assert.equal(service.hostOf(OTHER), undefined);
 });
 
-test('the service notices a new secondary address of a member without a plan', async (t) => {
+test('the watch notices a new secondary address of a member between reconciliations', async (t) => {
   const { facts, start, changes } = setUp(t);
   const service = start();
   facts.election = electionWith([VIP]);
@@ -262,7 +262,7 @@ test('the service notices a new secondary address of a member without a plan', a
   assert.equal(service.hostOf(VIP), undefined, 'a Service may have it there');
 });
 
-test('the first IPv6 address of a NIC belongs to its host, also where that announces only IPv4 subnets', (t) => {
+test('the first IPv6 address of a NIC belongs to its host, even if the host gossips only IPv4 subnets', (t) => {
   const { facts, start } = setUp(t);
   const service = start();
   const [first, second] = ['fd00::12' as Ip, 'fd00::99' as Ip];

@@ -129,7 +129,7 @@ test('a secondary address on a NIC may belong to a Service until a Node lists it
   assert.equal(view.owner(C), 'n1');
 });
 
-test('an address that another program had on a NIC for a Service is free as soon as it is gone there', () => {
+test('a VIP that another program added to a NIC is free as soon as it is removed there', () => {
   const withOwn = (...ips: readonly Ip[]): Source => {
     const { addresses } = member('n1', ips, { isMain: false });
     return { ...member('n1', []), addresses: [...member('n1', [A]).addresses, ...addresses] };
@@ -145,7 +145,7 @@ test('an address that another program had on a NIC for a Service is free as soon
   assert.deepEqual([view.owner(B), view.owner(C)], ['n1?', undefined]);
 });
 
-test('an address that a Service had before somebody typed it on a NIC is free as soon as it is removed there', () => {
+test('a VIP that an operator added to a NIC by hand is free as soon as it is removed there', () => {
   const view = new View();
   const own = member('n1', [A]);
   // With a prefix length of its own, it is the main address of another subnet.
@@ -246,7 +246,7 @@ for (const { what, isMain, ofNode, after } of [
   { what: 'stays with the host if it was its own in a subnet', isMain: true, ofNode: [A], after: 'n1' },
   { what: 'stays with the host if its Node lists it', isMain: false, ofNode: [A, C], after: 'n1' },
 ]) {
-  test(`an address that a Service had first goes from a NIC that has no other one, and ${what}`, () => {
+  test(`a VIP is removed from a NIC that has no other address, and ${what}`, () => {
     const view = new View();
     const own = member('n1', [A]);
     const nodes = [node('n1', ...ofNode)];

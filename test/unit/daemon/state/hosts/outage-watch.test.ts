@@ -36,7 +36,7 @@ function setUp(t: TestContext) {
   return { host, watch, outageAfter };
 }
 
-test('a fault is an outage when it has lasted, and until it ends', (t) => {
+test('a fault becomes an outage after a delay, and stays one until it ends', (t) => {
   const { host, outageAfter } = setUp(t);
   host.lacksRouter = true;
   assert.equal(outageAfter(OUTAGE_AFTER_MS - 1), undefined);
@@ -57,7 +57,7 @@ test('short faults do not add up', (t) => {
   assert.equal(host.changes, 0);
 });
 
-test('an outage goes on over a restart, and a later fault has to last again', (t) => {
+test('an outage survives a restart, and a later fault has to outlast the delay again', (t) => {
   const { host, watch, outageAfter } = setUp(t);
   host.lacksRouter = true;
   assert.equal(watch.outage, undefined, 'before the start');
@@ -81,7 +81,7 @@ test('a start inherits an outage only if the previous lbd had no router and this
   }
 });
 
-test('disabled IPv6 is an outage from the start, and one of all families goes before it', (t) => {
+test('disabled IPv6 is an outage from the start, and an outage of all families takes precedence', (t) => {
   const { host, watch, outageAfter } = setUp(t);
   host.lacksIpv6 = true;
   watch.start(false);

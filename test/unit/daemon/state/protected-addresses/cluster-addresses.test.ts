@@ -23,7 +23,7 @@ function found(facts: Partial<ClusterFacts>): readonly string[] {
   });
 }
 
-test('the range of clusterIPs and the endpoints of the API server are needed', () => {
+test('the clusterIP range and the endpoints of the API server are protected', () => {
   const slice = endpointSliceItem({
     metadata: { namespace: 'default', name: 'kubernetes' },
     endpoints: [{ addresses: ['192.0.2.5'] }, { addresses: ['192.0.2.6'] }],
@@ -37,12 +37,12 @@ test('the range of clusterIPs and the endpoints of the API server are needed', (
   ]);
 });
 
-test('the pod networks of all Nodes are needed', () => {
+test('the pod networks of all Nodes are protected', () => {
   const nodes = new Map([['n1' as NodeName, { podNetworks: [{ network: ip('10.244.0.0'), length: 24 }] }]]);
   assert.deepEqual(found({ nodes }), ['10.244.0.0/24 a pod network (spec.podCIDRs of Nodes)']);
 });
 
-test('an externalIP is needed; only Services of lbd that have it there may ask for it', () => {
+test('an externalIP is protected, and only Services of lbd that list it may request it', () => {
   const [first, second] = [ip('192.0.2.1'), ip('192.0.2.2')];
   const gateway = service('gateway', { externalIps: [first, second] });
   const inside = service('inside', { type: 'ClusterIP', externalIps: [second] });
@@ -54,7 +54,7 @@ test('an externalIP is needed; only Services of lbd that have it there may ask f
   ]);
 });
 
-test('the needs are the same array until a Service with externalIPs changes', () => {
+test('of() returns the same array until a Service with externalIPs changes', () => {
   const needs = new ClusterNeeds();
   const gateway = service('gateway', { externalIps: [ip('192.0.2.1')] });
   const before = needs.of({ ...NOTHING, services: [gateway] });
@@ -81,7 +81,7 @@ test('a namespace with more than 10,000 externalIPs does not displace those of o
   assert(found({ services: [...many, late] }).some((text) => text.includes('default/late')));
 });
 
-test('externalIPs keep addresses of a pool from others only within the rules of the pool', () => {
+test('externalIPs reserve addresses of a pool only within the rules of the pool', () => {
   const pools = [
     pool('small', ['192.0.2.0/29'], true, { maxPerNamespace: 2, reserve: { 'shop/web': [ip('192.0.2.0')] } }),
     pool('shop', ['198.51.100.0/29'], true, { namespaces: ['shop'] }),

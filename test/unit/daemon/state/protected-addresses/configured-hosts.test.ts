@@ -28,7 +28,7 @@ function needs(hosts: readonly NeededHost[]): readonly string[] {
   );
 }
 
-test('configuredHosts() has routers, registers, seeds and references', () => {
+test('configuredHosts() lists BGP peers, external IPAM, seeds and references', () => {
   const hosts = configuredHosts({
     bgp: { peers: [{ address: ip('192.0.2.1') }, { address: undefined }] },
     registers: [{ name: 'netbox', url: 'https://192.0.2.2/netbox' }],
@@ -42,7 +42,7 @@ test('configuredHosts() has routers, registers, seeds and references', () => {
   ]);
 });
 
-test('apiServerHosts() has the addresses of its name, and where it answers', () => {
+test('apiServerHosts() lists the configured name and the connected address', () => {
   const why = "the API server of this host's kubeconfig";
   const direct = { server: 'https://api.example:6443', proxyUrl: undefined, address: ip('192.0.2.9') };
   assert.deepEqual(needs(apiServerHosts(direct)), [
@@ -121,7 +121,7 @@ for (const [path, { text, finds }] of Object.entries(FILES))
     assert.deepEqual(needs(file?.read(text, path) ?? []), finds);
   });
 
-test('readHostFiles() reads drop-ins, what DHCP told, and iSCSI targets', async (t) => {
+test('readHostFiles() reads drop-ins, DHCP leases and iSCSI targets', async (t) => {
   const root = temporaryDirectory(t);
   const files = {
     '/etc/systemd/timesyncd.conf.d/10-site.conf': '[Time]\nNTP=192.0.2.1\n',

@@ -25,7 +25,7 @@ function electionWith(told: Record<string, Told>, isSettled = true) {
   } as unknown as Parameters<MemberNeeds['of']>[0];
 }
 
-test('of() has the needs of all other members, once each, and is the same array until they change', () => {
+test('of() lists the protected addresses of all other members once, and returns the same array until they change', () => {
   const needs = new MemberNeeds('h1');
   const told = {
     h1: { needed: ['192.0.2.1'] },
@@ -46,14 +46,14 @@ test('of() has the needs of all other members, once each, and is the same array 
   assert.equal(needs.of(electionWith({ ...told, h5: {} }), NOW), found);
 });
 
-test('of() is undefined until a host that hears no other one has waited for some, and empty without gossip', () => {
+test('of() is undefined during the hold-down while no other host is known, and empty without gossip', () => {
   const needs = new MemberNeeds('h1');
   assert.equal(needs.of(electionWith({ h1: {} }, false), NOW), undefined);
   assert.deepEqual(needs.of(electionWith({ h1: {} }), NOW), []);
   assert.deepEqual(needs.of(undefined, NOW), []);
 });
 
-test('of() keeps a need for a while when its host stops telling it, as after a restart of lbd', () => {
+test('of() keeps an address for a while after its host stops gossiping it, as after a restart of lbd', () => {
   const needs = new MemberNeeds('h1');
   const found = needs.of(electionWith({ h1: {}, h2: { needed: ['192.0.2.2'] } }), NOW);
   assert.equal(needs.of(electionWith({ h1: {}, h2: {} }), instant(1_000)), found);

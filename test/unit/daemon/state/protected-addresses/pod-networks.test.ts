@@ -14,7 +14,7 @@ function node(...networks: readonly string[]) {
 
 const found = (...nodes: readonly ReturnType<typeof node>[]) => new PodNetworks().of(nodes).map(formatPrefix);
 
-test('of() joins the parts of neighbouring Nodes, in any order, and nothing between them', () => {
+test('of() merges adjacent podCIDRs in any order, and covers no gap between them', () => {
   const nodes = [7, 1, 0, 3, 2, 6].map((index) => node(`10.244.${index}.0/24`, `fd44:0:0:${index}::/64`));
   assert.deepEqual(found(...nodes), ['10.244.0.0/22', '10.244.6.0/23', 'fd44::/62', 'fd44:0:0:6::/63']);
   assert.deepEqual(found(node('10.244.1.0/24'), node('10.244.2.0/24')), ['10.244.1.0/24', '10.244.2.0/24']);

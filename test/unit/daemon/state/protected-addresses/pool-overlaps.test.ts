@@ -17,7 +17,7 @@ const NEEDS = new NeededAddresses([
 ]);
 const needOf = NEEDS.of.bind(NEEDS);
 
-test('named() and the figures of a pool have what is needed and free', () => {
+test('the blocked addresses and the usage of a pool include its free protected addresses', () => {
   const pools = [
     pool('lan', ['192.0.2.0/29'], true, { exclude: [range('192.0.2.3')] }),
     pool('careless', ['10.111.255.0-10.112.0.3']),

@@ -52,7 +52,7 @@ function serviceWith(answers: Answers, others: () => readonly NeededAddress[] | 
 
 const addresses = (needs: NeedsService) => needs.list().all.map(({ prefix }) => prefix.network);
 
-test('the list has at once what needs no answer, and the rest after refresh()', async () => {
+test('the list has configured IPs immediately, and DNS names and system files after refresh()', async () => {
   const { needs, changes } = serviceWith({ 'seed.example': ['192.0.2.3'] });
   assert.deepEqual(addresses(needs), ['192.0.2.1']);
   await needs.refresh();
@@ -83,7 +83,7 @@ test('the list has the DHCP servers of the leases that this host keeps now', () 
   assert.deepEqual(needs.list().all, before.all);
 });
 
-test('a name that does not resolve any more keeps its addresses, and a new name is asked for at once', async () => {
+test('a name that no longer resolves keeps its addresses, and a new name is looked up immediately', async () => {
   const answers: Answers = { 'seed.example': ['192.0.2.3'], 'new.example': ['192.0.2.4'] };
   const { needs, seeds } = serviceWith(answers);
   await needs.refresh();
@@ -96,7 +96,7 @@ test('a name that does not resolve any more keeps its addresses, and a new name 
   assert.deepEqual(addresses(needs), ['192.0.2.1', '192.0.2.4', '192.0.2.2']);
 });
 
-test('in the first ten minutes lbd asks each second while a name has no address', async (t) => {
+test('in the first ten minutes, an unresolved name is retried every second', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const answers: Answers = { 'seed.example': undefined };
   const { needs, seeds, asked } = serviceWith(answers);
@@ -127,7 +127,7 @@ test('in the first ten minutes lbd asks each second while a name has no address'
   assert.equal(await askedIn(60), 1);
 });
 
-test('free addresses wait until the first answers are there', async () => {
+test('free addresses are not usable until the first lookups have completed', async () => {
   const { needs, changes } = serviceWith({ 'seed.example': undefined });
   const blocked = { kind: 'blocked', reason: 'a host has it' } as const;
   assert.deepEqual(needs.judge({ kind: 'usable' }), { kind: 'unknown' });
@@ -143,7 +143,7 @@ test('free addresses wait until the first answers are there', async () => {
   }
 });
 
-test('the list has what other hosts need, and free addresses wait until this host knows it', async () => {
+test('the list includes the protected addresses of other hosts, and free addresses wait until those are known', async () => {
   let others: readonly NeededAddress[] | undefined;
   const { needs, changes } = serviceWith({ 'seed.example': ['192.0.2.3'] }, () => others);
   needs.start();
@@ -162,7 +162,7 @@ test('the list has what other hosts need, and free addresses wait until this hos
   }
 });
 
-test('forOthers() has what this host itself needs in pools, and then the servers that its files name', async () => {
+test('toGossip() lists the protected addresses inside pools, then the servers from the system files', async () => {
   const others = [{ prefix: alone(ip('192.0.2.4')), why: 'an address that the host h2 needs' }];
   const { needs } = serviceWith({ 'seed.example': ['192.0.2.3'] }, () => others);
   await needs.refresh();

@@ -22,7 +22,7 @@ const LIST = new NeededAddresses([
   { prefix: alone(ip('2001:db8::7')), why: 'a name server', mayBeService: true },
 ]);
 
-test('of() finds who needs an address, alone or in a range', () => {
+test('of() finds the entry that protects an address, exactly or by a range', () => {
   assert.equal(LIST.of(ip('192.0.2.7'))?.why, 'the API server');
   assert.equal(LIST.of(ip('192.0.2.7'), ({ mayBeService }) => mayBeService === true)?.why, 'a router');
   assert.equal(LIST.of(ip('10.100.3.4'))?.why, 'the clusterIP range');
@@ -31,13 +31,13 @@ test('of() finds who needs an address, alone or in a range', () => {
   assert.equal(LIST.of(ip('10.112.0.0')), undefined);
 });
 
-test('alone() leaves out ranges', () => {
+test('exactMatchOf() ignores ranges', () => {
   const any = () => false;
   assert.equal(LIST.alone(ip('192.0.2.7'), any)?.why, 'the API server');
   assert.equal(LIST.alone(ip('10.100.3.4'), any), undefined);
 });
 
-test('within() finds a needed address in a prefix, and a range that overlaps it', () => {
+test('within() finds a protected address in a prefix, and a range that overlaps it', () => {
   assert.equal(LIST.within(prefix('192.0.2.0/24'))?.why, 'the API server');
   assert.equal(LIST.within(prefix('10.96.7.0/24'))?.why, 'the clusterIP range');
   assert.equal(LIST.within(prefix('10.0.0.0/8'))?.why, 'the clusterIP range');
@@ -45,13 +45,13 @@ test('within() finds a needed address in a prefix, and a range that overlaps it'
   assert.equal(LIST.within(prefix('192.0.2.8/29')), undefined);
 });
 
-test('machineAt() finds what this host reaches at an address, unless that may be a Service', () => {
+test('machineAt() describes the machine at an address, unless it may be a Service', () => {
   assert.equal(machineAt(LIST, ip('192.0.2.7')), '192.0.2.7 is a router');
   assert.equal(machineAt(LIST, ip('2001:db8::7')), undefined, 'a name server may be a Service');
   assert.equal(machineAt(LIST, ip('10.100.3.4')), undefined, 'no machine has a clusterIP');
 });
 
-test('outsideAggregates() leaves out what may be a Service that has the address, and externalIPs', () => {
+test('outsideAggregates() exempts externalIPs, and addresses that may be a Service and are a VIP', () => {
   const forwarded = {
     prefix: alone(ip('192.0.2.9')),
     why: 'one of the externalIPs of default/a',
