@@ -32,24 +32,22 @@ import type { ClaimEvent, Effect, Event, JoinOptions, MemberEvent, Moment } from
 import { VERIFIER, VipVerifier } from './vip-verifier.ts';
 
 /**
- * The failover of one host: the election, and the local addresses that it grants to this host. The daemon runs it on the
- * network, the kernel and the clock; the simulation runs it on models of these. Without an election the host holds every
- * address that the plan lists.
+ * Joins the election and this host's layer 2 VIPs into one state machine, which both the daemon and the simulation run. Without an
+ * election, the host holds every VIP in the plan.
  *
- *   message, watch, seeds … ──► election ──orders──► local addresses ──► kernel, wire
- *   host, kernel, wire ───────► local addresses ──news──► election ──► other hosts, state file
- *   wire ──► reachability ────► verifier ──VIPs of neighbours that do not answer──► election
+ *   message, watch, seeds … ──► election ──commands──► layer 2 VIPs ──► kernel, ARP/NDP
+ *   host, kernel, ARP/NDP ────► layer 2 VIPs ──updates──► election ──► other hosts, state file
+ *   ARP/NDP ──► reachability ─► verifier ──silent VIPs of neighbours──► election
  *
- * One step takes one event and runs to its end. The election's orders are carried out at once: forbid renewals, withdraw
- * what this host lost, take what it was granted, allow renewals. What the addresses report back waits in `#news` until the
- * order is complete, so neither machine is ever called while it runs.
+ * A step handles one event to completion. The election's effects apply at once: forbid renewals, withdraw lost VIPs, add granted
+ * ones, allow renewals. The resulting updates wait in `#electionInbox`, so neither machine is re-entered.
  */
 
-/** Only `time-passed` takes the addresses past their deadline. For other events, their time stops this much before it. */
+/** Only `time-passed` moves the layer 2 machine past its deadline. For other events, its clock stops this much before it. */
 const BEFORE_DEADLINE_MS = 0.001;
-/** Each change makes all hosts look at this host's claims, and thousands of conflicts end at once in a migration. */
+/** Rate-limits conflict tags: each change makes all hosts recheck our claims, and a migration ends thousands of conflicts at once. */
 const CONFLICTS_PAUSE_MS = 1_000;
-/** Members that `Reachability` may use as witnesses in one subnet, besides the references. */
+/** How many members `Reachability` may probe, besides the gateways, to check that our own link to a subnet works. */
 const MAX_WITNESSES = 4;
 const TIME_PASSED = { kind: 'time-passed' } as const;
 const NOTHING: readonly Effect[] = [];
@@ -62,13 +60,13 @@ type Member = {
   readonly name: MemberName;
   readonly overrunMs: number;
   own: OwnMeta;
-  /** What this host has announced last. */
+  /** This field and the next two hold what this host last gossiped. */
   lifetimeMs: number;
   unready: ReadonlySet<Ip>;
   silenceTags: readonly number[];
-  /** The revision of the silent VIPs that `silenceTags` goes by; undefined if they may be outdated. */
+  /** The revision of the silent VIPs from which `silenceTags` were computed; undefined if they may be outdated. */
   silenceRevision: number | undefined;
-  /** The time of the election's last step. It never goes back. */
+  /** The time of the election's last step. It never decreases. */
   at: Instant;
   hasLeft: boolean;
 };
@@ -78,20 +76,20 @@ export class Failover {
   readonly reachability: Reachability;
   #verifies: boolean;
   readonly #recentClaims = new RecentClaims();
-  /** Undefined without an election. */
+  /** Undefined until this host joins an election. */
   #member: Member | undefined;
   readonly #entitlement = new Entitlement(() => this.election?.grants() ?? new Map());
-  /** What the election has to hear of the addresses, in this order. */
+  /** Events from the layer 2 VIPs that the election has yet to receive, in order. */
   #news: ElectionEvent[] = [];
   readonly #programs = new ProgramQueue();
-  /** The kernel has a batch and has not answered yet. */
+  /** A batch of netlink requests is in flight. */
   #isProgramming = false;
-  /** Requests that were not valid any more when their batch was sent. */
+  /** Failed outcomes for requests that had become invalid by the time their batch was sent. */
   #refused: Outcome[] = [];
-  /** Segments where renewals are forbidden now. The addresses are told only of changes. */
+  /** Segments on which VIP renewals are forbidden. The layer 2 machine is notified only of changes. */
   readonly #forbidden = new Map<SegmentKey, OwnSegment>();
   #isStopped = false;
-  /** Addresses that this host does not hold because machines outside the cluster answer for them, oldest first. */
+  /** VIPs that this host withholds because machines outside the cluster answer ARP or NDP for them, oldest first. */
   readonly #conflicts = new Set<Ip>();
   #advertisedConflicts: {
     readonly ips: readonly Ip[];
@@ -102,14 +100,14 @@ export class Failover {
     defended: [],
     at: instant(0),
   };
-  /** When the election wants `time-passed`; undefined when that may have changed. */
+  /** Cached deadline of the election; undefined if it may have changed. */
   #electionDueAt: Instant | undefined;
-  /** When the addresses want `time-passed`. */
+  /** The deadline of the layer 2 machine. */
   #localDueAt: Instant;
-  /** The time of the current step, and that of the addresses. */
+  /** The time of the current step; below, the layer 2 machine's clock. */
   #now = instant(0);
   #localAt = instant(0);
-  /** This host did not run for a while, and the election does not know that yet. */
+  /** This host has stalled, and the election does not know that yet. */
   #isLate = false;
   #frames: Frame[] = [];
   #effects: Effect[] = [];
@@ -131,7 +129,7 @@ export class Failover {
     });
   }
 
-  /** From the next step on this host takes part in the election, and holds only what it is granted. */
+  /** Joins the election from the next step on. This host then holds only the VIPs that it is granted. */
   join({ own, references, ...options }: JoinOptions, now: Instant): Election {
     const { lifetimeMs } = this.local.lifetimes;
     const election = new Election({
@@ -169,7 +167,7 @@ export class Failover {
       at: now,
       hasLeft: false,
     };
-    // An earlier lbd left these in the kernel. The first plan keeps only addresses that the election knows.
+    // An earlier process left these VIPs in the kernel. The first plan keeps only those that the election knows.
     const held = [...this.local.entries()].filter(([, { status }]) => status === 'held');
     if (held.length > 0)
       this.#news.push({ kind: 'local-changed', changes: held.map(([ip]) => [ip, 'held'] as const) });
@@ -180,12 +178,12 @@ export class Failover {
     return this.#member?.election;
   }
 
-  /** The VIPs of other hosts that do not answer this one, and those that did not answer here. For status. */
+  /** For status: other hosts' VIPs that do not answer our probes, and VIPs that were recently silent on this host. */
   silence(): { readonly reports: readonly SilenceReport[]; readonly ownVips: readonly Ip[] } {
     return { reports: this.#member?.verifier.reports() ?? [], ownVips: this.#member?.history.vips ?? [] };
   }
 
-  /** When `step()` wants a `time-passed` event next. */
+  /** When `step()` needs the next `time-passed` event. */
   deadline(): Instant {
     const member = this.#member;
     if (member === undefined || member.hasLeft) return this.#localDueAt;
@@ -197,10 +195,7 @@ export class Failover {
     );
   }
 
-  /**
-   * Notes a claim on the wire. Returns whether it concerns an address of this host or one that is being probed, so that `step()` has to hear it. Most
-   * do not, and this is cheap.
-   */
+  /** Records an ARP or NDP packet. Returns whether it is about one of our VIPs or a probed address, so `step()` needs it. Most are not. */
   isConcernedBy(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
     const isNews = this.reachability.heard(claim, ifIndex, now);
     if (this.local.isInterestedIn(claim.ip, ifIndex)) return true;
@@ -208,7 +203,7 @@ export class Failover {
     return isNews;
   }
 
-  /** The other member that has a NIC with this hardware address. */
+  /** The other member that has a NIC with this MAC. */
   memberWith(mac: Mac): MemberName | undefined {
     if (this.#member === undefined) return undefined;
     for (const { name, meta } of this.#member.election.swim.members().values())
@@ -218,12 +213,12 @@ export class Failover {
 
   step(event: Event, { now, arrivedAt = now, pulses }: Moment): readonly Effect[] {
     this.#now = now;
-    // After `join()`.
+    // Deliver the events that `join()` queued.
     this.#reportNews();
     const dueAt = this.#electionDeadline();
     const { overrunMs = 0, at = now } = this.#member ?? {};
     this.#isLate = now - dueAt > overrunMs && now - at > overrunMs;
-    // First the election finds out whether this host was paused, and which other hosts it hears.
+    // The election must first learn whether this host stalled, and whose pulse packets arrived.
     if (pulses !== undefined)
       this.#elect({ kind: 'pulses', dueAt: pulses.dueAt, heard: pulses.heard }, pulses.readAt);
     this.#handle(event, arrivedAt, dueAt);
@@ -245,7 +240,7 @@ export class Failover {
     return this.#electionDueAt;
   }
 
-  /** `dueAt`: when the election's own time was due, before it heard the pulses. */
+  /** `dueAt`: the election's deadline before it received the pulse updates. */
   #handle(event: Event, arrivedAt: Instant, dueAt: Instant): void {
     switch (event.kind) {
       case 'message':
@@ -278,7 +273,7 @@ export class Failover {
         if (this.#member !== undefined) this.#member.hasLeft = true;
         return;
       case 'time-passed':
-        // The election goes first: it may forbid to renew the addresses that are due.
+        // The election goes first, because it may forbid the renewals that are due.
         if (earliest(dueAt, this.#electionDeadline()) <= this.#now) this.#elect(TIME_PASSED, this.#now);
         if (event.readSince === undefined) return;
         if (this.#localDueAt <= event.readSince || this.local.hasEarlyWork(event.readSince))
@@ -303,7 +298,7 @@ export class Failover {
   }
 
   #onAddressEvent(event: HostEvent | ClaimEvent): void {
-    // The election has to notice a pause before an address is renewed or taken.
+    // The election must notice a stall before a VIP is renewed or added.
     if (this.#isLate) this.#elect(TIME_PASSED, this.#now);
     if (event.kind === 'claim-heard')
       return this.#order({ ...event, member: this.#wireMember(event.claim.mac) });
@@ -321,7 +316,7 @@ export class Failover {
     const unready = new Set(wanted.unready?.keys());
     const isNews = unready.symmetricDifference(member.unready).size > 0;
     member.unready = unready;
-    // First announce what this host is not ready for, so that it takes none of these addresses.
+    // Gossip the unready VIPs first, so that this host acquires none of them.
     if (isNews) this.#announceSelf(member);
     this.#entitlement.plan(desired, candidates);
     this.#elect({ kind: 'wanted-changed', wanted }, this.#now);
@@ -349,9 +344,7 @@ export class Failover {
     return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, ips, defended, tags) };
   }
 
-  // --- the election -----------------------------------------------------------------------------------------------
-
-  /** Steps the election and carries out its orders. Everything else that it wants waits until the step is over. */
+  /** Steps the election and applies its effects on layer 2 VIPs at once. Its other effects wait until the end of the step. */
   #elect(event: ElectionEvent, at: Instant): void {
     const member = this.#member;
     if (member === undefined || member.hasLeft) return;
@@ -380,7 +373,7 @@ export class Failover {
           this.#order(effect);
           break;
         case 'withdraw':
-          // Keep what an earlier lbd left here if the election has granted it to this host since.
+          // Keep a VIP from an earlier process if the election has since granted it to this host.
           this.#order({ kind: 'withdraw', ips: effect.ips.filter((ip) => !election.grants().has(ip)) });
           break;
         default:
@@ -389,10 +382,7 @@ export class Failover {
     }
   }
 
-  /**
-   * Runs before all other orders. Also forbids renewals where a doubt is already over: this makes lbd probe the addresses
-   * before it renews them.
-   */
+  /** Runs before all other effects. Also covers segments that are confirmed again, which forces ARP or NDP probes before the next renewal. */
   #forbidRenewals({ election, own }: Member, doubted: ReadonlySet<SegmentKey>): void {
     for (const [key, segment] of own.segments) {
       if (this.#forbidden.has(key) || (election.mayRenew(key) && !doubted.has(key))) continue;
@@ -405,7 +395,7 @@ export class Failover {
     this.#order({ kind: 'renewals', allowed, ifIndex, subnet });
   }
 
-  /** Whether another host in the subnet of `ip` on that NIC hears this one; undefined when there is no other host. */
+  /** Evidence that our packets reach another host in the subnet of `ip` on that NIC; undefined if there is no other host. */
   #answeredAt(ifIndex: IfIndex, ip: Ip): Answered | undefined {
     if (this.#member === undefined) return undefined;
     const { election, own } = this.#member;
@@ -414,7 +404,7 @@ export class Failover {
     return undefined;
   }
 
-  /** A reference comes second: if the first member does not reply, more of them may have failed together. */
+  /** The hosts to probe to check our own link. Gateways come second: if the first member does not reply, several may have failed together. */
   #witnesses(ifIndex: IfIndex, subnet: Prefix): readonly Station[] {
     if (this.#member === undefined) return [];
     const { election, name, references } = this.#member;
@@ -435,12 +425,10 @@ export class Failover {
     return name && (this.election?.hasEnded(name, this.#now) ? 'ended' : 'runs');
   }
 
-  // --- the addresses ----------------------------------------------------------------------------------------------
-
-  /** Steps the addresses. Never calls the election: what that has to know goes into `#news`. */
+  /** Steps the layer 2 machine. Never calls the election: events for it go into `#electionInbox`. */
   #order(event: LocalEvent, at = this.#timeBeforeDeadline()): void {
     this.#localAt = at;
-    // Heartbeats carry how long the addresses stay in the kernel.
+    // The election's deadline may change, because heartbeats carry the remaining VIP lifetime.
     this.#electionDueAt = undefined;
     const changes: (readonly [Ip, Extract<LocalEffect, { kind: 'state-changed' }>['state']])[] = [];
     for (const effect of this.local.step(event, at)) {
@@ -478,10 +466,7 @@ export class Failover {
     this.#noteConflicts(changes);
   }
 
-  /**
-   * The kernel lifetime grows with the number of addresses. The others must know it before they know of the addresses that
-   * made it longer: it says how long these stay in the kernel when lbd dies.
-   */
+  /** The kernel lifetime grows with the number of VIPs. Peers must learn it before the new claims: it says how long our VIPs outlive lbd. */
   #noteLifetime(): void {
     const member = this.#member;
     const { lifetimeMs } = this.local.lifetimes;
@@ -498,7 +483,7 @@ export class Failover {
     }
   }
 
-  /** Tells the other hosts of conflicts, so that status shows them there, too. Heartbeats cause the next look. */
+  /** Gossips address conflicts, so that other hosts' status shows them too. Needs no timer, because heartbeats cause further steps. */
   #advertiseConflicts(): void {
     const before = this.#advertisedConflicts;
     const { defence } = this.local;
@@ -527,7 +512,7 @@ export class Failover {
     if (this.#member !== undefined) this.#member.silenceRevision = undefined;
   }
 
-  /** Advertises to all hosts, this one too, which VIPs of its neighbours do not answer, and which of its own did not. */
+  /** Gossips, also to this host's own election, which VIPs of its neighbours are silent, and which of its own were. */
   #advertiseSilence(): void {
     const member = this.#member;
     const revision = member?.election.ownership.silentVips.revision;
@@ -541,13 +526,11 @@ export class Failover {
     this.#news.push(this.#metaChanged(member));
   }
 
-  /** Events of a late turn may come before answers that wait in a socket, so they do not end a question by silence. */
+  /** In a late event loop turn, ARP replies may still be queued in a socket, so other events must not time a probe out. */
   #timeBeforeDeadline(): Instant {
     if (this.#now < this.#localDueAt) return this.#now;
     return latest(this.#localAt, after(this.#localDueAt, -BEFORE_DEADLINE_MS));
   }
-
-  // --- effects ----------------------------------------------------------------------------------------------------
 
   #takeEffects(): readonly Effect[] {
     if (this.#mustPlan) this.#effects.push({ kind: 'plan' });
@@ -574,7 +557,7 @@ export class Failover {
     return { kind: 'program', requests: this.#meant(batch.requests), deadline: batch.deadline };
   }
 
-  /** Those requests that are still valid. The others are answered together with them, as if they had come too late. */
+  /** Returns the requests that are still valid. The others fail with ETIME when the batch completes. */
   #meant(requests: readonly Program[]): readonly Program[] {
     return requests.filter((request) => {
       if (this.local.isMeant(request)) return true;

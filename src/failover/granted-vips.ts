@@ -3,38 +3,32 @@ import type { Event } from '../iface/layer2/layer2-types.ts';
 import type { Candidate, DesiredAddress } from '../iface/types.ts';
 import type { Ip } from '../lib/ip.ts';
 
-/**
- * Stands between the election and the local addresses. Of all addresses that Services have, this host holds those that the
- * election granted to it, and takes each in the way that the grant says. Pure; the caller delivers the events.
- */
+/** Turns the plan and the election's grants into events for the layer 2 machine, so that this host holds only granted VIPs. Pure. */
 export class Entitlement {
   readonly #grants: () => ReadonlyMap<Ip, Grant>;
   #desired: readonly DesiredAddress[] | undefined;
   #candidates: readonly Candidate[] = [];
   #granted: ReadonlySet<Ip> = new Set();
-  /** Whether the plan has changed since the last events. */
+  /** Whether the plan has changed since events were last returned. */
   #isNewPlan = false;
 
   constructor(grants: () => ReadonlyMap<Ip, Grant>) {
     this.#grants = grants;
   }
 
-  /**
-   * Takes a new plan. Call this before the election learns of the plan: then the first events after a new grant include its
-   * address, and this host takes it before it does anything else.
-   */
+  /** Call before the election gets the plan, so that the first events after a new grant already include its VIP. */
   plan(desired: readonly DesiredAddress[], candidates: readonly Candidate[]): void {
     this.#desired = desired;
     this.#candidates = candidates;
     this.#isNewPlan = true;
   }
 
-  /** The events for the new plan, unless `grantsChanged()` gave them already. Call this after the election has the plan. */
+  /** The events for the new plan, unless `grantsChanged()` has returned them already. Call after the election has the plan. */
   planned(): readonly Event[] {
     return this.#isNewPlan ? this.grantsChanged() : [];
   }
 
-  /** The events for changed grants. Lost addresses are withdrawn first and at once. Before the first plan nothing is added. */
+  /** The events for changed grants. Lost VIPs are withdrawn first. Nothing is added before the first plan. */
   grantsChanged(): readonly Event[] {
     this.#isNewPlan = false;
     const grants = this.#grants();

@@ -9,9 +9,8 @@ import type { OwnSegment } from './own-segments.ts';
 export type OtherAddress = NonNullable<MemberMeta['others']>[number];
 
 /**
- * The addresses on this host's NICs other than the one in each segment. lbd announces them, so that no other host takes one.
- * Those on NICs with a segment come first, because a member can announce only so many. Of these, the main address of a family
- * without a segment comes first: it is another way to this host when its endpoint does not answer. Pure.
+ * This host's IPs besides the one in each segment, gossiped so that none becomes a VIP. The list may be truncated, so IPs on NICs
+ * with a segment come first, led by the main IP of a family without a segment, which is a fallback gossip endpoint. Pure.
  */
 export function otherAddresses(host: HostView, segments: readonly OwnSegment[]): readonly OtherAddress[] {
   const known = new Set(segments.map(({ segment }) => segment.ip));
@@ -24,16 +23,15 @@ export function otherAddresses(host: HostView, segments: readonly OwnSegment[]):
     .filter(({ mac }) => macs.has(mac))
     .sort((left, right) => +isOnlyWay(right) - +isOnlyWay(left));
   const far = others.filter(({ mac }) => !macs.has(mac));
-  // If lbd 0.1.0 cannot reach this host's endpoint, it tries the first two addresses of this list. So the list begins with
-  // the addresses that it would try without one.
+  // lbd 0.1.0 falls back to the first two addresses of this list, so begin with those that it would try without the list.
   const ways = segments.map(({ segment }) => segment).slice(0, OLD_WAYS);
   return [...ways, ...near, ...far].map(({ ip, mac }) => ({ ip, mac }));
 }
 
-/** One more than two, because the endpoint may be among them and is not tried again. */
+/** Two for lbd 0.1.0 to try, and one more because it skips the gossip endpoint. */
 const OLD_WAYS = 3;
 
-/** Adds as many of `others` as a member can announce. */
+/** Adds as many of `others` as fit into the metadata. */
 export function withOthers(meta: MemberMeta, others: readonly OtherAddress[]): MemberMeta {
   for (let count = Math.min(others.length, MAX_SEGMENTS - meta.segments.length); count > 0; count--) {
     const advertised = { ...meta, others: others.slice(0, count) };

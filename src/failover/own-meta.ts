@@ -16,30 +16,27 @@ import { familyOf, type Ip } from '../lib/ip.ts';
 import { type OtherAddress, withOthers } from './other-addresses.ts';
 import type { OwnSegment } from './own-segments.ts';
 
-/** What this host announces about itself, as far as its configuration and its NICs decide it. */
+/** The input for this host's gossip metadata, from its configuration and NICs. */
 export type OwnMeta = Omit<MemberMeta, 'segments' | 'others' | 'lifetimeMs' | 'unready'> & {
   readonly segments: ReadonlyMap<SegmentKey, OwnSegment>;
-  /** This host's further addresses. */
+  /** This host's IPs besides the one in each segment. */
   readonly others: readonly OtherAddress[];
-  /** What this host says of each [[address]] that it may have. */
+  /** The health check state of each [[address]] that this host may serve. */
   readonly states?: ReadonlyMap<string, AddressState>;
-  /** The tags of these features, as hashes. */
+  /** The gossip tags of the active-active and egress IP features. */
   readonly spread?: readonly number[] | undefined;
   readonly egress?: EgressTags | undefined;
   readonly outage?: Outage | undefined;
-  /** See `election/wire/serving-tags.ts`. Sent whole or not at all. */
+  /** Tags from `serving-tags.ts`, sent only if they all fit. */
   readonly serving?: readonly number[] | undefined;
-  /** See `election/wire/forget-tags.ts`. The most important first: those that fit are sent. */
+  /** Tags from `forget-tags.ts`, the most important first. Those that fit are sent. */
   readonly forget?: readonly number[];
-  /** The host drains only because lbd is stopping. Overflow: without room for its tag, the stop is reported as a drain. */
+  /** The host drains only because lbd is stopping. If the tag does not fit, the stop is reported as a drain. */
   readonly isStopping?: boolean;
   readonly hasCiliumProxy?: boolean;
 };
 
-/**
- * Adds the kernel lifetime of its addresses, those that it is not ready for, those that other machines answer for or claim, its
- * outage, and the tags of its reports of silent VIPs. Keeps the whole within its limit.
- */
+/** Builds this host's gossip metadata. Adds tags in order of importance, as far as MAX_META_BYTES allows. */
 export function memberMeta(
   { outage, serving = [], forget = [], isStopping = false, hasCiliumProxy = false, ...own }: OwnMeta,
   lifetimeMs: number,
@@ -64,7 +61,7 @@ export function memberMeta(
   return last.reduce((fitting, tag) => withFitting(fitting, withTags(fitting.unready, [tag])), whole);
 }
 
-/** What other hosts decide by. */
+/** The metadata that decides VIP ownership on other hosts, which gets its room first. */
 function decisiveMeta(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip>): MemberMeta {
   const { segments, others, states, spread, egress, needed = [], ...rest } = own;
   const advertised = advertisedStates(states ?? [], spread, egress);
@@ -72,14 +69,14 @@ function decisiveMeta(own: OwnMeta, lifetimeMs: number, unreadyFor: Iterable<Ip>
   const meta = { ...rest, lifetimeMs, segments: Array.from(segments.values(), ({ segment }) => segment) };
   if (unready === undefined) return withNeeded(withOthers(meta, others), needed);
   let listed: MemberMeta = { ...meta, unready };
-  // Say it of all addresses of Services in one word.
+  // Replace the list of unready VIPs by the single tag for all VIPs.
   if (metaBytes(listed) > MAX_META_BYTES)
     listed = { ...meta, unready: advertisedUnready(unreadyFor, advertised, 0) };
   if (metaBytes(listed) > MAX_META_BYTES) return { ...meta, unready: 'all' };
   return withNeeded(withOthers(listed, others), needed);
 }
 
-/** Adds as many of the needed addresses as a member can announce. It cannot tell those of a family in which it has no segment. */
+/** Adds as many protected addresses as fit. The codec cannot carry those of a family in which the host has no segment. */
 function withNeeded(meta: MemberMeta, requested: readonly Ip[]): MemberMeta {
   const { segments, others = [] } = meta;
   const own = new Set([...segments, ...others].map(({ ip }) => ip));

@@ -6,10 +6,10 @@ import { ownAddress } from '../iface/host/own-address.ts';
 import type { IfIndex } from '../iface/types.ts';
 import { compareIps, familyOf, type Prefix, prefixContains } from '../lib/ip.ts';
 
-/** A subnet of this host in which it may take addresses, with the NIC and its own address there. */
+/** A subnet in which this host may hold layer 2 VIPs, with its NIC and its own IP there. */
 export type OwnSegment = { readonly segment: Segment; readonly ifIndex: IfIndex };
 
-/** `bind`: `gossip.bind` leaves it out. `limit`: this host has more subnets than a member can announce. */
+/** A subnet that is not gossiped. `bind`: `gossip.bind` excludes it. `limit`: this host has more than MAX_SEGMENTS. */
 export type AbsentSegment = OwnSegment & { readonly why: 'bind' | 'limit' };
 
 export type OwnSegments = {
@@ -19,11 +19,8 @@ export type OwnSegments = {
 };
 
 /**
- * Splits the subnets of the NICs for local addresses into those that this host announces and those that it does not. Beyond
- * the limit, every host leaves out the highest subnets.
- *
- * Other hosts watch this one in each announced subnet. While no Service uses IPv6 (`usesV6`), the IPv4 subnets are enough for
- * that, unless a NIC has none. Pure.
+ * Chooses the subnets that this host gossips; above the limit, every host omits the highest. Neighbours monitor it in each, so IPv6
+ * subnets are omitted unless a Service uses IPv6 (`usesV6`) or a NIC has no IPv4 subnet. Pure.
  */
 export function chooseSegments(
   host: HostView,
@@ -69,7 +66,7 @@ function allSegments(host: HostView, nics: readonly Nic[]): ReadonlyMap<SegmentK
   return found;
 }
 
-/** Whether the configuration selects the NIC for addresses in general, or for those of a pool that names its interfaces. */
+/** Whether the configuration selects the NIC for layer 2 VIPs, globally or in a pool's `interfaces`. */
 function isSelected({ selected, pools = [] }: HostView, { ifIndex }: Nic, { network }: Prefix): boolean {
   const family = familyOf(network);
   return selected[family].has(ifIndex) || pools.some((pool) => pool.selected[family].has(ifIndex));

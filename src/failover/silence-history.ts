@@ -5,12 +5,12 @@ import type { Ip } from '../lib/ip.ts';
 import { after, type Instant } from '../lib/time.ts';
 
 /**
- * Remembers which VIPs did not answer on this host. The host cannot test a VIP that has moved away, so it assumes that the fault lasts,
- * and advertises that. All hosts then rank it last for these VIPs, or for the whole segment if none of its VIPs answered there.
+ * How long this host remembers and gossips that it did not answer ARP for a VIP. It cannot test a VIP that has moved, so it assumes
+ * that the fault lasts. All hosts rank it last for that VIP, or for the whole segment if none of its VIPs answered there.
  */
 
 export const REMEMBERED_MS = 3_600_000;
-/** Limit of single VIPs in the tags. Overflow: the host ranks last on their segments. */
+/** Overflow: the host ranks last on the whole segments of its silent VIPs. */
 const MAX_VIP_TAGS = 8;
 
 type Entry = { readonly segments: readonly SegmentKey[]; readonly seenAt: Instant; isHostsFault: boolean };
@@ -22,7 +22,7 @@ export class SilenceHistory {
   /** Bounded by the VIPs that this host has owned within REMEMBERED_MS. */
   readonly #entries = new Map<Ip, Entry>();
 
-  /** `graceMs`: how much earlier than the move of a VIP its report may end. */
+  /** `graceMs`: how long before a VIP moves its silence report may end. */
   constructor(self: MemberName, ownership: Ownership, graceMs: number) {
     this.#self = self;
     this.#ownership = ownership;
@@ -50,17 +50,17 @@ export class SilenceHistory {
     }
     for (const [ip, entry] of this.#entries) {
       if (now > after(entry.seenAt, owned.has(ip) ? this.#graceMs : REMEMBERED_MS)) this.#entries.delete(ip);
-      // A VIP that is silent on another owner too says nothing about other VIPs on this host.
+      // A VIP that is also silent on its new owner says nothing about this host's other VIPs.
       else if (!owned.has(ip) && silentVips.get(ip) !== undefined) entry.isHostsFault = false;
     }
   }
 
-  /** The operator has fixed the host. */
+  /** Call when an operator signals that the host is fixed. */
   clear(): void {
     this.#entries.clear();
   }
 
-  /** Empty while an older version is a member: it would still rank this host first, and each would wait for the other in a failover. */
+  /** Empty while an older version is a member: that would still rank this host first, and each would wait for the other in a failover. */
   tags(): readonly number[] {
     if (this.#entries.size === 0 || this.#ownership.silentVips.hasOlderMembers) return [];
     const isFull = this.#entries.size > MAX_VIP_TAGS;

@@ -14,7 +14,7 @@ import type { Ip, Prefix } from '../lib/ip.ts';
 import type { Instant } from '../lib/time.ts';
 import type { OwnMeta } from './own-meta.ts';
 
-/** What `Failover` takes and returns. Types only. */
+/** The events and effects of `Failover`. */
 
 /** Events that only the election needs. */
 export type MemberEvent = Extract<
@@ -32,44 +32,41 @@ export type MemberEvent = Extract<
   }
 >;
 
-/** A claim that concerns an address of this host; see `Failover.isConcernedBy()`. */
+/** An ARP or NDP packet about one of this host's VIPs; see `Failover.isConcernedBy()`. */
 export type ClaimEvent = Omit<Extract<LocalEvent, { kind: 'claim-heard' }>, 'member'>;
 
 export type Event =
   | MemberEvent
   | HostEvent
   | ClaimEvent
-  /** A new plan. `desired`: the local addresses that this host may have. */
+  /** A new plan. `desired`: the layer 2 VIPs that this host may hold. */
   | {
       readonly kind: 'planned';
       readonly wanted: Wanted;
       readonly desired: readonly DesiredAddress[];
       readonly candidates: readonly Candidate[];
     }
-  /** Replaces the addresses that `Reachability` probes for this user. */
+  /** Replaces the addresses that `Reachability` probes for the caller named `user`. */
   | { readonly kind: 'targets-changed'; readonly user: string; readonly targets: readonly Target[] }
   | { readonly kind: 'own-meta-changed'; readonly own: OwnMeta }
-  /** lbd ends. After this the election hears nothing more; the addresses stay until `stopped`, or until they expire. */
+  /** lbd is exiting. The election gets no further events; the VIPs stay until `stopped`, or until they expire. */
   | Extract<ElectionEvent, { kind: 'farewell' }>
-  /**
-   * `readSince`: the sockets were read after this instant. Only the silence until then counts for the addresses. Without it,
-   * only the election looks at the time.
-   */
+  /** `readSince`: the sockets were drained after this time, so ARP probes may time out up to it. Without it, only the election advances. */
   | { readonly kind: 'time-passed'; readonly readSince?: Instant };
 
-/** What the pulse listener has heard since it was last asked. */
+/** The pulse thread's updates since they were last read. */
 export type Pulses = Omit<Extract<ElectionEvent, { kind: 'pulses' }>, 'kind'> & { readonly readAt: Instant };
 
 export type Moment = {
   readonly now: Instant;
-  /** When a message arrived, if that was earlier. */
+  /** When a message reached the socket, if that was before `now`. */
   readonly arrivedAt?: Instant | undefined;
   readonly pulses?: Pulses | undefined;
 };
 
-/** The effects of one step, in this order: the kernel and the wire come before other hosts, the disk and the log. */
+/** The effects of one step, in this order: netlink and ARP/NDP come before gossip, disk and log. */
 export type Effect =
-  /** One batch for the kernel. Answer with `programmed`; until then there is no other. Don't send it after `deadline`. */
+  /** A batch of netlink requests, not to be sent after `deadline`. No other batch follows until the driver replies with `programmed`. */
   | {
       readonly kind: 'program';
       readonly requests: readonly Program[];
@@ -79,11 +76,11 @@ export type Effect =
   | MemberEffect
   | { readonly kind: 'report'; readonly report: ElectionReport }
   | ({ readonly kind: 'report-address' } & AddressReport)
-  /** The plan may come out differently now. */
+  /** The daemon must reconcile, because an input of the plan has changed. */
   | { readonly kind: 'plan' }
-  /** A target of `targets-changed` has stopped replying, or replies again. */
+  /** A target of `targets-changed` has stopped or resumed replying. */
   | { readonly kind: 'reachability-changed' }
-  /** Nobody answered the probes for a free address. */
+  /** The probes for a free address got no reply. */
   | { readonly kind: 'silence-found' };
 
 /** Effects for the network and the state file. */
@@ -106,6 +103,6 @@ export type MemberEffect = Extract<
 
 export type JoinOptions = Omit<ElectionOptions, 'meta' | 'lifetimeLeftMs' | 'now'> & {
   readonly own: OwnMeta;
-  /** The gateways of a subnet on a NIC, or its addresses in `reference`. */
+  /** The subnet's gateways on a NIC, or the addresses configured in `reference`. */
   readonly references: (ifIndex: IfIndex, subnet: Prefix) => readonly Ip[];
 };

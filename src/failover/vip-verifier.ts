@@ -8,17 +8,16 @@ import { after, type Instant, NEVER } from '../lib/time.ts';
 import type { OwnSegment } from './own-segments.ts';
 
 /**
- * Verifies that the VIPs of this host's neighbours answer (safety rules 12 and 13). In each interval it has one VIP of each neighbour
- * probed, each time the next one. So it finds an owner that lost all its VIPs in one interval. It also checks the reports of other hosts.
- *
- * A VIP that stays silent for an interval is reported. If samples of the owner's other VIPs are silent as well, the report covers all its VIPs
- * on that segment. A report ends at the first reply. `election/ownership/silent-vips.ts` acts on reports.
+ * Verifies that neighbours answer ARP or NDP for their VIPs (safety rules 12 and 13), and checks other hosts' reports. It probes one
+ * VIP of each neighbour per interval, round-robin. A VIP that stays silent for an interval is reported until its first reply. If
+ * samples of the owner's other VIPs are silent too, the report covers the whole segment. `election/ownership/silent-vips.ts` acts on
+ * reports.
  */
 
 export const VERIFIER = 'verification';
-/** Limit of single VIPs reported for one owner. Further ones are reported when these have moved. */
+/** How many individual VIPs are reported per owner. Further ones are reported after these have moved. */
 export const MAX_REPORTED = 8;
-/** This many hosts check a report besides the owner's neighbours, which may run a version that cannot. */
+/** This many hosts check a report, besides the owner's neighbours, which may run a version that cannot. */
 const CHECKING_HOSTS = 3;
 
 export type VipVerifierOptions = {
@@ -26,28 +25,28 @@ export type VipVerifierOptions = {
   readonly reachability: Reachability;
   readonly intervalMs: number;
   readonly segments: () => ReadonlyMap<SegmentKey, OwnSegment>;
-  /** The gateways of the segment, or the addresses in `reference`. */
+  /** The segment's gateways, or the addresses configured in `reference`. */
   readonly references: (own: OwnSegment) => readonly Ip[];
 };
 
-/** One owner on one segment. */
+/** The verification state of one owner on one segment. */
 type Watched = SilenceReport & {
   readonly own: OwnSegment;
   readonly ips: Set<Ip>;
   isAll: boolean;
-  /** Goes through the owner's claims. */
+  /** Iterates round-robin over the owner's VIPs. */
   cursor?: Iterator<Ip> | undefined;
-  /** The VIP that is being probed. `others`: those that are probed too, once it is silent. */
+  /** The VIP that is being probed. `others`: samples that are also probed once it is silent. */
   inquiry?: { readonly ip: Ip; others?: readonly Ip[] } | undefined;
   /** The VIP that answered last. */
   answered?: Ip;
-  /** Neither the last VIP nor a witness replied, so other hosts must not wait for a report from this one. */
+  /** Neither the last probed VIP nor any other machine replied, so other hosts must not wait for our report. */
   cannotVerify?: boolean | undefined;
 };
 
 export class VipVerifier {
   readonly #options: VipVerifierOptions;
-  /** Bounded by the neighbours on each segment, and the owners with a report against them. */
+  /** Bounded by the neighbours on each segment, and the reported owners. */
   #watched: readonly Watched[] = [];
   #roundAt: Instant;
 
@@ -61,7 +60,7 @@ export class VipVerifier {
     return isIdle ? NEVER : this.#roundAt;
   }
 
-  /** Begins the next interval. Call it at `deadline()`. */
+  /** Starts the next interval. Call at `deadline()`. */
   advance(isEnabled: boolean, now: Instant): void {
     this.#roundAt = after(now, this.#options.intervalMs);
     this.#watched = isEnabled ? this.#owners() : [];
@@ -76,7 +75,7 @@ export class VipVerifier {
     this.#watch(now);
   }
 
-  /** Draws conclusions from the answers so far. */
+  /** Updates the reports from the probe results so far. */
   review(now: Instant): void {
     const { reachability } = this.#options;
     for (const watched of this.#watched) {
@@ -106,7 +105,7 @@ export class VipVerifier {
     if (inquiry === undefined) return;
     const { answer, silentMs, unansweredMs } = reachability.of(inquiry.ip);
     const isDue = this.#isDue(watched, inquiry.ip, now);
-    // One lost frame may delay a witness, so give up later than a report would be made.
+    // One lost frame may delay the check of our own link, so wait longer for `unknown` than for a report.
     const isPending =
       answer === 'no' ? silentMs < intervalMs : answer !== 'yes' && unansweredMs < 2 * intervalMs;
     if (answer === 'no' && !watched.isAll) inquiry.others ??= this.#others(watched, inquiry.ip, now);
@@ -115,7 +114,7 @@ export class VipVerifier {
     if (!isDue) return;
     watched.cannotVerify = answer === 'unknown';
     if (answer === 'yes') watched.answered = inquiry.ip;
-    // Do not count VIPs that have moved away meanwhile, or whose Service is gone.
+    // Ignore VIPs that have moved meanwhile, or whose Service is gone.
     const others = inquiry.others?.filter((ip) => this.#isDue(watched, ip, now)) ?? [];
     const areOthersSilent = others.length > 0 && others.every((ip) => reachability.of(ip).answer === 'no');
     watched.isAll = answer === 'no' && (watched.isAll || areOthersSilent);
@@ -123,7 +122,7 @@ export class VipVerifier {
     else if (answer === 'no' && watched.ips.size < MAX_REPORTED) watched.ips.add(inquiry.ip);
   }
 
-  /** Where no other host can check a report, it would move the VIP. Then a reference must show that clients can reach this host. */
+  /** If no other host can verify a report, it alone moves the VIP. Then a gateway must first prove that clients can reach this host. */
   #mayReport(watched: Watched): boolean {
     const references = this.#deciding(watched);
     return (
@@ -179,7 +178,7 @@ export class VipVerifier {
     return this.#options.election.ownership.shouldAnswer(ip, owner, segment, now);
   }
 
-  /** A VIP comes first if another host has reported it, or if it has moved because it was silent. */
+  /** A VIP to probe first: another host has reported it, or it has moved because it was silent. */
   #inDoubt(watched: Watched, now: Instant): Ip | undefined {
     const { unconfirmed, unverified } = this.#options.election.ownership.silentVips;
     for (const waiting of [unconfirmed, unverified])
@@ -194,7 +193,7 @@ export class VipVerifier {
   /** The owner's next VIP that should answer and is not reported yet. */
   #next(watched: Watched, now: Instant): Ip | undefined {
     const owned = this.#options.election.ownership.claims().ownedBy(watched.owner);
-    // One more, for the end of the set.
+    // One extra iteration, in which the cursor wraps around.
     for (let left = owned.size + 1; left > 0; left--) {
       watched.cursor ??= owned.values();
       const { done, value: ip } = watched.cursor.next();
@@ -205,8 +204,7 @@ export class VipVerifier {
   }
 
   /**
-   * The VIP that answered last, and two more, each a third of the owner's claims further. Adjacent VIPs often share a pool, and so a
-   * cause of silence.
+   * Samples the VIP that answered last, and those a third and two thirds further on, because adjacent VIPs often share a pool and a fault.
    */
   #others(watched: Watched, silent: Ip, now: Instant): readonly Ip[] {
     const owned = [...this.#options.election.ownership.claims().ownedBy(watched.owner)];

@@ -1,25 +1,25 @@
 import { type Ip, parseIp } from '../lib/ip.ts';
 
-/** What clients of an address would find wrong with the certificate behind it. Pure. */
+/** Finds what clients of a VIP would reject in the certificate of the server behind it. Pure. */
 
 export type ServerCertificate = {
-  /** As OpenSSL writes it: `DNS:kubernetes, IP Address:10.0.0.1`. */
+  /** The subject alternative names, as OpenSSL prints them: `DNS:kubernetes, IP Address:10.0.0.1`. */
   readonly names: string;
-  /** Since the epoch. */
+  /** The expiry, as Unix time in ms. */
   readonly validUntilMs: number;
 };
 
 const DAY_MS = 86_400_000;
-/** Warn this long before the end. kubeadm renews certificates with each upgrade only. */
+/** Warn this long before the certificate expires. kubeadm renews certificates only on upgrades. */
 const LATE_MS = 14 * DAY_MS;
 
-/** The addresses that are not in the certificate. */
+/** The IPs that are not among the certificate's names. */
 export function lacking({ names }: ServerCertificate, ips: readonly Ip[]): readonly Ip[] {
   const listed = names.split(', ').flatMap((name) => parseIp(name.replace(/^IP Address:/, '')) ?? []);
   return ips.filter((ip) => !listed.includes(ip));
 }
 
-/** `expires in 3 days`; undefined while that is far away. */
+/** A text such as `expires in 3 days`; undefined if the expiry is far away. */
 export function endText({ validUntilMs }: ServerCertificate, nowMs: number): string | undefined {
   const leftMs = validUntilMs - nowMs;
   if (leftMs <= 0) return 'has expired';

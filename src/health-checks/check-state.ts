@@ -3,51 +3,45 @@ import { type DamperStatus, FlapDamper } from '../lib/flap-damper.ts';
 import { after, type Instant, instant, latest, NEVER } from '../lib/time.ts';
 
 /**
- * Whether what a static address is for works on this host, by the answers to its check. Pure.
+ * The health check state of an [[address]] on this host. RISE_COUNT passes in a row make any state `able`. Pure.
  *
- *   able     takes addresses                     no good answer for `readyMs`: keeps
- *   keeps    keeps what it has, and takes none   no good answer for `patienceMs`: late
- *   late     gives up what it has to a host that is able. While there is none, one good answer: keeps
- *   unable   the same, because it ended, nothing listens, or it has never passed
+ *   able     acquires VIPs                       no pass for `#readyMs`: keeps; without a VIP, late
+ *   keeps    keeps its VIPs, but acquires none   no pass for `failAfterMs`: late
+ *   late     hands its VIPs to an able host. While there is none, one pass: keeps
+ *   unable   like late, because the server is shutting down, the port is closed, or the check never passed
  *
- * RISE_COUNT good answers in a row make each state `able`. A host without an address goes from `able` to `late` at once. `readyMs`
- * is a little less than the timeout. So when all fail together, as with an etcd that has no quorum, the owner finds no host that is able.
- *
- * Single bad answers change nothing: an API server with a slow etcd or too little processor time gives many. If hosts lose the
- * address in turn because of late answers, each further loss takes twice as long, so that clients are not disconnected again and
- * again.
+ * `#readyMs` is a little below the timeout, so when all servers fail together, as without an etcd quorum, the owner finds no able
+ * host. Single failures change nothing, because an overloaded API server has many. Each move after a timeout doubles the next
+ * timeout.
  */
 
-/** Good answers in a row before a host takes an address. */
+/** Consecutive passes before a host may acquire a VIP. */
 export const RISE_COUNT = 3;
 const LONGEST_PATIENCE_MS = 300_000;
 const MOST_OFTEN_MS = 200;
 const SELDOM_MS = 1_000;
-/** News of a failed check reaches the other hosts within this time. */
+/** A failed check reaches the other hosts by gossip within this time. */
 const ADVERTISED_WITHIN_MS = 300;
-/** After lbd stood still, the check gets this long for an answer. */
+/** After lbd stalled, the check gets this much more time to pass. */
 const GRACE_MS = 2_000;
-/** Timers are less late than this, unless lbd or the host stood still. */
+/** A timer that is later than this means that lbd or the host stalled. */
 const LATE_MS = 250;
-/** After good answers for this long, `timeout` counts as it is written. */
+/** After passing for this long, the damped timeout returns to its configured value. */
 export const FORGIVE_MS = 600_000;
 const DAMPING = { factor: 2, maxDelay: LONGEST_PATIENCE_MS, expiryMs: FORGIVE_MS, isExpiryExclusive: true };
 
-/**
- * `ending`: it says that it is about to end, or nothing listens any more. `bad`: any other answer, or none, which says nothing
- * about the next one.
- */
+/** `ending`: the server is shutting down, or the port is closed. `bad`: any other failure, which may be transient. */
 export type CheckVerdict = 'good' | 'bad' | 'ending';
 
 export type CheckAnswer = {
   readonly verdict: CheckVerdict;
-  /** What lbd tried and what came back, for people; undefined for a good answer. */
+  /** The request and how it failed, as text for people; undefined if the check passed. */
   readonly reason: string | undefined;
-  /** The same for a good answer that shows only that the server runs, not that it is healthy. */
+  /** Why a passed check shows only that the server is running, not that it is healthy. */
   readonly weakness?: string;
 };
 
-/** How often a check is asked: each second, or five times within a short timeout. */
+/** The interval between checks: one second, or a fifth of a short timeout. */
 export function askEveryMs(timeoutMs: number): number {
   return Math.min(SELDOM_MS, Math.max(MOST_OFTEN_MS, timeoutMs / 5));
 }
@@ -57,19 +51,19 @@ export class CheckState {
   readonly #damping = { ...DAMPING, firstDelay: 0 };
   /** A flap: any host lost the VIP because its check timed out. Each failed check restarts the stable period. */
   readonly #damper = new FlapDamper(this.#damping);
-  /** How many of its addresses this host has. */
+  /** How many VIPs of the [[address]] this host holds. */
   #held = 0;
   #state: AddressState;
   #goodInRow = 0;
   #lastGoodAt: Instant;
-  /** The last good answer, or the last time that this host got an address. */
+  /** When the timeout started: at the last pass, or when this host last acquired a VIP. */
   #waitsSince: Instant;
   #isExcused = false;
   #lostAt = instant(Number.NEGATIVE_INFINITY);
   /** The last failure since the check last passed. */
   #reason: string | undefined;
 
-  /** `isPassing`: as on a host that has the address already, after a restart of lbd. It passes until answers say otherwise. */
+  /** `isPassing`: start as passing, as on a host that still holds the VIP after a restart of lbd. */
   constructor(timeoutMs: number, isPassing: boolean, now: Instant) {
     this.#damping.firstDelay = timeoutMs;
     this.#state = isPassing ? 'able' : 'unable';
@@ -83,9 +77,8 @@ export class CheckState {
   }
 
   /**
-   * How many of its addresses this host has now. Call this before `answered()` and `checkDeadline()`. If there is a new one, the wait for a
-   * good answer begins again: all hosts may have got their last one at the same time, and would lose the address in turn at once.
-   * Returns whether the host has lost the last one because of late answers.
+   * Call before `recordResult()` and `checkDeadline()`. A new VIP restarts the timeout, or hosts whose checks failed together would
+   * each lose it at once. Returns whether this host has lost its last VIP because the check timed out.
    */
   holds(count: number, now: Instant): boolean {
     const hasLost = count === 0 && this.#held > 0 && this.#state === 'late';
@@ -103,7 +96,7 @@ export class CheckState {
       this.#waitsSince = now;
       this.#isExcused = false;
       if (this.#goodInRow >= RISE_COUNT) this.#state = 'able';
-      // Other hosts may have had their good answers a moment earlier.
+      // One pass lets the owner keep its VIPs, because other hosts' checks may have recovered a moment earlier.
       else if (!this.isPassing && this.#held > 0) this.#state = 'keeps';
       if (this.isPassing) this.#reason = undefined;
       this.#damper.resetIfExpired(now);
@@ -116,8 +109,8 @@ export class CheckState {
   }
 
   /**
-   * The time passes. Call this at `deadline()`: if it is much later, this process did not run for a while, so it may have missed
-   * answers. That counts once until the next good answer: a host that is always too slow still loses the address.
+   * Call at `deadline()`. A much later call means that lbd stalled and may have missed responses. That is excused only once until the
+   * next pass, so a host that is always too slow still loses the VIP.
    */
   checkDeadline(now: Instant): void {
     if (now < this.deadline()) return;
@@ -140,26 +133,26 @@ export class CheckState {
     this.#reason ??= `no response for ${Math.round((now - this.#lastGoodAt) / 100) / 10} s`;
   }
 
-  /** A host lost an address because its answers were late. All hosts count this, so that the next owner waits longer. */
+  /** A host lost the VIP because its check timed out. All hosts count this, so that the next owner has a longer timeout. */
   lostLate(now: Instant): void {
     this.#damper.stableSince = latest(this.#damper.stableSince, now);
-    // The IPv4 and the IPv6 address went together.
+    // The IPv4 and IPv6 VIPs move together and count as one flap.
     if (now < after(this.#lostAt, this.#timeoutMs)) return;
     this.#lostAt = now;
     this.#damper.recordFlap();
   }
 
-  /** Whether this host may keep its addresses, whatever other hosts say. */
+  /** Whether this host may keep its VIPs, regardless of the other hosts. */
   get isPassing(): boolean {
     return this.#state === 'able' || this.#state === 'keeps';
   }
 
-  /** As other hosts hear of it. */
+  /** The state to gossip. */
   get advertised(): AddressState {
     return this.#state;
   }
 
-  /** What the last attempts showed; undefined while all is well. */
+  /** The recent failure, as text for people; undefined while the check is healthy. */
   get reason(): string | undefined {
     if (this.isPassing) return this.#reason;
     if (this.#goodInRow === 0) return this.#reason ?? 'no response yet';
@@ -167,7 +160,7 @@ export class CheckState {
     return this.#reason === undefined ? `${rising} so far` : `${this.#reason}; since then ${rising}`;
   }
 
-  /** How long the check passes without a good answer. */
+  /** The current timeout: how long the check may go without a pass. */
   get patienceMs(): number {
     return this.#held === 0 ? this.#readyMs : this.#damper.nextDelay;
   }
@@ -187,12 +180,12 @@ export class CheckState {
     return this.#damping.firstDelay;
   }
 
-  /** How long this host takes addresses without a good answer. The last ones of servers that fail together are up to one question apart. */
+  /** How long this host stays eligible without a pass. The last passes of servers that fail together are up to one interval apart. */
   get #readyMs(): number {
     return this.#timeoutMs - askEveryMs(this.#timeoutMs) - ADVERTISED_WITHIN_MS;
   }
 
-  /** When the state changes without a good answer. */
+  /** When the state changes unless the check passes. */
   deadline(): Instant {
     if (!this.isPassing) return NEVER;
     return this.#state === 'able'

@@ -1,7 +1,7 @@
 import { errorText } from '../lib/errors.ts';
 import type { CheckAnswer } from './check-state.ts';
 
-/** The verdict on what came back from a check. Each reason says what lbd sent, and what it received. Pure. */
+/** Turns responses and errors into health check results. Each reason says what lbd sent and what it received. Pure. */
 
 export const GOOD: CheckAnswer = { verdict: 'good', reason: undefined };
 
@@ -12,13 +12,13 @@ export type CheckResponse = {
   readonly body: string;
 };
 
-/** How an API server lists a check that fails. Nothing else of a body is quoted: it may repeat credentials. */
+/** Matches a failed check in an API server's response. Nothing else of a body is quoted, because it may echo credentials. */
 const FAILED_CHECK = /^\[-\][\w./-]{1,80}/gm;
 const MAX_FAILED_CHECKS = 5;
 /** An API server reports this during its shutdown delay, while it still serves. */
 const SHUTDOWN = '[-]shutdown';
 
-/** For every status but 401. An API server returns 403 in its first seconds. */
+/** Evaluates a response with any status except 401. An API server returns 403 in its first seconds. */
 export function judgeResponse({ request, status, body }: CheckResponse): CheckAnswer {
   if (status >= 200 && status < 400) return GOOD;
   const failed = body.match(FAILED_CHECK) ?? [];
@@ -30,14 +30,14 @@ export function judgeResponse({ request, status, body }: CheckResponse): CheckAn
 }
 
 /**
- * A 401 that lbd cannot get past. It passes, because k3s and RKE2 return it to every client without credentials, and the VIP has to exist before
- * lbd can have any. But it shows only that the server runs. `obstacle`: why lbd did not get further.
+ * A final 401 passes, though it shows only that the server runs: k3s and RKE2 return it without credentials, and the VIP must exist
+ * before lbd can get any. `cause`: why lbd could not authenticate.
  */
 export function judgeUnauthorized({ request }: CheckResponse, obstacle: string): CheckAnswer {
   return { ...GOOD, weakness: `${request} returned 401, and ${obstacle}` };
 }
 
-/** `request`: what lbd was doing. A connection that was tried at several addresses has an error for each. */
+/** `request` describes what lbd sent. A connection that was tried at several addresses has an error for each. */
 export function judgeError(request: string, error: unknown): CheckAnswer {
   const errors: readonly NodeJS.ErrnoException[] = error instanceof AggregateError ? error.errors : [error];
   const [first] = errors;

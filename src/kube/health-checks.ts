@@ -4,47 +4,43 @@ import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
 import type { ServiceKey } from './types.ts';
 
 /**
- * Whether kube-proxy on this host is ready for a Service with externalTrafficPolicy Local. Its healthCheckNodePort tells
- * (kubernetes.io/docs, Preserving the client source IP; kube-proxy healthcheck/service_health.go). Pure: the caller sends
- * the requests that are due and passes on the answers.
+ * Tracks whether this host's kube-proxy is ready for each Service with `externalTrafficPolicy: Local`, by its healthCheckNodePort
+ * (kubernetes.io/docs, Preserving the client source IP; kube-proxy healthcheck/service_health.go). Pure: the caller sends the
+ * requests.
  *
- *   unknown ──good──► ready ──FALL_COUNT bad in a row──► unready ──good in a row──► ready
- *      └────bad──► unready                                  as many as it takes: `neededFor()`
+ *   unknown ──pass──► ready ──FALL_COUNT failures──► unready ──`thresholdOf()` passes──► ready
+ *      └────failure──► unready
  *
- * Single contrary answers change nothing, so a busy kube-proxy moves no address. After each fall, a Service needs more good
- * answers in a row to be ready again.
+ * Only consecutive results count, so a busy kube-proxy moves no VIP. After each flap, a Service needs more passes.
  */
 
-/** Interval of checks per Service while the answers match the state. With many Services it is longer: see CHECKS_PER_SECOND. */
+/** The check interval of a Service whose results match its state. CHECKS_PER_SECOND may lengthen it. */
 export const CHECK_EVERY_MS = 2_000;
-/** Interval after an answer that contradicts the state, and while the Service is unready. */
+/** The check interval after a result that contradicts the state, and while the Service is unready. */
 export const RECHECK_MS = 250;
-/** Bad answers in a row that make a ready Service unready. */
+/** Consecutive failures that make a ready Service unready. */
 export const FALL_COUNT = 3;
-/** Good answers in a row that make a Service ready again after its first fall. The number doubles with each further fall. */
+/** Consecutive passes that make a Service ready again after its first flap. Each further flap doubles the number. */
 export const RISE_COUNT = 2;
 export const RISE_COUNT_MAX = 32;
-/** After being ready for this long, a Service's former falls no longer count. */
+/** A Service's flaps expire after it has been ready for this long. */
 export const FORGIVE_MS = 60_000;
 const DAMPING = { firstDelay: RISE_COUNT, factor: 2, maxDelay: RISE_COUNT_MAX, expiryMs: FORGIVE_MS };
-/**
- * Checks per second of all Services together. With 1,000 Services, each is checked every 10 s, or more often while its
- * answers are bad.
- */
+/** The rate limit for all Services together. With 1,000 Services, each healthy one is checked every 10 s. */
 export const CHECKS_PER_SECOND = 100;
-/** Checks without an answer yet. Overflow: the next ones wait. */
+/** Concurrent checks. Overflow: further checks wait. */
 export const UNDER_WAY_MAX = 16;
-/** Services that are checked. Namespaces share it fairly. Overflow: the others count as ready. */
+/** How many Services are checked, shared fairly between namespaces. Overflow: the others count as ready. */
 export const CHECKED_MAX = 4_096;
 
 export type CheckTarget = {
   readonly service: ServiceKey;
   readonly port: number;
-  /** This host serves the Service already, as after a restart: it counts as ready until the answers say otherwise. */
+  /** This host already serves the Service, as after a restart, so it starts as ready. */
   readonly isServed: boolean;
 };
 
-/** `reason`: what was wrong with the answer; undefined for HTTP 200. */
+/** `reason`: why the check failed; undefined for HTTP 200. */
 export type CheckAnswer = {
   readonly reason: string | undefined;
   /** Why there was no HTTP response. `closed`: the connection was refused. */
@@ -54,9 +50,9 @@ export type CheckAnswer = {
 type Check = {
   readonly port: number;
   state: 'unknown' | 'ready' | 'unready';
-  /** Answers in a row that contradict the state. */
+  /** Consecutive results that contradict the state. */
   contrary: number;
-  /** Counts in passed checks. */
+  /** Its delay is a number of passed checks. */
   readonly damper: FlapDamper;
   askAt: Instant;
   isUnderWay: boolean;
@@ -66,7 +62,7 @@ type Check = {
 export class HealthChecks {
   readonly #checks = new Map<ServiceKey, Check>();
   #underWay = 0;
-  /** Earliest time of the next check, because of CHECKS_PER_SECOND. */
+  /** The earliest time for the next check that CHECKS_PER_SECOND allows. */
   #roomAt: Instant;
 
   constructor(now: Instant) {
@@ -95,12 +91,11 @@ export class HealthChecks {
     for (const [service, check] of this.#checks) if (!wanted.has(service)) this.#forget(service, check);
   }
 
-  /** The checks to send now. Call `answered()` for each of them. */
+  /** Returns the checks to send now. Call `recordResult()` for each. */
   take(now: Instant): readonly { readonly service: ServiceKey; readonly port: number }[] {
     if (now < this.#roomAt || this.#underWay >= UNDER_WAY_MAX) return [];
     const due = [...this.#checks].filter(([, { askAt, isUnderWay }]) => !isUnderWay && askAt <= now);
-    // First the Services whose state may be about to change. So lbd notices that kube-proxy stopped before it has checked
-    // all Services.
+    // Check Services whose state may be about to change first, so that lbd notices a stopped kube-proxy without checking all Services.
     due.sort(
       ([, left], [, right]) => Number(isCalm(left)) - Number(isCalm(right)) || left.askAt - right.askAt,
     );
@@ -114,7 +109,7 @@ export class HealthChecks {
     return taken.map(([service, { port }]) => ({ service, port }));
   }
 
-  /** Takes an answer. Returns whether the Service changed between ready and not ready. */
+  /** Returns whether the Service changed between ready and not ready. */
   answered(service: ServiceKey, port: number, { reason }: CheckAnswer, now: Instant): boolean {
     const check = this.#checks.get(service);
     if (check?.port !== port || !check.isUnderWay) return false;
@@ -132,7 +127,7 @@ export class HealthChecks {
     return hasTurned;
   }
 
-  /** Services for which kube-proxy is not ready on this host, or not known to be ready, with the reason. */
+  /** Services for which this host's kube-proxy is not ready, or not checked yet, each with the reason. */
   unready(): ReadonlyMap<ServiceKey, string> {
     const found = new Map<ServiceKey, string>();
     for (const [service, { state, reason }] of this.#checks)
@@ -145,7 +140,7 @@ export class HealthChecks {
     return [...this.#checks].flatMap(([service, { state }]) => (state === 'ready' ? [service] : []));
   }
 
-  /** Services for which kube-proxy answered badly or not at all, with the reason. */
+  /** Services whose check has failed, each with the reason. */
   refused(): ReadonlyMap<ServiceKey, string> {
     const found = [...this.#checks].filter(([, { state }]) => state === 'unready');
     return new Map(found.map(([service, { reason }]) => [service, reason]));
@@ -171,7 +166,7 @@ export class HealthChecks {
     return counts;
   }
 
-  /** When to call `take()` next. Ask again after each answer: it may be earlier then. */
+  /** When to call `takeDue()` next. It may become earlier after each result. */
   deadline(): Instant {
     if (this.#underWay >= UNDER_WAY_MAX) return NEVER;
     let first: Instant = NEVER;
@@ -194,7 +189,7 @@ function isCalm({ contrary }: Check): boolean {
   return contrary === 0;
 }
 
-/** How many contrary answers in a row change the state. */
+/** How many consecutive contrary results change the state. */
 function neededFor({ state, damper }: Check): number {
   if (state === 'unknown') return 1;
   if (state === 'ready') return FALL_COUNT;

@@ -5,17 +5,14 @@ import { updateBytes } from '../wire/codec-updates.ts';
 import type { ClaimUpdate, MemberUpdate, Update } from '../wire/message.ts';
 import { toSilenceUpdate } from '../wire/silence.ts';
 
-/** When full, the update that was sent most often is dropped. Members that missed it get it by push/pull. */
+/** Overflow: the most retransmitted update is dropped. Members that missed it get it by push/pull. */
 export const QUEUED_MEMBERS_LIMIT = 4_096;
 export const QUEUED_CLAIMS_LIMIT = 16_384;
-/**
- * While claims wait, updates of members get this share of a packet first: the thousands of claims after a
- * death must not hold them up.
- */
+/** Member updates get this share of a packet first, so that the thousands of claims after a failure cannot delay them. */
 const MEMBERS_SHARE = 0.6;
-/** The codec counts the updates of a packet in a byte. */
+/** The codec stores a packet's update count in one byte. */
 const UPDATES_LIMIT = 255;
-/** After this many updates that do not fit into the rest of a packet, it counts as full. */
+/** A packet counts as full after this many updates did not fit. */
 const MISFITS_LIMIT = 8;
 
 const NOTHING: readonly Update[] = [];
@@ -31,8 +28,7 @@ type Item<K, U> = {
 type Batch = { readonly updates: Update[]; bytesLeft: number };
 
 /**
- * Updates for all members. Each is sent a limited number of times, the least sent first. A newer update of the same
- * member or address replaces the older one.
+ * The gossip queue. Each update is retransmitted a limited number of times, the least sent first. A newer one for the same key replaces it.
  */
 export class BroadcastQueue {
   readonly #members = new Lane<MemberName, MemberUpdate>(QUEUED_MEMBERS_LIMIT);
@@ -42,7 +38,7 @@ export class BroadcastQueue {
     return this.#members.size + this.#claims.size;
   }
 
-  /** `silence` replaces the one in the update: its ages are computed when it is sent. */
+  /** `silence` overrides the update's own, so that its ages are computed at send time. */
   putMember(update: MemberUpdate, silence: Silence | undefined): void {
     this.#members.put(update.name, update, silence);
   }
@@ -55,15 +51,12 @@ export class BroadcastQueue {
     this.#members.drop(name);
   }
 
-  /** Drops the suspicions and deaths that `by` found and that still wait here. */
+  /** Drops the queued suspect and dead updates that `by` originated. */
   dropAccusations(by: MemberName): void {
     this.#members.dropWhere((update) => update.by === by && update.state !== 'alive');
   }
 
-  /**
-   * Updates for one packet that goes to `copies` members, at most `maxBytes` of them. Each leaves the queue when it has
-   * been sent `limit` times.
-   */
+  /** Returns up to `maxBytes` of updates for a packet that goes to `copies` members. An update is dequeued after `limit` transmissions. */
   take(maxBytes: number, copies: number, limit: number, now: Instant): readonly Update[] {
     if (this.size === 0) return NOTHING;
     const batch: Batch = { updates: [], bytesLeft: maxBytes };
@@ -76,7 +69,7 @@ export class BroadcastQueue {
   }
 }
 
-/** Items in buckets by how often they were sent; the oldest first in each. */
+/** A queue with one bucket per transmission count, each ordered oldest first. */
 class Lane<K, U extends Update> {
   readonly #items = new Map<K, Item<K, U>>();
   readonly #buckets: Set<Item<K, U>>[] = [];

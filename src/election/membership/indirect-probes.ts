@@ -1,27 +1,27 @@
 import { after, type Instant, NEVER } from '../../lib/time.ts';
 import type { Endpoint } from '../types.ts';
 
-/** Further requests are ignored; their senders have asked others as well. */
+/** Overflow: further ping-requests are ignored. Their senders use other relays too. */
 export const RELAY_LIMIT = 256;
 
 export type Requester = { readonly to: Endpoint; readonly seq: number };
 
 type Relay = Requester & { readonly dueAt: Instant };
 
-/** Pings that this host sends for others (ping-request). Each has a number of its own, until it is answered or too old. */
+/** Tracks the pings that this host relays for ping-requests, by its own sequence number, until they are acked or expire. */
 export class IndirectProbes {
-  /** In the order of `dueAt`, because entries are only added at the end. */
+  /** Ordered by `dueAt`, because entries are only appended. */
   readonly #waiting = new Map<number, Relay>();
   readonly #late = new Map<number, Relay>();
 
-  /** Adds a request; returns false when there is no room. Without an answer until `nackAt`, the requester gets a nack. */
+  /** Returns false if the table is full. Without an ack by `nackAt`, the requester gets a nack. */
   add(ownSeq: number, requester: Requester, nackAt: Instant): boolean {
     if (this.#waiting.size >= RELAY_LIMIT) return false;
     this.#waiting.set(ownSeq, { ...requester, dueAt: nackAt });
     return true;
   }
 
-  /** The requester that waits for this answer. */
+  /** Returns the requester that waits for this ack. */
   acked(ownSeq: number): Requester | undefined {
     const relay = this.#waiting.get(ownSeq) ?? this.#late.get(ownSeq);
     this.#waiting.delete(ownSeq);
@@ -34,7 +34,7 @@ export class IndirectProbes {
     return first.done === true ? NEVER : first.value.dueAt;
   }
 
-  /** The next requester that gets a nack. Call this until it returns undefined. A later answer is still passed on for `keepMs`. */
+  /** Returns the next requester to nack; call until undefined. A late ack is still forwarded for `keepMs`. */
   takeOverdue(now: Instant, keepMs: number): Requester | undefined {
     for (const [seq, relay] of this.#late) {
       if (relay.dueAt > now) break;

@@ -1,9 +1,9 @@
 import { after, type Instant, instant } from '../../lib/time.ts';
 
-/** When full, the key that passed longest ago is forgotten, so it may pass again too early. */
+/** Overflow: the least recently allowed key is forgotten, so it may be allowed again too early. */
 const PACED_KEYS_LIMIT = 1_024;
 
-/** Lets each key pass once in `pauseMs`, and all together `perSecond` times a second. */
+/** Allows each key once per `intervalMs`, and all keys together `perSecond` times a second. */
 export class KeyedRateLimit<K> {
   readonly #pauseMs: number;
   readonly #perSecond: number;

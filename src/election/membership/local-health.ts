@@ -1,9 +1,8 @@
-/** Worst score: a host that is even slower is no use as a judge anyway. */
+/** The worst score. An even slower host could not detect failures reliably anyway. */
 const MAX_HEALTH_SCORE = 8;
 
 /**
- * This host's own health (Lifeguard, local health multiplier): 0 is healthy. Each answer that it misses raises the score,
- * and the score stretches its probes. So a slow host gives the others time instead of suspecting them.
+ * Lifeguard's local health multiplier; 0 is healthy. Missed acks raise it and stretch the timeouts, so a slow host does not suspect others.
  */
 export class LocalHealth {
   #score = 0;
@@ -20,7 +19,7 @@ export class LocalHealth {
     this.#score = Math.max(0, this.#score - 1);
   }
 
-  /** A timeout or interval of `ms`, stretched by the score. */
+  /** Scales a timeout or interval by the score. */
   stretch(ms: number): number {
     return ms * (this.#score + 1);
   }

@@ -4,22 +4,18 @@ import type { Member, MemberMeta, MemberName, MemberState, Silence } from '../ty
 import type { MemberUpdate } from '../wire/message.ts';
 import { ProbeSchedule } from './probe-schedule.ts';
 
-/** When full, a member that has been dead for long, and is not needed, is forgotten. Without one, a new member is not taken in. */
+/** Overflow: a long-dead member that is not in use is evicted. If there is none, the new member is rejected. */
 export const MEMBER_LIMIT = 4_096;
-/** How long a dead member is kept and pinged again. One that this host still needs is kept for longer. */
+/** How long a dead member is kept and pinged, unless this host still forwards packets to it. */
 const DEAD_KEPT_MS = 24 * 3_600_000;
-/** How many dead members are compared to find the one to forget. */
+/** How many dead members are sampled to choose one to evict. */
 const EVICTION_SAMPLE = 16;
 
-/**
- * Of two updates of one incarnation, the state of higher rank wins. Together with the incarnation this is a total order,
- * so all members end up with the same state, in whatever order they hear the updates.
- */
+/** At equal incarnations the higher rank wins. This is a total order, so all members converge in whatever order updates arrive. */
 export const STATE_RANK: Readonly<Record<MemberState, number>> = { alive: 0, suspect: 1, dead: 2, left: 3 };
 
 /**
- * `place` in its schedule, and what probes measured; both move with the member from record to record. `update`: what others
- * are told of a living member, once somebody has asked.
+ * `position` (in the probe schedule) and `rttMicros` carry over to a member's next record. `update` caches a live member's push/pull entry.
  */
 type Row = Member & { place: number; rttMicros: number; update: MemberUpdate | undefined };
 
@@ -27,7 +23,7 @@ export function isHere(state: MemberState): boolean {
   return state === 'alive' || state === 'suspect';
 }
 
-/** All members that this host knows, itself included. Living members are in one schedule, dead members in another. */
+/** All known members, including this host. Live and dead members have separate probe schedules. */
 export class MemberTable {
   readonly #rows = new Map<MemberName, Row>();
   readonly #self: MemberName;
@@ -55,7 +51,7 @@ export class MemberTable {
     return this.#rows;
   }
 
-  /** The others that are alive or suspect. */
+  /** The number of other members that are alive or suspect. */
   get hereCount(): number {
     return this.#here.size;
   }
@@ -64,7 +60,7 @@ export class MemberTable {
     return this.#gone.size;
   }
 
-  /** All members for a push/pull. `record` makes an update of one; those of living members are kept for the next time. */
+  /** All members as updates for a push/pull, converted by `toUpdate`. Those of live members are cached. */
   updates(record: (member: Member) => MemberUpdate): MemberUpdate[] {
     const updates: MemberUpdate[] = [];
     for (const row of this.#rows.values()) {
@@ -79,7 +75,7 @@ export class MemberTable {
     return this.#rows.get(name);
   }
 
-  /** Stores a member and returns its new record; undefined when the table is full of living members. */
+  /** Stores a member and returns its new record; undefined if the table is full of live members. */
   put(
     name: MemberName,
     incarnation: number,
@@ -107,7 +103,7 @@ export class MemberTable {
     this.#onForget(name);
   }
 
-  /** Forgets a member that has left, unless this host still needs it. */
+  /** Forgets a member that has left, unless this host still forwards packets to it. */
   forgetLeft(name: MemberName): void {
     if (this.#rows.get(name)?.state === 'left' && !this.#isNeeded(name)) this.forget(name);
   }
@@ -128,7 +124,7 @@ export class MemberTable {
     return this.#here.next();
   }
 
-  /** The current round of probes, in which every member has one turn; counted from 0. */
+  /** The current round of probes, from 0. Each member is probed once per round. */
   get probeRound(): number {
     return this.#here.round;
   }
@@ -142,7 +138,7 @@ export class MemberTable {
     }
   }
 
-  /** Others that are alive, or suspect, at random. */
+  /** Random other members that are alive or suspect. */
   sampleHere(count: number, except: MemberName | undefined): readonly Member[] {
     return this.#here.sample(count, (row) => row.name !== except);
   }
@@ -160,7 +156,7 @@ export class MemberTable {
     if (row !== undefined) row.rttMicros = Math.round(rttMs * 1000);
   }
 
-  /** Round trip of the last probe that was answered directly; undefined when there was none. */
+  /** Round-trip time of the last probe that got a direct ack, if any. */
   rttMs(name: MemberName): number | undefined {
     const micros = this.#rows.get(name)?.rttMicros ?? 0;
     return micros === 0 ? undefined : micros / 1000;

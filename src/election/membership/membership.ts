@@ -16,35 +16,34 @@ import { Suspicion } from './suspicion.ts';
 import { SuspicionTimers } from './suspicion-timers.ts';
 
 /**
- * Applies updates to the records of members, by SWIM's rules for suspicions and incarnations. Of two updates the one with
- * the higher incarnation wins. At equal incarnations dead wins over suspect, and suspect over alive. So only the member
- * itself can refute, by raising its incarnation.
+ * Applies SWIM updates to the member table. The higher incarnation wins; at equal incarnations dead beats suspect, and suspect beats
+ * alive. So only the member itself can refute a suspicion, by raising its incarnation.
  */
 
-/** An update that raises an incarnation by more than this is ignored: nobody refutes so often between two updates. */
+/** An update that raises an incarnation by more than this is ignored: no member refutes that often between two updates. */
 export const MAX_INCARNATION_JUMP = 2 ** 20;
 const MAX_INCARNATION = Number.MAX_SAFE_INTEGER - 2 * MAX_INCARNATION_JUMP;
-/** How often a host outbids another that uses its name. */
+/** How often a host raises its incarnation against another host that uses its name. */
 const OUTBID_PAUSE_MS = 5_000;
-/** For this long after this host first met others, they tell it of the past: of its earlier process, and of members that are gone. */
+/** For this long after joining, updates may describe the past: this host's earlier process, and members that are gone. */
 const EARLIER_LIFE_MS = 10_000;
 
 /**
- * `outdated`: the sender takes a member for alive in the very incarnation that is suspect or gone here. Only that member
- * can refute this, so it should be told. Or the sender takes this host for suspect or gone in an earlier incarnation.
+ * `outdated`: the sender thinks that a member is alive in an incarnation that is suspect or gone here, which only that member can
+ * refute. Or the sender thinks that this host is suspect or gone, in an earlier incarnation.
  */
 export type Outcome = 'nothing' | 'news' | 'outdated';
 
 export type SwimOptions = {
   readonly name: MemberName;
   readonly meta: MemberMeta;
-  /** The incarnation of this host's last process, if it was saved; otherwise the others will tell. */
+  /** The saved incarnation of this host's last process. If it is too low, gossip corrects it. */
   readonly incarnation: number;
   readonly settings: ElectionSettings;
   readonly random: Random;
   readonly out: Effect[];
   readonly now: Instant;
-  /** When a member was last heard on a segment of this host, also through others; undefined: never. */
+  /** When the failure detector last saw a member, directly or through a relay; undefined if never. */
   readonly heardAt?: (name: MemberName) => Instant | undefined;
   readonly isNeeded?: ElectionOptions['isNeeded'];
 };
@@ -53,7 +52,7 @@ export class Membership {
   readonly table: MemberTable;
   readonly queue = new BroadcastQueue();
   readonly suspicions = new SuspicionTimers();
-  /** Raised with every change of a record. */
+  /** Incremented whenever a member's record changes. */
   version = 0;
   readonly #name: MemberName;
   readonly #settings: ElectionSettings;
@@ -61,7 +60,7 @@ export class Membership {
   readonly #health: LocalHealth;
   readonly #conflicts = new NameConflicts();
   readonly #outbids = new KeyedRateLimit<MemberName>(OUTBID_PAUSE_MS, 1);
-  /** When this host first knew of another. */
+  /** When this host first learned of another member. */
   #metAt: Instant | undefined;
   #outbidAt: Instant | undefined;
   #conflictAt: Instant | undefined;
@@ -89,7 +88,7 @@ export class Membership {
     return this.#leaving;
   }
 
-  /** Members whose record or silence changed since this was last asked. */
+  /** Returns and clears the members whose record or failure report changed. */
   takeChanged(): readonly MemberName[] {
     if (this.#changed.size === 0) return [];
     const names = [...this.#changed];
@@ -97,14 +96,14 @@ export class Membership {
     return names;
   }
 
-  /** Whether somebody has declared this host dead since the last call. */
+  /** Whether a member has declared this host dead since the last call. */
   takeBurial(): boolean {
     const was = this.#wasBuried;
     this.#wasBuried = false;
     return was;
   }
 
-  /** Tells the others, if that is news to them. */
+  /** Sets this host's metadata, and gossips it if its encoding changed. */
   setMeta(meta: MemberMeta, now: Instant): void {
     if (this.#leaving || isWrittenAlike(meta, this.#self.meta)) return;
     this.#setSelf(this.#self.incarnation + 1, meta, now);
@@ -120,7 +119,6 @@ export class Membership {
     this.queue.putMember(this.record(this.#self, now), undefined);
   }
 
-  /** `member` as an update. */
   record(member: Member, now: Instant): MemberUpdate {
     const { name, incarnation, state } = member;
     const silence = state === 'alive' ? undefined : this.table.silence(name);
@@ -136,9 +134,8 @@ export class Membership {
   }
 
   /**
-   * Applies an update that another member sent. `bulk`: it came by push/pull. Then a death counts as a suspicion, because
-   * it may be older than the member's return. If `spread` is false, this host does not gossip it on, because everybody is
-   * about to get it by push/pull.
+   * Applies a received update. With `isPushPull`, a death counts only as a suspicion, because it may predate the member's return.
+   * `rebroadcast` is false if all members are about to get the update by push/pull.
    */
   apply(
     update: MemberUpdate,
@@ -165,7 +162,7 @@ export class Membership {
     }
   }
 
-  /** This host, or a watcher, does not reach `name`. Returns whether that is news. */
+  /** The member `by`, which may be this host, cannot reach `name`. Returns whether anything changed. */
   suspect(
     name: MemberName,
     incarnation: number,
@@ -180,7 +177,7 @@ export class Membership {
     return this.#suspect(known, incarnation, by, silence, now);
   }
 
-  /** The suspicion of `name` has run out: the member is dead. */
+  /** Declares a member dead after its suspicion has timed out. */
   declareDead(name: MemberName, now: Instant): void {
     const known = this.table.get(name);
     if (known === undefined) return;
@@ -188,7 +185,7 @@ export class Membership {
     this.#bury(known, update, true, now);
   }
 
-  /** This host alone suspected `name` and was wrong: nobody else needs to know. */
+  /** Retracts a suspicion that only this host had, without gossiping the retraction. */
   withdraw(name: MemberName, now: Instant): void {
     const known = this.table.get(name);
     if (known?.state !== 'suspect') return;
@@ -198,16 +195,13 @@ export class Membership {
     this.#stand(name, known.incarnation, 'alive', known.meta, now);
   }
 
-  /**
-   * A dead member will not return: spreads that it has left, which all versions of lbd accept. If it lives after all, it refutes that like
-   * any other state.
-   */
+  /** Gossips that a dead member has left, which all lbd versions accept. If it is alive after all, it refutes that as usual. */
   declareLeft(name: MemberName, now: Instant): void {
     const known = this.table.get(name);
     if (known?.state === 'dead') this.#bury(known, { ...this.record(known, now), state: 'left' }, true, now);
   }
 
-  /** Forgets a member whose own incarnation is absurdly far from the one recorded here. */
+  /** Forgets a member whose real incarnation is implausibly far from the recorded one. */
   forget(name: MemberName): void {
     this.suspicions.delete(name);
     this.queue.dropMember(name);
@@ -215,17 +209,15 @@ export class Membership {
     this.#note(name);
   }
 
-  /** The suspicion of `name` changed: sets its timer again. */
+  /** Resets the timer of a suspicion that has changed. */
   reschedule(name: MemberName, suspicion: Suspicion): void {
     this.suspicions.set(name, suspicion, this.#settings.probeTimeoutMs);
   }
 
-  // --- one member ---------------------------------------------------------------------------------------------
-
   #introduce(update: MemberUpdate, spread: boolean, now: Instant): Outcome {
-    // Without metadata nobody can reach the member. And a member that is gone already is no news to gossip.
+    // A member without metadata cannot be reached.
     if (update.meta === undefined) return 'nothing';
-    // Hosts forget a member at different times. They would remind each other of it for ever.
+    // Hosts forget a dead member at different times, and would otherwise keep reintroducing it to each other.
     if (!isHere(update.state) && this.#hasKnownOthers(now)) return 'nothing';
     const state = update.state === 'suspect' ? 'alive' : update.state;
     const member = this.table.put(update.name, update.incarnation, state, update.meta, now);
@@ -258,7 +250,7 @@ export class Membership {
 
   #accuse(known: Member, update: MemberUpdate, now: Instant): Outcome {
     const { name, incarnation, by } = update;
-    // If this host is said to suspect the member and does not, it has withdrawn that suspicion.
+    // The update names this host as the accuser, but this host has retracted that suspicion.
     if (by === this.#name && this.suspicions.get(name) === undefined) return 'outdated';
     const silence = update.silence === undefined ? undefined : fromSilenceUpdate(update.silence, now);
     return this.#suspect(known, incarnation, by, silence, now) ? 'news' : 'nothing';
@@ -308,12 +300,11 @@ export class Membership {
   }
 
   /**
-   * Records a watcher's verdict on a member that is suspect or dead. Returns whether it is the first. A later verdict
-   * that differs is still news to the member's heirs.
+   * Records a failure report about a suspect or dead member, and returns whether it is the first. Later ones still matter to the standbys.
    */
   #hush(member: Member, incarnation: number, silence: Silence | undefined, now: Instant): boolean {
     const { name } = member;
-    // A member in another incarnation has been alive since the last verdict.
+    // A new incarnation means that the member has been alive since the last failure report.
     if (incarnation !== member.incarnation) this.table.endSilence(name);
     if (silence === undefined) return false;
     const before = this.table.silence(name);
@@ -344,13 +335,11 @@ export class Membership {
     });
   }
 
-  /** How long a suspicion lasts after a verdict: long enough for a refutation, or for a restart if the member announced one. */
+  /** The suspicion timeout after a failure report: long enough for a refutation, or for an announced restart. */
   #judgedMs(silence: Silence): number {
     const { suspicionMinMs, suspicionMaxMs } = this.#settings;
     return silence.why === 'restarting' ? suspicionMaxMs : suspicionMinMs;
   }
-
-  // --- this host ----------------------------------------------------------------------------------------------
 
   #aboutSelf(update: MemberUpdate, now: Instant): Outcome {
     const { incarnation, meta } = this.#self;
@@ -372,9 +361,8 @@ export class Membership {
   }
 
   /**
-   * Another endpoint uses this host's name. Returns whether to outbid it with a higher incarnation. An earlier process of
-   * this host is outbid once, when this host meets the others. If it happens later or again, it is another host of the
-   * same name, and this host reports the conflict.
+   * Returns whether to raise our incarnation above another endpoint that uses our name. Once, while joining, that is our own earlier
+   * process. Later or repeatedly it is another host, and is reported as a name conflict.
    */
   #outbid(endpoint: Endpoint, now: Instant): boolean {
     if (!this.#outbids.allows(this.#name, now)) return false;
@@ -389,7 +377,7 @@ export class Membership {
     return true;
   }
 
-  /** Whether this host met others so long ago that they have told it of the past. */
+  /** Whether this host joined long enough ago to have received all updates about the past. */
   #hasKnownOthers(now: Instant): boolean {
     return this.#metAt !== undefined && now > after(this.#metAt, EARLIER_LIFE_MS);
   }
@@ -399,8 +387,6 @@ export class Membership {
     this.#note(this.#name);
     this.queue.putMember(this.record(this.#self, now), undefined);
   }
-
-  // --- records ------------------------------------------------------------------------------------------------
 
   #stand(
     name: MemberName,

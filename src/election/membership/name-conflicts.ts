@@ -1,21 +1,18 @@
 import { after, type Instant } from '../../lib/time.ts';
 import type { Endpoint, MemberName } from '../types.ts';
 
-/** When a name goes back within this time to an endpoint that it left, two hosts use it. One host that moves does not go back. */
+/** A name that returns to its previous endpoint within this time is used by two hosts. A host that moves does not move back. */
 export const MOVED_BACK_MS = 60_000;
-/** When full, the oldest move is forgotten. */
+/** Overflow: the oldest endpoint change is forgotten. */
 const MOVES_LIMIT = 256;
 
 type Move = { readonly from: Endpoint; readonly at: Instant; reportedAt: Instant | undefined };
 
-/** Distinguishes two hosts of the same name from one host that got another address. */
+/** Distinguishes two hosts with the same name from one host whose address changed. */
 export class NameConflicts {
   readonly #moves = new Map<MemberName, Move>();
 
-  /**
-   * The living member `name` has another endpoint than before. Returns both endpoints if two hosts use
-   * the name and that is news.
-   */
+  /** Records a live member's endpoint change. Returns both endpoints if it reveals a name conflict that was not reported yet. */
   moved(
     name: MemberName,
     from: Endpoint,

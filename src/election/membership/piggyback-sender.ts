@@ -8,13 +8,13 @@ import { MAX_UPDATES_BYTES, type Message, type Update } from '../wire/message.ts
 import { KeyedRateLimit } from './keyed-rate-limit.ts';
 import type { Membership } from './membership.ts';
 
-/** Gossip packets for each target of a tick while more is queued than fits into one. */
+/** Maximum gossip packets per target and tick, while the queue does not fit into one. */
 const PACKETS_PER_TICK = 8;
-/** Least factor for retransmissions: even among three members, one lost packet must not lose an update. */
+/** Minimum retransmission factor: even among three members, one lost packet must not lose an update. */
 const LEAST_ROUNDS = 2;
-/** After this many probe intervals without hearing anybody, this host does not spread what it thinks of others. */
+/** After this many probe intervals without receiving a packet, this host stops gossiping queued updates. */
 const DEAF_PROBE_INTERVALS = 4;
-/** How often this host tells a member about its own record, and how many members a second. */
+/** Rate limit, per member and in total, for sending a member its own record so that it can refute it. */
 const NOTIFY_PAUSE_MS = 100;
 const NOTIFICATIONS_PER_S = 512;
 
@@ -23,7 +23,7 @@ const REQUEST_UPDATES_BYTES = MAX_UPDATES_BYTES - 32;
 
 const NO_UPDATES: readonly Update[] = [];
 
-/** Sends packets, and decides which updates they carry: first what the receiver must refute, then the queue. */
+/** Sends SWIM packets and piggybacks updates on them: first what the receiver must refute, then the queue. */
 export class PiggybackSender {
   readonly #name: MemberName;
   readonly #settings: ElectionSettings;
@@ -49,8 +49,7 @@ export class PiggybackSender {
   }
 
   /**
-   * This host hears somebody. If it was deaf until now, its suspicions are doubtful: it does not spread them, and
-   * gives the suspects more time.
+   * Records a received packet. Suspicions from a period of isolation are unreliable, so they are not gossiped and their timers are extended.
    */
   hears(now: Instant): void {
     if (this.#isDeaf(now)) {
@@ -60,15 +59,12 @@ export class PiggybackSender {
     this.#heardAt = now;
   }
 
-  /** This host was paused: that it heard nobody meanwhile means nothing. */
+  /** This host stalled, so the time without packets does not count as isolation. */
   overrun(now: Instant): void {
     this.#heardAt = now;
   }
 
-  /**
-   * Starts the timer if there is something to gossip. After a quiet time the first tick comes at once, so that
-   * news travels without delay.
-   */
+  /** Starts the timer if updates are queued. After an idle period the first tick is immediate, so that updates spread without delay. */
   wake(now: Instant): void {
     const { queue, table } = this.#membership;
     if (queue.size === 0 || this.#gossipAt !== NEVER || table.hereCount === 0) return;
@@ -95,7 +91,7 @@ export class PiggybackSender {
     }
   }
 
-  /** Sends one packet of news to `fanout` others. Returns how many updates it has. */
+  /** Sends one packet of updates to `fanout` random members. Returns the number of updates in it. */
   spread(fanout: number, now: Instant): number {
     const targets = this.#membership.table.sampleHere(fanout, undefined);
     if (targets.length === 0) return 0;
@@ -111,7 +107,7 @@ export class PiggybackSender {
     if (this.#notifications.allows(name, now)) this.notifyNow(name, now);
   }
 
-  /** The same without a limit, for a member that is heard now: it may have missed what it was told before. */
+  /** `notify()` without the rate limit, for a member that has just been seen and may have missed earlier notifications. */
   notifyNow(name: MemberName, now: Instant): void {
     const member = this.#membership.table.get(name);
     if (member === undefined) return;
@@ -147,7 +143,7 @@ export class PiggybackSender {
     this.#out.push({ kind: 'send', to, message, segment: undefined });
   }
 
-  /** Updates for a receiver. If it is not alive here, its own record comes first, so that it can refute. */
+  /** The updates to piggyback. A receiver that is not alive in our table first gets its own record, so that it can refute it. */
   #updatesFor(
     receiver: MemberName | undefined,
     now: Instant,

@@ -1,13 +1,11 @@
 import type { Random } from '../../lib/prng.ts';
 
-/** The place of an item in its schedule, which keeps it up to date, so that removing needs no search. */
+/** An item's index in its schedule, which keeps it current so that removal needs no search. */
 export type Placed = { place: number };
 
 /**
- * The order of probes (SWIM 4.3): round robin over a list that is shuffled anew each round. A new member gets a random
- * place among those still to come. So each member is probed within two rounds, whoever comes and goes.
- *
- * `#items[0 .. #next)` had their turn in this round.
+ * The probe order (SWIM 4.3): round-robin over a list that is reshuffled each round. A new member gets a random position among those
+ * still to come, so each member is probed within two rounds. `#items[0 .. #next)` have been probed in this round.
  */
 export class ProbeSchedule<T extends Placed> {
   readonly #items: T[] = [];
@@ -23,7 +21,7 @@ export class ProbeSchedule<T extends Placed> {
     return this.#items.length;
   }
 
-  /** How often the list was shuffled. */
+  /** How often the list has been shuffled. */
   get round(): number {
     return this.#round;
   }
@@ -36,7 +34,7 @@ export class ProbeSchedule<T extends Placed> {
     this.#put(item, place);
   }
 
-  /** `item` replaces the item at `item.place`. */
+  /** Replaces the entry at `item.position`. */
   replace(item: T): void {
     this.#items[item.place] = item;
   }
@@ -60,12 +58,12 @@ export class ProbeSchedule<T extends Placed> {
     return item;
   }
 
-  /** At most `count` different ones at random for which `accepts` holds; fewer when they are hard to find. */
+  /** Up to `count` distinct random items for which `accepts` holds; fewer if they are rare. */
   sample(count: number, accepts: (item: T) => boolean): T[] {
     const found: T[] = [];
     const size = this.#items.length;
     if (size <= 2 * count) {
-      // A short list is walked from a random place.
+      // Walk a short list from a random index.
       const start = this.#below(size);
       for (let step = 0; step < size && found.length < count; step++) {
         const item = this.#items[(start + step) % size];

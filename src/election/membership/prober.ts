@@ -5,8 +5,8 @@ import type { LocalHealth } from './local-health.ts';
 import type { MemberTable } from './member-table.ts';
 
 /**
- * One probe per interval (SWIM 4.1, Lifeguard). This host pings the next member of the schedule directly, then through
- * others, then over TCP. If the interval ends without an answer, it suspects the member.
+ * One probe per interval (SWIM 4.1, Lifeguard). This host pings the next member of the schedule directly, then through others, then
+ * over TCP. Without an ack, it suspects the member.
  *
  *   (idle) ──interval──► direct ──timeout──► indirect ──timeout──► tcp ──interval──► failed
  *      ▲                   └──────────────────┴──── answered ────────┘                  │
@@ -14,10 +14,10 @@ import type { MemberTable } from './member-table.ts';
  */
 
 export type ProbeStep =
-  /** The member whose turn it was is heard without a probe. */
+  /** The probe was skipped, because the member's heartbeats show that it is alive. */
   | { readonly kind: 'spared' }
   | { readonly kind: 'ask'; readonly target: Member; readonly seq: number }
-  /** Ping the target again, and have the helpers ping it. */
+  /** Ping the target again, and have the relays ping it. */
   | {
       readonly kind: 'ask-others';
       readonly target: Member;
@@ -27,10 +27,7 @@ export type ProbeStep =
   | { readonly kind: 'connect'; readonly target: Member }
   | { readonly kind: 'failed'; readonly target: MemberName; readonly incarnation: number };
 
-/**
- * A member that is heard anyway is known to live, and is probed only in one of this many rounds. That measures the round
- * trip, and shows whether its gossip endpoint can be reached.
- */
+/** A member whose heartbeats arrive is probed only once in this many rounds, to measure the round trip and test its gossip endpoint. */
 const HEARD_ROUNDS = 4;
 
 type Probe = {
@@ -50,7 +47,7 @@ export type ProberOptions = {
   readonly table: MemberTable;
   readonly health: LocalHealth;
   readonly nextSeq: () => number;
-  /** When a member was last heard by other means than SWIM; undefined: never. */
+  /** When the failure detector last saw a member; undefined if never. */
   readonly heardAt: (name: MemberName) => Instant | undefined;
 };
 
@@ -71,7 +68,7 @@ export class Prober {
     this.#heardAt = heardAt;
   }
 
-  /** Starts probing at `firstAt`. Does nothing if it has started already. */
+  /** Starts probing at `firstAt`, unless it has started already. */
   start(firstAt: Instant): void {
     if (this.#nextAt === NEVER) this.#nextAt = firstAt;
   }
@@ -86,7 +83,7 @@ export class Prober {
     return stageEndsAt < this.#nextAt ? stageEndsAt : this.#nextAt;
   }
 
-  /** The next step to take at `now`. Call this until it returns undefined. */
+  /** Returns the next step that is due. Call until it returns undefined. */
   step(now: Instant): ProbeStep | undefined {
     const probe = this.#probe;
     if (probe !== undefined) {
@@ -97,7 +94,7 @@ export class Prober {
     return now >= this.#nextAt ? this.#begin(now) : undefined;
   }
 
-  /** An ack came, from the target or through a helper. Returns whether it answers the probe. */
+  /** Handles an ack from the target or a relay. Returns whether it belongs to the current probe. */
   acked(seq: number, from: MemberName, now: Instant): boolean {
     const probe = this.#probe;
     if (probe === undefined || probe.seq !== seq) return false;
@@ -113,12 +110,12 @@ export class Prober {
     if (this.#probe?.seq === seq) this.#probe.nacks += 1;
   }
 
-  /** `name` was reached by other means. */
+  /** Cancels the probe of a member that was reached by other means. */
   reached(name: MemberName): void {
     if (this.#probe?.target === name) this.#probe = undefined;
   }
 
-  /** This host was paused: drops the probe, because its result would mean nothing. */
+  /** Drops the current probe after this host stalled, because its result would be meaningless. */
   abandon(now: Instant): void {
     this.#probe = undefined;
     if (this.#nextAt !== NEVER) this.#nextAt = after(now, this.#settings.probeTimeoutMs);
@@ -151,10 +148,7 @@ export class Prober {
     return { kind: 'ask', target, seq };
   }
 
-  /**
-   * Whether to skip the probe, because the member was heard just now. A host in bad health skips none: only
-   * answers make its score better.
-   */
+  /** Whether to skip the probe of a member that was just seen. An unhealthy host skips none, because only acks improve its score. */
   #isSpared(name: MemberName, now: Instant): boolean {
     if (this.#health.score > 0 || this.#table.probeRound % HEARD_ROUNDS === 0) return false;
     const heardAt = this.#heardAt(name);
@@ -181,10 +175,7 @@ export class Prober {
     return { kind: 'ask-others', target, seq: probe.seq, helpers: probe.helpers };
   }
 
-  /**
-   * Ends the probe without an answer. A helper that sent neither ack nor nack shows that this host itself misses packets
-   * (Lifeguard), which makes its health worse.
-   */
+  /** Ends an unanswered probe. A relay that sent neither ack nor nack suggests local packet loss, and worsens our health (Lifeguard). */
   #fail(probe: Probe): ProbeStep {
     this.#probe = undefined;
     const missing = probe.helpers.length - probe.nacks;

@@ -7,19 +7,16 @@ import { KeyedRateLimit } from './keyed-rate-limit.ts';
 import type { MemberTable } from './member-table.ts';
 import { Seeds } from './seeds.ts';
 
-/** How long this host searches eagerly for all others, after much news at once, or when a dead member turns out to live. */
+/** How long push/pulls and pings to dead members are accelerated, after a burst of updates or the return of a dead member. */
 const EAGER_MS = 3_000;
 const EAGER_PUSH_PULL_MS = 1_000;
-/** Up to this many members, a host does a push/pull every `pushPullMs`. Each doubling adds `pushPullMs` to that. */
+/** Up to this many members, the push/pull interval is `pushPullMs`. Each doubling adds another `pushPullMs`. */
 const PUSH_PULL_SCALE_FROM = 32;
-/** Limits for push/pulls that an event asks for: the pause for each member, and how many a second in all. */
+/** Rate limit, per member and in total, for push/pulls that an event triggers. */
 const EXCHANGE_PAUSE_MS = 1_000;
 const EXCHANGES_PER_S = 4;
 
-/**
- * Decides when to exchange whole states (push/pull), and with whom: the seeds, a random member now and then, and members
- * that know what this host missed.
- */
+/** Schedules full state exchanges (push/pull): with the seeds, periodically with a random member, and on demand after missed updates. */
 export class PushPull {
   readonly #settings: ElectionSettings;
   readonly #table: MemberTable;
@@ -53,7 +50,7 @@ export class PushPull {
     this.#nextAt = NEVER;
   }
 
-  /** Starts a push/pull at once, within the limits. */
+  /** Starts a push/pull now, subject to the rate limit. */
   ask(endpoint: Endpoint, now: Instant): void {
     if (!this.#stopped && this.#keyedRateLimit.allows(endpointKey(endpoint), now)) this.with(endpoint);
   }

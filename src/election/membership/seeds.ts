@@ -2,24 +2,21 @@ import type { Random } from '../../lib/prng.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 import type { Endpoint } from '../types.ts';
 
-/** Limit of seeds; further ones are ignored. */
+/** Overflow: further seeds are ignored. */
 const SEED_LIMIT = 4_096;
-/** How many seeds this host asks at a time while it knows nobody. */
+/** How many seeds this host contacts at a time while it is alone. */
 const SEEDS_AT_ONCE = 3;
-/** First pause while alone. It lets a host ask a dozen seeds before its cold start is over: half the network may not answer. */
+/** First retry delay while alone. Short enough to try a dozen seeds during the startup hold-down, because half may be unreachable. */
 const ALONE_RETRY_MS = 250;
-/** Longest pause while alone, so that a thousand hosts that start before the network do not flood it. */
+/** Maximum retry delay while alone, so that 1,000 hosts that start before the network do not flood it. */
 const ALONE_RETRY_MAX_MS = 8_000;
-/**
- * Pause between asks of seeds that are no members: such a seed may be in another half of the cluster,
- * which never heard of this one.
- */
+/** Retry interval for seeds that are not members. They may be in another partition that has never seen this one. */
 const ABSENT_RETRY_MS = 10_000;
 
-/** The seeds, which this host asks for ever: quickly while it is alone, and now and then those that are no members. */
+/** Schedules push/pulls with the seeds indefinitely: often while this host is alone, and occasionally with seeds that are not members. */
 export class Seeds {
   readonly #random: Random;
-  /** In the order in which they are asked. */
+  /** In the order in which they are contacted. */
   #endpoints: readonly Endpoint[] = [];
   #nextAt: Instant = NEVER;
   #askedAt: Instant | undefined;
@@ -40,7 +37,7 @@ export class Seeds {
     this.#nextAt = NEVER;
   }
 
-  /** An unknown host showed itself, and may be one of the seeds: ask them as at the start, but not before the first pause. */
+  /** An unknown host appeared and may be a seed. Restarts the backoff, but keeps the first delay since the last attempt. */
   askSoon(now: Instant): void {
     if (this.#nextAt === NEVER) return;
     this.#aloneMs = ALONE_RETRY_MS;
@@ -52,7 +49,7 @@ export class Seeds {
     return this.#nextAt;
   }
 
-  /** The seeds for a push/pull now. `isMember` holds for the endpoints of living members, this host's own included. */
+  /** Returns the seeds to contact now. `isMember` holds for the endpoints of live members, including this host. */
   take(now: Instant, alone: boolean, isMember: (endpoint: Endpoint) => boolean): readonly Endpoint[] {
     if (now < this.#nextAt) return [];
     this.#askedAt = now;
@@ -61,7 +58,7 @@ export class Seeds {
     this.#nextAt = after(now, pause * (0.5 + this.#random()));
     const count = alone ? SEEDS_AT_ONCE : 1;
     const chosen = this.#endpoints.filter((endpoint) => !isMember(endpoint)).slice(0, count);
-    // Move them to the end of the list.
+    // Move the chosen seeds to the end of the list.
     this.#endpoints = [...this.#endpoints.filter((endpoint) => !chosen.includes(endpoint)), ...chosen];
     return chosen;
   }

@@ -4,7 +4,7 @@ import { after, type Instant } from '../../lib/time.ts';
 import type { MemberName } from '../types.ts';
 import type { Suspicion } from './suspicion.ts';
 
-/** How many times this host pings a suspect, directly and through others, in the last probe timeout before it declares it dead. */
+/** How often a suspect is pinged, directly and through relays, in the last probe timeout before it is declared dead. */
 const LAST_CHANCE_PINGS = 2;
 
 export type SuspicionStep =
@@ -12,26 +12,26 @@ export type SuspicionStep =
   | { readonly kind: 'over'; readonly name: MemberName; readonly suspicion: Suspicion };
 
 /**
- * All members that are suspect here, in the order in which this host has to act.
+ * The timers of all suspect members.
  *
  *   waiting ──endsAt - chanceMs──► last-chance ping, again after half of it ──endsAt, at least chanceMs later──► over
  */
 export class SuspicionTimers {
   readonly #all = new Map<MemberName, Suspicion>();
-  /** When this host acts on each of them next. */
+  /** The next deadline of each suspicion. */
   readonly #due = new Alarms<MemberName>();
 
   get(name: MemberName): Suspicion | undefined {
     return this.#all.get(name);
   }
 
-  /** The suspect whose last-chance ping has that number. */
+  /** The suspect whose last-chance ping has this sequence number. */
   askedWith(seq: number): { readonly name: MemberName; readonly suspicion: Suspicion } | undefined {
     for (const [name, suspicion] of this.#all) if (suspicion.askedSeq === seq) return { name, suspicion };
     return undefined;
   }
 
-  /** Starts the suspicion of `name`, or sets its timer again. */
+  /** Starts the suspicion of `name`, or resets its timer. */
   set(name: MemberName, suspicion: Suspicion, chanceMs: number): void {
     this.#all.set(name, suspicion);
     if (suspicion.asked === 0) this.#due.set(name, after(suspicion.endsAt(), -chanceMs));
@@ -57,7 +57,7 @@ export class SuspicionTimers {
     return this.#due.first();
   }
 
-  /** The next step to take at `now`. Call this until it returns undefined. `over` removes the suspicion. */
+  /** Returns the next step that is due; call until undefined. `over` removes the suspicion. */
   step(now: Instant, chanceMs: number): SuspicionStep | undefined {
     const name = this.#due.peekDue(now);
     if (name === undefined) return undefined;

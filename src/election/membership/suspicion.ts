@@ -1,21 +1,17 @@
 import { after, type Instant } from '../../lib/time.ts';
 import type { MemberName } from '../types.ts';
 
-/** How many members besides the first must suspect one independently to make the wait the shortest. */
+/** How many independent confirmations reduce a suspicion timeout to its minimum. */
 export const SUSPICION_CONFIRMATIONS = 3;
 
-/**
- * How long a member stays suspect before it is dead (Lifeguard, dynamic suspicion timeout): `maxMs` when one member says
- * so, `minMs` when `needed` others confirm it, and logarithmically between, because the first confirmation tells the most.
- */
+/** Lifeguard's dynamic suspicion timeout: falls logarithmically from `maxMs` without confirmations to `minMs` with `needed` of them. */
 export function suspicionMs(confirmations: number, needed: number, minMs: number, maxMs: number): number {
   if (needed <= 0 || confirmations >= needed) return minMs;
   return Math.max(minMs, maxMs - (maxMs - minMs) * (Math.log(confirmations + 1) / Math.log(needed + 1)));
 }
 
-/** The suspicion of a member, until it refutes or the time is over. */
+/** The suspicion of a member, until it is refuted or times out. */
 export class Suspicion {
-  /** The incarnation that is suspected. */
   readonly incarnation: number;
   readonly #by: (MemberName | undefined)[];
   readonly #needed: number;
@@ -23,11 +19,11 @@ export class Suspicion {
   #startedAt: Instant;
   #minMs: number;
   readonly #maxMs: number;
-  /** How many last-chance pings were sent, and the number that an ack to them carries. */
+  /** How many last-chance pings were sent; below, their sequence number. */
   asked = 0;
   askedSeq: number | undefined;
 
-  /** `others` is how many members besides the suspect and this host could confirm. */
+  /** `others`: how many members, besides the suspect and this host, could confirm the suspicion. */
   constructor(options: {
     readonly incarnation: number;
     readonly by: MemberName | undefined;
@@ -52,12 +48,12 @@ export class Suspicion {
     return this.#by.includes(name);
   }
 
-  /** Whether `by` alone suspects it. */
+  /** Whether `by` is the only accuser. */
   isOnlyOf(by: MemberName): boolean {
     return this.#by.length === 1 && this.#by[0] === by;
   }
 
-  /** Adds `by` as a confirmation. Returns whether it is a new and independent one that shortens the wait. */
+  /** Counts a confirmation from `by`. Returns whether it is independent and shortens the timeout. */
   confirm(by: MemberName | undefined): boolean {
     if (this.#confirmations >= this.#needed || by === undefined || this.#by.includes(by)) return false;
     this.#by.push(by);
@@ -65,7 +61,7 @@ export class Suspicion {
     return true;
   }
 
-  /** A watcher gave a verdict: wait no longer than `minMs` from now. Returns whether that ends sooner. */
+  /** After a failure report, times out at most `minMs` from now. Returns whether that is sooner than before. */
   hasten(minMs: number, now: Instant): boolean {
     if (after(now, minMs) >= this.endsAt()) return false;
     this.#startedAt = now;
@@ -74,14 +70,14 @@ export class Suspicion {
     return true;
   }
 
-  /** The suspect answered without refuting: the wait begins anew. */
+  /** Restarts the timeout, after the suspect acked a ping without refuting the suspicion. */
   restart(now: Instant): void {
     this.#startedAt = now;
     this.asked = 0;
     this.askedSeq = undefined;
   }
 
-  /** This host was paused for `ms`, which must not count against the suspect. */
+  /** Extends the timeout by a stall of this host, which must not count against the suspect. */
   shift(ms: number): void {
     this.#startedAt = after(this.#startedAt, ms);
   }

@@ -21,23 +21,19 @@ import { PushPull } from './push-pull.ts';
 import type { Suspicion } from './suspicion.ts';
 
 /**
- * Membership by SWIM (Das, Gupta, Motivala 2002) with the extensions of Lifeguard (Dadgar, Phillips, Currey 2018).
- * Each host probes one random member per interval, whatever the size of the cluster. Updates are piggybacked on probes
- * and sent by gossip. Hosts also exchange whole states over TCP (push/pull), at the start and now and then, so that
- * nothing depends on one packet.
+ * Membership by SWIM (Das, Gupta, Motivala 2002) with Lifeguard (Dadgar, Phillips, Currey 2018). Each host probes one random member
+ * per interval. Updates are piggybacked on probes and gossiped, and full states are exchanged over TCP (push/pull) at startup and
+ * periodically.
  *
- * This file sends and receives, and has the timers. `membership.ts` applies updates to members, `prober.ts` decides whom
- * to probe next, and `suspicion.ts` how long a suspicion lasts.
- *
- * The state is mutable and owned by the instance; there is no clock, randomness or I/O in here.
+ * This file handles packets and timers; `membership.ts` applies updates. The state is mutable; time and randomness are arguments.
  */
 
-/** Of one push/pull, at most this much news is gossiped on: the other hosts do push/pulls as well. */
+/** At most this many updates from one push/pull are rebroadcast, because the other hosts do push/pulls too. */
 const BULK_NEWS = 32;
-/** How many dead members this host pings at a time, and how often while it searches eagerly (`PushPull`). */
+/** How many dead members are pinged at a time; below, the interval while `PushPull` is eager. */
 const RETRIES = 4;
 const EAGER_RETRY_MS = 100;
-/** When this host leaves, it tells this many times the usual fanout directly. */
+/** A leaving host notifies this many times the usual fanout directly. */
 const LEAVE_FANOUT = 4;
 
 const NO_CLAIMS: readonly ClaimUpdate[] = [];
@@ -75,8 +71,6 @@ export class Swim {
     this.#seq = Math.floor(random() * 0x4000_0000);
   }
 
-  // --- queries ------------------------------------------------------------------------------------------------
-
   get self(): Member {
     return this.#membership.self;
   }
@@ -85,7 +79,7 @@ export class Swim {
     return this.#membership.self.incarnation;
   }
 
-  /** Raised with every change of a member's state, metadata, incarnation or silence. */
+  /** Incremented whenever a member's state, metadata, incarnation or failure report changes. */
   get version(): number {
     return this.#membership.version;
   }
@@ -95,7 +89,7 @@ export class Swim {
     return this.#health.score;
   }
 
-  /** All members, this host and the dead included. */
+  /** All members, including this host and dead ones. */
   members(): ReadonlyMap<MemberName, Member> {
     return this.#membership.table.all;
   }
@@ -104,27 +98,27 @@ export class Swim {
     return this.#membership.table.get(name);
   }
 
-  /** This host, unless it left, and every other that is neither suspect nor gone. */
+  /** The members in the state `alive`, including this host. */
   *alive(): Iterable<Member> {
     for (const member of this.#membership.table.all.values()) if (member.state === 'alive') yield member;
   }
 
-  /** Others that are alive or suspect. */
+  /** The number of other members that are alive or suspect. */
   get othersHere(): number {
     return this.#membership.table.hereCount;
   }
 
-  /** At most `count` others that are alive, at random. */
+  /** Up to `count` random other members that are alive. */
   sampleAlive(count: number, except?: MemberName): readonly Member[] {
     return this.#membership.table.sampleAlive(count, except);
   }
 
-  /** A watcher's verdict on a member that is suspect or gone. */
+  /** The failure report about a suspect or dead member, if there is one. */
   silence(name: MemberName): Silence | undefined {
     return this.#membership.table.silence(name);
   }
 
-  /** Round trip of the last probe of `name` that was answered directly, in ms. */
+  /** Round-trip time of the last probe of `name` that got a direct ack. */
   rttMs(name: MemberName): number | undefined {
     return this.#membership.table.rttMs(name);
   }
@@ -134,19 +128,17 @@ export class Swim {
     return this.#membership.takeChanged();
   }
 
-  /** Whether somebody has declared this host dead since the last call: its addresses may have other owners by now. */
+  /** Whether a member has declared this host dead since the last call. Its VIPs may have failed over. */
   takeBurial(): boolean {
     return this.#membership.takeBurial();
   }
 
-  /** All members for a push/pull. */
+  /** All members as updates for a push/pull. */
   state(now: Instant): MemberUpdate[] {
     return this.#membership.table.updates((member) => this.#membership.record(member, now));
   }
 
-  // --- packets and verdicts -----------------------------------------------------------------------------------
-
-  /** Takes one packet. Returns the claims in it, which SWIM only carries. */
+  /** Handles one packet. Returns its claims, which SWIM only transports. */
   heard(message: SwimMessage, from: Endpoint, now: Instant): readonly ClaimUpdate[] {
     this.#piggybackSender.hears(now);
     if (message.from === this.#name) return NO_CLAIMS;
@@ -175,10 +167,7 @@ export class Swim {
     return claims;
   }
 
-  /**
-   * Takes the members of a push/pull. `from` is the sender, if known: it has answered over TCP, which
-   * counts as an answer to a probe.
-   */
+  /** Merges the members of a push/pull. The TCP exchange counts as an ack from the sender `from`, if it is known. */
   merge(members: readonly MemberUpdate[], now: Instant, from?: MemberName): void {
     this.#piggybackSender.hears(now);
     if (from !== undefined) {
@@ -196,23 +185,19 @@ export class Swim {
     this.#wake(now);
   }
 
-  /**
-   * The watcher `by`, this host or another, does not hear `name`. It is suspect at once, and only for as
-   * long as a refutation takes.
-   */
+  /** Applies a failure report from `by`, which may be this host. The member is suspect at once, with just enough time to refute. */
   judge(name: MemberName, incarnation: number, silence: Silence, by: MemberName, now: Instant): void {
     if (this.#membership.suspect(name, incarnation, by, silence, now))
       this.#piggybackSender.notify(name, now);
     this.#wake(now);
   }
 
-  /** This host hears `name` by other means than probes. */
+  /** The failure detector or a push/pull shows that the member is alive. */
   vouch(name: MemberName, now: Instant): void {
     this.#piggybackSender.hears(now);
     const member = this.#membership.table.get(name);
     if (member === undefined || member.state === 'alive' || name === this.#name) return;
-    // Tell the member before withdrawing the suspicion. Others may have heard of it already, and only the member's
-    // refutation ends it everywhere.
+    // Notify the member before retracting: the suspicion may have spread, and only the member's refutation ends it everywhere.
     this.#piggybackSender.notifyNow(name, now);
     if (this.#membership.suspicions.get(name)?.isOnlyOf(this.#name) === true) {
       this.#membership.withdraw(name, now);
@@ -221,8 +206,8 @@ export class Swim {
   }
 
   /**
-   * A packet came from `name`, in `incarnation`. If this host's record of it differs, this host tells the member, so that
-   * it can refute, or does a push/pull to learn what it missed. `from` is where to reach an unknown member.
+   * Compares the incarnation in a member's packet with our record. On a mismatch, notifies the member so that it can refute, or
+   * starts a push/pull. `from` is where to reach an unknown member.
    */
   contact(name: MemberName, incarnation: number, now: Instant, from?: Endpoint): void {
     this.#piggybackSender.hears(now);
@@ -233,7 +218,7 @@ export class Swim {
     } else if (incarnation > member.incarnation) {
       this.#pushPull.ask(from ?? member.meta.endpoint, now);
     } else if (member.incarnation - incarnation > MAX_INCARNATION_JUMP) {
-      // The member cannot outbid the incarnation known here, so that was not its own: forget it.
+      // The member could never refute the recorded incarnation, so that cannot be its own. Forget the record.
       this.#membership.forget(name);
       this.#pushPull.ask(member.meta.endpoint, now);
     } else {
@@ -254,14 +239,12 @@ export class Swim {
     this.#membership.table.forgetLeft(name);
   }
 
-  // --- changes of this host -----------------------------------------------------------------------------------
-
-  /** Endpoints where other members may be; this host's own may be among them. This host asks them at once, and then for ever. */
+  /** Sets the endpoints at which to look for members, which may include our own. They are contacted at once, and then periodically. */
   seeds(endpoints: readonly Endpoint[], now: Instant): void {
     this.#pushPull.seeds(endpoints, now);
   }
 
-  /** A host that is no member showed itself: it may be one of the seeds. */
+  /** Call when an unknown host appears, which may be a seed. */
   askSeedsSoon(now: Instant): void {
     this.#pushPull.askSeedsSoon(now);
   }
@@ -271,13 +254,13 @@ export class Swim {
     this.#wake(now);
   }
 
-  /** Spreads a claim with the gossip; a newer one of the same address replaces it. */
+  /** Queues a claim for gossip. A newer claim for the same VIP replaces it. */
   broadcast(update: ClaimUpdate, now: Instant): void {
     this.#membership.queue.putClaim(update);
     this.#wake(now);
   }
 
-  /** Tells the others that this host leaves. It still answers and gossips until the process ends, but suspects nobody. */
+  /** Announces that this host leaves. It still replies and gossips until the process exits, but suspects no member. */
   leave(now: Instant): void {
     if (this.#membership.leaving) return;
     this.#membership.leave(now);
@@ -288,22 +271,20 @@ export class Swim {
     this.#wake(now);
   }
 
-  /** Nothing reached this host for `forMs`: it asks another member for the news that it missed. */
+  /** This host received nothing for `forMs`, so it fetches the missed updates from a random member. */
   wasAway(forMs: number, now: Instant): void {
     if (forMs < this.#settings.gossipIntervalMs) return;
     const [member] = this.#membership.table.sampleAlive(1, undefined);
     if (member !== undefined) this.#pushPull.ask(member.meta.endpoint, now);
   }
 
-  /** This host was paused for `lateMs`. That counts against its own health, and against no other member. */
+  /** This host stalled for `lateMs`. That counts against its own health, not against other members. */
   overrun(lateMs: number, now: Instant): void {
     this.#health.worse();
     this.#prober.abandon(now);
     this.#membership.suspicions.shift(lateMs);
     this.#piggybackSender.overrun(now);
   }
-
-  // --- time ---------------------------------------------------------------------------------------------------
 
   deadline(): Instant {
     return earliest(
@@ -329,7 +310,7 @@ export class Swim {
     this.#piggybackSender.advance(now);
   }
 
-  /** Starts the timers that have something to do. */
+  /** Starts the timers that have work to do. */
   #wake(now: Instant): void {
     const { table, leaving } = this.#membership;
     this.#piggybackSender.wake(now);
@@ -341,14 +322,12 @@ export class Swim {
     if (table.goneCount > 0 && this.#retryAt === NEVER) this.#retryAt = after(now, this.#retryPauseMs(now));
   }
 
-  // --- probes -------------------------------------------------------------------------------------------------
-
   #onPing(ping: Ping, from: Endpoint, now: Instant): void {
     if (ping.target !== this.#name) return;
     this.#piggybackSender.ack(ping.from, from, ping.seq, now);
   }
 
-  /** Does a push/pull with an unknown sender. Tells a sender that is gone here about that, so that it can refute. */
+  /** Starts a push/pull with an unknown sender. A sender that is dead in our table is notified, so that it can refute. */
   #checkSender(name: MemberName, from: Endpoint, now: Instant): void {
     const sender = this.#membership.table.get(name);
     if (sender === undefined) this.#pushPull.ask(from, now);
@@ -373,11 +352,11 @@ export class Swim {
     }
     const suspect = this.#membership.suspicions.askedWith(ack.seq);
     if (suspect === undefined) return;
-    // The suspect lives, but did not refute the suspicion that came with the ping. Let its time begin again.
+    // The suspect is alive, but did not refute the suspicion that came with the ping. Restart its timeout.
     suspect.suspicion.restart(now);
     this.#membership.reschedule(suspect.name, suspect.suspicion);
     const relay = ack.from === suspect.name ? undefined : this.#membership.table.get(ack.from);
-    // This host has missed the refutation. The member that reaches the suspect may have it.
+    // This host has missed the refutation, which the relay may have.
     if (relay !== undefined) this.#pushPull.ask(relay.meta.endpoint, now);
   }
 
@@ -441,7 +420,7 @@ export class Swim {
     }
   }
 
-  /** Members that do not suspect it, because those that do cannot reach it either. The last ping goes through more of them. */
+  /** Chooses relays that do not suspect the member, because its accusers cannot reach it. The last ping uses more relays. */
   #helpers(suspect: MemberName, suspicion: Suspicion): readonly Member[] {
     const { table } = this.#membership;
     const count = this.#settings.indirect * suspicion.asked;
@@ -457,8 +436,6 @@ export class Swim {
       this.#piggybackSender.pingEveryWay(member, this.#nextSeq(), now);
     }
   }
-
-  // --- news -------------------------------------------------------------------------------------------------
 
   #applyAll(
     updates: readonly Update[],
@@ -476,7 +453,7 @@ export class Swim {
       const before = this.#membership.table.get(update.name);
       const outcome = this.#membership.apply(update, { bulk: false, spread: true }, now);
       if (update.name === this.#name) {
-        // The sender has an outdated record of this host: send it the current one.
+        // The sender has an outdated record of this host, so send it the current one.
         if (outcome === 'outdated') this.#piggybackSender.sendRecord(this.self, endpoint, now);
         continue;
       }
@@ -487,10 +464,7 @@ export class Swim {
     return claims ?? NO_CLAIMS;
   }
 
-  /**
-   * `update` came from the member itself. If that was dead here, a network that was cut in two may have healed: then it
-   * knows other members that are dead here.
-   */
+  /** Handles a member's update about itself. If it was dead in our table, a partition may have healed, and it knows other such members. */
   #onDirectNews(before: Member | undefined, update: MemberUpdate, now: Instant): void {
     if (before === undefined || isHere(before.state) || update.state !== 'alive') return;
     this.#pushPull.ask(before.meta.endpoint, now);

@@ -5,11 +5,9 @@ import { type FieldReader, varintBytes, writeVarint } from './codec-fields.ts';
 import { MAX_EXTENSIONS, MAX_META_BYTES } from './message.ts';
 
 /**
- * Encodes the extension fields at the end of a member's metadata: a count, then a type, a length and a value for each.
- * Types ascend, so that metadata has only one encoding.
- *
- * This version defines no type. It keeps all fields and forwards them unchanged, as BGP does with optional transitive
- * attributes (RFC 4271 5). docs/internals/gossip-format.md says when a later version may begin to send them.
+ * Codec of the extension fields that end a member's metadata: a count, then type, length and value of each. Types ascend, so that
+ * there is only one encoding. This version defines no type, and forwards all fields like BGP's optional transitive attributes (RFC
+ * 4271 5). docs/internals/gossip-format.md says when a later version may send them.
  */
 
 /** How many bytes `writeExtensions()` writes. */

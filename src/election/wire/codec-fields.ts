@@ -3,7 +3,7 @@ import { ByteReader, type ByteWriter } from '../../lib/bytes.ts';
 import { type Ip, ipFromBytes, ipToBytes, type Prefix } from '../../lib/ip.ts';
 import type { Endpoint, MemberName } from '../types.ts';
 
-/** The fields that messages are made of: numbers, names, addresses. `codec.ts` has the messages. */
+/** Codec of the fields in gossip messages: numbers, names and addresses. `codec.ts` has the messages. */
 
 /** Why bytes are not a valid message. `offset` counts from the first byte of the message. */
 export type Malformed = {
@@ -19,18 +19,15 @@ export const MAX_VERSION_BYTES = 63;
 /** 2^53 - 1 takes eight groups of seven bits. */
 const MAX_VARINT_BYTES = 8;
 const U32_MAX = 0xffff_ffff;
-/**
- * Limit of incarnations, epochs and sequence numbers that other hosts send. It is far below what a number can hold, so a
- * host that goes above a made-up one never runs out of numbers.
- */
+/** Limits received incarnations, epochs and sequence numbers, far below 2^53, so that a host can always go above a bogus one. */
 export const MAX_COUNTER = 2 ** 48 - 1;
 const MAC_BYTES = 6;
-/** In the byte of a prefix's length, v6 starts after the 33 lengths of v4. */
+/** In the prefix length byte, IPv6 lengths follow the 33 IPv4 lengths. */
 const V6_LENGTHS_FROM = 33;
 
 /**
- * Reads fields and remembers the first malformed one. Reads after that return empty values. So a decoder can read a whole
- * structure, stop its loops at `malformed`, and check once before it uses anything.
+ * Reads fields and records the first malformed one. Later reads return empty values, so a decoder checks `malformed` only in loops
+ * and at the end.
  */
 export class FieldReader {
   readonly #in: ByteReader;
@@ -68,7 +65,7 @@ export class FieldReader {
     return this.#checked(this.#in.u32());
   }
 
-  /** A number up to `max`. Longer forms of a small number are refused, so that every value has one encoding. */
+  /** Reads a varint up to `max`. Rejects overlong forms, so that every value has one encoding. */
   varint(max: number, what: string): number {
     let value = 0;
     let scale = 1;
@@ -86,20 +83,20 @@ export class FieldReader {
     return 0;
   }
 
-  /** A duration that must be there: refuses U32_MAX, which stands for none. */
+  /** Reads a required duration. Rejects U32_MAX, which means none. */
   ms(what: string): number {
     const value = this.u32();
     if (value === U32_MAX) this.refuse('value', `${what} beyond every limit`);
     return value;
   }
 
-  /** A duration of fixed width; U32_MAX stands for none. */
+  /** Reads a 32-bit duration; U32_MAX means none. */
   optionalMs(): number | undefined {
     const value = this.u32();
     return value === U32_MAX ? undefined : value;
   }
 
-  /** Visible ASCII of `min` to `max` bytes, after a byte with its length. */
+  /** Reads length-prefixed visible ASCII of `min` to `max` bytes. */
   text(min: number, max: number, what: string): string {
     const length = this.u8();
     if (this.#malformed !== undefined) return '';
@@ -146,7 +143,7 @@ export class FieldReader {
     return { ip, port };
   }
 
-  /** A prefix, with only as many bytes as its length needs. The bits after its length must be clear. */
+  /** Reads a prefix, which has only as many bytes as its length needs. Its host bits must be zero. */
   prefix(): Prefix {
     const start = this.u8();
     const v6 = start >= V6_LENGTHS_FROM;
@@ -165,7 +162,7 @@ export class FieldReader {
     return { network: ipFromBytes(whole) ?? EMPTY_IP, length };
   }
 
-  /** Lower-case text, two digits a byte, `separator` between them. */
+  /** Reads bytes as lower-case hex, joined by `separator`. */
   hex(bytes: number, separator: '' | ':'): string {
     const given = this.#in.bytes(bytes);
     this.#checked(0);
@@ -185,7 +182,7 @@ export class FieldReader {
   }
 }
 
-/** Returned in place of refused fields; never part of a message. */
+/** Returned in place of rejected fields; never part of a message. */
 const EMPTY_IP = '0.0.0.0' as Ip;
 const EMPTY_PREFIX: Prefix = { network: EMPTY_IP, length: 0 };
 
@@ -209,7 +206,7 @@ export function varintBytes(value: number): number {
   return count;
 }
 
-/** Whole milliseconds that fit; `round` decides what a fraction becomes. */
+/** Writes a duration as whole milliseconds, clamped to 32 bits. */
 export function writeMs(out: ByteWriter, ms: number, round: 'up' | 'down'): void {
   const whole = round === 'up' ? Math.ceil(ms) : Math.floor(ms);
   out.u32(Math.min(Math.max(whole, 0), U32_MAX - 1));
@@ -272,7 +269,7 @@ export function prefixBytes({ length }: Prefix): number {
   return 1 + ((length + 7) >> 3);
 }
 
-/** Writes the bytes that `text` has in hex digits, with or without `:` between them. */
+/** Writes hex digits as bytes, ignoring colons. */
 export function writeHex(out: ByteWriter, text: string, bytes: number): void {
   const digits = text.replaceAll(':', '');
   assert(digits.length === bytes * 2 && /^[0-9a-f]*$/.test(digits), `${bytes} bytes in hex: ${text}`);

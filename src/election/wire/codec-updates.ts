@@ -36,27 +36,21 @@ import {
 } from './message.ts';
 
 /**
- * Encodes the updates in gossip: a tag byte, then the fields.
+ * Codec of gossip updates: a tag byte, then the fields. A claim list names each owner once, in order of first use, and refers to it
+ * by number.
  *
  *   member   0 0 0 S B M s s    s: state, M: with meta, B: with by, S: with silence
  *            name, incarnation, [meta], [by], [silence]
  *   claim    1 0 0 0 0 0 O 6    6: v6, O: with owner
  *            address, epoch, [owner]
  *
- * A list of claims names each owner once, in the order of first use, and each claim refers to it by number.
- *
- * The second half of a configuration's digest follows the version, as in `0.1.0#89abcdef`. Older versions of lbd know
- * only the first half. They take the second for a part of the version, and pass it on. The revision of the ConfigMap and the names of
- * pools stand between the two, as in `0.2.0@1a2b3c4d=default,public#89abcdef`, and versions that do not know them take them for a
- * part of the version as well.
- *
- * A member that is booting has the weight 1, and its true weight in front of the hashes of its unready addresses. Older versions
- * of lbd give it few addresses, take the weight for the hash of an address that no Service has, and pass both on. When it is
- * unready for all addresses, the list is a 0 and the weight. Older versions then take it for ready until it has booted.
- *
- * The addresses that a member needs follow the segments from which it is cut off, each as a subnet of one address with the
- * member's own address in it. Its other addresses come last, each as a subnet of its own. Older versions of lbd take both for
- * segments from which it is cut off, which concern nobody else, and pass them on.
+ * Newer metadata is embedded in older fields, which older versions forward unchanged:
+ * - The version text also carries the ConfigMap revision, the pool names and the second half of the configuration digest:
+ *   `0.1.0#89abcdef`, `0.2.0@1a2b3c4d=default,public#89abcdef`.
+ * - A booting member sends the weight 1, so older versions give it few VIPs. Its real weight precedes the `unready` hashes, and looks
+ *   like an unused VIP. If it is unready for all VIPs, the list is 0 and the weight; older versions consider it ready until it has booted.
+ * - Its isolated segments, which affect no other member, are followed by its protected addresses, each as a host prefix with the
+ *   member's own IP, and then by its other IPs, each as its own host prefix.
  */
 
 const TAG_CLAIM = 0x80;
@@ -73,20 +67,20 @@ const STATES: readonly MemberState[] = ['alive', 'suspect', 'dead', 'left'];
 const WHYS: readonly Silence['why'][] = ['silent', 'process-gone', 'restarting', 'isolated'];
 const META_DRAINED = 0x01;
 const META_UNREADY_ALL = 0x02;
-/** A count and as many hashes follow the lifetime. */
+/** Flag: a count and that many hashes follow the lifetime. */
 const META_UNREADY = 0x04;
 const META_UNREADY_BITS = META_UNREADY_ALL | META_UNREADY;
-/** Extension fields end the meta (`codec-extensions.ts`). Older builds, such as 4329bb10, refuse a message with this flag. */
+/** Flag: extension fields end the metadata (`codec-extensions.ts`). Older builds, such as 4329bb10, reject such a message. */
 const META_EXTENSIONS = 0x08;
 const META_FLAGS = META_DRAINED | META_UNREADY_BITS | META_EXTENSIONS;
-/** Why, since when, and how long the addresses stay. */
+/** A failure report has a reason, an age, and the remaining VIP lifetime. */
 const SILENCE_BYTES = 1 + 4 + 4;
 const DIGEST_BYTES = 4;
 const DIGEST_DIGITS = 2 * DIGEST_BYTES;
 const VERSION_WITH_DIGEST = /^(.*?)(?:@([0-9a-f]{8}))?(?:=([a-z0-9.,-]+))?#([0-9a-f]{8})$/;
 const MAX_WEIGHT = 1000;
 const BOOTING_WEIGHT = 1;
-/** Stands in front of the weight of a member that is booting and unready for all addresses. */
+/** Precedes the weight of a booting member that is unready for all VIPs. */
 const ALL_WHILE_BOOTING = 0;
 
 export function writeUpdate(out: ByteWriter, update: Update): void {
@@ -99,7 +93,7 @@ export function readUpdate(reader: FieldReader): Update {
   return (tag & TAG_CLAIM) === 0 ? readMemberAfter(tag, reader) : readClaimAfter(tag, reader);
 }
 
-/** How many bytes `writeUpdate()` writes, exactly. The age of a silence makes no difference. */
+/** Exactly how many bytes `writeUpdate()` writes, whatever the age of its failure report. */
 export function updateBytes(update: Update): number {
   if (update.kind === 'claim') {
     const { ip, epoch, owner } = update;
@@ -147,7 +141,7 @@ function readMemberAfter(tag: number, reader: FieldReader): MemberUpdate {
   };
 }
 
-/** Whether both are the same to other members, which know only what is written. */
+/** Whether both have the same encoding, and so look the same to other members. */
 export function isWrittenAlike(one: MemberMeta, other: MemberMeta): boolean {
   return one === other || Buffer.compare(writtenMeta(one), writtenMeta(other)) === 0;
 }
@@ -158,7 +152,7 @@ function writtenMeta(meta: MemberMeta): Uint8Array {
   return out.finish();
 }
 
-/** The encoded size of a meta, which must be at most MAX_META_BYTES. */
+/** The encoded size of a member's metadata, which must be at most MAX_META_BYTES. */
 export function metaBytes(meta: MemberMeta): number {
   let bytes = endpointBytes(meta.endpoint) + textBytes(meta.node) + textBytes(versionText(meta)) + 2;
   for (const segments of [meta.segments, withSingles(meta)])
@@ -191,15 +185,15 @@ function writeMeta(out: ByteWriter, meta: MemberMeta): void {
   assert(out.length - start <= MAX_META_BYTES, `meta of ${out.length - start} bytes`);
 }
 
-/** The field as other members get it, with the true weight of a member that is booting. */
+/** The `unready` list as it is sent, with the real weight of a booting member in front. */
 function advertisedUnready({ unready = [], isBooting, weight }: MemberMeta): readonly number[] | 'all' {
   if (isBooting !== true) return unready;
   if (unready === 'all' || unready.length === MAX_UNREADY) return [ALL_WHILE_BOOTING, weight];
-  // The list is ascending, so a weight can only stand in front of greater numbers. Hardly any hash is that small.
+  // The list is ascending, so only greater numbers can follow the weight. Hardly any hash is that small.
   return [weight, ...unready.filter((hash) => hash > MAX_WEIGHT)];
 }
 
-/** What `advertisedUnready()` made of a member that is booting; undefined for any other list. */
+/** Decodes the `unready` list of a booting member; undefined for any other list. */
 function bootingOf(hashes: readonly number[]): Pick<MemberMeta, 'weight' | 'unready'> | undefined {
   const [first = 0, second = MAX_WEIGHT + 1] = hashes;
   if (first === ALL_WHILE_BOOTING)
@@ -207,7 +201,7 @@ function bootingOf(hashes: readonly number[]): Pick<MemberMeta, 'weight' | 'unre
   return first <= MAX_WEIGHT && second > MAX_WEIGHT ? { weight: first, unready: hashes.slice(1) } : undefined;
 }
 
-/** The segments from which the member is cut off, and behind them each single address of its meta as a segment. */
+/** The member's isolated segments, followed by its protected addresses and other IPs, each encoded as a segment. */
 function withSingles({
   segments,
   cutOff = [],
@@ -230,7 +224,7 @@ function hostPrefix(ip: Ip): Prefix {
   return { network: ip, length: FAMILY_BITS[familyOf(ip)] };
 }
 
-/** What `withSingles()` made the segment of. */
+/** Which metadata field `withHostPrefixes()` encoded in this segment. */
 function originOf({ subnet, ip }: Segment): 'cut-off' | 'needed' | 'other' {
   if (subnet.length < hostPrefix(ip).length) return 'cut-off';
   return subnet.network === ip ? 'other' : 'needed';

@@ -39,21 +39,19 @@ import {
 } from './message.ts';
 
 /**
- * Encodes messages as bytes: the version, the kind, the sender's name, then the fields of the kind in the order of
- * `message.ts`. Counters are varints (seven bits a byte, low ones first). Digests and durations have four bytes. A name
- * comes after its length, and a prefix has as many bytes as it needs. Each message has exactly one encoding.
- *
- * Durations are whole milliseconds, rounded so that the receiver waits longer.
+ * Codec of gossip messages: version, kind, sender's name, then the fields in the order of `message.ts`. Counters are varints
+ * (LEB128). Digests and durations have four bytes, and durations are rounded so that the receiver waits longer. Each message has
+ * exactly one encoding.
  */
 
-/** Raised when a message changes its meaning; members of two versions refuse each other's packets. */
+/** Raised when a message changes its meaning. Members with different versions reject each other's packets. */
 export const CODEC_VERSION = 1;
-/** The limits of the tables of members and of claims. */
+/** These equal the limits of the member table and the claim table. */
 export const MAX_STATE_MEMBERS = 4_096;
 export const MAX_STATE_CLAIMS = 65_536;
 const MAX_UPDATES = 255;
 
-/** The place of a kind in this list is its code on the wire; append only. */
+/** A kind's index is its code on the wire, so only append. */
 const KINDS = [
   'heartbeat',
   'ping',
@@ -81,7 +79,7 @@ const HEARTBEAT_FLAGS = 0x07;
 const PULSE_KEY_BYTES = 16;
 const FAREWELLS: readonly Farewell['why'][] = ['restarting', 'leaving'];
 
-/** Asserts that the message is within its limits, as all messages are that lbd builds itself. */
+/** Asserts that the message is within its limits, as every message that lbd builds is. */
 export function encodeMessage(message: Message): Uint8Array {
   const out = new ByteWriter(message.kind === 'heartbeat' ? 128 : 1_400);
   out.u8(CODEC_VERSION).u8(CODES.get(message.kind) ?? KINDS.length);
@@ -91,7 +89,7 @@ export function encodeMessage(message: Message): Uint8Array {
   return out.finish();
 }
 
-/** Decodes a message, which must take up all bytes, or returns why they are malformed. Never throws. */
+/** Decodes a message that takes up all of `bytes`, or returns why it is malformed. Never throws. */
 export function decodeMessage(bytes: Uint8Array): Result<Message, Malformed> {
   const reader = new FieldReader(bytes);
   if (bytes.length > MAX_STATE_BYTES) {

@@ -77,7 +77,7 @@ export function sameUnready(one: MemberMeta['unready'], other: MemberMeta['unrea
   return one.length === other.length && one.every((hash, index) => hash === other[index]);
 }
 
-/** How hosts tell each other about the [[address]] with this name. */
+/** The tags for the health check states of the [[address]] with this name. */
 export function addressHashes(name: string): AddressHashes {
   return {
     able: hashText(`able ${name}`),
@@ -86,9 +86,9 @@ export function addressHashes(name: string): AddressHashes {
   };
 }
 
-/** Stands for all addresses of Services when they do not fit. */
+/** Replaces the hashes of unready Service VIPs when they do not fit. */
 const ALL_ADDRESSES = hashText('all addresses');
-/** The host is able to take each [[address]] that it does not list. */
+/** Tag: the host is `able` for every [[address]] that it does not list. */
 const ALL_OTHERS = hashText('all others');
 const MAX_STATES = MAX_UNREADY / 2;
 
@@ -100,7 +100,7 @@ export function hasTag(meta: Pick<MemberMeta, 'unready'>, hash: number): boolean
   return unreadyOf(meta).hashes.has(hash);
 }
 
-/** The member is drained only because its lbd is stopping. Only texts depend on it. */
+/** Tag: the member is drained only because its lbd is stopping. It affects only messages. */
 export const STOPPING = hashText('stopping');
 
 /** Whether the member hands its VIPs over because its lbd is stopping, and not because an operator drained it. */
@@ -108,21 +108,21 @@ export function isStopping(meta: Pick<MemberMeta, 'drained' | 'unready'> | undef
   return meta?.drained === true && unreadyOf(meta).isStopping;
 }
 
-/** Cilium replaces kube-proxy on the member, so endpoints without a `nodeName` count as local there. */
+/** Tag: Cilium replaces kube-proxy on the member, so endpoints without a `nodeName` count as local there. */
 export const CILIUM_PROXY = hashText('cilium proxy');
 
-/** The hashes that egress adds to the list. */
+/** The tags that the egress IP feature adds to the list. */
 export type EgressTags = {
   readonly always: readonly number[];
-  /** They get the room that all other tags leave, and at least one place. */
+  /** Tags of Services that cannot use their egress IP. They get the room that other tags leave, and at least one entry. */
   readonly refused: readonly number[];
-  /** Replaces `refused` when these do not fit. */
+  /** The tag that replaces `refused` if that does not fit. */
   readonly overflow: number;
 };
 
 /**
- * The states of these addresses as hashes: the able ones, or if these are many, the others. If both are many, some that fail count as able,
- * and their host declines them. The tags of egress and spread come first: released versions expect this order in a full list.
+ * Encodes [[address]] check states as tags: the passing ones, or if those are too many, the failing ones. If both are, some failing
+ * ones look `able`, and the host declines them. Egress and spread tags come first, as released versions expect in a full list.
  */
 export function advertisedStates(
   states: Iterable<readonly [name: string, state: AddressState]>,
@@ -145,10 +145,7 @@ export function advertisedStates(
   return [...refused, ...advertised].slice(0, MAX_STATES);
 }
 
-/**
- * What a host's metadata says of the addresses that it is not ready for, and of those in [[address]]. With more than `room`, the host is
- * unready for all addresses of Services.
- */
+/** Encodes unready VIPs and check state tags as `MemberMeta.unready`. With more than `room`, the host is unready for all Service VIPs. */
 export function advertisedUnready(
   ips: Iterable<Ip>,
   states: readonly number[] = [],
@@ -176,7 +173,7 @@ export function advertisedOutage(outage: Outage | undefined): readonly number[] 
   return outage === undefined ? [] : [outageHash(outage)];
 }
 
-/** Adds the member's outage to the list. It displaces nothing. */
+/** Adds the member's outage tag, if it fits. */
 export function withOutage(
   unready: MemberMeta['unready'],
   outage: Outage | undefined,
@@ -186,7 +183,7 @@ export function withOutage(
 
 /** Adds all of these tags to the list, or none if they do not fit. */
 export function withTags(unready: MemberMeta['unready'], tags: readonly number[]): MemberMeta['unready'] {
-  // One place is for the weight of a member that is booting.
+  // Reserve one entry for the weight of a booting member.
   if (tags.length === 0 || unready === 'all' || (unready?.length ?? 0) + tags.length >= MAX_UNREADY)
     return unready;
   return [...new Set([...(unready ?? []), ...tags])].sort((left, right) => left - right);
@@ -197,24 +194,21 @@ export function outageOf({ outage }: Unready, family: Family): Outage | undefine
   return outage === 'no-ipv6' && family === 'v4' ? undefined : outage;
 }
 
-/** Marks a member with conflicts, so that readers need not hash each address of other members. */
+/** Marks a member that has conflict tags, so that readers need not hash each VIP of other members. */
 const HAS_CONFLICTS = hashText('conflicts');
 const conflictHash = (ip: Ip): number => hashText(`conflict ${ip}`);
 const defenceHash = (ip: Ip): number => hashText(`defends ${ip}`);
-/** Overflow: other hosts show the remaining addresses as announced. */
+/** Overflow: other hosts show the remaining VIPs as announced. */
 export const MAX_CONFLICTS = 16;
 
-/**
- * Adds to the list that the member does not hold `ips`, because other machines answer for them, and that it holds `defended` although
- * other machines claim them. They displace nothing.
- */
+/** Adds tags, as far as they fit, for VIPs in conflict with other machines: the member withholds `ips`, and holds `defended`. */
 export function withConflicts(
   unready: MemberMeta['unready'],
   ips: readonly Ip[],
   defended: readonly Ip[],
 ): MemberMeta['unready'] {
   if (unready === 'all') return unready;
-  // One place is for HAS_CONFLICTS, and one for the weight of a member that is booting.
+  // Reserve one entry for HAS_CONFLICTS, and one for the weight of a booting member.
   const room = Math.min(MAX_CONFLICTS, MAX_UNREADY - 2 - (unready?.length ?? 0));
   if (room <= 0 || ips.length + defended.length === 0) return unready;
   const tags = [...ips.map(conflictHash), ...defended.map(defenceHash)];
@@ -222,12 +216,12 @@ export function withConflicts(
   return [...advertised].sort((left, right) => left - right);
 }
 
-/** Whether the member says that it does not hold the address, because a machine outside the cluster answers for it. */
+/** Whether the member withholds the VIP because a machine outside the cluster answers ARP or NDP for it. */
 export function hasConflict(meta: Pick<MemberMeta, 'unready'>, ip: Ip): boolean {
   return hasTag(meta, HAS_CONFLICTS) && hasTag(meta, conflictHash(ip));
 }
 
-/** Whether the member says that it holds the address, and defends it against a machine outside the cluster. */
+/** Whether the member holds the VIP and defends it against a machine outside the cluster. */
 export function defends(meta: Pick<MemberMeta, 'unready'>, ip: Ip): boolean {
   return hasTag(meta, HAS_CONFLICTS) && hasTag(meta, defenceHash(ip));
 }

@@ -9,29 +9,26 @@ import type {
   Silence,
 } from '../types.ts';
 
-/**
- * The messages between members. Every message is authentic: `io/` opens packets, and `codec.ts` decodes them and refuses
- * what is malformed. Messages have durations instead of instants, because hosts do not share a clock.
- */
+/** The gossip messages. `io/` authenticates them, and `codec.ts` decodes them. They carry durations, because hosts do not share a clock. */
 
 export type MemberUpdate = {
   readonly kind: 'member';
   readonly name: MemberName;
   readonly incarnation: number;
   readonly state: MemberState;
-  /** Undefined in a suspicion or a death: the receiver keeps what it knows. */
+  /** Undefined in a suspect or dead update; the receiver keeps its copy. */
   readonly meta: MemberMeta | undefined;
-  /** Who suspects it; independent suspicions shorten the wait. */
+  /** The accuser. Independent accusers shorten the suspicion timeout. */
   readonly by: MemberName | undefined;
-  /** A watcher's verdict, if there is one, on a suspect or dead member. */
+  /** The failure report about a suspect or dead member, if there is one. */
   readonly silence: SilenceUpdate | undefined;
 };
 
-/** `Silence` with ages instead of instants, as of the time of sending. */
+/** A failure report on the wire, with times relative to the moment of sending. */
 export type SilenceUpdate = {
   readonly why: Silence['why'];
   readonly silentMs: number;
-  /** Undefined: permanent addresses. */
+  /** How long until the member's VIPs expire; undefined if they are permanent. */
   readonly lifetimeLeftMs: number | undefined;
 };
 
@@ -40,9 +37,8 @@ export type ClaimUpdate = { readonly kind: 'claim' } & Claim;
 export type Update = MemberUpdate | ClaimUpdate;
 
 /**
- * Sent between neighbours on a segment's ring, over that segment: when it has news, and every 50 ms while something
- * is wrong. It is small and has no piggyback, because its timing shows whether the sender lives. Between heartbeats
- * the sender's pulse goes on.
+ * Sent between neighbours on a segment when its content changes, and every 50 ms during trouble; pulse packets prove liveness in
+ * between. It is small and carries no piggybacked updates, because its timing matters.
  */
 export type Heartbeat = {
   readonly kind: 'heartbeat';
@@ -50,35 +46,32 @@ export type Heartbeat = {
   readonly incarnation: number;
   readonly segment: SegmentKey;
   readonly seq: number;
-  /** The last `seq` that came from the receiver; 0 for none. */
+  /** The last `seq` received from the recipient; 0 for none. */
   readonly ackSeq: number;
-  /**
-   * How long the receiver had been silent before that one. It tells a host that it was paused, even if its
-   * own clock does not show it.
-   */
+  /** How long the recipient was silent before `ackSeq`. It reveals a stall that the recipient's own clock may not show. */
   readonly gapMs: number;
-  /** Asks the receiver to answer at once. */
+  /** Requests an immediate reply. */
   readonly urgent: boolean;
-  /** The sender has let go of its addresses on this segment. */
+  /** The sender is isolated and has released its VIPs on this segment. */
   readonly isolated: boolean;
-  /** The sender's view of the receiver's claims equals what the receiver last said of them in `ownDigest`. */
+  /** The sender's copy of the recipient's claims matches the recipient's last `ownDigest`. */
   readonly claimsMatch: boolean;
-  /** Digests of the sender's own claims and of its whole table of claims (`claims.ts`). */
+  /** Digests of the sender's own claims and of its whole claim table (`claims.ts`). */
   readonly ownDigest: number;
   readonly tableDigest: number;
-  /** How long the sender's addresses stay in its kernel if its lbd stops now; undefined when permanent. */
+  /** How long the sender's VIPs stay in its kernel if lbd stops now; undefined if they are permanent. */
   readonly lifetimeLeftMs: number | undefined;
 };
 
 /**
- * The key that signs the sender's pulse, for a neighbour on the segment on which the message comes. It is not in
- * heartbeats, because older versions of lbd, which have no pulse, refuse fields that they do not know.
+ * Gives a neighbour the key that signs the sender's pulse packets. A separate message, because older versions reject unknown
+ * heartbeat fields.
  */
 export type PulseKeyNotice = {
   readonly kind: 'pulse-key';
   readonly from: MemberName;
   readonly key: PulseKey;
-  /** Asks for the receiver's key. */
+  /** Requests the recipient's key in return. */
   readonly asks: boolean;
 };
 
@@ -87,7 +80,7 @@ export type Ping = {
   readonly kind: 'ping';
   readonly from: MemberName;
   readonly seq: number;
-  /** The member that is to answer. Another member that has got its address must not. */
+  /** The member that should ack. Another member that now has its IP must not. */
   readonly target: MemberName;
   readonly updates: readonly Update[];
 };
@@ -108,7 +101,7 @@ export type Ack = {
   readonly updates: readonly Update[];
 };
 
-/** From a member that was asked to ping another and has no answer so far. It shows that the asker's own link works. */
+/** A relay's notice that the target has not acked yet. It shows that the requester's own link works. */
 export type Nack = { readonly kind: 'nack'; readonly from: MemberName; readonly seq: number };
 
 export type Gossip = {
@@ -117,7 +110,7 @@ export type Gossip = {
   readonly updates: readonly Update[];
 };
 
-/** A watcher's verdict on a silent member, to those that may have to act on it. */
+/** A neighbour's report that `target` has failed, sent directly to the members that may have to act. */
 export type VerdictMessage = {
   readonly kind: 'verdict';
   readonly from: MemberName;
@@ -127,11 +120,11 @@ export type VerdictMessage = {
   readonly silence: SilenceUpdate;
 };
 
-/** The owner sends `offer`. The heir adds the address, announces it and sends `taken`. Then the owner lets go. */
+/** The owner sends `offer`. The standby adds and announces the VIP, and sends `taken`. The owner then removes the VIP. */
 export type HandOver = {
   readonly kind: 'offer' | 'taken' | 'declined' | 'request';
   readonly from: MemberName;
-  /** Identifies the exchange. The message is repeated until it is answered. */
+  /** Identifies the hand-over. The message is repeated until it gets a reply. */
   readonly seq: number;
   /** At most MAX_HANDOVER_CLAIMS. `taken` has the new owner and epoch, the others have the current claims. */
   readonly claims: readonly Claim[];
@@ -139,20 +132,20 @@ export type HandOver = {
 
 export type HandOverDone = { readonly kind: 'released'; readonly from: MemberName; readonly seq: number };
 
-/** Both sides of a push/pull; TCP only, any size up to MAX_STATE_BYTES. */
+/** Either direction of a push/pull. TCP only, up to MAX_STATE_BYTES. */
 export type State = {
   readonly kind: 'state';
   readonly from: MemberName;
-  /** Whether the receiver should send its own in return. */
+  /** Whether the recipient should reply with its own state. */
   readonly wantsReply: boolean;
   readonly members: readonly MemberUpdate[];
   readonly claims: readonly Claim[];
 };
 
-/** The first message on a watch connection, which says who watches. */
+/** The first message on a neighbour's TCP connection, which identifies the sender. */
 export type Hello = { readonly kind: 'hello'; readonly from: MemberName; readonly incarnation: number };
 
-/** To all neighbours before a planned end: `restarting` keeps the addresses in the kernel. */
+/** Sent to all neighbours before a planned exit. With `restarting`, the VIPs stay in the kernel. */
 export type Farewell = {
   readonly kind: 'farewell';
   readonly from: MemberName;
@@ -180,14 +173,11 @@ export type Message =
 export const MAX_PACKET_BYTES = 1_400;
 /** Room for the updates in one packet, after the overhead and the message's own fields. */
 export const MAX_UPDATES_BYTES = 1_200;
-/**
- * Enough for MAX_SEGMENTS of v6 and the longest names of a host and its Node. Extension fields count towards it, so that
- * every update fits a packet.
- */
+/** Fits MAX_SEGMENTS IPv6 segments and the longest host and Node names. Includes extension fields, so that every update fits a packet. */
 export const MAX_META_BYTES = 1_024;
 export const MAX_EXTENSIONS = 16;
 export const MAX_SEGMENTS = 16;
-/** A host with more of them says that it is unready for all. */
+/** Limits `MemberMeta.unready`. A host with more unready VIPs reports that it is unready for all. */
 export const MAX_UNREADY = 64;
 export const MAX_HANDOVER_CLAIMS = 64;
 export const MAX_STATE_BYTES = 12 * 1024 * 1024;

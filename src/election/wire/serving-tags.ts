@@ -2,17 +2,17 @@ import type { NodeChoice, TagSet } from '../types.ts';
 import { hashText } from './rank.ts';
 
 /**
- * Tags by which a host confirms that it serves routed VIPs that have label selectors. Routed VIPs have no claims, and hosts' copies of
- * labels and configuration may differ. So a host leaves such a VIP to another one only on that host's own word.
+ * Gossip tags by which a host confirms that it serves routed VIPs with node selectors. Routed VIPs have no claims, and hosts may see
+ * different labels or configuration, so a host leaves such a VIP to another only after that host's confirmation.
  */
 
-/** The host's tags cover all choices of pools, or of Services. Without that tag, a host is taken to serve what it may. */
+/** Tag: the host's serving tags for pools (below: Services) are complete. Without it, a host is assumed to serve every VIP that it may. */
 const LISTS_POOLS = hashText('lists node choices of pools');
 const LISTS_SERVICES = hashText('lists node choices of services');
-/** For each of the two lists, so that annotations cannot displace pools. Overflow: the host does not send that list. */
+/** Applies to pools and to Services separately, so that annotations cannot displace pools. Overflow: the host omits that list. */
 export const MOST_SERVING_TAGS = 12;
 
-/** The host's preference rank by its own labels. `unranked`: it has the VIPs, but no host should yield to it by preference. */
+/** A host's preference rank by its own labels. `unranked`: it serves the VIPs, but no host should withdraw in its favour. */
 export type ServingRank = number | 'unranked';
 
 function servingTag({ key }: NodeChoice, rank: ServingRank): number {
@@ -29,7 +29,7 @@ export function advertisedServing(
   return [...listOf(LISTS_POOLS, false), ...listOf(LISTS_SERVICES, true)].sort((left, right) => left - right);
 }
 
-/** Whether the member says that it serves VIPs of this choice at this rank; undefined when it sends no such tags. */
+/** Whether the member confirms that it serves VIPs with these selectors at this rank; undefined if it sends no such tags. */
 export function saysItServes({ hashes }: TagSet, choice: NodeChoice, rank: ServingRank): boolean | undefined {
   const isListed = hashes.has(choice.isOfService ? LISTS_SERVICES : LISTS_POOLS);
   return isListed ? hashes.has(servingTag(choice, rank)) : undefined;

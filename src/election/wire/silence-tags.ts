@@ -3,9 +3,9 @@ import type { MemberMeta, MemberName, SegmentKey, TagSet } from '../types.ts';
 import { MAX_UNREADY } from './message.ts';
 import { hashText } from './rank.ts';
 
-/** The tags in a member's list `unready` (`member-tags.ts`) by which it reports VIPs of its neighbours that do not answer. */
+/** Gossip tags by which a member reports silent VIPs: those for which a live owner does not answer ARP or NDP. */
 
-/** `isAll`: no VIP of the owner answers on that segment. Otherwise `ips` do not. */
+/** The silent VIPs of one owner on a segment: all of them if `isAll`, otherwise `ips`. */
 export type SilenceReport = {
   readonly owner: MemberName;
   readonly segment: SegmentKey;
@@ -13,27 +13,27 @@ export type SilenceReport = {
   readonly ips: ReadonlySet<Ip>;
 };
 
-/** Marks a member with reports, so that readers need not hash anything for other members. */
+/** Marks a member that reports silent VIPs, so that readers need not hash anything for other members. */
 export const HAS_SILENCE = hashText('silence');
-/** Marks an owner that has a report against it, so that readers hash only the VIPs of that owner. */
+/** Names an owner with silent VIPs, so that readers hash only that owner's VIPs. */
 export const ownerTag = (owner: MemberName): number => hashText(`silence of ${owner}`);
 export const segmentTag = (owner: MemberName, key: SegmentKey): number =>
   hashText(`silence of ${owner} on ${key}`);
 export const vipTag = (owner: MemberName, ip: Ip): number => hashText(`silence of ${owner} at ${ip}`);
 
-/** The member has `verify_vips = false`. */
+/** Tag: the member has `verify_vips = false`. */
 export const VERIFIES_NOTHING = hashText('verifies nothing');
-/** The member's probes get no reply on that segment, not even from a witness. */
+/** Tag: the member's ARP or NDP probes on the segment get no reply, not even from a gateway or another member. */
 export const cannotVerifyTag = (key: SegmentKey): number => hashText(`cannot verify ${key}`);
 
-/** Marks a member on which VIPs have been silent (`failover/silence-history.ts`). */
+/** Marks a member that recently failed to answer for its own VIPs (`failover/silence-history.ts`). */
 export const WAS_SILENT = hashText('was silent');
 export const wasSilentTag = (subject: Ip | SegmentKey): number => hashText(`was silent for ${subject}`);
 
 /** A layer 2 VIP and its segments. A routed VIP has none. */
 export type SilenceSubject = { readonly ip?: Ip; readonly groups?: readonly { readonly key: SegmentKey }[] };
 
-/** Whether the member says that this VIP, or all its VIPs on that segment, did not answer there. */
+/** Whether the member reports that it recently failed to answer for this VIP, or for all its VIPs on the segment. */
 export function wasSilent({ hashes }: TagSet, { ip, groups }: SilenceSubject): boolean {
   if (!hashes.has(WAS_SILENT) || ip === undefined || groups === undefined) return false;
   return [ip, ...groups.map(({ key }) => key)].some((subject) => hashes.has(wasSilentTag(subject)));
@@ -55,7 +55,7 @@ export function canVerify({ list, hashes }: TagSet & { readonly list: unknown },
   return list !== 'all' && !hashes.has(VERIFIES_NOTHING) && !hashes.has(cannotVerifyTag(key));
 }
 
-/** The most important first. */
+/** Encodes reports as tags, the most important first. */
 export function silenceTags(reports: readonly SilenceReport[]): readonly number[] {
   if (reports.length === 0) return [];
   const whole = reports.filter(({ isAll }) => isAll);
@@ -67,10 +67,10 @@ export function silenceTags(reports: readonly SilenceReport[]): readonly number[
   ];
 }
 
-/** Adds as many of the tags as fit. They displace nothing. */
+/** Adds as many of the tags as fit into the free room. */
 export function withSilence(unready: MemberMeta['unready'], tags: readonly number[]): MemberMeta['unready'] {
   if (unready === 'all') return unready;
-  // One place is for the weight of a member that is booting.
+  // Reserve one entry for the weight of a booting member.
   const fitting = tags.slice(0, Math.max(0, MAX_UNREADY - 1 - (unready?.length ?? 0)));
   if (fitting.length === 0) return unready;
   return [...new Set([...(unready ?? []), ...fitting])].sort((left, right) => left - right);

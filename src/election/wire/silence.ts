@@ -2,7 +2,7 @@ import { after, type Instant, NEVER } from '../../lib/time.ts';
 import type { Refusal, Silence } from '../types.ts';
 import type { SilenceUpdate } from './message.ts';
 
-/** Why a member counts as gone, for people. */
+/** The text for each reason why a member counts as gone. */
 export const SILENCE_WORDS: Readonly<Record<Silence['why'] | Refusal, string>> = {
   silent: 'it sends no heartbeats',
   'process-gone': 'its lbd exited',
@@ -12,7 +12,7 @@ export const SILENCE_WORDS: Readonly<Record<Silence['why'] | Refusal, string>> =
   refused: 'its gossip is rejected here',
 };
 
-/** Converts a silence for another member, which has another clock: ages instead of instants. */
+/** Converts a failure report for sending: instants become ages, because the receiver has another clock. */
 export function toSilenceUpdate(silence: Silence, now: Instant): SilenceUpdate {
   const { why, lastHeardAt, lifetimeEndsAt } = silence;
   return {
@@ -22,14 +22,14 @@ export function toSilenceUpdate(silence: Silence, now: Instant): SilenceUpdate {
   };
 }
 
-/** Converts a silence that another member sent. The time on the way makes it look shorter, never longer. */
+/** Converts a received failure report. Network delay makes the silence look shorter, never longer. */
 export function fromSilenceUpdate(update: SilenceUpdate, now: Instant): Silence {
   const { why, silentMs, lifetimeLeftMs } = update;
   const lifetimeEndsAt = lifetimeLeftMs === undefined ? NEVER : after(now, lifetimeLeftMs);
   return { why, lastHeardAt: after(now, -silentMs), lifetimeEndsAt };
 }
 
-/** Of two reasons the one that is better informed wins: what a host says of itself, then what its watch connection showed. */
+/** The better informed reason wins: what a host announced itself, then what its TCP connection showed. */
 const REASON_RANK: Readonly<Record<Silence['why'], number>> = {
   silent: 0,
   'process-gone': 1,
@@ -37,7 +37,7 @@ const REASON_RANK: Readonly<Record<Silence['why'], number>> = {
   restarting: 3,
 };
 
-/** Two watchers measure the same silence a little differently. Grants do not change for a difference up to this. */
+/** Two neighbours measure the same failure slightly differently. A difference up to this does not change grants. */
 export const SILENCE_TOLERANCE_MS = 20;
 
 export function sameSilence(left: Silence | undefined, right: Silence | undefined): boolean {
@@ -50,12 +50,12 @@ function near(left: Instant, right: Instant): boolean {
   return left === right || Math.abs(left - right) <= SILENCE_TOLERANCE_MS;
 }
 
-/** Joins two reports of one silence, in any order. The later instants win, because somebody heard the member then. */
+/** Merges two reports of one failure, in any order. The later times win, because a host saw the member then. */
 export function joinSilences(known: Silence | undefined, advertised: Silence, now: Instant): Silence {
   if (known === undefined) return advertised;
   const why = REASON_RANK[known.why] >= REASON_RANK[advertised.why] ? known.why : advertised.why;
   const lastHeardAt = known.lastHeardAt > advertised.lastHeardAt ? known.lastHeardAt : advertised.lastHeardAt;
-  // A report of a lifetime that is over does not say when it ended.
+  // A report of an expired lifetime does not say when it expired.
   const isLater = advertised.lifetimeEndsAt > now && advertised.lifetimeEndsAt > known.lifetimeEndsAt;
   const lifetimeEndsAt = isLater ? advertised.lifetimeEndsAt : known.lifetimeEndsAt;
   return { why, lastHeardAt, lifetimeEndsAt };

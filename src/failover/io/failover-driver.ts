@@ -12,45 +12,44 @@ import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { Failover } from '../failover.ts';
 import type { Effect, Event, JoinOptions, MemberEffect, Pulses } from '../types.ts';
 
-/** What the election needs of the network and the disk. */
+/** The network and disk I/O that the election needs. */
 export type MemberShell = {
   readonly takePulses: () => Pulses | undefined;
   readonly perform: (effect: MemberEffect) => void;
   readonly report: (report: ElectionReport) => void;
-  /** Called for every claim that has just come, whatever its address: it proves that the NIC receives now. */
+  /** Called for every fresh ARP or NDP packet, whatever its address, because it proves that the NIC receives. */
   readonly claimHeard: (ifIndex: IfIndex, claim: WireClaim) => void;
 };
 
 export type FailoverDriverOptions = Omit<LocalDriverOptions, 'machine' | 'dispatch'> & {
   readonly settings: LocalSettings;
-  /** Nobody answered the probes for a free address. */
+  /** Called when the probes for a free address got no reply. */
   readonly onSilence: () => void;
-  /** An address of `reachability.watch()` has stopped replying, or replies again. */
+  /** Called when a target of `reachability.watch()` stops or resumes replying. */
   readonly onReachability: () => void;
   readonly onReport: (report: NamedReport) => void;
 };
 
-/** `Reachability` for the rest of the daemon. It probes only on a host that gossips. */
+/** ARP and NDP probing of other hosts, for the rest of the daemon. It works only on a host that gossips. */
 export type HostProbes = Pick<Reachability, 'of' | 'silent'> & {
-  /** Replaces the targets of one user. */
+  /** Replaces the probe targets of one caller, named by `user`. */
   readonly watch: (user: string, targets: readonly Target[]) => void;
 };
 
-/** One call of `dispatch()` handles at most this many events that its own steps caused. Further ones wait for the next turn. */
+/** One `dispatch()` handles at most this many events that its own steps caused. The rest wait for the next event loop turn. */
 export const CAUSED_LIMIT = 64;
 
 type Waiting = { readonly event: Event; readonly arrivedAt: Instant | undefined };
 
-/** Runs `Failover` on the clock, the kernel, the wire and, after `join()`, the network. Owns its timer. */
+/** Runs `Failover` with the real clock, kernel, ARP/NDP sockets and, after `join()`, gossip. Owns its timer. */
 export class FailoverDriver {
   readonly local: LocalDriver;
   readonly reachability: HostProbes;
-  /** The users that have targets. */
+  /** The callers that have probe targets. */
   readonly #watching = new Set<string>();
   readonly #options: FailoverDriverOptions;
   readonly #failover: Failover;
   #shell: MemberShell | undefined;
-  /** Events that wait for their step. */
   readonly #inbox: Waiting[] = [];
   #isStepping = false;
   readonly #timer = new DeadlineTimer((readSince) => {
@@ -79,23 +78,20 @@ export class FailoverDriver {
     };
   }
 
-  /** Takes part in the election from the next event on. */
+  /** Joins the election from the next event on. */
   join(options: JoinOptions, shell: MemberShell): Election {
     this.#shell = shell;
     return this.#failover.join(options, bootTimeMs());
   }
 
-  /**
-   * Takes an event and carries out what follows from it. If a step is under way, the event comes after it. `arrivedAt`: when
-   * a message arrived, if that was earlier.
-   */
+  /** Handles an event and performs its effects, after any running step. `arrivedAt`: when a message reached the socket. */
   dispatch(event: Event, arrivedAt?: Instant): void {
     if (this.#closed) return;
     this.#inbox.push({ event, arrivedAt });
     if (this.#isStepping) return;
     this.#isStepping = true;
     try {
-      // On a starved host each step can notice a pause and cause more events. The event loop must go on meanwhile.
+      // On a CPU-starved host each step can notice a stall and cause more events, so yield to the event loop eventually.
       for (let left = this.#inbox.length + CAUSED_LIMIT; left > 0; left--) {
         const next = this.#inbox.shift();
         if (next === undefined) break;
@@ -103,7 +99,7 @@ export class FailoverDriver {
         this.#perform(this.#failover.step(next.event, moment));
       }
     } catch (error) {
-      // A step that ended halfway leaves nothing to go on from. End the process, even if the caller catches this.
+      // A half-finished step leaves inconsistent state. Crash the process, even if the caller catches the error.
       setImmediate(() => {
         throw error;
       });
@@ -113,16 +109,16 @@ export class FailoverDriver {
     this.#timer.set(this.#inbox.length > 0 ? bootTimeMs() : this.#failover.deadline());
   }
 
-  /** A station on the wire claims an address. Most claims do not concern the addresses of this host. */
+  /** Handles an ARP or NDP packet in which a machine claims an address. Most are not about our VIPs. */
   claimHeard(ifIndex: IfIndex, claim: WireClaim, at: Instant, hasWaited: boolean): void {
-    // A queued frame does not prove that the NIC still receives. It would delay the release after a cut (safety rule 1).
+    // A queued frame does not prove that the NIC still receives, and would delay the release after an isolation (safety rule 1).
     if (!hasWaited) this.#shell?.claimHeard(ifIndex, claim);
     this.local.claimHeard(claim);
     if (this.#failover.isConcernedBy(claim, ifIndex, at))
       this.dispatch({ kind: 'claim-heard', ifIndex, claim });
   }
 
-  /** A reply that the addresses must not hear may still be one to a probe of `reachability`. */
+  /** A reply that the layer 2 machine must ignore may still answer a probe of `reachability`. */
   replyHeard(ifIndex: IfIndex, claim: WireClaim, at: Instant): void {
     if (this.#failover.reachability.heard(claim, ifIndex, at)) this.dispatch({ kind: 'time-passed' });
   }
@@ -131,12 +127,12 @@ export class FailoverDriver {
     return this.#failover.silence();
   }
 
-  /** The other member that has a NIC with this hardware address. */
+  /** The other member that has a NIC with this MAC. */
   memberWith(mac: Mac): ReturnType<Failover['memberWith']> {
     return this.#failover.memberWith(mac);
   }
 
-  /** Stops renewing; what is in the kernel stays there until its lifetime ends. */
+  /** Stops renewing VIPs. They stay in the kernel until they expire. */
   close(): void {
     this.#closed = true;
     this.#timer.close();

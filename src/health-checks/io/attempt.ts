@@ -15,31 +15,28 @@ import {
   judgeUnauthorized,
 } from '../responses.ts';
 
-/** A plugin that provides credentials may hang. */
+/** A kubeconfig exec plugin may hang. */
 const CREDENTIALS_WAIT_MS = 1_000;
 const MAX_BODY_BYTES = 64 * 1_024;
 const HEADERS = { accept: '*/*', 'user-agent': 'lbd' };
 
-/** Credentials. The agent sends nothing to a server that is not an API server of the same cluster. */
+/** lbd's credentials. The agent connects only to an API server of the same cluster. */
 export type Identity = { readonly headers: Readonly<Record<string, string>>; readonly agent: Agent };
-/** Fails with the reason why lbd has no credentials to send. */
+/** Returns lbd's credentials, or why it has none. */
 export type Identify = () => Promise<Result<Identity, string>>;
 
 export type AttemptOptions = {
   readonly check: CheckConfig;
   /** Undefined for a TCP check. */
   readonly agent: Agent | undefined;
-  /** For the second request after a 401. */
+  /** Provides the credentials for a second request after a 401. */
   readonly identify: Identify;
   readonly deadlineMs: number;
-  /** The server has responded on this connection, without credentials. It may stay open after the attempt. */
+  /** Called when the server responds on a connection without credentials, which may stay open after the attempt. */
   readonly onResponding: (socket: Socket) => void;
 };
 
-/**
- * One attempt at a check, from the connection to the end of the last body. It has one deadline and one verdict, whatever the server
- * does: the deadline does not depend on any event of a socket.
- */
+/** One run of a health check, from connecting to the end of the body. It has one result, and one deadline that no socket event extends. */
 export class Attempt {
   readonly #options: AttemptOptions;
   readonly #verdict = Promise.withResolvers<CheckAnswer>();
@@ -49,7 +46,7 @@ export class Attempt {
   #pending: { destroy(): void } | undefined;
   #socket: Socket | undefined;
   #hasCredentials = false;
-  /** What has come back so far. */
+  /** How far the attempt got, for the timeout message. */
   #progress = 'got no connection';
 
   constructor(options: AttemptOptions) {
@@ -75,7 +72,7 @@ export class Attempt {
     this.#end({ verdict: 'bad', reason: `${this.#request} ${this.#progress} ${when}` });
   }
 
-  /** The first call decides. */
+  /** Only the first call sets the result. */
   #end(answer: CheckAnswer): void {
     this.#isOver = true;
     clearTimeout(this.#timer);
@@ -84,7 +81,7 @@ export class Attempt {
     this.#pending = undefined;
   }
 
-  /** What lbd is sending, for people. */
+  /** Describes the current request, for messages. */
   get #request(): string {
     const { scheme, host = 'localhost', port, path } = this.#options.check;
     const server = endpointText(this.#socket?.remoteAddress ?? host, port);
@@ -185,7 +182,7 @@ async function bodyOf(response: IncomingMessage): Promise<string> {
   return body;
 }
 
-/** Both loopback addresses, whatever /etc/hosts says. */
+/** Resolves to both loopback addresses, whatever /etc/hosts says. */
 const loopback: LookupFunction = (_host, { all }, found) => {
   if (all === true)
     found(null, [

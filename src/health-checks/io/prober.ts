@@ -12,32 +12,29 @@ let context: SecureContext | undefined;
 
 export type ProberOptions = {
   readonly check: CheckConfig;
-  /** How often to ask; default: each second. */
+  /** The interval between attempts. Default: one second. */
   readonly everyMs?: () => number;
-  /** Wait this long before the first attempt. */
+  /** The delay before the first attempt. */
   readonly delayMs?: number;
   /** An attempt fails after this long, and the next one uses a new connection. Default: 10 s. */
   readonly deadlineMs?: number;
   /** Called once for each attempt. */
   readonly onAnswer: (answer: CheckAnswer) => void;
-  /** The certificate of the server, when it changes. */
+  /** Called when the server's certificate changes. */
   readonly onCertificate?: (certificate: ServerCertificate) => void;
   readonly identify: Identify;
 };
 
-/** What made lbd ask: a second passed, and the last connection was still open or not; or the server has just closed it. */
+/** What triggered an attempt: the interval, with the last connection `open` or `closed`; or the server closing the connection. */
 type Why = 'open' | 'closed' | 'just-closed';
 
-/**
- * Repeats one check, one attempt at a time. It keeps a connection open, because a server that exits closes it within milliseconds. Then the
- * next attempt starts at once, and shows whether the port is still open.
- */
+/** Repeats a health check, one attempt at a time. It keeps a connection open, and checks again at once when an exiting server closes it. */
 export class Prober {
   readonly #options: ProberOptions;
   readonly #agent: HttpAgent | undefined;
   #timer: NodeJS.Timeout | undefined;
   #attempt: Attempt | undefined;
-  /** Whether a connection that the server closes means something. Some servers close each one after the answer. */
+  /** Whether a closed connection suggests that the server exited. Some servers close each connection after the response. */
   #isCloseNews = true;
   /** The connection of the last response. */
   #socket: Socket | undefined;
@@ -49,9 +46,9 @@ export class Prober {
     const { scheme } = options.check;
     const settings = { keepAlive: true, maxSockets: 1 };
     if (scheme === 'http') this.#agent = new HttpAgent(settings);
-    // What answers on this port gets the clients anyway, whatever its certificate says.
+    // Do not verify the certificate: whatever listens on this port gets the clients anyway.
     if (scheme === 'https') {
-      // One for all checks: it has the certificates of all authorities.
+      // All checks share one TLS context, because it holds all CA certificates.
       context ??= createSecureContext();
       this.#agent = new HttpsAgent({ ...settings, secureContext: context, rejectUnauthorized: false });
     }
@@ -74,7 +71,7 @@ export class Prober {
     const answer = await this.#attempt.verdict;
     this.#attempt = undefined;
     if (this.#isClosed) return;
-    // Whatever the verdict: a failing server that closes each connection must not be asked without a pause either.
+    // Do this for failures too: a failing server that closes each connection must not be checked in a tight loop.
     if (why !== 'closed') this.#isCloseNews = why === 'open';
     const pauseMs = Math.max(0, askedAt + (everyMs?.() ?? 1_000) - performance.now());
     this.#timer = setTimeout(
@@ -84,12 +81,12 @@ export class Prober {
     onAnswer(answer);
   }
 
-  /** Asks again at once when the server closes the connection. */
+  /** Checks again at once when the server closes this connection. */
   #watch(socket: Socket): void {
     if (this.#socket === socket) return;
     this.#socket?.destroy();
     this.#socket = socket;
-    // A connection keeps its certificate, and to read it takes a third of the time of a whole check.
+    // Read the certificate only once per connection: it cannot change, and reading it takes a third of a check's time.
     if (socket instanceof TLSSocket) this.#noteCertificate(socket);
     socket.once('close', () => {
       if (this.#socket !== socket || this.#isClosed || this.#attempt !== undefined || !this.#isCloseNews)
@@ -101,7 +98,7 @@ export class Prober {
 
   #noteCertificate(socket: TLSSocket): void {
     const { fingerprint256, subjectaltname = '', valid_to } = socket.getPeerCertificate();
-    // A resumed session may have none.
+    // A resumed TLS session may have no certificate.
     if (fingerprint256 === undefined || fingerprint256 === this.#fingerprint) return;
     this.#fingerprint = fingerprint256;
     this.#options.onCertificate?.({ names: subjectaltname, validUntilMs: Date.parse(valid_to) });
