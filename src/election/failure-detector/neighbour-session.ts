@@ -13,7 +13,7 @@ import type { PeerView } from './watch-types.ts';
  *     ▲ ◄──any packet from it───────┘ ◄──or a relayed ack─────────────────┘                           │
  *     └──────────────────────────────────a heartbeat from it──────────────────────────────────────────┘
  */
-export type SessionPhase = 'quiet' | 'nudging' | 'inquiring' | 'judged';
+export type SessionPhase = 'quiet' | 'probing' | 'probing-indirectly' | 'failed';
 
 /**
  *   closed ──open──► opening ──opened──► open ──fin, rst──► verifying ──opened, or it answers──► open, closed
@@ -127,7 +127,7 @@ export class NeighbourSession {
 
   /** When to open the TCP connection; NEVER if there is one, or if the neighbour is unresponsive. */
   get connectAt(): Instant {
-    return this.connection === 'closed' && this.armed && this.phase !== 'judged' ? this.openAt : NEVER;
+    return this.connection === 'closed' && this.armed && this.phase !== 'failed' ? this.openAt : NEVER;
   }
 
   get sentSeq(): number {
@@ -164,7 +164,7 @@ export class NeighbourSession {
     this.#ownPacketAt = now;
     this.lastHeardAt = now;
     this.member.heardAt = now;
-    if (this.phase !== 'quiet' && this.phase !== 'judged') this.calm(now);
+    if (this.phase !== 'quiet' && this.phase !== 'failed') this.calm(now);
   }
 
   /** Records pulse packets up to `at`, with gaps of at most `gapMs`. Returns how long no packet of any kind had arrived. */
@@ -197,7 +197,7 @@ export class NeighbourSession {
     const remainingMs = lifetimeLeftMs ?? Number.POSITIVE_INFINITY;
     const backInMs = Math.min(RESTART_MS, Math.max(0, remainingMs - takeoverFloorMs));
     this.excusedUntil = why === 'leaving' ? NEVER : after(now, backInMs);
-    if (this.phase !== 'judged') this.calm(now);
+    if (this.phase !== 'failed') this.calm(now);
   }
 
   /** Stops probing and restarts the silence timer. */
@@ -214,7 +214,7 @@ export class NeighbourSession {
     this.#directAt = now;
     this.udpHeardAt = now;
     this.letGoSince = undefined;
-    if (this.phase !== 'judged') this.calm(now);
+    if (this.phase !== 'failed') this.calm(now);
   }
 
   /** Like `resumed()`, and the neighbour cannot fail before its next heartbeat. */
@@ -260,6 +260,6 @@ export function viewSession(session: NeighbourSession, segment: SegmentKey): Pee
 }
 
 export function checkSession({ phase, silence, member }: NeighbourSession): void {
-  const judged = phase === 'judged';
+  const judged = phase === 'failed';
   assert(judged === (silence !== undefined) && judged === member.silent, `${member.name}: ${phase}`);
 }

@@ -133,7 +133,7 @@ export class ProbeEscalation {
   /** Probes everything that might reply: neighbours, other members on the segment, and the gateways. */
   anybody(sessions: readonly NeighbourSession[], now: Instant): void {
     for (const session of sessions)
-      if (session.phase === 'quiet' || session.phase === 'judged') this.send(session, true, now);
+      if (session.phase === 'quiet' || session.phase === 'failed') this.send(session, true, now);
     if (this.#ring.size > sessions.length) this.strangers(SEGMENT_ASKS, sessions, now);
     else {
       for (let asks = 0; asks < SEGMENT_ASKS; asks++) {

@@ -144,7 +144,7 @@ export class SegmentWatch {
     if (beat.ackSeq > session.ackedSeq && beat.ackSeq <= this.#heartbeatSender.seq)
       this.#acked(session, beat, now);
     if (!isLate && !beat.isolated) {
-      if (session.phase === 'judged') this.#revive(session, now);
+      if (session.phase === 'failed') this.#revive(session, now);
       if (!session.member.alive) this.#vouch(session, now);
     }
     // After a long gap the neighbour may have stalled without noticing. Reply at once, because the reply reports the gap.
@@ -181,7 +181,7 @@ export class SegmentWatch {
     if (isLost || at === undefined) return;
     if (!session.member.alive && session.letGoSince === undefined) this.#vouch(session, at);
     // The neighbour may not know that it stalled or was declared failed. An urgent heartbeat notifies it and forces a reply.
-    const mayNotKnow = session.phase === 'judged' || silentMs > this.#timing.isolationMs;
+    const mayNotKnow = session.phase === 'failed' || silentMs > this.#timing.isolationMs;
     if (mayNotKnow && at - session.urgentAt >= this.#timing.heartbeatMs)
       this.#probeEscalation.send(session, true, at);
   }
@@ -196,7 +196,7 @@ export class SegmentWatch {
     for (const session of this.#sessions) {
       if (session.pingSeq !== pingSeq) continue;
       session.member.heardAt = now;
-      if (session.phase !== 'judged') session.calm(now);
+      if (session.phase !== 'failed') session.calm(now);
       else if (session.silence?.why === 'silent') this.#revive(session, now);
       return;
     }
@@ -222,7 +222,7 @@ export class SegmentWatch {
     if (beat.incarnation > session.incarnation) session.incarnation = beat.incarnation;
     if (!beat.isolated) session.letGoSince = undefined;
     else if (session.letGoSince === undefined) session.letGoSince = now;
-    else if (now - session.letGoSince >= letGoMs && this.confirmed && session.phase !== 'judged') {
+    else if (now - session.letGoSince >= letGoMs && this.confirmed && session.phase !== 'failed') {
       this.#judge(session, { why: 'isolated', lastHeardAt: now, lifetimeEndsAt: now }, now);
     }
   }
@@ -399,7 +399,7 @@ export class SegmentWatch {
   /** Probes an unresponsive neighbour, and declares it failed if no host reaches it. */
   #attend(session: NeighbourSession, now: Instant): void {
     if (now >= session.verifyUntil) this.#gone(session, now);
-    if (session.phase === 'judged') {
+    if (session.phase === 'failed') {
       if (now < session.askAt) return;
       session.askAt = after(now, RECHECK_MS);
       session.pingSeq = this.#heartbeatSender.nextPing();
@@ -412,12 +412,12 @@ export class SegmentWatch {
     const inquireAt = after(lastHeardAt, inquireAfterMs);
     session.askAt = after(now, everyMs);
     if (now < inquireAt) {
-      session.phase = 'nudging';
+      session.phase = 'probing';
       if (inquireAt < session.askAt) session.askAt = inquireAt;
       return this.#probeEscalation.nudge(session, now);
     }
-    if (session.phase !== 'inquiring') {
-      session.phase = 'inquiring';
+    if (session.phase !== 'probing-indirectly') {
+      session.phase = 'probing-indirectly';
       session.inquiredAt = now;
       this.#segmentHealth.answers.ask(this.#heartbeatSender.seq, now);
       session.pingSeq = this.#heartbeatSender.nextPing();
@@ -451,7 +451,7 @@ export class SegmentWatch {
     const { member, incarnation } = session;
     const { name } = member;
     session.silence = silence;
-    session.phase = 'judged';
+    session.phase = 'failed';
     session.askAt = after(now, RECHECK_MS);
     member.silent = true;
     this.#events.push({ kind: 'verdict', name, incarnation, segment: this.key, silence });
@@ -491,7 +491,7 @@ export class SegmentWatch {
       return;
     }
     this.#connections.closeForNow(session, now);
-    if (session.phase === 'judged') return;
+    if (session.phase === 'failed') return;
     const { lastHeardAt, lifetimeEndsAt } = session;
     this.#judge(session, { why: 'process-gone', lastHeardAt, lifetimeEndsAt }, now);
   }

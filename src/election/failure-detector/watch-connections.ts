@@ -57,7 +57,7 @@ export class WatchConnections {
     }
     const isEnd = session.connection === 'open' && how !== 'timeout';
     session.openAt = after(now, OPEN_RETRY_MS * (0.5 + this.#random()));
-    if (!isEnd || !isHeeded || session.excusedUntil !== undefined || session.phase === 'judged') {
+    if (!isEnd || !isHeeded || session.excusedUntil !== undefined || session.phase === 'failed') {
       session.connection = 'closed';
       return undefined;
     }
