@@ -5,39 +5,35 @@ import { type Ip, parseIp } from '../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
 import { finalizerWords, inOneLine } from '../messages/left-alone.ts';
 
-/**
- * What this host should do now, computed whole from the latest snapshots: which addresses it should hold and, if it
- * is the allocator, which statuses it should write. Pure; the same snapshots give the same plan.
- */
+/** What follows from an allocation: the VIPs that hosts should serve and, on the allocator, the statuses to write. */
 export type Plan = {
   readonly desired: readonly DesiredAddress[];
   readonly writes: readonly StatusWrite[];
-  /** Warnings for Events on Services, for as long as they hold. `EventReporter` does not repeat them. */
+  /** Warning Events for Services, listed for as long as their cause lasts. `EventReporter` drops the repeats. */
   readonly refusals: readonly EventNote[];
 };
 
 /**
- * The source that decides which addresses this host holds:
+ * The source of the VIPs that this host serves:
  *
  *   list    the Services that the API server listed
- *   cache   the Services of the last run, and all addresses held already, which may be newer than the cache
- *   before  none: lbd keeps what it holds and adds nothing
+ *   cache   the Services in the disk cache, plus all VIPs already held, which may be newer than the cache
+ *   before  none yet: lbd keeps the VIPs that it holds and adds none
  */
 type HoldBasis = 'list' | 'cache' | 'before';
 
 type Known = {
-  /** The API server has told of all Services. */
+  /** The API server has listed all Services. */
   readonly hasServices: boolean;
   readonly hasCachedServices: boolean;
-  /** The API server listed the Nodes or refused to, in this run or an earlier one, or the cache is from before lbd asked. */
+  /** The API server listed the Nodes or denied the request, in this run or an earlier one, or the cache predates Node records. */
   readonly hasNodes: boolean;
 };
 
 /**
- * A status may name the address of a Node that is off, as k3s ServiceLB writes it. So lbd adds no address before it knows the
- * Nodes. Those of an earlier run are enough: the API server may be away for long, and Services must still work after a
- * reboot. Only a first run has to wait for the API server, and not even that one after an upgrade from an lbd that served the
- * cached Services without a record of Nodes.
+ * lbd adds no VIP before it knows the Nodes, because a status may contain the IP of a powered-off Node (k3s ServiceLB writes those).
+ * Nodes from an earlier run suffice, so that Services work after a reboot while the API server is down. Only the first run waits for
+ * the API server, unless it is an upgrade from a version that kept no record of Nodes.
  */
 export function holdBasis({ hasServices, hasCachedServices, hasNodes }: Known): HoldBasis {
   if (!hasNodes) return 'before';
@@ -50,9 +46,9 @@ export type StatusWrite = {
   readonly addresses: readonly Ip[];
   readonly kind: 'assign' | 'release';
   readonly pool: string | undefined;
-  /** Restores a status that another controller changed. */
+  /** This write restores a status that another controller overwrote. */
   readonly isRestored?: true;
-  /** What the Service asks for and cannot have, although it gets the addresses. */
+  /** The part of the Service's request that was refused, although the Service gets `addresses`. */
   readonly unmet?: Refusal;
   readonly grant?: Grant;
 };
@@ -60,13 +56,13 @@ export type StatusWrite = {
 export type PlanInput = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly allocations: readonly Allocation[];
-  /** Services with a status write under way: their allocation is newer than their status. */
+  /** Whether the Service has a pending status write, so that its allocation is newer than its status. */
   readonly isReserved: (service: Service) => boolean;
-  /** Whether the address still belongs to the Service although another controller changed the status. */
+  /** Whether the VIP still belongs to the Service although another controller overwrote the status. */
   readonly isOwn: (service: Service, ip: Ip) => boolean;
-  /** Whether the address is a host's own, so that lbd holds it nowhere. */
+  /** Whether the IP is a host's own, from the `host` pool. lbd never adds such an IP to a NIC. */
   readonly isOfHost?: (service: Service, ip: Ip) => boolean;
-  /** The Service as `allocations` have it: with the addresses that it has by now, because its network has another prefix. */
+  /** Returns the Service with its VIPs moved to the current IPv6 prefix, as the allocation saw it. */
   readonly followed?: (service: Service) => Service;
   /** This host holds the allocator's Lease, and its view of the Services is complete and live. */
   readonly mayAllocate: boolean;
@@ -112,9 +108,9 @@ export function* computePlan(input: PlanInput): Steps<Plan> {
 }
 
 /**
- * Holds only what the Service's status says, or said until another controller changed it. The API server may still refuse an
- * address that is being written. Two hosts that each trusted their own decision would then both answer. An address with a new prefix is no
- * decision: all hosts find the same one.
+ * Serve only the VIPs that are in the Service's status, or were until another controller overwrote it. The API server may reject a
+ * pending write, and two hosts that each trusted their own would both answer ARP. A VIP that follows a new IPv6 prefix is safe,
+ * because all hosts compute the same one.
  */
 function addressesToHold(allocation: Allocation, service: Service, input: PlanInput): readonly Ip[] {
   if (allocation.kind === 'release' || allocation.kind === 'refused') return [];

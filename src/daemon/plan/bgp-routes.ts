@@ -12,21 +12,21 @@ import { choosesNodes } from './node-choices.ts';
 import { serviceLabels } from './route-classes.ts';
 import type { PlannedAddress } from './vip-plan.ts';
 
-/** What BGP may tell routers about the addresses of a plan. Pure. */
+/** Converts the VIPs of a `VipPlan` to the input from which BGP computes its routes. Pure. */
 
 export type RoutingFacts = {
   readonly addresses: readonly PlannedAddress[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
-  /** Undefined while EndpointSlices are not known. */
+  /** Undefined until the EndpointSlices are listed. */
   readonly endpointsOf: EndpointsOf | undefined;
-  /** Whether the kernel of this host has the address. */
+  /** Whether the VIP is configured on this host. */
   readonly isHeld: (address: PlannedAddress) => boolean;
   readonly poolOf: (ip: Ip) => string | undefined;
-  /** Whether routers also learn of local addresses. */
+  /** Whether layer 2 VIPs are advertised over BGP, too. */
   readonly advertisesLocal: boolean;
-  /** This host is drained, but still announces its routes until routers had time to prefer other hosts. */
+  /** This host is drained, but advertises its routes until routers have had time to prefer other hosts. */
   readonly isLeaving: boolean;
-  /** The same object until a reload. */
+  /** Stays the same object until a reload, so it can be compared by identity. */
   readonly policy?: RoutingPolicy;
 };
 
@@ -35,7 +35,7 @@ export type RoutingPolicy = {
   readonly pools: readonly Pick<PoolConfig, 'name' | 'ranges'>[];
 };
 
-/** The rank of an address whose Services are not known. */
+/** The route rank of a VIP whose Services are unknown: last. */
 const UNRANKED = Number.MAX_SAFE_INTEGER;
 
 const ROUTED: Comparison<RoutedAddress> = {
@@ -54,22 +54,22 @@ const ROUTED: Comparison<RoutedAddress> = {
 };
 
 /**
- * Keeps the result for each address until its facts change: there are thousands, and few change at a time.
+ * Caches the BGP input of each VIP until its state changes. There are thousands, and few change at a time.
  *
- * It also ranks the routes for routers with `max_prefixes`: those of [[address]] first, then by the age of their Services. A route that appears
- * later ranks after all that exist, so an old Service cannot displace others by adding VIPs, by leaving an aggregate or by
- * matching other rules (safety rule 14).
+ * It also ranks the routes for peers with `max_prefixes`: `[[address]]` first, then the oldest Services. A new route ranks after all
+ * existing ones, so an old Service cannot displace others by adding VIPs, leaving an aggregate or matching other rules (safety rule
+ * 14).
  */
 export class RoutedAddresses {
   readonly #known = new Map<Ip, Known>();
   #all: readonly RoutedAddress[] = [];
-  /** A rank after those of all routes of the last reading. */
+  /** The rank for new routes: after all routes of the last `read()`. */
   #nextRank = 0;
-  /** For the addresses of one reading, by the text of the prefix. */
+  /** The aggregate routes found by the current `read()`, keyed by prefix text. */
   #aggregates = new Map<string, Aggregate>();
   #policy: RoutingPolicy | undefined;
 
-  /** Reads all facts of the addresses, in steps. */
+  /** Computes or reuses the cache entry of each advertised VIP. */
   *read(facts: RoutingFacts): Steps<Reading> {
     const reading: Known[] = [];
     this.#aggregates = new Map();
@@ -86,8 +86,7 @@ export class RoutedAddresses {
   }
 
   /**
-   * The addresses of `reading` as they are now on this host: held or not, leaving or not. What has not changed since the last call is
-   * the same object: an address, or the whole list.
+   * Updates the entries with whether this host holds each VIP and is draining. Unchanged VIPs, and an unchanged list, keep their identity.
    */
   of(reading: Reading, facts: RoutingFacts): readonly RoutedAddress[] {
     const all = reading.map((known, index) => {
@@ -151,18 +150,18 @@ export class RoutedAddresses {
   }
 }
 
-/** `from`: what decides about an address with one Service. */
+/** The cache entry of a VIP. `inputs` is the cache key, which is valid only for a VIP with one Service. */
 type Known = {
   readonly address: PlannedAddress;
   readonly isLeaving: boolean;
   readonly leastRank: number;
-  /** The labels when lbd last knew them. */
+  /** The last known labels of the VIP's Services. */
   readonly lastLabels: RoutedAddress['labels'];
   readonly from: readonly unknown[];
   readonly routed: RoutedAddress;
 };
 
-/** The addresses of one plan. It is valid until the next plan or configuration. `of()` keeps it up to date. */
+/** The cache entries for one `VipPlan`. Valid until the next plan or reload. */
 export type Reading = Known[];
 
 function isSameJson(left: unknown, right: unknown): boolean {
@@ -173,7 +172,7 @@ function isAdvertised({ kind }: PlannedAddress, { advertisesLocal }: RoutingFact
   return kind === 'virtual' || advertisesLocal;
 }
 
-/** By a change of its own Services, not of the configuration. */
+/** Whether a change to the VIP's Services, rather than to the configuration, gave it its own host route. */
 function hasLeftAggregate(before: PlannedAddress, now: PlannedAddress, { services }: RoutingFacts): boolean {
   const needsOwnRoute = (key: string) => {
     const service = services.get(key as ServiceKey);
@@ -182,7 +181,7 @@ function hasLeftAggregate(before: PlannedAddress, now: PlannedAddress, { service
   return now.route.length > before.route.length && now.services.some(needsOwnRoute);
 }
 
-/** By a change of labels, not of the configuration. A peer may get the route only now. */
+/** Whether a label change made the VIP match other BGP rules. If so, its route may be new to a peer. */
 function matchesOtherRules(
   before: RoutedAddress['labels'],
   now: RoutedAddress['labels'],
@@ -220,7 +219,7 @@ function routedAddress(address: PlannedAddress, facts: RoutingFacts, leastRank: 
   };
 }
 
-/** Why this host should not have an address; undefined when it should, or when lbd does not know. */
+/** Why this host should not hold the VIP. Undefined if it should, or if that is not known yet. */
 function absenceOf(address: PlannedAddress, { isLeaving, isHeld }: RoutingFacts): string | undefined {
   const { standing, reason, isDrained } = address;
   if (isDrained === true && isLeaving) return undefined;

@@ -1,3 +1,5 @@
+/** Finds the Nodes that may serve each VIP, from endpoints, node selectors and Node health. Pure. */
+
 import { allowsSome, excludingSelector } from '../../election/ownership/node-choice.ts';
 import type { NodeChoice, Wanted, WantedAddress } from '../../election/types.ts';
 import type { EndpointSlice, Node, NodeName, RememberedNode, Service, ServiceKey } from '../../kube/types.ts';
@@ -11,41 +13,44 @@ import { placeShared, type SharedPlace, type Sharer } from './shared-endpoints.t
 import type { StaticAddresses } from './static-addresses.ts';
 
 export type WantedInput = {
-  /** Every address that some Service has. */
+  /** Every VIP, with the Services that use it. */
   readonly desired: readonly { readonly ip: Ip; readonly services: readonly string[] }[];
-  /** Those of `desired` that are in [[address]]. */
+  /** The VIPs of `desired` that come from `[[address]]`. */
   readonly statics?: StaticAddresses;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly endpointSlices: ReadonlyMap<string, EndpointSlice>;
   readonly nodes: ReadonlyMap<NodeName, Node>;
   readonly remembered?: readonly RememberedNode[];
   readonly labels?: LabelsByName | undefined;
-  /** The pool of an address, at least if that has label selectors for nodes. */
+  /** Returns the pool of a VIP. Needed only for pools with node selectors. */
   readonly poolOf?: ((ip: Ip) => ChoosingPool | undefined) | undefined;
-  /** Whether lbd knows all EndpointSlices and Nodes, so that a missing one does not exist. */
+  /** Whether all EndpointSlices and Nodes are listed, so that a missing one really does not exist. */
   readonly endpointsSynced: boolean;
-  /** Whether hosts serve the connections to an address of these Services together. */
+  /** Whether the VIP of these Services is active-active. */
   readonly isSpread?: (ip: Ip, services: readonly Service[]) => boolean;
-  /** The nodes that may have a VIP of a `Local` Service while pods move. Default: as the endpoints say now. */
+  /** The nodes that may serve a `Local` Service's VIP while its pods move. Default: those with endpoints now. */
   readonly usable?: ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes) => Usable) | undefined;
-  /** Where Cilium replaces kube-proxy. It treats an endpoint without a `nodeName` as local on each node; kube-proxy does on none. */
+  /** Nodes where Cilium replaces kube-proxy. Cilium treats an endpoint without `nodeName` as local; kube-proxy never does. */
   readonly ciliumNodes?: ReadonlySet<string> | undefined;
   readonly fresh: boolean;
-  /** Whether pods of the Service leave the cluster with its address. Default: those of no Service do. */
+  /** Whether the Service's VIP is an egress IP. Default: false. */
   readonly isForEgress?: (service: Service) => boolean;
-  /** `last`: hosts whose Nodes have the label leave their addresses to others, and serve what no other may. */
+  /** Whether to exclude Nodes labelled `exclude-from-external-load-balancers`. `last`: use them only as a last resort. */
   readonly excludeLabelled: boolean | 'last';
   readonly excludeNetworkUnavailable: boolean;
-  /** Nodes whose hosts leave their addresses to others, and why. */
+  /** Unhealthy Nodes, each with the reason. They serve a VIP only if no other Node can. */
   readonly yieldingNodes: ReadonlyMap<string, string>;
-  /** The nodes for which some host could have an address; undefined: any node, or that is not known. */
+  /** The nodes with an lbd host that can serve the VIP. Undefined if any node can, or if that is unknown. */
   readonly nodesWithHost: (ip: Ip, isSpread: boolean) => ReadonlySet<string> | undefined;
 };
 
 export type WantedForServices = Wanted & {
-  /** Services that get no traffic on an address, and why: it follows the endpoints of others, or a host has it only for pods that leave with it. */
+  /** Services that get no traffic on a VIP, because it follows another Service's endpoints or is held only as an egress IP. */
   readonly unserved: readonly UnservedService[];
-  /** `yieldingNodes`, also before the endpoints are known. Until then, routed VIPs that depend on endpoints stay as they are anyway. */
+  /**
+   * The unhealthy Nodes for routed VIPs. Includes labelled Nodes even before endpoints are listed, when VIPs that need endpoints stay
+   * put anyway.
+   */
   readonly yieldingForRouted?: ReadonlyMap<string, string>;
 };
 
@@ -53,14 +58,14 @@ export type UnservedService = {
   readonly ip: Ip;
   readonly key: ServiceKey;
   readonly reason: string;
-  /** It has ready endpoints, but no node counts them as local. That lasts until someone changes the Service. */
+  /** The Service's ready endpoints have no `nodeName`, so no node treats them as local. */
   readonly lacksNodeName?: true;
 };
 
-/** The addresses that the hosts share out, and the hosts that may have each of them. */
+/** Returns, for each VIP, the nodes that may serve it. */
 export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
   const endpointNodes = new Map<ServiceKey, NodesByFamily>();
-  /** Services with pods that leave with its address. */
+  /** Services whose pods use the VIP as their egress IP. */
   const leaving = new Set<ServiceKey>();
   const locals = input.endpointsSynced ? localServices(input.services) : new Set<ServiceKey>();
   if (locals.size > 0) {
@@ -114,7 +119,7 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
         .some((node) => !excluded.has(node) && hosts?.has(node) !== false && isAllowed(node));
     };
     const found = placeShared(sharers, hasHost);
-    // Pods that leave with the address need a host that passes answers on, also when no host can serve clients.
+    // An egress IP needs a host that forwards replies to the pods, even if no host can serve clients.
     const place = isForPods && found.nodes !== undefined && !hasHost(found.nodes) ? anywhere(sharers) : found;
     add(place);
     for (const { key, reason } of place.unserved)
@@ -123,7 +128,7 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
   return {
     addresses,
     excludedNodes: excluded,
-    // A labelled Node may turn out to be the only one with an endpoint.
+    // Do not demote labelled Nodes before the endpoints are listed: such a Node may have the only endpoint.
     yieldingNodes: input.endpointsSynced ? yielding : input.yieldingNodes,
     yieldingForRouted: yielding,
     ...(labels && { labels }),
@@ -133,7 +138,7 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
   };
 }
 
-/** Any host may have the address, though none of them has an endpoint of these Services. */
+/** A placement that allows any host, although none has an endpoint of these Services. */
 function anywhere(sharers: readonly Sharer[]): SharedPlace {
   const unserved = sharers.flatMap(({ key, endpoints }) =>
     endpoints === undefined ? [] : [{ key, reason: withoutHost(endpoints.nodes) }],
@@ -161,12 +166,15 @@ function knownNodes({ nodes, remembered = [] }: WantedInput): readonly KnownNode
   return [...nodes.values(), ...remembered];
 }
 
-/** Calico sets the condition when it shuts down. So after a boot without the API server, it must not exclude all hosts (safety rule 7). */
+/**
+ * Calico sets `NetworkUnavailable` when it shuts down. After a boot without the API server, that stale value must not exclude all
+ * hosts (safety rule 7).
+ */
 function hadNoNetwork({ state, networkUnavailable }: KnownNode): boolean {
   return networkUnavailable && state === 'unlisted';
 }
 
-/** The Nodes whose hosts get no share of an address while another host may have one, and why. */
+/** The Nodes that get no share of an active-active VIP while another host can serve it, each with the reason. */
 export function yieldingSpreadHosts({
   excludedNodes: excluded,
   yieldingNodes,
@@ -192,7 +200,7 @@ function wantedAddress(
   };
 }
 
-/** Oldest first, in the same order on every host. */
+/** Sorts Services oldest first, in the same order on every host. */
 function byAge(
   keys: readonly ServiceKey[],
   services: ReadonlyMap<ServiceKey, Service>,
@@ -201,7 +209,7 @@ function byAge(
   return keys.toSorted((left, right) => createdAt(left) - createdAt(right) || (left < right ? -1 : 1));
 }
 
-/** By address family: kube-proxy sends IPv6 traffic only to IPv6 endpoints, and IPv4 traffic only to IPv4 ones. */
+/** Endpoint nodes per IP family: kube-proxy sends traffic only to endpoints of the same family. */
 type NodesByFamily = Readonly<Record<Family, FoundNodes>>;
 
 type FoundNodes = EndpointNodes & { readonly lacksNodeName: boolean };
@@ -230,8 +238,8 @@ function slicesOf(
 }
 
 /**
- * kube-proxy still sends to a terminating endpoint (KEP-1669) that serves, or that counts as ready because its Service publishes addresses
- * that are not ready.
+ * The nodes with usable endpoints. kube-proxy also uses a terminating endpoint (KEP-1669) if it is serving, or ready because of
+ * `publishNotReadyAddresses`.
  */
 function nodesOf(
   slices: readonly EndpointSlice[],
@@ -256,7 +264,7 @@ function nodesOf(
   return { ready, terminating, lacksNodeName: hasNodeless && ready.size + terminating.size === 0 };
 }
 
-/** Nodes with a ready endpoint. If there is none anywhere, those with a terminating one. */
+/** The nodes with a ready endpoint or, if there is none anywhere, those with a terminating one. */
 function usableNow({ ready, terminating }: EndpointNodes): Usable {
   const isLastResort = ready.size === 0 && terminating.size > 0;
   return { nodes: isLastResort ? terminating : ready, isLastResort };

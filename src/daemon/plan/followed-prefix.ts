@@ -5,25 +5,25 @@ import { isUniqueLocal, networkOf, withPrefix } from '../../lib/host-part.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, parseIp } from '../../lib/ip.ts';
 
 /**
- * The addresses of a Service with host parts after a prefix change. Hosts do not see the same prefixes: one that rebooted never learns a
- * deprecated one, and gossip does not say which are deprecated. So the rule depends on who has the prefix of an address:
+ * Rewrites a Service's IPv6 VIPs after the network's prefix changes; the host part of each VIP stays. Hosts may see different
+ * prefixes: a rebooted host never learns a deprecated one, and gossip does not say which are deprecated. So:
  *
- *   prefix of the address                           address with the present prefix   the address itself
- *   only on hosts outside the present network       not added                         stays
+ *   the VIP's prefix is                             VIP with the current prefix       old VIP
+ *   only on hosts outside the current network       not added                         stays
  *   preferred on this host as well                  added first, if it is missing     stays
  *   deprecated here, or only on other hosts         first                             stays
- *   on no living host                               first                             is removed
+ *   on no live host                                 first                             is removed
  *
- * A unique local address never replaces a global one: the router may be about to get another prefix. Pure.
+ * A unique local address never replaces a global one, because the router may be about to get a new prefix. Pure.
  */
 export type Networks = {
-  /** The network in which this host gives out addresses. */
+  /** The prefix from which this host allocates VIPs. */
   readonly present: Prefix;
-  /** As text: the networks that are not deprecated on this host. */
+  /** The prefixes that are not deprecated on this host, as text. */
   readonly preferred: ReadonlySet<string>;
-  /** Those of all living hosts, deprecated or not. */
+  /** The prefixes of all live hosts, deprecated or not. */
   readonly existing: ReadonlySet<string>;
-  /** Those that this host lacks, of hosts that are not in the present one. They may be on another link. */
+  /** Prefixes that only hosts outside the current network have. Those hosts may be on another link. */
   readonly foreign: ReadonlySet<string>;
 };
 
@@ -45,19 +45,19 @@ export function followPrefix(
       continue;
     }
     const network = formatPrefix(networkOf(ip));
-    // Hosts may disagree on which of two preferred prefixes is newer. The order must not change with the allocator.
+    // Hosts may disagree on which preferred prefix is newer. Keep the order, so that a new allocator does not change it.
     const keepsOrder = networks.preferred.has(network) && ingress.some((each) => each.ip === successor);
     if (!keepsOrder) add({ ...entry, ip: successor });
     if (!networks.existing.has(network)) continue;
     add(entry, ip);
     former.push(ip);
   }
-  // Prefixes can stay valid for weeks. The oldest ones make room, or an IPv4 address behind them would be cut off.
+  // Prefixes can stay valid for weeks. Drop the oldest, or the limit on VIPs would cut off an IPv4 VIP that follows.
   for (const ip of former.toReversed()) if (found.size > MOST_ADDRESSES) found.delete(ip);
   return [...found.values()];
 }
 
-/** The address with the present prefix; undefined when `ip` has it, or stays as it is. */
+/** Returns `ip` with the current prefix. Undefined if it already has that prefix or must not change. */
 function successorOf(ip: Ip, { present, foreign }: Networks, pools: Pools): Ip | undefined {
   if (familyOf(ip) === 'v4' || isInPool(locate(pools, ip)) || foreign.has(formatPrefix(networkOf(ip))))
     return undefined;

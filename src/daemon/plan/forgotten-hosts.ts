@@ -2,18 +2,18 @@ import { parseIp } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import type { KnownAddress } from '../state/hosts/host-addresses.ts';
 
-/** Decides which host `lbctl forget` means, and whether it may be forgotten. Pure. */
+/** Resolves the argument of `lbctl forget` to a host, and checks that the host may be forgotten. Pure. */
 
 export type KnownHosts = {
-  /** Includes this host. `isRunning`: alive or suspect. */
+  /** The gossip members, including this host. `isRunning`: alive or suspect. */
   readonly members: readonly { readonly name: string; readonly node: string; readonly isRunning: boolean }[];
-  /** The present and former IPs of members and Nodes. */
+  /** The current and former IPs of members and Nodes. */
   readonly addresses: readonly Pick<KnownAddress, 'ip' | 'kind' | 'name' | 'node' | 'goneAt'>[];
 };
 
 /**
- * The names that a removed host had, as a member and as a Node; the member's comes first. Empty for an IP that lbd does not know, or
- * whose host is still there with other IPs. Fails with a message for the operator.
+ * Returns the member name and then the Node name of a removed host, or an error for the operator. Returns no names for an IP that is
+ * unknown, or whose host still exists with other IPs.
  */
 export function namesToForget(subject: string, known: KnownHosts): Result<readonly string[], string> {
   const ip = parseIp(subject);
@@ -23,7 +23,7 @@ export function namesToForget(subject: string, known: KnownHosts): Result<readon
   return ok(all.some((name) => isInUse(name, known)) ? [] : all);
 }
 
-/** Whether a host has this name or IP now. A request to forget it is then outdated. */
+/** Whether a running host has this name or IP, which makes a request to forget it obsolete. */
 export function isBack(subject: string, { members, addresses }: KnownHosts): boolean {
   return (
     members.some(({ name, isRunning }) => isRunning && name === subject) ||
@@ -45,7 +45,7 @@ function byName(subject: string, known: KnownHosts): Result<readonly string[], s
     : fail(`no host is named ${JSON.stringify(subject)}; see "lbctl members"`);
 }
 
-/** All names of the hosts that have one of these names. */
+/** The member and Node names of all hosts that have one of `names`. */
 function namesOf(given: readonly string[], { members, addresses }: KnownHosts): readonly string[] {
   const hosts = [...members, ...addresses.toSorted((left, right) => left.kind.localeCompare(right.kind))];
   const found = hosts.filter(({ name, node }) => given.includes(name) || given.includes(node));

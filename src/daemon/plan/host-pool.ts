@@ -3,17 +3,13 @@ import type { PoolConfig } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 
-/** The addresses that Services get from the pool with `addresses = ["host"]`. Pure. */
+/** The host pool (`addresses = ["host"]`), which gives Services the host's own IPs as VIPs. Pure. */
 
-/** The pool; undefined when the configuration has none. */
 export function hostPoolOf(pools: readonly PoolConfig[]): PoolConfig | undefined {
   return pools.find(({ rules }) => rules?.isOfHost === true);
 }
 
-/**
- * One address of each family on the NICs that the configuration selects for the pool: the one that Services have (`inUse`), or else
- * the first.
- */
+/** Picks one host IP per family from the pool's NICs: the one that Services already use, or else the first. */
 export function hostPoolAddresses(
   pool: Pick<PoolConfig, 'name'>,
   view: HostView,
@@ -28,7 +24,7 @@ export function hostPoolAddresses(
   });
 }
 
-/** The pools, with these addresses in that of the host. */
+/** Returns the pools, with `addresses` as the ranges of the host pool. */
 export function withHostAddresses(
   pools: readonly PoolConfig[],
   addresses: readonly Ip[],

@@ -7,9 +7,8 @@ import { compareIps, type Ip } from '../../lib/ip.ts';
 import { unservedStatus } from '../messages/unserved-status.ts';
 
 /**
- * Limits the local addresses that the hosts with gossip share out. Beyond the limit their tables of claims would differ, and
- * an address could have two owners. Namespaces share the limit fairly, and within each the oldest Services come first. That is
- * the same choice on every host and after every restart. No host announces the others, and status says so. Pure.
+ * Caps the number of layer 2 VIPs in the election. Beyond the cap, the hosts' claim tables would differ and a VIP could have two
+ * owners. Namespaces get fair shares, oldest Services first, so every host makes the same choice. Pure.
  */
 export function limitShared(
   local: readonly DesiredAddress[],
@@ -22,7 +21,7 @@ export function limitShared(
   readonly unserved: readonly AddressStatus[];
 } {
   if (local.length <= limit) return { local, wanted, unserved: [] };
-  // Those of [[address]] come first.
+  // VIPs of `[[address]]` come first.
   const isStatic = ({ ip }: DesiredAddress) => wanted.addresses.get(ip)?.rule !== undefined;
   const since = new Map<Ip, number>(
     local.map((address) => [address.ip, isStatic(address) ? 0 : oldestUser(address, services)]),
@@ -46,7 +45,7 @@ export function limitShared(
   };
 }
 
-/** When the oldest Service of the address was created. An address without a known Service comes last. */
+/** The creation time of the VIP's oldest Service. A VIP without a known Service sorts last. */
 function oldestUser(
   { services: users }: DesiredAddress,
   services: ReadonlyMap<ServiceKey, Pick<Service, 'createdAt'>>,

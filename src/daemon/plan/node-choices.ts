@@ -6,16 +6,16 @@ import { ANNOTATIONS, type Annotation, annotationValue } from '../../lib/annotat
 import { anyOfText, parseValidSelector } from '../../lib/label-selector.ts';
 import { memoize } from '../../lib/memoize.ts';
 
-/** Combines the label selectors of a pool and of the Services that use a VIP. Pure. */
+/** Combines the node selectors of a pool with those of the Services that use a VIP. Pure. */
 
 export type ChoosingPool = { readonly name: string; readonly rules?: PoolRules | undefined };
 
-/** A selector as text: where it was written, and its alternatives. */
+/** A selector as text: the annotation or key that it comes from, and its alternatives. */
 type Written = readonly [source: string, anyOf: readonly string[]];
 
 const CHOICES_REMEMBERED = 4_096;
 
-/** Undefined when there are no selectors. An invalid annotation is ignored; the allocation warns of it. */
+/** Returns undefined if there are no selectors. Ignores an invalid annotation, for which the allocation emits a warning. */
 export function nodeChoice(
   pool: ChoosingPool | undefined,
   services: readonly Service[] = [],
@@ -52,7 +52,7 @@ function poolChoice(pool: ChoosingPool): NodeChoice | undefined {
   return ofPools.get(pool);
 }
 
-/** A Service's preferences come before those of its pool. */
+/** A Service's preferred nodes rank before those of its pool. */
 function combine(
   pool: ChoosingPool | undefined,
   required: readonly Written[],

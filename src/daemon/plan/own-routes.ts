@@ -17,14 +17,14 @@ import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import type { EligibleHosts, RouteClass } from '../state/eligible-hosts.ts';
 import type { RoutingFault } from '../state/hosts/outage-watch.ts';
 
-/** What this host says in gossip about its routed VIPs, by the decisions of a plan. Pure. */
+/** Computes the gossip tags that tell other hosts which routed VIPs this host serves, and to which BGP peers. Pure. */
 
 export type OwnRoutes = {
-  /** See `serving-tags.ts`. Absent when no routed VIP has selectors. */
+  /** The node selectors whose VIPs this host serves (`serving-tags.ts`). Absent if no routed VIP has selectors. */
   readonly serving?: readonly number[];
-  /** See `route-tags.ts`. Absent when there are no routed VIPs. */
+  /** Which BGP peers get this host's routes (`route-tags.ts`). Absent if there are no routed VIPs. */
   readonly routeTags?: readonly number[];
-  /** The reach of some routed VIP is `down`. */
+  /** The BGP sessions for at least one routed VIP are down. */
   readonly isAnyDown?: boolean;
 };
 
@@ -34,7 +34,7 @@ type Facts = {
   readonly isHeld?: ((ip: Ip) => boolean) | undefined;
 };
 
-/** The reach of a VIP that this host neither has nor adds, for a reason that other hosts cannot know. */
+/** The reach to advertise for a VIP that this host declines to add, for a reason that other hosts cannot see. */
 const HESITATIONS: Partial<Record<DesiredVirtual['standing'], Reach>> = { unknown: 'down', kept: 'none' };
 
 export function* ownRoutes(
@@ -44,16 +44,16 @@ export function* ownRoutes(
 ): Steps<OwnRoutes> {
   if (routed.length === 0) return {};
   const choices = new Map<NodeChoice, Set<'served' | 'left' | 'lacking'>>();
-  /** For each class, its hesitating VIPs, and one entry for all others. */
+  /** One entry per route class, plus one for each VIP that this host declines to add. */
   const reaches = new Map<RouteClass | Ip, ScopedReach>();
   const blocked = new Set<RouteClass>();
   yield* eachInSteps(routed, ({ ip, standing }) => {
     const { choice, rule } = wanted.addresses.get(ip) ?? {};
-    // A failing check has tags of its own.
+    // An `[[address]]` with a failing health check is reported by separate tags.
     const hesitation = rule !== undefined && standing === 'kept' ? undefined : HESITATIONS[standing];
     const stays = hesitation !== undefined && isHeld?.(ip) === true;
     const known = classes?.get(ip);
-    // `fault` is polled, so it may still be `down` when a session is back.
+    // Prefer the live session state: `fault` is polled, so it may still be `down` after a session has recovered.
     const isUp = known?.isUp ?? fault !== 'down';
     const isWanted = standing === 'here' || stays;
     const state = isWanted && isUp ? 'served' : isWanted || hesitation ? 'lacking' : 'left';
@@ -66,7 +66,7 @@ export function* ownRoutes(
     else if (!reaches.has(known)) reaches.set(known, { scopes: known.scopes, reach });
   });
   const labels = rules.labels?.get(self.node);
-  // One tag stands for all VIPs of a choice, and released hosts do not read the tags of single VIPs.
+  // One tag covers all VIPs with the same selectors, and older versions ignore per-VIP tags. So none of the VIPs may be missing.
   const served = [...choices].flatMap(([choice, all]) => {
     const isSelected = rules.labels === undefined || excludingSelector(choice, labels) === undefined;
     const isServed = all.has('served') && !all.has('lacking') && isSelected;
@@ -74,7 +74,7 @@ export function* ownRoutes(
       ? [[choice, fault === 'no-peer' ? 'unranked' : preferenceRank(choice, labels)] as const]
       : [];
   });
-  // Without labels this host does not know its rank. Without the list, the others go by their own labels.
+  // Without Node labels this host does not know its rank. If it omits the list, other hosts use the labels that they know.
   const isListed = choices.size > 0 && (rules.labels !== undefined || served.length < choices.size);
   const all = [...reaches.values()];
   return {

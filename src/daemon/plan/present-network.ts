@@ -7,9 +7,8 @@ import { familyOf, type Prefix, unusableReason } from '../../lib/ip.ts';
 const NOT_LASTING = IFA_F_TEMPORARY | IFA_F_DADFAILED | IFA_F_DEPRECATED;
 
 /**
- * The IPv6 network of the host, of those on the NICs that carry addresses: the newest global one, else the newest unique local one. A router
- * that got another prefix may go on to announce the old one. Networks in which other hosts are as well go first: one that only this host has
- * is none for Services. Undefined while there is none. Pure.
+ * The host's current IPv6 prefix on the selected NICs: the newest global one, else the newest unique local one. A router may keep
+ * advertising an old prefix. Returns undefined if there is none. Pure.
  */
 export function presentNetwork(
   view: Pick<HostView, 'ownAddresses' | 'selected'>,
@@ -18,7 +17,7 @@ export function presentNetwork(
   return preferredNetworks(view, addresses, () => false)[0];
 }
 
-/** The networks that are not deprecated on this host, the present one first. */
+/** This host's non-deprecated prefixes, best first. Those shared with other hosts win, because only they can carry a VIP. */
 export function preferredNetworks(
   { ownAddresses, selected }: Pick<HostView, 'ownAddresses' | 'selected'>,
   addresses: Iterable<KernelAddress>,

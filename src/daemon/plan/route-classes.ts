@@ -12,7 +12,7 @@ import { FAMILY_BITS, familyOf, type Ip } from '../../lib/ip.ts';
 import type { Labels } from '../../lib/label-selector.ts';
 import type { RouteClass } from '../state/eligible-hosts.ts';
 
-/** Groups the routed VIPs that BGP rules cannot tell apart, so that rules are evaluated, and gossiped, once for each group. Pure. */
+/** Groups the routed VIPs that all BGP rules treat alike, so that rules are evaluated and gossiped once per group. Pure. */
 
 export type ClassSources = {
   readonly rules: readonly Pick<BgpRuleConfig, 'serviceSelector'>[];
@@ -23,7 +23,7 @@ export type ClassSources = {
 
 const NO_LABELS: Labels = {};
 
-/** The result is valid for one plan. */
+/** Returns a caching lookup of a VIP's route class, valid for one reconciliation. */
 export function routeClasses(sources: ClassSources): (address: DesiredAddress) => RouteClass {
   const selectors = sources.rules.flatMap(({ serviceSelector }) =>
     serviceSelector ? [serviceSelector] : [],
@@ -53,7 +53,7 @@ export function routeClasses(sources: ClassSources): (address: DesiredAddress) =
   };
 }
 
-/** The labels of each Service that counts for `service_selector`: none for an [[address]]. Undefined when lbd does not know. */
+/** The labels of the Services that `service_selector` is matched against. Empty for an `[[address]]`; undefined if unknown. */
 export function serviceLabels(
   { services: keys }: Pick<DesiredAddress, 'services'>,
   all: ReadonlyMap<ServiceKey, Service>,

@@ -1,3 +1,5 @@
+/** Decides whether this host serves each routed VIP, and explains the decision. Pure. */
+
 import type { MemberView } from '../../election/explain.ts';
 import {
   type AddressFacts,
@@ -28,31 +30,28 @@ import type { EligibleHosts } from '../state/eligible-hosts.ts';
 
 export type VirtualFacts = {
   readonly hosts: EligibleHosts;
-  /** Without gossip, the other hosts are the Nodes, and this host has every local address that it can. */
+  /** Whether gossip is on. Without it, the Nodes stand in for the other hosts, and this host takes every layer 2 VIP it can. */
   readonly gossips: boolean;
-  /** Which nodes may serve each address. */
+  /** Which nodes may serve each VIP. */
   readonly wanted: ReadonlyMap<Ip, WantedAddress>;
-  /** Addresses for which kube-proxy of this host is not ready, and why. */
+  /** VIPs for which this host's kube-proxy is not ready, each with the reason. */
   readonly unready: ReadonlyMap<Ip, string> | undefined;
   readonly services: ReadonlyMap<ServiceKey, Service>;
-  /** Whether EndpointSlices and Nodes are known. */
+  /** Whether the EndpointSlices and Nodes are listed. */
   readonly endpointsSynced: boolean;
-  /** Why it is too early to tell a virtual address from another host's local one; undefined when it is not. */
+  /** Per family, why lbd cannot yet tell a routed VIP from a layer 2 VIP in another host's subnet. Undefined once it can. */
   readonly unsure: Readonly<Record<Family, string | undefined>>;
-  /** What this host reaches at the address, such as a router: it would lose it. Undefined when that is nothing. */
+  /** Names the machine, such as a router, that this host would lose contact with by adding the IP. Undefined if there is none. */
   readonly needHere?: (ip: Ip) => string | undefined;
-  /** Whether the kernel of this host has the address. */
+  /** Whether the VIP is configured on this host. */
   readonly isHeld?: (ip: Ip) => boolean;
-  /** See `Departures.keeps()`. Default: labels take effect at once. */
+  /** Whether to delay the VIP's withdrawal (`DelayedWithdrawals.keeps()`). Default: label changes take effect at once. */
   readonly keeps?: (ip: Ip, departure: Departure) => boolean;
 };
 
 const PREFERRED_SERVES = 'this host: a preferred host serves it, and the labels of Nodes are not known yet';
 
-/**
- * Decides whether this host serves a virtual address. Fail-static: what lbd does not know changes nothing on the host
- * (safety rule 10).
- */
+/** Decides whether this host serves a routed VIP. While an input is unknown, the host stays as it is (safety rule 10). */
 export function decideVirtual(
   address: DesiredAddress,
   place: VirtualPlace,
@@ -62,7 +61,7 @@ export function decideVirtual(
   const isBound = services.some(
     (key) => facts.services.get(key as ServiceKey)?.externalTrafficPolicy === 'Local',
   );
-  // Route the address alone: by an aggregate, a host without an endpoint or without the labels would attract this traffic, too.
+  // A VIP that only some hosts serve needs a host route. With an aggregate, the other hosts would attract its traffic, too.
   const target = targetOf(ip, facts.wanted);
   const isAlone = isBound || target.rule !== undefined || target.choice?.isOfService === true;
   const route: Prefix = isAlone ? { network: ip, length: FAMILY_BITS[familyOf(ip)] } : place.route;
@@ -97,10 +96,10 @@ export function decideVirtual(
   const leaving = facts.hosts.awaitsRoute(target) && { isLeaving: true as const };
   if (target.rule !== undefined) {
     const reason = reluctance && `this host: ${reluctance}`;
-    // It may not have heard of the other hosts yet.
+    // A drained host that has just started may not have discovered the other hosts yet.
     if (self.isDrained && !isHeld && unsure !== undefined)
       return { ...common, standing: 'unknown', reason: unsure };
-    // While no host passes the check, those that have the address keep it.
+    // While no host passes the health check, the hosts that hold the VIP keep it.
     return failsCheck(target, self)
       ? { ...common, standing: 'kept', reason }
       : { ...common, standing: 'here', reason, others, ...leaving };
@@ -124,7 +123,7 @@ export function decideVirtual(
   return { ...common, standing: 'here', reason, others, ...leaving };
 }
 
-/** Until when this host still serves a VIP with selectors in spite of the obstacle, in words; undefined when it does not. */
+/** Describes how long this ineligible host keeps serving a VIP with node selectors. Undefined if it withdraws now. */
 function keptUntil(
   target: AddressFacts,
   obstacle: Obstacle | undefined,
@@ -147,7 +146,7 @@ function keptUntil(
     : 'until routers have had time to switch to other hosts';
 }
 
-/** Whether other hosts serve an address. */
+/** Whether other hosts serve the routed VIP. */
 function othersOf(
   target: AddressFacts,
   { hosts, gossips, unsure }: VirtualFacts,
@@ -155,15 +154,15 @@ function othersOf(
   const isServed = hosts.isServedByOthers(target);
   if (isServed === undefined) return 'unknown';
   if (!isServed) {
-    // A host that has just started may not have heard of all others. Without an endpoint, none of them serves it either.
+    // A host that has just started may not know all members. But if there is no endpoint, none of them serves the VIP.
     const isSure = unsure[familyOf(target.ip)] === undefined || target.nodes?.size === 0;
     return isSure ? 'none' : 'unknown';
   }
-  // A Node shows neither whether lbd runs there, nor whether it is drained. While this host is unsure of the subnets, others may be, too.
+  // A Node does not show whether lbd runs there or is drained. And while the subnets are unknown here, they may be elsewhere.
   return gossips && unsure[familyOf(target.ip)] === undefined ? 'serve' : 'unknown';
 }
 
-/** Why this host does not serve an address. It knows more than the obstacle: where the endpoints are, or what kube-proxy answered. */
+/** Explains why this host does not serve a VIP, with details such as the endpoints' nodes or kube-proxy's response. */
 export function whyNotHere(
   obstacle: Obstacle,
   target: AddressFacts,
@@ -180,7 +179,7 @@ export function targetOf(ip: Ip, wanted: ReadonlyMap<Ip, WantedAddress>): Addres
   return { ip, nodes, rule, choice, hash: nodes === undefined ? 0 : hashText(ip) };
 }
 
-/** The snapshot by which a plan decided. */
+/** The part of a `VipPlan` that explains its routed VIPs. */
 type Decided = {
   readonly hosts: EligibleHosts;
   readonly wanted: Pick<Wanted, 'addresses'>;
@@ -188,8 +187,8 @@ type Decided = {
 };
 
 /**
- * Each host and whether it serves a virtual address, by the facts that decided it: those that do come first. `whyIdle`: why no router
- * learns of the address, so that hosts have it in vain. `failure`: why this host cannot add it. `isHeld`: this host has it.
+ * Lists each host and whether it serves a routed VIP, for `lbctl explain`; serving hosts first. `whyIdle`: why no router gets the
+ * route. `failure`: why this host cannot add the VIP. `isHeld`: this host has the VIP.
  */
 export function membersOfVirtual(
   ip: Ip,
@@ -201,7 +200,7 @@ export function membersOfVirtual(
   const target = targetOf(ip, plan.wanted.addresses);
   const { self, rules } = plan.hosts.facts;
   const here = plan.addresses.find((address) => address.ip === ip);
-  // Only this host knows why it hesitates. It then adds no address, but serves one that it has.
+  // For `unknown` and `kept`, this host does not add the VIP but keeps serving it if present. Other hosts cannot see why.
   const hesitates = here?.standing === 'unknown' || here?.standing === 'kept';
   const keeps = hesitates && isHeld;
   const waits = hesitates && !keeps ? here.reason : failure;
@@ -224,7 +223,7 @@ export function membersOfVirtual(
       keeps && host === self && !failing
         ? `it keeps the VIP, but would not add it now (${here.reason})`
         : reluctanceWords(host, target, rules);
-    // Only the host itself knows whether it had the address when its check began to fail.
+    // Only the host itself knows whether it held the VIP when its health check began to fail.
     const serves =
       failing && host !== self ? 'it serves the VIP only if it already had it' : 'it serves the VIP';
     const remark = reluctance ?? preferenceWords(host, target, rules);
@@ -240,7 +239,7 @@ export function membersOfVirtual(
   return views.sort((left, right) => isOut(left) - isOut(right) || (left.name < right.name ? -1 : 1));
 }
 
-/** Why no host serves an address. */
+/** Explains why no host serves a VIP. */
 function whyNowhere(target: AddressFacts, hosts: EligibleHosts): string {
   return sharedText(target, hosts, 'nowhere', () => {
     const { nodes } = target;
@@ -254,7 +253,7 @@ function whyNowhere(target: AddressFacts, hosts: EligibleHosts): string {
   });
 }
 
-/** Why no traffic reaches the hosts that serve an address. */
+/** Explains why no traffic reaches the hosts that serve a VIP. */
 function whyOut(target: AddressFacts, hosts: EligibleHosts): string {
   return sharedText(target, hosts, `out ${hosts.facts.classes?.get(target.ip)?.key}`, () => {
     const named = hosts.obstacles(target, true).flatMap(([host, obstacle]) => {
@@ -271,7 +270,7 @@ function outageWords(host: HostFacts, target: AddressFacts, hosts: EligibleHosts
   return hosts.advertisesToNoPeer(host, target) ? 'it advertises the route to no BGP peer' : undefined;
 }
 
-/** Thousands of addresses can share a text, so it is made once for each set of nodes, choice of nodes and [[address]]. */
+/** Caches a message per node set, selector or `[[address]]`, because thousands of VIPs can share it. */
 function sharedText(
   { nodes, rule, choice }: AddressFacts,
   hosts: EligibleHosts,

@@ -6,28 +6,27 @@ import { elsewhereThan, withoutEndpoint, withoutHost } from '../messages/endpoin
 import type { Usable } from '../state/pod-moves.ts';
 
 /**
- * Services that share an address also share its host. With externalTrafficPolicy Local, each of them needs an endpoint on
- * that host. A Service without any endpoint must not take the address from the others. Pure.
+ * Places a VIP that several Services share. With `externalTrafficPolicy: Local`, each needs an endpoint on the VIP's host, but a
+ * Service without endpoints must not take the VIP away from the others. Pure.
  */
 
 export type Sharer = {
   readonly key: string;
-  /** Undefined when any node will do (externalTrafficPolicy Cluster). */
+  /** Undefined if any node will do (`externalTrafficPolicy: Cluster`). */
   readonly endpoints: Usable | undefined;
 };
 
 export type SharedPlace = {
-  /** The nodes where the address may be; undefined: any node. */
+  /** The nodes that may serve the VIP; undefined means any node. */
   readonly nodes: ReadonlySet<string> | undefined;
   readonly isLastResort: boolean;
-  /** Services without an endpoint there, and why. Empty when no host can have the address. */
+  /** Services without an endpoint on `nodes`, each with the reason. Empty if no host can serve the VIP. */
   readonly unserved: readonly { readonly key: string; readonly reason: string }[];
 };
 
 /**
- * Where an address may be that these Services share. `sharers` begins with the oldest. A Service counts if some host has
- * endpoints of it and of all older Services that count; the others get no traffic. `hasHost` tells whether a host on one of
- * the nodes could have the address.
+ * Finds the nodes for a shared VIP. `sharers` is sorted oldest first. A Service is served if some host has endpoints of it and of all
+ * older served Services. `hasHost` tells whether a host on one of the nodes could serve the VIP.
  */
 export function placeShared(
   sharers: readonly Sharer[],
@@ -56,8 +55,8 @@ export function placeShared(
 }
 
 /**
- * The nodes of living hosts with a NIC in the subnet of `ip`; of all living hosts when none has one (a virtual address). Undefined: hosts share
- * its connections, and one of them can pass these on to any node.
+ * The nodes of live hosts with a NIC in the subnet of `ip`, or of all live hosts for a routed VIP. Returns undefined (any node) for
+ * an active-active VIP whose owner can forward to every node.
  */
 export function nodesWithHost(
   living: Iterable<Member>,
@@ -70,7 +69,7 @@ export function nodesWithHost(
   return new Set((near.length > 0 ? near : members).map(({ meta }) => meta.node));
 }
 
-/** Tells whether a host on a node refuses a VIP because its kube-proxy is not ready. It reads the members at the first question. */
+/** Returns a test for whether a node's host declines a VIP because its kube-proxy is not ready. Reads the members lazily. */
 export function refusingHosts(living: () => Iterable<Member>): (node: string, ip: Ip) => boolean {
   let byNode: ReadonlyMap<string, readonly Member[]> | undefined;
   return (node, ip) => {

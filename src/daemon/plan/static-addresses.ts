@@ -5,7 +5,7 @@ import type { DesiredAddress } from '../../iface/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { nameMatcher } from '../../lib/text/glob.ts';
 
-/** Addresses of [[address]], which no Service asks for. They join the plan beside those of Services. Pure. */
+/** Static VIPs, which come from `[[address]]` in the configuration instead of from a Service. Pure. */
 
 export type StaticAddress = { readonly name: string; readonly rule: HostRule };
 
@@ -14,7 +14,7 @@ export type StaticAddresses = ReadonlyMap<Ip, StaticAddress>;
 const NONE: StaticAddresses = new Map();
 const made = new WeakMap<readonly StaticAddressConfig[], StaticAddresses>();
 
-/** The same map for the same configuration. */
+/** Returns the same map for the same configuration. */
 export function staticAddresses(configured: readonly StaticAddressConfig[] | undefined): StaticAddresses {
   if (configured === undefined) return NONE;
   const known = made.get(configured) ?? new Map(configured.flatMap(entriesOf));
@@ -28,7 +28,7 @@ function entriesOf({ name, ips, hosts }: StaticAddressConfig): readonly (readonl
   return ips.map((ip) => [ip, { name, rule }] as const);
 }
 
-/** Adds them to the addresses that Services have. Their names stand beside those of Services. */
+/** Adds the static VIPs to those of Services. The name of an `[[address]]` is listed in `services` like a Service key. */
 export function withStatic(
   desired: readonly DesiredAddress[],
   statics: StaticAddresses,

@@ -2,15 +2,15 @@ import { MAX_UNREADY } from '../../election/wire/message.ts';
 import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 
-/** So many VIPs always fit into a member's list `unready`. Tags and [[address]] may take the other half. */
+/** This many VIPs always fit into the `unready` list in gossip. The other half is for tags and `[[address]]`. */
 export const LISTED_MAX = MAX_UNREADY / 2;
 
 export type UnreadyVip = { readonly ip: Ip; readonly service: string };
 
 /**
- * The VIPs that this host refuses because its kube-proxy is not ready. When they do not fit into gossip, the host refuses all VIPs with the
- * policy Local. That is right when kube-proxy is down, but one namespace must not cause it (safety rule 14). So while kube-proxy is ready
- * for another namespace, namespaces share the room fairly, and the VIPs that do not fit count as ready. Pure.
+ * Caps the list of VIPs that this host declines because its kube-proxy is not ready. If the list overflows in gossip, the host
+ * declines all `Local` VIPs. That is right when kube-proxy is down, but one namespace must not cause it (safety rule 14). So while
+ * kube-proxy is ready for another namespace, namespaces get fair shares and the other VIPs count as ready.
  */
 export function limitUnready<Vip extends UnreadyVip>(
   unready: readonly Vip[],

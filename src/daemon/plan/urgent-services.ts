@@ -3,32 +3,31 @@ import type { ServiceChange } from '../../kube/types.ts';
 import { isServed, type ServedClasses } from '../../lib/compat.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 
-/** The role of this host, which decides whether a Service waits for it. */
+/** What this host does for a new Service, which decides whether the Service waits for it. */
 export type Role = Partial<ServedClasses> & {
-  /** This host is the allocator. */
   readonly isAllocator: boolean;
-  /** Whether this host may take the address once a Service has it. */
+  /** Whether this host could become the VIP's owner once a Service has it. */
   readonly mayTake: (ip: Ip) => boolean;
-  /** Whether this host may have to probe for an address that a Service requests. */
+  /** Whether this host may have to send ARP or NDP probes for an IP that a Service requests. */
   readonly mayProbe: (ip: Ip) => boolean;
 };
 
 /**
- * Whether a Service waits for this host's next plan. A new Service waits for the allocator, and then for the host that will
- * own its address. If all hosts planned at once, a busy machine would delay those two hosts, or the API server beside them.
+ * Whether a Service is waiting for this host to reconcile. A new Service waits for the allocator, then for its VIP's future owner. If
+ * all hosts reconciled at once, they could slow down those two or an API server on the same machine.
  */
 export function isWaitedFor(
   { before, after }: ServiceChange,
   { isAllocator, mayTake, mayProbe, loadBalancerClass, compat }: Role,
 ): boolean {
-  // Any other change may end a Service or move its address to another host.
+  // A deletion, or a change to a Service that has a VIP, may remove the VIP or move it to another host.
   if (after === undefined || (before !== undefined && before.ingress.length > 0)) return true;
   const addresses = after.ingress.flatMap(({ ip }) => (ip === undefined ? [] : (parseIp(ip) ?? [])));
-  // With `Local`, endpoints decide which host takes the address.
+  // With `Local`, the endpoints decide the owner, so it could be this host.
   if (addresses.length > 0) return after.externalTrafficPolicy === 'Local' || addresses.some(mayTake);
   if (!isServed(after, { loadBalancerClass, compat })) return false;
   if (isAllocator) return true;
-  // If a Service requests an address, the host that would own it probes as well.
+  // If a Service requests a specific IP, its future owner probes it as well.
   const request = requestedAddresses(after, compat);
   return request.kind === 'exact' && request.addresses.some(mayProbe);
 }

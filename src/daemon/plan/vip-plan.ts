@@ -19,25 +19,19 @@ import { type OwnRoutes, ownRoutes } from './own-routes.ts';
 import { decideVirtual, targetOf, type VirtualFacts } from './routed-vips.ts';
 import { splitLone } from './without-gossip.ts';
 
-/**
- * The plan for all addresses that Services have: where each one belongs, and why. Every part of the daemon takes from it what
- * it needs. Pure.
- */
+/** The desired state of all VIPs: whether this host serves each one, and why. Every controller applies this plan. Pure. */
 
 export type PlannedAddress = DesiredVirtual & {
   /**
-   * `local`: in a subnet of a host, and one host answers for it. With gossip, the election chooses one of the hosts where it
-   * is `here`. `virtual`: on every host that serves it.
+   * `local`: a layer 2 VIP, which one host owns. With gossip, the election picks one of the hosts where it is `here`. `virtual`: a
+   * routed VIP, which all eligible hosts hold.
    */
   readonly kind: 'local' | 'virtual';
-  /** Hosts serve the routed VIP, but as far as lbd knows, nothing tells routers of it. Only a warning depends on this. */
+  /** Hosts serve this routed VIP, but as far as lbd knows, no router gets its route. Used only for a warning. */
   readonly isUnadvertised?: true;
 };
 
-/**
- * What a plan has in common with the one before stays the same object. There are thousands of addresses and few changes, and
- * comparing objects takes the parts of the daemon almost no time.
- */
+/** An unchanged VIP keeps its object from the previous plan, so that controllers can skip it by identity. There are thousands. */
 const PLANNED: Comparison<PlannedAddress> = {
   ip: isSame,
   kind: isSame,
@@ -64,27 +58,27 @@ const WANTED: Comparison<WantedAddress> = {
 
 export type AddressPlan = {
   readonly addresses: readonly PlannedAddress[];
-  /** Which hosts may have each address. */
+  /** Which hosts may serve each VIP. */
   readonly wanted: Wanted;
-  /** The same without virtual addresses: the election shares out local ones only. */
+  /** `wanted` without the routed VIPs, because the election covers only layer 2 VIPs. */
   readonly elected: Wanted;
-  /** Whether lbd must remove addresses that are not listed. */
+  /** Whether the list is authoritative, so that lbd must remove the VIPs that are not in it. */
   readonly isComplete: boolean;
-  /** Whether `wanted` goes by the endpoints that the API server has listed. Before, any host may have any address. */
+  /** Whether the endpoints are listed. Until they are, any host may serve any VIP. */
   readonly endpointsSynced: boolean;
-  /** Free addresses that the next Services would get. A function, so that lbd tells routers before it searches. */
+  /** The free IPs that the next Services would get. Computed lazily, so that BGP updates go out before the search. */
   readonly candidates: () => readonly Candidate[];
-  /** This host is the allocator. */
+  /** This host holds the allocator's Lease. */
   readonly isAllocator: boolean;
-  /** An operator asked this host to serve nothing. */
+  /** An operator has drained this host. */
   readonly isDrained: boolean;
-  /** Local addresses that no host may announce, for status. */
+  /** Layer 2 VIPs that no host may announce, for status. */
   readonly unserved: readonly AddressStatus[];
-  /** The hosts by which virtual addresses were decided. */
+  /** The state of all hosts, from which the routed VIPs were placed. */
   readonly hosts: EligibleHosts;
 } & OwnRoutes;
 
-/** A subject with what else it is found by: for a Service, with or without its namespace, its addresses. */
+/** Expands a search term of `lbctl events`: a Service name, with or without namespace, also matches its VIPs. */
 export function namesOf(subject: string | undefined, plan: AddressPlan | undefined): readonly string[] {
   if (subject === undefined) return [];
   const names = new Set([subject]);
@@ -96,7 +90,7 @@ export function namesOf(subject: string | undefined, plan: AddressPlan | undefin
   return [...names];
 }
 
-/** The Services that use any of these addresses. */
+/** The Services that use any of these VIPs. */
 export function usersOf(ips: ReadonlySet<Ip>, plan: AddressPlan | undefined): readonly string[] {
   const users = plan?.addresses.filter(({ ip }) => ips.has(ip)).flatMap(({ services }) => services);
   return [...new Set(users)];
@@ -109,33 +103,33 @@ export type AddressPlanInput = Pick<
   Pick<AddressPlan, 'wanted' | 'isComplete' | 'candidates' | 'isAllocator' | 'isDrained'> & {
     /** Whether the host drains only because lbd is stopping. */
     readonly isStopping?: boolean;
-    /** Every address that some Service has. */
+    /** Every VIP, with the Services that use it. */
     readonly desired: readonly DesiredAddress[];
-    /** Addresses that are not in `desired`, because a host has them as its own. */
+    /** VIPs that were left out of `desired`, because they are a host's own IP. */
     readonly withheld: readonly AddressStatus[];
     /** The names of this host and of its Node. */
     readonly host: string;
     readonly node: string;
-    /** This host has booted and cannot forward traffic yet. */
+    /** This host has just booted and cannot forward traffic yet. */
     readonly isBooting: boolean;
-    /** What this host says of each [[address]] that it may have. */
+    /** This host's health check state for each `[[address]]` that it may serve. */
     readonly states?: ReadonlyMap<string, AddressState> | undefined;
-    /** Why no traffic to virtual addresses reaches this host. */
+    /** Why no traffic to routed VIPs reaches this host. */
     readonly outage?: Outage | undefined;
     readonly fault?: RoutingFault | undefined;
-    /** Default: those of `wanted`. */
+    /** Unhealthy Nodes with reasons. Default: those of `wanted`. */
     readonly yieldingNodes?: ReadonlyMap<string, string> | undefined;
-    /** Undefined while lbd cannot know them. */
+    /** The other hosts; undefined until lbd knows them. */
     readonly others: readonly HostFacts[] | undefined;
     readonly stopped?: HostsFacts['stopped'];
     readonly classOf?: ((address: DesiredAddress) => RouteClass) | undefined;
-    /** `[virtual] external_routing`. */
+    /** `[virtual] external_routing`: another routing daemon advertises the routed VIPs. */
     readonly hasExternalRouting?: boolean | undefined;
     /** The configuration has BGP peers, although perhaps only for other hosts. */
     readonly hasBgpPeers?: boolean;
-    /** Undefined for a local address. */
+    /** Returns the route and pool membership of a routed VIP, or undefined for a layer 2 VIP. */
     readonly placeOf: (ip: Ip) => VirtualPlace | undefined;
-    /** The previous plan. What has not changed since stays the same object, so that each part soon finds what has. */
+    /** The previous plan, whose unchanged objects are reused. */
     readonly before?: AddressPlan | undefined;
   };
 
@@ -148,7 +142,7 @@ export function* planAddresses(input: AddressPlanInput): Steps<AddressPlan> {
     const place = input.placeOf(address.ip);
     if (place === undefined) return void local.push(address);
     routed.push([address, place]);
-    // Without gossip, no other host says what it advertises.
+    // Route classes are compared between hosts, which needs gossip.
     if (gossips && input.classOf !== undefined) classes.set(address.ip, input.classOf(address));
   });
   const isRetired =
@@ -196,13 +190,13 @@ function isUnadvertised(address: DesiredVirtual, hosts: EligibleHosts, input: Ad
   if (!isServed || input.hasExternalRouting === true || input.unsure[familyOf(ip)] !== undefined)
     return false;
   if (input.gossips) return hosts.isUnadvertised(targetOf(ip, input.wanted.addresses));
-  // Without gossip, assume that other Nodes have the same configuration. Its peers and rules may select them.
+  // Without gossip, assume that the other Nodes have the same configuration, whose peers and rules may apply to them.
   if (input.hasBgpPeers === true && input.others?.length !== 0) return false;
   const own = input.classOf?.(address);
   return own?.peers === 'none' && own.isBlocked !== true;
 }
 
-/** `now`, with the addresses of `before` that are equal; all of `before` if nothing changed. */
+/** Returns `current`, with each unchanged VIP replaced by its object in `previous`; `previous` itself if nothing changed. */
 function* unchanged<Address extends { readonly ip: Ip }>(
   now: readonly Address[],
   before: readonly Address[],
@@ -220,7 +214,7 @@ function* unchanged<Address extends { readonly ip: Ip }>(
   return isSameList(kept, before) ? before : kept;
 }
 
-/** `now`, with the addresses of `before` if they are equal. */
+/** Returns `current`, reusing the VIP map of `previous` if the two are equal. */
 function* unchangedWanted(now: Wanted, before: Wanted | undefined): Steps<Wanted> {
   if (before === undefined || now.addresses.size !== before.addresses.size) return now;
   let isSame = true;
@@ -274,12 +268,12 @@ function toLocal({ ip, services }: DesiredAddress): PlannedAddress {
   return { ip, services, kind: 'local', route, standing: 'here', reason: undefined };
 }
 
-/** The local addresses that this host may have. */
+/** The layer 2 VIPs that this host may serve. */
 export function localHere({ addresses }: AddressPlan): readonly DesiredAddress[] {
   return addresses.filter(({ kind, standing }) => kind === 'local' && standing === 'here');
 }
 
-/** What the failover learns of the plan. The allocator probes all candidates, another host those that it would own. */
+/** Converts the plan to the input of `Failover`. The allocator probes all free candidates, another host those it would own. */
 export function plannedEvent(plan: AddressPlan, election: Election | undefined) {
   const { elected, isAllocator } = plan;
   const candidates = plan.candidates();

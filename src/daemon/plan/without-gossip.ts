@@ -9,8 +9,8 @@ import { unservedStatus } from '../messages/unserved-status.ts';
 import { targetOf, type VirtualFacts, whyNotHere } from './routed-vips.ts';
 
 /**
- * A host without gossip takes every local address that it can, whatever its Node is like: no other host would take it. Nobody
- * announces the others, such as those that follow their endpoints (externalTrafficPolicy Local) when it has none. Pure.
+ * Splits layer 2 VIPs into served and unserved on a host without gossip. The host serves every VIP it can, even if its Node is
+ * unhealthy, because no other host would. Unserved are, for example, `Local` VIPs without an endpoint here. Pure.
  */
 export function splitLone(
   desired: readonly DesiredAddress[],
