@@ -418,7 +418,7 @@ static void keep_session(const struct bfd *bfd, struct session *session) {
   }
 }
 
-/* setBfdSessions(handle, receivers, sessions): replaces the receiving sockets and the sessions (see `NativeAddon` in src/sys/native.ts). */
+/* setBfdSessions(handle, receivers, sessions): replaces the receiving sockets and the sessions (see src/sys/native.ts) */
 napi_value set_bfd_sessions(napi_env env, napi_callback_info info) {
   struct call call;
   napi_value element;

@@ -10,10 +10,7 @@
 #define MAX_TOTAL_BYTES (64 * 1024 * 1024)
 #define SEND_MANY_CHUNK 128
 
-/*
- * Sends one datagram. Returns the bytes sent, -EAGAIN, or -ETIME when the deadline (CLOCK_BOOTTIME ms) has passed. It reads
- * the clock right before each attempt, also after EINTR, so that no datagram is sent late.
- */
+/* Returns the bytes sent, -EAGAIN, or -ETIME after the CLOCK_BOOTTIME deadline, which is checked before every attempt. */
 static napi_value send_datagram(const struct call *call, int flags, double deadline_ms) {
   struct lbd_socket *socket = read_open_handle(call, 0, "sendmsg");
   uint8_t *bytes = NULL;

@@ -27,10 +27,7 @@ export type BfdState = {
   readonly diagnostic: number;
   /** The peer's last packet; undefined before the first packet and after a timeout. */
   readonly peer: BfdPacket | undefined;
-  /**
-   * The last interval that the peer confirmed. During a Poll Sequence, lbd sends at the shorter of the old and new intervals, and
-   * expects packets at the longer.
-   */
+  /** The last interval that the peer confirmed. While polling, lbd sends at the shorter interval and expects the longer. */
   readonly agreedMs: number;
   readonly isPolling: boolean;
 };
@@ -53,10 +50,7 @@ export type BfdStep = { readonly state: BfdState; readonly effects: readonly Bfd
 
 /** The native thread's instructions for one session. */
 export type BfdSchedule = {
-  /**
-   * The packet to send now and then at each interval, minus up to 25 % jitter (RFC 5880 6.8.7). The interval is infinite if the peer
-   * requests no periodic packets, so that it gets only changes.
-   */
+  /** Sent now and at each interval, minus up to 25 % (RFC 5880 6.8.7). An infinite interval sends only changes. */
   readonly bytes: Uint8Array;
   readonly everyMs: number;
   /** The detection time; undefined while no packets are expected. */

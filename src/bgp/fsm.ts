@@ -47,10 +47,7 @@ const MIN_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 10_000;
 /** lbd keeps retrying every second for this long after the graceful restart time, because the router's timer may have started later. */
 const RESTART_TIME_SLACK_MS = 3_000;
-/**
- * The backoff after a router closes the session for too many prefixes. It doubles, because on each attempt the router installs and
- * drops this host's routes again, which moves client traffic.
- */
+/** The doubling backoff after too many prefixes. Each attempt moves client traffic, as the router adds and drops the routes. */
 const MIN_PREFIX_BACKOFF_MS = 10_000;
 const MAX_PREFIX_BACKOFF_MS = 60_000;
 /** The random share of the retry delay, so that sessions that failed together do not all reconnect at once. */

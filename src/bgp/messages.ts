@@ -73,9 +73,7 @@ export class MessageStream {
     return this.#partial.slice(0, this.#length);
   }
 
-  /**
-   * Calls `onMessage` for each complete message until it returns false. Returns the first framing error, after which the stream is unusable.
-   */
+  /** Calls `onMessage` for each message until it returns false. Returns any framing error, which makes the stream unusable. */
   push(bytes: Uint8Array, onMessage: (message: RawMessage) => boolean): BgpError | undefined {
     let at = 0;
     while (at < bytes.length) {

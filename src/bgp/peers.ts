@@ -76,10 +76,7 @@ export function stickyGateways(
   return isRouteMissing ? previous : current;
 }
 
-/**
- * The sessions that this host should have. `host.gateways` must come from `stickyGateways()`. If selectors yield the same session
- * twice, the first peer wins and the second is listed in `shadowed`.
- */
+/** This host's sessions. Pass gateways from `stickyGateways()`. A peer that duplicates an earlier session is `shadowed`. */
 export function peersOf(
   { peers }: BgpConfig,
   host: BgpHostView,

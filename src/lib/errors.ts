@@ -1,7 +1,4 @@
-/**
- * An operational failure of a file, a socket or the API server. It is reported as a log line, an Event or a CLI message. Bugs are
- * assertions (`assert.ts`), and bad remote input is a return value.
- */
+/** An operational failure of a file, a socket or the API server. Bugs are assertions, and bad remote input is a return value. */
 export class LbdError extends Error {
   /** A stable error code for programs and tests, such as `config.unknown-key`. */
   readonly code: string;

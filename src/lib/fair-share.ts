@@ -1,7 +1,4 @@
-/**
- * Divides a limit fairly between tenants, which are namespaces (safety rule 14). Each of n tenants is guaranteed 1/n of the limit,
- * and may also use what the other tenants leave free.
- */
+/** Shares a limit between namespaces (safety rule 14). Each of n tenants gets at least 1/n, plus what the others leave free. */
 
 /** The tenant that is charged for these Services. Namespaces that share a VIP form a separate tenant, so neither uses the other's share. */
 export function tenantOf(keys: readonly string[]): string {
@@ -14,10 +11,7 @@ export function namespaceOf(key: string): string {
   return key.slice(0, Math.max(0, key.indexOf('/')));
 }
 
-/**
- * Sorts items by their tenant's cumulative cost, as in weighted fair queueing. The sort is stable. `costOf` is called once per item,
- * in input order.
- */
+/** A stable sort by each tenant's cumulative cost, as in weighted fair queueing. Calls `costOf` once per item, in order. */
 export function fairOrder<Item>(
   items: Iterable<Item>,
   tenantOfItem: (item: Item) => string,

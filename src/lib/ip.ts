@@ -27,10 +27,7 @@ const DOTTED_DECIMAL = new RegExp(String.raw`^${OCTET}(?:\.${OCTET}){3}$`);
 const DOT = 0x2e;
 const COLON = 0x3a;
 
-/**
- * Parses a bare IP address: no prefix length, zone, port or white space. Rejects leading zeros in IPv4, which inet_aton reads as
- * octal, so lbd might announce an unintended address.
- */
+/** Parses a bare IP without prefix length, zone or port. Rejects leading zeros in IPv4, which inet_aton would read as octal. */
 export function parseIp(text: string): Ip | undefined {
   if (!text.includes(':')) return DOTTED_DECIMAL.test(text) ? (text as Ip) : undefined;
   if (text.length > MAX_ADDRESS_LENGTH || !/^[0-9a-fA-F:.]+$/.test(text)) return undefined;

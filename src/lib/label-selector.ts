@@ -82,10 +82,7 @@ export function selects(selector: LabelSelector, labels: Labels): boolean {
   });
 }
 
-/**
- * Suggests a correction for an invalid selector such as `app in web`, `app: web` or `app=web tier=front`; undefined if there is no
- * safe guess. A suggestion never matches more labels than the text names.
- */
+/** Suggests a fix for an invalid selector such as `app: web`, or returns undefined. The fix is never broader than the text. */
 export function suggestSelector(text: string): string | undefined {
   const suggestion = text
     .replaceAll(/["']/g, '')

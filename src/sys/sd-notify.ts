@@ -9,10 +9,7 @@ type Environment = Readonly<Record<string, string | undefined>>;
 /** The queue limit for when systemd does not read. On overflow the oldest message is dropped, because the newest matters most. */
 const MAX_PENDING_MESSAGES = 32;
 
-/**
- * Sends sd_notify(3) datagrams to $NOTIFY_SOCKET, or does nothing if that variable is unset. Methods report failures to `onError` and
- * never throw, because lbd must keep running without its service manager.
- */
+/** Sends sd_notify(3) datagrams if $NOTIFY_SOCKET is set. Failures go to `onError`, because lbd must outlive them. */
 export class ServiceNotifier {
   readonly #socket: RawSocket | undefined;
   readonly #onError: (error: unknown) => void;
@@ -50,10 +47,7 @@ export class ServiceNotifier {
     this.#notify('WATCHDOG=1');
   }
 
-  /**
-   * Puts a copy of `fd` in systemd's file descriptor store for the next start. `name` may have letters, digits and `-`. Returns
-   * whether the message was sent; it is never queued.
-   */
+  /** Puts a copy of `fd` in systemd's descriptor store (`name`: letters, digits, `-`). Returns whether it was sent; never queues. */
   keepDescriptor(name: string, fd: number): boolean {
     if (this.#socket === undefined || this.#pending.length > 0) return false;
     // FDPOLL=0: systemd keeps the descriptor even after the peer closes the connection, so that the next start notices it.

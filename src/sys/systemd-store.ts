@@ -5,10 +5,7 @@ const TIMEOUT_MS = 5_000;
 /** How full a systemd unit's file descriptor store is. */
 export type StoreUsage = { readonly count: number; readonly max: number };
 
-/**
- * Queries systemctl. systemd handles notifications before D-Bus requests, so the count includes all descriptors sent earlier.
- * Resolves with undefined if the query fails or this process is not the unit's main process.
- */
+/** Counts all descriptors sent so far, as systemd handles notifications before D-Bus. Undefined on failure or for another MainPID. */
 export function queryStoreUsage(unit: string): Promise<StoreUsage | undefined> {
   const args = ['show', '--property=MainPID,NFileDescriptorStore,FileDescriptorStoreMax', unit];
   return new Promise<StoreUsage | undefined>((resolve) => {

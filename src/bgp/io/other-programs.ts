@@ -17,10 +17,7 @@ export type SessionEndpoints = {
   readonly ownInode: number | undefined;
 };
 
-/**
- * Finds programs that have a BGP session with the same router and source IP as lbd. Each query makes the kernel scan all sockets, so
- * there is one query for all routers, and its result is cached for each failed attempt.
- */
+/** Finds programs with a BGP session like lbd's. A query scans all sockets, so it is batched, and cached per failed attempt. */
 export class OtherSpeakers {
   readonly #adviceCache = new WeakMap<SessionEnd, string | undefined>();
 

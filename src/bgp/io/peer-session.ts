@@ -170,10 +170,7 @@ export class PeerSession {
     };
   }
 
-  /**
-   * Detaches from the session so that the next lbd process can resume it. Sends a last KEEPALIVE, then calls `keep` with the
-   * connection and the state, unless the session is down or the peer is not reading.
-   */
+  /** Sends a last KEEPALIVE and passes the connection to `keep` for the next lbd process, unless it is down or blocked. */
   async handOver(key: string, keep: (fd: number, restartState: PeerRestartState) => void): Promise<void> {
     clearImmediate(this.#scheduledSend);
     if (this.#state.status === 'established') this.#connection?.send(KEEPALIVE_MESSAGE);

@@ -1,9 +1,6 @@
 import { FAMILY_BITS, familyOf, formatPrefix, type Ip, parseIp, parseRange, prefixOf } from '../ip.ts';
 
-/**
- * Suggests a correction for an invalid address, prefix or range, such as `192.0.2.010`, `192.0.2.10-50`, `192.0.2.0/255.255.255.0` or
- * `[2001:db8::1]`. The guess may be wrong, so use it only for "did you mean" hints.
- */
+/** Guesses a "did you mean" hint for an invalid address, prefix or range, such as `192.0.2.010` or `192.0.2.10-50`. */
 export function suggestAddress(text: string): string | undefined {
   if (text.length > MAX_TEXT_LENGTH) return undefined;
   let suggestion = text

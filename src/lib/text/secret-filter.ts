@@ -134,10 +134,7 @@ function jsonForm(text: string): string {
   return JSON.stringify(text).slice(1, -1);
 }
 
-/**
- * A pattern for the secret inside a longer base64 text, at byte `offset` modulo 3. The first and last character may include bits of
- * neighbouring bytes, so any character matches there.
- */
+/** Matches the secret within base64 at byte `offset` modulo 3. Edge characters share bits with neighbours, so any matches. */
 function base64Form(secret: Buffer, offset: number): string {
   const text = Buffer.concat([Buffer.alloc(offset), secret]).toString('base64');
   const [from, to] = [offset * 8, (offset + secret.length) * 8];

@@ -5,10 +5,7 @@ import { familyOf, type Ip } from '../../lib/ip.ts';
 /** A short timeout is enough, because a host replies to itself immediately. */
 const TIMEOUT_MS = 300;
 
-/**
- * Whether a port on one of this host's IPs is open, also through rules that forward it to a pod. A UDP port counts as open if an
- * empty datagram causes no ICMP error.
- */
+/** Whether a port on a local IP is open, or forwarded to a pod. For UDP, open means that an empty datagram gets no ICMP error. */
 export async function isLocalPortOpen(ip: Ip, protocol: 'TCP' | 'UDP', port: number): Promise<boolean> {
   return protocol === 'TCP' ? (await tryConnect(ip, port)) === 'accepted' : isUdpPortOpen(ip, port);
 }

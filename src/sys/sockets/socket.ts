@@ -42,10 +42,7 @@ export type SocketListener = {
   onThrow(thrown: unknown): void;
 };
 
-/**
- * `blocked` means EAGAIN: send again after `onWritable`. Errors are returned, not thrown, because they are routine: a firewall drops
- * the datagram (EPERM), or there is no route.
- */
+/** `blocked` is EAGAIN: retry after `onWritable`. Errors such as a firewall's EPERM are routine, so they are not thrown. */
 export type SendOutcome = 'sent' | 'blocked' | SystemError;
 
 /** `expired`: the deadline passed before the datagram was sent. */
@@ -62,10 +59,7 @@ const MAX_BATCHES = 1_024;
 /** Doubles per datagram in a batch, in the order of struct row in native/receive.c. */
 const ROW_DOUBLES = 9;
 
-/**
- * A non-blocking datagram or raw socket, with addresses from `sockaddr.ts`. The send methods return their errors. All other methods
- * throw a `SystemError`, with EBADF after `close()`.
- */
+/** A non-blocking datagram or raw socket. The send methods return errors; all others throw (EBADF after `close()`). */
 export class RawSocket {
   readonly #native: NativeAddon;
   readonly #handle: SocketHandle;
@@ -183,9 +177,7 @@ export class RawSocket {
     this.#native.stopPolling(this.#handle);
   }
 
-  /**
-   * Requests one call of `onWritable`, after `startPolling()`. An unconnected unix socket is writable even if the receiver's queue is full.
-   */
+  /** Requests one call of `onWritable` while polling. An unconnected unix socket is writable even if the receiver is full. */
   watchWritable(): void {
     this.#native.watchWritable(this.#handle);
   }

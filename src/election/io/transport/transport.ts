@@ -247,8 +247,7 @@ export class Transport {
   #receive(packet: Buffer, { address, port, localIp, at }: PacketSource): void {
     this.#received++;
     this.#receivedBytes += packet.length;
-    // Drop packets from link-local sources, whose zone no message can carry. Do not log them: a member sends from such an address
-    // while its global address is still tentative.
+    // Drop link-local sources, whose zone no message can carry. Do not log: members use them while their global IP is tentative.
     if (address.includes('%')) return void this.#countRejection('source');
     if (!this.#filter.allows(address)) return this.#refuse('source', address);
     const origin = { ip: address as Ip, port, localIp, at };
