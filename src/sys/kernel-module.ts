@@ -1,6 +1,7 @@
-import { globSync, readFileSync, statSync } from 'node:fs';
+import { globSync, statSync } from 'node:fs';
 import { release } from 'node:os';
 import { join } from 'node:path';
+import { readOrEmpty } from './files/read-or-empty.ts';
 
 /** `present`: loaded or built in. `loadable`: the kernel loads it on demand. */
 export type ModuleState = 'present' | 'loadable' | 'missing';
@@ -29,12 +30,4 @@ function isBlacklisted(name: string, root: string): boolean {
 
 function exists(path: string): boolean {
   return statSync(path, { throwIfNoEntry: false }) !== undefined;
-}
-
-function readOrEmpty(path: string): string {
-  try {
-    return readFileSync(path, 'utf8');
-  } catch {
-    return '';
-  }
 }

@@ -1,5 +1,5 @@
 import { errorText } from '../../lib/errors.ts';
-import { type Family, familyOf, type Ip, ipToBytes } from '../../lib/ip.ts';
+import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import {
   AF_INET,
   AF_INET6,
@@ -15,7 +15,7 @@ import {
   SOCK_DGRAM,
 } from '../../sys/constants.ts';
 import { type BfdHandle, loadNative } from '../../sys/native.ts';
-import { sockaddrInet, sockaddrInet6 } from '../../sys/sockets/sockaddr.ts';
+import { sockaddrOf } from '../../sys/sockets/sockaddr.ts';
 import { RawSocket } from '../../sys/sockets/socket.ts';
 import { isSystemError } from '../../sys/system-error.ts';
 import { type BfdEvent, type BfdState, bfdSchedule, initialBfd, stepBfd } from '../bfd.ts';
@@ -329,18 +329,10 @@ function openReceiver(family: Family, port: number): RawSocket {
     if (family === 'v6') socket.setOption(IPPROTO_IPV6, IPV6_V6ONLY, 1);
     if (family === 'v4') socket.setOption(IPPROTO_IP, IP_RECVTTL, 1);
     else socket.setOption(IPPROTO_IPV6, IPV6_RECVHOPLIMIT, 1);
-    socket.bind(
-      family === 'v4' ? sockaddrInet(new Uint8Array(4), port) : sockaddrInet6(new Uint8Array(16), port),
-    );
+    socket.bind(sockaddrOf((family === 'v4' ? '0.0.0.0' : '::') as Ip, port));
     return socket;
   } catch (error) {
     socket.close();
     throw error;
   }
-}
-
-function sockaddrOf(ip: Ip, port: number, scopeId: number): Uint8Array {
-  return familyOf(ip) === 'v4'
-    ? sockaddrInet(ipToBytes(ip), port)
-    : sockaddrInet6(ipToBytes(ip), port, scopeId);
 }

@@ -3,7 +3,7 @@ import { Socket } from 'node:net';
 import { getSystemErrorMessage } from 'node:util';
 import { ByteWriter } from '../../lib/bytes.ts';
 import { errorText } from '../../lib/errors.ts';
-import { type Family, familyOf, type Ip, ipToBytes, parseIp } from '../../lib/ip.ts';
+import { type Family, familyOf, type Ip, parseIp } from '../../lib/ip.ts';
 import {
   AF_INET,
   AF_INET6,
@@ -23,7 +23,7 @@ import {
   TCP_MD5SIG_MAXKEYLEN,
   TCP_NOTSENT_LOWAT,
 } from '../../sys/constants.ts';
-import { sockaddrInet, sockaddrInet6 } from '../../sys/sockets/sockaddr.ts';
+import { sockaddrOf } from '../../sys/sockets/sockaddr.ts';
 import { RawSocket, setSocketOptionOnFd } from '../../sys/sockets/socket.ts';
 import { isSystemError } from '../../sys/system-error.ts';
 
@@ -247,9 +247,3 @@ function md5Signature({ ip, scopeId, password }: ConnectionTarget): Uint8Array {
 }
 
 const SOCKADDR_STORAGE_BYTES = 128;
-
-function sockaddrOf(ip: Ip, port: number, scopeId: number): Uint8Array {
-  return familyOf(ip) === 'v4'
-    ? sockaddrInet(ipToBytes(ip), port)
-    : sockaddrInet6(ipToBytes(ip), port, scopeId);
-}

@@ -1,5 +1,5 @@
-import { readFileSync } from 'node:fs';
 import { familyOf, type Ip } from '../../lib/ip.ts';
+import { readOrEmpty } from '../../sys/files/read-or-empty.ts';
 import { socketsOf } from '../../sys/sockets/socket-queries.ts';
 import type { SocketRow } from '../../sys/sockets/socket-table.ts';
 import type { SessionEnd } from '../fsm.ts';
@@ -64,16 +64,8 @@ export function udpPortHolder(port: number): string {
 }
 
 function userOf({ uid }: SocketRow): string {
-  const line = readText('/etc/passwd')
+  const line = readOrEmpty('/etc/passwd')
     .split('\n')
     .find((each) => each.split(':')[2] === String(uid));
   return `user ${line?.split(':')[0] ?? uid}`;
-}
-
-function readText(path: string): string {
-  try {
-    return readFileSync(path, 'utf8');
-  } catch {
-    return '';
-  }
 }

@@ -1,4 +1,4 @@
-import { familyOf, type Ip, ipToBytes } from '../../lib/ip.ts';
+import { familyOf, type Ip } from '../../lib/ip.ts';
 import {
   AF_INET,
   AF_INET6,
@@ -11,7 +11,7 @@ import {
   SOL_SOCKET,
 } from '../constants.ts';
 import { isSystemError } from '../system-error.ts';
-import { sockaddrInet, sockaddrInet6 } from './sockaddr.ts';
+import { sockaddrOf } from './sockaddr.ts';
 import { RawSocket } from './socket.ts';
 
 /** Shorter than TCP's first retransmission, so each attempt is one SYN. */
@@ -27,7 +27,7 @@ export async function acceptsConnection(ip: Ip, port: number, ttl?: number): Pro
     socket = new RawSocket(isV4 ? AF_INET : AF_INET6, SOCK_STREAM);
     if (ttl !== undefined)
       socket.setOption(isV4 ? IPPROTO_IP : IPPROTO_IPV6, isV4 ? IP_TTL : IPV6_UNICAST_HOPS, ttl);
-    socket.connect((isV4 ? sockaddrInet : sockaddrInet6)(ipToBytes(ip), port));
+    socket.connect(sockaddrOf(ip, port));
     const onWritable = () => resolve(socket?.numberOption(SOL_SOCKET, SO_ERROR) === 0);
     socket.startPolling({ onWritable, onThrow: reject }, { maxDatagramBytes: 0 });
     socket.watchWritable();

@@ -1,5 +1,6 @@
 import { assert } from '../../lib/assert.ts';
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
+import { type Ip, ipToBytes } from '../../lib/ip.ts';
 import { AF_INET, AF_INET6, AF_NETLINK, AF_PACKET, AF_UNIX } from '../constants.ts';
 
 /** sun_path of struct sockaddr_un (linux/un.h), in bytes. */
@@ -86,6 +87,12 @@ export function sockaddrInet6(address: Uint8Array, port: number, scopeId = 0): U
     .bytes(address)
     .u32Host(scopeId)
     .finish();
+}
+
+/** A sockaddr_in or sockaddr_in6, by the IP's family. */
+export function sockaddrOf(ip: Ip, port: number, scopeId = 0): Uint8Array {
+  const bytes = ipToBytes(ip);
+  return bytes.length === 4 ? sockaddrInet(bytes, port) : sockaddrInet6(bytes, port, scopeId);
 }
 
 /** Undefined when the bytes are not a sockaddr_in6. */

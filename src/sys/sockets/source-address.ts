@@ -1,6 +1,6 @@
-import { familyOf, type Ip, ipFromBytes, ipToBytes } from '../../lib/ip.ts';
+import { familyOf, type Ip, ipFromBytes } from '../../lib/ip.ts';
 import { AF_INET, AF_INET6, SOCK_DGRAM } from '../constants.ts';
-import { sockaddrInet, sockaddrInet6 } from './sockaddr.ts';
+import { sockaddrOf } from './sockaddr.ts';
 import { RawSocket } from './socket.ts';
 
 /** Any port works, because nothing is sent. */
@@ -14,9 +14,7 @@ export function sourceTowards(ip: Ip, scopeId: number): Ip | undefined {
     // On a kernel without IPv6, creating the socket fails.
     socket = new RawSocket(isV4 ? AF_INET : AF_INET6, SOCK_DGRAM);
     // connect(2) on a datagram socket sends nothing.
-    socket.connect(
-      isV4 ? sockaddrInet(ipToBytes(ip), DISCARD_PORT) : sockaddrInet6(ipToBytes(ip), DISCARD_PORT, scopeId),
-    );
+    socket.connect(sockaddrOf(ip, DISCARD_PORT, scopeId));
     const address = socket.localAddress();
     return ipFromBytes(isV4 ? address.subarray(4, 8) : address.subarray(8, 24));
   } catch {

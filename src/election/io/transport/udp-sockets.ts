@@ -1,5 +1,5 @@
 import { errorText } from '../../../lib/errors.ts';
-import { familyOf, type Ip, ipFromBytes, ipToBytes } from '../../../lib/ip.ts';
+import { familyOf, type Ip, ipFromBytes } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Instant } from '../../../lib/time.ts';
 import {
@@ -15,7 +15,7 @@ import {
   SOL_SOCKET,
 } from '../../../sys/constants.ts';
 import { assemble, JUMP_EQUAL, KEEP_ALL, LOAD_BYTE, RETURN } from '../../../sys/sockets/bpf.ts';
-import { sockaddrInet, sockaddrInet6 } from '../../../sys/sockets/sockaddr.ts';
+import { sockaddrOf } from '../../../sys/sockets/sockaddr.ts';
 import { type Datagram, RawSocket } from '../../../sys/sockets/socket.ts';
 import { isSystemError } from '../../../sys/system-error.ts';
 import type { Endpoint } from '../../types.ts';
@@ -160,7 +160,7 @@ export class UdpSockets {
       socket.setOption(SOL_SOCKET, SO_RCVBUF, receiveBufferBytes);
       socket.setOption(SOL_SOCKET, SO_SNDBUF, SEND_BUFFER_BYTES);
       socket.attachFilter(VERIFY_CHECKSUMS);
-      socket.bind(sockaddrOf({ ip, port: this.#options.port }));
+      socket.bind(sockaddrOf(ip, this.#options.port));
       return socket;
     } catch (thrown) {
       socket.close();
@@ -214,7 +214,7 @@ export class UdpSockets {
   addressOf(to: Endpoint): Uint8Array {
     const cached = this.#sockaddrCache.get(to.ip);
     if (cached !== undefined && cached.port === to.port) return cached.bytes;
-    const bytes = sockaddrOf(to);
+    const bytes = sockaddrOf(to.ip, to.port);
     if (this.#sockaddrCache.size >= MAX_CACHE_ENTRIES) this.#sockaddrCache.clear();
     this.#sockaddrCache.set(to.ip, { port: to.port, bytes });
     return bytes;
@@ -241,11 +241,6 @@ function firstPerFamily(addresses: readonly Ip[]): Readonly<Record<'v4' | 'v6', 
     v4: addresses.find((ip) => familyOf(ip) === 'v4'),
     v6: addresses.find((ip) => familyOf(ip) === 'v6'),
   };
-}
-
-function sockaddrOf({ ip, port }: Endpoint): Uint8Array {
-  const bytes = ipToBytes(ip);
-  return bytes.length === 4 ? sockaddrInet(bytes, port) : sockaddrInet6(bytes, port);
 }
 
 function v4Key(sender: Uint8Array): number {
