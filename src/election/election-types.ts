@@ -56,7 +56,7 @@ export type ElectionEvent =
       /** When the message reached the socket, because an offer's timeout runs while it is queued. Default: now. */
       readonly arrivedAt?: Instant;
     }
-  /** Updates from the pulse thread, delivered before any other event. `dueAt`: when this host's own next pulse packet is due. */
+  /** Updates from the native pulse code, delivered before any other event. `dueAt`: when this host's own next pulse packet is due. */
   | { readonly kind: 'pulses'; readonly dueAt: Instant; readonly heard: readonly PulseHeard[] }
   | { readonly kind: 'watch-opened'; readonly peer: MemberName; readonly segment: SegmentKey }
   | {

@@ -54,7 +54,7 @@ export type Event =
   /** `readSince`: the sockets were drained after this time, so ARP probes may time out up to it. Without it, only the election advances. */
   | { readonly kind: 'time-passed'; readonly readSince?: Instant };
 
-/** The pulse thread's updates since they were last read. */
+/** The native pulse code's updates since they were last read. */
 export type Pulses = Omit<Extract<ElectionEvent, { kind: 'pulses' }>, 'kind'> & { readonly readAt: Instant };
 
 export type Moment = {

@@ -81,7 +81,7 @@ export class NeighbourSession {
   pulseKey: PulseKey | undefined;
   /** When to request the neighbour's pulse key again, while none of its pulse packets arrive. */
   askKeyAt: Instant;
-  /** The neighbour's pulse packets arrive. The pulse thread reports their loss at once, so no timer is needed. */
+  /** The neighbour's pulse packets arrive. The native pulse code reports their loss at once, so no timer is needed. */
   isPulsing = false;
 
   silence: Silence | undefined;

@@ -179,7 +179,7 @@ export class SegmentHealth {
     this.#isReferenceHeard = false;
   }
 
-  /** `isPulsing`: a neighbour's pulse packets arrive. The pulse thread reports their loss, so no isolation timer is needed until then. */
+  /** `isPulsing`: a neighbour's pulse packets arrive. The native pulse code reports their loss, so no isolation timer is needed until then. */
   deadline(isPulsing: boolean): Instant {
     const { isolation } = this;
     const isolatedAt = isPulsing && !isolation.isolated ? isolation.askedAt : isolation.deadline();

@@ -80,7 +80,7 @@ export type WatchEvent =
   /** A peer agrees on this host's claims, or no peer is left that could disagree. */
   | { readonly kind: 'confirmed'; readonly segment: SegmentKey };
 
-/** The pulse thread's update on one neighbour. */
+/** The native pulse code's update on one neighbour. */
 export type PulseHeard = {
   readonly name: MemberName;
   readonly segment: SegmentKey;

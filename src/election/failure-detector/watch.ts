@@ -146,7 +146,7 @@ export class Watch {
     watch.heard(name, now);
   }
 
-  /** Applies an update from the pulse thread, which reports lost pulse packets at once and so replaces a timer. */
+  /** Applies an update from the native pulse code, which reports lost pulse packets at once and so replaces a timer. */
   pulsed(pulse: PulseHeard): void {
     this.#segments.get(pulse.segment)?.pulsed(pulse);
   }
