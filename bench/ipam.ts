@@ -47,7 +47,7 @@ function measure(rules: ((index: number) => PoolRules) | undefined): () => numbe
     services: settled(),
     loadBalancerClass: undefined,
     namespaces: NAMESPACES,
-    verdict: usable,
+    availabilityOf: usable,
     releaseOf: () => undefined,
     probeAheadCount: 8,
   };

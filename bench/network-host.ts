@@ -2,7 +2,7 @@ import { execFileSync } from 'node:child_process';
 import { FailoverDriver } from '../src/failover/io/failover-driver.ts';
 import { ManagedAddresses } from '../src/iface/io/managed-addresses.ts';
 import { Rtnetlink } from '../src/iface/io/netlink/rtnetlink.ts';
-import { VirtualDriver } from '../src/iface/io/routed-driver.ts';
+import { RoutedDriver } from '../src/iface/io/routed-driver.ts';
 import { Wire } from '../src/iface/io/wire.ts';
 import { peerOf, toRemoval } from '../src/iface/programming/anchor.ts';
 import type { AddressRequest, Candidate, DesiredAddress, IfIndex } from '../src/iface/types.ts';
@@ -80,7 +80,7 @@ const failover = new FailoverDriver({
   onSilence: () => onAdvertised(),
 });
 const localDriver = failover.local;
-const virtualDriver = new VirtualDriver({
+const virtualDriver = new RoutedDriver({
   rtnetlink,
   ownership: managedAddresses,
   settings: { interface: 'kube-lb0', type: 'auto', routes: undefined },
@@ -102,10 +102,10 @@ async function program(): Promise<unknown> {
   localDriver.start();
   plan(
     [],
-    local.map((ip) => ({ ip, need: 'now' })),
+    local.map((ip) => ({ ip, urgency: 'now' })),
   );
-  await until(() => localDriver.verdict(local.at(-1) as Ip).kind === 'usable');
-  await until(() => local.every((ip) => localDriver.verdict(ip).kind === 'usable'));
+  await until(() => localDriver.availabilityOf(local.at(-1) as Ip).kind === 'usable');
+  await until(() => local.every((ip) => localDriver.availabilityOf(ip).kind === 'usable'));
   const started = performance.now();
   plan(desiredLocal(), []);
   await until(() => heldLocal === local.length);

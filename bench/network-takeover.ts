@@ -96,7 +96,7 @@ type Seen = {
 async function during(
   cluster: Cluster,
   owner: LabHost,
-  heir: LabHost,
+  standby: LabHost,
   count: number,
   end: () => Promise<void>,
 ): Promise<Seen> {
@@ -106,7 +106,7 @@ async function during(
   for (const ip of probed) await prober.firstAnswer(ip);
   const fromMs = labTimeMs();
   await end();
-  await allOn(heir, count);
+  await allOn(standby, count);
   const allMs = labTimeMs() - fromMs;
   const options = { notOf: macOf(owner), sinceMs: fromMs };
   const answers = await Promise.all(probed.map((ip) => prober.firstAnswer(ip, options)));
@@ -163,7 +163,7 @@ async function shown(host: LabHost): Promise<readonly RegExpExecArray[]> {
 /** Waits until all addresses have the lifetime for their number; resolves with it. */
 async function grown(host: LabHost, count: number): Promise<number> {
   const leftOf = async () => (await shown(host)).map(([, , left]) => Number(left));
-  const lifetimeMs = lifetimeFor(4_000, { v4: 0, v6: count, v6OfHost: count });
+  const lifetimeMs = lifetimeFor(4_000, { v4: 0, v6: count, hostV6Count: count });
   await waitFor(async () => Math.min(...(await leftOf())) * 1_000 >= lifetimeMs * 0.7, {
     describe: `a lifetime of ${lifetimeMs} ms`,
     timeoutMs: 120_000,

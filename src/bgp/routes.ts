@@ -28,11 +28,11 @@ export type RoutedAddress = {
   readonly labels?: readonly Labels[] | undefined;
   readonly pool: string | undefined;
   /** True for a layer 2 VIP, which has one owner and is in a subnet that routers reach anyway. */
-  readonly isLocal: boolean;
+  readonly isLayer2: boolean;
   /** Why the VIP does not belong on this host; undefined if it does, or if that is unknown. */
-  readonly absence: string | undefined;
+  readonly absenceReason: string | undefined;
   /** Whether the VIP is in this host's kernel. */
-  readonly isHeld: boolean;
+  readonly isInKernel: boolean;
   /** Ready endpoints on this host, for Services with externalTrafficPolicy Local; undefined for others. */
   readonly endpointsHere: number | undefined;
   /** Whether any host has a usable endpoint; undefined when lbd does not know. */
@@ -126,7 +126,7 @@ function isAggregated({ route: { network, length } }: RoutedAddress): boolean {
 }
 
 function toRoute(first: RoutedAddress, group: readonly RoutedAddress[]): AdvertisableRoute {
-  const { route, pool, isLocal: isLayer2, aggregate, labels } = first;
+  const { route, pool, isLayer2, aggregate, labels } = first;
   const isSingleVip = group.length === 1 && first.ip === route.network;
   const withholdReasons = group.map(withholdReasonOf);
   return {
@@ -148,11 +148,7 @@ export function isAdvertisable(address: RoutedAddress): boolean {
   return withholdReasonOf(address) === undefined;
 }
 
-function withholdReasonOf({
-  absence: absenceReason,
-  isHeld: isInKernel,
-  hasEndpoints,
-}: RoutedAddress): string | undefined {
+function withholdReasonOf({ absenceReason, isInKernel, hasEndpoints }: RoutedAddress): string | undefined {
   if (hasEndpoints === false) return 'no endpoint is ready';
   if (absenceReason !== undefined) return absenceReason;
   return isInKernel ? undefined : 'it is not on this host yet';

@@ -319,11 +319,11 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
           throw new UsageError('--namespace needs the name of a Service');
         const subject =
           argument && (await import('./commands/namespace.ts')).qualifyService(namespace, argument);
-        const { doctor, followAddress } = await import('./doctor/doctor.ts');
+        const { doctor, traceAddress } = await import('./doctor/doctor.ts');
         exitWith(
           subject === undefined
             ? await doctor(socket(), config, json, io)
-            : await followAddress(socket(), subject, json, io),
+            : await traceAddress(socket(), subject, json, io),
         );
       },
     );

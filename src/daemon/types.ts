@@ -1,5 +1,5 @@
 import type { EbpfProxy } from '../election/types.ts';
-import type { VirtualLinkStatus } from '../iface/routed/routed-types.ts';
+import type { RoutedLinkStatus } from '../iface/routed/routed-types.ts';
 import type { AddressStatus, SysctlState } from '../iface/types.ts';
 import type { LeftAlone, PoolUsage } from '../ipam/types.ts';
 import type { TokenStatus } from '../kube/account-token.ts';
@@ -70,7 +70,7 @@ export type StatusDocument = {
   };
   readonly addresses: readonly AddressStatus[];
   /** The link of virtual addresses. Absent in a document of an older lbd. */
-  readonly virtual?: VirtualLinkStatus;
+  readonly virtual?: RoutedLinkStatus;
   /**
    * How long lbd takes to ask for each held address once whether another machine has it. Absent when that is less than 10 s, and
    * in a document of an older lbd.

@@ -85,10 +85,10 @@ export class Verdicts {
   /** The members to notify directly: all, or in a large cluster the standbys of the failed member's VIPs. */
   #concerned(name: MemberName): readonly Member[] {
     const members = this.#swim.members();
-    const heirs = members.size > DIRECT_VERDICTS ? this.#ownership.heirsOf(name) : undefined;
+    const standbys = members.size > DIRECT_VERDICTS ? this.#ownership.standbysOf(name) : undefined;
     return [...members.values()].filter((member) => {
       if (member.name === this.#name || member.name === name || member.state !== 'alive') return false;
-      return heirs === undefined || heirs.has(member.name);
+      return standbys === undefined || standbys.has(member.name);
     });
   }
 }

@@ -191,10 +191,10 @@ export type Acquisition =
   /** The owner offered the VIP and still serves it: add it at once, but not after `until`, when the owner tries other standbys. */
   | { readonly kind: 'hand-over'; readonly from: MemberName; readonly until: Instant }
   /** The owner is gone: add the VIP once ARP or NDP probes get no reply. */
-  | { readonly kind: 'take-over'; readonly predecessor: Predecessor };
+  | { readonly kind: 'take-over'; readonly predecessor: PreviousOwner };
 
 /** The previous owner of a VIP that fails over to this host. */
-export type Predecessor = {
+export type PreviousOwner = {
   readonly name: MemberName;
   /** The previous owner's MAC on the segment. A reply from any other MAC is a conflict. */
   readonly mac: Mac;

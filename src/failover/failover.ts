@@ -6,25 +6,25 @@ import type { Answered, MemberName, SegmentKey } from '../election/types.ts';
 import { MAX_CONFLICTS } from '../election/wire/member-tags.ts';
 import { type SilenceReport, VERIFIES_NOTHING } from '../election/wire/silence-tags.ts';
 import type {
+  AddressOperation,
   Frame,
   HostEvent,
+  Layer2Settings,
   Effect as LocalEffect,
   Event as LocalEvent,
-  LocalSettings,
-  Outcome,
-  Program,
+  OperationResult,
 } from '../iface/layer2/layer2-types.ts';
-import { LocalAddresses } from '../iface/layer2/layer2-vips.ts';
-import { Reachability, type Station } from '../iface/probing/reachability.ts';
-import { ProgramQueue } from '../iface/programming/program-queue.ts';
-import type { IfIndex, WireMember } from '../iface/types.ts';
+import { Layer2Vips } from '../iface/layer2/layer2-vips.ts';
+import { type Machine, Reachability } from '../iface/probing/reachability.ts';
+import { OperationQueue } from '../iface/programming/program-queue.ts';
+import type { IfIndex, MemberDaemonState } from '../iface/types.ts';
 import { RecentClaims } from '../iface/wire/recent-claims.ts';
 import type { WireClaim } from '../iface/wire/wire-claims.ts';
 import { isSameList } from '../lib/comparison.ts';
 import { type Ip, type Prefix, prefixContains } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../lib/time.ts';
-import { Entitlement } from './granted-vips.ts';
+import { GrantedVips } from './granted-vips.ts';
 import { memberMeta, type OwnMeta } from './own-meta.ts';
 import type { OwnSegment } from './own-segments.ts';
 import { SilenceHistory } from './silence-history.ts';
@@ -72,20 +72,20 @@ type Member = {
 };
 
 export class Failover {
-  readonly local: LocalAddresses;
+  readonly local: Layer2Vips;
   readonly reachability: Reachability;
   #verifies: boolean;
   readonly #recentClaims = new RecentClaims();
   /** Undefined until this host joins an election. */
   #member: Member | undefined;
-  readonly #entitlement = new Entitlement(() => this.election?.grants() ?? new Map());
+  readonly #entitlement = new GrantedVips(() => this.election?.grants() ?? new Map());
   /** Events from the layer 2 VIPs that the election has yet to receive, in order. */
   #news: ElectionEvent[] = [];
-  readonly #programs = new ProgramQueue();
+  readonly #programs = new OperationQueue();
   /** A batch of netlink requests is in flight. */
   #isProgramming = false;
   /** Failed outcomes for requests that had become invalid by the time their batch was sent. */
-  #refused: Outcome[] = [];
+  #refused: OperationResult[] = [];
   /** Segments on which VIP renewals are forbidden. The layer 2 machine is notified only of changes. */
   readonly #forbidden = new Map<SegmentKey, OwnSegment>();
   #isStopped = false;
@@ -113,19 +113,19 @@ export class Failover {
   #effects: Effect[] = [];
   #mustPlan = false;
 
-  constructor(settings: LocalSettings) {
-    this.local = new LocalAddresses(settings, {
-      answeredAt: (ifIndex, ip) => this.#answeredAt(ifIndex, ip),
-      overheard: this.#recentClaims,
+  constructor(settings: Layer2Settings) {
+    this.local = new Layer2Vips(settings, {
+      connectivityOf: (ifIndex, ip) => this.#answeredAt(ifIndex, ip),
+      recentClaims: this.#recentClaims,
       memberOf: (mac) => this.#wireMember(mac),
     });
     this.#localDueAt = this.local.deadline();
     this.#verifies = settings.skipsVerification !== true;
     this.reachability = new Reachability({
-      pace: this.local.pace,
+      rateLimiter: this.local.rateLimiter,
       host: () => this.local.host(),
       witnesses: (ifIndex, subnet) => this.#witnesses(ifIndex, subnet),
-      macOf: (ip, ifIndex) => this.#recentClaims.stationOf(ip, ifIndex, this.#now),
+      macOf: (ip, ifIndex) => this.#recentClaims.claimantOf(ip, ifIndex, this.#now),
     });
   }
 
@@ -197,9 +197,9 @@ export class Failover {
 
   /** Records an ARP or NDP packet. Returns whether it is about one of our VIPs or a probed address, so `step()` needs it. Most are not. */
   isConcernedBy(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
-    const isNews = this.reachability.heard(claim, ifIndex, now);
+    const isNews = this.reachability.onClaim(claim, ifIndex, now);
     if (this.local.isInterestedIn(claim.ip, ifIndex)) return true;
-    this.#recentClaims.note(claim, ifIndex, now);
+    this.#recentClaims.record(claim, ifIndex, now);
     return isNews;
   }
 
@@ -405,7 +405,7 @@ export class Failover {
   }
 
   /** The hosts to probe to check our own link. Gateways come second: if the first member does not reply, several may have failed together. */
-  #witnesses(ifIndex: IfIndex, subnet: Prefix): readonly Station[] {
+  #witnesses(ifIndex: IfIndex, subnet: Prefix): readonly Machine[] {
     if (this.#member === undefined) return [];
     const { election, name, references } = this.#member;
     const [first, ...others] = Iterator.from(election.swim.alive())
@@ -420,7 +420,7 @@ export class Failover {
     return first === undefined ? routers : [first, ...routers, ...others];
   }
 
-  #wireMember(mac: Mac): WireMember | undefined {
+  #wireMember(mac: Mac): MemberDaemonState | undefined {
     const name = this.memberWith(mac);
     return name && (this.election?.hasEnded(name, this.#now) ? 'ended' : 'runs');
   }
@@ -487,7 +487,8 @@ export class Failover {
   #advertiseConflicts(): void {
     const before = this.#advertisedConflicts;
     const { defence } = this.local;
-    const hasAny = before.ips.length + before.defended.length + this.#conflicts.size > 0 || defence.hasRivals;
+    const hasAny =
+      before.ips.length + before.defended.length + this.#conflicts.size > 0 || defence.hasConflicts;
     if (this.#member === undefined || !hasAny) return;
     if (this.#now < after(before.at, CONFLICTS_PAUSE_MS)) return;
     const ips = this.#conflicts.values().take(MAX_CONFLICTS).toArray();
@@ -558,9 +559,9 @@ export class Failover {
   }
 
   /** Returns the requests that are still valid. The others fail with ETIME when the batch completes. */
-  #meant(requests: readonly Program[]): readonly Program[] {
+  #meant(requests: readonly AddressOperation[]): readonly AddressOperation[] {
     return requests.filter((request) => {
-      if (this.local.isMeant(request)) return true;
+      if (this.local.isStillValid(request)) return true;
       const message = `${request.ip} may not be ${request.op === 'add' ? 'added' : 'renewed'} now`;
       this.#refused.push({ ok: false, request, errno: 'ETIME', message });
       return false;

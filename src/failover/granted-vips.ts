@@ -4,7 +4,7 @@ import type { Candidate, DesiredAddress } from '../iface/types.ts';
 import type { Ip } from '../lib/ip.ts';
 
 /** Turns the plan and the election's grants into events for the layer 2 machine, so that this host holds only granted VIPs. Pure. */
-export class Entitlement {
+export class GrantedVips {
   readonly #grants: () => ReadonlyMap<Ip, Grant>;
   #desired: readonly DesiredAddress[] | undefined;
   #candidates: readonly Candidate[] = [];
@@ -38,10 +38,10 @@ export class Entitlement {
     const events: Event[] = lost.length === 0 ? [] : [{ kind: 'withdraw', ips: lost }];
     if (this.#desired === undefined) return events;
     const addresses: DesiredAddress[] = [];
-    for (const { ip, services, isLost } of this.#desired) {
+    for (const { ip, services, isLeaseLost } of this.#desired) {
       const grant = grants.get(ip);
       if (grant !== undefined)
-        addresses.push({ ip, services, entry: grant.entry, ...(isLost && { isLost }) });
+        addresses.push({ ip, services, acquisition: grant.entry, ...(isLeaseLost && { isLeaseLost }) });
     }
     events.push({ kind: 'desired-changed', addresses, candidates: this.#candidates });
     return events;

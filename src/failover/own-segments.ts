@@ -2,7 +2,7 @@ import { segmentKey } from '../election/segment-key.ts';
 import type { Segment, SegmentKey } from '../election/types.ts';
 import { MAX_SEGMENTS } from '../election/wire/message.ts';
 import type { HostView, Nic } from '../iface/host/nic-selection.ts';
-import { ownAddress } from '../iface/host/own-address.ts';
+import { sourceAddressFor } from '../iface/host/own-address.ts';
 import type { IfIndex } from '../iface/types.ts';
 import { compareIps, familyOf, type Prefix, prefixContains } from '../lib/ip.ts';
 
@@ -57,7 +57,7 @@ function allSegments(host: HostView, nics: readonly Nic[]): ReadonlyMap<SegmentK
   for (const nic of nics) {
     if (!nic.up) continue;
     for (const subnet of nic.subnets) {
-      const ip = ownAddress(host, nic, subnet.network);
+      const ip = sourceAddressFor(host, nic, subnet.network);
       const key = segmentKey(subnet);
       if (ip === undefined || !isSelected(host, nic, subnet) || found.has(key)) continue;
       found.set(key, { segment: { subnet, ip, mac: nic.mac }, ifIndex: nic.ifIndex });

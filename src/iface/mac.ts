@@ -5,18 +5,18 @@ export const MAC_LENGTH = 6;
 
 const HEX_DIGITS = Buffer.from('0123456789abcdef');
 /** A reusable buffer for the character codes of a formatted MAC. */
-const codes: number[] = [...Buffer.from('00:00:00:00:00:00')];
+const charCodes: number[] = [...Buffer.from('00:00:00:00:00:00')];
 
 /** Formats a six-byte hardware address in lower case. Returns undefined for other lengths, such as a tunnel's or InfiniBand's. */
 export function macFromBytes(bytes: Uint8Array): Mac | undefined {
   if (bytes.length !== MAC_LENGTH) return undefined;
   // This runs four times per received frame. A concatenated string would be slower to build and to compare.
-  for (let at = 0; at < MAC_LENGTH; at++) {
-    const byte = bytes[at] ?? 0;
-    codes[3 * at] = HEX_DIGITS[byte >> 4] ?? 0;
-    codes[3 * at + 1] = HEX_DIGITS[byte & 15] ?? 0;
+  for (let index = 0; index < MAC_LENGTH; index++) {
+    const byte = bytes[index] ?? 0;
+    charCodes[3 * index] = HEX_DIGITS[byte >> 4] ?? 0;
+    charCodes[3 * index + 1] = HEX_DIGITS[byte & 15] ?? 0;
   }
-  return String.fromCharCode(...codes) as Mac;
+  return String.fromCharCode(...charCodes) as Mac;
 }
 
 let lastMac: Mac | undefined;

@@ -14,6 +14,6 @@ const SHARED_MACS: readonly (readonly [RegExp, 'VRRP' | 'HSRP'])[] = [
 ];
 
 /** The redundancy protocol that this virtual MAC belongs to; undefined for an ordinary MAC. */
-export function sharingProtocol(mac: Mac): 'VRRP' | 'HSRP' | undefined {
+export function redundancyProtocolOf(mac: Mac): 'VRRP' | 'HSRP' | undefined {
   return SHARED_MACS.find(([pattern]) => pattern.test(mac))?.[1];
 }

@@ -1,6 +1,6 @@
 import { type Family, familyOf, formatPrefix, type Ip, type Prefix } from '../lib/ip.ts';
 import { nicMatcher } from './host/nic-rules.ts';
-import { candidateOf, type HostView, type Nic } from './host/nic-selection.ts';
+import { type HostView, type Nic, toMatchable } from './host/nic-selection.ts';
 import { RT_TABLE_MAIN } from './netlink/netlink-constants.ts';
 import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from './types.ts';
 
@@ -18,7 +18,7 @@ import { type IfIndex, type KernelRoute, type KernelRule, LBD_PROTOCOL } from '.
 /** A NIC's routing table is this number plus its index, far from the numbers that operators and programs choose. */
 export const FIRST_TABLE = 108_000_000;
 /** The size of lbd's range of routing tables. No host has an interface index this high. */
-const TABLES = 10_000_000;
+const TABLE_COUNT = 10_000_000;
 /** Before the kernel's default rules (32766 and 32767), and after the rules that other programs put first. */
 export const MAIN_FIRST_PRIORITY = 10_800;
 export const TABLE_PRIORITY = 10_801;
@@ -60,7 +60,7 @@ export type SourceRoutingStatus = {
 };
 
 export function isOwnTable(table: number): boolean {
-  return table >= FIRST_TABLE && table < FIRST_TABLE + TABLES;
+  return table >= FIRST_TABLE && table < FIRST_TABLE + TABLE_COUNT;
 }
 
 /** The state of each NIC with source routing. */
@@ -71,13 +71,13 @@ export function sourceRouting(
 ): readonly SourceRoutingStatus[] {
   const matchers = settings.map((each) => ({ each, matches: nicMatcher([each.name]) }));
   return host.nics.flatMap((nic) => {
-    const own = matchers.find(({ matches }) => matches(candidateOf(nic)))?.each;
-    if (own === undefined || !nic.up) return [];
+    const nicSettings = matchers.find(({ matches }) => matches(toMatchable(nic)))?.each;
+    if (nicSettings === undefined || !nic.up) return [];
     return (['v4', 'v6'] as const).flatMap((family) => {
       const subnets = nic.subnets.filter(({ network }) => familyOf(network) === family);
       if (subnets.length === 0) return [];
       const gateway =
-        own.gateways.find((ip) => familyOf(ip) === family) ?? defaultGateway(nic, family, routes);
+        nicSettings.gateways.find((ip) => familyOf(ip) === family) ?? defaultGateway(nic, family, routes);
       return [{ interface: nic.name, family, subnets, table: FIRST_TABLE + nic.ifIndex, gateway }];
     });
   });
@@ -88,27 +88,27 @@ function defaultGateway(nic: Nic, family: Family, routes: readonly KernelRoute[]
   const [best] = routes
     .filter((route) => route.family === family && route.ifIndex === nic.ifIndex)
     .filter((route) => route.destination.length === 0 && route.gateway !== undefined)
-    .sort((left, right) => left.metric - right.metric || (text(left) < text(right) ? -1 : 1));
+    .sort((left, right) => left.metric - right.metric || (gatewayText(left) < gatewayText(right) ? -1 : 1));
   return best?.gateway;
 }
 
-function text({ gateway }: KernelRoute): string {
+function gatewayText({ gateway }: KernelRoute): string {
   return gateway ?? '';
 }
 
 /** The desired rules and routes for source routing. A NIC without a known gateway gets none. */
 export function wantedSourceRoutes(states: readonly SourceRoutingStatus[]): SourceRoutes {
-  const known = states.flatMap((state) =>
+  const withGateway = states.flatMap((state) =>
     state.gateway === undefined ? [] : [{ ...state, gateway: state.gateway }],
   );
   return {
-    rules: known.flatMap(({ subnets, table }) =>
+    rules: withGateway.flatMap(({ subnets, table }) =>
       subnets.flatMap((from) => [
         { priority: MAIN_FIRST_PRIORITY, from, table: RT_TABLE_MAIN, suppressPrefixLength: 0 },
         { priority: TABLE_PRIORITY, from, table, suppressPrefixLength: undefined },
       ]),
     ),
-    routes: known.map(({ table, gateway }) => ({
+    routes: withGateway.map(({ table, gateway }) => ({
       table,
       ifIndex: (table - FIRST_TABLE) as IfIndex,
       gateway,
@@ -122,14 +122,14 @@ export type SourceRequest =
 
 /** The requests that turn `present` into `wanted`. Routes are added before the rules that use them, and removed after those rules. */
 export function sourceRequests(wanted: SourceRoutes, present: SourceRoutes): readonly SourceRequest[] {
-  const isIn = <Value>(list: readonly Value[], key: (value: Value) => string) => {
+  const memberOf = <Value>(list: readonly Value[], key: (value: Value) => string) => {
     const keys = new Set(list.map(key));
     return (value: Value) => keys.has(key(value));
   };
-  const hasRule = isIn(present.rules, ruleKey);
-  const wantsRule = isIn(wanted.rules, ruleKey);
-  const hasRoute = isIn(present.routes, routeKey);
-  const wantsPlace = isIn(wanted.routes, placeKey);
+  const hasRule = memberOf(present.rules, ruleKey);
+  const wantsRule = memberOf(wanted.rules, ruleKey);
+  const hasRoute = memberOf(present.routes, routeKey);
+  const wantsDestination = memberOf(wanted.routes, destinationKey);
   return [
     ...wanted.routes
       .filter((route) => !hasRoute(route))
@@ -139,7 +139,7 @@ export function sourceRequests(wanted: SourceRoutes, present: SourceRoutes): rea
       .filter((rule) => !wantsRule(rule))
       .map((rule) => ({ kind: 'delete-rule', rule }) as const),
     ...present.routes
-      .filter((route) => !wantsPlace(route))
+      .filter((route) => !wantsDestination(route))
       .map((route) => ({ kind: 'delete-source-route', route }) as const),
   ];
 }
@@ -150,11 +150,11 @@ function ruleKey({ priority, from, to, incoming, table, suppressPrefixLength }: 
 }
 
 function routeKey(route: SourceRoute): string {
-  return `${placeKey(route)} ${route.ifIndex} ${route.gateway} ${route.source}`;
+  return `${destinationKey(route)} ${route.ifIndex} ${route.gateway} ${route.source}`;
 }
 
 /** Identifies a route as the kernel does: by table, destination and metric. */
-function placeKey(route: SourceRoute): string {
+function destinationKey(route: SourceRoute): string {
   const { table, destination, metric } = route;
   return `${table} ${destination === undefined ? routeFamily(route) : formatPrefix(destination)} ${metric}`;
 }

@@ -26,17 +26,17 @@ export const ARP_KEYS: readonly ArpKey[] = ['arp_ignore', 'arp_announce'];
 export const ALL_INTERFACES = 'all';
 
 /** Identifies one file under /proc/sys/net/ipv4/conf. */
-export type SysctlPlace = { readonly interface: string; readonly key: ArpKey };
+export type SysctlId = { readonly interface: string; readonly key: ArpKey };
 
 /** A sysctl's value, or the error from reading it. */
 export type SysctlReading =
   | { readonly kind: 'value'; readonly value: number }
   | { readonly kind: 'error'; readonly text: string };
 
-export type SysctlWrite = SysctlPlace & { readonly value: number };
+export type SysctlWrite = SysctlId & { readonly value: number };
 
 /** The state of one NIC's sysctl before the planned writes. */
-export type SysctlFinding = SysctlPlace & {
+export type SysctlFinding = SysctlId & {
   readonly expected: string;
   /** The value in effect; undefined when it could not be read. */
   readonly effective: number | undefined;
@@ -48,19 +48,19 @@ export type SysctlPlan = {
   readonly writes: readonly SysctlWrite[];
 };
 
-type Rule = {
+type SysctlRule = {
   readonly expected: string;
   readonly wanted: number;
   readonly accepts: (effective: number) => boolean;
 };
 
-const RULES: Readonly<Record<ArpKey, Rule>> = {
+const RULES: Readonly<Record<ArpKey, SysctlRule>> = {
   arp_ignore: { expected: '1 or 2', wanted: 1, accepts: (effective) => effective === 1 || effective === 2 },
   arp_announce: { expected: '2', wanted: 2, accepts: (effective) => effective === 2 },
 };
 
 /** The value that lbd writes if a sysctl's effective value is not acceptable. */
-export const WANTED: Readonly<Record<ArpKey, number>> = {
+export const DESIRED_VALUES: Readonly<Record<ArpKey, number>> = {
   arp_ignore: RULES.arp_ignore.wanted,
   arp_announce: RULES.arp_announce.wanted,
 };
@@ -74,8 +74,8 @@ export function isAsExpected(finding: SysctlFinding): boolean {
 const ARP_IGNORE_EVERYTHING = 8;
 
 /** For example `net.ipv4.conf.eth0.arp_ignore`. As in sysctl(8), a dot in the NIC's name becomes a slash: `eth0/100`. */
-export function sysctlName(place: SysctlPlace): string {
-  return `net.ipv4.conf.${place.interface.replaceAll('.', '/')}.${place.key}`;
+export function sysctlName(sysctl: SysctlId): string {
+  return `net.ipv4.conf.${sysctl.interface.replaceAll('.', '/')}.${sysctl.key}`;
 }
 
 /**
@@ -83,7 +83,7 @@ export function sysctlName(place: SysctlPlace): string {
  */
 export function planSysctls(
   interfaces: readonly string[],
-  read: (place: SysctlPlace) => SysctlReading,
+  read: (sysctl: SysctlId) => SysctlReading,
 ): SysctlPlan {
   const findings: SysctlFinding[] = [];
   const writes: SysctlWrite[] = [];
@@ -94,8 +94,8 @@ export function planSysctls(
       writes.push({ interface: ALL_INTERFACES, key, value: RULES[key].wanted });
     }
     for (const name of interfaces) {
-      const own = read({ interface: name, key });
-      const { finding, value } = judge({ interface: name, key }, all, own);
+      const nicReading = read({ interface: name, key });
+      const { finding, value } = evaluate({ interface: name, key }, all, nicReading);
       findings.push(finding);
       if (value !== undefined) writes.push({ interface: name, key, value });
     }
@@ -105,36 +105,38 @@ export function planSysctls(
 
 /** Whether this `conf.all` value overrides every per-NIC value with a wrong one. lbd leaves arp_ignore = 8 alone, as it is deliberate. */
 function isHarmfulForAll(key: ArpKey, value: number): boolean {
-  return value > 2 && !silences(key, value);
+  return value > 2 && !disablesArpReplies(key, value);
 }
 
-function silences(key: ArpKey, value: number): boolean {
+function disablesArpReplies(key: ArpKey, value: number): boolean {
   return key === 'arp_ignore' && value === ARP_IGNORE_EVERYTHING;
 }
 
-type Judgement = { readonly finding: SysctlFinding; readonly value?: number };
+type Evaluation = { readonly finding: SysctlFinding; readonly value?: number };
 
-function judge(place: SysctlPlace, all: SysctlReading, own: SysctlReading): Judgement {
-  const rule = RULES[place.key];
+function evaluate(sysctl: SysctlId, all: SysctlReading, nicReading: SysctlReading): Evaluation {
+  const rule = RULES[sysctl.key];
   const { expected } = rule;
   if (all.kind === 'error') {
-    return { finding: { ...place, expected, effective: undefined, error: all.text } };
+    return { finding: { ...sysctl, expected, effective: undefined, error: all.text } };
   }
-  if (own.kind === 'error') {
-    return { finding: { ...place, expected, effective: undefined, error: own.text } };
+  if (nicReading.kind === 'error') {
+    return { finding: { ...sysctl, expected, effective: undefined, error: nicReading.text } };
   }
-  const effective = Math.max(all.value, own.value);
-  if (silences(place.key, effective)) {
-    const culprit = silences(place.key, own.value) ? place : { ...place, interface: ALL_INTERFACES };
+  const effective = Math.max(all.value, nicReading.value);
+  if (disablesArpReplies(sysctl.key, effective)) {
+    const culprit = disablesArpReplies(sysctl.key, nicReading.value)
+      ? sysctl
+      : { ...sysctl, interface: ALL_INTERFACES };
     const error =
-      `${sysctlName(culprit)} is ${ARP_IGNORE_EVERYTHING}: ${place.interface} does not answer any ARP request, ` +
+      `${sysctlName(culprit)} is ${ARP_IGNORE_EVERYTHING}: ${sysctl.interface} does not answer any ARP request, ` +
       `so no Service is reachable through it; set it to ${rule.wanted}`;
-    return { finding: { ...place, expected, effective, error } };
+    return { finding: { ...sysctl, expected, effective, error } };
   }
-  const finding = { ...place, expected, effective, error: undefined };
+  const finding = { ...sysctl, expected, effective, error: undefined };
   if (rule.accepts(effective)) return { finding };
   // Correcting `conf.all` may be enough, without a write to the NIC's own value.
-  const allAfter = isHarmfulForAll(place.key, all.value) ? rule.wanted : all.value;
-  if (rule.accepts(Math.max(allAfter, own.value))) return { finding };
+  const correctedAll = isHarmfulForAll(sysctl.key, all.value) ? rule.wanted : all.value;
+  if (rule.accepts(Math.max(correctedAll, nicReading.value))) return { finding };
   return { finding, value: rule.wanted };
 }

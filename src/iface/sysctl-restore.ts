@@ -1,4 +1,10 @@
-import { ARP_KEYS, type SysctlPlace, type SysctlReading, type SysctlWrite, WANTED } from './sysctl-plan.ts';
+import {
+  ARP_KEYS,
+  DESIRED_VALUES,
+  type SysctlId,
+  type SysctlReading,
+  type SysctlWrite,
+} from './sysctl-plan.ts';
 
 /**
  * Returns the writes that restore the sysctl values from before lbd, which `originals` has by `sysctlName()`. A value that has
@@ -6,23 +12,23 @@ import { ARP_KEYS, type SysctlPlace, type SysctlReading, type SysctlWrite, WANTE
  * author.
  */
 export function planRestore(
-  before: ReadonlyMap<string, string>,
-  read: (place: SysctlPlace) => SysctlReading,
+  originals: ReadonlyMap<string, string>,
+  read: (sysctl: SysctlId) => SysctlReading,
 ): readonly SysctlWrite[] {
-  return [...before].flatMap(([name, text]): SysctlWrite[] => {
-    const place = parseSysctlName(name);
-    if (place === undefined || !/^\d$/.test(text)) return [];
-    const reading = read(place);
-    const isAsLbdLeftIt = reading.kind === 'value' && reading.value === WANTED[place.key];
-    return isAsLbdLeftIt && reading.value !== Number(text) ? [{ ...place, value: Number(text) }] : [];
+  return [...originals].flatMap(([name, text]): SysctlWrite[] => {
+    const sysctl = parseSysctlName(name);
+    if (sysctl === undefined || !/^\d$/.test(text)) return [];
+    const reading = read(sysctl);
+    const isAsLbdLeftIt = reading.kind === 'value' && reading.value === DESIRED_VALUES[sysctl.key];
+    return isAsLbdLeftIt && reading.value !== Number(text) ? [{ ...sysctl, value: Number(text) }] : [];
   });
 }
 
 /** The inverse of `sysctlName()`; undefined for text that `sysctlName()` cannot return. */
-function parseSysctlName(name: string): SysctlPlace | undefined {
+function parseSysctlName(name: string): SysctlId | undefined {
   const [, nic, key] = /^net\.ipv4\.conf\.([^.\0]{1,15})\.(\w+)$/.exec(name) ?? [];
-  const known = ARP_KEYS.find((each) => each === key);
-  return nic === undefined || known === undefined
+  const arpKey = ARP_KEYS.find((each) => each === key);
+  return nic === undefined || arpKey === undefined
     ? undefined
-    : { interface: nic.replaceAll('/', '.'), key: known };
+    : { interface: nic.replaceAll('/', '.'), key: arpKey };
 }

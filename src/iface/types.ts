@@ -157,23 +157,23 @@ export type DesiredAddress = {
   /** The Services that use the VIP, as `namespace/name`, for messages. */
   readonly services: readonly string[];
   /** How this host acquires the VIP, which decides how it is probed. Defaults to `first`, and is ignored once the VIP is held. */
-  readonly entry?: Acquisition;
+  readonly acquisition?: Acquisition;
   /** Set if the VIP's DHCP lease is lost. This host then releases the VIP as soon as another machine claims it. */
-  readonly isLost?: true;
+  readonly isLeaseLost?: true;
 };
 
 /** A free address that a Service might get next. lbd probes it ahead of time. */
 export type Candidate = {
   readonly ip: Ip;
   /** `now`: a Service is waiting for the probe result. `next`: the lowest free address of its pool. `later`: any other. */
-  readonly need: 'now' | 'next' | 'later';
+  readonly urgency: 'now' | 'next' | 'later';
 };
 
 /** Whether lbd on another member is believed to be running (`runs`), or has exited and left its VIPs in the kernel (`ended`). */
-export type WireMember = 'runs' | 'ended';
+export type MemberDaemonState = 'runs' | 'ended';
 
 /** The latest ARP or NDP probe result for an address. It decides whether lbd may start to use the address. */
-export type WireEvidence =
+export type ProbeResult =
   | { readonly kind: 'silent'; readonly at: Instant }
   | {
       readonly kind: 'answered';

@@ -4,26 +4,34 @@ import type { NamespaceLabels, Service } from '../kube/types.ts';
 import type { ServedClasses } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
 import { runAllSteps, type Steps } from '../lib/steps.ts';
-import type { Supply } from './choose.ts';
-import { type Claimant, claimantsOf, keepingItsPools, readAhead } from './claimant.ts';
-import { byPrecedence, decide, hasNothing, type Pending, pendingOf, postponed, restore } from './decide.ts';
-import { type FormerLookup, KeptAddresses, type Release } from './former-addresses.ts';
+import type { VipSupply } from './choose.ts';
+import { type Claimant, claimantsOf, keepingCurrentPools, preloadClaimants } from './claimant.ts';
+import {
+  byPrecedence,
+  decide,
+  hasEmptyStatus,
+  type PendingService,
+  pendingOf,
+  postpone,
+  restoreFormerVips,
+} from './decide.ts';
+import { type FormerLookup, type Release, RestrictedAddresses } from './former-addresses.ts';
 import { FreeAddresses } from './free-addresses.ts';
 import { reserveHostParts } from './host-parts.ts';
 import { Ledger, type ReadonlyLedger } from './ledger.ts';
-import { leftAlone, withoutOthers } from './left-alone.ts';
-import { OutlivedSharing } from './outlived-sharing.ts';
+import { leftAlone, withoutForeignIps } from './left-alone.ts';
+import { FormerRangeSharing } from './outlived-sharing.ts';
 import { compilePools, familyOfPool, type Pools } from './pools.ts';
-import { type Holding, Quotas } from './quotas.ts';
+import { Quotas, type ServiceVips } from './quotas.ts';
 import { type Renumberings, renumbered } from './renumber.ts';
 import type {
   AddressAvailability,
   Allocation,
+  ExternalIpamLookup,
   HostAddressLookup,
   LeftAlone,
-  NeedLookup,
   PoolUsage,
-  RegisterLookup,
+  ProtectionLookup,
 } from './types.ts';
 
 /**
@@ -53,45 +61,50 @@ export function allocate(input: AllocationInput): AllocationResult {
  * `allocate()` as a generator, because thousands of new Services would block the event loop. The callbacks in `input` may change
  * their results between steps, which is equivalent to checking an address a moment earlier or later.
  */
-export function* allocateInSteps(input: AllocationInput): Steps<Allocated> {
+export function* allocateInSteps(input: AllocationInput): Steps<AllocationRun> {
   const pools = compilePools(input.pools);
-  const { ofHost, former = NOTHING_FORMER } = input;
-  const ledger = new Ledger(pools, input.hostOf ?? (() => undefined), input.foundTaken, ofHost?.isGiven);
-  const { managed, unmanaged, left } = yield* claimStatusVips(input, ledger);
+  const { hostVips, former = NO_FORMER_VIPS } = input;
+  const ledger = new Ledger(
+    pools,
+    input.hostOf ?? (() => undefined),
+    input.lateConflictOf,
+    hostVips?.isHostVip,
+  );
+  const { managed, unmanaged, ignored } = yield* claimStatusVips(input, ledger);
   const allocations = unmanaged.flatMap(({ decided }) => decided ?? []);
   const disputes = ledger.resolve(former);
-  const undecided: Pending[] = [];
+  const undecided: PendingService[] = [];
   for (const claimant of managed) {
     const dispute = disputes.size === 0 ? undefined : disputes.get(claimant);
     if (claimant.decided !== undefined && dispute === undefined) allocations.push(claimant.decided);
     else undecided.push(pendingOf(claimant, dispute, pools));
   }
-  const pending = restore(undecided.sort(byPrecedence), former, ledger, pools);
+  const pending = restoreFormerVips(undecided.sort(byPrecedence), former, ledger, pools);
   const supply = buildSupply(input, ledger, { managed, unmanaged }, pending);
   const unprobed: Ip[] = [];
-  const { mostChoices = Number.POSITIVE_INFINITY } = input;
+  const { maxChoices = Number.POSITIVE_INFINITY } = input;
   let choices = 0;
   for (const [index, each] of pending.entries()) {
-    if (index % DECIDED_AT_ONCE === DECIDED_AT_ONCE - 1) yield;
+    if (index % DECISIONS_PER_STEP === DECISIONS_PER_STEP - 1) yield;
     const allocation =
-      choices >= mostChoices && hasNothing(each)
-        ? postponed(each, 'waiting for the allocator to assign its VIPs')
-        : decide(each, supply, supply.outlived);
-    if (allocation === undefined) left.push(leftAlone(each.claimant));
+      choices >= maxChoices && hasEmptyStatus(each)
+        ? postpone(each, 'waiting for the allocator to assign its VIPs')
+        : decide(each, supply, supply.formerRangeSharing);
+    if (allocation === undefined) ignored.push(leftAlone(each.claimant));
     else allocations.push(allocation);
     if (allocation?.kind === 'probing' || allocation?.kind === 'assign') choices += 1;
     if (allocation?.kind === 'probing') unprobed.push(...allocation.unprobed);
   }
-  const { freeAddresses, kept } = supply;
-  let known: Outlook | undefined;
-  const outlook = (): Outlook =>
-    (known ??= {
+  const { freeAddresses, restricted } = supply;
+  let cachedOutlook: PoolOutlook | undefined;
+  const outlook = (): PoolOutlook =>
+    (cachedOutlook ??= {
       // Compute this first: its search finds the blocked and restricted addresses that `usage` and `validForMs` count.
       probeAhead: addressesToProbe(pools, freeAddresses, unprobed, input.probeAheadCount),
       usage: usageOf(pools, ledger, freeAddresses),
-      validForMs: kept.endsInMs,
+      validForMs: restricted.nextExpiryInMs,
     });
-  return { allocations, leftAlone: left, ledger, outlook };
+  return { allocations, leftAlone: ignored, ledger, outlook };
 }
 
 type ClaimantsByRole = { readonly managed: readonly Claimant[]; readonly unmanaged: readonly Claimant[] };
@@ -100,29 +113,29 @@ type ClaimantsByRole = { readonly managed: readonly Claimant[]; readonly unmanag
 function* claimStatusVips(
   input: AllocationInput,
   ledger: Ledger,
-): Steps<ClaimantsByRole & { left: LeftAlone[] }> {
+): Steps<ClaimantsByRole & { ignored: LeftAlone[] }> {
   const managed: Claimant[] = [];
   const unmanaged: Claimant[] = [];
-  const left: LeftAlone[] = [];
+  const ignored: LeftAlone[] = [];
   const { loadBalancerClass, compat, namespaces } = input;
   const setting = { pools: ledger.pools, served: { loadBalancerClass, compat }, namespaces };
   // Copy the list: the next call of `claimantsOf()` overwrites it, possibly between two steps.
   for (const [index, original] of [...claimantsOf(input.services, setting)].entries()) {
-    if (index % READ_AT_ONCE === READ_AT_ONCE - 1) yield;
-    const filtered = withoutThoseOfOthers(original, input);
+    if (index % CLAIMANTS_PER_STEP === CLAIMANTS_PER_STEP - 1) yield;
+    const filtered = applyProvenance(original, input);
     if (filtered?.role !== 'managed' && original.service.type === 'LoadBalancer')
-      left.push(leftAlone(original));
+      ignored.push(leftAlone(original));
     if (filtered === undefined) continue;
     const claimant = withPoolChanges(filtered, input);
     if (claimant.role === 'managed') {
       ledger.claim(claimant);
       managed.push(claimant);
     } else if (claimant.role === 'unmanaged') {
-      ledger.claimStranger(claimant);
+      ledger.claimUnmanaged(claimant);
       unmanaged.push(claimant);
     }
   }
-  return { managed, unmanaged, left };
+  return { managed, unmanaged, ignored };
 }
 
 /** Adjusts the Service's demand: it keeps a VIP that was moved to another pool, and replaces those that `lbctl reassign` names. */
@@ -130,7 +143,7 @@ function withPoolChanges(claimant: Claimant, input: AllocationInput): Claimant {
   const { service, decided, wantedPools } = claimant;
   const keepsVips =
     decided === undefined && wantedPools !== undefined && input.wantsOtherPool?.(service) === false;
-  const adjusted = keepsVips ? keepingItsPools(claimant) : claimant;
+  const adjusted = keepsVips ? keepingCurrentPools(claimant) : claimant;
   const renumbering = input.renumberings?.get(service.key);
   return renumbering === undefined ? adjusted : renumbered(adjusted, renumbering);
 }
@@ -140,75 +153,81 @@ function buildSupply(
   input: AllocationInput,
   ledger: Ledger,
   { managed, unmanaged }: ClaimantsByRole,
-  pending: readonly Pending[],
-): Supply & { readonly outlived: OutlivedSharing } {
+  pending: readonly PendingService[],
+): VipSupply & { readonly formerRangeSharing: FormerRangeSharing } {
   const { pools } = ledger;
-  const { ofHost, former = NOTHING_FORMER, needOf = () => undefined } = input;
+  const { hostVips, former = NO_FORMER_VIPS, protectionOf = () => undefined } = input;
   const exists = uidFinder(managed);
-  const kept = new KeptAddresses((ip) => input.releaseOf?.(ip, exists), input.register, { pools, former });
-  const freeAddresses = new FreeAddresses(ledger, input.verdict, kept, needOf);
+  const restricted = new RestrictedAddresses((ip) => input.releaseOf?.(ip, exists), input.externalIpam, {
+    pools,
+    former,
+  });
+  const freeAddresses = new FreeAddresses(ledger, input.availabilityOf, restricted, protectionOf);
   const reserved = reserveHostParts(managed, ledger);
   const formerPoolOf = (ip: Ip) => pools.byName.get(input.formerPoolOf?.(ip) ?? '');
   const holdings = () => [...holdingsOf([...managed, ...unmanaged], pending), ...reserved];
   const quotas = new Quotas(holdings, formerPoolOf);
-  const outlived = new OutlivedSharing(managed, formerPoolOf);
-  const leaving = new Set(input.renumberings?.values().flatMap(({ old }) => old));
+  const formerRangeSharing = new FormerRangeSharing(managed, formerPoolOf);
+  const replacedVips = new Set(input.renumberings?.values().flatMap(({ old }) => old));
   return {
     ledger,
     freeAddresses,
     former,
     quotas,
-    kept,
-    leaving,
-    needOf,
-    leasing: new Map(),
-    ofHost,
-    outlived,
+    restricted,
+    replacedVips,
+    protectionOf,
+    leaseWaiters: new Map(),
+    hostVips,
+    formerRangeSharing,
   };
 }
 
 /** Fills the cache of claimants, so that `allocate()` does not block after a start or reload. Call it until it returns true. */
-export function prepareAllocation(input: Services, isTimeUp: () => boolean): boolean {
+export function prepareAllocation(input: ServicesInput, isTimeUp: () => boolean): boolean {
   const { loadBalancerClass, compat, namespaces } = input;
   const setting = { pools: compilePools(input.pools), served: { loadBalancerClass, compat }, namespaces };
-  return readAhead(input.services, setting, isTimeUp);
+  return preloadClaimants(input.services, setting, isTimeUp);
 }
 
-function withoutThoseOfOthers(
+function applyProvenance(
   claimant: Claimant,
-  { isOthers, former, hostOf }: Pick<AllocationInput, 'isOthers' | 'former' | 'hostOf'>,
+  { isForeign, former, hostOf }: Pick<AllocationInput, 'isForeign' | 'former' | 'hostOf'>,
 ): Claimant | undefined {
-  if (isOthers === undefined || !claimant.hasHomeless || claimant.role !== 'managed') return claimant;
+  if (isForeign === undefined || !claimant.isOutsidePools || claimant.role !== 'managed') return claimant;
   const { key, uid } = claimant.service;
-  const had = former?.of(key);
-  return withoutOthers(claimant, {
-    isOthers,
-    isOfHost: (ip) => hostOf?.(ip) !== undefined,
-    former: had?.uid === uid ? had.addresses : [],
+  const formerVips = former?.of(key);
+  return withoutForeignIps(claimant, {
+    isForeign,
+    isHostIp: (ip) => hostOf?.(ip) !== undefined,
+    former: formerVips?.uid === uid ? formerVips.addresses : [],
   });
 }
 
 /** Returns a test for whether a Service with a given UID exists. It builds its set lazily, because few runs need it. */
-function uidFinder(owners: readonly Claimant[]): (uid: string) => boolean {
+function uidFinder(managed: readonly Claimant[]): (uid: string) => boolean {
   let uids: ReadonlySet<string> | undefined;
   return (uid) => {
-    uids ??= new Set(owners.map(({ service }) => service.uid));
+    uids ??= new Set(managed.map(({ service }) => service.uid));
     return uids.has(uid);
   };
 }
 
 /** Lists each Service's VIPs for the quotas. Unmanaged Services count too, because a tenant can make one with an annotation. */
-function* holdingsOf(claimants: readonly Claimant[], pending: readonly Pending[]): Iterable<Holding> {
+function* holdingsOf(
+  claimants: readonly Claimant[],
+  pending: readonly PendingService[],
+): Iterable<ServiceVips> {
   const undecided = new Set(pending.map(({ claimant }) => claimant));
   for (const claimant of claimants)
     if (!undecided.has(claimant)) yield { claimant, current: claimant.current };
   yield* pending;
 }
 
-const NOTHING_FORMER: FormerLookup = { of: () => undefined };
+const NO_FORMER_VIPS: FormerLookup = { of: () => undefined };
 
 /** The Services, and the configuration that is needed to interpret their requests. */
-type Services = ServedClasses & {
+type ServicesInput = ServedClasses & {
   readonly pools: readonly PoolConfig[];
   /** In any order, without duplicates. */
   readonly services: Iterable<Service>;
@@ -216,9 +235,9 @@ type Services = ServedClasses & {
   readonly namespaces?: NamespaceLabels | undefined;
 };
 
-export type AllocationInput = Services & {
+export type AllocationInput = ServicesInput & {
   /** Returns the probe result for an address that no Service has. It must be stable within one step. */
-  readonly verdict: (ip: Ip) => AddressAvailability;
+  readonly availabilityOf: (ip: Ip) => AddressAvailability;
   /** The last known VIPs of each Service, used if its status was emptied or overwritten. */
   readonly former?: FormerLookup;
   /** False if the Service requests the same pools as when it got its VIPs, which it then keeps in any pool. Default: true. */
@@ -230,26 +249,26 @@ export type AllocationInput = Services & {
   /** The Services whose VIPs an operator is replacing. */
   readonly renumberings?: Renumberings | undefined;
   /** The records of external IPAM and the DHCP leases. `availabilityOf` must return `unknown` until an address is recorded. */
-  readonly register?: RegisterLookup | undefined;
+  readonly externalIpam?: ExternalIpamLookup | undefined;
   /** Finds protected addresses, such as the API server's. Called only for free addresses: a Service keeps a VIP that it has. */
-  readonly needOf?: NeedLookup;
+  readonly protectionOf?: ProtectionLookup;
   /** Describes the host that owns an IP, if any. No Service may keep a host's IP, and `availabilityOf` must block it too. */
   readonly hostOf?: (ip: Ip) => string | undefined;
   /** Host IPs that a pool with `addresses = ["host"]` assigns to Services. They are exempt from `hostOf`. */
-  readonly ofHost?: HostAddressLookup | undefined;
+  readonly hostVips?: HostAddressLookup | undefined;
   /** Whether another controller wrote this IP, which is outside all pools, to the status; without `ip`, the whole status. Default: no. */
-  readonly isOthers?: ((service: Service, ip?: Ip) => boolean) | undefined;
+  readonly isForeign?: ((service: Service, ip?: Ip) => boolean) | undefined;
   /** Returns why a just-assigned VIP must be replaced: another machine replied to a probe for it before any host served it. */
-  readonly foundTaken?: (service: Service, ip: Ip) => string | undefined;
+  readonly lateConflictOf?: (service: Service, ip: Ip) => string | undefined;
   /** Limits the Services that get a new VIP in one run. For hosts that are not the allocator, which choose only to probe ahead. */
-  readonly mostChoices?: number;
+  readonly maxChoices?: number;
   /** How many free addresses to probe in advance, per pool and family. */
   readonly probeAheadCount: number;
 };
 
-export type AllocationResult = Omit<Allocated, 'outlook'> & Outlook;
+export type AllocationResult = Omit<AllocationRun, 'outlook'> & PoolOutlook;
 
-export type Allocated = {
+export type AllocationRun = {
   /** First the unchanged Services in input order, then the others in the order in which they were decided. */
   readonly allocations: readonly Allocation[];
   /** The LoadBalancer Services that have no entry in `allocations`. */
@@ -257,11 +276,11 @@ export type Allocated = {
   /** Which Service has which VIP after this run. */
   readonly ledger: ReadonlyLedger;
   /** Computed lazily, so that it does not delay the status writes of new Services. */
-  readonly outlook: () => Outlook;
+  readonly outlook: () => PoolOutlook;
 };
 
 /** The usage of the pools, and the free addresses to probe next. */
-export type Outlook = {
+export type PoolOutlook = {
   /** One entry per pool, in configuration order. */
   readonly usage: readonly PoolUsage[];
   /** Addresses to probe, most urgent first: chosen but unprobed ones, the next free ones, then blocked ones that may be free by now. */
@@ -270,11 +289,11 @@ export type Outlook = {
   readonly validForMs: number;
 };
 
-const READ_AT_ONCE = 256;
-const DECIDED_AT_ONCE = 64;
+const CLAIMANTS_PER_STEP = 256;
+const DECISIONS_PER_STEP = 64;
 
 /** Beyond this limit, the least urgent addresses are probed only when a Service needs them. */
-export const PROBE_AHEAD_LIMIT = 4_096;
+export const MAX_PROBE_AHEAD = 4_096;
 
 function addressesToProbe(
   pools: Pools,
@@ -282,34 +301,34 @@ function addressesToProbe(
   unprobed: readonly Ip[],
   count: number,
 ): readonly Candidate[] {
-  const wanted = new Map<Ip, Candidate>();
-  const want = (need: Candidate['need'], ips: readonly Ip[]): void => {
-    for (const ip of ips) if (!wanted.has(ip)) wanted.set(ip, { ip, need });
+  const candidates = new Map<Ip, Candidate>();
+  const addCandidates = (urgency: Candidate['urgency'], ips: readonly Ip[]): void => {
+    for (const ip of ips) if (!candidates.has(ip)) candidates.set(ip, { ip, urgency });
   };
-  want('now', unprobed);
+  addCandidates('now', unprobed);
   const later: Ip[] = [];
   for (const pool of pools.list) {
-    if (wanted.size + later.length >= PROBE_AHEAD_LIMIT) break;
+    if (candidates.size + later.length >= MAX_PROBE_AHEAD) break;
     const sections = pool.rules?.multi
       ? [...pool.entries.v4, ...pool.entries.v6]
       : [pool.ranges.v4, pool.ranges.v6];
     for (const section of sections) {
-      const [next, ...others] = freeAddresses.ahead(section, count);
-      if (next !== undefined) want('next', [next]);
+      const [next, ...others] = freeAddresses.nextFree(section, count);
+      if (next !== undefined) addCandidates('next', [next]);
       for (const ip of others) later.push(ip);
     }
   }
-  want('later', later);
+  addCandidates('later', later);
   for (const pool of pools.list) {
-    if (wanted.size >= PROBE_AHEAD_LIMIT) break;
-    want('later', freeAddresses.reserved(pool));
+    if (candidates.size >= MAX_PROBE_AHEAD) break;
+    addCandidates('later', freeAddresses.reserved(pool));
   }
   for (const pool of pools.list)
-    want(
+    addCandidates(
       'later',
       freeAddresses.blocked(pool).map(({ ip }) => ip),
     );
-  return [...wanted.values()].slice(0, PROBE_AHEAD_LIMIT);
+  return [...candidates.values()].slice(0, MAX_PROBE_AHEAD);
 }
 
 function usageOf(pools: Pools, ledger: Ledger, freeAddresses: FreeAddresses): PoolUsage[] {

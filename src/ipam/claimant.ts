@@ -1,5 +1,5 @@
 import { ALLOCATED, hasHostAddress, isReleased, type NamespaceLabels, type Service } from '../kube/types.ts';
-import { MOST_ADDRESSES } from '../lib/annotation-parsers.ts';
+import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import { ANNOTATIONS, annotationValue } from '../lib/annotations.ts';
 import { type Compat, isServed, type ServedClasses } from '../lib/compat.ts';
 import { hostPartOf, isHostPart, isUniqueLocal, withPrefix } from '../lib/host-part.ts';
@@ -9,25 +9,25 @@ import { quote } from '../lib/text/quote.ts';
 import { grantOf, hasJoined, recordedGrant } from './grant.ts';
 import {
   isDhcp,
+  isHostPool,
   isInPool,
-  isOfHost,
+  type LocatedVip,
   locate,
   networkOfPools,
-  type PoolPosition,
   type Pools,
 } from './pools.ts';
 import {
   type AddressRequest,
   dhcpRequest,
   type FamilyRequest,
-  ignoredAnnotation,
+  ignoredAnnotationsWarning,
   requestedAddresses,
   requestedFamilies,
   requestedPools,
   type ServiceRequests,
-  sharedByName,
+  sharedWithoutKey,
 } from './requests.ts';
-import { ignoredPool, type Plan, planFor, requestsWith } from './service-request.ts';
+import { type Demand, demandOf, effectiveRequests, unknownPoolWarning } from './service-request.ts';
 import type { Allocation, Grant, Refusal } from './types.ts';
 
 /** A Service as the allocator sees it. Cached per Service object, so that a run over 10,000 unchanged Services only finds conflicts. */
@@ -36,12 +36,12 @@ export type Claimant = ServiceRequests & {
   /** `managed`: lbd serves the Service. `unmanaged`: lbd does not, but its status has a VIP from lbd's pools. `irrelevant`: neither. */
   readonly role: 'managed' | 'unmanaged' | 'irrelevant';
   /** The valid VIPs in the Service's status, including any that conflict with another Service. */
-  readonly current: readonly PoolPosition[];
+  readonly current: readonly LocatedVip[];
   /** Status entries that cannot be VIPs: malformed or unusable addresses, and those beyond `MAX_SERVICE_VIPS`. */
   readonly invalidEntries: readonly string[];
   readonly hostnames: readonly string[];
   /** True if the status has an IP outside all pools, or only host names. */
-  readonly hasHomeless: boolean;
+  readonly isOutsidePools: boolean;
   readonly families: FamilyRequest;
   /** The value of `lbd.io/multi`. Undefined: the pool's setting applies. */
   readonly multi: boolean | undefined;
@@ -52,13 +52,13 @@ export type Claimant = ServiceRequests & {
   /** The Service's ports, such as `TCP/80`. */
   readonly ports: readonly string[];
   /** VIPs that the Service shares without a sharing key, because it requests them in the way of kube-vip or OpenELB. */
-  readonly sharedByName: readonly Ip[];
-  /** The Service's ports or sharing key changed, and its `Allocated` condition does not record that yet (grant.ts). */
+  readonly sharedWithoutKey: readonly Ip[];
+  /** The Service's ports or sharing key changed, and its `AllocationRun` condition does not record that yet (grant.ts). */
   readonly hasOutdatedGrant: boolean;
   /** A warning about ignored annotations. It does not block the allocation. */
-  readonly remark: Refusal | undefined;
+  readonly warning: Refusal | undefined;
   /** Which VIPs to keep and to add, unless another Service has a better claim. */
-  readonly plan: Plan;
+  readonly demand: Demand;
   /** Set if the Service needs no new VIP. Only a conflict with another Service can overrule this allocation. */
   readonly decided: Allocation | undefined;
   readonly pools: Pools;
@@ -80,7 +80,7 @@ export type Renumbering = {
 };
 
 /** The inputs of a claimant other than its Service. Claimants are cached while these are the same objects. */
-export type Setting = {
+export type ClaimantConfig = {
   readonly pools: Pools;
   readonly served: ServedClasses;
   /** The labels of all namespaces. Undefined until they are known, or if no pool needs them. */
@@ -88,45 +88,49 @@ export type Setting = {
 };
 
 const claimants = new WeakMap<Service, Claimant>();
-const lists = new WeakMap<Pools, { readonly claimants: Claimant[]; setting: Setting }>();
+const lastLists = new WeakMap<Pools, { readonly claimants: Claimant[]; config: ClaimantConfig }>();
 
 /**
  * Converts Services to claimants. The result is valid until the next call. Each Service is first compared with the entry at the same
  * index of the previous list: the order rarely changes, and 10,000 WeakMap lookups cost more than the rest of the run.
  */
-export function claimantsOf(services: Iterable<Service>, setting: Setting): readonly Claimant[] {
-  return readClaimants(services, setting, () => false).claimants;
+export function claimantsOf(services: Iterable<Service>, config: ClaimantConfig): readonly Claimant[] {
+  return readClaimants(services, config, () => false).claimants;
 }
 
 /** Fills the cache for `claimantsOf()`; 10,000 new Services take 0.3 s. Returns false if time ran out. The next call resumes. */
-export function readAhead(services: Iterable<Service>, setting: Setting, isTimeUp: () => boolean): boolean {
-  return readClaimants(services, setting, isTimeUp).isComplete;
+export function preloadClaimants(
+  services: Iterable<Service>,
+  config: ClaimantConfig,
+  isTimeUp: () => boolean,
+): boolean {
+  return readClaimants(services, config, isTimeUp).isComplete;
 }
 
 function readClaimants(
   services: Iterable<Service>,
-  setting: Setting,
+  config: ClaimantConfig,
   isTimeUp: () => boolean,
 ): { readonly claimants: readonly Claimant[]; readonly isComplete: boolean } {
-  const last = lists.get(setting.pools) ?? { claimants: [], setting };
+  const last = lastLists.get(config.pools) ?? { claimants: [], config };
   const { claimants: list } = last;
-  const { served, namespaces } = setting;
-  const isSame = isSameServed(last.setting.served, served) && last.setting.namespaces === namespaces;
+  const { served, namespaces } = config;
+  const isSameConfig = isSameServed(last.config.served, served) && last.config.namespaces === namespaces;
   let length = 0;
   let isComplete = true;
   for (const service of services) {
     if (isReleased(service)) continue;
-    if (!isSame || list[length]?.service !== service) {
+    if (!isSameConfig || list[length]?.service !== service) {
       isComplete = !isTimeUp();
       if (!isComplete) break;
-      list[length] = claimantOf(service, setting);
+      list[length] = claimantOf(service, config);
     }
     length += 1;
   }
   // Drop the remaining entries, which may have been computed with an older configuration.
   list.length = length;
-  last.setting = setting;
-  lists.set(setting.pools, last);
+  last.config = config;
+  lastLists.set(config.pools, last);
   return { claimants: list, isComplete };
 }
 
@@ -135,13 +139,15 @@ function isSameServed(left: ServedClasses, right: ServedClasses): boolean {
 }
 
 /** Cached per Service object, until the pools, the served classes or the namespace's labels change. */
-function claimantOf(service: Service, setting: Setting): Claimant {
-  const { pools, served, namespaces } = setting;
+function claimantOf(service: Service, config: ClaimantConfig): Claimant {
+  const { pools, served, namespaces } = config;
   const namespaceLabels = namespaces?.get(service.namespace);
-  const known = claimants.get(service);
-  const isKnown =
-    known?.pools === pools && isSameServed(known.served, served) && known.namespaceLabels === namespaceLabels;
-  if (isKnown) return known;
+  const cached = claimants.get(service);
+  const isCacheValid =
+    cached?.pools === pools &&
+    isSameServed(cached.served, served) &&
+    cached.namespaceLabels === namespaceLabels;
+  if (isCacheValid) return cached;
   const claimant = readClaimant(service, { pools, served, namespaceLabels });
   claimants.set(service, claimant);
   return claimant;
@@ -149,55 +155,60 @@ function claimantOf(service: Service, setting: Setting): Claimant {
 
 function readClaimant(
   service: Service,
-  setting: Pick<Claimant, 'pools' | 'served' | 'namespaceLabels'>,
+  config: Pick<Claimant, 'pools' | 'served' | 'namespaceLabels'>,
 ): Claimant {
-  const { pools, served, namespaceLabels } = setting;
+  const { pools, served, namespaceLabels } = config;
   const { compat } = served;
   const status = readStatus(service, pools);
-  const ours = service.type === 'LoadBalancer' && isServed(service, served);
-  const asked = {
+  const isManaged = service.type === 'LoadBalancer' && isServed(service, served);
+  const requests = {
     service,
     namespaceLabels,
     families: requestedFamilies(service),
     // Skip the requests of unmanaged Services: they do not matter, and the spelling check is slow.
-    ...(ours ? requestsOf(service, compat, pools, status.current) : NO_REQUESTS),
+    ...(isManaged ? requestsOf(service, compat, pools, status.current) : NO_REQUESTS),
   };
-  const current = ours ? status.current : status.current.filter(isInPool);
-  const role = ours && !(service.deleting && current.length === 0) ? 'managed' : otherRole(ours, current);
+  const current = isManaged ? status.current : status.current.filter(isInPool);
+  const role =
+    isManaged && !(service.deleting && current.length === 0) ? 'managed' : fallbackRole(isManaged, current);
   const sharing = {
     sharingKey: annotationValue(service, ANNOTATIONS.sharingKey, compat),
-    sharedByName: sharedByName(asked.request, compat),
+    sharedWithoutKey: sharedWithoutKey(requests.request, compat),
   };
   const draft = {
     role,
     ...status,
     current,
-    hasHomeless: !current.every(isInPool) || hasOnlyNames(status),
-    ...asked,
+    isOutsidePools: !current.every(isInPool) || hasOnlyHostNames(status),
+    ...requests,
     ...sharing,
     ports: service.ports.map(({ protocol, port }) => `${protocol}/${port}`),
     hasOutdatedGrant:
       service.conditions?.[ALLOCATED]?.status === 'True' &&
       recordedGrant(service) !== grantFor({ service, ...sharing }, current).grant,
-    remark: ours
-      ? ignoredAnnotation(service, compat, ignoredPool(requestsWith(current, asked).wantedPools, pools))
+    warning: isManaged
+      ? ignoredAnnotationsWarning(
+          service,
+          compat,
+          unknownPoolWarning(effectiveRequests(current, requests).wantedPools, pools),
+        )
       : undefined,
-    plan: planFor(asked, current, pools),
+    demand: demandOf(requests, current, pools),
     pools,
     served,
   } as const;
-  return { ...draft, decided: decideAlone(draft) };
+  return { ...draft, decided: allocationIfUnchanged(draft) };
 }
 
 function requestsOf(
   service: Service,
   compat: Compat | undefined,
   pools: Pools,
-  current: readonly PoolPosition[],
+  current: readonly LocatedVip[],
 ): ServiceRequests & Pick<Claimant, 'multi'> {
-  const isOfPool = (ip: Ip) => locate(pools, ip).range?.isExcluded === false;
+  const isAssignable = (ip: Ip) => locate(pools, ip).range?.isExcluded === false;
   return {
-    request: withoutHostParts(requestedAddresses(service, compat, isOfPool), pools, current),
+    request: expandHostParts(requestedAddresses(service, compat, isAssignable), pools, current),
     wantedPools:
       requestedPools(service, compat) ?? dhcpRequest(service, compat ?? [], () => dhcpPools(pools)),
     multi: annotationValue(service, ANNOTATIONS.multi, compat),
@@ -208,20 +219,21 @@ function requestsOf(
  * Expands a requested IPv6 host part, such as `::1:7`, with the current network prefix. A VIP with a former prefix stays requested
  * while it is in the status. Like `PrefixPool`, this adds no unique local address next to a global one.
  */
-function withoutHostParts(
+function expandHostParts(
   request: AddressRequest,
   pools: Pools,
-  current: readonly PoolPosition[],
+  current: readonly LocatedVip[],
 ): AddressRequest {
   if (request.kind !== 'exact' || !request.addresses.some(isHostPart)) return request;
   const network = networkOfPools(pools);
-  const had = current.map((place) => place.ip).filter((ip) => familyOf(ip) === 'v6');
+  const currentV6 = current.map((vip) => vip.ip).filter((ip) => familyOf(ip) === 'v6');
   const addresses = request.addresses.flatMap((ip) => {
     if (!isHostPart(ip)) return [ip];
-    const former = had.filter((each) => hostPartOf(each) === ip);
-    const isLesser = network && isUniqueLocal(network.network) && former.some((each) => !isUniqueLocal(each));
-    const now = network === undefined || isLesser ? former : [withPrefix(ip, network), ...former];
-    return now.length === 0 ? [ip] : [...new Set(now)];
+    const former = currentV6.filter((each) => hostPartOf(each) === ip);
+    const prefersGlobal =
+      network && isUniqueLocal(network.network) && former.some((each) => !isUniqueLocal(each));
+    const expanded = network === undefined || prefersGlobal ? former : [withPrefix(ip, network), ...former];
+    return expanded.length === 0 ? [ip] : [...new Set(expanded)];
   });
   return { ...request, addresses };
 }
@@ -236,28 +248,28 @@ const NO_REQUESTS: ReturnType<typeof requestsOf> = {
   multi: undefined,
 };
 
-const keepers = new WeakMap<Claimant, Claimant>();
+const poolKeepingCache = new WeakMap<Claimant, Claimant>();
 
 /** Returns a cached variant of the claimant that keeps its VIPs although a configuration change moved them to other pools. */
-export function keepingItsPools(claimant: Claimant): Claimant {
-  const known = keepers.get(claimant);
-  if (known !== undefined) return known;
+export function keepingCurrentPools(claimant: Claimant): Claimant {
+  const cached = poolKeepingCache.get(claimant);
+  if (cached !== undefined) return cached;
   // Without VIPs to keep, the demand does not change.
   if (claimant.current.length === 0) {
     const waiting = { ...claimant, keepsAnyPool: true } as const;
-    keepers.set(claimant, waiting);
+    poolKeepingCache.set(claimant, waiting);
     return waiting;
   }
   const { decided: _, ...draft } = claimant;
-  const plan = planFor({ ...claimant, keepsAnyPool: true }, claimant.current, claimant.pools);
-  const keeper = { ...draft, plan, keepsAnyPool: true } as const;
-  const result = { ...keeper, decided: decideAlone(keeper) };
-  keepers.set(claimant, result);
+  const demand = demandOf({ ...claimant, keepsAnyPool: true }, claimant.current, claimant.pools);
+  const keeper = { ...draft, demand, keepsAnyPool: true } as const;
+  const result = { ...keeper, decided: allocationIfUnchanged(keeper) };
+  poolKeepingCache.set(claimant, result);
   return result;
 }
 
 /** Whether the status has only host names, as an external load balancer may write them. */
-export function hasOnlyNames({
+export function hasOnlyHostNames({
   current,
   invalidEntries,
   hostnames,
@@ -266,37 +278,37 @@ export function hasOnlyNames({
 }
 
 /** Restricts the claimant to the VIPs in `current`. The other IPs in its status are treated like foreign host names. */
-export function withOnly(claimant: Claimant, current: readonly PoolPosition[]): Claimant {
-  const texts = claimant.current.filter((place) => !current.includes(place)).map(({ ip }) => ip);
+export function withOnlyVips(claimant: Claimant, current: readonly LocatedVip[]): Claimant {
+  const foreignIps = claimant.current.filter((vip) => !current.includes(vip)).map(({ ip }) => ip);
   const { decided: _, ...rest } = claimant;
-  const plan = planFor(claimant, current, claimant.pools);
-  const draft = { ...rest, current, plan, hostnames: [...claimant.hostnames, ...texts] };
-  return { ...draft, decided: current.length === 0 ? undefined : decideAlone(draft) };
+  const demand = demandOf(claimant, current, claimant.pools);
+  const draft = { ...rest, current, demand, hostnames: [...claimant.hostnames, ...foreignIps] };
+  return { ...draft, decided: current.length === 0 ? undefined : allocationIfUnchanged(draft) };
 }
 
 /** Whether the Service requests pools, but has a VIP from another pool that it does not request explicitly. */
-function isElsewhere(requests: ServiceRequests, current: readonly PoolPosition[]): boolean {
-  const { wantedPools, request } = requestsWith(current, requests);
+function isInOtherPool(requests: ServiceRequests, current: readonly LocatedVip[]): boolean {
+  const { wantedPools, request } = effectiveRequests(current, requests);
   if (wantedPools === undefined) return false;
-  const named = request.kind === 'exact' ? request.addresses : [];
+  const requestedVips = request.kind === 'exact' ? request.addresses : [];
   return current.some(
     ({ ip, range }) =>
-      range !== undefined && !named.includes(ip) && !wantedPools.names.includes(range.pool.name),
+      range !== undefined && !requestedVips.includes(ip) && !wantedPools.names.includes(range.pool.name),
   );
 }
 
-function otherRole(ours: boolean, current: readonly PoolPosition[]): 'unmanaged' | 'irrelevant' {
-  return ours || current.length === 0 ? 'irrelevant' : 'unmanaged';
+function fallbackRole(isManaged: boolean, current: readonly LocatedVip[]): 'unmanaged' | 'irrelevant' {
+  return isManaged || current.length === 0 ? 'irrelevant' : 'unmanaged';
 }
 
 function readStatus(
   service: Service,
   pools: Pools,
 ): Pick<Claimant, 'current' | 'invalidEntries' | 'hostnames'> {
-  const current: PoolPosition[] = [];
+  const current: LocatedVip[] = [];
   const invalidEntries: string[] = [];
   const hostnames: string[] = [];
-  for (const entry of service.ingress.slice(0, MOST_ADDRESSES)) {
+  for (const entry of service.ingress.slice(0, MAX_SERVICE_VIPS)) {
     if (entry.ip === undefined) {
       if (entry.hostname !== undefined) hostnames.push(entry.hostname);
       continue;
@@ -305,30 +317,30 @@ function readStatus(
     if (ip === undefined || unusableReason(ip) !== undefined) invalidEntries.push(entry.ip);
     else if (!current.some((each) => each.ip === ip)) current.push(locate(pools, ip));
   }
-  if (service.ingress.length > MOST_ADDRESSES) {
+  if (service.ingress.length > MAX_SERVICE_VIPS) {
     invalidEntries.push(
-      `${service.ingress.length - MOST_ADDRESSES} entries beyond the first ${MOST_ADDRESSES}`,
+      `${service.ingress.length - MAX_SERVICE_VIPS} entries beyond the first ${MAX_SERVICE_VIPS}`,
     );
   }
   return { current, invalidEntries, hostnames };
 }
 
-function decideAlone(claimant: Omit<Claimant, 'decided'>): Allocation | undefined {
-  const { role, service, current, plan } = claimant;
+function allocationIfUnchanged(claimant: Omit<Claimant, 'decided'>): Allocation | undefined {
+  const { role, service, current, demand } = claimant;
   if (role === 'irrelevant') return undefined;
-  if (role === 'unmanaged') return service.type === 'LoadBalancer' ? undefined : releaseOf(claimant);
-  if (service.deleting) return settle(claimant, current, undefined);
-  const asItStands =
-    plan.kind === 'possible' &&
-    plan.exact.length === 0 &&
-    plan.fill.length === 0 &&
-    plan.more.length === 0 &&
-    plan.keep.length === current.length &&
+  if (role === 'unmanaged') return service.type === 'LoadBalancer' ? undefined : releaseAllocation(claimant);
+  if (service.deleting) return settledAllocation(claimant, current, undefined);
+  const isSatisfied =
+    demand.kind === 'possible' &&
+    demand.exact.length === 0 &&
+    demand.missingFamilies.length === 0 &&
+    demand.extraSections.length === 0 &&
+    demand.keep.length === current.length &&
     claimant.invalidEntries.length === 0;
-  return asItStands ? settle(claimant, current, claimant.remark) : undefined;
+  return isSatisfied ? settledAllocation(claimant, current, claimant.warning) : undefined;
 }
 
-function releaseOf(claimant: Pick<Claimant, 'service' | 'current'>): Allocation {
+function releaseAllocation(claimant: Pick<Claimant, 'service' | 'current'>): Allocation {
   const addresses = claimant.current.map((each) => each.ip);
   return {
     kind: 'release',
@@ -339,26 +351,26 @@ function releaseOf(claimant: Pick<Claimant, 'service' | 'current'>): Allocation 
 }
 
 /** Builds the allocation for a Service whose status needs no change. */
-export function settle(
-  claimant: Pick<Claimant, 'service' | 'hostnames' | 'sharingKey' | 'sharedByName'> & ServiceRequests,
-  current: readonly PoolPosition[],
+export function settledAllocation(
+  claimant: Pick<Claimant, 'service' | 'hostnames' | 'sharingKey' | 'sharedWithoutKey'> & ServiceRequests,
+  current: readonly LocatedVip[],
   unmet: Refusal | undefined,
 ): Allocation {
-  const homeless = current.filter((each) => !isInPool(each)).map((each) => each.ip);
+  const outsidePools = current.filter((each) => !isInPool(each)).map((each) => each.ip);
   const addresses = current.map((each) => each.ip);
   const parts = [`already has ${addresses.join(', ')}`];
-  if (isElsewhere(claimant, current)) parts.push('it requests other pools, but already had this VIP');
-  if (homeless.length > 0)
-    parts.push(`${homeless.join(', ')} is no longer in any pool, but a Service keeps its VIP`);
+  if (isInOtherPool(claimant, current)) parts.push('it requests other pools, but already had this VIP');
+  if (outsidePools.length > 0)
+    parts.push(`${outsidePools.join(', ')} is no longer in any pool, but a Service keeps its VIP`);
   if (claimant.service.deleting) parts.push('it is being deleted and keeps the VIP until then');
   if (unmet !== undefined) parts.push(unmet.reason);
   return {
     kind: 'settled',
     service: claimant.service.key,
     addresses,
-    foreign: [...homeless, ...claimant.hostnames],
+    foreign: [...outsidePools, ...claimant.hostnames],
     unmet,
-    ...(isElsewhere(claimant, current) ? { isElsewhere: true } : {}),
+    ...(isInOtherPool(claimant, current) ? { isInOtherPool: true } : {}),
     ...grantFor(claimant, current),
     explain: parts.join('; '),
   };
@@ -366,15 +378,15 @@ export function settle(
 
 /** Returns the `grant` field of an allocation: the ports and sharing key to record if other Services may share `vips`. */
 export function grantFor(
-  claimant: Pick<Claimant, 'service' | 'sharingKey' | 'sharedByName'>,
-  places: readonly PoolPosition[],
+  claimant: Pick<Claimant, 'service' | 'sharingKey' | 'sharedWithoutKey'>,
+  vips: readonly LocatedVip[],
   isJoined = hasJoined(claimant.service),
 ): { readonly grant?: Grant } {
-  const isHosts =
+  const isHostVip =
     hasHostAddress(claimant.service) ||
-    places.some(({ range }) => range !== undefined && isOfHost(range.pool));
-  const addresses = places.map(({ ip }) => ip);
-  const grant = grantOf(claimant, addresses, isHosts, isJoined);
+    vips.some(({ range }) => range !== undefined && isHostPool(range.pool));
+  const addresses = vips.map(({ ip }) => ip);
+  const grant = grantOf(claimant, addresses, isHostVip, isJoined);
   return grant === undefined ? {} : { grant };
 }
 

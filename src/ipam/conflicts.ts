@@ -2,7 +2,7 @@ import { ALLOCATED } from '../kube/types.ts';
 import type { Ip } from '../lib/ip.ts';
 import { byAge, type Claimant, grantFor } from './claimant.ts';
 import type { FormerLookup } from './former-addresses.ts';
-import { grantedPorts, recordedGrant, termsFor, termsOf } from './grant.ts';
+import { grantedPorts, recordedGrant, sharingTermsFor, sharingTermsIn } from './grant.ts';
 
 /**
  * Ranks Services whose statuses have the same VIP and that cannot all share it, best claim first. The Service that changed ranks
@@ -14,19 +14,23 @@ import { grantedPorts, recordedGrant, termsFor, termsOf } from './grant.ts';
  * 4. Its grant is outdated. This decides if the port lists are too long for criterion 1.
  * 5. It is newer.
  */
-export function byClaim(ip: Ip, claimants: readonly Claimant[], former: FormerLookup): readonly Claimant[] {
-  const taking = takingPorts(claimants);
+export function rankClaims(
+  ip: Ip,
+  claimants: readonly Claimant[],
+  former: FormerLookup,
+): readonly Claimant[] {
+  const portTakers = findPortTakers(claimants);
   const ranked = claimants.map((claimant) => ({
     claimant,
-    takesPort: Number(taking.has(claimant)),
-    hasOtherTerms: Number(hasOtherTerms(claimant)),
-    strangeness: strangeness(ip, claimant, former),
+    takesPort: Number(portTakers.has(claimant)),
+    hasChangedSharing: Number(hasChangedSharing(claimant)),
+    historyRank: historyRank(ip, claimant, former),
   }));
   ranked.sort(
     (left, right) =>
       left.takesPort - right.takesPort ||
-      left.hasOtherTerms - right.hasOtherTerms ||
-      left.strangeness - right.strangeness ||
+      left.hasChangedSharing - right.hasChangedSharing ||
+      left.historyRank - right.historyRank ||
       Number(left.claimant.hasOutdatedGrant) - Number(right.claimant.hasOutdatedGrant) ||
       byAge(left.claimant, right.claimant),
   );
@@ -34,50 +38,53 @@ export function byClaim(ip: Ip, claimants: readonly Claimant[], former: FormerLo
 }
 
 /** Returns the Services that use a port to which another Service has a stronger grant. */
-function takingPorts(claimants: readonly Claimant[]): ReadonlySet<Claimant> {
-  const users = new Map<string, number>();
-  for (const { ports } of claimants) for (const name of ports) users.set(name, (users.get(name) ?? 0) + 1);
-  const rights = new Map<Claimant, ReadonlyMap<string, number>>();
+function findPortTakers(claimants: readonly Claimant[]): ReadonlySet<Claimant> {
+  const usersByPort = new Map<string, number>();
+  for (const { ports } of claimants)
+    for (const name of ports) usersByPort.set(name, (usersByPort.get(name) ?? 0) + 1);
+  const grantRanks = new Map<Claimant, ReadonlyMap<string, number>>();
   const best = new Map<string, number>();
   for (const claimant of claimants) {
     const isGranted = grantedPorts(recordedGrant(claimant.service));
-    const own = new Map<string, number>();
+    const ranksByPort = new Map<string, number>();
     for (const [index, port] of claimant.service.ports.entries()) {
       const name = claimant.ports[index] ?? '';
-      if (users.get(name) === 1) continue;
-      const right = RIGHTS.indexOf(isGranted(port));
-      own.set(name, right);
-      best.set(name, Math.max(right, best.get(name) ?? 0));
+      if (usersByPort.get(name) === 1) continue;
+      const rank = GRANT_STRENGTHS.indexOf(isGranted(port));
+      ranksByPort.set(name, rank);
+      best.set(name, Math.max(rank, best.get(name) ?? 0));
     }
-    rights.set(claimant, own);
+    grantRanks.set(claimant, ranksByPort);
   }
-  const isOutranked = ([name, right]: readonly [string, number]) => right < (best.get(name) ?? 0);
-  return new Set(claimants.filter((claimant) => rights.get(claimant)?.entries().some(isOutranked)));
+  const isOutranked = ([name, rank]: readonly [string, number]) => rank < (best.get(name) ?? 0);
+  return new Set(claimants.filter((claimant) => grantRanks.get(claimant)?.entries().some(isOutranked)));
 }
 
 /** The results of `grantedPorts()`, weakest first: not granted, unknown, granted. */
-const RIGHTS = [false, undefined, true];
+const GRANT_STRENGTHS = [false, undefined, true];
 
 /**
  * Whether `joining` must wait until `holder`'s outdated grant is rewritten, because that grant conflicts with it. Otherwise the
  * holder could undo its change, and both Services would look unchanged.
  */
-export function isInTheWay(holder: Claimant, joining: Claimant, isOfHost: boolean): boolean {
+export function blocksJoining(holder: Claimant, joining: Claimant, isHostVip: boolean): boolean {
   const isGranted = grantedPorts(recordedGrant(holder.service));
-  return joining.service.ports.some((port) => isGranted(port)) || (!isOfHost && hasOtherTerms(holder));
+  return joining.service.ports.some((port) => isGranted(port)) || (!isHostVip && hasChangedSharing(holder));
 }
 
-function hasOtherTerms(claimant: Claimant): boolean {
+function hasChangedSharing(claimant: Claimant): boolean {
   const { service, current } = claimant;
   if (service.conditions?.[ALLOCATED]?.status !== 'True') return true;
   const addresses = current.map(({ ip }) => ip);
-  return termsOf(recordedGrant(service)) !== termsFor(claimant, addresses);
+  return sharingTermsIn(recordedGrant(service)) !== sharingTermsFor(claimant, addresses);
 }
 
 /** How this host last saw the Service. 0: with this VIP, unchanged. 1: never. 2: with other ports or another key. 3: another VIP. */
-function strangeness(ip: Ip, claimant: Claimant, former: FormerLookup): number {
-  const had = former.of(claimant.service.key);
-  if (had?.uid !== claimant.service.uid) return 1;
-  if (!had.addresses.includes(ip)) return 3;
-  return had.grant === undefined || had.grant === grantFor(claimant, claimant.current).grant ? 0 : 2;
+function historyRank(ip: Ip, claimant: Claimant, former: FormerLookup): number {
+  const formerVips = former.of(claimant.service.key);
+  if (formerVips?.uid !== claimant.service.uid) return 1;
+  if (!formerVips.addresses.includes(ip)) return 3;
+  return formerVips.grant === undefined || formerVips.grant === grantFor(claimant, claimant.current).grant
+    ? 0
+    : 2;
 }

@@ -1,68 +1,68 @@
 import { isRefused } from '../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../lib/ip.ts';
 import { quote } from '../lib/text/quote.ts';
-import { type Choice, choose, type Pick as PoolPick, type Supply } from './choose.ts';
-import { byAge, type Claimant, grantFor, settle } from './claimant.ts';
+import { type Choice, choose, type VipPick as PoolPick, type VipSupply } from './choose.ts';
+import { byAge, type Claimant, grantFor, settledAllocation } from './claimant.ts';
 import { decidingServices } from './deciding-services.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import { hasJoined } from './grant.ts';
-import { type Dispute, describeStranger, type Ledger } from './ledger.ts';
-import type { OutlivedSharing } from './outlived-sharing.ts';
-import { isInPool, isOfHost, locate, type PoolPosition, type Pools } from './pools.ts';
-import { type Plan, planFor } from './service-request.ts';
-import type { Allocation, OfHosts, Refusal } from './types.ts';
+import { type Dispute, describeUnmanaged, type Ledger } from './ledger.ts';
+import type { FormerRangeSharing } from './outlived-sharing.ts';
+import { isHostPool, isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
+import { type Demand, demandOf } from './service-request.ts';
+import type { Allocation, HostIpReasons, Refusal } from './types.ts';
 
 /** A Service that needs a decision, because its status must change or conflicts with another Service's. */
-export type Pending = {
+export type PendingService = {
   readonly claimant: Claimant;
   /** The VIPs in the Service's status that it did not lose in a conflict. */
-  readonly current: readonly PoolPosition[];
+  readonly current: readonly LocatedVip[];
   readonly lost: ReadonlyMap<Ip, Refusal>;
-  readonly plan: Plan;
+  readonly demand: Demand;
   /** Unmanaged Services whose status has one of this Service's VIPs. */
-  readonly strangers: ReadonlyMap<Ip, Claimant>;
+  readonly unmanaged: ReadonlyMap<Ip, Claimant>;
   /** Another controller overwrote the status, and `current` has the VIPs from before that. */
   readonly isRestored?: true;
 };
 
 /** Removes the VIPs that the Service lost in `dispute`, and recomputes its demand. */
-export function pendingOf(claimant: Claimant, dispute: Dispute | undefined, pools: Pools): Pending {
-  const { lost, strangers } = dispute ?? UNDISPUTED;
+export function pendingOf(claimant: Claimant, dispute: Dispute | undefined, pools: Pools): PendingService {
+  const { lost, unmanaged } = dispute ?? UNDISPUTED;
   if (lost.size === 0) {
-    return { claimant, current: claimant.current, lost, plan: claimant.plan, strangers };
+    return { claimant, current: claimant.current, lost, demand: claimant.demand, unmanaged };
   }
   const current = claimant.current.filter((each) => !lost.has(each.ip));
-  return { claimant, current, lost, plan: planFor(claimant, current, pools), strangers };
+  return { claimant, current, lost, demand: demandOf(claimant, current, pools), unmanaged };
 }
 
-const UNDISPUTED: Dispute = { lost: new Map(), strangers: new Map() };
+const UNDISPUTED: Dispute = { lost: new Map(), unmanaged: new Map() };
 
 /**
  * Gives Services back the VIPs that another controller removed from their status. Call this after all statuses are claimed, so that a
  * VIP in any status takes precedence, and before new VIPs are chosen, so that no other Service gets them.
  */
-export function restore(
-  pending: readonly Pending[],
+export function restoreFormerVips(
+  pending: readonly PendingService[],
   former: FormerLookup,
   ledger: Ledger,
   pools: Pools,
-): Pending[] {
+): PendingService[] {
   return pending.map((each) => {
     const { claimant } = each;
     const { key, uid, deleting } = claimant.service;
     // If lbd refused the Service, lbd itself emptied the status, so do not restore the VIPs.
-    const isOver = deleting || isRefused(claimant.service);
-    const had = each.current.length > 0 || isOver ? undefined : former.of(key);
-    if (had === undefined || had.uid !== uid) return each;
+    const isWithdrawn = deleting || isRefused(claimant.service);
+    const formerVips = each.current.length > 0 || isWithdrawn ? undefined : former.of(key);
+    if (formerVips === undefined || formerVips.uid !== uid) return each;
     // Check the VIPs as if the status still had them: since then, the Service may have added a port that the host uses.
-    const ingress = had.addresses.map((ip) => ({ ip, hostname: undefined, ipMode: undefined }));
-    const asBefore = { ...claimant, service: { ...claimant.service, ingress } };
-    const current = had.addresses
+    const ingress = formerVips.addresses.map((ip) => ({ ip, hostname: undefined, ipMode: undefined }));
+    const restored = { ...claimant, service: { ...claimant.service, ingress } };
+    const current = formerVips.addresses
       .map((ip) => locate(pools, ip))
-      .filter((place) => ledger.objection(place, asBefore) === undefined);
+      .filter((vip) => ledger.refusalFor(vip, restored) === undefined);
     if (current.length === 0) return each;
-    for (const place of current) ledger.take(place, claimant, false);
-    return { ...each, current, plan: planFor(claimant, current, pools), isRestored: true };
+    for (const vip of current) ledger.assign(vip, claimant, false);
+    return { ...each, current, demand: demandOf(claimant, current, pools), isRestored: true };
   });
 }
 
@@ -70,66 +70,81 @@ export function restore(
  * The order in which Services choose VIPs. First are those that follow the host to a new IP, so that they keep their ports. Next are
  * requests for specific addresses, so that no other Service takes these, then renumbered Services, then the rest by age.
  */
-export function byPrecedence(left: Pending, right: Pending): number {
+export function byPrecedence(left: PendingService, right: PendingService): number {
   return (
     Number(followsHost(right)) - Number(followsHost(left)) ||
-    Number(namesAddress(right)) - Number(namesAddress(left)) ||
+    Number(requestsExactVip(right)) - Number(requestsExactVip(left)) ||
     Number(isRenumbered(right)) - Number(isRenumbered(left)) ||
     byAge(left.claimant, right.claimant)
   );
 }
 
-function followsHost(pending: Pending): boolean {
-  return isRenumbered(pending) && pending.plan.kind === 'possible' && pending.plan.sources.some(isOfHost);
+function followsHost(pending: PendingService): boolean {
+  return (
+    isRenumbered(pending) &&
+    pending.demand.kind === 'possible' &&
+    pending.demand.candidatePools.some(isHostPool)
+  );
 }
 
-function isRenumbered({ claimant, lost }: Pending): boolean {
+function isRenumbered({ claimant, lost }: PendingService): boolean {
   return claimant.renumbering !== undefined && lost.size === 0;
 }
 
-function namesAddress(pending: Pending): boolean {
-  return pending.plan.kind === 'possible' && pending.plan.exact.length > 0;
+function requestsExactVip(pending: PendingService): boolean {
+  return pending.demand.kind === 'possible' && pending.demand.exact.length > 0;
 }
 
 /** Decides one Service's allocation and records new VIPs in the ledger. Undefined if the Service is being deleted and has no VIP. */
-export function decide(pending: Pending, supply: Supply, outlived: OutlivedSharing): Allocation | undefined {
-  const { claimant, current, plan } = pending;
+export function decide(
+  pending: PendingService,
+  supply: VipSupply,
+  formerRangeSharing: FormerRangeSharing,
+): Allocation | undefined {
+  const { claimant, current, demand } = pending;
   if (claimant.service.deleting) {
     // Resolve conflicts even now: a finalizer can keep the Service forever, and kube-proxy serves the IPs in its status.
     const taken = pending.lost.values().find(({ code }) => code === 'address-taken');
     if (taken !== undefined) return refuse(pending, taken);
-    const unmet = conflictAmong(pending, current);
-    return current.length === 0 ? undefined : settle(claimant, current, unmet);
+    const unmet = warningFor(pending, current);
+    return current.length === 0 ? undefined : settledAllocation(claimant, current, unmet);
   }
-  const shared = hasNothing(pending) ? outlived.placesFor(claimant, supply) : undefined;
-  if (shared !== undefined) return share(pending, shared, supply);
-  if (plan.kind === 'impossible') return refuse(pending, plan.refusal);
-  const choice = choose(claimant, current, plan, supply);
+  const shared = hasEmptyStatus(pending) ? formerRangeSharing.shareableVipsFor(claimant, supply) : undefined;
+  if (shared !== undefined) return shareVips(pending, shared, supply);
+  if (demand.kind === 'impossible') return refuse(pending, demand.refusal);
+  const choice = choose(claimant, current, demand, supply);
   if (choice.kind === 'refused') return refuse(pending, choice.refusal);
   // Restore the status first. A new VIP may take long, for example while external IPAM is unreachable.
   const isWaiting = choice.kind === 'leasing' || choice.picks.some(({ isUnprobed }) => isUnprobed);
-  if (isWaiting && pending.isRestored) return keep(pending, current, undefined);
-  if (choice.kind === 'leasing') return awaitLease(pending, plan.keep, choice);
-  if (choice.picks.length === 0) return keep(pending, plan.keep, choice.unmet);
-  return awaitGrant(pending, choice.picks, supply.ledger) ?? give(pending, plan.keep, choice, supply.ledger);
+  if (isWaiting && pending.isRestored) return keepVips(pending, current, undefined);
+  if (choice.kind === 'leasing') return awaitLease(pending, demand.keep, choice);
+  if (choice.picks.length === 0) return keepVips(pending, demand.keep, choice.unmet);
+  return (
+    awaitGrant(pending, choice.picks, supply.ledger) ??
+    assignVips(pending, demand.keep, choice, supply.ledger)
+  );
 }
 
-function share(pending: Pending, places: readonly PoolPosition[], { ledger, quotas }: Supply): Allocation {
-  for (const place of places) ledger.take(place, pending.claimant, false);
-  quotas.exchange([], places, pending.claimant);
-  const picks = places.map((place) => ({ place, isUnprobed: false, why: 'shared' }));
-  return awaitGrant(pending, picks, ledger) ?? give(pending, [], { picks, unmet: undefined }, ledger);
+function shareVips(
+  pending: PendingService,
+  vips: readonly LocatedVip[],
+  { ledger, quotas }: VipSupply,
+): Allocation {
+  for (const vip of vips) ledger.assign(vip, pending.claimant, false);
+  quotas.exchange([], vips, pending.claimant);
+  const picks = vips.map((vip) => ({ vip, isUnprobed: false, why: 'shared' }));
+  return awaitGrant(pending, picks, ledger) ?? assignVips(pending, [], { picks, unmet: undefined }, ledger);
 }
 
 /** Delays joining a shared VIP until its holder's grant is current. Only Services without a VIP wait, which prevents deadlock. */
-function awaitGrant(pending: Pending, picks: readonly Pick[], ledger: Ledger): Allocation | undefined {
-  if (!hasNothing(pending)) return undefined;
-  const [other] = picks.flatMap(({ place }) => ledger.awaited(place.ip, pending.claimant) ?? []);
-  return other && postponed(pending, `waiting for the status of ${other.service.key} to record its change`);
+function awaitGrant(pending: PendingService, picks: readonly Pick[], ledger: Ledger): Allocation | undefined {
+  if (!hasEmptyStatus(pending)) return undefined;
+  const [other] = picks.flatMap(({ vip }) => ledger.blockingHolder(vip.ip, pending.claimant) ?? []);
+  return other && postpone(pending, `waiting for the status of ${other.service.key} to record its change`);
 }
 
 /** Whether the Service has no VIP to keep and no status entry to remove. */
-export function hasNothing({ claimant, current }: Pending): boolean {
+export function hasEmptyStatus({ claimant, current }: PendingService): boolean {
   return (
     current.length + claimant.current.length + claimant.invalidEntries.length === 0 &&
     !claimant.service.deleting
@@ -137,24 +152,25 @@ export function hasNothing({ claimant, current }: Pending): boolean {
 }
 
 /** Builds the allocation for a Service that must wait before it can choose a VIP. `explain` says what it waits for. */
-export function postponed({ claimant }: Pending, explain: string): Allocation {
-  const nothing = { addresses: [], current: [], unprobed: [], pool: undefined };
-  return { kind: 'probing', service: claimant.service.key, ...nothing, explain };
+export function postpone({ claimant }: PendingService, explain: string): Allocation {
+  const noVips = { addresses: [], current: [], unprobed: [], pool: undefined };
+  return { kind: 'probing', service: claimant.service.key, ...noVips, explain };
 }
 
 /** Returns a warning if an unmanaged Service also has one of the kept VIPs, or else the annotation warning. */
-function conflictAmong(pending: Pending, kept: readonly PoolPosition[]): Refusal | undefined {
+function warningFor(pending: PendingService, kept: readonly LocatedVip[]): Refusal | undefined {
   for (const { ip } of kept) {
-    const stranger = pending.strangers.get(ip);
-    if (stranger !== undefined) return { code: 'address-conflict', reason: describeStranger(ip, stranger) };
+    const unmanaged = pending.unmanaged.get(ip);
+    if (unmanaged !== undefined)
+      return { code: 'address-conflict', reason: describeUnmanaged(ip, unmanaged) };
   }
-  return pending.claimant.remark;
+  return pending.claimant.warning;
 }
 
 /** Builds the allocation for a request that cannot be met. The Service keeps any VIPs that it has. */
-function refuse(pending: Pending, refusal: Refusal): Allocation {
+function refuse(pending: PendingService, refusal: Refusal): Allocation {
   const { claimant, current } = pending;
-  if (current.length > 0) return keep(pending, current, refusal);
+  if (current.length > 0) return keepVips(pending, current, refusal);
   // Leave a host's IP in the status until lbd has a VIP to replace it: another controller may serve the Service through it.
   const lost = claimant.current.filter(({ ip }) => pending.lost.get(ip)?.code !== 'address-of-host');
   const stale = [...lost.map((each) => each.ip), ...claimant.invalidEntries];
@@ -163,24 +179,28 @@ function refuse(pending: Pending, refusal: Refusal): Allocation {
     service: claimant.service.key,
     ...refusal,
     stale,
-    ...ofHosts(pending),
+    ...hostIpReasonsOf(pending),
   };
 }
 
-function ofHosts({ lost }: Pending): { readonly ofHosts?: OfHosts } {
+function hostIpReasonsOf({ lost }: PendingService): { readonly hostIpReasons?: HostIpReasons } {
   const reasons = [...lost.values()].flatMap(({ code, reason }) =>
     code === 'address-of-host' ? [reason] : [],
   );
-  return reasons.length === 0 ? {} : { ofHosts: reasons };
+  return reasons.length === 0 ? {} : { hostIpReasons: reasons };
 }
 
 /** Builds the allocation for a Service that gets no new VIP. The status is written only if it differs from `kept`. */
-function keep(pending: Pending, kept: readonly PoolPosition[], refusal: Refusal | undefined): Allocation {
+function keepVips(
+  pending: PendingService,
+  kept: readonly LocatedVip[],
+  refusal: Refusal | undefined,
+): Allocation {
   const { claimant } = pending;
-  const unmet = refusal ?? conflictAmong(pending, kept);
-  const leaving = explainLeaving(pending, kept);
-  if (leaving.length === 0 && !pending.isRestored && !movesToFront(claimant, kept))
-    return settle(claimant, kept, unmet);
+  const unmet = refusal ?? warningFor(pending, kept);
+  const removals = explainRemovals(pending, kept);
+  if (removals.length === 0 && !pending.isRestored && !movesToFront(claimant, kept))
+    return settledAllocation(claimant, kept, unmet);
   const addresses = kept.map((each) => each.ip);
   return {
     kind: 'assign',
@@ -192,76 +212,76 @@ function keep(pending: Pending, kept: readonly PoolPosition[], refusal: Refusal 
     unmet,
     ...grantFor(claimant, kept),
     // If another controller overwrote the status with host IPs, a separate Event reports that.
-    ...(pending.isRestored ? { isRestored: true } : ofHosts(pending)),
-    explain: [explainKept(pending, kept), ...leaving].join('; '),
+    ...(pending.isRestored ? { isRestored: true } : hostIpReasonsOf(pending)),
+    explain: [explainKept(pending, kept), ...removals].join('; '),
   };
 }
 
 /** Whether the new VIP of a renumbering is already in the status, but after an old VIP of the same family. */
-function movesToFront({ renumbering, current }: Claimant, kept: readonly PoolPosition[]): boolean {
+function movesToFront({ renumbering, current }: Claimant, kept: readonly LocatedVip[]): boolean {
   const first = renumbering?.first;
   if (first === undefined) return false;
   return ofFamily(kept, familyOf(first))[0] === first && ofFamily(current, familyOf(first))[0] !== first;
 }
 
 /** Builds the allocation for newly chosen VIPs: `probing` while any is unprobed, then `assign`. */
-function give(
-  pending: Pending,
-  kept: readonly PoolPosition[],
-  { picks, unmet }: Given,
+function assignVips(
+  pending: PendingService,
+  kept: readonly LocatedVip[],
+  { picks, unmet }: ChosenVips,
   ledger: Ledger,
 ): Allocation {
   const { claimant } = pending;
-  const places = picks.map((pick) => pick.place);
+  const vips = picks.map((pick) => pick.vip);
   // Clients use the first VIP in the status, so list the new ones before the old.
-  const chosen = claimant.renumbering?.keepsOld ? [...places, ...kept] : [...kept, ...places];
+  const chosen = claimant.renumbering?.keepsOld ? [...vips, ...kept] : [...kept, ...vips];
   // Include both families: the Service may keep a requested VIP whose family is not in `spec.ipFamilies`.
   const families = new Set<Family>([...claimant.families.families, 'v4', 'v6']);
   const addresses = [...families].flatMap((family) => ofFamily(chosen, family));
-  const unprobed = picks.filter((pick) => pick.isUnprobed).map((pick) => pick.place.ip);
-  const shared = {
+  const unprobed = picks.filter((pick) => pick.isUnprobed).map((pick) => pick.vip.ip);
+  const common = {
     service: claimant.service.key,
     addresses,
     current: pending.current.map((each) => each.ip),
     pool: chosen.find(isInPool)?.range.pool.name,
-    ...ofHosts(pending),
-    explain: explainGift(pending, kept, picks),
+    ...hostIpReasonsOf(pending),
+    explain: explainAssignment(pending, kept, picks),
   };
-  if (unprobed.length > 0) return { kind: 'probing', ...shared, unprobed };
+  if (unprobed.length > 0) return { kind: 'probing', ...common, unprobed };
   return {
     kind: 'assign',
-    ...shared,
+    ...common,
     ...grantFor(
       claimant,
       chosen,
-      chosen.some((place) => joins(claimant, place, kept, ledger)),
+      chosen.some((vip) => joinsOtherNamespace(claimant, vip, kept, ledger)),
     ),
-    unmet: unmet ?? conflictAmong(pending, kept),
+    unmet: unmet ?? warningFor(pending, kept),
   };
 }
 
 /** Whether a Service in another namespace had the shared VIP first. */
-function joins(
+function joinsOtherNamespace(
   claimant: Claimant,
-  place: PoolPosition,
-  kept: readonly PoolPosition[],
+  vip: LocatedVip,
+  kept: readonly LocatedVip[],
   ledger: Ledger,
 ): boolean {
-  if (kept.includes(place)) return hasJoined(claimant.service);
-  const others = ledger.holders(place).filter((holder) => holder !== claimant);
+  if (kept.includes(vip)) return hasJoined(claimant.service);
+  const others = ledger.holders(vip).filter((holder) => holder !== claimant);
   // Prefer holders whose status has the VIP. Those that get it in this run have no recorded grant yet.
-  const earlier = others.filter(({ current }) => current.some(({ ip }) => ip === place.ip));
+  const earlier = others.filter(({ current }) => current.some(({ ip }) => ip === vip.ip));
   const [first] = decidingServices((earlier.length > 0 ? earlier : others).map(({ service }) => service));
   return first !== undefined && first.namespace !== claimant.service.namespace;
 }
 
 /** A chosen VIP. A shared VIP may be outside all pools, if its range was removed. */
-type Pick = Omit<PoolPick, 'place'> & { readonly place: PoolPosition };
-type Given = { readonly picks: readonly Pick[]; readonly unmet: Refusal | undefined };
+type Pick = Omit<PoolPick, 'vip'> & { readonly vip: LocatedVip };
+type ChosenVips = { readonly picks: readonly Pick[]; readonly unmet: Refusal | undefined };
 
 function awaitLease(
-  { claimant, current }: Pending,
-  kept: readonly PoolPosition[],
+  { claimant, current }: PendingService,
+  kept: readonly LocatedVip[],
   { pool, lease }: Extract<Choice, { kind: 'leasing' }>,
 ): Allocation {
   const requested = lease.ip === undefined ? 'an address' : lease.ip;
@@ -280,31 +300,35 @@ function awaitLease(
   };
 }
 
-function ofFamily(places: readonly PoolPosition[], family: Family): Ip[] {
-  return places.filter((each) => familyOf(each.ip) === family).map((each) => each.ip);
+function ofFamily(vips: readonly LocatedVip[], family: Family): Ip[] {
+  return vips.filter((each) => familyOf(each.ip) === family).map((each) => each.ip);
 }
 
-function explainGift(pending: Pending, kept: readonly PoolPosition[], picks: readonly Pick[]): string {
+function explainAssignment(
+  pending: PendingService,
+  kept: readonly LocatedVip[],
+  picks: readonly Pick[],
+): string {
   const parts = picks.map(
-    (pick) => `${pick.place.ip}: ${pick.why}${pick.isUnprobed ? waitingFor(pick) : ''}`,
+    (pick) => `${pick.vip.ip}: ${pick.why}${pick.isUnprobed ? describeWait(pick) : ''}`,
   );
   if (kept.length > 0) parts.unshift(explainKept(pending, kept));
-  return [...parts, ...explainLeaving(pending, kept)].join('; ');
+  return [...parts, ...explainRemovals(pending, kept)].join('; ');
 }
 
-function waitingFor({ place }: Pick): string {
-  const register = place.range?.pool.rules?.register;
-  return register === undefined ? ', being probed' : `, being probed and recorded in ${register}`;
+function describeWait({ vip }: Pick): string {
+  const ipamName = vip.range?.pool.rules?.register;
+  return ipamName === undefined ? ', being probed' : `, being probed and recorded in ${ipamName}`;
 }
 
-function explainKept({ isRestored }: Pending, kept: readonly PoolPosition[]): string {
+function explainKept({ isRestored }: PendingService, kept: readonly LocatedVip[]): string {
   const text = `keeps ${kept.map((each) => each.ip).join(', ')}`;
   return isRestored ? `${text}, which its status listed until another controller changed it` : text;
 }
 
 /** Explains why each status entry that is not in `kept` is removed. */
-function explainLeaving({ claimant, lost }: Pending, kept: readonly PoolPosition[]): string[] {
-  const leaving: string[] = [];
+function explainRemovals({ claimant, lost }: PendingService, kept: readonly LocatedVip[]): string[] {
+  const removals: string[] = [];
   for (const each of claimant.current) {
     if (kept.includes(each)) continue;
     const reason =
@@ -312,9 +336,9 @@ function explainLeaving({ claimant, lost }: Pending, kept: readonly PoolPosition
       (claimant.renumbering?.old.has(each.ip)
         ? (claimant.renumbering.why ?? 'an operator is replacing it (lbctl reassign)')
         : 'the Service no longer requests it');
-    leaving.push(`${each.ip} is removed from the status: ${reason}`);
+    removals.push(`${each.ip} is removed from the status: ${reason}`);
   }
   for (const text of claimant.invalidEntries)
-    leaving.push(`${quote(text)} is removed from the status: it is not a usable address`);
-  return leaving;
+    removals.push(`${quote(text)} is removed from the status: it is not a usable address`);
+  return removals;
 }

@@ -20,10 +20,10 @@ export const MAX_FORMER_RANGES = 1_024;
 export const TRUST_AFTER_MS = 10_000;
 
 /** A VIP that lbd serves although it is outside all pools. */
-export type Outlived = { readonly ip: Ip; readonly service: Service };
+export type OutOfPoolVip = { readonly ip: Ip; readonly service: Service };
 
 export type Observation = {
-  readonly outlived: readonly Outlived[];
+  readonly outOfPool: readonly OutOfPoolVip[];
   /** The Services come from the API server, not from the cache file, which may lack some. */
   readonly isListed: boolean;
   /** Another host is the allocator, and this host would see it remove a forged record. */
@@ -36,9 +36,9 @@ export class FormerRanges {
   #current = PoolSpans.of([]);
   #former = PoolSpans.of([]);
   /** When each Service version was first seen with a range record that is not trusted yet. Bounded by the Services. */
-  #doubted: ReadonlyMap<Service, Instant> = new Map();
+  #untrustedSince: ReadonlyMap<Service, Instant> = new Map();
   #wasListed = false;
-  #successors: ReadonlyMap<string, string> = new Map();
+  #renamedPools: ReadonlyMap<string, string> = new Map();
 
   /** `saved` is the result of `saved()` before the last restart. */
   constructor(
@@ -66,63 +66,65 @@ export class FormerRanges {
 
   /** Whether the last configuration change renamed pool `from` to `to`. */
   isRenamed(from: string, to: string): boolean {
-    return this.#successors.get(from) === to;
+    return this.#renamedPools.get(from) === to;
   }
 
   /** Applies a new configuration. All removed ranges count as former until `observe()` finds them unused. */
   setPools(pools: readonly PoolConfig[]): void {
     const current = PoolSpans.ofPools(pools);
-    const successors = successorsOf(this.#current.list, pools);
+    const renamedPools = findRenamedPools(this.#current.list, pools);
     const renamed = this.#current
-      .over(this.#former)
-      .list.map((span) => ({ ...span, pool: successors.get(span.pool) ?? span.pool }));
-    this.#successors = successors;
+      .overlay(this.#former)
+      .list.map((span) => ({ ...span, pool: renamedPools.get(span.pool) ?? span.pool }));
+    this.#renamedPools = renamedPools;
     this.#pools = pools;
     this.#current = current;
-    this.#set(PoolSpans.of(renamed));
+    this.#setFormer(PoolSpans.of(renamed));
   }
 
-  observe({ outlived, isListed, seesAllocator, now }: Observation): void {
+  observe({ outOfPool, isListed, seesAllocator, now }: Observation): void {
     const isFirstList = isListed && !this.#wasListed;
     const names = new Set(this.#pools.map(({ name }) => name));
-    const doubted = new Map<Service, Instant>();
+    const untrustedSince = new Map<Service, Instant>();
     const newer: NamedRange[] = [];
     const missing: NamedRange[] = [];
-    for (const { ip, service } of outlived) {
-      const known = this.#former.at(ip);
-      if (known !== undefined && !isFirstList) continue;
-      const recorded = recordOf(service, ip);
-      if (recorded === undefined || recorded.pool === known?.pool) continue;
-      const since = this.#doubted.get(service) ?? now;
+    for (const { ip, service } of outOfPool) {
+      const formerSpan = this.#former.at(ip);
+      if (formerSpan !== undefined && !isFirstList) continue;
+      const recorded = recordedSpanOf(service, ip);
+      if (recorded === undefined || recorded.pool === formerSpan?.pool) continue;
+      const since = this.#untrustedSince.get(service) ?? now;
       // At the first list, the record overrides saved ranges: this host may have missed configurations while it was down.
       if (isFirstList && names.has(recorded.pool)) newer.push(recorded);
       else if (!this.#wasListed || (seesAllocator && now >= after(since, TRUST_AFTER_MS)))
         missing.push(recorded);
-      else if (seesAllocator) doubted.set(service, since);
+      else if (seesAllocator) untrustedSince.set(service, since);
     }
-    this.#doubted = doubted;
+    this.#untrustedSince = untrustedSince;
     this.#wasListed ||= isListed;
     const all =
       newer.length + missing.length === 0
         ? this.#former
-        : spansOf(newer).over(this.#former).over(spansOf(missing)).without(this.#current);
-    const used = new Set(outlived.map(({ ip }) => all.at(ip)));
-    this.#set(isListed ? PoolSpans.of(all.list.filter((span) => used.has(span))) : all);
+        : spansOf(newer).overlay(this.#former).overlay(spansOf(missing)).without(this.#current);
+    const used = new Set(outOfPool.map(({ ip }) => all.at(ip)));
+    this.#setFormer(isListed ? PoolSpans.of(all.list.filter((span) => used.has(span))) : all);
   }
 
   /** Returns when the next record becomes trusted, so that `observe()` must run again. */
   deadline(): Instant {
-    return this.#doubted.values().reduce((at, since) => earliest(at, after(since, TRUST_AFTER_MS)), NEVER);
+    return this.#untrustedSince
+      .values()
+      .reduce((at, since) => earliest(at, after(since, TRUST_AFTER_MS)), NEVER);
   }
 
-  #set(spans: PoolSpans): void {
+  #setFormer(spans: PoolSpans): void {
     const former = PoolSpans.of(spans.without(this.#current).list.slice(0, MAX_FORMER_RANGES));
     if (JSON.stringify(former.list) !== JSON.stringify(this.list)) this.#former = former;
   }
 }
 
 /** Returns the range of the VIP, as recorded in its Service's status. */
-export function recordOf(service: Service, ip: Ip): NamedRange | undefined {
+export function recordedSpanOf(service: Service, ip: Ip): NamedRange | undefined {
   return recordedSource(service).spans.find((span) => rangeContains(span, ip));
 }
 
@@ -132,7 +134,7 @@ function spansOf(recorded: readonly NamedRange[]): PoolSpans {
 }
 
 /** Maps old to new names. A pool counts as renamed if its name is gone and exactly one new pool overlaps its addresses. */
-function successorsOf(
+function findRenamedPools(
   before: readonly NamedRange[],
   pools: readonly PoolConfig[],
 ): ReadonlyMap<string, string> {

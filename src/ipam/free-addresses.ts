@@ -1,25 +1,25 @@
 import { FAMILY_BITS, familyOf, formatPrefix, type Ip } from '../lib/ip.ts';
-import type { KeptAddresses } from './former-addresses.ts';
+import type { RestrictedAddresses } from './former-addresses.ts';
 import type { Ledger } from './ledger.ts';
 import {
+  addressAt,
   isDhcp,
-  isOfHost,
+  isHostPool,
   lastOffsetIn,
-  type Member,
-  memberAt,
   type Pool,
-  type PoolPlace,
+  type PoolAddress,
+  type PoolVip,
   type Section,
 } from './pools.ts';
-import type { AddressAvailability, NeededAddress, NeedLookup } from './types.ts';
+import type { AddressAvailability, ProtectedAddress, ProtectionLookup } from './types.ts';
 
 /** An address that a Service could get now, after a probe on the network if `isUnprobed`. */
-export type Candidate = { readonly place: PoolPlace; readonly isUnprobed: boolean };
+export type Candidate = { readonly vip: PoolVip; readonly isUnprobed: boolean };
 
 /** A search in one pool and family gives up after skipping this many addresses that are in use on the network. */
-export const BLOCKED_TRIES = 4_096;
+export const MAX_BLOCKED_SKIPS = 4_096;
 /** Per pool. Further blocked addresses are skipped, but not shown in the status. */
-export const BLOCKED_LISTED = 64;
+export const MAX_LISTED_BLOCKED = 64;
 
 type Blocked = { readonly ip: Ip; readonly reason: string };
 
@@ -29,24 +29,24 @@ type Blocked = { readonly ip: Ip; readonly reason: string };
  */
 export class FreeAddresses {
   readonly #ledger: Ledger;
-  readonly #verdict: (ip: Ip) => AddressAvailability;
+  readonly #availabilityOf: (ip: Ip) => AddressAvailability;
   readonly #searches = new Map<Section, Search>();
   readonly #blocked = new Map<Pool, Map<Ip, string>>();
-  readonly #kept: KeptAddresses;
+  readonly #restricted: RestrictedAddresses;
   readonly #skippedAsKept = new Map<Pool, Set<Ip>>();
   readonly #skippedAsRecorded = new Map<Pool, Set<Ip>>();
-  readonly #needOf: NeedLookup;
+  readonly #protectionOf: ProtectionLookup;
 
   constructor(
     ledger: Ledger,
-    verdict: (ip: Ip) => AddressAvailability,
-    kept: KeptAddresses,
-    needOf: NeedLookup,
+    availabilityOf: (ip: Ip) => AddressAvailability,
+    restricted: RestrictedAddresses,
+    protectionOf: ProtectionLookup,
   ) {
     this.#ledger = ledger;
-    this.#verdict = verdict;
-    this.#kept = kept;
-    this.#needOf = needOf;
+    this.#availabilityOf = availabilityOf;
+    this.#restricted = restricted;
+    this.#protectionOf = protectionOf;
   }
 
   /** Returns the address that the next Service gets from the section. Undefined if the section is full or uses DHCP. */
@@ -54,61 +54,64 @@ export class FreeAddresses {
     const [first] = section;
     if (first === undefined || isDhcp(first.pool)) return undefined;
     // All Services of a host pool share the host's IP, so it is never used up.
-    if (isOfHost(first.pool)) return { place: memberAt(first, 0), isUnprobed: false };
-    const search = this.#search(isBalanced(section) ? this.#leastUsed(section) : section);
-    return search.next(search.position);
+    if (isHostPool(first.pool)) return { vip: addressAt(first, 0), isUnprobed: false };
+    const search = this.#searchFor(isBalanced(section) ? this.#leastUsed(section) : section);
+    return search.next(search.cursor);
   }
 
   /** Returns the next `count` addresses that new Services would get, without using them up. */
-  ahead(section: Section, count: number): Ip[] {
+  nextFree(section: Section, count: number): Ip[] {
     const [first] = section;
-    if (first === undefined || isDhcp(first.pool) || isOfHost(first.pool)) return [];
+    if (first === undefined || isDhcp(first.pool) || isHostPool(first.pool)) return [];
     if (!isBalanced(section)) return this.#nextOf(section, count);
-    const entries = entriesOf(section).map((entry) => ({ entry, part: this.#ledger.usedPart(entry) }));
-    const sorted = entries.toSorted((left, right) => left.part - right.part);
-    const ofEach = Math.ceil(count / sorted.length);
-    return sorted.slice(0, count).flatMap(({ entry }) => this.#nextOf(entry, ofEach));
+    const entries = entriesOf(section).map((entry) => ({
+      entry,
+      utilization: this.#ledger.utilization(entry),
+    }));
+    const sorted = entries.toSorted((left, right) => left.utilization - right.utilization);
+    const countPerEntry = Math.ceil(count / sorted.length);
+    return sorted.slice(0, count).flatMap(({ entry }) => this.#nextOf(entry, countPerEntry));
   }
 
   #nextOf(section: Section, count: number): Ip[] {
-    const search = this.#search(section);
-    const position = { ...search.position };
+    const search = this.#searchFor(section);
+    const cursor = { ...search.cursor };
     const found: Ip[] = [];
     while (found.length < count) {
-      const candidate = search.next(position);
+      const candidate = search.next(cursor);
       if (candidate === undefined) break;
-      found.push(candidate.place.ip);
-      position.offset += 1;
+      found.push(candidate.vip.ip);
+      cursor.offset += 1;
     }
     return found;
   }
 
   /** Returns the pool entry with the lowest utilisation that still has a free address. */
   #leastUsed(section: Section): Section {
-    let least: { readonly entry: Section; readonly part: number } | undefined;
+    let least: { readonly entry: Section; readonly utilization: number } | undefined;
     for (const entry of entriesOf(section)) {
-      const part = this.#ledger.usedPart(entry);
-      if (least !== undefined && part >= least.part) continue;
-      const search = this.#search(entry);
-      if (search.next(search.position) !== undefined) least = { entry, part };
+      const utilization = this.#ledger.utilization(entry);
+      if (least !== undefined && utilization >= least.utilization) continue;
+      const search = this.#searchFor(entry);
+      if (search.next(search.cursor) !== undefined) least = { entry, utilization };
     }
     return least?.entry ?? section;
   }
 
   /** Returns the addresses that are reserved for Services and not yet assigned. */
   reserved(pool: Pool): Ip[] {
-    return pool.reserved.filter((place) => !this.#ledger.has(place)).map(({ ip }) => ip);
+    return pool.reserved.filter((vip) => !this.#ledger.has(vip)).map(({ ip }) => ip);
   }
 
   /** Whether `keep_released` or an external IPAM record withholds the free address. Counts the address if so. */
-  isKept(place: PoolPlace): boolean {
-    const isRecorded = this.#kept.isRecorded(place);
-    if (!isRecorded && this.#kept.reason(place, undefined) === undefined) return false;
-    const { pool } = place.range;
+  isRestricted(vip: PoolVip): boolean {
+    const isRecorded = this.#restricted.isRecorded(vip);
+    if (!isRecorded && this.#restricted.keepReleasedReason(vip, undefined) === undefined) return false;
+    const { pool } = vip.range;
     const skipped = isRecorded ? this.#skippedAsRecorded : this.#skippedAsKept;
-    const known = skipped.get(pool);
-    if (known === undefined) skipped.set(pool, new Set([place.ip]));
-    else known.add(place.ip);
+    const existing = skipped.get(pool);
+    if (existing === undefined) skipped.set(pool, new Set([vip.ip]));
+    else existing.add(vip.ip);
     return true;
   }
 
@@ -123,19 +126,19 @@ export class FreeAddresses {
   }
 
   /** If the address is protected, returns the last offset of the protected prefix, so that a search can skip all of it. */
-  neededUpTo({ ip, range }: PoolPlace): number | undefined {
-    const needed = this.#needOf(ip);
-    if (needed === undefined) return undefined;
-    this.#list(range.pool, ip, describeNeed(ip, needed));
-    return lastOffsetIn(range, needed.prefix);
+  protectedUpTo({ ip, range }: PoolVip): number | undefined {
+    const protection = this.#protectionOf(ip);
+    if (protection === undefined) return undefined;
+    this.#listBlocked(range.pool, ip, describeProtected(ip, protection));
+    return lastOffsetIn(range, protection.prefix);
   }
 
   /** Checks that the address is valid and unused on the network, and lists it as blocked otherwise. */
-  judge({ ip, range, unusable }: Member): AddressAvailability {
-    const verdict: AddressAvailability =
-      unusable === undefined ? this.#verdict(ip) : { kind: 'blocked', reason: unusable };
-    if (verdict.kind === 'blocked') this.#list(range.pool, ip, verdict.reason);
-    return verdict;
+  check({ ip, range, unusable }: PoolAddress): AddressAvailability {
+    const availability: AddressAvailability =
+      unusable === undefined ? this.#availabilityOf(ip) : { kind: 'blocked', reason: unusable };
+    if (availability.kind === 'blocked') this.#listBlocked(range.pool, ip, availability.reason);
+    return availability;
   }
 
   /** Returns the blocked addresses, in the order in which the searches skipped them. */
@@ -153,18 +156,18 @@ export class FreeAddresses {
   gaveUp(pool: Pool): boolean {
     return this.#searches
       .entries()
-      .some(([section, { position }]) => section[0]?.pool === pool && position.blocked >= BLOCKED_TRIES);
+      .some(([section, { cursor }]) => section[0]?.pool === pool && cursor.blocked >= MAX_BLOCKED_SKIPS);
   }
 
-  #list(pool: Pool, ip: Ip, reason: string): void {
-    const known = this.#blocked.get(pool);
-    if (known === undefined) this.#blocked.set(pool, new Map([[ip, reason]]));
-    else if (known.size < BLOCKED_LISTED) known.set(ip, reason);
+  #listBlocked(pool: Pool, ip: Ip, reason: string): void {
+    const existing = this.#blocked.get(pool);
+    if (existing === undefined) this.#blocked.set(pool, new Map([[ip, reason]]));
+    else if (existing.size < MAX_LISTED_BLOCKED) existing.set(ip, reason);
   }
 
-  #search(section: Section): Search {
-    const known = this.#searches.get(section);
-    if (known !== undefined) return known;
+  #searchFor(section: Section): Search {
+    const existing = this.#searches.get(section);
+    if (existing !== undefined) return existing;
     const created = new Search(section, this.#ledger, this);
     this.#searches.set(section, created);
     return created;
@@ -172,9 +175,9 @@ export class FreeAddresses {
 }
 
 /** Describes a protected address, for example `10.96.0.7 is in 10.96.0.0/12, the range of clusterIPs`. */
-export function describeNeed(ip: Ip, { prefix, why }: NeededAddress): string {
-  const isAlone = prefix.length === FAMILY_BITS[familyOf(prefix.network)];
-  return isAlone ? `${ip} is ${why}` : `${ip} is in ${formatPrefix(prefix)}, ${why}`;
+export function describeProtected(ip: Ip, { prefix, why }: ProtectedAddress): string {
+  const isSingleIp = prefix.length === FAMILY_BITS[familyOf(prefix.network)];
+  return isSingleIp ? `${ip} is ${why}` : `${ip} is in ${formatPrefix(prefix)}, ${why}`;
 }
 
 /** Whether the section is a whole pool with `order = "balanced"`. */
@@ -187,41 +190,42 @@ function entriesOf([first]: Section): readonly Section[] {
   return first === undefined ? [] : first.pool.entries[first.family];
 }
 
-type Judge = Pick<FreeAddresses, 'judge' | 'isKept' | 'neededUpTo'>;
+type AddressChecks = Pick<FreeAddresses, 'check' | 'isRestricted' | 'protectedUpTo'>;
 
-type Position = { range: number; offset: number; blocked: number };
+type SearchCursor = { range: number; offset: number; blocked: number };
 
 class Search {
-  readonly position: Position = { range: 0, offset: 0, blocked: 0 };
+  readonly cursor: SearchCursor = { range: 0, offset: 0, blocked: 0 };
   readonly #ranges: Section;
   readonly #ledger: Ledger;
-  readonly #judge: Judge;
+  readonly #checks: AddressChecks;
 
-  constructor(ranges: Section, ledger: Ledger, judge: Judge) {
+  constructor(ranges: Section, ledger: Ledger, check: AddressChecks) {
     this.#ranges = ranges;
     this.#ledger = ledger;
-    this.#judge = judge;
+    this.#checks = check;
   }
 
   /** Advances `cursor` to the next usable free address and returns that address. */
-  next(position: Position): Candidate | undefined {
-    for (; position.range < this.#ranges.length; position.range += 1, position.offset = 0) {
-      const range = this.#ranges[position.range];
+  next(cursor: SearchCursor): Candidate | undefined {
+    for (; cursor.range < this.#ranges.length; cursor.range += 1, cursor.offset = 0) {
+      const range = this.#ranges[cursor.range];
       if (range === undefined) return undefined;
-      for (; position.offset < range.count; position.offset += 1) {
-        position.offset = this.#ledger.nextFree(range, position.offset);
-        if (position.offset >= range.count) break;
-        const member = memberAt(range, position.offset);
-        if (member.isWithheld || this.#ledger.has(member) || this.#judge.isKept(member)) continue;
-        const neededUpTo = this.#judge.neededUpTo(member);
-        if (neededUpTo !== undefined) {
-          position.offset = neededUpTo;
+      for (; cursor.offset < range.count; cursor.offset += 1) {
+        cursor.offset = this.#ledger.nextFree(range, cursor.offset);
+        if (cursor.offset >= range.count) break;
+        const address = addressAt(range, cursor.offset);
+        if (address.isWithheld || this.#ledger.has(address) || this.#checks.isRestricted(address)) continue;
+        const protectedUpTo = this.#checks.protectedUpTo(address);
+        if (protectedUpTo !== undefined) {
+          cursor.offset = protectedUpTo;
           continue;
         }
-        if (position.blocked >= BLOCKED_TRIES) return undefined;
-        const verdict = this.#judge.judge(member);
-        if (verdict.kind !== 'blocked') return { place: member, isUnprobed: verdict.kind === 'unknown' };
-        position.blocked += 1;
+        if (cursor.blocked >= MAX_BLOCKED_SKIPS) return undefined;
+        const availability = this.#checks.check(address);
+        if (availability.kind !== 'blocked')
+          return { vip: address, isUnprobed: availability.kind === 'unknown' };
+        cursor.blocked += 1;
       }
     }
     return undefined;

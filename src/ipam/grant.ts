@@ -14,40 +14,43 @@ import type { Grant } from './types.ts';
  */
 
 /** A longer port list is truncated, and ends with a hash of all ports, which reveals a change but not which port changed. */
-export const LONGEST_PORT_LIST = 512;
+export const MAX_PORT_LIST_LENGTH = 512;
 /** The encoded sharing key is truncated to this length, so a change beyond it goes unnoticed. */
-const LONGEST_KEY = 128;
-const MORE = '...';
-const JOINED = ' (joined)';
+const MAX_KEY_LENGTH = 128;
+const TRUNCATED_MARKER = '...';
+const JOINED_MARKER = ' (joined)';
 
-type Sharer = {
+type SharingService = {
   readonly service: Pick<Service, 'ports'>;
   readonly sharingKey: string | undefined;
-  readonly sharedByName: readonly Ip[];
+  readonly sharedWithoutKey: readonly Ip[];
 };
 
 /** Returns the grant for a Service with these VIPs, or undefined if no other Service can share them. */
 export function grantOf(
-  sharer: Sharer,
+  sharer: SharingService,
   addresses: readonly Ip[],
-  isOfHost: boolean,
+  isHostVip: boolean,
   isJoined = false,
 ): Grant | undefined {
-  const terms = termsFor(sharer, addresses);
-  if (terms === '' && !isOfHost) return undefined;
-  return `ports ${portList(sharer.service.ports)}${isJoined && !isOfHost ? JOINED : ''}${terms}` as Grant;
+  const terms = sharingTermsFor(sharer, addresses);
+  if (terms === '' && !isHostVip) return undefined;
+  return `ports ${portList(sharer.service.ports)}${isJoined && !isHostVip ? JOINED_MARKER : ''}${terms}` as Grant;
 }
 
 /** Returns the part of a grant after the ports: the sharing key and the VIPs shared without one. Empty if the Service does not share. */
-export function termsFor({ sharingKey, sharedByName }: Sharer, addresses: readonly Ip[]): string {
-  const named = sharedByName.filter((ip) => addresses.includes(ip));
+export function sharingTermsFor(
+  { sharingKey, sharedWithoutKey }: SharingService,
+  addresses: readonly Ip[],
+): string {
+  const keylessVips = sharedWithoutKey.filter((ip) => addresses.includes(ip));
   // URL-encode the key, so that it contains no bracket or semicolon.
-  const key = sharingKey && encodeURIComponent(sharingKey.toWellFormed()).slice(0, LONGEST_KEY);
-  return `${key ? `; sharing key ${key}` : ''}${named.length > 0 ? `; shares ${named.join(' ')}` : ''}`;
+  const key = sharingKey && encodeURIComponent(sharingKey.toWellFormed()).slice(0, MAX_KEY_LENGTH);
+  return `${key ? `; sharing key ${key}` : ''}${keylessVips.length > 0 ? `; shares ${keylessVips.join(' ')}` : ''}`;
 }
 
 /** Extracts the sharing terms, which follow the ports, from a recorded grant. */
-export function termsOf(grant: Grant | undefined): string {
+export function sharingTermsIn(grant: Grant | undefined): string {
   return /;.*/.exec(grant ?? '')?.[0] ?? '';
 }
 
@@ -66,7 +69,7 @@ export function recordedGrant({ conditions }: Pick<Service, 'conditions'>): Gran
 }
 
 export function hasJoined(service: Pick<Service, 'conditions'>): boolean {
-  return recordedGrant(service)?.includes(`${JOINED};`) === true;
+  return recordedGrant(service)?.includes(`${JOINED_MARKER};`) === true;
 }
 
 /** Returns a test for whether the grant includes a port. The test returns undefined if the grant is missing or truncated. */
@@ -79,20 +82,21 @@ export function grantedPorts(grant: Grant | undefined): (port: ServicePort) => b
       return { protocol, first, last };
     }),
   );
-  const otherwise = list.includes(MORE) ? undefined : false;
+  const unlistedResult = list.includes(TRUNCATED_MARKER) ? undefined : false;
   return ({ protocol, port }) =>
-    ranges.some((each) => port >= each.first && port <= each.last && each.protocol === protocol) || otherwise;
+    ranges.some((each) => port >= each.first && port <= each.last && each.protocol === protocol) ||
+    unlistedResult;
 }
 
 function portList(ports: readonly ServicePort[]): string {
   let text = '';
   for (const protocol of ['TCP', 'UDP', 'SCTP']) {
-    let lead = `${text === '' ? '' : ' '}${protocol}/`;
+    let separator = `${text === '' ? '' : ' '}${protocol}/`;
     for (const range of rangesOf(ports.filter((each) => each.protocol === protocol))) {
-      if (text.length + lead.length + range.length > LONGEST_PORT_LIST)
-        return `${text} ${MORE}${hashOf(ports)}`;
-      text += lead + range;
-      lead = ',';
+      if (text.length + separator.length + range.length > MAX_PORT_LIST_LENGTH)
+        return `${text} ${TRUNCATED_MARKER}${hashOf(ports)}`;
+      text += separator + range;
+      separator = ',';
     }
   }
   return text === '' ? 'none' : text;

@@ -1,6 +1,6 @@
 import type { Ip } from '../lib/ip.ts';
 import type { Claimant } from './claimant.ts';
-import { isInPool, type PoolPlace, type PoolPosition, type Pools, type Range } from './pools.ts';
+import { isInPool, type LocatedVip, type Pools, type PoolVip, type Range } from './pools.ts';
 
 /**
  * Maps VIPs to Services, fast enough to rebuild in each run. The low addresses of each range, which are assigned first, are slots in
@@ -11,34 +11,34 @@ export class Holders {
   readonly #claimants: Claimant[] = [];
   readonly #slots: Int32Array[];
   readonly #used: number[];
-  readonly #elsewhere = new Map<Ip, Claimant>();
+  readonly #overflow = new Map<Ip, Claimant>();
 
   constructor(pools: Pools) {
     this.#slots = pools.ranges.map(() => NO_SLOTS);
     this.#used = pools.ranges.map(() => 0);
   }
 
-  get(place: PoolPosition): Claimant | undefined {
-    const slot = place.range === undefined ? undefined : this.#slots[place.range.index]?.[place.offset];
+  get(vip: LocatedVip): Claimant | undefined {
+    const slot = vip.range === undefined ? undefined : this.#slots[vip.range.index]?.[vip.offset];
     if (slot !== undefined && slot > 0) return this.#claimants[slot - 1];
-    return this.#elsewhere.size === 0 ? undefined : this.#elsewhere.get(place.ip);
+    return this.#overflow.size === 0 ? undefined : this.#overflow.get(vip.ip);
   }
 
   /** Returns every Service that has a VIP, possibly more than once. */
   claimants(): Iterable<Claimant> {
-    return [...this.#claimants, ...this.#elsewhere.values()];
+    return [...this.#claimants, ...this.#overflow.values()];
   }
 
   /** Assigns the address to `claimant`, replacing any previous holder. */
-  set(place: PoolPosition, claimant: Claimant): void {
-    const slots = isInPool(place) ? this.#slotsReaching(place) : undefined;
-    if (!isInPool(place) || slots === undefined) {
-      this.#elsewhere.set(place.ip, claimant);
+  set(vip: LocatedVip, claimant: Claimant): void {
+    const slots = isInPool(vip) ? this.#slotsCovering(vip) : undefined;
+    if (!isInPool(vip) || slots === undefined) {
+      this.#overflow.set(vip.ip, claimant);
       return;
     }
-    slots[place.offset] = this.#claimants.push(claimant);
-    this.#used[place.range.index] = (this.#used[place.range.index] ?? 0) + 1;
-    if (this.#elsewhere.size > 0) this.#elsewhere.delete(place.ip);
+    slots[vip.offset] = this.#claimants.push(claimant);
+    this.#used[vip.range.index] = (this.#used[vip.range.index] ?? 0) + 1;
+    if (this.#overflow.size > 0) this.#overflow.delete(vip.ip);
   }
 
   /** Returns the first offset at or after `from` whose slot is free. The overflow map may still have that address. */
@@ -49,13 +49,13 @@ export class Holders {
     return offset;
   }
 
-  #slotsReaching(place: PoolPlace): Int32Array | undefined {
-    const index = place.range.index;
+  #slotsCovering(vip: PoolVip): Int32Array | undefined {
+    const index = vip.range.index;
     const slots = this.#slots[index] ?? NO_SLOTS;
-    if (place.offset < slots.length) return slots;
-    if (place.offset >= SLOTS_AT_FIRST + SLOTS_PER_USED * (this.#used[index] ?? 0)) return undefined;
-    const length = Math.max(SLOTS_AT_FIRST, 2 ** Math.ceil(Math.log2(place.offset + 1)));
-    const grown = new Int32Array(Math.min(length, place.range.count));
+    if (vip.offset < slots.length) return slots;
+    if (vip.offset >= INITIAL_SLOTS + SLOTS_PER_VIP * (this.#used[index] ?? 0)) return undefined;
+    const length = Math.max(INITIAL_SLOTS, 2 ** Math.ceil(Math.log2(vip.offset + 1)));
+    const grown = new Int32Array(Math.min(length, vip.range.count));
     grown.set(slots);
     this.#slots[index] = grown;
     return grown;
@@ -63,5 +63,5 @@ export class Holders {
 }
 
 const NO_SLOTS = new Int32Array(0);
-const SLOTS_AT_FIRST = 1_024;
-const SLOTS_PER_USED = 4;
+const INITIAL_SLOTS = 1_024;
+const SLOTS_PER_VIP = 4;

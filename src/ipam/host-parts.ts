@@ -4,8 +4,8 @@ import { isHostPart, withPrefix } from '../lib/host-part.ts';
 import { compareIps, type Ip, type IpRange, type Prefix } from '../lib/ip.ts';
 import type { Claimant } from './claimant.ts';
 import type { Ledger } from './ledger.ts';
-import { isInPool, locateNow } from './pools.ts';
-import type { Holding } from './quotas.ts';
+import { isInPool, locateWithCurrentPrefix } from './pools.ts';
+import type { ServiceVips } from './quotas.ts';
 
 /** Whether a pool has host parts: IPv6 interface identifiers such as `::1:7`, which get the network's current prefix. */
 
@@ -21,14 +21,14 @@ export function withNetwork(
   if (!pools.some(hasHostParts)) return pools;
   return pools.map((pool) => {
     if (!hasHostParts(pool)) return pool;
-    const ranges = placed(pool.ranges, network);
+    const ranges = expandRanges(pool.ranges, network);
     if (network === undefined) return { ...pool, ranges };
     const { exclude, reserve } = pool.rules ?? {};
     const whole = (ip: Ip) => (isHostPart(ip) ? withPrefix(ip, network) : ip);
     const reserved = Object.entries(reserve ?? {}).map(([key, ips]) => [key, ips.map(whole)] as const);
     const rules = {
       ...pool.rules,
-      ...(exclude && { exclude: placed(exclude, network).toSorted(byFirst) }),
+      ...(exclude && { exclude: expandRanges(exclude, network).toSorted(byFirst) }),
       ...(reserve && { reserve: Object.fromEntries(reserved) }),
     };
     return { ...pool, ranges, network, ...(pool.rules && { rules }) };
@@ -39,22 +39,22 @@ export function withNetwork(
  * Reserves the host parts of Services whose VIPs still have a former prefix, and returns them for the quotas. Otherwise a new Service
  * could get the same host part, and one of the two would lose its VIP at the next prefix change (safety rule 6).
  */
-export function reserveHostParts(owners: readonly Claimant[], ledger: Ledger): readonly Holding[] {
+export function reserveHostParts(managed: readonly Claimant[], ledger: Ledger): readonly ServiceVips[] {
   if (ledger.pools.list.every(({ network }) => network === undefined)) return [];
-  return owners.flatMap((claimant) => {
-    const { service, hasHomeless } = claimant;
+  return managed.flatMap((claimant) => {
+    const { service, isOutsidePools } = claimant;
     // Until the first status write completes, no condition says whether the VIP is a host part, so assume that it is.
-    const isOfPool = service.conditions?.[ALLOCATED]?.status === 'True' && !hasHostPart(service);
-    if (!hasHomeless || isOfPool) return [];
-    const places = claimant.current
-      .filter((place) => !isInPool(place))
-      .map(({ ip }) => locateNow(ledger.pools, ip));
-    const current = places.filter(isInPool).filter((place) => ledger.promise(place, claimant));
+    const hasFixedPrefix = service.conditions?.[ALLOCATED]?.status === 'True' && !hasHostPart(service);
+    if (!isOutsidePools || hasFixedPrefix) return [];
+    const vips = claimant.current
+      .filter((vip) => !isInPool(vip))
+      .map(({ ip }) => locateWithCurrentPrefix(ledger.pools, ip));
+    const current = vips.filter(isInPool).filter((vip) => ledger.promise(vip, claimant));
     return [{ claimant, current }];
   });
 }
 
-function placed(ranges: readonly IpRange[], network: Prefix | undefined): readonly IpRange[] {
+function expandRanges(ranges: readonly IpRange[], network: Prefix | undefined): readonly IpRange[] {
   return ranges.flatMap((range) => {
     if (!isHostPart(range.last)) return [range];
     return network === undefined

@@ -3,16 +3,16 @@ import { assert } from '../lib/assert.ts';
 import { ignoringAnnotation } from '../lib/compat.ts';
 import type { Family, Ip } from '../lib/ip.ts';
 import { byAge, type Claimant } from './claimant.ts';
-import { byClaim, isInTheWay } from './conflicts.ts';
+import { blocksJoining, rankClaims } from './conflicts.ts';
 import type { FormerLookup } from './former-addresses.ts';
 import { Holders } from './holders.ts';
 import {
-  comparePlaces,
+  compareVips,
   isInPool,
+  type LocatedVip,
   type Pool,
-  type PoolPlace,
-  type PoolPosition,
   type Pools,
+  type PoolVip,
   type Range,
   type Section,
 } from './pools.ts';
@@ -30,14 +30,17 @@ export class Ledger {
   readonly #holders: Holders;
   /** All claimants of each VIP that has several. After `resolve()`, only the Services that share it. */
   readonly #contested = new Map<Ip, Claimant[]>();
-  readonly #strangers = new Map<Ip, Claimant>();
+  readonly #unmanaged = new Map<Ip, Claimant>();
   /** Ports that unmanaged Services use on a host's IP, keyed by `portKey()`. The IP's other ports stay free. */
-  readonly #strangePorts = new Map<string, Claimant>();
+  readonly #unmanagedPorts = new Map<string, Claimant>();
   /** The Services with `hasOutdatedGrant`, by VIP. */
-  readonly #outdated = new Map<Ip, Claimant[]>();
+  readonly #outdatedGrants = new Map<Ip, Claimant[]>();
   readonly #shared = new Map<Ip, SharedAddress>();
   /** VIPs with a sharing key, by `groupOf()`. They wait in `unindexed` until a Service needs the `shareable` index, which is rare. */
-  readonly #byKey = new Map<string, { readonly offered: PoolPlace[]; shareable?: ShareableAddresses }>();
+  readonly #bySharingKey = new Map<
+    string,
+    { readonly unindexed: PoolVip[]; shareable?: ShareableAddresses }
+  >();
   /** Addresses that were chosen in this run and have not been probed yet. */
   readonly #unprobed = new Set<Ip>();
   /** Addresses that `promise()` set aside, with the Services that will get them. */
@@ -45,73 +48,73 @@ export class Ledger {
   /** For each pool and family, the number of VIPs in use, and how many of them the pool's rules would otherwise withhold. */
   readonly #used: Readonly<Record<Family, { all: number; withheld: number }>>[];
   /** The number of VIPs in use, by `Range.index`. */
-  readonly #inRange: number[];
+  readonly #usedByRange: number[];
   readonly #disputes: Disputes = new Map();
   readonly #hostOf: (ip: Ip) => string | undefined;
-  readonly #foundTaken: FoundTaken;
-  readonly #isOfHost: HostAddressLookup['isGiven'];
+  readonly #lateConflictOf: LateConflictLookup;
+  readonly #isHostVip: HostAddressLookup['isHostVip'];
 
   /** `hostOf` and `lateConflictOf` are those of `AllocationInput`. `isHostVip` says whether a Service may use a host's IP. */
   constructor(
     pools: Pools,
     hostOf: (ip: Ip) => string | undefined,
-    foundTaken: FoundTaken = () => undefined,
-    isOfHost: HostAddressLookup['isGiven'] = () => false,
+    lateConflictOf: LateConflictLookup = () => undefined,
+    isHostVip: HostAddressLookup['isHostVip'] = () => false,
   ) {
     this.pools = pools;
     this.#hostOf = hostOf;
-    this.#foundTaken = foundTaken;
-    this.#isOfHost = isOfHost;
+    this.#lateConflictOf = lateConflictOf;
+    this.#isHostVip = isHostVip;
     this.#holders = new Holders(pools);
     this.#used = pools.list.map(() => ({ v4: { all: 0, withheld: 0 }, v6: { all: 0, withheld: 0 } }));
-    this.#inRange = pools.ranges.map(() => 0);
+    this.#usedByRange = pools.ranges.map(() => 0);
   }
 
   /** Claims the VIPs in the status of a managed Service. */
   claim(claimant: Claimant): void {
     if (claimant.hasOutdatedGrant) this.#noteOutdated(claimant);
-    for (const place of claimant.current) {
-      const other = this.#hasOther(place.ip, claimant);
-      const first = this.#holders.get(place);
-      if (other !== undefined) disputeOf(this.#disputes, claimant).lost.set(place.ip, other);
-      else if (first === undefined) this.#hold(place, claimant);
-      else this.#contend(place.ip, first, claimant);
+    for (const vip of claimant.current) {
+      const other = this.#otherMachineRefusal(vip.ip, claimant);
+      const first = this.#holders.get(vip);
+      if (other !== undefined) disputeOf(this.#disputes, claimant).lost.set(vip.ip, other);
+      else if (first === undefined) this.#addFirstHolder(vip, claimant);
+      else this.#addClaimant(vip.ip, first, claimant);
     }
   }
 
   #noteOutdated(claimant: Claimant): void {
     for (const { ip } of claimant.current) {
-      const known = this.#outdated.get(ip);
-      if (known === undefined) this.#outdated.set(ip, [claimant]);
-      else known.push(claimant);
+      const existing = this.#outdatedGrants.get(ip);
+      if (existing === undefined) this.#outdatedGrants.set(ip, [claimant]);
+      else existing.push(claimant);
     }
   }
 
   /** Returns the holder whose outdated grant must be rewritten before `joining` can share the VIP, if any. */
-  awaited(ip: Ip, joining: Claimant): Claimant | undefined {
-    return this.#outdated
+  blockingHolder(ip: Ip, joining: Claimant): Claimant | undefined {
+    return this.#outdatedGrants
       .get(ip)
-      ?.find((holder) => isInTheWay(holder, joining, this.#isOfHost(joining.service, ip)));
+      ?.find((holder) => blocksJoining(holder, joining, this.#isHostVip(joining.service, ip)));
   }
 
   /** Refuses an address that belongs to a host, or that another machine turned out to use. */
-  #hasOther(ip: Ip, { service }: Claimant): Refusal | undefined {
+  #otherMachineRefusal(ip: Ip, { service }: Claimant): Refusal | undefined {
     const host = this.#hostOf(ip);
-    if (host !== undefined && !this.#isOfHost(service, ip)) return { code: 'address-of-host', reason: host };
-    const reason = this.#foundTaken(service, ip);
+    if (host !== undefined && !this.#isHostVip(service, ip)) return { code: 'address-of-host', reason: host };
+    const reason = this.#lateConflictOf(service, ip);
     return reason === undefined ? undefined : { code: 'address-taken', reason };
   }
 
   /** Claims the IPs in the status of an unmanaged Service, so that no other Service gets them. */
-  claimStranger(claimant: Claimant): void {
+  claimUnmanaged(claimant: Claimant): void {
     if (claimant.hasOutdatedGrant) this.#noteOutdated(claimant);
     for (const { ip } of claimant.current) {
-      if (this.#isOfHost(claimant.service, ip)) {
-        for (const port of claimant.ports) this.#strangePorts.set(portAt(ip, port), claimant);
+      if (this.#isHostVip(claimant.service, ip)) {
+        for (const port of claimant.ports) this.#unmanagedPorts.set(portKey(ip, port), claimant);
         continue;
       }
-      const known = this.#strangers.get(ip);
-      if (known === undefined || byAge(claimant, known) < 0) this.#strangers.set(ip, claimant);
+      const existing = this.#unmanaged.get(ip);
+      if (existing === undefined || byAge(claimant, existing) < 0) this.#unmanaged.set(ip, claimant);
     }
   }
 
@@ -122,47 +125,48 @@ export class Ledger {
   resolve(former: FormerLookup): Disputes {
     const disputes = this.#disputes;
     for (const [ip, claimants] of this.#contested) {
-      let winners = this.#compatible(ip, claimants.sort(byAge));
-      if (winners.size < claimants.length) winners = this.#compatible(ip, byClaim(ip, claimants, former));
+      let winners = this.#compatibleClaimants(ip, claimants.sort(byAge));
+      if (winners.size < claimants.length)
+        winners = this.#compatibleClaimants(ip, rankClaims(ip, claimants, former));
       const first = assertedFirst([...winners]);
-      const place = placeOf(first, ip);
-      if (groupOf(place, this.#holders.get(place)) !== groupOf(place, first)) this.#offer(place, first);
-      this.#holders.set(place, first);
+      const vip = claimedVip(first, ip);
+      if (groupOf(vip, this.#holders.get(vip)) !== groupOf(vip, first)) this.#addShareable(vip, first);
+      this.#holders.set(vip, first);
       this.#contested.set(ip, [...winners]);
       for (const claimant of claimants) {
         if (winners.has(claimant)) continue;
-        const { reason } = this.#sharingObjection(ip, first, claimant) ?? {};
+        const { reason } = this.#sharingRefusal(ip, first, claimant) ?? {};
         assert(reason !== undefined, `${claimant.service.key} cannot share ${ip}`);
         disputeOf(disputes, claimant).lost.set(ip, { code: 'address-taken', reason });
       }
     }
-    for (const claimant of this.#strangePorts.size === 0 ? [] : this.#owners())
+    for (const claimant of this.#unmanagedPorts.size === 0 ? [] : this.#allHolders())
       for (const { ip } of claimant.current) {
-        const stranger = this.#strangerOnPort(ip, claimant);
-        if (stranger !== undefined) disputeOf(disputes, claimant).strangers.set(ip, stranger);
+        const unmanaged = this.#unmanagedOnPort(ip, claimant);
+        if (unmanaged !== undefined) disputeOf(disputes, claimant).unmanaged.set(ip, unmanaged);
       }
-    for (const [ip, stranger] of this.#strangers) {
-      const place = placeOf(stranger, ip);
-      const holder = this.#holders.get(place);
+    for (const [ip, unmanaged] of this.#unmanaged) {
+      const vip = claimedVip(unmanaged, ip);
+      const holder = this.#holders.get(vip);
       if (holder === undefined) {
-        this.#holders.set(place, stranger);
-        this.#count(place);
+        this.#holders.set(vip, unmanaged);
+        this.#count(vip);
         continue;
       }
       for (const each of this.#contested.get(ip) ?? [holder]) {
-        disputeOf(disputes, each).strangers.set(ip, stranger);
+        disputeOf(disputes, each).unmanaged.set(ip, unmanaged);
       }
     }
     return disputes;
   }
 
   /** Sets an address aside for a Service that will get it later. Returns false if another Service has it. Call after `resolve()`. */
-  promise(place: PoolPlace, claimant: Claimant): boolean {
-    const promised = this.#promised.get(place.ip);
-    if (promised === undefined && this.has(place)) return false;
-    if (this.objection(place, claimant) !== undefined) return false;
-    this.take(place, claimant, false);
-    this.#promised.set(place.ip, (promised ?? new Set<Claimant>()).add(claimant));
+  promise(vip: PoolVip, claimant: Claimant): boolean {
+    const promised = this.#promised.get(vip.ip);
+    if (promised === undefined && this.has(vip)) return false;
+    if (this.refusalFor(vip, claimant) !== undefined) return false;
+    this.assign(vip, claimant, false);
+    this.#promised.set(vip.ip, (promised ?? new Set<Claimant>()).add(claimant));
     return true;
   }
 
@@ -171,69 +175,68 @@ export class Ledger {
   }
 
   /** Whether any Service has the address. */
-  has(place: PoolPosition): boolean {
-    return this.#holders.get(place) !== undefined;
+  has(vip: LocatedVip): boolean {
+    return this.#holders.get(vip) !== undefined;
   }
 
-  holders(place: PoolPosition): readonly Claimant[] {
-    const holder = this.#holders.get(place);
-    return this.#contested.get(place.ip) ?? (holder === undefined ? [] : [holder]);
+  holders(vip: LocatedVip): readonly Claimant[] {
+    const holder = this.#holders.get(vip);
+    return this.#contested.get(vip.ip) ?? (holder === undefined ? [] : [holder]);
   }
 
   /** Yields the pool's VIPs that were in a status before this run and are still in use. */
-  *currentIn(pool: Pool): Iterable<PoolPlace> {
+  *currentIn(pool: Pool): Iterable<PoolVip> {
     for (const { current } of this.#holders.claimants())
-      for (const place of current)
-        if (isInPool(place) && place.range.pool === pool && this.has(place)) yield place;
+      for (const vip of current) if (isInPool(vip) && vip.range.pool === pool && this.has(vip)) yield vip;
   }
 
   /** Returns why `claimant` cannot have the address: a host has it, or a Service with which it cannot share. */
-  objection(place: PoolPosition, claimant: Claimant): Refusal | undefined {
-    const { ip } = place;
-    const other = this.#hasOther(ip, claimant);
+  refusalFor(vip: LocatedVip, claimant: Claimant): Refusal | undefined {
+    const { ip } = vip;
+    const other = this.#otherMachineRefusal(ip, claimant);
     if (other !== undefined) return other;
-    const stranger = this.#strangers.get(ip) ?? this.#strangerOnPort(ip, claimant);
-    if (stranger !== undefined) return { code: 'address-taken', reason: describeStranger(ip, stranger) };
-    const holder = this.#holders.get(place);
+    const unmanaged = this.#unmanaged.get(ip) ?? this.#unmanagedOnPort(ip, claimant);
+    if (unmanaged !== undefined) return { code: 'address-taken', reason: describeUnmanaged(ip, unmanaged) };
+    const holder = this.#holders.get(vip);
     if (holder === undefined || this.#promised.get(ip)?.has(claimant)) return undefined;
-    return this.#sharingObjection(ip, holder, claimant);
+    return this.#sharingRefusal(ip, holder, claimant);
   }
 
-  #strangerOnPort(ip: Ip, { ports }: Claimant): Claimant | undefined {
-    if (this.#strangePorts.size === 0) return undefined;
-    const port = ports.find((each) => this.#strangePorts.has(portAt(ip, each)));
-    return port === undefined ? undefined : this.#strangePorts.get(portAt(ip, port));
+  #unmanagedOnPort(ip: Ip, { ports }: Claimant): Claimant | undefined {
+    if (this.#unmanagedPorts.size === 0) return undefined;
+    const port = ports.find((each) => this.#unmanagedPorts.has(portKey(ip, each)));
+    return port === undefined ? undefined : this.#unmanagedPorts.get(portKey(ip, port));
   }
 
-  #owners(): ReadonlySet<Claimant> {
+  #allHolders(): ReadonlySet<Claimant> {
     return new Set([...this.#holders.claimants(), ...[...this.#contested.values()].flat()]);
   }
 
-  #sharingObjection(ip: Ip, holder: Claimant, claimant: Claimant): Refusal | undefined {
+  #sharingRefusal(ip: Ip, holder: Claimant, claimant: Claimant): Refusal | undefined {
     const shared = this.#sharedOf(ip, holder);
     if (!shared.mayJoin(claimant)) {
       const reason = `${ip} is in use by ${holder.service.key}${keyHint(holder, claimant)}`;
       return { code: 'address-taken', reason };
     }
-    const clash = shared.clash(claimant);
+    const clash = shared.portConflict(claimant);
     if (clash === undefined) return undefined;
-    const how = claimant.sharingKey === undefined ? '' : ` under key ${describeKey(claimant.sharingKey)}`;
-    const reason = `${ip} is shared${how}, but its port ${clash.port} is used by ${clash.holder.service.key}`;
+    const keyText = claimant.sharingKey === undefined ? '' : ` under key ${describeKey(claimant.sharingKey)}`;
+    const reason = `${ip} is shared${keyText}, but its port ${clash.port} is used by ${clash.holder.service.key}`;
     return { code: 'address-conflict', reason };
   }
 
   /** Assigns the address to `claimant`. The caller must have checked `refusalFor()`. */
-  take(place: PoolPosition, claimant: Claimant, isUnprobed: boolean): void {
-    const { ip } = place;
-    const first = this.#holders.get(place);
+  assign(vip: LocatedVip, claimant: Claimant, isUnprobed: boolean): void {
+    const { ip } = vip;
+    const first = this.#holders.get(vip);
     if (first === undefined) {
-      this.#hold(place, claimant);
+      this.#addFirstHolder(vip, claimant);
     } else if (!this.#promised.get(ip)?.has(claimant)) {
       const shared = this.#sharedOf(ip, first);
-      this.#contend(ip, first, claimant);
+      this.#addClaimant(ip, first, claimant);
       shared.add(claimant);
-      const group = groupOf(place, claimant);
-      if (group !== undefined) this.#byKey.get(group)?.shareable?.joined(ip, claimant);
+      const group = groupOf(vip, claimant);
+      if (group !== undefined) this.#bySharingKey.get(group)?.shareable?.recordJoin(ip, claimant);
     }
     if (isUnprobed) this.#unprobed.add(ip);
   }
@@ -243,20 +246,20 @@ export class Ledger {
   }
 
   /** Returns the VIPs with the claimant's sharing key on which all its ports are free, lowest first. */
-  shareable(claimant: Claimant): readonly PoolPlace[] {
+  shareable(claimant: Claimant): readonly PoolVip[] {
     const { sharingKey, service } = claimant;
     if (sharingKey === undefined) return [];
     const groups = [groupName('', sharingKey), groupName(service.namespace, sharingKey)];
-    return groups.flatMap((group) => this.#shareableIn(group, claimant)).sort(comparePlaces);
+    return groups.flatMap((group) => this.#shareableIn(group, claimant)).sort(compareVips);
   }
 
-  #shareableIn(group: string, claimant: Claimant): readonly PoolPlace[] {
-    const known = this.#byKey.get(group);
-    if (known === undefined) return [];
-    known.shareable ??= new ShareableAddresses();
-    for (const place of known.offered) known.shareable.offer(place, this.#sharedAt);
-    known.offered.length = 0;
-    return known.shareable.freeFor(claimant);
+  #shareableIn(group: string, claimant: Claimant): readonly PoolVip[] {
+    const existing = this.#bySharingKey.get(group);
+    if (existing === undefined) return [];
+    existing.shareable ??= new ShareableAddresses();
+    for (const vip of existing.unindexed) existing.shareable.add(vip, this.#sharedAt);
+    existing.unindexed.length = 0;
+    return existing.shareable.freeFor(claimant);
   }
 
   /** Returns the first offset at or after `from` that may be free. Confirm it with `has()`. */
@@ -270,8 +273,8 @@ export class Ledger {
   }
 
   /** Returns the fraction of the section that is in use, from 0 to 1. */
-  usedPart(section: Section): number {
-    const used = section.reduce((sum, { index }) => sum + (this.#inRange[index] ?? 0), 0);
+  utilization(section: Section): number {
+    const used = section.reduce((sum, { index }) => sum + (this.#usedByRange[index] ?? 0), 0);
     return used / section.reduce((sum, { count }) => sum + count, 0);
   }
 
@@ -285,43 +288,43 @@ export class Ledger {
     return this.count(pool, 'v4').withheld + this.count(pool, 'v6').withheld;
   }
 
-  #hold(place: PoolPosition, claimant: Claimant): void {
-    this.#holders.set(place, claimant);
-    this.#count(place);
-    if (claimant.sharingKey !== undefined) this.#offer(place, claimant);
+  #addFirstHolder(vip: LocatedVip, claimant: Claimant): void {
+    this.#holders.set(vip, claimant);
+    this.#count(vip);
+    if (claimant.sharingKey !== undefined) this.#addShareable(vip, claimant);
   }
 
-  #offer(place: PoolPosition, holder: Claimant): void {
-    const key = groupOf(place, holder);
-    if (key === undefined || !isInPool(place)) return;
-    const known = this.#byKey.get(key);
-    if (known === undefined) this.#byKey.set(key, { offered: [place] });
-    else known.offered.push(place);
+  #addShareable(vip: LocatedVip, holder: Claimant): void {
+    const key = groupOf(vip, holder);
+    if (key === undefined || !isInPool(vip)) return;
+    const existing = this.#bySharingKey.get(key);
+    if (existing === undefined) this.#bySharingKey.set(key, { unindexed: [vip] });
+    else existing.unindexed.push(vip);
   }
 
-  #count(place: PoolPosition): void {
-    if (!isInPool(place)) return;
-    const { index, pool, family } = place.range;
-    this.#inRange[index] = (this.#inRange[index] ?? 0) + 1;
+  #count(vip: LocatedVip): void {
+    if (!isInPool(vip)) return;
+    const { index, pool, family } = vip.range;
+    this.#usedByRange[index] = (this.#usedByRange[index] ?? 0) + 1;
     const used = this.#used[pool.index]?.[family];
     if (used === undefined) return;
     used.all += 1;
-    if (place.isWithheld) used.withheld += 1;
+    if (vip.isWithheld) used.withheld += 1;
   }
 
-  #contend(ip: Ip, first: Claimant, claimant: Claimant): void {
+  #addClaimant(ip: Ip, first: Claimant, claimant: Claimant): void {
     const others = this.#contested.get(ip);
     if (others === undefined) this.#contested.set(ip, [first, claimant]);
     else others.push(claimant);
   }
 
   /** Returns the first claimant, and each later one that can share the VIP with those already accepted. */
-  #compatible(ip: Ip, claimants: readonly Claimant[]): ReadonlySet<Claimant> {
+  #compatibleClaimants(ip: Ip, claimants: readonly Claimant[]): ReadonlySet<Claimant> {
     const first = assertedFirst(claimants);
     const winners = new Set([first]);
-    const shared = new SharedAddress(ip, first, this.#isOfHost(first.service, ip));
+    const shared = new SharedAddress(ip, first, this.#isHostVip(first.service, ip));
     for (const claimant of claimants) {
-      if (!shared.mayJoin(claimant) || shared.clash(claimant) !== undefined) continue;
+      if (!shared.mayJoin(claimant) || shared.portConflict(claimant) !== undefined) continue;
       winners.add(claimant);
       shared.add(claimant);
     }
@@ -329,22 +332,22 @@ export class Ledger {
     return winners;
   }
 
-  readonly #sharedAt = (place: PoolPlace): SharedAddress => {
-    const holder = this.#holders.get(place);
-    assert(holder !== undefined, `a Service has ${place.ip}`);
-    return this.#sharedOf(place.ip, holder);
+  readonly #sharedAt = (vip: PoolVip): SharedAddress => {
+    const holder = this.#holders.get(vip);
+    assert(holder !== undefined, `a Service has ${vip.ip}`);
+    return this.#sharedOf(vip.ip, holder);
   };
 
   #sharedOf(ip: Ip, holder: Claimant): SharedAddress {
-    const known = this.#shared.get(ip);
-    if (known !== undefined) return known;
-    const shared = new SharedAddress(ip, holder, this.#isOfHost(holder.service, ip));
+    const existing = this.#shared.get(ip);
+    if (existing !== undefined) return existing;
+    const shared = new SharedAddress(ip, holder, this.#isHostVip(holder.service, ip));
     this.#shared.set(ip, shared);
     return shared;
   }
 }
 
-type FoundTaken = (service: Service, ip: Ip) => string | undefined;
+type LateConflictLookup = (service: Service, ip: Ip) => string | undefined;
 
 export type ReadonlyLedger = Pick<Ledger, 'pools' | 'has' | 'holders' | 'count' | 'currentIn'>;
 
@@ -358,10 +361,10 @@ export type Dispute = {
   /** IPs in the Service's status that belong to a host, another machine or another Service. */
   readonly lost: Map<Ip, Refusal>;
   /** VIPs of this Service that are also in the status of an unmanaged Service. */
-  readonly strangers: Map<Ip, Claimant>;
+  readonly unmanaged: Map<Ip, Claimant>;
 };
 
-function portAt(ip: Ip, port: string): string {
+function portKey(ip: Ip, port: string): string {
   return `${ip} ${port}`;
 }
 
@@ -369,7 +372,7 @@ function portAt(ip: Ip, port: string): string {
  * Returns the key of the group of Services that may join `holder`'s VIP. It includes the namespace if the pool restricts sharing,
  * because a Service tries only the lowest VIPs of a group, and VIPs that it may not join must not fill that list.
  */
-function groupOf({ range }: PoolPosition, holder: Claimant | undefined): string | undefined {
+function groupOf({ range }: LocatedVip, holder: Claimant | undefined): string | undefined {
   const share = range?.pool.rules?.share;
   if (holder?.sharingKey === undefined) return undefined;
   return groupName(share === undefined ? '' : holder.service.namespace, holder.sharingKey);
@@ -388,9 +391,9 @@ function keyHint(holder: Claimant, { sharingKey, service }: Claimant): string {
 }
 
 function disputeOf(disputes: Disputes, claimant: Claimant): Dispute {
-  const known = disputes.get(claimant);
-  if (known !== undefined) return known;
-  const dispute: Dispute = { lost: new Map(), strangers: new Map() };
+  const existing = disputes.get(claimant);
+  if (existing !== undefined) return existing;
+  const dispute: Dispute = { lost: new Map(), unmanaged: new Map() };
   disputes.set(claimant, dispute);
   return dispute;
 }
@@ -401,17 +404,17 @@ function assertedFirst(claimants: readonly Claimant[]): Claimant {
   return first;
 }
 
-function placeOf(claimant: Claimant, ip: Ip): PoolPosition {
-  const place = claimant.current.find((each) => each.ip === ip);
-  assert(place !== undefined, `${claimant.service.key} claims ${ip}`);
-  return place;
+function claimedVip(claimant: Claimant, ip: Ip): LocatedVip {
+  const vip = claimant.current.find((each) => each.ip === ip);
+  assert(vip !== undefined, `${claimant.service.key} claims ${ip}`);
+  return vip;
 }
 
 /** Explains that an IP is in the status of an unmanaged Service, and why lbd does not manage it. */
-export function describeStranger(ip: Ip, stranger: Claimant): string {
-  const { key, type, loadBalancerClass } = stranger.service;
-  const ignoring = ignoringAnnotation(stranger.service, stranger.served);
-  const who =
+export function describeUnmanaged(ip: Ip, unmanaged: Claimant): string {
+  const { key, type, loadBalancerClass } = unmanaged.service;
+  const ignoring = ignoringAnnotation(unmanaged.service, unmanaged.served);
+  const explanation =
     type !== 'LoadBalancer'
       ? 'which is no longer of type LoadBalancer and has not released it yet'
       : ignoring !== undefined
@@ -419,7 +422,7 @@ export function describeStranger(ip: Ip, stranger: Claimant): string {
         : loadBalancerClass === undefined
           ? 'which has no load balancer class and belongs to another controller'
           : `which belongs to the load balancer class ${JSON.stringify(loadBalancerClass)}`;
-  return `${ip} is in the status of ${key}, ${who}`;
+  return `${ip} is in the status of ${key}, ${explanation}`;
 }
 
 function describeKey(key: string | undefined): string {

@@ -1,7 +1,7 @@
 import type { Service } from '../kube/types.ts';
 import { isServed, isServedClass } from '../lib/compat.ts';
 import type { Ip } from '../lib/ip.ts';
-import { type Claimant, hasOnlyNames, withOnly } from './claimant.ts';
+import { type Claimant, hasOnlyHostNames, withOnlyVips } from './claimant.ts';
 import { isInPool } from './pools.ts';
 import type { LeftAlone } from './types.ts';
 
@@ -10,10 +10,10 @@ import type { LeftAlone } from './types.ts';
 /** The name of k3s ServiceLB in metadata.managedFields. It writes only node IPs, though their Nodes may have been deleted since. */
 const SERVICE_LB_MANAGER = 'k3s';
 
-export type Origins = {
+export type VipProvenance = {
   /** Whether another controller wrote this IP to the status; without `ip`, the whole status. */
-  readonly isOthers: (service: Service, ip?: Ip) => boolean;
-  readonly isOfHost: (ip: Ip) => boolean;
+  readonly isForeign: (service: Service, ip?: Ip) => boolean;
+  readonly isHostIp: (ip: Ip) => boolean;
   /** The VIPs that lbd assigned to this Service, regardless of its current status. */
   readonly former: readonly Ip[];
 };
@@ -22,21 +22,23 @@ export type Origins = {
  * Removes the IPs that another controller assigned from the claimant. Returns undefined, so that lbd ignores the Service, if it has
  * no other VIP and never had one from lbd. A status with only node IPs is replaced instead.
  */
-export function withoutOthers(
+export function withoutForeignIps(
   claimant: Claimant,
-  { isOthers, isOfHost, former }: Origins,
+  { isForeign, isHostIp, former }: VipProvenance,
 ): Claimant | undefined {
   const { service } = claimant;
-  if (hasOnlyNames(claimant)) return former.length === 0 && isOthers(service) ? undefined : claimant;
-  const others = claimant.current.filter((place) => !isInPool(place) && isOthers(service, place.ip));
-  if (others.length === 0) return claimant;
-  const own = claimant.current.filter((place) => !others.includes(place));
-  const wasOverwritten = former.some((ip) => !others.some((place) => place.ip === ip));
-  if (own.length > 0 || wasOverwritten) return withOnly(claimant, own);
+  if (hasOnlyHostNames(claimant)) return former.length === 0 && isForeign(service) ? undefined : claimant;
+  const foreign = claimant.current.filter((vip) => !isInPool(vip) && isForeign(service, vip.ip));
+  if (foreign.length === 0) return claimant;
+  const own = claimant.current.filter((vip) => !foreign.includes(vip));
+  const wasOverwritten = former.some((ip) => !foreign.some((vip) => vip.ip === ip));
+  if (own.length > 0 || wasOverwritten) return withOnlyVips(claimant, own);
   // Keep host IPs in the claimant, so that the ledger rejects them with a message that names the host.
-  const ofHosts = others.filter(({ ip }) => isOfHost(ip));
-  const isOfNodes = ofHosts.length === others.length && claimant.hostnames.length === 0;
-  return isOfNodes || service.ingressManager === SERVICE_LB_MANAGER ? withOnly(claimant, ofHosts) : undefined;
+  const hostIps = foreign.filter(({ ip }) => isHostIp(ip));
+  const hasOnlyNodeIps = hostIps.length === foreign.length && claimant.hostnames.length === 0;
+  return hasOnlyNodeIps || service.ingressManager === SERVICE_LB_MANAGER
+    ? withOnlyVips(claimant, hostIps)
+    : undefined;
 }
 
 /** Describes why lbd ignores a LoadBalancer Service. */
@@ -53,5 +55,5 @@ function causeOf(claimant: Claimant): LeftAlone['cause'] {
   if (!isServedClass(service, served)) return 'class';
   if (!isServed(service, served)) return 'annotation';
   if (service.deleting) return 'deleting';
-  return hasOnlyNames(claimant) ? 'host-name' : 'foreign-address';
+  return hasOnlyHostNames(claimant) ? 'host-name' : 'foreign-address';
 }

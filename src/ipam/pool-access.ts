@@ -26,9 +26,9 @@ export function audienceOf(rules: PoolRules | undefined): Audience | undefined {
   const { namespaces, namespaceSelector, serviceSelector } = rules ?? {};
   if (namespaces === undefined && namespaceSelector === undefined && serviceSelector === undefined)
     return undefined;
-  const isForSome = namespaces !== undefined || namespaceSelector !== undefined;
+  const restrictsNamespaces = namespaces !== undefined || namespaceSelector !== undefined;
   return {
-    namespaces: isForSome
+    namespaces: restrictsNamespaces
       ? {
           isNamed: nameMatcher(namespaces ?? []),
           selectors: (namespaceSelector ?? []).map(parseValidSelector),
@@ -38,7 +38,7 @@ export function audienceOf(rules: PoolRules | undefined): Audience | undefined {
   };
 }
 
-type PoolRead = {
+type RestrictedPool = {
   readonly name: string;
   readonly rules: PoolRules | undefined;
   readonly audience: Audience | undefined;
@@ -53,22 +53,22 @@ export type Applicant = {
 
 /** Returns why the Service may not use the pool, or undefined if it may. */
 export function audienceRefusal(
-  pool: PoolRead,
+  pool: RestrictedPool,
   applicant: Applicant,
-  pools: { readonly confining: readonly PoolRead[] },
+  pools: { readonly confining: readonly RestrictedPool[] },
 ): Refusal | undefined {
   const { namespace, labels = NO_LABELS } = applicant.service;
   const { serviceSelectors } = pool.audience ?? {};
-  const isFor = isForNamespace(pool, applicant);
-  if (isFor === 'no')
+  const namespaceMatch = matchNamespace(pool, applicant);
+  if (namespaceMatch === 'no')
     return notPermitted(`pool "${pool.name}" is only for ${describeNamespaces(pool.rules)}`);
   if (serviceSelectors !== undefined && !serviceSelectors.some((each) => selects(each, labels))) {
     return notPermitted(`pool "${pool.name}" is only for ${describeServices(pool.rules)}`);
   }
-  if (isFor === 'unknown') return unknownLabels(pool, namespace);
-  if (isFor === 'yes') return undefined;
+  if (namespaceMatch === 'unknown') return unknownLabels(pool, namespace);
+  if (namespaceMatch === 'yes') return undefined;
   for (const confining of pools.confining) {
-    const isConfined = isForNamespace(confining, applicant);
+    const isConfined = matchNamespace(confining, applicant);
     if (isConfined === 'unknown') return unknownLabels(confining, namespace);
     if (isConfined === 'yes') {
       return notPermitted(
@@ -82,8 +82,8 @@ export function audienceRefusal(
 const NO_LABELS: Labels = {};
 
 /** Returns `all` if the pool has no namespace restriction, and `unknown` while the namespace's labels are missing. */
-function isForNamespace(
-  { audience }: PoolRead,
+function matchNamespace(
+  { audience }: RestrictedPool,
   { service, namespaceLabels }: Applicant,
 ): 'all' | 'yes' | 'no' | 'unknown' {
   const namespaces = audience?.namespaces;
@@ -98,12 +98,12 @@ function notPermitted(reason: string): Refusal {
   return { code: 'pool-not-permitted', reason };
 }
 
-function unknownLabels(pool: PoolRead, namespace: string): Refusal {
+function unknownLabels(pool: RestrictedPool, namespace: string): Refusal {
   const reason = `pool "${pool.name}" may be for namespace "${namespace}", but the labels of that namespace are not known yet`;
   return { code: 'namespace-unknown', reason };
 }
 
-const NAMES_SHOWN = 8;
+const MAX_LISTED_NAMESPACES = 8;
 
 /** Describes a pool's restriction to namespaces and Services. Undefined if it has none. */
 export function describeAudience(rules: PoolRules | undefined): string | undefined {
@@ -113,8 +113,8 @@ export function describeAudience(rules: PoolRules | undefined): string | undefin
 
 function describeNamespaces(rules: PoolRules | undefined): string | undefined {
   const { namespaces = [], namespaceSelector } = rules ?? {};
-  const more = namespaces.length > NAMES_SHOWN ? ', …' : '';
-  const names = `namespaces ${namespaces.slice(0, NAMES_SHOWN).join(', ')}${more}`;
+  const more = namespaces.length > MAX_LISTED_NAMESPACES ? ', …' : '';
+  const names = `namespaces ${namespaces.slice(0, MAX_LISTED_NAMESPACES).join(', ')}${more}`;
   const [only, another] = namespaces;
   if (namespaceSelector === undefined) {
     if (only === undefined) return undefined;

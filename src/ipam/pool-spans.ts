@@ -6,17 +6,17 @@ import { findRange, type NumberRange } from '../lib/number-ranges.ts';
 /** Maps both families onto one number line. The gap keeps the last IPv4 address from being adjacent to the first IPv6 address. */
 const V6_OFFSET = 1n << 33n;
 
-type Numbered = NumberRange & { readonly pool: string };
+type NumericSpan = NumberRange & { readonly pool: string };
 
 /** An immutable set of IP ranges, each labelled with a pool name. Adjacent ranges of one pool are merged. */
 export class PoolSpans {
   /** Ascending and disjoint. */
-  readonly #numbered: readonly (Numbered & { readonly span: NamedRange })[];
+  readonly #numeric: readonly (NumericSpan & { readonly span: NamedRange })[];
   readonly list: readonly NamedRange[];
 
-  private constructor(numbered: readonly Numbered[]) {
-    this.#numbered = numbered.map((each) => ({ ...each, span: toSpan(each) }));
-    this.list = this.#numbered.map(({ span }) => span);
+  private constructor(numeric: readonly NumericSpan[]) {
+    this.#numeric = numeric.map((each) => ({ ...each, span: toSpan(each) }));
+    this.list = this.#numeric.map(({ span }) => span);
   }
 
   /** Where spans overlap, the one that starts lower wins. */
@@ -24,15 +24,15 @@ export class PoolSpans {
     const sorted = spans
       .map(({ pool, first, last }) => ({ pool, first: numberOf(first), last: numberOf(last) }))
       .sort((left, right) => Number(left.first - right.first));
-    const joined: Numbered[] = [];
+    const merged: NumericSpan[] = [];
     for (const span of sorted) {
-      const before = joined.at(-1);
-      if (before === undefined || span.first > before.last + 1n) joined.push(span);
-      else if (span.last <= before.last) continue;
-      else if (span.pool === before.pool) joined[joined.length - 1] = { ...before, last: span.last };
-      else joined.push({ ...span, first: before.last + 1n });
+      const previous = merged.at(-1);
+      if (previous === undefined || span.first > previous.last + 1n) merged.push(span);
+      else if (span.last <= previous.last) continue;
+      else if (span.pool === previous.pool) merged[merged.length - 1] = { ...previous, last: span.last };
+      else merged.push({ ...span, first: previous.last + 1n });
     }
-    return new PoolSpans(joined);
+    return new PoolSpans(merged);
   }
 
   /** Omits IPv6 host parts, whose addresses change with the network's prefix. */
@@ -47,29 +47,29 @@ export class PoolSpans {
   /** Returns the span that contains the address. */
   at(ip: Ip): NamedRange | undefined {
     if (this.list.length === 0) return undefined;
-    return findRange(this.#numbered, numberOf(ip))?.span;
+    return findRange(this.#numeric, numberOf(ip))?.span;
   }
 
   without(other: PoolSpans): PoolSpans {
-    const holes = other.#numbered;
-    const left: Numbered[] = [];
-    let at = 0;
-    for (const span of this.#numbered) {
+    const holes = other.#numeric;
+    const remaining: NumericSpan[] = [];
+    let holeIndex = 0;
+    for (const span of this.#numeric) {
       let { first } = span;
       // Step back by one, because the previous hole may extend into this span.
-      for (at = Math.max(0, at - 1); at < holes.length; at++) {
-        const hole = holes[at];
+      for (holeIndex = Math.max(0, holeIndex - 1); holeIndex < holes.length; holeIndex++) {
+        const hole = holes[holeIndex];
         if (hole === undefined || hole.first > span.last) break;
-        if (hole.first > first) left.push({ ...span, first, last: hole.first - 1n });
+        if (hole.first > first) remaining.push({ ...span, first, last: hole.first - 1n });
         if (hole.last >= first) first = hole.last + 1n;
       }
-      if (first <= span.last) left.push({ ...span, first });
+      if (first <= span.last) remaining.push({ ...span, first });
     }
-    return new PoolSpans(left);
+    return new PoolSpans(remaining);
   }
 
   /** Returns the union of both sets. Where they overlap, this set wins. */
-  over(other: PoolSpans): PoolSpans {
+  overlay(other: PoolSpans): PoolSpans {
     return PoolSpans.of([...this.list, ...other.without(this).list]);
   }
 }
@@ -78,7 +78,7 @@ function numberOf(ip: Ip): bigint {
   return ipToNumber(ip) + (familyOf(ip) === 'v6' ? V6_OFFSET : 0n);
 }
 
-function toSpan({ pool, first, last }: Numbered): NamedRange {
+function toSpan({ pool, first, last }: NumericSpan): NamedRange {
   const ipOf = (value: bigint) =>
     value < V6_OFFSET ? ipFromNumber('v4', value) : ipFromNumber('v6', value - V6_OFFSET);
   return { pool, first: ipOf(first), last: ipOf(last) };

@@ -21,11 +21,11 @@ export type Pools = {
   readonly list: readonly Pool[];
   readonly byName: ReadonlyMap<string, Pool>;
   /** The pools for Services that request none: first those restricted to some namespaces or Services, then the unrestricted ones. */
-  readonly unasked: readonly Pool[];
+  readonly autoAssigned: readonly Pool[];
   /** The pools with `confine = true`. Their namespaces cannot use unrestricted pools. */
   readonly confining: readonly Pool[];
   /** The addresses in `reserve`, by Service key, in configuration order. */
-  readonly reserved: ReadonlyMap<string, readonly PoolPlace[]>;
+  readonly reserved: ReadonlyMap<string, readonly PoolVip[]>;
   /** The ranges of all pools, IPv4 first, ascending. `Range.index` refers to this list. */
   readonly ranges: readonly Range[];
   readonly byFamily: Readonly<Record<Family, readonly Range[]>>;
@@ -44,7 +44,7 @@ export type Pool = {
   /** The number of addresses, including excluded and reserved ones. */
   readonly sizes: Readonly<Record<Family, bigint>>;
   /** The addresses in `reserve`, ascending. */
-  readonly reserved: readonly PoolPlace[];
+  readonly reserved: readonly PoolVip[];
   /** The keys of the Services for which each address is reserved. */
   readonly reservedFor: ReadonlyMap<Ip, readonly string[]>;
   /** How many addresses are excluded, reserved, or skipped by `avoid_buggy_ips`. */
@@ -71,14 +71,14 @@ export type Range = {
   readonly last: bigint;
   /** The size of the range, capped at 2^53 - 1 so that every offset is an exact number. */
   readonly count: number;
-  readonly members: Map<number, Member>;
+  readonly addressCache: Map<number, PoolAddress>;
 };
 
 /**
  * An address with its position in the pools; `range` is undefined outside all pools. `offset` counts from the start of the range, and
  * is capped at its `count`. The object is flat because a run reads 10,000 of them.
  */
-export type PoolPosition = {
+export type LocatedVip = {
   readonly ip: Ip;
   readonly range: Range | undefined;
   readonly offset: number;
@@ -86,32 +86,32 @@ export type PoolPosition = {
   readonly isWithheld: boolean;
 };
 
-export type PoolPlace = PoolPosition & { readonly range: Range };
+export type PoolVip = LocatedVip & { readonly range: Range };
 
 /** A pool address. `unusable` says why it cannot be a VIP on any network, if so. */
-export type Member = PoolPlace & { readonly unusable: string | undefined };
+export type PoolAddress = PoolVip & { readonly unusable: string | undefined };
 
 /** Per range. Each run visits all addresses that external IPAM has recorded for others. A full cache is cleared. */
-const MEMBERS_CACHED = 16_384;
+const MAX_CACHED_ADDRESSES = 16_384;
 
-const compiled = new WeakMap<readonly PoolConfig[], Pools>();
+const compiledPools = new WeakMap<readonly PoolConfig[], Pools>();
 
 /** Cached per array, so that each configuration is compiled once. */
 export function compilePools(config: readonly PoolConfig[]): Pools {
-  const known = compiled.get(config);
-  if (known !== undefined) return known;
+  const cached = compiledPools.get(config);
+  if (cached !== undefined) return cached;
   const list = config.map(poolWithoutRanges);
-  const ofHost = config.flatMap((pool) => (pool.rules?.isOfHost ? pool.ranges : []));
-  const ranges = config.flatMap((pool, index) => draftRanges(pool, list[index], ofHost));
+  const hostPoolRanges = config.flatMap((pool) => (pool.rules?.isOfHost ? pool.ranges : []));
+  const ranges = config.flatMap((pool, index) => draftRanges(pool, list[index], hostPoolRanges));
   ranges.sort(compareDrafts);
-  const sorted = ranges.map((draft, index): Range => ({ ...draft, index, members: new Map() }));
+  const sorted = ranges.map((draft, index): Range => ({ ...draft, index, addressCache: new Map() }));
   for (const range of sorted) {
     const pool = list[range.pool.index];
     if (pool === undefined) continue;
     const size = range.last - range.first + 1n;
     if (!range.isExcluded) pool.ranges[range.family].push(range);
     pool.sizes[range.family] += size;
-    pool.withheld[range.family] += range.isExcluded ? size : buggyIn(range);
+    pool.withheld[range.family] += range.isExcluded ? size : countBuggyIps(range);
   }
   for (const pool of list)
     for (const family of ['v4', 'v6'] as const) {
@@ -128,19 +128,19 @@ export function compilePools(config: readonly PoolConfig[]): Pools {
   const pools: Pools = {
     list,
     byName: new Map(list.map((pool) => [pool.name, pool])),
-    unasked: [...auto.filter((pool) => !isForAll(pool)), ...auto.filter(isForAll)],
+    autoAssigned: [...auto.filter((pool) => !isForAll(pool)), ...auto.filter(isForAll)],
     confining: list.filter((pool) => pool.rules?.confine === true),
     reserved: reserve(list, byFamily),
     ranges: sorted,
     byFamily,
   };
-  compiled.set(config, pools);
+  compiledPools.set(config, pools);
   return pools;
 }
 
 /** Adds the addresses in `reserve` to their pools, and returns them by Service. */
-function reserve(list: readonly GrowingPool[], byFamily: Pools['byFamily']): Pools['reserved'] {
-  const reserved = new Map<string, PoolPlace[]>();
+function reserve(list: readonly MutablePool[], byFamily: Pools['byFamily']): Pools['reserved'] {
+  const reserved = new Map<string, PoolVip[]>();
   for (const pool of list) {
     for (const [service, addresses] of Object.entries(pool.rules?.reserve ?? {})) {
       for (const ip of addresses) {
@@ -148,18 +148,18 @@ function reserve(list: readonly GrowingPool[], byFamily: Pools['byFamily']): Poo
         pool.reservedFor.set(ip, [...(pool.reservedFor.get(ip) ?? []), service]);
       }
     }
-    const places = [...pool.reservedFor.keys()].map((ip) => locate({ byFamily }, ip)).filter(isInPool);
-    pool.reserved.push(...places.sort(comparePlaces));
-    for (const place of pool.reserved) {
-      for (const service of pool.reservedFor.get(place.ip) ?? [])
-        reserved.set(service, [...(reserved.get(service) ?? []), place]);
+    const vips = [...pool.reservedFor.keys()].map((ip) => locate({ byFamily }, ip)).filter(isInPool);
+    pool.reserved.push(...vips.sort(compareVips));
+    for (const vip of pool.reserved) {
+      for (const service of pool.reservedFor.get(vip.ip) ?? [])
+        reserved.set(service, [...(reserved.get(service) ?? []), vip]);
     }
   }
   return reserved;
 }
 
-type GrowingPool = Omit<Pool, 'withheld'> & {
-  readonly reserved: PoolPlace[];
+type MutablePool = Omit<Pool, 'withheld'> & {
+  readonly reserved: PoolVip[];
   readonly reservedFor: Map<Ip, readonly string[]>;
   readonly ranges: Record<Family, Range[]>;
   readonly entries: Record<Family, Section[]>;
@@ -167,7 +167,7 @@ type GrowingPool = Omit<Pool, 'withheld'> & {
   readonly withheld: Record<Family, bigint>;
 };
 
-function poolWithoutRanges(config: PoolConfig, index: number): GrowingPool {
+function poolWithoutRanges(config: PoolConfig, index: number): MutablePool {
   return {
     index,
     name: config.name,
@@ -185,19 +185,23 @@ function poolWithoutRanges(config: PoolConfig, index: number): GrowingPool {
   };
 }
 
-type RangeDraft = Omit<Range, 'index' | 'members'>;
+type RangeDraft = Omit<Range, 'index' | 'addressCache'>;
 
 /** Splits a pool's ranges at exclusions. `hostPoolRanges`, the IPs of a pool with `addresses = ["host"]`, belong to no other pool. */
-function draftRanges(config: PoolConfig, pool: Pool | undefined, ofHost: readonly IpRange[]): RangeDraft[] {
+function draftRanges(
+  config: PoolConfig,
+  pool: Pool | undefined,
+  hostPoolRanges: readonly IpRange[],
+): RangeDraft[] {
   assert(pool !== undefined, 'a range belongs to a pool');
   const excluded = byFamily(config.rules?.exclude ?? []);
-  const others = byFamily(isOfHost(pool) ? [] : ofHost);
+  const others = byFamily(isHostPool(pool) ? [] : hostPoolRanges);
   return config.ranges.flatMap((range, entry) => {
     const family = familyOf(range.first);
-    const own = cut(toSpan(range), others[family]).filter(({ isExcluded }) => !isExcluded);
-    return own.flatMap((part) =>
-      cut(part, excluded[family]).map((piece) => {
-        return { pool, entry, family, ...piece, count: reachable(piece.last - piece.first + 1n) };
+    const ownSpans = splitAtExclusions(toSpan(range), others[family]).filter(({ isExcluded }) => !isExcluded);
+    return ownSpans.flatMap((part) =>
+      splitAtExclusions(part, excluded[family]).map((piece) => {
+        return { pool, entry, family, ...piece, count: cappedCount(piece.last - piece.first + 1n) };
       }),
     );
   });
@@ -217,7 +221,7 @@ function toSpan({ first, last }: IpRange): Span {
 }
 
 /** Splits a range at the boundaries of `excluded` (ascending), so that a search skips an excluded range in one step. */
-function cut(whole: Span, excluded: readonly Span[]): (Span & Pick<Range, 'isExcluded'>)[] {
+function splitAtExclusions(whole: Span, excluded: readonly Span[]): (Span & Pick<Range, 'isExcluded'>)[] {
   const pieces: (Span & Pick<Range, 'isExcluded'>)[] = [];
   let from = whole.first;
   const addUpTo = (last: bigint, isExcluded: boolean): void => {
@@ -235,7 +239,7 @@ function cut(whole: Span, excluded: readonly Span[]): (Span & Pick<Range, 'isExc
 }
 
 /** Counts the addresses in the range that `avoid_buggy_ips` skips: those that end in .0 or .255. */
-function buggyIn({ pool, family, first, last }: Range): bigint {
+function countBuggyIps({ pool, family, first, last }: Range): bigint {
   if (pool.rules?.avoidBuggyIps !== true || family === 'v6') return 0n;
   const endingIn0 = (last >> 8n) - ((first - 1n) >> 8n);
   const endingIn255 = ((last + 1n) >> 8n) - (first >> 8n);
@@ -247,12 +251,12 @@ function compareDrafts(left: RangeDraft, right: RangeDraft): number {
   return left.first < right.first ? -1 : left.first > right.first ? 1 : 0;
 }
 
-function reachable(size: bigint): number {
+function cappedCount(size: bigint): number {
   return size > BigInt(Number.MAX_SAFE_INTEGER) ? Number.MAX_SAFE_INTEGER : Number(size);
 }
 
 /** Finds the pool range that contains `ip`. */
-export function locate(pools: Pick<Pools, 'byFamily'>, ip: Ip): PoolPosition {
+export function locate(pools: Pick<Pools, 'byFamily'>, ip: Ip): LocatedVip {
   const value = ipToNumber(ip);
   const range = findRange(pools.byFamily[familyOf(ip)], value);
   if (range === undefined) return { ip, range, offset: 0, isWithheld: false };
@@ -260,11 +264,11 @@ export function locate(pools: Pick<Pools, 'byFamily'>, ip: Ip): PoolPosition {
 }
 
 /** Like `locate()`, but an IPv6 address with a former network prefix is translated to the current prefix. */
-export function locateNow(pools: Pick<Pools, 'byFamily' | 'list'>, ip: Ip): PoolPosition {
-  const place = locate(pools, ip);
-  const network = isInPool(place) || familyOf(ip) === 'v4' ? undefined : networkOfPools(pools);
-  const now = network && locate(pools, withPrefix(ip, network));
-  return now?.range?.pool.network === undefined ? place : now;
+export function locateWithCurrentPrefix(pools: Pick<Pools, 'byFamily' | 'list'>, ip: Ip): LocatedVip {
+  const vip = locate(pools, ip);
+  const network = isInPool(vip) || familyOf(ip) === 'v4' ? undefined : networkOfPools(pools);
+  const translated = network && locate(pools, withPrefix(ip, network));
+  return translated?.range?.pool.network === undefined ? vip : translated;
 }
 
 /** Returns the IPv6 prefix that currently completes the pools' host parts. */
@@ -284,14 +288,14 @@ function offsetIn(range: Range, value: bigint): number {
 }
 
 /** Returns the address at `offset`, which must be below `range.count`. Cached, because formatting IPv6 takes microseconds. */
-export function memberAt(range: Range, offset: number): Member {
-  const known = range.members.get(offset);
-  if (known !== undefined) return known;
+export function addressAt(range: Range, offset: number): PoolAddress {
+  const cached = range.addressCache.get(offset);
+  if (cached !== undefined) return cached;
   const ip = ipFromNumber(range.family, range.first + BigInt(offset));
-  const member = { ip, range, offset, unusable: unusableReason(ip), isWithheld: isWithheld(range, ip) };
-  if (range.members.size >= MEMBERS_CACHED) range.members.clear();
-  range.members.set(offset, member);
-  return member;
+  const address = { ip, range, offset, unusable: unusableReason(ip), isWithheld: isWithheld(range, ip) };
+  if (range.addressCache.size >= MAX_CACHED_ADDRESSES) range.addressCache.clear();
+  range.addressCache.set(offset, address);
+  return address;
 }
 
 function isWithheld(range: Range, ip: Ip): boolean {
@@ -300,7 +304,7 @@ function isWithheld(range: Range, ip: Ip): boolean {
 
 /** Returns why the pool does not assign this address to `service`, if so. Without `service`: to a Service with no reservation. */
 export function withheldReason(
-  { ip, range }: Pick<PoolPlace, 'ip' | 'range'>,
+  { ip, range }: Pick<PoolVip, 'ip' | 'range'>,
   service: string | undefined,
 ): string | undefined {
   const { name, rules, reservedFor } = range.pool;
@@ -317,7 +321,7 @@ export function withheldReason(
   return `pool "${name}" skips addresses that end in .0 or .255 (avoid_buggy_ips)`;
 }
 
-export function isIn({ range }: PoolPlace, section: Section): boolean {
+export function isInSection({ range }: PoolVip, section: Section): boolean {
   const [first] = section;
   if (first === undefined || range.pool !== first.pool || range.family !== first.family) return false;
   return section === range.pool.ranges[range.family] || range.entry === first.entry;
@@ -329,16 +333,16 @@ export function isDhcp({ rules }: Pool): boolean {
 }
 
 /** Whether the pool has `addresses = ["host"]`, so that Services share the host's own IPs. */
-export function isOfHost({ rules }: Pool): boolean {
+export function isHostPool({ rules }: Pool): boolean {
   return rules?.isOfHost === true;
 }
 
-export function isInPool(place: PoolPosition): place is PoolPlace {
-  return place.range !== undefined;
+export function isInPool(vip: LocatedVip): vip is PoolVip {
+  return vip.range !== undefined;
 }
 
 /** Sorts by address, IPv4 first. */
-export function comparePlaces(left: PoolPlace, right: PoolPlace): number {
+export function compareVips(left: PoolVip, right: PoolVip): number {
   return left.range.index - right.range.index || left.offset - right.offset;
 }
 

@@ -1,7 +1,7 @@
 /** Reads what a Service requests from its annotations and spec: addresses, pools and IP families. */
 
 import type { IpFamily, Service } from '../kube/types.ts';
-import { MOST_ADDRESSES } from '../lib/annotation-parsers.ts';
+import { MAX_SERVICE_VIPS } from '../lib/annotation-parsers.ts';
 import {
   ANNOTATIONS,
   type AnnotationText,
@@ -33,7 +33,7 @@ export type PoolRequest = {
   readonly isInitial?: true;
 };
 
-const NOTHING_ASKED: AddressRequest = { kind: 'none' };
+const NO_ADDRESS_REQUEST: AddressRequest = { kind: 'none' };
 
 /** A request marked `isInitial` applies only while the Service has no VIP, so it never replaces one. */
 export type ServiceRequests = {
@@ -44,7 +44,7 @@ export type ServiceRequests = {
 /** Drops the requests that apply only to a Service without a VIP. */
 export function lastingRequests({ request, wantedPools }: ServiceRequests): ServiceRequests {
   return {
-    request: request.kind !== 'none' && request.isInitial ? NOTHING_ASKED : request,
+    request: request.kind !== 'none' && request.isInitial ? NO_ADDRESS_REQUEST : request,
     wantedPools: wantedPools?.isInitial ? undefined : wantedPools,
   };
 }
@@ -53,7 +53,7 @@ export function lastingRequests({ request, wantedPools }: ServiceRequests): Serv
 export type FamilyRequest = {
   readonly families: readonly Family[];
   /** `all`: the Service gets a VIP of every family, or no VIP. `any`: it gets the families that are available. */
-  readonly need: 'all' | 'any';
+  readonly familyMode: 'all' | 'any';
 };
 
 const ADDRESS_FIELD = 'spec.loadBalancerIP';
@@ -65,16 +65,16 @@ const ADDRESS_FIELD = 'spec.loadBalancerIP';
 export function requestedAddresses(
   service: Service,
   compat: Compat = [],
-  isOfPool: (ip: Ip) => boolean = () => false,
+  isAssignable: (ip: Ip) => boolean = () => false,
 ): AddressRequest {
   const misspelt = misspeltAnnotation(service);
   if (misspelt !== undefined)
     return { kind: 'invalid', refusal: { code: 'annotation-misspelt', reason: misspelt } };
   const requested = requestedAddressText(service, compat);
-  if (requested === undefined) return externalIpRequest(service, isOfPool);
+  if (requested === undefined) return externalIpRequest(service, isAssignable);
   const { source, text, isAlias } = requested;
   // `dhcpRequest()` turns this into a request for the DHCP pools.
-  if (isForDhcp(requested, compat)) return NOTHING_ASKED;
+  if (isForDhcp(requested, compat)) return NO_ADDRESS_REQUEST;
   const parsed = ANNOTATIONS.addresses.parse(text);
   const initial = isAlias && { isInitial: isAlias };
   if (parsed.ok) return { kind: 'exact', source, addresses: parsed.value, ...initial };
@@ -89,10 +89,10 @@ function requestedAddressText(service: Service, compat: Compat): AnnotationText 
 }
 
 /** In kube-vip, a Service requests this address to get a VIP from DHCP. */
-const DHCP_OF_KUBE_VIP = '0.0.0.0';
+const KUBE_VIP_DHCP_ADDRESS = '0.0.0.0';
 
 function isForDhcp({ text }: AnnotationText, compat: Compat): boolean {
-  return compat.includes('kube-vip') && text === DHCP_OF_KUBE_VIP;
+  return compat.includes('kube-vip') && text === KUBE_VIP_DHCP_ADDRESS;
 }
 
 /** Translates kube-vip's request for a DHCP address into a request for the DHCP pools, of which there may be none. */
@@ -107,18 +107,18 @@ export function dhcpRequest(
 }
 
 /** Gateway controllers put a Gateway's requested addresses in `spec.externalIPs`. IPs outside the pools may be node IPs: skip them. */
-function externalIpRequest(service: Service, isOfPool: (ip: Ip) => boolean): AddressRequest {
-  if (service.externalIps === undefined) return NOTHING_ASKED;
+function externalIpRequest(service: Service, isAssignable: (ip: Ip) => boolean): AddressRequest {
+  if (service.externalIps === undefined) return NO_ADDRESS_REQUEST;
   const { families } = requestedFamilies(service);
-  const wanted = service.externalIps.filter((ip) => families.includes(familyOf(ip)) && isOfPool(ip));
-  const addresses = [...new Set(wanted)].slice(0, MOST_ADDRESSES);
+  const wanted = service.externalIps.filter((ip) => families.includes(familyOf(ip)) && isAssignable(ip));
+  const addresses = [...new Set(wanted)].slice(0, MAX_SERVICE_VIPS);
   return addresses.length === 0
-    ? NOTHING_ASKED
+    ? NO_ADDRESS_REQUEST
     : { kind: 'exact', source: 'spec.externalIPs', addresses, isInitial: true };
 }
 
 /** Returns the requested VIPs that need no sharing key: kube-vip and OpenELB share a VIP among all Services that request it. */
-export function sharedByName(request: AddressRequest, compat: Compat = []): readonly Ip[] {
+export function sharedWithoutKey(request: AddressRequest, compat: Compat = []): readonly Ip[] {
   if (request.kind !== 'exact') return NO_ADDRESSES;
   const isShared = compat.some(
     (project) =>
@@ -140,7 +140,7 @@ export function requestedPools(service: Service, compat: Compat = []): PoolReque
  * One warning about all annotations that have no effect. The Service still gets its VIP. Unsupported kube-vip annotations are
  * reported even without `compat`, because a Service that has moved to `lbd.io/egress` may still rely on them.
  */
-export function ignoredAnnotation(
+export function ignoredAnnotationsWarning(
   service: Service,
   compat: Compat = [],
   poolWarning?: string,
@@ -178,10 +178,10 @@ export function requestedFamilies(service: Service): FamilyRequest {
     if (!families.includes(family)) families.push(family);
   }
   if (families.length === 0) families.push('v4');
-  if (service.ipFamilyPolicy === 'PreferDualStack') return { families, need: 'any' };
-  if (service.ipFamilyPolicy === 'SingleStack') return { families: families.slice(0, 1), need: 'all' };
+  if (service.ipFamilyPolicy === 'PreferDualStack') return { families, familyMode: 'any' };
+  if (service.ipFamilyPolicy === 'SingleStack') return { families: families.slice(0, 1), familyMode: 'all' };
   if (families.length === 1) families.push(families[0] === 'v4' ? 'v6' : 'v4');
-  return { families, need: 'all' };
+  return { families, familyMode: 'all' };
 }
 
 const FAMILY_OF: Readonly<Record<IpFamily, Family>> = { IPv4: 'v4', IPv6: 'v6' };

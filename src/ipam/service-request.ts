@@ -5,13 +5,13 @@ import { quote } from '../lib/text/quote.ts';
 import { type Applicant, audienceRefusal } from './pool-access.ts';
 import {
   describePool,
-  isIn,
   isInPool,
+  isInSection,
+  type LocatedVip,
   locate,
   type Pool,
-  type PoolPlace,
-  type PoolPosition,
   type Pools,
+  type PoolVip,
   type Section,
   withheldReason,
 } from './pools.ts';
@@ -19,30 +19,30 @@ import { type FamilyRequest, lastingRequests, type PoolRequest, type ServiceRequ
 import type { Refusal, RefusalCode } from './types.ts';
 
 /** Which VIPs a Service keeps and which it lacks. It depends only on the Service and the pools. */
-export type Plan =
+export type Demand =
   | { readonly kind: 'impossible'; readonly refusal: Refusal }
   | {
       readonly kind: 'possible';
       /** Current VIPs that stay. The others are removed from the status. */
-      readonly keep: readonly PoolPosition[];
+      readonly keep: readonly LocatedVip[];
       /** Specific addresses to assign: requested by the Service, or reserved for it. */
       readonly exact: readonly ExactAddress[];
       /** Families for which any address from `candidatePools` will do. */
-      readonly fill: readonly Family[];
+      readonly missingFamilies: readonly Family[];
       /** For `multi`: the entries of the Service's pool from which it has no VIP yet. */
-      readonly more: readonly Section[];
+      readonly extraSections: readonly Section[];
       /** The pools to try, in order. */
-      readonly sources: readonly Pool[];
-      readonly need: 'all' | 'any';
+      readonly candidatePools: readonly Pool[];
+      readonly familyMode: 'all' | 'any';
     };
 
 export type ExactAddress = {
-  readonly place: PoolPlace;
+  readonly vip: PoolVip;
   /** The annotation or field that requests the address. Undefined if a pool reserves it for the Service. */
   readonly source: string | undefined;
 };
 
-export type Asked = Applicant &
+export type RequestingService = Applicant &
   ServiceRequests & {
     readonly families: FamilyRequest;
     readonly multi: boolean | undefined;
@@ -51,7 +51,10 @@ export type Asked = Applicant &
   };
 
 /** Returns the requests in effect: those marked `isInitial` apply only while the Service has no VIP. */
-export function requestsWith(current: readonly PoolPosition[], requests: ServiceRequests): ServiceRequests {
+export function effectiveRequests(
+  current: readonly LocatedVip[],
+  requests: ServiceRequests,
+): ServiceRequests {
   return current.length === 0 ? requests : lastingRequests(requests);
 }
 
@@ -60,199 +63,215 @@ export function requestsWith(current: readonly PoolPosition[], requests: Service
  * address, pool or family. A VIP outside all pools stays even if the Service requests a pool, because the configuration changed, not
  * the Service. With `keepsAnyPool`, so does a VIP that is now in another pool.
  */
-export function planFor(asked: Asked, current: readonly PoolPosition[], pools: Pools): Plan {
-  const { request, wantedPools } = requestsWith(current, asked);
+export function demandOf(requester: RequestingService, current: readonly LocatedVip[], pools: Pools): Demand {
+  const { request, wantedPools } = effectiveRequests(current, requester);
   if (request.kind === 'invalid') return { kind: 'impossible', refusal: request.refusal };
-  const named = wantedPools?.names.flatMap((name) => pools.byName.get(name) ?? []);
-  if (wantedPools !== undefined && named?.length === 0)
-    return impossible('unknown-pool', unknownPools(wantedPools, pools));
+  const requestedPools = wantedPools?.names.flatMap((name) => pools.byName.get(name) ?? []);
+  if (wantedPools !== undefined && requestedPools?.length === 0)
+    return impossible('unknown-pool', unknownPoolsReason(wantedPools, pools));
 
-  const keep: PoolPosition[] = [];
+  const keep: LocatedVip[] = [];
   const exact: ExactAddress[] = [];
   const requested = request.kind === 'exact' ? request.addresses : [];
   for (const ip of requested) {
-    const stands = current.find((each) => each.ip === ip);
-    const verdict = stands === undefined ? judgeRequest(ip, asked, named, pools) : undefined;
-    if (stands !== undefined) keep.push(stands);
-    else if (verdict?.kind === 'exact') exact.push(verdict.exact);
-    else if (verdict !== undefined) return verdict;
+    const existing = current.find((each) => each.ip === ip);
+    const checked =
+      existing === undefined ? checkRequestedVip(ip, requester, requestedPools, pools) : undefined;
+    if (existing !== undefined) keep.push(existing);
+    else if (checked?.kind === 'exact') exact.push(checked.exact);
+    else if (checked !== undefined) return checked;
   }
-  const fill: Family[] = [];
-  const more: Section[] = [];
-  for (const family of asked.families.families) {
+  const missingFamilies: Family[] = [];
+  const extraSections: Section[] = [];
+  for (const family of requester.families.families) {
     if (requested.some((ip) => familyOf(ip) === family)) continue;
     const kept = current.filter(
-      (each) => familyOf(each.ip) === family && (asked.keepsAnyPool || mayStay(each, named)),
+      (each) => familyOf(each.ip) === family && (requester.keepsAnyPool || mayStay(each, requestedPools)),
     );
     keep.push(...kept);
     if (kept.length > 0) {
-      more.push(...missingEntries(kept, family, named, asked, pools));
+      extraSections.push(...missingEntries(kept, family, requestedPools, requester, pools));
       continue;
     }
-    const reserved = reservedAddresses(asked.service.key, family, named, pools);
-    exact.push(...reserved.map((place) => ({ place, source: undefined })));
-    if (reserved.length === 0) fill.push(family);
+    const reserved = reservedAddresses(requester.service.key, family, requestedPools, pools);
+    exact.push(...reserved.map((vip) => ({ vip, source: undefined })));
+    if (reserved.length === 0) missingFamilies.push(family);
   }
-  return withSources({ keep, exact, fill, more, need: asked.families.need }, named, asked, pools);
+  return withCandidatePools(
+    { keep, exact, missingFamilies, extraSections, familyMode: requester.families.familyMode },
+    requestedPools,
+    requester,
+    pools,
+  );
 }
 
 /** Returns the addresses that are reserved for the Service, from the first of its pools that has any in this family. */
 function reservedAddresses(
   service: string,
   family: Family,
-  named: readonly Pool[] | undefined,
+  requestedPools: readonly Pool[] | undefined,
   pools: Pools,
-): readonly PoolPlace[] {
-  const places = pools.reserved.get(service)?.filter(({ range }) => range.family === family) ?? [];
-  if (places.length === 0) return places;
-  const pool = (named ?? pools.list).find((each) => places.some(({ range }) => range.pool === each));
-  return places.filter(({ range }) => range.pool === pool);
+): readonly PoolVip[] {
+  const vips = pools.reserved.get(service)?.filter(({ range }) => range.family === family) ?? [];
+  if (vips.length === 0) return vips;
+  const pool = (requestedPools ?? pools.list).find((each) => vips.some(({ range }) => range.pool === each));
+  return vips.filter(({ range }) => range.pool === pool);
 }
 
 /** For `multi`: returns the entries of the Service's pool from which it has no VIP. None if the pool reserves VIPs for it. */
 function missingEntries(
-  kept: readonly PoolPosition[],
+  kept: readonly LocatedVip[],
   family: Family,
-  named: readonly Pool[] | undefined,
-  asked: Asked,
+  requestedPools: readonly Pool[] | undefined,
+  requester: RequestingService,
   pools: Pools,
 ): readonly Section[] {
-  const places = kept.filter(isInPool);
-  const pool = places.find((each) => mayStay(each, named))?.range.pool;
-  if (pool === undefined || !isMulti(pool, asked)) return [];
-  if (reservedAddresses(asked.service.key, family, [pool], pools).length > 0) return [];
-  if (audienceRefusal(pool, asked, pools) !== undefined) return [];
-  return pool.entries[family].filter((entry) => !places.some((place) => isIn(place, entry)));
+  const vips = kept.filter(isInPool);
+  const pool = vips.find((each) => mayStay(each, requestedPools))?.range.pool;
+  if (pool === undefined || !isMulti(pool, requester)) return [];
+  if (reservedAddresses(requester.service.key, family, [pool], pools).length > 0) return [];
+  if (audienceRefusal(pool, requester, pools) !== undefined) return [];
+  return pool.entries[family].filter((entry) => !vips.some((vip) => isInSection(vip, entry)));
 }
 
 /** Whether the Service gets one VIP from each entry of the pool's `addresses`. */
-export function isMulti({ rules }: Pool, { multi }: Pick<Asked, 'multi'>): boolean {
+export function isMulti({ rules }: Pool, { multi }: Pick<RequestingService, 'multi'>): boolean {
   return multi ?? rules?.multi === true;
 }
 
-function mayStay(place: PoolPosition, named: readonly Pool[] | undefined): boolean {
-  return named === undefined || place.range === undefined || named.includes(place.range.pool);
+function mayStay(vip: LocatedVip, requestedPools: readonly Pool[] | undefined): boolean {
+  return requestedPools === undefined || vip.range === undefined || requestedPools.includes(vip.range.pool);
 }
 
-function judgeRequest(
+function checkRequestedVip(
   ip: Ip,
-  asked: Asked,
-  named: readonly Pool[] | undefined,
+  requester: RequestingService,
+  requestedPools: readonly Pool[] | undefined,
   pools: Pools,
-): { readonly kind: 'exact'; readonly exact: ExactAddress } | Extract<Plan, { kind: 'impossible' }> {
-  const source = asked.request.kind === 'exact' ? asked.request.source : ANNOTATIONS.addresses.name;
-  const families = asked.families.families;
+): { readonly kind: 'exact'; readonly exact: ExactAddress } | Extract<Demand, { kind: 'impossible' }> {
+  const source = requester.request.kind === 'exact' ? requester.request.source : ANNOTATIONS.addresses.name;
+  const families = requester.families.families;
   if (!families.includes(familyOf(ip))) {
     return impossible(
       'family-unavailable',
-      `${source} requests ${ip}, but the Service is ${namesOf(families, ' and ')} only (spec.ipFamilies, spec.ipFamilyPolicy)`,
+      `${source} requests ${ip}, but the Service is ${familyNames(families, ' and ')} only (spec.ipFamilies, spec.ipFamilyPolicy)`,
     );
   }
   const unusable = unusableReason(ip);
   if (unusable !== undefined) {
     return impossible('address-unusable', `${source} requests ${ip}, which cannot be a VIP: ${unusable}`);
   }
-  const place = locate(pools, ip);
-  if (!isInPool(place)) {
+  const vip = locate(pools, ip);
+  if (!isInPool(vip)) {
     return impossible(
       'address-not-in-pool',
-      `${source} requests ${ip}, which is not in any pool; ${knownPools(pools)}`,
+      `${source} requests ${ip}, which is not in any pool; ${describeKnownPools(pools)}`,
     );
   }
-  if (named?.includes(place.range.pool) === false) {
+  if (requestedPools?.includes(vip.range.pool) === false) {
     return impossible(
       'address-not-in-pool',
-      `${source} requests ${ip} of pool "${place.range.pool.name}", but ${asked.wantedPools?.source} names ${poolNames(named)}`,
+      `${source} requests ${ip} of pool "${vip.range.pool.name}", but ${requester.wantedPools?.source} names ${poolNames(requestedPools)}`,
     );
   }
-  const { pool } = place.range;
-  const { key } = asked.service;
-  const withheld = withheldReason(place, key);
+  const { pool } = vip.range;
+  const { key } = requester.service;
+  const withheld = withheldReason(vip, key);
   if (withheld !== undefined) {
     return impossible('address-withheld', `${source} requests ${ip}, but ${withheld}`);
   }
   const isReserved = pool.reservedFor.get(ip)?.includes(key) === true;
-  const refusal = isReserved ? undefined : audienceRefusal(pool, asked, pools);
+  const refusal = isReserved ? undefined : audienceRefusal(pool, requester, pools);
   if (refusal !== undefined)
     return impossible(refusal.code, `${source} requests ${ip}, but ${refusal.reason}`);
-  return { kind: 'exact', exact: { place, source } };
+  return { kind: 'exact', exact: { vip, source } };
 }
 
-type Draft = Omit<Extract<Plan, { kind: 'possible' }>, 'kind' | 'sources'>;
+type DemandDraft = Omit<Extract<Demand, { kind: 'possible' }>, 'kind' | 'candidatePools'>;
 
 /** Adds the pools that may supply the missing families. A Service with a VIP is limited to that VIP's pool. */
-function withSources(draft: Draft, named: readonly Pool[] | undefined, asked: Asked, pools: Pools): Plan {
-  const { keep, exact, fill, need } = draft;
-  if (fill.length === 0) return { kind: 'possible', ...draft, sources: [] };
-  const home = homeOf(keep, exact, named);
-  const own = home === undefined ? named : [home];
-  const fixed = keep.length + exact.length > 0;
-  if (fixed && need === 'any') {
+function withCandidatePools(
+  draft: DemandDraft,
+  requestedPools: readonly Pool[] | undefined,
+  requester: RequestingService,
+  pools: Pools,
+): Demand {
+  const { keep, exact, missingFamilies, familyMode } = draft;
+  if (missingFamilies.length === 0) return { kind: 'possible', ...draft, candidatePools: [] };
+  const homePool = homePoolOf(keep, exact, requestedPools);
+  const allowedPools = homePool === undefined ? requestedPools : [homePool];
+  const hasVip = keep.length + exact.length > 0;
+  if (hasVip && familyMode === 'any') {
     // The Service already has a VIP. Add the other family only if the same pool has it.
-    const sources = (own ?? []).filter(
-      (pool) => fill.some((family) => pool.ranges[family].length > 0) && !audienceRefusal(pool, asked, pools),
+    const candidatePools = (allowedPools ?? []).filter(
+      (pool) =>
+        missingFamilies.some((family) => pool.ranges[family].length > 0) &&
+        !audienceRefusal(pool, requester, pools),
     );
-    const offered = fill.filter((family) => sources.some((pool) => pool.ranges[family].length > 0));
-    return { kind: 'possible', ...draft, fill: offered, sources };
+    const offered = missingFamilies.filter((family) =>
+      candidatePools.some((pool) => pool.ranges[family].length > 0),
+    );
+    return { kind: 'possible', ...draft, missingFamilies: offered, candidatePools };
   }
-  const candidates = own ?? pools.unasked;
+  const candidates = allowedPools ?? pools.autoAssigned;
   if (candidates.length === 0) return impossible('no-pool', noPoolReason(pools));
   const fitting = candidates.filter((pool) =>
-    need === 'all'
-      ? fill.every((family) => pool.ranges[family].length > 0)
-      : fill.some((family) => pool.ranges[family].length > 0),
+    familyMode === 'all'
+      ? missingFamilies.every((family) => pool.ranges[family].length > 0)
+      : missingFamilies.some((family) => pool.ranges[family].length > 0),
   );
-  if (fitting.length === 0) return impossible('family-unavailable', noFamilyReason(fill, need, candidates));
-  const refusals = fitting.map((pool) => audienceRefusal(pool, asked, pools));
+  if (fitting.length === 0)
+    return impossible('family-unavailable', noFamilyReason(missingFamilies, familyMode, candidates));
+  const refusals = fitting.map((pool) => audienceRefusal(pool, requester, pools));
   const unknown = refusals.find((each) => each?.code === 'namespace-unknown');
   if (unknown !== undefined) return { kind: 'impossible', refusal: unknown };
-  const sources = fitting.filter((_, index) => refusals[index] === undefined);
-  if (sources.length === 0) return impossible('pool-not-permitted', joined(refusals));
-  return { kind: 'possible', ...draft, sources };
+  const candidatePools = fitting.filter((_, index) => refusals[index] === undefined);
+  if (candidatePools.length === 0) return impossible('pool-not-permitted', joinReasons(refusals));
+  return { kind: 'possible', ...draft, candidatePools };
 }
 
-function joined(refusals: readonly (Refusal | undefined)[]): string {
-  const reasons = refusals.slice(0, REFUSALS_SHOWN).flatMap((each) => each?.reason ?? []);
-  const more = refusals.length - REFUSALS_SHOWN;
+function joinReasons(refusals: readonly (Refusal | undefined)[]): string {
+  const reasons = refusals.slice(0, MAX_LISTED_REFUSALS).flatMap((each) => each?.reason ?? []);
+  const more = refusals.length - MAX_LISTED_REFUSALS;
   if (more > 0) reasons.push(`and ${more} more ${more === 1 ? 'pool' : 'pools'}`);
   return reasons.join('; ');
 }
 
-const REFUSALS_SHOWN = 4;
+const MAX_LISTED_REFUSALS = 4;
 
 /** Returns the pool of the VIPs that the Service keeps or requests, skipping pools that its annotation does not list. */
-function homeOf(
-  keep: readonly PoolPosition[],
+function homePoolOf(
+  keep: readonly LocatedVip[],
   exact: readonly ExactAddress[],
-  named: readonly Pool[] | undefined,
+  requestedPools: readonly Pool[] | undefined,
 ): Pool | undefined {
-  const places = [...exact.map(({ place }) => place), ...keep].filter(isInPool);
-  return places.find(({ range }) => named?.includes(range.pool) !== false)?.range.pool;
+  const vips = [...exact.map(({ vip }) => vip), ...keep].filter(isInPool);
+  return vips.find(({ range }) => requestedPools?.includes(range.pool) !== false)?.range.pool;
 }
 
-function impossible(code: RefusalCode, reason: string): Extract<Plan, { kind: 'impossible' }> {
+function impossible(code: RefusalCode, reason: string): Extract<Demand, { kind: 'impossible' }> {
   return { kind: 'impossible', refusal: { code, reason } };
 }
 
-function unknownPools({ source, names }: PoolRequest, pools: Pools): string {
+function unknownPoolsReason({ source, names }: PoolRequest, pools: Pools): string {
   if (names.length === 0)
     return `${source} requests an address from DHCP, but no pool has ipam = "dhcp": specify an address, or remove the request`;
-  const unknown = names.filter((name) => !pools.byName.has(name)).slice(0, POOLS_NAMED);
+  const unknown = names.filter((name) => !pools.byName.has(name)).slice(0, MAX_LISTED_POOLS);
   const what = unknown.length === 1 ? 'which is not a pool' : 'which are not pools';
   const lookalike = lookalikeIn(unknown.join(' '));
   const hint = lookalike === undefined ? '' : `; ${lookalike}`;
-  return `${source} names ${unknown.map(quote).join(' and ')}, ${what}${hint}; ${knownPools(pools)}`;
+  return `${source} names ${unknown.map(quote).join(' and ')}, ${what}${hint}; ${describeKnownPools(pools)}`;
 }
 
 /** Returns a warning if some of the requested pools do not exist. */
-export function ignoredPool(wanted: PoolRequest | undefined, pools: Pools): string | undefined {
+export function unknownPoolWarning(wanted: PoolRequest | undefined, pools: Pools): string | undefined {
   if (wanted === undefined || wanted.names.every((name) => pools.byName.has(name))) return undefined;
-  return unknownPools(wanted, pools);
+  return unknownPoolsReason(wanted, pools);
 }
 
-const POOLS_NAMED = 8;
+const MAX_LISTED_POOLS = 8;
 
-function knownPools(pools: Pools): string {
+function describeKnownPools(pools: Pools): string {
   if (pools.list.length === 0) return 'no pool is configured';
   return pools.list.length === 1
     ? `the only pool is ${poolNames(pools.list)}`
@@ -261,34 +280,38 @@ function knownPools(pools: Pools): string {
 
 function noPoolReason(pools: Pools): string {
   if (pools.list.length === 0) return 'no pool is configured: add a [[pool]] with addresses';
-  return `every pool has auto_assign = false: select one with ${ANNOTATIONS.pool.name}; ${knownPools(pools)}`;
+  return `every pool has auto_assign = false: select one with ${ANNOTATIONS.pool.name}; ${describeKnownPools(pools)}`;
 }
 
-function noFamilyReason(fill: readonly Family[], need: 'all' | 'any', candidates: readonly Pool[]): string {
+function noFamilyReason(
+  missingFamilies: readonly Family[],
+  familyMode: 'all' | 'any',
+  candidates: readonly Pool[],
+): string {
   const [only, another] = candidates;
   if (only !== undefined && another === undefined) {
-    const missing = fill.filter((family) => only.ranges[family].length === 0);
+    const missing = missingFamilies.filter((family) => only.ranges[family].length === 0);
     const excluded = missing.filter((family) => only.sizes[family] > 0n);
-    if (excluded.length > 0) return allExcluded(only, excluded);
-    return `${describePool(only)} has no ${namesOf(missing, ' or ')} addresses, which the Service needs`;
+    if (excluded.length > 0) return allExcludedReason(only, excluded);
+    return `${describePool(only)} has no ${familyNames(missing, ' or ')} addresses, which the Service needs`;
   }
-  const families = namesOf(fill, need === 'all' ? ' and ' : ' or ');
+  const families = familyNames(missingFamilies, familyMode === 'all' ? ' and ' : ' or ');
   return `no pool has ${families} addresses, which the Service needs; lbd checked ${poolNames(candidates)}`;
 }
 
-function allExcluded(pool: Pool, families: readonly Family[]): string {
-  const register = pool.rules?.register;
-  const other = register === undefined ? '' : `, or ${register} has them in populated ranges`;
-  return `${describePool(pool)} excludes all its ${namesOf(families, ' and ')} addresses${other}`;
+function allExcludedReason(pool: Pool, families: readonly Family[]): string {
+  const ipamName = pool.rules?.register;
+  const other = ipamName === undefined ? '' : `, or ${ipamName} has them in populated ranges`;
+  return `${describePool(pool)} excludes all its ${familyNames(families, ' and ')} addresses${other}`;
 }
 
-function namesOf(families: readonly Family[], separator: string): string {
+function familyNames(families: readonly Family[], separator: string): string {
   return families.map((family) => FAMILY_NAMES[family]).join(separator);
 }
 
 /** Lists the pools' names for a message, at most `MAX_LISTED_POOLS`. */
 function poolNames(pools: readonly Pool[]): string {
-  const names = pools.slice(0, POOLS_NAMED).map((pool) => `"${pool.name}"`);
-  if (pools.length > POOLS_NAMED) names.push(`${pools.length - POOLS_NAMED} more`);
+  const names = pools.slice(0, MAX_LISTED_POOLS).map((pool) => `"${pool.name}"`);
+  if (pools.length > MAX_LISTED_POOLS) names.push(`${pools.length - MAX_LISTED_POOLS} more`);
   return names.join(', ');
 }

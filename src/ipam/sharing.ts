@@ -1,9 +1,13 @@
 import type { Ip } from '../lib/ip.ts';
 import type { Claimant } from './claimant.ts';
-import { comparePlaces, type Pool, type PoolPlace } from './pools.ts';
+import { compareVips, type Pool, type PoolVip } from './pools.ts';
 
 /** Returns why the pool's `share` setting forbids `joining` to share a VIP with `holders`, if it does. */
-export function sharingRule(pool: Pool, joining: Claimant, holders: readonly Claimant[]): string | undefined {
+export function sharingRuleRefusal(
+  pool: Pool,
+  joining: Claimant,
+  holders: readonly Claimant[],
+): string | undefined {
   const share = pool.rules?.share;
   if (share === undefined || holders.length === 0) return undefined;
   if (share === 'none') return `pool "${pool.name}" does not allow Services to share a VIP (share = "none")`;
@@ -20,26 +24,26 @@ export class SharedAddress {
   readonly #ip: Ip;
   readonly #holders = new Map<string, Claimant>();
   /** The holders' common sharing key. Undefined once a Service with another key, or none, has joined. */
-  #key: string | undefined;
-  #isNamedByAll: boolean;
-  readonly #isForAll: boolean;
+  #sharingKey: string | undefined;
+  #isRequestedByAll: boolean;
+  readonly #isOpenToAll: boolean;
 
-  constructor(ip: Ip, first: Claimant, isForAll: boolean) {
+  constructor(ip: Ip, first: Claimant, isOpenToAll: boolean) {
     this.#ip = ip;
-    this.#isForAll = isForAll;
-    this.#key = first.sharingKey;
-    this.#isNamedByAll = first.sharedByName.includes(ip);
+    this.#isOpenToAll = isOpenToAll;
+    this.#sharingKey = first.sharingKey;
+    this.#isRequestedByAll = first.sharedWithoutKey.includes(ip);
     this.add(first);
   }
 
-  mayJoin({ sharingKey, sharedByName }: Claimant): boolean {
-    const hasKey = sharingKey !== undefined && sharingKey === this.#key;
-    return this.#isForAll || hasKey || (this.#isNamedByAll && sharedByName.includes(this.#ip));
+  mayJoin({ sharingKey, sharedWithoutKey }: Claimant): boolean {
+    const hasKey = sharingKey !== undefined && sharingKey === this.#sharingKey;
+    return this.#isOpenToAll || hasKey || (this.#isRequestedByAll && sharedWithoutKey.includes(this.#ip));
   }
 
   add(claimant: Claimant): void {
-    if (claimant.sharingKey !== this.#key) this.#key = undefined;
-    this.#isNamedByAll &&= claimant.sharedByName.includes(this.#ip);
+    if (claimant.sharingKey !== this.#sharingKey) this.#sharingKey = undefined;
+    this.#isRequestedByAll &&= claimant.sharedWithoutKey.includes(this.#ip);
     for (const port of claimant.ports) this.#holders.set(port, claimant);
   }
 
@@ -49,7 +53,7 @@ export class SharedAddress {
   }
 
   /** Returns the first port of `claimant` that another Service already uses on this VIP. */
-  clash(claimant: Claimant): { readonly port: string; readonly holder: Claimant } | undefined {
+  portConflict(claimant: Claimant): { readonly port: string; readonly holder: Claimant } | undefined {
     for (const port of claimant.ports) {
       const holder = this.#holders.get(port);
       if (holder !== undefined && holder !== claimant) return { port, holder };
@@ -59,9 +63,9 @@ export class SharedAddress {
 }
 
 /** A Service tries to join only the lowest VIPs with its sharing key. If none fits, it gets a VIP of its own. */
-export const SHAREABLE_TRIED = 64;
+export const MAX_SHAREABLE_VIPS = 64;
 
-type Shareable = { readonly place: PoolPlace; readonly shared: SharedAddress; readonly bit: bigint };
+type Shareable = { readonly vip: PoolVip; readonly shared: SharedAddress; readonly bit: bigint };
 
 /**
  * Indexes the lowest VIPs of one sharing key by port. Each port has a bit mask of the VIPs on which it is in use, so that a Service
@@ -70,40 +74,40 @@ type Shareable = { readonly place: PoolPlace; readonly shared: SharedAddress; re
 export class ShareableAddresses {
   /** Sorted by address. */
   readonly #list: Shareable[] = [];
-  readonly #used = new Map<string, bigint>();
+  readonly #maskByPort = new Map<string, bigint>();
   /** The bit mask of all listed VIPs. */
-  #all = 0n;
+  #allMask = 0n;
 
   /** Adds a VIP to the index if it is among the lowest. Only then is `sharedAt` called. */
-  offer(place: PoolPlace, sharedAt: (place: PoolPlace) => SharedAddress): void {
-    const before = this.#list.findLastIndex((each) => comparePlaces(each.place, place) < 0);
-    if (before === SHAREABLE_TRIED - 1) return;
-    const highest = this.#list.length === SHAREABLE_TRIED ? this.#list.pop() : undefined;
+  add(vip: PoolVip, sharedAt: (vip: PoolVip) => SharedAddress): void {
+    const previousIndex = this.#list.findLastIndex((each) => compareVips(each.vip, vip) < 0);
+    if (previousIndex === MAX_SHAREABLE_VIPS - 1) return;
+    const highest = this.#list.length === MAX_SHAREABLE_VIPS ? this.#list.pop() : undefined;
     if (highest !== undefined)
       for (const port of highest.shared.ports)
-        this.#used.set(port, (this.#used.get(port) ?? 0n) & ~highest.bit);
+        this.#maskByPort.set(port, (this.#maskByPort.get(port) ?? 0n) & ~highest.bit);
     const bit = highest?.bit ?? 1n << BigInt(this.#list.length);
-    const shared = sharedAt(place);
-    this.#all |= bit;
-    this.#list.splice(before + 1, 0, { place, shared, bit });
-    this.#use(shared.ports, bit);
+    const shared = sharedAt(vip);
+    this.#allMask |= bit;
+    this.#list.splice(previousIndex + 1, 0, { vip, shared, bit });
+    this.#markPortsUsed(shared.ports, bit);
   }
 
   /** Records the ports of a Service that joined the VIP. */
-  joined(ip: Ip, claimant: Claimant): void {
-    const found = this.#list.find(({ place }) => place.ip === ip);
-    if (found !== undefined) this.#use(claimant.ports, found.bit);
+  recordJoin(ip: Ip, claimant: Claimant): void {
+    const found = this.#list.find(({ vip }) => vip.ip === ip);
+    if (found !== undefined) this.#markPortsUsed(claimant.ports, found.bit);
   }
 
   /** Returns the VIPs on which all ports of the Service are free. */
-  freeFor({ ports }: Claimant): readonly PoolPlace[] {
-    let free = this.#all;
-    for (const port of ports) free &= ~(this.#used.get(port) ?? 0n);
+  freeFor({ ports }: Claimant): readonly PoolVip[] {
+    let free = this.#allMask;
+    for (const port of ports) free &= ~(this.#maskByPort.get(port) ?? 0n);
     if (free === 0n) return [];
-    return this.#list.flatMap(({ place, bit }) => ((free & bit) === 0n ? [] : [place]));
+    return this.#list.flatMap(({ vip, bit }) => ((free & bit) === 0n ? [] : [vip]));
   }
 
-  #use(ports: Iterable<string>, bit: bigint): void {
-    for (const port of ports) this.#used.set(port, (this.#used.get(port) ?? 0n) | bit);
+  #markPortsUsed(ports: Iterable<string>, bit: bigint): void {
+    for (const port of ports) this.#maskByPort.set(port, (this.#maskByPort.get(port) ?? 0n) | bit);
   }
 }

@@ -21,37 +21,38 @@ export type RecordedLease = { readonly ip: Ip; readonly server: Ip; readonly lea
 const MAX_RECORD_LENGTH = 400;
 
 /** Captures the VIPs with their grant, then the source record. Tenants can influence only the text after these. */
-const MESSAGE = /^(The Service has [^;[]+(?:\[[^\]]*\])?)(?:; source: ([^;]*)\.(?=;|$))?/;
+const MESSAGE_PATTERN = /^(The Service has [^;[]+(?:\[[^\]]*\])?)(?:; source: ([^;]*)\.(?=;|$))?/;
 
-/** Extracts the unparsed source record from an `Allocated` condition. */
+/** Extracts the unparsed source record from an `AllocationRun` condition. */
 export function sourceIn(allocated: Condition | undefined): string | undefined {
-  return allocated?.status === 'True' ? MESSAGE.exec(allocated.message)?.[2] : undefined;
+  return allocated?.status === 'True' ? MESSAGE_PATTERN.exec(allocated.message)?.[2] : undefined;
 }
 
 /** Parses the source record in a Service's status. Skips malformed entries. */
 export function recordedSource(service: Pick<Service, 'conditions'> | undefined): SourceRecord {
   const entries = sourceIn(service?.conditions?.[ALLOCATED])?.split(', ') ?? [];
-  return { spans: entries.flatMap(spanIn), lease: entries.flatMap(leaseIn)[0] };
+  return { spans: entries.flatMap(parseSpan), lease: entries.flatMap(parseLease)[0] };
 }
 
-function spanIn(entry: string): readonly NamedRange[] {
+function parseSpan(entry: string): readonly NamedRange[] {
   const [, pool, text = ''] = /^pool ([a-z0-9.-]+) (\S+)$/.exec(entry) ?? [];
   const range = parseRange(text);
   return pool !== undefined && range.ok ? [{ pool, ...range.value }] : [];
 }
 
-function leaseIn(entry: string): readonly RecordedLease[] {
-  const [, leased = '', by = '', seconds] = /^lease of (\S+) by (\S+)(?: for (\d+) s)?$/.exec(entry) ?? [];
-  const [ip, server] = [parseIp(leased), parseIp(by)];
+function parseLease(entry: string): readonly RecordedLease[] {
+  const [, leased = '', serverText = '', seconds] =
+    /^lease of (\S+) by (\S+)(?: for (\d+) s)?$/.exec(entry) ?? [];
+  const [ip, server] = [parseIp(leased), parseIp(serverText)];
   const leaseMs = seconds === undefined ? Number.POSITIVE_INFINITY : Number(seconds) * 1_000;
   return ip === undefined || server === undefined ? [] : [{ ip, server, leaseMs }];
 }
 
 export function sourceText({ spans, lease }: SourceRecord): string {
-  const ofLease = lease === undefined ? [] : [leaseText(lease)];
-  const ofPools = [...new Set(spans.map((span) => `pool ${span.pool} ${formatRange(span)}`))];
-  const joined = () => [...ofPools, ...ofLease].join(', ');
-  while (joined().length > MAX_RECORD_LENGTH) ofPools.pop();
+  const leaseEntries = lease === undefined ? [] : [leaseText(lease)];
+  const poolEntries = [...new Set(spans.map((span) => `pool ${span.pool} ${formatRange(span)}`))];
+  const joined = () => [...poolEntries, ...leaseEntries].join(', ');
+  while (joined().length > MAX_RECORD_LENGTH) poolEntries.pop();
   return joined();
 }
 
@@ -60,11 +61,14 @@ function leaseText({ ip, server, leaseMs }: RecordedLease): string {
   return `lease of ${ip} by ${server}${duration}`;
 }
 
-/** Inserts the result of `sourceText()` into the `Allocated` condition, if that is `True`. */
+/** Inserts the result of `sourceText()` into the `AllocationRun` condition, if that is `True`. */
 export function withSource(conditions: ConditionChanges, text: string, maxLength: number): ConditionChanges {
   const allocated = conditions[ALLOCATED];
   if (text === '' || allocated?.status !== 'True') return conditions;
-  const message = allocated.message.replace(MESSAGE, (_, head: string) => `${head}; source: ${text}.`);
+  const message = allocated.message.replace(
+    MESSAGE_PATTERN,
+    (_, head: string) => `${head}; source: ${text}.`,
+  );
   return {
     ...conditions,
     [ALLOCATED]: { ...allocated, message: message.slice(0, maxLength).toWellFormed() },

@@ -14,7 +14,7 @@ export type Allocation =
       readonly foreign: readonly string[];
       readonly unmet: Refusal | undefined;
       /** A VIP is in a pool that the Service does not request. */
-      readonly isElsewhere?: true;
+      readonly isInOtherPool?: true;
       readonly grant?: Grant;
       readonly explain: string;
     }
@@ -30,7 +30,7 @@ export type Allocation =
       /** The write restores VIPs that another controller removed from the status. */
       readonly isRestored?: true;
       readonly grant?: Grant;
-      readonly ofHosts?: OfHosts;
+      readonly hostIpReasons?: HostIpReasons;
       readonly explain: string;
     }
   /**
@@ -44,9 +44,9 @@ export type Allocation =
       readonly current: readonly Ip[];
       readonly unprobed: readonly Ip[];
       /** The DHCP lease that the Service waits for. */
-      readonly lease?: NeededLease;
+      readonly lease?: LeaseRequest;
       readonly pool: string | undefined;
-      readonly ofHosts?: OfHosts;
+      readonly hostIpReasons?: HostIpReasons;
       readonly explain: string;
     }
   /** Empty the status, because lbd no longer manages this Service. */
@@ -63,7 +63,7 @@ export type Allocation =
       readonly code: RefusalCode;
       readonly reason: string;
       readonly stale: readonly string[];
-      readonly ofHosts?: OfHosts;
+      readonly hostIpReasons?: HostIpReasons;
     };
 
 /** A LoadBalancer Service that lbd ignores: it neither serves the Service nor changes its status. */
@@ -86,7 +86,7 @@ export type LeftAlone = {
 /** The ports and sharing key that a Service had when lbd let it use a shareable VIP, in the text format of `grant.ts`. */
 export type Grant = string & { readonly __brand: 'Grant' };
 
-export type NeededLease = {
+export type LeaseRequest = {
   /** The address to request from the DHCP server: the one that the Service requests or had before. */
   readonly ip: Ip | undefined;
   /** The Service accepts no address other than `ip`. */
@@ -96,7 +96,7 @@ export type NeededLease = {
 };
 
 /** One message for each IP in the status that belongs to a host. */
-export type OfHosts = readonly string[];
+export type HostIpReasons = readonly string[];
 
 export type Refusal = { readonly code: RefusalCode; readonly reason: string };
 
@@ -140,9 +140,9 @@ export type AddressAvailability =
   | { readonly kind: 'blocked'; readonly reason: string };
 
 /** Looks up addresses that no Service has in a pool's external IPAM or DHCP leases. */
-export type RegisterLookup = {
+export type ExternalIpamLookup = {
   /** Returns why external IPAM forbids the address for `service`, if it does. Without `service`: for any new Service. */
-  readonly objection: (ip: Ip, service: ServiceKey | undefined) => string | undefined;
+  readonly refusalFor: (ip: Ip, service: ServiceKey | undefined) => string | undefined;
   /** Whether `refusalFor(ip, undefined)` returns a reason, without the cost of formatting it for thousands of addresses. */
   readonly isTaken: (ip: Ip) => boolean;
   /** Returns the addresses that are recorded for the Service in external IPAM, or leased to it by DHCP. */
@@ -152,13 +152,13 @@ export type RegisterLookup = {
 /** Checks host IPs that Services share through a pool with `addresses = ["host"]`. */
 export type HostAddressLookup = {
   /** Whether the host's IP is a legitimate VIP of this Service. */
-  readonly isGiven: (service: Service, ip: Ip) => boolean;
+  readonly isHostVip: (service: Service, ip: Ip) => boolean;
   /** Whether the Service may get the host's IP as its VIP. `unknown` while the check is running. */
-  readonly judge: (service: Service, ip: Ip) => AddressAvailability;
+  readonly availabilityOf: (service: Service, ip: Ip) => AddressAvailability;
 };
 
 /** Addresses that the cluster or a host depends on, such as the API server's. lbd does not assign them, but leaves existing VIPs. */
-export type NeededAddress = {
+export type ProtectedAddress = {
   readonly prefix: Prefix;
   /** A description for messages, such as `the API server of this host's kubeconfig`. */
   readonly why: string;
@@ -171,7 +171,10 @@ export type NeededAddress = {
 };
 
 /** Returns the protection that covers an IP, if any. Entries for which `isExempt` returns true are skipped. */
-export type NeedLookup = (ip: Ip, isExempt?: (need: NeededAddress) => boolean) => NeededAddress | undefined;
+export type ProtectionLookup = (
+  ip: Ip,
+  isExempt?: (protection: ProtectedAddress) => boolean,
+) => ProtectedAddress | undefined;
 
 export type PoolUsage = {
   readonly name: string;

@@ -6,7 +6,7 @@
  * Renewing at half of the lifetime lets a host be switched off for up to the other half and still renew its token.
  */
 
-import { recordOf, shortTextOf, wholeOf } from './raw.ts';
+import { integerOf, recordOf, shortTextOf } from './raw.ts';
 
 export type AccountToken = {
   readonly issuer: string;
@@ -28,21 +28,21 @@ type BoundObject = {
   readonly uid: string;
 };
 
-const LONGEST_TOKEN = 16_384;
-const LATEST_EPOCH_S = 8.64e12;
+const MAX_TOKEN_LENGTH = 16_384;
+const MAX_EPOCH_S = 8.64e12;
 /** The tolerated clock skew. If a token was issued further in the future than this, this host's clock is wrong. */
 const CLOCK_SKEW_MS = 60_000;
 /** The API server rejects a TokenRequest with a shorter lifetime. */
-const SHORTEST_REQUEST_S = 600;
+const MIN_LIFETIME_S = 600;
 
 /** Returns the claims of an expiring ServiceAccount token, or undefined for any other token. Never throws. */
 export function parseAccountToken(token: string): AccountToken | undefined {
   const parts = token.split('.');
-  if (token.length > LONGEST_TOKEN || parts.length !== 3) return undefined;
+  if (token.length > MAX_TOKEN_LENGTH || parts.length !== 3) return undefined;
   const claims = recordOf(decodePart(parts[1] ?? ''));
   const subject = /^system:serviceaccount:([^:]+):([^:]+)$/.exec(shortTextOf(claims['sub'], 512) ?? '');
-  const issuedAt = wholeOf(claims['iat'], 0, LATEST_EPOCH_S);
-  const expiresAt = wholeOf(claims['exp'], 0, LATEST_EPOCH_S);
+  const issuedAt = integerOf(claims['iat'], 0, MAX_EPOCH_S);
+  const expiresAt = integerOf(claims['exp'], 0, MAX_EPOCH_S);
   const [, namespace, name] = subject ?? [];
   if (namespace === undefined || name === undefined || issuedAt === undefined || expiresAt === undefined) {
     return undefined;
@@ -78,12 +78,14 @@ function decodePart(part: string): unknown {
 }
 
 /** Whether `renewed` replaces the kubeconfig's token: same account, and not older. So a new token from an operator wins. */
-export function supersedes(renewed: string, given: string): boolean {
-  const [ours, theirs] = [parseAccountToken(renewed), parseAccountToken(given)];
-  if (ours === undefined || theirs === undefined) return false;
+export function supersedes(renewed: string, configured: string): boolean {
+  const [renewedClaims, configuredClaims] = [parseAccountToken(renewed), parseAccountToken(configured)];
+  if (renewedClaims === undefined || configuredClaims === undefined) return false;
   const sameAccount =
-    ours.issuer === theirs.issuer && ours.namespace === theirs.namespace && ours.name === theirs.name;
-  return sameAccount && ours.issuedAtMs >= theirs.issuedAtMs;
+    renewedClaims.issuer === configuredClaims.issuer &&
+    renewedClaims.namespace === configuredClaims.namespace &&
+    renewedClaims.name === configuredClaims.name;
+  return sameAccount && renewedClaims.issuedAtMs >= configuredClaims.issuedAtMs;
 }
 
 /** Returns when the token is due for renewal, in milliseconds since the epoch. */
@@ -106,7 +108,7 @@ export function tokenRequestBody(
   lifetimeMs: number,
   boundTo?: BoundObject,
 ): Readonly<Record<string, unknown>> {
-  const expirationSeconds = Math.max(SHORTEST_REQUEST_S, Math.round(lifetimeMs / 1_000));
+  const expirationSeconds = Math.max(MIN_LIFETIME_S, Math.round(lifetimeMs / 1_000));
   return {
     apiVersion: 'authentication.k8s.io/v1',
     kind: 'TokenRequest',
@@ -115,16 +117,16 @@ export function tokenRequestBody(
 }
 
 export function tokenRequestPath({ namespace, name }: Pick<AccountToken, 'namespace' | 'name'>): string {
-  const [where, who] = [encodeURIComponent(namespace), encodeURIComponent(name)];
-  return `/api/v1/namespaces/${where}/serviceaccounts/${who}/token`;
+  const [encodedNamespace, encodedName] = [encodeURIComponent(namespace), encodeURIComponent(name)];
+  return `/api/v1/namespaces/${encodedNamespace}/serviceaccounts/${encodedName}/token`;
 }
 
 /** Extracts the token from a TokenRequest response. Undefined if it has no token for this account. */
 export function grantedToken(
-  answer: unknown,
+  response: unknown,
   account: Pick<AccountToken, 'namespace' | 'name'>,
 ): { readonly text: string; readonly token: AccountToken } | undefined {
-  const text = shortTextOf(recordOf(recordOf(answer)['status'])['token'], LONGEST_TOKEN);
+  const text = shortTextOf(recordOf(recordOf(response)['status'])['token'], MAX_TOKEN_LENGTH);
   const token = text === undefined ? undefined : parseAccountToken(text);
   if (text === undefined || token === undefined) return undefined;
   return token.namespace === account.namespace && token.name === account.name ? { text, token } : undefined;

@@ -2,7 +2,7 @@
 
 import { isLoopback } from '../lib/ip.ts';
 import { SecretFilter } from '../lib/text/secret-filter.ts';
-import { recordOf, textOf, wholeOf } from './raw.ts';
+import { integerOf, recordOf, textOf } from './raw.ts';
 
 export type ApiFailure = {
   /**
@@ -20,7 +20,7 @@ export type ApiFailure = {
   readonly remedy?: string | undefined;
 };
 
-const LONGEST_RETRY_AFTER_S = 120;
+const MAX_RETRY_AFTER_S = 120;
 
 /** Returns a hint if the kubeconfig's server is a loopback address, as in the default k3s kubeconfig. */
 export function loopbackHint(server: string): string | undefined {
@@ -30,29 +30,29 @@ export function loopbackHint(server: string): string | undefined {
 }
 
 /** Redacts only text that looks like a secret, because it knows none of lbd's actual secrets. */
-const ANY_SECRET = new SecretFilter([]);
+const GENERIC_SECRET_FILTER = new SecretFilter([]);
 
 /** `body` is usually a metav1.Status. `filter` redacts lbd's credentials, because a proxy's response may echo the request. */
 export function httpFailure(
   status: number,
   body: unknown,
   retryAfterHeader: string | undefined,
-  filter = ANY_SECRET,
+  filter = GENERIC_SECRET_FILTER,
 ): ApiFailure {
   const record = recordOf(body);
   const details = recordOf(record['details']);
   const seconds =
     (retryAfterHeader !== undefined && /^\d{1,9}$/.test(retryAfterHeader)
       ? Number(retryAfterHeader)
-      : undefined) ?? wholeOf(details['retryAfterSeconds'], 1, 1e9);
-  const said = (text: unknown, limit: number) =>
+      : undefined) ?? integerOf(details['retryAfterSeconds'], 1, 1e9);
+  const redacted = (text: unknown, limit: number) =>
     typeof text === 'string' ? textOf(filter.excerpt(text, limit + 1), limit) : undefined;
   return {
     kind: 'http',
     status,
-    reason: said(record['reason'], 64),
-    message: said(record['message'], 512) ?? said(body, 256) ?? '',
-    retryAfterMs: seconds === undefined ? undefined : Math.min(seconds, LONGEST_RETRY_AFTER_S) * 1_000,
+    reason: redacted(record['reason'], 64),
+    message: redacted(record['message'], 512) ?? redacted(body, 256) ?? '',
+    retryAfterMs: seconds === undefined ? undefined : Math.min(seconds, MAX_RETRY_AFTER_S) * 1_000,
   };
 }
 
@@ -61,24 +61,25 @@ export function otherFailure(kind: Exclude<ApiFailure['kind'], 'http'>, message:
 }
 
 /** Whether the server denied access (401, 403). Other failures may clear without an operator. */
-export function isRefusal({ status }: ApiFailure): boolean {
+export function isAccessDenied({ status }: ApiFailure): boolean {
   return status === 401 || status === 403;
 }
 
 /** Whether a 403 means a missing RBAC rule, not an admission policy or a terminating namespace. A proxy may send no message. */
-function isMissingGrant({ message }: ApiFailure): boolean {
+function isMissingRbacRule({ message }: ApiFailure): boolean {
   return message === '' || / cannot \S+ (?:resource|path) /.test(message);
 }
 
 /** Formats the request, the response and a remedy: `cannot list services: 403 … (grant verb list on services)`. */
 export function failureText(failure: ApiFailure, verb: string, resource: string): string {
-  const what = `cannot ${verb} ${resource}`;
-  if (failure.status === undefined) return `${what}: ${failure.message}`;
-  const said = `${what}: ${failure.status} ${failure.message || (failure.reason ?? '')}`.trimEnd();
-  if (failure.remedy !== undefined) return `${said} (${failure.remedy})`;
-  if (failure.status === 401) return `${said} (the API server rejected the credentials in the kubeconfig)`;
+  const attempt = `cannot ${verb} ${resource}`;
+  if (failure.status === undefined) return `${attempt}: ${failure.message}`;
+  const summary = `${attempt}: ${failure.status} ${failure.message || (failure.reason ?? '')}`.trimEnd();
+  if (failure.remedy !== undefined) return `${summary} (${failure.remedy})`;
+  if (failure.status === 401) return `${summary} (the API server rejected the credentials in the kubeconfig)`;
   if (failure.status === 403 && /^.{0,200}User "system:anonymous"/.test(failure.message))
-    return `${said} (the API server ignores the credentials in the kubeconfig: use a token or a client certificate)`;
-  if (failure.status === 403 && isMissingGrant(failure)) return `${said} (grant verb ${verb} on ${resource})`;
-  return said;
+    return `${summary} (the API server ignores the credentials in the kubeconfig: use a token or a client certificate)`;
+  if (failure.status === 403 && isMissingRbacRule(failure))
+    return `${summary} (grant verb ${verb} on ${resource})`;
+  return summary;
 }

@@ -19,7 +19,7 @@ export const NO_CLUSTER: ClusterIdentity = { server: undefined, authorities: [],
 /** Every cluster has this Service, so its UID identifies the cluster. */
 export const CLUSTER_SERVICE = 'default/kubernetes';
 /** A longer list is a bundle of public CAs, which does not identify a cluster. */
-export const AUTHORITIES_MAX = 8;
+export const MAX_AUTHORITIES = 8;
 
 /** Returns the JSON fields that record the cluster's identity in a state file. */
 export function identityFields({
@@ -38,7 +38,7 @@ export function parseIdentity(fields: unknown): ClusterIdentity {
   const record = recordOf(fields);
   return {
     server: shortTextOf(record['server'], 2_048),
-    authorities: listOf(record['authorities'], AUTHORITIES_MAX).flatMap(
+    authorities: listOf(record['authorities'], MAX_AUTHORITIES).flatMap(
       (each) => shortTextOf(each, 64) ?? [],
     ),
     uid: shortTextOf(record['cluster'], 128),
@@ -46,8 +46,10 @@ export function parseIdentity(fields: unknown): ClusterIdentity {
 }
 
 /** Also true if the kubeconfig is missing or unusable, because nothing then contradicts the saved identity. */
-export function isSameCluster(saved: ClusterIdentity, own: ClusterIdentity): boolean {
-  if (saved.uid !== undefined && own.uid !== undefined) return saved.uid === own.uid;
-  if (!own.server) return true;
-  return saved.server === own.server || saved.authorities.some((each) => own.authorities.includes(each));
+export function isSameCluster(saved: ClusterIdentity, current: ClusterIdentity): boolean {
+  if (saved.uid !== undefined && current.uid !== undefined) return saved.uid === current.uid;
+  if (!current.server) return true;
+  return (
+    saved.server === current.server || saved.authorities.some((each) => current.authorities.includes(each))
+  );
 }

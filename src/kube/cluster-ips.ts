@@ -11,12 +11,12 @@ import {
   prefixesOverlap,
   prefixOf,
 } from '../lib/ip.ts';
-import { listOf, recordOf, shortTextOf, wholeListOf } from './raw.ts';
+import { fullListOf, listOf, recordOf, shortTextOf } from './raw.ts';
 
 /** The shortest prefix length of a clusterIP range that API servers without ServiceCIDR objects accept, or shorter. */
-const LARGEST_RANGE: Readonly<Record<Family, number>> = { v4: 12, v6: 64 };
-const MOST_RANGES = 64;
-const LONGEST_ADDRESS = 64;
+const MIN_PREFIX_LENGTH: Readonly<Record<Family, number>> = { v4: 12, v6: 64 };
+const MAX_RANGES = 64;
+const MAX_ADDRESS_LENGTH = 64;
 
 /**
  * Tracks the clusterIP ranges. From Kubernetes 1.33, ServiceCIDR objects list them. Otherwise, or without permission to read those,
@@ -24,7 +24,7 @@ const LONGEST_ADDRESS = 64;
  */
 export class ClusterIps {
   /** The smallest prefix that covers the observed clusterIPs, for each block of the maximum range size. */
-  readonly #seen = new Map<string, Prefix>();
+  readonly #inferred = new Map<string, Prefix>();
   #serviceCidrs: readonly Prefix[] = [];
   #ranges: readonly Prefix[] = [];
 
@@ -34,43 +34,43 @@ export class ClusterIps {
   }
 
   /** Records the clusterIPs of a raw Service object. */
-  see(service: unknown): void {
-    const texts = wholeListOf(recordOf(recordOf(service)['spec'])['clusterIPs']);
+  observeService(service: unknown): void {
+    const texts = fullListOf(recordOf(recordOf(service)['spec'])['clusterIPs']);
     for (const text of texts.slice(0, 2)) {
       // A headless Service has "None" here.
-      const ip = parseIp(shortTextOf(text, LONGEST_ADDRESS) ?? '');
+      const ip = parseIp(shortTextOf(text, MAX_ADDRESS_LENGTH) ?? '');
       if (ip !== undefined && !this.#ranges.some((range) => prefixContains(range, ip))) this.#add(ip);
     }
   }
 
   /** Sets the ranges from a raw list of ServiceCIDR objects. */
   setServiceCidrs(list: unknown): void {
-    const cidrs = listOf(recordOf(list)['items'], MOST_RANGES).flatMap((raw) =>
+    const cidrs = listOf(recordOf(list)['items'], MAX_RANGES).flatMap((raw) =>
       listOf(recordOf(recordOf(raw)['spec'])['cidrs'], 2),
     );
     const ranges = cidrs.flatMap((text) => {
-      const prefix = parsePrefix(shortTextOf(text, LONGEST_ADDRESS) ?? '');
+      const prefix = parsePrefix(shortTextOf(text, MAX_ADDRESS_LENGTH) ?? '');
       return prefix.ok ? [prefix.value] : [];
     });
     if (ranges.map(formatPrefix).join() === this.#serviceCidrs.map(formatPrefix).join()) return;
     this.#serviceCidrs = ranges;
     // Drop inferred prefixes that overlap a real range, because they may span two ranges and the gap between them.
-    for (const [block, seen] of this.#seen)
-      if (ranges.some((range) => prefixesOverlap(range, seen))) this.#seen.delete(block);
+    for (const [block, inferred] of this.#inferred)
+      if (ranges.some((range) => prefixesOverlap(range, inferred))) this.#inferred.delete(block);
     this.#update();
   }
 
   #add(ip: Ip): void {
-    const block = formatPrefix(prefixOf(ip, LARGEST_RANGE[familyOf(ip)]));
-    const known = this.#seen.get(block);
-    if (known === undefined && this.#seen.size === MOST_RANGES) return;
-    this.#seen.set(block, widened(known ?? prefixOf(ip, FAMILY_BITS[familyOf(ip)]), ip));
+    const block = formatPrefix(prefixOf(ip, MIN_PREFIX_LENGTH[familyOf(ip)]));
+    const existing = this.#inferred.get(block);
+    if (existing === undefined && this.#inferred.size === MAX_RANGES) return;
+    this.#inferred.set(block, widened(existing ?? prefixOf(ip, FAMILY_BITS[familyOf(ip)]), ip));
     this.#update();
   }
 
   #update(): void {
     // Keep the inferred prefixes too: a range may have been added since the ServiceCIDRs were listed.
-    this.#ranges = [...this.#serviceCidrs, ...this.#seen.values()];
+    this.#ranges = [...this.#serviceCidrs, ...this.#inferred.values()];
   }
 }
 

@@ -11,17 +11,17 @@ import type { Instant } from '../lib/time.ts';
 import { after, earliest, NEVER } from '../lib/time.ts';
 import type { ConfigMapEventNote, EventNote, NodeEventNote } from './types.ts';
 
-export const QUEUE_LIMIT = 256;
-export const RECENT_LIMIT = 1_024;
-const REPEAT_MS = 5 * 60_000;
-const SERIES_MS = 60_000;
-const AGAIN_MS = 10_000;
-const BURST = 25;
-const RATE_PER_S = 5;
+export const MAX_QUEUED_EVENTS = 256;
+export const MAX_RECENT_EVENTS = 1_024;
+const DEDUPLICATE_MS = 5 * 60_000;
+const SERIES_UPDATE_MS = 60_000;
+const REWRITE_MS = 10_000;
+const MAX_BURST = 25;
+const EVENTS_PER_S = 5;
 /** A backlog is written in batches of this size, which wakes the process less often at the same rate. */
-const GROUP = 20;
+const BATCH_SIZE = 20;
 /** events.k8s.io/v1 allows 1,024 bytes. */
-export const LONGEST_NOTE = 1_000;
+export const MAX_NOTE_LENGTH = 1_000;
 
 export type AnyNote = EventNote | NodeEventNote | ConfigMapEventNote;
 
@@ -56,7 +56,7 @@ export type EventWrite =
       readonly count: number;
     };
 
-type Recent = {
+type RecentEvent = {
   readonly firstAt: Instant;
   readonly namespace: string;
   /** Undefined until the Event is written. */
@@ -65,15 +65,15 @@ type Recent = {
   countedAt: Instant;
 };
 
-type Latest = { readonly digest: string; readonly note: AnyNote; readonly dueAt: Instant };
+type LatestEvent = { readonly digest: string; readonly note: AnyNote; readonly dueAt: Instant };
 
 /** Mutable, but only by the functions in this file. */
 export type EventQueue = {
   readonly waiting: FairQueue<EventWrite>;
   /** Recent Events by digest, oldest first. */
-  readonly recent: Map<string, Recent>;
+  readonly recent: Map<string, RecentEvent>;
   /** The last Event of each object, by UID. Its `dueAt` is when to write it again, or NEVER. At most MAX_RECENT_EVENTS. */
-  readonly latest: Map<string, Latest>;
+  readonly latest: Map<string, LatestEvent>;
   /** A lower bound of all `dueAt` times in `latest`. */
   dueAt: Instant;
   tokens: number;
@@ -87,7 +87,7 @@ export function emptyEventQueue(now: Instant): EventQueue {
     recent: new Map(),
     latest: new Map(),
     dueAt: NEVER,
-    tokens: BURST,
+    tokens: MAX_BURST,
     refilledAt: now,
     dropped: 0,
   };
@@ -95,20 +95,20 @@ export function emptyEventQueue(now: Instant): EventQueue {
 
 /** Queues an Event, or only counts it if an identical one was offered within DEDUPLICATE_MS. */
 export function offerEvent(queue: EventQueue, offered: AnyNote, now: Instant): void {
-  const note = { ...offered, note: shortened(offered.note) };
+  const note = { ...offered, note: truncateNote(offered.note) };
   const subject = subjectOf(note);
   const { uid, name } = subject;
   const digest = JSON.stringify([uid, eventNamespace(subject), name, note.reason, note.note]);
   forgetOld(queue, now);
   const recent = queue.recent.get(digest);
-  const before = queue.latest.get(uid);
-  const isAgain = recent !== undefined && before !== undefined && before.digest !== digest;
-  const dueAt = isAgain ? after(recent.firstAt, AGAIN_MS) : NEVER;
-  const isRepeated = before?.digest === digest;
+  const previous = queue.latest.get(uid);
+  const isFlapping = recent !== undefined && previous !== undefined && previous.digest !== digest;
+  const dueAt = isFlapping ? after(recent.firstAt, REWRITE_MS) : NEVER;
+  const isRepeated = previous?.digest === digest;
   if (!isRepeated) remember(queue, uid, { digest, note, dueAt: now < dueAt ? dueAt : NEVER });
   if (recent === undefined || now >= dueAt) return create(queue, digest, note, now);
   recent.count++;
-  if (recent.eventName === undefined || now < after(recent.countedAt, SERIES_MS)) return;
+  if (recent.eventName === undefined || now < after(recent.countedAt, SERIES_UPDATE_MS)) return;
   recent.countedAt = now;
   enqueue(queue, {
     kind: 'count',
@@ -127,12 +127,12 @@ function create(queue: EventQueue, digest: string, note: AnyNote, now: Instant):
   enqueue(queue, { kind: 'create', digest, note });
 }
 
-function remember(queue: EventQueue, uid: string, latest: Latest): void {
+function remember(queue: EventQueue, uid: string, latest: LatestEvent): void {
   queue.latest.delete(uid);
   queue.latest.set(uid, latest);
   queue.dueAt = earliest(queue.dueAt, latest.dueAt);
   const [oldest] = queue.latest.keys();
-  if (queue.latest.size > RECENT_LIMIT && oldest !== undefined) queue.latest.delete(oldest);
+  if (queue.latest.size > MAX_RECENT_EVENTS && oldest !== undefined) queue.latest.delete(oldest);
 }
 
 /** Queues the last Event of each flapping Service again, once REWRITE_MS has passed. */
@@ -163,8 +163,8 @@ export function eventsDeadline(queue: EventQueue, now: Instant): Instant {
   refill(queue, now);
   if (queue.waiting.length === 0) return queue.dueAt;
   if (queue.tokens >= 1) return now;
-  const lacking = Math.min(GROUP, queue.waiting.length) - queue.tokens;
-  return after(now, (lacking * 1_000) / RATE_PER_S);
+  const missingTokens = Math.min(BATCH_SIZE, queue.waiting.length) - queue.tokens;
+  return after(now, (missingTokens * 1_000) / EVENTS_PER_S);
 }
 
 /** Records the name of a written Event, so that repeats can update its count. */
@@ -178,29 +178,29 @@ function enqueue(queue: EventQueue, write: EventWrite): void {
     write.kind === 'create' ? eventNamespace(subjectOf(write.note)) : write.namespace,
     write,
   );
-  if (queue.waiting.length <= QUEUE_LIMIT) return;
-  const lost = queue.waiting.evict();
+  if (queue.waiting.length <= MAX_QUEUED_EVENTS) return;
+  const evicted = queue.waiting.evict();
   queue.dropped++;
-  if (lost?.kind === 'create') queue.recent.delete(lost.digest);
+  if (evicted?.kind === 'create') queue.recent.delete(evicted.digest);
 }
 
 function forgetOld(queue: EventQueue, now: Instant): void {
   for (const [digest, recent] of queue.recent) {
-    if (now < after(recent.firstAt, REPEAT_MS) && queue.recent.size < RECENT_LIMIT) return;
+    if (now < after(recent.firstAt, DEDUPLICATE_MS) && queue.recent.size < MAX_RECENT_EVENTS) return;
     queue.recent.delete(digest);
   }
 }
 
 function refill(queue: EventQueue, now: Instant): void {
-  const gained = ((now - queue.refilledAt) * RATE_PER_S) / 1_000;
-  queue.tokens = Math.min(BURST, queue.tokens + Math.max(0, gained));
+  const newTokens = ((now - queue.refilledAt) * EVENTS_PER_S) / 1_000;
+  queue.tokens = Math.min(MAX_BURST, queue.tokens + Math.max(0, newTokens));
   queue.refilledAt = now;
 }
 
 /** Truncates a note to the API's 1,024 bytes of UTF-8. A UTF-16 unit takes at most 3 bytes. */
-function shortened(note: string): string {
-  if (note.length <= LONGEST_NOTE / 3) return note;
+function truncateNote(note: string): string {
+  if (note.length <= MAX_NOTE_LENGTH / 3) return note;
   const isAscii = /^[\x20-\x7e]*$/.test(note);
-  const limit = isAscii ? LONGEST_NOTE : Math.floor(LONGEST_NOTE / 3);
+  const limit = isAscii ? MAX_NOTE_LENGTH : Math.floor(MAX_NOTE_LENGTH / 3);
   return note.length <= limit ? note : `${note.slice(0, limit)}…`;
 }

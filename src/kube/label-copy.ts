@@ -7,8 +7,8 @@ export function labelsByName(
 ): LabelsByName {
   const after = new Map<string, Labels>();
   for (const { name, labels = {} } of objects) {
-    const known = before?.get(name);
-    after.set(name, known !== undefined && areEqual(known, labels) ? known : labels);
+    const previous = before?.get(name);
+    after.set(name, previous !== undefined && areEqual(previous, labels) ? previous : labels);
   }
   const isSame =
     after.size === before?.size && after.entries().every(([name, labels]) => before.get(name) === labels);

@@ -30,36 +30,36 @@ import type { EventName } from '../lib/log/log-events.ts';
 import type { Random } from '../lib/prng.ts';
 import { after, earliest, type Instant, NEVER } from '../lib/time.ts';
 import { type ApiFailure, failureText } from './api-failure.ts';
-import { recordOf, shortTextOf, textOf, wholeOf } from './raw.ts';
+import { integerOf, recordOf, shortTextOf, textOf } from './raw.ts';
 
 export const LEASE_NAME = 'lbd-allocator';
 export const LEASE_DURATION_MS = 15_000;
 const RENEW_DEADLINE_MS = 10_000;
 /** client-go renews every 2 s. A longer interval reduces the load on an idle host and on etcd. */
-const RENEW_MS = 4_000;
+const RENEW_INTERVAL_MS = 4_000;
 /** A candidate's retry delay after a failure. The holder retries sooner, because its renew deadline is near. */
 const RETRY_MS = 2_000;
 const HOLDER_RETRY_MS = 1_000;
 /** The minimum interval between a candidate's reads. RETRY_MS applies instead while the holder is unreachable. */
-const CANDIDATE_MS = 4_000;
+const CANDIDATE_POLL_MS = 4_000;
 /** As in client-go, a delay is extended by a random share of up to this factor, so that candidates do not all read at once. */
 const JITTER = 1.2;
 /** Spreads the candidates' reads when the Lease expires. */
-const EXPIRY_SPREAD_MS = 400;
-const MISSED_SPREAD_MS = 1_000;
+const EXPIRY_JITTER_MS = 400;
+const RECHECK_JITTER_MS = 1_000;
 /** How long a host that may lack the Services' former VIPs leaves a free Lease to others. Long enough for any candidate to notice. */
-export const STAND_BACK_MS = 10_000;
-const STAND_BACK_POLL_MS = 1_000;
+export const DEFER_MS = 10_000;
+const DEFER_POLL_MS = 1_000;
 /** How long a host leaves a free Lease to others if more hosts share a different configuration. */
-export const OUTVOTED_MS = 15_000;
+export const OUTVOTED_DEFER_MS = 15_000;
 /** If no host of the majority acquires the Lease, an outvoted host keeps it this long: they may be unable to reach the API server. */
 export const OUTVOTED_KEEP_MS = 600_000;
 /** The retry delay after many access errors, which need an operator. A starting API server briefly denies even valid users. */
-const REFUSED_RETRY_MS = 15_000;
-const REFUSALS_AT_FULL_PACE = 10;
-const MOST_CONFLICTS = 3;
+const DENIED_RETRY_MS = 15_000;
+const MAX_FAST_DENIALS = 10;
+const MAX_CONFLICTS = 3;
 /** Caps the duration that lbd reads from a Lease. */
-const LONGEST_DURATION_S = 300;
+const MAX_DURATION_S = 300;
 
 /** The fields of a Lease that lbd reads. */
 export type LeaseRecord = {
@@ -98,15 +98,15 @@ export type LeaseState = {
   /** Since when this host has held the Lease without interruption. */
   readonly heldSince: Instant | undefined;
   /** A write got no response, so it may or may not have been applied. */
-  readonly unsure: boolean;
+  readonly isWriteUncertain: boolean;
   /** Consecutive 409 responses. */
   readonly conflicts: number;
   /** Consecutive 401, 403 or 404 responses. */
-  readonly refusals: number;
+  readonly denials: number;
   /** The holder is unreachable by gossip, so the Lease may be free soon. */
-  readonly isMissed: boolean;
+  readonly isHolderLost: boolean;
   /** Another lbd renews the Lease under this host's name, so acquire it only after it has expired. */
-  readonly namesake: boolean;
+  readonly hasNameConflict: boolean;
   /** Until when an outvoted host keeps the Lease, because no other host acquired it. */
   readonly keepsUntil: Instant | undefined;
   readonly error: string | undefined;
@@ -122,7 +122,7 @@ export type LeaseEvent =
       readonly attempt: number;
       readonly record: LeaseRecord | undefined;
       /** Whether this host lets other hosts acquire a free Lease first. Called only when the Lease is free. */
-      readonly standsBack?: () => boolean;
+      readonly shouldDefer?: () => boolean;
     })
   | { readonly kind: 'written'; readonly attempt: number; readonly record: LeaseRecord }
   | {
@@ -167,11 +167,11 @@ export function initialLease(identity: string): LeaseState {
     observed: undefined,
     holdsUntil: undefined,
     heldSince: undefined,
-    unsure: false,
+    isWriteUncertain: false,
     conflicts: 0,
-    refusals: 0,
-    isMissed: false,
-    namesake: false,
+    denials: 0,
+    isHolderLost: false,
+    hasNameConflict: false,
     keepsUntil: undefined,
     error: undefined,
   };
@@ -183,14 +183,14 @@ export function leaseRecord(raw: unknown): LeaseRecord | undefined {
   const resourceVersion = shortTextOf(recordOf(recordOf(raw)['metadata'])['resourceVersion'], 64);
   if (resourceVersion === undefined) return undefined;
   const durationS =
-    wholeOf(spec['leaseDurationSeconds'], 1, Number.MAX_SAFE_INTEGER) ?? LEASE_DURATION_MS / 1_000;
+    integerOf(spec['leaseDurationSeconds'], 1, Number.MAX_SAFE_INTEGER) ?? LEASE_DURATION_MS / 1_000;
   return {
     resourceVersion,
     holder: textOf(spec['holderIdentity'], 253) ?? '',
-    durationMs: Math.min(durationS, LONGEST_DURATION_S) * 1_000,
+    durationMs: Math.min(durationS, MAX_DURATION_S) * 1_000,
     acquireTime: shortTextOf(spec['acquireTime'], 40),
     renewTime: shortTextOf(spec['renewTime'], 40),
-    transitions: wholeOf(spec['leaseTransitions'], 0, 2 ** 31 - 2) ?? 0,
+    transitions: integerOf(spec['leaseTransitions'], 0, 2 ** 31 - 2) ?? 0,
   };
 }
 
@@ -200,8 +200,8 @@ export function holdsLease(state: LeaseState, now: Instant): boolean {
 }
 
 export function leaseDeadline(state: LeaseState): Instant {
-  const wake = state.phase.kind === 'waiting' ? state.phase.until : NEVER;
-  return state.phase.kind === 'stopped' ? NEVER : earliest(wake, state.holdsUntil ?? NEVER);
+  const wakeAt = state.phase.kind === 'waiting' ? state.phase.until : NEVER;
+  return state.phase.kind === 'stopped' ? NEVER : earliest(wakeAt, state.holdsUntil ?? NEVER);
 }
 
 /** `random` provides the jitter for the candidates' requests. */
@@ -222,7 +222,7 @@ export function stepLease(state: LeaseState, event: LeaseEvent, now: Instant, ra
     case 'deadline-passed':
       return onDeadline(state, event, now);
     case 'missed':
-      return onMissed(state, event.name, now, random);
+      return onHostLost(state, event.name, now, random);
     case 'stopped':
       return onStopped(state, now);
     default:
@@ -239,12 +239,12 @@ function read(state: LeaseState): LeaseStep {
 function write(state: LeaseState, now: Instant): LeaseStep {
   const attempt = state.attempt + 1;
   const record = state.observed?.record;
-  const ours = record?.holder === state.identity;
+  const isOurs = record?.holder === state.identity;
   const lease: LeaseWrite = {
     holder: state.identity,
     durationSeconds: LEASE_DURATION_MS / 1_000,
-    acquireTime: ours ? record.acquireTime : undefined,
-    transitions: record === undefined ? 0 : ours ? record.transitions : record.transitions + 1,
+    acquireTime: isOurs ? record.acquireTime : undefined,
+    transitions: record === undefined ? 0 : isOurs ? record.transitions : record.transitions + 1,
   };
   return {
     state: { ...state, attempt, phase: { kind: 'writing', sentAt: now } },
@@ -260,66 +260,66 @@ function onRead(
 ): LeaseStep {
   const { record } = event;
   if (record === undefined) return write({ ...state, observed: undefined }, now);
-  const before = state.observed?.record;
-  const seen = observe(state, record, now);
+  const previous = state.observed?.record;
+  const updated = observe(state, record, now);
   if (record.holder === state.identity) {
-    const renewedElsewhere = before !== undefined && before.renewTime !== record.renewTime;
-    if (!state.namesake && (!renewedElsewhere || state.unsure)) return write(seen, now);
-    return namesake(seen, now, random);
+    const renewedElsewhere = previous !== undefined && previous.renewTime !== record.renewTime;
+    if (!state.hasNameConflict && (!renewedElsewhere || state.isWriteUncertain)) return write(updated, now);
+    return onNameConflict(updated, now, random);
   }
   const lost =
-    seen.holdsUntil !== undefined
-      ? giveUp(seen, `${record.holder || 'no host'} holds it now`)
-      : { state: seen, effects: [] };
+    updated.holdsUntil !== undefined
+      ? loseLease(updated, `${record.holder || 'no host'} holds it now`)
+      : { state: updated, effects: [] };
   const since = lost.state.observed?.since ?? now;
   const freeAt = record.holder === '' ? since : after(since, record.durationMs);
-  const next = now < freeAt ? wait(lost.state, now, random) : takeFree(lost.state, freeAt, event, now);
+  const next = now < freeAt ? wait(lost.state, now, random) : acquireFree(lost.state, freeAt, event, now);
   return {
-    state: { ...next.state, error: undefined, namesake: false },
+    state: { ...next.state, error: undefined, hasNameConflict: false },
     effects: [...lost.effects, ...next.effects],
   };
 }
 
 /** Handles another host that renews the Lease under our name. Two allocators could assign one VIP to two Services. */
-function namesake(state: LeaseState, now: Instant, random: Random): LeaseStep {
+function onNameConflict(state: LeaseState, now: Instant, random: Random): LeaseStep {
   const error = `another lbd is running under the name ${JSON.stringify(state.identity)} and renews lease ${LEASE_NAME}: give each host its own host.name`;
-  const lost = state.holdsUntil === undefined ? { state, effects: [] } : giveUp(state, error);
+  const lost = state.holdsUntil === undefined ? { state, effects: [] } : loseLease(state, error);
   const since = state.observed?.since ?? now;
   if (now >= after(since, state.observed?.record.durationMs ?? 0)) return write(lost.state, now);
   const waiting = wait(lost.state, now, random);
-  return { state: { ...waiting.state, error, namesake: true }, effects: lost.effects };
+  return { state: { ...waiting.state, error, hasNameConflict: true }, effects: lost.effects };
 }
 
 /** Stores the record. Keeps `since` while the content is unchanged, because only a change shows that the holder is alive. */
 function observe(state: LeaseState, record: LeaseRecord, now: Instant): LeaseState {
-  const known = state.observed;
-  const same =
-    known !== undefined &&
-    known.record.holder === record.holder &&
-    known.record.renewTime === record.renewTime &&
-    known.record.transitions === record.transitions;
+  const previous = state.observed;
+  const isUnchanged =
+    previous !== undefined &&
+    previous.record.holder === record.holder &&
+    previous.record.renewTime === record.renewTime &&
+    previous.record.transitions === record.transitions;
   return {
     ...state,
-    observed: { record, since: same ? known.since : now },
-    isMissed: same && state.isMissed,
+    observed: { record, since: isUnchanged ? previous.since : now },
+    isHolderLost: isUnchanged && state.isHolderLost,
   };
 }
 
 function onWritten(state: LeaseState, record: LeaseRecord, now: Instant): LeaseStep {
   if (state.phase.kind !== 'writing') return { state, effects: [] };
   const { sentAt } = state.phase;
-  if (record.holder !== state.identity) return released(state, record, now);
+  if (record.holder !== state.identity) return onReleased(state, record, now);
   const wasHolder = state.holdsUntil !== undefined;
   const next: LeaseState = {
     ...observe(state, record, now),
     // Count from when the write was sent, which is before the server stored it.
     holdsUntil: after(sentAt, RENEW_DEADLINE_MS),
     heldSince: state.heldSince ?? now,
-    phase: { kind: 'waiting', until: after(sentAt, RENEW_MS) },
-    unsure: false,
+    phase: { kind: 'waiting', until: after(sentAt, RENEW_INTERVAL_MS) },
+    isWriteUncertain: false,
     conflicts: 0,
-    refusals: 0,
-    namesake: false,
+    denials: 0,
+    hasNameConflict: false,
     error: undefined,
   };
   if (wasHolder) return { state: next, effects: [] };
@@ -338,31 +338,31 @@ function onFailed(
 ): LeaseStep {
   const { failure, verb } = event;
   // Another host wrote first. Read again at once, up to MAX_CONFLICTS times in a row.
-  if (failure.status === 409 && state.conflicts < MOST_CONFLICTS) {
+  if (failure.status === 409 && state.conflicts < MAX_CONFLICTS) {
     return read({ ...state, conflicts: state.conflicts + 1 });
   }
-  const unsure = state.unsure || (verb !== 'get' && failure.status === undefined);
+  const isWriteUncertain = state.isWriteUncertain || (verb !== 'get' && failure.status === undefined);
   // The Lease was deleted, so the next write creates it.
   if (failure.status === 404 && verb === 'patch') return read({ ...state, observed: undefined });
-  const isRefused = failure.status === 401 || failure.status === 403 || failure.status === 404;
-  const refusals = isRefused ? state.refusals + 1 : 0;
+  const isDenied = failure.status === 401 || failure.status === 403 || failure.status === 404;
+  const denials = isDenied ? state.denials + 1 : 0;
   const error = leaseErrorText(failure, verb);
   const isHolder = state.holdsUntil !== undefined;
-  const paceMs = refusals > REFUSALS_AT_FULL_PACE ? REFUSED_RETRY_MS : RETRY_MS;
-  const retryMs = isHolder ? HOLDER_RETRY_MS : paceMs * (1 + JITTER * random());
+  const baseDelayMs = denials > MAX_FAST_DENIALS ? DENIED_RETRY_MS : RETRY_MS;
+  const retryMs = isHolder ? HOLDER_RETRY_MS : baseDelayMs * (1 + JITTER * random());
   const delayMs = Math.max(retryMs, failure.retryAfterMs ?? 0);
-  const isNews = error !== state.error;
+  const isNewError = error !== state.error;
   return {
     state: {
       ...state,
       attempt: state.attempt + 1,
       conflicts: 0,
-      refusals,
-      unsure,
+      denials,
+      isWriteUncertain,
       error,
       phase: { kind: 'waiting', until: after(now, delayMs) },
     },
-    effects: isNews
+    effects: isNewError
       ? [{ kind: 'log', level: 'warn', event: 'kube.allocator.failed', fields: { error } }]
       : [],
   };
@@ -380,10 +380,10 @@ function leaseErrorText(failure: ApiFailure, verb: string): string {
 
 function onDeadline(state: LeaseState, { isOutvoted }: Outvoted, now: Instant): LeaseStep {
   const expired = state.holdsUntil !== undefined && now >= state.holdsUntil;
-  const lost = expired ? giveUp(state, state.error ?? 'not renewed in time') : { state, effects: [] };
+  const lost = expired ? loseLease(state, state.error ?? 'not renewed in time') : { state, effects: [] };
   const { phase } = lost.state;
   if (phase.kind !== 'waiting' || now < phase.until) return lost;
-  const renewing = lost.state.holdsUntil !== undefined && !lost.state.unsure;
+  const renewing = lost.state.holdsUntil !== undefined && !lost.state.isWriteUncertain;
   const next = renewing ? renew(lost.state, isOutvoted?.() === true, now) : read(lost.state);
   return { state: next.state, effects: [...lost.effects, ...next.effects] };
 }
@@ -392,7 +392,7 @@ function renew(state: LeaseState, isOutvoted: boolean, now: Instant): LeaseStep 
   const { observed, keepsUntil } = state;
   if (!isOutvoted) return write({ ...state, keepsUntil: undefined }, now);
   if (observed === undefined || (keepsUntil !== undefined && now < keepsUntil)) return write(state, now);
-  const lost = giveUp(state, "more hosts share a different configuration than share this host's");
+  const lost = loseLease(state, "more hosts share a different configuration than share this host's");
   const attempt = state.attempt + 1;
   return {
     state: { ...lost.state, attempt, phase: { kind: 'writing', sentAt: now } },
@@ -407,12 +407,15 @@ function release(attempt: number, record: LeaseRecord): LeaseEffect {
 }
 
 /** This host has released the Lease, and continues as a candidate. */
-function released(state: LeaseState, record: LeaseRecord, now: Instant): LeaseStep {
-  const phase = { kind: 'waiting', until: after(now, STAND_BACK_POLL_MS) } as const;
-  return { state: { ...observe(state, record, now), unsure: false, conflicts: 0, phase }, effects: [] };
+function onReleased(state: LeaseState, record: LeaseRecord, now: Instant): LeaseStep {
+  const phase = { kind: 'waiting', until: after(now, DEFER_POLL_MS) } as const;
+  return {
+    state: { ...observe(state, record, now), isWriteUncertain: false, conflicts: 0, phase },
+    effects: [],
+  };
 }
 
-function giveUp(state: LeaseState, why: string): LeaseStep {
+function loseLease(state: LeaseState, why: string): LeaseStep {
   const fields = { lease: LEASE_NAME, identity: state.identity, why };
   return {
     state: { ...state, holdsUntil: undefined, heldSince: undefined },
@@ -421,37 +424,37 @@ function giveUp(state: LeaseState, why: string): LeaseStep {
 }
 
 function wait(state: LeaseState, now: Instant, random: Random): LeaseStep {
-  const pollAt = after(now, (state.isMissed ? RETRY_MS : CANDIDATE_MS) * (1 + JITTER * random()));
+  const pollAt = after(now, (state.isHolderLost ? RETRY_MS : CANDIDATE_POLL_MS) * (1 + JITTER * random()));
   const { record, since } = state.observed ?? { record: undefined, since: now };
-  const expiresAt = after(since, (record?.durationMs ?? LEASE_DURATION_MS) + EXPIRY_SPREAD_MS * random());
+  const expiresAt = after(since, (record?.durationMs ?? LEASE_DURATION_MS) + EXPIRY_JITTER_MS * random());
   const phase = { kind: 'waiting', until: earliest(pollAt, expiresAt) } as const;
-  return { state: { ...state, unsure: false, phase }, effects: [] };
+  return { state: { ...state, isWriteUncertain: false, phase }, effects: [] };
 }
 
-function takeFree(
+function acquireFree(
   state: LeaseState,
   freeAt: Instant,
-  { standsBack, isOutvoted }: Extract<LeaseEvent, { kind: 'read' }>,
+  { shouldDefer, isOutvoted }: Extract<LeaseEvent, { kind: 'read' }>,
   now: Instant,
 ): LeaseStep {
   const outvoted = isOutvoted?.() === true;
-  const backMs = outvoted ? OUTVOTED_MS : standsBack?.() === true ? STAND_BACK_MS : 0;
-  const takeAt = after(freeAt, backMs);
-  if (now >= takeAt)
+  const deferMs = outvoted ? OUTVOTED_DEFER_MS : shouldDefer?.() === true ? DEFER_MS : 0;
+  const acquireAt = after(freeAt, deferMs);
+  if (now >= acquireAt)
     return write({ ...state, keepsUntil: outvoted ? after(now, OUTVOTED_KEEP_MS) : undefined }, now);
   // Poll again soon, because the reason to defer may end earlier.
-  const until = earliest(takeAt, after(now, STAND_BACK_POLL_MS));
+  const until = earliest(acquireAt, after(now, DEFER_POLL_MS));
   return { state: { ...state, phase: { kind: 'waiting', until } }, effects: [] };
 }
 
-function onMissed(state: LeaseState, name: string | undefined, now: Instant, random: Random): LeaseStep {
+function onHostLost(state: LeaseState, name: string | undefined, now: Instant, random: Random): LeaseStep {
   const { phase, observed, holdsUntil, error } = state;
   const isHolder = name === undefined || name === observed?.record.holder;
   if (holdsUntil !== undefined || !isHolder) return { state, effects: [] };
-  const missed = { ...state, isMissed: true };
+  const missed = { ...state, isHolderLost: true };
   // Do not shorten the backoff after a failure, because the server may be overloaded.
   if (phase.kind !== 'waiting' || error !== undefined) return { state: missed, effects: [] };
-  const until = earliest(phase.until, after(now, MISSED_SPREAD_MS * random()));
+  const until = earliest(phase.until, after(now, RECHECK_JITTER_MS * random()));
   return { state: { ...missed, phase: { kind: 'waiting', until } }, effects: [] };
 }
 
@@ -459,12 +462,12 @@ function onMissed(state: LeaseState, name: string | undefined, now: Instant, ran
 function onRecovered(state: LeaseState, now: Instant, random: Random): LeaseStep {
   const { phase, error } = state;
   if (phase.kind !== 'waiting' || error === undefined) return { state, effects: [] };
-  const until = earliest(phase.until, after(now, MISSED_SPREAD_MS * random()));
-  return { state: { ...state, refusals: 0, phase: { kind: 'waiting', until } }, effects: [] };
+  const until = earliest(phase.until, after(now, RECHECK_JITTER_MS * random()));
+  return { state: { ...state, denials: 0, phase: { kind: 'waiting', until } }, effects: [] };
 }
 
 function onStopped(state: LeaseState, now: Instant): LeaseStep {
-  const held = holdsLease(state, now);
+  const wasHolder = holdsLease(state, now);
   const attempt = state.attempt + 1;
   const record = state.observed?.record;
   const stopped: LeaseState = {
@@ -474,7 +477,7 @@ function onStopped(state: LeaseState, now: Instant): LeaseStep {
     heldSince: undefined,
     phase: { kind: 'stopped' },
   };
-  if (!held || record === undefined) return { state: stopped, effects: [] };
+  if (!wasHolder || record === undefined) return { state: stopped, effects: [] };
   return { state: stopped, effects: [release(attempt, record), { kind: 'notify' }] };
 }
 

@@ -27,7 +27,7 @@ export type SavedNodes = {
 
 export const NO_NODES: SavedNodes = { labels: undefined, networkUnavailable: [], deleted: [] };
 
-type Recreated = { readonly lacking: Labels; readonly until: Instant };
+type Recreated = { readonly missingLabels: Labels; readonly until: Instant };
 
 export class NodeMemory {
   #labels: LabelsByName | undefined;
@@ -51,14 +51,17 @@ export class NodeMemory {
   update(nodes: ReadonlyMap<string, Node>, isCurrent: boolean, now: Instant): void {
     const recreated = new Map<string, Recreated>();
     const listed = Array.from(nodes.values(), ({ name, labels = {} }) => {
-      const before = this.#deleted.has(name)
-        ? { lacking: this.#labels?.get(name) ?? {}, until: after(now, RELABEL_MS) }
+      const previous = this.#deleted.has(name)
+        ? { missingLabels: this.#labels?.get(name) ?? {}, until: after(now, RELABEL_MS) }
         : this.#recreated.get(name);
-      if (before === undefined || (isCurrent && now >= before.until)) return { name, labels };
-      const lacking = Object.entries(before.lacking).filter(([key]) => !Object.hasOwn(labels, key));
-      const until = now < before.until ? before.until : after(now, RELABEL_MS);
-      if (lacking.length > 0) recreated.set(name, { lacking: Object.fromEntries(lacking), until });
-      return { name, labels: { ...Object.fromEntries(lacking), ...labels } };
+      if (previous === undefined || (isCurrent && now >= previous.until)) return { name, labels };
+      const missingLabels = Object.entries(previous.missingLabels).filter(
+        ([key]) => !Object.hasOwn(labels, key),
+      );
+      const until = now < previous.until ? previous.until : after(now, RELABEL_MS);
+      if (missingLabels.length > 0)
+        recreated.set(name, { missingLabels: Object.fromEntries(missingLabels), until });
+      return { name, labels: { ...Object.fromEntries(missingLabels), ...labels } };
     });
     const missing = [...(this.#labels ?? [])].filter(([name]) => !nodes.has(name));
     const deleted = missing.slice(0, MAX_DELETED_NODES).map(([name, labels]) => ({ name, labels }));

@@ -18,15 +18,15 @@ import type { Labels } from '../lib/label-selector.ts';
 import { CLUSTER_SERVICE } from './cluster-identity.ts';
 import { isIgnoredByKubeProxy } from './proxy-labels.ts';
 import {
+  enumOf,
   epochMsOf,
+  fullListOf,
+  integerOf,
   listOf,
   type RawRecord,
   recordOf,
   shortTextOf,
   textOf,
-  wholeListOf,
-  wholeOf,
-  wordOf,
 } from './raw.ts';
 import {
   ALLOCATED,
@@ -38,7 +38,7 @@ import {
   type EndpointSlice,
   type Ingress,
   isReleased,
-  MOST_UNKNOWN_ANNOTATIONS,
+  MAX_UNKNOWN_ANNOTATIONS,
   type Namespace,
   type Node,
   type NodeName,
@@ -55,29 +55,29 @@ export type Item<Value> = {
 };
 
 /** Kubernetes' limits on names (RFC 1123), then lbd's limits for lists that Kubernetes does not bound. */
-const LONGEST_NAME = 253;
-const LONGEST_CLASS = 317;
-const LONGEST_ADDRESS = 64;
-const LONGEST_ANNOTATION = 1_024;
-const LONGEST_LABEL = 63;
+const MAX_NAME_LENGTH = 253;
+const MAX_KEY_LENGTH = 317;
+const MAX_IP_LENGTH = 64;
+const MAX_ANNOTATION_LENGTH = 1_024;
+const MAX_LABEL_LENGTH = 63;
 /** All ports of three protocols. None may be dropped, because it could conflict with another Service on a shared VIP. */
-const MOST_PORTS = 3 * 65_535;
-const MOST_INGRESS = 64;
-const MOST_EXTERNAL_IPS = 64;
-const MOST_ENDPOINTS = 1_000;
-const MOST_SLICE_PORTS = 100;
-const MOST_SOURCE_RANGES = 256;
-const LONGEST_MANAGER = 128;
+const MAX_PORTS = 3 * 65_535;
+const MAX_INGRESS = 64;
+const MAX_EXTERNAL_IPS = 64;
+const MAX_ENDPOINTS = 1_000;
+const MAX_SLICE_PORTS = 100;
+const MAX_SOURCE_RANGES = 256;
+const MAX_MANAGER_LENGTH = 128;
 /** The maximum length of a condition's message. */
-export const LONGEST_MESSAGE = 1_024;
-const MOST_NODE_ADDRESSES = 64;
+export const MAX_MESSAGE_LENGTH = 1_024;
+const MAX_NODE_ADDRESSES = 64;
 
 /** The IPv4-mapped IPv6 addresses (RFC 4291 2.5.5.2). */
 const IPV4_MAPPED: Prefix = { network: '::ffff:0:0' as Ip, length: 96 };
 
 const ANNOTATION_PREFIX = 'lbd.io/';
 /** lbd's name in metadata.managedFields, which the API server derives from the `User-Agent`. */
-const OWN_MANAGER = 'lbd';
+const LBD_FIELD_MANAGER = 'lbd';
 const SERVICE_NAME_LABEL = 'kubernetes.io/service-name';
 const MANAGED_BY_LABEL = 'endpointslice.kubernetes.io/managed-by';
 const SLICE_CONTROLLER = 'endpointslice-controller.k8s.io';
@@ -100,11 +100,12 @@ export function serviceItem(raw: unknown): Item<Service> | undefined {
   const identity = identityOf(object, true);
   if (identity === undefined) return undefined;
   const service = serviceFrom(object, identity);
-  const kept = !isReleased(service) || service.conditions !== undefined || service.externalIps !== undefined;
+  const isNeeded =
+    !isReleased(service) || service.conditions !== undefined || service.externalIps !== undefined;
   return {
     key: identity.key,
     resourceVersion: identity.resourceVersion,
-    value: kept ? service : undefined,
+    value: isNeeded ? service : undefined,
   };
 }
 
@@ -114,7 +115,7 @@ function serviceFrom(object: RawRecord, identity: Identity): Service {
   const status = recordOf(recordOf(object['status'])['loadBalancer']);
   const conditions = conditionsOf(recordOf(object['status'])['conditions']);
   const labels = labelsOf(metadata['labels']);
-  const externalIps = ipsOf(listOf(spec['externalIPs'], MOST_EXTERNAL_IPS));
+  const externalIps = ipsOf(listOf(spec['externalIPs'], MAX_EXTERNAL_IPS));
   return {
     key: identity.key as ServiceKey,
     namespace: identity.namespace,
@@ -124,52 +125,52 @@ function serviceFrom(object: RawRecord, identity: Identity): Service {
     createdAt: epochMsOf(metadata['creationTimestamp']) ?? 0,
     deleting: typeof metadata['deletionTimestamp'] === 'string',
     ...foreignFinalizersOf(metadata),
-    type: wordOf(spec['type'], SERVICE_TYPES) ?? textOf(spec['type'], 64) ?? 'ClusterIP',
-    loadBalancerClass: textOf(spec['loadBalancerClass'], LONGEST_CLASS),
-    loadBalancerIp: textOf(spec['loadBalancerIP'], LONGEST_ADDRESS) || undefined,
+    type: enumOf(spec['type'], SERVICE_TYPES) ?? textOf(spec['type'], 64) ?? 'ClusterIP',
+    loadBalancerClass: textOf(spec['loadBalancerClass'], MAX_KEY_LENGTH),
+    loadBalancerIp: textOf(spec['loadBalancerIP'], MAX_IP_LENGTH) || undefined,
     ...(externalIps.length === 0 ? {} : { externalIps }),
-    externalTrafficPolicy: wordOf(spec['externalTrafficPolicy'], TRAFFIC_POLICIES) ?? 'Cluster',
-    healthCheckNodePort: wholeOf(spec['healthCheckNodePort'], 1, 65_535),
+    externalTrafficPolicy: enumOf(spec['externalTrafficPolicy'], TRAFFIC_POLICIES) ?? 'Cluster',
+    healthCheckNodePort: integerOf(spec['healthCheckNodePort'], 1, 65_535),
     ...sourceRangesOf(spec['loadBalancerSourceRanges']),
     ...(spec['sessionAffinity'] === 'ClientIP' ? { isSticky: true } : {}),
     ...(Object.keys(recordOf(spec['selector'])).length > 0 ? { hasSelector: true } : {}),
     ipFamilies: wordsOf(spec['ipFamilies'], IP_FAMILIES, 2),
-    ipFamilyPolicy: wordOf(spec['ipFamilyPolicy'], FAMILY_POLICIES) ?? 'SingleStack',
+    ipFamilyPolicy: enumOf(spec['ipFamilyPolicy'], FAMILY_POLICIES) ?? 'SingleStack',
     ports: portsOf(spec['ports']),
     ...(labels === undefined ? {} : { labels }),
     annotations: annotationsOf(metadata['annotations']),
-    ingress: listOf(status['ingress'], MOST_INGRESS).map(ingressOf),
+    ingress: listOf(status['ingress'], MAX_INGRESS).map(ingressOf),
     ...ingressManagerOf(metadata['managedFields']),
     ...(conditions === undefined ? {} : { conditions }),
   };
 }
 
 export function foreignFinalizersOf(metadata: RawRecord): Pick<Service, 'foreignFinalizers'> {
-  const all = wholeListOf(metadata['finalizers']);
+  const all = fullListOf(metadata['finalizers']);
   const foreignFinalizers = FOREIGN_FINALIZERS.filter((name) => all.includes(name));
   return foreignFinalizers.length === 0 ? {} : { foreignFinalizers };
 }
 
 function conditionsOf(raw: unknown): Conditions | undefined {
-  const entries = wholeListOf(raw).map(recordOf);
-  const known = [ALLOCATED, ANNOUNCED, EGRESS].flatMap((type) => {
+  const entries = fullListOf(raw).map(recordOf);
+  const parsed = [ALLOCATED, ANNOUNCED, EGRESS].flatMap((type) => {
     const entry = entries.find((each) => each['type'] === type);
     if (entry === undefined) return [];
-    const status = wordOf(entry['status'], CONDITION_STATUSES) ?? 'Unknown';
-    const reason = textOf(entry['reason'], LONGEST_NAME) ?? '';
-    return [[type, { status, reason, message: textOf(entry['message'], LONGEST_MESSAGE) ?? '' }]];
+    const status = enumOf(entry['status'], CONDITION_STATUSES) ?? 'Unknown';
+    const reason = textOf(entry['reason'], MAX_NAME_LENGTH) ?? '';
+    return [[type, { status, reason, message: textOf(entry['message'], MAX_MESSAGE_LENGTH) ?? '' }]];
   });
-  return known.length === 0 ? undefined : (Object.fromEntries(known) as Conditions);
+  return parsed.length === 0 ? undefined : (Object.fromEntries(parsed) as Conditions);
 }
 
 function ingressManagerOf(managedFields: unknown): Pick<Service, 'ingressManager' | 'isIngressOwn'> {
   let isIngressOwn = false;
-  for (const entry of wholeListOf(managedFields).map(recordOf)) {
+  for (const entry of fullListOf(managedFields).map(recordOf)) {
     if (entry['subresource'] !== 'status') continue;
     const fields = recordOf(recordOf(recordOf(entry['fieldsV1'])['f:status'])['f:loadBalancer']);
-    const manager = textOf(entry['manager'], LONGEST_MANAGER);
+    const manager = textOf(entry['manager'], MAX_MANAGER_LENGTH);
     if (!('f:ingress' in fields) || manager === undefined) continue;
-    if (manager !== OWN_MANAGER) return { ingressManager: manager };
+    if (manager !== LBD_FIELD_MANAGER) return { ingressManager: manager };
     isIngressOwn = true;
   }
   return isIngressOwn ? { isIngressOwn } : {};
@@ -177,12 +178,12 @@ function ingressManagerOf(managedFields: unknown): Pick<Service, 'ingressManager
 
 function portsOf(raw: unknown): readonly ServicePort[] {
   const ports: ServicePort[] = [];
-  for (const entry of listOf(raw, MOST_PORTS)) {
+  for (const entry of listOf(raw, MAX_PORTS)) {
     const record = recordOf(entry);
-    const port = wholeOf(record['port'], 1, 65_535);
-    const nodePort = wholeOf(record['nodePort'], 1, 65_535);
-    const protocol = wordOf(record['protocol'], PROTOCOLS) ?? 'TCP';
-    const name = shortTextOf(record['name'], LONGEST_LABEL);
+    const port = integerOf(record['port'], 1, 65_535);
+    const nodePort = integerOf(record['nodePort'], 1, 65_535);
+    const protocol = enumOf(record['protocol'], PROTOCOLS) ?? 'TCP';
+    const name = shortTextOf(record['name'], MAX_LABEL_LENGTH);
     if (port === undefined) continue;
     ports.push({
       ...(name ? { name } : {}),
@@ -196,16 +197,16 @@ function portsOf(raw: unknown): readonly ServicePort[] {
 
 /** Parses all source ranges or none: from a partial list, lbd could conclude that the other family is open to all clients. */
 function sourceRangesOf(raw: unknown): Pick<Service, 'sourceRanges'> {
-  const { length } = wholeListOf(raw);
+  const { length } = fullListOf(raw);
   if (length === 0) return {};
-  const ranges = listOf(raw, MOST_SOURCE_RANGES).flatMap((entry) => sourceRangeOf(entry) ?? []);
+  const ranges = listOf(raw, MAX_SOURCE_RANGES).flatMap((entry) => sourceRangeOf(entry) ?? []);
   return { sourceRanges: ranges.length === length ? ranges : [] };
 }
 
 /** Parses as leniently as kube-proxy: allows spaces, host bits, leading zeros and IPv4-mapped IPv6 prefixes. */
 function sourceRangeOf(entry: unknown): Prefix | undefined {
   const [, address = '', bits] =
-    /^\s*(\S+)\/(\d{1,3})\s*$/.exec(shortTextOf(entry, LONGEST_ADDRESS) ?? '') ?? [];
+    /^\s*(\S+)\/(\d{1,3})\s*$/.exec(shortTextOf(entry, MAX_IP_LENGTH) ?? '') ?? [];
   const ip = parseIp(address.includes(':') ? address : address.replaceAll(/\b0+(?=\d)/g, ''));
   if (ip === undefined || Number(bits) > FAMILY_BITS[familyOf(ip)]) return undefined;
   const range = prefixOf(ip, Number(bits));
@@ -218,9 +219,9 @@ function sourceRangeOf(entry: unknown): Prefix | undefined {
 function ingressOf(raw: unknown): Ingress {
   const record = recordOf(raw);
   return {
-    ip: textOf(record['ip'], LONGEST_ADDRESS),
-    hostname: textOf(record['hostname'], LONGEST_NAME),
-    ipMode: wordOf(record['ipMode'], ['VIP', 'Proxy'] as const) ?? textOf(record['ipMode'], 32),
+    ip: textOf(record['ip'], MAX_IP_LENGTH),
+    hostname: textOf(record['hostname'], MAX_NAME_LENGTH),
+    ipMode: enumOf(record['ipMode'], ['VIP', 'Proxy'] as const) ?? textOf(record['ipMode'], 32),
   };
 }
 
@@ -228,14 +229,14 @@ const NO_ANNOTATIONS: Readonly<Record<string, string>> = Object.freeze({});
 
 function annotationsOf(raw: unknown): Readonly<Record<string, string>> {
   const kept: [string, string][] = [];
-  let unknown = 0;
+  let unknownCount = 0;
   for (const [name, value] of Object.entries(recordOf(raw))) {
-    const isRead = KNOWN_ANNOTATION_NAMES.has(name);
-    if (!isRead && (unknown === MOST_UNKNOWN_ANNOTATIONS || !isOwnAnnotation(name))) continue;
-    const text = textOf(value, LONGEST_ANNOTATION);
+    const isKnown = KNOWN_ANNOTATION_NAMES.has(name);
+    if (!isKnown && (unknownCount === MAX_UNKNOWN_ANNOTATIONS || !isOwnAnnotation(name))) continue;
+    const text = textOf(value, MAX_ANNOTATION_LENGTH);
     if (text === undefined) continue;
     kept.push([name, text]);
-    if (!isRead) unknown += 1;
+    if (!isKnown) unknownCount += 1;
   }
   return kept.length === 0 ? NO_ANNOTATIONS : Object.fromEntries(kept);
 }
@@ -243,19 +244,19 @@ function annotationsOf(raw: unknown): Readonly<Record<string, string>> {
 /** Keeps all labels without a limit, because a selector may require any of them or its absence. */
 export function labelsOf(raw: unknown): Labels | undefined {
   const labels = Object.entries(recordOf(raw)).filter(
-    ([name, value]) => name.length <= LONGEST_CLASS && isLabelValue(value),
+    ([name, value]) => name.length <= MAX_KEY_LENGTH && isLabelValue(value),
   );
   return labels.length === 0 ? undefined : (Object.fromEntries(labels) as Labels);
 }
 
 function isLabelValue(value: unknown): boolean {
-  return typeof value === 'string' && value.length <= LONGEST_LABEL;
+  return typeof value === 'string' && value.length <= MAX_LABEL_LENGTH;
 }
 
 /** Ignores case, because Kubernetes accepts capital letters in an annotation's prefix. */
 function isOwnAnnotation(name: string): boolean {
   return (
-    name.length <= LONGEST_CLASS &&
+    name.length <= MAX_KEY_LENGTH &&
     name.slice(0, ANNOTATION_PREFIX.length).toLowerCase() === ANNOTATION_PREFIX
   );
 }
@@ -271,7 +272,7 @@ export function namespaceItem(raw: unknown): Item<Namespace> | undefined {
 
 /** The ConfigMap key that holds lbd's configuration. */
 export const CONFIG_KEY = 'lbd.toml';
-const IGNORED_ENTRIES_MAX = 10;
+const MAX_IGNORED_KEYS = 10;
 
 export function configMapItem(raw: unknown): Item<ConfigMap> | undefined {
   const object = recordOf(raw);
@@ -282,7 +283,7 @@ export function configMapItem(raw: unknown): Item<ConfigMap> | undefined {
   const ignored = [
     ...Object.keys(recordOf(object['data'])).filter((entry) => entry !== CONFIG_KEY),
     ...Object.keys(recordOf(object['binaryData'])).map((entry) => `binaryData.${entry}`),
-  ].slice(0, IGNORED_ENTRIES_MAX);
+  ].slice(0, MAX_IGNORED_KEYS);
   const uid = uidOf(raw) ?? '';
   return {
     key,
@@ -306,7 +307,7 @@ export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSli
   const isPlaceholder = isCiliumPlaceholder(object);
   // Some Cilium versions omit the label, and name the slice after its Service.
   const service = shortTextOf(labels[SERVICE_NAME_LABEL] ?? (isPlaceholder ? identity.name : undefined), 63);
-  const isOfServer = identity.key === CLUSTER_SERVICE;
+  const isApiServerSlice = identity.key === CLUSTER_SERVICE;
   // The EndpointSlice controller reverts edits to its slices, except in a deleted slice that a finalizer keeps.
   const isDeleting = typeof recordOf(object['metadata'])['deletionTimestamp'] === 'string';
   const isMaintained = labels[MANAGED_BY_LABEL] === SLICE_CONTROLLER && !isDeleting;
@@ -318,9 +319,9 @@ export function endpointSliceItem(raw: unknown, node?: string): Item<EndpointSli
       namespace: identity.namespace,
       name: identity.name,
       service: service === undefined ? undefined : serviceKey(identity.namespace, service),
-      addressType: wordOf(object['addressType'], ADDRESS_TYPES) ?? textOf(object['addressType'], 32) ?? '',
+      addressType: enumOf(object['addressType'], ADDRESS_TYPES) ?? textOf(object['addressType'], 32) ?? '',
       endpoints: endpointsOf(object['endpoints']),
-      ...(isOfServer ? { addresses: addressesOfEndpoints(object['endpoints']) } : {}),
+      ...(isApiServerSlice ? { addresses: addressesOfEndpoints(object['endpoints']) } : {}),
       ...(pods.length === 0 ? {} : { pods }),
       ...(isPlaceholder ? { isCiliumPlaceholder: true } : targetsOf(object)),
     },
@@ -341,9 +342,9 @@ function isCiliumPlaceholder(slice: RawRecord): boolean {
  */
 function targetsOf(slice: RawRecord): Pick<EndpointSlice, 'ready' | 'ports'> {
   const labels = recordOf(recordOf(slice['metadata'])['labels']);
-  if (wordOf(slice['addressType'], IP_FAMILIES) === undefined || isIgnoredByKubeProxy(labels)) return {};
-  const ports = portsOf(listOf(slice['ports'], MOST_SLICE_PORTS));
-  const ready = listOf(slice['endpoints'], MOST_ENDPOINTS).flatMap((entry) => {
+  if (enumOf(slice['addressType'], IP_FAMILIES) === undefined || isIgnoredByKubeProxy(labels)) return {};
+  const ports = portsOf(listOf(slice['ports'], MAX_SLICE_PORTS));
+  const ready = listOf(slice['endpoints'], MAX_ENDPOINTS).flatMap((entry) => {
     const { node, ready: isReady } = endpointOf(recordOf(entry));
     return isReady ? addressesOfEndpoints([entry]).map((ip) => ({ ip, node })) : [];
   });
@@ -351,26 +352,29 @@ function targetsOf(slice: RawRecord): Pick<EndpointSlice, 'ready' | 'ports'> {
 }
 
 function podsOn(node: string | undefined, raw: unknown): readonly Ip[] {
-  const here = listOf(raw, MOST_ENDPOINTS).filter((endpoint) => recordOf(endpoint)['nodeName'] === node);
-  return node === undefined ? [] : addressesOfEndpoints(here);
+  const onNode = listOf(raw, MAX_ENDPOINTS).filter((endpoint) => recordOf(endpoint)['nodeName'] === node);
+  return node === undefined ? [] : addressesOfEndpoints(onNode);
 }
 
 function addressesOfEndpoints(raw: unknown): readonly Ip[] {
-  const endpoints = listOf(raw, MOST_ENDPOINTS).map(recordOf);
+  const endpoints = listOf(raw, MAX_ENDPOINTS).map(recordOf);
   return ipsOf(endpoints.flatMap((endpoint) => listOf(endpoint['addresses'], 1)));
 }
 
 function ipsOf(texts: readonly unknown[]): readonly Ip[] {
-  return texts.flatMap((text) => parseIp(shortTextOf(text, LONGEST_ADDRESS) ?? '') ?? []);
+  return texts.flatMap((text) => parseIp(shortTextOf(text, MAX_IP_LENGTH) ?? '') ?? []);
 }
 
 function endpointsOf(raw: unknown): readonly Endpoint[] {
   const distinct = new Map<string, Endpoint>();
-  for (const entry of listOf(raw, MOST_ENDPOINTS)) {
+  for (const entry of listOf(raw, MAX_ENDPOINTS)) {
     const endpoint = endpointOf(recordOf(entry));
     const digest = `${endpoint.node ?? ''} ${endpoint.ready} ${endpoint.serving} ${endpoint.terminating}`;
-    const known = distinct.get(digest);
-    distinct.set(digest, known === undefined ? endpoint : { ...known, count: (known.count ?? 1) + 1 });
+    const existing = distinct.get(digest);
+    distinct.set(
+      digest,
+      existing === undefined ? endpoint : { ...existing, count: (existing.count ?? 1) + 1 },
+    );
   }
   return [...distinct.values()];
 }
@@ -379,7 +383,7 @@ function endpointsOf(raw: unknown): readonly Endpoint[] {
 function endpointOf(record: RawRecord): Endpoint {
   const conditions = recordOf(record['conditions']);
   return {
-    node: shortTextOf(record['nodeName'], LONGEST_NAME) as NodeName | undefined,
+    node: shortTextOf(record['nodeName'], MAX_NAME_LENGTH) as NodeName | undefined,
     ready: conditions['ready'] !== false,
     serving: conditions['serving'] !== false,
     terminating: conditions['terminating'] === true,
@@ -397,7 +401,7 @@ export function nodeItem(raw: unknown): Item<Node> | undefined {
   const hasCalico = CALICO_ANNOTATIONS.some((name) => Object.hasOwn(annotations, name));
   const podNetworks = podNetworksOf(recordOf(object['spec']));
   const labels = labelsOf(recordOf(object['metadata'])['labels']);
-  const conditions = wholeListOf(status['conditions']).map(recordOf);
+  const conditions = fullListOf(status['conditions']).map(recordOf);
   const isTrue = (type: string) =>
     conditions.some((entry) => entry['type'] === type && entry['status'] === 'True');
   return {
@@ -414,7 +418,7 @@ export function nodeItem(raw: unknown): Item<Node> | undefined {
       ready: isTrue('Ready'),
       ...(bootId === undefined ? {} : { bootId }),
       networkUnavailable: isTrue('NetworkUnavailable'),
-      isOutOfService: wholeListOf(recordOf(object['spec'])['taints'])
+      isOutOfService: fullListOf(recordOf(object['spec'])['taints'])
         .map(recordOf)
         .some(({ key }) => key === OUT_OF_SERVICE_TAINT),
     },
@@ -424,18 +428,18 @@ export function nodeItem(raw: unknown): Item<Node> | undefined {
 /** The API server accepts at most one pod CIDR per family. */
 function podNetworksOf(spec: RawRecord): readonly Prefix[] {
   return listOf(spec['podCIDRs'], 2).flatMap((text) => {
-    const prefix = parsePrefix(shortTextOf(text, LONGEST_ADDRESS) ?? '');
+    const prefix = parsePrefix(shortTextOf(text, MAX_IP_LENGTH) ?? '');
     return prefix.ok ? [prefix.value] : [];
   });
 }
 
 function addressesOf(raw: unknown, type: 'InternalIP' | 'ExternalIP'): readonly Ip[] {
-  return wholeListOf(raw)
+  return fullListOf(raw)
     .map(recordOf)
     .filter((address) => address['type'] === type)
-    .slice(0, MOST_NODE_ADDRESSES)
+    .slice(0, MAX_NODE_ADDRESSES)
     .flatMap((address) => {
-      const ip = parseIp(shortTextOf(address['address'], LONGEST_ADDRESS) ?? '');
+      const ip = parseIp(shortTextOf(address['address'], MAX_IP_LENGTH) ?? '');
       return ip === undefined ? [] : [ip];
     });
 }
@@ -466,7 +470,7 @@ function identityOf(object: RawRecord, namespaced: boolean): Identity | undefine
 }
 
 function nameOf(value: unknown): string | undefined {
-  const name = shortTextOf(value, LONGEST_NAME);
+  const name = shortTextOf(value, MAX_NAME_LENGTH);
   return name !== undefined && /^[a-z0-9]([-.a-z0-9]*[a-z0-9])?$/.test(name) ? name : undefined;
 }
 
@@ -481,5 +485,5 @@ export function serviceKey(namespace: string, name: string): ServiceKey {
 }
 
 function wordsOf<Word extends string>(raw: unknown, words: readonly Word[], limit: number): readonly Word[] {
-  return listOf(raw, limit).flatMap((entry) => wordOf(entry, words) ?? []);
+  return listOf(raw, limit).flatMap((entry) => enumOf(entry, words) ?? []);
 }

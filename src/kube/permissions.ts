@@ -40,18 +40,18 @@ const EVENTS = 'events.k8s.io';
 const NETWORKING = 'networking.k8s.io';
 
 export const PERMISSIONS: readonly Permission[] = [
-  everywhere('', 'services', 'list', 'find the Services of type LoadBalancer and their VIPs'),
-  everywhere('', 'services', 'watch', 'notice when a Service is created, changed or deleted'),
-  everywhere('', 'services/status', 'patch', 'write the VIPs of a Service to its status'),
-  everywhere(DISCOVERY, 'endpointslices', 'list', 'know which nodes have ready endpoints of a Service'),
-  everywhere(DISCOVERY, 'endpointslices', 'watch', 'notice when endpoints change'),
-  everywhere('', 'nodes', 'list', 'know which nodes are ready and may own VIPs'),
-  everywhere('', 'nodes', 'watch', 'notice when the readiness of a node changes'),
-  everywhere(EVENTS, 'events', 'create', 'show in "kubectl describe service" what lbd did and why', false),
-  everywhere(EVENTS, 'events', 'patch', 'count a repeated Event instead of creating a new one', false),
-  everywhere('', 'namespaces', 'list', "find the namespaces that match a pool's namespace_selector", false),
-  everywhere('', 'namespaces', 'watch', 'notice when namespace labels change', false),
-  everywhere(
+  clusterWide('', 'services', 'list', 'find the Services of type LoadBalancer and their VIPs'),
+  clusterWide('', 'services', 'watch', 'notice when a Service is created, changed or deleted'),
+  clusterWide('', 'services/status', 'patch', 'write the VIPs of a Service to its status'),
+  clusterWide(DISCOVERY, 'endpointslices', 'list', 'know which nodes have ready endpoints of a Service'),
+  clusterWide(DISCOVERY, 'endpointslices', 'watch', 'notice when endpoints change'),
+  clusterWide('', 'nodes', 'list', 'know which nodes are ready and may own VIPs'),
+  clusterWide('', 'nodes', 'watch', 'notice when the readiness of a node changes'),
+  clusterWide(EVENTS, 'events', 'create', 'show in "kubectl describe service" what lbd did and why', false),
+  clusterWide(EVENTS, 'events', 'patch', 'count a repeated Event instead of creating a new one', false),
+  clusterWide('', 'namespaces', 'list', "find the namespaces that match a pool's namespace_selector", false),
+  clusterWide('', 'namespaces', 'watch', 'notice when namespace labels change', false),
+  clusterWide(
     NETWORKING,
     'servicecidrs',
     'list',
@@ -70,29 +70,29 @@ export const PERMISSIONS: readonly Permission[] = [
     reason: 'renew its own token before it expires',
     isRequired: false,
   },
-  ofConfigMap(
+  onConfigMap(
     'get',
     'read the configuration of all hosts (config_map) at the first start, and for "lbctl check"',
   ),
-  ofConfigMap('list', 'read it while lbd runs'),
-  ofConfigMap('watch', 'notice when it changes'),
+  onConfigMap('list', 'read it while lbd runs'),
+  onConfigMap('watch', 'notice when it changes'),
 ];
 
 /** Needed only with `[egress]`. They have a separate role, so that reapplying the main role does not revoke them. */
 export const EGRESS_PERMISSIONS: readonly Permission[] = [
-  everywhere(
+  clusterWide(
     '',
     'pods',
     'list',
     'verify that a pod is in the namespace of the Service whose VIP is its egress IP',
     false,
   ),
-  everywhere('', 'pods', 'watch', 'notice when a pod gets or loses its IP', false),
+  clusterWide('', 'pods', 'watch', 'notice when a pod gets or loses its IP', false),
 ];
 export const EGRESS_ROLE = 'lbd-egress';
-export const GRANT_EGRESS = 'kubectl apply -f /usr/share/lbd/kubernetes/rbac-egress.yaml';
+export const GRANT_EGRESS_COMMAND = 'kubectl apply -f /usr/share/lbd/kubernetes/rbac-egress.yaml';
 
-function everywhere(
+function clusterWide(
   group: string,
   resource: string,
   verb: Permission['verb'],
@@ -106,7 +106,7 @@ function inLeaseNamespace(verb: Permission['verb'], name: string | undefined, re
   return { group: COORDINATION, resource: 'leases', verb, scope: 'lease', name, reason, isRequired: true };
 }
 
-function ofConfigMap(verb: Permission['verb'], reason: string): Permission {
+function onConfigMap(verb: Permission['verb'], reason: string): Permission {
   return {
     group: '',
     resource: 'configmaps',
@@ -160,9 +160,9 @@ export function accessRules(options: AccessOptions, granted = PERMISSIONS): read
   for (const permission of granted) {
     const { group, resource, scope, name } = permission;
     const key = JSON.stringify([group, resource, scope, name]);
-    const known = groups.get(key);
-    if (known === undefined) groups.set(key, [permission]);
-    else known.push(permission);
+    const existing = groups.get(key);
+    if (existing === undefined) groups.set(key, [permission]);
+    else existing.push(permission);
   }
   return [...groups.values()].map((permissions) => {
     const [first] = permissions;
@@ -199,8 +199,8 @@ export function accessManifests(options: AccessOptions): readonly Manifest[] {
     automountServiceAccountToken: false,
   };
   const roles = namespaces.flatMap((namespace) => {
-    const own = rules.filter((rule) => rule.namespace === namespace);
-    return roleManifests(options, ACCOUNT_NAME, namespace, own);
+    const namespaceRules = rules.filter((rule) => rule.namespace === namespace);
+    return roleManifests(options, ACCOUNT_NAME, namespace, namespaceRules);
   });
   const egress = roleManifests(options, EGRESS_ROLE, undefined, accessRules(options, EGRESS_PERMISSIONS));
   return [account, ...roles, ...(options.egress === true ? egress : [])];

@@ -7,28 +7,28 @@ import type { PodOwners } from './types.ts';
 
 export type Pod = { readonly namespace: string; readonly ips: readonly Ip[]; readonly isDeleting: boolean };
 
-const LONGEST_NAME = 253;
-const LONGEST_ADDRESS = 64;
+const MAX_NAME_LENGTH = 253;
+const MAX_IP_LENGTH = 64;
 /** The API server accepts one pod IP per family. */
-const MOST_IPS = 2;
+const MAX_POD_IPS = 2;
 
 /** Parses a Pod. Skips `hostNetwork` Pods, which have the node's IPs, and finished Pods, whose IPs the CNI may have reused. */
 export function podItem(raw: unknown): Item<Pod> | undefined {
   const object = recordOf(raw);
   const [metadata, status] = [recordOf(object['metadata']), recordOf(object['status'])];
-  const namespace = shortTextOf(metadata['namespace'], LONGEST_NAME);
-  const name = shortTextOf(metadata['name'], LONGEST_NAME);
+  const namespace = shortTextOf(metadata['namespace'], MAX_NAME_LENGTH);
+  const name = shortTextOf(metadata['name'], MAX_NAME_LENGTH);
   if (namespace === undefined || name === undefined) return undefined;
-  const ips = listOf(status['podIPs'], MOST_IPS).flatMap(
-    (entry) => parseIp(shortTextOf(recordOf(entry)['ip'], LONGEST_ADDRESS) ?? '') ?? [],
+  const ips = listOf(status['podIPs'], MAX_POD_IPS).flatMap(
+    (entry) => parseIp(shortTextOf(recordOf(entry)['ip'], MAX_IP_LENGTH) ?? '') ?? [],
   );
   const hasFinished = status['phase'] === 'Succeeded' || status['phase'] === 'Failed';
-  const isKept = ips.length > 0 && !hasFinished && recordOf(object['spec'])['hostNetwork'] !== true;
+  const ownsItsIps = ips.length > 0 && !hasFinished && recordOf(object['spec'])['hostNetwork'] !== true;
   const isDeleting = typeof metadata['deletionTimestamp'] === 'string';
   return {
     key: `${namespace}/${name}`,
     resourceVersion: resourceVersionOf(metadata) ?? '',
-    value: isKept ? { namespace, ips, isDeleting } : undefined,
+    value: ownsItsIps ? { namespace, ips, isDeleting } : undefined,
   };
 }
 
@@ -37,11 +37,11 @@ export function podItem(raw: unknown): Item<Pod> | undefined {
  * can keep forever. If two namespaces remain, the IP belongs to neither until kubelet updates the Pods.
  */
 export function podOwners(pods: Iterable<Pod>): PodOwners {
-  const named = Iterator.from(pods).flatMap((pod) => pod.ips.map((ip) => ({ ip, pod })));
+  const podIps = Iterator.from(pods).flatMap((pod) => pod.ips.map((ip) => ({ ip, pod })));
   const owners = new Map<Ip, string>();
-  for (const [ip, all] of Map.groupBy(named, (each) => each.ip)) {
-    const living = all.filter(({ pod }) => !pod.isDeleting);
-    const [only, another] = new Set((living.length > 0 ? living : all).map(({ pod }) => pod.namespace));
+  for (const [ip, all] of Map.groupBy(podIps, (each) => each.ip)) {
+    const livePods = all.filter(({ pod }) => !pod.isDeleting);
+    const [only, another] = new Set((livePods.length > 0 ? livePods : all).map(({ pod }) => pod.namespace));
     if (only !== undefined && another === undefined) owners.set(ip, only);
   }
   return owners;

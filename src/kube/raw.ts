@@ -2,13 +2,13 @@
 
 export type RawRecord = Readonly<Record<string, unknown>>;
 
-const NOTHING: RawRecord = Object.freeze({});
+const EMPTY_RECORD: RawRecord = Object.freeze({});
 
 /** Returns the value if it is an object, or else an empty object. */
 export function recordOf(value: unknown): RawRecord {
   return typeof value === 'object' && value !== null && !Array.isArray(value)
     ? (value as RawRecord)
-    : NOTHING;
+    : EMPTY_RECORD;
 }
 
 /** Returns the first `limit` elements, or an empty array if the value is not an array. */
@@ -18,14 +18,14 @@ export function listOf(value: unknown, limit: number): readonly unknown[] {
 }
 
 /** Like `listOf()` without a limit, for lists that are only searched and not stored. */
-export function wholeListOf(value: unknown): readonly unknown[] {
+export function fullListOf(value: unknown): readonly unknown[] {
   return Array.isArray(value) ? value : [];
 }
 
 /** Returns the string, truncated to `limit` characters with a final `…` if necessary. Undefined if the value is not a string. */
 export function textOf(value: unknown, limit: number): string | undefined {
   if (typeof value !== 'string') return undefined;
-  return value.length <= limit ? value : detached(`${value.slice(0, limit - 1)}…`);
+  return value.length <= limit ? value : copyString(`${value.slice(0, limit - 1)}…`);
 }
 
 /** Returns the value if it is a string of 1 to `limit` characters. */
@@ -34,19 +34,19 @@ export function shortTextOf(value: unknown, limit: number): string | undefined {
 }
 
 /** Returns the value if it is an integer from `low` to `high`. */
-export function wholeOf(value: unknown, low: number, high: number): number | undefined {
+export function integerOf(value: unknown, low: number, high: number): number | undefined {
   return typeof value === 'number' && Number.isInteger(value) && value >= low && value <= high
     ? value
     : undefined;
 }
 
 /** Returns the matching element of `words`, if any, so that equal strings are stored only once. */
-export function wordOf<Word extends string>(value: unknown, words: readonly Word[]): Word | undefined {
+export function enumOf<Word extends string>(value: unknown, words: readonly Word[]): Word | undefined {
   return words.find((word) => word === value);
 }
 
 /** Copies a string. A V8 slice of 13 or more characters would keep its whole source alive, such as a 1 MB annotation. */
-function detached(text: string): string {
+function copyString(text: string): string {
   return ` ${text}`.slice(1);
 }
 

@@ -1,15 +1,15 @@
 /** The API paths of the kinds of objects that lbctl creates and removes. */
 
-const CORE = '/api/v1';
-const RBAC = '/apis/rbac.authorization.k8s.io/v1';
+const CORE_API = '/api/v1';
+const RBAC_API = '/apis/rbac.authorization.k8s.io/v1';
 
 const RESOURCES = {
-  Service: [CORE, 'services'],
-  ServiceAccount: [CORE, 'serviceaccounts'],
-  ClusterRole: [RBAC, 'clusterroles'],
-  ClusterRoleBinding: [RBAC, 'clusterrolebindings'],
-  Role: [RBAC, 'roles'],
-  RoleBinding: [RBAC, 'rolebindings'],
+  Service: [CORE_API, 'services'],
+  ServiceAccount: [CORE_API, 'serviceaccounts'],
+  ClusterRole: [RBAC_API, 'clusterroles'],
+  ClusterRoleBinding: [RBAC_API, 'clusterrolebindings'],
+  Role: [RBAC_API, 'roles'],
+  RoleBinding: [RBAC_API, 'rolebindings'],
   Lease: ['/apis/coordination.k8s.io/v1', 'leases'],
   Event: ['/apis/events.k8s.io/v1', 'events'],
 } as const;
@@ -17,7 +17,7 @@ const RESOURCES = {
 export type Kind = keyof typeof RESOURCES;
 
 /** Returns the RBAC resource name and the API path: of a list if there is no name, and cluster-wide if there is no namespace. */
-export function locate(
+export function resourcePath(
   kind: Kind,
   { namespace, name }: { readonly namespace?: string | undefined; readonly name?: string } = {},
 ): { readonly resource: string; readonly path: string } {

@@ -38,10 +38,10 @@ export function statusPatch(
 
 function conditionEntries(service: Service, changes: ConditionChanges, at: string): readonly unknown[] {
   return Object.entries(changes).flatMap(([type, condition]): readonly unknown[] => {
-    const known = service.conditions?.[type as ConditionType];
-    if (condition === null) return known === undefined ? [] : [{ $patch: 'delete', type }];
+    const existing = service.conditions?.[type as ConditionType];
+    if (condition === null) return existing === undefined ? [] : [{ $patch: 'delete', type }];
     // Without `lastTransitionTime` in the patch, the API server keeps the existing value.
-    const isTransition = known?.status !== condition.status;
+    const isTransition = existing?.status !== condition.status;
     return [{ type, ...condition, ...(isTransition && { lastTransitionTime: at }) }];
   });
 }
@@ -50,17 +50,19 @@ function conditionEntries(service: Service, changes: ConditionChanges, at: strin
  * Whether only lbd's conditions changed, in a way that needs no reconciliation. A refusal does need one, because hosts then stop
  * keeping the Service's former VIPs. So does a new grant, for which other Services may be waiting.
  */
-export function isOfConditions({ before, after }: ServiceChange): boolean {
+export function isConditionsOnly({ before, after }: ServiceChange): boolean {
   if (before === undefined || after === undefined) return false;
   if (JSON.stringify(before.conditions) === JSON.stringify(after.conditions)) return false;
   if (mayChangeGrant(before, after)) return false;
   return isRefused(before) === isRefused(after) && withoutConditions(before) === withoutConditions(after);
 }
 
-/** The grant is the bracketed part of the `Allocated` message (`ipam/grant.ts`). */
+/** The grant is the bracketed part of the `AllocationRun` message (`ipam/grant.ts`). */
 function mayChangeGrant(before: Service, after: Service): boolean {
-  const [was, is] = [before, after].map(({ conditions }) => conditions?.[ALLOCATED]?.message);
-  return was !== undefined && was !== is && `${was}${is}`.includes(' [ports ');
+  const [oldMessage, newMessage] = [before, after].map(({ conditions }) => conditions?.[ALLOCATED]?.message);
+  return (
+    oldMessage !== undefined && oldMessage !== newMessage && `${oldMessage}${newMessage}`.includes(' [ports ')
+  );
 }
 
 function withoutConditions(service: Service): string {
@@ -68,7 +70,9 @@ function withoutConditions(service: Service): string {
 }
 
 /** `retry-without-mode`: the server rejects `ipMode`, which it does not know before Kubernetes 1.29. Most just ignore it. */
-export function patchVerdict(failure: ApiFailure): 'stale' | 'gone' | 'retry-without-mode' | 'failed' {
+export function classifyPatchFailure(
+  failure: ApiFailure,
+): 'stale' | 'gone' | 'retry-without-mode' | 'failed' {
   if (failure.status === 409) return 'stale';
   if (failure.status === 404) return 'gone';
   const invalid = failure.status === 422 || failure.status === 400;

@@ -9,7 +9,7 @@ import { suggestAddress } from './text/meant-address.ts';
 import { quote } from './text/quote.ts';
 
 /** VIPs per Service. A longer request is invalid, and further entries in a status are removed. */
-export const MOST_ADDRESSES = 16;
+export const MAX_SERVICE_VIPS = 16;
 /** Label requirements per annotation. Every host evaluates them for every node. */
 export const MAX_REQUIREMENTS = MAX_PREFERENCES;
 /** lbd truncates annotations that are slightly longer than this, and a truncated selector would match more nodes. */
@@ -35,8 +35,8 @@ export function parseAddresses(text: string): Result<readonly Ip[], string> {
     if (ip === undefined)
       return fail(`expected IP addresses separated by commas, got ${quote(part)}${addressHint(part)}`);
     addresses.add(ip);
-    if (addresses.size > MOST_ADDRESSES)
-      return fail(`expected at most ${MOST_ADDRESSES} addresses, got more`);
+    if (addresses.size > MAX_SERVICE_VIPS)
+      return fail(`expected at most ${MAX_SERVICE_VIPS} addresses, got more`);
   }
   return ok([...addresses]);
 }

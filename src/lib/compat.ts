@@ -36,23 +36,23 @@ export const DIALECTS: Readonly<Record<Compat[number], Dialect>> = {
   cilium: { classes: ['io.cilium/l2-announcer', 'io.cilium/bgp-control-plane'] },
 };
 
-const EGRESS_FOR_ALL = 'the egress IP applies to all traffic, except to the networks in [egress] inside';
-const NIC_OF_POOL = 'use a pool with "interfaces"';
-const OWN_DHCP_IDENTITY = 'lbd derives its own MAC and host name for DHCP, which "lbctl explain" shows';
+const EGRESS_ADVICE = 'the egress IP applies to all traffic, except to the networks in [egress] inside';
+const INTERFACE_ADVICE = 'use a pool with "interfaces"';
+const DHCP_IDENTITY_ADVICE = 'lbd derives its own MAC and host name for DHCP, which "lbctl explain" shows';
 
 /** kube-vip annotations that affect traffic and that lbd does not implement, with advice. Omits kube-vip's state and tuning. */
 const UNSUPPORTED_ANNOTATIONS: Readonly<Record<string, string>> = {
-  'kube-vip.io/egress-allowed-networks': EGRESS_FOR_ALL,
-  'kube-vip.io/egress-denied-networks': EGRESS_FOR_ALL,
-  'kube-vip.io/egress-destination-ports': EGRESS_FOR_ALL,
-  'kube-vip.io/egress-source-ports': EGRESS_FOR_ALL,
-  'kube-vip.io/egress-detect-api-server': EGRESS_FOR_ALL,
-  'kube-vip.io/egress-no-internal-traffic': EGRESS_FOR_ALL,
-  'kube-vip.io/serviceInterface': NIC_OF_POOL,
-  'kube-vip.io/serviceVLAN': `create the VLAN interface on the hosts, and ${NIC_OF_POOL}`,
-  'kube-vip.io/hwaddr': OWN_DHCP_IDENTITY,
-  'kube-vip.io/loadbalancerHostname': OWN_DHCP_IDENTITY,
-  'kube-vip.io/ddns': OWN_DHCP_IDENTITY,
+  'kube-vip.io/egress-allowed-networks': EGRESS_ADVICE,
+  'kube-vip.io/egress-denied-networks': EGRESS_ADVICE,
+  'kube-vip.io/egress-destination-ports': EGRESS_ADVICE,
+  'kube-vip.io/egress-source-ports': EGRESS_ADVICE,
+  'kube-vip.io/egress-detect-api-server': EGRESS_ADVICE,
+  'kube-vip.io/egress-no-internal-traffic': EGRESS_ADVICE,
+  'kube-vip.io/serviceInterface': INTERFACE_ADVICE,
+  'kube-vip.io/serviceVLAN': `create the VLAN interface on the hosts, and ${INTERFACE_ADVICE}`,
+  'kube-vip.io/hwaddr': DHCP_IDENTITY_ADVICE,
+  'kube-vip.io/loadbalancerHostname': DHCP_IDENTITY_ADVICE,
+  'kube-vip.io/ddns': DHCP_IDENTITY_ADVICE,
   'kube-vip.io/requestedIP': 'use lbd.io/addresses',
   'kube-vip.io/forwardUPNP': 'forward the ports on the router yourself',
   'kube-vip.io/leaseName': 'each VIP has its own owner, which lbd.io/prefer-nodes can influence',
@@ -63,13 +63,13 @@ const UNSUPPORTED_ANNOTATIONS: Readonly<Record<string, string>> = {
 
 /** Returns one warning that names all unsupported kube-vip annotations of a Service, if it has any. */
 export function unsupportedAnnotations(annotations: Readonly<Record<string, string>>): string | undefined {
-  const set = Object.entries(annotations).filter(
+  const present = Object.entries(annotations).filter(
     ([name, value]) => Object.hasOwn(UNSUPPORTED_ANNOTATIONS, name) && !/^\s*(false)?\s*$/i.test(value),
   );
-  if (set.length === 0) return undefined;
-  const names = set.map(([name]) => name).sort();
+  if (present.length === 0) return undefined;
+  const names = present.map(([name]) => name).sort();
   const groups = Map.groupBy(names, (name) => UNSUPPORTED_ANNOTATIONS[name]);
-  return `lbd ignores ${Array.from(groups, ([instead, group]) => `${group.join(', ')}: ${instead}`).join('; and ')}`;
+  return `lbd ignores ${Array.from(groups, ([advice, group]) => `${group.join(', ')}: ${advice}`).join('; and ')}`;
 }
 
 /** Other projects' annotations that have no lbd equivalent, but that lbd obeys or warns about. */
@@ -100,23 +100,23 @@ export function servedClasses({
 }
 
 /** The fields of a Service that decide whether lbd serves it. */
-type Served = {
+type ServiceFields = {
   readonly loadBalancerClass: string | undefined;
   readonly annotations: Readonly<Record<string, string>>;
 };
 
 /** The only place that decides whether lbd serves a Service. */
-export function isServed(service: Served, served: ServedClasses): boolean {
+export function isServed(service: ServiceFields, served: ServedClasses): boolean {
   return isServedClass(service, served) && ignoringAnnotation(service, served) === undefined;
 }
 
-export function isServedClass({ loadBalancerClass }: Served, served: ServedClasses): boolean {
+export function isServedClass({ loadBalancerClass }: ServiceFields, served: ServedClasses): boolean {
   return loadBalancerClass === served.loadBalancerClass || servedClasses(served).includes(loadBalancerClass);
 }
 
 /** Returns the name of the annotation that leaves the Service to another load balancer, if one is set. */
 export function ignoringAnnotation(
-  { annotations }: Pick<Served, 'annotations'>,
+  { annotations }: Pick<ServiceFields, 'annotations'>,
   { compat = [] }: ServedClasses,
 ): string | undefined {
   return compat

@@ -13,7 +13,7 @@ type Requirement = {
   /** The matching label values; undefined matches any value. */
   readonly values: readonly string[] | undefined;
   /** False negates the requirement: it matches if the label is absent or has another value. */
-  readonly isWanted: boolean;
+  readonly shouldMatch: boolean;
 };
 
 /** Label syntax, as in apimachinery's validation.IsQualifiedName() and IsValidLabelValue(). */
@@ -61,12 +61,13 @@ export function parseValidSelector(text: string): LabelSelector {
 
 function parseRequirement(text: string): Requirement | undefined {
   const [, negation, bareKey] = /^(!?)\s*([^\s=!(]+)$/.exec(text) ?? [];
-  if (bareKey !== undefined) return ifValid({ key: bareKey, values: undefined, isWanted: negation === '' });
+  if (bareKey !== undefined)
+    return ifValid({ key: bareKey, values: undefined, shouldMatch: negation === '' });
   const [, name, operator, value = ''] = /^([^\s=!(]+)\s*(==?|!=)\s*(\S*)$/.exec(text) ?? [];
-  if (name !== undefined) return ifValid({ key: name, values: [value], isWanted: operator !== '!=' });
+  if (name !== undefined) return ifValid({ key: name, values: [value], shouldMatch: operator !== '!=' });
   const [, key, set, list = ''] = /^([^\s=!(]+)\s+(in|notin)\s*\(([^()]*)\)$/.exec(text) ?? [];
   if (key === undefined) return undefined;
-  return ifValid({ key, values: list.split(',').map((each) => each.trim()), isWanted: set === 'in' });
+  return ifValid({ key, values: list.split(',').map((each) => each.trim()), shouldMatch: set === 'in' });
 }
 
 function ifValid(requirement: Requirement): Requirement | undefined {
@@ -75,7 +76,7 @@ function ifValid(requirement: Requirement): Requirement | undefined {
 }
 
 export function selects(selector: LabelSelector, labels: Labels): boolean {
-  return selector.every(({ key, values, isWanted: shouldMatch }) => {
+  return selector.every(({ key, values, shouldMatch }) => {
     const value = Object.hasOwn(labels, key) ? labels[key] : undefined;
     const matches = value !== undefined && (values === undefined || values.includes(value));
     return matches === shouldMatch;

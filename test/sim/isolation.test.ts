@@ -166,25 +166,25 @@ test('an heir that is cut off for a moment, just as it has taken many addresses,
     const cluster = clusterAtRest({ seed, hosts: 3, addresses: 285, host: { lifetimeMs: 500 } });
     const { world, first } = cluster;
     const owner = ownerOf(world, first);
-    const heir = world.hosts.find((host) => host !== owner);
-    assert.ok(heir?.process !== undefined);
-    const count = (): number => [...heir.kernel.addresses()].length;
+    const standby = world.hosts.find((host) => host !== owner);
+    assert.ok(standby?.process !== undefined);
+    const count = (): number => [...standby.kernel.addresses()].length;
     const before = count();
     owner.powerOff();
     world.runUntil(() => count() > before, 500, 0.1);
-    world.lan.setPort(heir.port, { up: false });
-    heir.kernel.setLocked(true);
+    world.lan.setPort(standby.port, { up: false });
+    standby.kernel.setLocked(true);
     // The kernel answers at the moment in which the heir becomes isolated: its process stands still from just before it until
     // just after. For longer pauses, a host puts off calling itself isolated.
-    const isolatedAt = world.invariants.heardAt(heir) + heir.process.settings.isolationMs;
+    const isolatedAt = world.invariants.heardAt(standby) + standby.process.settings.isolationMs;
     world.run(isolatedAt - PAUSE_MS - world.now);
-    heir.stopProcess();
-    heir.kernel.setLocked(false);
+    standby.stopProcess();
+    standby.kernel.setLocked(false);
     world.run(PAUSE_MS + 0.1);
     taken += count() - before;
-    heir.continueProcess();
+    standby.continueProcess();
     world.run(60 * world.random());
-    world.lan.setPort(heir.port, { up: true });
+    world.lan.setPort(standby.port, { up: true });
     world.run(10_000);
     assert.equal(disagreement(cluster), undefined);
   });

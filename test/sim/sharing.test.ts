@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { searchOf, sharesOf } from '../../src/daemon/features/spread/buckets.ts';
+import { searchHopsOf, sharesOf } from '../../src/daemon/features/spread/buckets.ts';
 import { FormerSpreadHosts } from '../../src/daemon/features/spread/former-spread-hosts.ts';
-import { NearHosts, type Neighbour } from '../../src/daemon/features/spread/near-hosts.ts';
+import { type Neighbour, SubnetHosts } from '../../src/daemon/features/spread/near-hosts.ts';
 import { spreadHostsOf } from '../../src/daemon/features/spread/spread-plan.ts';
 import type { SpreadState } from '../../src/daemon/features/spread/tags.ts';
 import type { MemberName } from '../../src/election/types.ts';
@@ -40,9 +40,9 @@ const former = new WeakMap<object, FormerSpreadHosts>();
 /** The hosts with a share of an address, and those to search for a connection, as this host finds them; undefined while its lbd is dead. */
 function viewOf({ process, name }: SimHost, { now }: World): View | undefined {
   if (process === undefined) return undefined;
-  const near = new NearHosts(process.election, name as MemberName, () => false, instant(now));
-  const hosts = near.in(SUBNETS.data);
-  const obstacles = near.obstacles(SUBNETS.data, OWNER, TERMS);
+  const near = new SubnetHosts(process.election, name as MemberName, () => false, instant(now));
+  const hosts = near.inSubnet(SUBNETS.data);
+  const obstacles = near.blockers(SUBNETS.data, OWNER, TERMS);
   const { items, eligibility } = process.election.ownership.inspect();
   const [{ place } = assert.fail()] = items.values();
   const able = eligibility.spreadHosts(place, (other) => obstacles.get(other) !== 'no-node');
@@ -51,7 +51,7 @@ function viewOf({ process, name }: SimHost, { now }: World): View | undefined {
   former.set(process, earlier);
   return {
     sharers: hosts.filter((host) => sharers.has(host.name)),
-    searched: earlier.searched('subnet', hosts, able, instant(now)),
+    searched: earlier.hostsToSearch('subnet', hosts, able, instant(now)),
   };
 }
 
@@ -76,10 +76,10 @@ function isUp(host: SimHost | undefined): boolean {
 
 /** How often a packet is passed on until it is at `to`; more than `PASSES_MAX` if it never is. */
 function passes(world: World, from: SimHost, to: SimHost, bucket: number): number {
-  let at = hostAt(world, searchOf(viewOf(from, world)?.searched ?? []).first[bucket]);
+  let at = hostAt(world, searchHopsOf(viewOf(from, world)?.searched ?? []).first[bucket]);
   let count = 1;
   for (; at !== undefined && at !== to && count <= PASSES_MAX; count += 1)
-    at = hostAt(world, searchOf(viewOf(at, world)?.searched ?? []).next[bucket]);
+    at = hostAt(world, searchHopsOf(viewOf(at, world)?.searched ?? []).next[bucket]);
   return at === to ? count : PASSES_MAX + 1;
 }
 

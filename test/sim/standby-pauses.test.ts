@@ -42,13 +42,13 @@ describe('an heir that is paused briefly, again and again, while it takes over',
         const { world, ips } = cluster;
         const owner = ownerOf(world, cluster.first);
         const owned = ownedBy(cluster, owner);
-        const heir = heirOf(cluster, owner);
+        const standby = standbyOf(cluster, owner);
         owner.powerOff();
         let pauseMs = WITHIN_MS * world.random();
         for (let pause = 0; pause < PAUSES; pause++) {
-          world.queue.in(pauseMs, () => heir.stopProcess());
+          world.queue.in(pauseMs, () => standby.stopProcess());
           pauseMs += SHORTEST_MS + (LONGEST_MS - SHORTEST_MS) * world.random();
-          world.queue.in(pauseMs, () => heir.continueProcess());
+          world.queue.in(pauseMs, () => standby.continueProcess());
           pauseMs += 10 + 200 * world.random();
         }
         world.run(2_000);
@@ -62,10 +62,10 @@ describe('an heir that is paused briefly, again and again, while it takes over',
 });
 
 /** One of the hosts that are to take over the addresses of `owner`. */
-function heirOf({ world }: Cluster, owner: SimHost): SimHost {
+function standbyOf({ world }: Cluster, owner: SimHost): SimHost {
   const other = world.hosts.find((host) => host !== owner);
-  const names = other?.process?.election.ownership.heirsOf(owner.name as MemberName) ?? [];
-  const heir = world.hosts.find(({ name }) => [...names].includes(name as MemberName));
-  assert.ok(heir !== undefined, 'an heir');
-  return heir;
+  const names = other?.process?.election.ownership.standbysOf(owner.name as MemberName) ?? [];
+  const standby = world.hosts.find(({ name }) => [...names].includes(name as MemberName));
+  assert.ok(standby !== undefined, 'an heir');
+  return standby;
 }

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { VISITED_MAX } from '../../src/daemon/features/spread/spread-plan.ts';
+import { MAX_VISITED_HOSTS } from '../../src/daemon/features/spread/spread-plan.ts';
 import { LongConnections } from '../support/clients/long-connections.ts';
 import { Cluster } from '../support/cluster.ts';
 import type { LabHost } from '../support/lab/lab-host.ts';
@@ -114,7 +114,7 @@ describe('the shares of an active-active VIP follow node_selector and prefer_nod
 test('connections outlive label changes in a subnet with more hosts than a forwarded packet can visit', {
   skip: SKIP,
 }, async (context) => {
-  const lab = await SpreadLab.start({ hosts: VISITED_MAX + 6, toml: TOML });
+  const lab = await SpreadLab.start({ hosts: MAX_VISITED_HOSTS + 6, toml: TOML });
   context.after(() => lab.close());
   const { cluster } = lab;
   const pair = (index: number) => cluster.hosts.slice(2 * index, 2 * index + 2);

@@ -36,22 +36,22 @@ describe('of seven hosts', { skip: SKIP }, () => {
     const { ip, owner } = await cluster.serve({ name: 'web' });
     await cluster.settled();
     const { election } = await cluster.lbd(owner).status();
-    const heir = cluster.hosts.find(
+    const standby = cluster.hosts.find(
       ({ name }) => name === election?.owners.find((one) => one.ip === ip)?.heir,
     ) as LabHost;
     const clients = await cluster.watch(ip, { probeMs: 20 });
     const fromMs = labTimeMs();
     const segment = cluster.lab.segment();
-    await Promise.all([segment.disconnect(owner), segment.disconnect(heir)]);
+    await Promise.all([segment.disconnect(owner), segment.disconnect(standby)]);
     const taken = await clients.firstOther(macOf(owner), fromMs);
     await onNic(owner, ip, false);
-    await segment.connect(heir);
+    await segment.connect(standby);
     await segment.connect(owner);
     await cluster.joined();
     await cluster.settled();
     await sleep(500);
     assert.equal((await clients.stop(fromMs)).doubleMs, 0);
-    assert.notEqual(taken.mac, macOf(heir));
+    assert.notEqual(taken.mac, macOf(standby));
     assert.deepEqual(await cluster.holders(ip), [cluster.hostOf(taken.mac)]);
   });
 

@@ -75,8 +75,8 @@ test('a host that is not a node and has just started acquires a VIP only once it
   const toml = '[local]\nspread = true\n';
   const cluster = await Cluster.start({ hosts: 2, toml, others: ['n1'] });
   try {
-    const [owner, heir] = cluster.hosts;
-    assert.ok(owner && heir);
+    const [owner, standby] = cluster.hosts;
+    assert.ok(owner && standby);
     const node = cluster.lab.host('n1');
     await cluster.createNodes([node]);
     const proxies = await Nodes.start([node]);
@@ -86,8 +86,8 @@ test('a host that is not a node and has just started acquires a VIP only once it
     await waitFor(() => isSpreading(owner, ip), { describe: `the rules of ${owner.name}` });
     const connections = await LongConnections.open(cluster.client, ip, CONNECTIONS);
     // A drained host offers its addresses as soon as another host appears.
-    await Promise.all([cluster.drain(owner), cluster.startLbd(heir)]);
-    await waitFor(() => hasRules(heir, [ip]), { describe: `the rules of ${heir.name}` });
+    await Promise.all([cluster.drain(owner), cluster.startLbd(standby)]);
+    await waitFor(() => hasRules(standby, [ip]), { describe: `the rules of ${standby.name}` });
     await followOwner(cluster, ip, owner);
     await connections.closeAndAssert();
   } finally {

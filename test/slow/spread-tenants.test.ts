@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
-import { SERVICE_PORTS_MAX } from '../../src/daemon/features/spread/messages.ts';
+import { MAX_SERVICE_PORTS } from '../../src/daemon/features/spread/messages.ts';
 import type { LbdOptions } from '../support/lab/lab-lbd.ts';
 import { NO_RELEASED, OLDER_RELEASES, releasedBinary } from '../support/released.ts';
 import { SKIP } from '../support/scenario.ts';
@@ -44,7 +44,7 @@ describe('active-active beside the Service of another tenant', { skip: SKIP || N
   });
 
   test('hosts of 4329bb10 pass their connectivity tests at a VIP with too many ports, and explain names the limit', async (t) => {
-    const ports = portRange('UDP', 61_000, SERVICE_PORTS_MAX + 1);
+    const ports = portRange('UDP', 61_000, MAX_SERVICE_PORTS + 1);
     const { sharing } = await spreadBeside(t, ports, {
       others: { binary: releasedBinary(OLDER_RELEASES['4329bb10']) },
     });
@@ -52,7 +52,7 @@ describe('active-active beside the Service of another tenant', { skip: SKIP || N
   });
 
   test('hosts pass their connectivity tests with an owner of 4329bb10 whose lowest VIP has too many ports', async (t) => {
-    await spreadBeside(t, portRange('UDP', 1, SERVICE_PORTS_MAX + 1), {
+    await spreadBeside(t, portRange('UDP', 1, MAX_SERVICE_PORTS + 1), {
       owner: { binary: releasedBinary(OLDER_RELEASES['4329bb10']) },
     });
   });

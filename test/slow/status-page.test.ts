@@ -82,10 +82,10 @@ describe('the status page in a browser', { skip: SKIP || NO_BROWSER }, () => {
     await browser.open(`http://${asked.ip}:7472/`);
     await browser.until(isOwner(owner));
     await owner.linkDown();
-    const heir = await cluster.ownerOf(ip, { but: [owner] });
-    await browser.until(isOwner(heir));
+    const standby = await cluster.ownerOf(ip, { but: [owner] });
+    await browser.until(isOwner(standby));
     await browser.until(says('#problems', owner.name));
-    await browser.until(says('#history', `${ip} moved from ${owner.name} to ${heir.name}`));
+    await browser.until(says('#history', `${ip} moved from ${owner.name} to ${standby.name}`));
     await browser.until(
       "document.querySelector('#history').textContent.includes(new Date().toLocaleDateString())",
     );

@@ -1,15 +1,15 @@
 import type { Acquisition, LocalState } from '../../src/election/types.ts';
-import { type HostView, hasLbdTag, viewHost } from '../../src/iface/host/nic-selection.ts';
+import { buildHostView, type HostView, hasLbdTag } from '../../src/iface/host/nic-selection.ts';
 import { frameCount } from '../../src/iface/layer2/announcing.ts';
 import type {
+  AddressOperation,
   Effect,
   Event,
-  LocalSettings,
-  Outcome,
-  Program,
+  Layer2Settings,
+  OperationResult,
   Report,
 } from '../../src/iface/layer2/layer2-types.ts';
-import { LocalAddresses } from '../../src/iface/layer2/layer2-vips.ts';
+import { Layer2Vips } from '../../src/iface/layer2/layer2-vips.ts';
 import {
   IFA_F_NODAD,
   IFA_F_NOPREFIXROUTE,
@@ -23,7 +23,7 @@ import {
   type KernelRoute,
   LBD_PROTOCOL,
   type Link,
-  type WireMember,
+  type MemberDaemonState,
 } from '../../src/iface/types.ts';
 import type { WireClaim } from '../../src/iface/wire/wire-claims.ts';
 import { familyOf, type Ip } from '../../src/lib/ip.ts';
@@ -31,7 +31,7 @@ import type { Mac } from '../../src/lib/mac.ts';
 import { after, type Instant, instant, NEVER } from '../../src/lib/time.ts';
 
 /**
- * A simulated host for tests of `LocalAddresses`: a kernel with addresses and lifetimes, a network with neighbours that
+ * A simulated host for tests of `Layer2Vips`: a kernel with addresses and lifetimes, a network with neighbours that
  * answer, and a clock that jumps from deadline to deadline.
  */
 export const ETH0 = 2 as IfIndex;
@@ -42,7 +42,7 @@ const IFF_UP_RUNNING = 0x1 | 0x2 | 0x1000 | 0x10000;
 
 export class FakeHost {
   now: Instant = instant(1_000);
-  readonly machine: LocalAddresses;
+  readonly machine: Layer2Vips;
   readonly kernel = new Map<string, KernelAddress & { readonly expiresAt: Instant }>();
   readonly reports: Report[] = [];
   readonly frames: {
@@ -58,14 +58,14 @@ export class FakeHost {
   /** When each ARP frame was sent. */
   readonly arpSentAt: Instant[] = [];
   readonly states: { readonly at: Instant; readonly ip: Ip; readonly state: LocalState }[] = [];
-  readonly programs: { readonly at: Instant; readonly requests: readonly Program[] }[] = [];
+  readonly programs: { readonly at: Instant; readonly requests: readonly AddressOperation[] }[] = [];
   evidenceChanges = 0;
   /** The process is paused for this long between its next decision and the system call for it. */
   freezeMs = 0;
   /** Addresses that a neighbour answers for. */
   readonly neighbours = new Map<Ip, Mac>();
   /** The neighbours that are members, and whether lbd runs on them. */
-  readonly members = new Map<Mac, WireMember>();
+  readonly members = new Map<Mac, MemberDaemonState>();
   /** Requests that the kernel refuses, by address. */
   readonly refusals = new Map<Ip, { readonly errno: string; readonly message: string }>();
   /** Whether the NIC sends frames. */
@@ -74,8 +74,8 @@ export class FakeHost {
   routes: readonly KernelRoute[] = [defaultRoute(ETH0, '192.0.2.1' as Ip)];
   patterns: readonly string[] = [];
 
-  constructor(settings: LocalSettings = { prefix: 'host', lifetimeMs: 30_000 }) {
-    this.machine = new LocalAddresses(settings, { memberOf: (mac) => this.members.get(mac) });
+  constructor(settings: Layer2Settings = { prefix: 'host', lifetimeMs: 30_000 }) {
+    this.machine = new Layer2Vips(settings, { memberOf: (mac) => this.members.get(mac) });
     this.putHostAddress(ETH0, '192.0.2.2' as Ip, 24);
   }
 
@@ -96,12 +96,12 @@ export class FakeHost {
     return this.plan(ips, [], entry);
   }
 
-  plan(ips: readonly string[], candidates: readonly string[], entry?: Acquisition): this {
-    const manner = entry === undefined ? {} : { entry };
+  plan(ips: readonly string[], candidates: readonly string[], acquisition?: Acquisition): this {
+    const manner = acquisition === undefined ? {} : { acquisition };
     const addresses = ips.map((ip) => ({ ip: ip as Ip, services: [`default/${ip}`], ...manner }));
     return this.planCandidates(
       addresses,
-      candidates.map((ip) => ({ ip: ip as Ip, need: 'now' })),
+      candidates.map((ip) => ({ ip: ip as Ip, urgency: 'now' })),
     );
   }
 
@@ -111,7 +111,7 @@ export class FakeHost {
   }
 
   view(): HostView {
-    return viewHost(
+    return buildHostView(
       { links: this.links, addresses: this.kernel.values(), routes: this.routes },
       { interfaces: this.patterns },
       hasLbdTag,
@@ -218,14 +218,14 @@ export class FakeHost {
     }
   }
 
-  #program(requests: readonly Program[], deadline: Instant | undefined): readonly Event[] {
+  #program(requests: readonly AddressOperation[], deadline: Instant | undefined): readonly Event[] {
     this.programs.push({ at: this.now, requests });
     this.now = instant(this.now + this.freezeMs);
     this.freezeMs = 0;
     const late = deadline !== undefined && this.now > deadline;
     const present: KernelAddress[] = [];
     const gone: KernelAddress[] = [];
-    const outcomes = requests.map((request): Outcome => {
+    const outcomes = requests.map((request): OperationResult => {
       if (late) return { ok: false, request, errno: 'ETIME', message: 'deadline passed' };
       return this.#apply(request, present, gone);
     });
@@ -235,7 +235,7 @@ export class FakeHost {
     ];
   }
 
-  #apply(request: Program, present: KernelAddress[], gone: KernelAddress[]): Outcome {
+  #apply(request: AddressOperation, present: KernelAddress[], gone: KernelAddress[]): OperationResult {
     const refusal = this.refusals.get(request.ip);
     if (refusal !== undefined) return { ok: false, request, ...refusal };
     const key = `${request.ifIndex} ${request.ip}/${request.prefixLength}`;

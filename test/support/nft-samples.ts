@@ -96,7 +96,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
   });
   yield* replaceTables(
     all.flatMap(({ family, vip, pod, ranges }) => {
-      const common = { vip, targets: [{ ips: [pod], port: 8_080 }], dead: [] };
+      const common = { vip, targets: [{ ips: [pod], port: 8_080 }], deadPods: [] };
       const everybody = prefix(family === 'v4' ? '0.0.0.0/0' : '::/0');
       return [
         { ...common, protocol: IPPROTO_TCP, port: 80, sources: undefined },

@@ -104,16 +104,16 @@ const address = { ifIndex: 2, ip: '10.77.0.200', prefixLength: 24 } as KernelAdd
 new ManagedAddresses({
   file: join(target, 'addresses.json'),
   logger: SILENT_LOGGER,
-  kernelTags: false,
+  hasProtocolTags: false,
 }).claim([address]);
 const { backOffAfterFailure } =
   await load<typeof import('../../src/daemon/run/lifecycle/failed-start.ts')>('failed-start.ts');
 await backOffAfterFailure('no pool', [], { RUNTIME_DIRECTORY: join(target, 'run') });
 if (isRecent) {
-  const { TrialRecord } = await load<
+  const { TestRecord } = await load<
     typeof import('../../src/daemon/features/spread/io/connectivity-test-record.ts')
   >('connectivity-test-record.ts');
-  const trials = new TrialRecord(target, SILENT_LOGGER);
+  const trials = new TestRecord(target, SILENT_LOGGER);
   trials.save(['h2' as MemberName]);
   await trials.close();
 }

@@ -35,7 +35,7 @@ export async function checkAddresses(
       logger: SILENT_LOGGER,
       now: bootTimeMs,
     });
-    return credentials.onThisHost();
+    return credentials.localServerConnection();
   };
   const remarks = await Promise.all(
     addresses.map(async (address): Promise<readonly Remark[]> => {

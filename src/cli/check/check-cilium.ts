@@ -3,7 +3,7 @@ import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
 import { interfacesInUse, type Nic } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import { isAnchor } from '../../iface/programming/anchor.ts';
-import { isVirtualLink } from '../../iface/routed/routed-link.ts';
+import { isRoutedLink } from '../../iface/routed/routed-link.ts';
 import type { KernelAddress } from '../../iface/types.ts';
 import type { Node } from '../../kube/types.ts';
 import {
@@ -78,7 +78,7 @@ function checkNodePorts(
   if (settings?.servesNodePorts === false) return [];
   const isFiltered = config.servicePortsOnly === true;
   const filterCaveat = isFiltered ? ', despite service_ports_only' : '';
-  const dummy = observed.links.find((link) => isVirtualLink(link) && link.kind === 'dummy');
+  const dummy = observed.links.find((link) => isRoutedLink(link) && link.kind === 'dummy');
   const nodePortCidrs = settings?.nodePortAddresses ?? [];
   const vips = vipRanges(config, observed, dummy !== undefined);
   const exposedCidrs = nodePortCidrs.filter((prefix) => {
@@ -116,7 +116,7 @@ function vipRanges(
     .filter(({ kind }) => kind === 'local' || (kind === 'virtual' && withRouted));
   const devices = [
     ...host.nics.map(({ ifIndex }) => ifIndex),
-    ...(withRouted ? links.filter(isVirtualLink) : []).map(({ index }) => index),
+    ...(withRouted ? links.filter(isRoutedLink) : []).map(({ index }) => index),
   ];
   const currentVips = addresses.filter(
     (address) =>

@@ -1,6 +1,6 @@
 import type { Config, ExternalIpamConfig } from '../../config/types.ts';
-import { markOf } from '../../ipam/external/mark.ts';
-import { connectRegister } from '../../ipam/io/connect-external-ipam.ts';
+import { ownerTagOf } from '../../ipam/external/mark.ts';
+import { connectExternalIpam } from '../../ipam/io/connect-external-ipam.ts';
 import { readToken } from '../../ipam/io/external-http.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { groupId, SERVICE_GROUP } from '../../sys/files/group.ts';
@@ -37,7 +37,7 @@ export async function checkExternalIpams(
 }
 
 async function testConnection(ipam: ExternalIpamConfig, pools: Config['pools']): Promise<Remark> {
-  const client = connectRegister(ipam, markOf(ipam.owner, ''));
+  const client = connectExternalIpam(ipam, ownerTagOf(ipam.owner, ''));
   try {
     const [{ records }, mayWrite] = await Promise.all([client.read(pools), client.mayWrite()]);
     if (mayWrite === false) {

@@ -1,7 +1,7 @@
 import { accessSync, constants } from 'node:fs';
 import type { Config } from '../../config/types.ts';
 import { interfacesInUse, strictArpNics } from '../../iface/host/nic-selection.ts';
-import { planSysctls, type SysctlPlace, type SysctlReading, sysctlName } from '../../iface/sysctl-plan.ts';
+import { planSysctls, type SysctlId, type SysctlReading, sysctlName } from '../../iface/sysctl-plan.ts';
 import { errorText } from '../../lib/errors.ts';
 import { moduleState } from '../../sys/kernel-module.ts';
 import { readSysctlNumber, sysctlPath } from '../../sys/sysctl.ts';
@@ -42,7 +42,7 @@ export function checkHost(
   ];
 }
 
-function readSysctl(sysctl: SysctlPlace): SysctlReading {
+function readSysctl(sysctl: SysctlId): SysctlReading {
   try {
     return { kind: 'value', value: readSysctlNumber({ family: 'ipv4', ...sysctl }) };
   } catch (error) {
@@ -51,7 +51,7 @@ function readSysctl(sysctl: SysctlPlace): SysctlReading {
 }
 
 /** Returns a sysctl's name and error text if /proc/sys is read-only. Ignores EACCES, which affects this user but not the daemon. */
-function readOnlyErrorOf(sysctl: SysctlPlace): readonly (readonly [string, string])[] {
+function readOnlyErrorOf(sysctl: SysctlId): readonly (readonly [string, string])[] {
   try {
     accessSync(sysctlPath({ family: 'ipv4', interface: sysctl.interface, key: sysctl.key }), constants.W_OK);
     return [];

@@ -4,7 +4,7 @@ import { SPREAD_REFUSALS } from '../../daemon/features/spread/messages.ts';
 import { isSpreadConfigured, spreadStatics } from '../../daemon/features/spread/spread-ports.ts';
 import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
 import { interfacesInUse } from '../../iface/host/nic-selection.ts';
-import { askProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
+import { fetchProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
 import { readSysctlNumber } from '../../sys/sysctl.ts';
 import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import type { ObservedHost } from './observe-host.ts';
@@ -24,7 +24,7 @@ const TITLE = 'Active-active and egress IP';
 const TIMEOUT_MS = 3_000;
 
 const DEFAULT_SOURCES: SpreadSources = {
-  kubeProxyMode: () => askProxyMode(KUBE_PROXY_METRICS),
+  kubeProxyMode: () => fetchProxyMode(KUBE_PROXY_METRICS),
   isForwarding: (nic) => readSysctlNumber({ family: 'ipv4', interface: nic, key: 'forwarding' }) === 1,
   readOffloads: (nic) => {
     // ethtool is in sbin, which is not on every user's PATH.

@@ -6,16 +6,16 @@ import { hostPoolAddresses, hostPoolOf, withHostAddresses } from '../../daemon/p
 import { savedConfigMapOf } from '../../daemon/run/config-map/config-source.ts';
 import { ignoredEntryText, missingEntryText } from '../../daemon/run/config-map/entries.ts';
 import { FormerAddressFile } from '../../daemon/state/hosts/former-address-file.ts';
-import { findNeeds } from '../../daemon/state/protected-addresses/find-protected-addresses.ts';
+import { findProtectedAddresses } from '../../daemon/state/protected-addresses/find-protected-addresses.ts';
 import {
-  type NeededAddresses,
-  needOfHost,
   outsideAggregates,
+  type ProtectedAddresses,
+  protectHostAddress,
 } from '../../daemon/state/protected-addresses/protected-addresses.ts';
 import { withNetwork } from '../../ipam/host-parts.ts';
 import { type AccessReport, checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { fetchConfigMap } from '../../kube/io/fetch-config-map.ts';
-import { askProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
+import { fetchProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
 import type { Service } from '../../kube/types.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { fail } from '../../lib/result.ts';
@@ -79,7 +79,7 @@ export async function check(
   const nodes = access.api?.kind === 'answers' ? access.api.nodes : undefined;
   const isCalicoNode = nodes?.some(({ hasCalico }) => hasCalico === true) === true;
   const ownIps = typeof observed === 'string' ? undefined : observed.host.ownAddresses;
-  const protectedIps = await findNeeds({
+  const protectedIps = await findProtectedAddresses({
     config,
     server: 'server' in access.kubeconfig ? access.kubeconfig.server : undefined,
     proxyUrl: 'proxyUrl' in access.kubeconfig ? access.kubeconfig.proxyUrl : undefined,
@@ -92,7 +92,7 @@ export async function check(
   const serviceVips = listedServices(access).flatMap(({ ingress }) => ingress.map((each) => each.ip));
   const allVips = new Set([...serviceVips, ...(config.addresses ?? []).flatMap(({ ips }) => ips)]);
   const nodeIps = (nodes ?? []).flatMap(({ name, internalIps, externalIps }) =>
-    [...internalIps, ...externalIps].map((ip) => needOfHost(ip, name)),
+    [...internalIps, ...externalIps].map((ip) => protectHostAddress(ip, name)),
   );
   const protectedNonVips = outsideAggregates([...protectedIps.all, ...nodeIps], (ip) => allVips.has(ip));
   const clusterSections = [
@@ -105,7 +105,7 @@ export async function check(
     checkExposedPorts(config),
     await checkHostPorts(
       config,
-      await askProxyMode(KUBE_PROXY_METRICS),
+      await fetchProxyMode(KUBE_PROXY_METRICS),
       hostPortSources(config, options.offline),
     ),
     await checkSpread(config, observed),
@@ -167,7 +167,7 @@ async function checkServices(
   config: Config,
   { api }: AccessReport,
   observed: ObservedHost | string,
-  protectedIps: NeededAddresses,
+  protectedIps: ProtectedAddresses,
 ): Promise<Section> {
   const { describeServices } = await import('./describe-services.ts');
   if (api?.kind !== 'answers' || api.cluster === undefined)

@@ -7,7 +7,7 @@ import type { TokenStatus } from '../../kube/account-token.ts';
 import { loopbackHint } from '../../kube/api-failure.ts';
 import type { AccessReport, ApiReport, KubeconfigReport } from '../../kube/io/credentials/access-check.ts';
 import type { CertificateStatus } from '../../kube/io/credentials/tls-material.ts';
-import { EGRESS_PERMISSIONS, GRANT_EGRESS, type Permission } from '../../kube/permissions.ts';
+import { EGRESS_PERMISSIONS, GRANT_EGRESS_COMMAND, type Permission } from '../../kube/permissions.ts';
 import { type Compat, type ServedClasses, servedClasses } from '../../lib/compat.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { formatAge } from '../render/text.ts';
@@ -174,7 +174,7 @@ function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly 
   return [
     responded,
     ...describe(basic, 'To grant them, run "lbctl kubeconfig" or apply /usr/share/lbd/kubernetes/rbac.yaml.'),
-    ...describe(egress, `To grant the egress IP permissions: ${GRANT_EGRESS}`),
+    ...describe(egress, `To grant the egress IP permissions: ${GRANT_EGRESS_COMMAND}`),
   ];
 }
 

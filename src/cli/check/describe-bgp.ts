@@ -1,7 +1,7 @@
 import { type BgpHostView, excludedPeers, type PeerTarget, peersOf } from '../../bgp/peers.ts';
 import { selectorText, selectsNode } from '../../bgp/selectors.ts';
 import type { BgpConfig } from '../../config/types.ts';
-import { sharingProtocol } from '../../iface/shared-gateway.ts';
+import { redundancyProtocolOf } from '../../iface/shared-gateway.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { appliesTo, matchesAny } from '../../lib/text/glob.ts';
@@ -127,7 +127,7 @@ function duplicateSessionErrors(
 }
 
 function sharedGatewayWarnings({ name, address }: PeerTarget, mac: Mac | undefined): readonly Remark[] {
-  const protocol = mac === undefined ? undefined : sharingProtocol(mac);
+  const protocol = mac === undefined ? undefined : redundancyProtocolOf(mac);
   if (protocol === undefined) return [];
   const problem = `routers share ${address} by ${protocol} (${mac}), so only the active one would learn the routes`;
   return [warning(`${name}: ${problem}: add a [[bgp.peer]] for each router, with its own address.`)];

@@ -2,10 +2,15 @@ import { formatDuration } from '../../config/duration.ts';
 import { poolContains } from '../../config/pool-rules.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
 import { sourceRoutingSettings } from '../../daemon/controllers/network/source-routing-settings.ts';
-import { NeedsInPools } from '../../daemon/state/protected-addresses/pool-overlaps.ts';
-import type { NeededAddresses } from '../../daemon/state/protected-addresses/protected-addresses.ts';
+import { PoolOverlaps } from '../../daemon/state/protected-addresses/pool-overlaps.ts';
+import type { ProtectedAddresses } from '../../daemon/state/protected-addresses/protected-addresses.ts';
 import { nicMatcher } from '../../iface/host/nic-rules.ts';
-import { type HostView, type Nic, strictArpNics, withDefaultRoute } from '../../iface/host/nic-selection.ts';
+import {
+  type HostView,
+  type Nic,
+  nicsWithDefaultRoute,
+  strictArpNics,
+} from '../../iface/host/nic-selection.ts';
 import { blockedAddresses, placeRange, type RangePart } from '../../iface/host/range-placement.ts';
 import { sourceRouting, unknownGatewayText } from '../../iface/source-routing.ts';
 import { isAsExpected, type SysctlPlan, sysctlName } from '../../iface/sysctl-plan.ts';
@@ -124,7 +129,7 @@ function describeSelectedNics(
     if (family === undefined) return [];
     const hasDefault = families.some((each) => defaults[each]);
     const hasRouteMoved = families.some((each) => {
-      const defaultNics = withDefaultRoute(each, host.nics, routes);
+      const defaultNics = nicsWithDefaultRoute(each, host.nics, routes);
       return defaultNics.size > 0 && !defaultNics.has(nic.ifIndex);
     });
     const routeReason = hasRouteMoved ? 'had the default route first' : 'default route';
@@ -178,11 +183,11 @@ export function describePools(config: Config, host: HostView, speaksBgp = config
 /** Warns about protected addresses in pools: IPs that the cluster or its hosts depend on. */
 export function describeProtectedAddresses(
   { pools }: Pick<Config, 'pools'>,
-  protectedIps: NeededAddresses,
+  protectedIps: ProtectedAddresses,
 ): Section {
   const ledger = new Ledger(compilePools(pools), () => undefined);
   const usage = pools.map(({ name }) => ({ name, blocked: [] }));
-  const poolUsages = new NeedsInPools().named(usage, protectedIps, ledger);
+  const poolUsages = new PoolOverlaps().withProtectedAddresses(usage, protectedIps, ledger);
   const remarks = poolUsages.flatMap(({ name, blocked }: Pick<PoolUsage, 'name' | 'blocked'>) => {
     const shown = blocked.slice(0, MAX_PROTECTED_SHOWN).map(({ reason }) => warning(`${name}: ${reason}.`));
     const omittedCount = blocked.length - shown.length;

@@ -3,16 +3,16 @@ import { AddressClassifier } from '../../daemon/state/address-classifier.ts';
 import { IN_NO_POOL } from '../../daemon/state/aggregate-parts.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
-import { calicoWarning, chooseVirtualName, isCalicoLink } from '../../iface/routed/link-name.ts';
+import { calicoWarning, chooseRoutedLinkName, isCalicoLink } from '../../iface/routed/link-name.ts';
 import {
-  isVirtualLink,
-  loadModule,
-  strangerReason,
-  type VirtualLinkType,
-  WHY_BRIDGE,
+  BRIDGE_FALLBACK_NOTE,
+  foreignLinkReason,
+  isRoutedLink,
+  loadModuleAdvice,
+  type RoutedLinkType,
 } from '../../iface/routed/routed-link.ts';
 import type { Link } from '../../iface/types.ts';
-import type { NeededAddress } from '../../ipam/types.ts';
+import type { ProtectedAddress } from '../../ipam/types.ts';
 import {
   compareIps,
   familyOf,
@@ -34,7 +34,7 @@ export function describeRouted(
   config: Config,
   host: HostView,
   links: Iterable<Link>,
-  moduleStateOf: (type: VirtualLinkType) => ModuleState,
+  moduleStateOf: (type: RoutedLinkType) => ModuleState,
   isCalicoNode = false,
 ): Section {
   const title = 'Routed VIPs';
@@ -45,16 +45,16 @@ export function describeRouted(
   const { interface: configured, isNamed: isConfigured = false, type } = config.virtual;
   const allLinks = [...links];
   const hasCalico = isCalicoNode || allLinks.some(isCalicoLink);
-  const name = chooseVirtualName({
-    configured,
+  const name = chooseRoutedLinkName({
+    configuredName: configured,
     isConfigured,
     links: allLinks,
-    remembered: undefined,
+    savedName: undefined,
     hasCalico,
   });
   const link = allLinks.find((each) => each.name === name);
-  if (link !== undefined && !isVirtualLink(link))
-    return { title, remarks: [error(`${strangerReason(link)}.`)] };
+  if (link !== undefined && !isRoutedLink(link))
+    return { title, remarks: [error(`${foreignLinkReason(link)}.`)] };
   const remark = link === undefined ? describeNewLink(name, type, moduleStateOf) : describeLink(link, type);
   const risk = hasCalico ? calicoWarning(name, isConfigured, false) : undefined;
   return { title, remarks: risk === undefined ? [remark] : [remark, warning(`${risk}.`)] };
@@ -62,7 +62,7 @@ export function describeRouted(
 
 function describeLink({ name, kind }: Link, type: Config['virtual']['type']): Remark {
   if (type === 'auto') {
-    const reason = kind === 'bridge' ? `: ${WHY_BRIDGE}` : '';
+    const reason = kind === 'bridge' ? `: ${BRIDGE_FALLBACK_NOTE}` : '';
     return note(`They use ${name}, a ${kind} interface that lbd created${reason}.`);
   }
   if (type === kind) return note(`They use ${name}, a ${kind} interface that lbd created.`);
@@ -72,20 +72,21 @@ function describeLink({ name, kind }: Link, type: Config['virtual']['type']): Re
 function describeNewLink(
   name: string,
   type: Config['virtual']['type'],
-  moduleStateOf: (type: VirtualLinkType) => ModuleState,
+  moduleStateOf: (type: RoutedLinkType) => ModuleState,
 ): Remark {
   const linkType = type === 'auto' ? 'dummy' : type;
   if (moduleStateOf(linkType) !== 'missing')
     return note(`They use ${name}, a ${linkType} interface that lbd creates when needed.`);
   const missingText = `the kernel has no ${linkType} module`;
-  if (type !== 'auto') return error(`lbd cannot create ${name}: ${missingText}; ${loadModule(linkType)}.`);
+  if (type !== 'auto')
+    return error(`lbd cannot create ${name}: ${missingText}; ${loadModuleAdvice(linkType)}.`);
   if (moduleStateOf('bridge') === 'missing') {
     return error(
-      `lbd cannot create ${name}: the kernel has no dummy or bridge module; ${loadModule('dummy')}.`,
+      `lbd cannot create ${name}: the kernel has no dummy or bridge module; ${loadModuleAdvice('dummy')}.`,
     );
   }
   return note(
-    `They use ${name}, a bridge without ports, because ${missingText}. To use a dummy, ${loadModule(linkType)}.`,
+    `They use ${name}, a bridge without ports, because ${missingText}. To use a dummy, ${loadModuleAdvice(linkType)}.`,
   );
 }
 
@@ -96,7 +97,7 @@ const MAX_AGGREGATES_SHOWN = 5;
 export function describeAggregates(
   config: Pick<Config, 'pools'>,
   host: HostView,
-  protectedIps: readonly NeededAddress[],
+  protectedIps: readonly ProtectedAddress[],
 ): Section {
   const classifier = new AddressClassifier();
   classifier.setPools(config.pools);
@@ -114,8 +115,9 @@ export function describeAggregates(
     for (const ip of samplesOf(pool, notableIps)) {
       const placement = classifier.of(ip);
       if (placement === undefined) continue;
-      const { route, fault, aggregate } = placement;
-      if (fault !== undefined) (fault.endsWith(IN_NO_POOL) ? splitByPoolGap : splitByAddressInUse).add(fault);
+      const { route, aggregateError, aggregate } = placement;
+      if (aggregateError !== undefined)
+        (aggregateError.endsWith(IN_NO_POOL) ? splitByPoolGap : splitByAddressInUse).add(aggregateError);
       else if (aggregate !== undefined && hasExcluded(route, config.pools))
         withExclusions.add(`${formatPrefix(route)} of pool "${pool.name}"`);
     }

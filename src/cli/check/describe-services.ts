@@ -3,15 +3,20 @@ import { portRefusal, reservedPort } from '../../daemon/controllers/allocation/h
 import { Provenance } from '../../daemon/controllers/allocation/provenance.ts';
 import { spreadRefusals } from '../../daemon/features/spread/spread-ports.ts';
 import { refusalTexts } from '../../daemon/features/spread/status.ts';
-import { ciliumObjection } from '../../daemon/messages/cilium-host-pool.ts';
-import { finalizerWords, inOneLine, isDeliberate, leftAloneWords } from '../../daemon/messages/left-alone.ts';
+import { ciliumHostPoolError } from '../../daemon/messages/cilium-host-pool.ts';
+import {
+  finalizerMessage,
+  inOneLine,
+  requestsOtherLb,
+  unmanagedMessage,
+} from '../../daemon/messages/left-alone.ts';
 import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
-import type { NeededAddresses } from '../../daemon/state/protected-addresses/protected-addresses.ts';
+import type { ProtectedAddresses } from '../../daemon/state/protected-addresses/protected-addresses.ts';
 import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
 import { placeRange } from '../../iface/host/range-placement.ts';
 import type { Link } from '../../iface/types.ts';
 import { type AllocationInput, allocate } from '../../ipam/allocate.ts';
-import { FormerRanges, recordOf } from '../../ipam/former-ranges.ts';
+import { FormerRanges, recordedSpanOf } from '../../ipam/former-ranges.ts';
 import { recordedSource } from '../../ipam/source-record.ts';
 import type { AddressAvailability, Allocation, HostAddressLookup, LeftAlone } from '../../ipam/types.ts';
 import type { ClusterReport, ListedService } from '../../kube/io/credentials/access-check.ts';
@@ -30,7 +35,7 @@ export type ClusterView = ClusterReport & {
   readonly links?: readonly Link[];
   /** This host's record of the Services' former VIPs. */
   readonly lookups?: Pick<AllocationInput, 'former' | 'releaseOf' | 'wantsOtherPool'>;
-  readonly protectedIps?: NeededAddresses;
+  readonly protectedIps?: ProtectedAddresses;
 };
 
 /** Reports what the configuration would do to the cluster's Services, by a dry run of the allocator. */
@@ -58,11 +63,11 @@ export function describeServices(config: Config, view: ClusterView): Section {
     loadBalancerClass,
     compat,
     namespaces: view.namespaces,
-    verdict: (ip) => availabilityOf(ip, hostOf, view.host),
+    availabilityOf: (ip) => availabilityOf(ip, hostOf, view.host),
     hostOf,
-    isOthers: (service, ip) => provenance.isOthers(service, ip),
-    ofHost: hostAddressLookup(config.pools, view.links ?? []),
-    needOf: (...args) => view.protectedIps?.of(...args),
+    isForeign: (service, ip) => provenance.isOthers(service, ip),
+    hostVips: hostAddressLookup(config.pools, view.links ?? []),
+    protectionOf: (...args) => view.protectedIps?.of(...args),
     ...view.lookups,
     probeAheadCount: 0,
   });
@@ -105,10 +110,12 @@ function hostLookup(nodes: readonly Node[], vips: ReadonlySet<Ip>): (ip: Ip) => 
 function hostAddressLookup(pools: Config['pools'], links: readonly Link[]): HostAddressLookup {
   const hostIps = hostPoolOf(pools)?.ranges.map(({ first }) => first) ?? [];
   return {
-    isGiven: (service, ip) => hostIps.includes(ip) || hasHostAddress(service),
-    judge: (service, ip) => {
+    isHostVip: (service, ip) => hostIps.includes(ip) || hasHostAddress(service),
+    availabilityOf: (service, ip) => {
       const port = service.ports.find(reservedPort);
-      const ciliumReason = hasHostAddress(service) ? undefined : ciliumObjection(hostPoolOf(pools), links);
+      const ciliumReason = hasHostAddress(service)
+        ? undefined
+        : ciliumHostPoolError(hostPoolOf(pools), links);
       const reason = ciliumReason ?? (port && portRefusal(port, ip, reservedPort(port) ?? ''));
       return reason === undefined ? { kind: 'usable' } : { kind: 'blocked', reason };
     },
@@ -175,7 +182,7 @@ function describePoolChange(
 ): Remark | undefined {
   const poolNamed = (name: string | undefined) => pools.find((pool) => pool.name === name);
   const remarks = addresses.flatMap((ip) => {
-    const [oldPool, newPool] = [recordOf(service, ip)?.pool, poolNamed(ranges.spanOf(ip)?.pool)];
+    const [oldPool, newPool] = [recordedSpanOf(service, ip)?.pool, poolNamed(ranges.spanOf(ip)?.pool)];
     const keepsText = `${service.key} keeps ${ip}`;
     if (oldPool === undefined) return [];
     if (newPool === undefined)
@@ -200,17 +207,17 @@ function isLayer2(ip: Ip, host: HostView): boolean {
 
 /** Reports the Services that lbd would ignore. Those meant for another load balancer are only counted. */
 function describeIgnored(ignored: readonly LeftAlone[], { kubernetes }: Config): readonly Remark[] {
-  const reasons = Map.groupBy(ignored.filter(isDeliberate), ({ service }) => {
+  const reasons = Map.groupBy(ignored.filter(requestsOtherLb), ({ service }) => {
     const { loadBalancerClass: name } = service;
     const annotation = ignoringAnnotation(service, kubernetes);
     return annotation ?? (name === undefined ? 'no class' : `class ${name}`);
   });
   // `describeFinalizers()` reports the Services that are being deleted.
-  const unexpected = ignored.filter((entry) => !isDeliberate(entry) && entry.cause !== 'deleting');
+  const unexpected = ignored.filter((entry) => !requestsOtherLb(entry) && entry.cause !== 'deleting');
   return [
     ...truncateRemarks(
       unexpected.map((entry) =>
-        warning(`${entry.service.key} would be ignored: ${inOneLine(leftAloneWords(entry, kubernetes))}`),
+        warning(`${entry.service.key} would be ignored: ${inOneLine(unmanagedMessage(entry, kubernetes))}`),
       ),
     ),
     ...truncateRemarks(
@@ -243,7 +250,7 @@ function describeSpread(
 
 function describeFinalizers({ key, service, foreignFinalizers }: ListedService): readonly Remark[] {
   const [namespace = '', name = ''] = key.split('/');
-  const message = finalizerWords({
+  const message = finalizerMessage({
     namespace,
     name,
     deleting: service?.deleting === true,

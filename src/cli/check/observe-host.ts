@@ -4,9 +4,9 @@ import { addressRecord } from '../../daemon/controllers/network/address-record.t
 import { isCiliumRecorded } from '../../daemon/controllers/network/cilium-record.ts';
 import { nicRules } from '../../daemon/controllers/network/nic-rules.ts';
 import { presentNetwork } from '../../daemon/plan/present-network.ts';
-import { hostSeen } from '../../daemon/state/bgp-host-view.ts';
+import { bgpHostViewOf } from '../../daemon/state/bgp-host-view.ts';
 import { SubnetRecord } from '../../daemon/state/subnet-record.ts';
-import { type HostView, viewHost } from '../../iface/host/nic-selection.ts';
+import { buildHostView, type HostView } from '../../iface/host/nic-selection.ts';
 import { ManagedAddresses } from '../../iface/io/managed-addresses.ts';
 import { readNeighbours } from '../../iface/io/neighbours.ts';
 import { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
@@ -39,19 +39,19 @@ export async function observeHost(config: Config): Promise<ObservedHost | string
   try {
     const file = addressRecord(config.state.directory);
     const managedAddresses = new ManagedAddresses({ file, logger: SILENT_LOGGER });
-    const isOurs = (address: KernelAddress) => managedAddresses.isOurs(address);
+    const isVip = (address: KernelAddress) => managedAddresses.isOurs(address);
     const { links, addresses, routes } = await rtnetlink.start();
     const kernelState = { links: [...links.values()], addresses: [...addresses.values()], routes };
     const record = new SubnetRecord({ directory: config.state.directory, logger: SILENT_LOGGER });
     const { chosen = {} } = record.load(bootTimeMs());
     const hadCilium = isCiliumRecorded(config.state.directory);
-    const host = viewHost(kernelState, { ...nicRules(config), chosen, hadCilium }, isOurs);
+    const host = buildHostView(kernelState, { ...nicRules(config), chosen, hadCilium }, isVip);
     const hasDefault = (family: Family) =>
       routes.some((route) => route.family === family && route.destination.length === 0);
     const defaults = { v4: hasDefault('v4'), v6: hasDefault('v6') };
     const neighbours = config.bgp === undefined ? ok([]) : await readNeighbours();
     const routers = routersOf(neighbours.ok ? neighbours.value : [], kernelState.links);
-    const seen = hostSeen({ name: config.host.name, facts: kernelState, isOurs, routers });
+    const seen = bgpHostViewOf({ name: config.host.name, kernelState, isVip, routers });
     const network = presentNetwork(host, kernelState.addresses);
     return { ...kernelState, host, defaults, network, seen, neighbours };
   } catch (error) {

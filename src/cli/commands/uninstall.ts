@@ -8,7 +8,7 @@ import {
 } from '../../kube/io/created-objects.ts';
 import { Credentials } from '../../kube/io/credentials/credentials.ts';
 import { awaitRenewal } from '../../kube/io/fetch-lease.ts';
-import type { Reader } from '../../kube/io/get-once.ts';
+import type { KubeconfigAccess } from '../../kube/io/get-once.ts';
 import type { LeaseRecord } from '../../kube/lease.ts';
 import { objectText } from '../../kube/resource-paths.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
@@ -107,7 +107,7 @@ function removalsOf(
 
 /** Throws if the Lease is still renewed. A running lbd would keep announcing VIPs that kube-proxy no longer forwards. */
 async function refuseWhileRunning(
-  reader: Reader,
+  reader: KubeconfigAccess,
   { namespace, record }: CreatedObjects['leases'][number],
   print: (text: string) => void,
   polling: typeof LEASE_POLLING,

@@ -3,7 +3,7 @@ import type { StatusDocument } from '../../daemon/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import type { CliIo, TerminalSize } from '../cli-io.ts';
 import { type AnyVersionStatus, asStatusDocument } from '../control-client.ts';
-import { type Room, renderStatus } from '../render/render-status.ts';
+import { renderStatus, type ScreenSize } from '../render/render-status.ts';
 import { Screen } from '../render/screen.ts';
 import { colourPaint, type Paint, plainPaint, wrap } from '../render/table.ts';
 import { formatAge, formatClock, formatDay, jsonText, printable } from '../render/text.ts';
@@ -102,7 +102,7 @@ function changePrinter(io: CliIo, verbose: boolean): (poll: Poll) => void {
   };
 }
 
-type View = Room & { readonly verbose: boolean };
+type View = ScreenSize & { readonly verbose: boolean };
 
 /** The left margin, which marks changed lines. */
 const MARK = '* ';

@@ -1,5 +1,5 @@
 import type { Config } from '../../config/types.ts';
-import type { AccessReport, ServerSeen } from '../../kube/io/credentials/access-check.ts';
+import type { AccessReport, ResponseInfo } from '../../kube/io/credentials/access-check.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { describeAccess, describeNodes } from '../check/describe-access.ts';
 import { formatAge } from '../render/text.ts';
@@ -8,42 +8,42 @@ import { type Diagnosis, type Finding, finding, findingsOf, mostUrgentFirst } fr
 /** Doctor's section on the API server: whether lbd can use it, and when its credentials expire. Pure. */
 
 /** With more clock skew, a new token or certificate may not be valid yet. Hosts with NTP differ by milliseconds. */
-const CLOCK_DIFFERENCE_MAX_MS = 10_000;
+const MAX_CLOCK_SKEW_MS = 10_000;
 /** Warn this long before the API server's certificate expires. kubeadm renews certificates about once a year, during an upgrade. */
-const CERTIFICATE_LEFT_MIN_MS = 7 * 86_400_000;
+const CERTIFICATE_WARNING_MS = 7 * 86_400_000;
 
 /** `isolationCause` is a fault of this host's network that would explain a failed request. */
 export function diagnoseApiServer(
   config: Config,
   access: AccessReport,
   ownIps: Pick<ReadonlySet<Ip>, 'has'> | undefined,
-  cutOff: string | undefined,
+  isolationCause: string | undefined,
 ): Diagnosis {
   const title = 'API server';
   const { api, kubeconfig } = access;
-  if (api?.kind === 'failed' && cutOff !== undefined) return { title, cause: cutOff };
-  const expired = kubeconfig.kind === 'usable' && (kubeconfig.token?.expiresInMs ?? 1) <= 0;
+  if (api?.kind === 'failed' && isolationCause !== undefined) return { title, cause: isolationCause };
+  const isTokenExpired = kubeconfig.kind === 'usable' && (kubeconfig.token?.expiresInMs ?? 1) <= 0;
   // The API server rejects an expired token, so do not report that failure a second time.
-  const reported = expired && api?.kind === 'failed' ? { kubeconfig, api: undefined } : access;
+  const reported = isTokenExpired && api?.kind === 'failed' ? { kubeconfig, api: undefined } : access;
   const sections = [describeAccess(config, reported, ownIps), describeNodes(config, reported)];
   const findings = findingsOf(sections);
   if (api?.kind !== 'answers') return { title, summary: 'not contacted', findings };
   const { asked, version, tookMs, seen } = api;
   const name = version === undefined ? 'the API server' : `Kubernetes ${version}`;
   const summary = `${name} responds in ${Math.max(1, Math.round(tookMs))} ms, and lbd has all ${asked} required permissions`;
-  const more = seen === undefined ? [] : [...clock(seen), ...certificate(seen)];
-  return { title, summary, findings: mostUrgentFirst([...findings, ...more]) };
+  const serverFindings = seen === undefined ? [] : [...clockFindings(seen), ...certificateFindings(seen)];
+  return { title, summary, findings: mostUrgentFirst([...findings, ...serverFindings]) };
 }
 
-function clock({ clockAheadMs = 0 }: ServerSeen): readonly Finding[] {
-  if (Math.abs(clockAheadMs) <= CLOCK_DIFFERENCE_MAX_MS) return [];
-  const by = `${formatAge(Math.abs(clockAheadMs))} ${clockAheadMs > 0 ? 'ahead of' : 'behind'}`;
-  const text = `the clock of this host is ${by} that of the API server: tokens and certificates may be rejected as expired`;
+function clockFindings({ clockAheadMs = 0 }: ResponseInfo): readonly Finding[] {
+  if (Math.abs(clockAheadMs) <= MAX_CLOCK_SKEW_MS) return [];
+  const skewText = `${formatAge(Math.abs(clockAheadMs))} ${clockAheadMs > 0 ? 'ahead of' : 'behind'}`;
+  const text = `the clock of this host is ${skewText} that of the API server: tokens and certificates may be rejected as expired`;
   return [finding('warning', text, 'timedatectl')];
 }
 
-function certificate({ serverCertificateMs: leftMs }: ServerSeen): readonly Finding[] {
-  if (leftMs === undefined || leftMs >= CERTIFICATE_LEFT_MIN_MS) return [];
+function certificateFindings({ serverCertificateMs: leftMs }: ResponseInfo): readonly Finding[] {
+  if (leftMs === undefined || leftMs >= CERTIFICATE_WARNING_MS) return [];
   const text = `the certificate of the API server expires in ${formatAge(leftMs)}`;
   return [finding('warning', text, 'kubeadm certs check-expiration')];
 }

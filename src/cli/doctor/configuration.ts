@@ -14,21 +14,22 @@ const MAX_PROBLEMS_SHOWN = 3;
 export function diagnoseConfiguration(
   file: string,
   loaded: Result<LoadedFiles, readonly ConfigProblem[]>,
-  running: ConfigListing | undefined,
+  runningConfig: ConfigListing | undefined,
   problems: readonly Problem[],
   hosts: number,
 ): Diagnosis {
-  const isRead = loaded.ok && running !== undefined && filesDigestOf(loaded.value) === filesDigestOf(running);
-  const findings = isRead
+  const isFileLoaded =
+    loaded.ok && runningConfig !== undefined && filesDigestOf(loaded.value) === filesDigestOf(runningConfig);
+  const findings = isFileLoaded
     ? []
     : loaded.ok
-      ? changes(loaded.value, running)
-      : isHidden(loaded.error)
+      ? changeFindings(loaded.value, runningConfig)
+      : isUnreadable(loaded.error)
         ? [finding('unseen', `cannot validate ${file}: no permission to read it`)]
-        : refusals(file, loaded.error, running);
+        : errorFindings(file, loaded.error, runningConfig);
   // If the file has changed since lbd loaded it, only the differences from other hosts still apply.
   const reported = statusFindings(
-    isRead ? problems : problems.filter(({ code }) => code === 'config-differs'),
+    isFileLoaded ? problems : problems.filter(({ code }) => code === 'config-differs'),
     'Configuration',
   );
   const summary = hosts > 1 ? `valid, identical on ${plural(hosts, 'host')}` : 'valid';
@@ -36,7 +37,7 @@ export function diagnoseConfiguration(
 }
 
 /** Whether this user lacks permission to read a configuration file. The daemon may still have it. */
-function isHidden(problems: readonly ConfigProblem[]): boolean {
+function isUnreadable(problems: readonly ConfigProblem[]): boolean {
   return problems.some(({ file }) => {
     try {
       accessSync(file, constants.R_OK);
@@ -48,19 +49,23 @@ function isHidden(problems: readonly ConfigProblem[]): boolean {
 }
 
 /** The configuration error that would keep lbd from starting; undefined if there is none. */
-export function configObstacle(loaded: Result<LoadedFiles, readonly ConfigProblem[]>): Finding | undefined {
+export function configStartupError(
+  loaded: Result<LoadedFiles, readonly ConfigProblem[]>,
+): Finding | undefined {
   const errors =
-    loaded.ok || isHidden(loaded.error) ? [] : loaded.error.filter(({ severity }) => severity === 'error');
+    loaded.ok || isUnreadable(loaded.error)
+      ? []
+      : loaded.error.filter(({ severity }) => severity === 'error');
   const [first] = errors;
   if (first === undefined) return undefined;
   const more = errors.length > 1 ? `; and ${errors.length - 1} more` : '';
   return finding('error', `${formatProblem({ ...first, severity: 'error' })}${more}`, 'lbctl check');
 }
 
-function refusals(
+function errorFindings(
   file: string,
   problems: readonly ConfigProblem[],
-  running: ConfigListing | undefined,
+  runningConfig: ConfigListing | undefined,
 ): readonly Finding[] {
   const errors = problems.filter(({ severity }) => severity === 'error');
   const shown = errors.slice(0, MAX_PROBLEMS_SHOWN).map((problem, index, { length }) => {
@@ -73,18 +78,18 @@ function refusals(
   });
   const rest = errors.length - shown.length;
   const more = rest > 0 ? [finding('error', `${file} has ${plural(rest, 'more error')}`)] : [];
-  const still =
-    running === undefined
+  const staleWarning =
+    runningConfig === undefined
       ? []
       : [finding('warning', 'lbd is still using its last valid configuration, and would fail to restart')];
-  return [...shown, ...more, ...still];
+  return [...shown, ...more, ...staleWarning];
 }
 
-function changes(loaded: LoadedFiles, running: ConfigListing | undefined): readonly Finding[] {
+function changeFindings(loaded: LoadedFiles, runningConfig: ConfigListing | undefined): readonly Finding[] {
   const warnings = loaded.warnings.map((problem) =>
     finding('warning', formatProblem({ ...problem, severity: 'error' })),
   );
-  if (running === undefined) return warnings;
+  if (runningConfig === undefined) return warnings;
   const text = `${loaded.files.join(', ')} changed since lbd loaded it`;
   return [finding('warning', text, 'systemctl reload lbd'), ...warnings];
 }

@@ -7,7 +7,7 @@ import type { Topic } from '../../daemon/messages/problem-kind.ts';
 import { loadHostConfig } from '../../daemon/run/config-map/config-source.ts';
 import type { Problem, StatusDocument } from '../../daemon/types.ts';
 import { checkAccess } from '../../kube/io/credentials/access-check.ts';
-import { askProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
+import { fetchProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-metrics.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { COMMIT, VERSION } from '../../lib/version.ts';
 import { checkCilium } from '../check/check-cilium.ts';
@@ -22,7 +22,7 @@ import { renderConfig } from '../render/render-config.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
 import { jsonText } from '../render/text.ts';
 import { diagnoseApiServer } from './api-server.ts';
-import { configObstacle, diagnoseConfiguration } from './configuration.ts';
+import { configStartupError, diagnoseConfiguration } from './configuration.ts';
 import {
   type Diagnosis,
   diagnosesDocument,
@@ -33,28 +33,28 @@ import {
   statusFindings,
   topicOf,
 } from './findings.ts';
-import { diagnoseHost, type Room } from './host.ts';
+import { diagnoseHost, type FreeSpace } from './host.ts';
 import { diagnoseMembers } from './members.ts';
-import { diagnoseOthers, hasRoutingDaemon, portObstacle } from './others.ts';
-import { followPath } from './path.ts';
+import { diagnoseOthers, hasRoutingDaemon, portConflictFinding } from './others.ts';
+import { tracePath } from './path.ts';
 import { listeners, ownerOf, type Program, runningPrograms } from './processes.ts';
-import { reachMembers } from './reach.ts';
+import { probeMembers } from './reach.ts';
 import { diagnoseRouters } from './routers.ts';
-import { type Daemon, diagnoseService, NOT_RUNNING } from './service.ts';
+import { type DaemonState, diagnoseService, NOT_RUNNING } from './service.ts';
 import { type RunProgram, runProgram, unitState } from './unit-state.ts';
-import { addressesToAsk, askWire, diagnoseWire } from './wire.ts';
+import { diagnoseWire, probeVips, vipsToProbe } from './wire.ts';
 
 /** Time limit for all requests to the API server together. */
 const API_TIMEOUT_MS = 2_500;
 
 /** Why sections that need the daemon are skipped, by the daemon's state. The Service section gives the details. */
-const SILENCE = {
+const DAEMON_UNAVAILABLE = {
   dead: NOT_RUNNING,
   hung: 'lbd is not responding',
   hidden: 'lbd cannot be queried',
 } as const;
 
-const STATUS_PROBLEMS_SHOWN_MAX = 3;
+const MAX_STATUS_PROBLEMS = 3;
 
 /** Doctor's sources outside lbd, which tests replace. */
 export type DoctorSources = {
@@ -65,10 +65,10 @@ export type DoctorSources = {
   readonly kubeProxyMode: () => Promise<string | undefined>;
 };
 
-const SOURCES: DoctorSources = {
+const DEFAULT_SOURCES: DoctorSources = {
   run: runProgram,
   proc: '/proc',
-  kubeProxyMode: () => askProxyMode(KUBE_PROXY_METRICS),
+  kubeProxyMode: () => fetchProxyMode(KUBE_PROXY_METRICS),
 };
 
 /**
@@ -80,19 +80,19 @@ export async function doctor(
   file: string,
   json: boolean,
   io: CliIo,
-  sources: DoctorSources = SOURCES,
+  sources: DoctorSources = DEFAULT_SOURCES,
 ): Promise<number> {
   return report(await diagnose(socket, file, sources), json, io);
 }
 
 /** `lbctl doctor SUBJECT`: traces one VIP from its Service to its pods. Resolves with the exit status. */
-export async function followAddress(
+export async function traceAddress(
   socket: string,
   subject: string,
   json: boolean,
   io: CliIo,
 ): Promise<number> {
-  return report(await followPath(socket, subject), json, io);
+  return report(await tracePath(socket, subject), json, io);
 }
 
 function report(diagnoses: readonly Diagnosis[], json: boolean, io: CliIo): number {
@@ -104,40 +104,42 @@ function report(diagnoses: readonly Diagnosis[], json: boolean, io: CliIo): numb
   return hasErrors(diagnoses) ? EXIT_FAILURE : EXIT_OK;
 }
 
-const REST = ['Host', 'API server', 'Members', 'Others', 'Wire'] as const;
+const CONFIG_DEPENDENT_TITLES = ['Host', 'API server', 'Members', 'Others', 'Wire'] as const;
 
 async function diagnose(socket: string, file: string, sources: DoctorSources): Promise<readonly Diagnosis[]> {
-  const [daemon, unit] = await Promise.all([askDaemon(socket), unitState(sources.run)]);
+  const [daemon, unit] = await Promise.all([queryDaemon(socket), unitState(sources.run)]);
   const status = daemon.kind === 'runs' ? daemon.status : undefined;
-  const running = status === undefined ? undefined : await fetchConfig(socket).catch(ignoreFailure);
+  const runningConfig = status === undefined ? undefined : await fetchConfig(socket).catch(ignoreFailure);
   const source = status?.config.file ?? file;
   const loaded = loadHostConfig(source);
-  const config = loaded.ok ? loaded.value.config : running && configOf(running);
+  const config = loaded.ok ? loaded.value.config : runningConfig && configOf(runningConfig);
   const isDead = daemon.kind === 'dead';
   const programs = runningPrograms(sources.proc);
-  const obstacle = isDead
-    ? (configObstacle(loaded) ?? (config && takenPort(config, programs, sources.proc)))
+  const startupError = isDead
+    ? (configStartupError(loaded) ?? (config && portConflict(config, programs, sources.proc)))
     : undefined;
-  const begin = [
-    diagnoseService(daemon, unit, { version: VERSION, commit: COMMIT }, obstacle),
+  const firstSections = [
+    diagnoseService(daemon, unit, { version: VERSION, commit: COMMIT }, startupError),
     // If lbd is down because of an invalid file, the Service section already reports that.
-    ...(isDead && obstacle !== undefined && !loaded.ok
+    ...(isDead && startupError !== undefined && !loaded.ok
       ? []
-      : [diagnoseConfiguration(source, loaded, running, status?.problems ?? [], livingHosts(status))]),
+      : [
+          diagnoseConfiguration(source, loaded, runningConfig, status?.problems ?? [], liveHostCount(status)),
+        ]),
   ];
   if (config === undefined)
     return [
-      ...begin,
-      ...REST.map((title) => ({
+      ...firstSections,
+      ...CONFIG_DEPENDENT_TITLES.map((title) => ({
         title,
-        cause: obstacle === undefined ? 'no configuration is available' : `${source} is not valid`,
+        cause: startupError === undefined ? 'no configuration is available' : `${source} is not valid`,
       })),
     ];
-  const found = [...begin, ...(await inspect(socket, config, daemon, programs, sources))];
-  return [...found, ...otherProblems(status?.problems ?? [], hasErrors(found))];
+  const diagnoses = [...firstSections, ...(await inspect(socket, config, daemon, programs, sources))];
+  return [...diagnoses, ...otherProblems(status?.problems ?? [], hasErrors(diagnoses))];
 }
 
-function livingHosts(status: StatusDocument | undefined): number {
+function liveHostCount(status: StatusDocument | undefined): number {
   return (status?.election?.members ?? []).filter(({ state }) => state === 'alive').length;
 }
 
@@ -145,13 +147,13 @@ function livingHosts(status: StatusDocument | undefined): number {
 async function inspect(
   socket: string,
   config: Config,
-  daemon: Daemon,
+  daemon: DaemonState,
   programs: readonly Program[],
   sources: DoctorSources,
 ): Promise<readonly Diagnosis[]> {
   const status = daemon.kind === 'runs' ? daemon.status : undefined;
   const problems = status?.problems ?? [];
-  const [observed, access, reached, asked, registers, kubeProxy] = await Promise.all([
+  const [observed, access, memberProbes, vipProbes, ipamSection, kubeProxy] = await Promise.all([
     observeHost(config),
     checkAccess({
       config: config.kubernetes,
@@ -162,8 +164,8 @@ async function inspect(
       isOffline: false,
       timeoutMs: API_TIMEOUT_MS,
     }),
-    reachMembers(status?.election?.members ?? []),
-    status === undefined ? [] : askWire(socket, addressesToAsk(status)),
+    probeMembers(status?.election?.members ?? []),
+    status === undefined ? [] : probeVips(socket, vipsToProbe(status)),
     checkExternalIpams(config, false),
     sources.kubeProxyMode(),
   ]);
@@ -178,36 +180,45 @@ async function inspect(
     await checkHostPorts(config, kubeProxy, hostPortSources(config, false)),
     checkCilium(config, observed, nodes),
   ];
-  const { diagnosis, cutOff } = diagnoseHost(config, observed, sections, roomIn(config), status);
-  const seen = typeof observed === 'string' ? undefined : observed;
+  const { diagnosis, isolationCause } = diagnoseHost(config, observed, sections, freeSpaceOf(config), status);
+  const observedHost = typeof observed === 'string' ? undefined : observed;
   /** Builds a section that needs the daemon's status, or marks it as skipped. */
-  const fromDaemon = (title: string, ask: (known: StatusDocument) => Diagnosis): Diagnosis => {
-    if (cutOff !== undefined) return { title, cause: cutOff };
-    if (daemon.kind === 'runs') return ask(daemon.status);
-    return { title, cause: SILENCE[daemon.kind] };
+  const fromDaemon = (title: string, build: (daemonStatus: StatusDocument) => Diagnosis): Diagnosis => {
+    if (isolationCause !== undefined) return { title, cause: isolationCause };
+    if (daemon.kind === 'runs') return build(daemon.status);
+    return { title, cause: DAEMON_UNAVAILABLE[daemon.kind] };
   };
-  const routers = diagnoseRouters(status?.bgp?.peers.length, statusFindings(problems, 'Routers'), registers);
+  const routers = diagnoseRouters(
+    status?.bgp?.peers.length,
+    statusFindings(problems, 'Routers'),
+    ipamSection,
+  );
   return [
     diagnosis,
-    diagnoseApiServer(config, access, seen?.host.ownAddresses, cutOff),
-    fromDaemon('Members', ({ election }) => diagnoseMembers(election, problems, reached)),
-    diagnoseOthers(programs, seen?.links ?? [], kubeProxy),
-    fromDaemon('Wire', () => diagnoseWire(asked)),
+    diagnoseApiServer(config, access, observedHost?.host.ownAddresses, isolationCause),
+    fromDaemon('Members', ({ election }) => diagnoseMembers(election, problems, memberProbes)),
+    diagnoseOthers(programs, observedHost?.links ?? [], kubeProxy),
+    fromDaemon('Wire', () => diagnoseWire(vipProbes)),
     ...(routers === undefined ? [] : [routers]),
   ];
 }
 
 /** The problem topics that have their own section in doctor's output. */
-const SECTIONS: ReadonlySet<Topic | undefined> = new Set<Topic>(['Hosts', 'Configuration', 'Routers']);
+const TOPICS_WITH_SECTION: ReadonlySet<Topic | undefined> = new Set<Topic>([
+  'Hosts',
+  'Configuration',
+  'Routers',
+]);
 
 /** The first few problems of `lbctl status` that no other section shows. After an error, omits warnings, which it has probably caused. */
 export function otherProblems(problems: readonly Problem[], isAfterError = false): readonly Diagnosis[] {
   const others = problems.filter(
-    ({ code, severity }) => !SECTIONS.has(topicOf(code)) && (severity === 'error' || !isAfterError),
+    ({ code, severity }) =>
+      !TOPICS_WITH_SECTION.has(topicOf(code)) && (severity === 'error' || !isAfterError),
   );
   const [first] = others;
   if (first === undefined) return [];
-  const shown = others.slice(0, STATUS_PROBLEMS_SHOWN_MAX);
+  const shown = others.slice(0, MAX_STATUS_PROBLEMS);
   const findings = shown.map(({ severity, text, remedy }) => finding(severity, text, remedy));
   const rest = others.slice(shown.length);
   const worst = rest.some(({ severity }) => severity === 'error') ? 'error' : 'warning';
@@ -215,11 +226,11 @@ export function otherProblems(problems: readonly Problem[], isAfterError = false
   return [{ title: 'Status', summary: '', findings: [...findings, ...more] }];
 }
 
-function takenPort(config: Config, programs: readonly Program[], proc: string): Finding | undefined {
-  return portObstacle(config, listeners(proc), ({ inode }) => ownerOf(inode, programs, proc));
+function portConflict(config: Config, programs: readonly Program[], proc: string): Finding | undefined {
+  return portConflictFinding(config, listeners(proc), ({ inode }) => ownerOf(inode, programs, proc));
 }
 
-async function askDaemon(socket: string): Promise<Daemon> {
+async function queryDaemon(socket: string): Promise<DaemonState> {
   try {
     return { kind: 'runs', status: asStatusDocument(await fetchStatus(socket)) };
   } catch (error) {
@@ -241,7 +252,7 @@ function configOf(listing: ConfigListing): Config | undefined {
 }
 
 /** The free space in the state directory; undefined until lbd has created the directory. */
-function roomIn({ state }: Config): Room | undefined {
+function freeSpaceOf({ state }: Config): FreeSpace | undefined {
   try {
     const { bavail, bsize, files, ffree } = statfsSync(state.directory);
     return { directory: state.directory, bytes: bavail * bsize, files: files === 0 ? undefined : ffree };

@@ -59,10 +59,12 @@ export function hasErrors(diagnoses: readonly Diagnosis[]): boolean {
   );
 }
 
-const ORDER: readonly Remark['severity'][] = ['error', 'warning', 'unseen', 'note'];
+const SEVERITY_ORDER: readonly Remark['severity'][] = ['error', 'warning', 'unseen', 'note'];
 
 export function mostUrgentFirst(findings: readonly Finding[]): readonly Finding[] {
-  return findings.toSorted((left, right) => ORDER.indexOf(left.severity) - ORDER.indexOf(right.severity));
+  return findings.toSorted(
+    (left, right) => SEVERITY_ORDER.indexOf(left.severity) - SEVERITY_ORDER.indexOf(right.severity),
+  );
 }
 
 const LABELS: Readonly<Record<Remark['severity'], readonly [string, Style]>> = {
@@ -112,7 +114,7 @@ export function renderDiagnoses(diagnoses: readonly Diagnosis[], paint: Paint): 
   return `${lines.join('\n')}\n`;
 }
 
-const STATES: Readonly<Record<Remark['severity'], string>> = {
+const JSON_STATES: Readonly<Record<Remark['severity'], string>> = {
   note: 'ok',
   unseen: 'not-seen',
   warning: 'warning',
@@ -131,8 +133,8 @@ export function diagnosesDocument(diagnoses: readonly Diagnosis[]) {
         ? { title, state: 'ok', summary, findings: [] }
         : {
             title,
-            state: STATES[first.severity],
-            findings: findings.map(({ severity, ...rest }) => ({ severity: STATES[severity], ...rest })),
+            state: JSON_STATES[first.severity],
+            findings: findings.map(({ severity, ...rest }) => ({ severity: JSON_STATES[severity], ...rest })),
           };
     }),
   };

@@ -12,10 +12,10 @@ import { type Diagnosis, type Finding, finding, findingsOf, toFinding } from './
 /** Doctor's section on this host: its NICs, routes and free disk space. Pure. */
 
 /** With less free space, lbd may be unable to write its state files. */
-const ROOM_MIN_BYTES = 1 << 20;
+const MIN_FREE_BYTES = 1 << 20;
 
 /** The free bytes and inodes in the state directory's file system. `files` is undefined if inodes are unlimited. */
-export type Room = {
+export type FreeSpace = {
   readonly directory: string;
   readonly bytes: number;
   readonly files: number | undefined;
@@ -24,7 +24,7 @@ export type Room = {
 export type HostFindings = {
   readonly diagnosis: Diagnosis;
   /** A fault that may cut this host off from all others; undefined if there is none. */
-  readonly cutOff: string | undefined;
+  readonly isolationCause: string | undefined;
 };
 
 /** Diagnoses this host. `sections` are the results of `lbd check` for it. */
@@ -32,16 +32,16 @@ export function diagnoseHost(
   config: Config,
   observed: ObservedHost | string,
   sections: readonly Section[],
-  room: Room | undefined,
+  freeSpace: FreeSpace | undefined,
   status: StatusDocument | undefined,
 ): HostFindings {
-  const full = room === undefined ? [] : fullDirectory(room);
-  const build = (findings: readonly Finding[], summary = '', cutOff?: string): HostFindings => ({
+  const diskFindings = freeSpace === undefined ? [] : diskFullFindings(freeSpace);
+  const build = (findings: readonly Finding[], summary = '', isolationCause?: string): HostFindings => ({
     diagnosis: { title: 'Host', summary, findings },
-    cutOff,
+    isolationCause,
   });
   if (typeof observed === 'string')
-    return build([finding('unseen', `cannot inspect the NICs of this host: ${observed}`), ...full]);
+    return build([finding('unseen', `cannot inspect the NICs of this host: ${observed}`), ...diskFindings]);
   const { host, links, defaults } = observed;
   // Only the daemon remembers which address or route the host has lost.
   const reported = (...codes: readonly ProblemCode[]) =>
@@ -54,24 +54,24 @@ export function diagnoseHost(
   const unnamed = reportedDown.filter(({ subjects }) => subjects === undefined);
   const isRequired = (nic: Nic) =>
     status === undefined || unnamed.length > 0
-      ? isNeeded(nic, config, links, hasRoute)
+      ? isNicNeeded(nic, config, links, hasRoute)
       : reportedDown.some(({ subjects }) => subjects?.nic === nic.name);
   const down = host.nics.filter((nic) => !nic.up && isRequired(nic));
-  const downFindings = down.map((nic) => unusable(nic, links, status));
+  const downFindings = down.map((nic) => downNicFinding(nic, links, status));
   const otherDown = unnamed.filter(({ remedy }) => !downFindings.some((each) => each.remedy === remedy));
-  const own = [...downFindings, ...[...otherDown, ...withoutAddress].map(toFinding)];
-  const bare = own.length === 0 ? addressless(config, host.nics) : undefined;
-  const troubles = bare === undefined ? own : [bare];
-  if (troubles.length > 0) {
-    const cause = shortCause(down[0], withoutAddress[0]) ?? troubles[0]?.text;
-    const hasWay = hasRoute && host.nics.some((nic) => nic.up && v4Subnets(nic).length > 0);
+  const nicFindings = [...downFindings, ...[...otherDown, ...withoutAddress].map(toFinding)];
+  const noIpv4 = nicFindings.length === 0 ? noIpv4Finding(config, host.nics) : undefined;
+  const faults = noIpv4 === undefined ? nicFindings : [noIpv4];
+  if (faults.length > 0) {
+    const cause = shortCause(down[0], withoutAddress[0]) ?? faults[0]?.text;
+    const hasPath = hasRoute && host.nics.some((nic) => nic.up && v4Subnets(nic).length > 0);
     // Omit the findings of `lbd check`, which mostly follow from a NIC that is down or has no address.
-    return build([...troubles, ...lostRoutes, ...full], '', hasWay ? undefined : cause);
+    return build([...faults, ...lostRoutes, ...diskFindings], '', hasPath ? undefined : cause);
   }
   const names = interfacesInUse(host).map(
     ({ name, subnets }) => `${name} has ${subnets.map(formatPrefix).join(' and ')}`,
   );
-  return build([...lostRoutes, ...full, ...findingsOf(sections)], names.join('; '));
+  return build([...lostRoutes, ...diskFindings, ...findingsOf(sections)], names.join('; '));
 }
 
 /** Names the first unusable NIC in a few words, for the sections that doctor skips. */
@@ -85,7 +85,7 @@ function shortCause(downNic: Nic | undefined, addressProblem: Problem | undefine
  * Whether VIPs or the route to other hosts depend on the NIC. Bridges of container runtimes are down while no container runs, and
  * other NICs may be unplugged on purpose.
  */
-function isNeeded(
+function isNicNeeded(
   { name, subnets }: Nic,
   { pools }: Config,
   links: ObservedHost['links'],
@@ -97,37 +97,37 @@ function isNeeded(
 }
 
 /** The finding for a NIC that is down or has no carrier: the status message, plus the hosts that now own its VIPs. */
-function unusable(
+function downNicFinding(
   { ifIndex, name, subnets }: Nic,
   links: ObservedHost['links'],
   status: StatusDocument | undefined,
 ): Finding {
   const owners = status?.election?.owners ?? [];
-  const isThere = (ip: Ip) => subnets.some((subnet) => prefixContains(subnet, ip));
+  const isOnNic = (ip: Ip) => subnets.some((subnet) => prefixContains(subnet, ip));
   const others = owners.flatMap(({ ip, state, owner }) =>
-    state === 'theirs' && owner !== undefined && isThere(ip) ? [owner] : [],
+    state === 'theirs' && owner !== undefined && isOnNic(ip) ? [owner] : [],
   );
-  const who = [...new Set(others)].sort();
-  const verb = who.length === 1 ? 'owns' : 'own';
-  const now = who.length === 0 ? '' : `; ${who.join(', ')} ${verb} its VIPs`;
+  const ownerNames = [...new Set(others)].sort();
+  const verb = ownerNames.length === 1 ? 'owns' : 'own';
+  const ownerNote = ownerNames.length === 0 ? '' : `; ${ownerNames.join(', ')} ${verb} its VIPs`;
   const link = links.find((each) => each.name === name);
   const { severity, text, remedy } = nicProblem({ kind: 'down', ifIndex, name, subnets }, link);
-  return finding(severity, `${text}${now}`, remedy);
+  return finding(severity, `${text}${ownerNote}`, remedy);
 }
 
 /** Reports a host that has IPv4 pools but no NIC with an IPv4 address. It has probably lost the address. */
-function addressless({ pools }: Config, nics: readonly Nic[]): Finding | undefined {
+function noIpv4Finding({ pools }: Config, nics: readonly Nic[]): Finding | undefined {
   const needsV4 = pools.some(({ ranges }) => ranges.some(({ first }) => familyOf(first) === 'v4'));
   const hasV4 = nics.some((nic) => v4Subnets(nic).length > 0);
-  const up = nics.filter((nic) => nic.up).map(({ name }) => name);
-  if (!needsV4 || hasV4 || up.length === 0) return undefined;
-  const text = `${up.join(', ')} ${up.length === 1 ? 'has' : 'have'} no IPv4 address`;
+  const upNics = nics.filter((nic) => nic.up).map(({ name }) => name);
+  if (!needsV4 || hasV4 || upNics.length === 0) return undefined;
+  const text = `${upNics.join(', ')} ${upNics.length === 1 ? 'has' : 'have'} no IPv4 address`;
   return finding('error', text, 'ip address show');
 }
 
-function fullDirectory({ directory, bytes, files }: Room): readonly Finding[] {
+function diskFullFindings({ directory, bytes, files }: FreeSpace): readonly Finding[] {
   const remedy = `df -h ${directory}`;
-  if (bytes < ROOM_MIN_BYTES)
+  if (bytes < MIN_FREE_BYTES)
     return [finding('error', `${directory} is full: lbd cannot save its state`, remedy)];
   if (files !== 0) return [];
   return [finding('error', `${directory} has no free inodes`, `df -i ${directory}`)];

@@ -5,7 +5,7 @@ import { type Diagnosis, type Finding, finding, mostUrgentFirst, statusFindings 
 /** Doctor's section on the other hosts: their problems in the status, and whether gossip's traffic can reach them. Pure. */
 
 /** The results of probing one member. */
-export type Reach = {
+export type MemberProbe = {
   readonly name: string;
   /** Why the TCP connection failed; undefined if it succeeded. */
   readonly tcp: string | undefined;
@@ -19,62 +19,69 @@ export type Reach = {
 export function diagnoseMembers(
   election: ElectionStatus | undefined,
   problems: readonly Problem[],
-  reached: readonly Reach[],
+  probes: readonly MemberProbe[],
 ): Diagnosis {
   const title = 'Members';
   if (election === undefined)
     return { title, summary: 'none: this host has no [gossip]', findings: statusFindings(problems, 'Hosts') };
   const { members } = election;
   const others = members.filter(({ isSelf, state }) => !isSelf && state !== 'left');
-  const measured = reached.flatMap((reach) => {
-    const member = others.find(({ name }) => name === reach.name);
-    return member === undefined ? [] : reachFindings(member, reach);
+  const probeFindings = probes.flatMap((probe) => {
+    const member = others.find(({ name }) => name === probe.name);
+    return member === undefined ? [] : findingsOfProbe(member, probe);
   });
   // Gossip mistakes a member with a blocked port for dead, so drop that problem.
-  const blocked = new Set<string | undefined>(reached.filter(isBlocked).map(({ name }) => name));
+  const blocked = new Set<string | undefined>(probes.filter(isBlocked).map(({ name }) => name));
   const unrefuted = problems.filter(
     ({ code, subjects }) => code !== 'member-dead' || !blocked.has(subjects?.host),
   );
   const count = plural(others.length, 'other host');
-  const which = reached.length < others.length ? `${reached.length} of them probed and` : 'all';
-  const summary = others.length === 0 ? 'no other host' : `${count}, ${which} reachable over UDP and TCP`;
+  const scope = probes.length < others.length ? `${probes.length} of them probed and` : 'all';
+  const summary = others.length === 0 ? 'no other host' : `${count}, ${scope} reachable over UDP and TCP`;
   return {
     title,
     summary,
     findings: mostUrgentFirst([
-      ...measured,
+      ...probeFindings,
       ...statusFindings(unrefuted, 'Hosts'),
-      ...apart(members, others),
+      ...noSharedSubnetFindings(members, others),
     ]),
   };
 }
 
 /** Whether the member replies to ping but a firewall blocks its gossip port. A host without lbd would refuse the connection. */
-function isBlocked({ packets, tcp }: Reach): boolean {
-  return (packets === 'whole' || packets === 'lost') && tcp !== undefined && !tcp.includes('ECONNREFUSED');
+function isBlocked({ packets: largePing, tcp: tcpError }: MemberProbe): boolean {
+  return (
+    (largePing === 'whole' || largePing === 'lost') &&
+    tcpError !== undefined &&
+    !tcpError.includes('ECONNREFUSED')
+  );
 }
 
-function reachFindings({ name, state, endpoint }: MemberStatus, reach: Reach): readonly Finding[] {
+function findingsOfProbe({ name, state, endpoint }: MemberStatus, probe: MemberProbe): readonly Finding[] {
   if (state !== 'alive') {
-    if (!isBlocked(reach)) return [];
-    const text = `port ${endpoint.port} of ${name} is blocked: the host answers ping, but not on that port (${reach.tcp})`;
+    if (!isBlocked(probe)) return [];
+    const text = `port ${endpoint.port} of ${name} is blocked: the host answers ping, but not on that port (${probe.tcp})`;
     return [finding('error', text, 'nft list ruleset')];
   }
-  if (reach.tcp !== undefined)
-    return [finding('error', `TCP port ${endpoint.port} of ${name} cannot be reached: ${reach.tcp}`)];
-  if (reach.packets === 'local')
+  if (probe.tcp !== undefined)
+    return [finding('error', `TCP port ${endpoint.port} of ${name} cannot be reached: ${probe.tcp}`)];
+  if (probe.packets === 'local')
     return [finding('error', `the MTU towards ${name} is too small for gossip`, 'ip link show')];
-  if (reach.packets !== 'lost') return [];
+  if (probe.packets !== 'lost') return [];
   const text = `large packets are dropped between this host and ${name}: a switch or NIC has a smaller MTU`;
   return [finding('error', text, `tracepath ${endpoint.ip}`)];
 }
 
 /** Warns if no live member shares a subnet with this host, because its layer 2 VIPs then cannot fail over. */
-function apart(members: readonly MemberStatus[], others: readonly MemberStatus[]): readonly Finding[] {
-  const own = members.find(({ isSelf }) => isSelf)?.segments ?? [];
+function noSharedSubnetFindings(
+  members: readonly MemberStatus[],
+  others: readonly MemberStatus[],
+): readonly Finding[] {
+  const ownSegments = members.find(({ isSelf }) => isSelf)?.segments ?? [];
   const alive = others.filter(({ state, segments }) => state === 'alive' && segments.length > 0);
-  if (alive.length === 0 || own.length === 0) return [];
-  if (alive.some(({ segments }) => segments.some((segment) => own.includes(segment)))) return [];
-  const text = `no other host has a NIC in ${own.join(', ')}: VIPs there cannot fail over`;
+  if (alive.length === 0 || ownSegments.length === 0) return [];
+  if (alive.some(({ segments }) => segments.some((segment) => ownSegments.includes(segment)))) return [];
+  const text = `no other host has a NIC in ${ownSegments.join(', ')}: VIPs there cannot fail over`;
   return [finding('warning', text)];
 }

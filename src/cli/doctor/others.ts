@@ -8,24 +8,28 @@ import type { Listener, Program } from './processes.ts';
 
 /** Doctor's section on other load balancers on this host, and on programs that use lbd's ports. Pure. */
 
-type Kind = {
+type KnownProgram = {
   readonly title: string;
-  readonly isIt: (program: Program) => boolean;
+  readonly matches: (program: Program) => boolean;
   /** Whether the program also allocates and announces VIPs for Services. */
-  readonly isRival: boolean;
+  readonly servesServices: boolean;
 };
 
-const KINDS: readonly Kind[] = [
+const KNOWN_PROGRAMS: readonly KnownProgram[] = [
   {
     title: "MetalLB's speaker",
-    isIt: ({ name, command }) => name === 'speaker' && /^\S*\/speaker\b/.test(command),
-    isRival: true,
+    matches: ({ name, command }) => name === 'speaker' && /^\S*\/speaker\b/.test(command),
+    servesServices: true,
   },
-  { title: 'PureLB', isIt: ({ name }) => name === 'lbnodeagent', isRival: true },
-  { title: 'OpenELB', isIt: ({ name }) => /^openelb-(?:speaker|manager)/.test(name), isRival: true },
-  { title: 'kube-vip', isIt: ({ name }) => name === 'kube-vip', isRival: false },
-  { title: 'keepalived', isIt: ({ name }) => name === 'keepalived', isRival: false },
-  { title: 'ucarp', isIt: ({ name }) => name === 'ucarp', isRival: false },
+  { title: 'PureLB', matches: ({ name }) => name === 'lbnodeagent', servesServices: true },
+  {
+    title: 'OpenELB',
+    matches: ({ name }) => /^openelb-(?:speaker|manager)/.test(name),
+    servesServices: true,
+  },
+  { title: 'kube-vip', matches: ({ name }) => name === 'kube-vip', servesServices: false },
+  { title: 'keepalived', matches: ({ name }) => name === 'keepalived', servesServices: false },
+  { title: 'ucarp', matches: ({ name }) => name === 'ucarp', servesServices: false },
 ];
 
 /** Process names of routing daemons, which may advertise the routed VIPs on kube-lb0. */
@@ -41,20 +45,22 @@ export function diagnoseOthers(
   links: readonly { readonly name: string }[],
   kubeProxy: string | undefined,
 ): Diagnosis {
-  const found = KINDS.flatMap((kind) => {
-    const program = programs.find(kind.isIt);
+  const running = KNOWN_PROGRAMS.flatMap((kind) => {
+    const program = programs.find(kind.matches);
     return program === undefined ? [] : [{ ...kind, pid: program.pid }];
   });
-  const findings = found
-    .filter(({ isRival }) => isRival)
+  const findings = running
+    .filter(({ servesServices }) => servesServices)
     .map(({ title, pid }) =>
       finding(
         'warning',
         `${title} is also running on this host (pid ${pid}): both may serve the same Services; see docs/migrating.md`,
       ),
     );
-  const neighbours = found.filter(({ isRival }) => !isRival).map(({ title }) => `${title} is also running`);
-  const summary = ['no other load balancer', ...neighbours, proxyText(programs, links, kubeProxy)];
+  const otherVipManagers = running
+    .filter(({ servesServices }) => !servesServices)
+    .map(({ title }) => `${title} is also running`);
+  const summary = ['no other load balancer', ...otherVipManagers, proxyText(programs, links, kubeProxy)];
   return { title: 'Others', summary: summary.join('; '), findings };
 }
 
@@ -81,12 +87,12 @@ function kubeProxyText(
 }
 
 /** Reports a port of lbd that another program listens on while lbd is down; undefined if all are free. */
-export function portObstacle(
+export function portConflictFinding(
   { gossip, metrics }: Pick<Config, 'gossip' | 'metrics'>,
-  open: readonly Listener[],
+  listeners: readonly Listener[],
   ownerOf: (listener: Listener) => Program | undefined,
 ): Finding | undefined {
-  const wanted = [
+  const requiredPorts = [
     ...(gossip === undefined
       ? []
       : [
@@ -97,13 +103,13 @@ export function portObstacle(
       ? []
       : [{ protocol: 'TCP', port: metrics.listen.port, key: '[metrics] listen' }]),
   ];
-  for (const { protocol, port, key } of wanted) {
-    const taken = open.find((each) => each.protocol === protocol && each.port === port);
-    if (taken === undefined) continue;
-    const owner = ownerOf(taken);
-    const who = owner === undefined ? 'another program' : `${fileName(owner)} (pid ${owner.pid})`;
+  for (const { protocol, port, key } of requiredPorts) {
+    const listener = listeners.find((each) => each.protocol === protocol && each.port === port);
+    if (listener === undefined) continue;
+    const owner = ownerOf(listener);
+    const programName = owner === undefined ? 'another program' : `${fileName(owner)} (pid ${owner.pid})`;
     const remedy = `stop it, or change ${key}`;
-    return finding('error', `${who} is using ${protocol} port ${port}`, remedy);
+    return finding('error', `${programName} is using ${protocol} port ${port}`, remedy);
   }
   return undefined;
 }

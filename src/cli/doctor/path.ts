@@ -1,6 +1,6 @@
 import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
-import { someOf } from '../../daemon/messages/endpoint-messages.ts';
-import { whySilent } from '../../daemon/messages/service-reason.ts';
+import { summarizeNames } from '../../daemon/messages/endpoint-messages.ts';
+import { whyUnserved } from '../../daemon/messages/service-reason.ts';
 import { checkFailure, checkSummary } from '../../daemon/status/check-status.ts';
 import { unadvertisedText } from '../../daemon/status/unadvertised.ts';
 import type { AddressExplanation, Explanation, ServiceTraffic, WireDocument } from '../../daemon/types.ts';
@@ -10,55 +10,62 @@ import { fetchExplanation } from '../control-client.ts';
 import { formatAge, plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 import { connectOnce } from './reach.ts';
-import { type Asked, askWire, strangers } from './wire.ts';
+import { probeVips, replyFindings, type VipProbe } from './wire.ts';
 
 /** `lbctl doctor SERVICE|ADDRESS`: traces one VIP from its Service to its pods. */
 
 const TITLES = ['Service', 'Owner', 'Wire', 'Endpoints', 'Traffic'] as const;
 /** The sections for an [[address]], which has neither a Service nor endpoints. */
 const STATIC_TITLES = ['Configuration', 'Owner', 'Wire', 'Health', 'Traffic'] as const;
-const PORTS_TRIED_MAX = 8;
+const MAX_PORTS_TESTED = 8;
 
-type Tried = { readonly port: number; readonly problem: string | undefined };
+type PortTest = { readonly port: number; readonly problem: string | undefined };
 type ExplainedService = Explanation['services'][number];
 
-export async function followPath(socket: string, subject: string): Promise<readonly Diagnosis[]> {
+export async function tracePath(socket: string, subject: string): Promise<readonly Diagnosis[]> {
   let explanation: Explanation;
   try {
     explanation = await fetchExplanation(socket, subject);
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
     const isRefusal = error.code === 'control.request-refused';
-    const found = finding('error', errorText(error), isRefusal ? 'kubectl get services -A' : 'lbctl doctor');
-    return withRest([{ title: 'Service', summary: '', findings: [found] }], 'there is no VIP to check');
+    const failure = finding(
+      'error',
+      errorText(error),
+      isRefusal ? 'kubectl get services -A' : 'lbctl doctor',
+    );
+    return withSkippedRest(
+      [{ title: 'Service', summary: '', findings: [failure] }],
+      'there is no VIP to check',
+    );
   }
-  const address = addressToFollow(explanation);
+  const address = addressToTrace(explanation);
   const [first] = explanation.services;
   // A name without a namespace belongs to an [[address]].
   if (address !== undefined && first !== undefined && !first.name.includes('/'))
-    return followStatic(socket, first, address, explanation);
+    return traceStatic(socket, first, address, explanation);
   const service = diagnoseStatus(explanation, address);
   if (address === undefined || service.findings.some(isError))
-    return withRest([service], 'there is no VIP to check');
+    return withSkippedRest([service], 'there is no VIP to check');
   const owner = diagnoseOwner(address, explanation);
   const endpoints = diagnoseEndpoints(explanation.services);
   // Show the endpoints anyway: with externalTrafficPolicy Local, missing endpoints explain why the VIP has no owner.
   if (owner.findings.some(isError))
-    return withRest([service, owner, endpoints], `${address.ip} has no owner`);
-  const begin = [service, owner, await probe(socket, address), endpoints];
-  if (endpoints.findings.some(isError)) return withRest(begin, 'no pod would answer');
-  const tried = await tryPorts(address.ip, explanation.services);
-  return [...begin, diagnoseTraffic(address.ip, tried, explanation.proxy)];
+    return withSkippedRest([service, owner, endpoints], `${address.ip} has no owner`);
+  const firstSections = [service, owner, await probe(socket, address), endpoints];
+  if (endpoints.findings.some(isError)) return withSkippedRest(firstSections, 'no pod would answer');
+  const portTests = await testPorts(address.ip, explanation.services);
+  return [...firstSections, diagnoseTraffic(address.ip, portTests, explanation.proxy)];
 }
 
 /** Picks the VIP to trace, preferring a broken one, so that a healthy IPv4 VIP does not hide a broken IPv6 VIP. */
-export function addressToFollow({ addresses, services }: Explanation): AddressExplanation | undefined {
-  const isSilent = ({ ip }: AddressExplanation) =>
-    services.every((each) => whySilent(each, ip) !== undefined);
-  return addresses.find(isSilent) ?? addresses.find(({ isUnadvertised }) => isUnadvertised) ?? addresses[0];
+export function addressToTrace({ addresses, services }: Explanation): AddressExplanation | undefined {
+  const isUnserved = ({ ip }: AddressExplanation) =>
+    services.every((each) => whyUnserved(each, ip) !== undefined);
+  return addresses.find(isUnserved) ?? addresses.find(({ isUnadvertised }) => isUnadvertised) ?? addresses[0];
 }
 
-async function followStatic(
+async function traceStatic(
   socket: string,
   entry: ExplainedService,
   address: AddressExplanation,
@@ -73,17 +80,18 @@ async function followStatic(
   const owner = diagnoseOwner(address, explanation);
   const check = diagnoseCheck(entry, explanation.host);
   if (owner.findings.some(isError))
-    return withRest([configured, owner, check], `${ip} has no owner`, STATIC_TITLES);
-  const begin = [configured, owner, await probe(socket, address), check];
-  if (check.findings.some(isError)) return withRest(begin, 'no server would answer', STATIC_TITLES);
+    return withSkippedRest([configured, owner, check], `${ip} has no owner`, STATIC_TITLES);
+  const firstSections = [configured, owner, await probe(socket, address), check];
+  if (check.findings.some(isError))
+    return withSkippedRest(firstSections, 'no server would answer', STATIC_TITLES);
   const title = 'Traffic';
   if (entry.check === undefined)
-    return [...begin, { title, cause: 'without a health check, no port is known' }];
+    return [...firstSections, { title, cause: 'without a health check, no port is known' }];
   const { port } = entry.check;
   const problem = await connectOnce(ip, port);
   const text = `${ip} port ${port}: ${problem}: check that the server listens on the VIP, and check firewalls`;
   const findings = problem === undefined ? [] : [finding('error', text, `ss -ltn sport = :${port}`)];
-  return [...begin, { title, summary: `TCP port ${port} of ${ip} accepts connections`, findings }];
+  return [...firstSections, { title, summary: `TCP port ${port} of ${ip} accepts connections`, findings }];
 }
 
 /** Reports the hosts on which the health check of an [[address]] fails. It is an error if the check passes nowhere. */
@@ -102,19 +110,19 @@ function diagnoseCheck({ name, check }: ExplainedService, host: string) {
 async function probe(socket: string, address: AddressExplanation): Promise<Diagnosis> {
   if (address.ofHost !== undefined)
     return { title: 'Wire', summary: "not probed: it is a host's own address", findings: [] };
-  const [asked] = isVirtual(address) ? [] : await askWire(socket, [address.ip]);
-  return diagnoseAnswer(address.ip, asked);
+  const [probed] = isRouted(address) ? [] : await probeVips(socket, [address.ip]);
+  return diagnoseReplies(address.ip, probed);
 }
 
 function isError({ severity }: Finding): boolean {
   return severity === 'error';
 }
 
-function isVirtual({ local, owner }: AddressExplanation): boolean {
+function isRouted({ local, owner }: AddressExplanation): boolean {
   return local?.kind === 'virtual' || (local === undefined && owner === undefined);
 }
 
-function withRest(
+function withSkippedRest(
   diagnoses: readonly Diagnosis[],
   cause: string,
   titles: readonly string[] = TITLES,
@@ -133,8 +141,8 @@ export function diagnoseStatus({ services }: Explanation, address: AddressExplan
   }
   const { name, allocation, reason, addresses, state } = service;
   if (address === undefined || state === undefined || state === 'refused') {
-    const what = state === undefined ? 'is not managed by lbd' : 'has no VIP';
-    const text = `${name} ${what}: ${reason ?? allocation}`;
+    const stateText = state === undefined ? 'is not managed by lbd' : 'has no VIP';
+    const text = `${name} ${stateText}: ${reason ?? allocation}`;
     return { title, summary: '', findings: [finding('error', text, `lbctl explain ${name}`)] };
   }
   if (address.isUnwritten === true)
@@ -144,8 +152,8 @@ export function diagnoseStatus({ services }: Explanation, address: AddressExplan
       findings: [finding('error', `${name} has no VIP yet: ${reason ?? allocation}`, 'lbctl status')],
     };
   const pool = address.pool === undefined ? 'not in any pool' : `from pool "${address.pool}"`;
-  const which = address.ip === addresses[0] ? 'the first' : 'one';
-  const others = addresses.length > 1 ? `, ${which} of ${addresses.length}` : '';
+  const ordinal = address.ip === addresses[0] ? 'the first' : 'one';
+  const others = addresses.length > 1 ? `, ${ordinal} of ${addresses.length}` : '';
   return { title, summary: `${name} has the VIP ${address.ip}, ${pool}${others}`, findings: [] };
 }
 
@@ -153,15 +161,15 @@ export function diagnoseStatus({ services }: Explanation, address: AddressExplan
 export function diagnoseOwner(address: AddressExplanation, { host, gossips, services }: Explanation) {
   const title = 'Owner';
   const { ip, owner, local } = address;
-  const whys = services.map((service) => whySilent(service, ip));
-  const why = whys.includes(undefined) ? undefined : whys[0];
+  const reasons = services.map((service) => whyUnserved(service, ip));
+  const why = reasons.includes(undefined) ? undefined : reasons[0];
   const findings = address.isUnadvertised ? [finding('warning', unadvertisedText([ip]), 'lbctl check')] : [];
-  const well = (summary: string) => ({ title, summary, findings });
+  const healthyDiagnosis = (summary: string) => ({ title, summary, findings });
   if (why === undefined && address.ofHost?.name !== undefined)
-    return well(`${address.ofHost.name}: it is the host's own address`);
-  const hosts = isVirtual(address) ? hostsOf(address, host) : undefined;
+    return healthyDiagnosis(`${address.ofHost.name}: it is the host's own address`);
+  const hosts = isRouted(address) ? hostsOf(address, host) : undefined;
   if (why !== undefined && services.every(({ isIdle }) => isIdle === true))
-    return well(`routed, on ${hosts}; ${why}`);
+    return healthyDiagnosis(`routed, on ${hosts}; ${why}`);
   if (why !== undefined && services.every(({ isLeftToOthers }) => isLeftToOthers === true))
     return {
       title,
@@ -172,33 +180,33 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
   const isElsewhere = hosts !== undefined && address.members.some(({ role }) => role === 'owner');
   if (why !== undefined && (!isElsewhere || local?.state === 'held'))
     return { title, summary: '', findings: [finding('error', why, `lbctl explain ${ip}`)] };
-  if (isVirtual(address)) return well(`routed, on ${hosts ?? 'other hosts'}`);
-  if (!gossips || owner === undefined) return well(`${host}, without gossip`);
+  if (isRouted(address)) return healthyDiagnosis(`routed, on ${hosts ?? 'other hosts'}`);
+  if (!gossips || owner === undefined) return healthyDiagnosis(`${host}, without gossip`);
   const since = owner.sinceMs === undefined ? '' : `, for ${formatAge(owner.sinceMs)}`;
-  return well(`${owner.owner}, epoch ${owner.epoch}${since}`);
+  return healthyDiagnosis(`${owner.owner}, epoch ${owner.epoch}${since}`);
 }
 
 /** Names the hosts that have a routed VIP; undefined if this host knows none. */
 function hostsOf({ local, members }: AddressExplanation, host: string): string | undefined {
   const others = members.filter(({ name, role }) => role !== 'ineligible' && name !== host);
-  const places = [
+  const locations = [
     ...(local?.state === 'held' ? [`${local.interface} of this host`] : []),
-    ...(others.length === 0 ? [] : [someOf(new Set(others.map(({ name }) => name)))]),
+    ...(others.length === 0 ? [] : [summarizeNames(new Set(others.map(({ name }) => name)))]),
   ];
-  return places.join(' and on ') || undefined;
+  return locations.join(' and on ') || undefined;
 }
 
 /** Reports who replied to the ARP or NDP probe. `probed` is undefined for a routed VIP, which is not probed. */
-export function diagnoseAnswer(ip: Ip, asked: Asked | undefined): Diagnosis {
+export function diagnoseReplies(ip: Ip, probed: VipProbe | undefined): Diagnosis {
   const title = 'Wire';
-  if (asked === undefined) return { title, summary: 'not probed: it is a routed VIP', findings: [] };
-  const { heard } = asked;
+  if (probed === undefined) return { title, summary: 'not probed: it is a routed VIP', findings: [] };
+  const { heard } = probed;
   if (typeof heard === 'string')
     return { title, summary: '', findings: [finding('unseen', `cannot probe ${ip}: ${heard}`)] };
-  return { title, summary: answerText(heard), findings: strangers(heard) };
+  return { title, summary: repliesText(heard), findings: replyFindings(heard) };
 }
 
-function answerText({ isHere, host, owner, answers, askFrom }: WireDocument): string {
+function repliesText({ isHere, host, owner, answers, askFrom }: WireDocument): string {
   if (isHere) {
     const hint = askFrom === undefined ? '' : `; to probe ${host} itself, run this command on ${askFrom}`;
     return `no other machine answers${hint}`;
@@ -236,50 +244,54 @@ function staleEndpoints(
   deadNodes: ExplainedService['deadNodes'],
 ): readonly Finding[] {
   const dead = new Set(deadNodes?.nodes);
-  const silent = unreachable.filter(({ node }) => !dead.has(node));
+  const unconfirmed = unreachable.filter(({ node }) => !dead.has(node));
   const countOf = (nodes: typeof unreachable) => nodes.reduce((sum, each) => sum + each.ready, 0);
   const findings: Finding[] = [];
   const intro = `Kubernetes lists ${plural(ready, 'ready endpoint')} for ${name}, but`;
   if (dead.size > 0) {
-    const isAllDead = countOf(unreachable) - countOf(silent) === ready;
+    const isAllDead = countOf(unreachable) - countOf(unconfirmed) === ready;
     const effect =
       deadNodes?.reason === undefined
         ? 'new connections through this host avoid those pods'
         : `connections still go there, because ${deadNodes.reason}`;
-    const text = `${intro} ${someOf(dead)} ${dead.size === 1 ? 'is' : 'are'} dead: ${effect}`;
+    const text = `${intro} ${summarizeNames(dead)} ${dead.size === 1 ? 'is' : 'are'} dead: ${effect}`;
     findings.push(finding(isAllDead ? 'error' : 'warning', text, 'lbctl members'));
   }
-  if (silent.length > 0) {
-    const nodes = someOf(new Set(silent.map(({ node }) => node)));
-    const text = `${intro} gossip cannot reach ${nodes}, with ${countOf(silent)} of them: those pods may be down`;
+  if (unconfirmed.length > 0) {
+    const nodes = summarizeNames(new Set(unconfirmed.map(({ node }) => node)));
+    const text = `${intro} gossip cannot reach ${nodes}, with ${countOf(unconfirmed)} of them: those pods may be down`;
     findings.push(finding('warning', text, 'lbctl members'));
   }
   return findings;
 }
 
-function tryPorts(ip: Ip, services: Explanation['services']): Promise<readonly Tried[]> {
+function testPorts(ip: Ip, services: Explanation['services']): Promise<readonly PortTest[]> {
   const ports = services.flatMap(({ traffic }) =>
     (traffic?.ports ?? []).flatMap(({ protocol, port }) => (protocol === 'TCP' ? [port] : [])),
   );
-  const tried = [...new Set(ports)].slice(0, PORTS_TRIED_MAX);
-  return Promise.all(tried.map(async (port) => ({ port, problem: await connectOnce(ip, port) })));
+  const portTests = [...new Set(ports)].slice(0, MAX_PORTS_TESTED);
+  return Promise.all(portTests.map(async (port) => ({ port, problem: await connectOnce(ip, port) })));
 }
 
 /** Reports whether the VIP's ports accept connections. On a node, the local Service proxy handles them, so the network is not tested. */
-export function diagnoseTraffic(ip: Ip, tried: readonly Tried[], proxy?: Explanation['proxy']): Diagnosis {
+export function diagnoseTraffic(
+  ip: Ip,
+  portTests: readonly PortTest[],
+  proxy?: Explanation['proxy'],
+): Diagnosis {
   const title = 'Traffic';
   const name = proxyName(proxy);
-  if (tried.length === 0) return { title, summary: 'no TCP port to test', findings: [] };
-  const findings = tried.flatMap(({ port, problem }) =>
+  if (portTests.length === 0) return { title, summary: 'no TCP port to test', findings: [] };
+  const findings = portTests.flatMap(({ port, problem }) =>
     problem === undefined
       ? []
       : [finding('error', `${ip} port ${port}: ${problem}: check ${name} and firewalls`, 'lbctl doctor')],
   );
-  const ports = `${plural(tried.length, 'TCP port')} of ${ip} ${tried.length === 1 ? 'accepts' : 'accept'} connections`;
+  const ports = `${plural(portTests.length, 'TCP port')} of ${ip} ${portTests.length === 1 ? 'accepts' : 'accept'} connections`;
   // eBPF proxies translate a local connection in connect(2), so it bypasses their NIC programs and their SNAT.
-  const proof =
+  const testedScope =
     proxy === undefined
       ? 'kube-proxy and pods, not the network'
       : `the pods, not the network or how ${name} forwards traffic from outside`;
-  return { title, summary: `${ports}; from a node, this tests ${proof}`, findings };
+  return { title, summary: `${ports}; from a node, this tests ${testedScope}`, findings };
 }

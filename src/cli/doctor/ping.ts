@@ -13,7 +13,7 @@ import {
 import { sockaddrInet, sockaddrInet6 } from '../../sys/sockets/sockaddr.ts';
 import { type Datagram, RawSocket } from '../../sys/sockets/socket.ts';
 import { isSystemError } from '../../sys/system-error.ts';
-import type { Reach } from './members.ts';
+import type { MemberProbe } from './members.ts';
 
 /** Tests with ICMP echo whether packets as large as the largest gossip packet arrive unfragmented. */
 
@@ -35,48 +35,48 @@ const ECHO = {
 
 type Pinger = { readonly socket: RawSocket; readonly isRaw: boolean };
 
-export function pingLarge(ip: Ip): Promise<Reach['packets']> {
+export function pingLarge(ip: Ip): Promise<MemberProbe['packets']> {
   const family = familyOf(ip);
   const pinger = openPinger(ip, family);
   if (pinger === undefined) return Promise.resolve('unknown');
   const { socket, isRaw } = pinger;
   const identifier = process.pid & 0xffff;
   return new Promise((resolve) => {
-    let hasSmall = false;
+    let gotSmallReply = false;
     let hasEnded = false;
     let round = 0;
     let timer: NodeJS.Timeout | undefined;
-    const end = (answer: Reach['packets']): void => {
+    const finish = (result: MemberProbe['packets']): void => {
       hasEnded = true;
       clearTimeout(timer);
       socket.close();
-      resolve(answer);
+      resolve(result);
     };
-    const next = (): void => {
+    const sendRound = (): void => {
       // On a busy host, replies may have arrived without being read yet.
       socket.deliverNow();
       if (hasEnded) return;
-      if (round === PING_ROUNDS) return end(hasSmall ? 'lost' : 'unknown');
+      if (round === PING_ROUNDS) return finish(gotSmallReply ? 'lost' : 'unknown');
       round += 1;
       for (const bytes of [SMALL_BYTES, MAX_PACKET_BYTES]) {
         const outcome = socket.send(echoRequest(family, identifier, round, bytes));
-        if (typeof outcome !== 'string') return end(outcome.code === 'EMSGSIZE' ? 'local' : 'unknown');
+        if (typeof outcome !== 'string') return finish(outcome.code === 'EMSGSIZE' ? 'local' : 'unknown');
       }
-      timer = setTimeout(next, PING_EVERY_MS);
+      timer = setTimeout(sendRound, PING_EVERY_MS);
     };
     const onDatagrams = (datagrams: readonly Datagram[]): void => {
       const replies = datagrams.filter(({ bytes }) => isReply(family, bytes, isRaw ? identifier : undefined));
-      if (replies.some(({ fullLength }) => fullLength > MAX_PACKET_BYTES)) return end('whole');
-      hasSmall ||= replies.length > 0;
+      if (replies.some(({ fullLength }) => fullLength > MAX_PACKET_BYTES)) return finish('whole');
+      gotSmallReply ||= replies.length > 0;
     };
     socket.startPolling({
       onDatagrams,
-      onError: () => end('unknown'),
+      onError: () => finish('unknown'),
       onThrow: (thrown) => {
         throw thrown;
       },
     });
-    next();
+    sendRound();
   });
 }
 
@@ -137,6 +137,8 @@ export function isReply(family: Family, bytes: Uint8Array, identifier: number | 
   const reader = new ByteReader(bytes.subarray(headerBytes));
   const type = reader.u8();
   reader.skip(3);
-  const found = reader.u16();
-  return !reader.overrun && type === ECHO[family].reply && (identifier ?? found) === found;
+  const replyIdentifier = reader.u16();
+  return (
+    !reader.overrun && type === ECHO[family].reply && (identifier ?? replyIdentifier) === replyIdentifier
+  );
 }

@@ -6,13 +6,13 @@ import { join } from 'node:path';
 export type Program = { readonly pid: number; readonly name: string; readonly command: string };
 
 /** Far more processes than a host normally runs. */
-const PROCESSES_MAX = 50_000;
+const MAX_PROCESSES = 50_000;
 
 export function runningPrograms(root = '/proc'): readonly Program[] {
-  const pids = namesIn(root).filter((name) => /^\d+$/.test(name));
-  return pids.slice(0, PROCESSES_MAX).flatMap((pid) => {
-    const name = textOf(join(root, pid, 'comm')).trim();
-    const command = textOf(join(root, pid, 'cmdline'))
+  const pids = listDirectory(root).filter((name) => /^\d+$/.test(name));
+  return pids.slice(0, MAX_PROCESSES).flatMap((pid) => {
+    const name = readText(join(root, pid, 'comm')).trim();
+    const command = readText(join(root, pid, 'cmdline'))
       .replaceAll('\0', ' ')
       .trim();
     return name === '' ? [] : [{ pid: Number(pid), name, command }];
@@ -32,7 +32,7 @@ const TCP_LISTEN = '0A';
 export function listeners(root = '/proc'): readonly Listener[] {
   return (['udp', 'udp6', 'tcp', 'tcp6'] as const).flatMap((table) => {
     const protocol = table.startsWith('udp') ? 'UDP' : 'TCP';
-    const [, ...lines] = textOf(join(root, 'self/net', table)).split('\n');
+    const [, ...lines] = readText(join(root, 'self/net', table)).split('\n');
     return lines.flatMap((line): readonly Listener[] => {
       const [, local = '', , state, , , , , , inode = ''] = line.trim().split(/\s+/);
       const port = Number.parseInt(local.split(':')[1] ?? '', 16);
@@ -47,11 +47,11 @@ export function ownerOf(inode: string, programs: readonly Program[], root = '/pr
   const link = `socket:[${inode}]`;
   return programs.find(({ pid }) => {
     const directory = join(root, String(pid), 'fd');
-    return namesIn(directory).some((fd) => linkOf(join(directory, fd)) === link);
+    return listDirectory(directory).some((fd) => readLink(join(directory, fd)) === link);
   });
 }
 
-function namesIn(directory: string): readonly string[] {
+function listDirectory(directory: string): readonly string[] {
   try {
     return readdirSync(directory);
   } catch {
@@ -60,7 +60,7 @@ function namesIn(directory: string): readonly string[] {
   }
 }
 
-function textOf(path: string): string {
+function readText(path: string): string {
   try {
     return readFileSync(path, 'utf8');
   } catch {
@@ -68,7 +68,7 @@ function textOf(path: string): string {
   }
 }
 
-function linkOf(path: string): string | undefined {
+function readLink(path: string): string | undefined {
   try {
     return readlinkSync(path);
   } catch {

@@ -2,23 +2,23 @@ import { connect } from 'node:net';
 import type { MemberStatus } from '../../daemon/types.ts';
 import { errorText } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
-import type { Reach } from './members.ts';
+import type { MemberProbe } from './members.ts';
 import { pingLarge } from './ping.ts';
 
 /** Probes the other hosts with a TCP connection and ping. Sends no gossip, so their state does not change. */
 
 const TCP_TIMEOUT_MS = 1_500;
 /** Limit on the members probed, all concurrently. Each costs a connection and a few packets. */
-const MEMBERS_ASKED_MAX = 64;
+const MAX_MEMBERS_PROBED = 64;
 
-export function reachMembers(members: readonly MemberStatus[]): Promise<readonly Reach[]> {
+export function probeMembers(members: readonly MemberStatus[]): Promise<readonly MemberProbe[]> {
   const others = members.filter(({ isSelf, state }) => !isSelf && state !== 'left');
   // Probe live members first. For the others, the result shows whether only the gossip port is blocked.
-  const asked = others.toSorted(
+  const liveFirst = others.toSorted(
     (one, other) => Number(other.state === 'alive') - Number(one.state === 'alive'),
   );
   return Promise.all(
-    asked.slice(0, MEMBERS_ASKED_MAX).map(async ({ name, endpoint }): Promise<Reach> => {
+    liveFirst.slice(0, MAX_MEMBERS_PROBED).map(async ({ name, endpoint }): Promise<MemberProbe> => {
       const [tcp, packets] = await Promise.all([
         connectOnce(endpoint.ip, endpoint.port),
         pingLarge(endpoint.ip),
@@ -32,15 +32,15 @@ export function reachMembers(members: readonly MemberStatus[]): Promise<readonly
 export function connectOnce(ip: Ip, port: number, timeoutMs = TCP_TIMEOUT_MS): Promise<string | undefined> {
   return new Promise((resolve) => {
     const socket = connect({ host: ip, port });
-    const end = (problem: string | undefined): void => {
+    const finish = (problem: string | undefined): void => {
       clearTimeout(timer);
       socket.destroy();
       resolve(problem);
     };
-    const late = () => end(`no answer within ${timeoutMs / 1_000} s`);
+    const onTimeout = () => finish(`no answer within ${timeoutMs / 1_000} s`);
     // Wait one more event loop turn: on a busy host, the reply may have arrived without being read yet.
-    const timer = setTimeout(() => setImmediate(late), timeoutMs);
-    socket.on('connect', () => end(undefined));
-    socket.on('error', (error) => end(errorText(error)));
+    const timer = setTimeout(() => setImmediate(onTimeout), timeoutMs);
+    socket.on('connect', () => finish(undefined));
+    socket.on('error', (error) => finish(errorText(error)));
   });
 }

@@ -6,17 +6,17 @@ import { type Diagnosis, type Finding, findingsOf, mostUrgentFirst } from './fin
 export function diagnoseRouters(
   sessions: number | undefined,
   reported: readonly Finding[],
-  registers: Section,
+  ipamSection: Section,
 ): Diagnosis | undefined {
-  if (sessions === undefined && reported.length === 0 && registers.remarks.length === 0) return undefined;
+  if (sessions === undefined && reported.length === 0 && ipamSection.remarks.length === 0) return undefined;
   const summary = [
     ...(sessions === undefined ? [] : [sessionsText(sessions)]),
-    ...(registers.remarks.length === 0 ? [] : ['external IPAM is reachable']),
+    ...(ipamSection.remarks.length === 0 ? [] : ['external IPAM is reachable']),
   ];
   return {
     title: 'Routers and registers',
     summary: summary.join('; '),
-    findings: mostUrgentFirst([...reported, ...findingsOf([registers])]),
+    findings: mostUrgentFirst([...reported, ...findingsOf([ipamSection])]),
   };
 }
 

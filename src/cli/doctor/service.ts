@@ -7,7 +7,7 @@ import type { UnitState } from './unit-state.ts';
 /** Doctor's section on the systemd service: whether lbd runs, has crashed, and is the installed version. Pure. */
 
 /** The daemon's status, or why there is none. */
-export type Daemon =
+export type DaemonState =
   | { readonly kind: 'runs'; readonly status: StatusDocument }
   /** lbd may be running, but lbctl cannot query it: permission is denied, or the versions are incompatible. */
   | { readonly kind: 'hidden'; readonly why: string }
@@ -19,43 +19,45 @@ export type Build = { readonly version: string; readonly commit: string };
 
 export const NOT_RUNNING = 'lbd is not running';
 const DAY_MS = 86_400_000;
-const LOG = 'journalctl -u lbd -n 50';
+const LOG_COMMAND = 'journalctl -u lbd -n 50';
 
 /** Diagnoses the lbd service. `startupError` is what keeps lbd from starting, if doctor has found it. */
 export function diagnoseService(
-  daemon: Daemon,
+  daemon: DaemonState,
   unit: Result<UnitState, string>,
   installed: Build,
-  obstacle: Finding | undefined,
+  startupError: Finding | undefined,
 ): Diagnosis {
   const title = 'Service';
-  if (daemon.kind !== 'runs') return { title, summary: '', findings: [silence(daemon, unit, obstacle)] };
+  if (daemon.kind !== 'runs')
+    return { title, summary: '', findings: [unavailableFinding(daemon, unit, startupError)] };
   const { host, lbd } = daemon.status;
   const age = `active for ${formatAge(host.uptimeMs)}`;
-  const isQuiet = unit.ok && unit.value.ends?.length === 0;
+  const hasNoCrashes = unit.ok && unit.value.ends?.length === 0;
   // A short uptime may come from a manual restart, which is not a fault.
-  const quiet = host.uptimeMs >= DAY_MS ? 'no restart in the last day' : 'no crash in the last day';
+  const stabilityText = host.uptimeMs >= DAY_MS ? 'no restart in the last day' : 'no crash in the last day';
   return {
     title,
-    summary: isQuiet ? `${age}, ${quiet}` : age,
-    findings: [...restarts(unit), ...otherVersion(lbd, installed)],
+    summary: hasNoCrashes ? `${age}, ${stabilityText}` : age,
+    findings: [...restarts(unit), ...versionFindings(lbd, installed)],
   };
 }
 
-function silence(
-  daemon: Exclude<Daemon, { kind: 'runs' }>,
+function unavailableFinding(
+  daemon: Exclude<DaemonState, { kind: 'runs' }>,
   unit: Result<UnitState, string>,
-  obstacle: Finding | undefined,
+  startupError: Finding | undefined,
 ): Finding {
   if (daemon.kind === 'hidden') return finding('unseen', daemon.why);
-  if (daemon.kind === 'hung') return finding('error', daemon.why, LOG);
-  if (obstacle !== undefined) return finding('error', `${NOT_RUNNING}: ${obstacle.text}`, obstacle.remedy);
+  if (daemon.kind === 'hung') return finding('error', daemon.why, LOG_COMMAND);
+  if (startupError !== undefined)
+    return finding('error', `${NOT_RUNNING}: ${startupError.text}`, startupError.remedy);
   if (!unit.ok) return finding('error', NOT_RUNNING, 'systemctl status lbd');
   const { active, result, ends } = unit.value;
   if (active === 'inactive' && result === 'success')
     return finding('error', `${NOT_RUNNING}: it was stopped`, 'systemctl start lbd');
-  const how = ends?.at(-1) ?? `its unit is ${active}, with the result ${result}`;
-  return finding('error', `${NOT_RUNNING}: ${how}`, LOG);
+  const exitText = ends?.at(-1) ?? `its unit is ${active}, with the result ${result}`;
+  return finding('error', `${NOT_RUNNING}: ${exitText}`, LOG_COMMAND);
 }
 
 function restarts(unit: Result<UnitState, string>): readonly Finding[] {
@@ -63,19 +65,19 @@ function restarts(unit: Result<UnitState, string>): readonly Finding[] {
   const { ends, restarts: count } = unit.value;
   const remedy = 'journalctl -u lbd --since=-24h';
   if (ends === undefined)
-    return count === 0 ? [] : [finding('warning', `systemd restarted lbd ${times(count)}`, remedy)];
+    return count === 0 ? [] : [finding('warning', `systemd restarted lbd ${timesText(count)}`, remedy)];
   const last = ends.at(-1);
   if (last === undefined) return [];
   return [
-    finding('warning', `lbd exited unexpectedly ${times(ends.length)} in the last day: ${last}`, remedy),
+    finding('warning', `lbd exited unexpectedly ${timesText(ends.length)} in the last day: ${last}`, remedy),
   ];
 }
 
-function times(count: number): string {
+function timesText(count: number): string {
   return count === 1 ? 'once' : plural(count, 'time');
 }
 
-function otherVersion(running: Build, installed: Build): readonly Finding[] {
+function versionFindings(running: Build, installed: Build): readonly Finding[] {
   if (running.version === installed.version && running.commit === installed.commit) return [];
   const name = ({ version, commit }: Build) => `${version} (${commit})`;
   const text = `lbd ${name(running)} is running, but ${name(installed)} is installed`;

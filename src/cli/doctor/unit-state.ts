@@ -6,10 +6,10 @@ import { fail, ok, type Result } from '../../lib/result.ts';
 
 const UNIT = 'lbd.service';
 const TIMEOUT_MS = 1_500;
-const OUTPUT_BYTES_MAX = 1 << 20;
+const MAX_OUTPUT_BYTES = 1 << 20;
 
 /** The journal's message ID for the exit of a unit's main process (SD_MESSAGE_UNIT_PROCESS_EXIT in sd-messages.h). */
-const PROCESS_ENDED = '98e322203f7a4ed290d09fe03c09fe15';
+const PROCESS_EXIT_MESSAGE_ID = '98e322203f7a4ed290d09fe03c09fe15';
 
 export type UnitState = {
   /** systemd's ActiveState: `active`, `activating`, `failed` or `inactive`. */
@@ -30,7 +30,7 @@ export type RunProgram = (
 
 export const runProgram: RunProgram = (name, args) =>
   new Promise((resolve) => {
-    const options = { timeout: TIMEOUT_MS, killSignal: 'SIGKILL', maxBuffer: OUTPUT_BYTES_MAX } as const;
+    const options = { timeout: TIMEOUT_MS, killSignal: 'SIGKILL', maxBuffer: MAX_OUTPUT_BYTES } as const;
     execFile(name, args, options, (error, stdout, stderr) => {
       if (error === null) return resolve(ok({ stdout, stderr }));
       resolve(fail(stderr.trim().split('\n')[0] || errorText(error)));
@@ -40,7 +40,7 @@ export const runProgram: RunProgram = (name, args) =>
 /** Queries systemctl and journalctl. Returns an error if systemd or the unit is missing. */
 export async function unitState(run: RunProgram): Promise<Result<UnitState, string>> {
   const properties = '--property=LoadState,ActiveState,Result,NRestarts';
-  const [shown, journal] = await Promise.all([
+  const [systemctl, journal] = await Promise.all([
     run('systemctl', ['show', UNIT, properties]),
     run('journalctl', [
       '--since=-24h',
@@ -48,12 +48,12 @@ export async function unitState(run: RunProgram): Promise<Result<UnitState, stri
       '--no-pager',
       '_PID=1',
       `UNIT=${UNIT}`,
-      `MESSAGE_ID=${PROCESS_ENDED}`,
+      `MESSAGE_ID=${PROCESS_EXIT_MESSAGE_ID}`,
     ]),
   ]);
-  if (!shown.ok) return shown;
+  if (!systemctl.ok) return systemctl;
   const values = new Map(
-    shown.value.stdout.split('\n').map((line) => {
+    systemctl.value.stdout.split('\n').map((line) => {
       const at = line.indexOf('=');
       return [line.slice(0, at), line.slice(at + 1)] as const;
     }),
@@ -63,12 +63,18 @@ export async function unitState(run: RunProgram): Promise<Result<UnitState, stri
     active: values.get('ActiveState') ?? 'unknown',
     result: values.get('Result') ?? 'unknown',
     restarts: Number(values.get('NRestarts') ?? 0),
-    ends: journal.ok ? endsIn(journal.value) : undefined,
+    ends: journal.ok ? exitMessagesIn(journal.value) : undefined,
   });
 }
 
 /** Extracts the exit messages. Without permission to read the system journal, journalctl prints only a hint. */
-function endsIn({ stdout, stderr }: { stdout: string; stderr: string }): readonly string[] | undefined {
+function exitMessagesIn({
+  stdout,
+  stderr,
+}: {
+  stdout: string;
+  stderr: string;
+}): readonly string[] | undefined {
   if (/^(?:Hint:|No journal files)/m.test(stderr)) return undefined;
   return stdout
     .split('\n')

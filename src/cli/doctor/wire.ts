@@ -8,56 +8,56 @@ import { type Diagnosis, type Finding, finding } from './findings.ts';
 /** Doctor's section on who answers ARP and NDP for layer 2 VIPs. The daemon sends the probes, because only it has the privilege. */
 
 /** Limit on the VIPs probed: the daemon sends five probes per second for all callers together. */
-const ADDRESSES_ASKED_MAX = 8;
+const MAX_VIPS_PROBED = 8;
 
 /** The replies to the probe for one VIP, or why the daemon could not send it. */
-export type Asked = { readonly ip: Ip; readonly heard: WireDocument | string };
+export type VipProbe = { readonly ip: Ip; readonly heard: WireDocument | string };
 
 /** The layer 2 VIPs to probe. Other hosts' VIPs come first, because this host cannot receive its own replies. */
-export function addressesToAsk({ addresses, election }: StatusDocument): readonly Ip[] {
-  const theirs = (election?.owners ?? []).filter(({ state }) => state === 'theirs').map(({ ip }) => ip);
-  const own = addresses.filter(
+export function vipsToProbe({ addresses, election }: StatusDocument): readonly Ip[] {
+  const remoteVips = (election?.owners ?? []).filter(({ state }) => state === 'theirs').map(({ ip }) => ip);
+  const ownVips = addresses.filter(
     ({ kind, state }) => kind === 'local' && (state === 'held' || state === 'conflict'),
   );
-  return [...new Set([...theirs, ...own.map(({ ip }) => ip)])].slice(0, ADDRESSES_ASKED_MAX);
+  return [...new Set([...remoteVips, ...ownVips.map(({ ip }) => ip)])].slice(0, MAX_VIPS_PROBED);
 }
 
-export function askWire(socket: string, ips: readonly Ip[]): Promise<readonly Asked[]> {
-  return Promise.all(ips.map((ip) => askOne(socket, ip)));
+export function probeVips(socket: string, ips: readonly Ip[]): Promise<readonly VipProbe[]> {
+  return Promise.all(ips.map((ip) => probeVip(socket, ip)));
 }
 
 /** Probes one VIP, and retries once if there is no reply, because a frame may get lost. */
-async function askOne(socket: string, ip: Ip): Promise<Asked> {
+async function probeVip(socket: string, ip: Ip): Promise<VipProbe> {
   try {
-    const heard = await fetchProbeReplies(socket, ip);
-    const isMissed = !heard.isHere && heard.owner !== undefined && heard.answers.length === 0;
-    return { ip, heard: isMissed ? await fetchProbeReplies(socket, ip) : heard };
+    const result = await fetchProbeReplies(socket, ip);
+    const isOwnerSilent = !result.isHere && result.owner !== undefined && result.answers.length === 0;
+    return { ip, heard: isOwnerSilent ? await fetchProbeReplies(socket, ip) : result };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
     return { ip, heard: errorText(error) };
   }
 }
 
-export function diagnoseWire(asked: readonly Asked[]): Diagnosis {
-  const findings = asked.flatMap(({ ip, heard }) =>
-    typeof heard === 'string' ? [finding('unseen', `cannot probe ${ip}: ${heard}`)] : strangers(heard),
+export function diagnoseWire(probes: readonly VipProbe[]): Diagnosis {
+  const findings = probes.flatMap(({ ip, heard: result }) =>
+    typeof result === 'string' ? [finding('unseen', `cannot probe ${ip}: ${result}`)] : replyFindings(result),
   );
   const summary =
-    asked.length === 0
+    probes.length === 0
       ? 'no layer 2 VIP to probe'
-      : `${plural(asked.length, 'VIP')} probed: no duplicate owners`;
+      : `${plural(probes.length, 'VIP')} probed: no duplicate owners`;
   return { title: 'Wire', summary, findings };
 }
 
 /** Reports machines that answer for the VIP but should not, or an owner that does not answer. */
-export function strangers({ ip, isHere, owner, host, answers }: WireDocument): readonly Finding[] {
+export function replyFindings({ ip, isHere, owner, host, answers }: WireDocument): readonly Finding[] {
   const expected = isHere ? host : owner;
-  const wrong = answers.filter((answer) => answer.host === undefined || answer.host !== expected);
-  const of = expected === undefined ? 'which has no owner' : `a VIP of ${expected}`;
-  const found = wrong.map(({ mac, host: member }) => {
-    const who = member === undefined ? `${mac}, which is not an lbd host,` : `${member} (${mac})`;
-    return finding('error', `${who} answers for ${ip}, ${of}`, `ip neighbour | grep ${mac}`);
+  const unexpected = answers.filter((answer) => answer.host === undefined || answer.host !== expected);
+  const ownerText = expected === undefined ? 'which has no owner' : `a VIP of ${expected}`;
+  const findings = unexpected.map(({ mac, host: member }) => {
+    const responder = member === undefined ? `${mac}, which is not an lbd host,` : `${member} (${mac})`;
+    return finding('error', `${responder} answers for ${ip}, ${ownerText}`, `ip neighbour | grep ${mac}`);
   });
-  if (found.length > 0 || isHere || owner === undefined || answers.length > 0) return found;
+  if (findings.length > 0 || isHere || owner === undefined || answers.length > 0) return findings;
   return [finding('error', `${ip} does not answer probes, although ${owner} owns it`, `lbctl explain ${ip}`)];
 }

@@ -3,7 +3,7 @@ import { normalize } from 'node:path';
 import { DEFAULT_CONFIG_FILE } from '../../config/defaults.ts';
 import { dropInDirectory, type LoadedFiles } from '../../config/io/load.ts';
 import type { Config } from '../../config/types.ts';
-import { kubeconfigForAnother } from '../../kube/io/provision.ts';
+import { kubeconfigForPeer } from '../../kube/io/provision.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
 import { VERSION } from '../../lib/version.ts';
@@ -88,7 +88,7 @@ export function isConfigPath(path: string): boolean {
 async function kubeconfigFor({ kubernetes, state, addresses }: Config): Promise<readonly BundledFile[]> {
   const { kubeconfig: path, context } = kubernetes;
   if (!isSecretPath(path) || (addresses !== undefined && !existsSync(path))) return [];
-  const text = await kubeconfigForAnother({ kubeconfig: path, context, stateDirectory: state.directory });
+  const text = await kubeconfigForPeer({ kubeconfig: path, context, stateDirectory: state.directory });
   return [{ path, text }];
 }
 

@@ -2,7 +2,7 @@ import { DEFAULT_CONFIG_FILE, DEFAULT_INVITE_PORT } from '../../config/defaults.
 import { type LoadedFiles, loadConfig } from '../../config/io/load.ts';
 import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
-import { ownAddress } from '../../iface/host/own-address.ts';
+import { sourceAddressFor } from '../../iface/host/own-address.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { formatEndpoint, type Ip, prefixContains } from '../../lib/ip.ts';
 import { checkInvitePort } from '../check/check-firewall.ts';
@@ -105,7 +105,7 @@ export function gossipAddress({ gossip }: Config, host: HostView): Ip {
   const gossipIp =
     ownIps.find((ip) => seeds.has(ip)) ??
     ownIps.find((ip) => gossip?.bind.some((prefix) => prefixContains(prefix, ip))) ??
-    (primary && ownAddress(host, primary.nic, primary.subnet.network));
+    (primary && sourceAddressFor(host, primary.nic, primary.subnet.network));
   if (gossipIp !== undefined) return gossipIp;
   throw new LbdError('setup.no-subnet', 'expected a NIC that is up and has an address in a subnet, got none');
 }

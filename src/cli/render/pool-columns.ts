@@ -12,26 +12,26 @@ export const USAGE_HEADER: readonly Column[] = [
   dispensable('TAKEN'),
 ];
 
-export type Usage = Pick<FamilyFigures, 'used' | 'free' | 'reserved' | 'kept' | 'taken'> & {
+export type FamilyUsage = Pick<FamilyFigures, 'used' | 'free' | 'reserved' | 'kept' | 'taken'> & {
   readonly family?: FamilyFigures['family'];
 };
 
 /** One row for each IP family. The first row starts with the pool's name and ends with `lastCell`. */
 export function usageRows(
   name: string,
-  families: readonly Usage[],
-  last: Cell,
+  families: readonly FamilyUsage[],
+  lastCell: Cell,
 ): readonly (readonly Cell[])[] {
   return families.map((usage, index) =>
-    index === 0 ? [name, ...usageCells(usage), last] : ['', ...usageCells(usage)],
+    index === 0 ? [name, ...usageCells(usage), lastCell] : ['', ...usageCells(usage)],
   );
 }
 
-export function isFull({ free }: Usage): boolean {
+export function isFull({ free }: FamilyUsage): boolean {
   return BigInt(free) <= 0n;
 }
 
-function usageCells(usage: Usage): readonly Cell[] {
+function usageCells(usage: FamilyUsage): readonly Cell[] {
   const { family = '-', used, free, reserved, kept, taken } = usage;
   return [
     family,

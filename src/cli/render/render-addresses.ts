@@ -21,11 +21,11 @@ type Origin = {
 };
 
 /** One VIP: its state on this host, or its owner on another. */
-export type ListedAddress = Origin & (HereAddress | AwayAddress);
+export type ListedAddress = Origin & (VipOnThisHost | VipElsewhere);
 
-type HereAddress = AddressStatus & { readonly owner?: OwnerStatus | undefined };
+type VipOnThisHost = AddressStatus & { readonly owner?: OwnerStatus | undefined };
 
-type AwayAddress = {
+type VipElsewhere = {
   readonly ip: Ip;
   readonly services: readonly string[];
   /** `elsewhere`: another host owns the VIP. `unowned`: no host serves it now. */
@@ -58,20 +58,20 @@ function allAddresses({
   addresses,
   election,
   services,
-}: StatusDocument): readonly (HereAddress | AwayAddress)[] {
+}: StatusDocument): readonly (VipOnThisHost | VipElsewhere)[] {
   if (election === undefined) return addresses;
-  const users = new Map<Ip, string[]>();
+  const servicesByIp = new Map<Ip, string[]>();
   for (const service of services) {
-    for (const ip of service.addresses) users.set(ip, [...(users.get(ip) ?? []), service.name]);
+    for (const ip of service.addresses) servicesByIp.set(ip, [...(servicesByIp.get(ip) ?? []), service.name]);
   }
   const owners = new Map(election.owners.map((owner) => [owner.ip, owner]));
-  const here = new Set(addresses.map(({ ip }) => ip));
-  const others = election.owners.filter(({ ip }) => !here.has(ip));
+  const ipsOnThisHost = new Set(addresses.map(({ ip }) => ip));
+  const ownersElsewhere = election.owners.filter(({ ip }) => !ipsOnThisHost.has(ip));
   return [
     ...addresses.map((address) => ({ ...address, owner: owners.get(address.ip) })),
-    ...others.map((owner) => ({
+    ...ownersElsewhere.map((owner) => ({
       ip: owner.ip,
-      services: users.get(owner.ip) ?? [],
+      services: servicesByIp.get(owner.ip) ?? [],
       state: owner.state === 'theirs' ? ('elsewhere' as const) : ('unowned' as const),
       owner,
     })),
@@ -80,16 +80,16 @@ function allAddresses({
 
 /** Renders the table of `lbctl addresses`, one VIP per line. */
 export function renderAddresses(document: StatusDocument, paint: Paint, width?: number): string {
-  const listed = listAddresses(document);
-  if (listed.length === 0) return 'no VIPs\n';
-  const gossips = document.election !== undefined;
+  const vips = listAddresses(document);
+  if (vips.length === 0) return 'no VIPs\n';
+  const hasGossip = document.election !== undefined;
   const header = [
     'VIP',
     dispensable('FAMILY'),
     dispensable('KIND'),
     'STATE',
     dispensable('INTERFACE'),
-    ...(gossips ? OWNER_COLUMNS.header : []),
+    ...(hasGossip ? OWNER_COLUMNS.header : []),
     dispensable('HELD FOR'),
     dispensable('LIFETIME LEFT'),
     dispensable('ANNOUNCEMENTS'),
@@ -97,26 +97,26 @@ export function renderAddresses(document: StatusDocument, paint: Paint, width?: 
     'SERVICES',
     'REASON',
   ];
-  const rows = listed.map((address) => [
-    ...(isHere(address) ? hereCells(address) : awayCells(address)),
-    ...(gossips ? OWNER_COLUMNS.cells(address.owner) : []),
-    ...(isHere(address) ? heldCells(address) : ['-', '-', '-']),
+  const rows = vips.map((address) => [
+    ...(isOnThisHost(address) ? thisHostCells(address) : elsewhereCells(address)),
+    ...(hasGossip ? OWNER_COLUMNS.cells(address.owner) : []),
+    ...(isOnThisHost(address) ? heldCells(address) : ['-', '-', '-']),
     address.pool === undefined ? 'no pool' : `pool ${address.pool}`,
     address.services.join(', '),
-    (isHere(address) ? address.reason : undefined) ?? address.owner?.reason ?? '',
+    (isOnThisHost(address) ? address.reason : undefined) ?? address.owner?.reason ?? '',
   ]);
   return renderTable(header, rows, paint, width)
     .map((line) => `${line}\n`)
     .join('');
 }
 
-function isHere(address: ListedAddress): address is Origin & HereAddress {
+function isOnThisHost(address: ListedAddress): address is Origin & VipOnThisHost {
   return 'announcements' in address;
 }
 
 const KIND_NAMES: Readonly<Record<AddressStatus['kind'], string>> = { local: 'layer 2', virtual: 'routed' };
 
-function hereCells(address: Origin & HereAddress): readonly Cell[] {
+function thisHostCells(address: Origin & VipOnThisHost): readonly Cell[] {
   return [
     address.prefixLength === undefined ? address.ip : `${address.ip}/${address.prefixLength}`,
     FAMILY_NAMES[address.family],
@@ -126,7 +126,7 @@ function hereCells(address: Origin & HereAddress): readonly Cell[] {
   ];
 }
 
-function awayCells({ ip, family, state }: Origin & AwayAddress): readonly Cell[] {
+function elsewhereCells({ ip, family, state }: Origin & VipElsewhere): readonly Cell[] {
   return [
     ip,
     FAMILY_NAMES[family],
@@ -136,7 +136,7 @@ function awayCells({ ip, family, state }: Origin & AwayAddress): readonly Cell[]
   ];
 }
 
-function heldCells(address: HereAddress): readonly Cell[] {
+function heldCells(address: VipOnThisHost): readonly Cell[] {
   return [
     address.heldSinceMs === undefined ? '-' : formatAge(address.heldSinceMs),
     lifetimeText(address.lifetimeLeftMs),
@@ -144,7 +144,7 @@ function heldCells(address: HereAddress): readonly Cell[] {
   ];
 }
 
-function announcementsText({ announcements, unsentFrames }: HereAddress): string {
+function announcementsText({ announcements, unsentFrames }: VipOnThisHost): string {
   return unsentFrames > 0
     ? `${announcements} (${plural(unsentFrames, 'frame')} unsent)`
     : String(announcements);

@@ -14,9 +14,9 @@ const PEER_HEADER = [
 ];
 const ROUTE_HEADER = ['ROUTE', 'ADVERTISED TO', dispensable('ATTRIBUTES'), dispensable('SERVICES'), 'REASON'];
 /** A route with more Services than this shows only their count. */
-const SERVICES_NAMED = 2;
+const MAX_SERVICES_NAMED = 2;
 /** Limit on the reasons shown per route: with a router in each rack, most peers have a different reason. */
-const REASONS_NAMED = 6;
+const MAX_REASONS_NAMED = 6;
 
 /** Renders the table of this host's BGP peers. */
 export function renderPeers({ peers, excluded = [] }: BgpDocument, paint: Paint, width?: number): string {
@@ -32,10 +32,10 @@ export function renderRoutes({ routes }: BgpDocument, paint: Paint, width?: numb
 /** The BGP summary in the header of `lbctl status`. */
 export function bgpCell(peers: readonly BgpPeerStatus[]): Cell {
   if (peers.length === 0) return 'no [[bgp.peer]] applies to this host';
-  const up = peers.filter(({ state }) => state === 'established');
-  const advertised = Math.max(0, ...up.map((peer) => peer.told.v4 + peer.told.v6));
-  const text = `${up.length} of ${plural(peers.length, 'peer')} established, ${plural(advertised, 'route')} advertised`;
-  return up.length === peers.length ? text : { text, style: 'red' };
+  const established = peers.filter(({ state }) => state === 'established');
+  const advertised = Math.max(0, ...established.map((peer) => peer.told.v4 + peer.told.v6));
+  const text = `${established.length} of ${plural(peers.length, 'peer')} established, ${plural(advertised, 'route')} advertised`;
+  return established.length === peers.length ? text : { text, style: 'red' };
 }
 
 /** Which peers have a route and which do not, for `lbctl explain`. */
@@ -43,8 +43,8 @@ export function routeText(route: BgpRouteStatus): string {
   const { obstacle, peers } = route;
   if (obstacle !== undefined) return `not advertised: ${obstacle}`;
   const advertised = peers.filter((peer) => peer.told).map(({ name }) => name);
-  const to = advertised.length === 0 ? 'not advertised' : `advertised to ${advertised.join(', ')}`;
-  return [to, ...reasonsOf(route)].join('; ');
+  const recipients = advertised.length === 0 ? 'not advertised' : `advertised to ${advertised.join(', ')}`;
+  return [recipients, ...reasonsOf(route)].join('; ');
 }
 
 const STATE_STYLES: Readonly<Record<BgpPeerStatus['state'], Style>> = {
@@ -88,7 +88,7 @@ function routeRow(route: BgpRouteStatus): readonly Cell[] {
     prefix,
     advertised.length === 0 ? '–' : advertised.map(({ name }) => name).join(', '),
     [...attributes].join(' or ') || '–',
-    services.length > SERVICES_NAMED ? plural(services.length, 'Service') : services.join(', '),
+    services.length > MAX_SERVICES_NAMED ? plural(services.length, 'Service') : services.join(', '),
     reasons.join('; '),
   ];
 }
@@ -102,9 +102,9 @@ function reasonsOf({ peers }: BgpRouteStatus): readonly string[] {
     const rule = group[0]?.withheldBy;
     return rule === undefined ? `not to ${names}: ${reason}` : `withheld from ${names}: ${rule}`;
   });
-  const more = reasons.length - REASONS_NAMED;
+  const more = reasons.length - MAX_REASONS_NAMED;
   return [
-    ...reasons.slice(0, REASONS_NAMED),
+    ...reasons.slice(0, MAX_REASONS_NAMED),
     ...(more > 0 ? [plural(more, 'more reason')] : []),
     ...selectors,
   ];

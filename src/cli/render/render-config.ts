@@ -4,10 +4,10 @@ import type { Paint } from './table.ts';
 import { printable } from './text.ts';
 
 /** Comments are aligned up to this column. On longer lines, the comment follows directly. */
-const WIDEST_ALIGNED = 60;
+const MAX_ALIGNED_WIDTH = 60;
 
 /** If this key is unset, lbd may choose a name other than the default. So its default is commented out, to avoid pinning the name. */
-const CHOSEN_BY_LBD = 'virtual.interface';
+const AUTO_NAMED_KEY = 'virtual.interface';
 
 /**
  * Renders a configuration as equivalent TOML. A comment after each value says where it was written: `# /etc/lbd.toml:3` or
@@ -44,7 +44,7 @@ function groupByTable(values: readonly ConfigValue[]): readonly (readonly Config
 
 function renderTable(
   values: readonly ConfigValue[],
-  waiting: readonly string[],
+  tablesAwaitingRestart: readonly string[],
   paint: Paint,
 ): readonly string[] {
   const path = values[0]?.path ?? [];
@@ -54,12 +54,12 @@ function renderTable(
   const names = table.filter((part) => typeof part === 'string').join('.');
   const header = paint('bold', isList ? `[[${names}]]` : `[${names}]`);
   const note = '# changed: restart lbd to apply it';
-  const lines = values.map(assignment);
-  const aligned = lines.map((line) => line.length).filter((length) => length <= WIDEST_ALIGNED);
+  const lines = values.map(assignmentLine);
+  const aligned = lines.map((line) => line.length).filter((length) => length <= MAX_ALIGNED_WIDTH);
   const width = Math.max(0, ...aligned);
   return [
     header,
-    ...(waiting.includes(name) ? [paint('yellow', note)] : []),
+    ...(tablesAwaitingRestart.includes(name) ? [paint('yellow', note)] : []),
     ...values.map((value, index) => {
       const line = lines[index] ?? '';
       if (value.value === undefined) return paint('dim', line);
@@ -68,11 +68,11 @@ function renderTable(
   ];
 }
 
-function assignment({ path, value, origin }: ConfigValue): string {
+function assignmentLine({ path, value, origin }: ConfigValue): string {
   const key = tomlKey(String(path.at(-1)));
   if (value === undefined) return `# ${key} is not set`;
-  const isChosen = origin === undefined && path.join('.') === CHOSEN_BY_LBD;
-  return `${isChosen ? '# ' : ''}${key} = ${toToml(value)}`;
+  const isAutoNamed = origin === undefined && path.join('.') === AUTO_NAMED_KEY;
+  return `${isAutoNamed ? '# ' : ''}${key} = ${toToml(value)}`;
 }
 
 function tomlKey(key: string): string {

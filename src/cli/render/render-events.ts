@@ -6,20 +6,20 @@ import { formatAge, formatClock, formatDay, plural, printable, twoDigits } from 
 export type ShownEvent = Omit<EventsDocument['events'][number], 'id' | 'agoMs'> & { readonly atMs: number };
 
 /** The label and style of each severity. Only errors and warnings have a label. */
-const MARKS: Readonly<Record<ShownEvent['severity'], readonly [string, Style | undefined]>> = {
+const SEVERITY_LABELS: Readonly<Record<ShownEvent['severity'], readonly [string, Style | undefined]>> = {
   error: ['ERROR', 'red'],
   warning: ['WARNING', 'yellow'],
   info: ['', undefined],
   debug: ['', 'dim'],
 };
-const MARK_WIDTH = 7;
+const LABEL_WIDTH = 7;
 
 /** Renders events as lines in local time, with a date line whenever the day changes. Consecutive equal events share one line. */
 export class EventLines {
   readonly #paint: Paint;
   #day: string;
   /** Cache of the last formatted second, because most events come in bursts. */
-  #second = { at: Number.NaN, day: '', clock: '' };
+  #cachedSecond = { at: Number.NaN, day: '', clock: '' };
 
   constructor(paint: Paint, nowMs: number) {
     this.#paint = paint;
@@ -37,8 +37,8 @@ export class EventLines {
     }
     const lines = runs.map(({ first, last, repeats }) => {
       if (repeats === 0) return this.#line(first);
-      const rest = `${plural(repeats, 'more time')} in ${formatAge(last.atMs - first.atMs)}`;
-      return this.#line({ ...first, text: `${first.text} (${rest})` });
+      const repeatText = `${plural(repeats, 'more time')} in ${formatAge(last.atMs - first.atMs)}`;
+      return this.#line({ ...first, text: `${first.text} (${repeatText})` });
     });
     return lines.join('');
   }
@@ -47,18 +47,18 @@ export class EventLines {
     const { day, clock } = this.#secondOf(atMs);
     const date = day === this.#day ? '' : `${this.#paint('bold', day)}\n`;
     this.#day = day;
-    const [mark, style] = MARKS[severity];
-    const words = [mark.padEnd(MARK_WIDTH), printable(text)].map((part) =>
+    const [label, style] = SEVERITY_LABELS[severity];
+    const columns = [label.padEnd(LABEL_WIDTH), printable(text)].map((part) =>
       style === undefined ? part : this.#paint(style, part),
     );
     const hundredths = twoDigits(Math.floor((atMs - Math.floor(atMs / 1_000) * 1_000) / 10));
-    return `${date}${clock}.${hundredths}  ${words.join('  ')}\n`;
+    return `${date}${clock}.${hundredths}  ${columns.join('  ')}\n`;
   }
 
   #secondOf(ms: number): { readonly day: string; readonly clock: string } {
     const at = Math.floor(ms / 1_000);
-    if (this.#second.at !== at) this.#second = { at, day: formatDay(ms), clock: formatClock(ms) };
-    return this.#second;
+    if (this.#cachedSecond.at !== at) this.#cachedSecond = { at, day: formatDay(ms), clock: formatClock(ms) };
+    return this.#cachedSecond;
   }
 }
 

@@ -3,23 +3,23 @@ import { type Paint, wrap } from './table.ts';
 import { plural, printable } from './text.ts';
 
 /** How many unmanaged Services are shown if the status must fit the screen. Otherwise `MAX_SHOWN` applies. */
-const ON_SCREEN_MAX = 2;
-const SHOWN_MAX = 20;
+const MAX_ON_SCREEN = 2;
+const MAX_SHOWN = 20;
 
 type Layout = {
   readonly width: number | undefined;
-  readonly isOnScreen: boolean;
+  readonly mustFitScreen: boolean;
   readonly isVerbose: boolean;
 };
 
 /** Renders the block of `lbctl status` about unmanaged Services. Only `--verbose` adds the commands that move them to lbd. */
-export function renderLeftAlone(
+export function renderUnmanaged(
   { leftAlone }: StatusDocument,
   paint: Paint,
-  { width, isOnScreen, isVerbose }: Layout,
+  { width, mustFitScreen, isVerbose }: Layout,
 ): readonly string[] {
   if (leftAlone === undefined) return [];
-  const shown = leftAlone.services.slice(0, isOnScreen ? ON_SCREEN_MAX : SHOWN_MAX);
+  const shown = leftAlone.services.slice(0, mustFitScreen ? MAX_ON_SCREEN : MAX_SHOWN);
   const more = leftAlone.count - shown.length;
   const title = paint('bold', `LEFT ALONE: ${plural(leftAlone.count, 'Service')}`);
   return [
@@ -28,7 +28,7 @@ export function renderLeftAlone(
       const text = `${each.name}: ${each.reason}`;
       return isVerbose ? adviceLines(`${text}. `, each, width) : indented(text, width);
     }),
-    ...(more > 0 ? [`  and ${more} more: see ${isOnScreen ? '--all' : '--json'}, or lbctl explain`] : []),
+    ...(more > 0 ? [`  and ${more} more: see ${mustFitScreen ? '--all' : '--json'}, or lbctl explain`] : []),
   ];
 }
 
@@ -39,10 +39,10 @@ function indented(raw: string, width: number | undefined): readonly string[] {
 
 /** Renders `prefix` and the advice, then the command. The command is never wrapped, so that it can be copied. */
 export function adviceLines(
-  before: string,
+  prefix: string,
   { advice, command }: Omit<LeftAloneWords, 'reason'>,
   width: number | undefined,
 ): readonly string[] {
-  const lines = indented(`${before}${advice}${command === undefined ? '' : ':'}`, width);
+  const lines = indented(`${prefix}${advice}${command === undefined ? '' : ':'}`, width);
   return command === undefined ? lines : [...lines, `    ${printable(command)}`];
 }

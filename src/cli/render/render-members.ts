@@ -1,4 +1,4 @@
-import { silenceWords } from '../../daemon/messages/silent-vip-messages.ts';
+import { silenceText } from '../../daemon/messages/silent-vip-messages.ts';
 import type { ElectionOverview, MemberStatus, SegmentStatus } from '../../daemon/types.ts';
 import { type Cell, dispensable, type Paint, renderTable, type Style } from './table.ts';
 import { formatAge, plural } from './text.ts';
@@ -23,10 +23,10 @@ function memberHeader(hasConfigMap: boolean) {
 export function renderMembers(election: ElectionOverview, paint: Paint, width?: number): string {
   const { members } = election;
   const hasConfigMap = members.some(({ configMap }) => configMap !== undefined);
-  const own = members.find(({ isSelf }) => isSelf)?.configMap;
-  const cellOf = ({ configMap = '-' }: MemberStatus): Cell =>
-    configMap === (own ?? '-') ? configMap : { text: configMap, style: 'yellow' };
-  const rows = members.map((member) => memberRow(member, hasConfigMap ? [cellOf(member)] : []));
+  const ownRevision = members.find(({ isSelf }) => isSelf)?.configMap;
+  const revisionCell = ({ configMap = '-' }: MemberStatus): Cell =>
+    configMap === (ownRevision ?? '-') ? configMap : { text: configMap, style: 'yellow' };
+  const rows = members.map((member) => memberRow(member, hasConfigMap ? [revisionCell(member)] : []));
   const blocks = [
     renderTable(memberHeader(hasConfigMap), rows, paint, width),
     renderTable(
@@ -44,9 +44,9 @@ export function membersCell(election: ElectionOverview): Cell {
   const others = election.members.filter(({ isSelf, state }) => !isSelf && state !== 'left');
   const alive = others.filter(({ state }) => state === 'alive').length;
   const stopped = election.members.filter(({ isSelf, state }) => !isSelf && state === 'left').length;
-  const none = stopped === 0 ? 'no other host' : 'no other host alive';
+  const aloneText = stopped === 0 ? 'no other host' : 'no other host alive';
   const parts = [
-    others.length === 0 ? none : `${alive} of ${plural(others.length + stopped, 'other host')} alive`,
+    others.length === 0 ? aloneText : `${alive} of ${plural(others.length + stopped, 'other host')} alive`,
     ...(stopped === 0 ? [] : [`${stopped} stopped`]),
     ...(election.drained
       ? [election.drainDone ? 'this host is drained' : 'this host is draining and still has VIPs']
@@ -87,7 +87,7 @@ function reasonText({ silence, udpLost, drift, state, isStopping }: MemberStatus
   const reasons = [
     state === 'left'
       ? 'its lbd was stopped'
-      : (silenceWords(silence) ?? (isStopping && 'its lbd is stopping')),
+      : (silenceText(silence) ?? (isStopping && 'its lbd is stopping')),
     udpLost ? 'UDP to or from it is blocked' : undefined,
     drift === undefined || state === 'left' ? undefined : `configuration differs: ${drift}`,
   ];

@@ -13,9 +13,9 @@ export const OWNER_COLUMNS: OwnerColumns = {
   header: ['OWNER', dispensable('EPOCH'), dispensable('SINCE'), dispensable('STANDBY')],
   cells: (owner) => {
     if (owner === undefined) return ['-', '-', '-', '-'];
-    const { epoch, sinceMs, heir } = owner;
+    const { epoch, sinceMs, heir: standby } = owner;
     const since = sinceMs === undefined ? '-' : formatAge(sinceMs);
-    return [ownerCell(owner), epoch === 0 ? '-' : String(epoch), since, heir ?? '-'];
+    return [ownerCell(owner), epoch === 0 ? '-' : String(epoch), since, standby ?? '-'];
   },
 };
 

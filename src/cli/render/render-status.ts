@@ -12,13 +12,13 @@ import type { AddressStatus, SysctlState } from '../../iface/types.ts';
 import type { PoolUsage } from '../../ipam/types.ts';
 import type { ReflectorStatus } from '../../kube/types.ts';
 import { ListedProblems } from './listed-problems.ts';
-import { isFull, USAGE_HEADER, type Usage, usageRows } from './pool-columns.ts';
+import { type FamilyUsage, isFull, USAGE_HEADER, usageRows } from './pool-columns.ts';
 import { bgpCell } from './render-bgp.ts';
-import { renderLeftAlone } from './render-left-alone.ts';
+import { renderUnmanaged } from './render-left-alone.ts';
 import { membersCell } from './render-members.ts';
 import { BRIEF_OWNER_COLUMNS, OWNER_COLUMNS, type OwnerColumns } from './render-owner.ts';
 import { RepeatedReasons, type RowReason } from './repeated-reasons.ts';
-import { fitHeight, leftOutText, renderStatusTable, type StatusTable } from './status-table.ts';
+import { fitHeight, omittedText, renderStatusTable, type StatusTable } from './status-table.ts';
 import { type Cell, dispensable, type Paint, renderColumns, type Style } from './table.ts';
 import { formatAge, formatShare, plural, printable } from './text.ts';
 
@@ -26,9 +26,9 @@ import { formatAge, formatShare, plural, printable } from './text.ts';
 const MAX_BLOCKED_SHOWN = 5;
 
 /** The terminal's size in characters. Without `rows`, the height is unlimited. */
-export type Room = { readonly columns: number; readonly rows?: number };
+export type ScreenSize = { readonly columns: number; readonly rows?: number };
 
-export type RenderOptions = Partial<Room> & {
+export type RenderOptions = Partial<ScreenSize> & {
   /** Adds details such as sysctls, and omits no rows. Each row shows its full reason, even if a problem repeats it. */
   readonly verbose?: boolean;
 };
@@ -36,7 +36,7 @@ export type RenderOptions = Partial<Room> & {
 type Kubernetes = StatusDocument['kubernetes'];
 
 /** The rendering context that all sections of the status share. */
-type View = { readonly isVerbose: boolean; readonly listed: ListedProblems };
+type RenderContext = { readonly isVerbose: boolean; readonly listedProblems: ListedProblems };
 
 /**
  * Renders `lbctl status`, most urgent first: a summary line, the problems, the Services (unhealthy ones first), then the pools. With
@@ -46,23 +46,27 @@ type View = { readonly isVerbose: boolean; readonly listed: ListedProblems };
 export function renderStatus(document: StatusDocument, paint: Paint, options: RenderOptions = {}): string {
   const { columns: width, verbose: isVerbose = false } = options;
   const height = isVerbose ? undefined : options.rows;
-  const view = { isVerbose, listed: new ListedProblems(isVerbose ? [] : document.problems) };
+  const context = { isVerbose, listedProblems: new ListedProblems(isVerbose ? [] : document.problems) };
   const tables = [
-    servicesTable(document, view),
+    servicesTable(document, context),
     ...(isVerbose ? [sharesTable(document.election?.owners ?? [])] : []),
-    poolsTable(document.pools, view),
+    poolsTable(document.pools, context),
     ...(isVerbose ? [sysctlsTable(document.sysctls)] : []),
   ];
   const top = [
-    [verdict(document, paint), ...renderColumns(headerRows(document, view), paint, width)],
+    [summaryLine(document, paint), ...renderColumns(headerRows(document, context), paint, width)],
     renderProblems(document.problems, paint, width),
   ];
-  const leftAlone = renderLeftAlone(document, paint, { width, isVerbose, isOnScreen: height !== undefined });
+  const leftAlone = renderUnmanaged(document, paint, {
+    width,
+    isVerbose,
+    mustFitScreen: height !== undefined,
+  });
   const textOf = (shown: readonly StatusTable[]): string =>
     joinBlocks([...top, ...shown.map((table) => renderStatusTable(table, paint, width)), leftAlone]);
   if (height === undefined) return textOf(tables);
   const shown = fitHeight(tables, (some) => textOf(some).split('\n').length - 1, height);
-  const count = leftOutText(tables, shown);
+  const count = omittedText(tables, shown);
   return count === undefined ? textOf(shown) : `${textOf(shown)}\n${paint('dim', count)}\n`;
 }
 
@@ -71,21 +75,23 @@ function joinBlocks(blocks: readonly (readonly string[])[]): string {
   return lines.join('\n');
 }
 
-function headerRows(document: StatusDocument, view: View): readonly (readonly Cell[])[] {
+function headerRows(document: StatusDocument, context: RenderContext): readonly (readonly Cell[])[] {
   const { lbd, host, config, kubernetes } = document;
   const node = host.nodeName === host.name ? '' : `, Node ${host.nodeName}`;
-  const details = (rows: readonly (readonly Cell[])[]) => (view.isVerbose ? rows : []);
+  const ifVerbose = (rows: readonly (readonly Cell[])[]) => (context.isVerbose ? rows : []);
   return [
     ['  lbd', `${lbd.version} (${lbd.commit}), pid ${lbd.pid}, up ${formatAge(host.uptimeMs)}${node}`],
     ...(host.waitsFor === undefined ? [] : [['  booting', `waiting for ${host.waitsFor}`]]),
-    ['  API server', apiServerCell(kubernetes, view)],
-    ...details(tokenRows(kubernetes.token)),
+    ['  API server', apiServerCell(kubernetes, context)],
+    ...ifVerbose(tokenRows(kubernetes.token)),
     ...(hasCluster(document) ? kubernetes.reflectors : [])
-      .filter((one) => isRemarkable(one) && (view.isVerbose || !isAmongProblems(one, kubernetes, view)))
+      .filter(
+        (one) => needsAttention(one) && (context.isVerbose || !isAmongProblems(one, kubernetes, context)),
+      )
       .map((one) => [`  ${one.resource}`, reflectorCell(one)]),
-    ...(hasCluster(document) ? [['  allocator', allocatorCell(kubernetes, view)]] : []),
+    ...(hasCluster(document) ? [['  allocator', allocatorCell(kubernetes, context)]] : []),
     ...(document.election === undefined ? [] : [['  gossip', membersCell(document.election)]]),
-    ...details([...conflictCheckRows(document.conflictCheckMs), ...virtualRows(document.virtual)]),
+    ...ifVerbose([...conflictCheckRows(document.conflictCheckMs), ...routedLinkRows(document.virtual)]),
     ...(document.bgp === undefined ? [] : [['  BGP', bgpCell(document.bgp.peers)]]),
     ['  config', `${config.file} (${config.digest}), loaded ${formatAge(config.loadedMsAgo)} ago`],
     ...(config.configMap === undefined ? [] : [['  ConfigMap', configMapCell(config.configMap)]]),
@@ -93,14 +99,22 @@ function headerRows(document: StatusDocument, view: View): readonly (readonly Ce
 }
 
 /** Whether a listed problem contains a request's error or its cause: while the API server is unreachable, all requests fail. */
-function isErrorListed(error: string | undefined, kubernetes: Kubernetes, { listed }: View): boolean {
+function isErrorListed(
+  error: string | undefined,
+  kubernetes: Kubernetes,
+  { listedProblems }: RenderContext,
+): boolean {
   const cause = (kubernetes.reachable ? undefined : kubernetes.error) ?? error;
-  return cause !== undefined && listed.has(cause);
+  return cause !== undefined && listedProblems.has(cause);
 }
 
 /** Whether a watch's fault is already listed as a problem. Objects missing from a list always are. */
-function isAmongProblems({ doubt, error }: ReflectorStatus, kubernetes: Kubernetes, view: View): boolean {
-  return doubt !== undefined || isErrorListed(error, kubernetes, view);
+function isAmongProblems(
+  { doubt, error }: ReflectorStatus,
+  kubernetes: Kubernetes,
+  context: RenderContext,
+): boolean {
+  return doubt !== undefined || isErrorListed(error, kubernetes, context);
 }
 
 function configMapCell({ name, revision, refused }: ConfigMapStatus): Cell {
@@ -119,20 +133,20 @@ function conflictCheckRows(roundMs: number | undefined): readonly (readonly Cell
 }
 
 /** The row for kube-lb0. Shown only if the host has that link or needs it. */
-function virtualRows(virtual: StatusDocument['virtual']): readonly (readonly Cell[])[] {
+function routedLinkRows(virtual: StatusDocument['virtual']): readonly (readonly Cell[])[] {
   if (virtual === undefined) return [];
   const { interface: name, type, addresses, obstacle, note } = virtual;
   if (type === undefined) {
     return obstacle === undefined ? [] : [[`  ${name}`, { text: obstacle, style: 'red' }]];
   }
   const count = plural(addresses, 'routed VIP');
-  const more = obstacle ?? note;
-  const text = `a ${type} with ${count}${more === undefined ? '' : `; ${more}`}`;
+  const remark = obstacle ?? note;
+  const text = `a ${type} with ${count}${remark === undefined ? '' : `; ${remark}`}`;
   return [[`  ${name}`, obstacle === undefined ? text : { text, style: 'red' }]];
 }
 
 /** The first line of the status, which says whether there are problems. */
-function verdict(document: StatusDocument, paint: Paint): string {
+function summaryLine(document: StatusDocument, paint: Paint): string {
   const errors = document.problems.filter((problem) => problem.severity === 'error').length;
   const warnings = document.problems.length - errors;
   const name = paint('bold', printable(document.host.name));
@@ -141,16 +155,16 @@ function verdict(document: StatusDocument, paint: Paint): string {
     return `${name}: ${paint('red', plural(errors, 'error'))}${rest}`;
   }
   if (warnings > 0) return `${name}: ${paint('yellow', plural(warnings, 'warning'))}`;
-  const left = document.leftAlone === undefined ? '' : `; ${document.leftAlone.count} left alone`;
-  return `${name}: ${paint('green', 'ok')}, ${countServices(document.services)}${left}`;
+  const unmanagedText = document.leftAlone === undefined ? '' : `; ${document.leftAlone.count} left alone`;
+  return `${name}: ${paint('green', 'ok')}, ${countServices(document.services)}${unmanagedText}`;
 }
 
 function countServices(services: readonly ServiceStatus[]): string {
   // Entries for [[address]] have no namespace.
-  const addresses = services.filter(({ name }) => !name.includes('/')).length;
+  const staticCount = services.filter(({ name }) => !name.includes('/')).length;
   const counted = [
-    ...(addresses === 0 ? [] : [`${addresses} [[address]]`]),
-    ...(addresses === services.length ? [] : [plural(services.length - addresses, 'Service')]),
+    ...(staticCount === 0 ? [] : [`${staticCount} [[address]]`]),
+    ...(staticCount === services.length ? [] : [plural(services.length - staticCount, 'Service')]),
   ];
   if (services.length === 0) return 'no Services';
   const counts = ['pending', ...STATE_ORDER].map(
@@ -166,12 +180,13 @@ function hasCluster({ kubernetes }: StatusDocument): boolean {
   return kubernetes.server !== undefined || kubernetes.error !== undefined;
 }
 
-function apiServerCell(kubernetes: Kubernetes, { listed, isVerbose }: View): Cell {
+function apiServerCell(kubernetes: Kubernetes, { listedProblems, isVerbose }: RenderContext): Cell {
   if (kubernetes.server === undefined && kubernetes.error === undefined)
     return 'no cluster yet: create a kubeconfig with "lbctl kubeconfig"';
   const server = kubernetes.server ?? 'unknown';
-  if (kubernetes.reachable) return `${server}, ${heard(kubernetes.reflectors)}`;
-  const error = kubernetes.error === undefined || listed.has(kubernetes.error) ? '' : `: ${kubernetes.error}`;
+  if (kubernetes.reachable) return `${server}, ${reachableText(kubernetes.reflectors)}`;
+  const error =
+    kubernetes.error === undefined || listedProblems.has(kubernetes.error) ? '' : `: ${kubernetes.error}`;
   const cache = kubernetes.fromCache && isVerbose ? '; using the Services cached in the state directory' : '';
   return { text: `${server}, unreachable${error}${cache}`, style: 'red' };
 }
@@ -188,14 +203,14 @@ function tokenRows(token: StatusDocument['kubernetes']['token']): readonly (read
   return [['  token', token.error === undefined ? text : { text, style: 'yellow' }]];
 }
 
-function heard(reflectors: readonly ReflectorStatus[]): string {
-  const silences = reflectors.flatMap(({ silentMs }) => (silentMs === undefined ? [] : [silentMs]));
-  return silences.length === 0
+function reachableText(reflectors: readonly ReflectorStatus[]): string {
+  const idleTimesMs = reflectors.flatMap(({ silentMs }) => (silentMs === undefined ? [] : [silentMs]));
+  return idleTimesMs.length === 0
     ? 'reachable'
-    : `reachable, last response ${formatAge(Math.min(...silences))} ago`;
+    : `reachable, last response ${formatAge(Math.min(...idleTimesMs))} ago`;
 }
 
-function isRemarkable(reflector: ReflectorStatus): boolean {
+function needsAttention(reflector: ReflectorStatus): boolean {
   return reflector.phase !== 'watching' || !reflector.synced || reflector.error !== undefined;
 }
 
@@ -213,11 +228,11 @@ function reflectorCell(reflector: ReflectorStatus): Cell {
   return { text: `${parts.join(', ')}${error}`, style: 'yellow' };
 }
 
-function allocatorCell(kubernetes: Kubernetes, view: View): Cell {
+function allocatorCell(kubernetes: Kubernetes, context: RenderContext): Cell {
   const { allocator } = kubernetes;
   if (allocator.error !== undefined)
     return {
-      text: isErrorListed(allocator.error, kubernetes, view) ? 'unknown' : allocator.error,
+      text: isErrorListed(allocator.error, kubernetes, context) ? 'unknown' : allocator.error,
       style: 'red',
     };
   if (allocator.self) return 'this host';
@@ -261,7 +276,7 @@ const STATE_STYLES: Readonly<Record<ServiceStatus['state'], Style | undefined>> 
   announced: 'green',
 };
 
-function servicesTable(document: StatusDocument, { isVerbose, listed }: View): StatusTable {
+function servicesTable(document: StatusDocument, { isVerbose, listedProblems }: RenderContext): StatusTable {
   const byIp = new Map<string, AddressStatus>();
   for (const address of document.addresses) byIp.set(address.ip, address);
   const owners = new Map(document.election?.owners.map((owner) => [owner.ip, owner]));
@@ -273,13 +288,13 @@ function servicesTable(document: StatusDocument, { isVerbose, listed }: View): S
   );
   const all = sorted.map((service) => ({
     service,
-    rows: serviceRows(service, { byIp, owners, columns, listed }),
+    rows: serviceRows(service, { byIp, owners, columns, listed: listedProblems }),
   }));
   const repeated = new RepeatedReasons(isVerbose ? [] : all.flatMap(({ rows }) => rows));
   const groups = all.map(({ service, rows }) => ({
     rows: rows.map((row) => [...row.cells, repeated.markOf(row) ?? row.reason]),
     // A row whose reason is a footnote may be omitted, because the footnote stays.
-    isWell:
+    isHealthy:
       service.state === 'announced' &&
       rows.every((row) => row.reason === '' || repeated.markOf(row) !== undefined),
   }));
@@ -306,27 +321,27 @@ type RowSources = {
 /** One row for each VIP of the Service. Only the first row has the Service's name. */
 function serviceRows(
   service: ServiceStatus,
-  { byIp, owners, columns, listed }: RowSources,
+  { byIp, owners, columns, listed: listedProblems }: RowSources,
 ): readonly ServiceRow[] {
   const { name } = service;
   const rows = service.addresses.map((ip, index): ServiceRow => {
     const address = byIp.get(ip);
     const owner = owners.get(ip);
-    const own = address?.reason ?? owner?.reason;
-    const isSaid = index === 0 || service.reasons !== undefined;
-    const reason = (isSaid ? reasonOf(service, ip) : undefined) ?? own ?? '';
+    const vipReason = address?.reason ?? owner?.reason;
+    const showsServiceReason = index === 0 || service.reasons !== undefined;
+    const reason = (showsServiceReason ? reasonOf(service, ip) : undefined) ?? vipReason ?? '';
     const state = stateCell(stateOf(service, ip, address?.state));
     const cells = [index === 0 ? name : '', ip, state, address?.interface ?? '-'];
     return {
       cells: cells.concat(columns?.cells(owner) ?? []),
       ip,
-      reason: listed.shorten(reason, [name, ip]),
+      reason: listedProblems.shorten(reason, [name, ip]),
     };
   });
   if (rows.length > 0) return rows;
   const state: Cell = isPending(service) ? { text: 'pending', style: 'yellow' } : stateCell(service.state);
   const cells = [name, '-', state, '-', ...(columns?.cells(undefined) ?? [])];
-  return [{ cells, ip: undefined, reason: listed.shorten(service.reason ?? '', [name]) }];
+  return [{ cells, ip: undefined, reason: listedProblems.shorten(service.reason ?? '', [name]) }];
 }
 
 function stateCell(state: ReturnType<typeof stateOf>): Cell {
@@ -362,20 +377,20 @@ function sharesTable(owners: readonly OwnerStatus[]): StatusTable {
         formatShare(planned),
         formatShare(share),
       ]);
-      return [{ rows, isWell: true }];
+      return [{ rows, isHealthy: true }];
     }),
     unit: 'measured VIP',
   };
 }
 
-function poolsTable(pools: readonly PoolStatus[], { isVerbose }: View): StatusTable {
+function poolsTable(pools: readonly PoolStatus[], { isVerbose }: RenderContext): StatusTable {
   return {
     header: [...USAGE_HEADER, 'ADDRESSES'],
     groups: pools.map((pool) => {
       const families = usageOf(pool);
       return {
         rows: usageRows(pool.name, families, pool.addresses.join(', ')),
-        isWell: !families.some(isFull) && pool.blocked.length === 0,
+        isHealthy: !families.some(isFull) && pool.blocked.length === 0,
       };
     }),
     notes: isVerbose ? pools.flatMap(blockedLines) : [],
@@ -384,7 +399,7 @@ function poolsTable(pools: readonly PoolStatus[], { isVerbose }: View): StatusTa
 }
 
 /** A pool's usage by IP family. Falls back to the totals for an older lbd, or for a pool without addresses. */
-function usageOf(pool: PoolStatus): readonly Usage[] {
+function usageOf(pool: PoolStatus): readonly FamilyUsage[] {
   const { families = [], size, allocated: used, withheld = '0' } = pool;
   if (families.length > 0) return families;
   const taken = blockedCount(pool);
@@ -413,7 +428,7 @@ function sysctlsTable(sysctls: readonly SysctlState[]): StatusTable {
           sysctl.error ?? '',
         ],
       ],
-      isWell: sysctl.error === undefined && sysctl.drifts === 0,
+      isHealthy: sysctl.error === undefined && sysctl.drifts === 0,
     })),
     unit: 'sysctl',
   };
@@ -423,8 +438,8 @@ function sysctlsTable(sysctls: readonly SysctlState[]): StatusTable {
 function sysctlValueCell({ current, expected, error }: SysctlState): Cell {
   const value = current ?? 'unknown';
   // `expected` is `1 or 2` if several values are acceptable.
-  const isRight = expected.split(' or ').includes(value);
-  const text = isRight ? value : `${value} (expected ${expected})`;
+  const isExpected = expected.split(' or ').includes(value);
+  const text = isExpected ? value : `${value} (expected ${expected})`;
   return error === undefined ? text : { text, style: 'red' };
 }
 

@@ -12,7 +12,7 @@ export class RepeatedReasons {
     const seen = new Set<string>();
     for (const row of rows) {
       if (row.reason.length <= MAX_REPEATED_LENGTH) continue;
-      const text = generalText(row);
+      const text = withVipMasked(row);
       if (seen.has(text) && !this.#marks.has(text)) this.#marks.set(text, `[${this.#marks.size + 1}]`);
       seen.add(text);
     }
@@ -20,7 +20,7 @@ export class RepeatedReasons {
 
   /** The row's footnote mark; undefined if the row shows its reason in full. */
   markOf(row: RowReason): string | undefined {
-    return row.reason.length <= MAX_REPEATED_LENGTH ? undefined : this.#marks.get(generalText(row));
+    return row.reason.length <= MAX_REPEATED_LENGTH ? undefined : this.#marks.get(withVipMasked(row));
   }
 
   notes(): readonly string[] {
@@ -28,7 +28,7 @@ export class RepeatedReasons {
   }
 }
 
-function generalText({ reason, ip }: RowReason): string {
+function withVipMasked({ reason, ip }: RowReason): string {
   // Whole addresses only: 10.0.0.2 is also the start of 10.0.0.20 and of 10.0.0.2/32.
   return reason.replaceAll(/[\w.:/]*[\w]/g, (word) => (word === ip ? 'the VIP' : word));
 }

@@ -1,8 +1,8 @@
 import type { TerminalSize } from '../cli-io.ts';
 
 /** Terminal control sequences: DEC's switch between truncating and wrapping long lines, and ECMA-48's erase functions. */
-const CUT_LINES = '\u001b[?7l';
-const WRAP_LINES = '\u001b[?7h';
+const DISABLE_WRAP = '\u001b[?7l';
+const ENABLE_WRAP = '\u001b[?7h';
 const CLEAR_ALL = '\u001b[H\u001b[2J';
 const CLEAR_LINE_END = '\u001b[K';
 const CLEAR_BELOW = '\u001b[J';
@@ -14,18 +14,18 @@ export class Screen {
 
   /** Returns the output that draws `lines`. Lines beyond the terminal's height are dropped. */
   draw(lines: readonly string[], size: TerminalSize): string {
-    const isSame = this.#size?.columns === size.columns && this.#size.rows === size.rows;
+    const isSameSize = this.#size?.columns === size.columns && this.#size.rows === size.rows;
     // After a resize, the position of the previous frame is unknown, so clear the screen.
-    const start = this.#size === undefined ? '' : isSame ? upBy(this.#height) : CLEAR_ALL;
+    const start = this.#size === undefined ? '' : isSameSize ? cursorUp(this.#height) : CLEAR_ALL;
     // Leave one line below the frame for the cursor.
     const shown = lines.slice(0, Math.max(1, size.rows - 1));
     this.#height = shown.length;
     this.#size = size;
     const text = shown.map((line) => `${CLEAR_LINE_END}${line}\n`).join('');
-    return `${start}${CUT_LINES}${text}${WRAP_LINES}${CLEAR_BELOW}`;
+    return `${start}${DISABLE_WRAP}${text}${ENABLE_WRAP}${CLEAR_BELOW}`;
   }
 }
 
-function upBy(lines: number): string {
+function cursorUp(lines: number): string {
   return `\r\u001b[${lines}A`;
 }

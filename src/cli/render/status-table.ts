@@ -5,14 +5,14 @@ import { plural } from './text.ts';
 export type StatusTable = {
   readonly header: readonly Column[];
   /** Each group holds the rows of one Service, pool or sysctl. */
-  readonly groups: readonly Group[];
+  readonly groups: readonly RowGroup[];
   /** Lines below the table. */
   readonly notes?: readonly string[];
   /** The noun for one group, such as `Service`. */
   readonly unit: string;
 };
 
-type Group = { readonly rows: readonly (readonly Cell[])[]; readonly isWell: boolean };
+type RowGroup = { readonly rows: readonly (readonly Cell[])[]; readonly isHealthy: boolean };
 
 export function renderStatusTable(
   { header, groups, notes = [] }: StatusTable,
@@ -34,25 +34,25 @@ export function fitHeight(
   height: number,
 ): readonly StatusTable[] {
   // First cut each table to the height on its own, because measuring thousands of Services is slow.
-  let shown = tables.map((table) => without(table, rowsOf(table) - Math.max(0, height)));
+  let shown = tables.map((table) => dropHealthyGroups(table, rowCountOf(table) - Math.max(0, height)));
   for (let index = shown.length - 1; index >= 0; index--) {
     for (;;) {
-      const isCounted = shown.some((table, at) => table.groups.length < (tables[at]?.groups.length ?? 0));
-      const excess = linesOf(shown) + (isCounted ? COUNT_LINES : 0) - height;
+      const hasOmitted = shown.some((table, at) => table.groups.length < (tables[at]?.groups.length ?? 0));
+      const excess = linesOf(shown) + (hasOmitted ? FOOTER_LINES : 0) - height;
       const table = shown[index];
       if (excess <= 0) return shown;
-      if (table?.groups.some(({ isWell }) => isWell) !== true) break;
-      shown = shown.with(index, without(table, excess));
+      if (table?.groups.some(({ isHealthy }) => isHealthy) !== true) break;
+      shown = shown.with(index, dropHealthyGroups(table, excess));
     }
   }
   return shown;
 }
 
 /** The line that counts the omitted groups, and the empty line before it. */
-const COUNT_LINES = 2;
+const FOOTER_LINES = 2;
 
 /** `Healthy and not shown: 38 Services, 1 pool`; undefined if nothing was omitted. */
-export function leftOutText(
+export function omittedText(
   tables: readonly StatusTable[],
   shown: readonly StatusTable[],
 ): string | undefined {
@@ -63,17 +63,17 @@ export function leftOutText(
   return counts.length === 0 ? undefined : `Healthy and not shown: ${counts.join(', ')} (--all shows them)`;
 }
 
-function rowsOf({ groups }: StatusTable): number {
+function rowCountOf({ groups }: StatusTable): number {
   return groups.reduce((sum, { rows }) => sum + rows.length, 0);
 }
 
 /** Drops healthy groups from the end of the table, until `rows` rows are gone or no healthy group remains. */
-function without(table: StatusTable, rows: number): StatusTable {
+function dropHealthyGroups(table: StatusTable, rows: number): StatusTable {
   if (rows <= 0) return table;
-  let missing = rows;
+  let rowsToDrop = rows;
   const kept = table.groups.toReversed().filter((group) => {
-    if (!group.isWell || missing <= 0) return true;
-    missing -= group.rows.length;
+    if (!group.isHealthy || rowsToDrop <= 0) return true;
+    rowsToDrop -= group.rows.length;
     return false;
   });
   return { ...table, groups: kept.reverse() };

@@ -8,7 +8,7 @@ export type Paint = (style: Style, text: string) => string;
 
 export type Cell = string | { readonly text: string; readonly style: Style };
 
-const CODES: Readonly<Record<Style, readonly [number, number]>> = {
+const SGR_CODES: Readonly<Record<Style, readonly [number, number]>> = {
   bold: [1, 22],
   dim: [2, 22],
   red: [31, 39],
@@ -18,7 +18,7 @@ const CODES: Readonly<Record<Style, readonly [number, number]>> = {
 
 /** Paints with ECMA-48 SGR sequences, and ends each style with its own reset. */
 export const colourPaint: Paint = (style, text) => {
-  const [start, end] = CODES[style];
+  const [start, end] = SGR_CODES[style];
   return text === '' ? text : `\u001b[${start}m${text}\u001b[${end}m`;
 };
 
@@ -69,9 +69,9 @@ export function renderColumns(
 }
 
 /** Minimum width of the wrapped last column, unless its longest cell is shorter. With less room, its text goes below the row. */
-const WRAPPED_MIN = 30;
+const MIN_WRAPPED_WIDTH = 30;
 /** The indent of text that is moved below its row. */
-const BELOW = '    ';
+const BELOW_INDENT = '    ';
 
 /** The indexes of the columns that fit in `width`. */
 function fittingColumns(
@@ -81,13 +81,13 @@ function fittingColumns(
 ): ReadonlySet<number> {
   const shown = new Set(widths.keys());
   const last = widths.length - 1;
-  const needed = (): number =>
+  const requiredWidth = (): number =>
     [...shown].reduce((sum, at) => {
-      const natural = widths[at] ?? 0;
-      return sum + (at === last ? Math.min(natural, WRAPPED_MIN) : natural + GAP.length);
+      const naturalWidth = widths[at] ?? 0;
+      return sum + (at === last ? Math.min(naturalWidth, MIN_WRAPPED_WIDTH) : naturalWidth + GAP.length);
     }, 0);
   for (const [at, column] of [...header.entries()].reverse()) {
-    if (needed() <= width) break;
+    if (requiredWidth() <= width) break;
     if (typeof column !== 'string') shown.delete(at);
   }
   return shown;
@@ -112,17 +112,17 @@ function layOut(
   if (width === undefined) return cells.map((row) => lineOf(row, widths, paint));
   const last = widths.length - 1;
   const offset = widths.slice(0, last).reduce((sum, each) => sum + each + GAP.length, 0);
-  const isBelow = width - offset < Math.min(widths[last] ?? 0, WRAPPED_MIN);
+  const isBelow = width - offset < Math.min(widths[last] ?? 0, MIN_WRAPPED_WIDTH);
   return cells.flatMap((row) => {
     const cell = row[last];
     if (cell === undefined || cell.width === 0 || (!isBelow && offset + cell.width <= width))
       return [lineOf(row, widths, paint)];
-    const indent = isBelow ? BELOW : ' '.repeat(offset);
+    const indent = isBelow ? BELOW_INDENT : ' '.repeat(offset);
     const texts = wrap(cell.text, width - indent.length).map((text) => painted({ ...cell, text }, paint));
-    const before = row.slice(0, last).map((each, at) => {
+    const leadingCells = row.slice(0, last).map((each, at) => {
       return `${painted(each, paint)}${' '.repeat((widths[at] ?? 0) - each.width)}${GAP}`;
     });
-    const start = before.join('');
+    const start = leadingCells.join('');
     if (isBelow) return [start.trimEnd(), ...texts.map((text) => `${indent}${text}`)];
     return texts.map((text, at) => `${at === 0 ? start : indent}${text}`);
   });
@@ -149,18 +149,19 @@ function painted({ text, style }: NormalizedCell, paint: Paint): string {
 
 /** Breaks a text between words into lines of at most `width` characters. A longer word is broken, too. */
 export function wrap(text: string, width: number): readonly string[] {
-  const most = Math.max(1, width);
+  const maxLength = Math.max(1, width);
   const lines: string[] = [];
   let line = '';
   for (const word of text.split(' ')) {
-    const longer = line === '' ? word : `${line} ${word}`;
-    if (lengthOf(longer) <= most) {
-      line = longer;
+    const extendedLine = line === '' ? word : `${line} ${word}`;
+    if (lengthOf(extendedLine) <= maxLength) {
+      line = extendedLine;
       continue;
     }
     if (line !== '') lines.push(line);
     let rest = [...word];
-    for (; rest.length > most; rest = rest.slice(most)) lines.push(rest.slice(0, most).join(''));
+    for (; rest.length > maxLength; rest = rest.slice(maxLength))
+      lines.push(rest.slice(0, maxLength).join(''));
     line = rest.join('');
   }
   return [...lines, line];

@@ -19,10 +19,10 @@ export function jsonText(value: unknown, indent = 2): string {
 export function formatAge(ms: number): string {
   const seconds = Math.max(0, Math.floor(ms / 1000));
   const largest = AGE_UNITS.findIndex(([length]) => seconds >= length);
-  const [length, letter] = AGE_UNITS[largest] ?? [1, 's'];
-  const [smaller, smallerLetter] = AGE_UNITS[largest + 1] ?? [1, 's'];
-  const rest = Math.floor((seconds % length) / smaller);
-  return `${Math.floor(seconds / length)}${letter}${rest === 0 ? '' : `${rest}${smallerLetter}`}`;
+  const [length, suffix] = AGE_UNITS[largest] ?? [1, 's'];
+  const [nextLength, nextSuffix] = AGE_UNITS[largest + 1] ?? [1, 's'];
+  const rest = Math.floor((seconds % length) / nextLength);
+  return `${Math.floor(seconds / length)}${suffix}${rest === 0 ? '' : `${rest}${nextSuffix}`}`;
 }
 
 /** Each unit's length in seconds, and its suffix. */
@@ -61,13 +61,13 @@ export function plural(count: number, singular: string): string {
 
 /** A count of addresses: exact up to nine digits; larger ones as `2^64` or `about 2^64`. */
 export function formatCount(count: bigint): string {
-  const isExact = count < EXACT_BELOW || (count & (count - 1n)) === 0n;
+  const isExact = count < MIN_ROUNDED_COUNT || (count & (count - 1n)) === 0n;
   return `${isExact ? '' : 'about '}${roundCount(count)}`;
 }
 
 /** Like `formatCount()` but without "about", for table columns. */
 export function roundCount(count: bigint): string {
-  return count < EXACT_BELOW ? String(count) : `2^${Math.round(Math.log2(Number(count)))}`;
+  return count < MIN_ROUNDED_COUNT ? String(count) : `2^${Math.round(Math.log2(Number(count)))}`;
 }
 
-const EXACT_BELOW = 1_000_000_000n;
+const MIN_ROUNDED_COUNT = 1_000_000_000n;

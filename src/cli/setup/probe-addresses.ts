@@ -1,6 +1,6 @@
 import type { Nic } from '../../iface/host/nic-selection.ts';
 import { Wire } from '../../iface/io/wire.ts';
-import { type Pace, Probing } from '../../iface/probing/probing.ts';
+import { type ProbeTiming, Probing } from '../../iface/probing/probing.ts';
 import { probeFrame } from '../../iface/wire/frames.ts';
 import { claimOf } from '../../iface/wire/wire-claims.ts';
 import { assert } from '../../lib/assert.ts';
@@ -13,7 +13,7 @@ import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 /** Probes per second. Switches with ARP inspection disable a port above 15 ARP frames per second, and the kernel also sends some. */
 const MAX_PROBE_BATCH = 10;
 /** Probe repeatedly, because a machine in power saving may miss the first request. */
-const PROBE_TIMING: Pace = { intervalMs: 1_100, presumeMs: 300, listenMs: 300 };
+const PROBE_TIMING: ProbeTiming = { intervalMs: 1_100, presumeFreeMs: 300, listenMs: 300 };
 
 /** Sends ARP or NDP probes for up to `MAX_PROBE_BATCH` IPs, and resolves after 2.5 s with the unused ones. Rejects if sending fails. */
 export async function probeForFreeIps(nic: Nic, ips: readonly Ip[]): Promise<readonly Ip[]> {
@@ -26,7 +26,7 @@ export async function probeForFreeIps(nic: Nic, ips: readonly Ip[]): Promise<rea
     onFrame: (frameIfIndex, message, at) => {
       const claim = claimOf(message);
       // A probe from another machine counts as a claim too, since that machine is about to use the IP.
-      if (frameIfIndex === ifIndex) probing.heard(claim.ip, claim.mac, at);
+      if (frameIfIndex === ifIndex) probing.onClaim(claim.ip, claim.mac, at);
     },
   });
   const timer = new DeadlineTimer((now) => advance(now));
@@ -37,7 +37,7 @@ export async function probeForFreeIps(nic: Nic, ips: readonly Ip[]): Promise<rea
       return reject(new LbdError('setup.wire', `cannot probe for free addresses on ${nic.name}: ${error}`));
     }
     if (probing.isBusy) timer.set(probing.deadline());
-    else resolve(ips.filter((ip) => probing.evidence(ip, now)?.kind === 'silent'));
+    else resolve(ips.filter((ip) => probing.resultOf(ip, now)?.kind === 'silent'));
   };
   try {
     wire.watch(ifIndex, mac);

@@ -1,7 +1,7 @@
 import { DEFAULT_CONFIG_FILE } from '../../config/defaults.ts';
 import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
-import { ownAddress } from '../../iface/host/own-address.ts';
+import { sourceAddressFor } from '../../iface/host/own-address.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { observeHost } from '../check/observe-host.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
@@ -72,7 +72,7 @@ async function planSetup(
 ): Promise<readonly PlannedSteps[]> {
   const { config, file } = present;
   const primary = primarySubnet(host);
-  const ownIp = primary && ownAddress(host, primary.nic, primary.subnet.network);
+  const ownIp = primary && sourceAddressFor(host, primary.nic, primary.subnet.network);
   if (ownIp === undefined) {
     const message = 'expected a NIC that is up and has an address in a subnet, got none';
     throw new LbdError('setup.no-subnet', message);

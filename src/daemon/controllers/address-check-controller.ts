@@ -13,7 +13,7 @@ import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { problem } from '../messages/problem.ts';
 import type { Problem } from '../types.ts';
-import type { Part } from './part.ts';
+import type { Controller } from './part.ts';
 
 export type CheckServiceOptions = {
   readonly config: Pick<Config, 'addresses' | 'host'>;
@@ -46,7 +46,7 @@ type Checked = {
 };
 
 /** Runs the checks of [[address]] on this host. */
-export class CheckService implements Part {
+export class AddressCheckController implements Controller {
   readonly problemCode = 'address-certificate';
   readonly #options: CheckServiceOptions;
   #config: CheckServiceOptions['config'];

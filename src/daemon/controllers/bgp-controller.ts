@@ -39,18 +39,18 @@ import { StateFileWriter } from '../../sys/files/state-file-writer.ts';
 import { inOwnLoopTurn, ownLoopTurn, runInSlices } from '../../sys/in-turns.ts';
 import { type Reading, RoutedAddresses, type RoutingFacts, type RoutingPolicy } from '../plan/bgp-routes.ts';
 import { routeClasses } from '../plan/route-classes.ts';
-import type { AddressPlan } from '../plan/vip-plan.ts';
+import type { VipPlan } from '../plan/vip-plan.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
 import {
   excludedExports,
-  type PlaceOfSetting,
   peerStatus,
   routeStatus,
+  type SettingLocator,
   unreachablePeer,
 } from '../status/bgp-status.ts';
 import { type BgpDocument, type BgpPeerStatus, type BgpRouteStatus, STATUS_VERSION } from '../types.ts';
 import type { DescriptorStore } from './descriptors.ts';
-import type { Part } from './part.ts';
+import type { Controller } from './part.ts';
 
 /** How long an address stays at most for a router that does not read the withdrawal. */
 const WITHDRAWAL_LIMIT_MS = 1_000;
@@ -104,7 +104,7 @@ const MANY_ADDRESSES = 1_000;
  * Tells routers by BGP of the addresses that this host serves. lbd announces a route after the kernel has an address under
  * it, and removes the last address under a route after it withdrew the route.
  */
-export class BgpService implements Part {
+export class BgpController implements Controller {
   readonly problemCode = 'router-unknown';
   /** Whether the previous lbd left a record without any session. */
   readonly lackedRouter: boolean;
@@ -135,10 +135,10 @@ export class BgpService implements Part {
   /** The labels that the speaker goes by. */
   #labels: OwnLabels;
   #speaker: Speaker | undefined;
-  #plan: AddressPlan | undefined;
+  #plan: VipPlan | undefined;
   readonly #routedAddresses = new RoutedAddresses();
   /** Services and endpoints are read once for a plan: each change of them brings another plan. */
-  #readings = new WeakMap<AddressPlan, Reading>();
+  #readings = new WeakMap<VipPlan, Reading>();
   /** The last result of `#routedAddresses`. */
   #addresses: readonly RoutedAddress[] = [];
   /** An index of `#addresses`, built on demand. */
@@ -216,7 +216,7 @@ export class BgpService implements Part {
     else void runInSlices(this.prepare(plan)).then(() => this.#schedule());
   }
 
-  *prepare(plan: AddressPlan): Steps<void> {
+  *prepare(plan: VipPlan): Steps<void> {
     if (this.#speaker === undefined) return;
     // A reload replaces the map, which discards a reading that began before it.
     const readings = this.#readings;
@@ -266,7 +266,7 @@ export class BgpService implements Part {
     });
   }
 
-  plan(plan: AddressPlan): void {
+  plan(plan: VipPlan): void {
     this.#plan = plan;
     this.#update();
     // After the routes: new labels of the node must not expose a Service by labels that it no longer has.
@@ -281,7 +281,7 @@ export class BgpService implements Part {
   /** Undefined without `[bgp]`. `placeOf` gives the file and line of a rule. */
   *document(
     placeOf: (rule: number) => string,
-    placeOfSetting: PlaceOfSetting,
+    placeOfSetting: SettingLocator,
   ): Steps<BgpDocument | undefined> {
     const [speaker, config] = [this.#speaker, this.#config];
     if (speaker === undefined || config === undefined) return undefined;
@@ -319,7 +319,7 @@ export class BgpService implements Part {
     return address && this.#speaker?.status.whyUnsent(routeKeys(address));
   }
 
-  peers(placeOf?: PlaceOfSetting): readonly BgpPeerStatus[] {
+  peers(placeOf?: SettingLocator): readonly BgpPeerStatus[] {
     const now = bootTimeMs();
     const known = this.#speaker?.status.peers().map((peer) => peerStatus(peer, now, placeOf)) ?? [];
     return [...known, ...(this.#speaker?.problems().map(unreachablePeer) ?? [])];
@@ -435,7 +435,7 @@ export class BgpService implements Part {
     this.#discovery ??= new RouterDiscovery({
       logger: this.#options.logger,
       random: Math.random,
-      known: this.#restartState.routers,
+      savedRouters: this.#restartState.routers,
       hasSession: (nic, router) => this.#speaker?.status.hasSession(nic, router) === true,
       onChange: () => this.#updateSpeaker(),
     });
@@ -517,14 +517,14 @@ export class BgpService implements Part {
   }
 
   /** End-of-RIB after an incomplete plan would make routers drop routes that the previous lbd told them. */
-  #staysSilent({ isComplete, endpointsSynced, isDrained }: AddressPlan): boolean {
+  #staysSilent({ isComplete, endpointsSynced, isDrained }: VipPlan): boolean {
     if (isDrained || (isComplete && endpointsSynced)) return false;
     this.#silentUntil ??= after(bootTimeMs(), BAD_RECORD_WAIT_MS);
     this.#certaintyTimer.set(this.#silentUntil);
     return bootTimeMs() < this.#silentUntil;
   }
 
-  #factsOf({ addresses }: AddressPlan, isLeaving: boolean, held: ReadonlySet<Ip>): RoutingFacts {
+  #factsOf({ addresses }: VipPlan, isLeaving: boolean, held: ReadonlySet<Ip>): RoutingFacts {
     const { services, virtualHeld, endpointsOf, poolOf } = this.#options;
     const virtual = virtualHeld();
     return {
@@ -539,7 +539,7 @@ export class BgpService implements Part {
     };
   }
 
-  #advertise(speaker: Speaker, { isDrained }: AddressPlan): void {
+  #advertise(speaker: Speaker, { isDrained }: VipPlan): void {
     const { speaker: before, routes, isLeaving } = this.#advertised ?? {};
     const isSame = speaker === before && this.#routes === routes && isDrained === isLeaving;
     // What stays on a drained host is for as long as no other host has an endpoint: routers should prefer that one.
@@ -554,7 +554,7 @@ export class BgpService implements Part {
    * lists Services but no EndpointSlices may refuse those for good, so the wait for them is limited. A drain is an order and
    * does not wait.
    */
-  #isEarly({ isComplete, isDrained }: AddressPlan, hasEndpoints: boolean): boolean {
+  #isEarly({ isComplete, isDrained }: VipPlan, hasEndpoints: boolean): boolean {
     if (!this.#isResuming || isDrained || (isComplete && hasEndpoints)) return false;
     if (!isComplete) return true;
     this.#servicesKnownAt ??= bootTimeMs();
@@ -564,7 +564,7 @@ export class BgpService implements Part {
   }
 
   /** Whether this host is drained but still serves while routers move to other paths. */
-  #isLeavingWith({ isDrained }: AddressPlan): boolean {
+  #isLeavingWith({ isDrained }: VipPlan): boolean {
     return isDrained && bootTimeMs() < (this.#leavesAt ?? NEVER);
   }
 

@@ -1,10 +1,10 @@
-import { CheckService } from './address-check-controller.ts';
+import { AddressCheckController } from './address-check-controller.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
 import { healthChecksOf } from './kube-proxy-health-controller.ts';
-import type { LocalService } from './layer2-controller.ts';
+import type { Layer2Controller } from './layer2-controller.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
-import { PodMoveService } from './pod-move-controller.ts';
+import { PodMoveController } from './pod-move-controller.ts';
 import type { RoutedSubsystem } from './routed-subsystem.ts';
 
 export type ChecksSubsystem = ReturnType<typeof buildChecks>;
@@ -13,17 +13,17 @@ type Sources = {
   readonly cluster: ClusterSubsystem;
   readonly network: NetworkSubsystem;
   readonly routed: RoutedSubsystem;
-  readonly layer2: LocalService;
+  readonly layer2: Layer2Controller;
 };
 
 /** Health checks: those of [[address]], and whether kube-proxy is ready for Services with the policy Local. */
 export function buildChecks(context: Context, { cluster, network, routed, layer2 }: Sources) {
   const { config, logger, changes, onChange } = context;
-  const statics = new CheckService({
+  const statics = new AddressCheckController({
     config,
     isHeld: (ip) => network.isHeld(ip) || routed.virtual.hasAlone(ip),
-    isRouted: (ip) => routed.places.isVirtual(ip),
-    identify: () => cluster.client.onThisHost(),
+    isRouted: (ip) => routed.places.isRouted(ip),
+    identify: () => cluster.client.localServerConnection(),
     onChange: () => {
       context.onOwnChange();
       changes.emit('checks');
@@ -36,7 +36,7 @@ export function buildChecks(context: Context, { cluster, network, routed, layer2
     logger,
     onChange,
   });
-  const podMoves = new PodMoveService({
+  const podMoves = new PodMoveController({
     node: config.host.node,
     nodes: () => cluster.client.nodes(),
     onChange,

@@ -24,14 +24,14 @@ export function buildCluster(context: Context) {
     onRecovered: changes.emitter('api-recovered'),
     // The plan tells the election whether this host's view of the cluster is current.
     onReachability: changes.emitter('plan-input'),
-    standsBack: () => former.mayLack(client.services()),
+    shouldDefer: () => former.mayBeIncomplete(client.services()),
     isOutvoted: context.isOutvoted,
     // VIPs of [[address]] need no cluster.
     mayLackKubeconfig: config.addresses !== undefined,
     random: Math.random,
     now,
   });
-  changes.on('member-missed', (name) => client.missed(name));
+  changes.on('member-missed', (name) => client.hostLost(name));
   const nodeWatch = new NodeWatch({
     node,
     stateDirectory,
@@ -52,7 +52,7 @@ export function buildCluster(context: Context) {
     nodes: () => (client.nodesSynced() ? client.nodes() : undefined),
     /** Without the permission to read Nodes, every host counts as one. */
     isNode: (): boolean => {
-      if (!client.nodesSynced()) return nodeWatch.hadNode || client.nodesAnswered();
+      if (!client.nodesSynced()) return nodeWatch.hadNode || client.areNodesListedOrDenied();
       return client.nodes().size === 0 || client.nodes().has(node as NodeName);
     },
     start: () => client.start(),

@@ -1,10 +1,10 @@
 import type { Move } from '../../election/effects.ts';
 import type { Acquisition } from '../../election/types.ts';
 import type { NamedReport } from '../../iface/io/layer2-driver.ts';
-import { RIVAL_ADVICE } from '../../iface/layer2/address-defence.ts';
+import { CONFLICT_ADVICE } from '../../iface/layer2/address-defence.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import type { Allocation, LeftAlone } from '../../ipam/types.ts';
-import { LONGEST_NOTE, QUEUE_LIMIT } from '../../kube/events.ts';
+import { MAX_NOTE_LENGTH, MAX_QUEUED_EVENTS } from '../../kube/events.ts';
 import { type EventNote, isReleased, type Service, type ServiceKey } from '../../kube/types.ts';
 import type { ServedClasses } from '../../lib/compat.ts';
 import { itemsOverLimit } from '../../lib/fair-share.ts';
@@ -12,7 +12,7 @@ import type { Ip } from '../../lib/ip.ts';
 import { mapInSteps, type Steps } from '../../lib/steps.ts';
 import { moveReasonText } from '../../lib/text/move-reasons.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { inOneLine, isDeliberate, leftAloneWords } from '../messages/left-alone.ts';
+import { inOneLine, requestsOtherLb, unmanagedMessage } from '../messages/left-alone.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
 import { unadvertisedText } from '../status/unadvertised.ts';
 
@@ -20,7 +20,7 @@ import { unadvertisedText } from '../status/unadvertised.ts';
  * At most so many Events at once say that lbd leaves a Service alone. A second load balancer may have thousands of Services, and
  * their Events must leave room in the queue for those of lbd's own. The others follow in batches.
  */
-export const LEFT_ALONE_EVENTS_MAX = QUEUE_LIMIT / 4;
+export const LEFT_ALONE_EVENTS_MAX = MAX_QUEUED_EVENTS / 4;
 export const LEFT_ALONE_PAUSE_MS = 30_000;
 /** Other hosts need a moment to say that they advertise a new VIP, and an Event cannot be taken back. */
 export const UNADVERTISED_AFTER_MS = 2_000;
@@ -78,13 +78,13 @@ export class EventReporter {
     if (known?.served === served && known.cause === cause && known.hasPoolAddress === hasPoolAddress)
       return known.keyed;
     const { namespace, name, uid } = service;
-    const words = leftAloneWords(left, served);
+    const words = unmanagedMessage(left, served);
     const text = `lbd ignores this Service: ${inOneLine(words)}`;
     // Half a command would do harm.
-    const isTooLong = Buffer.byteLength(text) > LONGEST_NOTE;
+    const isTooLong = Buffer.byteLength(text) > MAX_NOTE_LENGTH;
     const note: EventNote = {
       service: { namespace, name, uid },
-      type: isDeliberate(left) ? 'Normal' : 'Warning',
+      type: requestsOtherLb(left) ? 'Normal' : 'Warning',
       reason: 'LeftAlone',
       action: 'Allocate',
       note: isTooLong
@@ -187,12 +187,12 @@ class LastingEvents {
   skipped = 0;
   /** The text for each key. Bounded by the states that hold now. */
   #known = new Map<string, string>();
-  /** At most QUEUE_LIMIT. After a start there may be thousands, and the queue would drop all but the last. */
+  /** At most MAX_QUEUED_EVENTS. After a start there may be thousands, and the queue would drop all but the last. */
   #unwritten: KeyedNote[] = [];
 
   /** Takes all that hold now, and writes one a step. If the caller stops early, the next call writes those that still hold. */
   *write(notes: Iterable<KeyedNote>, write: (note: EventNote) => void): Steps<void> {
-    this.skipped += this.#admit(notes, QUEUE_LIMIT).size;
+    this.skipped += this.#admit(notes, MAX_QUEUED_EVENTS).size;
     yield* this.#flush(write);
   }
 
@@ -330,7 +330,7 @@ function wordsFor(
     case 'rival-heard':
       return warning(
         'AddressConflict',
-        `${named.other ?? report.mac} claims ${report.ip}, which is announced ${where}: ${RIVAL_ADVICE}`,
+        `${named.other ?? report.mac} claims ${report.ip}, which is announced ${where}: ${CONFLICT_ADVICE}`,
       );
     case 'add-failed':
       return warning('NotAnnounced', `${report.ip} could not be added ${where}: ${report.reason}`);

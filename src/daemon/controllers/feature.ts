@@ -7,12 +7,12 @@ import type { Observed } from '../../iface/host/observed.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { Condition, Node, NodeName, ReflectorStatus, Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
-import type { HostAddressService } from '../state/hosts/host-address-watch.ts';
+import type { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
 import type { AddressDetails, Client, ServiceDetails } from '../status/explain.ts';
 import type { Metric } from '../status/metrics-text.ts';
 import type { FlowCounts, OwnerStatus, Problem } from '../types.ts';
 import type { Context } from './context.ts';
-import type { Part } from './part.ts';
+import type { Controller } from './part.ts';
 
 /** What a feature may use of the daemon. It learns what happens from `changes`. Functions return the present state, from `start()` on. */
 export type Core = Pick<
@@ -36,7 +36,7 @@ export type Core = Pick<
     readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
     /** How the watches of the API server are doing. */
     readonly watches: () => readonly ReflectorStatus[];
-    readonly nodeAddresses: HostAddressService['ofNodes'];
+    readonly nodeAddresses: HostAddressWatch['nodeAddresses'];
     readonly isNode: () => boolean;
     /** The CNI that replaces kube-proxy here, if any. */
     readonly proxy: () => EbpfProxy | undefined;
@@ -53,7 +53,7 @@ export type Feature = Partial<Features> & Pick<Features, 'parts'>;
 
 /** All hooks. `combineFeatures()` makes one such object from the list of features. */
 export type Features = {
-  readonly parts: readonly Part[];
+  readonly parts: readonly Controller[];
   /** Runs after the kernel's state is known, and before gossip starts. */
   start(): void | Promise<void>;
   /** lbd stops, and its nftables rules will not outlive it. Gossip still runs. */

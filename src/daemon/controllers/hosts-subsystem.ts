@@ -7,7 +7,7 @@ import { acceptsConnection } from '../../sys/sockets/accepts-connection.ts';
 import { ForwardingWatch } from '../state/boot/forwarding-watch.ts';
 import { findTargets } from '../state/boot/probe-targets.ts';
 import { networksOfOthers } from '../state/cluster-hosts.ts';
-import { HostAddressService } from '../state/hosts/host-address-watch.ts';
+import { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
 import { PrefixPool } from './allocation/prefix-pool.ts';
 import { followCiliumNodes } from './cilium-nodes.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
@@ -29,7 +29,7 @@ export function buildHosts(
   const forwarding = new ForwardingWatch({
     boot: bootId(),
     now,
-    askRules: (onlyPresence) => kubeProxy.rules(onlyPresence),
+    queryRules: (onlyPresence) => kubeProxy.rules(onlyPresence),
     node: ownNode,
     isNode: cluster.isNode,
     findTargets: async () => {
@@ -38,7 +38,7 @@ export function buildHosts(
       if (own === undefined) return [];
       return runInSlices(
         findTargets({
-          own,
+          ownNode: own,
           nodes: client.nodes(),
           services: client.services(),
           slices: client.endpointSlices().values(),
@@ -50,7 +50,7 @@ export function buildHosts(
     connect: acceptsConnection,
     logger,
     onChange: context.onOwnChange,
-    onProxy: changes.emitter('kube-proxy'),
+    onProxyChange: changes.emitter('kube-proxy'),
   });
   const ciliumNodes = followCiliumNodes(
     context,
@@ -67,11 +67,11 @@ export function buildHosts(
     onChange,
   });
   changes.on('kernel', (what) => prefixPool.kernelChanged(what));
-  const addresses = new HostAddressService({
+  const addresses = new HostAddressWatch({
     ...context,
     config: () => ({ ...context.currentConfig(), pools: prefixPool.known }),
     nodes: cluster.nodes,
-    nodesAnswered: () => cluster.client.nodesAnswered(),
+    nodesAnswered: () => cluster.client.areNodesListedOrDenied(),
     host: network.host,
     isHeld: network.isHeld,
   });

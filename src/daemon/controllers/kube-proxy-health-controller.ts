@@ -2,7 +2,7 @@ import type { Config } from '../../config/types.ts';
 import type { Wanted } from '../../election/types.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import { type CheckTarget, HealthChecks } from '../../kube/health-checks.ts';
-import { askHealth } from '../../kube/io/health-prober.ts';
+import { probeHealthPort } from '../../kube/io/health-prober.ts';
 import type { Node, NodeName, Service, ServiceKey } from '../../kube/types.ts';
 import type { DamperStatus } from '../../lib/flap-damper.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -30,7 +30,7 @@ export type HealthCheckOptions = {
 };
 
 /** Checks by the Services' healthCheckNodePort whether this host's kube-proxy is ready for the addresses of this host. */
-export class HealthCheckService {
+export class KubeProxyHealthController {
   readonly #options: HealthCheckOptions;
   readonly #checks = new HealthChecks(bootTimeMs());
   #known: ReadonlySet<ServiceKey> = new Set();
@@ -114,7 +114,7 @@ export class HealthCheckService {
   }
 
   async #askOne(service: ServiceKey, port: number): Promise<void> {
-    const answer = await askHealth(this.#ip, port);
+    const answer = await probeHealthPort(this.#ip, port);
     if (this.#checks.answered(service, port, answer, bootTimeMs())) {
       const { reason } = answer;
       const isReady = reason === undefined;
@@ -143,9 +143,9 @@ export class HealthCheckService {
 export function healthChecksOf(
   { kubernetes, host }: Config,
   options: Omit<HealthCheckOptions, 'node'>,
-): HealthCheckService | undefined {
+): KubeProxyHealthController | undefined {
   return kubernetes.healthCheckNodePorts
-    ? new HealthCheckService({ ...options, node: host.node })
+    ? new KubeProxyHealthController({ ...options, node: host.node })
     : undefined;
 }
 

@@ -3,13 +3,13 @@ import type { Election } from '../../election/election.ts';
 import type { FailoverDriver } from '../../failover/io/failover-driver.ts';
 import type { ObservedChanges } from '../../iface/host/observed.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
-import { type AddressPlan, plannedEvent } from '../plan/vip-plan.ts';
+import { plannedEvent, type VipPlan } from '../plan/vip-plan.ts';
 import { reachabilityProblems } from '../status/reachability-problems.ts';
 import type { Problem } from '../types.ts';
 import type { Context } from './context.ts';
 import { nicRules } from './network/nic-rules.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
-import type { Part } from './part.ts';
+import type { Controller } from './part.ts';
 
 export type LocalServiceOptions = {
   readonly failover: FailoverDriver;
@@ -20,7 +20,7 @@ export type LocalServiceOptions = {
 };
 
 /** Local addresses: with gossip, this host holds those that the election grants to it; without gossip, all that it can. */
-export class LocalService implements Part {
+export class Layer2Controller implements Controller {
   readonly #options: LocalServiceOptions;
   /** Addresses that no host may announce. */
   #unserved: readonly AddressStatus[] = [];
@@ -37,7 +37,7 @@ export class LocalService implements Part {
     this.#options.failover.local.kernelChanged(changes);
   }
 
-  plan(plan: AddressPlan): void {
+  plan(plan: VipPlan): void {
     this.#unserved = plan.unserved;
     const { failover, election, markLostVips } = this.#options;
     const event = plannedEvent(plan, election());
@@ -74,8 +74,8 @@ export function buildLayer2(
     network,
     dhcp,
   }: { readonly network: NetworkSubsystem; readonly dhcp: Pick<LocalServiceOptions, 'markLostVips'> },
-): LocalService {
-  return new LocalService({
+): Layer2Controller {
+  return new Layer2Controller({
     failover: network.failover,
     election,
     markLostVips: (addresses) => dhcp.markLostVips(addresses),

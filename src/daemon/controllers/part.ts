@@ -2,7 +2,7 @@ import type { Config } from '../../config/types.ts';
 import type { ObservedChanges } from '../../iface/host/observed.ts';
 import type { Steps } from '../../lib/steps.ts';
 import { problem } from '../messages/problem.ts';
-import type { AddressPlan } from '../plan/vip-plan.ts';
+import type { VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';
 
 /** Codes whose remedy needs no values. */
@@ -23,15 +23,15 @@ type PartProblemCode =
  * A part of the daemon that serves addresses or watches over them. The daemon calls every part, in the order of its list. A
  * part implements only the methods that it needs.
  */
-export interface Part {
+export interface Controller {
   /** The configuration was reloaded. Tables that need a restart have their old values. */
   reconfigure?(config: Config): void;
   /** Links, addresses or routes of the host changed. */
   kernelChanged?(changes: ObservedChanges): void;
   /** Comes before `plan()`, for what takes long with thousands of addresses. It changes nothing on the host. */
-  prepare?(plan: AddressPlan): Steps<void>;
+  prepare?(plan: VipPlan): Steps<void>;
   /** A new plan, always complete. */
-  plan?(plan: AddressPlan): void;
+  plan?(plan: VipPlan): void;
   /** The kernel is about to answer, and routers wait for that: the rest of the plan can come after it. */
   readonly awaitsKernel?: boolean;
   /** Problems for an operator to look at. */
@@ -47,7 +47,7 @@ export interface Part {
 }
 
 /** The problems of a part, for status. */
-export function problemsOf(part: Part): readonly Problem[] {
+export function problemsOf(part: Controller): readonly Problem[] {
   const code = part.problemCode ?? 'config-warning';
   return [...(part.problems?.() ?? []).map((text) => problem(code, text)), ...(part.codedProblems?.() ?? [])];
 }

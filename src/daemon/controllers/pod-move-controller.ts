@@ -1,10 +1,10 @@
-import { askHealth } from '../../kube/io/health-prober.ts';
+import { probeHealthPort } from '../../kube/io/health-prober.ts';
 import type { Node, NodeName } from '../../kube/types.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { PodMoves, type Probe, type ProbeResult } from '../state/pod-moves.ts';
-import type { Part } from './part.ts';
+import type { Controller } from './part.ts';
 
 const LOOPBACK = '127.0.0.1' as Ip;
 
@@ -17,7 +17,7 @@ export type PodMoveOptions = {
 };
 
 /** Sends the probes of `PodMoves` to kube-proxy on the nodes that have just got an endpoint. */
-export class PodMoveService implements Part {
+export class PodMoveController implements Controller {
   readonly moves: PodMoves;
   readonly #options: PodMoveOptions;
   readonly #timer = new DeadlineTimer(() => this.#advance());
@@ -43,7 +43,7 @@ export class PodMoveService implements Part {
     const { probes, hasChanged } = this.moves.advance(bootTimeMs());
     for (const probe of probes)
       void this.#send(probe).then((result) => {
-        this.moves.answered(probe, result, bootTimeMs());
+        this.moves.recordResult(probe, result, bootTimeMs());
         this.#advance();
       });
     this.#timer.set(this.moves.deadline());
@@ -57,7 +57,7 @@ export class PodMoveService implements Part {
     const ip = ips.find((each) => familyOf(each) === familyOf(vip)) ?? ips[0] ?? own;
     // Without an address there is no kube-proxy to wait for.
     if (ip === undefined) return 'closed';
-    const { reason, failure = 'not-ready' } = await askHealth(ip, port);
+    const { reason, failure = 'not-ready' } = await probeHealthPort(ip, port);
     return reason === undefined ? 'ready' : failure;
   }
 }

@@ -13,8 +13,8 @@ import type { ReadonlyLedger } from '../../ipam/ledger.ts';
 import type { Allocation, LeftAlone, PoolUsage } from '../../ipam/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
-import type { AddressPlan } from '../plan/vip-plan.ts';
-import type { Allocator } from './allocation/status-writes.ts';
+import type { VipPlan } from '../plan/vip-plan.ts';
+import type { StatusWrites } from './allocation/status-writes.ts';
 import type { ConditionWriter } from './condition-writer.ts';
 import { EventReporter } from './event-reporter.ts';
 import { type AllocateDeps, AllocateStage, type Reconciliation } from './reconcile/allocate.ts';
@@ -40,7 +40,7 @@ export class Reconciler {
   readonly triggers: ReconcileTriggers;
   readonly events: EventReporter;
   readonly conditions: ConditionWriter;
-  readonly allocator: Allocator;
+  readonly allocator: StatusWrites;
   readonly #deps: ReconcilerDeps;
   readonly #stages;
   #isRunning = false;
@@ -134,8 +134,8 @@ export class Reconciler {
   }
 
   /** Undefined until lbd knows the Services. */
-  get addressPlan(): AddressPlan | undefined {
-    return this.#stages.placement.addressPlan;
+  get vipPlan(): VipPlan | undefined {
+    return this.#stages.placement.vipPlan;
   }
 
   get unservedServices(): readonly UnservedService[] {

@@ -2,22 +2,22 @@ import { servingPools } from '../../config/serving-pools.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { addressKey, type ObservedChanges } from '../../iface/host/observed.ts';
-import { hasVirtualPart } from '../../iface/host/range-placement.ts';
+import { hasRoutedPart } from '../../iface/host/range-placement.ts';
 import type { ManagedAddresses } from '../../iface/io/managed-addresses.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
-import { VirtualDriver } from '../../iface/io/routed-driver.ts';
+import { RoutedDriver } from '../../iface/io/routed-driver.ts';
 import { IFF_UP } from '../../iface/netlink/netlink-constants.ts';
-import { calicoWarning, chooseVirtualName, isCalicoLink } from '../../iface/routed/link-name.ts';
+import { calicoWarning, chooseRoutedLinkName, isCalicoLink } from '../../iface/routed/link-name.ts';
 import { mayStay } from '../../iface/routed/routed-diff.ts';
-import { isVirtualLink } from '../../iface/routed/routed-link.ts';
-import type { VirtualLinkStatus } from '../../iface/routed/routed-types.ts';
+import { isRoutedLink } from '../../iface/routed/routed-link.ts';
+import type { RoutedLinkStatus } from '../../iface/routed/routed-types.ts';
 import type { AddressStatus, Link } from '../../iface/types.ts';
 import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import { type AddressPlan, virtualOf } from '../plan/vip-plan.ts';
-import type { AddressPlaces } from '../state/vip-modes.ts';
+import { type VipPlan, virtualOf } from '../plan/vip-plan.ts';
+import type { VipModes } from '../state/vip-modes.ts';
 import type { AggregateBypass } from './network/aggregate-bypass.ts';
-import type { Part } from './part.ts';
+import type { Controller } from './part.ts';
 
 export type VirtualServiceOptions = {
   readonly config: Config;
@@ -26,8 +26,8 @@ export type VirtualServiceOptions = {
   /** The host's NICs, subnets and own addresses. */
   readonly host: () => HostView;
   readonly places: Pick<
-    AddressPlaces,
-    'isVirtual' | 'aggregateOf' | 'keepOnly' | 'lacking' | 'linkName' | 'isCalicoNode'
+    VipModes,
+    'isRouted' | 'aggregateOf' | 'keepOnly' | 'aggregatesWithoutRules' | 'linkName' | 'isCalicoNode'
   >;
   /** False while routers may still send traffic for a virtual address to this host. */
   readonly mayRemove: (ip: Ip) => boolean;
@@ -43,18 +43,18 @@ export type VirtualServiceOptions = {
 };
 
 /** Puts on this host the virtual addresses that it should serve. */
-export class VirtualService implements Part {
+export class RoutedController implements Controller {
   readonly #options: VirtualServiceOptions;
-  readonly #driver: VirtualDriver;
+  readonly #driver: RoutedDriver;
   #pools: readonly PoolConfig[];
   /** The last plan for the driver, which may have to wait for the rules of `bypass`. */
-  #planned: Parameters<VirtualDriver['plan']> | undefined;
+  #planned: Parameters<RoutedDriver['plan']> | undefined;
 
   constructor(options: VirtualServiceOptions) {
     this.#options = options;
     const { config, rtnetlink, ownership, mayRemove, onProgrammed, logger } = options;
     const settings = config.virtual;
-    this.#driver = new VirtualDriver({ rtnetlink, ownership, settings, mayRemove, onProgrammed, logger });
+    this.#driver = new RoutedDriver({ rtnetlink, ownership, settings, mayRemove, onProgrammed, logger });
     this.#pools = servingPools(config);
   }
 
@@ -66,13 +66,13 @@ export class VirtualService implements Part {
     this.#driver.kernelChanged(changes);
   }
 
-  plan(plan: AddressPlan): void {
+  plan(plan: VipPlan): void {
     const { places } = this.#options;
     const name = this.#chooseName();
     this.#driver.interface = name;
     places.keepOnly(new Set(plan.addresses.map(({ ip }) => ip)));
     const virtual = virtualOf(plan);
-    const isUnwanted = (ip: Ip) => !places.isVirtual(ip) || this.#options.isUnwanted(ip);
+    const isUnwanted = (ip: Ip) => !places.isRouted(ip) || this.#options.isUnwanted(ip);
     this.#planned = [virtual, plan.isComplete, isUnwanted];
     const aggregates = virtual.filter(mayStay).flatMap(({ ip }) => places.aggregateOf(ip) ?? []);
     const settled = this.#options.bypass?.plan(aggregates, name);
@@ -83,7 +83,7 @@ export class VirtualService implements Part {
   #program(): void {
     // The plan may use an aggregate that turned out to have no rules.
     const { bypass, places, onChange } = this.#options;
-    if (textOf(bypass?.lacking) !== textOf(places.lacking)) return onChange();
+    if (textOf(bypass?.lacking) !== textOf(places.aggregatesWithoutRules)) return onChange();
     if (this.#planned !== undefined) this.#driver.plan(...this.#planned);
   }
 
@@ -127,7 +127,7 @@ export class VirtualService implements Part {
     return this.#driver.lacksLink;
   }
 
-  linkStatus(): VirtualLinkStatus {
+  linkStatus(): RoutedLinkStatus {
     const status = this.#driver.linkStatus();
     if (!this.#hasCalico || (status.type === undefined && !this.#mayNeedLink())) return status;
     const isNamed = this.#options.config.virtual.isNamed === true;
@@ -144,11 +144,11 @@ export class VirtualService implements Part {
 
   #chooseName(): string {
     const { config, rtnetlink, places } = this.#options;
-    return chooseVirtualName({
-      configured: config.virtual.interface,
+    return chooseRoutedLinkName({
+      configuredName: config.virtual.interface,
       isConfigured: config.virtual.isNamed === true,
       links: rtnetlink.observed().links.values(),
-      remembered: places.linkName,
+      savedName: places.linkName,
       hasCalico: this.#hasCalico,
     });
   }
@@ -156,7 +156,7 @@ export class VirtualService implements Part {
   /** Whether this host may need the link, because a pool has addresses outside its subnets. */
   #mayNeedLink(): boolean {
     const host = this.#options.host();
-    return this.#pools.some(({ ranges }) => ranges.some((range) => hasVirtualPart(range, host)));
+    return this.#pools.some(({ ranges }) => ranges.some((range) => hasRoutedPart(range, host)));
   }
 
   /** Removes everything that lbd added for virtual addresses, with the link. */
@@ -171,7 +171,7 @@ export class VirtualService implements Part {
 }
 
 function isVirtualUp(link: Link | undefined): boolean {
-  return link !== undefined && isVirtualLink(link) && (link.flags & IFF_UP) !== 0;
+  return link !== undefined && isRoutedLink(link) && (link.flags & IFF_UP) !== 0;
 }
 
 function textOf(prefixes: readonly Prefix[] = []): string {

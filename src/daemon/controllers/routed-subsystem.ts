@@ -1,10 +1,10 @@
 import { servingPools } from '../../config/serving-pools.ts';
-import type { WireVerdict } from '../../iface/layer2/layer2-types.ts';
+import type { AddressAvailability } from '../../iface/layer2/layer2-types.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { isIpv6Disabled } from '../../sys/sysctl.ts';
 import { OutageWatch } from '../state/hosts/outage-watch.ts';
-import { AddressPlaces } from '../state/vip-modes.ts';
-import type { BgpService } from './bgp-controller.ts';
+import { VipModes } from '../state/vip-modes.ts';
+import type { BgpController } from './bgp-controller.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
 import type { HostsSubsystem } from './hosts-subsystem.ts';
@@ -12,9 +12,9 @@ import { makeBgpService } from './make-bgp-controller.ts';
 import { AggregateBypass } from './network/aggregate-bypass.ts';
 import { type SourceRouting, sourceRoutingOf } from './network/source-routing.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
-import { VirtualService } from './routed-controller.ts';
-import { SelectorService } from './selector-controller.ts';
-import { StandbyService } from './standby-controller.ts';
+import { RoutedController } from './routed-controller.ts';
+import { SelectorController } from './selector-controller.ts';
+import { StandbyController } from './standby-controller.ts';
 
 export type RoutedSubsystem = ReturnType<typeof buildRouted>;
 
@@ -32,8 +32,8 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     config: currentConfig,
     host,
     rtnetlink,
-    isOfHost: (ip) => hosts.addresses.verdict(ip) !== undefined,
-    settle: () => sourceRouting.settle(),
+    isOfHost: (ip) => hosts.addresses.availabilityOf(ip) !== undefined,
+    settle: () => sourceRouting.syncNow(),
     refused: () => sourceRouting.refused,
   });
   const socket = descriptors.socket('free-addresses');
@@ -45,7 +45,7 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     socket,
     logger,
   );
-  const places = new AddressPlaces({
+  const places = new VipModes({
     ...context,
     rtnetlink,
     host,
@@ -53,9 +53,9 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     forwarding: hosts.forwarding,
     isDrained: () => hosts.drain.isDraining,
     isStopping: () => hosts.drain.isForStop,
-    lacking: () => bypass.lacking,
+    aggregatesWithoutRules: () => bypass.lacking,
   });
-  const virtual = new VirtualService({
+  const virtual = new RoutedController({
     ...context,
     rtnetlink,
     ownership,
@@ -65,7 +65,7 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     mayRemove: (ip) => bgp.mayRemove(ip),
     onProgrammed: changes.emitter('routed-vips'),
   });
-  const bgp: BgpService = makeBgpService({
+  const bgp: BgpController = makeBgpService({
     config,
     store: descriptors.rest,
     rtnetlink,
@@ -90,12 +90,12 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     onChange: context.onOwnChange,
     onFault: context.onChange,
   });
-  const selectors = new SelectorService({
+  const selectors = new SelectorController({
     config: currentConfig,
     cluster: cluster.client,
     onChange: context.onChange,
   });
-  const standby = new StandbyService({
+  const standby = new StandbyController({
     ...context,
     bgp,
     mayRoute: () => currentConfig().bgp !== undefined || places.linkName !== undefined,
@@ -116,9 +116,9 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     // BGP withdraws a route before its last VIP is removed.
     parts: [bgp, places, virtual, selectors, standby],
     /** Whether a Service may get the address, and if not, why. */
-    verdict: (ip: Ip): WireVerdict => {
-      const here = places.verdict(ip) ?? local.verdict(ip);
-      return here.kind === 'blocked' ? here : (hosts.addresses.verdict(ip) ?? here);
+    verdict: (ip: Ip): AddressAvailability => {
+      const here = places.availabilityOf(ip) ?? local.availabilityOf(ip);
+      return here.kind === 'blocked' ? here : (hosts.addresses.availabilityOf(ip) ?? here);
     },
     start(): void {
       bgp.start();

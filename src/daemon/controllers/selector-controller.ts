@@ -3,11 +3,11 @@ import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { problem, problemList } from '../messages/problem.ts';
-import type { AddressPlan } from '../plan/vip-plan.ts';
-import { Departures } from '../state/delayed-withdrawals.ts';
+import type { VipPlan } from '../plan/vip-plan.ts';
+import { DelayedWithdrawals } from '../state/delayed-withdrawals.ts';
 import { overruledServices, unmatchedSelectors } from '../status/selector-problems.ts';
 import type { Problem } from '../types.ts';
-import type { Part } from './part.ts';
+import type { Controller } from './part.ts';
 
 export type SelectorServiceOptions = {
   readonly config: () => Config;
@@ -16,19 +16,19 @@ export type SelectorServiceOptions = {
   readonly onChange: () => void;
 };
 
-/** Runs the timer of `Departures`, and reports label selectors that have no effect or match no node. */
-export class SelectorService implements Part {
-  readonly departures = new Departures();
+/** Runs the timer of `DelayedWithdrawals`, and reports label selectors that have no effect or match no node. */
+export class SelectorController implements Controller {
+  readonly departures = new DelayedWithdrawals();
   readonly #options: SelectorServiceOptions;
   readonly #timer: DeadlineTimer;
-  #plan: AddressPlan | undefined;
+  #plan: VipPlan | undefined;
 
   constructor(options: SelectorServiceOptions) {
     this.#options = options;
     this.#timer = new DeadlineTimer(options.onChange);
   }
 
-  plan(plan: AddressPlan): void {
+  plan(plan: VipPlan): void {
     this.#plan = plan;
     this.#timer.set(this.departures.finish());
   }

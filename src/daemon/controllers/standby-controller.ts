@@ -1,6 +1,6 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Election } from '../../election/election.ts';
-import { type HostFacts, reluctanceOf, TIER } from '../../election/ownership/ineligibility.ts';
+import { type HostState, reluctanceOf, TIER } from '../../election/ownership/ineligibility.ts';
 import { hasPreferences } from '../../election/ownership/node-choice.ts';
 import type { MemberName } from '../../election/types.ts';
 import {
@@ -17,10 +17,10 @@ import { isSameList } from '../../lib/comparison.ts';
 import { prefixContains } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
-import { type AddressPlan, type PlannedAddress, virtualOf } from '../plan/vip-plan.ts';
+import { type PlannedAddress, type VipPlan, virtualOf } from '../plan/vip-plan.ts';
 import { AbsentHosts } from '../state/absent-hosts.ts';
-import type { BgpService } from './bgp-controller.ts';
-import type { Part } from './part.ts';
+import type { BgpController } from './bgp-controller.ts';
+import type { Controller } from './part.ts';
 
 /** Standbys use this share of the time for which routers keep the routes, so that their own routes arrive first. */
 const WAIT_SHARE = 0.8;
@@ -37,7 +37,7 @@ const SPREAD_MS = 300;
 
 export type StandbyServiceOptions = {
   readonly election: () => Election | undefined;
-  readonly bgp: Pick<BgpService, 'retention' | 'routers' | 'routerHeardAt'>;
+  readonly bgp: Pick<BgpController, 'retention' | 'routers' | 'routerHeardAt'>;
   /** Whether this host has `[bgp]`, or routed VIPs of an earlier run. */
   readonly mayRoute: () => boolean;
   readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
@@ -49,12 +49,12 @@ export type StandbyServiceOptions = {
 };
 
 /** What hosts that stand by for each other's routed VIPs need: this host's tags, the wait for absent hosts, and the hand-over at a stop. */
-export class StandbyService implements Part {
+export class StandbyController implements Controller {
   readonly #options: StandbyServiceOptions;
   readonly #absent = new AbsentHosts();
   readonly #timer: DeadlineTimer;
   #startingUntil: Instant | undefined;
-  #plan: AddressPlan | undefined;
+  #plan: VipPlan | undefined;
   #hasRouted = false;
   #tags: readonly number[] | undefined;
   #isStopping = false;
@@ -71,7 +71,7 @@ export class StandbyService implements Part {
   }
 
   /** Call it for each plan. See `AbsentHosts`. */
-  others(members: readonly HostFacts[]): readonly HostFacts[] {
+  others(members: readonly HostState[]): readonly HostState[] {
     const { election, reachability, bgp, now } = this.#options;
     const elected = election();
     if (elected === undefined) return members;
@@ -79,12 +79,12 @@ export class StandbyService implements Part {
     const isHealthy = swim.healthScore === 0 && !watch.isAnyIsolated && swim.sampleAlive(1).length > 0;
     const evidence = {
       silenceOf: (name: string) => swim.silence(name as MemberName),
-      kernelOf: (name: string) => {
+      probeResultOf: (name: string) => {
         const target = this.#targetOf(name);
         return target === undefined ? 'unknown' : reachability.of(target.ip).answer;
       },
       // Without sessions of lbd, nothing else could ever end the wait.
-      isHeardSince: (at: Instant) => isHealthy || bgp.routers().length === 0 || bgp.routerHeardAt() >= at,
+      hasReceivedSince: (at: Instant) => isHealthy || bgp.routers().length === 0 || bgp.routerHeardAt() >= at,
       ownWaits: this.#waits(),
     };
     return this.#absent.update(members, evidence, now());
@@ -95,15 +95,15 @@ export class StandbyService implements Part {
   }
 
   answersChanged(): void {
-    if (this.#absent.awaited().length > 0) this.membersChanged();
+    if (this.#absent.awaitedHosts().length > 0) this.membersChanged();
   }
 
-  plan(plan: AddressPlan): void {
+  plan(plan: VipPlan): void {
     const { reachability, now } = this.#options;
     this.#plan = plan;
     this.#hasRouted = plan.routeTags !== undefined;
     if (!plan.isAnyDown || now() >= (this.#startingUntil ?? NEVER)) this.#startingUntil = undefined;
-    const awaited = this.#absent.awaited();
+    const awaited = this.#absent.awaitedHosts();
     const probed = awaited.length > 0 && standsBy(plan) ? awaited : [];
     reachability.watch(
       'routed VIPs',
@@ -123,7 +123,7 @@ export class StandbyService implements Part {
     this.#isStopping = true;
     this.#updateTags();
     const routed = () => (this.#plan === undefined ? [] : virtualOf(this.#plan));
-    const hasOtherHosts = this.#plan?.hosts.facts.others?.some(({ isUsable }) => isUsable) === true;
+    const hasOtherHosts = this.#plan?.hosts.snapshot.others?.some(({ isUsable }) => isUsable) === true;
     if (!hasOtherHosts || !routed().some(({ standing, others }) => standing === 'here' && others !== 'serve'))
       return;
     if (drain !== undefined) {
@@ -184,8 +184,8 @@ export class StandbyService implements Part {
 }
 
 /** Whether this host may have left a VIP to others. Hosts that have not send no probes: there may be a thousand of them. */
-function standsBy(plan: AddressPlan): boolean {
-  const { self, rules } = plan.hosts.facts;
+function standsBy(plan: VipPlan): boolean {
+  const { self, rules } = plan.hosts.snapshot;
   const routed = virtualOf(plan);
   const isPreferring = ({ ip }: PlannedAddress) => hasPreferences(plan.wanted.addresses.get(ip)?.choice);
   return routed.length > 0 && (reluctanceOf(self, rules) !== TIER.normal || routed.some(isPreferring));

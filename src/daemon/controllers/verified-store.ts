@@ -3,7 +3,7 @@ import type { StoreUsage } from '../../sys/systemd-store.ts';
 import { problem } from '../messages/problem.ts';
 import type { Problem } from '../types.ts';
 import type { DescriptorStore } from './descriptors.ts';
-import type { Part } from './part.ts';
+import type { Controller } from './part.ts';
 
 /** One query covers all the sockets of a start. */
 export const SETTLE_MS = 1_000;
@@ -17,7 +17,7 @@ export const RETRY_MS = 300_000;
  *
  * Missing sockets are sent again, so the fix needs no restart, which would remove their tables. systemd ignores duplicates.
  */
-export class VerifiedStore implements DescriptorStore, Part {
+export class VerifiedStore implements DescriptorStore, Controller {
   readonly descriptors: ReadonlyMap<string, number>;
   readonly #store: DescriptorStore;
   readonly #logger: Pick<Logger, 'warn'>;

@@ -6,7 +6,7 @@ import type { Link } from '../../iface/types.ts';
  * Why Cilium makes a pool with `addresses = ["host"]` unsafe for new Services; undefined if it does not. lbd cannot read Cilium's
  * settings, so the operator must confirm them with `cilium_lb_ipam`.
  */
-export function ciliumObjection(
+export function ciliumHostPoolError(
   pool: Pick<PoolConfig, 'name' | 'rules'> | undefined,
   links: Iterable<Pick<Link, 'name'>>,
 ): string | undefined {

@@ -7,39 +7,39 @@ import type { LeftAloneWords } from '../types.ts';
 /** Messages on why lbd does not manage a Service, with the command that moves it to lbd. For status, `explain`, Events and `lbd check`. */
 
 /** Further ingress entries of a Service's status are only counted. */
-const ENTRIES_NAMED_MAX = 2;
+const MAX_ENTRIES_NAMED = 2;
 /** The command that changes the class must repeat the source ranges, and lbd keeps only the start of a longer list. */
-export const RANGES_IN_COMMAND_MAX = 64;
+export const MAX_RANGES_IN_COMMAND = 64;
 
 /** Whether the Service explicitly requests another load balancer. Otherwise it is probably left over from a previous one. */
-export function isDeliberate({ cause }: Pick<LeftAlone, 'cause'>): boolean {
+export function requestsOtherLb({ cause }: Pick<LeftAlone, 'cause'>): boolean {
   return cause === 'class' || cause === 'annotation';
 }
 
-export function leftAloneWords(left: LeftAlone, served: ServedClasses): LeftAloneWords {
-  const { service, cause } = left;
+export function unmanagedMessage(unmanaged: LeftAlone, served: ServedClasses): LeftAloneWords {
+  const { service, cause } = unmanaged;
   switch (cause) {
     case 'class':
-      return classWords(service, served);
+      return classMessage(service, served);
     case 'annotation':
       return {
         reason: `its annotation ${ignoringAnnotation(service, served)} assigns it to another load balancer`,
         advice: 'To move it to lbd, run',
-        command: [...withoutAnnotation(service, served), ...withoutForeignStatus(left)].join(' && '),
+        command: [...unannotateCommands(service, served), ...clearForeignCommands(unmanaged)].join(' && '),
       };
     case 'foreign-address':
     case 'host-name': {
       const writer = service.ingressManager === undefined ? '' : ` (${service.ingressManager})`;
       const what = cause === 'host-name' ? 'a hostname' : 'an IP outside all pools';
       return {
-        reason: `another controller${writer} wrote ${what} to its status: ${entriesOf(service)}`,
+        reason: `another controller${writer} wrote ${what} to its status: ${ingressText(service)}`,
         advice: 'If that controller no longer serves it, get a VIP from lbd with',
-        command: emptyStatus(service),
+        command: clearStatusCommand(service),
       };
     }
     case 'deleting':
       return (
-        finalizerWords(service) ?? {
+        finalizerMessage(service) ?? {
           reason: 'it is being deleted and is waiting for a finalizer',
           advice: 'To get a VIP, recreate it',
         }
@@ -50,7 +50,7 @@ export function leftAloneWords(left: LeftAlone, served: ServedClasses): LeftAlon
 }
 
 /** The message about another load balancer's finalizer on the Service; undefined if there is none. */
-export function finalizerWords(
+export function finalizerMessage(
   service: Pick<Service, 'namespace' | 'name' | 'deleting' | 'foreignFinalizers'>,
 ): LeftAloneWords | undefined {
   const { foreignFinalizers = [], deleting } = service;
@@ -59,7 +59,9 @@ export function finalizerWords(
   return {
     reason: `another load balancer's finalizer ${effect}: ${foreignFinalizers.join(', ')}`,
     advice: 'If that load balancer is gone, run',
-    command: patch(service, { metadata: { '$deleteFromPrimitiveList/finalizers': foreignFinalizers } }),
+    command: patchCommand(service, {
+      metadata: { '$deleteFromPrimitiveList/finalizers': foreignFinalizers },
+    }),
   };
 }
 
@@ -72,18 +74,21 @@ export function inOneLine({ reason, advice, command }: LeftAloneWords): string {
  * The message for a Service of another class. spec.loadBalancerClass can change only together with the type, so the command switches
  * the type briefly, which also clears the status, and then restores the fields that only a LoadBalancer may have.
  */
-function classWords(service: Service, served: ServedClasses): LeftAloneWords {
-  const own = servedClasses(served).map(className).join(' or ');
-  const reason = `it has ${className(service.loadBalancerClass)}, and this lbd serves Services with ${own}`;
+function classMessage(service: Service, served: ServedClasses): LeftAloneWords {
+  const ownClasses = servedClasses(served).map(className).join(' or ');
+  const reason = `it has ${className(service.loadBalancerClass)}, and this lbd serves Services with ${ownClasses}`;
   const ranges = service.sourceRanges?.map(formatPrefix);
-  if (ranges !== undefined && (ranges.length === 0 || ranges.length > RANGES_IN_COMMAND_MAX))
+  if (ranges !== undefined && (ranges.length === 0 || ranges.length > MAX_RANGES_IN_COMMAND))
     return {
       reason,
       advice: `To move it to lbd, recreate it with ${className(served.loadBalancerClass)}`,
     };
   // The type NodePort would give node ports to a Service that has opted out of them.
   const hasNodePorts = service.ports.every(({ nodePort }) => nodePort !== undefined);
-  const between = { type: hasNodePorts ? 'NodePort' : 'ClusterIP', loadBalancerSourceRanges: ranges && null };
+  const interimSpec = {
+    type: hasNodePorts ? 'NodePort' : 'ClusterIP',
+    loadBalancerSourceRanges: ranges && null,
+  };
   const spec = {
     type: 'LoadBalancer',
     loadBalancerClass: served.loadBalancerClass,
@@ -93,11 +98,11 @@ function classWords(service: Service, served: ServedClasses): LeftAloneWords {
       externalTrafficPolicy: service.externalTrafficPolicy,
     }),
   };
-  const patches = [patch(service, { spec: between }), patch(service, { spec })];
+  const patches = [patchCommand(service, { spec: interimSpec }), patchCommand(service, { spec })];
   return {
     reason,
     advice: 'To release its current IP and move it to lbd, run',
-    command: [...withoutAnnotation(service, served), ...patches].join(' && '),
+    command: [...unannotateCommands(service, served), ...patches].join(' && '),
   };
 }
 
@@ -105,32 +110,34 @@ function className(name: string | undefined): string {
   return name === undefined ? 'no loadBalancerClass' : `loadBalancerClass "${name}"`;
 }
 
-function withoutAnnotation(service: Service, served: ServedClasses): readonly string[] {
+function unannotateCommands(service: Service, served: ServedClasses): readonly string[] {
   const name = ignoringAnnotation(service, served);
-  return name === undefined ? [] : [`kubectl annotate ${objectOf(service)} ${name}-`];
+  return name === undefined ? [] : [`kubectl annotate ${kubectlTargetOf(service)} ${name}-`];
 }
 
 /** The command that clears the Service's status. Not needed for an address in lbd's pools or written by lbd, which lbd adopts. */
-function withoutForeignStatus({ service, hasPoolAddress }: LeftAlone): readonly string[] {
-  return service.ingress.length === 0 || hasPoolAddress || service.isIngressOwn ? [] : [emptyStatus(service)];
+function clearForeignCommands({ service, hasPoolAddress }: LeftAlone): readonly string[] {
+  return service.ingress.length === 0 || hasPoolAddress || service.isIngressOwn
+    ? []
+    : [clearStatusCommand(service)];
 }
 
-function emptyStatus(service: Service): string {
-  return patch(service, { status: { loadBalancer: { ingress: null } } }, ' --subresource=status');
+function clearStatusCommand(service: Service): string {
+  return patchCommand(service, { status: { loadBalancer: { ingress: null } } }, ' --subresource=status');
 }
 
-type Named = Pick<Service, 'namespace' | 'name'>;
+type ServiceName = Pick<Service, 'namespace' | 'name'>;
 
-function patch(service: Named, body: unknown, flags = ''): string {
-  return `kubectl patch ${objectOf(service)}${flags} -p '${JSON.stringify(body)}'`;
+function patchCommand(service: ServiceName, body: unknown, flags = ''): string {
+  return `kubectl patch ${kubectlTargetOf(service)}${flags} -p '${JSON.stringify(body)}'`;
 }
 
-function objectOf({ namespace, name }: Named): string {
+function kubectlTargetOf({ namespace, name }: ServiceName): string {
   return `service -n ${namespace} ${name}`;
 }
 
-function entriesOf({ ingress }: Service): string {
-  const named = ingress.slice(0, ENTRIES_NAMED_MAX).map(({ ip, hostname }) => ip ?? hostname);
-  const more = ingress.length - named.length;
-  return `${named.join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
+function ingressText({ ingress }: Service): string {
+  const firstEntries = ingress.slice(0, MAX_ENTRIES_NAMED).map(({ ip, hostname }) => ip ?? hostname);
+  const more = ingress.length - firstEntries.length;
+  return `${firstEntries.join(', ')}${more > 0 ? ` and ${more} more` : ''}`;
 }

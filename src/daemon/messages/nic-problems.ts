@@ -1,5 +1,5 @@
 import type { LostRoute } from '../../iface/host/default-route-memory.ts';
-import type { NicTrouble } from '../../iface/host/nic-health.ts';
+import type { NicFault } from '../../iface/host/nic-health.ts';
 import { IFF_UP } from '../../iface/netlink/netlink-constants.ts';
 import type { Link } from '../../iface/types.ts';
 import { formatPrefix } from '../../lib/ip.ts';
@@ -7,16 +7,16 @@ import type { Problem } from '../types.ts';
 import { problem } from './problem.ts';
 
 /** The problem for a NIC that should carry VIPs but is down, has no carrier or has no IP address. */
-export function nicProblem(trouble: NicTrouble, link: Pick<Link, 'flags'> | undefined): Problem {
-  const { kind, name: nic, subnets, lost } = trouble;
+export function nicProblem(trouble: NicFault, link: Pick<Link, 'flags'> | undefined): Problem {
+  const { kind, name: nic, subnets, lostAddress } = trouble;
   const where = subnets.length === 0 ? 'on it' : `in ${subnets.map(formatPrefix).join(' and ')}`;
   const consequence = `this host cannot serve VIPs ${where}`;
   if (kind === 'no-address') {
-    const text = `${missingAddressText(nic, lost)}: ${consequence}`;
-    return problem('nic-without-address', text, { nic, address: lost ?? '' });
+    const text = `${missingAddressText(nic, lostAddress)}: ${consequence}`;
+    return problem('nic-without-address', text, { nic, address: lostAddress ?? '' });
   }
-  const isRaised = ((link?.flags ?? 0) & IFF_UP) !== 0;
-  return isRaised
+  const isAdminUp = ((link?.flags ?? 0) & IFF_UP) !== 0;
+  return isAdminUp
     ? problem('nic-without-carrier', `${nic} has no carrier: ${consequence}`, { nic })
     : problem('nic-down', `${nic} is down: ${consequence}`, { nic });
 }

@@ -29,12 +29,12 @@ function shellWord(name: string, value = ''): string {
   return /^[\w./:@%+-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`;
 }
 
-const LISTED_MAX = 10;
+const MAX_LISTED = 10;
 
 /** Truncates a list of texts, and appends a count of the rest. */
-export function listed(texts: readonly string[]): readonly string[] {
-  if (texts.length <= LISTED_MAX) return texts;
-  return [...texts.slice(0, LISTED_MAX), moreText(texts.length - LISTED_MAX)];
+export function truncateTexts(texts: readonly string[]): readonly string[] {
+  if (texts.length <= MAX_LISTED) return texts;
+  return [...texts.slice(0, MAX_LISTED), moreText(texts.length - MAX_LISTED)];
 }
 
 /** Builds problems for the first items, plus an entry that counts the rest. There may be tens of thousands of items. */
@@ -42,16 +42,16 @@ export function problemList<Item>(
   items: readonly Item[],
   problemOf: (item: Item) => Problem,
 ): readonly Problem[] {
-  const shown = items.slice(0, LISTED_MAX).map((item) => problemOf(item));
+  const shown = items.slice(0, MAX_LISTED).map((item) => problemOf(item));
   const last = shown.at(-1);
-  if (items.length <= LISTED_MAX || last === undefined) return shown;
+  if (items.length <= MAX_LISTED || last === undefined) return shown;
   const { remedy: _remedy, subjects: _subjects, ...kind } = last;
-  const omitted = items.length - LISTED_MAX;
+  const omitted = items.length - MAX_LISTED;
   return [...shown, { ...kind, text: moreText(omitted), omitted }];
 }
 
 /** Truncates a list of problems that are already built, like `problemList()`. */
-export function listAll(problems: readonly Problem[]): readonly Problem[] {
+export function truncateProblems(problems: readonly Problem[]): readonly Problem[] {
   return problemList(problems, (one) => one);
 }
 

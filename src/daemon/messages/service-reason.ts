@@ -10,13 +10,13 @@ export function reasonOf({ reason, reasons }: ServiceStatus, ip: Ip | undefined)
 }
 
 /** Why a VIP does not serve the Service; undefined if it does. */
-export function whySilent(
+export function whyUnserved(
   { state, reason, reasons }: Pick<Explanation['services'][number], 'state' | 'reason' | 'reasons'>,
   ip: Ip,
 ): string | undefined {
   if (state === 'announced') return undefined;
-  const own = reasons?.[ip];
-  return state === 'partial' ? own : (own ?? reason ?? `${ip} is ${state}`);
+  const vipReason = reasons?.[ip];
+  return state === 'partial' ? vipReason : (vipReason ?? reason ?? `${ip} is ${state}`);
 }
 
 /** The state to show in the row for one VIP of a Service. `local` is the VIP's state on this host. */
@@ -44,9 +44,9 @@ export function reasonsOf(
 export const REASON_SEPARATOR = '; ';
 
 /** Joins the distinct reasons; undefined if there is none. */
-export function joined(texts: readonly (string | undefined)[]): string | undefined {
-  const said = texts.filter((text) => text !== undefined && text !== '');
-  return said.length < 2 ? said[0] : [...new Set(said)].join(REASON_SEPARATOR);
+export function joinReasons(texts: readonly (string | undefined)[]): string | undefined {
+  const nonEmpty = texts.filter((text) => text !== undefined && text !== '');
+  return nonEmpty.length < 2 ? nonEmpty[0] : [...new Set(nonEmpty)].join(REASON_SEPARATOR);
 }
 
 /** Hosts other than the allocator report a Service that still waits for its VIP as `allocated`, without addresses. */

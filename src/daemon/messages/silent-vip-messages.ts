@@ -6,18 +6,18 @@ export const REFUSES_KEY = 'refuses-key' satisfies Refusal;
 /** This host rejects the member's packets, for one of the reasons in `REJECTION_TEXTS`. */
 export const REFUSED = 'refused' satisfies Refusal;
 
-const WORDS: Readonly<Record<string, string>> = SILENCE_WORDS;
+const TEXT_BY_CODE: Readonly<Record<string, string>> = SILENCE_WORDS;
 
 /** Converts the code for why a member is down to a message; undefined if the reason is unknown. */
-export function silenceWords(silence: string | undefined): string | undefined {
-  return silence === undefined ? undefined : (WORDS[silence] ?? silence);
+export function silenceText(silence: string | undefined): string | undefined {
+  return silence === undefined ? undefined : (TEXT_BY_CODE[silence] ?? silence);
 }
 
 export const COMPARE_KEYS = 'compare "lbctl keys list" on both hosts';
 const OTHER_VERSION = 'uses a different gossip protocol version';
 
 /** Why this host rejects a sender. Has only reasons that an operator can fix; duplicates, attacks and corruption are just counted. */
-export const REFUSAL_WORDS: Readonly<Record<string, string>> = {
+export const REJECTION_TEXTS: Readonly<Record<string, string>> = {
   version: OTHER_VERSION,
   'malformed-version': OTHER_VERSION,
   sealing: 'has a different encryption setting: set the same [gossip] key_file on both hosts',

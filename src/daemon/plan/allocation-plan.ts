@@ -1,9 +1,9 @@
 import type { DesiredAddress } from '../../iface/types.ts';
-import type { Allocation, Grant, OfHosts, Refusal } from '../../ipam/types.ts';
+import type { Allocation, Grant, HostIpReasons, Refusal } from '../../ipam/types.ts';
 import type { EventNote, Service, ServiceKey } from '../../kube/types.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
-import { finalizerWords, inOneLine } from '../messages/left-alone.ts';
+import { finalizerMessage, inOneLine } from '../messages/left-alone.ts';
 
 /** What follows from an allocation: the VIPs that hosts should serve and, on the allocator, the statuses to write. */
 export type Plan = {
@@ -97,9 +97,9 @@ export function* computePlan(input: PlanInput): Steps<Plan> {
     }
     const refusal = refusalOf(allocation);
     if (refusal !== undefined) refusals.push(refusalEvent(service, refusal));
-    if ('ofHosts' in allocation && allocation.ofHosts !== undefined)
-      refusals.push(hostAddressEvent(service, allocation.ofHosts));
-    const blocked = service.deleting ? finalizerWords(service) : undefined;
+    if ('hostIpReasons' in allocation && allocation.hostIpReasons !== undefined)
+      refusals.push(hostAddressEvent(service, allocation.hostIpReasons));
+    const blocked = service.deleting ? finalizerMessage(service) : undefined;
     if (blocked !== undefined)
       refusals.push({ ...warningOn(service), reason: 'DeletionBlocked', note: inOneLine(blocked) });
   });
@@ -134,7 +134,7 @@ function refusalEvent(service: Service, refusal: Refusal): EventNote {
   };
 }
 
-function hostAddressEvent(service: Service, reasons: OfHosts): EventNote {
+function hostAddressEvent(service: Service, reasons: HostIpReasons): EventNote {
   const note = `Cannot keep the VIP in the status: ${reasons.join('; ')}`;
   return { ...warningOn(service), reason: 'AddressConflict', note };
 }

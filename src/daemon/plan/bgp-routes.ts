@@ -45,9 +45,9 @@ const ROUTED: Comparison<RoutedAddress> = {
   aggregate: isSameJson,
   labels: isSameJson,
   pool: isSame,
-  isLocal: isSame,
-  absence: isSame,
-  isHeld: isSame,
+  isLayer2: isSame,
+  absenceReason: isSame,
+  isInKernel: isSame,
   endpointsHere: isSame,
   hasEndpoints: isSame,
   createdAt: isSame,
@@ -91,7 +91,7 @@ export class RoutedAddresses {
   of(reading: Reading, facts: RoutingFacts): readonly RoutedAddress[] {
     const all = reading.map((known, index) => {
       const { address, routed, isLeaving } = known;
-      if (routed.isHeld === facts.isHeld(address) && isLeaving === facts.isLeaving) return routed;
+      if (routed.isInKernel === facts.isHeld(address) && isLeaving === facts.isLeaving) return routed;
       const now = this.#routed(address, facts);
       reading[index] = now;
       return now.routed;
@@ -209,9 +209,9 @@ function routedAddress(address: PlannedAddress, facts: RoutingFacts, leastRank: 
     services: address.services,
     route,
     pool: facts.poolOf(ip),
-    isLocal: kind === 'local',
-    absence: absenceOf(address, facts),
-    isHeld: facts.isHeld(address),
+    isLayer2: kind === 'local',
+    absenceReason: absenceOf(address, facts),
+    isInKernel: facts.isHeld(address),
     endpointsHere:
       isKnown && bound.length > 0 ? bound.reduce((sum, one) => sum + countOf(one).here, 0) : undefined,
     hasEndpoints: hasEndpoints(address, facts),

@@ -6,8 +6,8 @@ import type { EndpointSlice, Node, NodeName, RememberedNode, Service, ServiceKey
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
-import { WITHOUT_NODE_NAME, withoutHost } from '../messages/endpoint-messages.ts';
-import type { EndpointNodes, Usable } from '../state/pod-moves.ts';
+import { noEligibleHostText, WITHOUT_NODE_NAME } from '../messages/endpoint-messages.ts';
+import type { EndpointNodes, UsableNodes } from '../state/pod-moves.ts';
 import { type ChoosingPool, nodeChoice } from './node-choices.ts';
 import { placeShared, type SharedPlace, type Sharer } from './shared-endpoints.ts';
 import type { StaticAddresses } from './static-addresses.ts';
@@ -29,7 +29,7 @@ export type WantedInput = {
   /** Whether the VIP of these Services is active-active. */
   readonly isSpread?: (ip: Ip, services: readonly Service[]) => boolean;
   /** The nodes that may serve a `Local` Service's VIP while its pods move. Default: those with endpoints now. */
-  readonly usable?: ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes) => Usable) | undefined;
+  readonly usable?: ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes) => UsableNodes) | undefined;
   /** Nodes where Cilium replaces kube-proxy. Cilium treats an endpoint without `nodeName` as local; kube-proxy never does. */
   readonly ciliumNodes?: ReadonlySet<string> | undefined;
   readonly fresh: boolean;
@@ -84,7 +84,7 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
   const addresses = new Map<Ip, WantedAddress>();
   const unserved: UnservedService[] = [];
   const { labels, poolOf } = input;
-  const endpointsOf = (key: ServiceKey, ip: Ip): Usable | undefined => {
+  const endpointsOf = (key: ServiceKey, ip: Ip): UsableNodes | undefined => {
     if (!locals.has(key)) return undefined;
     const endpoints = endpointNodes.get(key)?.[familyOf(ip)] ?? NO_NODES;
     return input.usable?.(key, ip, endpoints) ?? usableNow(endpoints);
@@ -141,7 +141,7 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
 /** A placement that allows any host, although none has an endpoint of these Services. */
 function anywhere(sharers: readonly Sharer[]): SharedPlace {
   const unserved = sharers.flatMap(({ key, endpoints }) =>
-    endpoints === undefined ? [] : [{ key, reason: withoutHost(endpoints.nodes) }],
+    endpoints === undefined ? [] : [{ key, reason: noEligibleHostText(endpoints.nodes) }],
   );
   return { nodes: undefined, isLastResort: false, unserved };
 }
@@ -265,7 +265,7 @@ function nodesOf(
 }
 
 /** The nodes with a ready endpoint or, if there is none anywhere, those with a terminating one. */
-function usableNow({ ready, terminating }: EndpointNodes): Usable {
+function usableNow({ ready, terminating }: EndpointNodes): UsableNodes {
   const isLastResort = ready.size === 0 && terminating.size > 0;
   return { nodes: isLastResort ? terminating : ready, isLastResort };
 }

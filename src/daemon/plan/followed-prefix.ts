@@ -1,6 +1,6 @@
 import { isInPool, locate, type Pools } from '../../ipam/pools.ts';
 import type { Ingress } from '../../kube/types.ts';
-import { MOST_ADDRESSES } from '../../lib/annotation-parsers.ts';
+import { MAX_SERVICE_VIPS } from '../../lib/annotation-parsers.ts';
 import { isUniqueLocal, networkOf, withPrefix } from '../../lib/host-part.ts';
 import { familyOf, formatPrefix, type Ip, type Prefix, parseIp } from '../../lib/ip.ts';
 
@@ -53,7 +53,7 @@ export function followPrefix(
     former.push(ip);
   }
   // Prefixes can stay valid for weeks. Drop the oldest, or the limit on VIPs would cut off an IPv4 VIP that follows.
-  for (const ip of former.toReversed()) if (found.size > MOST_ADDRESSES) found.delete(ip);
+  for (const ip of former.toReversed()) if (found.size > MAX_SERVICE_VIPS) found.delete(ip);
   return [...found.values()];
 }
 

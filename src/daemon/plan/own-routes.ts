@@ -11,7 +11,7 @@ import {
   vipScope,
 } from '../../election/wire/route-tags.ts';
 import { advertisedServing } from '../../election/wire/serving-tags.ts';
-import type { DesiredVirtual } from '../../iface/routed/routed-types.ts';
+import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import type { EligibleHosts, RouteClass } from '../state/eligible-hosts.ts';
@@ -35,11 +35,11 @@ type Facts = {
 };
 
 /** The reach to advertise for a VIP that this host declines to add, for a reason that other hosts cannot see. */
-const HESITATIONS: Partial<Record<DesiredVirtual['standing'], Reach>> = { unknown: 'down', kept: 'none' };
+const HESITATIONS: Partial<Record<DesiredRoutedVip['standing'], Reach>> = { unknown: 'down', kept: 'none' };
 
 export function* ownRoutes(
-  routed: readonly DesiredVirtual[],
-  { facts: { self, rules, classes } }: EligibleHosts,
+  routed: readonly DesiredRoutedVip[],
+  { snapshot: { self, rules, classes } }: EligibleHosts,
   { wanted, fault, isHeld }: Facts,
 ): Steps<OwnRoutes> {
   if (routed.length === 0) return {};

@@ -4,9 +4,9 @@ import type { MemberView } from '../../election/explain.ts';
 import {
   type AddressFacts,
   failsCheck,
-  type HostFacts,
+  type HostState,
   hesitationOf,
-  type Obstacle,
+  type Ineligibility,
 } from '../../election/ownership/ineligibility.ts';
 import {
   nobodySelectedWords,
@@ -19,13 +19,13 @@ import {
 import type { MemberName, Wanted, WantedAddress } from '../../election/types.ts';
 import { outageOf } from '../../election/wire/member-tags.ts';
 import { hashText } from '../../election/wire/rank.ts';
-import type { DesiredVirtual } from '../../iface/routed/routed-types.ts';
+import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
 import { FAMILY_BITS, type Family, familyOf, type Ip, type Prefix } from '../../lib/ip.ts';
-import { withoutEndpoint, withoutHost } from '../messages/endpoint-messages.ts';
-import type { VirtualPlace } from '../state/address-classifier.ts';
-import type { Departure } from '../state/delayed-withdrawals.ts';
+import { noEligibleHostText, noLocalEndpointText } from '../messages/endpoint-messages.ts';
+import type { VipRoute } from '../state/address-classifier.ts';
+import type { WithdrawalInputs } from '../state/delayed-withdrawals.ts';
 import type { EligibleHosts } from '../state/eligible-hosts.ts';
 
 export type VirtualFacts = {
@@ -40,13 +40,13 @@ export type VirtualFacts = {
   /** Whether the EndpointSlices and Nodes are listed. */
   readonly endpointsSynced: boolean;
   /** Per family, why lbd cannot yet tell a routed VIP from a layer 2 VIP in another host's subnet. Undefined once it can. */
-  readonly unsure: Readonly<Record<Family, string | undefined>>;
+  readonly whyNotReady: Readonly<Record<Family, string | undefined>>;
   /** Names the machine, such as a router, that this host would lose contact with by adding the IP. Undefined if there is none. */
   readonly needHere?: (ip: Ip) => string | undefined;
   /** Whether the VIP is configured on this host. */
   readonly isHeld?: (ip: Ip) => boolean;
   /** Whether to delay the VIP's withdrawal (`DelayedWithdrawals.keeps()`). Default: label changes take effect at once. */
-  readonly keeps?: (ip: Ip, departure: Departure) => boolean;
+  readonly keeps?: (ip: Ip, departure: WithdrawalInputs) => boolean;
 };
 
 const PREFERRED_SERVES = 'this host: a preferred host serves it, and the labels of Nodes are not known yet';
@@ -54,9 +54,9 @@ const PREFERRED_SERVES = 'this host: a preferred host serves it, and the labels 
 /** Decides whether this host serves a routed VIP. While an input is unknown, the host stays as it is (safety rule 10). */
 export function decideVirtual(
   address: DesiredAddress,
-  place: VirtualPlace,
+  place: VipRoute,
   facts: VirtualFacts,
-): DesiredVirtual {
+): DesiredRoutedVip {
   const { ip, services } = address;
   const isBound = services.some(
     (key) => facts.services.get(key as ServiceKey)?.externalTrafficPolicy === 'Local',
@@ -69,18 +69,18 @@ export function decideVirtual(
   const outage = isKnown && facts.hosts.isInOutage(target) && { outage: whyOut(target, facts.hosts) };
   const common = { ip, services, route, ...outage };
   const isHeld = facts.isHeld?.(ip) === true;
-  const deciding = isHeld ? { ...facts, hosts: facts.hosts.present } : facts;
-  const obstacle = deciding.hosts.obstacleHere(target);
+  const deciding = isHeld ? { ...facts, hosts: facts.hosts.withoutAbsent } : facts;
+  const obstacle = deciding.hosts.ineligibilityHere(target);
   if (!isKnown)
     return { ...common, standing: 'unknown', reason: 'it is not known yet which hosts have endpoints' };
-  if (obstacle === 'not-selected' && facts.hosts.facts.rules.labels === undefined)
+  if (obstacle === 'not-selected' && facts.hosts.snapshot.rules.labels === undefined)
     return { ...common, standing: 'unknown', reason: whyNotHere(obstacle, target, facts) };
   const until = keptUntil(target, obstacle, deciding);
   if (until !== undefined && obstacle !== undefined) {
     const reason = `${whyNotHere(obstacle, target, facts)}; it stays ${until}`;
     return { ...common, standing: 'here', reason, others: othersOf(target, facts), isLeaving: true };
   }
-  const unsure = facts.unsure[familyOf(ip)];
+  const unsure = facts.whyNotReady[familyOf(ip)];
   if (obstacle !== undefined) {
     const others = othersOf(target, facts);
     if (others === 'none')
@@ -90,7 +90,7 @@ export function decideVirtual(
     const isDrained = obstacle === 'drained' && { isDrained: true as const };
     return { ...common, standing: 'elsewhere', reason, others, ...isDrained };
   }
-  const { self, rules } = facts.hosts.facts;
+  const { self, rules } = facts.hosts.snapshot;
   const reluctance = reluctanceWords(self, target, rules);
   const others = othersOf(target, facts);
   const leaving = facts.hosts.awaitsRoute(target) && { isLeaving: true as const };
@@ -106,7 +106,7 @@ export function decideVirtual(
   }
   const need = facts.needHere?.(ip);
   const known = {
-    isPooled: place.isPooled,
+    isPooled: place.isInPool,
     isNeededHere: need !== undefined,
     knowsSubnets: unsure === undefined,
   };
@@ -126,22 +126,22 @@ export function decideVirtual(
 /** Describes how long this ineligible host keeps serving a VIP with node selectors. Undefined if it withdraws now. */
 function keptUntil(
   target: AddressFacts,
-  obstacle: Obstacle | undefined,
+  obstacle: Ineligibility | undefined,
   facts: VirtualFacts,
 ): string | undefined {
   if (target.choice === undefined || facts.keeps === undefined) return undefined;
   const { hosts, gossips } = facts;
   const isOfLabels = obstacle === 'not-selected' || obstacle === 'not-preferred';
-  const isAble = obstacle !== undefined && hosts.isAbleHere(target);
-  const isAwaited = isAble && gossips && hosts.awaitsOthers(target);
+  const isAble = obstacle !== undefined && hosts.couldServeHere(target);
+  const awaitsSuccessor = isAble && gossips && hosts.awaitsOthers(target);
   const isKept = facts.keeps(target.ip, {
-    obstacle: isOfLabels && !hosts.facts.self.isDrained ? obstacle : obstacle && 'reluctant',
+    ineligibility: isOfLabels && !hosts.snapshot.self.isDrained ? obstacle : obstacle && 'reluctant',
     isHeld: isAble && facts.isHeld?.(target.ip) === true,
-    isAwaited,
+    awaitsSuccessor,
     hasPreferredHost: hosts.hasPreferredHost(target),
   });
   if (!isKept) return undefined;
-  return isAwaited
+  return awaitsSuccessor
     ? 'until an eligible host confirms that it serves it'
     : 'until routers have had time to switch to other hosts';
 }
@@ -149,29 +149,29 @@ function keptUntil(
 /** Whether other hosts serve the routed VIP. */
 function othersOf(
   target: AddressFacts,
-  { hosts, gossips, unsure }: VirtualFacts,
-): NonNullable<DesiredVirtual['others']> {
+  { hosts, gossips, whyNotReady }: VirtualFacts,
+): NonNullable<DesiredRoutedVip['others']> {
   const isServed = hosts.isServedByOthers(target);
   if (isServed === undefined) return 'unknown';
   if (!isServed) {
     // A host that has just started may not know all members. But if there is no endpoint, none of them serves the VIP.
-    const isSure = unsure[familyOf(target.ip)] === undefined || target.nodes?.size === 0;
+    const isSure = whyNotReady[familyOf(target.ip)] === undefined || target.nodes?.size === 0;
     return isSure ? 'none' : 'unknown';
   }
   // A Node does not show whether lbd runs there or is drained. And while the subnets are unknown here, they may be elsewhere.
-  return gossips && unsure[familyOf(target.ip)] === undefined ? 'serve' : 'unknown';
+  return gossips && whyNotReady[familyOf(target.ip)] === undefined ? 'serve' : 'unknown';
 }
 
 /** Explains why this host does not serve a VIP, with details such as the endpoints' nodes or kube-proxy's response. */
 export function whyNotHere(
-  obstacle: Obstacle,
+  obstacle: Ineligibility,
   target: AddressFacts,
   { hosts, unready }: Pick<VirtualFacts, 'hosts' | 'unready'>,
 ): string {
   const { ip, nodes } = target;
-  if (obstacle === 'no-endpoint' && nodes !== undefined) return withoutEndpoint(nodes);
+  if (obstacle === 'no-endpoint' && nodes !== undefined) return noLocalEndpointText(nodes);
   const answer = obstacle === 'not-ready' ? unready?.get(ip) : undefined;
-  return answer ?? `this host: ${wordsOf(obstacle, hosts.facts.self, target, hosts)}`;
+  return answer ?? `this host: ${wordsOf(obstacle, hosts.snapshot.self, target, hosts)}`;
 }
 
 export function targetOf(ip: Ip, wanted: ReadonlyMap<Ip, WantedAddress>): AddressFacts {
@@ -183,7 +183,7 @@ export function targetOf(ip: Ip, wanted: ReadonlyMap<Ip, WantedAddress>): Addres
 type Decided = {
   readonly hosts: EligibleHosts;
   readonly wanted: Pick<Wanted, 'addresses'>;
-  readonly addresses: readonly DesiredVirtual[];
+  readonly addresses: readonly DesiredRoutedVip[];
 };
 
 /**
@@ -198,13 +198,13 @@ export function membersOfVirtual(
 ): readonly MemberView[] {
   if (plan === undefined) return [];
   const target = targetOf(ip, plan.wanted.addresses);
-  const { self, rules } = plan.hosts.facts;
+  const { self, rules } = plan.hosts.snapshot;
   const here = plan.addresses.find((address) => address.ip === ip);
   // For `unknown` and `kept`, this host does not add the VIP but keeps serving it if present. Other hosts cannot see why.
   const hesitates = here?.standing === 'unknown' || here?.standing === 'kept';
   const keeps = hesitates && isHeld;
   const waits = hesitates && !keeps ? here.reason : failure;
-  const views = plan.hosts.obstacles(target).map(([host, obstacle]): MemberView => {
+  const views = plan.hosts.ineligibilities(target).map(([host, obstacle]): MemberView => {
     if (host === self && obstacle !== undefined && here?.standing === 'here')
       return {
         name: host.name as MemberName,
@@ -243,20 +243,21 @@ export function membersOfVirtual(
 function whyNowhere(target: AddressFacts, hosts: EligibleHosts): string {
   return sharedText(target, hosts, 'nowhere', () => {
     const { nodes } = target;
-    const named = hosts.obstacles(target, true).flatMap(([host, obstacle]) => {
+    const named = hosts.ineligibilities(target, true).flatMap(([host, obstacle]) => {
       return obstacle === undefined ? [] : [{ ...host, words: wordsOf(obstacle, host, target, hosts) }];
     });
-    const why = [nodes && withoutHost(nodes), nobodySelectedWords(named, target, hosts.facts.rules)].filter(
-      (text) => text !== undefined,
-    );
+    const why = [
+      nodes && noEligibleHostText(nodes),
+      nobodySelectedWords(named, target, hosts.snapshot.rules),
+    ].filter((text) => text !== undefined);
     return ['no host is eligible now', ...why].join(': ');
   });
 }
 
 /** Explains why no traffic reaches the hosts that serve a VIP. */
 function whyOut(target: AddressFacts, hosts: EligibleHosts): string {
-  return sharedText(target, hosts, `out ${hosts.facts.classes?.get(target.ip)?.key}`, () => {
-    const named = hosts.obstacles(target, true).flatMap(([host, obstacle]) => {
+  return sharedText(target, hosts, `out ${hosts.snapshot.classes?.get(target.ip)?.key}`, () => {
+    const named = hosts.ineligibilities(target, true).flatMap(([host, obstacle]) => {
       const words = obstacle === undefined ? outageWords(host, target, hosts) : undefined;
       return words === undefined ? [] : [[host.name, words] as const];
     });
@@ -264,7 +265,7 @@ function whyOut(target: AddressFacts, hosts: EligibleHosts): string {
   });
 }
 
-function outageWords(host: HostFacts, target: AddressFacts, hosts: EligibleHosts): string | undefined {
+function outageWords(host: HostState, target: AddressFacts, hosts: EligibleHosts): string | undefined {
   const outage = outageOf(host.unready, familyOf(target.ip));
   if (outage !== undefined) return OUTAGE_WORDS[outage];
   return hosts.advertisesToNoPeer(host, target) ? 'it advertises the route to no BGP peer' : undefined;
@@ -292,6 +293,11 @@ const texts = new WeakMap<
   Map<AddressFacts['rule' | 'nodes' | 'choice'], Record<string, string>>
 >();
 
-function wordsOf(obstacle: Obstacle, host: HostFacts, address: AddressFacts, hosts: EligibleHosts): string {
-  return obstacleWords(obstacle, { host, address, rules: hosts.facts.rules, whyGone: host.whyGone });
+function wordsOf(
+  obstacle: Ineligibility,
+  host: HostState,
+  address: AddressFacts,
+  hosts: EligibleHosts,
+): string {
+  return obstacleWords(obstacle, { host, address, rules: hosts.snapshot.rules, whyGone: host.whyGone });
 }

@@ -2,8 +2,12 @@ import type { Member } from '../../election/types.ts';
 import { isUnready, unreadyOf } from '../../election/wire/member-tags.ts';
 import { hashText } from '../../election/wire/rank.ts';
 import { type Ip, prefixContains } from '../../lib/ip.ts';
-import { elsewhereThan, withoutEndpoint, withoutHost } from '../messages/endpoint-messages.ts';
-import type { Usable } from '../state/pod-moves.ts';
+import {
+  noEligibleHostText,
+  noLocalEndpointText,
+  sharedVipMismatchText,
+} from '../messages/endpoint-messages.ts';
+import type { UsableNodes } from '../state/pod-moves.ts';
 
 /**
  * Places a VIP that several Services share. With `externalTrafficPolicy: Local`, each needs an endpoint on the VIP's host, but a
@@ -13,7 +17,7 @@ import type { Usable } from '../state/pod-moves.ts';
 export type Sharer = {
   readonly key: string;
   /** Undefined if any node will do (`externalTrafficPolicy: Cluster`). */
-  readonly endpoints: Usable | undefined;
+  readonly endpoints: UsableNodes | undefined;
 };
 
 export type SharedPlace = {
@@ -44,9 +48,9 @@ export function placeShared(
       nodes = common;
       isLastResort ||= endpoints.isLastResort;
       served.push(key);
-    } else if (own.size === 0) unserved.push({ key, reason: withoutEndpoint(own) });
-    else if (nodes === undefined || !hasHost(own)) unserved.push({ key, reason: withoutHost(own) });
-    else unserved.push({ key, reason: elsewhereThan(own, { keys: served, nodes }) });
+    } else if (own.size === 0) unserved.push({ key, reason: noLocalEndpointText(own) });
+    else if (nodes === undefined || !hasHost(own)) unserved.push({ key, reason: noEligibleHostText(own) });
+    else unserved.push({ key, reason: sharedVipMismatchText(own, { keys: served, nodes }) });
   }
   if (unserved.length < sharers.length) return { nodes, isLastResort, unserved };
   const bound = sharers.flatMap(({ endpoints }) => endpoints ?? []);

@@ -1,17 +1,17 @@
 import type { Election } from '../../election/election.ts';
-import type { HostFacts } from '../../election/ownership/ineligibility.ts';
+import type { HostState } from '../../election/ownership/ineligibility.ts';
 import type { AddressState, Outage, Wanted, WantedAddress } from '../../election/types.ts';
 import { advertisedOutage, advertisedStates, decodeTags } from '../../election/wire/member-tags.ts';
 import { hashText } from '../../election/wire/rank.ts';
 import { EXTERNAL_ROUTING, RETIRED } from '../../election/wire/route-tags.ts';
-import type { DesiredVirtual } from '../../iface/routed/routed-types.ts';
+import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
 import type { AddressStatus, Candidate, DesiredAddress } from '../../iface/types.ts';
 import { type Comparison, isEqual, isSame, isSameList } from '../../lib/comparison.ts';
 import { FAMILY_BITS, familyOf, type Ip, isSamePrefix } from '../../lib/ip.ts';
 import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
-import type { VirtualPlace } from '../state/address-classifier.ts';
-import { EligibleHosts, type HostsFacts, type RouteClass } from '../state/eligible-hosts.ts';
+import type { VipRoute } from '../state/address-classifier.ts';
+import { EligibleHosts, type HostsSnapshot, type RouteClass } from '../state/eligible-hosts.ts';
 import type { RoutingFault } from '../state/hosts/outage-watch.ts';
 import { DELETED } from '../state/unhealthy-nodes.ts';
 import { limitShared } from './layer2-limit.ts';
@@ -21,7 +21,7 @@ import { splitLone } from './without-gossip.ts';
 
 /** The desired state of all VIPs: whether this host serves each one, and why. Every controller applies this plan. Pure. */
 
-export type PlannedAddress = DesiredVirtual & {
+export type PlannedAddress = DesiredRoutedVip & {
   /**
    * `local`: a layer 2 VIP, which one host owns. With gossip, the election picks one of the hosts where it is `here`. `virtual`: a
    * routed VIP, which all eligible hosts hold.
@@ -56,7 +56,7 @@ const WANTED: Comparison<WantedAddress> = {
     left === right || (left?.size === right?.size && right?.isSubsetOf(left ?? new Set()) === true),
 };
 
-export type AddressPlan = {
+export type VipPlan = {
   readonly addresses: readonly PlannedAddress[];
   /** Which hosts may serve each VIP. */
   readonly wanted: Wanted;
@@ -79,7 +79,7 @@ export type AddressPlan = {
 } & OwnRoutes;
 
 /** Expands a search term of `lbctl events`: a Service name, with or without namespace, also matches its VIPs. */
-export function namesOf(subject: string | undefined, plan: AddressPlan | undefined): readonly string[] {
+export function namesOf(subject: string | undefined, plan: VipPlan | undefined): readonly string[] {
   if (subject === undefined) return [];
   const names = new Set([subject]);
   const end = `/${withoutKind(subject)}`;
@@ -91,16 +91,16 @@ export function namesOf(subject: string | undefined, plan: AddressPlan | undefin
 }
 
 /** The Services that use any of these VIPs. */
-export function usersOf(ips: ReadonlySet<Ip>, plan: AddressPlan | undefined): readonly string[] {
+export function usersOf(ips: ReadonlySet<Ip>, plan: VipPlan | undefined): readonly string[] {
   const users = plan?.addresses.filter(({ ip }) => ips.has(ip)).flatMap(({ services }) => services);
   return [...new Set(users)];
 }
 
-export type AddressPlanInput = Pick<
+export type VipPlanInput = Pick<
   VirtualFacts,
-  'services' | 'endpointsSynced' | 'unsure' | 'needHere' | 'gossips' | 'isHeld' | 'keeps'
+  'services' | 'endpointsSynced' | 'whyNotReady' | 'needHere' | 'gossips' | 'isHeld' | 'keeps'
 > &
-  Pick<AddressPlan, 'wanted' | 'isComplete' | 'candidates' | 'isAllocator' | 'isDrained'> & {
+  Pick<VipPlan, 'wanted' | 'isComplete' | 'candidates' | 'isAllocator' | 'isDrained'> & {
     /** Whether the host drains only because lbd is stopping. */
     readonly isStopping?: boolean;
     /** Every VIP, with the Services that use it. */
@@ -120,26 +120,26 @@ export type AddressPlanInput = Pick<
     /** Unhealthy Nodes with reasons. Default: those of `wanted`. */
     readonly yieldingNodes?: ReadonlyMap<string, string> | undefined;
     /** The other hosts; undefined until lbd knows them. */
-    readonly others: readonly HostFacts[] | undefined;
-    readonly stopped?: HostsFacts['stopped'];
+    readonly others: readonly HostState[] | undefined;
+    readonly stopped?: HostsSnapshot['stopped'];
     readonly classOf?: ((address: DesiredAddress) => RouteClass) | undefined;
     /** `[virtual] external_routing`: another routing daemon advertises the routed VIPs. */
     readonly hasExternalRouting?: boolean | undefined;
     /** The configuration has BGP peers, although perhaps only for other hosts. */
     readonly hasBgpPeers?: boolean;
     /** Returns the route and pool membership of a routed VIP, or undefined for a layer 2 VIP. */
-    readonly placeOf: (ip: Ip) => VirtualPlace | undefined;
+    readonly routeOf: (ip: Ip) => VipRoute | undefined;
     /** The previous plan, whose unchanged objects are reused. */
-    readonly before?: AddressPlan | undefined;
+    readonly before?: VipPlan | undefined;
   };
 
-export function* planAddresses(input: AddressPlanInput): Steps<AddressPlan> {
+export function* planVips(input: VipPlanInput): Steps<VipPlan> {
   const { wanted, services, gossips, isComplete, endpointsSynced, candidates, isAllocator } = input;
   const local: DesiredAddress[] = [];
-  const routed: (readonly [DesiredAddress, VirtualPlace])[] = [];
+  const routed: (readonly [DesiredAddress, VipRoute])[] = [];
   const classes = new Map<Ip, RouteClass>();
   yield* eachInSteps(input.desired, (address) => {
-    const place = input.placeOf(address.ip);
+    const place = input.routeOf(address.ip);
     if (place === undefined) return void local.push(address);
     routed.push([address, place]);
     // Route classes are compared between hosts, which needs gossip.
@@ -184,10 +184,10 @@ export function* planAddresses(input: AddressPlanInput): Steps<AddressPlan> {
   };
 }
 
-function isUnadvertised(address: DesiredVirtual, hosts: EligibleHosts, input: AddressPlanInput): boolean {
+function isUnadvertised(address: DesiredRoutedVip, hosts: EligibleHosts, input: VipPlanInput): boolean {
   const { ip, standing, outage } = address;
   const isServed = (standing === 'here' || standing === 'elsewhere') && outage === undefined;
-  if (!isServed || input.hasExternalRouting === true || input.unsure[familyOf(ip)] !== undefined)
+  if (!isServed || input.hasExternalRouting === true || input.whyNotReady[familyOf(ip)] !== undefined)
     return false;
   if (input.gossips) return hosts.isUnadvertised(targetOf(ip, input.wanted.addresses));
   // Without gossip, assume that the other Nodes have the same configuration, whose peers and rules may apply to them.
@@ -232,12 +232,12 @@ function* withoutVirtual(wanted: Wanted, virtual: readonly PlannedAddress[]): St
   return { ...wanted, addresses };
 }
 
-function yieldingOf({ yieldingNodes, wanted }: AddressPlanInput): ReadonlyMap<string, string> {
+function yieldingOf({ yieldingNodes, wanted }: VipPlanInput): ReadonlyMap<string, string> {
   return yieldingNodes ?? wanted.yieldingNodes ?? new Map();
 }
 
 function hostsOf(
-  input: AddressPlanInput,
+  input: VipPlanInput,
   classes: ReadonlyMap<Ip, RouteClass>,
   isRetired: boolean,
 ): EligibleHosts {
@@ -269,12 +269,12 @@ function toLocal({ ip, services }: DesiredAddress): PlannedAddress {
 }
 
 /** The layer 2 VIPs that this host may serve. */
-export function localHere({ addresses }: AddressPlan): readonly DesiredAddress[] {
+export function localHere({ addresses }: VipPlan): readonly DesiredAddress[] {
   return addresses.filter(({ kind, standing }) => kind === 'local' && standing === 'here');
 }
 
 /** Converts the plan to the input of `Failover`. The allocator probes all free candidates, another host those it would own. */
-export function plannedEvent(plan: AddressPlan, election: Election | undefined) {
+export function plannedEvent(plan: VipPlan, election: Election | undefined) {
   const { elected, isAllocator } = plan;
   const candidates = plan.candidates();
   const ownership = election?.ownership.inspect();
@@ -287,6 +287,6 @@ export function plannedEvent(plan: AddressPlan, election: Election | undefined) 
   } as const;
 }
 
-export function virtualOf({ addresses }: AddressPlan): readonly PlannedAddress[] {
+export function virtualOf({ addresses }: VipPlan): readonly PlannedAddress[] {
   return addresses.filter(({ kind }) => kind === 'virtual');
 }

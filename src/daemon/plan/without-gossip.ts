@@ -1,8 +1,8 @@
 import {
   type AddressFacts,
   contenderOf,
+  type Ineligibility,
   lastingObstacle,
-  type Obstacle,
 } from '../../election/ownership/ineligibility.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import { unservedStatus } from '../messages/unserved-status.ts';
@@ -16,14 +16,14 @@ export function splitLone(
   desired: readonly DesiredAddress[],
   facts: Pick<VirtualFacts, 'hosts' | 'wanted' | 'unready' | 'isHeld' | 'keeps'>,
 ): { readonly local: readonly DesiredAddress[]; readonly unserved: readonly AddressStatus[] } {
-  const { self, rules } = facts.hosts.facts;
+  const { self, rules } = facts.hosts.snapshot;
   const here = { ...contenderOf(self, rules), isExcluded: false };
-  const keeps = (target: AddressFacts, obstacle: Obstacle | undefined): boolean =>
+  const keeps = (target: AddressFacts, obstacle: Ineligibility | undefined): boolean =>
     target.choice !== undefined &&
     facts.keeps?.(target.ip, {
-      obstacle: obstacle === 'not-selected' ? obstacle : undefined,
-      isHeld: facts.isHeld?.(target.ip) === true && facts.hosts.isAbleHere(target),
-      isAwaited: rules.labels === undefined,
+      ineligibility: obstacle === 'not-selected' ? obstacle : undefined,
+      isHeld: facts.isHeld?.(target.ip) === true && facts.hosts.couldServeHere(target),
+      awaitsSuccessor: rules.labels === undefined,
       hasPreferredHost: false,
     }) === true;
   const local: DesiredAddress[] = [];

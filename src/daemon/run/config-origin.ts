@@ -5,7 +5,7 @@ import type { ConfigListing, ConfigProblem } from '../../config/types.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { problem } from '../messages/problem.ts';
 import type { Problem, StatusDocument } from '../types.ts';
-import type { ConfigMapService } from './config-map/config-map-controller.ts';
+import type { ConfigMapController } from './config-map/config-map-controller.ts';
 
 /** Metadata of a loaded configuration. */
 export type ConfigInfo = {
@@ -23,7 +23,7 @@ export function configInfoOf(loaded: LoadedFiles): ConfigInfo {
 /** Tracks where the configuration in use came from, its warnings, and the errors of the last reload. */
 export class ConfigOrigin {
   readonly #file: string;
-  readonly #configMap: () => ConfigMapService | undefined;
+  readonly #configMap: () => ConfigMapController | undefined;
   #info: ConfigInfo;
   #loadedAt = bootTimeMs();
   #warnings: readonly Problem[];
@@ -32,7 +32,7 @@ export class ConfigOrigin {
   constructor(
     file: string,
     info: ConfigInfo,
-    configMap: () => ConfigMapService | undefined = () => undefined,
+    configMap: () => ConfigMapController | undefined = () => undefined,
   ) {
     this.#file = file;
     this.#configMap = configMap;

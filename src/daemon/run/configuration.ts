@@ -2,7 +2,7 @@ import type { Config, ConfigProblem } from '../../config/types.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
 import { PoolHistory } from '../controllers/allocation/pool-history.ts';
 import type { Context } from '../controllers/context.ts';
-import { ConfigMapService, type ConfigMapServiceOptions } from './config-map/config-map-controller.ts';
+import { ConfigMapController, type ConfigMapServiceOptions } from './config-map/config-map-controller.ts';
 import type { ConfigSource } from './config-map/config-source.ts';
 import { healthyRevisions, type VipView } from './config-map/healthy-revisions.ts';
 import { type ConfigInfo, ConfigOrigin, configInfoOf } from './config-origin.ts';
@@ -25,7 +25,7 @@ export type ConfigurationOptions = {
 export class Configuration {
   readonly origin: ConfigOrigin;
   readonly history: PoolHistory;
-  readonly parts: readonly ConfigMapService[];
+  readonly parts: readonly ConfigMapController[];
   readonly #options: ConfigurationOptions;
   #current: Config;
 
@@ -43,7 +43,7 @@ export class Configuration {
     const configMap =
       source.configMap === undefined
         ? undefined
-        : new ConfigMapService({
+        : new ConfigMapController({
             source,
             name: source.configMap,
             cluster,

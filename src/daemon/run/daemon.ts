@@ -12,7 +12,7 @@ import { buildHosts } from '../controllers/hosts-subsystem.ts';
 import { buildLayer2 } from '../controllers/layer2-controller.ts';
 import { buildGuards } from '../controllers/network/guards.ts';
 import { buildNetwork } from '../controllers/network/subsystem.ts';
-import type { Part } from '../controllers/part.ts';
+import type { Controller } from '../controllers/part.ts';
 import { buildPlanner } from '../controllers/planner-subsystem.ts';
 import { buildRouted } from '../controllers/routed-subsystem.ts';
 import type { VerifiedStore } from '../controllers/verified-store.ts';
@@ -142,7 +142,7 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
       election: context.election(),
       states: checks.statics.advertised(),
       isHeld: network.isHeld,
-      isRouted: (ip) => routed.places.isVirtual(ip),
+      isRouted: (ip) => routed.places.isRouted(ip),
     }),
   });
   const context: Context & { readonly logger: DaemonLogger } = {
@@ -193,14 +193,14 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
   const control = buildControl(context, { ...subsystems, planner, gossip, reload }, () => parts);
 
   // Controllers receive each plan, reload and kernel change in this order.
-  const parts: readonly Part[] = [
+  const parts: readonly Controller[] = [
     ...routed.parts,
     layer2,
     ...features.parts,
     dhcp,
     store,
     ...[allocation, checks, configuration, control, guards, cluster, hosts].flatMap(
-      (each): readonly Part[] => each.parts,
+      (each): readonly Controller[] => each.parts,
     ),
   ];
   return { ...subsystems, planner, gossip, control, store, parts };

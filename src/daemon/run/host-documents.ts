@@ -1,12 +1,12 @@
 import type { Config } from '../../config/types.ts';
-import type { LocalDriver } from '../../iface/io/layer2-driver.ts';
+import type { Layer2Driver } from '../../iface/io/layer2-driver.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
 import type { SysctlGuard } from '../../iface/io/sysctl-guard.ts';
 import type { Wire } from '../../iface/io/wire.ts';
-import type { WireVerdict } from '../../iface/layer2/layer2-types.ts';
+import type { AddressAvailability } from '../../iface/layer2/layer2-types.ts';
 import type { AddressStatus } from '../../iface/types.ts';
-import { obstacleInPool } from '../../ipam/former-addresses.ts';
-import { describeNeed } from '../../ipam/free-addresses.ts';
+import { poolRefusalReason } from '../../ipam/former-addresses.ts';
+import { describeProtected } from '../../ipam/free-addresses.ts';
 import type { KubeCluster } from '../../kube/io/cluster.ts';
 import type { DamperStatus } from '../../lib/flap-damper.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
@@ -14,43 +14,49 @@ import type { Steps } from '../../lib/steps.ts';
 import type { Instant } from '../../lib/time.ts';
 import { ADDON_HASH, COMMIT, VERSION } from '../../lib/version.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import type { CheckService } from '../controllers/address-check-controller.ts';
-import type { RegisterService } from '../controllers/allocation/external-ipam-controller.ts';
+import type { AddressCheckController } from '../controllers/address-check-controller.ts';
+import type { ExternalIpamController } from '../controllers/allocation/external-ipam-controller.ts';
 import type { HostPool } from '../controllers/allocation/host-pool.ts';
 import type { PrefixPool } from '../controllers/allocation/prefix-pool.ts';
-import type { BgpService } from '../controllers/bgp-controller.ts';
+import type { BgpController } from '../controllers/bgp-controller.ts';
 import type { Features } from '../controllers/feature.ts';
-import { type GossipService, SHOWN_HOMELESS } from '../controllers/gossip/gossip-controller.ts';
+import { type GossipController, SHOWN_HOMELESS } from '../controllers/gossip/gossip-controller.ts';
 import type { HostDrain } from '../controllers/gossip/host-drain.ts';
-import type { HealthCheckService } from '../controllers/kube-proxy-health-controller.ts';
-import type { LocalService } from '../controllers/layer2-controller.ts';
+import type { KubeProxyHealthController } from '../controllers/kube-proxy-health-controller.ts';
+import type { Layer2Controller } from '../controllers/layer2-controller.ts';
 import type { NicWatch } from '../controllers/network/nic-watch.ts';
 import type { SourceRouting } from '../controllers/network/source-routing.ts';
-import { type Part, problemsOf } from '../controllers/part.ts';
+import { type Controller, problemsOf } from '../controllers/part.ts';
 import type { Reconciler } from '../controllers/reconciler.ts';
-import type { VirtualService } from '../controllers/routed-controller.ts';
-import type { LeaseService } from '../features/dhcp/io/lease-controller.ts';
+import type { RoutedController } from '../controllers/routed-controller.ts';
+import type { LeaseController } from '../features/dhcp/io/lease-controller.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
 import { membersOfVirtual } from '../plan/routed-vips.ts';
 import { staticAddresses } from '../plan/static-addresses.ts';
 import { virtualOf } from '../plan/vip-plan.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
 import type { FormerAddressFile } from '../state/hosts/former-address-file.ts';
-import type { HostAddressService } from '../state/hosts/host-address-watch.ts';
+import type { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
 import type { NodeWatch } from '../state/hosts/node-watch.ts';
 import { ownNodeProblem } from '../state/hosts/own-node.ts';
-import type { NeedsService } from '../state/protected-addresses/protected-address-watch.ts';
-import type { AddressPlaces } from '../state/vip-modes.ts';
+import type { ProtectedAddressWatch } from '../state/protected-addresses/protected-address-watch.ts';
+import type { VipModes } from '../state/vip-modes.ts';
 import {
   bgpProblems,
-  type PlaceOfSetting,
-  placeOfRule,
-  placeOfSetting,
-  START_MS,
+  locationOfRule,
+  locationOfSetting,
+  type SettingLocator,
+  STARTUP_GRACE_MS,
 } from '../status/bgp-status.ts';
-import { closedSubnets, lastMoveOf, membersOf, ownerStatus } from '../status/election-status.ts';
-import { type AddressDetails, type Client, explain, trafficOf, unspreadClient } from '../status/explain.ts';
-import { leftAloneStatus } from '../status/left-alone-status.ts';
+import { lastMoveOf, membersOf, ownerStatus, unusableSubnets } from '../status/election-status.ts';
+import {
+  type AddressDetails,
+  type Client,
+  explain,
+  singleOwnerClientStatus,
+  trafficOf,
+} from '../status/explain.ts';
+import { unmanagedStatus } from '../status/left-alone-status.ts';
 import {
   type PoolSources,
   poolFigures,
@@ -58,17 +64,17 @@ import {
   prefixProblems,
   withFigures,
 } from '../status/pool-status.ts';
-import { checkProblems, explainStatics, staticStatuses, withoutStatic } from '../status/static-status.ts';
+import { checkProblems, explainStatics, staticStatuses, withoutStaticVips } from '../status/static-status.ts';
 import {
-  asAllocated,
   countPending,
   findProblems,
+  type ServiceStatusSources,
   serviceStatuses,
-  type Whereabouts,
+  withAllocatorRefusals,
 } from '../status/status.ts';
 import { unadvertisedProblems } from '../status/unadvertised.ts';
 import { unreachableEndpoints } from '../status/unreachable-endpoints.ts';
-import { homelessIn, type SilentAddress, silentAddresses, whyIdle } from '../status/vip-location.ts';
+import { type UnservedVip, unplacedVips, unservedVips, whyIdle } from '../status/vip-location.ts';
 import {
   type BgpDocument,
   type DrainStatus,
@@ -95,37 +101,41 @@ export type DocumentSources = {
   readonly config: () => Config;
   readonly origin: Pick<ConfigOrigin, 'status' | 'warnings' | 'listing' | 'isReloaded'>;
   readonly reconciler: Reconciler;
-  readonly parts: () => readonly Part[];
+  readonly parts: () => readonly Controller[];
   readonly cluster: Pick<
     KubeCluster,
     'services' | 'status' | 'endpointsSynced' | 'endpointSlices' | 'nodes' | 'reachable' | 'isConfigured'
   >;
   /** Returns undefined until the EndpointSlices have been listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
-  readonly registers: Pick<RegisterService, 'taken' | 'readAgoMs' | 'objection' | 'isTaken' | 'recordedFor'>;
-  readonly leases?: Pick<LeaseService, 'explain'>;
+  readonly registers: Pick<
+    ExternalIpamController,
+    'taken' | 'readAgoMs' | 'refusalFor' | 'isTaken' | 'recordedFor'
+  >;
+  readonly leases?: Pick<LeaseController, 'explain'>;
   readonly hostPool?: Pick<HostPool, 'whereIs' | 'hostOf' | 'known'>;
   readonly prefixPool?: Pick<PrefixPool, 'foreign'>;
   readonly former: Pick<FormerAddressFile, 'addresses' | 'releaseOf'>;
-  readonly needs: Pick<NeedsService, 'list'>;
+  readonly needs: Pick<ProtectedAddressWatch, 'list'>;
   readonly nodeWatch: Pick<NodeWatch, 'hadNode' | 'ownReason'>;
-  readonly hostAddresses: Pick<HostAddressService, 'problems'>;
+  readonly hostAddresses: Pick<HostAddressWatch, 'problems'>;
   /** Whether a Service may get the address, and if not, why. */
-  readonly verdict: (ip: Ip) => WireVerdict;
+  readonly verdict: (ip: Ip) => AddressAvailability;
   /** Returns undefined if gossip is not configured. */
   readonly gossip: () =>
-    | Pick<GossipService, 'status' | 'drainStatus' | 'figures' | 'election' | 'keyProblem'>
+    | Pick<GossipController, 'status' | 'drainStatus' | 'figures' | 'election' | 'keyProblem'>
     | undefined;
   readonly drain: Pick<HostDrain, 'isDraining' | 'problem'>;
   readonly local: Pick<
-    LocalDriver,
-    'host' | 'statuses' | 'counts' | 'roundMs' | 'lastRenewedAt' | 'lifetimeMs'
+    Layer2Driver,
+    'host' | 'statuses' | 'counts' | 'scanPeriodMs' | 'lastRenewedAt' | 'lifetimeMs'
   >;
-  readonly localService: Pick<LocalService, 'addresses'>;
-  readonly virtual: Pick<VirtualService, 'addresses' | 'present' | 'linkStatus'>;
-  readonly places: Pick<AddressPlaces, 'withoutReserved'>;
+  readonly localService: Pick<Layer2Controller, 'addresses'>;
+  readonly virtual: Pick<RoutedController, 'addresses' | 'present' | 'linkStatus'>;
+  readonly places: Pick<VipModes, 'withoutReserved'>;
   readonly nics: Pick<NicWatch, 'troubles'>;
-  readonly bgp: Pick<BgpService, 'peers' | 'routeOf' | 'document'> & Partial<Pick<BgpService, 'whyUnsent'>>;
+  readonly bgp: Pick<BgpController, 'peers' | 'routeOf' | 'document'> &
+    Partial<Pick<BgpController, 'whyUnsent'>>;
   readonly features: Features;
   readonly proxy?: () => Explanation['proxy'];
   readonly bootWait?: () => Pick<Explanation, 'waitsFor'>;
@@ -134,8 +144,8 @@ export type DocumentSources = {
   readonly sourceRouting: Pick<SourceRouting, 'repairs'>;
   readonly sysctls: Pick<SysctlGuard, 'states'>;
   /** Undefined if kube-proxy health checks are disabled. */
-  readonly health: Pick<HealthCheckService, 'counts'> | undefined;
-  readonly checks: Pick<CheckService, 'reason' | 'states'>;
+  readonly health: Pick<KubeProxyHealthController, 'counts'> | undefined;
+  readonly checks: Pick<AddressCheckController, 'reason' | 'states'>;
   readonly rtnetlink: Pick<Rtnetlink, 'counters'>;
   readonly wire: Pick<Wire, 'counters'>;
 };
@@ -150,9 +160,9 @@ export class HostDocuments {
   readonly #daemon: DocumentSources;
   readonly #startedAt: number;
   /** The file and line of a `[[bgp.advertise]]` rule. */
-  readonly #locateRule = (rule: number) => placeOfRule(this.#daemon.origin.listing(), rule);
-  readonly #locateSetting: PlaceOfSetting = (peer, setting) =>
-    placeOfSetting(this.#daemon.origin.listing(), peer, setting);
+  readonly #locateRule = (rule: number) => locationOfRule(this.#daemon.origin.listing(), rule);
+  readonly #locateSetting: SettingLocator = (peer, setting) =>
+    locationOfSetting(this.#daemon.origin.listing(), peer, setting);
 
   constructor(daemon: DocumentSources, startedAt = bootTimeMs()) {
     this.#daemon = daemon;
@@ -163,8 +173,8 @@ export class HostDocuments {
   summary(): string {
     const { virtual, reconciler } = this.#daemon;
     const local = this.#daemon.local.counts();
-    const unserved = reconciler.addressPlan?.unserved.length ?? 0;
-    const routed = reconciler.addressPlan ? virtualOf(reconciler.addressPlan) : [];
+    const unserved = reconciler.vipPlan?.unserved.length ?? 0;
+    const routed = reconciler.vipPlan ? virtualOf(reconciler.vipPlan) : [];
     const present = virtual.present();
     const held = local.held + routed.filter(({ ip }) => present.has(ip)).length;
     const { reachable, isConfigured } = this.#daemon.cluster;
@@ -186,8 +196,7 @@ export class HostDocuments {
     const addresses = this.addresses();
     if (addresses.length > BATCH_SIZE) yield;
     const { origin, cluster, virtual, places, drain, features } = this.#daemon;
-    const { allocations, leftAlone, allocator, pools, addressPlan, unservedServices } =
-      this.#daemon.reconciler;
+    const { allocations, leftAlone, allocator, pools, vipPlan, unservedServices } = this.#daemon.reconciler;
     const { host, bgp: routing } = this.#daemon.config();
     const now = bootTimeMs();
     const uptimeMs = now - this.#startedAt;
@@ -205,17 +214,20 @@ export class HostDocuments {
     const link = virtual.linkStatus();
     const sysctls = this.#daemon.sysctls.states();
     const bgp = routing && { peers: this.#daemon.bgp.peers(this.#locateSetting) };
-    const roundMs = this.#daemon.local.roundMs();
+    const roundMs = this.#daemon.local.scanPeriodMs();
     const poolStatuses = withFigures(pools, poolFigures(this.#poolSources()));
     const sources = {
       nics: this.#daemon.nics.troubles(),
       kubernetes,
-      awaitsList: cluster.isConfigured && addressPlan?.isComplete !== true && uptimeMs >= START_MS,
+      awaitsList: cluster.isConfigured && vipPlan?.isComplete !== true && uptimeMs >= STARTUP_GRACE_MS,
       unwritten: allocator.failures(),
       overwritten: allocator.overwritten(),
       unservedServices,
       node: this.#nodeProblem(),
-      pools: withoutStatic(places.withoutReserved(pools), staticAddresses(this.#daemon.config().addresses)),
+      pools: withoutStaticVips(
+        places.withoutReserved(pools),
+        staticAddresses(this.#daemon.config().addresses),
+      ),
       addresses,
       virtual: link,
       sysctls,
@@ -223,7 +235,7 @@ export class HostDocuments {
       hostName: host.name,
       election,
       hostAddresses: this.#daemon.hostAddresses.problems(allocations),
-      routers: [...bgpProblems(bgp?.peers ?? [], uptimeMs), ...unadvertisedProblems(addressPlan)],
+      routers: [...bgpProblems(bgp?.peers ?? [], uptimeMs), ...unadvertisedProblems(vipPlan)],
       isDrained: drain.isDraining,
       others: [
         ...checkProblems(
@@ -244,11 +256,11 @@ export class HostDocuments {
       statuses.push(...serviceStatuses(services, batch, where, kubernetes.allocator));
       yield;
     }
-    const { addresses: planned = [], unserved = [] } = addressPlan ?? {};
+    const { addresses: planned = [], unserved = [] } = vipPlan ?? {};
     const ips = [...new Set([...planned, ...unserved].map(({ ip }) => ip))];
-    const silent: SilentAddress[] = [];
+    const silent: UnservedVip[] = [];
     for (let offset = 0; offset < ips.length; offset += BATCH_SIZE) {
-      silent.push(...silentAddresses(ips.slice(offset, offset + BATCH_SIZE), where));
+      silent.push(...unservedVips(ips.slice(offset, offset + BATCH_SIZE), where));
       yield;
     }
     return {
@@ -264,7 +276,7 @@ export class HostDocuments {
       kubernetes,
       pools: poolStatuses,
       services: statuses,
-      ...leftAloneStatus(leftAlone, this.#daemon.config().kubernetes),
+      ...unmanagedStatus(leftAlone, this.#daemon.config().kubernetes),
       addresses,
       virtual: link,
       ...(roundMs >= SLOW_SCAN_MS ? { conflictCheckMs: Math.round(roundMs) } : {}),
@@ -280,11 +292,11 @@ export class HostDocuments {
     const { drain, features, local, virtual } = this.#daemon;
     // A routed VIP stays in the kernel until its route is withdrawn, so count those that are still present.
     const present = virtual.present();
-    const { addressPlan } = this.#daemon.reconciler;
+    const { vipPlan } = this.#daemon.reconciler;
     // Ignore a plan from before the drain. A VIP that stays only until another host has booted counts as remaining, so that this host
     // is not rebooted first.
-    const isPlanFinal = addressPlan?.isDrained === true && !addressPlan.hosts.isAnotherBooting;
-    const planned = isPlanFinal ? addressPlan.addresses : [];
+    const isPlanFinal = vipPlan?.isDrained === true && !vipPlan.hosts.isAnotherBooting;
+    const planned = isPlanFinal ? vipPlan.addresses : [];
     const staying = new Set(
       planned.flatMap(({ ip, kind, standing, isLeaving }) =>
         kind === 'virtual' && standing !== 'elsewhere' && !isLeaving && present.has(ip) ? [ip] : [],
@@ -311,13 +323,16 @@ export class HostDocuments {
   }
 
   /** Collects the inputs that determine which host serves each VIP. */
-  #locationInputs(addresses: ReadonlyMap<Ip, AddressStatus>, owners: Whereabouts['owners']): Whereabouts {
+  #locationInputs(
+    addresses: ReadonlyMap<Ip, AddressStatus>,
+    owners: ServiceStatusSources['owners'],
+  ): ServiceStatusSources {
     const { reconciler, bgp } = this.#daemon;
     const { host, hasExternalRouting } = this.#daemon.config();
     const endpoints = this.#daemon.endpointsOf();
     return {
       host: host.name,
-      planned: reconciler.addressPlan && byIp(reconciler.addressPlan.addresses),
+      planned: reconciler.vipPlan && byIp(reconciler.vipPlan.addresses),
       addresses,
       owners,
       unserved: reconciler.unservedServices,
@@ -329,7 +344,7 @@ export class HostDocuments {
     };
   }
 
-  #bgpInputs(): Whereabouts['bgp'] {
+  #bgpInputs(): ServiceStatusSources['bgp'] {
     const { config, cluster, endpointsOf } = this.#daemon;
     return config().bgp && { services: cluster.services(), endpointsOf: endpointsOf() };
   }
@@ -354,7 +369,7 @@ export class HostDocuments {
         const failure =
           ownStatus.state === 'no-interface' || ownStatus.state === 'failed' ? ownStatus.reason : undefined;
         return isCertain
-          ? membersOfVirtual(ip, reconciler.addressPlan, idle, {
+          ? membersOfVirtual(ip, reconciler.vipPlan, idle, {
               failure,
               isHeld: ownStatus.state === 'held',
             })
@@ -376,7 +391,7 @@ export class HostDocuments {
         serviceStatuses(new Map([[service.key, service]]), [allocation], where, allocator)[0],
       statics: () =>
         explainStatics(config.addresses, where, (name) => checks.reason(name), rolesOf, election),
-      awaitsList: reconciler.addressPlan?.isComplete !== true,
+      awaitsList: reconciler.vipPlan?.isComplete !== true,
       trafficOf: (service) => {
         if (!cluster.endpointsSynced()) return undefined;
         const slices = cluster.endpointSlices();
@@ -391,13 +406,13 @@ export class HostDocuments {
       releaseOf: (ip) => former.releaseOf(ip),
       isUnwritten: (service) => where.unwritten?.has(service) === true,
       localOf: (ip) => statusByIp.get(ip),
-      obstacle: (ip) => {
+      whyUnavailable: (ip) => {
         const availability = verdict(ip);
         if (availability.kind === 'blocked') return availability.reason;
         const protection = protectedAddresses.of(ip);
         return protection === undefined
-          ? obstacleInPool(config.pools, ip, (one) => former.releaseOf(one), registers, former.addresses)
-          : describeNeed(ip, protection);
+          ? poolRefusalReason(config.pools, ip, (one) => former.releaseOf(one), registers, former.addresses)
+          : describeProtected(ip, protection);
       },
       ownerOf: election && ownerOf,
       membersOf: rolesOf,
@@ -427,7 +442,7 @@ export class HostDocuments {
     const client = queriedClient && familyOf(queriedClient.ip) === familyOf(ip) ? queriedClient : undefined;
     const details = this.#daemon.features.explainAddress(ip, owner, client);
     if (client === undefined || details.client !== undefined) return details;
-    return { ...details, client: [unspreadClient(ownStatus?.kind, owner)] };
+    return { ...details, client: [singleOwnerClientStatus(ownStatus?.kind, owner)] };
   }
 
   /** The result is undefined if `[bgp]` is not configured. */
@@ -437,7 +452,7 @@ export class HostDocuments {
 
   /** Lists all pools, or the named pool with its addresses. Throws `ControlRefusal` for an unknown name. */
   pools(name: string | undefined): PoolsDocument {
-    if (this.#daemon.reconciler.addressPlan === undefined)
+    if (this.#daemon.reconciler.vipPlan === undefined)
       throw new ControlRefusal(409, 'lbd is waiting for the API server to list the Services and Nodes');
     const { allocator } = this.#daemon.cluster.status();
     return poolsDocument(this.#poolSources(), { host: this.#daemon.config().host.name, allocator }, name);
@@ -450,7 +465,7 @@ export class HostDocuments {
     yield;
     const addresses = this.addresses();
     yield;
-    const { allocations, addressPlan } = this.#daemon.reconciler;
+    const { allocations, vipPlan } = this.#daemon.reconciler;
     const gossip = this.#daemon.gossip();
     const renewedAt = local.lastRenewedAt();
     const kubernetes = cluster.status();
@@ -461,11 +476,11 @@ export class HostDocuments {
       skippedEvents: this.#daemon.reconciler.events.skipped,
       isReloaded: origin.isReloaded && gossip?.keyProblem === undefined,
       isDrained: this.#daemon.drain.isDraining,
-      allocations: asAllocated(allocations, cluster.services(), kubernetes.allocator.self),
+      allocations: withAllocatorRefusals(allocations, cluster.services(), kubernetes.allocator.self),
       pendingServices: countPending(allocations, cluster.services()),
       pools,
       addresses,
-      virtualRepairs: virtual.linkStatus().repairs,
+      routedRepairs: virtual.linkStatus().repairs,
       sourceRoutingRepairs: sourceRouting.repairs,
       sysctlDrifts: sysctls.states().reduce((sum, { drifts }) => sum + drifts, 0),
       kubeProxy: health?.counts(),
@@ -475,7 +490,7 @@ export class HostDocuments {
       lifetimeMs: local.lifetimeMs(),
       renewalAgeMs: renewedAt === undefined ? undefined : bootTimeMs() - renewedAt,
       routers: this.#daemon.config().bgp && bgp.peers(),
-      gossip: gossip?.figures(homelessIn(addressPlan, virtual, this.#bgpInputs()).length),
+      gossip: gossip?.figures(unplacedVips(vipPlan, virtual, this.#bgpInputs()).length),
       features: this.#daemon.features.metrics(),
     };
   }
@@ -483,9 +498,9 @@ export class HostDocuments {
   readiness(): ReadinessSources {
     const gossip = this.#daemon.gossip();
     return {
-      hasPlan: this.#daemon.reconciler.addressPlan !== undefined,
+      hasPlan: this.#daemon.reconciler.vipPlan !== undefined,
       addresses: this.addresses(),
-      isolatedSubnets: gossip === undefined ? [] : closedSubnets(gossip.election),
+      isolatedSubnets: gossip === undefined ? [] : unusableSubnets(gossip.election),
     };
   }
 
@@ -495,7 +510,7 @@ export class HostDocuments {
     return {
       ledger,
       usage: pools,
-      registered: registers.taken(),
+      ipamAddresses: registers.taken(),
       readAgoMs: (ipam) => registers.readAgoMs(ipam),
       services: cluster.services(),
       allocations,
@@ -512,7 +527,7 @@ export class HostDocuments {
       nodes: cluster.endpointsSynced() ? cluster.nodes() : undefined,
       hadNode,
       // Without gossip, an unhealthy Node has no other host to hand its VIPs to.
-      yields: this.#daemon.gossip() && ownReason,
+      unhealthyReason: this.#daemon.gossip() && ownReason,
       ownIps: local.host().ownAddresses,
     });
   }

@@ -1,4 +1,4 @@
-import type { HostFacts } from '../../election/ownership/ineligibility.ts';
+import type { HostState } from '../../election/ownership/ineligibility.ts';
 import type { Silence } from '../../election/types.ts';
 import type { Unready } from '../../election/wire/member-tags.ts';
 import { type End, type Waits, waitOf } from '../../election/wire/route-tags.ts';
@@ -23,50 +23,50 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
 /** A shorter outage moves no routed VIP. A longer wait would cost each client of a dead host a second SYN retransmission. */
 export const OUTAGE_MS = 1_000;
 /** Minimum time for a missing host's kernel to reply to probes. With slow heartbeats, `OUTAGE_MS` is over before probing starts. */
-const REPLY_MS = 200;
+const MIN_PROBE_WAIT_MS = 200;
 /** The wait for an older lbd, which gossips no wait times and may have stopped although it announced a restart. */
 export const UNTAGGED_WAIT_MS = 3_000;
 /** How often to check whether this host is still isolated. */
-const RECHECK_MS = 250;
+const ISOLATION_RECHECK_MS = 250;
 
-type Answer = PathState['answer'];
+type ProbeResult = PathState['answer'];
 
-export type Evidence = {
+export type LivenessEvidence = {
   readonly silenceOf: (name: string) => Pick<Silence, 'why' | 'lastHeardAt'> | undefined;
   /** Whether the host replies to ARP or NDP probes. */
-  readonly kernelOf: (name: string) => Answer;
+  readonly probeResultOf: (name: string) => ProbeResult;
   /** Whether this host's own network has worked since `at`. If not, this host may be the isolated one. */
-  readonly isHeardSince: (at: Instant) => boolean;
+  readonly hasReceivedSince: (at: Instant) => boolean;
   readonly ownWaits: Waits;
 };
 
-type Absence = { end: End; since: Instant; readonly noticedAt: Instant; isOver: boolean };
+type Absence = { end: End; since: Instant; readonly noticedAt: Instant; isExpired: boolean };
 
 /** `unready` holds the gossip tags that the host had when it was last present. */
-type Known = { readonly unready: Unready; readonly absence?: Absence };
+type TrackedHost = { readonly unready: Unready; readonly absence?: Absence };
 
 export class AbsentHosts {
   /** By host name. Bounded by the number of members. */
-  #known: ReadonlyMap<string, Known> = new Map();
+  #hosts: ReadonlyMap<string, TrackedHost> = new Map();
   #deadline: Instant = NEVER;
 
   /** Returns `others`, in which each absent host still counts as usable and has its last gossip tags. */
-  update(others: readonly HostFacts[], evidence: Evidence, now: Instant): readonly HostFacts[] {
-    const known = new Map<string, Known>();
+  update(others: readonly HostState[], evidence: LivenessEvidence, now: Instant): readonly HostState[] {
+    const trackedHosts = new Map<string, TrackedHost>();
     this.#deadline = NEVER;
-    const hosts = others.map((host): HostFacts => {
-      const found = this.#follow(host, evidence, now);
-      if (found !== undefined) known.set(host.name, found);
-      if (found?.absence === undefined || found.absence.isOver) return host;
-      return { ...host, isUsable: true, isAbsent: true, unready: found.unready };
+    const hosts = others.map((host): HostState => {
+      const tracked = this.#track(host, evidence, now);
+      if (tracked !== undefined) trackedHosts.set(host.name, tracked);
+      if (tracked?.absence === undefined || tracked.absence.isExpired) return host;
+      return { ...host, isUsable: true, isAbsent: true, unready: tracked.unready };
     });
-    this.#known = known;
+    this.#hosts = trackedHosts;
     return hosts;
   }
 
   /** The hosts that standbys wait for. */
-  awaited(): readonly string[] {
-    return [...this.#known].flatMap(([name, { absence }]) => (absence?.isOver === false ? name : []));
+  awaitedHosts(): readonly string[] {
+    return [...this.#hosts].flatMap(([name, { absence }]) => (absence?.isExpired === false ? name : []));
   }
 
   /** When to call `update()` again. */
@@ -74,38 +74,45 @@ export class AbsentHosts {
     return this.#deadline;
   }
 
-  #follow(host: HostFacts, evidence: Evidence, now: Instant): Known | undefined {
+  #track(host: HostState, evidence: LivenessEvidence, now: Instant): TrackedHost | undefined {
     const { name, isUsable } = host;
     if (isUsable && !host.unready.isStarting) return { unready: host.unready };
     const silence = isUsable ? undefined : evidence.silenceOf(name);
     // A host that has just started learns of an absence from other members.
-    const before = this.#known.get(name) ?? (silence && { unready: host.unready, absence: undefined });
-    if (before === undefined) return undefined;
+    const previous = this.#hosts.get(name) ?? (silence && { unready: host.unready, absence: undefined });
+    if (previous === undefined) return undefined;
     const since = silence?.lastHeardAt ?? now;
-    const absence = before.absence ?? { end: 'silence', since, noticedAt: now, isOver: false };
+    const absence = previous.absence ?? { end: 'silence', since, noticedAt: now, isExpired: false };
     if (silence?.why === 'process-gone') absence.end = 'crash';
-    else if (silence?.why === 'restarting' || (isUsable && before.absence === undefined))
+    else if (silence?.why === 'restarting' || (isUsable && previous.absence === undefined))
       absence.end = 'restart';
-    absence.isOver ||= silence?.why === 'isolated';
-    if (!absence.isOver) {
-      const kernel = isUsable ? 'yes' : evidence.kernelOf(name);
+    absence.isExpired ||= silence?.why === 'isolated';
+    if (!absence.isExpired) {
+      const probeResult = isUsable ? 'yes' : evidence.probeResultOf(name);
       // A failure report or a probe result would prove that this host's network works.
       const isIsolated =
-        silence === undefined && kernel === 'unknown' && !evidence.isHeardSince(absence.noticedAt);
+        silence === undefined && probeResult === 'unknown' && !evidence.hasReceivedSince(absence.noticedAt);
       if (isIsolated) absence.since = now;
       const waitMs =
-        waitOf(before.unready, absence.end) ?? Math.min(evidence.ownWaits[absence.end], UNTAGGED_WAIT_MS);
-      const until = isIsolated ? after(now, RECHECK_MS) : waitEnd(absence, waitMs, kernel, now);
-      absence.isOver = now >= until;
-      if (!absence.isOver) this.#deadline = earliest(this.#deadline, until);
+        waitOf(previous.unready, absence.end) ?? Math.min(evidence.ownWaits[absence.end], UNTAGGED_WAIT_MS);
+      const until = isIsolated
+        ? after(now, ISOLATION_RECHECK_MS)
+        : waitDeadlineOf(absence, waitMs, probeResult, now);
+      absence.isExpired = now >= until;
+      if (!absence.isExpired) this.#deadline = earliest(this.#deadline, until);
     }
-    return { unready: before.unready, absence };
+    return { unready: previous.unready, absence };
   }
 }
 
-function waitEnd({ end, since, noticedAt }: Absence, waitMs: number, answer: Answer, now: Instant): Instant {
+function waitDeadlineOf(
+  { end, since, noticedAt }: Absence,
+  waitMs: number,
+  probeResult: ProbeResult,
+  now: Instant,
+): Instant {
   const limit = after(since, waitMs);
-  if (end === 'silence' && answer !== 'yes')
-    return earliest(limit, latest(after(since, OUTAGE_MS), after(noticedAt, REPLY_MS)));
-  return answer === 'no' ? now : limit;
+  if (end === 'silence' && probeResult !== 'yes')
+    return earliest(limit, latest(after(since, OUTAGE_MS), after(noticedAt, MIN_PROBE_WAIT_MS)));
+  return probeResult === 'no' ? now : limit;
 }

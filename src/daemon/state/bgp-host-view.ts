@@ -1,6 +1,6 @@
 import type { BgpHostView, Gateway, OwnAddress } from '../../bgp/peers.ts';
 import { HostSubnets } from '../../iface/host/host-subnets.ts';
-import type { HostFacts } from '../../iface/host/nic-selection.ts';
+import type { HostNetwork } from '../../iface/host/nic-selection.ts';
 import { isProxyLink } from '../../iface/host/proxy-links.ts';
 import {
   IFA_F_DADFAILED,
@@ -10,7 +10,7 @@ import {
   IFF_UP,
   RT_SCOPE_UNIVERSE,
 } from '../../iface/netlink/netlink-constants.ts';
-import { isVirtualLink } from '../../iface/routed/routed-link.ts';
+import { isRoutedLink } from '../../iface/routed/routed-link.ts';
 import type { IfIndex, KernelAddress, KernelRoute, Link } from '../../iface/types.ts';
 import {
   compareIps,
@@ -25,13 +25,13 @@ import {
 
 const IFF_LOOPBACK = 0x8;
 
-export type HostSeenOptions = {
+export type BgpHostViewOptions = {
   /** The value of `host.name`. */
   readonly name: string;
   /** Links, addresses and routes from rtnetlink, with one route for each next hop of a multipath route. */
-  readonly facts: HostFacts;
+  readonly kernelState: HostNetwork;
   /** Whether the address is a VIP that lbd added. */
-  readonly isOurs: (address: KernelAddress) => boolean;
+  readonly isVip: (address: KernelAddress) => boolean;
   /** The router on each NIC, by NIC name, as learned from router advertisements. */
   readonly routers?: ReadonlyMap<string, Ip>;
 };
@@ -47,15 +47,20 @@ export type HostSeenOptions = {
  *
  * Pure, and independent of the input order, so results can be compared as JSON. VIPs do not affect the result.
  */
-export function hostSeen({ name, facts, isOurs, routers = new Map() }: HostSeenOptions): BgpHostView {
-  const links = new Map([...facts.links].map((link) => [link.index, link]));
-  const own = [...facts.addresses].filter((address) => {
+export function bgpHostViewOf({
+  name,
+  kernelState,
+  isVip,
+  routers = new Map(),
+}: BgpHostViewOptions): BgpHostView {
+  const links = new Map([...kernelState.links].map((link) => [link.index, link]));
+  const ownAddresses = [...kernelState.addresses].filter((address) => {
     const link = links.get(address.ifIndex);
-    return link !== undefined && isOfHost(link, links) && !isOurs(address);
+    return link !== undefined && isHostLink(link, links) && !isVip(address);
   });
-  const usable = own.filter(isSource).sort(bySteadiness);
-  const ipv6Defaults = defaultRoutes('v6', facts.routes, links);
-  const ipv4Defaults = defaultRoutes('v4', facts.routes, links);
+  const sourceAddresses = ownAddresses.filter(isStableSource).sort(byStability);
+  const ipv6Defaults = defaultRoutes('v6', kernelState.routes, links);
+  const ipv4Defaults = defaultRoutes('v4', kernelState.routes, links);
   const defaults = ipv4Defaults.length > 0 ? ipv4Defaults : ipv6Defaults;
   return {
     name,
@@ -65,44 +70,48 @@ export function hostSeen({ name, facts, isOurs, routers = new Map() }: HostSeenO
       .filter(isNicInUse)
       .map((link) => link.name)
       .sort(),
-    addresses: usable.flatMap((address): readonly OwnAddress[] => {
+    addresses: sourceAddresses.flatMap((address): readonly OwnAddress[] => {
       const link = links.get(address.ifIndex);
       return link === undefined ? [] : [{ ip: address.ip, nic: link.name }];
     }),
-    subnets: subnetsOf(own, facts.routes, links),
-    primary: primaryOf(usable, defaults),
+    subnets: subnetsOf(ownAddresses, kernelState.routes, links),
+    primary: primaryIpOf(sourceAddresses, defaults),
     routers,
   };
 }
 
 /** False for kube-lb0 and a service proxy's links, which hold VIPs, and for links in a VRF, because lbd uses the main table. */
-function isOfHost(link: Link, links: ReadonlyMap<IfIndex, Link>): boolean {
+function isHostLink(link: Link, links: ReadonlyMap<IfIndex, Link>): boolean {
   const master = link.master === undefined ? undefined : links.get(link.master);
-  return !isVirtualLink(link) && !isProxyLink(link) && master?.kind !== 'vrf';
+  return !isRoutedLink(link) && !isProxyLink(link) && master?.kind !== 'vrf';
 }
 
 function isNicInUse(link: Link): boolean {
-  if (isVirtualLink(link) || isProxyLink(link) || link.master !== undefined) return false;
+  if (isRoutedLink(link) || isProxyLink(link) || link.master !== undefined) return false;
   return (link.flags & IFF_UP) !== 0 && (link.flags & IFF_LOOPBACK) === 0;
 }
 
 /** Whether the address is stable enough to be the source of a BGP session. */
-function isSource({ ip, scope, flags }: KernelAddress): boolean {
+function isStableSource({ ip, scope, flags }: KernelAddress): boolean {
   if (scope !== RT_SCOPE_UNIVERSE) return false;
   return familyOf(ip) === 'v4' || (flags & (IFA_F_TEMPORARY | IFA_F_DADFAILED)) === 0;
 }
 
 /** Sorts the host's own address before those that keepalived or an operator added, which may move to another host. */
-function bySteadiness(left: KernelAddress, right: KernelAddress): number {
-  return rank(left) - rank(right) || compareIps(left.ip, right.ip) || left.ifIndex - right.ifIndex;
+function byStability(left: KernelAddress, right: KernelAddress): number {
+  return (
+    stabilityRankOf(left) - stabilityRankOf(right) ||
+    compareIps(left.ip, right.ip) ||
+    left.ifIndex - right.ifIndex
+  );
 }
 
-function rank({ ip, flags, prefixLength }: KernelAddress): number {
+function stabilityRankOf({ ip, flags, prefixLength }: KernelAddress): number {
   const family = familyOf(ip);
   const isDeprecated = (flags & IFA_F_DEPRECATED) !== 0;
   const isSecondary = family === 'v4' && (flags & IFA_F_SECONDARY) !== 0;
-  const isAlone = prefixLength === FAMILY_BITS[family];
-  return (isDeprecated ? 4 : 0) + (isSecondary ? 2 : 0) + (isAlone ? 1 : 0);
+  const isHostPrefix = prefixLength === FAMILY_BITS[family];
+  return (isDeprecated ? 4 : 0) + (isSecondary ? 2 : 0) + (isHostPrefix ? 1 : 0);
 }
 
 /** The default routes with the lowest metric. Skips routes without a gateway, such as those into a tunnel. */
@@ -111,46 +120,51 @@ function defaultRoutes(
   routes: readonly KernelRoute[],
   links: ReadonlyMap<IfIndex, Link>,
 ): readonly KernelRoute[] {
-  const found = routes.filter((route) => {
+  const candidates = routes.filter((route) => {
     const link = route.ifIndex === undefined ? undefined : links.get(route.ifIndex);
     const isDefault = route.family === family && route.destination.length === 0;
-    return isDefault && route.gateway !== undefined && link !== undefined && isOfHost(link, links);
+    return isDefault && route.gateway !== undefined && link !== undefined && isHostLink(link, links);
   });
-  const lowest = Math.min(...found.map(({ metric }) => metric));
-  return found.filter(({ metric }) => metric === lowest);
+  const lowestMetric = Math.min(...candidates.map(({ metric }) => metric));
+  return candidates.filter(({ metric }) => metric === lowestMetric);
 }
 
 function gatewaysOf(defaults: readonly KernelRoute[], links: ReadonlyMap<IfIndex, Link>): readonly Gateway[] {
-  const found = new Map<string, Gateway>();
+  const gateways = new Map<string, Gateway>();
   for (const { gateway, ifIndex } of defaults) {
     const link = ifIndex === undefined ? undefined : links.get(ifIndex);
     if (gateway !== undefined && link !== undefined)
-      found.set(`${gateway} ${link.name}`, { ip: gateway, nic: link.name });
+      gateways.set(`${gateway} ${link.name}`, { ip: gateway, nic: link.name });
   }
-  return [...found.values()].sort(
+  return [...gateways.values()].sort(
     (left, right) => compareIps(left.ip, right.ip) || (left.nic < right.nic ? -1 : 1),
   );
 }
 
 function subnetsOf(
-  own: readonly KernelAddress[],
+  ownAddresses: readonly KernelAddress[],
   routes: readonly KernelRoute[],
   links: ReadonlyMap<IfIndex, Link>,
 ): readonly Prefix[] {
   const subnets = new HostSubnets();
-  for (const address of own) subnets.addOwn(address);
+  for (const address of ownAddresses) subnets.addOwn(address);
   for (const route of routes) subnets.addRoute(route);
-  const ofNics = [...links.values()].filter((link) => isOfHost(link, links));
+  const hostLinks = [...links.values()].filter((link) => isHostLink(link, links));
   const all = [
-    ...ofNics.flatMap(({ index }) => subnets.of(index)),
+    ...hostLinks.flatMap(({ index }) => subnets.of(index)),
     // On a point-to-point link only the other end is one hop away.
-    ...own.flatMap(({ peer, prefixLength }) => (peer === undefined ? [] : [prefixOf(peer, prefixLength)])),
+    ...ownAddresses.flatMap(({ peer, prefixLength }) =>
+      peer === undefined ? [] : [prefixOf(peer, prefixLength)],
+    ),
   ];
   const byText = new Map(all.map((subnet) => [formatPrefix(subnet), subnet]));
   return [...byText].sort(([left], [right]) => (left < right ? -1 : 1)).map(([, subnet]) => subnet);
 }
 
-function primaryOf(usable: readonly KernelAddress[], defaults: readonly KernelRoute[]): Ip | undefined {
+function primaryIpOf(
+  sourceAddresses: readonly KernelAddress[],
+  defaults: readonly KernelRoute[],
+): Ip | undefined {
   const nics = new Set(defaults.map(({ ifIndex }) => ifIndex));
-  return usable.find(({ ip, ifIndex }) => familyOf(ip) === 'v4' && nics.has(ifIndex))?.ip;
+  return sourceAddresses.find(({ ip, ifIndex }) => familyOf(ip) === 'v4' && nics.has(ifIndex))?.ip;
 }

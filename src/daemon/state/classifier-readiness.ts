@@ -12,55 +12,59 @@ import { after, type Instant } from '../../lib/time.ts';
 export const NETWORK_WAIT_MS = 30_000;
 
 /** After this uptime, a host has all its addresses, unless its network is being restarted. Instants count from the boot. */
-export const BOOT_MS = 300_000;
+export const MAX_BOOT_MS = 300_000;
 export const RESTART_WAIT_MS = 5_000;
 
 /** Link-local addresses, which a host assigns to itself when it gets no other (RFC 3927). */
-const SELF_GIVEN: Prefix = { network: '169.254.0.0' as Ip, length: 16 };
+const LINK_LOCAL_V4: Prefix = { network: '169.254.0.0' as Ip, length: 16 };
 
-export type ReadinessFacts = {
+export type ReadinessInputs = {
   readonly host: HostView;
   /** Whether the election's hold-down after startup is over; true on a host without gossip. */
-  readonly isSettled: boolean;
+  readonly isHoldDownOver: boolean;
   /** The number of members when lbd last exited, including this host. */
   readonly memberCount: number;
   /** Whether another member is alive. */
-  readonly hasCompany: boolean;
+  readonly hasLiveMember: boolean;
 };
 
 export class ClassifierReadiness {
   readonly #waitUntil: Instant;
   /** Until when to wait for the host to get an address of its second IP family. */
-  readonly #addressesUntil: Instant;
-  readonly #ready = new Set<Family>();
-  #hadCompany = false;
+  readonly #addressWaitUntil: Instant;
+  readonly #readyFamilies = new Set<Family>();
+  #hadLiveMember = false;
 
   constructor(startedAt: Instant) {
     this.#waitUntil = after(startedAt, NETWORK_WAIT_MS);
-    this.#addressesUntil = startedAt < BOOT_MS ? this.#waitUntil : after(startedAt, RESTART_WAIT_MS);
+    this.#addressWaitUntil = startedAt < MAX_BOOT_MS ? this.#waitUntil : after(startedAt, RESTART_WAIT_MS);
   }
 
   /** For each IP family, why it is too early to classify VIPs as routed; undefined for a family that is ready. */
-  reasons(facts: ReadinessFacts, now: Instant): Readonly<Record<Family, string | undefined>> {
-    this.#hadCompany ||= facts.hasCompany;
-    return { v4: this.#reason('v4', facts, now), v6: this.#reason('v6', facts, now) };
+  reasons(inputs: ReadinessInputs, now: Instant): Readonly<Record<Family, string | undefined>> {
+    this.#hadLiveMember ||= inputs.hasLiveMember;
+    return { v4: this.#reason('v4', inputs, now), v6: this.#reason('v6', inputs, now) };
   }
 
-  #reason(family: Family, facts: ReadinessFacts, now: Instant): string | undefined {
-    if (this.#ready.has(family)) return undefined;
-    const reason = this.#doubt(family, facts, now);
-    if (reason === undefined) this.#ready.add(family);
+  #reason(family: Family, inputs: ReadinessInputs, now: Instant): string | undefined {
+    if (this.#readyFamilies.has(family)) return undefined;
+    const reason = this.#whyNotReady(family, inputs, now);
+    if (reason === undefined) this.#readyFamilies.add(family);
     return reason;
   }
 
-  #doubt(family: Family, { host, isSettled, memberCount }: ReadinessFacts, now: Instant): string | undefined {
+  #whyNotReady(
+    family: Family,
+    { host, isHoldDownOver, memberCount }: ReadinessInputs,
+    now: Instant,
+  ): string | undefined {
     const families = ownFamilies(host);
     // A host without any address has no network yet, so keep waiting. A host with one IP family may never get the other.
     const hasNetwork = families.size > 0;
     const isWaitOver = now >= this.#waitUntil && hasNetwork;
-    if (!families.has(family) && !(now >= this.#addressesUntil && hasNetwork))
+    if (!families.has(family) && !(now >= this.#addressWaitUntil && hasNetwork))
       return `this host has no ${family === 'v4' ? 'IPv4' : 'IPv6'} address yet, so its subnets are not known`;
-    if (!isSettled || (memberCount > 1 && !this.#hadCompany && !isWaitOver))
+    if (!isHoldDownOver || (memberCount > 1 && !this.#hadLiveMember && !isWaitOver))
       return 'it is not known yet whether it is in a subnet of another host';
     return undefined;
   }
@@ -70,7 +74,7 @@ export class ClassifierReadiness {
 function ownFamilies({ ownAddresses }: HostView): ReadonlySet<Family> {
   const families = new Set<Family>();
   for (const ip of ownAddresses.keys()) {
-    if (unusableReason(ip) === undefined && !prefixContains(SELF_GIVEN, ip)) families.add(familyOf(ip));
+    if (unusableReason(ip) === undefined && !prefixContains(LINK_LOCAL_V4, ip)) families.add(familyOf(ip));
   }
   return families;
 }

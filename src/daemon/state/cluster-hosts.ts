@@ -1,7 +1,7 @@
 import type { Election } from '../../election/election.ts';
 import { whyGone } from '../../election/explain.ts';
 import { isUsable } from '../../election/ownership/eligibility.ts';
-import type { HostFacts } from '../../election/ownership/ineligibility.ts';
+import type { HostState } from '../../election/ownership/ineligibility.ts';
 import { isStopping, UNHEARD, type Unready, unreadyOf } from '../../election/wire/member-tags.ts';
 import type { Node, NodeName } from '../../kube/types.ts';
 import { networkOf } from '../../lib/host-part.ts';
@@ -9,7 +9,7 @@ import { familyOf, type Prefix } from '../../lib/ip.ts';
 
 /** A snapshot of the other gossip members, except those that have left. */
 
-export function otherMembers(election: Election, self: string): readonly HostFacts[] {
+export function otherMembers(election: Election, self: string): readonly HostState[] {
   const { swim } = election;
   const state = election.ownership.inspect();
   const others = swim
@@ -18,12 +18,12 @@ export function otherMembers(election: Election, self: string): readonly HostFac
     .filter(({ name, state }) => name !== self && state !== 'left');
   return [
     ...others.map((member) => {
-      const isThere = isUsable(member, swim.silence(member.name) !== undefined);
+      const isUp = isUsable(member, swim.silence(member.name) !== undefined);
       return {
         name: member.name,
         node: member.meta.node,
-        isUsable: isThere,
-        ...(isThere ? {} : { whyGone: whyGone(state, member.name) }),
+        isUsable: isUp,
+        ...(isUp ? {} : { whyGone: whyGone(state, member.name) }),
         isDrained: member.meta.drained,
         ...(isStopping(member.meta) && { isStopping: true }),
         isBooting: member.meta.isBooting === true,
@@ -43,22 +43,24 @@ export function stoppedMembers({ swim }: Election): readonly Unready[] {
  * rejected, or all of at least two other hosts are silent, which suggests that this host is isolated. Excludes Nodes that are not
  * ready.
  */
-export function unheardNodes(
+export function possiblyServingNodes(
   { swim, ownership }: Election,
   self: string,
   nodes: ReadonlyMap<string, Pick<Node, 'ready'>>,
 ): ReadonlySet<string> {
   const { refusal } = ownership.inspect();
   const others = [...swim.members().values()].filter(({ name, state }) => name !== self && state !== 'left');
-  const gone = others.filter((member) => !isUsable(member, swim.silence(member.name) !== undefined));
-  const isCutOff = gone.length > 1 && gone.length === others.length;
-  const unheard = gone.filter(
+  const downMembers = others.filter((member) => !isUsable(member, swim.silence(member.name) !== undefined));
+  const isIsolated = downMembers.length > 1 && downMembers.length === others.length;
+  const possiblyServing = downMembers.filter(
     (member) =>
       (member.state === 'suspect' && swim.silence(member.name)?.why === 'restarting') ||
       refusal(member) !== undefined ||
-      (isCutOff && (swim.silence(member.name)?.why ?? 'silent') === 'silent'),
+      (isIsolated && (swim.silence(member.name)?.why ?? 'silent') === 'silent'),
   );
-  return new Set(unheard.map(({ meta }) => meta.node).filter((node) => nodes.get(node)?.ready !== false));
+  return new Set(
+    possiblyServing.map(({ meta }) => meta.node).filter((node) => nodes.get(node)?.ready !== false),
+  );
 }
 
 /** An IPv6 network of another host. */
@@ -85,7 +87,7 @@ export function networksOfOthers(
 export function otherNodes(
   nodes: ReadonlyMap<NodeName, Pick<Node, 'name'>>,
   self: string,
-): readonly HostFacts[] | undefined {
+): readonly HostState[] | undefined {
   if (nodes.size === 0) return undefined;
   const others = nodes.values().filter(({ name }) => name !== self);
   const common = { isUsable: true, isDrained: false, isBooting: false, unready: UNHEARD };

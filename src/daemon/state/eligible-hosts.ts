@@ -3,12 +3,12 @@ import {
   type AddressFacts,
   type Contender,
   contenderOf,
-  type HostFacts,
+  type HostState,
+  type Ineligibility,
+  ineligibilityOf,
   lastingObstacle,
   mayTake,
   type NodeRules,
-  type Obstacle,
-  obstacleOf,
   type PriorityTier,
   reluctanceFor,
   TIER,
@@ -32,10 +32,10 @@ import { familyOf, type Ip } from '../../lib/ip.ts';
 export type RouteClass = PeerReach & { readonly key: string; readonly scopes: Scopes };
 
 /** A snapshot of all hosts for one reconciliation, so that `explain` later shows the inputs that the decision used. */
-export type HostsFacts = {
-  readonly self: HostFacts;
+export type HostsSnapshot = {
+  readonly self: HostState;
   /** The other hosts; undefined while they are not known. */
-  readonly others: readonly HostFacts[] | undefined;
+  readonly others: readonly HostState[] | undefined;
   readonly rules: NodeRules;
   /** The last gossip tags of hosts whose lbd was stopped. */
   readonly stopped?: readonly Unready[] | undefined;
@@ -45,120 +45,122 @@ export type HostsFacts = {
 
 /** Decides which hosts may serve each routed VIP. Evaluates a host only when a VIP depends on it. */
 export class EligibleHosts {
-  readonly facts: HostsFacts;
-  readonly #all: readonly HostFacts[];
-  readonly #byNode: ReadonlyMap<string, readonly HostFacts[]>;
-  readonly #contenders = new Map<HostFacts, Contender>();
+  readonly snapshot: HostsSnapshot;
+  readonly #hosts: readonly HostState[];
+  readonly #byNode: ReadonlyMap<string, readonly HostState[]>;
+  readonly #contenders = new Map<HostState, Contender>();
   /** Cached results by node selectors and query. Thousands of VIPs share the same result. */
-  readonly #answers = new Map<NodeChoice | undefined, Map<string, unknown>>();
+  readonly #resultCache = new Map<NodeChoice | undefined, Map<string, unknown>>();
   readonly #hasOutage: boolean;
   /** The union of the gossip tags of all other hosts. */
   #tags: Unready | undefined;
-  #present: EligibleHosts | undefined;
+  #withoutAbsent: EligibleHosts | undefined;
 
-  constructor(facts: HostsFacts) {
-    this.facts = facts;
-    this.#all = [facts.self, ...(facts.others ?? [])];
-    this.#byNode = Map.groupBy(this.#all, ({ node }) => node);
+  constructor(snapshot: HostsSnapshot) {
+    this.snapshot = snapshot;
+    this.#hosts = [snapshot.self, ...(snapshot.others ?? [])];
+    this.#byNode = Map.groupBy(this.#hosts, ({ node }) => node);
     // Query IPv6, because every kind of outage affects it.
-    this.#hasOutage = this.#all.some(({ unready }) => outageOf(unready, 'v6') !== undefined);
+    this.#hasOutage = this.#hosts.some(({ unready }) => outageOf(unready, 'v6') !== undefined);
   }
 
   /** Whether another host is booting, and so may soon be able to acquire the VIPs of drained hosts. */
   get isAnotherBooting(): boolean {
-    const { others = [] } = this.facts;
+    const { others = [] } = this.snapshot;
     return others.some(({ isUsable, isBooting, isDrained }) => isUsable && isBooting && !isDrained);
   }
 
   /** The same snapshot with absent hosts marked unusable. A host must not release a VIP to a host whose lbd is not running. */
-  get present(): EligibleHosts {
-    const { others } = this.facts;
-    this.#present ??= others?.some(({ isAbsent }) => isAbsent)
+  get withoutAbsent(): EligibleHosts {
+    const { others } = this.snapshot;
+    this.#withoutAbsent ??= others?.some(({ isAbsent }) => isAbsent)
       ? new EligibleHosts({
-          ...this.facts,
+          ...this.snapshot,
           others: others.map((host) =>
             host.isAbsent ? { ...host, isUsable: false, isAbsent: false } : host,
           ),
         })
       : this;
-    return this.#present;
+    return this.#withoutAbsent;
   }
 
   /** Whether this host serves the VIP only until a higher-priority host can, whose BGP sessions are down or whose lbd is restarting. */
   awaitsRoute(address: AddressFacts): boolean {
-    const than = reluctanceFor(address, this.#contenderOf(this.facts.self));
-    if (than === TIER.normal || than === TIER.checkFailing) return false;
-    const isDue = (host: HostFacts) =>
+    const tier = reluctanceFor(address, this.#contenderOf(this.snapshot.self));
+    if (tier === TIER.normal || tier === TIER.checkFailing) return false;
+    const willTakeOver = (host: HostState) =>
       host.isUsable &&
-      mayTake(address, this.#contenderOf(host), than) &&
-      (this.reachOf(host, address) === 'down' || this.#replaces(host, this.facts.self, address));
-    return this.#shared(address, 'route awaited', () => this.#someNear(address, isDue));
+      mayTake(address, this.#contenderOf(host), tier) &&
+      (this.reachOf(host, address) === 'down' || this.#canReplace(host, this.snapshot.self, address));
+    return this.#memoize(address, 'route awaited', () => this.#someCandidate(address, willTakeOver));
   }
 
   /** Whether another host gossips that it serves the VIP as a preferred node. Works without Node labels. */
   isServedByPreferred(address: AddressFacts): boolean {
     const { choice } = address;
-    const { self } = this.facts;
-    const serves = (host: HostFacts) =>
+    const { self } = this.snapshot;
+    const serves = (host: HostState) =>
       host.isUsable &&
       choice?.preferred.some((_, rank) => saysItServes(host.unready, choice, rank)) === true &&
-      this.#replaces(host, self, address);
-    return this.#shared(address, 'preferred serves', () => this.#someNear(address, serves));
+      this.#canReplace(host, self, address);
+    return this.#memoize(address, 'preferred serves', () => this.#someCandidate(address, serves));
   }
 
   /** Which BGP peers would get the VIP's route from `host`. */
-  reachOf(host: HostFacts, { ip }: AddressFacts): Reach {
+  reachOf(host: HostState, { ip }: AddressFacts): Reach {
     if (outageOf(host.unready, familyOf(ip)) !== undefined) return 'down';
-    const known = this.facts.classes?.get(ip);
-    if (known === undefined) return 'all';
-    if (host === this.facts.self) return known.isUp ? known.peers : 'down';
-    return reachOf(host.unready, [...known.scopes, vipScope(ip)]);
+    const routeClass = this.snapshot.classes?.get(ip);
+    if (routeClass === undefined) return 'all';
+    if (host === this.snapshot.self) return routeClass.isUp ? routeClass.peers : 'down';
+    return reachOf(host.unready, [...routeClass.scopes, vipScope(ip)]);
   }
 
   /** Why this host does not serve the VIP; undefined if it does. */
-  obstacleHere(address: AddressFacts): Obstacle | undefined {
-    return this.#obstacle(this.facts.self, address);
+  ineligibilityHere(address: AddressFacts): Ineligibility | undefined {
+    return this.#ineligibilityOf(this.snapshot.self, address);
   }
 
   /** Whether another host serves the VIP; undefined while the other hosts are not known. */
   isServedByOthers(address: AddressFacts): boolean | undefined {
-    const { self, others } = this.facts;
+    const { self, others } = this.snapshot;
     if (address.nodes?.size === 0) return false;
     if (others === undefined) return undefined;
-    const serves = (host: HostFacts) => host !== self && this.#obstacle(host, address) === undefined;
-    return this.#shared(address, 'others serve', () => this.#someNear(address, serves));
+    const serves = (host: HostState) => host !== self && this.#ineligibilityOf(host, address) === undefined;
+    return this.#memoize(address, 'others serve', () => this.#someCandidate(address, serves));
   }
 
   /** Whether this host could serve the VIP if node selectors were ignored. */
-  isAbleHere(address: AddressFacts): boolean {
+  couldServeHere(address: AddressFacts): boolean {
     return (
-      lastingObstacle({ ...address, choice: undefined }, this.#contenderOf(this.facts.self)) === undefined
+      lastingObstacle({ ...address, choice: undefined }, this.#contenderOf(this.snapshot.self)) === undefined
     );
   }
 
   /** Whether other hosts are eligible for a VIP with selectors, but none has confirmed that it serves the VIP. */
   awaitsOthers(address: AddressFacts): boolean {
-    return this.#shared(address, 'awaited', () => {
-      const { self, rules } = this.facts;
-      const others = this.#eligible(address).filter((host) => host !== self);
+    return this.#memoize(address, 'awaited', () => {
+      const { self, rules } = this.snapshot;
+      const others = this.#eligibleHosts(address).filter((host) => host !== self);
       // A node that lost its label hands over even to a node without a BGP peer, because the operator chose that node.
       const isSelected = excludingSelector(address.choice, rules.labels?.get(self.node)) === undefined;
-      const hasIt = (host: HostFacts) =>
-        (isSelected ? this.#replaces(host, self, address) : this.reachOf(host, address) !== 'down') &&
-        (this.#confirms(host, address) ||
+      const servesVip = (host: HostState) =>
+        (isSelected ? this.#canReplace(host, self, address) : this.reachOf(host, address) !== 'down') &&
+        (this.#confirmsServing(host, address) ||
           (address.choice && saysItServes(host.unready, address.choice, 'unranked')));
-      return others.length > 0 && !others.some(hasIt);
+      return others.length > 0 && !others.some(servesVip);
     });
   }
 
   /** Whether an undrained host with preferred labels exists. If so, and this host serves the VIP, the preferred host has failed. */
   hasPreferredHost(address: AddressFacts): boolean {
-    const { self, rules } = this.facts;
-    const isPreferred = (host: HostFacts) =>
+    const { self, rules } = this.snapshot;
+    const isPreferred = (host: HostState) =>
       !host.isDrained &&
       this.#rankOf(host, address) < this.#rankOf(self, address) &&
       excludingSelector(address.choice, rules.labels?.get(host.node)) === undefined;
-    return this.#shared({ ...address, nodes: undefined }, 'has preferred', () => this.#all.some(isPreferred));
+    return this.#memoize({ ...address, nodes: undefined }, 'has preferred', () =>
+      this.#hosts.some(isPreferred),
+    );
   }
 
   /**
@@ -166,26 +168,26 @@ export class EligibleHosts {
    * dead one, would advertise the route. Otherwise another program is assumed to advertise it.
    */
   isInOutage(address: AddressFacts): boolean {
-    if (this.facts.others === undefined || (!this.#hasOutage && this.#isAdvertisedByAll(address)))
+    if (this.snapshot.others === undefined || (!this.#hasOutage && this.#isAdvertisedByAll(address)))
       return false;
-    const serves = (host: HostFacts) => this.#obstacle(host, address) === undefined;
+    const serves = (host: HostState) => this.#ineligibilityOf(host, address) === undefined;
     const family = familyOf(address.ip);
-    const works = (host: HostFacts) =>
+    const receivesTraffic = (host: HostState) =>
       outageOf(host.unready, family) === undefined && !this.advertisesToNoPeer(host, address) && serves(host);
-    return this.#shared(
+    return this.#memoize(
       address,
       family,
-      () => !this.#someNear(address, works) && this.#someNear(address, serves),
+      () => !this.#someCandidate(address, receivesTraffic) && this.#someCandidate(address, serves),
     );
   }
 
   /** Whether `host` advertises the VIP to no peer, although the cluster relies on lbd's BGP speaker. */
-  advertisesToNoPeer(host: HostFacts, address: AddressFacts): boolean {
-    const known = this.facts.classes?.get(address.ip);
-    if (known === undefined || this.reachOf(host, address) !== 'none') return false;
-    return this.#shared({ ...address, nodes: undefined }, 'has speaker', () => {
-      const isBlocked = known.isBlocked === true || isBlockedIn(this.#tagsOfOthers(), known.scopes);
-      return this.#hasSpeaker(known) || (isBlocked && !this.#hasExternalRouting());
+  advertisesToNoPeer(host: HostState, address: AddressFacts): boolean {
+    const routeClass = this.snapshot.classes?.get(address.ip);
+    if (routeClass === undefined || this.reachOf(host, address) !== 'none') return false;
+    return this.#memoize({ ...address, nodes: undefined }, 'has speaker', () => {
+      const isBlocked = routeClass.isBlocked === true || isBlockedIn(this.#tagsOfOthers(), routeClass.scopes);
+      return this.#hasSpeaker(routeClass) || (isBlocked && !this.#hasExternalRouting());
     });
   }
 
@@ -194,56 +196,64 @@ export class EligibleHosts {
    * reports otherwise, which an older lbd never does.
    */
   isUnadvertised(address: AddressFacts): boolean {
-    const known = this.facts.classes?.get(address.ip);
-    if (known?.peers !== 'none') return false;
-    const isSilent = (host: HostFacts) => !host.isUsable || reachOf(host.unready, known.scopes) === 'none';
-    return this.#shared(
+    const routeClass = this.snapshot.classes?.get(address.ip);
+    if (routeClass?.peers !== 'none') return false;
+    const advertisesNothing = (host: HostState) =>
+      !host.isUsable || reachOf(host.unready, routeClass.scopes) === 'none';
+    return this.#memoize(
       { ...address, nodes: undefined, rule: undefined },
       'unadvertised',
       () =>
-        !this.#hasSpeaker(known) &&
+        !this.#hasSpeaker(routeClass) &&
         !this.#hasExternalRouting() &&
-        this.facts.others?.every(isSilent) === true,
+        this.snapshot.others?.every(advertisesNothing) === true,
     );
   }
 
   /** Whether some host, even a dead or stopped one, has a peer that would get these routes. */
   #hasSpeaker({ peers, scopes }: RouteClass): boolean {
-    const { others = [], stopped = [] } = this.facts;
-    const would = (unready: Unready) => unready.hasPeers && reachOf(unready, scopes) !== 'none';
-    return peers !== 'none' || others.some(({ unready }) => would(unready)) || stopped.some(would);
+    const { others = [], stopped = [] } = this.snapshot;
+    const wouldAdvertise = (unready: Unready) => unready.hasPeers && reachOf(unready, scopes) !== 'none';
+    return (
+      peers !== 'none' ||
+      others.some(({ unready }) => wouldAdvertise(unready)) ||
+      stopped.some(wouldAdvertise)
+    );
   }
 
   #hasExternalRouting(): boolean {
-    const lists = [...this.#all.map(({ unready }) => unready), ...(this.facts.stopped ?? [])];
+    const lists = [...this.#hosts.map(({ unready }) => unready), ...(this.snapshot.stopped ?? [])];
     return lists.some(({ hasExternalRouting }) => hasExternalRouting);
   }
 
   /** Each host with its ineligibility, for `explain`. With `onlyEndpointHosts`, only hosts that have an endpoint of a `Local` VIP. */
-  obstacles(address: AddressFacts, isNear = false): readonly (readonly [HostFacts, Obstacle | undefined])[] {
-    const hosts = isNear ? this.#near(address) : this.#all;
-    return hosts.map((host) => [host, this.#obstacle(host, address)]);
+  ineligibilities(
+    address: AddressFacts,
+    onlyEndpointHosts = false,
+  ): readonly (readonly [HostState, Ineligibility | undefined])[] {
+    const hosts = onlyEndpointHosts ? this.#candidates(address) : this.#hosts;
+    return hosts.map((host) => [host, this.#ineligibilityOf(host, address)]);
   }
 
-  #obstacle(host: HostFacts, address: AddressFacts): Obstacle | undefined {
-    const obstacle = this.#beforePreference(host, address);
-    return obstacle ?? (this.#isOutranked(host, address) ? 'not-preferred' : undefined);
+  #ineligibilityOf(host: HostState, address: AddressFacts): Ineligibility | undefined {
+    const ineligibility = this.#baseIneligibilityOf(host, address);
+    return ineligibility ?? (this.#isOutranked(host, address) ? 'not-preferred' : undefined);
   }
 
-  #beforePreference(host: HostFacts, address: AddressFacts): Obstacle | undefined {
-    const hasBetter = (than: PriorityTier) => {
+  #baseIneligibilityOf(host: HostState, address: AddressFacts): Ineligibility | undefined {
+    const hasBetter = (tier: PriorityTier) => {
       // A failing health check always withdraws the route, because traffic to this host would be lost.
-      const least = than === TIER.checkFailing ? 0 : this.#reachNeededBy(host, address);
+      const minReach = tier === TIER.checkFailing ? 0 : this.#reachNeededBy(host, address);
       // Without this, deleting the last healthy Node would make all hosts with a deleted Node advertise again.
-      const isRetired = than === TIER.unhealthyNode && host.unready.isRetired;
-      const question = `${than} ${least} ${isRetired}`;
-      return this.#shared(address, question, () => this.#find(address, than, least, isRetired));
+      const isRetired = tier === TIER.unhealthyNode && host.unready.isRetired;
+      const cacheKey = `${tier} ${minReach} ${isRetired}`;
+      return this.#memoize(address, cacheKey, () => this.#hasBetterHost(address, tier, minReach, isRetired));
     };
-    return obstacleOf(host, address, this.facts.rules, true, hasBetter);
+    return ineligibilityOf(host, address, this.snapshot.rules, true, hasBetter);
   }
 
   /** Whether `other` reaches at least as many peers as `host`, so that routers lose nothing if the VIP moves. */
-  #replaces(other: HostFacts, host: HostFacts, address: AddressFacts): boolean {
+  #canReplace(other: HostState, host: HostState, address: AddressFacts): boolean {
     return REACHES.indexOf(this.reachOf(other, address)) >= this.#reachNeededBy(host, address);
   }
 
@@ -251,97 +261,100 @@ export class EligibleHosts {
    * The reach that a replacement for `host` needs, as an index into `REACHES`. Sessions that are down lower it only once they count
    * as an outage: after a restart, they are about to come up.
    */
-  #reachNeededBy(host: HostFacts, address: AddressFacts): number {
+  #reachNeededBy(host: HostState, address: AddressFacts): number {
     if (outageOf(host.unready, familyOf(address.ip)) !== undefined) return 0;
-    const own = host === this.facts.self ? this.facts.classes?.get(address.ip)?.peers : undefined;
-    return REACHES.indexOf(own ?? this.reachOf(host, address));
+    const ownReach = host === this.snapshot.self ? this.snapshot.classes?.get(address.ip)?.peers : undefined;
+    return REACHES.indexOf(ownReach ?? this.reachOf(host, address));
   }
 
   #isAdvertisedByAll({ ip }: AddressFacts): boolean {
-    const known = this.facts.classes?.get(ip);
-    if (known === undefined) return true;
+    const routeClass = this.snapshot.classes?.get(ip);
+    if (routeClass === undefined) return true;
     const tags = this.#tagsOfOthers();
-    return known.peers !== 'none' && ![...known.scopes, vipScope(ip)].some((scope) => mentions(tags, scope));
+    return (
+      routeClass.peers !== 'none' &&
+      ![...routeClass.scopes, vipScope(ip)].some((scope) => mentions(tags, scope))
+    );
   }
 
   #tagsOfOthers(): Unready {
-    this.#tags ??= mergeTags(this.facts.others?.map(({ unready }) => unready) ?? []);
+    this.#tags ??= mergeTags(this.snapshot.others?.map(({ unready }) => unready) ?? []);
     return this.#tags;
   }
 
-  #eligible(address: AddressFacts): readonly HostFacts[] {
-    return this.#near(address).filter((host) => this.#beforePreference(host, address) === undefined);
+  #eligibleHosts(address: AddressFacts): readonly HostState[] {
+    return this.#candidates(address).filter((host) => this.#baseIneligibilityOf(host, address) === undefined);
   }
 
   /** Whether a preferred host serves the VIP. A host that still gossips that it serves the VIP is only waiting to withdraw it. */
-  #isOutranked(host: HostFacts, address: AddressFacts): boolean {
+  #isOutranked(host: HostState, address: AddressFacts): boolean {
     const { choice } = address;
     const rank = this.#rankOf(host, address);
     if (choice === undefined || rank === 0 || saysItServes(host.unready, choice, rank)) return false;
-    const best = this.#shared(address, `best rank ${this.#reachNeededBy(host, address)}`, () =>
-      this.#eligible(address)
-        .filter((other) => !other.isDrained && !other.isBooting && this.#confirms(other, address))
-        .filter((other) => this.#replaces(other, host, address))
+    const bestRank = this.#memoize(address, `best rank ${this.#reachNeededBy(host, address)}`, () =>
+      this.#eligibleHosts(address)
+        .filter((other) => !other.isDrained && !other.isBooting && this.#confirmsServing(other, address))
+        .filter((other) => this.#canReplace(other, host, address))
         .reduce((least, other) => Math.min(least, this.#rankOf(other, address)), Number.POSITIVE_INFINITY),
     );
-    return best < rank;
+    return bestRank < rank;
   }
 
   /** Whether `host` confirms that it serves the VIP. Without gossip, nothing shows that another node runs lbd or is alive. */
-  #confirms(host: HostFacts, address: AddressFacts): boolean {
+  #confirmsServing(host: HostState, address: AddressFacts): boolean {
     const { unready } = host;
     if (unready === UNHEARD || outageOf(unready, familyOf(address.ip)) !== undefined) return false;
     return (address.choice && saysItServes(unready, address.choice, this.#rankOf(host, address))) !== false;
   }
 
-  #rankOf(host: HostFacts, { choice }: AddressFacts): number {
-    return preferenceRank(choice, this.facts.rules.labels?.get(host.node));
+  #rankOf(host: HostState, { choice }: AddressFacts): number {
+    return preferenceRank(choice, this.snapshot.rules.labels?.get(host.node));
   }
 
   /** Caches a result for all VIPs with the same selectors and route class, unless endpoints, a host list or a tag also affect it. */
-  #shared<Answer>(address: AddressFacts, topic: string, compute: () => Answer): Answer {
+  #memoize<Result>(address: AddressFacts, topic: string, compute: () => Result): Result {
     if (address.nodes !== undefined || address.rule !== undefined) return compute();
-    const known = this.facts.classes?.get(address.ip);
-    if (known !== undefined && mentions(this.#tagsOfOthers(), vipScope(address.ip))) return compute();
-    const question = `${topic} ${known?.key ?? familyOf(address.ip)}`;
-    const answers = this.#answers.get(address.choice) ?? new Map<string, unknown>();
-    this.#answers.set(address.choice, answers);
-    if (!answers.has(question)) answers.set(question, compute());
-    return answers.get(question) as Answer;
+    const routeClass = this.snapshot.classes?.get(address.ip);
+    if (routeClass !== undefined && mentions(this.#tagsOfOthers(), vipScope(address.ip))) return compute();
+    const cacheKey = `${topic} ${routeClass?.key ?? familyOf(address.ip)}`;
+    const results = this.#resultCache.get(address.choice) ?? new Map<string, unknown>();
+    this.#resultCache.set(address.choice, results);
+    if (!results.has(cacheKey)) results.set(cacheKey, compute());
+    return results.get(cacheKey) as Result;
   }
 
   /** Whether an eligible host has a better priority tier than `tier`, and a reach of at least `minReach`. */
-  #find(address: AddressFacts, than: PriorityTier, least: number, isRetired: boolean): boolean {
-    const { self, others } = this.facts;
+  #hasBetterHost(address: AddressFacts, tier: PriorityTier, minReach: number, isRetired: boolean): boolean {
+    const { self, others } = this.snapshot;
     // While the other hosts are unknown, a booting or drained host assumes that one exists. A host with an unhealthy Node does not.
-    if (others === undefined && than >= TIER.drained)
+    if (others === undefined && tier >= TIER.drained)
       return address.nodes?.values().some((node) => node !== self.node) ?? true;
-    return this.#someNear(
+    return this.#someCandidate(
       address,
       (host) =>
         host.isUsable &&
         mayTake(
           address,
           this.#contenderOf(host),
-          isRetired && !host.unready.isRetired ? TIER.drained : than,
+          isRetired && !host.unready.isRetired ? TIER.drained : tier,
         ) &&
-        REACHES.indexOf(this.reachOf(host, address)) >= least,
+        REACHES.indexOf(this.reachOf(host, address)) >= minReach,
     );
   }
 
-  #contenderOf(host: HostFacts): Contender {
-    const known = this.#contenders.get(host) ?? contenderOf(host, this.facts.rules);
-    this.#contenders.set(host, known);
-    return known;
+  #contenderOf(host: HostState): Contender {
+    const contender = this.#contenders.get(host) ?? contenderOf(host, this.snapshot.rules);
+    this.#contenders.set(host, contender);
+    return contender;
   }
 
-  #near({ nodes }: AddressFacts): readonly HostFacts[] {
-    return nodes === undefined ? this.#all : [...nodes].flatMap((node) => this.#byNode.get(node) ?? []);
+  #candidates({ nodes }: AddressFacts): readonly HostState[] {
+    return nodes === undefined ? this.#hosts : [...nodes].flatMap((node) => this.#byNode.get(node) ?? []);
   }
 
   /** Tests the hosts with endpoints without building a list: there may be a thousand, and the first usually decides. */
-  #someNear({ nodes }: AddressFacts, fits: (host: HostFacts) => boolean): boolean {
-    if (nodes === undefined) return this.#all.some(fits);
-    return nodes.values().some((node) => this.#byNode.get(node)?.some(fits));
+  #someCandidate({ nodes }: AddressFacts, predicate: (host: HostState) => boolean): boolean {
+    if (nodes === undefined) return this.#hosts.some(predicate);
+    return nodes.values().some((node) => this.#byNode.get(node)?.some(predicate));
   }
 }

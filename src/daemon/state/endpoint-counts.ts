@@ -17,7 +17,7 @@ export type EndpointCount = {
 export type EndpointsOf = (service: ServiceKey, family: Family) => EndpointCount | undefined;
 
 /** The endpoint state that decides whether BGP advertises a VIP. */
-export type EndpointFacts = {
+export type EndpointState = {
   readonly services: Pick<ReadonlyMap<ServiceKey, unknown>, 'has'>;
   /** Undefined while EndpointSlices are not known. */
   readonly endpointsOf: EndpointsOf | undefined;
@@ -26,13 +26,13 @@ export type EndpointFacts = {
 /** Whether any host has a usable endpoint for the VIP. Undefined while unknown, and for an [[address]], which has no endpoints. */
 export function hasEndpoints(
   { ip, services: keys }: { readonly ip: Ip; readonly services: readonly string[] },
-  { services, endpointsOf }: EndpointFacts,
+  { services, endpointsOf }: EndpointState,
 ): boolean | undefined {
-  const users = (keys as readonly ServiceKey[]).filter((key) => services.has(key));
-  if (endpointsOf === undefined || users.length === 0) return undefined;
-  return users.some((key) => {
-    const { anywhere = 0, awaitsAnswers } = endpointsOf(key, familyOf(ip)) ?? {};
-    return anywhere > 0 || awaitsAnswers === true;
+  const serviceKeys = (keys as readonly ServiceKey[]).filter((key) => services.has(key));
+  if (endpointsOf === undefined || serviceKeys.length === 0) return undefined;
+  return serviceKeys.some((key) => {
+    const { anywhere = 0, awaitsAnswers: awaitsEgressReplies } = endpointsOf(key, familyOf(ip)) ?? {};
+    return anywhere > 0 || awaitsEgressReplies === true;
   });
 }
 
@@ -44,8 +44,8 @@ type SliceCount = {
   readonly hasPods: boolean;
 };
 
-const NONE: EndpointCount = { here: 0, anywhere: 0 };
-const AWAITS_ANSWERS: EndpointCount = { ...NONE, awaitsAnswers: true };
+const NO_ENDPOINTS: EndpointCount = { here: 0, anywhere: 0 };
+const AWAITS_EGRESS_REPLIES: EndpointCount = { ...NO_ENDPOINTS, awaitsAnswers: true };
 const FAMILY_OF: Readonly<Record<string, Family>> = { IPv4: 'v4', IPv6: 'v6' };
 
 export class EndpointCounts {
@@ -65,11 +65,12 @@ export class EndpointCounts {
 
   /** Counts the endpoints of all Services. Returns the same lookup function while no slice changes. */
   count(slices: Iterable<EndpointSlice>): EndpointsOf {
-    const now = [...slices];
+    const currentSlices = [...slices];
     const isSame =
-      now.length === this.#slices.length && now.every((slice, index) => slice === this.#slices[index]);
-    if (!isSame) this.#countOf = this.#countAll(now);
-    this.#slices = now;
+      currentSlices.length === this.#slices.length &&
+      currentSlices.every((slice, index) => slice === this.#slices[index]);
+    if (!isSame) this.#countOf = this.#countAll(currentSlices);
+    this.#slices = currentSlices;
     return this.#countOf;
   }
 
@@ -78,36 +79,37 @@ export class EndpointCounts {
     for (const slice of slices) {
       const family = FAMILY_OF[slice.addressType];
       if (slice.service === undefined || family === undefined) continue;
-      const own = this.#countSlice(slice);
+      const sliceCount = this.#countSlice(slice);
       for (const each of slice.isCiliumPlaceholder ? [counts.v4, counts.v6] : [counts[family]]) {
-        const known = each.get(slice.service);
-        each.set(slice.service, known === undefined ? own : sum(known, own));
+        const previous = each.get(slice.service);
+        each.set(slice.service, previous === undefined ? sliceCount : sum(previous, sliceCount));
       }
     }
     return (service, family) => {
-      const found = counts[family].get(service);
-      if (found !== undefined) {
-        if (found.ready.anywhere > 0) return found.ready;
-        const awaitsAnswers = found.terminating.anywhere === 0 && found.hasPods && this.#isForEgress(service);
-        return awaitsAnswers ? AWAITS_ANSWERS : found.terminating;
+      const serviceCount = counts[family].get(service);
+      if (serviceCount !== undefined) {
+        if (serviceCount.ready.anywhere > 0) return serviceCount.ready;
+        const awaitsEgressReplies =
+          serviceCount.terminating.anywhere === 0 && serviceCount.hasPods && this.#isForEgress(service);
+        return awaitsEgressReplies ? AWAITS_EGRESS_REPLIES : serviceCount.terminating;
       }
-      return counts.v4.has(service) || counts.v6.has(service) ? NONE : undefined;
+      return counts.v4.has(service) || counts.v6.has(service) ? NO_ENDPOINTS : undefined;
     };
   }
 
   #countSlice(slice: EndpointSlice): SliceCount {
-    const known = this.#bySlice.get(slice);
-    if (known !== undefined) return known;
-    const isReady = slice.endpoints.filter(({ ready, terminating }) => ready && !terminating);
-    const isTerminating = slice.endpoints.filter(
+    const previous = this.#bySlice.get(slice);
+    if (previous !== undefined) return previous;
+    const readyEndpoints = slice.endpoints.filter(({ ready, terminating }) => ready && !terminating);
+    const terminatingEndpoints = slice.endpoints.filter(
       ({ ready, serving, terminating }) => terminating && (ready || serving),
     );
-    const [ready, terminating] = [isReady, isTerminating].map((endpoints) => ({
+    const [ready, terminating] = [readyEndpoints, terminatingEndpoints].map((endpoints) => ({
       here: total(endpoints.filter(({ node }) => node === this.#node)),
       anywhere: total(endpoints),
     }));
     const hasPods = slice.endpoints.length > 0;
-    const count = { ready: ready ?? NONE, terminating: terminating ?? NONE, hasPods };
+    const count = { ready: ready ?? NO_ENDPOINTS, terminating: terminating ?? NO_ENDPOINTS, hasPods };
     this.#bySlice.set(slice, count);
     return count;
   }

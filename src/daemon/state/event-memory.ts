@@ -9,14 +9,14 @@ import type { EventsDocument } from '../types.ts';
  * A bounded buffer of recent log events, regardless of log level, for `lbctl events` and the status page. The oldest event is dropped
  * first. Debug events have a smaller quota, because any machine can cause them by connecting to a port.
  */
-export const EVENTS_MAX = 4_096;
-export const BYTES_MAX = 2 << 20;
-export const DEBUG_MAX = 512;
-const TEXT_MAX = 2_000;
+export const MAX_EVENTS = 4_096;
+export const MAX_BYTES = 2 << 20;
+export const MAX_DEBUG_EVENTS = 512;
+const MAX_TEXT_LENGTH = 2_000;
 /** A failover of a thousand VIPs logs thousands of events at once. They are queued, and this many are formatted per event loop turn. */
 export const EVENTS_PER_TURN = 64;
 /** If more events are queued, the oldest are formatted synchronously. Enough for a failover of 10,000 VIPs. */
-export const WAITING_MAX = 20_000;
+export const MAX_QUEUED_EVENTS = 20_000;
 
 /** Memory overhead of an event, of each of its lists, and of each string. Measured with Node 26. */
 const EVENT_BYTES = 250;
@@ -24,13 +24,13 @@ const LIST_BYTES = 32;
 const TEXT_BYTES = 24;
 
 type Severity = EventsDocument['events'][number]['severity'];
-type Remembered = EventGroup & { readonly id: number; readonly severity: Severity; bytes: number };
+type StoredEvent = EventGroup & { readonly id: number; readonly severity: Severity; bytes: number };
 
 export type LatestEvent = Pick<EventsDocument['events'][number], 'id' | 'agoMs' | 'severity' | 'text'>;
 
 type Fields = Readonly<Record<string, unknown>>;
 
-type Waiting = {
+type QueuedEvent = {
   readonly severity: Severity;
   readonly event: string;
   readonly fields: Fields;
@@ -40,22 +40,22 @@ type Waiting = {
 
 export class EventMemory {
   readonly #now: () => Instant;
-  readonly #start: string;
-  readonly #beganAt: Instant;
-  #waiting: Waiting[] = [];
-  #turn: NodeJS.Immediate | undefined;
-  #events: Remembered[] = [];
+  readonly #runId: string;
+  readonly #startedAt: Instant;
+  #queue: QueuedEvent[] = [];
+  #immediate: NodeJS.Immediate | undefined;
+  #events: StoredEvent[] = [];
   /** The last event of each name. Later events that differ only in their address are merged into it. */
-  readonly #open = new Map<string, Remembered>();
-  #last = 0;
+  readonly #mergeTargets = new Map<string, StoredEvent>();
+  #lastId = 0;
   #bytes = 0;
-  #debug = 0;
+  #debugCount = 0;
 
   /** `start` is an ID that is unique to this run of lbd. */
   constructor(now: () => Instant, start: string) {
     this.#now = now;
-    this.#beganAt = now();
-    this.#start = start;
+    this.#startedAt = now();
+    this.#runId = start;
   }
 
   add(
@@ -67,57 +67,57 @@ export class EventMemory {
     const { agoMs } = fields;
     const atMs = this.#now() - (typeof agoMs === 'number' ? agoMs : 0);
     const severity = level === 'warn' ? 'warning' : level;
-    if (this.#waiting.length >= WAITING_MAX) this.#takeIn(EVENTS_PER_TURN);
-    this.#waiting.push({ severity, event, fields, subjects, atMs });
-    this.#turn ??= setImmediate(() => this.#takeTurn());
+    if (this.#queue.length >= MAX_QUEUED_EVENTS) this.#processQueue(EVENTS_PER_TURN);
+    this.#queue.push({ severity, event, fields, subjects, atMs });
+    this.#immediate ??= setImmediate(() => this.#processBatch());
   }
 
-  #takeTurn(): void {
-    this.#takeIn(EVENTS_PER_TURN);
-    this.#turn = this.#waiting.length > 0 ? setImmediate(() => this.#takeTurn()) : undefined;
+  #processBatch(): void {
+    this.#processQueue(EVENTS_PER_TURN);
+    this.#immediate = this.#queue.length > 0 ? setImmediate(() => this.#processBatch()) : undefined;
   }
 
-  #takeIn(count: number): void {
-    for (const waiting of this.#waiting.splice(0, count)) this.#remember(waiting);
+  #processQueue(count: number): void {
+    for (const queued of this.#queue.splice(0, count)) this.#store(queued);
   }
 
-  #remember({ severity, event, fields, subjects, atMs }: Waiting): void {
-    const text = sentenceOf(event, fields).slice(0, TEXT_MAX);
+  #store({ severity, event, fields, subjects, atMs }: QueuedEvent): void {
+    const text = sentenceOf(event, fields).slice(0, MAX_TEXT_LENGTH);
     const group = newGroup(event, severity, atMs, text, subjects);
-    const open = this.#open.get(event);
-    if (open !== undefined && tryMerge(open, group)) {
-      const more = bytesOf(subjects);
-      open.bytes += more;
-      this.#bytes += more;
+    const mergeTarget = this.#mergeTargets.get(event);
+    if (mergeTarget !== undefined && tryMerge(mergeTarget, group)) {
+      const addedBytes = bytesOf(subjects);
+      mergeTarget.bytes += addedBytes;
+      this.#bytes += addedBytes;
     } else
-      this.#keep({
+      this.#append({
         ...group,
         severity,
-        id: this.#last + 1,
+        id: this.#lastId + 1,
         bytes: EVENT_BYTES + text.length + bytesOf(subjects),
       });
-    while (this.#events.length > EVENTS_MAX || this.#bytes > BYTES_MAX) this.#forget(0);
+    while (this.#events.length > MAX_EVENTS || this.#bytes > MAX_BYTES) this.#evict(0);
   }
 
-  #keep(event: Remembered): void {
-    this.#last = event.id;
+  #append(event: StoredEvent): void {
+    this.#lastId = event.id;
     this.#events.push(event);
-    this.#open.set(event.event, event);
+    this.#mergeTargets.set(event.event, event);
     this.#bytes += event.bytes;
-    if (event.severity === 'debug' && ++this.#debug > DEBUG_MAX) {
-      this.#forget(this.#events.findIndex((each) => each.severity === 'debug'));
+    if (event.severity === 'debug' && ++this.#debugCount > MAX_DEBUG_EVENTS) {
+      this.#evict(this.#events.findIndex((each) => each.severity === 'debug'));
     }
   }
 
   /** The events after `afterId`, oldest first. A non-empty `about` selects events by address, Service or host. */
   document(host: string, afterId: number, about: readonly string[] = []): EventsDocument {
-    this.#takeIn(this.#waiting.length);
+    this.#processQueue(this.#queue.length);
     const now = this.#now();
     // Readers poll only for later IDs, so they would miss addresses merged into an event that they have read.
-    this.#open.clear();
-    const known =
+    this.#mergeTargets.clear();
+    const matching =
       about.length === 0 ? this.#events : eventsAbout(about, this.#events, ({ subjects }) => subjects);
-    const events = known
+    const events = matching
       .filter(({ id }) => id > afterId)
       .map((group) => {
         const { id, atMs, severity, event, subjects } = group;
@@ -132,14 +132,14 @@ export class EventMemory {
       })
       // Sort by time, because VIP moves are logged a moment after they happen.
       .sort((left, right) => right.agoMs - left.agoMs);
-    const forgotten = this.#last - this.#events.length;
-    const reachesMs = Math.round(now - (forgotten > 0 ? (this.#events[0]?.atMs ?? now) : this.#beganAt));
-    return { version: 1, host, start: this.#start, next: this.#last, forgotten, reachesMs, events };
+    const forgotten = this.#lastId - this.#events.length;
+    const reachesMs = Math.round(now - (forgotten > 0 ? (this.#events[0]?.atMs ?? now) : this.#startedAt));
+    return { version: 1, host, start: this.#runId, next: this.#lastId, forgotten, reachesMs, events };
   }
 
   /** The last events with these names, the newest first. */
-  latest(names: ReadonlySet<string>, most: number): readonly LatestEvent[] {
-    this.#takeIn(this.#waiting.length);
+  latest(names: ReadonlySet<string>, maxCount: number): readonly LatestEvent[] {
+    this.#processQueue(this.#queue.length);
     const now = this.#now();
     return this.#events
       .filter(({ event }) => names.has(event))
@@ -148,15 +148,15 @@ export class EventMemory {
         return { id, agoMs: Math.round(now - atMs), severity, text: groupText(group, []) };
       })
       .sort((left, right) => left.agoMs - right.agoMs)
-      .slice(0, most);
+      .slice(0, maxCount);
   }
 
-  #forget(index: number): void {
+  #evict(index: number): void {
     const [event] = index === 0 ? [this.#events.shift()] : this.#events.splice(index, 1);
     if (event === undefined) return;
-    if (this.#open.get(event.event) === event) this.#open.delete(event.event);
+    if (this.#mergeTargets.get(event.event) === event) this.#mergeTargets.delete(event.event);
     this.#bytes -= event.bytes;
-    if (event.severity === 'debug') this.#debug -= 1;
+    if (event.severity === 'debug') this.#debugCount -= 1;
   }
 }
 

@@ -21,7 +21,7 @@ export class GossipStatistics {
     refuted: 0,
   };
   /** Failures of neighbours that this host has detected, by cause. */
-  readonly verdicts: Record<Silence['why'] | Refusal, number> = {
+  readonly failureReports: Record<Silence['why'] | Refusal, number> = {
     silent: 0,
     'process-gone': 0,
     restarting: 0,
@@ -30,7 +30,7 @@ export class GossipStatistics {
     refused: 0,
   };
   /** VIPs that this host has acquired, by kind of acquisition. */
-  readonly taken: Record<Acquisition['kind'], number> = {
+  readonly acquisitions: Record<Acquisition['kind'], number> = {
     first: 0,
     return: 0,
     'hand-over': 0,
@@ -70,7 +70,7 @@ export class GossipStatistics {
         break;
       }
       case 'verdict':
-        this.verdicts[refusal ?? report.silence.why] += 1;
+        this.failureReports[refusal ?? report.silence.why] += 1;
         break;
       case 'udp-lost':
         this.udpLosses += 1;
@@ -106,15 +106,15 @@ export class GossipStatistics {
   }
 
   /** Counts a VIP that this host has acquired. */
-  took(how: Acquisition['kind']): void {
-    this.taken[how] += 1;
+  countAcquisition(kind: Acquisition['kind']): void {
+    this.acquisitions[kind] += 1;
   }
 
   /** The name that two hosts both use, and their endpoints, if the conflict was reported recently. */
   nameConflict(now: Instant): Pick<ElectionStatus, 'nameConflict' | 'conflictingName'> {
-    const known = this.#nameConflict;
-    if (known === undefined || now >= after(known.at, NAME_CONFLICT_SHOWN_MS))
+    const conflict = this.#nameConflict;
+    if (conflict === undefined || now >= after(conflict.at, NAME_CONFLICT_SHOWN_MS))
       return { nameConflict: undefined };
-    return { nameConflict: known.endpoints, conflictingName: known.name };
+    return { nameConflict: conflict.endpoints, conflictingName: conflict.name };
   }
 }

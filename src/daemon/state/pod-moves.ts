@@ -16,14 +16,14 @@ export const PROBE_EVERY_MS = 100;
 /** Nodes with terminating endpoints stay eligible this long after a new node forwards, because that node also waits for a probe. */
 export const OVERLAP_MS = 250;
 /** The longest wait for a kube-proxy that reports that it is not ready. */
-export const NOT_READY_MAX_MS = 10_000;
+export const MAX_NOT_READY_MS = 10_000;
 /** The longest wait without a response, as behind a firewall. By default kube-proxy syncs within a second (`minSyncPeriod`). */
-export const UNANSWERED_MAX_MS = 2_000;
+export const MAX_UNANSWERED_MS = 2_000;
 /** How many new nodes this host probes concurrently. Further nodes become eligible without waiting. */
-export const ARRIVALS_MAX = 32;
-export const ARRIVALS_PER_NAMESPACE_MAX = 16;
+export const MAX_ARRIVALS = 32;
+export const MAX_ARRIVALS_PER_NAMESPACE = 16;
 /** If a Service has ready endpoints on more nodes than this, each host probes only its own kube-proxy. */
-export const PROBED_NODES_MAX = 16;
+export const MAX_PROBED_NODES = 16;
 
 /** The nodes with endpoints of a Service in one IP family. `terminating` counts only endpoints that still serve. */
 export type EndpointNodes = {
@@ -32,13 +32,13 @@ export type EndpointNodes = {
 };
 
 /** The nodes that may have a VIP. */
-export type Usable = {
+export type UsableNodes = {
   readonly nodes: ReadonlySet<string>;
   /** True if terminating endpoints count and this host's node has no ready endpoint. */
   readonly isLastResort: boolean;
 };
 
-export type LocalVip = {
+export type LocalPolicyVip = {
   readonly ip: Ip;
   readonly service: ServiceKey;
   readonly port: number | undefined;
@@ -60,21 +60,21 @@ type Arrival = {
   probeAt: Instant;
 };
 
-type Tracked = {
+type TrackedVip = {
   /** The nodes that `usable()` last returned. */
   readonly nodes: ReadonlySet<string>;
   /** Whether there are both ready and terminating endpoints. */
   readonly isMoving: boolean;
   readonly arriving: ReadonlyMap<string, Probe>;
   /** The end of each new node's `OVERLAP_MS`; NEVER for a node that does not forward yet. */
-  readonly recent: ReadonlyMap<string, Instant>;
+  readonly overlapEnds: ReadonlyMap<string, Instant>;
 };
 
 export class PodMoves {
   readonly #self: string;
   /** By VIP and Service. Bounded by the VIPs of the last reconciliation. */
-  readonly #tracked = new Map<string, Tracked>();
-  readonly #seen = new Set<string>();
+  readonly #tracked = new Map<string, TrackedVip>();
+  readonly #seenKeys = new Set<string>();
   readonly #arrivals = new Map<Probe, Arrival>();
   #overlapEndsAt: Instant = NEVER;
 
@@ -84,26 +84,33 @@ export class PodMoves {
   }
 
   /** The nodes that may have the VIP. Call for each VIP of each `Local` Service in a reconciliation, then call `forgetOthers()`. */
-  usable(vip: LocalVip, { ready, terminating }: EndpointNodes, now: Instant): Usable {
+  usable(vip: LocalPolicyVip, { ready, terminating }: EndpointNodes, now: Instant): UsableNodes {
     const key = `${vip.ip} ${vip.service}`;
-    const before = this.#tracked.get(key);
-    this.#seen.add(key);
-    const arriving = this.#arriving(vip, { ready, terminating }, before, now);
-    const recent = new Map<string, Instant>();
+    const previous = this.#tracked.get(key);
+    this.#seenKeys.add(key);
+    const arriving = this.#arrivingNodes(vip, { ready, terminating }, previous, now);
+    const overlapEnds = new Map<string, Instant>();
     for (const node of ready) {
       const isWaiting = arriving.has(node) || (terminating.size > 0 && vip.isRefusedBy(node));
-      const known = before?.nodes.has(node) === false ? NEVER : (before?.recent.get(node) ?? now);
-      const endsAt = isWaiting ? NEVER : known === NEVER ? after(now, OVERLAP_MS) : known;
-      if (now < endsAt) recent.set(node, endsAt);
+      const previousEnd =
+        previous?.nodes.has(node) === false ? NEVER : (previous?.overlapEnds.get(node) ?? now);
+      const endsAt = isWaiting ? NEVER : previousEnd === NEVER ? after(now, OVERLAP_MS) : previousEnd;
+      if (now < endsAt) overlapEnds.set(node, endsAt);
     }
-    const keepsOld = terminating.size > 0 && recent.size === ready.size;
-    if (keepsOld) for (const at of recent.values()) this.#overlapEndsAt = earliest(this.#overlapEndsAt, at);
+    const keepsOldNodes = terminating.size > 0 && overlapEnds.size === ready.size;
+    if (keepsOldNodes)
+      for (const at of overlapEnds.values()) this.#overlapEndsAt = earliest(this.#overlapEndsAt, at);
     // A layer 2 VIP arrives only when its owner hands it over. If the owner has stopped waiting, this host must not decline it.
     const waiting = new Set(arriving.keys().filter((node) => vip.isRouted || node !== this.#self));
     const admitted = waiting.size === 0 ? ready : ready.difference(waiting);
-    const nodes = keepsOld ? admitted.union(terminating) : admitted;
-    this.#tracked.set(key, { nodes, isMoving: ready.size > 0 && terminating.size > 0, arriving, recent });
-    return { nodes, isLastResort: keepsOld && !ready.has(this.#self) };
+    const nodes = keepsOldNodes ? admitted.union(terminating) : admitted;
+    this.#tracked.set(key, {
+      nodes,
+      isMoving: ready.size > 0 && terminating.size > 0,
+      arriving,
+      overlapEnds,
+    });
+    return { nodes, isLastResort: keepsOldNodes && !ready.has(this.#self) };
   }
 
   /** Whether a result of `usable()` depends on `isRefusedBy`. */
@@ -115,10 +122,10 @@ export class PodMoves {
   forgetOthers(): void {
     const awaited = new Set<Probe>();
     for (const [key, { arriving }] of this.#tracked)
-      if (this.#seen.has(key)) for (const probe of arriving.values()) awaited.add(probe);
+      if (this.#seenKeys.has(key)) for (const probe of arriving.values()) awaited.add(probe);
       else this.#tracked.delete(key);
     for (const probe of this.#arrivals.keys()) if (!awaited.has(probe)) this.#arrivals.delete(probe);
-    this.#seen.clear();
+    this.#seenKeys.clear();
   }
 
   /** Returns the probes to send now, and whether the results of `usable()` have changed. Call `recordResult()` for each probe. */
@@ -139,11 +146,11 @@ export class PodMoves {
   }
 
   /** Records the result of a probe. Call `advance()` afterwards. */
-  answered(probe: Probe, result: ProbeResult, now: Instant): void {
+  recordResult(probe: Probe, result: ProbeResult, now: Instant): void {
     const arrival = this.#arrivals.get(probe);
     if (arrival === undefined) return;
     arrival.probeAt = after(now, PROBE_EVERY_MS);
-    if (result === 'not-ready') arrival.endsAt = after(arrival.since, NOT_READY_MAX_MS);
+    if (result === 'not-ready') arrival.endsAt = after(arrival.since, MAX_NOT_READY_MS);
     else if (result !== 'unanswered') arrival.endsAt = now;
   }
 
@@ -153,35 +160,35 @@ export class PodMoves {
     return at;
   }
 
-  #arriving(
-    vip: LocalVip,
+  #arrivingNodes(
+    vip: LocalPolicyVip,
     { ready, terminating }: EndpointNodes,
-    before: Tracked | undefined,
+    previous: TrackedVip | undefined,
     now: Instant,
   ): ReadonlyMap<string, Probe> {
     const arriving = new Map<string, Probe>();
-    if (before === undefined || !(ready.has(this.#self) || terminating.has(this.#self))) return arriving;
+    if (previous === undefined || !(ready.has(this.#self) || terminating.has(this.#self))) return arriving;
     const isNew = (node: string): boolean => {
-      const probe = before.arriving.get(node);
-      return probe === undefined ? !before.nodes.has(node) : this.#arrivals.has(probe);
+      const probe = previous.arriving.get(node);
+      return probe === undefined ? !previous.nodes.has(node) : this.#arrivals.has(probe);
     };
     const added = [...ready].filter(isNew);
     if (added.length === ready.size && terminating.size === 0) return arriving;
     for (const node of added) {
-      if (node !== this.#self && ready.size > PROBED_NODES_MAX) continue;
-      const probe = before.arriving.get(node) ?? this.#begin(vip, node, now);
+      if (node !== this.#self && ready.size > MAX_PROBED_NODES) continue;
+      const probe = previous.arriving.get(node) ?? this.#startArrival(vip, node, now);
       if (probe !== undefined) arriving.set(node, probe);
     }
     return arriving;
   }
 
-  #begin({ ip, service, port }: LocalVip, node: string, now: Instant): Probe | undefined {
-    if (port === undefined || this.#arrivals.size >= ARRIVALS_MAX) return undefined;
+  #startArrival({ ip, service, port }: LocalPolicyVip, node: string, now: Instant): Probe | undefined {
+    if (port === undefined || this.#arrivals.size >= MAX_ARRIVALS) return undefined;
     const namespace = service.slice(0, service.indexOf('/'));
-    const others = [...this.#arrivals.values()].filter((other) => other.namespace === namespace);
-    if (others.length >= ARRIVALS_PER_NAMESPACE_MAX) return undefined;
+    const inNamespace = [...this.#arrivals.values()].filter((other) => other.namespace === namespace);
+    if (inNamespace.length >= MAX_ARRIVALS_PER_NAMESPACE) return undefined;
     const probe = { node, port, vip: ip };
-    this.#arrivals.set(probe, { namespace, since: now, endsAt: after(now, UNANSWERED_MAX_MS), probeAt: now });
+    this.#arrivals.set(probe, { namespace, since: now, endsAt: after(now, MAX_UNANSWERED_MS), probeAt: now });
     return probe;
   }
 }

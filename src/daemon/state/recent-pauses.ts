@@ -5,15 +5,15 @@ export const RECENT_MS = 10_000;
 /** A smaller total is not reported: busy hosts have short pauses all the time, and those cause no timeouts. */
 export const NOTABLE_MS = 500;
 /** On overflow, the oldest pause is dropped. This many pauses already add up to more than `NOTABLE_MS`. */
-const PAUSES_MAX = 256;
+const MAX_PAUSES = 256;
 
 /** Sums up how long this process was paused recently. A paused host misses replies, which looks like a fault of the network. */
 export class RecentPauses {
   readonly #pauses: { readonly from: number; readonly until: Instant }[] = [];
 
   /** Records a pause that ended at `now`, as measured by this host's clock. Overlapping pauses count once. */
-  add(forMs: number, now: Instant): void {
-    let from = now - forMs;
+  add(durationMs: number, now: Instant): void {
+    let from = now - durationMs;
     for (
       let last = this.#pauses.at(-1);
       last !== undefined && last.until > from;
@@ -22,7 +22,7 @@ export class RecentPauses {
       from = Math.min(from, last.from);
       this.#pauses.pop();
     }
-    if (this.#pauses.push({ from, until: now }) > PAUSES_MAX) this.#pauses.shift();
+    if (this.#pauses.push({ from, until: now }) > MAX_PAUSES) this.#pauses.shift();
   }
 
   /** The total of the pauses that ended within `RECENT_MS`; undefined if it is below `NOTABLE_MS`. */

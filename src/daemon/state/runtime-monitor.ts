@@ -22,7 +22,7 @@ type Lag = { readonly p99: number; readonly max: number };
 export class RuntimeMonitor {
   readonly #histogram = monitorEventLoopDelay({ resolution: RESOLUTION_MS });
   readonly #startedAtSeconds = (Date.now() - process.uptime() * 1000) / 1000;
-  #before: Lag = { p99: 0, max: 0 };
+  #previousLag: Lag = { p99: 0, max: 0 };
   #windowStartMs = performance.now();
 
   constructor() {
@@ -36,11 +36,11 @@ export class RuntimeMonitor {
       residentBytes: process.memoryUsage.rss(),
       cpuSeconds: (user + system) / 1e6,
       startedAtSeconds: this.#startedAtSeconds,
-      lagP99Seconds: Math.max(lag.p99, this.#before.p99),
-      lagMaxSeconds: Math.max(lag.max, this.#before.max),
+      lagP99Seconds: Math.max(lag.p99, this.#previousLag.p99),
+      lagMaxSeconds: Math.max(lag.max, this.#previousLag.max),
     };
     if (performance.now() - this.#windowStartMs > WINDOW_MS) {
-      this.#before = lag;
+      this.#previousLag = lag;
       this.#windowStartMs = performance.now();
       this.#histogram.reset();
     }
@@ -55,7 +55,7 @@ export class RuntimeMonitor {
   #lag(): Lag {
     if (this.#histogram.count === 0) return { p99: 0, max: 0 };
     const intervalSeconds = RESOLUTION_MS / 1000;
-    const beyond = (ns: number): number => Math.max(0, ns / NS_PER_S - intervalSeconds);
-    return { p99: beyond(this.#histogram.percentile(99)), max: beyond(this.#histogram.max) };
+    const toLagSeconds = (ns: number): number => Math.max(0, ns / NS_PER_S - intervalSeconds);
+    return { p99: toLagSeconds(this.#histogram.percentile(99)), max: toLagSeconds(this.#histogram.max) };
   }
 }

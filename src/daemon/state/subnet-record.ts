@@ -7,20 +7,20 @@ import { converted, validItems } from '../../lib/state-schemas.ts';
 import type { Instant } from '../../lib/time.ts';
 import { recordText, type StateDocument, StateRecord } from '../../sys/files/state-record.ts';
 import { StoredTimes } from '../../sys/files/stored-times.ts';
-import type { RememberedForwarding } from './boot/forwarding-watch.ts';
+import type { SavedForwarding } from './boot/forwarding-watch.ts';
 
 /**
  * Persists the subnets of all members, and the NICs that carried VIPs. After a boot, lbd may load cached Services before the NICs
  * have addresses. Without this file, it could mistake another host's layer 2 VIP for a routed VIP.
  */
-export type Remembered = {
+export type SavedNetwork = {
   readonly subnets: readonly RememberedSubnet[];
   /** The names of the NICs that carried VIPs. */
   readonly nics: readonly string[];
   /** The NICs that were selected for VIPs by the default route; absent in the file of an older lbd. */
   readonly chosen?: NicChoice;
   /** Whether this host has kube-proxy, and in which boot it could forward traffic or was still waiting to. */
-  readonly forwarding?: RememberedForwarding;
+  readonly forwarding?: SavedForwarding;
   /** The name of lbd's link (kube-lb0), which routing daemons may refer to; undefined until the link has existed. */
   readonly link?: string | undefined;
 };
@@ -28,11 +28,11 @@ export type Remembered = {
 type InstantOf = ReturnType<StoredTimes['reader']>;
 
 /** Far more than lbd ever writes. */
-const FILE_BYTES_MAX = 1 << 20;
-const SUBNETS_MAX = 4_096;
-const NICS_MAX = 256;
+const MAX_FILE_BYTES = 1 << 20;
+const MAX_SUBNETS = 4_096;
+const MAX_NICS = 256;
 const NIC_NAME = /^[^\s/]{1,15}$/;
-const NOTHING: Remembered = { subnets: [], nics: [] };
+const EMPTY_STATE: SavedNetwork = { subnets: [], nics: [] };
 
 export type SubnetRecordOptions = {
   readonly directory: string;
@@ -43,7 +43,7 @@ export type SubnetRecordOptions = {
 export class SubnetRecord {
   readonly #record: StateRecord<StateDocument>;
   readonly #times: StoredTimes;
-  #saved = '';
+  #savedJson = '';
   #text = '';
 
   constructor({ directory, logger, times = new StoredTimes() }: SubnetRecordOptions) {
@@ -51,7 +51,7 @@ export class SubnetRecord {
     this.#record = new StateRecord({
       directory,
       name: 'subnets',
-      maxBytes: FILE_BYTES_MAX,
+      maxBytes: MAX_FILE_BYTES,
       read: (document) => document,
       text: () => this.#text,
       isWrittenAtOnce: true,
@@ -60,37 +60,40 @@ export class SubnetRecord {
   }
 
   /** The state that the previous run saved; empty if there is no usable file. */
-  load(now: Instant): Remembered {
+  load(now: Instant): SavedNetwork {
     const document = this.#record.load();
-    return document === undefined ? NOTHING : parse(document, this.#times.reader(document['clock'], now));
+    return document === undefined ? EMPTY_STATE : parse(document, this.#times.reader(document['clock'], now));
   }
 
   /** Writes the record if it changed. */
-  save(remembered: Remembered, now: Instant): void {
-    const key = JSON.stringify(remembered);
-    if (key === this.#saved && !this.#times.hasJumped(now)) return;
-    this.#saved = key;
-    this.#text = textOf(remembered, this.#times.writer(now));
+  save(state: SavedNetwork, now: Instant): void {
+    const key = JSON.stringify(state);
+    if (key === this.#savedJson && !this.#times.hasJumped(now)) return;
+    this.#savedJson = key;
+    this.#text = serialize(state, this.#times.writer(now));
     this.#record.changed();
   }
 }
 
-function textOf(
-  { subnets, nics, chosen, forwarding, link }: Remembered,
+function serialize(
+  { subnets, nics, chosen, forwarding, link }: SavedNetwork,
   { clock, wallOf }: ReturnType<StoredTimes['writer']>,
 ): string {
-  const entries = subnets.slice(-SUBNETS_MAX).map(({ subnet, goneAt }) => {
+  const entries = subnets.slice(-MAX_SUBNETS).map(({ subnet, goneAt }) => {
     return [formatPrefix(subnet), goneAt === undefined ? null : wallOf(goneAt)];
   });
-  return recordText({ clock, subnets: entries, nics: nics.slice(0, NICS_MAX), chosen, forwarding, link });
+  return recordText({ clock, subnets: entries, nics: nics.slice(0, MAX_NICS), chosen, forwarding, link });
 }
 
 /** Skips invalid entries. */
-function parse({ subnets, nics, chosen, forwarding, link }: StateDocument, instantOf: InstantOf): Remembered {
+function parse(
+  { subnets, nics, chosen, forwarding, link }: StateDocument,
+  instantOf: InstantOf,
+): SavedNetwork {
   return {
-    subnets: validItems(SUBNET, SUBNETS_MAX, subnets).map(([subnet, wall]) => ({
+    subnets: validItems(SUBNET_SCHEMA, MAX_SUBNETS, subnets).map(([subnet, wallClockMs]) => ({
       subnet,
-      goneAt: typeof wall === 'number' ? instantOf(wall) : undefined,
+      goneAt: typeof wallClockMs === 'number' ? instantOf(wallClockMs) : undefined,
     })),
     nics: nicsOf(nics),
     ...(isObject(chosen) ? { chosen: { v4: nicsOf(chosen['v4']), v6: nicsOf(chosen['v6']) } } : {}),
@@ -99,23 +102,23 @@ function parse({ subnets, nics, chosen, forwarding, link }: StateDocument, insta
   };
 }
 
-const PREFIX = converted(z.string(), (text) => {
+const PREFIX_SCHEMA = converted(z.string(), (text) => {
   const parsed = parsePrefix(text);
   return parsed.ok ? parsed.value : undefined;
 });
-const SUBNET = z.tuple([PREFIX], z.unknown());
-const NIC = z.string().check(z.regex(NIC_NAME));
+const SUBNET_SCHEMA = z.tuple([PREFIX_SCHEMA], z.unknown());
+const NIC_SCHEMA = z.string().check(z.regex(NIC_NAME));
 
 function nicsOf(stored: unknown): readonly string[] {
-  return validItems(NIC, NICS_MAX, stored);
+  return validItems(NIC_SCHEMA, MAX_NICS, stored);
 }
 
-const WAITING = z.object({ boot: z.string(), sinceMs: z.number() });
+const WAITING_SCHEMA = z.object({ boot: z.string(), sinceMs: z.number() });
 
-function forwardingOf({ boot, hasProxy, waiting }: StateDocument): RememberedForwarding {
-  const { data } = WAITING.safeParse(waiting);
-  const known = { boot: typeof boot === 'string' ? boot : undefined, hasProxy: hasProxy === true };
-  return data === undefined ? known : { ...known, waiting: data };
+function forwardingOf({ boot, hasProxy, waiting }: StateDocument): SavedForwarding {
+  const { data } = WAITING_SCHEMA.safeParse(waiting);
+  const common = { boot: typeof boot === 'string' ? boot : undefined, hasProxy: hasProxy === true };
+  return data === undefined ? common : { ...common, waiting: data };
 }
 
 function isObject(value: unknown): value is StateDocument {

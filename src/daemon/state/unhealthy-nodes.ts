@@ -15,7 +15,7 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 
 export const CONFIRM_MS = 30_000;
 /** At this limit, a new Node replaces a deleted Node that no host refers to. If there is none, the new Node is not remembered. */
-export const REMEMBERED_MAX = 4_096;
+export const MAX_REMEMBERED_NODES = 4_096;
 
 export type NodeView = {
   readonly nodes: ReadonlyMap<NodeName, Node>;
@@ -24,67 +24,67 @@ export type NodeView = {
   /** Recreated Nodes that still lack their former labels. They stay unhealthy, so that VIPs do not return because of stale labels. */
   readonly unlabelled?: ReadonlySet<string>;
   /** Since when `nodes` has been continuously up to date; undefined while it may be stale. */
-  readonly steadySince: Instant | undefined;
+  readonly syncedSince: Instant | undefined;
   /** Whether a Node that is not ready counts as unhealthy. */
   readonly excludeNotReady: boolean;
 };
 
 /** A Node as it is saved in the state directory. */
-export type RememberedNode = { readonly name: string; readonly isDeleted: boolean };
+export type SavedNode = { readonly name: string; readonly isDeleted: boolean };
 
-type Trouble = { readonly reason: string; readonly since: Instant; readonly isConfirmed: boolean };
+type NodeFault = { readonly reason: string; readonly since: Instant; readonly isConfirmed: boolean };
 
 export const DELETED = 'was deleted';
 
-export class YieldingNodes {
+export class UnhealthyNodes {
   /** Each host's Node that lbd has seen, with its fault, or undefined if it is healthy. */
-  readonly #known = new Map<string, Trouble | undefined>();
+  readonly #faults = new Map<string, NodeFault | undefined>();
   #revision = 0;
 
-  constructor(restored: readonly RememberedNode[], now: Instant) {
-    for (const { name, isDeleted } of restored.slice(0, REMEMBERED_MAX))
-      this.#known.set(name, isDeleted ? { reason: DELETED, since: now, isConfirmed: true } : undefined);
+  constructor(restored: readonly SavedNode[], now: Instant) {
+    for (const { name, isDeleted } of restored.slice(0, MAX_REMEMBERED_NODES))
+      this.#faults.set(name, isDeleted ? { reason: DELETED, since: now, isConfirmed: true } : undefined);
   }
 
   update(view: NodeView, now: Instant): void {
-    const { nodes, hosts, steadySince } = view;
-    if (steadySince === undefined) {
+    const { nodes, hosts, syncedSince } = view;
+    if (syncedSince === undefined) {
       // Restart the confirmation timers, so that `deadline()` stays set: no other event may show that the API server is back.
-      for (const [name, trouble] of this.#known)
-        if (trouble?.isConfirmed === false) this.#known.set(name, { ...trouble, since: now });
+      for (const [name, fault] of this.#faults)
+        if (fault?.isConfirmed === false) this.#faults.set(name, { ...fault, since: now });
       return;
     }
     for (const name of hosts) if (nodes.has(name as NodeName)) this.#remember(name, hosts);
     const mayBeUnready = view.excludeNotReady && !isMostUnready(nodes);
     const isGone = (name: string) => !nodes.has(name as NodeName);
-    const hasNewDeletion = [...this.#known].some(
-      ([name, trouble]) => isGone(name) && trouble?.reason !== DELETED,
+    const hasNewDeletion = [...this.#faults].some(
+      ([name, fault]) => isGone(name) && fault?.reason !== DELETED,
     );
-    for (const [name, known] of this.#known) {
-      if (isDeleted(known) && view.unlabelled?.has(name) === true) continue;
+    for (const [name, oldFault] of this.#faults) {
+      if (isDeleted(oldFault) && view.unlabelled?.has(name) === true) continue;
       const node = nodes.get(name as NodeName);
-      const beginsAnew = hasNewDeletion && isGone(name) && known?.isConfirmed !== true;
-      const before = beginsAnew ? undefined : known;
+      const restartsTimer = hasNewDeletion && isGone(name) && oldFault?.isConfirmed !== true;
+      const previous = restartsTimer ? undefined : oldFault;
       const reason = node === undefined ? DELETED : mayBeUnready ? whyUnready(node) : undefined;
-      const trouble = reason === undefined ? undefined : troubleOf(reason, before, steadySince, now);
-      if (isDeleted(trouble) !== isDeleted(known)) this.#revision += 1;
-      this.#known.set(name, trouble);
+      const fault = reason === undefined ? undefined : nextFault(reason, previous, syncedSince, now);
+      if (isDeleted(fault) !== isDeleted(oldFault)) this.#revision += 1;
+      this.#faults.set(name, fault);
     }
   }
 
   /** The Nodes that are confirmed as unhealthy, each with its reason. */
-  yielding(): ReadonlyMap<string, string> {
-    const found = new Map<string, string>();
-    for (const [name, trouble] of this.#known) if (trouble?.isConfirmed) found.set(name, trouble.reason);
-    return found;
+  confirmed(): ReadonlyMap<string, string> {
+    const reasons = new Map<string, string>();
+    for (const [name, fault] of this.#faults) if (fault?.isConfirmed) reasons.set(name, fault.reason);
+    return reasons;
   }
 
   hasSeen(name: string): boolean {
-    return this.#known.has(name);
+    return this.#faults.has(name);
   }
 
-  remembered(): readonly RememberedNode[] {
-    return [...this.#known].map(([name, trouble]) => ({ name, isDeleted: isDeleted(trouble) }));
+  remembered(): readonly SavedNode[] {
+    return [...this.#faults].map(([name, fault]) => ({ name, isDeleted: isDeleted(fault) }));
   }
 
   /** Changes whenever the result of `remembered()` changes. */
@@ -94,34 +94,39 @@ export class YieldingNodes {
 
   /** When to call `update()` next, if nothing else happens. */
   deadline(): Instant {
-    let first: Instant = NEVER;
-    for (const trouble of this.#known.values())
-      if (trouble?.isConfirmed === false) first = earliest(first, after(trouble.since, CONFIRM_MS));
-    return first;
+    let deadline: Instant = NEVER;
+    for (const fault of this.#faults.values())
+      if (fault?.isConfirmed === false) deadline = earliest(deadline, after(fault.since, CONFIRM_MS));
+    return deadline;
   }
 
   #remember(name: string, hosts: ReadonlySet<string>): void {
-    if (this.#known.has(name)) return;
-    if (this.#known.size >= REMEMBERED_MAX) {
-      const spare = [...this.#known].find(
-        ([other, trouble]) => !hosts.has(other) && trouble?.reason === DELETED,
+    if (this.#faults.has(name)) return;
+    if (this.#faults.size >= MAX_REMEMBERED_NODES) {
+      const evictable = [...this.#faults].find(
+        ([other, fault]) => !hosts.has(other) && fault?.reason === DELETED,
       );
-      if (spare === undefined) return;
-      this.#known.delete(spare[0]);
+      if (evictable === undefined) return;
+      this.#faults.delete(evictable[0]);
     }
-    this.#known.set(name, undefined);
+    this.#faults.set(name, undefined);
     this.#revision += 1;
   }
 }
 
-function isDeleted(trouble: Trouble | undefined): boolean {
-  return trouble?.isConfirmed === true && trouble.reason === DELETED;
+function isDeleted(fault: NodeFault | undefined): boolean {
+  return fault?.isConfirmed === true && fault.reason === DELETED;
 }
 
 /** A new reason does not reset a confirmed fault, because the host has already handed its VIPs over. */
-function troubleOf(reason: string, before: Trouble | undefined, steadySince: Instant, now: Instant): Trouble {
-  if (before?.isConfirmed === true) return { ...before, reason };
-  const since = before === undefined ? now : (Math.max(before.since, steadySince) as Instant);
+function nextFault(
+  reason: string,
+  previous: NodeFault | undefined,
+  syncedSince: Instant,
+  now: Instant,
+): NodeFault {
+  if (previous?.isConfirmed === true) return { ...previous, reason };
+  const since = previous === undefined ? now : (Math.max(previous.since, syncedSince) as Instant);
   return { reason, since, isConfirmed: now >= after(since, CONFIRM_MS) };
 }
 

@@ -4,9 +4,9 @@ import type { Election } from '../../election/election.ts';
 import type { ChosenNics } from '../../iface/host/chosen-nics.ts';
 import { type HostView, strictArpNics, v4Subnets } from '../../iface/host/nic-selection.ts';
 import type { Rtnetlink } from '../../iface/io/netlink/rtnetlink.ts';
-import type { WireVerdict } from '../../iface/layer2/layer2-types.ts';
-import { isVirtualLink } from '../../iface/routed/routed-link.ts';
-import type { NeededAddress, PoolUsage } from '../../ipam/types.ts';
+import type { AddressAvailability } from '../../iface/layer2/layer2-types.ts';
+import { isRoutedLink } from '../../iface/routed/routed-link.ts';
+import type { PoolUsage, ProtectedAddress } from '../../ipam/types.ts';
 import {
   FAMILY_BITS,
   type Family,
@@ -21,7 +21,7 @@ import type { Logger } from '../../lib/log/logger.ts';
 import type { Instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
-import { AddressClassifier, type VirtualPlace } from './address-classifier.ts';
+import { AddressClassifier, type VipRoute } from './address-classifier.ts';
 import type { ForwardingWatch } from './boot/forwarding-watch.ts';
 import { ClassifierReadiness } from './classifier-readiness.ts';
 import { otherMembers } from './cluster-hosts.ts';
@@ -31,81 +31,81 @@ import { SubnetRecord } from './subnet-record.ts';
 const POLL_EVERY_S = 1;
 
 const NODES_UNKNOWN = 'it is not known yet whether Calico is in the cluster';
-const NEEDS_UNKNOWN = 'it is not known yet whether an address in its aggregate is in use elsewhere';
+const PROTECTED_UNKNOWN = 'it is not known yet whether an address in its aggregate is in use elsewhere';
 
-export type AddressPlacesOptions = {
+export type VipModesOptions = {
   readonly config: Config;
   readonly rtnetlink: Pick<Rtnetlink, 'observed'>;
   /** The host's NICs, subnets and own addresses. */
   readonly host: () => HostView;
   /** The NICs selected for VIPs. Restored from the previous run and saved for the next. */
   readonly chosenNics: ChosenNics;
-  readonly forwarding: Pick<ForwardingWatch, 'restore' | 'remembered' | 'isBooting'>;
+  readonly forwarding: Pick<ForwardingWatch, 'restore' | 'savedState' | 'isBooting'>;
   /** Undefined on a host without gossip. */
   readonly election: () => Election | undefined;
   readonly isDrained: () => boolean;
   /** Whether the host drains only because lbd is stopping. */
   readonly isStopping?: () => boolean;
   /** The aggregates for which this host has no routing rules, so that other machines in them would be unreachable. */
-  readonly lacking: () => readonly Prefix[];
+  readonly aggregatesWithoutRules: () => readonly Prefix[];
   readonly logger: Logger;
   /** Called when the set of routed VIPs may have changed. */
   readonly onChange: () => void;
 };
 
 /** The inputs for planning routed VIPs. */
-export type AddressKinds = {
+export type VipClassification = {
   readonly isDrained: boolean;
   readonly isStopping?: boolean;
   readonly isBooting: boolean;
   /** For each IP family, why it is too early to distinguish a routed VIP from another host's layer 2 VIP; undefined when it is not. */
-  readonly unsure: Readonly<Record<Family, string | undefined>>;
+  readonly whyNotReady: Readonly<Record<Family, string | undefined>>;
   /** The route of a routed VIP; undefined for a layer 2 VIP. */
-  readonly placeOf: (ip: Ip) => VirtualPlace | undefined;
+  readonly routeOf: (ip: Ip) => VipRoute | undefined;
 };
 
-export type KnownOfCluster = {
+export type ClusterKnowledge = {
   /** Whether EndpointSlices and Nodes are known. */
   readonly endpointsSynced: boolean;
   /** Whether the API server has listed all Services. */
   readonly isComplete: boolean;
-  readonly isServerAway?: boolean;
+  readonly isServerUnreachable?: boolean;
   /** Whether a Node shows that Calico runs in the cluster; undefined while lbd does not know the Nodes. */
   readonly hasCalico?: boolean | undefined;
   /** The protected addresses that no Service uses; undefined while they are not known. */
-  readonly needed?: readonly NeededAddress[] | undefined;
+  readonly protectedAddresses?: readonly ProtectedAddress[] | undefined;
   /** The VIPs that Services use. */
-  readonly served?: ReadonlySet<Ip>;
+  readonly usedVips?: ReadonlySet<Ip>;
 };
 
 /** Classifies VIPs as routed or layer 2, and persists the state needed for that: subnets, NICs and the name of lbd's link. */
-export class AddressPlaces {
-  readonly #options: AddressPlacesOptions;
+export class VipModes {
+  readonly #options: VipModesOptions;
   readonly #classifier = new AddressClassifier();
   readonly #record: SubnetRecord;
   readonly #readiness: ClassifierReadiness;
   /** Names of NICs that needed strict ARP in this run or an earlier one and have no IPv4 subnet now. */
-  #nicsWithout: ReadonlySet<string>;
+  #nicsWithoutSubnet: ReadonlySet<string>;
   #nicsInUse: readonly string[] = [];
   /** Names of the NICs that carried layer 2 VIPs in an earlier run, or shared a subnet with such a NIC. */
-  readonly nicsBefore: ReadonlySet<string>;
+  readonly previousNics: ReadonlySet<string>;
   /** The number of members before this run; undefined until the election exists. */
   #memberCount: number | undefined;
   readonly #stopPolling: () => void;
   /** A fingerprint of the members and of this host's readiness at the last reconciliation. */
-  #lastFacts = '';
+  #lastFingerprint = '';
   #pools: readonly PoolConfig[];
   /** The aggregates that the current plan does not use, because they have no routing rules. */
-  lacking: readonly Prefix[] = [];
+  aggregatesWithoutRules: readonly Prefix[] = [];
   /** Whether a Node shows that Calico runs in the cluster. */
   isCalicoNode = false;
   #linkName: string | undefined;
   /** Whether the API server has been unreachable at any time in this run. */
   #hadNoServer = false;
   /** Cached fingerprint of the other members, with the version of the member list. */
-  #members: { readonly version: number; readonly text: string } | undefined;
+  #membersCache: { readonly version: number; readonly text: string } | undefined;
 
-  constructor(options: AddressPlacesOptions) {
+  constructor(options: VipModesOptions) {
     this.#options = options;
     const { config, logger } = options;
     this.#pools = servingPools(config);
@@ -118,8 +118,8 @@ export class AddressPlaces {
     if (forwarding !== undefined) options.forwarding.restore(forwarding);
     this.#linkName = link;
     this.#classifier.restore(subnets, now);
-    this.nicsBefore = new Set(nics);
-    this.#nicsWithout = this.nicsBefore;
+    this.previousNics = new Set(nics);
+    this.#nicsWithoutSubnet = this.previousNics;
     this.#stopPolling = pollEvery(POLL_EVERY_S, () => this.#poll());
   }
 
@@ -129,16 +129,16 @@ export class AddressPlaces {
   }
 
   /** Call in each reconciliation, because the host, the members or the cluster may have changed. */
-  kinds({
+  classify({
     endpointsSynced,
     isComplete,
-    isServerAway,
+    isServerUnreachable,
     hasCalico,
-    needed,
-    served,
-  }: KnownOfCluster): AddressKinds {
+    protectedAddresses,
+    usedVips,
+  }: ClusterKnowledge): VipClassification {
     this.isCalicoNode = hasCalico === true;
-    this.#hadNoServer ||= isServerAway === true;
+    this.#hadNoServer ||= isServerUnreachable === true;
     // The API server is responding, so wait for the Nodes. A link created earlier could get a name that conflicts with Calico.
     const isNameUnsure =
       !endpointsSynced &&
@@ -147,21 +147,22 @@ export class AddressPlaces {
       this.linkName === undefined;
     const election = this.#options.election();
     const now = bootTimeMs();
-    const early = this.#unsure(election, now);
+    const readiness = this.#whyNotReady(election, now);
     const isAggregateUnsure =
-      needed === undefined && this.#pools.some(({ aggregate: { v4, v6 } }) => (v4 ?? v6) !== undefined);
-    const doubt = isNameUnsure ? NODES_UNKNOWN : isAggregateUnsure ? NEEDS_UNKNOWN : undefined;
-    const unsure = { v4: early.v4 ?? doubt, v6: early.v6 ?? doubt };
-    this.lacking = this.#options.lacking();
-    this.#lastFacts = this.#textOf(election, unsure);
-    this.#classifier.update(this.#options.host(), otherSubnets(election), now, needed, served);
+      protectedAddresses === undefined &&
+      this.#pools.some(({ aggregate: { v4, v6 } }) => (v4 ?? v6) !== undefined);
+    const blocker = isNameUnsure ? NODES_UNKNOWN : isAggregateUnsure ? PROTECTED_UNKNOWN : undefined;
+    const whyNotReady = { v4: readiness.v4 ?? blocker, v6: readiness.v6 ?? blocker };
+    this.aggregatesWithoutRules = this.#options.aggregatesWithoutRules();
+    this.#lastFingerprint = this.#fingerprint(election, whyNotReady);
+    this.#classifier.update(this.#options.host(), otherSubnets(election), now, protectedAddresses, usedVips);
     return {
       // Without gossip and API server, this host knows of no other host that could forward traffic in its place.
       isBooting: this.#options.forwarding.isBooting && (election !== undefined || !this.#hadNoServer),
       isDrained: this.#options.isDrained(),
       ...(this.#options.isStopping?.() === true && { isStopping: true }),
-      unsure,
-      placeOf: (ip) => this.#placeOf(ip),
+      whyNotReady,
+      routeOf: (ip) => this.#routeOf(ip),
     };
   }
 
@@ -182,7 +183,7 @@ export class AddressPlaces {
 
   /** The name of lbd's link, now or before the last boot. */
   get linkName(): string | undefined {
-    return this.#options.rtnetlink.observed().links.values().find(isVirtualLink)?.name ?? this.#linkName;
+    return this.#options.rtnetlink.observed().links.values().find(isRoutedLink)?.name ?? this.#linkName;
   }
 
   /** The pool in this host's configuration that contains `ip`. */
@@ -191,16 +192,16 @@ export class AddressPlaces {
   }
 
   /** Whether `ip` is outside the known subnets of all hosts. */
-  isVirtual(ip: Ip): boolean {
+  isRouted(ip: Ip): boolean {
     return this.#classifier.of(ip) !== undefined;
   }
 
   /** Blocks the allocation of an address that is reserved in its aggregate; undefined for any other. */
-  verdict(ip: Ip): WireVerdict | undefined {
+  availabilityOf(ip: Ip): AddressAvailability | undefined {
     // The first reconciliation gets here before the classifier's first update.
     if (!this.#classifier.knowsHost)
       this.#classifier.update(this.#options.host(), otherSubnets(this.#options.election()), bootTimeMs());
-    const reason = this.#classifier.of(ip)?.reserved;
+    const reason = this.#classifier.of(ip)?.reservedReason;
     return reason === undefined ? undefined : { kind: 'blocked', reason };
   }
 
@@ -208,7 +209,7 @@ export class AddressPlaces {
   withoutReserved(pools: readonly PoolUsage[]): readonly PoolUsage[] {
     return pools.map((pool) => ({
       ...pool,
-      blocked: pool.blocked.filter(({ ip }) => this.verdict(ip) === undefined),
+      blocked: pool.blocked.filter(({ ip }) => this.availabilityOf(ip) === undefined),
     }));
   }
 
@@ -219,32 +220,38 @@ export class AddressPlaces {
   /** Names of the NICs that need strict ARP now, or needed it before and have had no IPv4 address since the boot. */
   nicsToGuard(): readonly string[] {
     const host = this.#options.host();
-    const without = new Set(host.nics.filter((nic) => v4Subnets(nic).length === 0).map(({ name }) => name));
+    const withoutSubnet = new Set(
+      host.nics.filter((nic) => v4Subnets(nic).length === 0).map(({ name }) => name),
+    );
     const present = new Set(host.nics.map(({ name }) => name));
     this.#nicsInUse = strictArpNics(host).map(({ name }) => name);
-    const remembered = new Set([...this.#nicsWithout, ...this.#nicsInUse]);
-    this.#nicsWithout = new Set([...remembered].filter((name) => !present.has(name) || without.has(name)));
-    return [...this.#nicsInUse, ...[...this.#nicsWithout].filter((name) => present.has(name))];
+    const remembered = new Set([...this.#nicsWithoutSubnet, ...this.#nicsInUse]);
+    this.#nicsWithoutSubnet = new Set(
+      [...remembered].filter((name) => !present.has(name) || withoutSubnet.has(name)),
+    );
+    return [...this.#nicsInUse, ...[...this.#nicsWithoutSubnet].filter((name) => present.has(name))];
   }
 
-  #placeOf(ip: Ip): VirtualPlace | undefined {
-    const place = this.#classifier.of(ip);
-    const aggregate = place?.aggregate;
-    if (place === undefined || aggregate === undefined || place.route !== aggregate) return place;
-    if (!this.lacking.some((prefix) => prefixContains(prefix, aggregate.network))) return place;
+  #routeOf(ip: Ip): VipRoute | undefined {
+    const vipRoute = this.#classifier.of(ip);
+    const aggregate = vipRoute?.aggregate;
+    if (vipRoute === undefined || aggregate === undefined || vipRoute.route !== aggregate) return vipRoute;
+    if (!this.aggregatesWithoutRules.some((prefix) => prefixContains(prefix, aggregate.network)))
+      return vipRoute;
     const reason = `advertised as a host route: this host has no rules for the aggregate ${formatPrefix(aggregate)}`;
-    return { ...place, route: prefixOf(ip, FAMILY_BITS[familyOf(ip)]), reason };
+    return { ...vipRoute, route: prefixOf(ip, FAMILY_BITS[familyOf(ip)]), reason };
   }
 
   #poll(): void {
     const now = bootTimeMs();
     const election = this.#options.election();
-    const isNews = this.#textOf(election, this.#unsure(election, now)) !== this.#lastFacts;
-    if (isNews || now >= this.#classifier.deadline()) this.#options.onChange();
+    const hasChanged =
+      this.#fingerprint(election, this.#whyNotReady(election, now)) !== this.#lastFingerprint;
+    if (hasChanged || now >= this.#classifier.deadline()) this.#options.onChange();
     this.#save(now);
   }
 
-  #learnPast(election: Election, now: Instant): void {
+  #restoreFromElection(election: Election, now: Instant): void {
     const { memberCount, claims } = election.persistent();
     this.#memberCount = memberCount;
     const owned = claims.filter(({ owner }) => owner !== undefined);
@@ -254,20 +261,20 @@ export class AddressPlaces {
     );
   }
 
-  #unsure(election: Election | undefined, now: Instant): Readonly<Record<Family, string | undefined>> {
-    if (election !== undefined && this.#memberCount === undefined) this.#learnPast(election, now);
-    const gossips = this.#options.config.gossip !== undefined;
-    const facts = {
+  #whyNotReady(election: Election | undefined, now: Instant): Readonly<Record<Family, string | undefined>> {
+    if (election !== undefined && this.#memberCount === undefined) this.#restoreFromElection(election, now);
+    const hasGossip = this.#options.config.gossip !== undefined;
+    const state = {
       host: this.#options.host(),
       // With gossip, the hold-down is not over until the election exists.
-      isSettled: election?.ownership.inspect().settling.isSettled ?? !gossips,
+      isHoldDownOver: election?.ownership.inspect().settling.isSettled ?? !hasGossip,
       memberCount: this.#memberCount ?? 1,
-      hasCompany: election !== undefined && this.#hasCompany(election),
+      hasLiveMember: election !== undefined && this.#hasLiveMember(election),
     };
-    return this.#readiness.reasons(facts, now);
+    return this.#readiness.reasons(state, now);
   }
 
-  #hasCompany({ swim }: Election): boolean {
+  #hasLiveMember({ swim }: Election): boolean {
     const { name: self } = this.#options.config.host;
     return swim
       .members()
@@ -275,30 +282,38 @@ export class AddressPlaces {
       .some(({ name, state }) => name !== self && state === 'alive');
   }
 
-  #textOf(election: Election | undefined, unsure: Readonly<Record<Family, string | undefined>>): string {
-    const lacking = this.#options.lacking().map(formatPrefix).join();
-    const own = JSON.stringify([lacking, unsure.v4, unsure.v6, this.#options.isDrained()]);
-    return election === undefined ? own : own + this.#membersText(election);
+  #fingerprint(
+    election: Election | undefined,
+    whyNotReady: Readonly<Record<Family, string | undefined>>,
+  ): string {
+    const aggregatesWithoutRules = this.#options.aggregatesWithoutRules().map(formatPrefix).join();
+    const ownFingerprint = JSON.stringify([
+      aggregatesWithoutRules,
+      whyNotReady.v4,
+      whyNotReady.v6,
+      this.#options.isDrained(),
+    ]);
+    return election === undefined ? ownFingerprint : ownFingerprint + this.#membersFingerprint(election);
   }
 
-  #membersText(election: Election): string {
+  #membersFingerprint(election: Election): string {
     const { version } = election.swim;
-    if (this.#members?.version === version) return this.#members.text;
+    if (this.#membersCache?.version === version) return this.#membersCache.text;
     const subnets = new Set(otherSubnets(election).map(formatPrefix));
     const others = otherMembers(election, this.#options.config.host.name);
-    const hosts = others.map(({ unready, ...facts }) => JSON.stringify({ ...facts, unready: unready.list }));
+    const hosts = others.map(({ unready, ...state }) => JSON.stringify({ ...state, unready: unready.list }));
     const text = JSON.stringify([[...subnets].sort(), hosts.sort()]);
     // Do not cache while a member is down: the reason can change without a new version.
-    if (others.every(({ isUsable }) => isUsable)) this.#members = { version, text };
+    if (others.every(({ isUsable }) => isUsable)) this.#membersCache = { version, text };
     return text;
   }
 
   #save(now: Instant): void {
-    const nics = [...new Set([...this.#nicsInUse, ...this.#nicsWithout])].sort();
+    const nics = [...new Set([...this.#nicsInUse, ...this.#nicsWithoutSubnet])].sort();
     this.#linkName = this.linkName;
-    const chosen = this.#options.chosenNics.at(now);
-    const forwarding = this.#options.forwarding.remembered();
-    const subnets = this.#classifier.remembered();
+    const chosen = this.#options.chosenNics.choiceAt(now);
+    const forwarding = this.#options.forwarding.savedState();
+    const subnets = this.#classifier.savedSubnets();
     this.#record.save({ subnets, nics, chosen, forwarding, link: this.#linkName }, now);
   }
 }

@@ -3,7 +3,7 @@ import type { AddressStatus } from '../../iface/types.ts';
 import type { Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 
-type Sources = {
+type VipLookups = {
   readonly localOf: (ip: Ip) => Pick<AddressStatus, 'kind'> | undefined;
   readonly membersOf: (ip: Ip) => readonly Pick<MemberView, 'role'>[];
 };
@@ -15,7 +15,7 @@ type Sources = {
 export function affinityWarning(
   { isSticky }: Pick<Service, 'isSticky'>,
   addresses: readonly Ip[],
-  { localOf, membersOf }: Sources,
+  { localOf, membersOf }: VipLookups,
 ): string | undefined {
   const hasSeveralNodes = (ip: Ip) => {
     if (localOf(ip)?.kind !== 'virtual') return false;

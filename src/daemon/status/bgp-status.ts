@@ -7,17 +7,17 @@ import { formatCommunity } from '../../config/community.ts';
 import type { ConfigListing, ConfigValue } from '../../config/types.ts';
 import { formatPrefix } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
-import { listAll, problem } from '../messages/problem.ts';
+import { problem, truncateProblems } from '../messages/problem.ts';
 import type { BgpExportStatus, BgpPeerStatus, BgpRouteStatus, Problem } from '../types.ts';
 
 /** The sessions and routes that `lbctl bgp` shows, and the BGP problems in status. Pure. */
 
-const BYTES_OF_ENDPOINT = 1_000_000;
+const BANDWIDTH_PER_ENDPOINT = 1_000_000;
 
 /** Returns the file and line of a key of the `[[bgp.peer]]` with this index. */
-export type PlaceOfSetting = (peer: number, setting: PeerSetting) => string | undefined;
+export type SettingLocator = (peer: number, setting: PeerSetting) => string | undefined;
 
-export function peerStatus(view: PeerView, now: Instant, placeOf?: PlaceOfSetting): BgpPeerStatus {
+export function peerStatus(view: PeerView, now: Instant, locationOf?: SettingLocator): BgpPeerStatus {
   const { name, address, state, advertised, bfd } = view;
   const isUp = state.status === 'established';
   return {
@@ -29,19 +29,21 @@ export function peerStatus(view: PeerView, now: Instant, placeOf?: PlaceOfSettin
     sessions: view.sessions,
     told: advertised,
     ...(bfd === undefined ? {} : { bfd }),
-    reason: isUp ? view.shortages.join('; ') || undefined : (view.conflict ?? endText(view, placeOf)),
+    reason: isUp
+      ? view.shortages.join('; ') || undefined
+      : (view.conflict ?? sessionEndText(view, locationOf)),
   };
 }
 
 /** Why the last session ended. If a setting caused that, its file and line follow the cause. */
-function endText(
+function sessionEndText(
   { state: { lastEnd }, configIndex }: PeerView,
-  placeOf?: PlaceOfSetting,
+  locationOf?: SettingLocator,
 ): string | undefined {
   const { cause, reason } = lastEnd ?? {};
   if (cause?.setting === undefined || configIndex === undefined) return reason;
-  const place = placeOf?.(configIndex, cause.setting);
-  return place === undefined ? reason : reason?.replace(cause.text, (text) => `${text} (${place})`);
+  const location = locationOf?.(configIndex, cause.setting);
+  return location === undefined ? reason : reason?.replace(cause.text, (text) => `${text} (${location})`);
 }
 
 /** The status of a peer with which this host cannot have a session, such as one without a known address. */
@@ -62,7 +64,7 @@ export function unreachablePeer({ name, problem }: PeerProblem): BgpPeerStatus {
 export function routeStatus(
   route: AdvertisableRoute,
   routeExports: readonly RouteExport[],
-  placeOf: (rule: number) => string,
+  locationOf: (rule: number) => string,
 ): BgpRouteStatus {
   const { prefix, pool, services, withholdReason, note } = route;
   return {
@@ -71,31 +73,31 @@ export function routeStatus(
     services,
     obstacle: withholdReason,
     note,
-    peers: routeExports.map((routeExport) => exportStatus(routeExport, placeOf)),
+    peers: routeExports.map((routeExport) => exportStatus(routeExport, locationOf)),
   };
 }
 
 function exportStatus(
   { peer, isAdvertised, decision, selector, blocker }: RouteExport,
-  placeOf: (rule: number) => string,
+  locationOf: (rule: number) => string,
 ): BgpExportStatus {
   const attributes = decision.kind === 'advertise' ? attributeTexts(decision.attributes) : [];
-  const reason = whyNot(decision, placeOf) ?? blocker;
-  const withheldBy = decision.kind === 'withhold' && decision.rule !== undefined && placeOf(decision.rule);
+  const reason = whyNotExported(decision, locationOf) ?? blocker;
+  const withheldBy = decision.kind === 'withhold' && decision.rule !== undefined && locationOf(decision.rule);
   const status = { name: peer, told: isAdvertised, attributes, reason, ...(withheldBy && { withheldBy }) };
   if (selector === undefined) return status;
   const { isMatch, text, rule } = selector;
-  return { ...status, selector: `${isMatch ? 'matches' : 'does not match'} ${text} (${placeOf(rule)})` };
+  return { ...status, selector: `${isMatch ? 'matches' : 'does not match'} ${text} (${locationOf(rule)})` };
 }
 
-function whyNot(verdict: ExportDecision, placeOf: (rule: number) => string): string | undefined {
+function whyNotExported(verdict: ExportDecision, locationOf: (rule: number) => string): string | undefined {
   switch (verdict.kind) {
     case 'advertise':
       return undefined;
     case 'withhold':
-      return verdict.rule === undefined ? 'it is a layer 2 VIP' : `withheld: ${placeOf(verdict.rule)}`;
+      return verdict.rule === undefined ? 'it is a layer 2 VIP' : `withheld: ${locationOf(verdict.rule)}`;
     case 'split':
-      return `it gets host routes, because of the service_selector of ${placeOf(verdict.rule)}`;
+      return `it gets host routes, because of the service_selector of ${locationOf(verdict.rule)}`;
     case 'covered':
       return 'it gets the aggregate';
     case 'unknown':
@@ -108,10 +110,10 @@ function whyNot(verdict: ExportDecision, placeOf: (rule: number) => string): str
 /** For `lbctl explain`: the configured peers that do not apply to this node, unless a peer with the same name does. */
 export function excludedExports(
   excluded: readonly ExcludedPeer[],
-  present: readonly BgpExportStatus[],
+  applicable: readonly BgpExportStatus[],
 ): readonly BgpExportStatus[] {
   return excluded
-    .filter(({ name }) => !present.some((peer) => peer.name === name))
+    .filter(({ name }) => !applicable.some((peer) => peer.name === name))
     .map(({ name, reason }) => ({ name, told: false, attributes: [], reason }));
 }
 
@@ -122,38 +124,38 @@ function attributeTexts(attributes: RouteAttributes): readonly string[] {
     ...(med === undefined ? [] : [`med ${med}`]),
     ...(localPref === undefined ? [] : [`local_pref ${localPref}`]),
     ...(prepend === 0 ? [] : [`prepend ${prepend}`]),
-    ...(bandwidth === undefined ? [] : [`weight ${bandwidth / BYTES_OF_ENDPOINT}`]),
+    ...(bandwidth === undefined ? [] : [`weight ${bandwidth / BANDWIDTH_PER_ENDPOINT}`]),
   ];
 }
 
 /** A peer without a session counts as an error once lbd has run for this long. */
-const PATIENCE_MS = 10_000;
+const SESSION_TIMEOUT_MS = 10_000;
 /** A healthy lbd has its BGP sessions and its Services within this time after startup, so the status does not warn earlier. */
-export const START_MS = 2_000;
+export const STARTUP_GRACE_MS = 2_000;
 
 /** The BGP and BFD problems for the status. `uptimeMs` is the uptime of lbd. */
 export function bgpProblems(peers: readonly BgpPeerStatus[], uptimeMs: number): readonly Problem[] {
   const hasSession = peers.some(({ state }) => state === 'established');
-  const sessions = peers.flatMap(({ name: peer, address, state, reason }) => {
-    const who = address === undefined || address === peer ? peer : `${peer} (${address})`;
+  const sessionProblems = peers.flatMap(({ name: peer, address, state, reason }) => {
+    const label = address === undefined || address === peer ? peer : `${peer} (${address})`;
     if (state === 'established')
-      return reason === undefined ? [] : [problem('bgp-routes', `BGP: ${who}: ${reason}`, { peer })];
+      return reason === undefined ? [] : [problem('bgp-routes', `BGP: ${label}: ${reason}`, { peer })];
     const why = reason ?? 'no answer yet';
-    if (uptimeMs >= PATIENCE_MS)
-      return [problem('bgp-session', `BGP: ${who} is not connected: ${why}`, { peer })];
-    if (hasSession || uptimeMs < START_MS) return [];
-    return [problem('bgp-starting', `BGP: no session is up yet: ${who}: ${why}`, { peer })];
+    if (uptimeMs >= SESSION_TIMEOUT_MS)
+      return [problem('bgp-session', `BGP: ${label} is not connected: ${why}`, { peer })];
+    if (hasSession || uptimeMs < STARTUP_GRACE_MS) return [];
+    return [problem('bgp-starting', `BGP: no session is up yet: ${label}: ${why}`, { peer })];
   });
-  const unwatched = peers.flatMap(({ name: peer, bfd }) =>
+  const bfdProblems = peers.flatMap(({ name: peer, bfd }) =>
     bfd?.problem === undefined
       ? []
       : [problem('bfd-off', `BFD: ${peer} is not monitored: ${bfd.problem}`, { peer })],
   );
-  return [...listAll(sessions), ...listAll(unwatched)];
+  return [...truncateProblems(sessionProblems), ...truncateProblems(bfdProblems)];
 }
 
 /** The file and line of a `[[bgp.advertise]]` rule: `/etc/lbd.toml:31`. */
-export function placeOfRule({ values }: ConfigListing, rule: number): string {
+export function locationOfRule({ values }: ConfigListing, rule: number): string {
   const isOfRule = ({ path }: ConfigValue) =>
     path[0] === 'bgp' && path[1] === 'advertise' && path[2] === rule;
   const origin = values.find((value) => isOfRule(value) && value.origin !== undefined)?.origin;
@@ -161,15 +163,15 @@ export function placeOfRule({ values }: ConfigListing, rule: number): string {
 }
 
 /** The file and line of a `[[bgp.peer]]` key. For a peer without `local_asn`, those of `asn` in [bgp]. */
-export function placeOfSetting(
+export function locationOfSetting(
   { values }: ConfigListing,
   peer: number,
   setting: PeerSetting,
 ): string | undefined {
-  const placeOf = (...wanted: ConfigValue['path']) =>
-    values.find(({ path }) => path.length === wanted.length && path.every((key, at) => key === wanted[at]))
+  const locationOf = (...keyPath: ConfigValue['path']) =>
+    values.find(({ path }) => path.length === keyPath.length && path.every((key, at) => key === keyPath[at]))
       ?.origin;
-  const own = placeOf('bgp', 'peer', peer, setting);
-  const origin = own ?? (setting === 'local_asn' ? placeOf('bgp', 'asn') : undefined);
+  const peerOrigin = locationOf('bgp', 'peer', peer, setting);
+  const origin = peerOrigin ?? (setting === 'local_asn' ? locationOf('bgp', 'asn') : undefined);
   return origin && `${origin.file}:${origin.line}`;
 }

@@ -1,4 +1,4 @@
-import { someOf } from '../messages/endpoint-messages.ts';
+import { summarizeNames } from '../messages/endpoint-messages.ts';
 import type { CheckStatus } from '../types.ts';
 
 /** Describes the health check of an [[address]], for `lbctl status`, `explain` and `doctor`. Pure. */
@@ -6,8 +6,8 @@ import type { CheckStatus } from '../types.ts';
 /** `tcp://:53 passes on edge-1, edge-2; does not pass on edge-3`. Gossip does not say whether another host fails the check or lacks it. */
 export function checkSummary({ text, passingOn, failingOn }: CheckStatus): string {
   const results = [
-    ...(passingOn.length === 0 ? [] : [`passes on ${someOf(new Set(passingOn))}`]),
-    ...(failingOn.length === 0 ? [] : [`does not pass on ${someOf(new Set(failingOn))}`]),
+    ...(passingOn.length === 0 ? [] : [`passes on ${summarizeNames(new Set(passingOn))}`]),
+    ...(failingOn.length === 0 ? [] : [`does not pass on ${summarizeNames(new Set(failingOn))}`]),
   ];
   return `${text} ${results.join('; ') || 'does not run on any host that this one knows'}`;
 }
@@ -15,11 +15,11 @@ export function checkSummary({ text, passingOn, failingOn }: CheckStatus): strin
 /** On which hosts the check fails, with the error if it fails on this `host`. Undefined if it passes everywhere. */
 export function checkFailure({ text, failingOn, failure }: CheckStatus, host: string): string | undefined {
   if (failingOn.length === 0) return undefined;
-  const others = someOf(new Set(failingOn.filter((name) => name !== host)));
-  if (failure === undefined) return `health check ${text} does not pass on ${others}`;
-  return `${failureHere(text, failure)}${others === '' ? '' : `; it does not pass on ${others} either`}`;
+  const otherHosts = summarizeNames(new Set(failingOn.filter((name) => name !== host)));
+  if (failure === undefined) return `health check ${text} does not pass on ${otherHosts}`;
+  return `${localFailureText(text, failure)}${otherHosts === '' ? '' : `; it does not pass on ${otherHosts} either`}`;
 }
 
-export function failureHere(check: string, failure: string): string {
+export function localFailureText(check: string, failure: string): string {
   return `health check ${check} fails on this host: ${failure}`;
 }

@@ -1,12 +1,12 @@
 import { MAX_SEGMENTS } from '../../election/wire/message.ts';
 import type { AddressStatus } from '../../iface/types.ts';
-import { listAll, problem, problemList } from '../messages/problem.ts';
+import { problem, problemList, truncateProblems } from '../messages/problem.ts';
 import {
   COMPARE_KEYS,
-  REFUSAL_WORDS,
   REFUSED,
   REFUSES_KEY,
-  silenceWords,
+  REJECTION_TEXTS,
+  silenceText,
 } from '../messages/silent-vip-messages.ts';
 import type {
   AbsentSubnet,
@@ -32,12 +32,12 @@ const UNHEALTHY_SCORE = 4;
 
 export function electionProblems(sources: ElectionProblemSources): readonly Problem[] {
   const { election } = sources;
-  if (election === undefined) return missingGossip(sources);
+  if (election === undefined) return missingGossipProblems(sources);
   return withPauseAsCause(gossipProblems(sources, election), election);
 }
 
 /** Problems that blame the network or the configuration for missing replies. A pause of this host has the same symptoms. */
-const OF_MISSING_ANSWERS: ReadonlySet<Problem['code']> = new Set([
+const MISSING_REPLY_CODES: ReadonlySet<Problem['code']> = new Set([
   'isolated',
   'subnet-unheard',
   'udp-blocked',
@@ -50,13 +50,14 @@ function withPauseAsCause(
   problems: readonly Problem[],
   { name, pausedMs, segments }: ElectionStatus,
 ): readonly Problem[] {
-  const others = problems.filter(({ code }) => !OF_MISSING_ANSWERS.has(code));
+  const others = problems.filter(({ code }) => !MISSING_REPLY_CODES.has(code));
   if (pausedMs === undefined || others.length === problems.length) return problems;
-  const closed = segments
+  const releasedSubnets = segments
     .filter(({ isolated, mayRenew }) => isolated && !mayRenew)
     .map(({ subnet }) => subnet);
-  const end = closed.length === 0 ? '' : `; it releases its VIPs on ${closed.join(', ')}`;
-  const text = `this host was paused for ${pausedMs} ms recently, and is missing replies from other hosts${end}`;
+  const consequence =
+    releasedSubnets.length === 0 ? '' : `; it releases its VIPs on ${releasedSubnets.join(', ')}`;
+  const text = `this host was paused for ${pausedMs} ms recently, and is missing replies from other hosts${consequence}`;
   return [problem('host-paused', text, { host: name }), ...others];
 }
 
@@ -64,34 +65,34 @@ function gossipProblems(sources: ElectionProblemSources, election: ElectionStatu
   const { segments, conflictingName } = election;
   // Skip a name that two hosts use: its member record alternates between them and is unreliable.
   const members = election.members.filter(({ name }) => name !== conflictingName);
-  const differing = members.filter(({ state, drift }) => drift !== undefined && state === 'alive');
+  const driftingMembers = members.filter(({ state, drift }) => drift !== undefined && state === 'alive');
   return [
     ...nameConflict(election),
     // Hosts that reject each other cause most of the problems below.
-    ...problemList(election.refusedBy ?? [], keyRefusal),
-    ...listAll((election.refusedLately ?? []).flatMap(refusal)),
+    ...problemList(election.refusedBy ?? [], keyRejectedProblem),
+    ...truncateProblems((election.refusedLately ?? []).flatMap(rejectedSenderProblem)),
     ...problemIfAny(election.keyProblem, (text) =>
       problem('keys-refused', `the last reload kept the old gossip keys: ${text}`),
     ),
     ...problemList(
       segments.filter(({ isolated }) => isolated),
-      isolation,
+      isolationProblem,
     ),
     ...problemList(
       segments.filter(({ isolated, neverHeard }) => !isolated && neverHeard),
-      (segment) => unheard(segment, election.name),
+      (segment) => noContactProblem(segment, election.name),
     ),
     ...problemList(
       segments.filter(({ isolated, neverHeard, confirmed }) => !isolated && !neverHeard && !confirmed),
-      (segment) => doubt(segment, election.name),
+      (segment) => unconfirmedProblem(segment, election.name),
     ),
-    ...problemList(election.absent ?? [], absentSubnet),
-    ...listAll(members.flatMap(memberProblem)),
-    ...problemList(differing, ({ name, drift }) =>
+    ...problemList(election.absent ?? [], unservedSubnetProblem),
+    ...truncateProblems(members.flatMap(memberProblem)),
+    ...problemList(driftingMembers, ({ name, drift }) =>
       problem('config-differs', `${name} has a different configuration: ${drift}`, { host: name }),
     ),
-    ...unknownAllocator(sources, election),
-    ...slowness(election),
+    ...unknownAllocatorProblems(sources, election),
+    ...slowHostProblems(election),
     ...(election.drained ? [DRAINED] : []),
     ...problemIfAny(election.drainProblem, (text) => problem('state-unwritten', text)),
     ...problemIfAny(election.stateProblem, (text) =>
@@ -117,7 +118,11 @@ export function memberOfMac(text: string, election: ElectionStatus | undefined):
 }
 
 /** Warns if another host holds the Lease while this host has no gossip: both would announce every layer 2 VIP. */
-function missingGossip({ hostName, allocator, addresses }: ElectionProblemSources): readonly Problem[] {
+function missingGossipProblems({
+  hostName,
+  allocator,
+  addresses,
+}: ElectionProblemSources): readonly Problem[] {
   // Routed VIPs belong on every host and need no gossip.
   if (addresses.length > 0 && addresses.every(({ kind }) => kind === 'virtual')) return [];
   const { holder, self } = allocator;
@@ -126,7 +131,7 @@ function missingGossip({ hostName, allocator, addresses }: ElectionProblemSource
   return [problem('gossip-missing', text, { host: holder })];
 }
 
-function unknownAllocator(
+function unknownAllocatorProblems(
   { hostName, allocator }: ElectionProblemSources,
   { members, removed = [] }: ElectionStatus,
 ): readonly Problem[] {
@@ -145,28 +150,28 @@ function nameConflict(election: ElectionStatus): readonly Problem[] {
   return [problem('name-conflict', text, { name })];
 }
 
-function isolation(segment: SegmentStatus): Problem {
+function isolationProblem(segment: SegmentStatus): Problem {
   return problem('isolated', isolationText(segment), { subnet: segment.subnet });
 }
 
 function isolationText({ subnet, mayRenew, neverHeard }: SegmentStatus): string {
-  const end = mayRenew ? 'it keeps its VIPs there' : 'it releases its VIPs there';
+  const consequence = mayRenew ? 'it keeps its VIPs there' : 'it releases its VIPs there';
   if (!neverHeard)
-    return `isolated on ${subnet}: this host cannot reach another host or a reference address there; ${end}`;
-  return `isolated on ${subnet}: this host has not reached another host or a reference address there since lbd started; ${end}; check that the [gossip] port is open there for UDP and TCP, and that every host has the same VLAN`;
+    return `isolated on ${subnet}: this host cannot reach another host or a reference address there; ${consequence}`;
+  return `isolated on ${subnet}: this host has not reached another host or a reference address there since lbd started; ${consequence}; check that the [gossip] port is open there for UDP and TCP, and that every host has the same VLAN`;
 }
 
-function unheard({ subnet }: SegmentStatus, host: string): Problem {
+function noContactProblem({ subnet }: SegmentStatus, host: string): Problem {
   const text = `this host has not reached another host on ${subnet} yet: it announces no VIP there until another host or a reference address responds`;
   return problem('subnet-unheard', text, { host, subnet });
 }
 
-function doubt({ subnet }: SegmentStatus, host: string): Problem {
+function unconfirmedProblem({ subnet }: SegmentStatus, host: string): Problem {
   const text = `this host just started, or was paused or isolated: waiting until a neighbour on ${subnet} confirms which VIPs it owns`;
   return problem('host-paused', text, { host, subnet });
 }
 
-function absentSubnet({ subnet, ip, why }: AbsentSubnet): Problem {
+function unservedSubnetProblem({ subnet, ip, why }: AbsentSubnet): Problem {
   const reason =
     why === 'bind'
       ? `[gossip] bind does not include ${ip}, the address of this host there, so other hosts cannot monitor it`
@@ -179,7 +184,7 @@ function memberProblem(member: MemberStatus): readonly Problem[] {
   if (isSelf || state === 'left') return [];
   // The member may be alive. `rejectedSenderProblem()` and `keyRejectedProblem()` report the real cause.
   if (member.silence === REFUSED || member.silence === REFUSES_KEY) return [];
-  const silence = silenceWords(member.silence);
+  const silence = silenceText(member.silence);
   const reason = silence === undefined ? '' : `: ${silence}`;
   if (state === 'dead') return [problem('member-dead', `${name} is dead${reason}`, { host: name })];
   if (state === 'suspect')
@@ -191,21 +196,21 @@ function memberProblem(member: MemberStatus): readonly Problem[] {
   return [problem('udp-blocked', text, { host: name })];
 }
 
-function refusal({ why: reason, from, member = from }: RefusedSender): readonly Problem[] {
-  const words = REFUSAL_WORDS[reason];
-  return words === undefined
+function rejectedSenderProblem({ why: reason, from, member = from }: RefusedSender): readonly Problem[] {
+  const explanation = REJECTION_TEXTS[reason];
+  return explanation === undefined
     ? []
-    : [problem('sender-refused', `lbd ignores ${member}: it ${words}`, { host: member })];
+    : [problem('sender-refused', `lbd ignores ${member}: it ${explanation}`, { host: member })];
 }
 
-function keyRefusal({ from, member = from }: RefusedSender): Problem {
+function keyRejectedProblem({ from, member = from }: RefusedSender): Problem {
   return problem('key-refused', `${member} refuses this host's key: ${COMPARE_KEYS}`, { host: member });
 }
 
-function slowness({ healthScore, segments, refusedBy }: ElectionStatus): readonly Problem[] {
+function slowHostProblems({ healthScore, segments, refusedBy }: ElectionStatus): readonly Problem[] {
   // A host that is isolated, or whose key is rejected, gets no replies. Its health score then says nothing about its speed.
-  const isUnanswered = refusedBy !== undefined || segments.some(({ isolated }) => isolated);
-  if (healthScore < UNHEALTHY_SCORE || isUnanswered) return [];
+  const getsNoReplies = refusedBy !== undefined || segments.some(({ isolated }) => isolated);
+  if (healthScore < UNHEALTHY_SCORE || getsNoReplies) return [];
   const text = `this host responds too slowly (health score ${healthScore} of 8): it waits longer before it declares another host dead`;
   return [problem('host-slow', text)];
 }

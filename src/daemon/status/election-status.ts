@@ -16,8 +16,8 @@ import type { Member, MemberMeta, MemberName, Refusal } from '../../election/typ
 import { defends, hasConflict, isStopping } from '../../election/wire/member-tags.ts';
 import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
-import { withoutHost } from '../messages/endpoint-messages.ts';
-import { REFUSAL_WORDS, REFUSED, REFUSES_KEY } from '../messages/silent-vip-messages.ts';
+import { noEligibleHostText } from '../messages/endpoint-messages.ts';
+import { REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../messages/silent-vip-messages.ts';
 import type {
   AddressExplanation,
   ElectionOverview,
@@ -27,7 +27,7 @@ import type {
 } from '../types.ts';
 import { NO_SUBNET } from './vip-location.ts';
 
-export type ElectionFacts = {
+export type ElectionInputs = {
   readonly name: MemberName;
   readonly draining: boolean;
   readonly drainProblem?: string | undefined;
@@ -40,33 +40,33 @@ export type ElectionFacts = {
   readonly counters: ElectionOverview['traffic'];
   readonly refusedLately?: ElectionOverview['refusedLately'];
   /** The IPs of the hosts that reject this host's gossip key. */
-  readonly refusing?: ReadonlySet<Ip>;
+  readonly keyRejectedBy?: ReadonlySet<Ip>;
   readonly absent?: ElectionOverview['absent'];
   /** Describes how a member's configuration differs from this host's, based on the digest that the member gossips. */
-  readonly drift: (theirs: MemberMeta) => string | undefined;
+  readonly drift: (memberMeta: MemberMeta) => string | undefined;
   readonly now: Instant;
 };
 
 /** The election's members and segments, for the status document. Pure. */
-export function electionOverview(election: Election, facts: ElectionFacts): ElectionOverview {
+export function electionOverview(election: Election, inputs: ElectionInputs): ElectionOverview {
   const neighbours = Map.groupBy(election.watch.peers(), ({ name }) => name);
-  const refusals = refusalsOf(election, facts);
+  const refusals = refusalsOf(election, inputs);
   const members = [...election.swim.members().values()].map((member) => {
     const peers = neighbours.get(member.name) ?? [];
     const silence = silenceOf(election, member, peers);
-    return memberStatus(election, member, peers, { ...facts, silence });
+    return memberStatus(election, member, peers, { ...inputs, silence });
   });
   members.sort((left, right) => (left.name < right.name ? -1 : 1));
-  const { sent, sentBytes, received, receivedBytes, refused } = facts.counters;
+  const { sent, sentBytes, received, receivedBytes, refused } = inputs.counters;
   return {
-    name: facts.name,
+    name: inputs.name,
     incarnation: election.swim.incarnation,
-    drained: facts.draining,
-    drainDone: facts.draining && election.ownership.drainDone(),
-    drainProblem: facts.drainProblem,
-    encrypted: facts.encrypted,
-    keyProblem: facts.keyProblem,
-    stateProblem: facts.stateProblem,
+    drained: inputs.draining,
+    drainDone: inputs.draining && election.ownership.drainDone(),
+    drainProblem: inputs.drainProblem,
+    encrypted: inputs.encrypted,
+    keyProblem: inputs.keyProblem,
+    stateProblem: inputs.stateProblem,
     healthScore: election.swim.healthScore,
     segments: election.segments().map(({ subnet, ip }) => {
       const key = segmentKey(subnet);
@@ -80,18 +80,18 @@ export function electionOverview(election: Election, facts: ElectionFacts): Elec
         neighbours: election.watch.neighbours(key),
       };
     }),
-    absent: facts.absent?.length === 0 ? undefined : facts.absent,
+    absent: inputs.absent?.length === 0 ? undefined : inputs.absent,
     members,
-    nameConflict: facts.nameConflict,
-    ...(facts.conflictingName !== undefined && { conflictingName: facts.conflictingName }),
-    ...(facts.pausedMs !== undefined && { pausedMs: facts.pausedMs }),
+    nameConflict: inputs.nameConflict,
+    ...(inputs.conflictingName !== undefined && { conflictingName: inputs.conflictingName }),
+    ...(inputs.pausedMs !== undefined && { pausedMs: inputs.pausedMs }),
     ...refusals,
     traffic: { sent, sentBytes, received, receivedBytes, refused },
   };
 }
 
 /** This host, and all members that gossip considers alive. */
-export function livingMembers({ swim }: Election): IteratorObject<Member> {
+export function liveMembers({ swim }: Election): IteratorObject<Member> {
   return swim
     .members()
     .values()
@@ -99,90 +99,94 @@ export function livingMembers({ swim }: Election): IteratorObject<Member> {
 }
 
 /** The subnets in which this host may not own VIPs now, because it is isolated there or its NIC is down. */
-export function closedSubnets(election: Election): readonly string[] {
-  const own = election.segments().map(({ subnet }) => segmentKey(subnet));
+export function unusableSubnets(election: Election): readonly string[] {
+  const ownSubnets = election.segments().map(({ subnet }) => segmentKey(subnet));
   // Include dead members: with its NIC down, this host may consider all others dead.
-  const others = election.swim
+  const memberSubnets = election.swim
     .members()
     .values()
     .filter(({ state }) => state !== 'left')
     .flatMap(({ meta }) => meta.segments.map(({ subnet }) => segmentKey(subnet)));
-  const lost = new Set(election.watch.lost()).intersection(new Set(others));
-  return [...own.filter((key) => !election.mayRenew(key)), ...lost];
+  const lostSubnets = new Set(election.watch.lost()).intersection(new Set(memberSubnets));
+  return [...ownSubnets.filter((key) => !election.mayRenew(key)), ...lostSubnets];
 }
 
 /** How many candidates one status examines in total to find standbys. Each takes 50 ns, and neighbours would notice a longer pause. */
-const HEIR_BUDGET = 200_000;
+const STANDBY_BUDGET = 200_000;
 
 /** The owner of each layer 2 VIP. With thousands of VIPs and hundreds of hosts, the last entries lack their standby. */
 export function ownerStatuses(
   election: Election,
   now: Instant,
-  heirBudget: number = HEIR_BUDGET,
+  standbyBudget: number = STANDBY_BUDGET,
 ): readonly OwnerStatus[] {
   const state = election.ownership.inspect();
-  const thorough = Math.floor(heirBudget / Math.max(1, state.members().size));
-  const whyNobody = nobodyReasons(state);
-  return [...state.items].flatMap(([ip, { place }], index): readonly OwnerStatus[] => {
-    if (place.groups.length === 0) return [];
-    if (index >= thorough) return [withoutHeir(state, place, now)];
+  const maxDetailed = Math.floor(standbyBudget / Math.max(1, state.members().size));
+  const whyUnplaced = unplacedReasons(state);
+  return [...state.items].flatMap(([ip, { place: placement }], index): readonly OwnerStatus[] => {
+    if (placement.groups.length === 0) return [];
+    if (index >= maxDetailed) return [withoutHeir(state, placement, now)];
     const view = viewAddress(state, ip);
-    return view === undefined ? [] : [toOwnerStatus(state, view, now, whyNobody)];
+    return view === undefined ? [] : [toOwnerStatus(state, view, now, whyUnplaced)];
   });
 }
 
 /** Looks up the owner of a VIP without computing its standby, which is fast enough for all VIPs. */
-export function answeringHosts(election: Election, now: Instant) {
+export function ownerLookup(election: Election, now: Instant) {
   const state = election.ownership.inspect();
   const get = (ip: Ip): OwnerStatus | undefined => {
-    const place = state.items.get(ip)?.place;
-    return place && withoutHeir(state, place, now);
+    const placement = state.items.get(ip)?.place;
+    return placement && withoutHeir(state, placement, now);
   };
   return { get };
 }
 
 const NOT_EXPLAINED = 'too many VIPs to explain each one here: run "lbctl explain" for this one';
 
-function withoutHeir(state: OwnershipState, place: AddressPlacement, now: Instant): OwnerStatus {
-  const { ip } = place;
+function withoutHeir(state: OwnershipState, placement: AddressPlacement, now: Instant): OwnerStatus {
+  const { ip } = placement;
   const claim = state.holdings.claims.get(ip);
   const since = state.holdings.claims.since(ip);
   const owner = claim?.owner;
-  const known = {
+  const common = {
     ip,
     owner,
     epoch: claim?.epoch ?? 0,
     sinceMs: since === undefined ? undefined : Math.round(now - since),
     heir: undefined,
   };
-  if (owner === undefined) return { ...known, state: 'free', reason: NOT_EXPLAINED };
+  if (owner === undefined) return { ...common, state: 'free', reason: NOT_EXPLAINED };
   if (owner === state.name) {
     const isHeld = state.holdings.local(ip) === 'held' && state.outgoing.moveOf(ip) === undefined;
-    return withObserved(state, { ...known, state: 'mine', reason: isHeld ? undefined : NOT_EXPLAINED });
+    return withObservedFaults(state, {
+      ...common,
+      state: 'mine',
+      reason: isHeld ? undefined : NOT_EXPLAINED,
+    });
   }
   const { member, isGone } = state.standings.of(owner);
-  const serves = member !== undefined && !isGone && state.eligibility.reaches(owner, place);
+  const serves = member !== undefined && !isGone && state.eligibility.reaches(owner, placement);
   return serves
-    ? withObserved(state, { ...known, state: 'theirs', reason: undefined })
-    : { ...known, state: 'orphaned', reason: NOT_EXPLAINED };
+    ? withObservedFaults(state, { ...common, state: 'theirs', reason: undefined })
+    : { ...common, state: 'orphaned', reason: NOT_EXPLAINED };
 }
 
 const UNOWNED = { state: 'nobody', owner: undefined, epoch: 0, sinceMs: undefined, heir: undefined } as const;
 
 /** The VIPs that have no eligible host. Only VIPs without a live owner are examined in detail. */
-export function homelessAddresses(election: Election, now: Instant): readonly OwnerStatus[] {
+export function unplacedLayer2Vips(election: Election, now: Instant): readonly OwnerStatus[] {
   const state = election.ownership.inspect();
   if (!state.settling.isSettled) return [];
   const unowned = [...state.items.keys()].filter((ip) => {
     const owner = state.holdings.claims.get(ip)?.owner;
     return owner === undefined || (owner !== state.name && state.standings.of(owner).isGone);
   });
-  const whyNobody = nobodyReasons(state);
+  const whyUnplaced = unplacedReasons(state);
   return unowned.flatMap((ip) => {
     const view = viewAddress(state, ip);
     if (view === undefined) return [{ ...UNOWNED, ip, reason: NO_SUBNET }];
-    const isHomeless = view.state === 'nobody' && !isRestarting(state, view.owner);
-    return isHomeless ? [toOwnerStatus(state, view, now, whyNobody)] : [];
+    const isUnplaced = view.state === 'nobody' && !isRestarting(state, view.owner);
+    return isUnplaced ? [toOwnerStatus(state, view, now, whyUnplaced)] : [];
   });
 }
 
@@ -190,7 +194,7 @@ export function homelessAddresses(election: Election, now: Instant): readonly Ow
 export function ownerStatus(election: Election, ip: Ip, now: Instant): OwnerStatus | undefined {
   const state = election.ownership.inspect();
   const view = viewAddress(state, ip);
-  return view && toOwnerStatus(state, view, now, nobodyReasons(state));
+  return view && toOwnerStatus(state, view, now, unplacedReasons(state));
 }
 
 /** The move by which the current owner acquired the VIP, if this host saw it. */
@@ -210,18 +214,20 @@ export function membersOf(election: Election, ip: Ip): readonly MemberView[] {
  * Returns a lookup of why a VIP has no eligible host. Reasons are cached by subnets and selectors, because thousands of VIPs can
  * share one. The reason for a VIP that follows its endpoints is not cached.
  */
-function nobodyReasons(state: OwnershipState): (ip: Ip) => string | undefined {
-  const known = new Map<string, string | undefined>();
+function unplacedReasons(state: OwnershipState): (ip: Ip) => string | undefined {
+  const cache = new Map<string, string | undefined>();
   return (ip) => {
-    const place = state.items.get(ip)?.place;
-    if (place === undefined) return undefined;
-    if (place.nodes !== undefined) {
-      const hosts = explainNobody(state, place);
-      return hosts === undefined ? withoutHost(place.nodes) : `${withoutHost(place.nodes)}: ${hosts}`;
+    const placement = state.items.get(ip)?.place;
+    if (placement === undefined) return undefined;
+    if (placement.nodes !== undefined) {
+      const hosts = explainNobody(state, placement);
+      return hosts === undefined
+        ? noEligibleHostText(placement.nodes)
+        : `${noEligibleHostText(placement.nodes)}: ${hosts}`;
     }
-    const key = `${state.eligibility.keysOf(place)} ${place.choice?.key}`;
-    if (!known.has(key)) known.set(key, explainNobody(state, place));
-    return known.get(key);
+    const key = `${state.eligibility.keysOf(placement)} ${placement.choice?.key}`;
+    if (!cache.has(key)) cache.set(key, explainNobody(state, placement));
+    return cache.get(key);
   };
 }
 
@@ -229,48 +235,48 @@ function toOwnerStatus(
   ownership: OwnershipState,
   view: AddressView,
   now: Instant,
-  whyNobody: (ip: Ip) => string | undefined,
+  whyUnplaced: (ip: Ip) => string | undefined,
 ): OwnerStatus {
-  const { ip, state, owner, epoch, heir } = view;
+  const { ip, state, owner, epoch, standby } = view;
   const sinceMs = view.since === undefined ? undefined : Math.round(now - view.since);
   if (state === 'nobody' && isRestarting(ownership, owner)) {
     const reason = `lbd on ${owner} is restarting, and no other host is eligible`;
-    return { ip, state: 'orphaned', owner, epoch, sinceMs, heir, reason };
+    return { ip, state: 'orphaned', owner, epoch, sinceMs, heir: standby, reason };
   }
-  const detail = state === 'nobody' ? whyNobody(ip) : undefined;
+  const detail = state === 'nobody' ? whyUnplaced(ip) : undefined;
   const reason = detail === undefined ? view.reason : `${view.reason}: ${detail}`;
-  return withObserved(ownership, { ip, state, owner, epoch, sinceMs, heir, reason });
+  return withObservedFaults(ownership, { ip, state, owner, epoch, sinceMs, heir: standby, reason });
 }
 
 /** Whether the member's lbd is restarting. Its kernel keeps the VIPs meanwhile; if lbd does not return, the member is declared dead. */
 function isRestarting({ standings }: OwnershipState, name: MemberName | undefined): boolean {
-  const standing = name && standings.of(name);
-  return standing?.member?.state === 'suspect' && standing.silence?.why === 'restarting';
+  const health = name && standings.of(name);
+  return health?.member?.state === 'suspect' && health.silence?.why === 'restarting';
 }
 
 /** Adds what probes and gossip show: the VIP does not answer, or its owner reports a conflict with another machine. */
-function withObserved(state: OwnershipState, status: OwnerStatus): OwnerStatus {
+function withObservedFaults(state: OwnershipState, status: OwnerStatus): OwnerStatus {
   const { ip, owner } = status;
-  const silent = state.silentVips.get(ip);
-  if (silent !== undefined) {
-    const next = silent.moves > 0 ? '; a move did not help, so lbd waits before the next one' : '';
+  const silentVip = state.silentVips.get(ip);
+  if (silentVip !== undefined) {
+    const retryNote = silentVip.moves > 0 ? '; a move did not help, so lbd waits before the next one' : '';
     return {
       ...status,
-      reason: `${owner} claims it, but ARP or NDP probes get no answer${next}`,
+      reason: `${owner} claims it, but ARP or NDP probes get no answer${retryNote}`,
       isSilent: true,
     };
   }
   const meta = status.state === 'theirs' ? state.members().get(owner as MemberName)?.meta : undefined;
   if (meta === undefined) return status;
-  const more = 'run "lbctl status" there for its MAC address';
+  const hint = 'run "lbctl status" there for its MAC address';
   if (hasConflict(meta, ip))
     return {
       ...status,
-      reason: `another machine answers for it, so ${owner} does not; ${more}`,
+      reason: `another machine answers for it, so ${owner} does not; ${hint}`,
       isInConflict: true,
     };
   if (!defends(meta, ip)) return status;
-  const reason = `another machine claims it too; ${owner} keeps it and defends it; ${more}`;
+  const reason = `another machine claims it too; ${owner} keeps it and defends it; ${hint}`;
   return { ...status, reason, isDefended: true };
 }
 
@@ -278,12 +284,12 @@ function memberStatus(
   election: Election,
   member: Member,
   peers: readonly PeerView[],
-  facts: ElectionFacts & Pick<MemberStatus, 'silence'>,
+  inputs: ElectionInputs & Pick<MemberStatus, 'silence'>,
 ): MemberStatus {
   const { name, state, incarnation, since, meta } = member;
-  const isSelf = name === facts.name;
-  const isSame = meta.configDigest === election.swim.member(facts.name)?.meta.configDigest;
-  const heard = peers.map((peer) => facts.now - peer.lastHeardAt);
+  const isSelf = name === inputs.name;
+  const hasSameConfig = meta.configDigest === election.swim.member(inputs.name)?.meta.configDigest;
+  const agesMs = peers.map((peer) => inputs.now - peer.lastHeardAt);
   const rtts = peers.flatMap(({ rttMs }) => rttMs ?? []);
   const claimed = election.ownership.claims().ownedBy(name);
   return {
@@ -291,12 +297,12 @@ function memberStatus(
     state: isSelf && state !== 'left' ? 'alive' : state,
     isSelf,
     incarnation,
-    sinceMs: Math.round(facts.now - since),
+    sinceMs: Math.round(inputs.now - since),
     rttMs: rtts.length > 0 ? Math.min(...rtts) : election.swim.rttMs(name),
-    heardMsAgo: heard.length > 0 ? Math.round(Math.min(...heard)) : undefined,
+    heardMsAgo: agesMs.length > 0 ? Math.round(Math.min(...agesMs)) : undefined,
     isNeighbour: peers.length > 0,
     udpLost: peers.some(({ udpLost }) => udpLost),
-    silence: facts.silence,
+    silence: inputs.silence,
     version: meta.version,
     node: meta.node,
     endpoint: meta.endpoint,
@@ -306,7 +312,7 @@ function memberStatus(
     ...(isStopping(meta) && { isStopping: true }),
     weight: meta.weight,
     configDigest: meta.configDigest,
-    drift: isSame ? undefined : facts.drift(meta),
+    drift: hasSameConfig ? undefined : inputs.drift(meta),
     ...(meta.configMap === undefined ? {} : { configMap: meta.configMap }),
     addresses: claimed.size - countBlocks(claimed),
   };
@@ -317,23 +323,23 @@ type Refusals = Pick<ElectionOverview, 'refusedLately' | 'refusedBy'>;
 /** The senders that this host rejects, and the hosts that reject its key, with their member names if known. */
 function refusalsOf(
   election: Election,
-  { refusedLately = [], refusing = new Set() }: ElectionFacts,
+  { refusedLately = [], keyRejectedBy = new Set() }: ElectionInputs,
 ): Refusals {
-  if (refusedLately.length === 0 && refusing.size === 0)
+  if (refusedLately.length === 0 && keyRejectedBy.size === 0)
     return { refusedLately: undefined, refusedBy: undefined };
   const names = new Map<string, string>();
-  const refusers = new Set<string>(refusing);
+  const rejectingIps = new Set<string>(keyRejectedBy);
   for (const member of election.swim.members().values()) {
     for (const ip of addressesOf(member)) {
       names.set(ip, member.name);
       // Skip a host that has left: its exit closes a new connection just as a key rejection does, and no later connection corrects that.
-      if (member.state === 'left') refusers.delete(ip);
+      if (member.state === 'left') rejectingIps.delete(ip);
     }
   }
   return {
     refusedLately: withNames(refusedLately, names),
     refusedBy: withNames(
-      [...refusers].map((from) => ({ why: 'key', from })),
+      [...rejectingIps].map((from) => ({ why: 'key', from })),
       names,
     ),
   };
@@ -342,12 +348,12 @@ function refusalsOf(
 /** Why a member that seems dead may be alive: it rejects this host's gossip, or this host rejects the member's. */
 export function refusalOf(
   member: Pick<Member, 'meta'>,
-  refusing: ReadonlySet<Ip>,
+  keyRejectedBy: ReadonlySet<Ip>,
   refusedLately: readonly RefusedSender[],
 ): Refusal | undefined {
   const ips: readonly string[] = addressesOf(member);
-  if (ips.some((ip) => refusing.has(ip as Ip))) return REFUSES_KEY;
-  return refusedLately.some(({ why, from }) => why in REFUSAL_WORDS && ips.includes(from))
+  if (ips.some((ip) => keyRejectedBy.has(ip as Ip))) return REFUSES_KEY;
+  return refusedLately.some(({ why, from }) => why in REJECTION_TEXTS && ips.includes(from))
     ? REFUSED
     : undefined;
 }
@@ -357,13 +363,13 @@ function withNames(
   refused: readonly RefusedSender[],
   names: ReadonlyMap<string, string>,
 ): readonly RefusedSender[] | undefined {
-  const known = new Map<string, RefusedSender>();
+  const unique = new Map<string, RefusedSender>();
   for (const { why, from } of refused) {
     const member = names.get(from);
     const key = `${why} ${member ?? from}`;
-    if (!known.has(key)) known.set(key, { why, from, ...(member === undefined ? {} : { member }) });
+    if (!unique.has(key)) unique.set(key, { why, from, ...(member === undefined ? {} : { member }) });
   }
-  return known.size === 0 ? undefined : [...known.values()];
+  return unique.size === 0 ? undefined : [...unique.values()];
 }
 
 /** The code for why a member is considered down. */

@@ -10,7 +10,7 @@ import type { ServedClasses } from '../../lib/compat.ts';
 import { type Ip, parseIp, rangeContains, unusableReason } from '../../lib/ip.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
-import { finalizerWords, isDeliberate, leftAloneWords } from '../messages/left-alone.ts';
+import { finalizerMessage, requestsOtherLb, unmanagedMessage } from '../messages/left-alone.ts';
 import type {
   AddressExplanation,
   BgpRouteStatus,
@@ -46,7 +46,7 @@ export type ExplainSources = {
   readonly isUnwritten: (service: ServiceKey) => boolean;
   readonly localOf: (ip: Ip) => AddressStatus | undefined;
   /** Why the address cannot be allocated now; undefined if lbd knows no reason. */
-  readonly obstacle: (ip: Ip) => string | undefined;
+  readonly whyUnavailable: (ip: Ip) => string | undefined;
   /** Which Services released the address; undefined if none did recently. */
   readonly releaseOf: (ip: Ip) => Release | undefined;
   /** The Service's ports and endpoint counts; undefined while the endpoints are not known. */
@@ -76,41 +76,45 @@ export type AddressDetails = Pick<
 export type Client = { readonly ip: Ip; readonly port: number | undefined };
 
 /** Limit on the unmanaged Services listed for one address: another load balancer may give the same address to all its Services. */
-const LEFT_ALONE_AT_ADDRESS_MAX = 20;
+const MAX_UNMANAGED_PER_ADDRESS = 20;
 
-export const ALONE = 'the owner serves all connections';
+export const SINGLE_OWNER_REASON = 'the owner serves all connections';
 
 /** Which host serves a client of a VIP that is not active-active. */
-export function unspreadClient(
+export function singleOwnerClientStatus(
   kind: AddressStatus['kind'] | undefined,
   owner: string | undefined,
 ): ClientStatus {
   if (kind === 'virtual') return { host: undefined, ports: [], reason: 'routers choose the host' };
-  return { host: owner, ports: [], reason: owner === undefined ? 'the VIP has no owner' : ALONE };
+  return {
+    host: owner,
+    ports: [],
+    reason: owner === undefined ? 'the VIP has no owner' : SINGLE_OWNER_REASON,
+  };
 }
 
 /** Explains `subject`: an address, `namespace/name`, or a name that is unique across namespaces. Throws `ControlRefusal`. */
 export function explain(subject: string, sources: ExplainSources): Explanation {
   const ip = parseIp(subject);
   const statics = sources.statics?.() ?? [];
-  const named = statics.filter(({ name, addresses }) =>
+  const matches = statics.filter(({ name, addresses }) =>
     ip === undefined ? name === subject : addresses.includes(ip),
   );
-  const isNamed = ip === undefined && named.length > 0;
+  const isStaticName = ip === undefined && matches.length > 0;
   const services =
     ip !== undefined
-      ? [...usersOf(ip, sources), ...leftAloneWith(ip, sources)]
-      : isNamed
+      ? [...servicesUsing(ip, sources), ...unmanagedServicesUsing(ip, sources)]
+      : isStaticName
         ? []
         : [findService(subject, sources.services)];
-  const found = [...named, ...services.map((service) => explainService(service, sources))];
-  const ips = ip === undefined ? found.flatMap(({ addresses }) => addresses) : [ip];
+  const entries = [...matches, ...services.map((service) => explainService(service, sources))];
+  const ips = ip === undefined ? entries.flatMap(({ addresses }) => addresses) : [ip];
   return {
     version: STATUS_VERSION,
     host: sources.hostName,
     gossips: sources.ownerOf !== undefined,
     ...(sources.proxy === undefined ? {} : { proxy: sources.proxy }),
-    services: found,
+    services: entries,
     addresses: [...new Set(ips)].map((each) => explainAddress(each, sources)),
   };
 }
@@ -119,42 +123,42 @@ export function explain(subject: string, sources: ExplainSources): Explanation {
 export function findService(subject: string, services: ReadonlyMap<ServiceKey, Service>): Service {
   const exact = services.get(subject as ServiceKey);
   if (exact !== undefined) return exact;
-  const wanted = withoutKind(subject);
-  const all = [...services.values()].filter(({ name }) => name === wanted);
+  const bareName = withoutKind(subject);
+  const all = [...services.values()].filter(({ name }) => name === bareName);
   const inUse = all.filter((service) => !isReleased(service));
-  const named = inUse.length === 0 ? all : inUse;
-  const [first, second] = named;
+  const matches = inUse.length === 0 ? all : inUse;
+  const [first, second] = matches;
   if (first === undefined) {
     throw new ControlRefusal(404, `no Service "${subject}" of type LoadBalancer is known here`);
   }
   if (second === undefined) return first;
-  const keys = named.map(({ key }) => key);
+  const keys = matches.map(({ key }) => key);
   throw new ControlRefusal(404, `expected one Service, got ${keys.length}: ${keys.slice(0, 10).join(', ')}`);
 }
 
-function usersOf(ip: Ip, { services, allocations }: ExplainSources): readonly Service[] {
+function servicesUsing(ip: Ip, { services, allocations }: ExplainSources): readonly Service[] {
   const users = allocations.filter((one) => one.kind !== 'refused' && one.addresses.includes(ip));
   return users.flatMap(({ service }) => services.get(service) ?? []);
 }
 
-function leftAloneWith(ip: Ip, { leftAlone = [] }: ExplainSources): readonly Service[] {
-  const found = leftAlone.filter(({ service }) => service.ingress.some((entry) => entry.ip === ip));
-  return found.slice(0, LEFT_ALONE_AT_ADDRESS_MAX).map(({ service }) => service);
+function unmanagedServicesUsing(ip: Ip, { leftAlone = [] }: ExplainSources): readonly Service[] {
+  const entries = leftAlone.filter(({ service }) => service.ingress.some((entry) => entry.ip === ip));
+  return entries.slice(0, MAX_UNMANAGED_PER_ADDRESS).map(({ service }) => service);
 }
 
 function explainService(service: Service, sources: ExplainSources): Explanation['services'][number] {
   const allocation = sources.allocations.find((one) => one.service === service.key);
-  if (allocation === undefined) return notServed(service, sources);
+  if (allocation === undefined) return explainUnmanaged(service, sources);
   const status = sources.statusOf(service, allocation);
   const isUnwritten = sources.isUnwritten(service.key);
   const { state, addresses = [], reason, reasons, isIdle, isLeftToOthers } = status ?? {};
   const refusal = allocation.kind === 'refused' ? allocation.reason : undefined;
-  const chosen = allocation.kind === 'refused' ? '' : allocation.explain;
-  const text = isUnwritten ? UNWRITTEN : ((state === 'refused' ? reason : refusal) ?? chosen);
+  const allocationText = allocation.kind === 'refused' ? '' : allocation.explain;
+  const text = isUnwritten ? UNWRITTEN_REASON : ((state === 'refused' ? reason : refusal) ?? allocationText);
   const traffic = sources.trafficOf?.(service);
   const dhcp = sources.leaseOf?.(service);
   const affinity = affinityWarning(service, addresses, sources);
-  const finalizer = finalizerWords(service);
+  const finalizer = finalizerMessage(service);
   return {
     name: service.key,
     state,
@@ -172,21 +176,25 @@ function explainService(service: Service, sources: ExplainSources): Explanation[
   };
 }
 
-const UNWRITTEN = "a VIP is chosen, but not written to the Service's status yet";
+const UNWRITTEN_REASON = "a VIP is chosen, but not written to the Service's status yet";
 
-function notServed(service: Service, { leftAlone, served }: ExplainSources): Explanation['services'][number] {
+function explainUnmanaged(
+  service: Service,
+  { leftAlone, served }: ExplainSources,
+): Explanation['services'][number] {
   const common = { name: service.key, state: undefined, addresses: [], reason: undefined };
   if (service.type !== 'LoadBalancer')
     return { ...common, allocation: `its type is ${service.type}, not LoadBalancer` };
-  const left = leftAlone?.find((one) => one.service.uid === service.uid);
-  if (left === undefined) return { ...common, allocation: 'lbd has not processed it yet' };
-  const words = leftAloneWords(left, served);
+  const unmanaged = leftAlone?.find((one) => one.service.uid === service.uid);
+  if (unmanaged === undefined) return { ...common, allocation: 'lbd has not processed it yet' };
+  const message = unmanagedMessage(unmanaged, served);
   // Do not flag the finalizer of a load balancer that the Service explicitly requests.
-  const finalizer = isDeliberate(left) || left.cause === 'deleting' ? undefined : finalizerWords(service);
+  const finalizer =
+    requestsOtherLb(unmanaged) || unmanaged.cause === 'deleting' ? undefined : finalizerMessage(service);
   return {
     ...common,
-    allocation: words.reason,
-    leftAlone: { cause: left.cause, ...words },
+    allocation: message.reason,
+    leftAlone: { cause: unmanaged.cause, ...message },
     ...(finalizer === undefined ? {} : { finalizer }),
   };
 }
@@ -195,7 +203,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
   const pool = sources.pools.find(({ ranges }) => ranges.some((range) => rangeContains(range, ip)));
   const route = sources.routeOf(ip);
   const release = sources.releaseOf(ip);
-  const users = usersOf(ip, sources);
+  const users = servicesUsing(ip, sources);
   const isWaiting = users.some(({ key }) => sources.isUnwritten(key));
   const ofHost = users[0] && sources.hostOf?.(ip, users[0].key);
   const { formerHost, ...details } = sources.addressDetails?.(ip) ?? {};
@@ -207,7 +215,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
     owner: sources.ownerOf?.(ip),
     members: sources.membersOf(ip),
     ...(route === undefined ? {} : { route }),
-    ...(users.length > 0 ? { obstacle: sources.obstacle(ip) } : availability(ip, pool, sources)),
+    ...(users.length > 0 ? { obstacle: sources.whyUnavailable(ip) } : availabilityOf(ip, pool, sources)),
     ...(release === undefined ? {} : { released: releaseStatus(release, pool?.rules?.keepReleasedMs) }),
     ...(isWaiting ? { isUnwritten: true } : {}),
     // An eBPF proxy intercepts packets before lbd's rules can forward them to the previous owner.
@@ -217,7 +225,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
 }
 
 /** For an unused address: why it cannot be allocated, or which Services may get it. */
-function availability(
+function availabilityOf(
   ip: Ip,
   pool: ExplainedPool | undefined,
   sources: ExplainSources,
@@ -228,7 +236,7 @@ function availability(
       obstacle: undefined,
       restriction: `it is a host's own address, which only the Services of pool "${pool.name}" share`,
     };
-  const obstacle = sources.obstacle(ip) ?? unusableReason(ip);
+  const obstacle = sources.whyUnavailable(ip) ?? unusableReason(ip);
   if (obstacle !== undefined) return { obstacle };
   if (pool === undefined) return { obstacle: 'lbd allocates only addresses that are in a pool' };
   if (sources.awaitsList === true)

@@ -30,7 +30,7 @@ export function metric(
 }
 
 /** A metric with one sample for each value of a label. */
-export function metrics(
+export function labelledMetric(
   type: Metric['type'],
   name: string,
   help: string,
@@ -45,17 +45,17 @@ export function metrics(
 export function formatMetrics(all: readonly Metric[]): string {
   const lines = all.flatMap(({ name, help, type, samples }) => {
     if (samples.length === 0) return [];
-    const head = [`# HELP ${name} ${escaped(help, /[\\\n]/g)}`, `# TYPE ${name} ${type}`];
+    const head = [`# HELP ${name} ${escapeText(help, /[\\\n]/g)}`, `# TYPE ${name} ${type}`];
     return [...head, ...samples.map(({ labels, value }) => `${name}${labelText(labels)} ${value}`)];
   });
   return `${lines.join('\n')}\n`;
 }
 
 function labelText(labels: Sample['labels']): string {
-  const pairs = Object.entries(labels).map(([key, value]) => `${key}="${escaped(value, /[\\\n"]/g)}"`);
+  const pairs = Object.entries(labels).map(([key, value]) => `${key}="${escapeText(value, /[\\\n"]/g)}"`);
   return pairs.length === 0 ? '' : `{${pairs.join(',')}}`;
 }
 
-function escaped(text: string, special: RegExp): string {
+function escapeText(text: string, special: RegExp): string {
   return text.replace(special, (character) => (character === '\n' ? '\\n' : `\\${character}`));
 }

@@ -15,7 +15,7 @@ import type {
   StatusDocument,
 } from '../types.ts';
 import { blockedCount } from './blocked-count.ts';
-import { type Metric, metric, metrics } from './metrics-text.ts';
+import { labelledMetric, type Metric, metric } from './metrics-text.ts';
 
 /** All metrics for Prometheus, from snapshots. Pure. docs/reference/metrics.md is generated from them. */
 
@@ -36,7 +36,7 @@ export type MetricSources = {
   readonly addressEvents: ReadonlyMap<string, number>;
   readonly announcements: number;
   /** How often lbd has repaired routed VIPs, their link or their routes. */
-  readonly virtualRepairs: number;
+  readonly routedRepairs: number;
   readonly sourceRoutingRepairs: number;
   /** The number of Services by the last result of their kube-proxy health check; undefined if these checks are off. */
   readonly kubeProxy: Readonly<Record<string, number>> | undefined;
@@ -62,9 +62,9 @@ export type GossipSources = {
   readonly counters: TransportCounters;
   readonly claims: number;
   readonly owned: number;
-  readonly homeless: number;
+  readonly unplaced: number;
   /** The number of VIPs whose live owner does not answer probes. */
-  readonly silent: number;
+  readonly silentVips: number;
 };
 
 export function collectMetrics(sources: MetricSources): readonly Metric[] {
@@ -99,9 +99,13 @@ function processMetrics(sources: MetricSources): readonly Metric[] {
       type: 'gauge',
       samples: [{ labels: { version, commit, node }, value: 1 }],
     },
-    metrics('gauge', 'lbd_host_info', 'The name of this host, as in `lbctl members`; always 1.', 'member', [
-      [hostName, 1],
-    ]),
+    labelledMetric(
+      'gauge',
+      'lbd_host_info',
+      'The name of this host, as in `lbctl members`; always 1.',
+      'member',
+      [[hostName, 1]],
+    ),
     metric('gauge', 'process_resident_memory_bytes', 'Resident memory.', runtime.residentBytes),
     metric('counter', 'process_cpu_seconds_total', 'User and system CPU time.', runtime.cpuSeconds),
     metric(
@@ -129,7 +133,7 @@ function processMetrics(sources: MetricSources): readonly Metric[] {
       isReloaded,
     ),
     metric('gauge', 'lbd_drained', 'Whether this host is drained.', isDrained),
-    metrics(
+    labelledMetric(
       'gauge',
       'lbd_problems',
       'Problems that `lbctl status` lists on this host, by severity.',
@@ -145,7 +149,7 @@ function processMetrics(sources: MetricSources): readonly Metric[] {
 function kubernetesMetrics(sources: MetricSources): readonly Metric[] {
   const { kubernetes, allocations, pendingServices, skippedEvents } = sources;
   const { reflectors, reachable, fromCache, allocator, token } = kubernetes;
-  const silent = reflectors.flatMap(({ resource, silentMs }) =>
+  const idleSeconds = reflectors.flatMap(({ resource, silentMs }) =>
     silentMs === undefined ? [] : [[resource, silentMs / 1000] as const],
   );
   return [
@@ -161,21 +165,21 @@ function kubernetesMetrics(sources: MetricSources): readonly Metric[] {
       'Whether lbd is serving cached Services because the API server has not responded since startup.',
       fromCache,
     ),
-    metrics(
+    labelledMetric(
       'gauge',
       'lbd_kubernetes_silent_seconds',
       'Time since the last message from the API server, by resource.',
       'resource',
-      silent,
+      idleSeconds,
     ),
-    metrics(
+    labelledMetric(
       'gauge',
       'lbd_kubernetes_objects',
       'Watched objects, by resource.',
       'resource',
       reflectors.map(({ resource, objects }) => [resource, objects]),
     ),
-    metrics(
+    labelledMetric(
       'counter',
       'lbd_kubernetes_relists_total',
       'Full lists after the first one, by resource.',
@@ -201,7 +205,7 @@ function kubernetesMetrics(sources: MetricSources): readonly Metric[] {
       token && ((token.expiresInMs - token.renewsInMs) * 2) / 1000,
     ),
     metric('gauge', 'lbd_allocator', 'Whether this host is the allocator.', allocator.self),
-    metrics(
+    labelledMetric(
       'gauge',
       'lbd_services',
       'Services that lbd manages, by allocation state.',
@@ -218,8 +222,8 @@ function kubernetesMetrics(sources: MetricSources): readonly Metric[] {
 }
 
 function poolMetrics({ pools }: MetricSources): readonly Metric[] {
-  const per = (name: string, help: string, value: (pool: PoolUsage) => number): Metric =>
-    metrics(
+  const poolGauge = (name: string, help: string, value: (pool: PoolUsage) => number): Metric =>
+    labelledMetric(
       'gauge',
       name,
       help,
@@ -227,18 +231,18 @@ function poolMetrics({ pools }: MetricSources): readonly Metric[] {
       pools.map((pool) => [pool.name, value(pool)]),
     );
   return [
-    per('lbd_pool_addresses', 'Total addresses in a pool.', ({ size }) => Number(size)),
-    per(
+    poolGauge('lbd_pool_addresses', 'Total addresses in a pool.', ({ size }) => Number(size)),
+    poolGauge(
       'lbd_pool_allocated_addresses',
       'Addresses in a pool that are allocated to Services.',
       (pool) => pool.allocated,
     ),
-    per(
+    poolGauge(
       'lbd_pool_blocked_addresses',
       'Addresses in a pool that are skipped because they are in use elsewhere.',
       blockedCount,
     ),
-    per(
+    poolGauge(
       'lbd_pool_free_addresses',
       'Addresses in a pool that are available for allocation.',
       (pool) => Number(pool.size) - pool.allocated - Number(pool.withheld ?? 0) - blockedCount(pool),
@@ -263,15 +267,15 @@ function familySamples(pool: string, figures: FamilyFigures): Metric['samples'] 
 
 function addressMetrics(sources: MetricSources): readonly Metric[] {
   const { addresses, addressEvents, announcements, renewalAgeMs, lifetimeMs, netlink } = sources;
-  const { virtualRepairs, sourceRoutingRepairs, sysctlDrifts, kubeProxy, checks } = sources;
+  const { routedRepairs, sourceRoutingRepairs, sysctlDrifts, kubeProxy, checks } = sources;
   const states = tally(addresses.map(({ state }) => state));
   // Always include these states, so that alerts need no special case for an absent series.
   for (const state of ['held', 'conflict', 'failed', 'unserved'] as const)
     states.set(state, states.get(state) ?? 0);
   return [
-    metrics('gauge', 'lbd_addresses', 'VIPs that this host manages, by state.', 'state', states),
+    labelledMetric('gauge', 'lbd_addresses', 'VIPs that this host manages, by state.', 'state', states),
     ...heldAddressMetrics(addresses),
-    metrics(
+    labelledMetric(
       'counter',
       'lbd_address_events_total',
       'VIP events on this host, by event.',
@@ -285,26 +289,26 @@ function addressMetrics(sources: MetricSources): readonly Metric[] {
       announcements,
     ),
     ...wireMetrics(sources.wire),
-    metrics(
+    labelledMetric(
       'counter',
       'lbd_repairs_total',
       'Changes by other programs that lbd reverted: to layer 2 VIPs (`local`), routed VIPs with their interface and routes (`virtual`), `source-routing` or a `sysctl`.',
       'of',
       [
         ['local', addressEvents.get('repaired') ?? 0],
-        ['virtual', virtualRepairs],
+        ['virtual', routedRepairs],
         ['source-routing', sourceRoutingRepairs],
         ['sysctl', sysctlDrifts],
       ],
     ),
-    metrics(
+    labelledMetric(
       'gauge',
       'lbd_check_passes',
       'Whether the health check of an `[[address]]` passes on this host.',
       'address',
       [...checks].map(([name, passes]) => [name, Number(passes)]),
     ),
-    metrics(
+    labelledMetric(
       'gauge',
       'lbd_kube_proxy_services',
       'Services whose healthCheckNodePort lbd checks on this host, by whether kube-proxy is ready for them.',
@@ -339,7 +343,7 @@ function addressMetrics(sources: MetricSources): readonly Metric[] {
 }
 
 /** Limit on per-VIP series: each costs Prometheus memory, and a host may hold tens of thousands of VIPs. */
-const ADDRESSES_LISTED = 1_000;
+const MAX_ADDRESS_SERIES = 1_000;
 
 function heldAddressMetrics(addresses: readonly AddressStatus[]): readonly Metric[] {
   // Includes VIPs that this host holds while another machine also claims them.
@@ -347,9 +351,9 @@ function heldAddressMetrics(addresses: readonly AddressStatus[]): readonly Metri
   return [
     {
       name: 'lbd_address_info',
-      help: `A VIP on this host; \`kind\` is \`local\` (layer 2) or \`virtual\` (routed). Always 1. Only the first ${ADDRESSES_LISTED} have a series.`,
+      help: `A VIP on this host; \`kind\` is \`local\` (layer 2) or \`virtual\` (routed). Always 1. Only the first ${MAX_ADDRESS_SERIES} have a series.`,
       type: 'gauge',
-      samples: held.slice(0, ADDRESSES_LISTED).map(({ ip, kind, interface: nic = '' }) => {
+      samples: held.slice(0, MAX_ADDRESS_SERIES).map(({ ip, kind, interface: nic = '' }) => {
         return { labels: { ip, kind, interface: nic }, value: 1 };
       }),
     },
@@ -357,7 +361,7 @@ function heldAddressMetrics(addresses: readonly AddressStatus[]): readonly Metri
       'gauge',
       'lbd_addresses_unlisted',
       'VIPs on this host that are omitted from lbd_address_info.',
-      Math.max(0, held.length - ADDRESSES_LISTED),
+      Math.max(0, held.length - MAX_ADDRESS_SERIES),
     ),
   ];
 }
@@ -370,7 +374,7 @@ function wireMetrics({ received, sent, unsent, refused }: FrameCounters): readon
       'ARP and NDP packets received from other hosts.',
       received,
     ),
-    metrics(
+    labelledMetric(
       'counter',
       'lbd_wire_frames_refused_total',
       'ARP and NDP packets that lbd rejected, by reason; `own` means that its own packet was looped back.',
@@ -393,18 +397,18 @@ function wireMetrics({ received, sent, unsent, refused }: FrameCounters): readon
 }
 
 function bgpMetrics(peers: readonly BgpPeerStatus[]): readonly Metric[] {
-  const watched = peers.flatMap(({ name, bfd }) =>
+  const bfdStates = peers.flatMap(({ name, bfd }) =>
     bfd === undefined ? [] : [[name, bfd.state === 'up'] as const],
   );
   return [
-    metrics(
+    labelledMetric(
       'gauge',
       'lbd_bgp_session_up',
       'Whether the BGP session is established, by peer.',
       'peer',
       peers.map(({ name, state }) => [name, state === 'established']),
     ),
-    metrics(
+    labelledMetric(
       'counter',
       'lbd_bgp_sessions_total',
       'BGP sessions established since lbd started, by peer. Sessions that survived a restart of lbd are not counted.',
@@ -420,7 +424,13 @@ function bgpMetrics(peers: readonly BgpPeerStatus[]): readonly Metric[] {
         { labels: { peer, family: 'ipv6' }, value: told.v6 },
       ]),
     },
-    metrics('gauge', 'lbd_bfd_session_up', 'Whether the BFD session is up, by peer.', 'peer', watched),
+    labelledMetric(
+      'gauge',
+      'lbd_bfd_session_up',
+      'Whether the BFD session is up, by peer.',
+      'peer',
+      bfdStates,
+    ),
   ];
 }
 
@@ -430,8 +440,8 @@ function memberMetrics({ election, statistics }: GossipSources): readonly Metric
   for (const state of MEMBER_STATES) states.set(state, states.get(state) ?? 0);
   const count = (test: (member: MemberStatus) => boolean): number => members.filter(test).length;
   return [
-    metrics('gauge', 'lbd_members', 'Known members, including this host, by state.', 'state', states),
-    metrics(
+    labelledMetric('gauge', 'lbd_members', 'Known members, including this host, by state.', 'state', states),
+    labelledMetric(
       'gauge',
       'lbd_member_dead',
       '1 for a dead member, 0 for one whose lbd was stopped. Live members have no series.',
@@ -440,7 +450,7 @@ function memberMetrics({ election, statistics }: GossipSources): readonly Metric
         state === 'dead' || state === 'left' ? [[name, state === 'dead'] as const] : [],
       ),
     ),
-    metrics(
+    labelledMetric(
       'gauge',
       'lbd_member_removed',
       '1 for a host that was removed from the members within the last day, 0 if it has rejoined since.',
@@ -459,19 +469,19 @@ function memberMetrics({ election, statistics }: GossipSources): readonly Metric
       'Neighbours that this host can reach only over TCP.',
       count(({ udpLost }) => udpLost),
     ),
-    metrics(
+    labelledMetric(
       'counter',
       'lbd_member_changes_total',
       'Member state changes, as seen by this host.',
       'change',
       Object.entries(statistics.memberChanges),
     ),
-    metrics(
+    labelledMetric(
       'counter',
       'lbd_verdicts_total',
       'Neighbour failures that this host detected, by reason.',
       'why',
-      Object.entries(statistics.verdicts),
+      Object.entries(statistics.failureReports),
     ),
     metric(
       'counter',
@@ -479,14 +489,14 @@ function memberMetrics({ election, statistics }: GossipSources): readonly Metric
       'How often UDP from a neighbour stopped while TCP still worked.',
       statistics.udpLosses,
     ),
-    metrics(
+    labelledMetric(
       'gauge',
       'lbd_segment_isolated',
       'Whether this host is isolated on a subnet.',
       'segment',
       segments.map(({ subnet, isolated }) => [subnet, isolated]),
     ),
-    metrics(
+    labelledMetric(
       'gauge',
       'lbd_segment_renewing',
       'Whether this host may add and renew VIPs on a subnet.',
@@ -524,7 +534,7 @@ function memberMetrics({ election, statistics }: GossipSources): readonly Metric
 const MEMBER_STATES: readonly MemberStatus['state'][] = ['alive', 'suspect', 'dead', 'left'];
 
 function ownershipMetrics(gossip: GossipSources): readonly Metric[] {
-  const { election, statistics, claims, owned, homeless, silent } = gossip;
+  const { election, statistics, claims, owned, unplaced, silentVips } = gossip;
   return [
     metric('gauge', 'lbd_claims', 'VIPs that any host owns or has released.', claims),
     metric('gauge', 'lbd_owned_addresses', 'Layer 2 VIPs that this host owns.', owned),
@@ -532,22 +542,22 @@ function ownershipMetrics(gossip: GossipSources): readonly Metric[] {
       'gauge',
       'lbd_homeless_addresses',
       'VIPs in the cluster, layer 2 or routed, that no host can currently serve.',
-      homeless,
+      unplaced,
     ),
     metric(
       'gauge',
       'lbd_silent_addresses',
       'Layer 2 VIPs in the cluster that have a live owner but do not answer ARP or NDP probes.',
-      silent,
+      silentVips,
     ),
-    metrics(
+    labelledMetric(
       'counter',
       'lbd_addresses_taken_total',
       'VIPs that this host acquired, by cause: `take-over` is a failover, `hand-over` a planned hand-over.',
       'how',
-      Object.entries(statistics.taken),
+      Object.entries(statistics.acquisitions),
     ),
-    metrics(
+    labelledMetric(
       'counter',
       'lbd_address_moves_total',
       'Moves of layer 2 VIPs between any two hosts, by reason, as seen by this host.',
@@ -595,7 +605,7 @@ function ownershipMetrics(gossip: GossipSources): readonly Metric[] {
 
 function trafficMetrics(counters: TransportCounters): readonly Metric[] {
   const { sessions, connections } = counters;
-  const { open, ...ends } = connections;
+  const { open, ...outcomes } = connections;
   const total = (name: string, help: string, value: number): Metric => metric('counter', name, help, value);
   return [
     total('lbd_gossip_sent_packets_total', 'UDP packets sent.', counters.sent),
@@ -606,7 +616,7 @@ function trafficMetrics(counters: TransportCounters): readonly Metric[] {
       counters.received,
     ),
     total('lbd_gossip_received_bytes_total', 'UDP payload bytes received.', counters.receivedBytes),
-    metrics(
+    labelledMetric(
       'counter',
       'lbd_gossip_refused_packets_total',
       'UDP packets and TCP connections that lbd rejected, by reason.',
@@ -629,7 +639,7 @@ function trafficMetrics(counters: TransportCounters): readonly Metric[] {
       'UDP packets large enough to risk fragmentation.',
       counters.oversized,
     ),
-    metrics(
+    labelledMetric(
       'gauge',
       'lbd_gossip_sessions',
       'Gossip peers, by whether they have proven to be alive; `held` counts packets that are waiting for that proof.',
@@ -637,12 +647,12 @@ function trafficMetrics(counters: TransportCounters): readonly Metric[] {
       Object.entries(sessions),
     ),
     metric('gauge', 'lbd_gossip_connections', 'Open TCP connections.', open),
-    metrics(
+    labelledMetric(
       'untyped',
       'lbd_gossip_connections_total',
       'TCP connection and message events, by outcome.',
       'outcome',
-      Object.entries(ends),
+      Object.entries(outcomes),
     ),
   ];
 }

@@ -3,7 +3,7 @@ import { type Ip, parseIp } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
 import { PROBLEM_KINDS, type ProblemCode } from '../messages/problem-codes.ts';
 import { reasonOf, stateOf } from '../messages/service-reason.ts';
-import { silenceWords } from '../messages/silent-vip-messages.ts';
+import { silenceText } from '../messages/silent-vip-messages.ts';
 import type { EventMemory, LatestEvent } from '../state/event-memory.ts';
 import type { OwnerStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
 
@@ -12,17 +12,17 @@ import type { OwnerStatus, Problem, ServiceStatus, StatusDocument } from '../typ
 export const PAGE_VERSION = 1;
 
 /** A response lists at most this many rows of each kind, and counts the rest. */
-export const ADDRESSES_MAX = 500;
-export const HOSTS_MAX = 100;
-export const PROBLEMS_MAX = 100;
-export const HISTORY_MAX = 50;
+export const MAX_ADDRESS_ROWS = 500;
+export const MAX_HOST_ROWS = 100;
+export const MAX_PROBLEM_ROWS = 100;
+export const MAX_HISTORY_ROWS = 50;
 /** Limit on the Services listed for one VIP. */
-export const SERVICES_MAX = 5;
+export const MAX_SERVICES_PER_ROW = 5;
 /** Longer texts are truncated. `lbctl` shows them in full. */
-export const TEXT_MAX = 400;
+export const MAX_TEXT_LENGTH = 400;
 
 /** The rows of one section of the page, and the number of further rows that match the filter. */
-type Listed<Row> = { readonly rows: readonly Row[]; readonly more: number };
+type TruncatedList<Row> = { readonly rows: readonly Row[]; readonly more: number };
 
 /** The page's data. Times are durations in milliseconds, so the browser does not depend on this host's clock. */
 export type PageDocument = {
@@ -32,14 +32,14 @@ export type PageDocument = {
   readonly lbd: string;
   readonly uptimeMs: number;
   /** Sorted with the most urgent problem first. */
-  readonly problems: Listed<PageProblem>;
+  readonly problems: TruncatedList<PageProblem>;
   /** The number of Services that are not announced, and of those that only have a remark, such as "no endpoint is ready". */
   readonly services: { readonly unannounced: number; readonly remarked: number };
-  readonly hosts: Listed<PageHost>;
+  readonly hosts: TruncatedList<PageHost>;
   /** The search terms that `addresses` was filtered by, if any. */
   readonly filter?: string;
   /** The VIPs, with unannounced ones first. */
-  readonly addresses: Listed<PageAddress>;
+  readonly addresses: TruncatedList<PageAddress>;
   /** The BGP peers; absent without `[bgp]`. */
   readonly peers?: readonly PagePeer[];
   /** Recent VIP moves and membership changes, newest first. */
@@ -47,7 +47,7 @@ export type PageDocument = {
 };
 
 /** The log events that the page's history shows. */
-const HISTORY: ReadonlySet<EventName> = new Set([
+const HISTORY_EVENTS: ReadonlySet<EventName> = new Set([
   'gossip.moved',
   'gossip.joined',
   'gossip.returned',
@@ -109,89 +109,89 @@ export type PagePeer = {
 };
 
 /** A VIP with the Services that share it, or a Service without a VIP. */
-type Entry = { readonly ip: Ip | undefined; readonly services: ServiceStatus[] };
+type VipEntry = { readonly ip: Ip | undefined; readonly services: ServiceStatus[] };
 
 export class PageContent {
   readonly #status: StatusDocument;
-  readonly #local: ReadonlyMap<Ip, AddressStatus>;
+  readonly #localStatuses: ReadonlyMap<Ip, AddressStatus>;
   readonly #owners: ReadonlyMap<Ip, OwnerStatus>;
-  readonly #entries: readonly Entry[];
+  readonly #entries: readonly VipEntry[];
   readonly #history: readonly LatestEvent[];
 
   constructor(status: StatusDocument, events: Pick<EventMemory, 'latest'>) {
     this.#status = status;
-    this.#history = events.latest(HISTORY, HISTORY_MAX);
-    this.#local = new Map(status.addresses.map((address) => [address.ip, address]));
+    this.#history = events.latest(HISTORY_EVENTS, MAX_HISTORY_ROWS);
+    this.#localStatuses = new Map(status.addresses.map((address) => [address.ip, address]));
     this.#owners = new Map(status.election?.owners.map((owner) => [owner.ip, owner]));
     const entries = entriesOf(status.services);
     this.#entries = entries.toSorted((one, other) => urgencyOf(other) - urgencyOf(one));
   }
 
   /** Builds the document. A VIP is listed if its row contains all of the lower-case search `terms`. */
-  document(words: readonly string[]): PageDocument {
+  document(terms: readonly string[]): PageDocument {
     const { host, lbd, problems, services, bgp } = this.#status;
-    const well = services.filter(isWell);
+    const healthy = services.filter(isHealthy);
     return {
       version: PAGE_VERSION,
       host: host.name,
       lbd: lbd.version,
       uptimeMs: host.uptimeMs,
-      problems: listed(withCauses(problems), PROBLEMS_MAX, (each) => each),
+      problems: truncateList(withCauses(problems), MAX_PROBLEM_ROWS, (each) => each),
       services: {
-        unannounced: services.length - well.length,
-        remarked: well.filter(({ reason }) => reason !== undefined).length,
+        unannounced: services.length - healthy.length,
+        remarked: healthy.filter(({ reason }) => reason !== undefined).length,
       },
-      hosts: listed(this.#hosts(), HOSTS_MAX, (each) => each),
-      ...(words.length > 0 && { filter: words.join(' ') }),
-      addresses: this.#addresses(words),
+      hosts: truncateList(this.#hosts(), MAX_HOST_ROWS, (each) => each),
+      ...(terms.length > 0 && { filter: terms.join(' ') }),
+      addresses: this.#addresses(terms),
       ...(bgp && { peers: bgp.peers.map(toPeer) }),
-      history: this.#history.map((event) => ({ ...event, text: cut(event.text) })),
+      history: this.#history.map((event) => ({ ...event, text: truncate(event.text) })),
     };
   }
 
-  #addresses(words: readonly string[]): PageDocument['addresses'] {
-    if (words.length === 0) return listed(this.#entries, ADDRESSES_MAX, (entry) => this.#row(entry));
+  #addresses(terms: readonly string[]): PageDocument['addresses'] {
+    if (terms.length === 0) return truncateList(this.#entries, MAX_ADDRESS_ROWS, (entry) => this.#row(entry));
     const rows: PageAddress[] = [];
     let more = 0;
     for (const entry of this.#entries) {
       const row = this.#row(entry);
       const text = searchText(row, entry);
-      if (!words.every((word) => text.includes(word))) continue;
-      if (rows.length < ADDRESSES_MAX) rows.push(row);
+      if (!terms.every((word) => text.includes(word))) continue;
+      if (rows.length < MAX_ADDRESS_ROWS) rows.push(row);
       else more += 1;
     }
     return { rows, more };
   }
 
-  #row(entry: Entry): PageAddress {
+  #row(entry: VipEntry): PageAddress {
     const { ip, services } = entry;
     const owner = ip && this.#owners.get(ip);
-    const local = ip && this.#local.get(ip);
-    const troubled = services.find(({ state }) => state !== 'announced');
+    const local = ip && this.#localStatuses.get(ip);
+    const unannouncedService = services.find(({ state }) => state !== 'announced');
     const [first] = services;
     const reason =
-      (troubled && reasonOf(troubled, ip)) ??
+      (unannouncedService && reasonOf(unannouncedService, ip)) ??
       local?.reason ??
       owner?.reason ??
       (first && reasonOf(first, ip));
-    const more = services.length - SERVICES_MAX;
+    const more = services.length - MAX_SERVICES_PER_ROW;
     const isUnserved =
       local?.kind === 'virtual' &&
-      services.every((each) => !isWell(each) && stateOf(each, ip, local.state) !== 'announced');
+      services.every((each) => !isHealthy(each) && stateOf(each, ip, local.state) !== 'announced');
     return {
       ...(ip && { ip }),
-      services: services.slice(0, SERVICES_MAX).map(({ name }) => cut(name)),
+      services: services.slice(0, MAX_SERVICES_PER_ROW).map(({ name }) => truncate(name)),
       ...(more > 0 && { moreServices: more }),
-      state: troubled === undefined ? 'announced' : stateOf(troubled, ip, local?.state),
-      ...this.#whereabouts(local, owner),
-      ...(reason !== undefined && { reason: cut(reason) }),
+      state: unannouncedService === undefined ? 'announced' : stateOf(unannouncedService, ip, local?.state),
+      ...this.#ownerFields(local, owner),
+      ...(reason !== undefined && { reason: truncate(reason) }),
       ...(isUnserved && { isUnserved }),
-      ...(troubled?.isIdle && { isIdle: true }),
-      ...(troubled?.isLeftToOthers && { isLeftToOthers: true }),
+      ...(unannouncedService?.isIdle && { isIdle: true }),
+      ...(unannouncedService?.isLeftToOthers && { isLeftToOthers: true }),
     };
   }
 
-  #whereabouts(
+  #ownerFields(
     local: AddressStatus | undefined,
     owner: OwnerStatus | undefined,
   ): Pick<PageAddress, 'owner' | 'otherSharers' | 'sinceMs' | 'heir' | 'isVirtual'> {
@@ -214,52 +214,52 @@ export class PageContent {
     const { host, lbd, kubernetes, election, addresses } = this.#status;
     const { holder, self } = kubernetes.allocator;
     if (election === undefined) {
-      const held = addresses.filter(({ heldSinceMs }) => heldSinceMs !== undefined).length;
-      const notes = self ? [ALLOCATES] : [];
+      const heldCount = addresses.filter(({ heldSinceMs }) => heldSinceMs !== undefined).length;
+      const notes = self ? [ALLOCATOR_NOTE] : [];
       const { name, uptimeMs: sinceMs } = host;
-      return [{ name, state: 'alive', sinceMs, addresses: held, version: lbd.version, notes }];
+      return [{ name, state: 'alive', sinceMs, addresses: heldCount, version: lbd.version, notes }];
     }
     const hosts = election.members.map((member): PageHost => {
       const { name, state, sinceMs, version } = member;
-      const silence = silenceWords(member.silence);
+      const silence = silenceText(member.silence);
       const notes = [
         ...(silence === undefined ? [] : [silence]),
         ...(member.drained && member.isStopping !== true ? ['drained'] : []),
         ...(member.udpLost ? ['reachable over TCP only'] : []),
         ...(member.drift === undefined ? [] : [`configuration differs: ${member.drift}`]),
-        ...(name === holder || (member.isSelf && self) ? [ALLOCATES] : []),
+        ...(name === holder || (member.isSelf && self) ? [ALLOCATOR_NOTE] : []),
       ];
-      return { name, state, sinceMs, addresses: member.addresses, version, notes: notes.map(cut) };
+      return { name, state, sinceMs, addresses: member.addresses, version, notes: notes.map(truncate) };
     });
-    const isGone = ({ state }: PageHost): boolean => state === 'dead' || state === 'suspect';
-    return [...hosts.filter(isGone), ...hosts.filter((each) => !isGone(each))];
+    const isDown = ({ state }: PageHost): boolean => state === 'dead' || state === 'suspect';
+    return [...hosts.filter(isDown), ...hosts.filter((each) => !isDown(each))];
   }
 }
 
-const ALLOCATES = 'allocator';
+const ALLOCATOR_NOTE = 'allocator';
 
 /** One entry for each VIP, in the order of the Services. */
-function entriesOf(services: readonly ServiceStatus[]): readonly Entry[] {
-  const entries = new Map<Ip | ServiceStatus, Entry>();
+function entriesOf(services: readonly ServiceStatus[]): readonly VipEntry[] {
+  const entries = new Map<Ip | ServiceStatus, VipEntry>();
   for (const service of services) {
     if (service.addresses.length === 0) entries.set(service, { ip: undefined, services: [service] });
     for (const ip of service.addresses) {
-      const known = entries.get(ip);
-      if (known === undefined) entries.set(ip, { ip, services: [service] });
-      else known.services.push(service);
+      const entry = entries.get(ip);
+      if (entry === undefined) entries.set(ip, { ip, services: [service] });
+      else entry.services.push(service);
     }
   }
   return [...entries.values()];
 }
 
 /** Whether the Service is announced, lacks only a ready endpoint, or is left to other hosts. */
-function isWell({ state, isIdle, isLeftToOthers }: ServiceStatus): boolean {
+function isHealthy({ state, isIdle, isLeftToOthers }: ServiceStatus): boolean {
   return state === 'announced' || isIdle === true || isLeftToOthers === true;
 }
 
 /** Sort key: unannounced VIPs come first, then VIPs with a remark. */
-function urgencyOf({ services }: Entry): number {
-  if (!services.every(isWell)) return 2;
+function urgencyOf({ services }: VipEntry): number {
+  if (!services.every(isHealthy)) return 2;
   return services.some(({ reason }) => reason !== undefined) ? 1 : 0;
 }
 
@@ -273,12 +273,12 @@ function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
     const { text, code, omitted } = each;
     const last = rows.at(-1);
     const names = groupedSubjects(each).filter((name) => text.includes(name));
-    const cause = `${code ?? ''} ${cut(names.reduce((masked, name) => masked.replaceAll(name, '…'), text))}`;
+    const cause = `${code ?? ''} ${truncate(names.reduce((masked, name) => masked.replaceAll(name, '…'), text))}`;
     const grouping =
       omitted !== undefined && last !== undefined && last.code === code
         ? { cause: last.cause, subject: `${omitted} more` }
         : { cause, ...(names.length > 0 && { subject: names.join(' ') }) };
-    rows.push({ ...each, text: cut(text), ...grouping });
+    rows.push({ ...each, text: truncate(text), ...grouping });
   }
   return rows;
 }
@@ -294,11 +294,11 @@ function groupedSubjects({ code, text, subjects = {} }: Problem): readonly strin
 
 /** The text that the filter searches: everything in the row, plus the Services that do not fit in it. */
 function searchText(
-  { ip, state, owner = '', heir = '', reason = '' }: PageAddress,
-  { services }: Entry,
+  { ip, state, owner = '', heir: standby = '', reason = '' }: PageAddress,
+  { services }: VipEntry,
 ): string {
   const names = services.map(({ name }) => name).join('\n');
-  return `${ip ?? ''}\n${names}\n${state}\n${owner}\n${heir}\n${reason}`.toLowerCase();
+  return `${ip ?? ''}\n${names}\n${state}\n${owner}\n${standby}\n${reason}`.toLowerCase();
 }
 
 function toPeer({
@@ -309,18 +309,22 @@ function toPeer({
   reason,
 }: NonNullable<StatusDocument['bgp']>['peers'][number]): PagePeer {
   return {
-    name: cut(name),
+    name: truncate(name),
     state,
     ...(sinceMs !== undefined && { sinceMs: Math.round(sinceMs) }),
     routes: told.v4 + told.v6,
-    ...(reason !== undefined && { reason: cut(reason) }),
+    ...(reason !== undefined && { reason: truncate(reason) }),
   };
 }
 
-function listed<Item, Row>(items: readonly Item[], most: number, toRow: (item: Item) => Row): Listed<Row> {
-  return { rows: items.slice(0, most).map(toRow), more: Math.max(0, items.length - most) };
+function truncateList<Item, Row>(
+  items: readonly Item[],
+  maxRows: number,
+  toRow: (item: Item) => Row,
+): TruncatedList<Row> {
+  return { rows: items.slice(0, maxRows).map(toRow), more: Math.max(0, items.length - maxRows) };
 }
 
-function cut(text: string): string {
-  return text.length > TEXT_MAX ? `${text.slice(0, TEXT_MAX)}…` : text;
+function truncate(text: string): string {
+  return text.length > MAX_TEXT_LENGTH ? `${text.slice(0, MAX_TEXT_LENGTH)}…` : text;
 }

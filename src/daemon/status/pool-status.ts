@@ -1,14 +1,14 @@
-import type { Former, Release } from '../../ipam/former-addresses.ts';
+import type { FormerVips, Release } from '../../ipam/former-addresses.ts';
 import type { ReadonlyLedger } from '../../ipam/ledger.ts';
 import { describeAudience } from '../../ipam/pool-access.ts';
 import {
-  comparePlaces,
+  compareVips,
+  isHostPool,
   isInPool,
-  isOfHost,
+  type LocatedVip,
   locate,
   type Pool,
-  type PoolPlace,
-  type PoolPosition,
+  type PoolVip,
 } from '../../ipam/pools.ts';
 import type { Allocation, PoolUsage } from '../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
@@ -26,34 +26,34 @@ export type PoolSources = {
   /** Each pool's blocked addresses: those of hosts and of other machines. */
   readonly usage: readonly Pick<PoolUsage, 'blocked'>[];
   /** The addresses that an external IPAM has assigned to other users. */
-  readonly registered: PoolUsage['blocked'];
+  readonly ipamAddresses: PoolUsage['blocked'];
   /** Time since this host last read an external IPAM; undefined if it never has. */
   readonly readAgoMs: (register: string) => number | undefined;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly allocations: readonly Allocation[];
-  readonly former: Iterable<Former>;
+  readonly former: Iterable<FormerVips>;
   readonly releaseOf: (ip: Ip) => Release | undefined;
 };
 
-type Listed = {
-  readonly place: PoolPlace;
+type UnavailableAddress = {
+  readonly position: PoolVip;
   readonly state: PoolAddressStatus['state'];
   /** The address's status, or for a blocked address, the entry that says who uses it. */
-  readonly known: Described | PoolUsage['blocked'][number];
+  readonly details: AddressDetails | PoolUsage['blocked'][number];
   readonly count?: number | undefined;
 };
-type Described = Omit<PoolAddressStatus, 'ip'>;
+type AddressDetails = Omit<PoolAddressStatus, 'ip'>;
 
 /** The usage of each of a pool's IP families, by pool name. */
 export type PoolFigures = ReadonlyMap<string, readonly FamilyFigures[]>;
 
 export function poolFigures(sources: PoolSources): PoolFigures {
-  return figuresWith(listUnused(sources), sources);
+  return figuresWith(listUnavailable(sources), sources);
 }
 
 /** Reports the hosts in another IPv6 network, whose VIPs are not renumbered to this host's prefix. */
-export function prefixProblems(foreign: readonly OtherNetwork[]): readonly Problem[] {
-  return problemList(foreign, ({ host, network }) => {
+export function prefixProblems(otherNetworks: readonly OtherNetwork[]): readonly Problem[] {
+  return problemList(otherNetworks, ({ host, network }) => {
     const text = `${host} is in the IPv6 network ${formatPrefix(network)}, and this host is not: it leaves the VIPs in that network as they are`;
     return problem('networks-differ', text, { host });
   });
@@ -71,15 +71,16 @@ export function poolsDocument(
   name?: string,
 ): PoolsDocument {
   const { list, byName } = sources.ledger.pools;
-  const named = name === undefined ? undefined : byName.get(name);
-  if (name !== undefined && named === undefined) throw new ControlRefusal(404, noSuchPool(name, list));
-  const unused = listUnused(sources);
-  const figures = figuresWith(unused, sources);
+  const selectedPool = name === undefined ? undefined : byName.get(name);
+  if (name !== undefined && selectedPool === undefined)
+    throw new ControlRefusal(404, noSuchPoolText(name, list));
+  const unavailable = listUnavailable(sources);
+  const figures = figuresWith(unavailable, sources);
   return {
     version: STATUS_VERSION,
     host,
     allocator: { holder: allocator.holder, self: allocator.self },
-    pools: (named === undefined ? list : [named]).map((pool) => {
+    pools: (selectedPool === undefined ? list : [selectedPool]).map((pool) => {
       const audience = describeAudience(pool.rules);
       const register = pool.rules?.register;
       const readAgoMs = register === undefined ? undefined : sources.readAgoMs(register);
@@ -94,26 +95,27 @@ export function poolsDocument(
         families: figures.get(pool.name) ?? [],
       };
     }),
-    ...(named === undefined ? {} : listAddresses(named, unused, sources)),
+    ...(selectedPool === undefined ? {} : listAddresses(selectedPool, unavailable, sources)),
   };
 }
 
 /** The addresses that no Service uses but that are not free: blocked, reserved, or kept after a release. */
-function listUnused(sources: PoolSources): readonly Listed[] {
+function listUnavailable(sources: PoolSources): readonly UnavailableAddress[] {
   const { ledger, allocations, releaseOf } = sources;
   const { pools } = ledger;
-  const found = new Map<Ip, Listed>();
-  const isUnlisted = (place: PoolPosition): place is PoolPlace =>
-    isInPool(place) && !found.has(place.ip) && !ledger.has(place);
-  const add = (place: PoolPosition, describe: (place: PoolPlace) => Described | undefined): void => {
-    if (!isUnlisted(place)) return;
-    const known = describe(place);
-    if (known !== undefined) found.set(place.ip, { place, state: known.state, known });
+  const byIp = new Map<Ip, UnavailableAddress>();
+  const isUnlisted = (position: LocatedVip): position is PoolVip =>
+    isInPool(position) && !byIp.has(position.ip) && !ledger.has(position);
+  const add = (position: LocatedVip, describe: (position: PoolVip) => AddressDetails | undefined): void => {
+    if (!isUnlisted(position)) return;
+    const details = describe(position);
+    if (details !== undefined) byIp.set(position.ip, { position, state: details.state, details });
   };
-  for (const taken of [...sources.usage.map(({ blocked }) => blocked), sources.registered]) {
-    for (const known of taken) {
-      const place = locate(pools, known.ip);
-      if (isUnlisted(place)) found.set(known.ip, { place, state: 'taken', known, count: known.count });
+  for (const blocked of [...sources.usage.map(({ blocked }) => blocked), sources.ipamAddresses]) {
+    for (const details of blocked) {
+      const position = locate(pools, details.ip);
+      if (isUnlisted(position))
+        byIp.set(details.ip, { position, state: 'taken', details, count: details.count });
     }
   }
   let byService: ReadonlyMap<string, Allocation> | undefined;
@@ -122,29 +124,29 @@ function listUnused(sources: PoolSources): readonly Listed[] {
     return byService.get(key);
   };
   for (const { reserved, reservedFor } of pools.list) {
-    for (const place of reserved) {
-      const services = reservedFor.get(place.ip) ?? [];
-      add(place, () => {
+    for (const position of reserved) {
+      const services = reservedFor.get(position.ip) ?? [];
+      add(position, () => {
         const reason = whyUnused(services, sources.services, allocationOf);
         return { state: 'reserved', services, reason };
       });
     }
   }
-  const longestMs = Math.max(0, ...pools.list.map(({ rules }) => rules?.keepReleasedMs ?? 0));
-  if (longestMs === 0) return [...found.values()];
+  const maxKeepMs = Math.max(0, ...pools.list.map(({ rules }) => rules?.keepReleasedMs ?? 0));
+  if (maxKeepMs === 0) return [...byIp.values()];
   for (const { uid, addresses } of sources.former) {
     for (const ip of uid === undefined ? addresses : []) {
       const release = releaseOf(ip);
-      if (release !== undefined && release.agoMs < longestMs)
-        add(locate(pools, ip), (place) => describeKept(place, release));
+      if (release !== undefined && release.agoMs < maxKeepMs)
+        add(locate(pools, ip), (position) => describeKept(position, release));
     }
   }
-  return [...found.values()];
+  return [...byIp.values()];
 }
 
-function statusOf({ place: { ip, range }, known }: Listed): PoolAddressStatus {
-  if ('state' in known) return { ip, ...known };
-  return { ip, state: 'taken', services: range.pool.reservedFor.get(ip) ?? [], reason: known.reason };
+function statusOf({ position: { ip, range }, details }: UnavailableAddress): PoolAddressStatus {
+  if ('state' in details) return { ip, ...details };
+  return { ip, state: 'taken', services: range.pool.reservedFor.get(ip) ?? [], reason: details.reason };
 }
 
 /** Why none of the Services uses the address that is reserved for them. */
@@ -161,15 +163,18 @@ function whyUnused(
   return addresses.length === 0 ? `${key} has no VIP yet` : `${key} has ${addresses.join(', ')}`;
 }
 
-function describeKept({ range, isWithheld }: PoolPlace, { services, agoMs }: Release): Described | undefined {
+function describeKept(
+  { range, isWithheld }: PoolVip,
+  { services, agoMs }: Release,
+): AddressDetails | undefined {
   const keptForMs = (range.pool.rules?.keepReleasedMs ?? 0) - agoMs;
   return keptForMs <= 0 || isWithheld
     ? undefined
     : { state: 'kept', services, released: { agoMs, keptForMs } };
 }
 
-function figuresWith(unused: readonly Listed[], { ledger }: PoolSources): PoolFigures {
-  const byPool = Map.groupBy(unused, ({ place }) => place.range.pool);
+function figuresWith(unavailable: readonly UnavailableAddress[], { ledger }: PoolSources): PoolFigures {
+  const byPool = Map.groupBy(unavailable, ({ position }) => position.range.pool);
   return new Map(
     ledger.pools.list.map((pool) => {
       const families = (['v4', 'v6'] as const).filter((family) => pool.sizes[family] > 0n);
@@ -181,83 +186,85 @@ function figuresWith(unused: readonly Listed[], { ledger }: PoolSources): PoolFi
 function figuresOf(
   pool: Pool,
   family: Family,
-  unused: readonly Listed[],
+  unavailable: readonly UnavailableAddress[],
   ledger: ReadonlyLedger,
 ): FamilyFigures {
   const { used, withheld } = ledger.count(pool, family);
   const states = { reserved: 0, kept: 0, taken: 0 };
   let free = pool.sizes[family] - BigInt(used) - withheld;
-  for (const { place, state, count = 1 } of unused) {
-    if (place.range.family !== family || state === 'used') continue;
+  for (const { position, state, count = 1 } of unavailable) {
+    if (position.range.family !== family || state === 'used') continue;
     states[state] += count;
-    if (!place.isWithheld) free -= BigInt(count);
+    if (!position.isWithheld) free -= BigInt(count);
   }
   // A host pool never fills up, because all its Services share the host's address.
-  if (isOfHost(pool)) free = pool.sizes[family];
+  if (isHostPool(pool)) free = pool.sizes[family];
   const { maxLeases } = pool.rules ?? {};
   // `max_leases` caps the free addresses, because the DHCP server has other clients too.
-  const most = maxLeases === undefined ? free : BigInt(Math.max(0, maxLeases - used));
+  const maxFree = maxLeases === undefined ? free : BigInt(Math.max(0, maxLeases - used));
   return {
     family,
     size: String(pool.sizes[family]),
     used,
     ...states,
-    free: String(free < most ? free : most),
+    free: String(free < maxFree ? free : maxFree),
   };
 }
 
 /** Limit on the addresses listed for one pool. The rest are only counted. */
-export const ADDRESSES_LISTED = 1_000;
+export const MAX_LISTED_ADDRESSES = 1_000;
 
 /** Lists a pool's unavailable addresses, then those in use, each in ascending order. */
 function listAddresses(
   pool: Pool,
-  unused: readonly Listed[],
+  unavailable: readonly UnavailableAddress[],
   sources: PoolSources,
 ): Required<Pick<PoolsDocument, 'addresses' | 'addressCount'>> {
   const { ledger } = sources;
-  const others = unused.filter(({ place }) => place.range.pool === pool);
-  others.sort((left, right) => comparePlaces(left.place, right.place));
-  const chosen = new Set(chosenIn(pool, sources));
+  const unavailableInPool = unavailable.filter(({ position }) => position.range.pool === pool);
+  unavailableInPool.sort((left, right) => compareVips(left.position, right.position));
+  const chosen = new Set(unwrittenIn(pool, sources));
   const used = [
-    ...new Map([...chosen, ...ledger.currentIn(pool)].map((place) => [place.ip, place])).values(),
+    ...new Map([...chosen, ...ledger.currentIn(pool)].map((position) => [position.ip, position])).values(),
   ];
-  const listed = used.sort(comparePlaces).slice(0, Math.max(0, ADDRESSES_LISTED - others.length));
+  const listed = used
+    .sort(compareVips)
+    .slice(0, Math.max(0, MAX_LISTED_ADDRESSES - unavailableInPool.length));
   const addresses = [
-    ...others.slice(0, ADDRESSES_LISTED).map(statusOf),
-    ...listed.map((place) => describeUsed(place, chosen.has(place), ledger)),
+    ...unavailableInPool.slice(0, MAX_LISTED_ADDRESSES).map(statusOf),
+    ...listed.map((position) => describeUsed(position, chosen.has(position), ledger)),
   ];
-  return { addresses, addressCount: others.length + used.length };
+  return { addresses, addressCount: unavailableInPool.length + used.length };
 }
 
 /** The addresses that are chosen for Services but not in their status yet. */
-function chosenIn(pool: Pool, { ledger, allocations }: PoolSources): readonly PoolPlace[] {
+function unwrittenIn(pool: Pool, { ledger, allocations }: PoolSources): readonly PoolVip[] {
   return allocations.flatMap((allocation) => {
     if (allocation.kind !== 'assign' && allocation.kind !== 'probing') return [];
     const { addresses, current } = allocation;
-    const places = addresses.filter((ip) => !current.includes(ip)).map((ip) => locate(ledger.pools, ip));
-    return places.filter(isInPool).filter(({ range }) => range.pool === pool);
+    const positions = addresses.filter((ip) => !current.includes(ip)).map((ip) => locate(ledger.pools, ip));
+    return positions.filter(isInPool).filter(({ range }) => range.pool === pool);
   });
 }
 
-function describeUsed(place: PoolPlace, isChosen: boolean, ledger: ReadonlyLedger): PoolAddressStatus {
-  const services = ledger.holders(place).map(({ service }) => service.key);
-  const reason = isChosen ? 'not in the status of the Service yet' : reservationOf(place, services);
-  return { ip: place.ip, state: 'used', services, ...(reason && { reason }) };
+function describeUsed(position: PoolVip, isChosen: boolean, ledger: ReadonlyLedger): PoolAddressStatus {
+  const services = ledger.holders(position).map(({ service }) => service.key);
+  const reason = isChosen ? 'not in the status of the Service yet' : reservationOf(position, services);
+  return { ip: position.ip, state: 'used', services, ...(reason && { reason }) };
 }
 
 /** A note for an address that is reserved for other Services than those that use it. */
-function reservationOf({ ip, range }: PoolPlace, services: readonly ServiceKey[]): string | undefined {
+function reservationOf({ ip, range }: PoolVip, services: readonly ServiceKey[]): string | undefined {
   const reservedFor = range.pool.reservedFor.get(ip);
-  const isPromised = reservedFor !== undefined && !services.some((key) => reservedFor.includes(key));
-  return isPromised ? `reserved for ${reservedFor.join(' and ')}` : undefined;
+  const isReservedForOthers = reservedFor !== undefined && !services.some((key) => reservedFor.includes(key));
+  return isReservedForOthers ? `reserved for ${reservedFor.join(' and ')}` : undefined;
 }
 
-const POOLS_NAMED = 8;
+const MAX_POOLS_NAMED = 8;
 
-function noSuchPool(name: string, pools: readonly Pool[]): string {
+function noSuchPoolText(name: string, pools: readonly Pool[]): string {
   if (pools.length === 0) return `pool "${name}" not found: no pools are configured`;
-  const names = pools.slice(0, POOLS_NAMED).map((pool) => `"${pool.name}"`);
+  const names = pools.slice(0, MAX_POOLS_NAMED).map((pool) => `"${pool.name}"`);
   const more = pools.length > names.length ? `, and ${pools.length - names.length} more` : '';
   return `pool "${name}" not found; configured pools: ${names.join(', ')}${more}`;
 }

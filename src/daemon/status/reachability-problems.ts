@@ -7,51 +7,57 @@ import type { Nic } from '../../iface/host/nic-selection.ts';
 import { FREEZE_MS } from '../../iface/probing/path-check.ts';
 import type { SilentPath } from '../../iface/probing/reachability.ts';
 import type { Ip } from '../../lib/ip.ts';
-import { listed, problem, problemList } from '../messages/problem.ts';
+import { problem, problemList, truncateTexts } from '../messages/problem.ts';
 import type { Problem } from '../types.ts';
 
 /** The problems that this host's ARP and NDP probes have found. Pure. */
 
 /** What an unreachable host means for each feature that probes it. These apply even if the host has left gossip on purpose. */
-const EFFECTS: Readonly<Record<string, string>> = {
+const EFFECT_BY_FEATURE: Readonly<Record<string, string>> = {
   'dead nodes': 'new connections avoid its pods if its other addresses do not answer either',
   'nodes without lbd': 'it gets no connections to active-active VIPs',
 };
 
-export type ReachabilityFacts = ReturnType<Failover['silence']> & {
+export type ReachabilityState = ReturnType<Failover['silence']> & {
   readonly silent: readonly SilentPath[];
   readonly nics: readonly Pick<Nic, 'ifIndex' | 'name'>[];
 };
 
-export function reachabilityProblems(election: Election, facts: ReachabilityFacts): readonly Problem[] {
+export function reachabilityProblems(election: Election, state: ReachabilityState): readonly Problem[] {
   return [
-    ...silentHosts(election, facts),
-    ...unconfirmedVips(election, facts),
-    ...formerVips(election, facts),
+    ...unreachableHostProblems(election, state),
+    ...unconfirmedVipProblems(election, state),
+    ...formerVipProblems(election, state),
   ];
 }
 
-function silentHosts({ swim }: Election, { silent, nics }: ReachabilityFacts): readonly Problem[] {
+function unreachableHostProblems(
+  { swim }: Election,
+  { silent, nics }: ReachabilityState,
+): readonly Problem[] {
   const hasAddress = (member: Member, ip: Ip) =>
     addressesOf(member).includes(ip) || segmentsOf(member).some((segment) => segment.ip === ip);
-  const shown = silent.flatMap((path) => {
+  const reportable = silent.flatMap((path) => {
     if (path.silentMs < FREEZE_MS) return [];
     const member = swim
       .members()
       .values()
       .find((each) => hasAddress(each, path.ip));
-    const effect = path.users.map((user) => EFFECTS[user]).find((text) => text !== undefined);
+    const effect = path.users.map((user) => EFFECT_BY_FEATURE[user]).find((text) => text !== undefined);
     return effect === undefined && (member?.state ?? 'left') === 'left' ? [] : { ...path, member, effect };
   });
-  return problemList(shown, ({ ip, ifIndex, member, effect = 'this host forwards no connections to it' }) => {
-    const nic = nics.find((each) => each.ifIndex === ifIndex)?.name;
-    const text = `${member?.name ?? 'a node'} does not answer probes for ${ip} on ${nic}: ${effect}`;
-    return problem('host-unreachable', text, { host: member?.name ?? '', address: ip, nic: nic ?? '' });
-  });
+  return problemList(
+    reportable,
+    ({ ip, ifIndex, member, effect = 'this host forwards no connections to it' }) => {
+      const nic = nics.find((each) => each.ifIndex === ifIndex)?.name;
+      const text = `${member?.name ?? 'a node'} does not answer probes for ${ip} on ${nic}: ${effect}`;
+      return problem('host-unreachable', text, { host: member?.name ?? '', address: ip, nic: nic ?? '' });
+    },
+  );
 }
 
 /** VIPs that do not answer this host's probes, without a second witness. Confirmed ones are reported as `address-silent`. */
-function unconfirmedVips({ ownership }: Election, { reports }: ReachabilityFacts): readonly Problem[] {
+function unconfirmedVipProblems({ ownership }: Election, { reports }: ReachabilityState): readonly Problem[] {
   return reports.flatMap(({ owner, segment, isAll, ips }) => {
     const owned = ownership.claims().ownedBy(owner).values();
     const vips = isAll
@@ -64,11 +70,11 @@ function unconfirmedVips({ ownership }: Election, { reports }: ReachabilityFacts
   });
 }
 
-function formerVips({ ownership }: Election, { ownVips }: ReachabilityFacts): readonly Problem[] {
+function formerVipProblems({ ownership }: Election, { ownVips }: ReachabilityState): readonly Problem[] {
   const moved = ownVips.filter(
     (ip) => ownership.silentVips.get(ip) === undefined && !ownership.grants().has(ip),
   );
   if (moved.length === 0) return [];
-  const text = `this host ranks last for an hour, because VIPs did not answer here: ${listed(moved).join(', ')}`;
+  const text = `this host ranks last for an hour, because VIPs did not answer here: ${truncateTexts(moved).join(', ')}`;
   return [problem('address-was-silent', text)];
 }

@@ -5,24 +5,24 @@ import { decidingServices } from '../../ipam/deciding-services.ts';
 import type { Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
-import { someOf } from '../messages/endpoint-messages.ts';
+import { summarizeNames } from '../messages/endpoint-messages.ts';
 import { choosesNodes, nodeChoice, nodeSelector } from '../plan/node-choices.ts';
 
 /** Messages about node selectors, for `lbctl status` and `lbd check`. Pure. */
 
-type Use = { readonly selector: NodeSelector; readonly effect: string };
+type SelectorUse = { readonly selector: NodeSelector; readonly effect: string };
 
 /** A message for each configured selector that matches no node. `labels` is undefined while the Nodes are not known. */
 export function unmatchedSelectors(
   config: Pick<Config, 'pools' | 'bgp'>,
   labels: LabelsByName | undefined,
 ): readonly string[] {
-  const isUnmatched = ({ selector }: Use) =>
+  const isUnmatched = ({ selector }: SelectorUse) =>
     labels?.values().some((each) => matches(selector, each)) !== true;
-  const start = labels === undefined ? 'the labels of Nodes are not known yet, so no node' : 'no node';
+  const prefix = labels === undefined ? 'the labels of Nodes are not known yet, so no node' : 'no node';
   return usesOf(config)
     .filter(isUnmatched)
-    .map(({ selector, effect }) => `${start} matches ${selector.name}: ${effect}`);
+    .map(({ selector, effect }) => `${prefix} matches ${selector.name}: ${effect}`);
 }
 
 /** A message for each configured selector that matches nodes, with their names. */
@@ -32,11 +32,11 @@ export function matchedSelectors(
 ): readonly string[] {
   return usesOf(config).flatMap(({ selector }) => {
     const nodes = new Set(labels.keys().filter((node) => matches(selector, labels.get(node))));
-    return nodes.size === 0 ? [] : `${selector.name} matches ${someOf(nodes)}`;
+    return nodes.size === 0 ? [] : `${selector.name} matches ${summarizeNames(nodes)}`;
   });
 }
 
-function usesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly Use[] {
+function usesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly SelectorUse[] {
   const uses = (selectors: readonly NodeSelector[] = [], effect: string) =>
     selectors.map((selector) => ({ selector, effect }));
   const ofTable = (name: string, texts: readonly string[] | undefined, effect: string) =>

@@ -6,12 +6,12 @@ import type { PoolUsage } from '../../ipam/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { appliesTo } from '../../lib/text/glob.ts';
-import { listAll, problem } from '../messages/problem.ts';
-import { joined, reasonsOf } from '../messages/service-reason.ts';
+import { problem, truncateProblems } from '../messages/problem.ts';
+import { joinReasons, reasonsOf } from '../messages/service-reason.ts';
 import type { CheckStatus, Explanation, Problem, ServiceStatus } from '../types.ts';
-import { checkFailure, failureHere } from './check-status.ts';
-import { livingMembers } from './election-status.ts';
-import { areLeftToOthers, type WhereFacts, whereIs } from './vip-location.ts';
+import { checkFailure, localFailureText } from './check-status.ts';
+import { liveMembers } from './election-status.ts';
+import { areLeftToOthers, type LocationSources, whereIs } from './vip-location.ts';
 
 /** Presents the VIPs of [[address]] like Services, under their names, for the status and `lbctl explain`. Pure. */
 
@@ -20,24 +20,24 @@ export type FailureOf = (name: string) => string | undefined;
 
 export function staticStatuses(
   configured: readonly StaticAddressConfig[] = [],
-  where: WhereFacts,
+  where: LocationSources,
   failureOf: FailureOf,
 ): readonly ServiceStatus[] {
   return configured.map(({ name, ips: addresses, check }) => {
     const failure = failureOf(name);
-    const here = check && failure && failureHere(check.text, failure);
-    const places = addresses.map((ip) => whereIs(ip, name as ServiceKey, where));
-    const reasons = places.map((found) => (found.place === undefined ? found.reason : undefined));
-    const served = reasons.filter((reason) => reason === undefined).length;
-    const state = served === addresses.length ? 'announced' : served > 0 ? 'partial' : 'allocated';
-    const texts = reasons.map((reason) => reason && joined([reason, here]));
+    const localFailure = check && failure && localFailureText(check.text, failure);
+    const locations = addresses.map((ip) => whereIs(ip, name as ServiceKey, where));
+    const reasons = locations.map((location) => (location.place === undefined ? location.reason : undefined));
+    const servedCount = reasons.filter((reason) => reason === undefined).length;
+    const state = servedCount === addresses.length ? 'announced' : servedCount > 0 ? 'partial' : 'allocated';
+    const texts = reasons.map((reason) => reason && joinReasons([reason, localFailure]));
     return {
       name,
       addresses,
       state,
-      reason: joined([...reasons, here]),
+      reason: joinReasons([...reasons, localFailure]),
       ...reasonsOf(addresses, texts),
-      ...(areLeftToOthers(places) ? { isLeftToOthers: true } : {}),
+      ...(areLeftToOthers(locations) ? { isLeftToOthers: true } : {}),
     };
   });
 }
@@ -53,7 +53,7 @@ function checkStatus(
   const failure = failureOf(name);
   const hashes = addressHashes(name);
   const results = new Map<string, boolean>();
-  for (const member of election === undefined ? [] : livingMembers(election)) {
+  for (const member of election === undefined ? [] : liveMembers(election)) {
     const state = stateOf(unreadyOf(member.meta), hashes);
     results.set(member.name, state === 'able' || state === 'keeps');
   }
@@ -71,7 +71,7 @@ function checkStatus(
 /** Reports health checks that fail on some host. Skips VIPs without an owner, which are already reported as problems. */
 export function checkProblems(
   configured: readonly StaticAddressConfig[] = [],
-  where: WhereFacts,
+  where: LocationSources,
   failureOf: FailureOf,
   election: Election | undefined,
 ): readonly Problem[] {
@@ -80,10 +80,11 @@ export function checkProblems(
     const check = checkStatus(address, where.host, failureOf, election);
     const text = check && checkFailure(check, where.host);
     if (check === undefined || text === undefined) return [];
-    const places = ips.map((ip) => whereIs(ip, name as ServiceKey, where));
-    if (places.every((found) => found.place === undefined && found.problem !== undefined)) return [];
+    const locations = ips.map((ip) => whereIs(ip, name as ServiceKey, where));
+    if (locations.every((location) => location.place === undefined && location.problem !== undefined))
+      return [];
     // Without gossip, the check may pass on a host that this host does not know.
-    return check.passingOn.length === 0 && !areLeftToOthers(places)
+    return check.passingOn.length === 0 && !areLeftToOthers(locations)
       ? [
           problem('check-fails-everywhere', `${name} has no healthy server: ${text}`, {
             name,
@@ -91,11 +92,11 @@ export function checkProblems(
         ]
       : [problem('check-fails', `${name}: ${text}`, { name })];
   });
-  return [...Map.groupBy(problems, ({ code }) => code).values()].flatMap(listAll);
+  return [...Map.groupBy(problems, ({ code }) => code).values()].flatMap(truncateProblems);
 }
 
 /** Hides the VIPs of [[address]] from the pools' blocked addresses: skipping them is intended, and not a problem. */
-export function withoutStatic<Usage extends Pick<PoolUsage, 'blocked'>>(
+export function withoutStaticVips<Usage extends Pick<PoolUsage, 'blocked'>>(
   pools: readonly Usage[],
   statics: Pick<ReadonlySet<Ip>, 'has'>,
 ): readonly Usage[] {
@@ -104,7 +105,7 @@ export function withoutStatic<Usage extends Pick<PoolUsage, 'blocked'>>(
 
 export function explainStatics(
   configured: readonly StaticAddressConfig[] = [],
-  where: WhereFacts,
+  where: LocationSources,
   failureOf: FailureOf,
   membersOf: (ip: Ip) => readonly MemberView[],
   election: Election | undefined,

@@ -1,13 +1,13 @@
-import type { VirtualLinkStatus } from '../../iface/routed/routed-types.ts';
+import type { RoutedLinkStatus } from '../../iface/routed/routed-types.ts';
 import type { AddressStatus, SysctlState } from '../../iface/types.ts';
 import type { Allocation, PoolUsage } from '../../ipam/types.ts';
 import type { TokenStatus } from '../../kube/account-token.ts';
 import type { CertificateStatus } from '../../kube/io/credentials/tls-material.ts';
 import { ALLOCATED, isRefused, type Service, type ServiceKey } from '../../kube/types.ts';
 import { familyOf, type Ip, parseIp } from '../../lib/ip.ts';
-import { finalizerWords } from '../messages/left-alone.ts';
+import { finalizerMessage } from '../messages/left-alone.ts';
 import { problem, problemList } from '../messages/problem.ts';
-import { joined, reasonsOf } from '../messages/service-reason.ts';
+import { joinReasons, reasonsOf } from '../messages/service-reason.ts';
 import { OTHER_CONTROLLER_REMEDY, type UnwrittenStatus } from '../messages/unwritten-status.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
@@ -15,9 +15,9 @@ import type { ElectionStatus, Problem, ServiceStatus, StatusDocument } from '../
 import { DRAINED, electionProblems, memberOfMac } from './election-problems.ts';
 import {
   areLeftToOthers,
-  type SilenceCode,
-  type SilentAddress,
-  type WhereFacts,
+  type LocationSources,
+  type UnservedCode,
+  type UnservedVip,
   whereIs,
   withoutEndpoints,
 } from './vip-location.ts';
@@ -25,14 +25,14 @@ import {
 /** Builds the Service statuses and the problems of the status document from the daemon's snapshots. Pure. */
 
 type Kubernetes = StatusDocument['kubernetes'];
-type Allocating = Pick<Kubernetes['allocator'], 'self' | 'holder'>;
+type AllocatorInfo = Pick<Kubernetes['allocator'], 'self' | 'holder'>;
 
 /** The status of each LoadBalancer Service that lbd manages, oldest first. */
 export function serviceStatuses(
   services: ReadonlyMap<ServiceKey, Service>,
   allocations: readonly Allocation[],
-  where: Whereabouts,
-  allocator: Allocating = { self: true, holder: undefined },
+  where: ServiceStatusSources,
+  allocator: AllocatorInfo = { self: true, holder: undefined },
 ): readonly ServiceStatus[] {
   return allocations.flatMap((allocation) => {
     const service = services.get(allocation.service);
@@ -41,7 +41,7 @@ export function serviceStatuses(
   });
 }
 
-export type Whereabouts = WhereFacts & {
+export type ServiceStatusSources = LocationSources & {
   /** Services whose status lbd could not write yet, with the error. */
   readonly unwritten?: ReadonlyMap<string, string>;
   /** Looks up how many endpoints of a Service get traffic; undefined until the endpoints are known. */
@@ -49,7 +49,7 @@ export type Whereabouts = WhereFacts & {
 };
 
 /** The allocations, with the allocator's refusals overriding what this host would decide. */
-export function asAllocated(
+export function withAllocatorRefusals(
   allocations: readonly Allocation[],
   services: ReadonlyMap<ServiceKey, Service>,
   isAllocator: boolean,
@@ -74,8 +74,8 @@ export function countPending(
 function serviceStatus(
   service: Service,
   allocation: Exclude<Allocation, { kind: 'release' }>,
-  where: Whereabouts,
-  allocator: Allocating,
+  where: ServiceStatusSources,
+  allocator: AllocatorInfo,
 ): ServiceStatus {
   const name = service.key;
   // Prefer the allocator's reason, because it knows more about addresses in use than this host.
@@ -86,52 +86,55 @@ function serviceStatus(
   const isSettled = allocation.kind === 'settled' || isRestored;
   if (!isSettled && !allocator.self) {
     // Show only the VIPs in the status, because the allocator may choose other addresses than this host would.
-    return { name, addresses: allocation.current, state: 'allocated', reason: waitingFor(allocator) };
+    return { name, addresses: allocation.current, state: 'allocated', reason: allocatorWaitText(allocator) };
   }
-  const wanted = allocation.addresses;
+  const vips = allocation.addresses;
   if (allocation.kind === 'probing') {
     return {
       name,
-      addresses: wanted,
+      addresses: vips,
       state: 'probing',
       reason: allocation.lease === undefined ? 'probing whether the address is in use' : allocation.explain,
     };
   }
-  const places = wanted.map((ip) => whereIs(ip, service.key, where));
-  const reasons = places.map((found) => (found.place === undefined ? found.reason : undefined));
+  const locations = vips.map((ip) => whereIs(ip, service.key, where));
+  const reasons = locations.map((location) => (location.place === undefined ? location.reason : undefined));
   const served = reasons.filter((reason) => reason === undefined);
-  if (isSettled && served.length === wanted.length && served.length > 0) {
-    const blocked = service.deleting ? finalizerWords(service) : undefined;
-    const remark = joined([
+  if (isSettled && served.length === vips.length && served.length > 0) {
+    const finalizer = service.deleting ? finalizerMessage(service) : undefined;
+    const remark = joinReasons([
       allocation.unmet?.reason ?? (isRestored ? allocation.explain : undefined),
-      blocked?.reason,
+      finalizer?.reason,
     ]);
-    const silent = withoutEndpoints(service.key, wanted, where.endpoints);
-    const remarks = wanted.map((ip, index) =>
-      joined([index === 0 ? remark : undefined, silent.families.has(familyOf(ip)) ? silent.text : undefined]),
+    const unserved = withoutEndpoints(service.key, vips, where.endpoints);
+    const remarks = vips.map((ip, index) =>
+      joinReasons([
+        index === 0 ? remark : undefined,
+        unserved.families.has(familyOf(ip)) ? unserved.text : undefined,
+      ]),
     );
-    const reason = joined([remark, silent.text]);
-    return { name, addresses: wanted, state: 'announced', reason, ...reasonsOf(wanted, remarks) };
+    const reason = joinReasons([remark, unserved.text]);
+    return { name, addresses: vips, state: 'announced', reason, ...reasonsOf(vips, remarks) };
   }
   // The allocation treats a write in flight as done, but the API server may still reject it.
   const addresses = statusAddresses(service);
-  const isWritten = allocation.kind === 'settled' && wanted.every((ip) => addresses.includes(ip));
+  const isWritten = allocation.kind === 'settled' && vips.every((ip) => addresses.includes(ip));
   const error = where.unwritten?.get(service.key);
-  const waits =
+  const writeStatus =
     error === undefined ? 'its status is being written' : `its status cannot be written: ${error}`;
   const state = served.length > 0 ? 'partial' : 'allocated';
-  const texts = isWritten ? reasons : reasons.map((reason) => reason && waits);
-  const reason = isWritten ? joined(reasons) : waits;
-  const silent = places.filter((found) => found.place === undefined);
-  const isIdle = isWritten && silent.length > 0 && silent.every((found) => found.isIdle === true);
+  const texts = isWritten ? reasons : reasons.map((reason) => reason && writeStatus);
+  const reason = isWritten ? joinReasons(reasons) : writeStatus;
+  const unserved = locations.filter((location) => location.place === undefined);
+  const isIdle = isWritten && unserved.length > 0 && unserved.every((location) => location.isIdle === true);
   return {
     name,
-    addresses: wanted,
+    addresses: vips,
     state,
     reason,
-    ...reasonsOf(wanted, texts),
+    ...reasonsOf(vips, texts),
     ...(isIdle ? { isIdle } : {}),
-    ...(isWritten && areLeftToOthers(places) ? { isLeftToOthers: true } : {}),
+    ...(isWritten && areLeftToOthers(locations) ? { isLeftToOthers: true } : {}),
   };
 }
 
@@ -139,7 +142,7 @@ function refused(service: Service, reason: string | undefined): ServiceStatus {
   return { name: service.key, addresses: statusAddresses(service), state: 'refused', reason };
 }
 
-function waitingFor({ holder }: Allocating): string {
+function allocatorWaitText({ holder }: AllocatorInfo): string {
   return holder === undefined
     ? 'no host is the allocator now'
     : `waiting for the allocator; if this lasts, run "lbctl status" on ${holder}`;
@@ -164,9 +167,9 @@ export type ProblemSources = {
   readonly pools: readonly PoolUsage[];
   readonly services: readonly ServiceStatus[];
   /** VIPs that no host answers for. */
-  readonly silent: readonly SilentAddress[];
+  readonly silent: readonly UnservedVip[];
   readonly addresses: readonly AddressStatus[];
-  readonly virtual?: VirtualLinkStatus;
+  readonly virtual?: RoutedLinkStatus;
   readonly sysctls: readonly SysctlState[];
   readonly config: StatusDocument['config'];
   readonly hostName: string;
@@ -188,7 +191,7 @@ export function findProblems(sources: ProblemSources): readonly Problem[] {
       problem('reload-refused', `the last reload was refused: ${text}`),
     ),
     ...kubernetesProblems(sources),
-    ...virtualProblems(sources.virtual),
+    ...routedLinkProblems(sources.virtual),
     ...sources.sysctls.flatMap(({ key, error }) =>
       error === undefined ? [] : [problem('sysctl', error, { key })],
     ),
@@ -211,19 +214,19 @@ function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
   const { server = '', fromCache, reflectors, token, certificate, allocator } = kubernetes;
   const kind = kubernetes.reachable ? 'api-refuses' : 'api-unreachable';
   // While the API server is unreachable, every request fails, so report only that cause.
-  const isAway = !kubernetes.reachable && kubernetes.error !== undefined;
-  const leaseError = isAway ? undefined : allocator.error;
+  const isUnreachable = !kubernetes.reachable && kubernetes.error !== undefined;
+  const leaseError = isUnreachable ? undefined : allocator.error;
   const errors = apiErrors(kubernetes);
-  const waits = sources.awaitsList === true && errors.length === 0 && !fromCache;
+  const isAwaitingList = sources.awaitsList === true && errors.length === 0 && !fromCache;
   return [
     ...errors.map((error) => problem(kind, `Kubernetes API: ${error}`, { server })),
-    ...(fromCache ? [problem('services-cached', CACHED)] : []),
-    ...(waits ? [problem('services-unknown', NOT_LISTED)] : []),
-    ...reflectors.flatMap(missingObjects),
+    ...(fromCache ? [problem('services-cached', CACHED_TEXT)] : []),
+    ...(isAwaitingList ? [problem('services-unknown', NOT_LISTED_TEXT)] : []),
+    ...reflectors.flatMap(missingObjectProblems),
     ...(token === undefined ? [] : tokenProblems(token)),
     ...(certificate?.isLate === true ? [certificateProblem(certificate)] : []),
     ...(leaseError === undefined ? [] : [problem('lease-failed', `allocator: ${leaseError}`)]),
-    ...problemList(isAway ? [] : sources.unwritten, ({ service, error }) =>
+    ...problemList(isUnreachable ? [] : sources.unwritten, ({ service, error }) =>
       problem('status-unwritten', `the status of ${service} is not written yet: ${error}`, { service }),
     ),
     ...kubernetes.unwritten.map((text) => problem('unwritten-elsewhere', text)),
@@ -235,16 +238,16 @@ function kubernetesProblems(sources: ProblemSources): readonly Problem[] {
   ];
 }
 
-function missingObjects({ doubt, resource }: Kubernetes['reflectors'][number]): readonly Problem[] {
+function missingObjectProblems({ doubt, resource }: Kubernetes['reflectors'][number]): readonly Problem[] {
   if (doubt === undefined) return [];
   const text = `${doubt.missing} of ${doubt.known} ${resource} disappeared at once: lbd keeps them until a second list confirms it`;
   return [problem('objects-missing', text, { name: resource })];
 }
 
-const NOT_LISTED = 'lbd is waiting for the API server to list the Services and Nodes';
-const CACHED = 'the API server has not responded since lbd started: serving the last known Services';
+const NOT_LISTED_TEXT = 'lbd is waiting for the API server to list the Services and Nodes';
+const CACHED_TEXT = 'the API server has not responded since lbd started: serving the last known Services';
 
-function virtualProblems(virtual: VirtualLinkStatus | undefined): readonly Problem[] {
+function routedLinkProblems(virtual: RoutedLinkStatus | undefined): readonly Problem[] {
   const { obstacle, warning } = virtual ?? {};
   return [
     ...(obstacle === undefined ? [] : [problem('virtual-link', `routed VIPs: ${obstacle}`)]),
@@ -253,39 +256,39 @@ function virtualProblems(virtual: VirtualLinkStatus | undefined): readonly Probl
 }
 
 function addressProblems({ addresses, election }: ProblemSources): readonly Problem[] {
-  const unwell = addresses.filter(({ state }) => state === 'conflict' || state === 'failed');
+  const failed = addresses.filter(({ state }) => state === 'conflict' || state === 'failed');
   const defended = election?.owners.filter(({ isDefended }) => isDefended) ?? [];
   const disputed = addresses.filter((address) => address.disputed !== undefined);
   return [
-    ...problemList(unwell, ({ ip, state, reason = '' }) => {
-      const text = `${ip}: ${state}: ${withMember(reason, election)}`;
+    ...problemList(failed, ({ ip, state, reason = '' }) => {
+      const text = `${ip}: ${state}: ${withMemberName(reason, election)}`;
       return problem(state === 'conflict' ? 'address-conflict' : 'address-failed', text, { address: ip });
     }),
     ...problemList(defended, ({ ip, reason }) =>
       problem('address-conflict', `${ip}: conflict: ${reason}`, { address: ip }),
     ),
     ...problemList(disputed, ({ ip, disputed: text = '' }) =>
-      problem('address-disputed', `${ip}: ${withMember(text, election)}`, { address: ip }),
+      problem('address-disputed', `${ip}: ${withMemberName(text, election)}`, { address: ip }),
     ),
   ];
 }
 
 function serviceProblems(sources: ProblemSources): readonly Problem[] {
   const { services, unservedServices = [], silent, pools } = sources;
-  const refused = services.filter(({ state }) => state === 'refused');
-  const isNews = ({ ip, reason }: UnservedService) =>
+  const refusedServices = services.filter(({ state }) => state === 'refused');
+  const isUnreported = ({ ip, reason }: UnservedService) =>
     !silent.some((one) => one.ip === ip && one.reason === reason);
   return [
-    ...problemList(refused, ({ name, reason = '' }) =>
+    ...problemList(refusedServices, ({ name, reason = '' }) =>
       problem('service-refused', `${name} has no VIP: ${reason}`, { service: name }),
     ),
-    ...problemList(unservedServices.filter(isNews), ({ ip, key, reason }) =>
+    ...problemList(unservedServices.filter(isUnreported), ({ ip, key, reason }) =>
       problem('service-unserved', `${ip} does not serve ${key}: ${reason}`, { address: ip, service: key }),
     ),
-    ...SILENCE_WORDS.flatMap(([code, wordsFor]) =>
+    ...UNSERVED_PREFIXES.flatMap(([code, prefixFor]) =>
       problemList(
         silent.filter((each) => each.problem === code),
-        ({ ip, reason }) => problem(code, `${wordsFor(ip)}: ${reason}`, { address: ip }),
+        ({ ip, reason }) => problem(code, `${prefixFor(ip)}: ${reason}`, { address: ip }),
       ),
     ),
     ...pools.flatMap(({ name, blocked }) =>
@@ -296,7 +299,7 @@ function serviceProblems(sources: ProblemSources): readonly Problem[] {
   ];
 }
 
-const SILENCE_WORDS: readonly (readonly [SilenceCode, (ip: Ip) => string])[] = [
+const UNSERVED_PREFIXES: readonly (readonly [UnservedCode, (ip: Ip) => string])[] = [
   ['address-unowned', (ip) => `${ip} has no owner`],
   ['address-moving', (ip) => `${ip} has no owner now`],
   ['address-silent', (ip) => `${ip} does not answer`],
@@ -305,7 +308,7 @@ const SILENCE_WORDS: readonly (readonly [SilenceCode, (ip: Ip) => string])[] = [
   ['address-not-here', (ip) => `${ip} is not announced here`],
 ];
 
-function withMember(text: string, election: ElectionStatus | undefined): string {
+function withMemberName(text: string, election: ElectionStatus | undefined): string {
   const member = memberOfMac(text, election);
   return member === undefined ? text : `${text} (a NIC of ${member})`;
 }
@@ -320,7 +323,7 @@ function apiErrors({ reachable, error, reflectors }: Kubernetes): readonly strin
 const HOUR_MS = 3_600_000;
 const MINUTE_MS = 60_000;
 
-function leftText(expiresInMs: number): string {
+function remainingTimeText(expiresInMs: number): string {
   return expiresInMs < HOUR_MS
     ? `${Math.ceil(expiresInMs / MINUTE_MS)} min`
     : `${Math.floor(expiresInMs / HOUR_MS)} h`;
@@ -328,23 +331,23 @@ function leftText(expiresInMs: number): string {
 
 /** Reports an expiring client certificate. lbd cannot renew it; the operator must replace the kubeconfig. */
 function certificateProblem({ expiresInMs }: CertificateStatus): Problem {
-  const when = expiresInMs <= 0 ? 'has expired' : `expires in ${leftText(expiresInMs)}`;
+  const when = expiresInMs <= 0 ? 'has expired' : `expires in ${remainingTimeText(expiresInMs)}`;
   return problem('certificate-expiring', `the client certificate of the kubeconfig ${when}`);
 }
 
 /** A token that cannot be renewed is a warning, and becomes an error near its expiry. */
 function tokenProblems({ account, expiresInMs, isLate, error }: TokenStatus): readonly Problem[] {
-  const what = `the token of the ServiceAccount ${account}`;
+  const tokenName = `the token of the ServiceAccount ${account}`;
   const subjects = { name: account };
   if (expiresInMs <= 0)
     return [
       problem(
         'token-expired',
-        `${what} has expired: create a new kubeconfig with "lbctl kubeconfig"`,
+        `${tokenName} has expired: create a new kubeconfig with "lbctl kubeconfig"`,
         subjects,
       ),
     ];
   if (error === undefined) return [];
-  const text = `${what} expires in ${leftText(expiresInMs)} and cannot be renewed: ${error}`;
+  const text = `${tokenName} expires in ${remainingTimeText(expiresInMs)} and cannot be renewed: ${error}`;
   return [problem(isLate ? 'token-expiring' : 'token-not-renewed', text, subjects)];
 }

@@ -1,25 +1,25 @@
 import type { Ip } from '../../lib/ip.ts';
-import { someOf } from '../messages/endpoint-messages.ts';
+import { summarizeNames } from '../messages/endpoint-messages.ts';
 import { problem } from '../messages/problem.ts';
-import type { AddressPlan } from '../plan/vip-plan.ts';
+import type { VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';
 
 /** The warning about routed VIPs that nothing advertises, for status, doctor and Events. The usual cause is a typo in a pool. Pure. */
 
-export function unadvertisedIn(plan: AddressPlan | undefined): AddressPlan['addresses'] {
+export function unadvertisedIn(plan: VipPlan | undefined): VipPlan['addresses'] {
   return plan?.addresses.filter(({ isUnadvertised }) => isUnadvertised) ?? [];
 }
 
 export function unadvertisedText(ips: readonly Ip[]): string {
   const [verb, route] = ips.length === 1 ? ['is', 'its route'] : ['are', 'their routes'];
   return (
-    `${someOf(new Set(ips))} ${verb} outside the hosts' subnets, and no BGP peer gets ${route}: correct the pool or [bgp], ` +
+    `${summarizeNames(new Set(ips))} ${verb} outside the hosts' subnets, and no BGP peer gets ${route}: correct the pool or [bgp], ` +
     'or set [virtual] external_routing = true if you use a routing daemon or a static route'
   );
 }
 
 /** One problem for all VIPs, because they usually have one cause. */
-export function unadvertisedProblems(plan: AddressPlan | undefined): readonly Problem[] {
+export function unadvertisedProblems(plan: VipPlan | undefined): readonly Problem[] {
   const ips = unadvertisedIn(plan).map(({ ip }) => ip);
   return ips.length === 0 ? [] : [problem('not-advertised', `not advertised: ${unadvertisedText(ips)}`)];
 }

@@ -25,11 +25,11 @@ export function unreachableEndpoints(
 
 /** The nodes whose members are all silent. A node is not down if only lbd has stopped, and after a rename it has two members. */
 function unreachableNodes(swim: Members): ReadonlySet<string> {
-  const [silent, heard] = [new Set<string>(), new Set<string>()];
+  const [silent, alive] = [new Set<string>(), new Set<string>()];
   for (const member of swim.members().values()) {
-    const life = lifeOf(member, swim.silence(member.name));
-    if (life === 'runs') heard.add(member.meta.node);
-    if (life === 'silent') silent.add(member.meta.node);
+    const liveness = lifeOf(member, swim.silence(member.name));
+    if (liveness === 'runs') alive.add(member.meta.node);
+    if (liveness === 'silent') silent.add(member.meta.node);
   }
-  return silent.difference(heard);
+  return silent.difference(alive);
 }

@@ -4,15 +4,15 @@ import type { ServiceKey } from '../../kube/types.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { ProblemCode } from '../messages/problem-codes.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
-import type { AddressPlan, PlannedAddress } from '../plan/vip-plan.ts';
-import { type EndpointFacts, type EndpointsOf, hasEndpoints } from '../state/endpoint-counts.ts';
+import type { PlannedAddress, VipPlan } from '../plan/vip-plan.ts';
+import { type EndpointState, type EndpointsOf, hasEndpoints } from '../state/endpoint-counts.ts';
 import type { OwnerStatus } from '../types.ts';
 
 /**
  * Where a Service's VIP is served (`on edge-1`, `by routing`), or why no host serves it. The status, conditions, `explain` and
  * `doctor` all use this. Events and the metric count the same VIPs, using `unplacedVips()` and the election's state `nobody`.
  */
-export type Where =
+export type VipLocation =
   | { readonly place: string }
   | {
       readonly place?: undefined;
@@ -30,7 +30,7 @@ export type Where =
       /** Hosts have the VIP, but do not advertise it because no endpoint is ready. This is normal for a Service scaled to zero. */
       readonly isIdle?: true;
       /** The problem to report; undefined if the state is normal or another problem covers it. */
-      readonly problem?: SilenceCode | undefined;
+      readonly problem?: UnservedCode | undefined;
     };
 
 export const BY_ROUTING = 'by routing';
@@ -39,7 +39,7 @@ const NO_SLICE = 'it has no EndpointSlice';
 const NO_OTHER_KNOWN = 'no other host is known to serve it yet';
 
 /** The problem codes for VIPs that no host answers for. */
-export type SilenceCode = Extract<
+export type UnservedCode = Extract<
   ProblemCode,
   | 'address-unowned'
   | 'address-moving'
@@ -49,35 +49,35 @@ export type SilenceCode = Extract<
   | 'address-conflict'
 >;
 
-type Known<T> = { readonly get: (ip: Ip) => T | undefined };
+type IpLookup<T> = { readonly get: (ip: Ip) => T | undefined };
 
-export type WhereFacts = {
+export type LocationSources = {
   readonly host: string;
   /** The VIPs of the last plan; undefined until the first reconciliation. */
-  readonly planned: Known<PlannedAddress> | undefined;
+  readonly planned: IpLookup<PlannedAddress> | undefined;
   /** The state of each VIP on this host. */
-  readonly addresses: Known<
+  readonly addresses: IpLookup<
     Pick<AddressStatus, 'state' | 'reason'> & Partial<Pick<AddressStatus, 'heldSinceMs'>>
   >;
   /** The owner of each layer 2 VIP; undefined on a host without gossip. */
   readonly owners:
-    | Known<Pick<OwnerStatus, 'state' | 'owner' | 'reason' | 'isInConflict' | 'isSilent'>>
+    | IpLookup<Pick<OwnerStatus, 'state' | 'owner' | 'reason' | 'isInConflict' | 'isSilent'>>
     | undefined;
   readonly unserved: readonly UnservedService[];
   /** Locates a VIP that is a host's own address, from a pool with `addresses = ["host"]`. */
-  readonly ofHost?: ((ip: Ip, service: ServiceKey) => Where | undefined) | undefined;
+  readonly ofHost?: ((ip: Ip, service: ServiceKey) => VipLocation | undefined) | undefined;
   /** Undefined without `[bgp]`. Other programs then advertise routed VIPs, whether or not they have endpoints. */
-  readonly bgp?: EndpointFacts | undefined;
+  readonly bgp?: EndpointState | undefined;
   /** Why no BGP peer gets the VIP's route from this host. Undefined if other programs may advertise it. */
   readonly whyUnsent?: ((ip: Ip) => UnsentReason | undefined) | undefined;
   /** Whether a host that gossip considers down may still answer for the VIP. */
-  readonly mayBeUnheard?: ((ip: Ip) => boolean) | undefined;
+  readonly mayHaveHiddenOwner?: ((ip: Ip) => boolean) | undefined;
 };
 
 /** Why BGP does not advertise a routed VIP for lack of endpoints; undefined if it has endpoints, and without `[bgp]`. */
 export function whyIdle(
   address: Pick<PlannedAddress, 'ip' | 'services'>,
-  { bgp }: Pick<WhereFacts, 'bgp'>,
+  { bgp }: Pick<LocationSources, 'bgp'>,
 ): string | undefined {
   if (bgp === undefined || hasEndpoints(address, bgp) !== false) return undefined;
   const services = address.services as readonly ServiceKey[];
@@ -85,76 +85,87 @@ export function whyIdle(
   return `${hasSlice ? 'no endpoint is ready' : NO_SLICE}, so its route is not advertised`;
 }
 
-export function whereIs(ip: Ip, service: ServiceKey, facts: WhereFacts): Where {
-  const passedOver = facts.unserved.find((one) => one.ip === ip && one.key === service);
-  if (passedOver?.lacksNodeName) return { reason: passedOver.reason, lacksNodeName: true };
-  if (passedOver !== undefined) return { reason: passedOver.reason, isForOthers: true };
-  const ofHost = facts.ofHost?.(ip, service);
+export function whereIs(ip: Ip, service: ServiceKey, sources: LocationSources): VipLocation {
+  const unservedService = sources.unserved.find((one) => one.ip === ip && one.key === service);
+  if (unservedService?.lacksNodeName) return { reason: unservedService.reason, lacksNodeName: true };
+  if (unservedService !== undefined) return { reason: unservedService.reason, isForOthers: true };
+  const ofHost = sources.ofHost?.(ip, service);
   if (ofHost !== undefined) return ofHost;
-  const found = whereIsAddress(ip, facts);
-  const isLost =
-    found.place === undefined && (found.problem === 'address-unowned' || found.problem === 'address-moving');
-  return isLost && facts.mayBeUnheard?.(ip) === true ? { ...found, isUnknown: true } : found;
+  const result = whereIsAddress(ip, sources);
+  const isUnowned =
+    result.place === undefined &&
+    (result.problem === 'address-unowned' || result.problem === 'address-moving');
+  return isUnowned && sources.mayHaveHiddenOwner?.(ip) === true ? { ...result, isUnknown: true } : result;
 }
 
-export type SilentAddress = { readonly ip: Ip; readonly reason: string; readonly problem: SilenceCode };
+export type UnservedVip = { readonly ip: Ip; readonly reason: string; readonly problem: UnservedCode };
 
 /** The VIPs among `ips` that no host answers for and that count as a problem. */
-export function silentAddresses(ips: readonly Ip[], facts: WhereFacts): readonly SilentAddress[] {
+export function unservedVips(ips: readonly Ip[], sources: LocationSources): readonly UnservedVip[] {
   return ips.flatMap((ip) => {
-    const found = whereIsAddress(ip, facts);
-    if (found.place !== undefined || found.problem === undefined) return [];
-    const cause = facts.unserved.find((one) => one.ip === ip && one.lacksNodeName);
-    const reason = (found.problem === 'address-unowned' && cause?.reason) || found.reason;
-    return [{ ip, reason, problem: found.problem }];
+    const result = whereIsAddress(ip, sources);
+    if (result.place !== undefined || result.problem === undefined) return [];
+    const cause = sources.unserved.find((one) => one.ip === ip && one.lacksNodeName);
+    const reason = (result.problem === 'address-unowned' && cause?.reason) || result.reason;
+    return [{ ip, reason, problem: result.problem }];
   });
 }
 
-function whereIsAddress(ip: Ip, facts: WhereFacts): Where {
-  const [planned, own, owner] = [facts.planned?.get(ip), facts.addresses.get(ip), facts.owners?.get(ip)];
-  const problem = problemOf(planned, own, owner);
-  if (planned?.kind === 'virtual') return whereIsVirtual(planned, problem, facts);
+function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
+  const [planned, localStatus, owner] = [
+    sources.planned?.get(ip),
+    sources.addresses.get(ip),
+    sources.owners?.get(ip),
+  ];
+  const problem = problemOf(planned, localStatus, owner);
+  if (planned?.kind === 'virtual') return whereIsRouted(planned, problem, sources);
   if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };
   if (owner?.isSilent) return { reason: owner.reason ?? '', problem: 'address-silent' };
   if (owner?.state === 'theirs') return { place: `on ${owner.owner}` };
   // This host also answers for a VIP that it defends against another machine.
-  if (own?.state === 'held' || own?.heldSinceMs !== undefined) return { place: `on ${facts.host}` };
-  if (own !== undefined) return { reason: own.reason ?? owner?.reason ?? `${ip} is ${own.state}`, problem };
-  if (facts.planned === undefined)
+  if (localStatus?.state === 'held' || localStatus?.heldSinceMs !== undefined)
+    return { place: `on ${sources.host}` };
+  if (localStatus !== undefined)
+    return { reason: localStatus.reason ?? owner?.reason ?? `${ip} is ${localStatus.state}`, problem };
+  if (sources.planned === undefined)
     return { reason: 'waiting for the API server to list the Services and Nodes' };
-  if (facts.owners === undefined) return { reason: planned?.reason ?? '' };
+  if (sources.owners === undefined) return { reason: planned?.reason ?? '' };
   if (owner === undefined) return { reason: planned?.reason ?? NO_SUBNET, problem: 'address-without-subnet' };
   return { reason: owner.reason ?? owner.state, problem };
 }
 
-function whereIsVirtual(planned: PlannedAddress, problem: SilenceCode | undefined, facts: WhereFacts): Where {
+function whereIsRouted(
+  planned: PlannedAddress,
+  problem: UnservedCode | undefined,
+  sources: LocationSources,
+): VipLocation {
   const { ip, standing, others, outage } = planned;
-  const own = facts.addresses.get(ip);
-  const isHere = own?.state === 'held';
-  const reason = own?.reason ?? planned.reason ?? `${ip} is ${own?.state ?? 'adding'}`;
+  const localStatus = sources.addresses.get(ip);
+  const isHere = localStatus?.state === 'held';
+  const reason = localStatus?.reason ?? planned.reason ?? `${ip} is ${localStatus?.state ?? 'adding'}`;
   if (!isHere) {
     if (others === 'none') return { reason, problem };
     // Whatever keeps the VIP off this host, such as another program's link, may affect the other hosts as well.
     const isUnknown = others === undefined || standing === 'here';
     if (isUnknown && outage === undefined) return { reason, isUnknown, problem };
   }
-  const idle = whyIdle(planned, facts);
-  if (idle !== undefined) return { reason: idle, isIdle: true };
+  const idleReason = whyIdle(planned, sources);
+  if (idleReason !== undefined) return { reason: idleReason, isIdle: true };
   if (outage !== undefined) return { reason: outage, problem };
-  const unsent = isHere ? facts.whyUnsent?.(ip) : undefined;
+  const unsent = isHere ? sources.whyUnsent?.(ip) : undefined;
   // Gossip reports which IP families other hosts can advertise (`outage`), but not their prefix limits.
-  if (unsent !== undefined && (unsent.isOverLimit || facts.owners === undefined))
+  if (unsent !== undefined && (unsent.isOverLimit || sources.owners === undefined))
     return { reason: unsent.reason, isUnsent: true, ...(others !== 'none' && { isUnknown: true }) };
   if (isHere || others === 'serve') return { place: BY_ROUTING };
   // With gossip, this is temporary: this host has not seen the other hosts yet.
-  if (facts.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_KNOWN}`, isUnknown: true };
+  if (sources.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_KNOWN}`, isUnknown: true };
   return { reason: `${reason}; ${LEFT_TO_NODES}`, isUnknown: true, isLeftToOthers: true };
 }
 
 /** Whether the only reason that these VIPs do not count as announced is that this host cannot see what other hosts do. */
-export function areLeftToOthers(places: readonly Where[]): boolean {
-  const silent = places.filter((found) => found.place === undefined);
-  return silent.length > 0 && silent.every((found) => found.isLeftToOthers === true);
+export function areLeftToOthers(locations: readonly VipLocation[]): boolean {
+  const unserved = locations.filter((result) => result.place === undefined);
+  return unserved.length > 0 && unserved.every((result) => result.isLeftToOthers === true);
 }
 
 export const NO_SUBNET = 'no host has a NIC that is up in its subnet';
@@ -162,39 +173,42 @@ export const NO_SUBNET = 'no host has a NIC that is up in its subnet';
 /** The problem code for an unserved VIP. `addressProblems()` reports this host's conflicts and the VIPs that the kernel rejects. */
 function problemOf(
   planned: PlannedAddress | undefined,
-  own: Pick<AddressStatus, 'state'> | undefined,
+  localStatus: Pick<AddressStatus, 'state'> | undefined,
   owner: Pick<OwnerStatus, 'state'> | undefined,
-): SilenceCode | undefined {
-  const isLost = planned !== undefined && (isWithoutHost(planned) || planned.outage !== undefined);
-  if (isLost || owner?.state === 'nobody') return 'address-unowned';
+): UnservedCode | undefined {
+  const isUnowned = planned !== undefined && (isUnplaced(planned) || planned.outage !== undefined);
+  if (isUnowned || owner?.state === 'nobody') return 'address-unowned';
   if (owner?.state === 'orphaned' || owner?.state === 'free') return 'address-moving';
-  const isNotHere = own?.state === 'no-interface' || own?.state === 'foreign' || own?.state === 'unserved';
+  const isNotHere =
+    localStatus?.state === 'no-interface' ||
+    localStatus?.state === 'foreign' ||
+    localStatus?.state === 'unserved';
   return isNotHere ? 'address-not-here' : undefined;
 }
 
 /** Whether a routed VIP has no eligible host. */
-function isWithoutHost({ standing, others }: PlannedAddress): boolean {
+function isUnplaced({ standing, others }: PlannedAddress): boolean {
   return others === 'none' && standing !== 'here';
 }
 
 /** The VIPs that no host can serve now, except those in the election. Used for Events and the metric. */
-export function homelessIn(
-  plan: AddressPlan | undefined,
+export function unplacedVips(
+  plan: VipPlan | undefined,
   virtual: { readonly present: () => ReadonlySet<Ip> },
-  bgp: WhereFacts['bgp'],
+  bgp: LocationSources['bgp'],
 ): readonly Pick<AddressStatus, 'ip' | 'reason'>[] {
   if (plan === undefined) return [];
   // This host goes on serving a `kept` VIP that it already has. Such VIPs are rare.
   const stays = ({ ip, standing }: PlannedAddress) => standing === 'kept' && virtual.present().has(ip);
-  const isOut = (address: PlannedAddress) =>
+  const isInOutage = (address: PlannedAddress) =>
     address.outage !== undefined && whyIdle(address, { bgp }) === undefined;
-  const homeless = plan.addresses
-    .filter((address) => (isWithoutHost(address) && !stays(address)) || isOut(address))
+  const unplaced = plan.addresses
+    .filter((address) => (isUnplaced(address) && !stays(address)) || isInOutage(address))
     .map(({ ip, reason, outage }) => ({ ip, reason: outage ?? reason }));
-  return [...plan.unserved, ...homeless];
+  return [...plan.unserved, ...unplaced];
 }
 
-const NOT_SILENT = { families: new Set<Family>(), text: undefined };
+const HAS_ENDPOINTS = { families: new Set<Family>(), text: undefined };
 
 /** The IP families in which an announced Service has no endpoints, with a remark. This is normal for a Service scaled to zero. */
 export function withoutEndpoints(
@@ -202,16 +216,16 @@ export function withoutEndpoints(
   addresses: readonly Ip[],
   endpoints: EndpointsOf | undefined,
 ): { readonly families: ReadonlySet<Family>; readonly text: string | undefined } {
-  if (endpoints === undefined) return NOT_SILENT;
+  if (endpoints === undefined) return HAS_ENDPOINTS;
   // Fast path for the usual case, since there may be thousands of Services.
-  if (addresses.every((ip) => (endpoints(service, familyOf(ip))?.anywhere ?? 0) > 0)) return NOT_SILENT;
+  if (addresses.every((ip) => (endpoints(service, familyOf(ip))?.anywhere ?? 0) > 0)) return HAS_ENDPOINTS;
   const families = [...new Set(addresses.map(familyOf))];
   // Do not claim that connections fail: a program on the hosts may serve a Service without an EndpointSlice.
   if (families.every((family) => endpoints(service, family) === undefined))
     return { families: new Set(families), text: NO_SLICE };
-  const silent = families.filter((family) => endpoints(service, family)?.anywhere === 0);
-  const which =
-    silent.length === families.length ? '' : `${silent.map((each) => FAMILY_NAMES[each]).join()} `;
-  const text = silent.length === 0 ? undefined : `no ${which}endpoint is ready, so connections fail`;
-  return { families: new Set(silent), text };
+  const unserved = families.filter((family) => endpoints(service, family)?.anywhere === 0);
+  const familyPrefix =
+    unserved.length === families.length ? '' : `${unserved.map((each) => FAMILY_NAMES[each]).join()} `;
+  const text = unserved.length === 0 ? undefined : `no ${familyPrefix}endpoint is ready, so connections fail`;
+  return { families: new Set(unserved), text };
 }

@@ -29,7 +29,7 @@ export const REBALANCE_BATCH = 16;
 const OFFER_RETRY_MS = 15;
 
 export type OutgoingHost = {
-  readonly heirOf: (ip: Ip, tried: ReadonlySet<MemberName>) => MemberName | undefined;
+  readonly standbyOf: (ip: Ip, tried: ReadonlySet<MemberName>) => MemberName | undefined;
   /** Whether this host has become ineligible for the VIP. If so, it tries one standby after another. */
   readonly mustLeave: (ip: Ip) => boolean;
   readonly endpointOf: (name: MemberName) => Endpoint | undefined;
@@ -281,12 +281,12 @@ export class OutgoingHandOvers {
     this.forget(move.ip);
     move.tried.add(move.to);
     const mayMove = move.reason === 'leave' && this.#host.mustLeave(move.ip);
-    const heir = mayMove ? this.#host.heirOf(move.ip, move.tried) : undefined;
-    if (heir === undefined) {
+    const standby = mayMove ? this.#host.standbyOf(move.ip, move.tried) : undefined;
+    if (standby === undefined) {
       this.#givenUp.push(move.ip);
       return;
     }
-    move.to = heir;
+    move.to = standby;
     this.#moves.set(move.ip, move);
     this.#enqueue(move);
   }

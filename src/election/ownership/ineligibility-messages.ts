@@ -2,9 +2,9 @@ import type { Outage } from '../types.ts';
 import {
   type AddressFacts,
   contenderOf,
-  type HostFacts,
+  type HostState,
+  type Ineligibility,
   type NodeRules,
-  type Obstacle,
   reluctanceFor,
   TIER,
 } from './ineligibility.ts';
@@ -14,14 +14,14 @@ import { allowsSome, excludingSelector, preferenceRank } from './node-choice.ts'
 
 /** The host and VIP that a text is about. */
 export type ObstacleContext = {
-  readonly host: Pick<HostFacts, 'node' | 'isStopping'>;
+  readonly host: Pick<HostState, 'node' | 'isStopping'>;
   readonly address: Pick<AddressFacts, 'ip' | 'nodes' | 'choice'>;
   readonly rules: Pick<NodeRules, 'yieldingNodes' | 'labels'>;
   /** For the reason `gone`: what happened to the host. */
   readonly whyGone: string | undefined;
 };
 
-export function obstacleWords(obstacle: Obstacle, context: ObstacleContext): string {
+export function obstacleWords(obstacle: Ineligibility, context: ObstacleContext): string {
   const { host, address, rules, whyGone = 'it is dead' } = context;
   const node = `its node ${host.node}`;
   switch (obstacle) {
@@ -61,7 +61,7 @@ export function obstacleWords(obstacle: Obstacle, context: ObstacleContext): str
 
 export const WAS_SILENT_WORDS = 'VIPs did not answer there recently';
 
-function drainWords({ isStopping }: Pick<HostFacts, 'isStopping'>): string {
+function drainWords({ isStopping }: Pick<HostState, 'isStopping'>): string {
   return isStopping === true ? 'its lbd is stopping' : 'it is drained';
 }
 
@@ -79,7 +79,7 @@ export function preferenceWords(
 
 /** Why a host serves a VIP only as a last resort; undefined if it is in the normal priority tier. */
 export function reluctanceWords(
-  host: Omit<HostFacts, 'isUsable'>,
+  host: Omit<HostState, 'isUsable'>,
   address: Pick<AddressFacts, 'rule'>,
   rules: NodeRules,
 ): string | undefined {

@@ -11,7 +11,7 @@ import { excludingSelector } from './node-choice.ts';
  */
 
 /** Why a host may not serve a VIP. If several reasons apply, the first one is reported. */
-export type Obstacle =
+export type Ineligibility =
   /** The host has left, is dead, or has been reported as failed. */
   | 'gone'
   /** The host has no NIC that is up in the subnet of the layer 2 VIP. */
@@ -55,7 +55,7 @@ export type PriorityTier = (typeof TIER)[keyof typeof TIER];
 /** By tier: why a host leaves a VIP to a host in a better tier. */
 const TIER_REASONS = [undefined, 'yields', 'drained', 'booting', 'drained', 'check-fails'] as const;
 
-export type HostFacts = {
+export type HostState = {
   readonly name: string;
   readonly node: string;
   readonly isUsable: boolean;
@@ -83,7 +83,7 @@ export type AddressFacts = {
 };
 
 /** A live host, with what is needed to rank it. `tier` applies to VIPs of Services. */
-export type Contender = Pick<HostFacts, 'name' | 'node' | 'isDrained' | 'unready'> & {
+export type Contender = Pick<HostState, 'name' | 'node' | 'isDrained' | 'unready'> & {
   readonly isExcluded: boolean;
   /** Undefined if the host has no Node, or the Nodes are not known yet. */
   readonly labels: Labels | undefined;
@@ -99,13 +99,13 @@ export type NodeRules = {
 };
 
 /** `isInSubnet`: always true for a routed VIP. `hasBetter`: whether a host in a better priority tier is eligible. */
-export function obstacleOf(
-  host: HostFacts,
+export function ineligibilityOf(
+  host: HostState,
   address: AddressFacts,
   rules: NodeRules,
   isNear: boolean,
   hasBetter: (than: PriorityTier) => boolean,
-): Obstacle | undefined {
+): Ineligibility | undefined {
   if (!host.isUsable) return 'gone';
   if (!isNear) return 'no-subnet';
   const contender = contenderOf(host, rules);
@@ -135,7 +135,7 @@ export function hesitationOf(known: {
   return known.knowsSubnets ? undefined : 'too-early';
 }
 
-export function contenderOf(host: Omit<HostFacts, 'isUsable'>, rules: NodeRules): Contender {
+export function contenderOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules): Contender {
   const { name, node, isDrained, unready } = host;
   const isExcluded = rules.excludedNodes.has(node);
   const labels = rules.labels?.get(node);
@@ -144,7 +144,7 @@ export function contenderOf(host: Omit<HostFacts, 'isUsable'>, rules: NodeRules)
 
 /** A host's priority tier for VIPs of Services. */
 export function reluctanceOf(
-  { isDrained, isBooting, node }: Pick<HostFacts, 'isDrained' | 'isBooting' | 'node'>,
+  { isDrained, isBooting, node }: Pick<HostState, 'isDrained' | 'isBooting' | 'node'>,
   { yieldingNodes }: Pick<NodeRules, 'yieldingNodes'>,
 ): PriorityTier {
   if (isBooting) return isDrained ? TIER.unprovenAndDrained : TIER.unproven;
@@ -164,7 +164,7 @@ export function reluctanceFor(
 }
 
 /** Whether the VIP belongs to an [[address]] whose health check fails on the host. */
-export function failsCheck({ rule }: Pick<AddressFacts, 'rule'>, host: Pick<HostFacts, 'unready'>): boolean {
+export function failsCheck({ rule }: Pick<AddressFacts, 'rule'>, host: Pick<HostState, 'unready'>): boolean {
   const state = rule && stateOf(host.unready, rule.hashes);
   return state === 'unable' || state === 'late';
 }

@@ -4,7 +4,7 @@ import type { Move } from '../effects.ts';
 import type { Member, MemberMeta, MemberName, Refusal } from '../types.ts';
 import { isStopping } from '../wire/member-tags.ts';
 import type { AddressPlacement, Eligibility } from './eligibility.ts';
-import type { Obstacle } from './ineligibility.ts';
+import type { Ineligibility } from './ineligibility.ts';
 import type { OwnerHealth } from './owner-health.ts';
 import type { SelfState } from './self-state.ts';
 import type { SilentVips } from './silent-vips.ts';
@@ -60,7 +60,7 @@ export class MoveReasons {
     if (from === host.name && decided === undefined) return 'superseded';
     const isPlanned = decided !== undefined || (path === 'direct' && this.#sawBothHosts(move));
     if (place !== undefined && eligibility.preferredTo(from, place) === to) return 'not-preferred';
-    if (place !== undefined && isPlanned && host.isViewFresh(place) && eligibility.heir(place) === to)
+    if (place !== undefined && isPlanned && host.isViewFresh(place) && eligibility.standby(place) === to)
       return 'rebalance';
     return decided ?? 'unknown';
   }
@@ -77,7 +77,7 @@ export class MoveReasons {
   }
 
   /** Maps a host's ineligibility to a move reason. */
-  of(obstacle: Obstacle, name: MemberName, place: AddressPlacement | undefined): MoveReason {
+  of(obstacle: Ineligibility, name: MemberName, place: AddressPlacement | undefined): MoveReason {
     switch (obstacle) {
       case 'gone':
         // A host that is no longer in the member table died long ago.

@@ -1,7 +1,7 @@
 import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { ElectionSettings } from '../settings.ts';
-import type { Member, MemberName, Predecessor, Segment, SegmentKey, Silence } from '../types.ts';
+import type { Member, MemberName, PreviousOwner, Segment, SegmentKey, Silence } from '../types.ts';
 import { removalLateMs } from '../wire/lifetime.ts';
 import { sameUnready } from '../wire/member-tags.ts';
 import { sameSilence } from '../wire/silence.ts';
@@ -109,11 +109,11 @@ export class OwnerHealth {
   }
 
   /** What a standby needs to know about a VIP's previous owner on one of these segments; undefined if it was on none of them. */
-  predecessor(
+  previousOwner(
     name: MemberName,
     keys: readonly SegmentKey[],
     settings: ElectionSettings,
-  ): Predecessor | undefined {
+  ): PreviousOwner | undefined {
     const standing = this.of(name);
     const { member, silence, isGone } = standing;
     if (member === undefined) return undefined;
@@ -140,7 +140,7 @@ function hasSegment(segments: readonly Segment[], key: SegmentKey): boolean {
   return segments.some(({ subnet }) => segmentKey(subnet) === key);
 }
 
-export function samePredecessor(left: Predecessor, right: Predecessor): boolean {
+export function samePreviousOwner(left: PreviousOwner, right: PreviousOwner): boolean {
   return (
     left.name === right.name &&
     left.mac === right.mac &&

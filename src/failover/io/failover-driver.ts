@@ -1,7 +1,7 @@
 import type { Report as ElectionReport } from '../../election/effects.ts';
 import type { Election } from '../../election/election.ts';
-import { LocalDriver, type LocalDriverOptions, type NamedReport } from '../../iface/io/layer2-driver.ts';
-import type { LocalSettings } from '../../iface/layer2/layer2-types.ts';
+import { Layer2Driver, type Layer2DriverOptions, type NamedReport } from '../../iface/io/layer2-driver.ts';
+import type { Layer2Settings } from '../../iface/layer2/layer2-types.ts';
 import type { Reachability, Target } from '../../iface/probing/reachability.ts';
 import type { IfIndex } from '../../iface/types.ts';
 import type { WireClaim } from '../../iface/wire/wire-claims.ts';
@@ -21,8 +21,8 @@ export type MemberShell = {
   readonly claimHeard: (ifIndex: IfIndex, claim: WireClaim) => void;
 };
 
-export type FailoverDriverOptions = Omit<LocalDriverOptions, 'machine' | 'dispatch'> & {
-  readonly settings: LocalSettings;
+export type FailoverDriverOptions = Omit<Layer2DriverOptions, 'machine' | 'dispatch'> & {
+  readonly settings: Layer2Settings;
   /** Called when the probes for a free address got no reply. */
   readonly onSilence: () => void;
   /** Called when a target of `reachability.watch()` stops or resumes replying. */
@@ -43,7 +43,7 @@ type Waiting = { readonly event: Event; readonly arrivedAt: Instant | undefined 
 
 /** Runs `Failover` with the real clock, kernel, ARP/NDP sockets and, after `join()`, gossip. Owns its timer. */
 export class FailoverDriver {
-  readonly local: LocalDriver;
+  readonly local: Layer2Driver;
   readonly reachability: HostProbes;
   /** The callers that have probe targets. */
   readonly #watching = new Set<string>();
@@ -61,7 +61,7 @@ export class FailoverDriver {
   constructor(options: FailoverDriverOptions) {
     this.#options = options;
     this.#failover = new Failover(options.settings);
-    this.local = new LocalDriver({
+    this.local = new Layer2Driver({
       ...options,
       machine: this.#failover.local,
       dispatch: (event) => this.dispatch(event),
@@ -113,14 +113,14 @@ export class FailoverDriver {
   claimHeard(ifIndex: IfIndex, claim: WireClaim, at: Instant, hasWaited: boolean): void {
     // A queued frame does not prove that the NIC still receives, and would delay the release after an isolation (safety rule 1).
     if (!hasWaited) this.#shell?.claimHeard(ifIndex, claim);
-    this.local.claimHeard(claim);
+    this.local.recordSender(claim);
     if (this.#failover.isConcernedBy(claim, ifIndex, at))
       this.dispatch({ kind: 'claim-heard', ifIndex, claim });
   }
 
   /** A reply that the layer 2 machine must ignore may still answer a probe of `reachability`. */
   replyHeard(ifIndex: IfIndex, claim: WireClaim, at: Instant): void {
-    if (this.#failover.reachability.heard(claim, ifIndex, at)) this.dispatch({ kind: 'time-passed' });
+    if (this.#failover.reachability.onClaim(claim, ifIndex, at)) this.dispatch({ kind: 'time-passed' });
   }
 
   silence(): ReturnType<Failover['silence']> {
@@ -150,7 +150,7 @@ export class FailoverDriver {
           this.local.send(effect.frames);
           break;
         case 'report-address':
-          this.#options.onReport(this.local.named(effect, names));
+          this.#options.onReport(this.local.withNames(effect, names));
           break;
         case 'report':
           this.#shell?.report(effect.report);

@@ -14,7 +14,7 @@ export type LostRoute = {
   readonly since: Instant;
 };
 
-type Seen = {
+type RouteHistory = {
   /** The host's last known default routes via a gateway, best first. */
   readonly routes: readonly Omit<LostRoute, 'since'>[];
   /** Undefined while the host has a default route, or while none of the NICs in `routes` is up. */
@@ -23,40 +23,40 @@ type Seen = {
 
 /** Detects lost default routes. The kernel drops a route when its NIC goes down, and does not restore it when the NIC comes back up. */
 export class DefaultRouteMemory {
-  readonly #seen = new Map<Family, Seen>();
+  readonly #histories = new Map<Family, RouteHistory>();
 
   /** Call whenever links or routes have changed. */
-  learn(
-    all: readonly Pick<KernelRoute, 'family' | 'destination' | 'gateway' | 'ifIndex'>[],
+  update(
+    allRoutes: readonly Pick<KernelRoute, 'family' | 'destination' | 'gateway' | 'ifIndex'>[],
     links: ReadonlyMap<IfIndex, Pick<Link, 'flags'>>,
     now: Instant,
   ): void {
-    const defaults = all.filter(({ destination }) => destination.length === 0);
+    const defaults = allRoutes.filter(({ destination }) => destination.length === 0);
     for (const family of ['v4', 'v6'] as const) {
-      const present = defaults.filter((route) => route.family === family);
-      if (present.length > 0) {
-        const routes = present.flatMap(({ ifIndex, gateway }) =>
+      const currentRoutes = defaults.filter((route) => route.family === family);
+      if (currentRoutes.length > 0) {
+        const routes = currentRoutes.flatMap(({ ifIndex, gateway }) =>
           ifIndex === undefined || gateway === undefined ? [] : [{ family, ifIndex, gateway }],
         );
-        this.#seen.set(family, { routes, lost: undefined });
+        this.#histories.set(family, { routes, lost: undefined });
         continue;
       }
-      const { routes = [], lost } = this.#seen.get(family) ?? {};
+      const { routes = [], lost } = this.#histories.get(family) ?? {};
       const usable = routes.find(({ ifIndex }) => {
         const link = links.get(ifIndex);
         return link !== undefined && isLinkUp(link);
       });
-      this.#seen.set(family, { routes, lost: usable && { ...usable, since: lost?.since ?? now } });
+      this.#histories.set(family, { routes, lost: usable && { ...usable, since: lost?.since ?? now } });
     }
   }
 
   forget(): void {
-    this.#seen.clear();
+    this.#histories.clear();
   }
 
   /** For each family that has lacked a default route for too long, the best route that it used to have. */
   lost(now: Instant): readonly LostRoute[] {
-    return [...this.#seen.values()].flatMap(({ lost }) =>
+    return [...this.#histories.values()].flatMap(({ lost }) =>
       lost !== undefined && now >= after(lost.since, RESTORED_WITHIN_MS) ? [lost] : [],
     );
   }

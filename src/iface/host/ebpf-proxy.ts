@@ -14,12 +14,12 @@ export function ebpfProxyOf(
   links: Iterable<Pick<Link, 'name'>>,
   lacksKubeProxy: boolean,
 ): EbpfProxy | undefined {
-  let found: EbpfProxy | undefined;
+  let proxy: EbpfProxy | undefined;
   for (const { name } of links) {
     if (CALICO_LINKS.has(name)) return 'calico';
-    if (name === CILIUM_LINK && lacksKubeProxy) found = 'cilium';
+    if (name === CILIUM_LINK && lacksKubeProxy) proxy = 'cilium';
   }
-  return found;
+  return proxy;
 }
 
 /** Whether Cilium is the CNI, with or without kube-proxy. */

@@ -5,20 +5,20 @@
  * notification, the address is removed too.
  */
 export class HostRoutes<Key> {
-  #known = new Set<Key>();
+  #routes = new Set<Key>();
   /** Notifications received since the dump began. Each may be older or newer than the dump's contents. */
   #notifications: Map<Key, boolean> | undefined;
 
   get all(): ReadonlySet<Key> {
-    return this.#known;
+    return this.#routes;
   }
 
   /** Applies a route notification. Returns whether anything changed. */
-  notified(key: Key, isThere: boolean): boolean {
-    this.#notifications?.set(key, isThere);
-    if (this.#known.has(key) === isThere) return false;
-    if (isThere) this.#known.add(key);
-    else this.#known.delete(key);
+  applyNotification(key: Key, exists: boolean): boolean {
+    this.#notifications?.set(key, exists);
+    if (this.#routes.has(key) === exists) return false;
+    if (exists) this.#routes.add(key);
+    else this.#routes.delete(key);
     return true;
   }
 
@@ -29,14 +29,14 @@ export class HostRoutes<Key> {
 
   /** Replaces the routes with a dump. Notifications received during the dump take precedence. Returns whether anything changed. */
   replace(keys: Iterable<Key>): boolean {
-    const read = new Set(keys);
-    for (const [key, isThere] of this.#notifications ?? []) {
-      if (isThere) read.add(key);
-      else read.delete(key);
+    const dumped = new Set(keys);
+    for (const [key, exists] of this.#notifications ?? []) {
+      if (exists) dumped.add(key);
+      else dumped.delete(key);
     }
     this.#notifications = undefined;
-    const before = this.#known;
-    this.#known = read;
-    return read.size !== before.size || [...read].some((key) => !before.has(key));
+    const previous = this.#routes;
+    this.#routes = dumped;
+    return dumped.size !== previous.size || [...dumped].some((key) => !previous.has(key));
   }
 }

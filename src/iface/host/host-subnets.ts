@@ -16,7 +16,7 @@ export const LINK_LOCAL: Prefix = { network: 'fe80::' as Ip, length: 10 };
 export class HostSubnets {
   readonly #subnets = new Map<IfIndex, Map<string, Prefix>>();
   /** The IPv4 subnets in which one of the host's own addresses is primary, keyed by link and subnet. */
-  readonly #led = new Set<string>();
+  readonly #withOwnPrimary = new Set<string>();
 
   /** Adds the subnet of one of the host's own addresses. */
   addOwn(address: KernelAddress): void {
@@ -24,7 +24,7 @@ export class HostSubnets {
     if (prefixLength >= FAMILY_BITS[familyOf(ip)] || prefixContains(LINK_LOCAL, ip)) return;
     const subnet = prefixOf(ip, prefixLength);
     this.#add(ifIndex, subnet);
-    if ((flags & IFA_F_SECONDARY) === 0) this.#led.add(`${ifIndex} ${formatPrefix(subnet)}`);
+    if ((flags & IFA_F_SECONDARY) === 0) this.#withOwnPrimary.add(`${ifIndex} ${formatPrefix(subnet)}`);
   }
 
   /** Adds the subnet of an on-link IPv6 route. A DHCPv6 address is a /128, so only the router advertisement's route shows its subnet. */
@@ -44,13 +44,14 @@ export class HostSubnets {
   /** The IPv4 subnets in which the host's own address is secondary to an address that is not the host's. IPv6 has no secondaries. */
   displaced(ifIndex: IfIndex): readonly Prefix[] {
     return this.of(ifIndex).filter(
-      (subnet) => familyOf(subnet.network) === 'v4' && !this.#led.has(`${ifIndex} ${formatPrefix(subnet)}`),
+      (subnet) =>
+        familyOf(subnet.network) === 'v4' && !this.#withOwnPrimary.has(`${ifIndex} ${formatPrefix(subnet)}`),
     );
   }
 
   #add(ifIndex: IfIndex, subnet: Prefix): void {
-    const known = this.#subnets.get(ifIndex) ?? new Map<string, Prefix>();
-    known.set(formatPrefix(subnet), subnet);
-    this.#subnets.set(ifIndex, known);
+    const linkSubnets = this.#subnets.get(ifIndex) ?? new Map<string, Prefix>();
+    linkSubnets.set(formatPrefix(subnet), subnet);
+    this.#subnets.set(ifIndex, linkSubnets);
   }
 }

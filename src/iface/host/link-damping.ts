@@ -22,7 +22,7 @@ export function isLinkUp({ flags }: Pick<Link, 'flags'>): boolean {
 type LinkHistory = {
   isUp: boolean;
   /** The damped link state, which the rest of lbd sees. */
-  believedUp: boolean;
+  isDampedUp: boolean;
   /** The time of the last transition before which the damped state was up. */
   upUntil: Instant;
   /** The times of the last `FLAPPING_TRANSITIONS` transitions. */
@@ -37,26 +37,26 @@ export class LinkDamping {
    * Records that a link went up or down `transitions` times. Returns true if it bounced: it is up as before, so nothing else shows
    * the outage.
    */
-  changed(link: Link, transitions: number, now: Instant): boolean {
+  recordTransitions(link: Link, transitions: number, now: Instant): boolean {
     const isUp = isLinkUp(link);
-    const known = this.#links.get(link.index);
-    const believedUp = known?.believedUp ?? isUp === (transitions % 2 === 0);
-    const more = Array.from({ length: Math.min(transitions, FLAPPING_TRANSITIONS) }, () => now);
-    const changedAt = [...(known?.changedAt ?? []), ...more].slice(-FLAPPING_TRANSITIONS);
+    const history = this.#links.get(link.index);
+    const isDampedUp = history?.isDampedUp ?? isUp === (transitions % 2 === 0);
+    const newTransitions = Array.from({ length: Math.min(transitions, FLAPPING_TRANSITIONS) }, () => now);
+    const changedAt = [...(history?.changedAt ?? []), ...newTransitions].slice(-FLAPPING_TRANSITIONS);
     const since = changedAt.length < FLAPPING_TRANSITIONS ? undefined : changedAt[0];
     const isFlapping = since !== undefined && now < after(since, FLAPPING_WITHIN_MS);
-    const upUntil = believedUp ? now : (known?.upUntil ?? (Number.NEGATIVE_INFINITY as Instant));
+    const upUntil = isDampedUp ? now : (history?.upUntil ?? (Number.NEGATIVE_INFINITY as Instant));
     // While a link flaps, it counts as up if it was up recently, even if the previous transition took effect. So it keeps its VIPs.
     const wasUp = now < after(upUntil, FLAPPING_WITHIN_MS);
-    const damped = isFlapping && (known?.isFlapping === true ? believedUp : wasUp);
+    const dampedState = isFlapping && (history?.isFlapping === true ? isDampedUp : wasUp);
     this.#links.set(link.index, {
       isUp,
-      believedUp: isFlapping ? damped : isUp,
+      isDampedUp: isFlapping ? dampedState : isUp,
       upUntil,
       changedAt,
       isFlapping,
     });
-    return !isFlapping && isUp && believedUp;
+    return !isFlapping && isUp && isDampedUp;
   }
 
   /** Ends the damping of links that have become steady. Returns those that bounced: they are up, and were reported as up throughout. */
@@ -65,8 +65,8 @@ export class LinkDamping {
     for (const [ifIndex, link] of this.#links) {
       if (!link.isFlapping || now < steadyAt(link)) continue;
       link.isFlapping = false;
-      if (link.isUp && link.believedUp) bounced.push(ifIndex);
-      link.believedUp = link.isUp;
+      if (link.isUp && link.isDampedUp) bounced.push(ifIndex);
+      link.isDampedUp = link.isUp;
     }
     return bounced;
   }
@@ -78,20 +78,21 @@ export class LinkDamping {
 
   /** When the next flapping link becomes steady, unless it changes state again. */
   deadline(): Instant {
-    let first: Instant = NEVER;
-    for (const link of this.#links.values()) if (link.isFlapping) first = earliest(first, steadyAt(link));
-    return first;
+    let earliestAt: Instant = NEVER;
+    for (const link of this.#links.values())
+      if (link.isFlapping) earliestAt = earliest(earliestAt, steadyAt(link));
+    return earliestAt;
   }
 
   /** Returns the links with their damped state, and forgets links that no longer exist. */
-  believed(links: ReadonlyMap<IfIndex, Link>): Iterable<Link> {
+  dampedLinks(links: ReadonlyMap<IfIndex, Link>): Iterable<Link> {
     for (const ifIndex of this.#links.keys()) if (!links.has(ifIndex)) this.#links.delete(ifIndex);
     if (this.#links.size === 0) return links.values();
     return [...links.values()].map((link) => {
       const history = this.#links.get(link.index);
-      if (history?.isFlapping !== true || history.believedUp === isLinkUp(link)) return link;
+      if (history?.isFlapping !== true || history.isDampedUp === isLinkUp(link)) return link;
       const { flags } = link;
-      return { ...link, flags: history.believedUp ? flags | IFF_UP | IFF_LOWER_UP : flags & ~IFF_LOWER_UP };
+      return { ...link, flags: history.isDampedUp ? flags | IFF_UP | IFF_LOWER_UP : flags & ~IFF_LOWER_UP };
     });
   }
 }

@@ -10,13 +10,13 @@ export class NicNames {
   }
 
   /** Records newly selected NICs, and forgets removed ones, because another NIC may reuse the index. */
-  learn(host: HostView): void {
+  update(host: HostView): void {
     const inUse = interfacesInUse(host).filter(({ up }) => up);
-    const present = host.nics.flatMap(({ ifIndex }) => {
+    const entries = host.nics.flatMap(({ ifIndex }) => {
       const name = this.#names.get(ifIndex) ?? inUse.find((nic) => nic.ifIndex === ifIndex)?.name;
       return name === undefined ? [] : [[ifIndex, name] as const];
     });
-    this.#names = new Map(present);
+    this.#names = new Map(entries);
   }
 
   /** Call after a configuration reload, because the new configuration refers to the current names. */

@@ -29,18 +29,18 @@ export type PoolNicRules = {
 };
 
 /** The properties of a NIC that rules match against. */
-export type Candidate = { readonly names: readonly string[]; readonly subnets: readonly Prefix[] };
+export type MatchableNic = { readonly names: readonly string[]; readonly subnets: readonly Prefix[] };
 
 /** Returns a predicate for the NICs that any of the `rules` selects. */
-export function nicMatcher(rules: readonly NicRule[]): (nic: Candidate) => boolean {
+export function nicMatcher(rules: readonly NicRule[]): (nic: MatchableNic) => boolean {
   const matchers = rules.map(matcherOf);
   return (nic) => matchers.some((matches) => matches(nic));
 }
 
-function matcherOf(rule: NicRule): (nic: Candidate) => boolean {
-  const within = rule.includes('/') ? parsePrefix(rule) : undefined;
-  if (within?.ok === true) {
-    const { value } = within;
+function matcherOf(rule: NicRule): (nic: MatchableNic) => boolean {
+  const parsedPrefix = rule.includes('/') ? parsePrefix(rule) : undefined;
+  if (parsedPrefix?.ok === true) {
+    const { value } = parsedPrefix;
     return ({ subnets }) =>
       subnets.some((subnet) => subnet.length >= value.length && prefixContains(value, subnet.network));
   }

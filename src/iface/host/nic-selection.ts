@@ -12,14 +12,14 @@ import {
 } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { IFF_LOOPBACK, IFF_NOARP, IFF_POINTOPOINT } from '../netlink/netlink-constants.ts';
-import { isVirtualLink } from '../routed/routed-link.ts';
+import { isRoutedLink } from '../routed/routed-link.ts';
 import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type Link } from '../types.ts';
 import { hasCilium } from './ebpf-proxy.ts';
 import { HostSubnets } from './host-subnets.ts';
 import { isLinkUp } from './link-damping.ts';
 import {
-  type Candidate,
   EVERY_NIC,
+  type MatchableNic,
   type NicChoice,
   type NicRule,
   type NicRules,
@@ -53,7 +53,7 @@ export type Nic = {
 export type HostView = {
   readonly nics: readonly Nic[];
   /** The NICs that may carry VIPs, by family: those that are configured, or else those that first had the default route. */
-  readonly selected: Selected;
+  readonly selected: SelectedNics;
   /** Whether `[local] interfaces` is set. */
   readonly isConfigured?: boolean;
   /** Overrides `selected` for the VIPs of pools that configure their own interfaces. */
@@ -69,12 +69,12 @@ export type HostView = {
   readonly signature: string;
 };
 
-export type Selected = Readonly<Record<Family, ReadonlySet<IfIndex>>>;
+export type SelectedNics = Readonly<Record<Family, ReadonlySet<IfIndex>>>;
 
 export type PoolSelection = {
   readonly name: string;
   readonly ranges: readonly IpRange[];
-  readonly selected: Selected;
+  readonly selected: SelectedNics;
 };
 
 export type UnusableLink = {
@@ -93,7 +93,7 @@ export type NicSelection =
   /** No Service may use the address: it is this host's, a gateway's, or reserved in its subnet. */
   | { readonly kind: 'blocked'; readonly reason: string };
 
-export type HostFacts = {
+export type HostNetwork = {
   readonly links: Iterable<Link>;
   readonly addresses: Iterable<KernelAddress>;
   readonly routes: readonly KernelRoute[];
@@ -113,32 +113,32 @@ export const EMPTY_HOST: HostView = {
  * rules, it selects the NICs in `rules.chosen`, or else those with the default route, or else all. `formerNames` match like current
  * names.
  */
-export function viewHost(
-  facts: HostFacts,
+export function buildHostView(
+  kernel: HostNetwork,
   rules: NicRules,
   isOurs: (address: KernelAddress) => boolean,
   formerNames: ReadonlyMap<IfIndex, string> = NO_NAMES,
 ): HostView {
   const links = new Map(
-    [...facts.links].filter((link) => !isSourceLink(link)).map((link) => [link.index, link]),
+    [...kernel.links].filter((link) => !isSourceLink(link)).map((link) => [link.index, link]),
   );
   const ownAddresses = new Map<Ip, string>();
   const subnets = new HostSubnets();
-  for (const address of facts.addresses) {
+  for (const address of kernel.addresses) {
     const link = links.get(address.ifIndex);
-    if (isOurs(address) || link === undefined || isVirtualLink(link)) continue;
+    if (isOurs(address) || link === undefined || isRoutedLink(link)) continue;
     if (isProxyAddress(address, link)) continue;
     const other = ownAddresses.get(address.ip);
     if (other === undefined || link.name < other) ownAddresses.set(address.ip, link.name);
     subnets.addOwn(address);
   }
-  for (const route of facts.routes) subnets.addRoute(route);
+  for (const route of kernel.routes) subnets.addRoute(route);
   const nics: Nic[] = [];
   const unusable: UnusableLink[] = [];
   for (const link of links.values()) {
     const why = unusableReason(link, links);
     if (link.mac === undefined || why !== undefined) {
-      if ((link.flags & IFF_LOOPBACK) === 0 && !isVirtualLink(link) && subnets.of(link.index).length > 0)
+      if ((link.flags & IFF_LOOPBACK) === 0 && !isRoutedLink(link) && subnets.of(link.index).length > 0)
         unusable.push({
           name: link.name,
           subnets: subnets.of(link.index),
@@ -148,7 +148,7 @@ export function viewHost(
       continue;
     }
     const up = isLinkUp(link);
-    const displaced = subnets.displaced(link.index);
+    const displacedSubnets = subnets.displaced(link.index);
     const formerName = formerNames.get(link.index);
     nics.push({
       ifIndex: link.index,
@@ -156,19 +156,19 @@ export function viewHost(
       mac: link.mac,
       up,
       subnets: subnets.of(link.index),
-      ...(displaced.length === 0 ? {} : { displaced }),
+      ...(displacedSubnets.length === 0 ? {} : { displaced: displacedSubnets }),
       ...(formerName === undefined || formerName === link.name ? {} : { formerName }),
     });
   }
   nics.sort((left, right) => left.ifIndex - right.ifIndex);
   const selectBy = (interfaces: readonly NicRule[]) =>
-    selectedBy(interfaces, nics, facts.routes, rules.chosen);
+    selectedBy(interfaces, nics, kernel.routes, rules.chosen);
   const selected = selectBy(rules.interfaces);
   const pools = (rules.pools ?? [])
     .filter(({ interfaces }) => interfaces.length > 0)
     .map(({ name, ranges, interfaces }) => ({ name, ranges, selected: selectBy(interfaces) }));
   const gateways = new Set(
-    facts.routes.flatMap((route) => (route.gateway === undefined ? [] : [route.gateway])),
+    kernel.routes.flatMap((route) => (route.gateway === undefined ? [] : [route.gateway])),
   );
   const macs = new Set([...links.values()].flatMap((link) => (link.mac === undefined ? [] : [link.mac])));
   const isConfigured = rules.interfaces.length > 0;
@@ -204,7 +204,7 @@ function byIndex(left: IfIndex, right: IfIndex): number {
 
 const NO_NAMES: ReadonlyMap<IfIndex, string> = new Map();
 
-function signatureOf(selected: Selected): readonly (readonly IfIndex[])[] {
+function signatureOf(selected: SelectedNics): readonly (readonly IfIndex[])[] {
   return [[...selected.v4].sort(byIndex), [...selected.v6].sort(byIndex)];
 }
 
@@ -215,14 +215,14 @@ function unusableReason(link: Link, links: ReadonlyMap<IfIndex, Link>): string |
     const what = master?.kind === 'vrf' ? 'in the VRF' : 'a member of';
     return `it is ${what} ${master?.name ?? `interface ${link.master}`}`;
   }
-  if (isVirtualLink(link)) return 'it is the interface for routed VIPs';
+  if (isRoutedLink(link)) return 'it is the interface for routed VIPs';
   if ((link.flags & IFF_POINTOPOINT) !== 0) return 'it is point-to-point';
   if ((link.flags & IFF_NOARP) !== 0) return 'it does not use ARP';
   return link.type !== ARPHRD_ETHER || (link.flags & IFF_LOOPBACK) !== 0 ? 'it is not Ethernet' : undefined;
 }
 
 /** The names and subnets that interface rules match against. */
-export function candidateOf({ name, formerName, subnets }: Nic): Candidate {
+export function toMatchable({ name, formerName, subnets }: Nic): MatchableNic {
   return { names: formerName === undefined ? [name] : [name, formerName], subnets };
 }
 
@@ -231,15 +231,15 @@ function selectedBy(
   nics: readonly Nic[],
   routes: readonly KernelRoute[],
   chosen: NicChoice = {},
-): Selected {
+): SelectedNics {
   if (rules.length === 0)
     return {
       v4: selectedByRoute('v4', nics, routes, chosen.v4),
       v6: selectedByRoute('v6', nics, routes, chosen.v6),
     };
   const matches = nicMatcher(rules);
-  const named = nics.filter((nic) => matches(candidateOf(nic)));
-  const selected = new Set(named.map(({ ifIndex }) => ifIndex));
+  const matching = nics.filter((nic) => matches(toMatchable(nic)));
+  const selected = new Set(matching.map(({ ifIndex }) => ifIndex));
   return { v4: selected, v6: selected };
 }
 
@@ -253,14 +253,14 @@ function selectedByRoute(
   routes: readonly KernelRoute[],
   chosen: readonly string[] = [],
 ): ReadonlySet<IfIndex> {
-  const known = nics.filter(
-    (nic) => chosen.includes(EVERY_NIC) || candidateOf(nic).names.some((name) => chosen.includes(name)),
+  const chosenNics = nics.filter(
+    (nic) => chosen.includes(EVERY_NIC) || toMatchable(nic).names.some((name) => chosen.includes(name)),
   );
-  const present = new Set(known.map(({ ifIndex }) => ifIndex));
-  if (known.some((nic) => familiesOf(nic).has(family))) return present;
-  const withRoute = withDefaultRoute(family, nics, routes);
-  if (withRoute.size > 0) return withRoute;
-  return present.size > 0 ? present : new Set(nics.map(({ ifIndex }) => ifIndex));
+  const chosenIndexes = new Set(chosenNics.map(({ ifIndex }) => ifIndex));
+  if (chosenNics.some((nic) => familiesOf(nic).has(family))) return chosenIndexes;
+  const nicsWithRoute = nicsWithDefaultRoute(family, nics, routes);
+  if (nicsWithRoute.size > 0) return nicsWithRoute;
+  return chosenIndexes.size > 0 ? chosenIndexes : new Set(nics.map(({ ifIndex }) => ifIndex));
 }
 
 export function familiesOf({ subnets }: Pick<Nic, 'subnets'>): ReadonlySet<Family> {
@@ -268,7 +268,7 @@ export function familiesOf({ subnets }: Pick<Nic, 'subnets'>): ReadonlySet<Famil
 }
 
 /** The NICs with the lowest-metric default route; empty if no NIC has a default route. */
-export function withDefaultRoute(
+export function nicsWithDefaultRoute(
   family: Family,
   nics: readonly Nic[],
   routes: readonly KernelRoute[],
@@ -290,7 +290,7 @@ function isOnNic(route: KernelRoute, nics: readonly Nic[]): boolean {
 }
 
 /** This host's layer 2 subnets, whether or not it can serve them. Their addresses are never routed VIPs. */
-export function localSubnets(host: HostView): readonly Prefix[] {
+export function layer2Subnets(host: HostView): readonly Prefix[] {
   return [...host.nics, ...memberLinks(host)].flatMap(({ subnets }) => subnets);
 }
 
@@ -300,18 +300,18 @@ export function memberLinks({ unusable = [] }: HostView): readonly UnusableLink[
 
 /** The NIC for `ip`, or the reason why there is none. The longest matching subnet wins, and a NIC that is up wins a tie. */
 export function selectNic(ip: Ip, host: HostView): NicSelection {
-  const holder = host.ownAddresses.get(ip);
-  if (holder !== undefined) {
-    return { kind: 'blocked', reason: `${ip} is already on ${holder} and was not added by lbd` };
+  const linkName = host.ownAddresses.get(ip);
+  if (linkName !== undefined) {
+    return { kind: 'blocked', reason: `${ip} is already on ${linkName} and was not added by lbd` };
   }
   if (host.gateways.has(ip))
     return { kind: 'blocked', reason: `${ip} is the gateway of one of this host's routes` };
   const family = familyOf(ip);
-  const match = longestMatch(ip, host.nics, allowedFor(ip, host)[family]);
+  const match = longestMatch(ip, host.nics, allowedNicsFor(ip, host)[family]);
   if (match === undefined) return { kind: 'none', reason: missingReason(ip, host) };
-  const meaning = specialRoleIn(match.subnet, ip);
-  if (meaning !== undefined)
-    return { kind: 'blocked', reason: `${ip} is the ${meaning} of ${formatPrefix(match.subnet)}` };
+  const reservedRole = specialRoleIn(match.subnet, ip);
+  if (reservedRole !== undefined)
+    return { kind: 'blocked', reason: `${ip} is the ${reservedRole} of ${formatPrefix(match.subnet)}` };
   if (!match.nic.up)
     return { kind: 'none', reason: `${match.nic.name}, whose subnet contains ${ip}, is down` };
   return { kind: 'nic', ...match };
@@ -320,8 +320,8 @@ export function selectNic(ip: Ip, host: HostView): NicSelection {
 /** Keeps a held VIP on its NIC unless `chosen` is a longer match, so a recovering NIC in the same subnet takes no VIPs from a working one. */
 export function stayOnNic(ip: Ip, host: HostView, ifIndex: IfIndex, chosen: NicSelection): NicSelection {
   if (chosen.kind !== 'nic' || chosen.nic.ifIndex === ifIndex) return chosen;
-  const present = host.nics.filter((nic) => nic.ifIndex === ifIndex && nic.up);
-  const match = longestMatch(ip, present, allowedFor(ip, host)[familyOf(ip)]);
+  const currentNic = host.nics.filter((nic) => nic.ifIndex === ifIndex && nic.up);
+  const match = longestMatch(ip, currentNic, allowedNicsFor(ip, host)[familyOf(ip)]);
   return match?.subnet.length === chosen.subnet.length ? { kind: 'nic', ...match } : chosen;
 }
 
@@ -330,7 +330,7 @@ export function nicOf(selection: NicSelection): IfIndex | undefined {
 }
 
 /** The NICs that may carry `ip`, according to its pool's rules or the host's. */
-export function allowedFor(ip: Ip, host: HostView): Selected {
+export function allowedNicsFor(ip: Ip, host: HostView): SelectedNics {
   return poolOf(ip, host)?.selected ?? host.selected;
 }
 
@@ -374,19 +374,20 @@ function isBetter(match: SubnetMatch, best: SubnetMatch): boolean {
 
 function missingReason(ip: Ip, host: HostView): string {
   const other = longestMatch(ip, host.nics);
-  const allowed = allowedFor(ip, host)[familyOf(ip)];
-  const considered = host.nics.filter((nic) => allowed.has(nic.ifIndex)).map((nic) => nic.name);
+  const allowed = allowedNicsFor(ip, host)[familyOf(ip)];
+  const checkedNames = host.nics.filter((nic) => allowed.has(nic.ifIndex)).map((nic) => nic.name);
   if (other !== undefined) {
     return (
       `${other.nic.name} has the subnet ${formatPrefix(other.subnet)} of ${ip}, but ` +
-      `${considered.length === 0 ? 'no NIC' : `only ${considered.join(', ')}`} is selected: ${howToSelect(other.nic, ip, host)}`
+      `${checkedNames.length === 0 ? 'no NIC' : `only ${checkedNames.join(', ')}`} is selected: ${howToSelect(other.nic, ip, host)}`
     );
   }
   const link = host.unusable?.find(({ subnets }) => subnets.some((subnet) => prefixContains(subnet, ip)));
   const subnet = link?.subnets.find((each) => prefixContains(each, ip));
   if (link !== undefined && subnet !== undefined)
     return `${link.name} has the subnet ${formatPrefix(subnet)} of ${ip}, but ${link.why}`;
-  const where = considered.length === 0 ? 'this host has no usable NIC' : `checked ${considered.join(', ')}`;
+  const where =
+    checkedNames.length === 0 ? 'this host has no usable NIC' : `checked ${checkedNames.join(', ')}`;
   return `no NIC of this host has a subnet that contains ${ip} (${where})`;
 }
 

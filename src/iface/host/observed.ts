@@ -10,8 +10,8 @@ import {
   RTPROT_KERNEL,
 } from '../netlink/netlink-constants.ts';
 import { ALL_TABLES, type RouteFilter } from '../netlink/netlink-requests.ts';
-import { prefixesAround } from '../routed/bypass.ts';
-import { isVirtualLink } from '../routed/routed-link.ts';
+import { coveringPrefixes } from '../routed/bypass.ts';
+import { isRoutedLink } from '../routed/routed-link.ts';
 import { type IfIndex, type KernelAddress, type KernelRoute, LBD_PROTOCOL, type Link } from '../types.ts';
 import { HostRoutes } from './host-routes.ts';
 import { isLinkUp } from './link-damping.ts';
@@ -34,21 +34,21 @@ export function addressKey({
   prefixLength,
   peer,
 }: Pick<KernelAddress, 'ifIndex' | 'ip' | 'prefixLength'> & { readonly peer?: Ip | undefined }): AddressKey {
-  const place = peer === undefined ? ip : `${ip} peer ${peer}`;
-  return `${ifIndex} ${place}/${prefixLength}` as AddressKey;
+  const ipWithPeer = peer === undefined ? ip : `${ip} peer ${peer}`;
+  return `${ifIndex} ${ipWithPeer}/${prefixLength}` as AddressKey;
 }
 
 /** What a netlink notification is about: one address, one link, or the routes as a whole. */
-export type Subject = AddressKey | `link ${number}` | 'routes';
+export type ChangeSubject = AddressKey | `link ${number}` | 'routes';
 
 /** What a notification may have changed. Removing a link also removes its addresses and routes. */
-export function subjectsOf(message: NetlinkMessage): readonly Subject[] {
+export function subjectsOf(message: NetlinkMessage): readonly ChangeSubject[] {
   if (message.kind === 'link') return [linkSubject(message.link), 'routes'];
   if (message.kind === 'address') return [addressKey(message.address), 'routes'];
   return message.kind === 'route' ? ['routes'] : [];
 }
 
-export function linkSubject({ index }: Pick<Link, 'index'>): Subject {
+export function linkSubject({ index }: Pick<Link, 'index'>): ChangeSubject {
   return `link ${index}`;
 }
 
@@ -64,7 +64,7 @@ export type Observed = {
   /** The next hops of routing daemons' routes: routers and other nodes. */
   readonly daemonNextHops?: readonly NextHop[];
   /** The main table's unicast routes that cover a whole aggregate (`trackAggregates()`), except those on lbd's dummy link. */
-  readonly aroundAggregates?: readonly KernelRoute[];
+  readonly coveringRoutes?: readonly KernelRoute[];
   /** The routes that lbd itself creates on its dummy link. */
   readonly ownRoutes: readonly KernelRoute[];
   /** The prefix routes that the kernel creates for VIPs on lbd's dummy link, except host routes. Undefined while they may be stale. */
@@ -86,7 +86,7 @@ export type ObservedChanges = {
   /**
    * The netlink port of the other program behind each change to a link, an address, or routes on lbd's dummy link, if the kernel reports it.
    */
-  readonly askedBy?: ReadonlyMap<Subject, number>;
+  readonly askedBy?: ReadonlyMap<ChangeSubject, number>;
 };
 
 /** A complete dump of the kernel's state, which replaces the cached state. */
@@ -103,9 +103,9 @@ export class ObservedState implements Observed {
   #v6Count = 0;
   #routes: readonly KernelRoute[] = [];
   #ownRoutes: readonly KernelRoute[] = [];
-  #aroundAggregates: readonly KernelRoute[] = [];
+  #coveringRoutes: readonly KernelRoute[] = [];
   /** All prefixes that cover a whole aggregate, as text. */
-  #around: ReadonlySet<string> = new Set();
+  #coveringPrefixes: ReadonlySet<string> = new Set();
   #connectedRoutes: readonly KernelRoute[] = [];
   #connectedPrefixes: ReadonlySet<string> = new Set();
   readonly #hostRoutes = new HostRoutes<AddressKey>();
@@ -123,7 +123,7 @@ export class ObservedState implements Observed {
   /** The links that changed since `takeChanges()`, each with its last value. */
   #touchedLinks = new Map<IfIndex, Link>();
   #touchedAddresses = new Map<AddressKey, KernelAddress>();
-  #askedBy = new Map<Subject, number>();
+  #changedBy = new Map<ChangeSubject, number>();
   #linkTransitions = new Map<IfIndex, number>();
   readonly #isOwnPort: (portId: number) => boolean;
 
@@ -154,11 +154,11 @@ export class ObservedState implements Observed {
   }
 
   get daemonNextHops(): readonly NextHop[] {
-    return this.#nextHops.ofDaemons;
+    return this.#nextHops.daemonHops;
   }
 
-  get aroundAggregates(): readonly KernelRoute[] {
-    return this.#aroundAggregates;
+  get coveringRoutes(): readonly KernelRoute[] {
+    return this.#coveringRoutes;
   }
 
   get ownRoutes(): readonly KernelRoute[] {
@@ -174,10 +174,11 @@ export class ObservedState implements Observed {
   }
 
   /** Sets the aggregates for `coveringRoutes`. Returns whether the routes must be dumped again. */
-  followAggregates(aggregates: Iterable<Prefix>): boolean {
-    const around = prefixesAround(aggregates);
-    if (around.size === this.#around.size && around.isSubsetOf(this.#around)) return false;
-    this.#around = around;
+  trackAggregates(aggregates: Iterable<Prefix>): boolean {
+    const covering = coveringPrefixes(aggregates);
+    if (covering.size === this.#coveringPrefixes.size && covering.isSubsetOf(this.#coveringPrefixes))
+      return false;
+    this.#coveringPrefixes = covering;
     // Even an identical dump may now give a different result.
     this.#routesSignature = undefined;
     return true;
@@ -195,59 +196,59 @@ export class ObservedState implements Observed {
 
   /** Call when a route dump starts. Any later change makes the routes stale again. */
   beginRouteDump(): void {
-    this.#routesAreRead();
+    this.#markRoutesFresh();
     this.#hostRoutes.beginDump();
   }
 
   /** Applies one netlink message. Ignores `ack`, `done` and `overrun`, which carry no state. */
   apply(message: NetlinkMessage): void {
     if (message.kind === 'link') {
-      this.#noteAsker(linkSubject(message.link), message.portId);
+      this.#recordAuthor(linkSubject(message.link), message.portId);
       if (message.event === 'new') this.#setLink(message.link);
       else this.#removeLink(message.link);
     } else if (message.kind === 'address') {
       const key = addressKey(message.address);
-      this.#noteAsker(key, message.portId);
-      if (message.event === 'new') this.#hearAddress(key, message.address, message.portId);
+      this.#recordAuthor(key, message.portId);
+      if (message.event === 'new') this.#applyAddress(key, message.address, message.portId);
       else this.#removeAddress(message.address);
     } else if (message.kind === 'route') {
-      for (const route of message.routes) this.#hearRoute(route, message.event === 'new', message.portId);
+      for (const route of message.routes) this.#applyRoute(route, message.event === 'new', message.portId);
     }
   }
 
   /** Adds addresses that the kernel has accepted but not yet sent a notification for. Returns whether there were any. */
-  assume(addresses: readonly KernelAddress[]): boolean {
+  assumePresent(addresses: readonly KernelAddress[]): boolean {
     for (const address of addresses) this.#setAddress(address);
     return addresses.length > 0;
   }
 
   /** Applies an address notification. lbd's own renewals are not reported as changes, because they are frequent and already acknowledged. */
-  #hearAddress(key: AddressKey, reported: KernelAddress, portId: number): void {
-    const known = this.#addresses.get(key);
-    const address = asKnownAddress(reported, known);
-    if (known !== undefined && this.#isOwnPort(portId) && sameButLifetime(known, address))
+  #applyAddress(key: AddressKey, reported: KernelAddress, portId: number): void {
+    const cached = this.#addresses.get(key);
+    const address = recogniseAddress(reported, cached);
+    if (cached !== undefined && this.#isOwnPort(portId) && isSameExceptLifetime(cached, address))
       this.#addresses.set(key, address);
     else this.#setAddress(address);
   }
 
-  #hearRoute(route: KernelRoute, isThere: boolean, portId: number): void {
-    if (route.table === RT_TABLE_LOCAL) return isThere ? undefined : this.#loseLocalRoute(route, portId);
-    if (this.#nextHops.notified(route, isThere)) this.#routesChanged = true;
+  #applyRoute(route: KernelRoute, exists: boolean, portId: number): void {
+    if (route.table === RT_TABLE_LOCAL) return exists ? undefined : this.#onLocalRouteDeleted(route, portId);
+    if (this.#nextHops.applyNotification(route, exists)) this.#routesChanged = true;
     if (this.#isHostRoute(route)) {
       const key = hostRouteKey(route);
       // A route that is removed together with its address is not a separate change.
-      const isNews = this.#hostRoutes.notified(key, isThere) && this.#addresses.has(key);
-      if (!isNews) return;
+      const hasChanged = this.#hostRoutes.applyNotification(key, exists) && this.#addresses.has(key);
+      if (!hasChanged) return;
       this.#routesChanged = true;
     } else if (this.#isRelevant(route)) {
-      this.#routesMayDiffer(this.#isOverOwnLink(route));
-      if (!isThere && this.#isOverOwnLink(route)) this.#hasLostRoute = true;
+      this.#markRoutesStale(this.#isOnOwnLink(route));
+      if (!exists && this.#isOnOwnLink(route)) this.#hasLostRoute = true;
     } else return;
-    if (this.#isOverOwnLink(route)) this.#noteAsker('routes', portId);
+    if (this.#isOnOwnLink(route)) this.#recordAuthor('routes', portId);
   }
 
   /** Handles the deletion of a route from the local table. The kernel reports only deletions that a program requested, which are rare. */
-  #loseLocalRoute({ ifIndex, destination, protocol }: KernelRoute, portId: number): void {
+  #onLocalRouteDeleted({ ifIndex, destination, protocol }: KernelRoute, portId: number): void {
     if (protocol === LBD_PROTOCOL) {
       if (this.#isOwnPort(portId)) return;
       this.#hasLostLocalRoute = true;
@@ -255,28 +256,29 @@ export class ObservedState implements Observed {
       return;
     }
     // kube-router deletes all other routes to an IPv6 VIP at each sync. That is harmless, because it has its own local route for the VIP.
-    const place = { ip: destination.network, prefixLength: destination.length };
+    const ipWithPeer = { ip: destination.network, prefixLength: destination.length };
     const proxyLinks = this.#links.values().filter(isProxyLink);
-    if (proxyLinks.some(({ index }) => this.#addresses.has(addressKey({ ifIndex: index, ...place })))) return;
+    if (proxyLinks.some(({ index }) => this.#addresses.has(addressKey({ ifIndex: index, ...ipWithPeer }))))
+      return;
     for (const [key, address] of this.#addresses) {
       if (address.ifIndex !== ifIndex || address.ip !== destination.network) continue;
       if (address.protocol !== LBD_PROTOCOL || destination.length !== FAMILY_BITS[familyOf(address.ip)])
         continue;
       this.#setAddress({ ...address, hasLostRoute: true });
-      this.#noteAsker(key, portId);
+      this.#recordAuthor(key, portId);
     }
   }
 
-  #noteAsker(subject: Subject, portId: number): void {
-    if (portId !== 0 && !this.#isOwnPort(portId)) this.#askedBy.set(subject, portId);
+  #recordAuthor(subject: ChangeSubject, portId: number): void {
+    if (portId !== 0 && !this.#isOwnPort(portId)) this.#changedBy.set(subject, portId);
   }
 
   /**
    * Replaces the state with a full dump, and returns what differs. Any lifetime change counts, except a shorter one if
    * `allowCountdown` is set.
    */
-  replaceAll(dump: KernelDump, lifetimesRun = false): ReadonlySet<Subject> {
-    const differing = new Set<Subject>();
+  replaceAll(dump: KernelDump, allowCountdown = false): ReadonlySet<ChangeSubject> {
+    const differing = new Set<ChangeSubject>();
     const links = new Set(dump.links.map((link) => link.index));
     for (const link of [...this.#links.values()]) {
       if (links.has(link.index)) continue;
@@ -291,16 +293,16 @@ export class ObservedState implements Observed {
       this.#removeAddress(address);
     }
     for (const dumped of dump.addresses) {
-      const known = this.#addresses.get(addressKey(dumped));
+      const cached = this.#addresses.get(addressKey(dumped));
       // An address that lost lbd's tag is still lbd's only if it was never removed, which its creation time shows.
-      const isSame = known?.addedCs !== undefined && known.addedCs === dumped.addedCs;
-      const address = isSame ? asKnownAddress(dumped, known) : dumped;
-      if (known !== undefined && sameAddress(known, address, lifetimesRun)) continue;
+      const isSame = cached?.addedCs !== undefined && cached.addedCs === dumped.addedCs;
+      const address = isSame ? recogniseAddress(dumped, cached) : dumped;
+      if (cached !== undefined && sameAddress(cached, address, allowCountdown)) continue;
       // The kernel reports an autoconfigured address only after duplicate address detection (addrconf_dad_completed).
       if ((address.flags & IFA_F_TENTATIVE) === 0) differing.add(addressKey(address));
       this.#setAddress(address);
     }
-    this.#routesAreRead();
+    this.#markRoutesFresh();
     if (this.replaceRoutes(dump.routes)) differing.add('routes');
     return differing;
   }
@@ -311,11 +313,11 @@ export class ObservedState implements Observed {
   routeDumpFilter(): (route: KernelRoute) => boolean {
     const nextHops = new NextHops();
     return (route) => {
-      const known = nextHops.size;
-      nextHops.notified(route, true);
+      const cached = nextHops.size;
+      nextHops.applyNotification(route, true);
       const { destination, gateway } = route;
-      if (gateway === undefined || destination.length === 0 || nextHops.size > known) return true;
-      return this.#isAroundAggregate(route);
+      if (gateway === undefined || destination.length === 0 || nextHops.size > cached) return true;
+      return this.#coversAggregate(route);
     };
   }
 
@@ -325,15 +327,15 @@ export class ObservedState implements Observed {
     // Notify callers that are waiting for current routes, even if the dump is unchanged.
     if (!this.#routesCurrent && !this.#ownRoutesStale) this.#routesChanged = true;
     this.#routesCurrent = !this.#ownRoutesStale;
-    const hosts = routes.filter((route) => this.#isHostRoute(route)).map(hostRouteKey);
-    const areOthers = this.#hostRoutes.replace(hosts);
-    if (areOthers) this.#routesChanged = true;
+    const hostRouteKeys = routes.filter((route) => this.#isHostRoute(route)).map(hostRouteKey);
+    const haveHostRoutesChanged = this.#hostRoutes.replace(hostRouteKeys);
+    if (haveHostRoutesChanged) this.#routesChanged = true;
     const relevant = routes.filter((route) => this.#isRelevant(route));
     const signature = relevant.map(routeSignature).sort().join('\n');
-    if (signature === this.#routesSignature) return areOthers;
-    const others = relevant.filter((route) => !this.#isOverOwnLink(route));
-    this.#routes = others.filter(saysOfHost);
-    this.#aroundAggregates = others.filter((route) => this.#isAroundAggregate(route));
+    if (signature === this.#routesSignature) return haveHostRoutesChanged;
+    const otherRoutes = relevant.filter((route) => !this.#isOnOwnLink(route));
+    this.#routes = otherRoutes.filter(isDefaultOrOnLink);
+    this.#coveringRoutes = otherRoutes.filter((route) => this.#coversAggregate(route));
     this.#connectedRoutes = relevant.filter((route) => this.#isConnected(route));
     this.#connectedPrefixes = new Set(
       this.#connectedRoutes.map(({ destination }) => formatPrefix(destination)),
@@ -351,12 +353,12 @@ export class ObservedState implements Observed {
     const links = partition(this.#touchedLinks, this.#links);
     const addresses = partition(this.#touchedAddresses, this.#addresses);
     this.#touchedLinks = new Map();
-    const askedBy = this.#askedBy;
+    const changedBy = this.#changedBy;
     this.#touchedAddresses = new Map();
-    this.#askedBy = new Map();
+    this.#changedBy = new Map();
     // Keep the author of a route change until the routes have been dumped and the change itself is reported.
-    const routesBy = routesChanged ? undefined : askedBy.get('routes');
-    if (routesBy !== undefined) this.#askedBy.set('routes', routesBy);
+    const routesAuthor = routesChanged ? undefined : changedBy.get('routes');
+    if (routesAuthor !== undefined) this.#changedBy.set('routes', routesAuthor);
     this.#routesChanged = false;
     const linkTransitions = this.#linkTransitions;
     this.#linkTransitions = new Map();
@@ -369,43 +371,43 @@ export class ObservedState implements Observed {
     this.#hasLostLocalRoute = false;
     return {
       ...changes,
-      ...(askedBy.size === 0 ? {} : { askedBy }),
+      ...(changedBy.size === 0 ? {} : { askedBy: changedBy }),
       ...(linkTransitions.size === 0 ? {} : { linkTransitions }),
     };
   }
 
   #isRelevant(route: KernelRoute): boolean {
-    if (!this.#isOverOwnLink(route)) return saysOfHost(route) || this.#isAroundAggregate(route);
+    if (!this.#isOnOwnLink(route)) return isDefaultOrOnLink(route) || this.#coversAggregate(route);
     return this.#isOwn(route) || this.#isConnected(route);
   }
 
-  #isAroundAggregate(route: KernelRoute): boolean {
-    if (this.#around.size === 0 || !isUnicastOfMain(route)) return false;
-    return this.#around.has(formatPrefix(route.destination));
+  #coversAggregate(route: KernelRoute): boolean {
+    if (this.#coveringPrefixes.size === 0 || !isUnicastOfMain(route)) return false;
+    return this.#coveringPrefixes.has(formatPrefix(route.destination));
   }
 
   #isConnected(route: KernelRoute): boolean {
     const { family, destination, protocol } = route;
     if (protocol !== RTPROT_KERNEL || destination.length === FAMILY_BITS[family]) return false;
-    return saysOfHost(route) && this.#isOverOwnLink(route);
+    return isDefaultOrOnLink(route) && this.#isOnOwnLink(route);
   }
 
   /** Whether this is the route that the kernel creates for a /128 VIP on lbd's dummy link. */
   #isHostRoute(route: KernelRoute): boolean {
     const { family, destination, protocol } = route;
     if (family !== 'v6' || protocol !== RTPROT_KERNEL || destination.length !== FAMILY_BITS.v6) return false;
-    return saysOfHost(route) && this.#isOverOwnLink(route);
+    return isDefaultOrOnLink(route) && this.#isOnOwnLink(route);
   }
 
   /** Marks the routes as stale. `includesOwn` extends this to the routes on lbd's dummy link. */
-  #routesMayDiffer(ofOwn: boolean): void {
+  #markRoutesStale(includesOwn: boolean): void {
     this.#routesStale = true;
-    if (!ofOwn) return;
+    if (!includesOwn) return;
     this.#ownRoutesStale = true;
     this.#routesCurrent = false;
   }
 
-  #routesAreRead(): void {
+  #markRoutesFresh(): void {
     this.#routesStale = false;
     this.#ownRoutesStale = false;
     this.#hasLostRoute = false;
@@ -415,22 +417,22 @@ export class ObservedState implements Observed {
     const own = this.#ownRouteFilter;
     if (own === undefined || route.protocol !== own.protocol) return false;
     if (own.table !== ALL_TABLES && own.table !== route.table) return false;
-    return this.#isOverOwnLink(route);
+    return this.#isOnOwnLink(route);
   }
 
-  #isOverOwnLink({ ifIndex }: Pick<KernelRoute, 'ifIndex'>): boolean {
+  #isOnOwnLink({ ifIndex }: Pick<KernelRoute, 'ifIndex'>): boolean {
     const link = ifIndex === undefined ? undefined : this.#links.get(ifIndex);
-    return link !== undefined && isVirtualLink(link);
+    return link !== undefined && isRoutedLink(link);
   }
 
   /** Stores a link, and returns whether it changed. */
   #setLink(reported: Link): boolean {
-    const known = this.#links.get(reported.index);
-    const link = asKnownLink(reported, known);
-    if (known !== undefined && sameLink(known, link)) return false;
+    const cached = this.#links.get(reported.index);
+    const link = recogniseLink(reported, cached);
+    if (cached !== undefined && sameLink(cached, link)) return false;
     // The kernel drops routes when a link goes down or loses its carrier.
-    if (known !== undefined && known.flags !== link.flags) this.#routesMayDiffer(isVirtualLink(link));
-    if (known !== undefined && isLinkUp(known) !== isLinkUp(link))
+    if (cached !== undefined && cached.flags !== link.flags) this.#markRoutesStale(isRoutedLink(link));
+    if (cached !== undefined && isLinkUp(cached) !== isLinkUp(link))
       this.#linkTransitions.set(link.index, (this.#linkTransitions.get(link.index) ?? 0) + 1);
     this.#links.set(link.index, link);
     this.#touchedLinks.set(link.index, link);
@@ -440,7 +442,7 @@ export class ObservedState implements Observed {
   #removeLink(link: Link): void {
     if (!this.#links.delete(link.index)) return;
     this.#touchedLinks.set(link.index, link);
-    this.#routesMayDiffer(isVirtualLink(link));
+    this.#markRoutesStale(isRoutedLink(link));
     for (const address of [...this.#addresses.values()]) {
       if (address.ifIndex === link.index) this.#removeAddress(address);
     }
@@ -451,12 +453,12 @@ export class ObservedState implements Observed {
     if (familyOf(address.ip) === 'v6' && !this.#addresses.has(key)) this.#v6Count += 1;
     this.#addresses.set(key, address);
     this.#touchedAddresses.set(key, address);
-    if (!this.#ownRoutesStale && this.#bringsRoute(address)) this.#routesMayDiffer(true);
+    if (!this.#ownRoutesStale && this.#createsRoute(address)) this.#markRoutesStale(true);
   }
 
   /** Whether the kernel will create a new prefix route for this address on lbd's dummy link. It reports the route after the address. */
-  #bringsRoute({ ifIndex, ip, prefixLength, flags }: KernelAddress): boolean {
-    if (prefixLength === FAMILY_BITS[familyOf(ip)] || !this.#isOverOwnLink({ ifIndex })) return false;
+  #createsRoute({ ifIndex, ip, prefixLength, flags }: KernelAddress): boolean {
+    if (prefixLength === FAMILY_BITS[familyOf(ip)] || !this.#isOnOwnLink({ ifIndex })) return false;
     if ((flags & IFA_F_NOPREFIXROUTE) !== 0 || (familyOf(ip) === 'v4' && (flags & IFA_F_SECONDARY) !== 0))
       return false;
     return !this.#connectedPrefixes.has(formatPrefix(prefixOf(ip, prefixLength)));
@@ -467,7 +469,7 @@ export class ObservedState implements Observed {
    * (fib_sync_down_addr in net/ipv4/fib_semantics.c). lbd's thousands of other addresses are never a route's source.
    */
   #mayBeSource({ ifIndex, ip, prefixLength }: KernelAddress): boolean {
-    return familyOf(ip) === 'v4' && prefixLength < FAMILY_BITS.v4 && this.#isOverOwnLink({ ifIndex });
+    return familyOf(ip) === 'v4' && prefixLength < FAMILY_BITS.v4 && this.#isOnOwnLink({ ifIndex });
   }
 
   #removeAddress(address: KernelAddress): void {
@@ -476,24 +478,25 @@ export class ObservedState implements Observed {
     if (familyOf(address.ip) === 'v6') this.#v6Count -= 1;
     this.#touchedAddresses.set(key, address);
     if (address.protocol !== LBD_PROTOCOL || this.#mayBeSource(address))
-      this.#routesMayDiffer(this.#isOverOwnLink(address));
+      this.#markRoutesStale(this.#isOnOwnLink(address));
   }
 }
 
 /** Keeps recognising lbd's dummy link after another program changes its MAC, so lbd can restore it. A recreated link has a new index. */
-function asKnownLink(link: Link, known: Link | undefined): Link {
-  if (known === undefined || !isVirtualLink(known) || isVirtualLink(link)) return link;
-  return link.kind === known.kind ? { ...link, mac: known.mac, hasLostMark: true } : link;
+function recogniseLink(link: Link, cached: Link | undefined): Link {
+  if (cached === undefined || !isRoutedLink(cached) || isRoutedLink(link)) return link;
+  return link.kind === cached.kind ? { ...link, mac: cached.mac, hasLostMark: true } : link;
 }
 
 /**
  * Keeps recognising lbd's address after `ip addr change` clears its tag (inet_rtm_newaddr in net/ipv4/devinet.c, inet6_addr_modify in
  * net/ipv6/addrconf.c), so lbd can repair it. If another program replaces the address, the kernel first reports a removal.
  */
-function asKnownAddress(address: KernelAddress, known: KernelAddress | undefined): KernelAddress {
-  if (known?.protocol !== LBD_PROTOCOL || (address.protocol ?? LBD_PROTOCOL) !== LBD_PROTOCOL) return address;
+function recogniseAddress(address: KernelAddress, cached: KernelAddress | undefined): KernelAddress {
+  if (cached?.protocol !== LBD_PROTOCOL || (address.protocol ?? LBD_PROTOCOL) !== LBD_PROTOCOL)
+    return address;
   // Renewing an address does not restore its lost local route.
-  const reported = known.hasLostRoute === true ? { ...address, hasLostRoute: true as const } : address;
+  const reported = cached.hasLostRoute === true ? { ...address, hasLostRoute: true as const } : address;
   return reported.protocol === undefined
     ? { ...reported, protocol: LBD_PROTOCOL, hasLostTag: true }
     : reported;
@@ -519,7 +522,7 @@ function hostRouteKey({ ifIndex, destination }: KernelRoute): AddressKey {
 }
 
 /** Whether the route is a default or on-link unicast route in the main table. */
-function saysOfHost(route: KernelRoute): boolean {
+function isDefaultOrOnLink(route: KernelRoute): boolean {
   return isUnicastOfMain(route) && (route.destination.length === 0 || route.gateway === undefined);
 }
 
@@ -529,8 +532,8 @@ function isUnicastOfMain({ table, type }: KernelRoute): boolean {
 
 function routeSignature(route: KernelRoute): string {
   const { destination, gateway, ifIndex, source, metric, protocol, table } = route;
-  const way = `via ${gateway} dev ${ifIndex} src ${source}`;
-  return `${formatPrefix(destination)} ${way} metric ${metric} proto ${protocol} table ${table}`;
+  const nextHop = `via ${gateway} dev ${ifIndex} src ${source}`;
+  return `${formatPrefix(destination)} ${nextHop} metric ${metric} proto ${protocol} table ${table}`;
 }
 
 function sameLink(left: Link, right: Link): boolean {
@@ -545,22 +548,23 @@ function sameLink(left: Link, right: Link): boolean {
   );
 }
 
-function sameAddress(before: KernelAddress, now: KernelAddress, lifetimesRun: boolean): boolean {
-  const isSameLifetime = (then: number, left: number) =>
-    then === left || (lifetimesRun && Number.isFinite(then) && left > 0 && left < then);
+function sameAddress(previous: KernelAddress, current: KernelAddress, allowCountdown: boolean): boolean {
+  const isSameLifetime = (previousS: number, currentS: number) =>
+    previousS === currentS ||
+    (allowCountdown && Number.isFinite(previousS) && currentS > 0 && currentS < previousS);
   return (
-    sameButLifetime(before, now) &&
-    isSameLifetime(before.preferredSeconds, now.preferredSeconds) &&
-    isSameLifetime(before.validSeconds, now.validSeconds)
+    isSameExceptLifetime(previous, current) &&
+    isSameLifetime(previous.preferredSeconds, current.preferredSeconds) &&
+    isSameLifetime(previous.validSeconds, current.validSeconds)
   );
 }
 
-function sameButLifetime(before: KernelAddress, now: KernelAddress): boolean {
+function isSameExceptLifetime(previous: KernelAddress, current: KernelAddress): boolean {
   return (
-    before.flags === now.flags &&
-    before.scope === now.scope &&
-    before.protocol === now.protocol &&
-    before.hasLostTag === now.hasLostTag &&
-    before.hasLostRoute === now.hasLostRoute
+    previous.flags === current.flags &&
+    previous.scope === current.scope &&
+    previous.protocol === current.protocol &&
+    previous.hasLostTag === current.hasLostTag &&
+    previous.hasLostRoute === current.hasLostRoute
   );
 }

@@ -4,7 +4,7 @@ import { LINK_LOCAL } from './host-subnets.ts';
 import type { HostView, Nic } from './nic-selection.ts';
 
 /** The host's source address on `nic` for ARP or NDP requests to `target`: one in the same subnet, if the host has one. */
-export function ownAddress(host: HostView, nic: Nic, target: Ip): Ip | undefined {
+export function sourceAddressFor(host: HostView, nic: Nic, target: Ip): Ip | undefined {
   for (const subnet of [...nic.subnets, LINK_LOCAL]) {
     if (!prefixContains(subnet, target)) continue;
     for (const [ip, name] of host.ownAddresses) {

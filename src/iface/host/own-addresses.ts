@@ -1,7 +1,7 @@
 import { type Ip, unusableReason } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import type { HostView } from './nic-selection.ts';
-import { ownAddress } from './own-address.ts';
+import { sourceAddressFor } from './own-address.ts';
 
 export type OwnAddress = {
   readonly ip: Ip;
@@ -17,7 +17,7 @@ export function ownAddresses(host: HostView): readonly OwnAddress[] {
   return [...host.ownAddresses].flatMap(([ip, name]) => {
     const nic = nics.get(name);
     if (nic === undefined || unusableReason(ip) !== undefined) return [];
-    const isMain = nic.subnets.some(({ network }) => ownAddress(host, nic, network) === ip);
+    const isMain = nic.subnets.some(({ network }) => sourceAddressFor(host, nic, network) === ip);
     return [{ ip, mac: nic.mac, isMain }];
   });
 }

@@ -13,10 +13,10 @@ import {
   rangesOverlap,
 } from '../../lib/ip.ts';
 import {
-  allowedFor,
+  allowedNicsFor,
   type HostView,
   howToSelect,
-  localSubnets,
+  layer2Subnets,
   longestMatch,
   memberLinks,
   type Nic,
@@ -55,7 +55,7 @@ export function nicOfPool(ranges: readonly IpRange[], host: HostView): Nic | und
 }
 
 /** Whether any address in `range` is outside all of this host's subnets. */
-export function hasVirtualPart(range: IpRange, host: HostView): boolean {
+export function hasRoutedPart(range: IpRange, host: HostView): boolean {
   return placeRange(range, host).some(({ kind }) => kind === 'virtual');
 }
 
@@ -64,17 +64,19 @@ export function servesPool(
   subnets: readonly Prefix[],
   pools: readonly { readonly ranges: readonly IpRange[] }[],
 ): boolean {
-  const own = subnets.map(prefixRange);
-  return pools.some(({ ranges }) => ranges.some((range) => own.some((each) => rangesOverlap(range, each))));
+  const subnetRanges = subnets.map(prefixRange);
+  return pools.some(({ ranges }) =>
+    ranges.some((range) => subnetRanges.some((each) => rangesOverlap(range, each))),
+  );
 }
 
 /** Splits `range` by the NIC that each part belongs to, in ascending order. Adjacent parts with the same placement are merged. */
 export function placeRange(range: IpRange, host: HostView): readonly RangePart[] {
   const parts: RangePart[] = [];
-  for (const part of cut(range, host)) {
+  for (const part of splitAtSubnets(range, host)) {
     const placed = placePart(part, host);
     const last = parts.at(-1);
-    if (last !== undefined && sameFate(last, placed)) {
+    if (last !== undefined && hasSamePlacement(last, placed)) {
       parts[parts.length - 1] = { ...last, range: { first: last.range.first, last: part.last } };
     } else parts.push(placed);
   }
@@ -87,26 +89,26 @@ export function blockedAddresses(
   host: HostView,
 ): readonly { readonly ip: Ip; readonly reason: string }[] {
   const subnets = host.nics.flatMap((nic) => nic.subnets);
-  const suspects = [
+  const candidates = [
     ...host.ownAddresses.keys(),
     ...host.gateways,
     ...subnets.flatMap((subnet) => [subnet.network, broadcastOf(subnet) ?? subnet.network]),
   ].filter((ip) => rangeContains(range, ip));
-  return [...new Set(suspects)].sort(compareIps).flatMap((ip) => {
+  return [...new Set(candidates)].sort(compareIps).flatMap((ip) => {
     const selection = selectNic(ip, host);
     return selection.kind === 'blocked' ? [{ ip, reason: selection.reason }] : [];
   });
 }
 
 /** Splits the range at every subnet boundary, so that each part has a single placement. */
-function cut(range: IpRange, host: HostView): readonly IpRange[] {
+function splitAtSubnets(range: IpRange, host: HostView): readonly IpRange[] {
   const family = familyOf(range.first);
   const [first, last] = [ipToNumber(range.first), ipToNumber(range.last)];
   const starts = new Set([first]);
-  for (const subnet of localSubnets(host)) {
-    const held = prefixRange(subnet);
-    if (!rangesOverlap(held, range)) continue;
-    for (const start of [ipToNumber(held.first), ipToNumber(held.last) + 1n]) {
+  for (const subnet of layer2Subnets(host)) {
+    const subnetRange = prefixRange(subnet);
+    if (!rangesOverlap(subnetRange, range)) continue;
+    for (const start of [ipToNumber(subnetRange.first), ipToNumber(subnetRange.last) + 1n]) {
       if (start > first && start <= last) starts.add(start);
     }
   }
@@ -118,7 +120,7 @@ function cut(range: IpRange, host: HostView): readonly IpRange[] {
 }
 
 function placePart(range: IpRange, host: HostView): RangePart {
-  const selected = allowedFor(range.first, host);
+  const selected = allowedNicsFor(range.first, host);
   const local = longestMatch(range.first, host.nics, selected[familyOf(range.first)]);
   if (local !== undefined) return { kind: 'local', range, ...local };
   const other = longestMatch(range.first, host.nics);
@@ -131,7 +133,7 @@ function placePart(range: IpRange, host: HostView): RangePart {
   return { kind: 'virtual', range };
 }
 
-function sameFate(left: RangePart, right: RangePart): boolean {
+function hasSamePlacement(left: RangePart, right: RangePart): boolean {
   if (left.kind === 'virtual' || right.kind === 'virtual') return left.kind === right.kind;
   return left.kind === right.kind && left.nic === right.nic && left.subnet === right.subnet;
 }

@@ -10,11 +10,11 @@ import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
  */
 export class AddressWriter {
   readonly #rtnetlink: Pick<Rtnetlink, 'apply'>;
-  readonly #ownership: ManagedAddresses;
+  readonly #managedAddresses: ManagedAddresses;
 
   constructor(rtnetlink: Pick<Rtnetlink, 'apply'>, ownership: ManagedAddresses) {
     this.#rtnetlink = rtnetlink;
-    this.#ownership = ownership;
+    this.#managedAddresses = ownership;
   }
 
   /** Returns one outcome per request, in the same order. */
@@ -23,20 +23,27 @@ export class AddressWriter {
     options: { readonly deadline?: Instant } = {},
   ): Promise<readonly RequestOutcome<Request>[]> {
     const additions = (requests as readonly KernelRequest[]).filter(isAddition);
-    const message = this.#ownership.claim(additions);
+    const recordError = this.#managedAddresses.claim(additions);
     // Decide before sending, because the record may change while the requests are in flight.
-    const refused = new Set<KernelRequest>(
-      message === undefined ? [] : additions.filter((request) => !this.#ownership.isRecorded(request)),
+    const unrecorded = new Set<KernelRequest>(
+      recordError === undefined
+        ? []
+        : additions.filter((request) => !this.#managedAddresses.isRecorded(request)),
     );
-    const allowed = requests.filter((request) => !refused.has(request));
-    const answers = (await this.#rtnetlink.apply(allowed, options)).values();
+    const allowed = requests.filter((request) => !unrecorded.has(request));
+    const responses = (await this.#rtnetlink.apply(allowed, options)).values();
     const outcomes = requests.map((request): RequestOutcome<Request> => {
-      const answer = refused.has(request) ? undefined : answers.next().value;
+      const response = unrecorded.has(request) ? undefined : responses.next().value;
       return (
-        answer ?? { ok: false, request, errno: 'EIO', message: message ?? 'no response from the kernel' }
+        response ?? {
+          ok: false,
+          request,
+          errno: 'EIO',
+          message: recordError ?? 'no response from the kernel',
+        }
       );
     });
-    this.#ownership.answered(outcomes);
+    this.#managedAddresses.onResponses(outcomes);
     return outcomes;
   }
 }

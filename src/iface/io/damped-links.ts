@@ -25,10 +25,10 @@ export class DampedLinks {
   /** Whether the caller may rebuild the host view now. If not, `onUpdate` is called later. */
   mayUpdate(): boolean {
     const now = bootTimeMs();
-    const isSoon = this.#updatedAt !== undefined && now < after(this.#updatedAt, UPDATE_INTERVAL_MS);
-    if (isSoon && this.#damping.isFlapping()) {
+    const isTooSoon = this.#updatedAt !== undefined && now < after(this.#updatedAt, UPDATE_INTERVAL_MS);
+    if (isTooSoon && this.#damping.isFlapping()) {
       this.#isUpdateDue = true;
-      this.#arm();
+      this.#armTimer();
       return false;
     }
     this.#updatedAt = now;
@@ -37,20 +37,22 @@ export class DampedLinks {
   }
 
   /** Records link transitions. Returns the links that bounced: they went down briefly and are up again. */
-  changed(
+  recordTransitions(
     transitions: ObservedChanges['linkTransitions'],
     links: ReadonlyMap<IfIndex, Link>,
   ): readonly IfIndex[] {
     const bounced = [...(transitions ?? [])].flatMap(([ifIndex, count]) => {
       const link = links.get(ifIndex);
-      return link !== undefined && this.#damping.changed(link, count, bootTimeMs()) ? [ifIndex] : [];
+      return link !== undefined && this.#damping.recordTransitions(link, count, bootTimeMs())
+        ? [ifIndex]
+        : [];
     });
-    this.#arm();
+    this.#armTimer();
     return bounced;
   }
 
-  believed(links: ReadonlyMap<IfIndex, Link>): Iterable<Link> {
-    return this.#damping.believed(links);
+  dampedLinks(links: ReadonlyMap<IfIndex, Link>): Iterable<Link> {
+    return this.#damping.dampedLinks(links);
   }
 
   close(): void {
@@ -58,21 +60,21 @@ export class DampedLinks {
     this.#timer = undefined;
   }
 
-  #arm(): void {
+  #armTimer(): void {
     if (this.#timer !== undefined) return;
     const updateAt =
       this.#isUpdateDue && this.#updatedAt !== undefined ? after(this.#updatedAt, UPDATE_INTERVAL_MS) : NEVER;
     const deadline = earliest(this.#damping.deadline(), updateAt);
     if (deadline === NEVER) return;
-    const pauseMs = Math.max(0, deadline - bootTimeMs()) + TIMER_ROUNDING_MS;
+    const delayMs = Math.max(0, deadline - bootTimeMs()) + TIMER_ROUNDING_MS;
     this.#timer = setTimeout(() => {
       this.#timer = undefined;
-      this.#fired(bootTimeMs());
-      this.#arm();
-    }, pauseMs);
+      this.#onTimer(bootTimeMs());
+      this.#armTimer();
+    }, delayMs);
   }
 
-  #fired(now: Instant): void {
+  #onTimer(now: Instant): void {
     const isSteady = this.#damping.deadline() <= now;
     const bounced = isSteady ? this.#damping.takeSteady(now) : [];
     const isUpdateDue =

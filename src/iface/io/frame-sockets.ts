@@ -38,15 +38,15 @@ import type { IfIndex } from '../types.ts';
  */
 
 /** Longer frames are truncated and rejected. An ARP frame has 42 bytes, and a neighbour advertisement 86 plus options. */
-const FRAME_LIMIT_BYTES = 1518;
+const MAX_FRAME_BYTES = 1518;
 /** During a broadcast storm, the kernel drops the frames that do not fit in this buffer. */
 const RECEIVE_BUFFER_BYTES = 512 * 1024;
 const REOPEN_INTERVAL_MS = 1_000;
 /**
  * If low-priority frames arrive closer together than this, lbd lets them queue for `READ_DELAY_MS`, because wake-ups cost more than frames.
  */
-const DENSE_MS = 5;
-const PAUSE_MS = 20;
+const BURST_GAP_MS = 5;
+const READ_DELAY_MS = 20;
 /** The most frames that a socket delivers at once (native/receive.c). A full batch means that more are queued. */
 const BATCH_FRAMES = 64;
 /** Enough batches to drain a full buffer: the kernel doubles the buffer size, and charges more than 512 bytes per frame. */
@@ -62,7 +62,7 @@ export type FrameProtocol<Message> = {
   readonly filter: Uint8Array;
   readonly decode: (frame: Uint8Array) => Result<Message, { readonly code: string }>;
   /** Set for a low-priority, receive-only socket, whose frames may be read up to `READ_DELAY_MS` late. */
-  readonly canWait?: true;
+  readonly isLowPriority?: true;
 };
 
 export type FrameSocketsOptions<Message> = {
@@ -72,7 +72,7 @@ export type FrameSocketsOptions<Message> = {
   /**
    * Called for every valid frame from a neighbour, with the time it was read. If `wasDelayed`, it may have arrived `READ_DELAY_MS` earlier.
    */
-  readonly onFrame: (ifIndex: IfIndex, message: Message, at: Instant, hasWaited: boolean) => void;
+  readonly onFrame: (ifIndex: IfIndex, message: Message, at: Instant, wasDelayed: boolean) => void;
 };
 
 export type SendResult = {
@@ -92,7 +92,7 @@ export type FrameCounters = {
   readonly refused: Readonly<Record<string, number>>;
 };
 
-type Watched<Message> = {
+type WatchedNic<Message> = {
   readonly ifIndex: IfIndex;
   mac: Mac;
   readonly sockets: Map<FrameProtocol<Message>, RawSocket>;
@@ -104,14 +104,14 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   readonly #logger: Logger;
   readonly #protocols: readonly FrameProtocol<Message>[];
   readonly #onFrame: FrameSocketsOptions<Message>['onFrame'];
-  readonly #watched = new Map<IfIndex, Watched<Message>>();
+  readonly #nics = new Map<IfIndex, WatchedNic<Message>>();
   /** Sockets whose last batch was full, so that more frames may be queued. */
   readonly #backlogged = new WeakSet<RawSocket>();
   #reopenTimer: NodeJS.Timeout | undefined;
-  #received = 0;
-  #sent = 0;
-  #unsent = 0;
-  readonly #refused: Record<string, number> = {};
+  #receivedCount = 0;
+  #sentCount = 0;
+  #unsentCount = 0;
+  readonly #rejectedCounts: Record<string, number> = {};
 
   constructor(options: FrameSocketsOptions<Message>) {
     this.#logger = options.logger;
@@ -121,18 +121,18 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
 
   /** Starts listening on a NIC. Call again to update its MAC. */
   watch(ifIndex: IfIndex, mac: Mac): void {
-    const known = this.#watched.get(ifIndex);
-    if (known !== undefined) known.mac = mac;
-    const watched: Watched<Message> = known ?? { ifIndex, mac, sockets: new Map(), failure: undefined };
-    this.#watched.set(ifIndex, watched);
-    this.#open(watched);
+    const existing = this.#nics.get(ifIndex);
+    if (existing !== undefined) existing.mac = mac;
+    const nic: WatchedNic<Message> = existing ?? { ifIndex, mac, sockets: new Map(), failure: undefined };
+    this.#nics.set(ifIndex, nic);
+    this.#open(nic);
   }
 
   unwatch(ifIndex: IfIndex): void {
-    const watched = this.#watched.get(ifIndex);
-    if (watched === undefined) return;
-    this.#watched.delete(ifIndex);
-    for (const socket of watched.sockets.values()) closeInBackground(socket);
+    const nic = this.#nics.get(ifIndex);
+    if (nic === undefined) return;
+    this.#nics.delete(ifIndex);
+    for (const socket of nic.sockets.values()) closeInBackground(socket);
   }
 
   /**
@@ -140,24 +140,24 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
    * or announcement is useless.
    */
   send(ifIndex: IfIndex, frames: readonly Uint8Array[]): SendResult {
-    const watched = this.#watched.get(ifIndex);
+    const nic = this.#nics.get(ifIndex);
     const unsent: number[] = [];
     let error: string | undefined;
     for (const protocol of this.#protocols) {
-      if (protocol.canWait) continue;
-      const group = frames.flatMap((bytes, place) =>
-        etherTypeOf(bytes) === protocol.etherType ? [{ bytes, place }] : [],
+      if (protocol.isLowPriority) continue;
+      const group = frames.flatMap((bytes, index) =>
+        etherTypeOf(bytes) === protocol.etherType ? [{ bytes, index }] : [],
       );
       if (group.length === 0) continue;
-      const outcome = sendGroup(watched?.sockets.get(protocol), group);
-      for (const { place } of group.slice(outcome.sent)) unsent.push(place);
+      const outcome = sendGroup(nic?.sockets.get(protocol), group);
+      for (const { index } of group.slice(outcome.sent)) unsent.push(index);
       error ??= outcome.error;
     }
     const sent = frames.length - unsent.length;
-    this.#sent += sent;
-    this.#unsent += unsent.length;
+    this.#sentCount += sent;
+    this.#unsentCount += unsent.length;
     if (unsent.length === 0) return { sent, unsent };
-    return { sent, unsent, error: watched?.failure ?? error ?? `interface ${ifIndex} is not watched` };
+    return { sent, unsent, error: nic?.failure ?? error ?? `interface ${ifIndex} is not watched` };
   }
 
   /**
@@ -165,47 +165,47 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
    * (safety rule 3).
    */
   readBacklog(): void {
-    for (const { sockets } of this.#watched.values())
-      for (const [{ canWait }, socket] of sockets)
-        if (!canWait && this.#backlogged.has(socket)) socket.deliverNow(BACKLOG_BATCHES);
+    for (const { sockets } of this.#nics.values())
+      for (const [{ isLowPriority }, socket] of sockets)
+        if (!isLowPriority && this.#backlogged.has(socket)) socket.deliverNow(BACKLOG_BATCHES);
   }
 
   counters(): FrameCounters {
     return {
-      received: this.#received,
-      sent: this.#sent,
-      unsent: this.#unsent,
-      refused: { ...this.#refused },
+      received: this.#receivedCount,
+      sent: this.#sentCount,
+      unsent: this.#unsentCount,
+      refused: { ...this.#rejectedCounts },
     };
   }
 
   close(): void {
     clearTimeout(this.#reopenTimer);
-    for (const ifIndex of [...this.#watched.keys()]) this.unwatch(ifIndex);
+    for (const ifIndex of [...this.#nics.keys()]) this.unwatch(ifIndex);
   }
 
-  #open(watched: Watched<Message>): void {
+  #open(nic: WatchedNic<Message>): void {
     for (const protocol of this.#protocols) {
-      if (watched.sockets.has(protocol)) continue;
+      if (nic.sockets.has(protocol)) continue;
       try {
-        watched.sockets.set(protocol, this.#openSocket(watched, protocol));
+        nic.sockets.set(protocol, this.#openSocket(nic, protocol));
       } catch (thrown) {
         if (!isSystemError(thrown)) throw thrown;
-        return this.#failed(watched, errorText(thrown));
+        return this.#onOpenFailure(nic, errorText(thrown));
       }
     }
-    watched.failure = undefined;
+    nic.failure = undefined;
   }
 
-  #openSocket(watched: Watched<Message>, protocol: FrameProtocol<Message>): RawSocket {
+  #openSocket(nic: WatchedNic<Message>, protocol: FrameProtocol<Message>): RawSocket {
     // With protocol 0, the socket receives nothing until it is bound, so no frame bypasses the filter or comes from another NIC.
     const socket = new RawSocket(AF_PACKET, SOCK_RAW, 0);
     try {
       socket.setOption(SOL_SOCKET, SO_RCVBUF, RECEIVE_BUFFER_BYTES);
       socket.setOption(SOL_PACKET, PACKET_IGNORE_OUTGOING, 1);
       socket.attachFilter(protocol.filter);
-      socket.bind(sockaddrPacket(watched.ifIndex, protocol.etherType));
-      this.#poll(watched, protocol, socket, false);
+      socket.bind(sockaddrPacket(nic.ifIndex, protocol.etherType));
+      this.#poll(nic, protocol, socket, false);
       return socket;
     } catch (thrown) {
       socket.close();
@@ -214,102 +214,102 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
   }
 
   #poll(
-    watched: Watched<Message>,
+    nic: WatchedNic<Message>,
     protocol: FrameProtocol<Message>,
     socket: RawSocket,
     wasPaused: boolean,
   ): void {
     let lastAt = Number.NEGATIVE_INFINITY;
-    let hasWaited = wasPaused;
+    let wasDelayed = wasPaused;
     // Queued frames are read before this callback runs. If there were none, the next frame was not delayed.
-    if (wasPaused) setImmediate(() => (hasWaited &&= lastAt !== Number.NEGATIVE_INFINITY));
+    if (wasPaused) setImmediate(() => (wasDelayed &&= lastAt !== Number.NEGATIVE_INFINITY));
     const onDatagrams = (datagrams: readonly Datagram[]): void => {
       const at = bootTimeMs();
-      const isDense = datagrams.length > 1 || at - lastAt < DENSE_MS;
+      const isBurst = datagrams.length > 1 || at - lastAt < BURST_GAP_MS;
       lastAt = at;
-      const isLast = datagrams.length < BATCH_FRAMES;
-      if (isLast) this.#backlogged.delete(socket);
+      const isDrained = datagrams.length < BATCH_FRAMES;
+      if (isDrained) this.#backlogged.delete(socket);
       else this.#backlogged.add(socket);
-      if (protocol.canWait && isDense && isLast) this.#pause(watched, protocol, socket);
-      this.#receive(watched, protocol, datagrams, at, hasWaited);
-      if (isLast) hasWaited = false;
+      if (protocol.isLowPriority && isBurst && isDrained) this.#pause(nic, protocol, socket);
+      this.#receive(nic, protocol, datagrams, at, wasDelayed);
+      if (isDrained) wasDelayed = false;
     };
     socket.startPolling(
       {
         onDatagrams,
-        onError: (error) => this.#broken(watched, protocol, socket, error.code, error.stopped),
+        onError: (error) => this.#onSocketError(nic, protocol, socket, error.code, error.stopped),
         onThrow: (thrown) => {
           throw thrown;
         },
       },
-      { maxDatagramBytes: FRAME_LIMIT_BYTES },
+      { maxDatagramBytes: MAX_FRAME_BYTES },
     );
   }
 
-  #pause(watched: Watched<Message>, protocol: FrameProtocol<Message>, socket: RawSocket): void {
+  #pause(nic: WatchedNic<Message>, protocol: FrameProtocol<Message>, socket: RawSocket): void {
     socket.stopPolling();
     setTimeout(() => {
-      if (this.#watched.get(watched.ifIndex)?.sockets.get(protocol) !== socket) return;
+      if (this.#nics.get(nic.ifIndex)?.sockets.get(protocol) !== socket) return;
       try {
-        this.#poll(watched, protocol, socket, true);
+        this.#poll(nic, protocol, socket, true);
       } catch (thrown) {
         if (!isSystemError(thrown)) throw thrown;
-        this.#broken(watched, protocol, socket, thrown.code, true);
+        this.#onSocketError(nic, protocol, socket, thrown.code, true);
       }
-    }, PAUSE_MS).unref();
+    }, READ_DELAY_MS).unref();
   }
 
   #receive(
-    watched: Watched<Message>,
+    nic: WatchedNic<Message>,
     protocol: FrameProtocol<Message>,
     datagrams: readonly Datagram[],
     at: Instant,
-    hasWaited: boolean,
+    wasDelayed: boolean,
   ): void {
     for (const { bytes } of datagrams) {
       // `onFrame` may have called `unwatch()` for this NIC.
-      if (this.#watched.get(watched.ifIndex) !== watched) return;
+      if (this.#nics.get(nic.ifIndex) !== nic) return;
       const decoded = protocol.decode(bytes);
       if (!decoded.ok) {
-        this.#refused[decoded.error.code] = (this.#refused[decoded.error.code] ?? 0) + 1;
+        this.#rejectedCounts[decoded.error.code] = (this.#rejectedCounts[decoded.error.code] ?? 0) + 1;
         continue;
       }
       // A loop in the network can return this NIC's own frames. They say nothing about other machines.
-      if (decoded.value.ethernetSource === watched.mac) {
-        this.#refused['own'] = (this.#refused['own'] ?? 0) + 1;
+      if (decoded.value.ethernetSource === nic.mac) {
+        this.#rejectedCounts['own'] = (this.#rejectedCounts['own'] ?? 0) + 1;
         continue;
       }
-      this.#received += 1;
-      this.#onFrame(watched.ifIndex, decoded.value, at, hasWaited);
+      this.#receivedCount += 1;
+      this.#onFrame(nic.ifIndex, decoded.value, at, wasDelayed);
     }
   }
 
   /** Handles a socket error. ENETDOWN means that the NIC went down or was removed, and only a removal breaks the socket. */
-  #broken(
-    watched: Watched<Message>,
+  #onSocketError(
+    nic: WatchedNic<Message>,
     protocol: FrameProtocol<Message>,
     socket: RawSocket,
     errno: string,
     stopped: boolean,
   ): void {
-    if (errno === 'ENETDOWN' && !stopped && boundIndex(socket) === watched.ifIndex) return;
+    if (errno === 'ENETDOWN' && !stopped && boundIndex(socket) === nic.ifIndex) return;
     if (errno === 'ENOBUFS' && !stopped) return;
     closeInBackground(socket);
-    if (watched.sockets.get(protocol) === socket) watched.sockets.delete(protocol);
-    this.#failed(watched, `the ${protocol.name} socket of interface ${watched.ifIndex} failed: ${errno}`);
+    if (nic.sockets.get(protocol) === socket) nic.sockets.delete(protocol);
+    this.#onOpenFailure(nic, `the ${protocol.name} socket of interface ${nic.ifIndex} failed: ${errno}`);
   }
 
-  #failed(watched: Watched<Message>, failure: string): void {
-    if (watched.failure !== failure) {
-      this.#logger.warn({ ifIndex: watched.ifIndex, error: failure }, 'wire.unavailable');
+  #onOpenFailure(nic: WatchedNic<Message>, failure: string): void {
+    if (nic.failure !== failure) {
+      this.#logger.warn({ ifIndex: nic.ifIndex, error: failure }, 'wire.unavailable');
     }
-    watched.failure = failure;
+    nic.failure = failure;
     this.#reopenTimer ??= setTimeout(() => this.#reopen(), REOPEN_INTERVAL_MS);
   }
 
   #reopen(): void {
     this.#reopenTimer = undefined;
-    for (const watched of this.#watched.values()) if (watched.failure !== undefined) this.#open(watched);
+    for (const nic of this.#nics.values()) if (nic.failure !== undefined) this.#open(nic);
   }
 }
 
@@ -336,21 +336,21 @@ function boundIndex(socket: RawSocket): number {
  * BPF instructions that drop frames of VLANs that the host has no interface for. They arrive on the trunk NIC untagged and marked as
  * PACKET_OTHERHOST (__netif_receive_skb_core in net/core/dev.c). arp_rcv() and ip6_rcv_core() drop them too.
  */
-export const NOT_OTHERS: readonly Instruction[] = [
+export const DROP_OTHER_HOST: readonly Instruction[] = [
   [LOAD_BYTE, 0, 0, PACKET_TYPE],
   [JUMP_EQUAL, 0, 1, PACKET_OTHERHOST],
   [RETURN, 0, 0, DROP],
 ];
 
 /** A BPF filter for Ethernet frames that carry an ICMPv6 message of one of two types. */
-export function icmpv6Filter(first: number, second: number): Uint8Array {
+export function icmpv6Filter(firstType: number, secondType: number): Uint8Array {
   return assemble([
-    ...NOT_OTHERS,
+    ...DROP_OTHER_HOST,
     [LOAD_BYTE, 0, 0, 14 + 6],
     [JUMP_EQUAL, 0, 4, IPPROTO_ICMPV6],
     [LOAD_BYTE, 0, 0, 14 + 40],
-    [JUMP_EQUAL, 1, 0, first],
-    [JUMP_EQUAL, 0, 1, second],
+    [JUMP_EQUAL, 1, 0, firstType],
+    [JUMP_EQUAL, 0, 1, secondType],
     [RETURN, 0, 0, KEEP_ALL],
     [RETURN, 0, 0, DROP],
   ]);

@@ -8,34 +8,34 @@ import { netlinkProcess } from '../../sys/sockets/netlink-process.ts';
 import { ChosenNics } from '../host/chosen-nics.ts';
 import { NicNames } from '../host/nic-names.ts';
 import type { NicRules } from '../host/nic-rules.ts';
-import { type HostView, interfacesInUse, type Nic, viewHost } from '../host/nic-selection.ts';
+import { buildHostView, type HostView, interfacesInUse, type Nic } from '../host/nic-selection.ts';
 import { type AddressKey, addressKey, type ObservedChanges } from '../host/observed.ts';
-import { ownAddress } from '../host/own-address.ts';
+import { sourceAddressFor } from '../host/own-address.ts';
 import { FrameBatches } from '../layer2/frame-batches.ts';
-import { addressStatuses, heldCount, interfaceName, wireVerdict } from '../layer2/layer2-status.ts';
+import { addressStatuses, availabilityOf, heldCount, interfaceName } from '../layer2/layer2-status.ts';
 import type {
+  AddressAvailability,
+  AddressOperation,
   AddressReport,
   Frame,
   HostEvent,
-  LocalSettings,
-  Outcome,
-  Placed,
-  Program,
-  WireVerdict,
+  Layer2Settings,
+  OperationResult,
+  PlacedAddress,
 } from '../layer2/layer2-types.ts';
-import type { LocalAddresses } from '../layer2/layer2-vips.ts';
+import type { Layer2Vips } from '../layer2/layer2-vips.ts';
 import { kernelKey, toAddressRequest } from '../programming/address-request.ts';
-import { anchorsFor, idleAnchors, isBesideAnchor } from '../programming/anchor.ts';
-import { isVirtualLink } from '../routed/routed-link.ts';
+import { anchorsFor, hasExpectedPeer, unusedAnchorRemovals } from '../programming/anchor.ts';
+import { isRoutedLink } from '../routed/routed-link.ts';
 import type { AddressRequest, AddressStatus, IfIndex, KernelAddress, KernelRoute } from '../types.ts';
 import { probeFrame, requestFrame, routineProbeFrame, unicastProbeFrame } from '../wire/frames.ts';
-import { Stations } from '../wire/stations.ts';
+import { MachineNames } from '../wire/stations.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
 import { AddressWriter } from './address-writer.ts';
 import { DampedLinks } from './damped-links.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import type { Rtnetlink } from './netlink/rtnetlink.ts';
-import { failure, faultyAfter, named } from './program-outcomes.ts';
+import { failedOutcome, findBrokenAddresses, pairOutcomes } from './program-outcomes.ts';
 import { allowPromotions } from './promotion.ts';
 import type { SourceRouteDriver } from './source-route-driver.ts';
 import type { Wire } from './wire.ts';
@@ -49,7 +49,7 @@ export type NamedReport = AddressReport & {
   readonly by?: string;
 };
 
-export type LocalDriverOptions = {
+export type Layer2DriverOptions = {
   readonly rtnetlink: Rtnetlink;
   readonly wire: Wire;
   readonly ownership: ManagedAddresses;
@@ -58,7 +58,7 @@ export type LocalDriverOptions = {
   readonly rules: NicRules;
   readonly logger: Logger;
   /** The state machine. The driver only reads it, and changes it through `dispatch`. */
-  readonly machine: LocalAddresses;
+  readonly machine: Layer2Vips;
   /** Sends an event to the state machine. If a step is in progress, the event is queued. */
   readonly dispatch: (event: HostEvent) => void;
   /** Called when the host's network has changed, which may affect allocation. */
@@ -68,37 +68,37 @@ export type LocalDriverOptions = {
 };
 
 /** The I/O side of `Layer2Vips`: reports kernel changes to it, sends its netlink requests and ARP or NDP frames, and returns the results. */
-export class LocalDriver {
-  readonly #options: LocalDriverOptions;
-  readonly #machine: LocalAddresses;
+export class Layer2Driver {
+  readonly #options: Layer2DriverOptions;
+  readonly #machine: Layer2Vips;
   readonly #writer: Pick<SourceRouteDriver, 'write'>;
   #rules: NicRules;
-  readonly #names = new NicNames();
+  readonly #nicNames = new NicNames();
   /** The NICs that carry VIPs if the configuration names none. */
   readonly chosenNics = new ChosenNics();
-  readonly #steady = new DampedLinks((bounced) => {
-    this.#viewHost();
-    this.#bounced(bounced);
+  readonly #dampedLinks = new DampedLinks((bounced) => {
+    this.#updateHostView();
+    this.#reportBounces(bounced);
   });
   #nics: readonly Nic[] = [];
   /** NICs used for reachability probes since the host last changed. lbd listens on them even if they carry no VIPs. */
   readonly #probedNics = new Set<IfIndex>();
-  readonly #stations = new Stations();
+  readonly #machineNames = new MachineNames();
   /** The host's number of IPv6 addresses, as last reported to the state machine. */
-  #v6OfHost = 0;
+  #hostV6Count = 0;
   /** For each held VIP that awaits repair, the netlink port of the program that removed or changed it. */
-  readonly #askers = new Map<Ip, number>();
+  readonly #changedBy = new Map<Ip, number>();
   #isProgramming = false;
-  #whenIdle: (() => void)[] = [];
+  #idleWaiters: (() => void)[] = [];
   /** Each NIC's gateways, cached until the routes change, because they are looked up for every frame. */
   #gateways:
     | { readonly routes: readonly KernelRoute[]; readonly byNic: ReadonlyMap<IfIndex, readonly Ip[]> }
     | undefined;
   /** Stays true if Cilium's link disappears, so that VIPs do not change their prefix length back and forth while Cilium is reinstalled. */
   #hadCilium = false;
-  #closed = false;
+  #isClosed = false;
 
-  constructor(options: LocalDriverOptions) {
+  constructor(options: Layer2DriverOptions) {
     this.#options = options;
     this.#machine = options.machine;
     this.#writer = options.writer ?? new AddressWriter(options.rtnetlink, options.ownership);
@@ -110,8 +110,8 @@ export class LocalDriver {
     this.#hadCilium = hadCilium;
     const addresses = [...this.#options.rtnetlink.observed().addresses.values()];
     this.#options.ownership.forgetAllBut(addresses);
-    this.#viewHost();
-    const ours = addresses.filter((address) => this.#isOurs(address) && this.#isLocal(address));
+    this.#updateHostView();
+    const ours = addresses.filter((address) => this.#isOurs(address) && this.#isLayer2(address));
     this.#addressesChanged(ours, []);
     this.#options.writer?.start();
   }
@@ -123,37 +123,41 @@ export class LocalDriver {
     const gone = changes.addresses.gone;
     const linksChanged = changes.links.present.length > 0 || changes.links.gone.length > 0;
     const hostChanged = foreign.length > 0 || gone.some((address) => !this.#isOurs(address));
-    this.#options.ownership.present(present);
-    this.#options.ownership.absent(
-      gone.filter((address) => this.#isVirtual(address) || this.#isLocal(address)),
+    this.#options.ownership.onPresent(present);
+    this.#options.ownership.onAbsent(
+      gone.filter((address) => this.#isVirtual(address) || this.#isLayer2(address)),
     );
-    const bounced = this.#steady.changed(changes.linkTransitions, this.#options.rtnetlink.observed().links);
-    const mayDiffer = linksChanged || changes.routesChanged || hostChanged;
-    if (mayDiffer && this.#steady.mayUpdate()) this.#viewHost();
-    this.#bounced(bounced);
-    this.#noteAskers([...present, ...gone], changes.askedBy);
+    const bounced = this.#dampedLinks.recordTransitions(
+      changes.linkTransitions,
+      this.#options.rtnetlink.observed().links,
+    );
+    const mayHostDiffer = linksChanged || changes.routesChanged || hostChanged;
+    if (mayHostDiffer && this.#dampedLinks.mayUpdate()) this.#updateHostView();
+    this.#reportBounces(bounced);
+    this.#recordAuthors([...present, ...gone], changes.askedBy);
     // An address that is no longer lbd's counts as removed.
-    const local = present.filter((address) => this.#isLocal(address));
-    const lost = [...gone, ...foreign].filter((address) => this.#isLocal(address));
-    this.#addressesChanged(local, lost);
+    const layer2Addresses = present.filter((address) => this.#isLayer2(address));
+    const lost = [...gone, ...foreign].filter((address) => this.#isLayer2(address));
+    this.#addressesChanged(layer2Addresses, lost);
   }
 
-  #bounced(links: readonly IfIndex[]): void {
+  #reportBounces(links: readonly IfIndex[]): void {
     for (const ifIndex of links) this.#dispatch({ kind: 'link-bounced', ifIndex });
   }
 
-  #addressesChanged(present: readonly KernelAddress[], gone: readonly Placed[]): void {
-    const { v6Count: v6OfHost } = this.#options.rtnetlink.observed();
-    if (present.length + gone.length === 0 && v6OfHost === this.#v6OfHost) return;
-    this.#v6OfHost = v6OfHost;
-    this.#dispatch({ kind: 'addresses-changed', present, gone, v6OfHost });
+  #addressesChanged(present: readonly KernelAddress[], gone: readonly PlacedAddress[]): void {
+    const { v6Count: hostV6Count } = this.#options.rtnetlink.observed();
+    if (present.length + gone.length === 0 && hostV6Count === this.#hostV6Count) return;
+    this.#hostV6Count = hostV6Count;
+    this.#dispatch({ kind: 'addresses-changed', present, gone, hostV6Count });
   }
 
-  #noteAskers(addresses: readonly KernelAddress[], askedBy: ObservedChanges['askedBy']): void {
+  #recordAuthors(addresses: readonly KernelAddress[], askedBy: ObservedChanges['askedBy']): void {
     for (const address of addresses) {
       const port = askedBy?.get(addressKey(address));
-      if (port === undefined || this.#machine.state(address.ip) !== 'held') this.#askers.delete(address.ip);
-      else this.#askers.set(address.ip, port);
+      if (port === undefined || this.#machine.state(address.ip) !== 'held')
+        this.#changedBy.delete(address.ip);
+      else this.#changedBy.set(address.ip, port);
     }
   }
 
@@ -185,25 +189,25 @@ export class LocalDriver {
   /**
    * Sends an ordinary ARP request or neighbour solicitation for each address, and returns how many were sent. Replies arrive as `WireClaim`s.
    */
-  askReference(ifIndex: IfIndex, ips: readonly Ip[]): number {
-    const nic = this.#nics.find((known) => known.ifIndex === ifIndex);
-    if (nic === undefined || this.#closed) return 0;
+  sendRequests(ifIndex: IfIndex, ips: readonly Ip[]): number {
+    const nic = this.#nics.find((candidate) => candidate.ifIndex === ifIndex);
+    if (nic === undefined || this.#isClosed) return 0;
     const frames = ips.flatMap((ip) => {
-      const source = ownAddress(this.#machine.host(), nic, ip);
+      const source = sourceAddressFor(this.#machine.host(), nic, ip);
       return source === undefined ? [] : [requestFrame(nic.mac, source, ip)];
     });
     return frames.length === 0 ? 0 : this.#options.wire.send(ifIndex, frames).sent;
   }
 
-  reconfigure(settings: LocalSettings, rules: NicRules): void {
+  reconfigure(settings: Layer2Settings, rules: NicRules): void {
     this.#rules = rules;
-    this.#names.forget();
-    this.#viewHost();
+    this.#nicNames.forget();
+    this.#updateHostView();
     this.#dispatch({ kind: 'settings-changed', settings });
   }
 
   /** Sends confirmation probes for free addresses that are being written to Service statuses. */
-  given(ips: readonly Ip[]): void {
+  confirmAllocated(ips: readonly Ip[]): void {
     this.#dispatch({ kind: 'allocated', ips });
   }
 
@@ -214,21 +218,21 @@ export class LocalDriver {
 
   /** Whether the failover of `ip` to this host is waiting because the previous owner still answers. */
   isStillServed(ip: Ip): boolean {
-    const { servedSince, fabricUntil } = this.#machine.takeOver(ip) ?? {};
-    return servedSince !== undefined && fabricUntil === undefined;
+    const { servedSince, proxyDeadline } = this.#machine.failoverState(ip) ?? {};
+    return servedSince !== undefined && proxyDeadline === undefined;
   }
 
   /** The time that the conflict scan takes to probe each held VIP once. */
-  roundMs(): number {
-    return this.#machine.lifetimes.roundMs;
+  scanPeriodMs(): number {
+    return this.#machine.lifetimes.scanPeriodMs;
   }
 
-  verdict(ip: Ip): WireVerdict {
-    return wireVerdict(this.#machine, ip, bootTimeMs());
+  availabilityOf(ip: Ip): AddressAvailability {
+    return availabilityOf(this.#machine, ip, bootTimeMs());
   }
 
   statuses(): readonly AddressStatus[] {
-    return addressStatuses(this.#machine, bootTimeMs(), (mac) => this.#stations.nameOf(mac));
+    return addressStatuses(this.#machine, bootTimeMs(), (mac) => this.#machineNames.nameOf(mac));
   }
 
   /** The number of VIPs in `statuses()`, and how many of them are `held`. */
@@ -244,20 +248,20 @@ export class LocalDriver {
   /** Removes all layer 2 VIPs from the kernel. Resolves when the kernel has responded. */
   async removeAll(): Promise<void> {
     this.#dispatch({ kind: 'stopped' });
-    while (this.#isProgramming) await new Promise<void>((resolve) => this.#whenIdle.push(resolve));
+    while (this.#isProgramming) await new Promise<void>((resolve) => this.#idleWaiters.push(resolve));
     await this.#options.writer?.removeAll();
   }
 
   /** Stops renewing. The VIPs stay in the kernel until their lifetime expires. */
   close(): void {
-    this.#closed = true;
-    this.#steady.close();
+    this.#isClosed = true;
+    this.#dampedLinks.close();
     this.#options.writer?.close();
   }
 
   /** Learns the sender's IP from an ARP or NDP frame, to identify that machine in messages. */
-  claimHeard(claim: WireClaim): void {
-    this.#stations.note(claim);
+  recordSender(claim: WireClaim): void {
+    this.#machineNames.record(claim);
   }
 
   #isOurs(address: KernelAddress): boolean {
@@ -267,23 +271,24 @@ export class LocalDriver {
   /** Whether the address is on lbd's dummy link for routed VIPs. */
   #isVirtual(address: KernelAddress): boolean {
     const link = this.#options.rtnetlink.observed().links.get(address.ifIndex);
-    return link !== undefined && isVirtualLink(link);
+    return link !== undefined && isRoutedLink(link);
   }
 
   /** Whether the address has the form and the link of a layer 2 VIP. */
-  #isLocal(address: KernelAddress): boolean {
-    return isBesideAnchor(address) && !this.#isVirtual(address);
+  #isLayer2(address: KernelAddress): boolean {
+    return hasExpectedPeer(address) && !this.#isVirtual(address);
   }
 
-  #viewHost(): void {
+  #updateHostView(): void {
     const { links, addresses, routes } = this.#options.rtnetlink.observed();
-    const facts = { links: this.#steady.believed(links), addresses: addresses.values(), routes };
+    const kernel = { links: this.#dampedLinks.dampedLinks(links), addresses: addresses.values(), routes };
     const now = bootTimeMs();
-    const rules = { ...this.#rules, chosen: this.chosenNics.at(now), hadCilium: this.#hadCilium };
-    const host = viewHost(facts, rules, (address) => this.#isOurs(address), this.#names.all);
-    this.#names.learn(host);
+    const rules = { ...this.#rules, chosen: this.chosenNics.choiceAt(now), hadCilium: this.#hadCilium };
+    const host = buildHostView(kernel, rules, (address) => this.#isOurs(address), this.#nicNames.all);
+    this.#nicNames.update(host);
     this.#hadCilium = host.isCiliumNode === true;
-    if (rules.interfaces.length === 0 && this.chosenNics.learn(host, routes, now)) return this.#viewHost();
+    if (rules.interfaces.length === 0 && this.chosenNics.update(host, routes, now))
+      return this.#updateHostView();
     if (host.signature === this.#machine.host().signature) return;
     this.#watch(interfacesInUse(host));
     this.#dispatch({ kind: 'host-changed', host });
@@ -300,7 +305,7 @@ export class LocalDriver {
   }
 
   #dispatch(event: HostEvent): void {
-    if (!this.#closed) this.#options.dispatch(event);
+    if (!this.#isClosed) this.#options.dispatch(event);
   }
 
   /** Sends ARP and NDP frames, and reports those that could not be sent to the state machine. */
@@ -318,8 +323,8 @@ export class LocalDriver {
   #sendRequest({ ifIndex, ip, to }: Frame): void {
     const { wire } = this.#options;
     const host = this.#machine.host();
-    const nic = host.nics.find((known) => known.ifIndex === ifIndex);
-    const source = nic && ownAddress(host, nic, ip);
+    const nic = host.nics.find((candidate) => candidate.ifIndex === ifIndex);
+    const source = nic && sourceAddressFor(host, nic, ip);
     if (nic === undefined || source === undefined) return;
     if (!this.#probedNics.has(ifIndex)) wire.watch(ifIndex, nic.mac);
     this.#probedNics.add(ifIndex);
@@ -327,100 +332,102 @@ export class LocalDriver {
   }
 
   #collectFrame(batches: FrameBatches, { frame: kind, ifIndex, ip, to, form, isRoutine }: Frame): void {
-    const nic = this.#nics.find((known) => known.ifIndex === ifIndex);
+    const nic = this.#nics.find((candidate) => candidate.ifIndex === ifIndex);
     if (kind === 'announce') return batches.announce(nic, ip, form);
     if (nic === undefined) return;
     const frame =
       to === undefined
         ? probeFrame(nic.mac, ip)
-        : unicastProbeFrame(nic.mac, ip, to, ownAddress(this.#machine.host(), nic, ip));
+        : unicastProbeFrame(nic.mac, ip, to, sourceAddressFor(this.#machine.host(), nic, ip));
     batches.probe(nic, ip, isRoutine ? routineProbeFrame(nic.mac, ip, frame) : frame);
   }
 
   /** Adds the names of the NIC, the conflicting machine and the offending program to a report. `names` caches programs by netlink port. */
-  named({ report, services, entry }: AddressReport, names: Map<number, string | undefined>): NamedReport {
+  withNames({ report, services, entry }: AddressReport, names: Map<number, string | undefined>): NamedReport {
     const name = 'ifIndex' in report ? interfaceName(this.#machine, report.ifIndex) : undefined;
-    const port = report.kind === 'repaired' ? this.#askers.get(report.ip) : undefined;
-    this.#askers.delete(report.ip);
+    const port = report.kind === 'repaired' ? this.#changedBy.get(report.ip) : undefined;
+    this.#changedBy.delete(report.ip);
     if (port !== undefined && !names.has(port)) names.set(port, netlinkProcess(port));
     const by = port === undefined ? undefined : names.get(port);
-    const isOther = report.kind === 'rival-heard' || report.kind === 'conflict';
+    const hasOtherMachine = report.kind === 'rival-heard' || report.kind === 'conflict';
     return {
       report,
       interface: name,
       services,
       entry,
       ...(by === undefined ? {} : { by }),
-      ...(isOther ? { other: this.#stations.nameOf(report.mac) } : {}),
+      ...(hasOtherMachine ? { other: this.#machineNames.nameOf(report.mac) } : {}),
     };
   }
 
   /** Sends one batch of requests to the kernel. The responses are dispatched as a `programmed` event. */
-  program(asked: readonly Program[], deadline: Instant | undefined): void {
+  program(operations: readonly AddressOperation[], deadline: Instant | undefined): void {
     this.#isProgramming = true;
     const sentAt = bootTimeMs();
-    const failures: Outcome[] = [];
-    let requests: readonly Program[] = asked.filter((request) => {
-      if (request.op === 'add' || !this.#isOthers(kernelKey(request))) return true;
-      failures.push(failure(request, 'EADDRNOTAVAIL', `${request.ip} was not added by lbd`));
+    const failures: OperationResult[] = [];
+    let requests: readonly AddressOperation[] = operations.filter((request) => {
+      if (request.op === 'add' || !this.#isForeign(kernelKey(request))) return true;
+      failures.push(failedOutcome(request, 'EADDRNOTAVAIL', `${request.ip} was not added by lbd`));
       return false;
     });
     const promotion = allowPromotions(requests, this.#machine.host().nics);
     if (!promotion.ok) {
-      for (const request of requests) failures.push(failure(request, 'EPERM', promotion.error));
+      for (const request of requests) failures.push(failedOutcome(request, 'EPERM', promotion.error));
       requests = [];
     }
-    const leaving = requests.flatMap(({ op, ip }) =>
+    const releasedIps = requests.flatMap(({ op, ip }) =>
       op === 'remove' && this.#machine.desired(ip) === undefined ? [ip] : [],
     );
-    if (leaving.length > 0) this.#options.onRemoving?.(leaving);
-    const bounded = deadline === undefined || deadline === NEVER ? {} : { deadline };
+    if (releasedIps.length > 0) this.#options.onRemoving?.(releasedIps);
+    const writeOptions = deadline === undefined || deadline === NEVER ? {} : { deadline };
     const anchors = this.#anchorsFor(requests);
-    const idle = this.#idleAnchors(requests);
+    const anchorRemovals = this.#unusedAnchorRemovals(requests);
     this.#writer
-      .write([...anchors, ...requests.map(toAddressRequest), ...idle], bounded)
+      .write([...anchors, ...requests.map(toAddressRequest), ...anchorRemovals], writeOptions)
       .finally(() => promotion.ok && promotion.restore())
       .then((outcomes) =>
-        this.#finish([...named(requests, outcomes.slice(anchors.length)), ...failures], sentAt),
+        this.#finish([...pairOutcomes(requests, outcomes.slice(anchors.length)), ...failures], sentAt),
       )
       .catch((error: unknown) => {
         // Kernel errors are returned as outcomes, so a rejection is a bug. It is still no reason to stop renewing.
         this.#options.logger.error({ error: errorText(error) }, 'address.program-failed');
         this.#finish(
-          asked.map((request) => failure(request, 'EIO', errorText(error))),
+          operations.map((request) => failedOutcome(request, 'EIO', errorText(error))),
           sentAt,
         );
       });
   }
 
-  #anchorsFor(requests: readonly Program[]): readonly AddressRequest[] {
-    return anchorsFor(requests).filter((anchor) => !this.#isOthers(addressKey(anchor)));
+  #anchorsFor(requests: readonly AddressOperation[]): readonly AddressRequest[] {
+    return anchorsFor(requests).filter((anchor) => !this.#isForeign(addressKey(anchor)));
   }
 
-  #idleAnchors(requests: readonly Program[]): readonly AddressRequest[] {
+  #unusedAnchorRemovals(requests: readonly AddressOperation[]): readonly AddressRequest[] {
     const { addresses } = this.#options.rtnetlink.observed();
-    return idleAnchors(requests, addresses.values()).filter((anchor) => !this.#isOthers(addressKey(anchor)));
+    return unusedAnchorRemovals(requests, addresses.values()).filter(
+      (anchor) => !this.#isForeign(addressKey(anchor)),
+    );
   }
 
   /** Whether another program has added its own address with this key. The state machine may not know that yet. */
-  #isOthers(place: AddressKey): boolean {
-    const known = this.#options.rtnetlink.observed().addresses.get(place);
-    return known !== undefined && !this.#isOurs(known);
+  #isForeign(key: AddressKey): boolean {
+    const candidate = this.#options.rtnetlink.observed().addresses.get(key);
+    return candidate !== undefined && !this.#isOurs(candidate);
   }
 
-  #finish(outcomes: readonly Outcome[], sentAt: Instant): void {
+  #finish(outcomes: readonly OperationResult[], sentAt: Instant): void {
     this.#isProgramming = false;
     // This may start the next batch synchronously.
     this.#dispatch({ kind: 'programmed', outcomes, sentAt });
-    const { broken, gone } = faultyAfter(outcomes, this.#options.rtnetlink.observed().addresses);
+    const { broken, gone } = findBrokenAddresses(outcomes, this.#options.rtnetlink.observed().addresses);
     this.#addressesChanged(
       broken.filter((address) => this.#isOurs(address)),
       gone,
     );
     if (this.#isProgramming) return;
-    const waiting = this.#whenIdle;
-    this.#whenIdle = [];
-    for (const resolve of waiting) resolve();
+    const waiters = this.#idleWaiters;
+    this.#idleWaiters = [];
+    for (const resolve of waiters) resolve();
   }
 }
 

@@ -11,13 +11,13 @@ import type { KernelAddress, KernelRequest } from '../types.ts';
 import type { RequestOutcome } from './netlink/rtnetlink.ts';
 
 /** The first Linux version that supports the IFA_PROTO tag on addresses (commit 47f0bd503210). */
-const TAG_SINCE = { major: 5, minor: 18 };
+const FIRST_TAGGING_KERNEL = { major: 5, minor: 18 };
 /** More than the record of a fully loaded host needs, so a larger file is not lbd's. */
-const FILE_BYTES_MAX = 4 << 20;
-const RECORD = z.object({ bootId: z.string(), addresses: z.array(z.string()) });
+const MAX_FILE_BYTES = 4 << 20;
+const RECORD_SCHEMA = z.object({ bootId: z.string(), addresses: z.array(z.string()) });
 
 /** Errors that mean the kernel's response was lost, so the address may have been added. */
-const UNCERTAIN: ReadonlySet<string> = new Set([
+const LOST_RESPONSE_ERRORS: ReadonlySet<string> = new Set([
   'EIO',
   'ENOBUFS',
   'ETIMEDOUT',
@@ -26,14 +26,14 @@ const UNCERTAIN: ReadonlySet<string> = new Set([
   'EPROTO',
 ]);
 
-type Named = Pick<KernelAddress, 'ifIndex' | 'ip' | 'prefixLength'>;
+type AddressId = Pick<KernelAddress, 'ifIndex' | 'ip' | 'prefixLength'>;
 
-export type OwnershipOptions = {
+export type ManagedAddressesOptions = {
   /** The file in which lbd records its addresses on kernels without IFA_PROTO. */
   readonly file: string;
   readonly logger: Logger;
   /** Whether the kernel supports IFA_PROTO. By default, this is derived from its version. */
-  readonly kernelTags?: boolean;
+  readonly hasProtocolTags?: boolean;
 };
 
 /**
@@ -47,18 +47,18 @@ export type OwnershipOptions = {
  * record must not outlive its address, or lbd would mistake another program's identical address for its own.
  */
 export class ManagedAddresses {
-  readonly #options: OwnershipOptions;
+  readonly #options: ManagedAddressesOptions;
   /** Whether this kernel supports the IFA_PROTO tag on addresses. */
-  readonly kernelTags: boolean;
+  readonly hasProtocolTags: boolean;
   readonly #recorded: Set<AddressKey>;
   readonly #pending = new Map<AddressKey, 'new' | 'known'>();
   readonly #bootId: string;
 
-  constructor(options: OwnershipOptions) {
+  constructor(options: ManagedAddressesOptions) {
     this.#options = options;
-    this.kernelTags = options.kernelTags ?? keepsTags(release());
+    this.hasProtocolTags = options.hasProtocolTags ?? supportsTags(release());
     this.#bootId = bootId();
-    this.#recorded = this.kernelTags ? new Set() : this.#load();
+    this.#recorded = this.hasProtocolTags ? new Set() : this.#load();
   }
 
   isOurs(address: KernelAddress): boolean {
@@ -66,8 +66,8 @@ export class ManagedAddresses {
   }
 
   /** Records `addresses` before they are added or renewed. Returns an error if that fails, in which case new ones must not be added. */
-  claim(addresses: readonly Named[]): string | undefined {
-    if (this.kernelTags) return undefined;
+  claim(addresses: readonly AddressId[]): string | undefined {
+    if (this.hasProtocolTags) return undefined;
     const keys = addresses.map(keyOf);
     const added = keys.filter((key) => !this.#recorded.has(key));
     for (const key of keys) if (!this.#pending.has(key)) this.#pending.set(key, 'known');
@@ -79,50 +79,50 @@ export class ManagedAddresses {
   }
 
   /** Whether the address is in the file, which is the only proof that it is lbd's on a kernel without IFA_PROTO. */
-  isRecorded(address: Named): boolean {
+  isRecorded(address: AddressId): boolean {
     return this.#recorded.has(keyOf(address));
   }
 
   /** Applies the kernel's responses to one batch. The last response for each address counts, because a batch may remove and re-add it. */
-  answered(outcomes: readonly RequestOutcome<KernelRequest>[]): void {
-    if (this.kernelTags) return;
-    const removed = new Map<AddressKey, Named>();
-    const refused: Named[] = [];
+  onResponses(outcomes: readonly RequestOutcome<KernelRequest>[]): void {
+    if (this.hasProtocolTags) return;
+    const removedByKey = new Map<AddressKey, AddressId>();
+    const rejected: AddressId[] = [];
     for (const outcome of outcomes) {
       const { request } = outcome;
       if (!isAddressRequest(request)) continue;
       if (!outcome.ok) {
-        if (request.kind !== 'delete' && !UNCERTAIN.has(outcome.errno)) refused.push(request);
-      } else if (request.kind === 'delete') removed.set(keyOf(request), request);
-      else removed.delete(keyOf(request));
+        if (request.kind !== 'delete' && !LOST_RESPONSE_ERRORS.has(outcome.errno)) rejected.push(request);
+      } else if (request.kind === 'delete') removedByKey.set(keyOf(request), request);
+      else removedByKey.delete(keyOf(request));
     }
-    this.refused(refused);
-    this.removed([...removed.values()]);
+    this.onRejected(rejected);
+    this.onRemoved([...removedByKey.values()]);
   }
 
   /** Confirms pending addresses that the kernel has reported. */
-  present(addresses: readonly Named[]): void {
+  onPresent(addresses: readonly AddressId[]): void {
     for (const address of addresses) this.#pending.delete(keyOf(address));
   }
 
   /** Forgets addresses that the kernel reported as removed, unless they are pending. */
-  absent(addresses: readonly Named[]): void {
+  onAbsent(addresses: readonly AddressId[]): void {
     this.#forget(addresses.map(keyOf).filter((key) => !this.#pending.has(key)));
   }
 
   /** Forgets newly recorded addresses that the kernel rejected. An identical existing address is not lbd's. */
-  refused(addresses: readonly Named[]): void {
+  onRejected(addresses: readonly AddressId[]): void {
     this.#forget(addresses.map(keyOf).filter((key) => this.#pending.get(key) === 'new'));
   }
 
   /** Forgets addresses that lbd has removed from the kernel. */
-  removed(addresses: readonly Named[]): void {
+  onRemoved(addresses: readonly AddressId[]): void {
     this.#forget(addresses.map(keyOf));
   }
 
   /** Drops stale records. Call at startup, with all of the kernel's addresses. */
-  forgetAllBut(present: Iterable<Named>): void {
-    const keys = new Set([...present].map(keyOf));
+  forgetAllBut(kernelAddresses: Iterable<AddressId>): void {
+    const keys = new Set([...kernelAddresses].map(keyOf));
     this.#forget([...this.#recorded].filter((key) => !keys.has(key)));
   }
 
@@ -156,8 +156,8 @@ export class ManagedAddresses {
 
   #load(): Set<AddressKey> {
     try {
-      const { bootId, addresses } = RECORD.parse(
-        JSON.parse(readStateFile(this.#options.file, FILE_BYTES_MAX)),
+      const { bootId, addresses } = RECORD_SCHEMA.parse(
+        JSON.parse(readStateFile(this.#options.file, MAX_FILE_BYTES)),
       );
       if (bootId === this.#bootId && bootId !== '') return new Set(addresses as AddressKey[]);
     } catch {
@@ -168,11 +168,14 @@ export class ManagedAddresses {
 }
 
 /** The key omits the peer address, which lbd 0.1.0 did not set, so that both versions can read each other's file. */
-function keyOf({ ifIndex, ip, prefixLength }: Named): AddressKey {
+function keyOf({ ifIndex, ip, prefixLength }: AddressId): AddressKey {
   return addressKey({ ifIndex, ip, prefixLength });
 }
 
-function keepsTags(kernelRelease: string): boolean {
+function supportsTags(kernelRelease: string): boolean {
   const [major = 0, minor = 0] = kernelRelease.split('.').map((part) => Number.parseInt(part, 10));
-  return major > TAG_SINCE.major || (major === TAG_SINCE.major && minor >= TAG_SINCE.minor);
+  return (
+    major > FIRST_TAGGING_KERNEL.major ||
+    (major === FIRST_TAGGING_KERNEL.major && minor >= FIRST_TAGGING_KERNEL.minor)
+  );
 }

@@ -1,13 +1,13 @@
 import type { Logger } from '../../lib/log/logger.ts';
 import { after, type Instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import { MOVE_WITHIN_S, movesToAnchor, toRemoval } from '../programming/anchor.ts';
-import { isVirtualLink } from '../routed/routed-link.ts';
+import { MIGRATE_WITHIN_S, migrateToAnchor, toRemoval } from '../programming/anchor.ts';
+import { isRoutedLink } from '../routed/routed-link.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import { Rtnetlink } from './netlink/rtnetlink.ts';
 
 /** VIPs that are not migrated after this many attempts are left to expire. One attempt is enough for a few thousand. */
-const DUMPS_MAX = 10;
+const MAX_ATTEMPTS = 10;
 
 export type MoveOptions = {
   readonly ownership: ManagedAddresses;
@@ -23,10 +23,10 @@ export type MoveOptions = {
  */
 export async function moveToAnchor(options: MoveOptions): Promise<void> {
   let moved = 0;
-  for (let dumps = 0; dumps < DUMPS_MAX; dumps += 1) {
-    const round = await moveOnce(options);
-    moved += round.moved;
-    if (!round.isLate) break;
+  for (let attempts = 0; attempts < MAX_ATTEMPTS; attempts += 1) {
+    const attempt = await moveOnce(options);
+    moved += attempt.moved;
+    if (!attempt.isLate) break;
   }
   if (moved > 0) options.logger.info({ addresses: moved }, 'address.moved');
 }
@@ -43,24 +43,24 @@ async function moveOnce({
 }: MoveOptions): Promise<{ readonly moved: number; readonly isLate: boolean }> {
   const rtnetlink = open();
   try {
-    const deadline = after(now(), MOVE_WITHIN_S * 1_000);
+    const deadline = after(now(), MIGRATE_WITHIN_S * 1_000);
     const { addresses, links } = await rtnetlink.start();
-    const local = [...addresses.values()].filter((address) => {
+    const layer2Vips = [...addresses.values()].filter((address) => {
       const link = links.get(address.ifIndex);
-      return ownership.isOurs(address) && link !== undefined && !isVirtualLink(link);
+      return ownership.isOurs(address) && link !== undefined && !isRoutedLink(link);
     });
-    const requests = movesToAnchor(local);
+    const requests = migrateToAnchor(layer2Vips);
     if (requests.length === 0) return { moved: 0, isLate: false };
     ownership.claim(requests);
     const outcomes = await rtnetlink.apply(requests, { deadline });
     // EEXIST means that an earlier process exited after adding the new address, but before removing the old one.
     const added = outcomes.filter((outcome) => outcome.ok || outcome.errno === 'EEXIST');
-    const former = added.flatMap(({ request: { kind, ifIndex, ip, prefixLength } }) =>
+    const oldRemovals = added.flatMap(({ request: { kind, ifIndex, ip, prefixLength } }) =>
       kind === 'add' ? [toRemoval({ ifIndex, ip, prefixLength })] : [],
     );
-    await rtnetlink.apply(former);
+    await rtnetlink.apply(oldRemovals);
     const isLate = outcomes.some((outcome) => !outcome.ok && outcome.errno === 'ETIME');
-    return { moved: former.length, isLate };
+    return { moved: oldRemovals.length, isLate };
   } finally {
     rtnetlink.close();
   }

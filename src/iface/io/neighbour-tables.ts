@@ -12,7 +12,7 @@ import { pollEvery } from '../../sys/poll-every.ts';
 
 const POLL_EVERY_S = 5;
 /** A table counts as full for this long after it rejected an entry, although expiring entries may make room in between. */
-const FULL_MS = 60_000;
+const FULL_HOLD_MS = 60_000;
 
 const TABLES = [
   { family: 'IPv4', file: 'net/stat/arp_cache', limit: 'net/ipv4/neigh/default/gc_thresh3' },
@@ -22,7 +22,7 @@ const TABLES = [
 type Table = (typeof TABLES)[number];
 
 /** `overflows` counts rejected entries since boot. `baseline` is that count before the current episode. */
-type State = { readonly refused: number; readonly before: number; readonly fullUntil: Instant };
+type OverflowState = { readonly overflows: number; readonly baseline: number; readonly fullUntil: Instant };
 
 export type NeighbourTablesOptions = {
   readonly logger: Logger;
@@ -36,7 +36,7 @@ export class NeighbourTables {
   readonly #logger: Logger;
   readonly #now: () => Instant;
   readonly #root: string;
-  readonly #states = new Map<Table, State>();
+  readonly #states = new Map<Table, OverflowState>();
   readonly #stopPolling: () => void;
 
   constructor({ logger, now, root = '/proc' }: NeighbourTablesOptions) {
@@ -49,19 +49,19 @@ export class NeighbourTables {
 
   poll(): void {
     for (const table of TABLES) {
-      const refused = columnSum(this.#read(table.file), 'table_fulls');
-      if (refused !== undefined) this.#states.set(table, this.#next(table, refused));
+      const overflows = columnSum(this.#read(table.file), 'table_fulls');
+      if (overflows !== undefined) this.#states.set(table, this.#nextState(table, overflows));
     }
   }
 
   /** A problem message for each table that is full. */
   problems(): readonly string[] {
     const now = this.#now();
-    return [...this.#states].flatMap(([{ family, limit }, { refused, before, fullUntil }]) => {
+    return [...this.#states].flatMap(([{ family, limit }, { overflows, baseline, fullUntil }]) => {
       if (now >= fullUntil) return [];
       const size = this.#read(`sys/${limit}`)?.trim() ?? 'unknown';
       return [
-        `the kernel's ${family} neighbour table is full: this host cannot reach ${refused - before} of its neighbours; ` +
+        `the kernel's ${family} neighbour table is full: this host cannot reach ${overflows - baseline} of its neighbours; ` +
           `raise ${limit.replaceAll('/', '.')} (now ${size})`,
       ];
     });
@@ -71,15 +71,16 @@ export class NeighbourTables {
     this.#stopPolling();
   }
 
-  #next(table: Table, refused: number): State {
+  #nextState(table: Table, overflows: number): OverflowState {
     const now = this.#now();
     // Ignore the overflows from before lbd started.
-    const known = this.#states.get(table) ?? { refused, before: refused, fullUntil: now };
-    if (refused <= known.refused) return { ...known, refused };
-    const isNews = now >= known.fullUntil;
-    const before = isNews ? known.refused : known.before;
-    if (isNews) this.#logger.warn({ family: table.family, refused: refused - before }, 'neighbours.full');
-    return { refused, before, fullUntil: after(now, FULL_MS) };
+    const previous = this.#states.get(table) ?? { overflows, baseline: overflows, fullUntil: now };
+    if (overflows <= previous.overflows) return { ...previous, overflows };
+    const isNewEpisode = now >= previous.fullUntil;
+    const baseline = isNewEpisode ? previous.overflows : previous.baseline;
+    if (isNewEpisode)
+      this.#logger.warn({ family: table.family, refused: overflows - baseline }, 'neighbours.full');
+    return { overflows, baseline, fullUntil: after(now, FULL_HOLD_MS) };
   }
 
   #read(path: string): string | undefined {

@@ -1,5 +1,5 @@
 import type { Observed } from '../host/observed.ts';
-import type { Outcome, Program } from '../layer2/layer2-types.ts';
+import type { AddressOperation, OperationResult } from '../layer2/layer2-types.ts';
 import { kernelKey, mustBeReadded } from '../programming/address-request.ts';
 import type { KernelAddress } from '../types.ts';
 import type { RequestOutcome } from './netlink/rtnetlink.ts';
@@ -7,11 +7,14 @@ import type { RequestOutcome } from './netlink/rtnetlink.ts';
 /** Interprets the kernel's responses to requests for layer 2 VIPs. */
 
 /** Pairs each of the state machine's requests with the kernel's response. */
-export function named(requests: readonly Program[], outcomes: readonly RequestOutcome[]): readonly Outcome[] {
-  return requests.map((request, index): Outcome => {
+export function pairOutcomes(
+  requests: readonly AddressOperation[],
+  outcomes: readonly RequestOutcome[],
+): readonly OperationResult[] {
+  return requests.map((request, index): OperationResult => {
     const outcome = outcomes[index];
     if (outcome?.ok === true) return { ok: true, request };
-    return failure(
+    return failedOutcome(
       request,
       outcome?.errno ?? 'EIO',
       outcome?.message ?? `no response from the kernel for ${request.ip}`,
@@ -19,7 +22,11 @@ export function named(requests: readonly Program[], outcomes: readonly RequestOu
   });
 }
 
-export function failure(request: Program, errno: string, message: string): Extract<Outcome, { ok: false }> {
+export function failedOutcome(
+  request: AddressOperation,
+  errno: string,
+  message: string,
+): Extract<OperationResult, { ok: false }> {
   return { ok: false, request, errno, message };
 }
 
@@ -27,12 +34,12 @@ export function failure(request: Program, errno: string, message: string): Extra
  * Returns the addresses that are missing or broken although the kernel acknowledged their add or renewal. A link may disappear at any
  * time, and a renewal does not restore a deleted route. In both cases, the notification came before the response.
  */
-export function faultyAfter(
-  outcomes: readonly Outcome[],
+export function findBrokenAddresses(
+  outcomes: readonly OperationResult[],
   addresses: Observed['addresses'],
-): { readonly broken: readonly KernelAddress[]; readonly gone: readonly Program[] } {
+): { readonly broken: readonly KernelAddress[]; readonly gone: readonly AddressOperation[] } {
   const broken: KernelAddress[] = [];
-  const gone: Program[] = [];
+  const gone: AddressOperation[] = [];
   for (const { ok, request } of outcomes) {
     if (!ok || request.op === 'remove') continue;
     const address = addresses.get(kernelKey(request));

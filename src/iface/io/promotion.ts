@@ -2,9 +2,9 @@ import { errorText } from '../../lib/errors.ts';
 import { familyOf, prefixContains } from '../../lib/ip.ts';
 import { readSysctlNumber, writeSysctl } from '../../sys/sysctl.ts';
 import type { Nic } from '../host/nic-selection.ts';
-import type { Program } from '../layer2/layer2-types.ts';
+import type { AddressOperation } from '../layer2/layer2-types.ts';
 
-const KEY = 'promote_secondaries';
+const SYSCTL_KEY = 'promote_secondaries';
 
 export type Promotion =
   /** Call `restore` after the addresses have been removed, to reset the sysctl. */
@@ -39,7 +39,7 @@ export function allowPromotion(nic: string, root?: string): Promotion {
  * the time it is removed. If the sysctl cannot be set, this fails only where a VIP is known to be ahead of the host's own address.
  */
 export function allowPromotions(
-  requests: readonly Program[],
+  requests: readonly AddressOperation[],
   nics: readonly Nic[],
   root?: string,
 ): Promotion {
@@ -47,15 +47,15 @@ export function allowPromotions(
   const restore = () => {
     for (const each of restores) each();
   };
-  const shared = requests.filter(
+  const subnetRemovals = requests.filter(
     ({ op, ip, prefixLength }) => op === 'remove' && familyOf(ip) === 'v4' && prefixLength < 32,
   );
   for (const { ifIndex, name, displaced = [] } of nics) {
-    const own = shared.filter((request) => request.ifIndex === ifIndex);
-    if (own.length === 0) continue;
+    const nicRemovals = subnetRemovals.filter((request) => request.ifIndex === ifIndex);
+    if (nicRemovals.length === 0) continue;
     const promotion = allowPromotion(name, root);
     if (promotion.ok) restores.push(promotion.restore);
-    else if (own.some(({ ip }) => displaced.some((subnet) => prefixContains(subnet, ip)))) {
+    else if (nicRemovals.some(({ ip }) => displaced.some((subnet) => prefixContains(subnet, ip)))) {
       restore();
       return promotion;
     }
@@ -64,9 +64,9 @@ export function allowPromotions(
 }
 
 function read(nic: string, root: string | undefined): number {
-  return readSysctlNumber({ family: 'ipv4', interface: nic, key: KEY }, root);
+  return readSysctlNumber({ family: 'ipv4', interface: nic, key: SYSCTL_KEY }, root);
 }
 
 function write(nic: string, value: number, root: string | undefined): void {
-  writeSysctl({ family: 'ipv4', interface: nic, key: KEY }, value, root);
+  writeSysctl({ family: 'ipv4', interface: nic, key: SYSCTL_KEY }, value, root);
 }

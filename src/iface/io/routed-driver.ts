@@ -7,9 +7,9 @@ import { bootTimeMs } from '../../sys/clock.ts';
 import { inOwnLoopTurn } from '../../sys/in-turns.ts';
 import { netlinkProcess } from '../../sys/sockets/netlink-process.ts';
 import { addressKey, linkSubject, type ObservedChanges } from '../host/observed.ts';
-import { isVirtualLink } from '../routed/routed-link.ts';
-import type { VirtualLinkStatus, VirtualReport, VirtualSettings } from '../routed/routed-types.ts';
-import { VirtualAddresses, type VirtualOutcome } from '../routed/routed-vips.ts';
+import { isRoutedLink } from '../routed/routed-link.ts';
+import type { RoutedLinkStatus, RoutedReport, RoutedSettings } from '../routed/routed-types.ts';
+import { type RoutedOutcome, RoutedVips } from '../routed/routed-vips.ts';
 import {
   type AddressStatus,
   type KernelAddress,
@@ -21,10 +21,10 @@ import { AddressWriter } from './address-writer.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import type { Rtnetlink } from './netlink/rtnetlink.ts';
 
-export type VirtualDriverOptions = {
+export type RoutedDriverOptions = {
   readonly rtnetlink: Rtnetlink;
   readonly ownership: ManagedAddresses;
-  readonly settings: VirtualSettings;
+  readonly settings: RoutedSettings;
   readonly logger: Logger;
   /** Returns false while routers may still send traffic for the VIP to this host. Call `removalAllowed()` when that changes. */
   readonly mayRemove?: ((ip: Ip) => boolean) | undefined;
@@ -33,30 +33,30 @@ export type VirtualDriverOptions = {
 };
 
 /** The maximum size of a batch of kernel requests. Requests for layer 2 VIPs wait for at most one batch. */
-const BATCH_REQUESTS = 64;
-const TIMER_MAX_MS = 0x7fff_ffff;
+const MAX_BATCH_REQUESTS = 64;
+const MAX_TIMER_MS = 0x7fff_ffff;
 
 /** The I/O side of `RoutedVips`: sends its requests to the kernel. Level-triggered: every event only triggers a reconciliation. */
-export class VirtualDriver {
-  readonly #options: VirtualDriverOptions;
-  readonly #machine: VirtualAddresses;
+export class RoutedDriver {
+  readonly #options: RoutedDriverOptions;
+  readonly #machine: RoutedVips;
   readonly #writer: AddressWriter;
   /** True if the desired state has changed since the current requests were computed. */
   #isOutdated = false;
   #running: Promise<void> | undefined;
   #timer: NodeJS.Timeout | undefined;
   /** The netlink ports of other programs that changed lbd's link, addresses or routes since the last reconciliation. */
-  readonly #askers = new Map<'link' | 'routes' | Ip, number>();
-  #closed = false;
+  readonly #changedBy = new Map<'link' | 'routes' | Ip, number>();
+  #isClosed = false;
 
-  constructor(options: VirtualDriverOptions) {
+  constructor(options: RoutedDriverOptions) {
     this.#options = options;
     const { settings, rtnetlink, ownership, mayRemove } = options;
     this.#writer = new AddressWriter(rtnetlink, ownership);
-    this.#machine = new VirtualAddresses({
+    this.#machine = new RoutedVips({
       settings,
       isOurs: (address) => ownership.isOurs(address),
-      kernelTags: ownership.kernelTags,
+      hasProtocolTags: ownership.hasProtocolTags,
       mayRemove,
     });
   }
@@ -80,37 +80,38 @@ export class VirtualDriver {
   }
 
   /** Sets the desired VIPs, and reconciles if they changed. */
-  plan(...wanted: Parameters<VirtualAddresses['want']>): void {
-    if (!this.#machine.want(...wanted)) return;
+  plan(...wanted: Parameters<RoutedVips['setDesired']>): void {
+    if (!this.#machine.setDesired(...wanted)) return;
     this.#isOutdated = true;
     this.#reconcile();
   }
 
   kernelChanged({ links, addresses, routesChanged, askedBy }: ObservedChanges): void {
-    const known = this.#options.rtnetlink.observed().links;
-    const own = [...addresses.present, ...addresses.gone].filter(({ ifIndex }) => {
-      const link = known.get(ifIndex);
-      return link !== undefined && isVirtualLink(link);
+    const allLinks = this.#options.rtnetlink.observed().links;
+    const routedAddresses = [...addresses.present, ...addresses.gone].filter(({ ifIndex }) => {
+      const link = allLinks.get(ifIndex);
+      return link !== undefined && isRoutedLink(link);
     });
-    const changed = [...links.present, ...links.gone];
-    if (askedBy !== undefined) this.#noteAskers(changed.filter(isVirtualLink), own, askedBy);
+    const changedLinks = [...links.present, ...links.gone];
+    if (askedBy !== undefined)
+      this.#recordAuthors(changedLinks.filter(isRoutedLink), routedAddresses, askedBy);
     // Another reconciliation follows anyway when the pending requests complete.
     if (this.#running !== undefined) return;
-    if (own.length > 0 || routesChanged || changed.length > 0) this.#reconcile();
+    if (routedAddresses.length > 0 || routesChanged || changedLinks.length > 0) this.#reconcile();
   }
 
-  #noteAskers(
+  #recordAuthors(
     links: readonly Link[],
     addresses: readonly KernelAddress[],
     askedBy: NonNullable<ObservedChanges['askedBy']>,
   ): void {
-    const note = (what: 'link' | 'routes' | Ip, port: number | undefined) => {
-      if (port !== undefined) this.#askers.set(what, port);
+    const record = (subject: 'link' | 'routes' | Ip, port: number | undefined) => {
+      if (port !== undefined) this.#changedBy.set(subject, port);
     };
-    for (const link of links) note('link', askedBy.get(linkSubject(link)));
+    for (const link of links) record('link', askedBy.get(linkSubject(link)));
     for (const address of addresses)
-      if (address.protocol === LBD_PROTOCOL) note(address.ip, askedBy.get(addressKey(address)));
-    note('routes', askedBy.get('routes'));
+      if (address.protocol === LBD_PROTOCOL) record(address.ip, askedBy.get(addressKey(address)));
+    record('routes', askedBy.get('routes'));
   }
 
   get isProgramming(): boolean {
@@ -125,7 +126,7 @@ export class VirtualDriver {
     return this.#machine.lacksLink;
   }
 
-  linkStatus(): VirtualLinkStatus {
+  linkStatus(): RoutedLinkStatus {
     return this.#machine.linkStatus(this.#options.rtnetlink.observed());
   }
 
@@ -140,17 +141,17 @@ export class VirtualDriver {
 
   /** Stops reconciling, and leaves the VIPs in the kernel. */
   close(): void {
-    this.#closed = true;
+    this.#isClosed = true;
     clearTimeout(this.#timer);
   }
 
   #reconcile(): void {
-    if (this.#closed || this.#running !== undefined) return;
+    if (this.#isClosed || this.#running !== undefined) return;
     this.#isOutdated = false;
     const requests = this.#machine.requests(this.#options.rtnetlink.observed(), bootTimeMs());
     this.#report(this.#machine.takeReports());
-    this.#askers.clear();
-    this.#arm();
+    this.#changedBy.clear();
+    this.#armTimer();
     if (requests.length === 0) return;
     const reconcileAgain = () => {
       if (!this.#isStopped()) this.#reconcile();
@@ -163,16 +164,16 @@ export class VirtualDriver {
   }
 
   #isStopped(): boolean {
-    return this.#closed || this.#machine.isStopped;
+    return this.#isClosed || this.#machine.isStopped;
   }
 
   async #apply(requests: readonly KernelRequest[]): Promise<void> {
     const totals = { added: 0, removed: 0 };
     this.#isOutdated = false;
-    for (let from = 0; from < requests.length && !this.#closed; from += BATCH_REQUESTS) {
+    for (let from = 0; from < requests.length && !this.#isClosed; from += MAX_BATCH_REQUESTS) {
       if (this.#isOutdated) break;
-      const outcomes = await this.#applyBatch(requests.slice(from, from + BATCH_REQUESTS));
-      this.#machine.answered(outcomes, bootTimeMs());
+      const outcomes = await this.#applyBatch(requests.slice(from, from + MAX_BATCH_REQUESTS));
+      this.#machine.onResponses(outcomes, bootTimeMs());
       for (const report of this.#machine.takeReports()) {
         if (report.kind !== 'programmed') this.#report([report]);
         else {
@@ -186,7 +187,7 @@ export class VirtualDriver {
     await nextTurn();
   }
 
-  async #applyBatch(requests: readonly KernelRequest[]): Promise<readonly VirtualOutcome[]> {
+  async #applyBatch(requests: readonly KernelRequest[]): Promise<readonly RoutedOutcome[]> {
     try {
       return await this.#writer.write(requests);
     } catch (error) {
@@ -197,21 +198,21 @@ export class VirtualDriver {
     }
   }
 
-  #arm(): void {
+  #armTimer(): void {
     clearTimeout(this.#timer);
     const deadline = this.#machine.deadline();
     if (deadline === NEVER) return;
-    const pause = Math.min(TIMER_MAX_MS, Math.max(1, Math.ceil(deadline - bootTimeMs())));
-    this.#timer = setTimeout(() => this.#reconcile(), pause);
+    const delayMs = Math.min(MAX_TIMER_MS, Math.max(1, Math.ceil(deadline - bootTimeMs())));
+    this.#timer = setTimeout(() => this.#reconcile(), delayMs);
   }
 
-  #report(reports: readonly VirtualReport[]): void {
+  #report(reports: readonly RoutedReport[]): void {
     const { logger } = this.#options;
     for (const report of reports) {
       const { kind, ...fields } = report;
       const level = kind === 'link-made' || kind === 'programmed' ? 'info' : 'warn';
-      const asker = kind === 'repaired' ? this.#askerOf(report) : undefined;
-      const by = asker === undefined ? {} : { by: netlinkProcess(asker) };
+      const authorPort = kind === 'repaired' ? this.#authorOf(report) : undefined;
+      const by = authorPort === undefined ? {} : { by: netlinkProcess(authorPort) };
       logger[level]({ interface: this.#machine.interface, ...fields, ...by }, `virtual.${kind}`);
     }
   }
@@ -220,11 +221,11 @@ export class VirtualDriver {
    * The netlink port of the program that made a repair necessary. The link comes first, because its removal takes addresses and
    * routes with it.
    */
-  #askerOf({ link, example, routes }: Extract<VirtualReport, { kind: 'repaired' }>): number | undefined {
+  #authorOf({ link, example, routes }: Extract<RoutedReport, { kind: 'repaired' }>): number | undefined {
     return (
-      (link ? this.#askers.get('link') : undefined) ??
-      (example === undefined ? undefined : this.#askers.get(example)) ??
-      (routes > 0 ? this.#askers.get('routes') : undefined)
+      (link ? this.#changedBy.get('link') : undefined) ??
+      (example === undefined ? undefined : this.#changedBy.get(example)) ??
+      (routes > 0 ? this.#changedBy.get('routes') : undefined)
     );
   }
 }

@@ -44,7 +44,7 @@ export type RouterDiscoveryOptions = {
   readonly logger: Logger;
   readonly random: Random;
   /** The routers saved before a restart, by NIC name, so that sessions can resume before the routers advertise again. */
-  readonly known: ReadonlyMap<string, Ip>;
+  readonly savedRouters: ReadonlyMap<string, Ip>;
   /** Whether a BGP session with the router is up on this NIC. */
   readonly hasSession: (nic: string, router: Ip) => boolean;
   /** Called when `routers` or `problems` has changed, except from within `update()`. */
@@ -56,7 +56,7 @@ export type RouterDiscoveryProblem = { readonly name: string; readonly problem: 
 
 type EthernetLink = Link & { readonly mac: Mac };
 
-type Nic = {
+type DiscoveryNic = {
   link: EthernetLink;
   neighbour: NeighbourRouter;
   /** The socket that keeps the NIC in the all-routers multicast group, to receive solicitations. */
@@ -73,20 +73,20 @@ const ROUTER_MESSAGES: FrameProtocol<RouterMessage> = {
 export class RouterDiscovery {
   readonly #options: RouterDiscoveryOptions;
   readonly #sockets: FrameSockets<RouterMessage>;
-  readonly #nics = new Map<IfIndex, Nic>();
+  readonly #nics = new Map<IfIndex, DiscoveryNic>();
   readonly #timer = new DeadlineTimer(() => this.#timePassed());
-  readonly #known: Map<string, Ip>;
+  readonly #savedRouters: Map<string, Ip>;
   #links: readonly Link[] = [];
   #routers: ReadonlyMap<string, Ip> = new Map();
   #problems: readonly RouterDiscoveryProblem[] = [];
 
   constructor(options: RouterDiscoveryOptions) {
     this.#options = options;
-    this.#known = new Map(options.known);
+    this.#savedRouters = new Map(options.savedRouters);
     this.#sockets = new FrameSockets({
       logger: options.logger,
       protocols: [ROUTER_MESSAGES],
-      onFrame: (ifIndex, message) => this.#heard(ifIndex, message),
+      onFrame: (ifIndex, message) => this.#onMessage(ifIndex, message),
     });
   }
 
@@ -104,8 +104,8 @@ export class RouterDiscovery {
     this.#links = links;
     const wanted = new Set(links.map(({ index }) => index));
     for (const ifIndex of [...this.#nics.keys()]) if (!wanted.has(ifIndex)) this.#drop(ifIndex);
-    for (const link of links) if (hasMac(link)) this.#take(link);
-    this.#settle();
+    for (const link of links) if (hasMac(link)) this.#updateNic(link);
+    this.#refresh();
   }
 
   close(): void {
@@ -114,20 +114,20 @@ export class RouterDiscovery {
     this.#sockets.close();
   }
 
-  #take(link: EthernetLink): void {
+  #updateNic(link: EthernetLink): void {
     const nic = this.#nics.get(link.index) ?? this.#add(link);
     nic.link = link;
     this.#sockets.watch(link.index, link.mac);
-    const isReady = isLinkUp(link) && ownAddress(nic) !== undefined;
+    const isReady = isLinkUp(link) && linkLocalSource(nic) !== undefined;
     if (isReady) nic.membership ??= this.#joinAllRouters(link);
     this.#step(nic, { kind: 'link-changed', isReady });
   }
 
-  #add(link: EthernetLink): Nic {
-    const neighbour = initialNeighbour(this.#known.get(link.name));
+  #add(link: EthernetLink): DiscoveryNic {
+    const neighbour = initialNeighbour(this.#savedRouters.get(link.name));
     // Use the saved router only once, because a later NIC with this name may be on a different cable.
-    this.#known.delete(link.name);
-    const nic: Nic = { link, neighbour, membership: undefined };
+    this.#savedRouters.delete(link.name);
+    const nic: DiscoveryNic = { link, neighbour, membership: undefined };
     this.#nics.set(link.index, nic);
     return nic;
   }
@@ -155,20 +155,20 @@ export class RouterDiscovery {
     }
   }
 
-  #heard(ifIndex: IfIndex, message: RouterMessage): void {
+  #onMessage(ifIndex: IfIndex, message: RouterMessage): void {
     const nic = this.#nics.get(ifIndex);
     if (nic === undefined) return;
     if (message.type === 'router-solicitation') this.#step(nic, { kind: 'solicited' });
     else if (!message.isLbd) this.#step(nic, { kind: 'advertised', by: message.sourceIp });
-    if (this.#settle()) this.#options.onChange();
+    if (this.#refresh()) this.#options.onChange();
   }
 
   #timePassed(): void {
     for (const nic of this.#nics.values()) this.#step(nic, { kind: 'time-passed' });
-    if (this.#settle()) this.#options.onChange();
+    if (this.#refresh()) this.#options.onChange();
   }
 
-  #step(nic: Nic, event: NeighbourEvent): void {
+  #step(nic: DiscoveryNic, event: NeighbourEvent): void {
     const { random, hasSession } = this.#options;
     const { state, effects } = stepNeighbour(nic.neighbour, event, {
       now: bootTimeMs(),
@@ -180,16 +180,16 @@ export class RouterDiscovery {
   }
 
   /** Sends a solicitation or advertisement. If that fails, the message is dropped, and the next one follows on schedule. */
-  #send(nic: Nic, effect: NeighbourEffect): void {
+  #send(nic: DiscoveryNic, effect: NeighbourEffect): void {
     const { index, mac } = nic.link;
-    const source = ownAddress(nic);
+    const source = linkLocalSource(nic);
     if (source === undefined) return;
     const encode = effect === 'solicit' ? encodeRouterSolicitation : encodeRouterAdvertisement;
     this.#sockets.send(index, [encode(mac, source)]);
   }
 
   /** Re-arms the timer, recomputes `routers` and `problems`, and returns whether they changed. */
-  #settle(): boolean {
+  #refresh(): boolean {
     const nics = [...this.#nics.values()];
     this.#timer.set(
       nics.reduce<Instant>((at, { neighbour }) => earliest(at, neighbourDeadline(neighbour)), NEVER),
@@ -216,7 +216,7 @@ function hasMac(link: Link): link is EthernetLink {
  * The link-local address that the kernel connects to the router from, if the NIC has a valid one. Advertisements must use the same
  * source, because the router identifies its neighbour by it.
  */
-function ownAddress({ link, neighbour }: Nic): Ip | undefined {
+function linkLocalSource({ link, neighbour }: DiscoveryNic): Ip | undefined {
   const source = sourceTowards(neighbour.router ?? V6_ALL_ROUTERS, link.index);
   return source !== undefined && prefixContains(LINK_LOCAL, source) ? source : undefined;
 }

@@ -7,15 +7,21 @@ import { isProxyAddress, KUBE_ROUTER_LINK } from '../host/proxy-links.ts';
 import { isSourceLink, SOURCE_LINK, SOURCE_LINK_MAC, SOURCE_LINK_TYPES } from '../host/source-link.ts';
 import { isRouteRequest } from '../netlink/netlink-requests.ts';
 import { ANCHOR, toRemoval } from '../programming/anchor.ts';
-import { isPrimary, keepRoutes, SOURCE_ROUTES, sourceOf, sourceRoute } from '../programming/source-routes.ts';
-import { isVirtualLink } from '../routed/routed-link.ts';
+import {
+  isPrimary,
+  keepaliveRequest,
+  SOURCE_ROUTES,
+  sourceOf,
+  sourceRoute,
+} from '../programming/source-routes.ts';
+import { isRoutedLink } from '../routed/routed-link.ts';
 import type { AddressRequest, IfIndex, KernelAddress, KernelRequest, RouteRequest } from '../types.ts';
 import { AddressWriter } from './address-writer.ts';
 import type { ManagedAddresses } from './managed-addresses.ts';
 import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
 
 /** The minimum time between repairs, so that a program that keeps removing the routes costs little CPU time. */
-const REPAIR_EVERY_MS = 100;
+const MIN_REPAIR_GAP_MS = 100;
 /** The retry delay after the kernel has rejected the link or a route. */
 const RETRY_MS = 10_000;
 
@@ -39,7 +45,7 @@ export class SourceRouteDriver {
   /** The source addresses of the kernel's routes to each VIP. A VIP has two only while one replaces the other. */
   readonly #routes = new Map<Ip, readonly Ip[]>();
   /** True if `#routes` may differ from the kernel's routes, so they must be read again. */
-  #isInDoubt = true;
+  #areRoutesStale = true;
   /** The host's own addresses that can be sources. Cached until one of them changes. */
   #primaries: readonly KernelAddress[] | undefined;
   /** The last queued job. Writes and repairs run one at a time, because each depends on the previous outcome. */
@@ -62,41 +68,41 @@ export class SourceRouteDriver {
   kernelChanged({ addresses, hasLostLocalRoute }: ObservedChanges): void {
     const changed = [...addresses.present, ...addresses.gone].filter(({ ip }) => familyOf(ip) === 'v4');
     // The routes vanish silently with the link's address. A renewal may have restored that address already, so any change to it counts.
-    const isLost = hasLostLocalRoute === true || changed.some(({ ip }) => ip === ANCHOR);
-    const isOfHost = changed.some((address) => !this.#options.ownership.isOurs(address));
-    const isOutOfStep =
+    const mayHaveLostRoutes = hasLostLocalRoute === true || changed.some(({ ip }) => ip === ANCHOR);
+    const hasHostChanged = changed.some((address) => !this.#options.ownership.isOurs(address));
+    const isOutOfSync =
       addresses.present.some(({ ip, peer }) => peer === ANCHOR && !this.#routes.has(ip)) ||
       addresses.gone.some(({ ip }) => this.#routes.has(ip));
-    if (isOfHost) this.#primaries = undefined;
-    if (isLost) this.#isInDoubt = true;
-    if (isLost || isOfHost || isOutOfStep) this.#repairSoon();
+    if (hasHostChanged) this.#primaries = undefined;
+    if (mayHaveLostRoutes) this.#areRoutesStale = true;
+    if (mayHaveLostRoutes || hasHostChanged || isOutOfSync) this.#repairSoon();
   }
 
   /** Like `AddressWriter.write()`, but also adds and deletes the VIPs' source routes. */
   write(requests: readonly AddressRequest[], options: WriteOptions): Promise<readonly RequestOutcome[]> {
-    return this.#inTurn(async () => {
-      const keepsVips = requests.some(({ kind, peer }) => peer === ANCHOR && kind !== 'delete');
-      const link = this.#link ?? (keepsVips ? await this.#createLink() : undefined);
+    return this.#serialised(async () => {
+      const addsOrRenewsVips = requests.some(({ kind, peer }) => peer === ANCHOR && kind !== 'delete');
+      const link = this.#link ?? (addsOrRenewsVips ? await this.#createLink() : undefined);
       if (link === undefined) return this.#writer.write(requests, options);
-      const isLeft = this.#isLeftToKubeRouter();
+      const isKubeRouters = this.#isLeftToKubeRouter();
       const batch = requests.flatMap((request): readonly KernelRequest[] => {
         if (request.peer !== ANCHOR) return [request];
         const source = request.kind === 'delete' ? undefined : this.#sourceOf(request);
-        return [...this.#changes(link, request.ip, source, isLeft), request];
+        return [...this.#routeChanges(link, request.ip, source, isKubeRouters), request];
       });
-      const keep = keepsVips ? [keepRoutes(link, this.#options.lifetimeMs())] : [];
-      const outcomes = await this.#send([...keep, ...batch], options);
+      const keepalive = addsOrRenewsVips ? [keepaliveRequest(link, this.#options.lifetimeMs())] : [];
+      const outcomes = await this.#send([...keepalive, ...batch], options);
       // Remove the source route of any VIP that the kernel rejected.
       if (outcomes.some(({ ok }) => !ok) || this.#routes.size === 0) this.#repairSoon();
-      const asked = new Set<KernelRequest>(requests);
-      return outcomes.filter((outcome): outcome is RequestOutcome => asked.has(outcome.request));
+      const callerRequests = new Set<KernelRequest>(requests);
+      return outcomes.filter((outcome): outcome is RequestOutcome => callerRequests.has(outcome.request));
     });
   }
 
   /** Removes the `lbd-source` link, which also removes the routes. */
   async removeAll(): Promise<void> {
     this.close();
-    await this.#inTurn(async () => {
+    await this.#serialised(async () => {
       const ifIndex = this.#link;
       if (ifIndex !== undefined) await this.#writer.write([{ kind: 'delete-link', ifIndex }]);
     });
@@ -109,12 +115,12 @@ export class SourceRouteDriver {
   }
 
   /** Runs jobs one at a time. If none is running, the job starts synchronously, because a failover may be waiting for it. */
-  #inTurn<Value>(job: () => Promise<Value>): Promise<Value> {
+  #serialised<Value>(job: () => Promise<Value>): Promise<Value> {
     const result = this.#running === undefined ? job() : this.#running.then(job);
-    const ended = (): void => {
+    const onJobDone = (): void => {
       if (this.#running === running) this.#running = undefined;
     };
-    const running: Promise<void> = result.then(ended, ended);
+    const running: Promise<void> = result.then(onJobDone, onJobDone);
     this.#running = running;
     return result;
   }
@@ -136,7 +142,7 @@ export class SourceRouteDriver {
       }
     }
     this.#createAt = after(bootTimeMs(), RETRY_MS);
-    this.#failed(errors.join('; '));
+    this.#onFailure(errors.join('; '));
     return undefined;
   }
 
@@ -145,7 +151,7 @@ export class SourceRouteDriver {
     this.#primaries ??= [...addresses.values()].filter((address) => {
       const link = links.get(address.ifIndex);
       if (!isPrimary(address) || link === undefined || this.#options.ownership.isOurs(address)) return false;
-      return !isVirtualLink(link) && !isProxyAddress(address, link);
+      return !isRoutedLink(link) && !isProxyAddress(address, link);
     });
     return sourceOf(vip, this.#primaries);
   }
@@ -158,12 +164,19 @@ export class SourceRouteDriver {
   }
 
   /** The requests that leave the VIP with exactly one route from `source`, or with none if `source` is undefined. */
-  #changes(link: IfIndex, vip: Ip, source: Ip | undefined, isLeft: (vip: Ip) => boolean): RouteRequest[] {
-    const known = this.#routes.get(vip) ?? [];
-    const isMissing = source !== undefined && !known.includes(source) && !isLeft(vip);
+  #routeChanges(
+    link: IfIndex,
+    vip: Ip,
+    source: Ip | undefined,
+    isKubeRouters: (vip: Ip) => boolean,
+  ): RouteRequest[] {
+    const currentSources = this.#routes.get(vip) ?? [];
+    const isMissing = source !== undefined && !currentSources.includes(source) && !isKubeRouters(vip);
     return [
       ...(isMissing ? [sourceRoute('add-route', link, vip, source)] : []),
-      ...known.filter((each) => each !== source).map((each) => sourceRoute('delete-route', link, vip, each)),
+      ...currentSources
+        .filter((each) => each !== source)
+        .map((each) => sourceRoute('delete-route', link, vip, each)),
     ];
   }
 
@@ -174,23 +187,23 @@ export class SourceRouteDriver {
       const { request } = outcome;
       if (!isRouteRequest(request) || request.source === undefined) continue;
       if (outcome.ok || outcome.errno === 'EEXIST' || outcome.errno === 'ESRCH')
-        this.#note(request.destination.network, request.source, request.kind === 'add-route');
+        this.#recordRoute(request.destination.network, request.source, request.kind === 'add-route');
       else if (outcome.errno !== 'ETIME') error ??= outcome.message;
     }
-    if (error !== undefined) this.#failed(error);
+    if (error !== undefined) this.#onFailure(error);
     return outcomes;
   }
 
-  #note(vip: Ip, source: Ip, isThere: boolean): void {
+  #recordRoute(vip: Ip, source: Ip, exists: boolean): void {
     const others = (this.#routes.get(vip) ?? []).filter((each) => each !== source);
-    if (isThere || others.length > 0) this.#routes.set(vip, isThere ? [...others, source] : others);
+    if (exists || others.length > 0) this.#routes.set(vip, exists ? [...others, source] : others);
     else this.#routes.delete(vip);
   }
 
-  #failed(error: string): void {
+  #onFailure(error: string): void {
     if (this.#isClosed) return;
     this.#options.logger.warn({ error }, 'address.source-route-failed');
-    this.#isInDoubt = true;
+    this.#areRoutesStale = true;
     this.#repairSoon(RETRY_MS);
   }
 
@@ -198,8 +211,8 @@ export class SourceRouteDriver {
   #repairSoon(delayMs = 0): void {
     if (this.#isClosed) return;
     clearTimeout(this.#timer);
-    const pauseMs = Math.max(delayMs, this.#repairAt - bootTimeMs());
-    this.#timer = setTimeout(() => void this.#inTurn(() => this.#repair()), pauseMs);
+    const waitMs = Math.max(delayMs, this.#repairAt - bootTimeMs());
+    this.#timer = setTimeout(() => void this.#serialised(() => this.#repair()), waitMs);
   }
 
   async #repair(): Promise<void> {
@@ -209,28 +222,28 @@ export class SourceRouteDriver {
     const vips = () => addresses.values().filter((each) => each.peer === ANCHOR && ownership.isOurs(each));
     const link = this.#link ?? (vips().some(() => true) ? await this.#createLink() : undefined);
     if (link === undefined) return;
-    this.#repairAt = after(bootTimeMs(), REPAIR_EVERY_MS);
-    if (this.#isInDoubt && !(await this.#readRoutes(link))) return;
+    this.#repairAt = after(bootTimeMs(), MIN_REPAIR_GAP_MS);
+    if (this.#areRoutesStale && !(await this.#readRoutes(link))) return;
     const sources = new Map(vips().map((vip) => [vip.ip, this.#sourceOf(vip)]));
-    const isLeft = this.#isLeftToKubeRouter();
-    const all = [...new Set([...sources.keys(), ...this.#routes.keys()])];
-    const changes = all.flatMap((vip) => this.#changes(link, vip, sources.get(vip), isLeft));
-    const keep = keepRoutes(link, lifetimeMs());
-    const isKept = addresses.has(addressKey(keep));
-    if (sources.size === 0) await this.#send([...changes, ...(isKept ? [toRemoval(keep)] : [])]);
-    else if (changes.length > 0 || !isKept) await this.#send([keep, ...changes]);
+    const isKubeRouters = this.#isLeftToKubeRouter();
+    const allVips = [...new Set([...sources.keys(), ...this.#routes.keys()])];
+    const changes = allVips.flatMap((vip) => this.#routeChanges(link, vip, sources.get(vip), isKubeRouters));
+    const keepalive = keepaliveRequest(link, lifetimeMs());
+    const hasKeepalive = addresses.has(addressKey(keepalive));
+    if (sources.size === 0) await this.#send([...changes, ...(hasKeepalive ? [toRemoval(keepalive)] : [])]);
+    else if (changes.length > 0 || !hasKeepalive) await this.#send([keepalive, ...changes]);
   }
 
   async #readRoutes(link: IfIndex): Promise<boolean> {
-    this.#isInDoubt = false;
-    const found = await this.#options.rtnetlink.readRoutes('v4', SOURCE_ROUTES);
-    if (!found.ok) {
-      this.#failed(found.error);
+    this.#areRoutesStale = false;
+    const dump = await this.#options.rtnetlink.readRoutes('v4', SOURCE_ROUTES);
+    if (!dump.ok) {
+      this.#onFailure(dump.error);
       return false;
     }
     this.#routes.clear();
-    for (const { ifIndex, destination, source } of found.value)
-      if (ifIndex === link && source !== undefined) this.#note(destination.network, source, true);
+    for (const { ifIndex, destination, source } of dump.value)
+      if (ifIndex === link && source !== undefined) this.#recordRoute(destination.network, source, true);
     return true;
   }
 }

@@ -5,7 +5,7 @@ import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { netlinkProcess } from '../../sys/sockets/netlink-process.ts';
 import type { HostView } from '../host/nic-selection.ts';
-import { RepairPace } from '../layer2/repair-backoff.ts';
+import { RepairBackoff } from '../layer2/repair-backoff.ts';
 import { NO_DROPS } from '../netfilter/free-address-table.ts';
 import type { Bypass } from '../routed/bypass.ts';
 import {
@@ -39,15 +39,15 @@ export type SourceRoutingDriverOptions = {
 const RETRY_MS = 1_000;
 const COMPARE_MS = 60_000;
 /** The delay between a notification and the sync, because changes come in bursts, and other programs may change their rules constantly. */
-const NOTICED_MS = 10;
+const DEBOUNCE_MS = 10;
 
-type Wanted = {
+type DesiredState = {
   readonly states: readonly SourceRoutingStatus[];
   /** If undefined, the existing bypass rules and routes are left unchanged. */
   readonly bypass: Bypass | undefined;
 };
 
-const NOTHING: Bypass = { rules: [], routes: [] };
+const NO_BYPASS: Bypass = { rules: [], routes: [] };
 
 /** Reconciles lbd's policy routing rules and tables, both for source routing and for bypassing aggregates. */
 export class SourceRoutingDriver {
@@ -55,21 +55,21 @@ export class SourceRoutingDriver {
   readonly #options: SourceRoutingDriverOptions;
   readonly #kernel: NonNullable<SourceRoutingDriverOptions['kernel']>;
   /** The desired state at the last sync, as JSON; undefined before the first sync. */
-  #seen: string | undefined;
-  #wanted: Wanted = { states: [], bypass: NOTHING };
+  #desiredJson: string | undefined;
+  #desired: DesiredState = { states: [], bypass: NO_BYPASS };
   /** The desired state at the last successful sync. While that is current, any difference in the kernel was caused by another program. */
-  #settled: string | undefined;
-  readonly #pace = new RepairPace();
+  #syncedJson: string | undefined;
+  readonly #repairBackoff = new RepairBackoff();
   #nextRepairAt: Instant = NEVER;
   #repairs = 0;
   /** The netlink port of the program that removed one of lbd's rules or routes. */
-  #remover: number | undefined;
-  #noticed: NodeJS.Timeout | undefined;
+  #removerPort: number | undefined;
+  #debounceTimer: NodeJS.Timeout | undefined;
   #failure: string | undefined;
   #refused: readonly Prefix[] = [];
   #running: Promise<void> | undefined;
   #isDue = false;
-  #isLeaving = false;
+  #isRemovingAll = false;
   #isStopped = false;
   #timer: NodeJS.Timeout | undefined;
 
@@ -80,13 +80,13 @@ export class SourceRoutingDriver {
 
   /** Call when the host or the configuration may have changed. Syncs only if the desired state has changed. */
   hostChanged(): void {
-    const seen = JSON.stringify(this.#wantedNow());
+    const desiredJson = JSON.stringify(this.#computeDesired());
     // The first sync also removes the leftovers of an earlier configuration.
-    if (seen !== this.#seen) this.#schedule();
+    if (desiredJson !== this.#desiredJson) this.#schedule();
   }
 
   /** Like `hostChanged()`, but resolves when the kernel has responded. Returns undefined if there is nothing to do. */
-  settle(): Promise<void> | undefined {
+  syncNow(): Promise<void> | undefined {
     this.hostChanged();
     return this.#running;
   }
@@ -106,31 +106,31 @@ export class SourceRoutingDriver {
     return this.#repairs;
   }
 
-  #notice(remover: number | undefined): void {
-    this.#remover = remover ?? this.#remover;
-    this.#noticed ??= setTimeout(() => {
-      this.#noticed = undefined;
+  #onNotification(removerPort: number | undefined): void {
+    this.#removerPort = removerPort ?? this.#removerPort;
+    this.#debounceTimer ??= setTimeout(() => {
+      this.#debounceTimer = undefined;
       this.#schedule();
-    }, NOTICED_MS);
+    }, DEBOUNCE_MS);
   }
 
   /** Messages for status about what does not work as configured. */
   problems(): readonly string[] {
-    const unknown = this.#wanted.states.filter(({ gateway }) => gateway === undefined);
+    const withoutGateway = this.#desired.states.filter(({ gateway }) => gateway === undefined);
     const { bypass, freeAddresses } = this.#options;
-    const undropped =
+    const dropError =
       freeAddresses?.failure &&
       `drop packets for free addresses of aggregates, so they go back to the router: ${freeAddresses.failure}`;
-    const inabilities = [this.#failure, bypass?.inability, undropped].filter((text) => text !== undefined);
+    const errors = [this.#failure, bypass?.inability, dropError].filter((text) => text !== undefined);
     return [
-      ...unknown.map((state) => unknownGatewayText(state)),
-      ...inabilities.map((text) => `source routing: cannot ${text}`),
+      ...withoutGateway.map((state) => unknownGatewayText(state)),
+      ...errors.map((text) => `source routing: cannot ${text}`),
     ];
   }
 
   /** Removes all of lbd's rules and routes from the host. */
   async removeAll(): Promise<void> {
-    this.#isLeaving = true;
+    this.#isRemovingAll = true;
     this.#schedule();
     await this.#running;
   }
@@ -139,22 +139,22 @@ export class SourceRoutingDriver {
   close(): void {
     this.#isStopped = true;
     clearTimeout(this.#timer);
-    clearTimeout(this.#noticed);
+    clearTimeout(this.#debounceTimer);
     this.#kernel.close();
     void this.#options.freeAddresses?.close();
   }
 
-  #wantedNow(): Wanted {
+  #computeDesired(): DesiredState {
     const { settings, host, routes, bypass } = this.#options;
-    if (this.#isLeaving) return { states: [], bypass: NOTHING };
+    if (this.#isRemovingAll) return { states: [], bypass: NO_BYPASS };
     return {
       states: sourceRouting(settings(), host(), routes()),
-      bypass: bypass ? bypass.wanted() : NOTHING,
+      bypass: bypass ? bypass.wanted() : NO_BYPASS,
     };
   }
 
   get #isNeeded(): boolean {
-    const { states, bypass } = this.#wanted;
+    const { states, bypass } = this.#desired;
     return states.length > 0 || (bypass !== undefined && bypass.rules.length > 0);
   }
 
@@ -174,7 +174,7 @@ export class SourceRoutingDriver {
       // Reset synchronously after the last check of `#isDue`, so that a later `#schedule()` starts a new run.
       this.#running = undefined;
     }
-    if (this.#isStopped || this.#isLeaving) return;
+    if (this.#isStopped || this.#isRemovingAll) return;
     if (!this.#isNeeded && this.#failure === undefined) return;
     const recheckMs = this.#failure === undefined ? COMPARE_MS : RETRY_MS;
     const repairMs = Math.max(1, Math.ceil(this.#nextRepairAt - bootTimeMs()));
@@ -183,16 +183,16 @@ export class SourceRoutingDriver {
 
   /** Makes the kernel's rules and routes match the desired state. Returns the first error, if any. */
   async #sync(): Promise<string | undefined> {
-    this.#wanted = this.#wantedNow();
-    this.#seen = JSON.stringify(this.#wanted);
+    this.#desired = this.#computeDesired();
+    this.#desiredJson = JSON.stringify(this.#desired);
     try {
-      if (this.#isNeeded) this.#kernel.subscribe((remover) => this.#notice(remover));
+      if (this.#isNeeded) this.#kernel.subscribe((removerPort) => this.#onNotification(removerPort));
     } catch (error) {
       return `subscribe to rules: ${errorText(error)}`;
     }
     const present = await this.#kernel.read();
     if (!present.ok) return `read rules and routes: ${present.error}`;
-    const { states, bypass } = this.#wanted;
+    const { states, bypass } = this.#desired;
     // Install the drops before the rules, which would otherwise send packets for unallocated addresses back to the router.
     if (bypass !== undefined) await this.#options.freeAddresses?.update(bypass.drops ?? NO_DROPS);
     const bySource = wantedSourceRoutes(states);
@@ -205,35 +205,35 @@ export class SourceRoutingDriver {
       routes: [...bySource.routes, ...forAggregates.routes],
     };
     const requests = sourceRequests(wanted, present.value);
-    const isRepair = this.#settled === this.#seen && !this.#isLeaving;
+    const isRepair = this.#syncedJson === this.#desiredJson && !this.#isRemovingAll;
     const { due, nextAt } = isRepair
-      ? this.#pace.due(requests, describe, bootTimeMs())
+      ? this.#repairBackoff.due(requests, describe, bootTimeMs())
       : { due: requests, nextAt: NEVER };
     this.#nextRepairAt = nextAt;
     let failure: string | undefined;
-    const done: SourceRequest[] = [];
+    const applied: SourceRequest[] = [];
     const refused: Prefix[] = [];
     for (const request of due) {
-      const failed = await this.#kernel.apply(request);
-      if (failed === undefined) done.push(request);
+      const error = await this.#kernel.apply(request);
+      if (error === undefined) applied.push(request);
       else if (request.kind === 'add-rule' && request.rule.to !== undefined) refused.push(request.rule.to);
-      failure ??= failed;
+      failure ??= error;
     }
     this.#refused = refused;
-    this.#settled = failure === undefined ? this.#seen : undefined;
-    if (done.length > 0) this.#report(done, isRepair);
-    if (requests.length === 0) this.#remover = undefined;
+    this.#syncedJson = failure === undefined ? this.#desiredJson : undefined;
+    if (applied.length > 0) this.#report(applied, isRepair);
+    if (requests.length === 0) this.#removerPort = undefined;
     return failure;
   }
 
-  #report(done: readonly SourceRequest[], isRepair: boolean): void {
+  #report(applied: readonly SourceRequest[], isRepair: boolean): void {
     const { logger } = this.#options;
-    const changes = done.map(describe);
+    const changes = applied.map(describe);
     if (!isRepair) return logger.info({ changes }, 'source-routing.changed');
-    this.#repairs += done.length;
-    for (const change of changes) this.#pace.count(change, bootTimeMs());
-    const by = this.#remover === undefined ? {} : { by: netlinkProcess(this.#remover) };
-    this.#remover = undefined;
+    this.#repairs += applied.length;
+    for (const change of changes) this.#repairBackoff.recordRepair(change, bootTimeMs());
+    const by = this.#removerPort === undefined ? {} : { by: netlinkProcess(this.#removerPort) };
+    this.#removerPort = undefined;
     logger.warn({ changes, ...by }, 'source-routing.repaired');
   }
 }
@@ -255,8 +255,8 @@ export async function removeSourceRouting(): Promise<SourceRoutingCleanup> {
     const present = await kernel.read();
     if (!present.ok) return { removed, bypasses, failures: [`read rules and routes: ${present.error}`] };
     for (const request of sourceRequests({ rules: [], routes: [] }, present.value)) {
-      const failed = await kernel.apply(request);
-      if (failed !== undefined) failures.push(failed);
+      const error = await kernel.apply(request);
+      if (error !== undefined) failures.push(error);
       else if (isForAggregate(request)) bypasses += 1;
       else removed.push(describeTarget(request));
     }

@@ -33,7 +33,7 @@ export class SourceRoutingKernel {
    * Calls `onChange` when a rule, or a route with lbd's protocol, changes. If another program removed one of lbd's, `onChange` gets
    * that program's netlink port, if the kernel reports it. Throws `SystemError`.
    */
-  subscribe(onChange: (askedBy?: number) => void): void {
+  subscribe(onChange: (removerPort?: number) => void): void {
     if (this.#notifications !== undefined) return;
     const socket = openRuleSocket(NOTIFICATION_BUFFER_BYTES, LBD_PROTOCOL);
     this.#notifications = socket;
@@ -64,7 +64,7 @@ export class SourceRoutingKernel {
         if (!messages.ok) return messages;
         for (const message of messages.value) {
           if (message.kind === 'rule' && isOurs(message.rule)) rules.push(message.rule);
-          if (message.kind === 'route') routes.push(...message.routes.flatMap(asOwn));
+          if (message.kind === 'route') routes.push(...message.routes.flatMap(toOwnRoutes));
         }
       }
     }
@@ -77,13 +77,13 @@ export class SourceRoutingKernel {
     const bytes = encodeSourceRequest(sequence, request);
     const exchange = await this.#requests.exchange(bytes, sequence, sequence);
     if (exchange.kind !== 'answered') return `${describe(request)}: ${exchange.errno}: ${exchange.text}`;
-    const answer = exchange.messages.find((message) => message.kind === 'ack');
-    if (answer?.kind !== 'ack' || answer.status.errno === 0) return undefined;
-    const errno = errnoName(answer.status.errno);
+    const response = exchange.messages.find((message) => message.kind === 'ack');
+    if (response?.kind !== 'ack' || response.status.errno === 0) return undefined;
+    const errno = errnoName(response.status.errno);
     const isDone = request.kind.startsWith('delete')
       ? errno === 'ENOENT' || errno === 'ESRCH'
       : errno === 'EEXIST';
-    return isDone ? undefined : `${describe(request)}: ${errno}: ${answer.status.text ?? ''}`;
+    return isDone ? undefined : `${describe(request)}: ${errno}: ${response.status.text ?? ''}`;
   }
 
   close(): void {
@@ -127,7 +127,7 @@ function isOurs(rule: KernelRule): boolean {
   return isOwnRule(rule) || isBypassRule(rule);
 }
 
-function asOwn(route: KernelRoute): readonly SourceRoute[] {
+function toOwnRoutes(route: KernelRoute): readonly SourceRoute[] {
   const { table, ifIndex, gateway, destination, source, metric } = route;
   if (isBypassRoute(route) && ifIndex !== undefined) {
     const own = { table, ifIndex, gateway, destination, metric };
@@ -151,12 +151,12 @@ export function describeTarget(request: SourceRequest): string {
     return `${what}${gateway === undefined ? '' : ` via ${gateway}`} in table ${table}`;
   }
   const { from, to, incoming, isBlackhole, table, suppressPrefixLength } = request.rule;
-  const words = [
+  const parts = [
     ...(to === undefined || from.length > 0 ? [`from ${formatPrefix(from)}`] : []),
     ...(to === undefined ? [] : [`to ${formatPrefix(to)}`]),
     ...(incoming === undefined ? [] : [`iif ${incoming}`]),
     isBlackhole === true ? 'blackhole' : `lookup ${table}`,
     ...(suppressPrefixLength === undefined ? [] : [`suppress_prefixlength ${suppressPrefixLength}`]),
   ];
-  return `the rule ${words.join(' ')}`;
+  return `the rule ${parts.join(' ')}`;
 }

@@ -7,7 +7,7 @@ import {
   isAsExpected,
   planSysctls,
   type SysctlFinding,
-  type SysctlPlace,
+  type SysctlId,
   type SysctlReading,
   type SysctlWrite,
   sysctlName,
@@ -22,50 +22,50 @@ import { SysctlWatch } from './sysctl-watch.ts';
  */
 const POLL_EVERY_S = 1;
 /** After this many polls without a change, lbd runs a full `check()`, because the files may have new inodes that are not watched yet. */
-const CALM_POLLS = 30;
+const POLLS_PER_FULL_CHECK = 30;
 /** The minimum time between checks that writes trigger, so that a program that keeps changing a value cannot exhaust the CPU. */
 const CHECK_SOON_INTERVAL_MS = 50;
 
 export type SysctlGuardOptions = {
   readonly logger: Logger;
   /** The original values that an earlier lbd process saved before it changed them, by sysctl name. */
-  readonly before?: ReadonlyMap<string, string>;
+  readonly originals?: ReadonlyMap<string, string>;
   /** If false, lbd only reports the values and never writes them. */
   readonly enforce: boolean;
   /** Called when `originals()` has a new value that must be saved. */
-  readonly onBefore?: () => void;
+  readonly onOriginalsChanged?: () => void;
   /** Replaces /proc/sys, for tests. */
   readonly root?: string;
 };
 
 export class SysctlGuard {
   readonly #logger: Logger;
-  readonly #onBefore: () => void;
+  readonly #onOriginalsChanged: () => void;
   readonly #root: string | undefined;
-  readonly #before: Map<string, string>;
-  #enforce: boolean;
+  readonly #originals: Map<string, string>;
+  #isEnforcing: boolean;
   /** The sysctls that were correct at the last check. A wrong value in one of them is a drift. */
-  #settled: ReadonlySet<string> = new Set();
+  #correctKeys: ReadonlySet<string> = new Set();
   readonly #drifts = new Map<string, number>();
   readonly #writeErrors = new Map<string, string>();
   #interfaces: readonly string[] = [];
   #findings: readonly SysctlFinding[] = [];
   /** The values that `check()` last read, by path; undefined if unreadable. The map itself is undefined while a value needs correcting. */
-  #held: ReadonlyMap<string, number | undefined> | undefined;
+  #lastValues: ReadonlyMap<string, number | undefined> | undefined;
   #stopPolling: () => void = () => {};
   readonly #watch: SysctlWatch;
   /** The timer for a check that `checkSoon()` has deferred. */
-  #checkLater: NodeJS.Timeout | undefined;
+  #checkTimer: NodeJS.Timeout | undefined;
   #checkedAtMs = Number.NEGATIVE_INFINITY;
   /** The number of polls since the last `check()`. */
-  #calmPolls = 0;
+  #pollsSinceCheck = 0;
 
   constructor(options: SysctlGuardOptions) {
     this.#logger = options.logger;
-    this.#onBefore = options.onBefore ?? (() => {});
+    this.#onOriginalsChanged = options.onOriginalsChanged ?? (() => {});
     this.#root = options.root;
-    this.#enforce = options.enforce;
-    this.#before = new Map(options.before);
+    this.#isEnforcing = options.enforce;
+    this.#originals = new Map(options.originals);
     this.#watch = new SysctlWatch({ logger: options.logger, onWrite: () => this.checkSoon() });
   }
 
@@ -81,58 +81,58 @@ export class SysctlGuard {
 
   /** A rate limited `check()`, for frequent events such as a sysctl write or a link change. */
   checkSoon(): void {
-    if (this.#checkLater !== undefined) return;
-    const pauseMs = this.#checkedAtMs + CHECK_SOON_INTERVAL_MS - performance.now();
-    if (pauseMs <= 0) return this.check();
-    this.#checkLater = setTimeout(() => this.check(), pauseMs).unref();
+    if (this.#checkTimer !== undefined) return;
+    const delayMs = this.#checkedAtMs + CHECK_SOON_INTERVAL_MS - performance.now();
+    if (delayMs <= 0) return this.check();
+    this.#checkTimer = setTimeout(() => this.check(), delayMs).unref();
   }
 
   setEnforce(enforce: boolean): void {
-    if (enforce === this.#enforce) return;
-    this.#enforce = enforce;
+    if (enforce === this.#isEnforcing) return;
+    this.#isEnforcing = enforce;
     this.check();
   }
 
   /** Reads all watched sysctls, and corrects the wrong ones. */
   check(): void {
-    clearTimeout(this.#checkLater);
-    this.#checkLater = undefined;
+    clearTimeout(this.#checkTimer);
+    this.#checkTimer = undefined;
     this.#checkedAtMs = performance.now();
-    this.#calmPolls = 0;
+    this.#pollsSinceCheck = 0;
     // Watch before reading, so that no write is missed.
-    this.#watch.follow(this.#places().map((place) => this.#pathOf(place)));
+    this.#watch.setPaths(this.#sysctls().map((sysctl) => this.#pathOf(sysctl)));
     const plan = this.#plan();
-    const writes = this.#enforce ? plan.writes : [];
-    for (const write of writes) this.#put(write);
+    const writes = this.#isEnforcing ? plan.writes : [];
+    for (const write of writes) this.#write(write);
     this.#findings = writes.length === 0 ? plan.findings : this.#plan().findings;
-    this.#settle(new Set(writes.map(sysctlName)), this.#enforce ? [] : plan.writes);
+    this.#updateCorrectKeys(new Set(writes.map(sysctlName)), this.#isEnforcing ? [] : plan.writes);
   }
 
-  #settle(written: ReadonlySet<string>, leftWrong: readonly SysctlWrite[]): void {
+  #updateCorrectKeys(written: ReadonlySet<string>, leftWrong: readonly SysctlWrite[]): void {
     for (const key of this.#writeErrors.keys()) if (!written.has(key)) this.#writeErrors.delete(key);
     // A NIC that is removed and recreated has the kernel's defaults again, which is not a drift.
     const unreadable = this.#findings.filter((finding) => finding.effective === undefined);
-    const unsettled = new Set([...unreadable, ...leftWrong].map(sysctlName));
-    for (const key of this.#writeErrors.keys()) unsettled.add(key);
-    const keys = this.#places().map(sysctlName);
-    this.#settled = new Set(keys.filter((key) => !unsettled.has(key)));
+    const incorrectKeys = new Set([...unreadable, ...leftWrong].map(sysctlName));
+    for (const key of this.#writeErrors.keys()) incorrectKeys.add(key);
+    const keys = this.#sysctls().map(sysctlName);
+    this.#correctKeys = new Set(keys.filter((key) => !incorrectKeys.has(key)));
   }
 
   /** Each sysctl's value before lbd first changed it, by name, to be saved across restarts. */
-  before(): ReadonlyMap<string, string> {
-    return this.#before;
+  originals(): ReadonlyMap<string, string> {
+    return this.#originals;
   }
 
   states(): readonly SysctlState[] {
     const rows = this.#findings.map((finding) => this.#state(finding));
     // A `conf.all` sysctl gets its own row only if lbd has had to write it.
-    for (const place of this.#places().filter((each) => each.interface === ALL_INTERFACES)) {
-      const key = sysctlName(place);
-      if (!this.#before.has(key) && !this.#writeErrors.has(key)) continue;
-      const reading = this.#read(place);
+    for (const sysctl of this.#sysctls().filter((each) => each.interface === ALL_INTERFACES)) {
+      const key = sysctlName(sysctl);
+      if (!this.#originals.has(key) && !this.#writeErrors.has(key)) continue;
+      const reading = this.#read(sysctl);
       const effective = reading.kind === 'value' ? reading.value : undefined;
       const error = reading.kind === 'error' ? reading.text : undefined;
-      rows.push(this.#state({ ...place, expected: 'at most 2', effective, error }));
+      rows.push(this.#state({ ...sysctl, expected: 'at most 2', effective, error }));
     }
     return rows;
   }
@@ -140,41 +140,41 @@ export class SysctlGuard {
   /** Keeps the current values, because on a host with kube-ipvs0 the original ones would make several hosts answer for a VIP. */
   close(): void {
     this.#stopPolling();
-    clearTimeout(this.#checkLater);
+    clearTimeout(this.#checkTimer);
     this.#watch.close();
   }
 
   #plan(): ReturnType<typeof planSysctls> {
-    const held = new Map<string, number | undefined>();
-    const plan = planSysctls(this.#interfaces, (place) => {
-      const reading = this.#read(place);
-      held.set(this.#pathOf(place), reading.kind === 'value' ? reading.value : undefined);
+    const values = new Map<string, number | undefined>();
+    const plan = planSysctls(this.#interfaces, (sysctl) => {
+      const reading = this.#read(sysctl);
+      values.set(this.#pathOf(sysctl), reading.kind === 'value' ? reading.value : undefined);
       return reading;
     });
-    this.#held = plan.writes.length === 0 ? held : undefined;
+    this.#lastValues = plan.writes.length === 0 ? values : undefined;
     return plan;
   }
 
   /** Compares the values with the last ones read, which is cheaper than a full `check()`. */
   #poll(): void {
-    this.#calmPolls += 1;
-    if (this.#calmPolls >= CALM_POLLS || !this.#isAsBefore()) this.check();
+    this.#pollsSinceCheck += 1;
+    if (this.#pollsSinceCheck >= POLLS_PER_FULL_CHECK || !this.#isUnchanged()) this.check();
   }
 
-  #isAsBefore(): boolean {
-    if (this.#held === undefined) return false;
-    for (const [path, value] of this.#held)
+  #isUnchanged(): boolean {
+    if (this.#lastValues === undefined) return false;
+    for (const [path, value] of this.#lastValues)
       if (value === undefined || this.#watch.read(path) !== value) return false;
     return true;
   }
 
-  #pathOf(place: SysctlPlace): string {
-    return sysctlPath({ family: 'ipv4', ...place }, this.#root);
+  #pathOf(sysctl: SysctlId): string {
+    return sysctlPath({ family: 'ipv4', ...sysctl }, this.#root);
   }
 
-  #places(): readonly SysctlPlace[] {
+  #sysctls(): readonly SysctlId[] {
     if (this.#interfaces.length === 0) return [];
-    return [...this.#interfaces, ALL_INTERFACES].flatMap((name): SysctlPlace[] => [
+    return [...this.#interfaces, ALL_INTERFACES].flatMap((name): SysctlId[] => [
       { interface: name, key: 'arp_ignore' },
       { interface: name, key: 'arp_announce' },
     ]);
@@ -187,31 +187,31 @@ export class SysctlGuard {
       key,
       expected: finding.expected,
       current: finding.effective === undefined ? undefined : String(finding.effective),
-      before: this.#before.get(key),
+      before: this.#originals.get(key),
       drifts: this.#drifts.get(key) ?? 0,
-      error: this.#writeErrors.get(key) ?? finding.error ?? this.#leftAlone(finding),
+      error: this.#writeErrors.get(key) ?? finding.error ?? this.#notEnforcedError(finding),
     };
   }
 
-  #leftAlone(finding: SysctlFinding): string | undefined {
-    if (this.#enforce || finding.interface === ALL_INTERFACES || isAsExpected(finding)) return undefined;
+  #notEnforcedError(finding: SysctlFinding): string | undefined {
+    if (this.#isEnforcing || finding.interface === ALL_INTERFACES || isAsExpected(finding)) return undefined;
     const { effective, expected } = finding;
     const key = sysctlName(finding);
     return `${key} is effectively ${effective}, expected ${expected}: lbd does not change it because [arp] enforce_sysctls = false`;
   }
 
-  #read(place: SysctlPlace): SysctlReading {
+  #read(sysctl: SysctlId): SysctlReading {
     try {
-      return { kind: 'value', value: readSysctlNumber({ family: 'ipv4', ...place }, this.#root) };
+      return { kind: 'value', value: readSysctlNumber({ family: 'ipv4', ...sysctl }, this.#root) };
     } catch (thrown) {
       return { kind: 'error', text: errorText(thrown) };
     }
   }
 
-  #put(write: SysctlWrite): void {
+  #write(write: SysctlWrite): void {
     const key = sysctlName(write);
-    const found = this.#read(write);
-    const was = found.kind === 'value' ? String(found.value) : undefined;
+    const reading = this.#read(write);
+    const was = reading.kind === 'value' ? String(reading.value) : undefined;
     try {
       writeSysctl({ family: 'ipv4', interface: write.interface, key: write.key }, write.value, this.#root);
     } catch (thrown) {
@@ -222,13 +222,13 @@ export class SysctlGuard {
       return;
     }
     this.#writeErrors.delete(key);
-    if (this.#settled.has(key)) {
+    if (this.#correctKeys.has(key)) {
       const drifts = (this.#drifts.get(key) ?? 0) + 1;
       this.#drifts.set(key, drifts);
       this.#logger.warn({ key, was, now: write.value, drifts }, 'sysctl.drift');
     } else this.#logger.info({ key, was, now: write.value }, 'sysctl.written');
-    if (was === undefined || this.#before.has(key)) return;
-    this.#before.set(key, was);
-    this.#onBefore();
+    if (was === undefined || this.#originals.has(key)) return;
+    this.#originals.set(key, was);
+    this.#onOriginalsChanged();
   }
 }

@@ -11,7 +11,7 @@ import type { Logger } from '../../lib/log/logger.ts';
 export class SysctlWatch {
   readonly #onWrite: () => void;
   readonly #logger: Logger;
-  readonly #watched = new Map<string, Watched>();
+  readonly #watched = new Map<string, WatchedFile>();
   #failure: string | undefined;
 
   constructor(options: { readonly onWrite: () => void; readonly logger: Logger }) {
@@ -20,11 +20,11 @@ export class SysctlWatch {
   }
 
   /** Watches exactly these files, by their current inodes. Missing files are skipped. */
-  follow(paths: readonly string[]): void {
+  setPaths(paths: readonly string[]): void {
     const wanted = new Set(paths);
     for (const path of this.#watched.keys()) if (!wanted.has(path)) this.#forget(path);
     let failure: string | undefined;
-    for (const path of wanted) failure = this.#followOne(path) ?? failure;
+    for (const path of wanted) failure = this.#watchFile(path) ?? failure;
     if (failure !== undefined && failure !== this.#failure)
       this.#logger.warn({ error: failure }, 'sysctl.not-watched');
     this.#failure = failure;
@@ -32,12 +32,12 @@ export class SysctlWatch {
 
   /** Reads the number in a file; undefined on failure, such as after the NIC was removed. A watched file is kept open for the next read. */
   read(path: string): number | undefined {
-    const known = this.#watched.get(path);
+    const file = this.#watched.get(path);
     try {
-      if (known === undefined) return Number.parseInt(readFileSync(path, 'latin1'), 10);
-      known.fd ??= openSync(path, 'r');
-      const length = readSync(known.fd, BUFFER, 0, BUFFER.length, 0);
-      return Number.parseInt(BUFFER.toString('latin1', 0, length), 10);
+      if (file === undefined) return Number.parseInt(readFileSync(path, 'latin1'), 10);
+      file.fd ??= openSync(path, 'r');
+      const length = readSync(file.fd, READ_BUFFER, 0, READ_BUFFER.length, 0);
+      return Number.parseInt(READ_BUFFER.toString('latin1', 0, length), 10);
     } catch {
       // The caller will read the file by path, and report the error. A recreated NIC has new files, so drop the watch.
       this.#forget(path);
@@ -46,15 +46,15 @@ export class SysctlWatch {
   }
 
   close(): void {
-    this.follow([]);
+    this.setPaths([]);
   }
 
   /** Watches one file. Returns the error if the file exists but cannot be watched. */
-  #followOne(path: string): string | undefined {
+  #watchFile(path: string): string | undefined {
     try {
       const inode = statSync(path, { throwIfNoEntry: false })?.ino;
-      const known = this.#watched.get(path);
-      if (known?.inode === inode) return undefined;
+      const file = this.#watched.get(path);
+      if (file?.inode === inode) return undefined;
       this.#forget(path);
       if (inode === undefined) return undefined;
       const watcher = watch(path, { persistent: false }, () => this.#onWrite());
@@ -67,13 +67,13 @@ export class SysctlWatch {
   }
 
   #forget(path: string): void {
-    const known = this.#watched.get(path);
-    known?.watcher.close();
-    if (known?.fd !== undefined) closeSync(known.fd);
+    const file = this.#watched.get(path);
+    file?.watcher.close();
+    if (file?.fd !== undefined) closeSync(file.fd);
     this.#watched.delete(path);
   }
 }
 
-type Watched = { readonly inode: number; readonly watcher: FSWatcher; fd?: number };
+type WatchedFile = { readonly inode: number; readonly watcher: FSWatcher; fd?: number };
 
-const BUFFER = Buffer.alloc(16);
+const READ_BUFFER = Buffer.alloc(16);

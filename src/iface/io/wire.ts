@@ -16,11 +16,11 @@ import { ARPOP_REQUEST, type ArpMessage, decodeArp } from '../wire/arp-codec.ts'
 import { ROUTINE_MARK } from '../wire/frames.ts';
 import { decodeNd, type NdMessage } from '../wire/nd-codec.ts';
 import {
+  DROP_OTHER_HOST,
   type FrameProtocol,
   FrameSockets,
   type FrameSocketsOptions,
   icmpv6Filter,
-  NOT_OTHERS,
 } from './frame-sockets.ts';
 
 /** Packet sockets for ARP and NDP on the NICs that carry layer 2 VIPs. */
@@ -47,17 +47,17 @@ const ARP: FrameProtocol<ArpMessage> = {
 const ARP_LOOKUPS: FrameProtocol<ArpMessage> = {
   ...ARP,
   filter: arpFilter({ lookups: KEEP_ALL, others: DROP }),
-  canWait: true,
+  isLowPriority: true,
 };
 
 /**
  * A BPF filter that separates lookups from other ARP frames. A lookup is a request that is neither a probe nor an announcement. Other
  * hosts' routine probes are dropped. Replies and announcements never are, because their padding may copy a probe's mark.
  */
-function arpFilter(keep: { readonly lookups: number; readonly others: number }): Uint8Array {
+function arpFilter(actions: { readonly lookups: number; readonly others: number }): Uint8Array {
   const [operation, senderIp, targetIp, length] = [20, 28, 38, 42];
   return assemble([
-    ...NOT_OTHERS,
+    ...DROP_OTHER_HOST,
     [LOAD_LENGTH, 0, 0, 0],
     [JUMP_AT_LEAST, 0, 14, length],
     [LOAD_HALF, 0, 0, operation],
@@ -75,8 +75,8 @@ function arpFilter(keep: { readonly lookups: number; readonly others: number }):
 
     [LOAD_WORD, 0, 0, senderIp],
     [JUMP_EQUAL, 1, 0, 0],
-    [RETURN, 0, 0, keep.lookups],
-    [RETURN, 0, 0, keep.others],
+    [RETURN, 0, 0, actions.lookups],
+    [RETURN, 0, 0, actions.others],
   ]);
 }
 

@@ -1,20 +1,20 @@
 import type { LocalState } from '../../election/types.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
-import { samePlace } from '../programming/kernel-addresses.ts';
-import type { Entry, Target } from './layer2-types.ts';
+import { isSameTarget } from '../programming/kernel-addresses.ts';
+import type { Target, VipState } from './layer2-types.ts';
 
 /** Stores the state of each layer 2 VIP that this host should hold, and tracks changes for `takeChanges()`. */
 export class AddressStates {
-  readonly #entries = new Map<Ip, Entry>();
+  readonly #entries = new Map<Ip, VipState>();
   #heldCount = 0;
   #heldV6Count = 0;
-  readonly #touched = new Set<Ip>();
+  readonly #dirty = new Set<Ip>();
   /** VIPs that are held but not yet announced. They are reported as `taking`, because `held` makes the previous owner release them. */
   readonly #unannounced = new Set<Ip>();
   /** The last reported state of each VIP, except those that are `absent`. */
-  readonly #reported = new Map<Ip, LocalState>();
+  readonly #reportedStates = new Map<Ip, LocalState>();
 
-  get all(): ReadonlyMap<Ip, Entry> {
+  get all(): ReadonlyMap<Ip, VipState> {
     return this.#entries;
   }
 
@@ -26,62 +26,62 @@ export class AddressStates {
     return this.#heldV6Count;
   }
 
-  get(ip: Ip): Entry | undefined {
+  get(ip: Ip): VipState | undefined {
     return this.#entries.get(ip);
   }
 
   /** The state of `ip`, if it has or is getting this NIC and prefix length. */
-  at(ip: Ip, place: Target): Entry | undefined {
+  getAt(ip: Ip, target: Target): VipState | undefined {
     const entry = this.#entries.get(ip);
-    return entry !== undefined && 'target' in entry && samePlace(entry.target, place) ? entry : undefined;
+    return entry !== undefined && 'target' in entry && isSameTarget(entry.target, target) ? entry : undefined;
   }
 
-  set(ip: Ip, entry: Entry): void {
+  set(ip: Ip, entry: VipState): void {
     if (this.#entries.get(ip)?.status === 'held') this.#countHeld(ip, -1);
     if (entry.status === 'held') this.#countHeld(ip, 1);
     else this.#unannounced.delete(ip);
     this.#entries.set(ip, entry);
-    this.#touched.add(ip);
+    this.#dirty.add(ip);
   }
 
   delete(ip: Ip): void {
     if (this.#entries.get(ip)?.status === 'held') this.#countHeld(ip, -1);
     this.#unannounced.delete(ip);
-    if (this.#entries.delete(ip)) this.#touched.add(ip);
+    if (this.#entries.delete(ip)) this.#dirty.add(ip);
   }
 
-  #countHeld(ip: Ip, by: 1 | -1): void {
-    this.#heldCount += by;
-    if (familyOf(ip) === 'v6') this.#heldV6Count += by;
+  #countHeld(ip: Ip, delta: 1 | -1): void {
+    this.#heldCount += delta;
+    if (familyOf(ip) === 'v6') this.#heldV6Count += delta;
   }
 
   /** Keeps reporting a newly held VIP as `taking` until it is announced, so that clients learn the new MAC first. */
-  keepBack(ip: Ip): void {
+  deferUntilAnnounced(ip: Ip): void {
     this.#unannounced.add(ip);
   }
 
-  announced(ip: Ip): void {
-    if (this.#unannounced.delete(ip)) this.#touched.add(ip);
+  onAnnounced(ip: Ip): void {
+    if (this.#unannounced.delete(ip)) this.#dirty.add(ip);
   }
 
   /** Returns the VIPs whose state changed since the last call. */
   takeChanges(): readonly (readonly [Ip, LocalState])[] {
-    if (this.#touched.size === 0) return [];
+    if (this.#dirty.size === 0) return [];
     const changes: (readonly [Ip, LocalState])[] = [];
-    for (const ip of this.#touched) {
-      const state = this.#unannounced.has(ip) ? 'taking' : localState(this.#entries.get(ip));
-      if (state === (this.#reported.get(ip) ?? 'absent')) continue;
-      if (state === 'absent') this.#reported.delete(ip);
-      else this.#reported.set(ip, state);
+    for (const ip of this.#dirty) {
+      const state = this.#unannounced.has(ip) ? 'taking' : electionStateOf(this.#entries.get(ip));
+      if (state === (this.#reportedStates.get(ip) ?? 'absent')) continue;
+      if (state === 'absent') this.#reportedStates.delete(ip);
+      else this.#reportedStates.set(ip, state);
       changes.push([ip, state]);
     }
-    this.#touched.clear();
+    this.#dirty.clear();
     return changes;
   }
 }
 
 /** Maps a VIP's state to the election's states. An address that the host uses for something else is `failed`. */
-export function localState(entry: Entry | undefined): LocalState {
+export function electionStateOf(entry: VipState | undefined): LocalState {
   if (entry === undefined) return 'absent';
   switch (entry.status) {
     case 'waiting':

@@ -3,7 +3,7 @@ import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
 import { TokenBucket } from '../../lib/token-bucket.ts';
 import type { IfIndex } from '../types.ts';
-import { type FrameNeed, FramePace } from '../wire/frame-rate-limit.ts';
+import { type FrameClass, FrameRateLimiter } from '../wire/frame-rate-limit.ts';
 
 /**
  * Schedules VIP announcements: gratuitous ARP in two forms, a request and a reply (RFC 5227 3), or an unsolicited neighbour
@@ -23,7 +23,7 @@ export const ANNOUNCE_AT_MS: Readonly<Record<Family, readonly number[]>> = {
 const FRAMES_PER_S = { first: 5_000, correction: 2_000, repeat: 1_000 } as const;
 const BURST_FRAMES = 256;
 /** If `announce_interval` needs more frames per second than this, reminders bypass the port's rate limit and use the rate for repeats. */
-const SPARE_FRAMES_PER_S = 4;
+const MAX_REMINDERS_PER_S = 4;
 
 /**
  * The priority queue of an announcement.
@@ -38,7 +38,7 @@ const SPARE_FRAMES_PER_S = 4;
 type Lane = 'first' | 'correction' | 'newVip' | 'second' | 'repeat' | 'reminder';
 
 /** Each lane's class for the port's rate limit. Undefined means urgent: the frame never waits. */
-const NEEDS: Readonly<Record<Lane, FrameNeed | undefined>> = {
+const FRAME_CLASSES: Readonly<Record<Lane, FrameClass | undefined>> = {
   first: undefined,
   correction: undefined,
   newVip: 'newVip',
@@ -50,7 +50,7 @@ const NEEDS: Readonly<Record<Lane, FrameNeed | undefined>> = {
 type Schedule = {
   readonly ifIndex: IfIndex;
   /** The next announcement's index in `ANNOUNCE_AT_MS`; undefined for a periodic one (`announce_interval`). */
-  readonly next: number | undefined;
+  readonly nextIndex: number | undefined;
   readonly at: Instant;
   readonly lane: Lane;
   /** The token bucket that applies when the frame bypasses the port's rate limit. */
@@ -94,98 +94,98 @@ export class Announcing {
     correction: new TokenBucket(FRAMES_PER_S.correction, BURST_FRAMES),
     repeat: new TokenBucket(FRAMES_PER_S.repeat, BURST_FRAMES),
   };
-  readonly #pace: FramePace;
+  readonly #rateLimiter: FrameRateLimiter;
   #advancedAt = instant(0);
   /** How often each VIP has been announced since it was acquired. */
-  readonly #sent = new Map<Ip, number>();
+  readonly #sentCounts = new Map<Ip, number>();
   /** How many of each VIP's announcement frames the NIC failed to send. */
-  readonly #unsent = new Map<Ip, number>();
+  readonly #unsentCounts = new Map<Ip, number>();
   /** `announce_interval`; 0 disables periodic announcements. */
   #intervalMs = 0;
 
-  constructor(pace = new FramePace()) {
-    this.#pace = pace;
+  constructor(rateLimiter = new FrameRateLimiter()) {
+    this.#rateLimiter = rateLimiter;
   }
 
   /** Starts an urgent series of announcements for `ip`. */
   start(ip: Ip, ifIndex: IfIndex, now: Instant): void {
-    this.#schedule(ip, { ifIndex, next: 0, at: now, lane: 'first', rate: 'first', isSecondForm: false });
+    this.#schedule(ip, { ifIndex, nextIndex: 0, at: now, lane: 'first', rate: 'first', isSecondForm: false });
   }
 
   /** Starts a series of announcements for a VIP with no recent owner. It is not urgent, because no client has a stale MAC. */
-  startFresh(ip: Ip, ifIndex: IfIndex, at: Instant): void {
-    this.#schedule(ip, { ifIndex, next: 0, at, lane: 'newVip', rate: 'first', isSecondForm: false });
+  startForNewVip(ip: Ip, ifIndex: IfIndex, at: Instant): void {
+    this.#schedule(ip, { ifIndex, nextIndex: 0, at, lane: 'newVip', rate: 'first', isSecondForm: false });
   }
 
   /** Announces `ip` once, at `at`, unless a series is in progress. */
-  once(ip: Ip, ifIndex: IfIndex, at: Instant): void {
-    this.#once(ip, ifIndex, at, 'correction');
+  announceOnce(ip: Ip, ifIndex: IfIndex, at: Instant): void {
+    this.#scheduleOnce(ip, ifIndex, at, 'correction');
   }
 
   /** Announces `ip` once at low priority, for clients that missed an earlier frame. */
   remind(ip: Ip, ifIndex: IfIndex, now: Instant): void {
-    this.#once(ip, ifIndex, now, 'reminder');
+    this.#scheduleOnce(ip, ifIndex, now, 'reminder');
   }
 
-  #once(ip: Ip, ifIndex: IfIndex, at: Instant, lane: 'correction' | 'reminder'): void {
-    if (this.#isSeries(ip)) return;
-    const next = ANNOUNCE_AT_MS[familyOf(ip)].length - 1;
+  #scheduleOnce(ip: Ip, ifIndex: IfIndex, at: Instant, lane: 'correction' | 'reminder'): void {
+    if (this.#isInSeries(ip)) return;
+    const nextIndex = ANNOUNCE_AT_MS[familyOf(ip)].length - 1;
     const rate = lane === 'reminder' ? 'repeat' : lane;
-    this.#schedule(ip, { ifIndex, next, at, lane, rate, isSecondForm: false });
+    this.#schedule(ip, { ifIndex, nextIndex, at, lane, rate, isSecondForm: false });
   }
 
   /** Restarts the series of announcements for `ip`, because clients have seen another MAC. */
-  again(ip: Ip, ifIndex: IfIndex, now: Instant): void {
+  restart(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     if (this.#schedules.get(ip)?.lane === 'first') return;
     const lane = 'correction';
-    this.#schedule(ip, { ifIndex, next: 0, at: now, lane, rate: lane, isSecondForm: false });
+    this.#schedule(ip, { ifIndex, nextIndex: 0, at: now, lane, rate: lane, isSecondForm: false });
   }
 
   /** Cancels the remaining announcements of a series, unless the first one is still unsent. */
-  quiet(ip: Ip): void {
+  cancelSeries(ip: Ip): void {
     const schedule = this.#schedules.get(ip);
-    if (schedule === undefined || !this.#isSeries(ip)) return;
+    if (schedule === undefined || !this.#isInSeries(ip)) return;
     if (schedule.lane === 'first' || schedule.lane === 'newVip') return;
     this.#unschedule(ip);
-    this.#later(ip, schedule, schedule.at);
+    this.#schedulePeriodic(ip, schedule, schedule.at);
   }
 
   stop(ip: Ip): void {
     this.#unschedule(ip);
-    this.#sent.delete(ip);
-    this.#unsent.delete(ip);
+    this.#sentCounts.delete(ip);
+    this.#unsentCounts.delete(ip);
   }
 
   /** Sets the interval for periodic announcements of the `held` VIPs; 0 disables them. */
-  every(intervalMs: number, held: Iterable<readonly [Ip, IfIndex]>, now: Instant): void {
+  setPeriod(intervalMs: number, held: Iterable<readonly [Ip, IfIndex]>, now: Instant): void {
     if (intervalMs === this.#intervalMs) return;
     this.#intervalMs = intervalMs;
     for (const [ip, ifIndex] of held) {
-      if (this.#isSeries(ip)) continue;
+      if (this.#isInSeries(ip)) continue;
       this.#unschedule(ip);
-      this.#later(ip, { ifIndex }, now);
+      this.#schedulePeriodic(ip, { ifIndex }, now);
     }
   }
 
   /** How often `ip` has been announced since it was acquired, counting only frames that were sent. */
   count(ip: Ip): number {
-    return this.#sent.get(ip) ?? 0;
+    return this.#sentCounts.get(ip) ?? 0;
   }
 
   unsentCount(ip: Ip): number {
-    return this.#unsent.get(ip) ?? 0;
+    return this.#unsentCounts.get(ip) ?? 0;
   }
 
   /** Corrects the count when the caller did not send an announcement that `advance()` returned. */
-  notMade({ ip, form }: Pick<Announcement, 'ip' | 'form'>): void {
-    if (form !== 'second') this.#sent.set(ip, Math.max(0, this.count(ip) - 1));
+  onSkipped({ ip, form }: Pick<Announcement, 'ip' | 'form'>): void {
+    if (form !== 'second') this.#sentCounts.set(ip, Math.max(0, this.count(ip) - 1));
   }
 
   /** Handles a frame that the NIC failed to send: announces `ip` once more, unless a series is in progress. */
-  unsent(ip: Ip, ifIndex: IfIndex, form: 'first' | 'second', now: Instant): void {
-    this.notMade({ ip, form });
-    this.#unsent.set(ip, this.unsentCount(ip) + 1);
-    this.once(ip, ifIndex, after(now, UNSENT_RETRY_MS));
+  onUnsent(ip: Ip, ifIndex: IfIndex, form: 'first' | 'second', now: Instant): void {
+    this.onSkipped({ ip, form });
+    this.#unsentCounts.set(ip, this.unsentCount(ip) + 1);
+    this.announceOnce(ip, ifIndex, after(now, UNSENT_RETRY_MS));
   }
 
   /** Returns the announcements that are due and within the rate limits, most urgent first. */
@@ -198,26 +198,26 @@ export class Announcing {
       for (const [ip, schedule] of this.#takeAll(now)) {
         const { ifIndex, isSecondForm } = schedule;
         const hasSecond = familyOf(ip) === 'v4' && !isSecondForm;
-        if (!isSecondForm) this.#sent.set(ip, this.count(ip) + 1);
-        const isWhole = !hasSecond && (!isSecondForm || announcements.has(ip));
-        const form = isWhole ? 'both' : isSecondForm ? 'second' : 'first';
+        if (!isSecondForm) this.#sentCounts.set(ip, this.count(ip) + 1);
+        const isComplete = !hasSecond && (!isSecondForm || announcements.has(ip));
+        const form = isComplete ? 'both' : isSecondForm ? 'second' : 'first';
         announcements.set(ip, { ifIndex, ip, form });
         if (hasSecond) this.#schedule(ip, { ...schedule, lane: laneOfSecond(schedule), isSecondForm: true });
         else finished.push([ip, schedule]);
       }
     }
     // Schedule follow-ups last, so that a late call sends one announcement per VIP instead of all the missed ones.
-    for (const [ip, schedule] of finished) this.#follow(ip, schedule, now);
+    for (const [ip, schedule] of finished) this.#scheduleNext(ip, schedule, now);
     return [...announcements.values()];
   }
 
   deadline(): Instant {
-    let first: Instant = NEVER;
+    let earliestAt: Instant = NEVER;
     for (const lane of LANES) {
       const due = this.#lanes[lane].first();
-      if (due < first) first = earliest(first, latest(due, this.#readyAt(lane)));
+      if (due < earliestAt) earliestAt = earliest(earliestAt, latest(due, this.#readyAt(lane)));
     }
-    return first;
+    return earliestAt;
   }
 
   /** When the rate limits allow the lane's next announcement. */
@@ -225,49 +225,49 @@ export class Announcing {
     const ip = this.#lanes[lane].peekDue(NEVER);
     const schedule = ip === undefined ? undefined : this.#schedules.get(ip);
     if (ip === undefined || schedule === undefined) return NEVER;
-    const need = this.#needOf(ip, schedule, this.#advancedAt);
-    if (need === undefined) return this.#budgets[schedule.rate].readyAt(1);
-    return this.#pace.readyAt(need, schedule.ifIndex, ip);
+    const frameClass = this.#frameClassOf(ip, schedule, this.#advancedAt);
+    if (frameClass === undefined) return this.#budgets[schedule.rate].readyAt(1);
+    return this.#rateLimiter.readyAt(frameClass, schedule.ifIndex, ip);
   }
 
   /** Takes one frame from the port's rate limit, or from the token bucket if the frame bypasses that limit. Returns whether to send. */
-  #mayLeave(ip: Ip, schedule: Schedule, now: Instant): boolean {
-    const need = this.#needOf(ip, schedule, now);
-    if (need !== undefined) return this.#pace.take(need, schedule.ifIndex, ip, now);
+  #admitFrame(ip: Ip, schedule: Schedule, now: Instant): boolean {
+    const frameClass = this.#frameClassOf(ip, schedule, now);
+    if (frameClass !== undefined) return this.#rateLimiter.take(frameClass, schedule.ifIndex, ip, now);
     if (this.#budgets[schedule.rate].take(1, now) === 0) return false;
-    this.#pace.sent(schedule.ifIndex, ip, now);
+    this.#rateLimiter.recordUrgent(schedule.ifIndex, ip, now);
     return true;
   }
 
   /** The frame's class for the port's rate limit, or undefined if it bypasses the limit. */
-  #needOf(ip: Ip, { lane, ifIndex }: Schedule, now: Instant): FrameNeed | undefined {
+  #frameClassOf(ip: Ip, { lane, ifIndex }: Schedule, now: Instant): FrameClass | undefined {
     if (lane === 'reminder' && this.#intervalMs > 0) {
       const neededPerS = (FORMS.length * this.#lanes.reminder.size * 1_000) / this.#intervalMs;
-      if (neededPerS > SPARE_FRAMES_PER_S) return undefined;
+      if (neededPerS > MAX_REMINDERS_PER_S) return undefined;
     }
-    return this.#pace.isOpen(ifIndex, ip, now) ? undefined : NEEDS[lane];
+    return this.#rateLimiter.isSuspended(ifIndex, ip, now) ? undefined : FRAME_CLASSES[lane];
   }
 
-  #isSeries(ip: Ip): boolean {
+  #isInSeries(ip: Ip): boolean {
     const schedule = this.#schedules.get(ip);
-    return schedule?.next !== undefined;
+    return schedule?.nextIndex !== undefined;
   }
 
   /** Schedules the next announcement of the series, or the next periodic one. */
-  #follow(ip: Ip, schedule: Schedule, now: Instant): void {
+  #scheduleNext(ip: Ip, schedule: Schedule, now: Instant): void {
     const series = ANNOUNCE_AT_MS[familyOf(ip)];
-    const next = (schedule.next ?? series.length) + 1;
-    const [doneMs, nextMs] = series.slice(next - 1);
-    if (doneMs === undefined || nextMs === undefined) return this.#later(ip, schedule, now);
+    const nextIndex = (schedule.nextIndex ?? series.length) + 1;
+    const [doneMs, nextMs] = series.slice(nextIndex - 1);
+    if (doneMs === undefined || nextMs === undefined) return this.#schedulePeriodic(ip, schedule, now);
     const at = after(now, nextMs - doneMs);
-    this.#schedule(ip, { ...schedule, next, at, lane: 'repeat', rate: 'repeat', isSecondForm: false });
+    this.#schedule(ip, { ...schedule, nextIndex, at, lane: 'repeat', rate: 'repeat', isSecondForm: false });
   }
 
-  #later(ip: Ip, { ifIndex }: Pick<Schedule, 'ifIndex'>, now: Instant): void {
+  #schedulePeriodic(ip: Ip, { ifIndex }: Pick<Schedule, 'ifIndex'>, now: Instant): void {
     if (this.#intervalMs === 0) return;
     const at = after(now, this.#intervalMs);
     const lane = 'reminder';
-    this.#schedule(ip, { ifIndex, next: undefined, at, lane, rate: 'repeat', isSecondForm: false });
+    this.#schedule(ip, { ifIndex, nextIndex: undefined, at, lane, rate: 'repeat', isSecondForm: false });
   }
 
   #takeAll(now: Instant): readonly (readonly [Ip, Schedule])[] {
@@ -280,7 +280,7 @@ export class Announcing {
   #take(due: Alarms<Ip>, now: Instant, taken: (readonly [Ip, Schedule])[]): void {
     for (let ip = due.peekDue(now); ip !== undefined; ip = due.peekDue(now)) {
       const schedule = this.#schedules.get(ip);
-      if (schedule === undefined || !this.#mayLeave(ip, schedule, now)) break;
+      if (schedule === undefined || !this.#admitFrame(ip, schedule, now)) break;
       this.#unschedule(ip);
       taken.push([ip, schedule]);
     }

@@ -3,30 +3,36 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant } from '../../lib/time.ts';
 import type { TokenBucket } from '../../lib/token-bucket.ts';
-import { HeldRounds } from '../probing/conflict-scan.ts';
+import { ConflictScan } from '../probing/conflict-scan.ts';
 import type { ProbeFrame } from '../probing/probing.ts';
-import { isIn, ResumeChecks, type Scope } from '../probing/resume-checks.ts';
-import { retryAfterRefusal } from '../programming/kernel-backoff.ts';
+import { isInScope, ResumeChecks, type Scope } from '../probing/resume-checks.ts';
+import { retryAtAfterFailure } from '../programming/kernel-backoff.ts';
 import type { KernelRequests } from '../programming/kernel-requests.ts';
 import type { IfIndex } from '../types.ts';
-import type { FramePace } from '../wire/frame-rate-limit.ts';
-import { defendAddress, followRival, hearMember, isRivalThere, RIVAL_ASK_MS } from './address-defence.ts';
+import type { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
+import {
+  CONFLICT_RECHECK_MS,
+  defendAddress,
+  hasConflict,
+  recheckConflict,
+  recordMemberClaim,
+} from './address-defence.ts';
 import type { AddressStates } from './address-states.ts';
 import type { Announcement, Announcing } from './announcing.ts';
-import type { Announced, Held, Outcome, Report, Target } from './layer2-types.ts';
+import type { AnnouncementFrame, HeldVip, OperationResult, Report, Target } from './layer2-types.ts';
 import {
-  adoptedRenewal,
+  adoptedRenewalAt,
   lifetimeFor,
-  newlyHeld,
-  nextRenewal,
+  newHeldVip,
+  nextRenewalAt,
   renewDeadline,
   renewRetryMs,
 } from './lifetime.ts';
 import { isSecondary } from './nic-assignment.ts';
-import { countDone, countRepair, upkeepOf } from './renew-or-repair.ts';
+import { maintenanceFor, recordKernelAck, recordRepair } from './renew-or-repair.ts';
 import { Renewals } from './renewals.ts';
 
-export type HeldAddressesParts = {
+export type HeldAddressesOptions = {
   readonly entries: AddressStates;
   readonly kernel: KernelRequests;
   readonly announcing: Announcing;
@@ -34,44 +40,44 @@ export type HeldAddressesParts = {
   readonly wakeAt: Alarms<Ip>;
   /** The token bucket that all of the host's probes share. */
   readonly probeBudget: TokenBucket;
-  readonly pace: FramePace;
+  readonly rateLimiter: FrameRateLimiter;
   readonly report: (report: Report) => void;
   /** Called when a held VIP's kernel lifetime has expired, or it is too late to renew it. */
-  readonly lost: (ip: Ip, entry: Held, now: Instant) => void;
+  readonly onExpired: (ip: Ip, entry: HeldVip, now: Instant) => void;
 };
 
 /** Renews, repairs, announces and defends the layer 2 VIPs that this host holds. */
 export class HeldAddresses {
-  readonly #parts: HeldAddressesParts;
+  readonly #options: HeldAddressesOptions;
   readonly renewals = new Renewals();
-  readonly #checks: ResumeChecks;
+  readonly #resumeChecks: ResumeChecks;
   /** The total number of IPv6 addresses on the host. Each one makes an IPv6 renewal cost more CPU time. */
-  v6OfHost = 0;
+  hostV6Count = 0;
   #configuredMs: number;
   #lifetimeMs: number;
-  readonly #rounds: HeldRounds;
+  readonly #conflictScan: ConflictScan;
   /** When to probe each conflicting machine again, by VIP. */
-  readonly #rivals = new Alarms<Ip>();
+  readonly #conflictRechecks = new Alarms<Ip>();
   /** VIPs whose announcement was deferred because this host might no longer be their owner. */
-  readonly #owed = new Set<Ip>();
+  readonly #deferredAnnouncements = new Set<Ip>();
 
-  constructor(parts: HeldAddressesParts, configuredMs: number) {
-    this.#parts = parts;
-    this.#checks = new ResumeChecks(parts.probeBudget);
-    this.#rounds = new HeldRounds(parts.pace);
+  constructor(options: HeldAddressesOptions, configuredMs: number) {
+    this.#options = options;
+    this.#resumeChecks = new ResumeChecks(options.probeBudget);
+    this.#conflictScan = new ConflictScan(options.rateLimiter);
     this.#configuredMs = configuredMs;
     this.#lifetimeMs = configuredMs;
   }
 
   /** The kernel lifetime of each VIP; 0 is permanent. It grows with the number of VIPs at once, but shrinks only when all are renewed. */
   get lifetimeMs(): number {
-    this.#lifetimeMs = Math.max(this.#lifetimeMs, this.#neededMs());
+    this.#lifetimeMs = Math.max(this.#lifetimeMs, this.#requiredLifetimeMs());
     return this.#lifetimeMs;
   }
 
   /** Time until the kernel removes the last VIP, if none is renewed. 0 if there are no VIPs; undefined if one is permanent. */
   lifetimeLeftMs(now: Instant): number | undefined {
-    return this.#parts.entries.heldCount === 0 ? 0 : this.renewals.lifetimeLeftMs(now);
+    return this.#options.entries.heldCount === 0 ? 0 : this.renewals.lifetimeLeftMs(now);
   }
 
   /** When lbd sent the last renewal or addition that the kernel confirmed. */
@@ -81,118 +87,122 @@ export class HeldAddresses {
 
   configure(configuredMs: number): void {
     this.#configuredMs = configuredMs;
-    this.#lifetimeMs = this.#neededMs();
+    this.#lifetimeMs = this.#requiredLifetimeMs();
   }
 
-  #neededMs(): number {
-    const { heldCount, heldV6Count: v6 } = this.#parts.entries;
+  #requiredLifetimeMs(): number {
+    const { heldCount, heldV6Count: v6 } = this.#options.entries;
     return lifetimeFor(this.#configuredMs, {
       v4: heldCount - v6,
       v6,
-      v6OfHost: Math.max(v6, this.v6OfHost),
+      hostV6Count: Math.max(v6, this.hostV6Count),
     });
   }
 
   /** Whether lbd may renew and announce a held VIP: renewals are allowed in its subnet, and no resume check is pending. */
-  mayRenew(ip: Ip, { target: { ifIndex }, since }: Held): boolean {
-    return this.renewals.isAllowed(ifIndex, ip) && !this.#checks.covers(ifIndex, ip, since);
+  mayRenew(ip: Ip, { target: { ifIndex }, since }: HeldVip): boolean {
+    return this.renewals.isAllowed(ifIndex, ip) && !this.#resumeChecks.covers(ifIndex, ip, since);
   }
 
   /** Allows or forbids renewals in `scope`. Returns true if they have just become allowed; lbd then probes the VIPs before it renews. */
   allow(allowed: boolean, scope: Scope, now: Instant): boolean {
     if (!this.renewals.allow(allowed, scope)) return false;
-    if (!allowed) this.#checks.interrupt(scope);
-    else this.#checks.begin(scope, this.#heldIn(scope), now);
+    if (!allowed) this.#resumeChecks.interrupt(scope);
+    else this.#resumeChecks.begin(scope, this.#heldIn(scope), now);
     return allowed;
   }
 
   /** Returns the probes of resume checks and to conflicting machines that are due. Resumes renewals where a check has ended. */
-  checkWire(now: Instant): readonly ProbeFrame[] {
-    const { entries, wakeAt } = this.#parts;
-    const { frames, ended } = this.#checks.advance(now);
-    for (const scope of ended) for (const { ip } of this.#heldIn(scope)) wakeAt.set(ip, now);
-    if (ended.length > 0) {
-      this.#announceOwed(now);
-      if (entries.heldCount > 0) this.renewals.by(now);
+  takeUrgentProbes(now: Instant): readonly ProbeFrame[] {
+    const { entries, wakeAt } = this.#options;
+    const { frames, endedScopes } = this.#resumeChecks.advance(now);
+    for (const scope of endedScopes) for (const { ip } of this.#heldIn(scope)) wakeAt.set(ip, now);
+    if (endedScopes.length > 0) {
+      this.#announceDeferred(now);
+      if (entries.heldCount > 0) this.renewals.scheduleBy(now);
     }
     const urgent = [
       ...frames.filter(({ ip }) => entries.get(ip)?.status === 'held'),
-      ...this.#askRivals(now),
+      ...this.#recheckConflicts(now),
     ];
-    for (const { ip, ifIndex } of urgent) this.#parts.pace.sent(ifIndex, ip, now);
+    for (const { ip, ifIndex } of urgent) this.#options.rateLimiter.recordUrgent(ifIndex, ip, now);
     return urgent;
   }
 
   /** Returns the routine probes that detect another machine using a held VIP. */
-  askOthers(now: Instant): readonly ProbeFrame[] {
-    return this.#rounds.advance(now, (ip, ifIndex) => {
-      const entry = this.#parts.entries.get(ip);
+  scanForConflicts(now: Instant): readonly ProbeFrame[] {
+    return this.#conflictScan.advance(now, (ip, ifIndex) => {
+      const entry = this.#options.entries.get(ip);
       if (entry?.status !== 'held' || entry.target.ifIndex !== ifIndex) return undefined;
-      return entry.aside === undefined && !isRivalThere(entry) && this.mayRenew(ip, entry);
+      return entry.suspendReason === undefined && !hasConflict(entry) && this.mayRenew(ip, entry);
     });
   }
 
   /** Removes a released VIP from the conflict scan. */
   forget(ip: Ip): void {
-    this.#rounds.leave(ip);
+    this.#conflictScan.leave(ip);
   }
 
   /** The earliest time at which `scanForConflicts()` returns probes. It may be before `nextProbeAt`. */
-  get askOthersAt(): Instant {
-    return this.#rounds.readyAt;
+  get scanReadyAt(): Instant {
+    return this.#conflictScan.readyAt;
   }
 
   /** The time that the conflict scan takes to probe each held VIP once. */
-  get roundMs(): number {
-    return this.#rounds.longestMs;
+  get scanPeriodMs(): number {
+    return this.#conflictScan.longestPeriodMs;
   }
 
   /** False if `defended()` is certainly empty. Cheap enough to call on every event. */
-  get hasRivals(): boolean {
-    return this.#rivals.size > 0;
+  get hasConflicts(): boolean {
+    return this.#conflictRechecks.size > 0;
   }
 
   /** The held VIPs that a machine outside the cluster also claims. */
   defended(): IteratorObject<Ip> {
-    return this.#rivals.keys().filter((ip) => {
-      const entry = this.#parts.entries.get(ip);
-      return entry?.status === 'held' && isRivalThere(entry);
+    return this.#conflictRechecks.keys().filter((ip) => {
+      const entry = this.#options.entries.get(ip);
+      return entry?.status === 'held' && hasConflict(entry);
     });
   }
 
   /** Probes each conflicting machine by unicast, and announces the VIP again once that machine has released it. */
-  #askRivals(now: Instant): readonly ProbeFrame[] {
-    const { entries, probeBudget, announcing } = this.#parts;
+  #recheckConflicts(now: Instant): readonly ProbeFrame[] {
+    const { entries, probeBudget, announcing } = this.#options;
     const frames: ProbeFrame[] = [];
-    for (const ip of this.#rivals.takeDue(now)) {
+    for (const ip of this.#conflictRechecks.takeDue(now)) {
       const entry = entries.get(ip);
-      if (entry?.status !== 'held' || entry.rival === undefined) continue;
+      if (entry?.status !== 'held' || entry.conflict === undefined) continue;
       const { ifIndex } = entry.target;
-      const step = followRival(entry, entry.rival, now, () => probeBudget.take(1, now) === 1);
-      if (step.kind === 'gone') {
-        announcing.again(ip, ifIndex, now);
+      const action = recheckConflict(entry, entry.conflict, now, () => probeBudget.take(1, now) === 1);
+      if (action.kind === 'gone') {
+        announcing.restart(ip, ifIndex, now);
         continue;
       }
-      this.#rivals.set(ip, step.until);
-      if (step.kind === 'ask') frames.push({ ip, ifIndex, to: step.to });
+      this.#conflictRechecks.set(ip, action.until);
+      if (action.kind === 'ask') frames.push({ ip, ifIndex, to: action.to });
     }
     return frames;
   }
 
-  get checkedAt(): Instant {
-    return earliest(this.#checks.deadline(), this.#rivals.first(), this.#rounds.deadline());
+  get nextProbeAt(): Instant {
+    return earliest(
+      this.#resumeChecks.deadline(),
+      this.#conflictRechecks.first(),
+      this.#conflictScan.deadline(),
+    );
   }
 
   /** Handles probes that the NIC failed to send. */
-  unsent(ips: readonly Ip[], now: Instant): void {
-    this.#checks.unsent(ips, now);
+  onProbesUnsent(ips: readonly Ip[], now: Instant): void {
+    this.#resumeChecks.onUnsent(ips, now);
   }
 
   #heldIn(scope: Scope): readonly { readonly ip: Ip; readonly ifIndex: IfIndex }[] {
-    return [...this.#parts.entries.all].flatMap(([ip, entry]) => {
-      if (entry.status !== 'held' || entry.aside !== undefined) return [];
+    return [...this.#options.entries.all].flatMap(([ip, entry]) => {
+      if (entry.status !== 'held' || entry.suspendReason !== undefined) return [];
       const { ifIndex } = entry.target;
-      return isIn(scope, ifIndex, ip) ? [{ ip, ifIndex }] : [];
+      return isInScope(scope, ifIndex, ip) ? [{ ip, ifIndex }] : [];
     });
   }
 
@@ -206,47 +216,47 @@ export class HeldAddresses {
     validUntil: Instant,
     now: Instant,
     how: 'taken' | 'adopted',
-    freshFrom?: Instant,
+    announceFrom?: Instant,
   ): void {
-    const { entries, announcing, report } = this.#parts;
+    const { entries, announcing, report } = this.#options;
     const { ifIndex } = target;
-    entries.set(ip, newlyHeld(target, validUntil, now));
-    this.renewals.found(validUntil);
-    this.#rounds.join(ip, ifIndex, now);
-    if (how === 'taken' && freshFrom !== undefined) announcing.startFresh(ip, ifIndex, freshFrom);
+    entries.set(ip, newHeldVip(target, validUntil, now));
+    this.renewals.recordExpiry(validUntil);
+    this.#conflictScan.join(ip, ifIndex, now);
+    if (how === 'taken' && announceFrom !== undefined) announcing.startForNewVip(ip, ifIndex, announceFrom);
     else if (how === 'taken') announcing.start(ip, ifIndex, now);
     else announcing.remind(ip, ifIndex, now);
     report({ kind: 'held', ip, ifIndex, how });
     const { lifetimeMs } = this;
     const due =
-      how === 'adopted' ? adoptedRenewal(now, validUntil, lifetimeMs) : nextRenewal(now, lifetimeMs);
-    this.renewals.by(due);
+      how === 'adopted' ? adoptedRenewalAt(now, validUntil, lifetimeMs) : nextRenewalAt(now, lifetimeMs);
+    this.renewals.scheduleBy(due);
   }
 
   /** Compares a held VIP with the kernel's address, and renews, repairs or releases it as needed. */
-  keep(ip: Ip, entry: Held, now: Instant): void {
-    const { kernel, announcing, wakeAt, report, lost } = this.#parts;
+  maintain(ip: Ip, entry: HeldVip, now: Instant): void {
+    const { kernel, announcing, wakeAt, report, onExpired } = this.#options;
     const { target } = entry;
-    const present = kernel.get(ip, target);
-    const upkeep = upkeepOf(entry, present, isSecondary(ip, target), this.lifetimeMs, now);
-    if (upkeep.kind === 'nothing') return;
-    if (upkeep.kind === 'lost') return lost(ip, entry, now);
-    if (upkeep.kind === 'wait') return wakeAt.set(ip, upkeep.until);
+    const inKernel = kernel.get(ip, target);
+    const action = maintenanceFor(entry, inKernel, isSecondary(ip, target), this.lifetimeMs, now);
+    if (action.kind === 'nothing') return;
+    if (action.kind === 'lost') return onExpired(ip, entry, now);
+    if (action.kind === 'wait') return wakeAt.set(ip, action.until);
     // The VIP is reconciled again when renewals are allowed.
     if (!this.mayRenew(ip, entry)) return;
-    if (upkeep.kind === 'renew') {
-      kernel.appeared({ ip, ...target, validUntil: entry.validUntil });
+    if (action.kind === 'renew') {
+      kernel.onAdded({ ip, ...target, validUntil: entry.validUntil });
       return kernel.create('renew', ip, target, this.lifetimeMs, renewDeadline(entry));
     }
-    countRepair(entry, now);
+    recordRepair(entry, now);
     const { repairs } = entry;
-    if (upkeep.kind === 'restore') {
-      if (present?.mustBeReadded === true) {
+    if (action.kind === 'restore') {
+      if (inKernel?.mustBeReadded === true) {
         kernel.remove(ip, target);
         kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(entry));
         return report({ kind: 'repaired', ip, ifIndex: target.ifIndex, was: 'changed', repairs });
       }
-      kernel.appeared({ ip, ...target, validUntil: entry.validUntil });
+      kernel.onAdded({ ip, ...target, validUntil: entry.validUntil });
       kernel.create('renew', ip, target, this.lifetimeMs, renewDeadline(entry));
       return report({ kind: 'repaired', ip, ifIndex: target.ifIndex, was: 'changed', repairs });
     }
@@ -256,35 +266,35 @@ export class HeldAddresses {
   }
 
   /** Changes a held VIP's prefix length without an outage (`canOverlap()`): adds it at `target`, then removes the old address. */
-  move(ip: Ip, entry: Held, target: Target, now: Instant): void {
-    const { kernel, wakeAt, lost } = this.#parts;
+  changePrefix(ip: Ip, entry: HeldVip, target: Target, now: Instant): void {
+    const { kernel, wakeAt, onExpired } = this.#options;
     const added = kernel.get(ip, target);
     if (added !== undefined) {
       kernel.remove(ip, entry.target);
       entry.target = target;
-      entry.move = undefined;
+      entry.prefixChange = undefined;
       entry.validUntil = earliest(entry.validUntil, added.validUntil);
-      this.renewals.found(added.validUntil);
+      this.renewals.recordExpiry(added.validUntil);
       return;
     }
-    if (now >= renewDeadline(entry)) return lost(ip, entry, now);
+    if (now >= renewDeadline(entry)) return onExpired(ip, entry, now);
     // The VIP is reconciled again when renewals are allowed.
     if (!this.mayRenew(ip, entry)) return;
-    if (entry.move === undefined || now >= entry.move.retryAt) {
-      const attempts = (entry.move?.attempts ?? 0) + 1;
-      entry.move = { target, attempts, retryAt: retryAfterRefusal(attempts, now) };
+    if (entry.prefixChange === undefined || now >= entry.prefixChange.retryAt) {
+      const attempts = (entry.prefixChange?.attempts ?? 0) + 1;
+      entry.prefixChange = { target, attempts, retryAt: retryAtAfterFailure(attempts, now) };
       kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(entry));
     }
-    wakeAt.set(ip, entry.move.retryAt);
+    wakeAt.set(ip, entry.prefixChange.retryAt);
   }
 
   /** Adds a suspended VIP back to the kernel, because the host's own address has returned to the NIC. */
-  resume(ip: Ip, entry: Held, now: Instant): void {
-    const { kernel, announcing, lost } = this.#parts;
+  resume(ip: Ip, entry: HeldVip, now: Instant): void {
+    const { kernel, announcing, onExpired } = this.#options;
     const { target } = entry;
-    entry.aside = undefined;
+    entry.suspendReason = undefined;
     entry.missingSince = undefined;
-    if (now >= renewDeadline(entry)) return lost(ip, entry, now);
+    if (now >= renewDeadline(entry)) return onExpired(ip, entry, now);
     if (!this.mayRenew(ip, entry)) return;
     kernel.create('add', ip, target, this.lifetimeMs, renewDeadline(entry));
     announcing.start(ip, target.ifIndex, now);
@@ -292,139 +302,146 @@ export class HeldAddresses {
 
   /** Renews all VIPs that may be renewed in one batch, and releases those that are past their renewal deadline. */
   renewAll(now: Instant): void {
-    const { entries, kernel, lost } = this.#parts;
+    const { entries, kernel, onExpired } = this.#options;
     this.renewals.forgetLifetime();
-    this.#lifetimeMs = this.#neededMs();
+    this.#lifetimeMs = this.#requiredLifetimeMs();
     for (const [ip, entry] of entries.all) {
-      if (entry.status !== 'held' || entry.aside !== undefined) continue;
+      if (entry.status !== 'held' || entry.suspendReason !== undefined) continue;
       const deadline = renewDeadline(entry);
-      if (now >= deadline) lost(ip, entry, now);
+      if (now >= deadline) onExpired(ip, entry, now);
       else {
-        this.renewals.found(entry.validUntil);
+        this.renewals.recordExpiry(entry.validUntil);
         if (this.mayRenew(ip, entry)) kernel.create('renew', ip, entry.target, this.lifetimeMs, deadline);
       }
     }
-    this.renewals.done(now, this.lifetimeMs, entries.heldCount > 0);
+    this.renewals.onBatchSent(now, this.lifetimeMs, entries.heldCount > 0);
   }
 
   /** Handles a successful renewal or repair. The new lifetime counts from `sentAt`. */
-  renewed(entry: Held, validUntil: Instant, sentAt: Instant, now: Instant): void {
-    countDone(entry, now);
+  onRenewed(entry: HeldVip, validUntil: Instant, sentAt: Instant, now: Instant): void {
+    recordKernelAck(entry, now);
     entry.validUntil = validUntil;
     entry.renewedAt = sentAt;
-    entry.failure = undefined;
+    entry.renewError = undefined;
   }
 
   /** Handles a failed renewal or repair. */
-  notRenewed(ip: Ip, entry: Held, outcome: Extract<Outcome, { ok: false }>, now: Instant): void {
-    const { wakeAt, report, lost } = this.#parts;
-    if (now >= renewDeadline(entry)) return lost(ip, entry, now);
+  onRenewFailed(
+    ip: Ip,
+    entry: HeldVip,
+    outcome: Extract<OperationResult, { ok: false }>,
+    now: Instant,
+  ): void {
+    const { wakeAt, report, onExpired } = this.#options;
+    if (now >= renewDeadline(entry)) return onExpired(ip, entry, now);
     // The repair found an existing address. The netlink notification that follows shows whether it is lbd's.
     if (outcome.errno === 'EEXIST') return;
     wakeAt.set(ip, after(now, renewRetryMs(this.lifetimeMs)));
-    if (entry.failure !== outcome.message && outcome.errno !== 'ETIME') {
+    if (entry.renewError !== outcome.message && outcome.errno !== 'ETIME') {
       report({ kind: 'renew-failed', ip, ifIndex: entry.target.ifIndex, reason: outcome.message });
     }
-    entry.failure = outcome.message;
+    entry.renewError = outcome.message;
   }
 
   /**
    * Handles another machine's ARP or NDP claim on a held VIP. lbd defends the VIP only against machines outside the cluster. Between
    * members the election decides, because the VIP may be in a hand-over, or may have failed over while this host was isolated.
    */
-  rivalHeard(
+  onConflictingClaim(
     ip: Ip,
-    entry: Held,
-    rival: { readonly mac: Mac; readonly isMember: boolean; readonly isFormerOwner: boolean },
+    entry: HeldVip,
+    sender: { readonly mac: Mac; readonly isMember: boolean; readonly isPreviousOwner: boolean },
     now: Instant,
   ): void {
     const { ifIndex } = entry.target;
-    const { mac, isMember, isFormerOwner } = rival;
-    const { announcing } = this.#parts;
+    const { mac, isMember, isPreviousOwner } = sender;
+    const { announcing } = this.#options;
     if (isMember) {
       // The previous owner's announcement crossed this host's, and clients keep the last one that they receive.
-      if (isFormerOwner) announcing.again(ip, ifIndex, now);
-      else announcing.quiet(ip);
-      this.#checks.memberHeard(ifIndex, ip, now);
-      if (hearMember(entry, mac, now)) this.#parts.report({ kind: 'rival-heard', ip, mac, ifIndex });
+      if (isPreviousOwner) announcing.restart(ip, ifIndex, now);
+      else announcing.cancelSeries(ip);
+      this.#resumeChecks.onMemberClaim(ifIndex, ip, now);
+      if (recordMemberClaim(entry, mac, now)) this.#options.report({ kind: 'rival-heard', ip, mac, ifIndex });
       return;
     }
     if (!this.renewals.isAllowed(ifIndex, ip)) return;
     const { defend, report } = defendAddress(entry, mac, now);
-    if (!this.#rivals.has(ip)) this.#rivals.set(ip, after(now, RIVAL_ASK_MS));
-    if (report) this.#parts.report({ kind: 'rival-heard', ip, mac, ifIndex });
-    if (defend) announcing.once(ip, ifIndex, now);
+    if (!this.#conflictRechecks.has(ip)) this.#conflictRechecks.set(ip, after(now, CONFLICT_RECHECK_MS));
+    if (report) this.#options.report({ kind: 'rival-heard', ip, mac, ifIndex });
+    if (defend) announcing.announceOnce(ip, ifIndex, now);
   }
 
   announce(ips: readonly Ip[], now: Instant): void {
-    const { entries, announcing } = this.#parts;
+    const { entries, announcing } = this.#options;
     for (const ip of ips) {
       const entry = entries.get(ip);
-      if (entry?.status === 'held') announcing.again(ip, entry.target.ifIndex, now);
+      if (entry?.status === 'held') announcing.restart(ip, entry.target.ifIndex, now);
     }
   }
 
   /** Returns the announcements to send now. Defers those for VIPs that this host may have lost, so that it does not attract their traffic. */
   announceDue(now: Instant): readonly Announcement[] {
-    const { entries, announcing } = this.#parts;
+    const { entries, announcing } = this.#options;
     return announcing.advance(now).filter((announcement) => {
       const { ip, ifIndex } = announcement;
-      entries.announced(ip);
+      entries.onAnnounced(ip);
       const entry = entries.get(ip);
-      const may = entry?.status === 'held' ? this.mayRenew(ip, entry) : this.renewals.isAllowed(ifIndex, ip);
-      if (may) return true;
-      announcing.notMade(announcement);
-      this.#owed.add(ip);
+      const isAllowed =
+        entry?.status === 'held' ? this.mayRenew(ip, entry) : this.renewals.isAllowed(ifIndex, ip);
+      if (isAllowed) return true;
+      announcing.onSkipped(announcement);
+      this.#deferredAnnouncements.add(ip);
       return false;
     });
   }
 
-  #announceOwed(now: Instant): void {
-    const { entries, announcing } = this.#parts;
-    for (const ip of this.#owed) {
+  #announceDeferred(now: Instant): void {
+    const { entries, announcing } = this.#options;
+    for (const ip of this.#deferredAnnouncements) {
       const entry = entries.get(ip);
       if (entry?.status === 'held') {
         if (!this.mayRenew(ip, entry)) continue;
-        announcing.again(ip, entry.target.ifIndex, now);
+        announcing.restart(ip, entry.target.ifIndex, now);
       }
-      this.#owed.delete(ip);
+      this.#deferredAnnouncements.delete(ip);
     }
   }
 
   /** Handles announcement frames that the NIC failed to send. */
-  notAnnounced(frames: readonly Announced[], now: Instant): void {
-    const { entries, announcing } = this.#parts;
+  onAnnouncementsUnsent(frames: readonly AnnouncementFrame[], now: Instant): void {
+    const { entries, announcing } = this.#options;
     for (const { ip, form } of frames) {
       const entry = entries.get(ip);
-      if (entry?.status === 'held') announcing.unsent(ip, entry.target.ifIndex, form, now);
+      if (entry?.status === 'held') announcing.onUnsent(ip, entry.target.ifIndex, form, now);
     }
   }
 
   /** Sets the interval for periodic announcements of held VIPs; 0 disables them. */
   announceEvery(intervalMs: number, now: Instant): void {
-    const { entries, announcing } = this.#parts;
+    const { entries, announcing } = this.#options;
     const held = [...entries.all].flatMap(([ip, entry]) =>
       entry.status === 'held' ? [[ip, entry.target.ifIndex] as const] : [],
     );
-    announcing.every(intervalMs, held, now);
+    announcing.setPeriod(intervalMs, held, now);
   }
 
   /**
    * Handles a link that went down and came back. Restores VIPs without backoff, because the kernel removed them, not another program.
    * Announces all VIPs, because neighbours and switches may have forgotten them.
    */
-  bounced(ifIndex: IfIndex, now: Instant): void {
-    for (const [ip, entry] of [...this.#parts.entries.all]) {
-      if (entry.status !== 'held' || entry.target.ifIndex !== ifIndex || entry.aside !== undefined) continue;
+  onLinkBounced(ifIndex: IfIndex, now: Instant): void {
+    for (const [ip, entry] of [...this.#options.entries.all]) {
+      if (entry.status !== 'held' || entry.target.ifIndex !== ifIndex || entry.suspendReason !== undefined)
+        continue;
       entry.lastRepair = undefined;
-      this.keep(ip, entry, now);
+      this.maintain(ip, entry, now);
     }
     this.announceAll(ifIndex, now);
   }
 
   /** Announces all VIPs on a NIC that has come back up or changed its MAC. */
   announceAll(ifIndex: IfIndex, now: Instant): void {
-    const { entries, announcing } = this.#parts;
+    const { entries, announcing } = this.#options;
     for (const [ip, entry] of entries.all) {
       if (entry.status === 'held' && entry.target.ifIndex === ifIndex) announcing.start(ip, ifIndex, now);
     }

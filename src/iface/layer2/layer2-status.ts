@@ -1,11 +1,11 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
-import { RELEASE_MS } from '../probing/probing.ts';
+import { MEMBER_RELEASE_MS } from '../probing/probing.ts';
 import type { AddressStatus, IfIndex } from '../types.ts';
-import { isRivalThere, MEMBER_SHOWN_MS, RIVAL_ADVICE } from './address-defence.ts';
-import type { Entry, Held, WireVerdict } from './layer2-types.ts';
-import type { LocalAddresses } from './layer2-vips.ts';
+import { CONFLICT_ADVICE, hasConflict, MEMBER_CLAIM_VALID_MS } from './address-defence.ts';
+import type { AddressAvailability, HeldVip, VipState } from './layer2-types.ts';
+import type { Layer2Vips } from './layer2-vips.ts';
 
 /** Read-only views of the layer 2 VIPs, for status and for the allocator. */
 
@@ -13,36 +13,35 @@ import type { LocalAddresses } from './layer2-vips.ts';
  * Whether a Service may get `ip`, according to this host's probes. It is `usable` if the probes got no reply, or if no NIC here can
  * probe it. It is `unknown` if lbd has yet to probe, or if a member is about to release it.
  */
-export function wireVerdict(local: LocalAddresses, ip: Ip, now: Instant): WireVerdict {
-  const entry = local.entries().get(ip);
+export function availabilityOf(vips: Layer2Vips, ip: Ip, now: Instant): AddressAvailability {
+  const entry = vips.entries().get(ip);
   if (entry?.status === 'held' || entry?.status === 'adding') return { kind: 'usable' };
-  const selection = local.select(ip);
+  const selection = vips.selectNic(ip);
   if (selection.kind === 'blocked') return { kind: 'blocked', reason: selection.reason };
   if (selection.kind === 'none') return { kind: 'usable' };
-  if (local.isPresumedFree(ip)) return { kind: 'usable' };
-  const evidence = local.evidence(ip, now);
-  if (evidence === undefined) return { kind: 'unknown' };
-  if (evidence.kind === 'silent') return { kind: 'usable' };
-  const { releasingSince } = evidence;
-  if (releasingSince !== undefined && evidence.at < after(releasingSince, RELEASE_MS))
+  if (vips.isPresumedFree(ip)) return { kind: 'usable' };
+  const result = vips.probeResult(ip, now);
+  if (result === undefined) return { kind: 'unknown' };
+  if (result.kind === 'silent') return { kind: 'usable' };
+  const { releasingSince } = result;
+  if (releasingSince !== undefined && result.at < after(releasingSince, MEMBER_RELEASE_MS))
     return { kind: 'unknown' };
-  return { kind: 'blocked', reason: `${evidence.mac} answers for ${ip} on ${selection.nic.name}` };
+  return { kind: 'blocked', reason: `${result.mac} answers for ${ip} on ${selection.nic.name}` };
 }
 
 /** The status of every layer 2 VIP that this host should hold. */
 export function addressStatuses(
-  local: LocalAddresses,
+  vips: Layer2Vips,
   now: Instant,
   nameOf: NameOf = (mac) => mac,
 ): readonly AddressStatus[] {
-  return [...local.entries()].map(([ip, entry]) => addressStatus(local, ip, entry, nameOf, now));
+  return [...vips.entries()].map(([ip, entry]) => addressStatus(vips, ip, entry, nameOf, now));
 }
 
 /** Counts the VIPs that `addressStatuses()` would report as `held`, without building their statuses. */
-export function heldCount(local: LocalAddresses): number {
+export function heldCount(vips: Layer2Vips): number {
   let count = 0;
-  for (const entry of local.entries().values())
-    if (entry.status === 'held' && !isRivalThere(entry)) count += 1;
+  for (const entry of vips.entries().values()) if (entry.status === 'held' && !hasConflict(entry)) count += 1;
   return count;
 }
 
@@ -50,12 +49,12 @@ export function heldCount(local: LocalAddresses): number {
 type NameOf = (mac: Mac) => string;
 
 /** Two members that answer for a VIP for less than this are not reported. That is normal during a hand-over or a host's return. */
-const DISPUTE_MS = 500;
+const MIN_DISPUTE_MS = 500;
 
 function addressStatus(
-  local: LocalAddresses,
+  vips: Layer2Vips,
   ip: Ip,
-  entry: Entry,
+  entry: VipState,
   nameOf: NameOf,
   now: Instant,
 ): AddressStatus {
@@ -63,12 +62,12 @@ function addressStatus(
   const common = {
     ip,
     kind: 'local' as const,
-    services: local.desired(ip)?.services ?? [],
-    interface: target === undefined ? undefined : interfaceName(local, target.ifIndex),
+    services: vips.desired(ip)?.services ?? [],
+    interface: target === undefined ? undefined : interfaceName(vips, target.ifIndex),
     prefixLength: target?.prefixLength,
     lifetimeLeftMs: undefined,
     heldSinceMs: undefined,
-    ...local.announcements(ip),
+    ...vips.announcements(ip),
     repairs: entry.status === 'held' ? entry.repairs : 0,
     reason: undefined,
   };
@@ -76,11 +75,12 @@ function addressStatus(
     case 'held':
       return {
         ...common,
-        state: rivalReason(entry, nameOf) === undefined ? 'held' : 'conflict',
+        state: conflictReason(entry, nameOf) === undefined ? 'held' : 'conflict',
         lifetimeLeftMs: entry.validUntil === NEVER ? 'permanent' : Math.max(0, entry.validUntil - now),
         heldSinceMs: now - entry.since,
         disputed: disputed(entry, now),
-        reason: rivalReason(entry, nameOf) ?? disputed(entry, now) ?? entry.aside ?? entry.failure,
+        reason:
+          conflictReason(entry, nameOf) ?? disputed(entry, now) ?? entry.suspendReason ?? entry.renewError,
       };
     case 'waiting':
       return { ...common, state: entry.why, reason: entry.reason };
@@ -88,12 +88,12 @@ function addressStatus(
       return {
         ...common,
         state: 'conflict',
-        reason: `${nameOf(entry.mac)} answers for it; lbd probes again in ${seconds(entry.retryAt - now)}`,
+        reason: `${nameOf(entry.mac)} answers for it; lbd probes again in ${formatSeconds(entry.retryAt - now)}`,
       };
     case 'failed':
       return { ...common, state: 'failed', reason: entry.reason };
     case 'probing':
-      return { ...common, state: 'probing', reason: takeOverReason(local, ip, now) };
+      return { ...common, state: 'probing', reason: failoverWaitReason(vips, ip, now) };
     case 'adding':
       return { ...common, state: 'adding' };
     default:
@@ -101,37 +101,37 @@ function addressStatus(
   }
 }
 
-function rivalReason(entry: Held, nameOf: NameOf): string | undefined {
-  if (entry.rival === undefined || !isRivalThere(entry)) return undefined;
-  return `${nameOf(entry.rival.mac)} claims it too; this host keeps it and defends it: ${RIVAL_ADVICE}`;
+function conflictReason(entry: HeldVip, nameOf: NameOf): string | undefined {
+  if (entry.conflict === undefined || !hasConflict(entry)) return undefined;
+  return `${nameOf(entry.conflict.mac)} claims it too; this host keeps it and defends it: ${CONFLICT_ADVICE}`;
 }
 
 /** A message for the operator if another member has answered for the VIP for longer than a hand-over takes. */
-function disputed({ member }: Held, now: Instant): string | undefined {
-  if (member === undefined || now - member.heardAt > MEMBER_SHOWN_MS) return undefined;
-  if (member.heardAt - member.since < DISPUTE_MS) return undefined;
-  return `${member.mac} answers for it too, for ${seconds(now - member.since)}: both hosts are members, and gossip decides which one keeps the VIP`;
+function disputed({ memberClaim }: HeldVip, now: Instant): string | undefined {
+  if (memberClaim === undefined || now - memberClaim.lastSeenAt > MEMBER_CLAIM_VALID_MS) return undefined;
+  if (memberClaim.lastSeenAt - memberClaim.since < MIN_DISPUTE_MS) return undefined;
+  return `${memberClaim.mac} answers for it too, for ${formatSeconds(now - memberClaim.since)}: both hosts are members, and gossip decides which one keeps the VIP`;
 }
 
 /** Explains why a failed owner's VIP has not failed over to this host yet. */
-function takeOverReason(local: LocalAddresses, ip: Ip, now: Instant): string | undefined {
-  const takeOver = local.takeOver(ip);
-  if (takeOver === undefined) return undefined;
-  const { predecessor, servedSince, fabricUntil } = takeOver;
-  const { name, mac } = predecessor;
+function failoverWaitReason(vips: Layer2Vips, ip: Ip, now: Instant): string | undefined {
+  const failover = vips.failoverState(ip);
+  if (failover === undefined) return undefined;
+  const { previousOwner, servedSince, proxyDeadline } = failover;
+  const { name, mac } = previousOwner;
   if (servedSince === undefined) return `this host is probing it before the failover from ${name} (${mac})`;
-  const since = seconds(now - servedSince);
-  if (fabricUntil === undefined) {
+  const since = formatSeconds(now - servedSince);
+  if (proxyDeadline === undefined) {
     return `${name} (${mac}) still answers for it after ${since}; this host takes over when that stops`;
   }
-  const until = fabricUntil === NEVER ? 'when that stops' : `in ${seconds(fabricUntil - now)}`;
+  const until = proxyDeadline === NEVER ? 'when that stops' : `in ${formatSeconds(proxyDeadline - now)}`;
   return `${name} sends no heartbeats, but something (probably a switch) has answered with the MAC address ${mac} of ${name} for ${since}; this host takes over ${until}`;
 }
 
-function seconds(ms: number): string {
+function formatSeconds(ms: number): string {
   return `${(Math.max(0, ms) / 1000).toFixed(1)} s`;
 }
 
-export function interfaceName(local: LocalAddresses, ifIndex: IfIndex): string {
-  return local.host().nics.find((nic) => nic.ifIndex === ifIndex)?.name ?? `interface ${ifIndex}`;
+export function interfaceName(vips: Layer2Vips, ifIndex: IfIndex): string {
+  return vips.host().nics.find((nic) => nic.ifIndex === ifIndex)?.name ?? `interface ${ifIndex}`;
 }

@@ -4,14 +4,14 @@ import type { Mac } from '../../lib/mac.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { HostView } from '../host/nic-selection.ts';
 import type { Scope } from '../probing/resume-checks.ts';
-import type { Candidate, DesiredAddress, IfIndex, KernelAddress, WireMember } from '../types.ts';
+import type { Candidate, DesiredAddress, IfIndex, KernelAddress, MemberDaemonState } from '../types.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
 import type { Announcement } from './announcing.ts';
-import type { Repaired } from './repair-backoff.ts';
+import type { LastRepair } from './repair-backoff.ts';
 
 /** Events, effects and states of the layer 2 VIP state machine in `layer2-vips.ts`. */
 
-export type LocalSettings = {
+export type Layer2Settings = {
   readonly prefix: 'host' | 'subnet';
   /** The minimum kernel lifetime of a VIP; 0 is permanent. The actual lifetime grows with the number of VIPs (`lifetime.ts`). */
   readonly lifetimeMs: number;
@@ -25,10 +25,10 @@ export type LocalSettings = {
 export type Target = { readonly ifIndex: IfIndex; readonly prefixLength: number };
 
 /** An address with its NIC and prefix length. */
-export type Placed = Target & { readonly ip: Ip };
+export type PlacedAddress = Target & { readonly ip: Ip };
 
 /** One frame of an announcement. IPv4 has two forms, an ARP request and an ARP reply; IPv6 has only the first. */
-export type Announced = { readonly ip: Ip; readonly form: 'first' | 'second' };
+export type AnnouncementFrame = { readonly ip: Ip; readonly form: 'first' | 'second' };
 
 export type Event =
   /** The VIPs that this host should hold, and the free addresses that a Service might get next. */
@@ -44,8 +44,8 @@ export type Event =
   | {
       readonly kind: 'addresses-changed';
       readonly present: readonly KernelAddress[];
-      readonly gone: readonly Placed[];
-      readonly v6OfHost?: number;
+      readonly gone: readonly PlacedAddress[];
+      readonly hostV6Count?: number;
     }
   /** Removes VIPs at once, because this host is not, or may not be, their owner. Only a later `desired-changed` brings them back. */
   | { readonly kind: 'withdraw'; readonly ips: readonly Ip[] }
@@ -62,14 +62,14 @@ export type Event =
       readonly kind: 'claim-heard';
       readonly ifIndex: IfIndex;
       readonly claim: WireClaim;
-      readonly member?: WireMember | undefined;
+      readonly member?: MemberDaemonState | undefined;
     }
   /** The NIC failed to send the probes for these addresses. */
   | { readonly kind: 'probes-unsent'; readonly ips: readonly Ip[] }
-  | { readonly kind: 'announcements-unsent'; readonly frames: readonly Announced[] }
+  | { readonly kind: 'announcements-unsent'; readonly frames: readonly AnnouncementFrame[] }
   /** The kernel's responses to one `program` effect. Lifetimes count from `sentAt`. */
-  | { readonly kind: 'programmed'; readonly outcomes: readonly Outcome[]; readonly sentAt: Instant }
-  | { readonly kind: 'settings-changed'; readonly settings: LocalSettings }
+  | { readonly kind: 'programmed'; readonly outcomes: readonly OperationResult[]; readonly sentAt: Instant }
+  | { readonly kind: 'settings-changed'; readonly settings: Layer2Settings }
   /** The daemon is stopping, not restarting, so all VIPs must be removed. */
   | { readonly kind: 'stopped' }
   | { readonly kind: 'time-passed' };
@@ -91,23 +91,28 @@ export type HostEvent = Extract<
   }
 >;
 
-export type Program = Target & {
+export type AddressOperation = Target & {
   /** `add` fails if the address exists. `renew` would recreate an expired address, which is why it has a deadline. */
   readonly op: 'add' | 'renew' | 'remove';
   readonly ip: Ip;
   readonly lifetimeMs: number;
 };
 
-export type Outcome =
-  | { readonly ok: true; readonly request: Program }
+export type OperationResult =
+  | { readonly ok: true; readonly request: AddressOperation }
   /** `errno` is ETIME when the deadline had passed and nothing was sent. */
-  | { readonly ok: false; readonly request: Program; readonly errno: string; readonly message: string };
+  | {
+      readonly ok: false;
+      readonly request: AddressOperation;
+      readonly errno: string;
+      readonly message: string;
+    };
 
 export type Effect =
   /** One batch of kernel requests. The driver does not send it after `deadline` (safety rule 2). */
   | {
       readonly kind: 'program';
-      readonly requests: readonly Program[];
+      readonly requests: readonly AddressOperation[];
       readonly deadline: Instant | undefined;
     }
   | {
@@ -177,19 +182,19 @@ export type Report =
   | { readonly kind: 'lost'; readonly ip: Ip; readonly ifIndex: IfIndex }
   | { readonly kind: 'dropped'; readonly ip: Ip; readonly wasHeld: boolean };
 
-export type Rival = {
+export type ConflictingMachine = {
   readonly mac: Mac;
-  readonly heardAt: Instant;
+  readonly lastSeenAt: Instant;
   readonly defendedAt: Instant | undefined;
   /** The number of unanswered probes since the machine's last frame. */
-  readonly unanswered: number;
+  readonly unansweredProbes: number;
 };
 
-export type Held = {
+export type HeldVip = {
   readonly status: 'held';
   target: Target;
   /** Set while lbd changes the VIP's prefix length. The VIP stays at `target` until the kernel has both addresses. */
-  move: { readonly target: Target; readonly attempts: number; readonly retryAt: Instant } | undefined;
+  prefixChange: { readonly target: Target; readonly attempts: number; readonly retryAt: Instant } | undefined;
   readonly since: Instant;
   /** When the kernel removes the VIP unless it is renewed; `NEVER` if it is permanent. */
   validUntil: Instant;
@@ -198,26 +203,26 @@ export type Held = {
   /** How long to keep the VIP while the host's own address in its subnet is missing from the NIC. */
   graceUntil: Instant | undefined;
   /** Set while the VIP is kept out of the kernel during the grace period, where it would displace the host's own address as primary. */
-  aside: string | undefined;
+  suspendReason: string | undefined;
   /** A machine outside the cluster that claims this VIP. */
-  rival: Rival | undefined;
+  conflict: ConflictingMachine | undefined;
   /** Another cluster member that claims this VIP, with the times of the first and last frame of its ongoing claim. */
-  member: { readonly mac: Mac; readonly since: Instant; readonly heardAt: Instant } | undefined;
+  memberClaim: { readonly mac: Mac; readonly since: Instant; readonly lastSeenAt: Instant } | undefined;
   /** Why the last renewal failed. */
-  failure: string | undefined;
+  renewError: string | undefined;
   repairs: number;
   /** When lbd first noticed that something else had removed the VIP from the kernel. */
   missingSince: Instant | undefined;
-  lastRepair: Repaired | undefined;
+  lastRepair: LastRepair | undefined;
   /** True while the kernel's response to the last repair is outstanding. */
   isRepairing: boolean;
 };
 
-export type Entry =
+export type VipState =
   | { readonly status: 'waiting'; readonly why: 'no-interface' | 'foreign'; readonly reason: string }
   | { readonly status: 'probing'; readonly target: Target; readonly attempts: number }
   | { readonly status: 'adding'; readonly target: Target; readonly attempts: number }
-  | Held
+  | HeldVip
   | {
       readonly status: 'conflict';
       readonly target: Target;
@@ -232,7 +237,7 @@ export type Entry =
       readonly retryAt: Instant;
     };
 
-export type WireVerdict =
+export type AddressAvailability =
   | { readonly kind: 'usable' }
   | { readonly kind: 'unknown' }
   | { readonly kind: 'blocked'; readonly reason: string };

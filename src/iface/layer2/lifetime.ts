@@ -1,6 +1,6 @@
 import { after, type Instant, NEVER } from '../../lib/time.ts';
 import { RENEWALS_PER_LIFETIME } from '../types.ts';
-import type { Held, Target } from './layer2-types.ts';
+import type { HeldVip, Target } from './layer2-types.ts';
 
 /**
  * Kernel lifetimes are a dead man's switch (safety rule 2): the kernel removes a VIP that lbd stops renewing. lbd renews after a
@@ -9,35 +9,35 @@ import type { Held, Target } from './layer2-types.ts';
  */
 const RENEW_FRACTION = 1 / RENEWALS_PER_LIFETIME;
 /** The fraction of a CPU core that renewals may use. With more VIPs, the lifetime grows beyond the configured one (ADR 8). */
-const RENEWAL_SHARE = 0.04;
+const MAX_RENEWAL_CPU_SHARE = 0.04;
 /** CPU time of one renewal, in the kernel and in lbd. */
-const RENEWAL_MS = 0.05;
+const RENEWAL_CPU_MS = 0.05;
 /** For each IPv6 renewal, the kernel walks all IPv6 addresses of the host (addrconf_verify_rtnl in net/ipv6/addrconf.c). */
 const V6_WALK_MS = 0.0004;
 /** Caps the lifetime's growth, so that a dead daemon's VIPs do not stay for a day. */
-const LONGEST_GROWN_MS = 3_600_000;
+const MAX_GROWN_LIFETIME_MS = 3_600_000;
 const DEADLINE_FRACTION = 0.5;
 const RETRY_FRACTION = 1 / 32;
-const RETRY_LEAST_MS = 250;
+const MIN_RETRY_MS = 250;
 
 /** The number of VIPs to renew, by family. `hostV6Count` counts all IPv6 addresses on the host, including its own and routed VIPs. */
-export type RenewalLoad = { readonly v4: number; readonly v6: number; readonly v6OfHost: number };
+export type RenewalLoad = { readonly v4: number; readonly v6: number; readonly hostV6Count: number };
 
 /** The CPU time needed to renew all VIPs once. */
-export function renewalCostMs({ v4, v6, v6OfHost }: RenewalLoad): number {
-  return (v4 + v6) * RENEWAL_MS + v6 * v6OfHost * V6_WALK_MS;
+export function renewalCostMs({ v4, v6, hostV6Count }: RenewalLoad): number {
+  return (v4 + v6) * RENEWAL_CPU_MS + v6 * hostV6Count * V6_WALK_MS;
 }
 
 /** Returns the smallest multiple of `configuredMs` that keeps renewals within `MAX_RENEWAL_CPU_SHARE`. 0 (permanent) stays 0. */
 export function lifetimeFor(configuredMs: number, load: RenewalLoad): number {
   if (configuredMs === 0) return 0;
-  const neededMs = renewalCostMs(load) / (RENEWAL_SHARE * RENEW_FRACTION);
+  const neededMs = renewalCostMs(load) / (MAX_RENEWAL_CPU_SHARE * RENEW_FRACTION);
   const grownMs = Math.ceil(neededMs / configuredMs) * configuredMs;
-  return Math.max(configuredMs, Math.min(grownMs, LONGEST_GROWN_MS));
+  return Math.max(configuredMs, Math.min(grownMs, MAX_GROWN_LIFETIME_MS));
 }
 
 /** The initial state of a VIP that this host has just added or adopted. */
-export function newlyHeld(target: Target, validUntil: Instant, now: Instant): Held {
+export function newHeldVip(target: Target, validUntil: Instant, now: Instant): HeldVip {
   return {
     status: 'held',
     target,
@@ -45,11 +45,11 @@ export function newlyHeld(target: Target, validUntil: Instant, now: Instant): He
     validUntil,
     renewedAt: now,
     graceUntil: undefined,
-    aside: undefined,
-    move: undefined,
-    rival: undefined,
-    member: undefined,
-    failure: undefined,
+    suspendReason: undefined,
+    prefixChange: undefined,
+    conflict: undefined,
+    memberClaim: undefined,
+    renewError: undefined,
     repairs: 0,
     missingSince: undefined,
     lastRepair: undefined,
@@ -58,7 +58,7 @@ export function newlyHeld(target: Target, validUntil: Instant, now: Instant): He
 }
 
 /** When a batch that was renewed at `now` is due again; `NEVER` for permanent VIPs. */
-export function nextRenewal(now: Instant, lifetimeMs: number): Instant {
+export function nextRenewalAt(now: Instant, lifetimeMs: number): Instant {
   return lifetimeMs === 0 ? NEVER : after(now, lifetimeMs * RENEW_FRACTION);
 }
 
@@ -66,18 +66,18 @@ export function nextRenewal(now: Instant, lifetimeMs: number): Instant {
  * When to first renew a VIP adopted from an earlier process. Immediate only if half of its lifetime is over, so a restart usually
  * writes nothing.
  */
-export function adoptedRenewal(now: Instant, validUntil: Instant, lifetimeMs: number): Instant {
-  const leftMs = validUntil - now;
-  const isFresh = leftMs >= lifetimeMs / 2 && validUntil !== NEVER;
-  return isFresh ? after(now, leftMs * RENEW_FRACTION) : now;
+export function adoptedRenewalAt(now: Instant, validUntil: Instant, lifetimeMs: number): Instant {
+  const remainingMs = validUntil - now;
+  const isFresh = remainingMs >= lifetimeMs / 2 && validUntil !== NEVER;
+  return isFresh ? after(now, remainingMs * RENEW_FRACTION) : now;
 }
 
 /** The last moment at which lbd may renew a VIP: halfway through the lifetime that it had at its last renewal or adoption. */
-export function renewDeadline({ validUntil, renewedAt }: Held): Instant {
+export function renewDeadline({ validUntil, renewedAt }: HeldVip): Instant {
   return validUntil === NEVER ? NEVER : after(renewedAt, (validUntil - renewedAt) * DEADLINE_FRACTION);
 }
 
 /** The delay before a failed renewal is retried. */
 export function renewRetryMs(lifetimeMs: number): number {
-  return Math.max(RETRY_LEAST_MS, lifetimeMs * RETRY_FRACTION);
+  return Math.max(MIN_RETRY_MS, lifetimeMs * RETRY_FRACTION);
 }

@@ -29,18 +29,18 @@ export class NicAssignment {
   /** Updates the host view. Returns the NICs that came up or changed their MAC, or undefined if nothing relevant changed. */
   replace(host: HostView): readonly IfIndex[] | undefined {
     if (host.signature === this.#host.signature) return undefined;
-    const renewed = this.#host.nics.flatMap(({ ifIndex, up, mac }) => {
-      const now = host.nics.find((other) => other.ifIndex === ifIndex);
-      return now?.up === true && !(up && now.mac === mac) ? [ifIndex] : [];
+    const resetNics = this.#host.nics.flatMap(({ ifIndex, up, mac }) => {
+      const current = host.nics.find((other) => other.ifIndex === ifIndex);
+      return current?.up === true && !(up && current.mac === mac) ? [ifIndex] : [];
     });
     this.#host = host;
     this.#selections = new Map();
-    return renewed;
+    return resetNics;
   }
 
   select(ip: Ip): NicSelection {
-    const known = this.#selections.get(ip);
-    if (known !== undefined) return known;
+    const cached = this.#selections.get(ip);
+    if (cached !== undefined) return cached;
     const selection = selectNic(ip, this.#host);
     this.#selections.set(ip, selection);
     return selection;
@@ -56,20 +56,21 @@ export class NicAssignment {
   }
 
   /** The NIC and prefix length for `ip`. A VIP that is held on `heldOn` stays there unless another NIC is a better match. */
-  of(ip: Ip, prefix: 'host' | 'subnet', heldOn: IfIndex | undefined): NicPlacement {
-    const chosen = this.select(ip);
-    const selection = heldOn === undefined ? chosen : stayOnNic(ip, this.#host, heldOn, chosen);
+  placementOf(ip: Ip, prefix: 'host' | 'subnet', heldOn: IfIndex | undefined): NicPlacement {
+    const bestSelection = this.select(ip);
+    const selection = heldOn === undefined ? bestSelection : stayOnNic(ip, this.#host, heldOn, bestSelection);
     if (selection.kind !== 'nic') return selection;
     // A /32 VIP needs a link-local anchor address, which Cilium would pick as its SNAT source (ADR 11).
-    const isOfSubnet = prefix === 'subnet' || (this.#host.isCiliumNode === true && familyOf(ip) === 'v4');
-    if (isOfSubnet && selection.nic.displaced?.includes(selection.subnet) === true) {
+    const usesSubnetPrefix =
+      prefix === 'subnet' || (this.#host.isCiliumNode === true && familyOf(ip) === 'v4');
+    if (usesSubnetPrefix && selection.nic.displaced?.includes(selection.subnet) === true) {
       const { nic, subnet } = selection;
       return {
         kind: 'none',
         reason: `lbd removes its VIP from ${nic.name} until the host's own address in ${formatPrefix(subnet)} is the primary one`,
       };
     }
-    const prefixLength = isOfSubnet ? selection.subnet.length : FAMILY_BITS[familyOf(ip)];
+    const prefixLength = usesSubnetPrefix ? selection.subnet.length : FAMILY_BITS[familyOf(ip)];
     return { kind: 'target', target: { ifIndex: selection.nic.ifIndex, prefixLength } };
   }
 

@@ -1,14 +1,14 @@
 import { after, type Instant, NEVER } from '../../lib/time.ts';
-import type { Adopted } from '../programming/kernel-addresses.ts';
-import type { Held } from './layer2-types.ts';
+import type { KernelVip } from '../programming/kernel-addresses.ts';
+import type { HeldVip } from './layer2-types.ts';
 import { renewDeadline } from './lifetime.ts';
-import { nextRepairAt, repairedAgain } from './repair-backoff.ts';
+import { backoffAfterRepair, nextRepairAt } from './repair-backoff.ts';
 
 /**
  * The delay before lbd re-adds a missing secondary address. Without `promote_secondaries`, the kernel removes and reports a subnet's
  * secondaries just before the primary. A VIP re-added in between would become primary, and the host's own address secondary.
  */
-const OWN_GOES_MS = 20;
+const SECONDARY_READD_DELAY_MS = 20;
 
 /** The tolerance when comparing lifetimes. The kernel counts whole seconds, and lbd reads notifications slightly late. */
 const LIFETIME_SLACK_MS = 2_000;
@@ -22,31 +22,31 @@ export type RenewOrRepair =
  * Compares a held VIP with the kernel's address. Returns `repair` if another program removed it, `restore` if another program changed
  * it, and `renew` if the last renewal failed or the VIP must switch between permanent and expiring.
  */
-export function upkeepOf(
-  entry: Held,
-  present: Adopted | undefined,
-  isShared: boolean,
+export function maintenanceFor(
+  entry: HeldVip,
+  inKernel: KernelVip | undefined,
+  isSecondary: boolean,
   lifetimeMs: number,
   now: Instant,
 ): RenewOrRepair {
-  if (present !== undefined) entry.missingSince = undefined;
-  if (present !== undefined && !isChanged(entry, present, lifetimeMs, now)) {
-    const isOfKind = (present.validUntil === NEVER) === (lifetimeMs === 0);
-    return { kind: isOfKind && entry.failure === undefined ? 'nothing' : 'renew' };
+  if (inKernel !== undefined) entry.missingSince = undefined;
+  if (inKernel !== undefined && !isChanged(entry, inKernel, lifetimeMs, now)) {
+    const hasRightPermanence = (inKernel.validUntil === NEVER) === (lifetimeMs === 0);
+    return { kind: hasRightPermanence && entry.renewError === undefined ? 'nothing' : 'renew' };
   }
   if (now >= renewDeadline(entry)) return { kind: 'lost' };
-  if (present === undefined) entry.missingSince ??= now;
+  if (inKernel === undefined) entry.missingSince ??= now;
   const until = Math.max(
     entry.lastRepair === undefined ? now : nextRepairAt(entry.lastRepair),
-    present === undefined && isShared ? after(entry.missingSince ?? now, OWN_GOES_MS) : now,
+    inKernel === undefined && isSecondary ? after(entry.missingSince ?? now, SECONDARY_READD_DELAY_MS) : now,
   ) as Instant;
   if (now < until) return { kind: 'wait', until };
-  return { kind: present === undefined ? 'repair' : 'restore' };
+  return { kind: inKernel === undefined ? 'repair' : 'restore' };
 }
 
 /** Records that a repair of a held VIP has started. */
-export function countRepair(entry: Held, now: Instant): void {
-  entry.lastRepair = repairedAgain(entry.lastRepair, now);
+export function recordRepair(entry: HeldVip, now: Instant): void {
+  entry.lastRepair = backoffAfterRepair(entry.lastRepair, now);
   entry.isRepairing = true;
   entry.repairs += 1;
 }
@@ -54,20 +54,22 @@ export function countRepair(entry: Held, now: Instant): void {
 /**
  * Records that the kernel has confirmed a request. A repair's backoff starts now, which in a batch of thousands is long after the request.
  */
-export function countDone(entry: Held, now: Instant): void {
+export function recordKernelAck(entry: HeldVip, now: Instant): void {
   if (entry.isRepairing && entry.lastRepair !== undefined)
     entry.lastRepair = { ...entry.lastRepair, at: now };
   entry.isRepairing = false;
 }
 
-function isChanged(entry: Held, present: Adopted, lifetimeMs: number, now: Instant): boolean {
-  if (present.isAltered === true || present.mustBeReadded === true) return true;
-  const given = entry.validUntil;
-  if (present.validUntil === NEVER) return given !== NEVER && lifetimeMs !== 0;
-  if (given === NEVER) return lifetimeMs === 0;
+function isChanged(entry: HeldVip, inKernel: KernelVip, lifetimeMs: number, now: Instant): boolean {
+  if (inKernel.isAltered === true || inKernel.mustBeReadded === true) return true;
+  const expectedUntil = entry.validUntil;
+  if (inKernel.validUntil === NEVER) return expectedUntil !== NEVER && lifetimeMs !== 0;
+  if (expectedUntil === NEVER) return lifetimeMs === 0;
   // A longer lifetime would outlive a dead daemon, and a shorter one would expire before its renewal. The accepted range also covers
   // a renewal in flight, whose lifetime may differ from the last one.
-  const earliest = Math.min(given, after(now, lifetimeMs));
-  const latest = Math.max(given, after(now, lifetimeMs));
-  return present.validUntil > latest + LIFETIME_SLACK_MS || present.validUntil < earliest - LIFETIME_SLACK_MS;
+  const earliest = Math.min(expectedUntil, after(now, lifetimeMs));
+  const latest = Math.max(expectedUntil, after(now, lifetimeMs));
+  return (
+    inKernel.validUntil > latest + LIFETIME_SLACK_MS || inKernel.validUntil < earliest - LIFETIME_SLACK_MS
+  );
 }

@@ -1,70 +1,70 @@
 import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { isIn, type Scope, scopeKey } from '../probing/resume-checks.ts';
+import { isInScope, type Scope, scopeKey } from '../probing/resume-checks.ts';
 import type { IfIndex } from '../types.ts';
-import { nextRenewal } from './lifetime.ts';
+import { nextRenewalAt } from './lifetime.ts';
 
 /** A renewal that is at most this late keeps the fixed schedule. After a later one, the schedule restarts from that time. */
-const ON_TIME_MS = 20;
+const MAX_LATENESS_MS = 20;
 
 /**
  * Tracks when the VIPs are renewed next, where renewals are allowed, and when the last kernel lifetime expires. After a pause or
  * isolation, a host must first confirm that it still owns its VIPs. Until then it adds and renews none on the affected NIC.
  */
 export class Renewals {
-  #at: Instant = NEVER;
+  #nextAt: Instant = NEVER;
   #isAllowed = true;
-  readonly #forbidden = new Map<string, Scope>();
+  readonly #forbiddenScopes = new Map<string, Scope>();
   #lifetimeEndsAt: Instant | undefined;
   #renewedAt: Instant | undefined;
 
   /** Allows or forbids renewals in `scope`. Returns whether that changes anything. */
   allow(allowed: boolean, scope: Scope): boolean {
-    const before = this.#isAllowed && this.#forbidden.size === 0;
+    const wasAllowedEverywhere = this.#isAllowed && this.#forbiddenScopes.size === 0;
     if (scope.ifIndex === undefined) {
-      const isNews = allowed ? !before : this.#isAllowed;
+      const hasChanged = allowed ? !wasAllowedEverywhere : this.#isAllowed;
       this.#isAllowed = allowed;
-      if (allowed) this.#forbidden.clear();
-      return isNews;
+      if (allowed) this.#forbiddenScopes.clear();
+      return hasChanged;
     }
     const key = scopeKey(scope);
-    const isNews = this.#forbidden.has(key) === allowed;
-    if (allowed) this.#forbidden.delete(key);
-    else this.#forbidden.set(key, scope);
-    return isNews;
+    const hasChanged = this.#forbiddenScopes.has(key) === allowed;
+    if (allowed) this.#forbiddenScopes.delete(key);
+    else this.#forbiddenScopes.set(key, scope);
+    return hasChanged;
   }
 
   isAllowed(ifIndex: IfIndex, ip: Ip): boolean {
     if (!this.#isAllowed) return false;
-    for (const scope of this.#forbidden.values()) if (isIn(scope, ifIndex, ip)) return false;
+    for (const scope of this.#forbiddenScopes.values()) if (isInScope(scope, ifIndex, ip)) return false;
     return true;
   }
 
-  get at(): Instant {
-    return this.#at;
+  get nextAt(): Instant {
+    return this.#nextAt;
   }
 
   /** Schedules the next renewal no later than `at`. */
-  by(at: Instant): void {
-    this.#at = earliest(this.#at, at);
+  scheduleBy(nextAt: Instant): void {
+    this.#nextAt = earliest(this.#nextAt, nextAt);
   }
 
   /**
    * Schedules the next batch of renewals after one was sent. Small delays do not accumulate, because other hosts rely on the fixed schedule.
    */
-  done(now: Instant, lifetimeMs: number, anyHeld: boolean): void {
-    const isOnTime = now >= this.#at && now <= after(this.#at, ON_TIME_MS);
-    this.#at = anyHeld ? nextRenewal(isOnTime ? this.#at : now, lifetimeMs) : NEVER;
+  onBatchSent(now: Instant, lifetimeMs: number, hasVips: boolean): void {
+    const isOnTime = now >= this.#nextAt && now <= after(this.#nextAt, MAX_LATENESS_MS);
+    this.#nextAt = hasVips ? nextRenewalAt(isOnTime ? this.#nextAt : now, lifetimeMs) : NEVER;
   }
 
   /** Records a lifetime that lbd requested at `sentAt`, and the kernel confirmed. */
-  confirmed(validUntil: Instant, sentAt: Instant): void {
+  onConfirmed(validUntil: Instant, sentAt: Instant): void {
     this.#renewedAt = sentAt;
-    this.found(validUntil);
+    this.recordExpiry(validUntil);
   }
 
   /** Records that the kernel keeps some VIP until `validUntil`. */
-  found(validUntil: Instant): void {
+  recordExpiry(validUntil: Instant): void {
     if (this.#lifetimeEndsAt === undefined || validUntil > this.#lifetimeEndsAt)
       this.#lifetimeEndsAt = validUntil;
   }

@@ -5,41 +5,42 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
  * repair is undone at once, so that two competing programs do not exhaust the CPU. It resets after a repair that lasts.
  */
 
-const PAUSE_FIRST_MS = 50;
-const PAUSE_LAST_MS = 1_000;
+const MIN_BACKOFF_MS = 50;
+const MAX_BACKOFF_MS = 1_000;
 /** A repair has lasted if it survives for twice its backoff delay plus this margin. */
-const UNDONE_MS = 100;
+const STABLE_MARGIN_MS = 100;
 
 /** The time of an object's last repair, and the minimum delay before the next one. */
-export type Repaired = { readonly at: Instant; readonly pauseMs: number };
+export type LastRepair = { readonly at: Instant; readonly backoffMs: number };
 
 /** Returns the backoff state after another repair. `last` is the state after the previous repair, if any. */
-export function repairedAgain(last: Repaired | undefined, now: Instant): Repaired {
-  const pauseMs = last === undefined || hasLasted(last, now) ? PAUSE_FIRST_MS : 2 * last.pauseMs;
-  return { at: now, pauseMs: Math.min(PAUSE_LAST_MS, pauseMs) };
+export function backoffAfterRepair(last: LastRepair | undefined, now: Instant): LastRepair {
+  const backoffMs = last === undefined || hasLasted(last, now) ? MIN_BACKOFF_MS : 2 * last.backoffMs;
+  return { at: now, backoffMs: Math.min(MAX_BACKOFF_MS, backoffMs) };
 }
 
-export function nextRepairAt({ at, pauseMs }: Repaired): Instant {
-  return after(at, pauseMs);
+export function nextRepairAt({ at, backoffMs }: LastRepair): Instant {
+  return after(at, backoffMs);
 }
 
-function hasLasted({ at, pauseMs }: Repaired, now: Instant): boolean {
-  return now > after(at, 2 * pauseMs + UNDONE_MS);
+function hasLasted({ at, backoffMs }: LastRepair, now: Instant): boolean {
+  return now > after(at, 2 * backoffMs + STABLE_MARGIN_MS);
 }
 
 /** Repair backoff for several objects, by key. Bounded by the objects that were repaired in about the last two seconds. */
-export class RepairPace {
-  readonly #repaired = new Map<string, Repaired>();
+export class RepairBackoff {
+  readonly #lastRepairs = new Map<string, LastRepair>();
 
   dueAt(key: string): Instant | undefined {
-    const last = this.#repaired.get(key);
+    const last = this.#lastRepairs.get(key);
     return last === undefined ? undefined : nextRepairAt(last);
   }
 
   /** Records a repair of the object `key`. */
-  count(key: string, now: Instant): void {
-    this.#repaired.set(key, repairedAgain(this.#repaired.get(key), now));
-    for (const [each, repaired] of this.#repaired) if (hasLasted(repaired, now)) this.#repaired.delete(each);
+  recordRepair(key: string, now: Instant): void {
+    this.#lastRepairs.set(key, backoffAfterRepair(this.#lastRepairs.get(key), now));
+    for (const [each, repaired] of this.#lastRepairs)
+      if (hasLasted(repaired, now)) this.#lastRepairs.delete(each);
   }
 
   /** Returns the `items` that may be repaired now, and when the next of the remaining items is due. */

@@ -11,7 +11,7 @@ import {
   NFTA_SET_TIMEOUT,
 } from './netfilter-constants.ts';
 import type { NetfilterRequest } from './netfilter-message.ts';
-import { compare, lookup, noTracking, payload, renewIn } from './nft-expressions.ts';
+import { compare, lookup, noTracking, payload, renewInSet } from './nft-expressions.ts';
 import { NftTable, TYPE } from './nft-table.ts';
 import { byLoopback, ofProtocol } from './passing-rules.ts';
 
@@ -28,36 +28,42 @@ const BEFORE_CONNTRACK = { number: 3, priority: -300 };
 
 const TABLE = new NftTable(NFPROTO_INET, 'lbd-api');
 const CHAIN = 'output';
-const OWN_PORTS = 'own-ports';
+const CLIENT_PORTS_SET = 'own-ports';
 /** How long a client's port stays in the set. An idle connection to the API server sends a keepalive every 10 s. */
-const OWN_PORT_MS = 30_000;
+const CLIENT_PORT_TIMEOUT_MS = 30_000;
 
 const SOURCE_PORT = payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 2 }, NFT_REG_1);
 const DESTINATION_PORT = payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, NFT_REG_1);
 
 /** The requests that create or replace the table. `port` is the API server's port. */
 export function replaceApiPathTable(port: number): readonly NetfilterRequest[] {
-  const is = (value: Uint8Array) => compare(NFT_REG_1, NFT_CMP_EQ, value);
+  const equals = (value: Uint8Array) => compare(NFT_REG_1, NFT_CMP_EQ, value);
   const isLocalTcp = [...byLoopback(NFT_META_OIF), ...ofProtocol(IPPROTO_TCP)];
-  const isServerPort = is(new ByteWriter(2).u16(port).finish());
+  const isServerPort = equals(new ByteWriter(2).u16(port).finish());
   return [
     ...TABLE.replace(),
-    TABLE.set(OWN_PORTS, {
+    TABLE.set(CLIENT_PORTS_SET, {
       id: 1,
       key: [TYPE.port],
       keyBytes: 2,
       flags: NFT_SET_TIMEOUT | NFT_SET_EVAL,
-      more: [[NFTA_SET_TIMEOUT, new ByteWriter(8).u32(0).u32(OWN_PORT_MS).finish()]],
+      extraAttributes: [[NFTA_SET_TIMEOUT, new ByteWriter(8).u32(0).u32(CLIENT_PORT_TIMEOUT_MS).finish()]],
     }),
     TABLE.chain(CHAIN, BEFORE_CONNTRACK),
     TABLE.rule(CHAIN, 'from this host to the API server', [
       ...isLocalTcp,
       ...[DESTINATION_PORT, isServerPort],
-      ...[SOURCE_PORT, renewIn(OWN_PORTS, NFT_REG_1), noTracking()],
+      ...[SOURCE_PORT, renewInSet(CLIENT_PORTS_SET, NFT_REG_1), noTracking()],
     ]),
     TABLE.rule(CHAIN, 'its replies', [
       ...isLocalTcp,
-      ...[SOURCE_PORT, isServerPort, DESTINATION_PORT, lookup(OWN_PORTS, NFT_REG_1, undefined), noTracking()],
+      ...[
+        SOURCE_PORT,
+        isServerPort,
+        DESTINATION_PORT,
+        lookup(CLIENT_PORTS_SET, NFT_REG_1, undefined),
+        noTracking(),
+      ],
     ]),
   ];
 }

@@ -48,12 +48,12 @@ export const NO_DROPS: FreeAddressDrops = { aggregates: [], routerNics: [], link
 
 const TABLE = 'lbd-aggregates';
 const HOOK_CHAIN = 'prerouting';
-const TO_AGGREGATE = 'to-aggregate';
-const TO_ROUTER = 'to-router';
+const TO_AGGREGATE_CHAIN = 'to-aggregate';
+const TO_ROUTER_CHAIN = 'to-router';
 /** NF_INET_PRE_ROUTING, just after NF_IP_PRI_NAT_DST (linux/netfilter.h, netfilter_ipv4.h). */
 const AFTER_DNAT = { number: 0, priority: -99 };
 /** `ct state`: IP_CT_ESTABLISHED and IP_CT_RELATED as NF_CT_STATE_BIT (net/netfilter/nf_conntrack.h). */
-const OF_KNOWN_CONNECTION = 2 | 4;
+const ESTABLISHED_OR_RELATED = 2 | 4;
 /** IFNAMSIZ. An nftables register holds the whole zero-padded name. */
 const NAME_BYTES = 16;
 
@@ -78,28 +78,28 @@ function chainsOf(
     names.map((name) => [nic, compare(NFT_REG_1, NFT_CMP_EQ, nameBytes(name))]);
   return [
     table.chain(HOOK_CHAIN, AFTER_DNAT),
-    table.chain(TO_AGGREGATE),
-    table.chain(TO_ROUTER),
+    table.chain(TO_AGGREGATE_CHAIN),
+    table.chain(TO_ROUTER_CHAIN),
     ...aggregates.map((aggregate) =>
       table.rule(HOOK_CHAIN, undefined, [
-        ...isTo(family, aggregate),
+        ...matchDestination(family, aggregate),
         conntrack(NFT_CT_STATE, NFT_REG_1),
-        ...hasBits(NFT_REG_1, u32Host(OF_KNOWN_CONNECTION), false),
-        verdict(NFT_GOTO, TO_AGGREGATE),
+        ...hasBits(NFT_REG_1, u32Host(ESTABLISHED_OR_RELATED), false),
+        verdict(NFT_GOTO, TO_AGGREGATE_CHAIN),
       ]),
     ),
     ...isRouterNic(outgoingNic(NFT_REG_1)).map((isToRouter) =>
-      table.rule(TO_AGGREGATE, undefined, [...isToRouter, verdict(NFT_GOTO, TO_ROUTER)]),
+      table.rule(TO_AGGREGATE_CHAIN, undefined, [...isToRouter, verdict(NFT_GOTO, TO_ROUTER_CHAIN)]),
     ),
     ...[meta(NFT_META_IIFNAME, NFT_REG_1), nicOfSource(NFT_REG_1)]
       .flatMap(isRouterNic)
       .map((isFromRouter) =>
-        table.rule(TO_ROUTER, undefined, [...isFromRouter, counter(), verdict(NF_DROP)]),
+        table.rule(TO_ROUTER_CHAIN, undefined, [...isFromRouter, counter(), verdict(NF_DROP)]),
       ),
   ];
 }
 
-function isTo(family: Family, { network, length }: Prefix): readonly Attribute[] {
+function matchDestination(family: Family, { network, length }: Prefix): readonly Attribute[] {
   const bytes = ipToBytes(network);
   const mask = bytes.map((_, index) => 0xff00 >> Math.min(8, Math.max(0, length - 8 * index)));
   return [

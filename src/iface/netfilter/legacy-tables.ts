@@ -46,7 +46,7 @@ export function toLegacyTable(request: NetfilterRequest, legacy: LegacyTables): 
 }
 
 /** Deletes each legacy table just before its replacement is created, and removes it from `legacy`. Earlier requests are redirected to it. */
-export function* succeeding(
+export function* replacingLegacyTables(
   requests: Iterable<NetfilterRequest>,
   legacy: LegacyTables,
 ): Iterable<NetfilterRequest> {

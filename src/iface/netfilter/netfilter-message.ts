@@ -142,15 +142,15 @@ const utf8Decoder = new TextDecoder();
 export function attributeAt(attributes: Uint8Array, ...path: readonly number[]): Uint8Array | undefined {
   let value: Uint8Array | undefined = attributes;
   for (const type of path) {
-    const inside: NetlinkAttributes = new NetlinkAttributes(new ByteReader(value));
+    const nested: NetlinkAttributes = new NetlinkAttributes(new ByteReader(value));
     value = undefined;
-    while (value === undefined && inside.next()) if (inside.type === type) value = inside.value();
+    while (value === undefined && nested.next()) if (nested.type === type) value = nested.value();
     if (value === undefined) return undefined;
   }
   return value;
 }
 
 /** Lazily concatenates sequences of requests. */
-export function* inOrder(...parts: readonly Iterable<NetfilterRequest>[]): Iterable<NetfilterRequest> {
+export function* concatRequests(...parts: readonly Iterable<NetfilterRequest>[]): Iterable<NetfilterRequest> {
   for (const part of parts) yield* part;
 }

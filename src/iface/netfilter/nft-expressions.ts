@@ -120,12 +120,12 @@ export function originalConntrack(key: number, register: number): Attribute {
 
 /** Loads the name of the NIC that the packet would be forwarded through; empty if the packet is for this host. */
 export function outgoingNic(register: number): Attribute {
-  return nicTo(NFTA_FIB_F_DADDR, register);
+  return routeNicFor(NFTA_FIB_F_DADDR, register);
 }
 
 /** Loads the name of the NIC on the route back to the packet's source. */
 export function nicOfSource(register: number): Attribute {
-  return nicTo(NFTA_FIB_F_SADDR, register);
+  return routeNicFor(NFTA_FIB_F_SADDR, register);
 }
 
 /** Loads the route type (RTN_*) of the packet's destination. */
@@ -138,7 +138,7 @@ export function destinationType(register: number): Attribute {
   );
 }
 
-function nicTo(address: number, register: number): Attribute {
+function routeNicFor(address: number, register: number): Attribute {
   return expression(
     'fib',
     [NFTA_FIB_DREG, register],
@@ -301,7 +301,7 @@ export function masquerade(): Attribute {
 }
 
 /** Continues in the chain that the map returns for the key in register `from`. */
-export function jumpBy(map: string, from: number): Attribute {
+export function jumpByMap(map: string, from: number): Attribute {
   return lookup(map, from, NFT_REG_VERDICT);
 }
 
@@ -315,7 +315,7 @@ export function counter(): Attribute {
 }
 
 /** Counts the packet in the set element for the key in register `key`, and adds the element if it is missing. */
-export function countIn(set: string, key: number): Attribute {
+export function countInSet(set: string, key: number): Attribute {
   return expression(
     'dynset',
     [NFTA_DYNSET_SET_NAME, set],
@@ -326,7 +326,7 @@ export function countIn(set: string, key: number): Attribute {
 }
 
 /** Adds the key in register `key` to a set, or resets the timeout of its element. */
-export function renewIn(set: string, key: number): Attribute {
+export function renewInSet(set: string, key: number): Attribute {
   return expression(
     'dynset',
     [NFTA_DYNSET_SET_NAME, set],

@@ -101,7 +101,7 @@ export type SetOptions = {
   /** The map's value type, or absent for a plain set. With `verdict`, each element names a chain. */
   readonly value?: 'verdict' | { readonly type: readonly DataType[]; readonly bytes: number };
   readonly flags?: number;
-  readonly more?: readonly Attribute[];
+  readonly extraAttributes?: readonly Attribute[];
 };
 
 export type SetElement = {
@@ -149,12 +149,16 @@ export class NftTable {
     ];
     if (hook === undefined) return this.request(NFT_MSG_NEWCHAIN, attributes);
     const { number, priority, device, type = 'filter' } = hook;
-    const place: readonly Attribute[] = [
+    const hookAttributes: readonly Attribute[] = [
       [NFTA_HOOK_HOOKNUM, number],
       [NFTA_HOOK_PRIORITY, priority],
       ...(device === undefined ? [] : [[NFTA_HOOK_DEV, device] as const]),
     ];
-    return this.request(NFT_MSG_NEWCHAIN, [...attributes, [NFTA_CHAIN_TYPE, type], [NFTA_CHAIN_HOOK, place]]);
+    return this.request(NFT_MSG_NEWCHAIN, [
+      ...attributes,
+      [NFTA_CHAIN_TYPE, type],
+      [NFTA_CHAIN_HOOK, hookAttributes],
+    ]);
   }
 
   /** The request that appends a rule to a chain. `comment` is shown when the table is listed. */
@@ -173,7 +177,10 @@ export class NftTable {
     return { ...this.request(NFT_MSG_GETRULE, [[NFTA_RULE_TABLE, this.#name]]), flags: NLM_F_DUMP };
   }
 
-  set(name: string, { id, key, keyBytes, value, flags = 0, more = [] }: SetOptions): NetfilterRequest {
+  set(
+    name: string,
+    { id, key, keyBytes, value, flags = 0, extraAttributes = [] }: SetOptions,
+  ): NetfilterRequest {
     const isMap = value !== undefined;
     const userData = setUserData(key);
     const data: readonly Attribute[] = !isMap
@@ -193,7 +200,7 @@ export class NftTable {
       ...data,
       [NFTA_SET_ID, id],
       ...(userData === undefined ? [] : [[NFTA_SET_USERDATA, userData] as const]),
-      ...more,
+      ...extraAttributes,
     ]);
   }
 
@@ -210,27 +217,28 @@ export class NftTable {
     for (const element of elements) {
       part.push(elementOf(element));
       if (part.length < ELEMENTS_PER_MESSAGE) continue;
-      yield this.request(type, [...this.#of(set), [NFTA_SET_ELEM_LIST_ELEMENTS, part]]);
+      yield this.request(type, [...this.#setAttributes(set), [NFTA_SET_ELEM_LIST_ELEMENTS, part]]);
       part = [];
     }
-    if (part.length > 0) yield this.request(type, [...this.#of(set), [NFTA_SET_ELEM_LIST_ELEMENTS, part]]);
+    if (part.length > 0)
+      yield this.request(type, [...this.#setAttributes(set), [NFTA_SET_ELEM_LIST_ELEMENTS, part]]);
   }
 
   /** The request that lists all elements of a set. */
   dumpElements(set: string): NetfilterRequest {
-    return { ...this.request(NFT_MSG_GETSETELEM, this.#of(set)), flags: NLM_F_DUMP };
+    return { ...this.request(NFT_MSG_GETSETELEM, this.#setAttributes(set)), flags: NLM_F_DUMP };
   }
 
   /** The request that removes all elements of a set. */
   empty(set: string): NetfilterRequest {
-    return this.request(NFT_MSG_DELSETELEM, this.#of(set));
+    return this.request(NFT_MSG_DELSETELEM, this.#setAttributes(set));
   }
 
   request(type: number, attributes: readonly Attribute[]): NetfilterRequest {
     return { subsystem: NFNL_SUBSYS_NFTABLES, type, flags: NLM_F_CREATE, family: this.#family, attributes };
   }
 
-  #of(set: string): readonly Attribute[] {
+  #setAttributes(set: string): readonly Attribute[] {
     return [
       [NFTA_SET_ELEM_LIST_TABLE, this.#name],
       [NFTA_SET_ELEM_LIST_SET, set],
@@ -251,18 +259,18 @@ export function elementsOfDump(message: NetfilterMessage): readonly DumpedElemen
   if (message.kind !== 'object') return [];
   const isLegacy = !textAt(message.attributes, NFTA_SET_ELEM_LIST_TABLE).endsWith(NAME_SUFFIX);
   const list = attributeAt(message.attributes, NFTA_SET_ELEM_LIST_ELEMENTS);
-  const attributes = new NetlinkAttributes(new ByteReader(list ?? NOTHING));
-  const found = [];
+  const attributes = new NetlinkAttributes(new ByteReader(list ?? NO_BYTES));
+  const elements = [];
   while (attributes.next()) {
     const element = attributes.value();
-    const key = attributeAt(element, NFTA_SET_ELEM_KEY, NFTA_DATA_VALUE) ?? NOTHING;
-    const value = attributeAt(element, NFTA_SET_ELEM_DATA, NFTA_DATA_VALUE) ?? NOTHING;
-    found.push({ key, value, element, isLegacy });
+    const key = attributeAt(element, NFTA_SET_ELEM_KEY, NFTA_DATA_VALUE) ?? NO_BYTES;
+    const value = attributeAt(element, NFTA_SET_ELEM_DATA, NFTA_DATA_VALUE) ?? NO_BYTES;
+    elements.push({ key, value, element, isLegacy });
   }
-  return found;
+  return elements;
 }
 
-const NOTHING = new Uint8Array(0);
+const NO_BYTES = new Uint8Array(0);
 
 function elementOf({ key, value, timeoutMs, isEnd }: SetElement): Attribute {
   return [

@@ -49,20 +49,20 @@ import { type DumpedElement, type SetOptions, TYPE } from './nft-table.ts';
 /** NF_INET_PRE_ROUTING and NF_IP_PRI_MANGLE (linux/netfilter.h, netfilter_ipv4.h): after conntrack, before kube-proxy's DNAT. */
 export const AFTER_CONNTRACK = { number: 0, priority: -150 };
 
-export const PASSED_TTL_MAX = 15;
+export const MAX_FORWARDED_TTL = 15;
 /** The lowest TTL of a forwarded packet. Enough to get from the last host to a pod. */
-export const PASSED_TTL_MIN = 8;
+export const MIN_FORWARDED_TTL = 8;
 
 /** `ct state`: NF_CT_STATE_INVALID_BIT and NF_CT_STATE_BIT(IP_CT_NEW) (net/netfilter/nf_conntrack.h). */
 export const STATE_INVALID = 1;
 export const STATE_NEW = 8;
 /** NF_CT_STATE_UNTRACKED_BIT. */
 export const STATE_UNTRACKED = 64;
-const TCP_FLAGS_AT = 13;
+const TCP_FLAGS_OFFSET = 13;
 export const TCP_SYN = 0x02;
 const TCP_RST = 0x04;
 export const TCP_ACK = 0x10;
-const IPV4_CHECKSUM_AT = 10;
+const IPV4_CHECKSUM_OFFSET = 10;
 const LOOPBACK_IFINDEX = 1;
 
 /** The header layout and protocol numbers of each address family. */
@@ -106,20 +106,20 @@ export function source(family: Family): Field {
  * Interface indexes in rules are XORed with this, so that nft prints a number (1000000002 for index 2) instead of a NIC name. nft
  * rejects a saved ruleset that names a missing NIC, and at boot it runs before bonds, bridges and VLANs are created.
  */
-const NIC_OFFSET = 1_000_000_000;
+const NIC_INDEX_XOR = 1_000_000_000;
 
 export function nicBytes(ifIndex: IfIndex): Uint8Array {
-  return u32Host(ifIndex ^ NIC_OFFSET);
+  return u32Host(ifIndex ^ NIC_INDEX_XOR);
 }
 
 /** The reverse of `nicBytes()`. */
 export function nicFromBytes(bytes: Uint8Array): IfIndex {
-  return (new ByteReader(bytes).u32Host() ^ NIC_OFFSET) as IfIndex;
+  return (new ByteReader(bytes).u32Host() ^ NIC_INDEX_XOR) as IfIndex;
 }
 
 /** Converts the interface index in `register` to its `nicBytes()` form, or back. */
 function convertNic(register: number): Attribute {
-  return bitwise(register, u32Host(~0), u32Host(NIC_OFFSET));
+  return bitwise(register, u32Host(~0), u32Host(NIC_INDEX_XOR));
 }
 
 /**
@@ -172,7 +172,7 @@ export function addressOnNicOf({ key, isLegacy }: DumpedElement): AddressOnNic |
 }
 
 /** Matches for the kinds of packet that can belong to a connection that began on another host. */
-export function ofUnknownConnections(family: Family): readonly {
+export function foreignConnectionMatches(family: Family): readonly {
   readonly comment: string;
   readonly isError: boolean;
   readonly expressions: readonly Attribute[];
@@ -182,14 +182,14 @@ export function ofUnknownConnections(family: Family): readonly {
     {
       comment: 'in the middle of a connection that began on another host',
       isError: false,
-      expressions: [...inState(STATE_NEW), ...isUnconfirmed(), ...isNoFirstPacket()],
+      expressions: [...inState(STATE_NEW), ...isUnconfirmed(), ...isNotSyn()],
     },
     // conntrack marks a FIN or RST as invalid if it knows no connection. Other packets are invalid if their sequence numbers do not
     // fit: a client reuses a port after 60 s, but conntrack remembers the closed connection for 120 s.
     {
       comment: 'the same, to conntrack at the end of a connection or after it',
       isError: false,
-      expressions: [...inState(STATE_INVALID), ...isNoFirstPacket()],
+      expressions: [...inState(STATE_INVALID), ...isNotSyn()],
     },
     {
       comment: 'a router says that packets of such a connection are too big',
@@ -212,13 +212,13 @@ export function ofProtocol(protocol: number): readonly Attribute[] {
   return [meta(NFT_META_L4PROTO, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(protocol))];
 }
 
-export function isNoFirstPacket(): readonly Attribute[] {
+export function isNotSyn(): readonly Attribute[] {
   return [...tcpFlags(), ...hasBits(NFT_REG_1, Uint8Array.of(TCP_SYN), false)];
 }
 
 /** Matches a TCP packet, and loads its flags into NFT_REG_1. */
 export function tcpFlags(): readonly Attribute[] {
-  const field = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: TCP_FLAGS_AT, length: 1 };
+  const field = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: TCP_FLAGS_OFFSET, length: 1 };
   return [...ofProtocol(IPPROTO_TCP), payload(field, NFT_REG_1)];
 }
 
@@ -241,13 +241,13 @@ export function setTtl(family: Family, ttl: number): readonly Attribute[] {
   return [
     payload(field, NFT_REG_4),
     bitwise(NFT_REG_4, Uint8Array.of(0, 0xff), Uint8Array.of(ttl, 0)),
-    setPayload(field, NFT_REG_4, IPV4_CHECKSUM_AT),
+    setPayload(field, NFT_REG_4, IPV4_CHECKSUM_OFFSET),
   ];
 }
 
 /** Rewrites the destination of this one packet, without a conntrack NAT entry. */
 export function setDestination(family: Family, register: number): Attribute {
-  return setPayload(destination(family), register, family === 'v4' ? IPV4_CHECKSUM_AT : undefined, true);
+  return setPayload(destination(family), register, family === 'v4' ? IPV4_CHECKSUM_OFFSET : undefined, true);
 }
 
 /** Matches the first packet of a connection, which conntrack confirms only after it has passed all hooks. */
@@ -256,7 +256,7 @@ export function isUnconfirmed(): readonly Attribute[] {
 }
 
 /** Forwards the packet through its input NIC to the host whose IP is in NFT_REG_3. */
-export function passOn(): readonly Attribute[] {
+export function forwardToHost(): readonly Attribute[] {
   return [counter(), meta(NFT_META_IIF, NFT_REG_1), duplicate(NFT_REG_3, NFT_REG_1), verdict(NF_DROP)];
 }
 

@@ -250,17 +250,17 @@ function decodeAddress(event: 'new' | 'del', header: Header, reader: ByteReader)
     }
   }
   // With a peer, IFA_ADDRESS is the peer's address. IPv6 has IFA_LOCAL only in that case, and IPv4 always has it.
-  const own = local ?? ip;
-  if (attributes.malformed || own === undefined) return 'bad-attribute';
-  const ownFamily = familyOf(own);
+  const localIp = local ?? ip;
+  if (attributes.malformed || localIp === undefined) return 'bad-attribute';
+  const ownFamily = familyOf(localIp);
   if ((ownFamily === 'v4') !== (family === AF_INET) || prefixLength > FAMILY_BITS[ownFamily]) {
     return 'bad-body';
   }
   const address: KernelAddress = {
     ifIndex,
-    ip: own,
+    ip: localIp,
     prefixLength,
-    ...(ip === undefined || ip === own ? {} : { peer: ip }),
+    ...(ip === undefined || ip === localIp ? {} : { peer: ip }),
     scope,
     flags,
     protocol,

@@ -109,8 +109,8 @@ function writeFamilySettings(writer: ByteWriter, family: Family): void {
 }
 
 /** Writes struct ifinfomsg. Sets the IFF_* flags in `flagsToSet`, and changes no others. */
-function writeHeader(writer: ByteWriter, ifIndex: IfIndex, raise: number): void {
-  writer.zeros(4).u32Host(ifIndex).u32Host(raise).u32Host(raise);
+function writeHeader(writer: ByteWriter, ifIndex: IfIndex, flagsToSet: number): void {
+  writer.zeros(4).u32Host(ifIndex).u32Host(flagsToSet).u32Host(flagsToSet);
 }
 
 function writeName(writer: ByteWriter, type: number, name: string): void {

@@ -96,7 +96,7 @@ const REQUEST_FLAGS = {
 } as const;
 
 /** The size of the largest request, RTM_NEWADDR for IPv6. Creating a link takes less, even with the longest name. */
-const LARGEST_REQUEST_BYTES = 104;
+const MAX_REQUEST_BYTES = 104;
 
 /**
  * Writes as many requests as fit in `limitBytes`, but at least one, and returns how many. Only the last one requests an ack. The
@@ -111,7 +111,7 @@ export function writeRequests(
   let count = 0;
   let lastStart = 0;
   for (const request of requests) {
-    if (count > 0 && writer.length + LARGEST_REQUEST_BYTES > limitBytes) break;
+    if (count > 0 && writer.length + MAX_REQUEST_BYTES > limitBytes) break;
     lastStart = writer.length;
     writeRequest(writer, firstSequence + count, request);
     count += 1;

@@ -1,7 +1,7 @@
 import { familyOf, type Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 import type { IfIndex } from '../types.ts';
-import type { FramePace } from '../wire/frame-rate-limit.ts';
+import type { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
 import type { ProbeFrame } from './probing.ts';
 
 /**
@@ -17,15 +17,15 @@ import type { ProbeFrame } from './probing.ts';
  */
 const STEP_MS = 1_055;
 /** Leaves one second for delays, so that a conflict is detected within 10 s. */
-const ROUND_MS = 8 * STEP_MS;
+const SCAN_PERIOD_MS = 8 * STEP_MS;
 /** Per NIC and address family. Leaves room for nine urgent frames under a switch port's ARP rate limit. */
-const MOST_PER_STEP = 5;
+const MAX_PROBES_PER_BURST = 5;
 /** The time between bursts in a long scan. A burst may be sent up to `STEP_MS` early. */
 const LONG_STEP_MS = 2 * STEP_MS;
 /** A delayed scan catches up by at most this much. */
-const BEHIND_MS = 2_000;
+const MAX_CATCH_UP_MS = 2_000;
 
-type Round = {
+type Scan = {
   readonly ifIndex: IfIndex;
   /** The VIPs to scan, starting with the next one to probe. */
   readonly ips: Set<Ip>;
@@ -34,116 +34,116 @@ type Round = {
   /** The earliest time for the next burst, even if it is overdue. */
   notBefore: Instant;
   /** The number of probes already sent in the current burst. */
-  sent: number;
+  sentInBurst: number;
 };
 
-type MayAsk = (ip: Ip, ifIndex: IfIndex) => boolean | undefined;
+type MayProbe = (ip: Ip, ifIndex: IfIndex) => boolean | undefined;
 
-export class HeldRounds {
-  readonly #rounds = new Map<string, Round>();
-  readonly #pace: FramePace;
+export class ConflictScan {
+  readonly #scans = new Map<string, Scan>();
+  readonly #rateLimiter: FrameRateLimiter;
 
-  constructor(pace: FramePace) {
-    this.#pace = pace;
+  constructor(rateLimiter: FrameRateLimiter) {
+    this.#rateLimiter = rateLimiter;
   }
 
   /** Adds a newly held VIP to the end of its NIC's scan. */
   join(ip: Ip, ifIndex: IfIndex, now: Instant): void {
     const key = keyOf(ip, ifIndex);
-    const firstAt = after(now, ROUND_MS);
-    const round = this.#rounds.get(key) ?? {
+    const firstAt = after(now, SCAN_PERIOD_MS);
+    const scan = this.#scans.get(key) ?? {
       ifIndex,
       ips: new Set(),
       dueAt: firstAt,
       notBefore: now,
-      sent: 0,
+      sentInBurst: 0,
     };
-    this.#rounds.set(key, round);
-    round.ips.delete(ip);
-    round.ips.add(ip);
-    round.dueAt = earliest(round.dueAt, after(now, pauseMs(round)));
+    this.#scans.set(key, scan);
+    scan.ips.delete(ip);
+    scan.ips.add(ip);
+    scan.dueAt = earliest(scan.dueAt, after(now, burstIntervalMs(scan)));
   }
 
   leave(ip: Ip): void {
-    for (const { ips } of this.#rounds.values()) ips.delete(ip);
+    for (const { ips } of this.#scans.values()) ips.delete(ip);
   }
 
   /** The time that the slowest scan takes to probe each of its VIPs once. */
-  get longestMs(): number {
-    let longest = ROUND_MS;
-    for (const round of this.#rounds.values())
-      if (isLong(round)) longest = Math.max(longest, stepsOf(round) * LONG_STEP_MS);
-    return longest;
+  get longestPeriodMs(): number {
+    let longestMs = SCAN_PERIOD_MS;
+    for (const scan of this.#scans.values())
+      if (isLong(scan)) longestMs = Math.max(longestMs, burstCountOf(scan) * LONG_STEP_MS);
+    return longestMs;
   }
 
   /** Returns the probes that are due. `mayProbe` returns false to skip a VIP, or undefined if it is no longer held on that NIC. */
-  advance(now: Instant, mayAsk: MayAsk): readonly ProbeFrame[] {
+  advance(now: Instant, mayProbe: MayProbe): readonly ProbeFrame[] {
     const frames: ProbeFrame[] = [];
-    for (const [key, round] of this.#rounds) {
-      if (stepFrom(round) > now) continue;
-      for (const ip of this.#step(round, now, mayAsk)) frames.push({ ip, ifIndex: round.ifIndex });
-      if (round.ips.size === 0) this.#rounds.delete(key);
+    for (const [key, scan] of this.#scans) {
+      if (earliestBurstAt(scan) > now) continue;
+      for (const ip of this.#takeBurst(scan, now, mayProbe)) frames.push({ ip, ifIndex: scan.ifIndex });
+      if (scan.ips.size === 0) this.#scans.delete(key);
     }
     return frames;
   }
 
   /** Returns the VIPs to probe in the current burst, as many as the rate limit allows. */
-  #step(round: Round, now: Instant, mayAsk: MayAsk): readonly Ip[] {
-    const { ips, ifIndex } = round;
-    const asked: Ip[] = [];
+  #takeBurst(scan: Scan, now: Instant, mayProbe: MayProbe): readonly Ip[] {
+    const { ips, ifIndex } = scan;
+    const probed: Ip[] = [];
     // The loop moves addresses to the end of the set. `take()` keeps it from visiting them twice.
     for (const ip of ips.values().take(ips.size)) {
-      if (round.sent >= framesPerStep(round)) break;
-      const may = mayAsk(ip, ifIndex);
-      if (may === true && !this.#pace.take('scan', ifIndex, ip, now)) {
-        round.notBefore = this.#pace.readyAt('scan', ifIndex, ip);
-        return asked;
+      if (scan.sentInBurst >= probesPerBurst(scan)) break;
+      const isAllowed = mayProbe(ip, ifIndex);
+      if (isAllowed === true && !this.#rateLimiter.take('scan', ifIndex, ip, now)) {
+        scan.notBefore = this.#rateLimiter.readyAt('scan', ifIndex, ip);
+        return probed;
       }
       ips.delete(ip);
-      if (may !== undefined) ips.add(ip);
-      if (may !== true) continue;
-      asked.push(ip);
-      round.sent += 1;
+      if (isAllowed !== undefined) ips.add(ip);
+      if (isAllowed !== true) continue;
+      probed.push(ip);
+      scan.sentInBurst += 1;
     }
-    round.sent = 0;
-    round.dueAt = after(latest(round.dueAt, after(now, -BEHIND_MS)), pauseMs(round));
-    round.notBefore = after(now, STEP_MS / 2);
-    return asked;
+    scan.sentInBurst = 0;
+    scan.dueAt = after(latest(scan.dueAt, after(now, -MAX_CATCH_UP_MS)), burstIntervalMs(scan));
+    scan.notBefore = after(now, STEP_MS / 2);
+    return probed;
   }
 
   deadline(): Instant {
-    let first: Instant = NEVER;
-    for (const { dueAt, notBefore } of this.#rounds.values())
-      first = earliest(first, latest(dueAt, notBefore));
-    return first;
+    let earliestAt: Instant = NEVER;
+    for (const { dueAt, notBefore } of this.#scans.values())
+      earliestAt = earliest(earliestAt, latest(dueAt, notBefore));
+    return earliestAt;
   }
 
   /** The earliest time at which `advance()` can send probes. It may be before `deadline()`. */
   get readyAt(): Instant {
-    let first: Instant = NEVER;
-    for (const round of this.#rounds.values()) first = earliest(first, stepFrom(round));
-    return first;
+    let earliestAt: Instant = NEVER;
+    for (const scan of this.#scans.values()) earliestAt = earliest(earliestAt, earliestBurstAt(scan));
+    return earliestAt;
   }
 }
 
-function isLong({ ips }: Round): boolean {
-  return ips.size * STEP_MS > MOST_PER_STEP * ROUND_MS;
+function isLong({ ips }: Scan): boolean {
+  return ips.size * STEP_MS > MAX_PROBES_PER_BURST * SCAN_PERIOD_MS;
 }
 
-function stepFrom(round: Round): Instant {
-  return latest(after(round.dueAt, isLong(round) ? -STEP_MS : 0), round.notBefore);
+function earliestBurstAt(scan: Scan): Instant {
+  return latest(after(scan.dueAt, isLong(scan) ? -STEP_MS : 0), scan.notBefore);
 }
 
-function framesPerStep({ ips }: Round): number {
-  return Math.min(MOST_PER_STEP, Math.max(1, Math.ceil((ips.size * STEP_MS) / ROUND_MS)));
+function probesPerBurst({ ips }: Scan): number {
+  return Math.min(MAX_PROBES_PER_BURST, Math.max(1, Math.ceil((ips.size * STEP_MS) / SCAN_PERIOD_MS)));
 }
 
-function stepsOf(round: Round): number {
-  return Math.max(1, Math.ceil(round.ips.size / framesPerStep(round)));
+function burstCountOf(scan: Scan): number {
+  return Math.max(1, Math.ceil(scan.ips.size / probesPerBurst(scan)));
 }
 
-function pauseMs(round: Round): number {
-  return isLong(round) ? LONG_STEP_MS : ROUND_MS / stepsOf(round);
+function burstIntervalMs(scan: Scan): number {
+  return isLong(scan) ? LONG_STEP_MS : SCAN_PERIOD_MS / burstCountOf(scan);
 }
 
 function keyOf(ip: Ip, ifIndex: IfIndex): string {

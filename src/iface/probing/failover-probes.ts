@@ -1,37 +1,37 @@
-import type { Answered, MemberName, Predecessor } from '../../election/types.ts';
+import type { Answered, MemberName, PreviousOwner } from '../../election/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
 import type { TokenBucket } from '../../lib/token-bucket.ts';
-import type { IfIndex, WireMember } from '../types.ts';
+import type { IfIndex, MemberDaemonState } from '../types.ts';
 import type { RecentClaims } from '../wire/recent-claims.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
 import {
-  ANSWER_WITHIN_MS,
-  type Asking,
-  answeredForItself,
-  answeredSince,
-  asking,
-  askingUntil,
-  doubting,
   dueAt,
-  endedEarly,
-  fabricUntil,
-  floorOf,
+  EXPIRY_SAMPLES,
+  earliestFailoverAt,
+  earlyExpiredVip,
+  FAILOVER_PROBE_INTERVAL_MS,
   type Group,
-  isFabric,
-  isNearLifetimeEnd,
-  isOver,
-  LIFETIME_END_SAMPLES,
-  missedAt,
-  nextHostPoll,
-  nextPoll,
-  nextUnheard,
-  partedBy,
-  type Served,
-  TAKE_OVER_PROBE_INTERVAL_MS,
+  hasLifetimeExpired,
+  hasRepliedSincePoll,
+  isNearExpiry,
+  isProxied,
+  mayHoldOtherVips,
+  nextHostPollAt,
+  nextIsolatedProbeAt,
+  nextPollAt,
+  onNodeIpReply,
+  POLL_TIMEOUT_MS,
+  type PollingPhase,
+  type ProbingPhase,
+  pollTimeoutAt,
+  probeUntil,
+  proxyDeadline,
+  startProbing,
+  startRecheck,
 } from './failover-probe-group.ts';
-import { CHECKED_LATE_MS, type ProbeFrame, probeBudget } from './probing.ts';
+import { type ProbeFrame, probeBudget, STALL_THRESHOLD_MS } from './probing.ts';
 
 /**
  * Decides when a standby may add the VIPs of a failed owner: only after ARP or NDP probes get no reply (safety rule 3). The VIPs of
@@ -56,14 +56,14 @@ import { CHECKED_LATE_MS, type ProbeFrame, probeBudget } from './probing.ts';
 
 export const SAMPLES = 3;
 /** Includes the samples that are added because another standby probes them. */
-const MOST_SAMPLES = LIFETIME_END_SAMPLES + SAMPLES;
+const MAX_SAMPLES = EXPIRY_SAMPLES + SAMPLES;
 /** lbd backs off after this many extra probes without proof of connectivity. Once there is proof, it sends several probes again. */
-const UNHEARD_AFTER = 3;
+const BACKOFF_AFTER_PROBES = 3;
 export const YIELD_MS = 100;
 /** Limits yielding, so that a machine that keeps probing an address without ever using it cannot block a failover. */
-export const YIELDS = 3;
+export const MAX_YIELDS = 3;
 /** How long the result stays valid after a VIP was found free. */
-export const FREE_BELIEVED_MS = 200;
+export const FREE_VALID_MS = 200;
 /** Multiples of the golden ratio, modulo 1, are evenly distributed, which spreads the samples over the VIPs. */
 const GOLDEN_RATIO = (1 + Math.sqrt(5)) / 2;
 
@@ -76,68 +76,72 @@ export type StillServed = {
   readonly addresses: number;
 };
 
-export type TakeOverRound = {
+export type FailoverProbeOutput = {
   readonly frames: readonly ProbeFrame[];
   /** VIPs that stopped waiting. `free`: lbd may add the VIP. `unverified`: lbd must first probe it individually. */
-  readonly concluded: readonly { readonly ip: Ip; readonly how: 'free' | 'unverified' }[];
+  readonly concluded: readonly { readonly ip: Ip; readonly result: 'free' | 'unverified' }[];
   /** One entry for each group whose previous owner was just found to be still answering. */
-  readonly served: readonly StillServed[];
+  readonly stillServed: readonly StillServed[];
 };
 
 /** The state of a VIP that is waiting to fail over to this host. */
-export type TakeOverState = {
-  readonly predecessor: Predecessor;
+export type FailoverState = {
+  readonly previousOwner: PreviousOwner;
   /** When the previous owner first replied for a VIP of the group; undefined if it has not. */
   readonly servedSince: Instant | undefined;
   /** When lbd starts to ignore the replies. Set only if the previous owner's node IP is silent, so a switch must be sending them. */
-  readonly fabricUntil: Instant | undefined;
+  readonly proxyDeadline: Instant | undefined;
 };
 
 /** Returns this host's connectivity on the segment of `ip`. Undefined if the segment has no peer, so silent probes alone decide. */
-export type AnsweredAt = (ifIndex: IfIndex, ip: Ip) => Answered | undefined;
+export type ConnectivityOf = (ifIndex: IfIndex, ip: Ip) => Answered | undefined;
 
 /** Information about the network that does not come from this host's own probes. */
-export type Hearing = {
-  readonly answeredAt?: AnsweredAt | undefined;
-  readonly overheard?: RecentClaims;
+export type SegmentView = {
+  readonly connectivityOf?: ConnectivityOf | undefined;
+  readonly recentClaims?: RecentClaims;
   /** Returns undefined unless `mac` belongs to another cluster member. */
-  readonly memberOf?: ((mac: Mac) => WireMember | undefined) | undefined;
+  readonly memberOf?: ((mac: Mac) => MemberDaemonState | undefined) | undefined;
 };
 
-type Round = { readonly frames: ProbeFrame[]; readonly concluded: { ip: Ip; how: 'free' | 'unverified' }[] };
+type PendingOutput = {
+  readonly frames: ProbeFrame[];
+  readonly concluded: { ip: Ip; result: 'free' | 'unverified' }[];
+};
 
-export class TakeOvers {
+export class FailoverProbes {
   readonly #groups = new Map<string, Group>();
   readonly #groupOf = new Map<Ip, Group>();
-  readonly #free = new Map<Ip, Instant>();
+  readonly #foundFreeAt = new Map<Ip, Instant>();
   readonly #budget: TokenBucket;
-  readonly #hearing: Hearing;
-  #served: StillServed[] = [];
+  readonly #segmentView: SegmentView;
+  #stillServed: StillServed[] = [];
 
-  constructor(budget = probeBudget(), hearing: Hearing = {}) {
+  constructor(budget = probeBudget(), segmentView: SegmentView = {}) {
     this.#budget = budget;
-    this.#hearing = hearing;
+    this.#segmentView = segmentView;
   }
 
   /** Makes `ip` wait until its previous owner stops answering. A repeated call updates the details of the previous owner. */
-  join(ip: Ip, ifIndex: IfIndex, predecessor: Predecessor, now: Instant): void {
-    const group = this.#groupFor(ifIndex, predecessor, now);
+  join(ip: Ip, ifIndex: IfIndex, previousOwner: PreviousOwner, now: Instant): void {
+    const group = this.#groupFor(ifIndex, previousOwner, now);
     if (this.#groupOf.get(ip) === group) return;
     this.leave(ip);
     this.#groupOf.set(ip, group);
-    const isTaken = this.#hearing.overheard?.isSaidByOther(ip, ifIndex, predecessor.mac, now) === true;
-    group.waiting.set(ip, isTaken ? NEVER : now);
+    const isClaimedByOther =
+      this.#segmentView.recentClaims?.isClaimedByOther(ip, ifIndex, previousOwner.mac, now) === true;
+    group.waiting.set(ip, isClaimedByOther ? NEVER : now);
     if (group.samples.size < SAMPLES) this.#addSample(group, ip, now);
   }
 
   /** Removes `ip` from its group, and discards its probe result. */
   leave(ip: Ip): void {
-    this.#free.delete(ip);
+    this.#foundFreeAt.delete(ip);
     const group = this.#groupOf.get(ip);
     if (group === undefined) return;
     this.#groupOf.delete(ip);
     group.waiting.delete(ip);
-    if (group.ended?.ip === ip) group.ended = undefined;
+    if (group.firstExpired?.ip === ip) group.firstExpired = undefined;
     const isPolled = group.phase.status === 'polling' && group.phase.sample === ip;
     if (group.waiting.size === 0) this.#groups.delete(group.key);
     else if (group.samples.delete(ip) || isPolled) this.#replaceSample(group);
@@ -145,22 +149,22 @@ export class TakeOvers {
 
   /** Whether `ip` was found free within the last `FREE_VALID_MS`. */
   isFree(ip: Ip, now: Instant): boolean {
-    const at = this.#free.get(ip);
-    return at !== undefined && now <= after(at, FREE_BELIEVED_MS);
+    const at = this.#foundFreeAt.get(ip);
+    return at !== undefined && now <= after(at, FREE_VALID_MS);
   }
 
-  state(ip: Ip): TakeOverState | undefined {
+  state(ip: Ip): FailoverState | undefined {
     const group = this.#groupOf.get(ip);
     if (group === undefined) return undefined;
-    const { predecessor, servedSince } = group;
-    return { predecessor, servedSince, fabricUntil: isFabric(group) ? fabricUntil(group) : undefined };
+    const { previousOwner, servedSince } = group;
+    return { previousOwner, servedSince, proxyDeadline: isProxied(group) ? proxyDeadline(group) : undefined };
   }
 
   /** Whether `ip` is a waiting VIP or a previous owner's node IP on this NIC. */
   isInterestedIn(ip: Ip, ifIndex: IfIndex): boolean {
     if (this.#groupOf.get(ip)?.ifIndex === ifIndex) return true;
     for (const group of this.#groups.values())
-      if (group.predecessor.ip === ip) return group.ifIndex === ifIndex;
+      if (group.previousOwner.ip === ip) return group.ifIndex === ifIndex;
     return false;
   }
 
@@ -168,28 +172,28 @@ export class TakeOvers {
    * Handles an ARP or NDP claim on `ip`, and returns who sent it. With `other`, the VIP leaves its group. `isLeftOver` is true if the
    * sender's lbd has exited; the claim then counts only if the sender is the previous owner.
    */
-  heard(
+  onClaim(
     { ip, mac, isReply }: WireClaim,
     ifIndex: IfIndex,
     now: Instant,
     isLeftOver = false,
   ): 'previous-owner' | 'other' | 'irrelevant' {
     for (const group of this.#groups.values()) {
-      const { predecessor, host } = group;
-      if (predecessor.ip !== ip || predecessor.mac !== mac || group.ifIndex !== ifIndex) continue;
-      if (isReply) answeredForItself(group, now);
-      host.isAsked = false;
-      host.misses = 0;
+      const { previousOwner, hostPoll } = group;
+      if (previousOwner.ip !== ip || previousOwner.mac !== mac || group.ifIndex !== ifIndex) continue;
+      if (isReply) onNodeIpReply(group, now);
+      hostPoll.isPending = false;
+      hostPoll.misses = 0;
     }
     const group = this.#groupOf.get(ip);
     if (group?.ifIndex !== ifIndex) return 'irrelevant';
-    if (group.predecessor.mac === mac) {
-      if (isReply) group.answeredAt = now;
-      this.#answered(group, ip, now);
+    if (group.previousOwner.mac === mac) {
+      if (isReply) group.lastReplyAt = now;
+      this.#onVipReply(group, ip, now);
       return 'previous-owner';
     }
     if (isLeftOver) return 'irrelevant';
-    group.mixed = true;
+    group.isMixed = true;
     this.leave(ip);
     return 'other';
   }
@@ -198,136 +202,139 @@ export class TakeOvers {
    * Breaks the tie when another standby, with a different view of the members, also probes `ip`. The host with the higher MAC waits
    * for `YIELD_MS`. The other host adds `ip` to its samples, so that the waiting host sees its probes.
    */
-  wanted(ip: Ip, mac: Mac, ownMac: Mac, ifIndex: IfIndex, now: Instant): void {
+  onCompetingProbe(ip: Ip, mac: Mac, ownMac: Mac, ifIndex: IfIndex, now: Instant): void {
     const group = this.#groupOf.get(ip);
-    if (group?.ifIndex !== ifIndex || group.yields >= YIELDS) return;
+    if (group?.ifIndex !== ifIndex || group.yieldCount >= MAX_YIELDS) return;
     if (mac >= ownMac) {
-      if (group.samples.size < MOST_SAMPLES) group.samples.add(ip);
+      if (group.samples.size < MAX_SAMPLES) group.samples.add(ip);
       return;
     }
     if (group.phase.status === 'yielding') return;
-    group.yields += 1;
+    group.yieldCount += 1;
     group.phase = { status: 'yielding', until: after(now, YIELD_MS) };
   }
 
   /** Repeats the probes that the NIC failed to send, because the lack of a reply to them proves nothing. */
-  unsent(ips: readonly Ip[], now: Instant): void {
-    const concerned = new Set<Group>();
+  onUnsent(ips: readonly Ip[], now: Instant): void {
+    const affectedGroups = new Set<Group>();
     for (const ip of ips) {
-      const waitingIn = this.#groupOf.get(ip);
-      if (waitingIn !== undefined) concerned.add(waitingIn);
-      for (const group of this.#groups.values()) if (group.predecessor.ip === ip) group.host.isAsked = false;
+      const ownGroup = this.#groupOf.get(ip);
+      if (ownGroup !== undefined) affectedGroups.add(ownGroup);
+      for (const group of this.#groups.values())
+        if (group.previousOwner.ip === ip) group.hostPoll.isPending = false;
     }
-    for (const { phase } of concerned) {
+    for (const { phase } of affectedGroups) {
       if (phase.status === 'probing') {
-        phase.sent = Math.max(0, phase.sent - 1);
+        phase.sentCount = Math.max(0, phase.sentCount - 1);
         phase.nextAt = after(now, phase.intervalMs);
       } else if (phase.status === 'polling') {
         phase.sentAt = undefined;
-        phase.nextAt = after(now, ANSWER_WITHIN_MS);
+        phase.nextAt = after(now, POLL_TIMEOUT_MS);
       }
     }
   }
 
   /** Returns the probes that are due and within the budget, and the VIPs that now have a result. */
-  advance(now: Instant): TakeOverRound {
-    const round: Round = { frames: [], concluded: [] };
-    for (const group of this.#groups.values()) this.#advanceGroup(group, now, round);
-    const served = this.#served;
-    this.#served = [];
-    return { ...round, served };
+  advance(now: Instant): FailoverProbeOutput {
+    const output: PendingOutput = { frames: [], concluded: [] };
+    for (const group of this.#groups.values()) this.#advanceGroup(group, now, output);
+    const stillServed = this.#stillServed;
+    this.#stillServed = [];
+    return { ...output, stillServed };
   }
 
   deadline(): Instant {
-    let first: Instant = NEVER;
+    let earliestAt: Instant = NEVER;
     for (const group of this.#groups.values()) {
       const at = dueAt(group);
-      if (at >= first) continue;
-      first = earliest(first, latest(at, this.#budget.readyAt(group.samples.size + 1)));
+      if (at >= earliestAt) continue;
+      earliestAt = earliest(earliestAt, latest(at, this.#budget.readyAt(group.samples.size + 1)));
     }
-    return first;
+    return earliestAt;
   }
 
-  #advanceGroup(group: Group, now: Instant, round: Round): void {
-    if (isFabric(group) && now >= fabricUntil(group)) return this.#letGo(group, now, round);
-    if (group.servedSince !== undefined && group.host.nextAt <= now) this.#askHost(group, now, round);
-    if (group.phase.status === 'yielding' && group.phase.until <= now) group.phase = asking(now);
+  #advanceGroup(group: Group, now: Instant, output: PendingOutput): void {
+    if (isProxied(group) && now >= proxyDeadline(group)) return this.#concludeGroup(group, now, output);
+    if (group.servedSince !== undefined && group.hostPoll.nextAt <= now) this.#pollHost(group, now, output);
+    if (group.phase.status === 'yielding' && group.phase.until <= now) group.phase = startProbing(now);
     const { phase } = group;
     if (phase.status === 'yielding' || phase.nextAt > now) return;
-    if (phase.status === 'polling') return this.#poll(group, phase, now, round);
-    if (phase.sent < phase.probes) return this.#ask(group, phase, now, round);
-    if (now > after(phase.nextAt, CHECKED_LATE_MS)) {
-      group.phase = asking(now);
-      return this.#advanceGroup(group, now, round);
+    if (phase.status === 'polling') return this.#poll(group, phase, now, output);
+    if (phase.sentCount < phase.probeCount) return this.#sendProbe(group, phase, now, output);
+    if (now > after(phase.nextAt, STALL_THRESHOLD_MS)) {
+      group.phase = startProbing(now);
+      return this.#advanceGroup(group, now, output);
     }
-    const floor = floorOf(group);
-    if (now < floor) group.phase = askingUntil(floor, now, phase);
-    else if (phase.isProven || phase.since === undefined || this.#isOver(group, now))
-      this.#letGo(group, now, round);
-    else this.#askOnceMore(group, phase, now, round);
+    const failoverAt = earliestFailoverAt(group);
+    if (now < failoverAt) group.phase = probeUntil(failoverAt, now, phase);
+    else if (phase.hasConnectivity || phase.startedAt === undefined || this.#isFreeByExpiry(group, now))
+      this.#concludeGroup(group, now, output);
+    else this.#sendExtraProbe(group, phase, now, output);
   }
 
   /** Whether the lifetime's expiry allows the failover. It does not if this host expects replies from peers, because it is then isolated. */
-  #isOver(group: Group, now: Instant): boolean {
-    return isOver(group, now) && this.#answeredIn(group)?.isExpected !== true;
+  #isFreeByExpiry(group: Group, now: Instant): boolean {
+    return hasLifetimeExpired(group, now) && this.#connectivityIn(group)?.isExpected !== true;
   }
 
-  #askOnceMore(group: Group, phase: Asking, now: Instant, round: Round): void {
+  #sendExtraProbe(group: Group, phase: ProbingPhase, now: Instant, output: PendingOutput): void {
     if (!this.#budget.takeAll(1 + group.samples.size, now)) return;
-    this.#broadcast(group, round);
-    const { ifIndex, predecessor } = group;
-    round.frames.push({ ifIndex, ip: predecessor.ip, to: predecessor.mac });
-    phase.unproven += 1;
-    phase.nextAt = after(now, TAKE_OVER_PROBE_INTERVAL_MS);
-    this.#prove(group, phase);
-    if (phase.unproven <= UNHEARD_AFTER) return;
-    if (phase.isProven) phase.sent = 1;
-    else phase.nextAt = nextUnheard(group, phase, now);
+    this.#broadcast(group, output);
+    const { ifIndex, previousOwner } = group;
+    output.frames.push({ ifIndex, ip: previousOwner.ip, to: previousOwner.mac });
+    phase.extraProbes += 1;
+    phase.nextAt = after(now, FAILOVER_PROBE_INTERVAL_MS);
+    this.#updateConnectivity(group, phase);
+    if (phase.extraProbes <= BACKOFF_AFTER_PROBES) return;
+    if (phase.hasConnectivity) phase.sentCount = 1;
+    else phase.nextAt = nextIsolatedProbeAt(group, phase, now);
   }
 
   /** Records whether this host has connectivity. A host that was just isolated, or cannot send, would find every VIP silent. */
-  #prove(group: Group, phase: Asking): void {
-    const { answeredAt } = group;
-    const { since } = phase;
-    const until = this.#answeredIn(group)?.until;
-    phase.isProven ||= until === undefined || since === undefined || until >= since;
-    phase.isProven ||= answeredAt !== undefined && since !== undefined && answeredAt >= since;
+  #updateConnectivity(group: Group, phase: ProbingPhase): void {
+    const { lastReplyAt } = group;
+    const { startedAt } = phase;
+    const until = this.#connectivityIn(group)?.until;
+    phase.hasConnectivity ||= until === undefined || startedAt === undefined || until >= startedAt;
+    phase.hasConnectivity ||=
+      lastReplyAt !== undefined && startedAt !== undefined && lastReplyAt >= startedAt;
   }
 
-  #answeredIn({ ifIndex, samples }: Group): Answered | undefined {
+  #connectivityIn({ ifIndex, samples }: Group): Answered | undefined {
     const [ip] = samples;
-    return ip === undefined ? undefined : this.#hearing.answeredAt?.(ifIndex, ip);
+    return ip === undefined ? undefined : this.#segmentView.connectivityOf?.(ifIndex, ip);
   }
 
-  #ask(group: Group, phase: Asking, now: Instant, round: Round): void {
-    if (phase.sent === 0 && isNearLifetimeEnd(group, now)) this.#sample(group, this.#sampleCount(group, now));
+  #sendProbe(group: Group, phase: ProbingPhase, now: Instant, output: PendingOutput): void {
+    if (phase.sentCount === 0 && isNearExpiry(group, now))
+      this.#fillSamples(group, this.#sampleCount(group, now));
     if (!this.#budget.takeAll(group.samples.size, now)) return;
-    this.#broadcast(group, round);
-    if (phase.sent === 0) this.#askHost(group, now, round);
-    phase.sent += 1;
-    phase.since ??= now;
-    this.#prove(group, phase);
+    this.#broadcast(group, output);
+    if (phase.sentCount === 0) this.#pollHost(group, now, output);
+    phase.sentCount += 1;
+    phase.startedAt ??= now;
+    this.#updateConnectivity(group, phase);
     phase.nextAt = after(now, phase.intervalMs);
   }
 
-  #poll(group: Group, phase: Served, now: Instant, round: Round): void {
-    if (phase.sentAt !== undefined) return this.#missed(group, phase, now, round);
-    this.#pollAnother(group, phase, now, round);
+  #poll(group: Group, phase: PollingPhase, now: Instant, output: PendingOutput): void {
+    if (phase.sentAt !== undefined) return this.#onPollTimeout(group, phase, now, output);
+    this.#pickPollTarget(group, phase, now, output);
     if (!this.#budget.takeAll(1, now)) return;
-    round.frames.push({ ifIndex: group.ifIndex, ip: phase.sample, to: group.predecessor.mac });
+    output.frames.push({ ifIndex: group.ifIndex, ip: phase.sample, to: group.previousOwner.mac });
     phase.sentAt = now;
-    phase.nextAt = missedAt(group, now);
+    phase.nextAt = pollTimeoutAt(group, now);
   }
 
   /**
    * Picks the next VIP to poll, in rotation, because VIPs may expire at different times. A VIP that seemed to expire early is polled again.
    */
-  #pollAnother(group: Group, phase: Served, now: Instant, round: Round): void {
-    const ended = partedBy(group, now);
+  #pickPollTarget(group: Group, phase: PollingPhase, now: Instant, output: PendingOutput): void {
+    const ended = earlyExpiredVip(group, now);
     if (ended !== undefined) {
       phase.sample = ended;
       // A reply for the previous owner's node IP proves this host's connectivity.
-      return this.#askHost(group, now, round);
+      return this.#pollHost(group, now, output);
     }
     const { waiting } = group;
     const [next] = waiting;
@@ -338,111 +345,111 @@ export class TakeOvers {
     phase.sample = ip;
   }
 
-  #missed(group: Group, phase: Served, now: Instant, round: Round): void {
-    const { ifIndex, predecessor } = group;
+  #onPollTimeout(group: Group, phase: PollingPhase, now: Instant, output: PendingOutput): void {
+    const { ifIndex, previousOwner } = group;
     const { sample: ip } = phase;
-    if (partedBy(group, now) === ip && answeredSince(group, phase)) {
-      group.mixed = true;
-      return this.#letGo(group, now, round);
+    if (earlyExpiredVip(group, now) === ip && hasRepliedSincePoll(group, phase)) {
+      group.isMixed = true;
+      return this.#concludeGroup(group, now, output);
     }
-    this.#sampleAnew(group, ip, now);
+    this.#resample(group, ip, now);
     if (!this.#budget.takeAll(1 + group.samples.size, now)) return;
-    group.ended ??= { ip, at: now };
-    round.frames.push({ ifIndex, ip, to: predecessor.mac });
-    this.#broadcast(group, round);
+    group.firstExpired ??= { ip, at: now };
+    output.frames.push({ ifIndex, ip, to: previousOwner.mac });
+    this.#broadcast(group, output);
     // A kernel that removes a VIP still replies for its node IP, which proves this host's connectivity.
-    this.#askHost(group, now, round);
-    group.missedAt = now;
-    group.phase = doubting(group, now);
+    this.#pollHost(group, now, output);
+    group.lastMissAt = now;
+    group.phase = startRecheck(group, now);
   }
 
   /** Picks new samples, including the VIP whose poll timed out. */
-  #sampleAnew(group: Group, missed: Ip, now: Instant): void {
+  #resample(group: Group, missedIp: Ip, now: Instant): void {
     const count = this.#sampleCount(group, now);
     group.samples.clear();
-    group.samples.add(missed);
-    this.#sample(group, count);
+    group.samples.add(missedIp);
+    this.#fillSamples(group, count);
   }
 
   /** Uses many samples if they must represent the whole group, limited to what the budget allows for three probes each. */
   #sampleCount(group: Group, now: Instant): number {
     const affordable = Math.floor(this.#budget.available(now) / 3) - 1;
-    return endedEarly(group, now) ? SAMPLES : Math.max(SAMPLES, Math.min(LIFETIME_END_SAMPLES, affordable));
+    return mayHoldOtherVips(group, now) ? SAMPLES : Math.max(SAMPLES, Math.min(EXPIRY_SAMPLES, affordable));
   }
 
   /** Handles a reply from the previous owner for the VIP `ip`. */
-  #answered(group: Group, ip: Ip, now: Instant): void {
-    const { phase, ifIndex, predecessor, host } = group;
-    if (group.ended?.ip === ip) group.ended = undefined;
+  #onVipReply(group: Group, ip: Ip, now: Instant): void {
+    const { phase, ifIndex, previousOwner, hostPoll } = group;
+    if (group.firstExpired?.ip === ip) group.firstExpired = undefined;
     if (group.servedSince === undefined) {
       group.servedSince = now;
-      const { name: by, mac } = predecessor;
-      this.#served.push({ ip, ifIndex, by, mac, addresses: group.waiting.size });
+      const { name: by, mac } = previousOwner;
+      this.#stillServed.push({ ip, ifIndex, by, mac, addresses: group.waiting.size });
     }
     if (phase.status !== 'polling') {
-      host.isAsked = false;
-      host.nextAt = now;
-      group.phase = { status: 'polling', sample: ip, sentAt: undefined, nextAt: nextPoll(group, now) };
+      hostPoll.isPending = false;
+      hostPoll.nextAt = now;
+      group.phase = { status: 'polling', sample: ip, sentAt: undefined, nextAt: nextPollAt(group, now) };
     } else if (phase.sentAt !== undefined) {
-      phase.nextAt = nextPoll(group, phase.sentAt);
+      phase.nextAt = nextPollAt(group, phase.sentAt);
       phase.sentAt = undefined;
     }
   }
 
-  #askHost(group: Group, now: Instant, round: Round): void {
+  #pollHost(group: Group, now: Instant, output: PendingOutput): void {
     if (!this.#budget.takeAll(1, now)) return;
-    const { host, ifIndex, phase, predecessor } = group;
+    const { hostPoll, ifIndex, phase, previousOwner } = group;
     // A silent node IP indicates a switch's proxy replies only while the VIPs still answer.
-    if (host.isAsked && phase.status === 'polling') host.misses += 1;
-    host.isAsked = true;
-    round.frames.push({ ifIndex, ip: predecessor.ip, to: predecessor.mac });
-    host.nextAt = nextHostPoll(group, now);
+    if (hostPoll.isPending && phase.status === 'polling') hostPoll.misses += 1;
+    hostPoll.isPending = true;
+    output.frames.push({ ifIndex, ip: previousOwner.ip, to: previousOwner.mac });
+    hostPoll.nextAt = nextHostPollAt(group, now);
   }
 
   /** Ends the wait of all VIPs in the group. Each is either free for the standby to add, or must be probed individually. */
-  #letGo(group: Group, now: Instant, round: Round): void {
-    const standForAll = !endedEarly(group, now);
-    const { since: askedAt = now } = group.phase.status === 'probing' ? group.phase : {};
+  #concludeGroup(group: Group, now: Instant, output: PendingOutput): void {
+    const samplesCoverAll = !mayHoldOtherVips(group, now);
+    const { startedAt: firstProbeAt = now } = group.phase.status === 'probing' ? group.phase : {};
     for (const [ip, joinedAt] of group.waiting) {
       this.#groupOf.delete(ip);
       // The probes do not cover a VIP that joined after the first probe: another standby may have acquired it in the meantime.
-      const isAsked = joinedAt <= askedAt && (standForAll || group.samples.has(ip));
-      const isFree = !group.mixed && isAsked;
-      if (isFree) this.#free.set(ip, now);
-      round.concluded.push({ ip, how: isFree ? 'free' : 'unverified' });
+      const isCovered = joinedAt <= firstProbeAt && (samplesCoverAll || group.samples.has(ip));
+      const isFree = !group.isMixed && isCovered;
+      if (isFree) this.#foundFreeAt.set(ip, now);
+      output.concluded.push({ ip, result: isFree ? 'free' : 'unverified' });
     }
     // VIPs that join later start a new group and are probed again, because another standby may have acquired them.
     this.#groups.delete(group.key);
   }
 
-  #broadcast({ ifIndex, samples }: Group, round: Round): void {
-    for (const ip of samples) round.frames.push({ ifIndex, ip });
+  #broadcast({ ifIndex, samples }: Group, output: PendingOutput): void {
+    for (const ip of samples) output.frames.push({ ifIndex, ip });
   }
 
-  #groupFor(ifIndex: IfIndex, predecessor: Predecessor, now: Instant): Group {
-    const key = `${ifIndex} ${predecessor.name} ${predecessor.ip}`;
-    const known = this.#groups.get(key);
-    if (known !== undefined && known.predecessor.mac === predecessor.mac) {
-      known.predecessor = predecessor;
-      return known;
+  #groupFor(ifIndex: IfIndex, previousOwner: PreviousOwner, now: Instant): Group {
+    const key = `${ifIndex} ${previousOwner.name} ${previousOwner.ip}`;
+    const existing = this.#groups.get(key);
+    if (existing !== undefined && existing.previousOwner.mac === previousOwner.mac) {
+      existing.previousOwner = previousOwner;
+      return existing;
     }
     const group: Group = {
       key,
       ifIndex,
-      predecessor,
+      previousOwner,
       waiting: new Map(),
       samples: new Set(),
-      phase: asking(now),
+      phase: startProbing(now),
       servedSince: undefined,
-      host: { isAsked: false, misses: 0, nextAt: now },
-      answeredAt: undefined,
-      missedAt: undefined,
-      ended: undefined,
-      yields: 0,
-      mixed: false,
+      hostPoll: { isPending: false, misses: 0, nextAt: now },
+      lastReplyAt: undefined,
+      lastMissAt: undefined,
+      firstExpired: undefined,
+      yieldCount: 0,
+      isMixed: false,
     };
     // The previous owner came back with a different MAC. Move its waiting VIPs to the new group, and probe them again.
-    for (const ip of known?.waiting.keys() ?? []) {
+    for (const ip of existing?.waiting.keys() ?? []) {
       this.#groupOf.set(ip, group);
       group.waiting.set(ip, now);
       if (group.samples.size < SAMPLES) group.samples.add(ip);
@@ -453,7 +460,7 @@ export class TakeOvers {
 
   #addSample(group: Group, ip: Ip, now: Instant): void {
     group.samples.add(ip);
-    if (group.phase.status === 'probing' && group.phase.sent > 0) group.phase = asking(now);
+    if (group.phase.status === 'probing' && group.phase.sentCount > 0) group.phase = startProbing(now);
   }
 
   /** Replaces a sample that left the group, and restarts the probe series if it has begun. */
@@ -463,19 +470,19 @@ export class TakeOvers {
       for (const ip of group.samples) phase.sample = ip;
       phase.sentAt = undefined;
     }
-    const before = group.samples.size;
-    this.#sample(group, SAMPLES);
-    if (group.samples.size > before && phase.status === 'probing' && phase.sent > 0)
-      group.phase = asking(instant(0));
+    const previousCount = group.samples.size;
+    this.#fillSamples(group, SAMPLES);
+    if (group.samples.size > previousCount && phase.status === 'probing' && phase.sentCount > 0)
+      group.phase = startProbing(instant(0));
   }
 
   /** Adds samples up to `count`, at uneven distances over the waiting VIPs, because adjacent VIPs are renewed and expire together. */
-  #sample({ samples, waiting }: Group, count: number): void {
-    let at = 0;
+  #fillSamples({ samples, waiting }: Group, count: number): void {
+    let index = 0;
     for (const ip of waiting.keys()) {
       if (samples.size >= count) return;
-      if ((at * GOLDEN_RATIO) % 1 < count / waiting.size) samples.add(ip);
-      at += 1;
+      if ((index * GOLDEN_RATIO) % 1 < count / waiting.size) samples.add(ip);
+      index += 1;
     }
   }
 }

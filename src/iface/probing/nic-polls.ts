@@ -16,34 +16,34 @@ import type { ProbeFrame } from './probing.ts';
 
 export const POLLS_PER_S = 5;
 const POLL_EVERY_MS = 500;
-const APART_MS = 1_000 / POLLS_PER_S;
+const MIN_POLL_GAP_MS = 1_000 / POLLS_PER_S;
 /** The reply timeout of a poll. A false timeout only costs one probe series. */
-const ANSWER_WITHIN_MS = 100;
+const POLL_TIMEOUT_MS = 100;
 
-type Nic = {
+type PolledNic = {
   readonly ifIndex: IfIndex;
   readonly mac: Mac;
   /** The VIPs that the NIC answers for, starting with the next one to poll. */
   readonly ips: Set<Ip>;
   /** When to send the next poll, or when the outstanding poll times out. */
   dueAt: Instant;
-  isPolled: boolean;
+  isPollPending: boolean;
 };
 
 export class NicPolls {
   /** Bounded by the number of VIPs. */
-  readonly #nicOf = new Map<Ip, Nic>();
-  readonly #nics = new Map<string, Nic>();
+  readonly #nicOf = new Map<Ip, PolledNic>();
+  readonly #nics = new Map<string, PolledNic>();
   #readyAt: Instant = instant(Number.NEGATIVE_INFINITY);
 
   /** Starts polling `ip` at `mac`, the member's NIC that answers for it. */
   join(ip: Ip, ifIndex: IfIndex, mac: Mac, now: Instant): void {
     const key = keyOf(ifIndex, mac);
-    const known = this.#nicOf.get(ip);
-    if (known !== undefined && known === this.#nics.get(key)) return;
+    const current = this.#nicOf.get(ip);
+    if (current !== undefined && current === this.#nics.get(key)) return;
     this.leave(ip);
     const dueAt = after(now, POLL_EVERY_MS);
-    const nic = this.#nics.get(key) ?? { ifIndex, mac, ips: new Set(), dueAt, isPolled: false };
+    const nic = this.#nics.get(key) ?? { ifIndex, mac, ips: new Set(), dueAt, isPollPending: false };
     this.#nics.set(key, nic);
     this.#nicOf.set(ip, nic);
     nic.ips.add(ip);
@@ -62,39 +62,41 @@ export class NicPolls {
   }
 
   /** Handles a reply from a polled NIC for one of its VIPs. */
-  heard(ip: Ip, mac: Mac, now: Instant): void {
+  onReply(ip: Ip, mac: Mac, now: Instant): void {
     const nic = this.#nicOf.get(ip);
-    if (nic?.mac !== mac || !nic.isPolled) return;
-    nic.isPolled = false;
+    if (nic?.mac !== mac || !nic.isPollPending) return;
+    nic.isPollPending = false;
     nic.dueAt = after(now, POLL_EVERY_MS);
   }
 
   /** Returns the poll that is due, and in `silent` the VIPs of NICs that stopped answering. Those VIPs are no longer polled. */
   advance(now: Instant): { readonly frames: readonly ProbeFrame[]; readonly silent: readonly Ip[] } {
     const due = [...this.#nics.values()].filter(({ dueAt }) => dueAt <= now);
-    const silent = due.filter(({ isPolled }) => isPolled).flatMap(({ ips }) => [...ips]);
+    const silent = due.filter(({ isPollPending }) => isPollPending).flatMap(({ ips }) => [...ips]);
     for (const ip of silent) this.leave(ip);
     if (this.#readyAt > now) return { frames: [], silent };
-    const waiting = due.filter(({ isPolled }) => !isPolled).sort((left, right) => left.dueAt - right.dueAt);
+    const waiting = due
+      .filter(({ isPollPending }) => !isPollPending)
+      .sort((left, right) => left.dueAt - right.dueAt);
     return { frames: waiting.slice(0, 1).map((nic) => this.#poll(nic, now)), silent };
   }
 
   deadline(): Instant {
-    let first: Instant = NEVER;
-    for (const { dueAt, isPolled } of this.#nics.values())
-      first = earliest(first, isPolled ? dueAt : latest(dueAt, this.#readyAt));
-    return first;
+    let earliestAt: Instant = NEVER;
+    for (const { dueAt, isPollPending } of this.#nics.values())
+      earliestAt = earliest(earliestAt, isPollPending ? dueAt : latest(dueAt, this.#readyAt));
+    return earliestAt;
   }
 
-  #poll(nic: Nic, now: Instant): ProbeFrame {
+  #poll(nic: PolledNic, now: Instant): ProbeFrame {
     const { ifIndex, mac, ips } = nic;
     const [ip] = ips;
     assert(ip !== undefined, 'a NIC without addresses is not polled');
     ips.delete(ip);
     ips.add(ip);
-    nic.isPolled = true;
-    nic.dueAt = after(now, ANSWER_WITHIN_MS);
-    this.#readyAt = after(now, APART_MS);
+    nic.isPollPending = true;
+    nic.dueAt = after(now, POLL_TIMEOUT_MS);
+    this.#readyAt = after(now, MIN_POLL_GAP_MS);
     return { ifIndex, ip, to: mac };
   }
 }

@@ -21,8 +21,8 @@ export type PathState = {
 
 export const UNKNOWN: PathState = { answer: 'unknown', silentMs: 0, unansweredMs: 0 };
 
-const MISSES = 3;
-export const REPLY_WITHIN_MS = 30;
+const MIN_MISSES = 3;
+export const REPLY_TIMEOUT_MS = 30;
 /** The delays after the first unanswered probes. Later delays are half of the silence so far, capped at the regular interval. */
 const RETRY_MS = [30, 30, 240, 400];
 /** Silence of this length rules out a short freeze, such as a snapshot of a VM. The fifth probe reaches it. */
@@ -42,30 +42,30 @@ export class PathCheck {
   timeoutAt = NEVER;
   #mac: Mac | undefined;
   /** The number of probes since the last reply. */
-  #sent = 0;
-  #firstAt: Instant;
+  #sentSinceReply = 0;
+  #firstSentAt: Instant;
   /** The number of unanswered probes that count towards the answer `no`. */
   #misses = 0;
   #firstMissAt: Instant;
-  #unwitnessed = 0;
+  #unwitnessedProbes = 0;
   #wasBroadcast = false;
   #unicastsLeft = 0;
-  #isPrompted = false;
+  #isExpedited = false;
 
   constructor(mac: Mac | undefined, now: Instant) {
     this.#mac = mac;
-    this.sentAt = this.nextAt = this.#firstAt = this.#firstMissAt = now;
+    this.sentAt = this.nextAt = this.#firstSentAt = this.#firstMissAt = now;
   }
 
   /** Whether the next probe can change the answer soon, so it takes priority over routine polls. */
   get isDecisive(): boolean {
-    return this.#isPrompted || (this.#sent > 0 && this.#sent < 2 * RETRY_MS.length);
+    return this.#isExpedited || (this.#sentSinceReply > 0 && this.#sentSinceReply < 2 * RETRY_MS.length);
   }
 
   /** Brings the next probe forward, to `gapMs` after the last one. */
-  prompt(now: Instant, gapMs = REPLY_WITHIN_MS): void {
+  expedite(now: Instant, gapMs = REPLY_TIMEOUT_MS): void {
     this.nextAt = earliest(this.nextAt, latest(now, after(this.sentAt, gapMs)));
-    this.#isPrompted = true;
+    this.#isExpedited = true;
   }
 
   /** Records a probe, and returns its destination MAC (undefined: broadcast). `witnessedAt` is the last reply from any machine on the NIC. */
@@ -74,34 +74,34 @@ export class PathCheck {
     witnessedAt: Instant,
     now: Instant,
   ): { readonly to: Mac | undefined; readonly needsWitness: boolean } {
-    const isFirst = this.#sent === 0;
-    if (isFirst) this.#firstAt = now;
-    this.#unwitnessed = isFirst || witnessedAt >= this.sentAt ? 0 : this.#unwitnessed + 1;
-    if (this.#unwitnessed >= MAX_UNWITNESSED[this.state.answer]) this.#misses = 0;
+    const isFirst = this.#sentSinceReply === 0;
+    if (isFirst) this.#firstSentAt = now;
+    this.#unwitnessedProbes = isFirst || witnessedAt >= this.sentAt ? 0 : this.#unwitnessedProbes + 1;
+    if (this.#unwitnessedProbes >= MAX_UNWITNESSED[this.state.answer]) this.#misses = 0;
     if (this.#misses === 0) this.#firstMissAt = now;
     this.#wasBroadcast = this.#mac === undefined || (!isFirst && this.#unicastsLeft === 0);
     this.#unicastsLeft = Math.max(0, this.#unicastsLeft - 1);
-    this.#isPrompted = false;
+    this.#isExpedited = false;
     this.sentAt = now;
-    this.timeoutAt = after(now, REPLY_WITHIN_MS);
-    this.nextAt = after(now, RETRY_MS[this.#sent] ?? laterGapMs(everyMs, now - this.#firstAt));
-    this.#sent += 1;
+    this.timeoutAt = after(now, REPLY_TIMEOUT_MS);
+    this.nextAt = after(now, RETRY_MS[this.#sentSinceReply] ?? laterGapMs(everyMs, now - this.#firstSentAt));
+    this.#sentSinceReply += 1;
     this.#misses += 1;
-    return { to: this.#wasBroadcast ? undefined : this.#mac, needsWitness: this.#unwitnessed > 0 };
+    return { to: this.#wasBroadcast ? undefined : this.#mac, needsWitness: this.#unwitnessedProbes > 0 };
   }
 
   /** Handles a reply. Returns true if it answers a unicast probe, so that this machine can be a witness for other addresses. */
-  replied(mac: Mac, everyMs: number, now: Instant): boolean {
+  onReply(mac: Mac, everyMs: number, now: Instant): boolean {
     const wasBroadcast = this.#wasBroadcast;
     this.#wasBroadcast = false;
     if (wasBroadcast && mac === this.#mac) {
       this.#misses = Math.max(0, this.#misses - 1);
-      this.#unicastsLeft = MISSES;
-      this.prompt(now);
+      this.#unicastsLeft = MIN_MISSES;
+      this.expedite(now);
       return false;
     }
     this.#mac = mac;
-    this.#sent = this.#misses = this.#unicastsLeft = 0;
+    this.#sentSinceReply = this.#misses = this.#unicastsLeft = 0;
     this.state = { ...UNKNOWN, answer: 'yes', mac };
     this.timeoutAt = NEVER;
     this.nextAt = after(now, everyMs);
@@ -109,20 +109,20 @@ export class PathCheck {
   }
 
   /** Updates the state when the outstanding probe has timed out. */
-  timedOut(witnessedAt: Instant): void {
+  onTimeout(witnessedAt: Instant): void {
     this.timeoutAt = NEVER;
-    const unansweredMs = this.sentAt - this.#firstAt;
-    const isWitnessed = this.#unwitnessed === 0 || witnessedAt >= this.sentAt;
-    if (this.#misses >= MISSES && isWitnessed)
+    const unansweredMs = this.sentAt - this.#firstSentAt;
+    const isWitnessed = this.#unwitnessedProbes === 0 || witnessedAt >= this.sentAt;
+    if (this.#misses >= MIN_MISSES && isWitnessed)
       this.state = { answer: 'no', silentMs: this.sentAt - this.#firstMissAt, unansweredMs };
-    else if (this.state.answer === 'no' && this.#unwitnessed < MAX_UNWITNESSED.no)
+    else if (this.state.answer === 'no' && this.#unwitnessedProbes < MAX_UNWITNESSED.no)
       this.state = { ...this.state, unansweredMs };
-    else if (this.#sent >= MISSES && (this.#unicastsLeft === 0 || !isWitnessed))
+    else if (this.#sentSinceReply >= MIN_MISSES && (this.#unicastsLeft === 0 || !isWitnessed))
       this.state = { ...UNKNOWN, unansweredMs };
   }
 }
 
 function laterGapMs(everyMs: number, unansweredMs: number): number {
   if (unansweredMs >= LONG_SILENCE_MS) return Math.max(everyMs, LONG_SILENCE_EVERY_MS);
-  return Math.max(REPLY_WITHIN_MS, Math.min(everyMs, unansweredMs / 2));
+  return Math.max(REPLY_TIMEOUT_MS, Math.min(everyMs, unansweredMs / 2));
 }

@@ -1,11 +1,11 @@
 import type { Ip } from '../../lib/ip.ts';
 import { earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
 import type { NicSelection } from '../host/nic-selection.ts';
-import type { Candidate, IfIndex, WireEvidence } from '../types.ts';
-import { AHEAD, type Pace, type Probing, WAITED_FOR } from './probing.ts';
+import type { Candidate, IfIndex, ProbeResult } from '../types.ts';
+import { FAST_TIMING, type ProbeTiming, type Probing, SLOW_TIMING } from './probing.ts';
 
 /** Returns the probe timing for an address that a Service is waiting for. */
-type PaceFor = (ip: Ip, ifIndex: IfIndex, now: Instant) => Pace;
+type TimingFor = (ip: Ip, ifIndex: IfIndex, now: Instant) => ProbeTiming;
 
 /**
  * Probes the free addresses that Services might get next, so that a new Service need not wait. Also probes addresses in conflict
@@ -13,48 +13,52 @@ type PaceFor = (ip: Ip, ifIndex: IfIndex, now: Instant) => Pace;
  */
 export class ProbeAhead {
   readonly #probing: Probing;
-  readonly #select: (ip: Ip) => NicSelection;
-  readonly #paceFor: PaceFor;
-  #wanted: ReadonlyMap<Ip, Candidate['need']> = new Map();
+  readonly #selectNic: (ip: Ip) => NicSelection;
+  readonly #timingFor: TimingFor;
+  #candidates: ReadonlyMap<Ip, Candidate['urgency']> = new Map();
   /** Addresses that became the next in their pool because a Service got the preceding one. Another Service may follow at once. */
-  readonly #movedUp = new Set<Ip>();
+  readonly #promoted = new Set<Ip>();
   #dueAt: Instant = NEVER;
   /** True if background probes are due, but must wait for other probe series to finish. */
   #isWaiting = false;
 
-  constructor(probing: Probing, select: (ip: Ip) => NicSelection, paceFor: PaceFor = () => AHEAD) {
+  constructor(
+    probing: Probing,
+    selectNic: (ip: Ip) => NicSelection,
+    timingFor: TimingFor = () => SLOW_TIMING,
+  ) {
     this.#probing = probing;
-    this.#select = select;
-    this.#paceFor = paceFor;
+    this.#selectNic = selectNic;
+    this.#timingFor = timingFor;
   }
 
   replace(candidates: readonly Candidate[]): void {
-    const before = this.#wanted;
-    this.#wanted = new Map(candidates.map(({ ip, need }) => [ip, need]));
-    for (const ip of this.#movedUp) if (this.#wanted.get(ip) !== 'next') this.#movedUp.delete(ip);
-    for (const { ip, need } of candidates)
-      if (need === 'next' && before.get(ip) === 'later') this.#movedUp.add(ip);
+    const previous = this.#candidates;
+    this.#candidates = new Map(candidates.map(({ ip, urgency }) => [ip, urgency]));
+    for (const ip of this.#promoted) if (this.#candidates.get(ip) !== 'next') this.#promoted.delete(ip);
+    for (const { ip, urgency } of candidates)
+      if (urgency === 'next' && previous.get(ip) === 'later') this.#promoted.add(ip);
     // Former candidates now belong to Services. A member's earlier reply for one would be stale when the address is free again.
-    for (const ip of before.keys()) if (!this.#wanted.has(ip)) this.#probing.forgetRelease(ip);
+    for (const ip of previous.keys()) if (!this.#candidates.has(ip)) this.#probing.forgetRelease(ip);
     this.#dueAt = instant(0);
   }
 
   /** Handles a member's reply for an address that this host should not hold. `previous` is the probe result before the reply. */
-  memberAnswered(ip: Ip, before: WireEvidence | undefined, now: Instant): void {
-    if (!this.#wanted.has(ip)) return this.#probing.forget(ip);
-    this.#probing.expectRelease(ip, before, now);
+  onMemberReply(ip: Ip, previous: ProbeResult | undefined, now: Instant): void {
+    if (!this.#candidates.has(ip)) return this.#probing.forget(ip);
+    this.#probing.expectRelease(ip, previous, now);
     this.schedule(now);
   }
 
   /** Discards members' replies for addresses that they have since released. Returns whether there were any. */
-  released(ips: readonly Ip[], now: Instant): boolean {
+  onReleased(ips: readonly Ip[], now: Instant): boolean {
     const answered = ips.filter((ip) => this.#probing.forgetRelease(ip));
     if (answered.length > 0) this.schedule(now);
     return answered.length > 0;
   }
 
   has(ip: Ip): boolean {
-    return this.#wanted.has(ip);
+    return this.#candidates.has(ip);
   }
 
   /** Makes the next `advance()` check which probes are due. */
@@ -63,31 +67,31 @@ export class ProbeAhead {
   }
 
   /** Starts the probe series that are due. `isAcquiring` returns true for addresses that this host already holds or is acquiring. */
-  advance(now: Instant, isPursued: (ip: Ip) => boolean): void {
+  advance(now: Instant, isAcquiring: (ip: Ip) => boolean): void {
     if (this.deadline() > now) return;
-    const interesting = new Set(this.#wanted.keys());
-    for (const [ip] of this.#probing.conflicts()) interesting.add(ip);
+    const addressesToProbe = new Set(this.#candidates.keys());
+    for (const [ip] of this.#probing.conflicts()) addressesToProbe.add(ip);
     this.#dueAt = NEVER;
     this.#isWaiting = false;
-    for (const ip of interesting) {
-      const selection = isPursued(ip) ? undefined : this.#select(ip);
+    for (const ip of addressesToProbe) {
+      const selection = isAcquiring(ip) ? undefined : this.#selectNic(ip);
       if (selection?.kind !== 'nic') continue;
-      this.#ask(ip, selection.nic.ifIndex, now);
+      this.#probe(ip, selection.nic.ifIndex, now);
       const dueAt = this.#probing.dueAt(ip);
       if (dueAt > now) this.#dueAt = earliest(this.#dueAt, dueAt);
     }
   }
 
-  #ask(ip: Ip, ifIndex: IfIndex, now: Instant): void {
-    const known = this.#probing.evidence(ip, now);
+  #probe(ip: Ip, ifIndex: IfIndex, now: Instant): void {
+    const result = this.#probing.resultOf(ip, now);
     const isDue = this.#probing.isDue(ip, now);
-    const isWaitedFor = this.#wanted.get(ip) === 'now';
-    const isUrgent = isWaitedFor || this.#movedUp.has(ip);
-    if (isUrgent && (known === undefined || (known.kind === 'answered' && isDue))) {
-      const pace = this.#paceFor(ip, ifIndex, now);
-      const wasInUse = known !== undefined || pace !== WAITED_FOR;
-      this.#probing.request(ip, ifIndex, now, isWaitedFor ? pace : AHEAD, wasInUse ? 'all' : 'first');
-    } else if (isDue && !this.#probing.requestSpare(ip, ifIndex, now)) this.#isWaiting = true;
+    const isWaitedFor = this.#candidates.get(ip) === 'now';
+    const isUrgent = isWaitedFor || this.#promoted.has(ip);
+    if (isUrgent && (result === undefined || (result.kind === 'answered' && isDue))) {
+      const timing = this.#timingFor(ip, ifIndex, now);
+      const wasInUse = result !== undefined || timing !== FAST_TIMING;
+      this.#probing.request(ip, ifIndex, now, isWaitedFor ? timing : SLOW_TIMING, wasInUse ? 'all' : 'first');
+    } else if (isDue && !this.#probing.requestBackground(ip, ifIndex, now)) this.#isWaiting = true;
   }
 
   deadline(): Instant {

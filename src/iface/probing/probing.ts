@@ -3,8 +3,8 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 import { TokenBucket } from '../../lib/token-bucket.ts';
-import type { IfIndex, WireEvidence } from '../types.ts';
-import { FramePace } from '../wire/frame-rate-limit.ts';
+import type { IfIndex, ProbeResult } from '../types.ts';
+import { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
 
 /**
  * Checks whether another machine uses an address, and caches the result. A probe series is three ARP probes (sender 0.0.0.0) or
@@ -29,46 +29,46 @@ import { FramePace } from '../wire/frame-rate-limit.ts';
 export const PROBE_COUNT = 3;
 
 /** The timing of a probe series: the interval between probes, and the waits after the last one. */
-export type Pace = {
+export type ProbeTiming = {
   readonly intervalMs: number;
   /** The address is presumed free this long after the last probe. */
-  readonly presumeMs: number;
+  readonly presumeFreeMs: number;
   /** The address is confirmed free this long after the last probe. */
   readonly listenMs: number;
 };
 
-export function evenPace(intervalMs: number): Pace {
-  return { intervalMs, presumeMs: intervalMs, listenMs: intervalMs };
+export function uniformTiming(intervalMs: number): ProbeTiming {
+  return { intervalMs, presumeFreeMs: intervalMs, listenMs: intervalMs };
 }
 
 /** For probes that no Service is waiting for, or that may get a slow reply. */
-export const AHEAD = evenPace(50);
+export const SLOW_TIMING = uniformTiming(50);
 /** For an address that a Service is waiting for. Takes about as long as a failover's probes (`failover-probe-group.ts`). */
-export const WAITED_FOR: Pace = { intervalMs: 8, presumeMs: 8, listenMs: 24 };
+export const FAST_TIMING: ProbeTiming = { intervalMs: 8, presumeFreeMs: 8, listenMs: 24 };
 /** How long a "no reply" result is cached. lbd also receives new owners' announcements, so this only limits the effect of missed ones. */
-export const EVIDENCE_FRESH_MS = 60_000;
+export const RESULT_VALID_MS = 60_000;
 /** lbd probes again this long before a cached result expires, so that candidate addresses always have a valid one. */
 const REFRESH_BEFORE_MS = 20_000;
 /** lbd releases a new VIP if another machine replies for it within this time after it was added. */
-export const LATE_ANSWER_MS = 150;
+export const LATE_REPLY_MS = 150;
 /** If a probe series ends this much later than scheduled, the process was stalled and may have missed a reply, so lbd probes again. */
-export const CHECKED_LATE_MS = 200;
+export const STALL_THRESHOLD_MS = 200;
 export const CONFLICT_RETRY_MS = 60_000;
 /** The time within which a member is expected to remove a deleted Service's VIP. */
-export const RELEASE_MS = 1_000;
+export const MEMBER_RELEASE_MS = 1_000;
 /** A "no reply" result that is newer than this needs no confirmation probe. */
 const CONFIRM_AFTER_MS = 100;
 /** How long lbd accepts a reply to a confirmation probe. */
-const CONFIRMING_MS = 1_000;
+const CONFIRMATION_WINDOW_MS = 1_000;
 /** If probes were skipped, a confirmation probe follows after this delay (PROBE_MIN of RFC 5227). */
-const AFTER_SKIPPED_MS = 1_000;
+const CONFIRM_SKIPPED_MS = 1_000;
 /** The maximum number of queued confirmation probes. Further addresses are not confirmed. */
-const CONFIRMATIONS_LIMIT = 64;
+const MAX_CONFIRMATIONS = 64;
 /** The time within which a machine usually answers a confirmation probe. */
-export const ANSWER_MS = 5;
+export const TYPICAL_REPLY_MS = 5;
 const RELEASE_FIRST_RETRY_MS = 20;
 /** Above this many cached results, lbd evicts the oldest, which only costs another probe series. */
-export const EVIDENCE_LIMIT = 16_384;
+export const MAX_RESULTS = 16_384;
 
 const FRAMES_PER_S = 5_000;
 const BURST_FRAMES = 256;
@@ -79,16 +79,16 @@ export function probeBudget(): TokenBucket {
 }
 
 /** A probe result is valid only for the NIC that the probes were sent on. */
-type Known = WireEvidence & { readonly ifIndex: IfIndex };
+type CachedResult = ProbeResult & { readonly ifIndex: IfIndex };
 
 /** Which probes of a series bypass the switch port's rate limit. At the limit, `first` skips the other two, and `none` delays all three. */
 export type Urgency = 'all' | 'first' | 'none';
 
-type Question = {
+type ProbeSeries = {
   readonly ifIndex: IfIndex;
-  pace: Pace;
+  timing: ProbeTiming;
   /** The number of probes sent or skipped so far. */
-  sent: number;
+  sentCount: number;
   urgency: Urgency;
   /** True once at least one probe has actually been sent. */
   hasProbed: boolean;
@@ -99,74 +99,78 @@ type Question = {
 /** `to` is the destination MAC of a unicast probe; undefined for a broadcast. */
 export type ProbeFrame = { readonly ifIndex: IfIndex; readonly ip: Ip; readonly to?: Mac };
 
-export type ProbeRound = {
+export type ProbingOutput = {
   readonly frames: readonly ProbeFrame[];
   /** Addresses that have just become presumed free, and had no cached "no reply" result. */
-  readonly presumed: readonly Ip[];
+  readonly presumedFree: readonly Ip[];
   /** Addresses whose probe series has just ended without a reply. */
   readonly concluded: readonly Ip[];
 };
 
 export class Probing {
-  readonly #questions = new Map<Ip, Question>();
+  readonly #series = new Map<Ip, ProbeSeries>();
   /** When each series sends its next probe. After the last probe, the series moves to `#listenEnds`, which needs no frame budget. */
-  readonly #due = new Alarms<Ip>();
-  readonly #ends = new Alarms<Ip>();
-  readonly #evidence = new Map<Ip, Known>();
+  readonly #nextProbes = new Alarms<Ip>();
+  readonly #listenEnds = new Alarms<Ip>();
+  readonly #results = new Map<Ip, CachedResult>();
   /** Queued confirmation probes. Each is sent at `at` or later, when the rate limit allows. */
-  readonly #unconfirmed = new Map<Ip, { readonly ifIndex: IfIndex; readonly at: Instant }>();
+  readonly #queuedConfirmations = new Map<Ip, { readonly ifIndex: IfIndex; readonly at: Instant }>();
   /** When each recent confirmation probe was sent, oldest first. Bounded by `CONFIRMATION_WINDOW_MS` and the rate limit. */
-  readonly #confirmed = new Map<Ip, Instant>();
+  readonly #sentConfirmations = new Map<Ip, Instant>();
   /** Addresses whose confirmation probe was answered by a machine outside the cluster. */
   readonly #refuted = new Set<Ip>();
   readonly #budget: TokenBucket;
-  readonly #pace: FramePace;
+  readonly #rateLimiter: FrameRateLimiter;
 
-  constructor(budget = probeBudget(), pace = new FramePace()) {
+  constructor(budget = probeBudget(), rateLimiter = new FrameRateLimiter()) {
     this.#budget = budget;
-    this.#pace = pace;
+    this.#rateLimiter = rateLimiter;
   }
 
   /** Starts a probe series for `ip`, or speeds up the one in progress. */
-  request(ip: Ip, ifIndex: IfIndex, now: Instant, pace = AHEAD, urgency: Urgency = 'all'): void {
-    const question = this.#questions.get(ip);
-    if (urgency === 'first' && pace === WAITED_FOR && question?.pace !== WAITED_FOR)
-      this.#pace.serviceWaits(ifIndex, ip, now);
-    if (question?.ifIndex === ifIndex) return this.#hurry(ip, question, { pace, urgency }, now);
-    this.#ask(ip, { ifIndex, pace, sent: 0, urgency }, now);
+  request(ip: Ip, ifIndex: IfIndex, now: Instant, timing = SLOW_TIMING, urgency: Urgency = 'all'): void {
+    const series = this.#series.get(ip);
+    if (urgency === 'first' && timing === FAST_TIMING && series?.timing !== FAST_TIMING)
+      this.#rateLimiter.reserveForService(ifIndex, ip, now);
+    if (series?.ifIndex === ifIndex) return this.#expedite(ip, series, { timing, urgency }, now);
+    this.#startSeries(ip, { ifIndex, timing, sentCount: 0, urgency }, now);
   }
 
   /** Probes `ip` at background priority, or returns false while any other series runs. One probe is enough to refresh a valid result. */
-  requestSpare(ip: Ip, ifIndex: IfIndex, now: Instant): boolean {
+  requestBackground(ip: Ip, ifIndex: IfIndex, now: Instant): boolean {
     if (this.isBusy) return false;
-    const sent = this.evidence(ip, now)?.kind === 'silent' ? PROBE_COUNT - 1 : 0;
-    this.#ask(ip, { ifIndex, pace: AHEAD, sent, urgency: 'none' }, now);
+    const sentCount = this.resultOf(ip, now)?.kind === 'silent' ? PROBE_COUNT - 1 : 0;
+    this.#startSeries(ip, { ifIndex, timing: SLOW_TIMING, sentCount, urgency: 'none' }, now);
     return true;
   }
 
   /** Queues a confirmation probe for an address that a Service gets based on a cached result, unless that result is very recent. */
   confirm(ip: Ip, ifIndex: IfIndex, now: Instant): void {
-    const known = this.#evidence.get(ip);
-    if (known?.kind !== 'silent' || now < after(known.at, CONFIRM_AFTER_MS)) return;
-    if (this.#confirmed.has(ip) || this.isAsking(ip)) return;
+    const result = this.#results.get(ip);
+    if (result?.kind !== 'silent' || now < after(result.at, CONFIRM_AFTER_MS)) return;
+    if (this.#sentConfirmations.has(ip) || this.isProbing(ip)) return;
     // During a burst of new Services, the rate limit allows only one probe per second for each address.
-    const isReserved = this.#pace.isReserved(ifIndex, ip, now);
-    this.#askOnceMore(ip, ifIndex, isReserved ? latest(now, after(known.at, AFTER_SKIPPED_MS)) : now);
+    const isReserved = this.#rateLimiter.isReserved(ifIndex, ip, now);
+    this.#queueConfirmation(
+      ip,
+      ifIndex,
+      isReserved ? latest(now, after(result.at, CONFIRM_SKIPPED_MS)) : now,
+    );
   }
 
-  #askOnceMore(ip: Ip, ifIndex: IfIndex, at: Instant): void {
-    if (this.#unconfirmed.has(ip) || this.#unconfirmed.size < CONFIRMATIONS_LIMIT)
-      this.#unconfirmed.set(ip, { ifIndex, at });
+  #queueConfirmation(ip: Ip, ifIndex: IfIndex, at: Instant): void {
+    if (this.#queuedConfirmations.has(ip) || this.#queuedConfirmations.size < MAX_CONFIRMATIONS)
+      this.#queuedConfirmations.set(ip, { ifIndex, at });
   }
 
   /** Whether a confirmation probe for `ip` is queued, or was sent recently enough for a reply to count. */
   isConfirming(ip: Ip): boolean {
-    return this.#unconfirmed.has(ip) || this.#confirmed.has(ip);
+    return this.#queuedConfirmations.has(ip) || this.#sentConfirmations.has(ip);
   }
 
   /** Handles a reply for `ip` from a machine outside the cluster. Returns whether it answers a confirmation probe. */
   refute(ip: Ip): boolean {
-    if (this.#confirmed.has(ip)) this.#refuted.add(ip);
+    if (this.#sentConfirmations.has(ip)) this.#refuted.add(ip);
     return this.#refuted.has(ip);
   }
 
@@ -180,94 +184,98 @@ export class Probing {
    * sockets are read first.
    */
   confirmedAt(ip: Ip, now: Instant): Instant {
-    const sentAt = this.#confirmed.get(ip);
-    return sentAt === undefined ? now : latest(after(now, 1), after(sentAt, ANSWER_MS));
+    const sentAt = this.#sentConfirmations.get(ip);
+    return sentAt === undefined ? now : latest(after(now, 1), after(sentAt, TYPICAL_REPLY_MS));
   }
 
   get isBusy(): boolean {
-    return this.#questions.size > 0;
+    return this.#series.size > 0;
   }
 
-  #ask(ip: Ip, question: Pick<Question, 'ifIndex' | 'pace' | 'sent' | 'urgency'>, now: Instant): void {
-    this.#questions.set(ip, { hasProbed: false, hasSkipped: false, isPresumedFree: false, ...question });
-    this.#due.set(ip, now);
+  #startSeries(
+    ip: Ip,
+    series: Pick<ProbeSeries, 'ifIndex' | 'timing' | 'sentCount' | 'urgency'>,
+    now: Instant,
+  ): void {
+    this.#series.set(ip, { hasProbed: false, hasSkipped: false, isPresumedFree: false, ...series });
+    this.#nextProbes.set(ip, now);
   }
 
   /** Speeds up a running probe series, because a caller is now waiting for its result. */
-  #hurry(
+  #expedite(
     ip: Ip,
-    question: Question,
-    { pace, urgency }: Pick<Question, 'pace' | 'urgency'>,
+    series: ProbeSeries,
+    { timing, urgency }: Pick<ProbeSeries, 'timing' | 'urgency'>,
     now: Instant,
   ): void {
-    const isQuicker = pace.intervalMs < question.pace.intervalMs;
-    if (question.urgency !== 'none' && !isQuicker) return;
-    if (question.urgency !== 'all') question.urgency = urgency;
-    if (isQuicker) question.pace = pace;
-    const { intervalMs, presumeMs } = question.pace;
-    const nextAt = question.sent === 0 ? now : after(now, intervalMs);
-    if (this.#due.has(ip) && this.#due.get(ip) > nextAt) this.#due.set(ip, nextAt);
-    const endAt = after(now, presumeMs);
-    if (this.#ends.has(ip) && this.#ends.get(ip) > endAt) this.#ends.set(ip, endAt);
+    const isQuicker = timing.intervalMs < series.timing.intervalMs;
+    if (series.urgency !== 'none' && !isQuicker) return;
+    if (series.urgency !== 'all') series.urgency = urgency;
+    if (isQuicker) series.timing = timing;
+    const { intervalMs, presumeFreeMs } = series.timing;
+    const nextAt = series.sentCount === 0 ? now : after(now, intervalMs);
+    if (this.#nextProbes.has(ip) && this.#nextProbes.get(ip) > nextAt) this.#nextProbes.set(ip, nextAt);
+    const endAt = after(now, presumeFreeMs);
+    if (this.#listenEnds.has(ip) && this.#listenEnds.get(ip) > endAt) this.#listenEnds.set(ip, endAt);
   }
 
   /** Records that `ip` is free, when lbd knows this without probing. */
-  trust(ip: Ip, ifIndex: IfIndex, now: Instant): void {
-    this.#remember(ip, { kind: 'silent', at: now, ifIndex });
+  markFree(ip: Ip, ifIndex: IfIndex, now: Instant): void {
+    this.#cacheResult(ip, { kind: 'silent', at: now, ifIndex });
   }
 
   /** Repeats the last probe for `ip`, which the NIC failed to send. */
-  unsent(ip: Ip): void {
-    const question = this.#questions.get(ip);
-    if (question === undefined || question.sent === 0) return;
-    question.sent -= 1;
+  onUnsent(ip: Ip): void {
+    const series = this.#series.get(ip);
+    if (series === undefined || series.sentCount === 0) return;
+    series.sentCount -= 1;
     // The unsent probe may have been the only one so far.
-    question.hasProbed = false;
-    question.isPresumedFree = false;
-    const endAt = this.#ends.get(ip);
+    series.hasProbed = false;
+    series.isPresumedFree = false;
+    const endAt = this.#listenEnds.get(ip);
     if (endAt === NEVER) return;
-    this.#ends.cancel(ip);
-    this.#due.set(ip, endAt);
+    this.#listenEnds.cancel(ip);
+    this.#nextProbes.set(ip, endAt);
   }
 
   /** Restarts the probe series for `ip` at `at`, discarding its progress. */
-  restart(ip: Ip, at: Instant, pace?: Pace): void {
-    const question = this.#questions.get(ip);
-    if (question === undefined) return;
-    question.pace = pace ?? question.pace;
-    question.sent = 0;
-    question.hasProbed = false;
-    question.isPresumedFree = false;
-    this.#ends.cancel(ip);
-    this.#due.set(ip, at);
+  restart(ip: Ip, at: Instant, timing?: ProbeTiming): void {
+    const series = this.#series.get(ip);
+    if (series === undefined) return;
+    series.timing = timing ?? series.timing;
+    series.sentCount = 0;
+    series.hasProbed = false;
+    series.isPresumedFree = false;
+    this.#listenEnds.cancel(ip);
+    this.#nextProbes.set(ip, at);
   }
 
-  isAsking(ip: Ip): boolean {
-    return this.#questions.has(ip);
+  isProbing(ip: Ip): boolean {
+    return this.#series.has(ip);
   }
 
   /** Whether `ip` has been silent long enough to be written to a Service's status, but not yet long enough to be added. */
   isPresumedFree(ip: Ip): boolean {
-    return this.#questions.get(ip)?.isPresumedFree === true;
+    return this.#series.get(ip)?.isPresumedFree === true;
   }
 
   /** Stops probing `ip` and discards its result, because the address is no longer wanted or its NIC is gone. */
   forget(ip: Ip): void {
-    this.#stopAsking(ip);
-    this.#evidence.delete(ip);
+    this.#stopSeries(ip);
+    this.#results.delete(ip);
   }
 
-  #confirm(now: Instant): readonly ProbeFrame[] {
-    for (const [ip, sentAt] of this.#confirmed) {
-      if (now < after(sentAt, CONFIRMING_MS)) break;
-      this.#confirmed.delete(ip);
+  #sendConfirmations(now: Instant): readonly ProbeFrame[] {
+    for (const [ip, sentAt] of this.#sentConfirmations) {
+      if (now < after(sentAt, CONFIRMATION_WINDOW_MS)) break;
+      this.#sentConfirmations.delete(ip);
       this.#refuted.delete(ip);
     }
     const frames: ProbeFrame[] = [];
-    for (const [ip, { ifIndex, at }] of this.#unconfirmed) {
-      if (now < at || !this.#pace.take('confirm', ifIndex, ip, now)) continue;
-      this.#unconfirmed.delete(ip);
-      this.#confirmed.set(ip, now);
+    for (const [ip, { ifIndex, at }] of this.#queuedConfirmations) {
+      if (now < at || !this.#rateLimiter.take('confirm', ifIndex, ip, now)) continue;
+      this.#queuedConfirmations.delete(ip);
+      this.#sentConfirmations.set(ip, now);
       frames.push({ ifIndex, ip });
     }
     return frames;
@@ -275,161 +283,169 @@ export class Probing {
 
   /** Drops the probe series and results of addresses whose NIC has changed. `nicOf` returns undefined for a NIC that is down. */
   keepOnly(nicOf: (ip: Ip) => IfIndex | undefined): void {
-    for (const [ip, { ifIndex }] of this.#questions) if (nicOf(ip) !== ifIndex) this.#stopAsking(ip);
-    for (const [ip, { ifIndex }] of this.#evidence) if (nicOf(ip) !== ifIndex) this.#evidence.delete(ip);
+    for (const [ip, { ifIndex }] of this.#series) if (nicOf(ip) !== ifIndex) this.#stopSeries(ip);
+    for (const [ip, { ifIndex }] of this.#results) if (nicOf(ip) !== ifIndex) this.#results.delete(ip);
   }
 
   /** Discards "no reply" results and restarts probe series in a scope where this host may have had no connectivity. */
-  doubt(isThere: (ifIndex: IfIndex, ip: Ip) => boolean, now: Instant): void {
-    for (const [ip, { ifIndex, sent }] of this.#questions) {
-      const isAtStart = sent === 0 && this.#due.get(ip) <= now;
-      if (!isAtStart && isThere(ifIndex, ip)) this.restart(ip, now);
+  invalidateSilence(isInScope: (ifIndex: IfIndex, ip: Ip) => boolean, now: Instant): void {
+    for (const [ip, { ifIndex, sentCount }] of this.#series) {
+      const isAtStart = sentCount === 0 && this.#nextProbes.get(ip) <= now;
+      if (!isAtStart && isInScope(ifIndex, ip)) this.restart(ip, now);
     }
-    for (const [ip, { kind, ifIndex }] of this.#evidence)
-      if (kind === 'silent' && isThere(ifIndex, ip)) this.#evidence.delete(ip);
+    for (const [ip, { kind, ifIndex }] of this.#results)
+      if (kind === 'silent' && isInScope(ifIndex, ip)) this.#results.delete(ip);
   }
 
   /** The cached probe result for `ip`, unless it has expired. A reply stays valid until the next probe series replaces it. */
-  evidence(ip: Ip, now: Instant): WireEvidence | undefined {
-    const known = this.#evidence.get(ip);
-    if (known?.kind === 'silent' && now > after(known.at, EVIDENCE_FRESH_MS)) return undefined;
-    return known;
+  resultOf(ip: Ip, now: Instant): ProbeResult | undefined {
+    const result = this.#results.get(ip);
+    if (result?.kind === 'silent' && now > after(result.at, RESULT_VALID_MS)) return undefined;
+    return result;
   }
 
   /** Whether `ip` has no probe result yet, or its result needs refreshing. */
   isDue(ip: Ip, now: Instant): boolean {
-    const isUnknown = !this.#evidence.has(ip) && !this.#questions.has(ip);
+    const isUnknown = !this.#results.has(ip) && !this.#series.has(ip);
     return isUnknown || now >= this.dueAt(ip);
   }
 
   /** When the result for `ip` needs refreshing; `NEVER` while it is being probed, or if it has no result. */
   dueAt(ip: Ip): Instant {
-    const known = this.#evidence.get(ip);
-    if (known === undefined || this.#questions.has(ip)) return NEVER;
-    return known.kind === 'answered' ? known.retryAt : after(known.at, EVIDENCE_FRESH_MS - REFRESH_BEFORE_MS);
+    const result = this.#results.get(ip);
+    if (result === undefined || this.#series.has(ip)) return NEVER;
+    return result.kind === 'answered'
+      ? result.retryAt
+      : after(result.at, RESULT_VALID_MS - REFRESH_BEFORE_MS);
   }
 
   /** Records that `mac` claims `ip`, but only if `ip` is being probed or has a cached result. Returns whether it was recorded. */
-  heard(ip: Ip, mac: Mac, now: Instant, retryMs = CONFLICT_RETRY_MS): boolean {
-    const asked = this.#questions.get(ip) ?? this.#evidence.get(ip);
-    if (asked === undefined) return false;
-    this.answered(ip, asked.ifIndex, mac, now, retryMs);
+  onClaim(ip: Ip, mac: Mac, now: Instant, retryMs = CONFLICT_RETRY_MS): boolean {
+    const tracked = this.#series.get(ip) ?? this.#results.get(ip);
+    if (tracked === undefined) return false;
+    this.recordReply(ip, tracked.ifIndex, mac, now, retryMs);
     return true;
   }
 
   /** Records that the machine with `mac` uses `ip`, and schedules another probe series after `retryMs`. */
-  answered(ip: Ip, ifIndex: IfIndex, mac: Mac, now: Instant, retryMs: number): void {
-    this.#stopAsking(ip);
-    this.#remember(ip, { kind: 'answered', mac, at: now, retryAt: after(now, retryMs), ifIndex });
+  recordReply(ip: Ip, ifIndex: IfIndex, mac: Mac, now: Instant, retryMs: number): void {
+    this.#stopSeries(ip);
+    this.#cacheResult(ip, { kind: 'answered', mac, at: now, retryAt: after(now, retryMs), ifIndex });
   }
 
   /** Schedules an early retry, because the last reply for `ip` came from a member that will release it. `previous` is the earlier result. */
-  expectRelease(ip: Ip, before: WireEvidence | undefined, now: Instant): void {
-    const known = this.#evidence.get(ip);
-    if (known?.kind !== 'answered') return;
-    const releasingSince = (before?.kind === 'answered' ? before.releasingSince : undefined) ?? now;
-    const pauseMs = Math.min(Math.max(now - releasingSince, RELEASE_FIRST_RETRY_MS), CONFLICT_RETRY_MS);
-    this.#evidence.set(ip, { ...known, releasingSince, retryAt: after(now, pauseMs) });
+  expectRelease(ip: Ip, previous: ProbeResult | undefined, now: Instant): void {
+    const result = this.#results.get(ip);
+    if (result?.kind !== 'answered') return;
+    const releasingSince = (previous?.kind === 'answered' ? previous.releasingSince : undefined) ?? now;
+    const backoffMs = Math.min(Math.max(now - releasingSince, RELEASE_FIRST_RETRY_MS), CONFLICT_RETRY_MS);
+    this.#results.set(ip, { ...result, releasingSince, retryAt: after(now, backoffMs) });
   }
 
   /** Discards the cached reply for `ip` if it came from a member that is releasing the address. Returns whether it did. */
   forgetRelease(ip: Ip): boolean {
-    const known = this.#evidence.get(ip);
-    if (known?.kind !== 'answered' || known.releasingSince === undefined) return false;
+    const result = this.#results.get(ip);
+    if (result?.kind !== 'answered' || result.releasingSince === undefined) return false;
     this.forget(ip);
     return true;
   }
 
   /** All addresses whose cached result is a reply from another machine. */
-  *conflicts(): Iterable<readonly [Ip, Extract<WireEvidence, { kind: 'answered' }>]> {
-    for (const [ip, known] of this.#evidence) if (known.kind === 'answered') yield [ip, known];
+  *conflicts(): Iterable<readonly [Ip, Extract<ProbeResult, { kind: 'answered' }>]> {
+    for (const [ip, result] of this.#results) if (result.kind === 'answered') yield [ip, result];
   }
 
   /** Returns the probes that are due and within the budget, and ends the probe series whose wait is over. */
-  advance(now: Instant): ProbeRound {
-    const { presumed, concluded } = this.#conclude(now);
-    const frames: ProbeFrame[] = [...this.#confirm(now)];
-    for (let ip = this.#due.peekDue(now); ip !== undefined; ip = this.#due.peekDue(now)) {
-      const question = this.#questions.get(ip);
-      if (question === undefined) {
-        this.#stopAsking(ip);
+  advance(now: Instant): ProbingOutput {
+    const { presumedFree, concluded } = this.#conclude(now);
+    const frames: ProbeFrame[] = [...this.#sendConfirmations(now)];
+    for (let ip = this.#nextProbes.peekDue(now); ip !== undefined; ip = this.#nextProbes.peekDue(now)) {
+      const series = this.#series.get(ip);
+      if (series === undefined) {
+        this.#stopSeries(ip);
         continue;
       }
-      const { ifIndex } = question;
-      if (question.urgency === 'none' && !this.#pace.take('background', ifIndex, ip, now)) {
-        this.#due.set(ip, this.#pace.readyAt('background', ifIndex, ip));
+      const { ifIndex } = series;
+      if (series.urgency === 'none' && !this.#rateLimiter.take('background', ifIndex, ip, now)) {
+        this.#nextProbes.set(ip, this.#rateLimiter.readyAt('background', ifIndex, ip));
         continue;
       }
       if (this.#budget.take(1, now) === 0) break;
-      if (this.#leaves(ip, question, now)) {
+      if (this.#admitProbe(ip, series, now)) {
         frames.push({ ifIndex, ip });
-        question.hasProbed = true;
-      } else question.hasSkipped = true;
-      question.sent += 1;
-      const { intervalMs, presumeMs } = question.pace;
-      if (question.sent < PROBE_COUNT) this.#due.set(ip, after(now, intervalMs));
+        series.hasProbed = true;
+      } else series.hasSkipped = true;
+      series.sentCount += 1;
+      const { intervalMs, presumeFreeMs } = series.timing;
+      if (series.sentCount < PROBE_COUNT) this.#nextProbes.set(ip, after(now, intervalMs));
       else {
-        this.#due.cancel(ip);
-        this.#ends.set(ip, after(now, presumeMs));
+        this.#nextProbes.cancel(ip);
+        this.#listenEnds.set(ip, after(now, presumeFreeMs));
       }
     }
-    return { frames, presumed, concluded };
+    return { frames, presumedFree, concluded };
   }
 
   /** Counts the series' next probe against the switch port's rate limit. Returns false if the probe must be skipped. */
-  #leaves(ip: Ip, { ifIndex, urgency, hasProbed }: Question, now: Instant): boolean {
+  #admitProbe(ip: Ip, { ifIndex, urgency, hasProbed }: ProbeSeries, now: Instant): boolean {
     if (urgency === 'none') return true;
-    if (urgency === 'first' && hasProbed && !this.#pace.isOpen(ifIndex, ip, now))
-      return !this.#pace.isReserved(ifIndex, ip, now) && this.#pace.take('newVip', ifIndex, ip, now);
-    this.#pace.sent(ifIndex, ip, now);
+    if (urgency === 'first' && hasProbed && !this.#rateLimiter.isSuspended(ifIndex, ip, now))
+      return (
+        !this.#rateLimiter.isReserved(ifIndex, ip, now) && this.#rateLimiter.take('newVip', ifIndex, ip, now)
+      );
+    this.#rateLimiter.recordUrgent(ifIndex, ip, now);
     return true;
   }
 
   deadline(): Instant {
     let confirmAt: Instant = NEVER;
-    for (const [ip, { ifIndex, at }] of this.#unconfirmed)
-      confirmAt = earliest(confirmAt, latest(at, this.#pace.readyAt('confirm', ifIndex, ip)));
-    return earliest(this.#ends.first(), latest(this.#due.first(), this.#budget.readyAt(1)), confirmAt);
+    for (const [ip, { ifIndex, at }] of this.#queuedConfirmations)
+      confirmAt = earliest(confirmAt, latest(at, this.#rateLimiter.readyAt('confirm', ifIndex, ip)));
+    return earliest(
+      this.#listenEnds.first(),
+      latest(this.#nextProbes.first(), this.#budget.readyAt(1)),
+      confirmAt,
+    );
   }
 
-  #conclude(now: Instant): Pick<ProbeRound, 'presumed' | 'concluded'> {
-    const presumed: Ip[] = [];
+  #conclude(now: Instant): Pick<ProbingOutput, 'presumedFree' | 'concluded'> {
+    const presumedFree: Ip[] = [];
     const concluded: Ip[] = [];
-    for (let ip = this.#ends.peekDue(now); ip !== undefined; ip = this.#ends.peekDue(now)) {
-      const question = this.#questions.get(ip);
-      if (question !== undefined && now > after(this.#ends.get(ip), CHECKED_LATE_MS)) {
+    for (let ip = this.#listenEnds.peekDue(now); ip !== undefined; ip = this.#listenEnds.peekDue(now)) {
+      const series = this.#series.get(ip);
+      if (series !== undefined && now > after(this.#listenEnds.get(ip), STALL_THRESHOLD_MS)) {
         this.restart(ip, now);
         continue;
       }
-      if (question !== undefined && !question.isPresumedFree) {
-        const { presumeMs, listenMs } = question.pace;
-        question.isPresumedFree = true;
-        if (this.evidence(ip, now)?.kind !== 'silent') presumed.push(ip);
-        if (listenMs > presumeMs) {
-          this.#ends.set(ip, after(this.#ends.get(ip), listenMs - presumeMs));
+      if (series !== undefined && !series.isPresumedFree) {
+        const { presumeFreeMs, listenMs } = series.timing;
+        series.isPresumedFree = true;
+        if (this.resultOf(ip, now)?.kind !== 'silent') presumedFree.push(ip);
+        if (listenMs > presumeFreeMs) {
+          this.#listenEnds.set(ip, after(this.#listenEnds.get(ip), listenMs - presumeFreeMs));
           continue;
         }
       }
-      this.#stopAsking(ip);
-      if (question === undefined) continue;
-      this.#remember(ip, { kind: 'silent', at: now, ifIndex: question.ifIndex });
-      if (question.hasSkipped) this.#askOnceMore(ip, question.ifIndex, after(now, AFTER_SKIPPED_MS));
+      this.#stopSeries(ip);
+      if (series === undefined) continue;
+      this.#cacheResult(ip, { kind: 'silent', at: now, ifIndex: series.ifIndex });
+      if (series.hasSkipped) this.#queueConfirmation(ip, series.ifIndex, after(now, CONFIRM_SKIPPED_MS));
       concluded.push(ip);
     }
-    return { presumed, concluded };
+    return { presumedFree, concluded };
   }
 
-  #stopAsking(ip: Ip): void {
-    this.#questions.delete(ip);
-    this.#due.cancel(ip);
-    this.#ends.cancel(ip);
+  #stopSeries(ip: Ip): void {
+    this.#series.delete(ip);
+    this.#nextProbes.cancel(ip);
+    this.#listenEnds.cancel(ip);
   }
 
-  #remember(ip: Ip, evidence: Known): void {
-    this.#evidence.delete(ip);
-    this.#evidence.set(ip, evidence);
-    if (this.#evidence.size <= EVIDENCE_LIMIT) return;
-    const oldest = this.#evidence.keys().next();
-    if (!oldest.done) this.#evidence.delete(oldest.value);
+  #cacheResult(ip: Ip, result: CachedResult): void {
+    this.#results.delete(ip);
+    this.#results.set(ip, result);
+    if (this.#results.size <= MAX_RESULTS) return;
+    const oldest = this.#results.keys().next();
+    if (!oldest.done) this.#results.delete(oldest.value);
   }
 }

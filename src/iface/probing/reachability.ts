@@ -2,12 +2,12 @@ import { familyOf, type Ip, type Prefix } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
 import { TokenBucket } from '../../lib/token-bucket.ts';
-import { allowedFor, type HostView, longestMatch } from '../host/nic-selection.ts';
+import { allowedNicsFor, type HostView, longestMatch } from '../host/nic-selection.ts';
 import type { Frame } from '../layer2/layer2-types.ts';
 import type { IfIndex } from '../types.ts';
-import type { FramePace } from '../wire/frame-rate-limit.ts';
+import type { FrameRateLimiter } from '../wire/frame-rate-limit.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
-import { PathCheck, type PathState, REPLY_WITHIN_MS, UNKNOWN } from './path-check.ts';
+import { PathCheck, type PathState, REPLY_TIMEOUT_MS, UNKNOWN } from './path-check.ts';
 
 /**
  * Tracks whether addresses answer ARP or NDP on the NIC of their subnet, for all optional reactions to faults (safety rule 15).
@@ -22,25 +22,25 @@ import { PathCheck, type PathState, REPLY_WITHIN_MS, UNKNOWN } from './path-chec
  */
 
 /** During this first part of an outage, watchers are notified of every unanswered probe. */
-const RECENT_MS = 10_000;
+const NOTIFY_WINDOW_MS = 10_000;
 /** The minimum probe interval for a host that sends frames but does not reply. It may be unable to receive. */
-const PROMPT_GAP_MS = 250;
+const MIN_EXPEDITED_GAP_MS = 250;
 /** Urgent probes may exceed the switch port's rate limit, because a failover exhausts it. Enough for two hosts that fail together. */
 const URGENT_PER_SECOND = 2;
 const URGENT_BURST = 10;
 const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
 
 /** A machine's address, with its MAC if that is known. */
-export type Station = { readonly ip: Ip; readonly mac?: Mac | undefined };
+export type Machine = { readonly ip: Ip; readonly mac?: Mac | undefined };
 
-export type Target = Station & {
+export type Target = Machine & {
   readonly everyMs: number;
   /** True if the host has probably just failed, so clients are waiting. A change of this flag triggers a probe. */
   readonly isUrgent?: boolean;
   /** Default: the NIC whose subnet contains the address. */
   readonly ifIndex?: IfIndex;
   /** Extra machines whose replies prove that this host's link works, in addition to `ReachabilityOptions.witnesses`. */
-  readonly witnesses?: readonly Station[];
+  readonly witnesses?: readonly Machine[];
 };
 
 /** A target that is proven unreachable, for status. */
@@ -52,10 +52,10 @@ export type SilentPath = {
 };
 
 export type ReachabilityOptions = {
-  readonly pace: FramePace;
+  readonly rateLimiter: FrameRateLimiter;
   readonly host: () => HostView;
   /** Returns other machines in the subnet, whose replies prove that this host's link works. */
-  readonly witnesses: (ifIndex: IfIndex, subnet: Prefix) => readonly Station[];
+  readonly witnesses: (ifIndex: IfIndex, subnet: Prefix) => readonly Machine[];
   /** Returns the MAC seen in recent frames. Without one, a witness's first reply only supplies its MAC, because only unicast probes count. */
   readonly macOf: (ip: Ip, ifIndex: IfIndex) => Mac | undefined;
 };
@@ -66,41 +66,42 @@ type Path = {
   /** When a unicast probe last got a reply. A switch may reply to a broadcast by itself. */
   witnessedAt: Instant;
   /** The witness that was last probed and has not replied yet. */
-  witness: Station | undefined;
+  witness: Machine | undefined;
   witnessProbedAt: Instant;
-  witnessTurn: number;
+  witnessIndex: number;
 };
 
 /** `path` is the NIC and address family of the last probe. */
-type Watched = { target: Target; readonly check: PathCheck; path?: Path | undefined };
+type WatchedTarget = { target: Target; readonly check: PathCheck; path?: Path | undefined };
 
 export class Reachability {
   readonly #options: ReachabilityOptions;
   /** The targets of each watcher. Bounded by the members, the Nodes, or a few VIPs per neighbour. */
-  readonly #users = new Map<string, readonly Target[]>();
-  readonly #watched = new Map<Ip, Watched>();
+  readonly #watchers = new Map<string, readonly Target[]>();
+  readonly #watched = new Map<Ip, WatchedTarget>();
   /** Bounded by the NICs that lbd has used. */
   readonly #paths = new Map<string, Path>();
-  readonly #urgent = new TokenBucket(URGENT_PER_SECOND, URGENT_BURST);
-  readonly #changed = new Set<Ip>();
+  readonly #urgentBudget = new TokenBucket(URGENT_PER_SECOND, URGENT_BURST);
+  readonly #changedIps = new Set<Ip>();
 
   constructor(options: ReachabilityOptions) {
     this.#options = options;
   }
 
   /** Replaces the targets of one watcher. Watchers of the same address share its probes. */
-  watch(user: string, targets: readonly Target[], now: Instant): void {
-    this.#users.set(user, targets);
-    const all = Map.groupBy([...this.#users.values()].flat(), ({ ip }) => ip);
-    for (const ip of this.#watched.keys()) if (!all.has(ip)) this.#watched.delete(ip);
-    for (const [ip, same] of all) {
-      const everyMs = Math.min(...same.map((each) => each.everyMs));
-      const isUrgent = same.some((each) => each.isUrgent);
-      const target: Target = Object.assign({}, ...same, { everyMs, isUrgent });
-      const known = this.#watched.get(ip);
-      const check = known?.check ?? new PathCheck(target.mac, now);
-      if ((known?.target.isUrgent ?? false) !== isUrgent) check.prompt(now, known ? REPLY_WITHIN_MS : 0);
-      this.#watched.set(ip, { ...known, target, check });
+  watch(watcher: string, targets: readonly Target[], now: Instant): void {
+    this.#watchers.set(watcher, targets);
+    const targetsByIp = Map.groupBy([...this.#watchers.values()].flat(), ({ ip }) => ip);
+    for (const ip of this.#watched.keys()) if (!targetsByIp.has(ip)) this.#watched.delete(ip);
+    for (const [ip, sameIpTargets] of targetsByIp) {
+      const everyMs = Math.min(...sameIpTargets.map((each) => each.everyMs));
+      const isUrgent = sameIpTargets.some((each) => each.isUrgent);
+      const target: Target = Object.assign({}, ...sameIpTargets, { everyMs, isUrgent });
+      const existing = this.#watched.get(ip);
+      const check = existing?.check ?? new PathCheck(target.mac, now);
+      if ((existing?.target.isUrgent ?? false) !== isUrgent)
+        check.expedite(now, existing ? REPLY_TIMEOUT_MS : 0);
+      this.#watched.set(ip, { ...existing, target, check });
     }
   }
 
@@ -113,20 +114,20 @@ export class Reachability {
     return [...this.#watched].flatMap(([ip, { check, path }]) => {
       const { answer, silentMs } = check.state;
       if (answer !== 'no' || path === undefined) return [];
-      return { ip, ifIndex: path.ifIndex, silentMs, users: this.#usersOf(new Set([ip])) };
+      return { ip, ifIndex: path.ifIndex, silentMs, users: this.#watchersOf(new Set([ip])) };
     });
   }
 
   /** Returns the watchers with a target that has stopped replying or recovered since the last call. */
   takeChanged(): readonly string[] {
-    if (this.#changed.size === 0) return [];
-    const users = this.#usersOf(this.#changed);
-    this.#changed.clear();
+    if (this.#changedIps.size === 0) return [];
+    const users = this.#watchersOf(this.#changedIps);
+    this.#changedIps.clear();
     return users;
   }
 
   /** Handles any ARP or NDP frame. Returns true if a target recovered, or if `deadline()` moved forward. */
-  heard(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
+  onClaim(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
     const { ip, mac, kind } = claim;
     const isReply = claim.isReply && !claim.isUnsolicited;
     const path = kind === 'has' && this.#watched.size > 0 && this.#paths.get(pathKey(ifIndex, ip));
@@ -138,19 +139,20 @@ export class Reachability {
     const watched = this.#watched.get(ip);
     if (watched?.path !== path) return false;
     const { check, target } = watched;
-    const { state: before, nextAt } = check;
+    const { state: previous, nextAt } = check;
     // Only a reply counts: lbd may announce a VIP that its kernel does not answer for.
-    if (isReply && check.replied(mac, target.everyMs, now)) path.witnessedAt = now;
-    if (!isReply && before.unansweredMs > 0) check.prompt(now, PROMPT_GAP_MS);
-    const hasRecovered = before.unansweredMs > 0 && check.state.answer === 'yes';
-    if (hasRecovered) this.#changed.add(ip);
+    if (isReply && check.onReply(mac, target.everyMs, now)) path.witnessedAt = now;
+    if (!isReply && previous.unansweredMs > 0) check.expedite(now, MIN_EXPEDITED_GAP_MS);
+    const hasRecovered = previous.unansweredMs > 0 && check.state.answer === 'yes';
+    if (hasRecovered) this.#changedIps.add(ip);
     return hasRecovered || check.nextAt < nextAt;
   }
 
   deadline(): Instant {
-    let first = NEVER;
-    for (const { check } of this.#watched.values()) first = earliest(first, check.timeoutAt, check.nextAt);
-    return first;
+    let earliestAt = NEVER;
+    for (const { check } of this.#watched.values())
+      earliestAt = earliest(earliestAt, check.timeoutAt, check.nextAt);
+    return earliestAt;
   }
 
   /** Returns the probes to send. The sockets must have been read after `readSince`, or a queued reply would count as silence. */
@@ -158,9 +160,10 @@ export class Reachability {
     for (const [ip, { check, path }] of this.#watched) {
       if (check.timeoutAt > readSince) continue;
       const { answer, silentMs, unansweredMs } = check.state;
-      check.timedOut(path?.witnessedAt ?? LONG_AGO);
-      const isRecent = (answer === 'no' ? silentMs : unansweredMs) < RECENT_MS;
-      if (check.state.unansweredMs > 0 && (isRecent || check.state.answer !== answer)) this.#changed.add(ip);
+      check.onTimeout(path?.witnessedAt ?? LONG_AGO);
+      const isRecent = (answer === 'no' ? silentMs : unansweredMs) < NOTIFY_WINDOW_MS;
+      if (check.state.unansweredMs > 0 && (isRecent || check.state.answer !== answer))
+        this.#changedIps.add(ip);
     }
     const due = [...this.#watched.values()].filter(({ check }) => check.nextAt <= readSince);
     // Under the rate limit, the target that has waited longest goes first.
@@ -171,10 +174,10 @@ export class Reachability {
   /**
    * Returns the probes for a target and, if needed, a witness. If the address has no NIC, nothing is sent and the probe counts as unanswered.
    */
-  #probe(watched: Watched, now: Instant): readonly Frame[] {
+  #probe(watched: WatchedTarget, now: Instant): readonly Frame[] {
     const { target, check } = watched;
     const { ifIndex, subnet } = locate(target, this.#options.host());
-    if (ifIndex !== undefined && !this.#takeRoom(watched, ifIndex, now)) return [];
+    if (ifIndex !== undefined && !this.#admitProbe(watched, ifIndex, now)) return [];
     const path = ifIndex && this.#pathOf(ifIndex, target.ip);
     watched.path = path;
     const { to, needsWitness } = check.send(target.everyMs, path?.witnessedAt ?? LONG_AGO, now);
@@ -190,40 +193,47 @@ export class Reachability {
   }
 
   /** Takes one frame from the rate limit, or postpones the probe and returns false. */
-  #takeRoom({ target: { ip, isUrgent }, check }: Watched, ifIndex: IfIndex, now: Instant): boolean {
-    const { pace } = this.#options;
-    const need = check.isDecisive ? 'confirm' : 'verify';
-    if (pace.take(need, ifIndex, ip, now)) return true;
-    if (isUrgent && check.isDecisive && this.#urgent.takeAll(1, now)) {
-      pace.sent(ifIndex, ip, now);
+  #admitProbe({ target: { ip, isUrgent }, check }: WatchedTarget, ifIndex: IfIndex, now: Instant): boolean {
+    const { rateLimiter } = this.#options;
+    const frameClass = check.isDecisive ? 'confirm' : 'verify';
+    if (rateLimiter.take(frameClass, ifIndex, ip, now)) return true;
+    if (isUrgent && check.isDecisive && this.#urgentBudget.takeAll(1, now)) {
+      rateLimiter.recordUrgent(ifIndex, ip, now);
       return true;
     }
-    check.nextAt = latest(pace.readyAt(need, ifIndex, ip), after(now, 1));
+    check.nextAt = latest(rateLimiter.readyAt(frameClass, ifIndex, ip), after(now, 1));
     return false;
   }
 
   /** Picks the witness to probe, and keeps the same one while it replies. One witness probe serves all targets on the NIC. */
-  #nextWitness(target: Target, path: Path, subnet: Prefix, now: Instant): Station | undefined {
-    if (now < after(path.witnessProbedAt, REPLY_WITHIN_MS)) return undefined;
-    const { witnesses, macOf, pace } = this.#options;
-    const all = [...witnesses(path.ifIndex, subnet), ...(target.witnesses ?? [])];
-    const others = all.filter(({ ip }) => ip !== target.ip && this.of(ip).answer !== 'no');
-    if (path.witness !== undefined) path.witnessTurn += 1;
-    const next = others[path.witnessTurn % others.length];
+  #nextWitness(target: Target, path: Path, subnet: Prefix, now: Instant): Machine | undefined {
+    if (now < after(path.witnessProbedAt, REPLY_TIMEOUT_MS)) return undefined;
+    const { witnesses, macOf, rateLimiter } = this.#options;
+    const allWitnesses = [...witnesses(path.ifIndex, subnet), ...(target.witnesses ?? [])];
+    const others = allWitnesses.filter(({ ip }) => ip !== target.ip && this.of(ip).answer !== 'no');
+    if (path.witness !== undefined) path.witnessIndex += 1;
+    const next = others[path.witnessIndex % others.length];
     path.witness = next && { ip: next.ip, mac: next.mac ?? macOf(next.ip, path.ifIndex) };
     path.witnessProbedAt = now;
-    if (path.witness !== undefined) pace.sent(path.ifIndex, target.ip, now);
+    if (path.witness !== undefined) rateLimiter.recordUrgent(path.ifIndex, target.ip, now);
     return path.witness;
   }
 
-  #usersOf(ips: ReadonlySet<Ip>): readonly string[] {
-    return [...this.#users].flatMap(([user, targets]) => (targets.some(({ ip }) => ips.has(ip)) ? user : []));
+  #watchersOf(ips: ReadonlySet<Ip>): readonly string[] {
+    return [...this.#watchers].flatMap(([watcher, targets]) =>
+      targets.some(({ ip }) => ips.has(ip)) ? watcher : [],
+    );
   }
 
   #pathOf(ifIndex: IfIndex, ip: Ip): Path {
     const key = pathKey(ifIndex, ip);
-    const unused = { witnessedAt: LONG_AGO, witness: undefined, witnessProbedAt: LONG_AGO, witnessTurn: 0 };
-    const path = this.#paths.get(key) ?? { ifIndex, ...unused };
+    const initialState = {
+      witnessedAt: LONG_AGO,
+      witness: undefined,
+      witnessProbedAt: LONG_AGO,
+      witnessIndex: 0,
+    };
+    const path = this.#paths.get(key) ?? { ifIndex, ...initialState };
     this.#paths.set(key, path);
     return path;
   }
@@ -232,7 +242,7 @@ export class Reachability {
 /** Finds the target's NIC and subnet. A NIC that may carry VIPs is preferred to another one in the same subnet. */
 function locate({ ip, ifIndex }: Target, host: HostView) {
   const nics = ifIndex === undefined ? host.nics : host.nics.filter((nic) => nic.ifIndex === ifIndex);
-  const match = longestMatch(ip, nics, allowedFor(ip, host)[familyOf(ip)]) ?? longestMatch(ip, nics);
+  const match = longestMatch(ip, nics, allowedNicsFor(ip, host)[familyOf(ip)]) ?? longestMatch(ip, nics);
   return { ifIndex: ifIndex ?? match?.nic.ifIndex, subnet: match?.subnet };
 }
 

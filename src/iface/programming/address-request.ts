@@ -1,6 +1,6 @@
 import { FAMILY_BITS, familyOf } from '../../lib/ip.ts';
 import { type AddressKey, addressKey } from '../host/observed.ts';
-import type { Program } from '../layer2/layer2-types.ts';
+import type { AddressOperation } from '../layer2/layer2-types.ts';
 import {
   IFA_F_NODAD,
   IFA_F_NOPREFIXROUTE,
@@ -11,12 +11,12 @@ import { type AddressRequest, type KernelAddress, LBD_PROTOCOL } from '../types.
 import { hasLostAnchor, peerOf } from './anchor.ts';
 
 /** The key of a layer 2 VIP in `Observed.addresses`. */
-export function kernelKey(program: Program): AddressKey {
-  const { ifIndex, ip, prefixLength } = program;
-  return addressKey({ ifIndex, ip, prefixLength, peer: peerOf(program) });
+export function kernelKey(operation: AddressOperation): AddressKey {
+  const { ifIndex, ip, prefixLength } = operation;
+  return addressKey({ ifIndex, ip, prefixLength, peer: peerOf(operation) });
 }
 
-const KINDS = { add: 'add', renew: 'replace', remove: 'delete' } as const;
+const REQUEST_KINDS = { add: 'add', renew: 'replace', remove: 'delete' } as const;
 
 /**
  * The rtnetlink request for a layer 2 VIP. It has no prefix route, because the subnet's route belongs to the host's own address.
@@ -27,19 +27,19 @@ const KINDS = { add: 'add', renew: 'replace', remove: 'delete' } as const;
  * IPv4: the VIP is secondary (`anchor.ts`), so it is never a source. Scope `host` keeps that true even if the VIP is promoted. With
  * the subnet's prefix length, the VIP is secondary to the host's own address and must have the same scope (or EINVAL).
  */
-export function toAddressRequest(program: Program): AddressRequest {
-  const { ip, ifIndex, prefixLength } = program;
-  const kind = KINDS[program.op];
-  const peer = peerOf(program);
-  const place = { ifIndex, ip, prefixLength, ...(peer === undefined ? {} : { peer }) };
-  if (kind === 'delete') return { kind, ...place };
+export function toAddressRequest(operation: AddressOperation): AddressRequest {
+  const { ip, ifIndex, prefixLength } = operation;
+  const kind = REQUEST_KINDS[operation.op];
+  const peer = peerOf(operation);
+  const identity = { ifIndex, ip, prefixLength, ...(peer === undefined ? {} : { peer }) };
+  if (kind === 'delete') return { kind, ...identity };
   const validSeconds =
-    program.lifetimeMs === 0 ? Number.POSITIVE_INFINITY : Math.ceil(program.lifetimeMs / 1000);
+    operation.lifetimeMs === 0 ? Number.POSITIVE_INFINITY : Math.ceil(operation.lifetimeMs / 1000);
   const v6 = familyOf(ip) === 'v6';
   const isSecondary = !v6 && prefixLength < FAMILY_BITS.v4;
   return {
     kind,
-    ...place,
+    ...identity,
     scope: v6 || isSecondary ? RT_SCOPE_UNIVERSE : RT_SCOPE_HOST,
     flags: IFA_F_NOPREFIXROUTE | (v6 ? IFA_F_NODAD : 0),
     preferredSeconds: v6 ? 0 : validSeconds,

@@ -1,5 +1,5 @@
 import { FAMILY_BITS, familyOf, type Ip } from '../../lib/ip.ts';
-import type { Program } from '../layer2/layer2-types.ts';
+import type { AddressOperation } from '../layer2/layer2-types.ts';
 import { IFA_F_NOPREFIXROUTE, IFA_F_SECONDARY, RT_SCOPE_HOST } from '../netlink/netlink-constants.ts';
 import { type AddressRequest, type IfIndex, type KernelAddress, LBD_PROTOCOL } from '../types.ts';
 
@@ -21,17 +21,17 @@ import { type AddressRequest, type IfIndex, type KernelAddress, LBD_PROTOCOL } f
 export const ANCHOR = '169.254.255.108' as Ip;
 
 /** The anchor's lifetime, as a multiple of its VIPs' lifetime. If it expired first, the kernel would promote a VIP to primary. */
-const ANCHOR_LIFETIMES = 2;
+const ANCHOR_LIFETIME_FACTOR = 2;
 
 type AddressWithPrefix = Pick<KernelAddress, 'ip' | 'prefixLength'>;
 
 /** The peer address of a layer 2 VIP. With the subnet's prefix length it needs none, because it is secondary to the host's own address. */
 export function peerOf({ ip, prefixLength }: AddressWithPrefix): Ip | undefined {
-  return isAlone({ ip, prefixLength }) ? ANCHOR : undefined;
+  return isV4HostPrefix({ ip, prefixLength }) ? ANCHOR : undefined;
 }
 
 /** Whether an address has the peer that lbd gives to layer 2 VIPs. The anchor itself and the VIPs of lbd 0.1.0 do not. */
-export function isBesideAnchor(address: KernelAddress): boolean {
+export function hasExpectedPeer(address: KernelAddress): boolean {
   return address.peer === peerOf(address);
 }
 
@@ -44,54 +44,55 @@ export function isAnchor({ ip }: KernelAddress): boolean {
  * each promoted VIP in turn, until the new anchor is primary.
  */
 export function hasLostAnchor(address: KernelAddress): boolean {
-  return isAlone(address) && (address.flags & IFA_F_SECONDARY) === 0;
+  return isV4HostPrefix(address) && (address.flags & IFA_F_SECONDARY) === 0;
 }
 
 /** The requests that add or renew the anchors needed by `operations`. Send them first. */
-export function anchorsFor(programs: readonly Program[]): readonly AddressRequest[] {
+export function anchorsFor(operations: readonly AddressOperation[]): readonly AddressRequest[] {
   const lifetimesMs = new Map<IfIndex, number>();
-  for (const program of programs) {
-    if (program.op === 'remove' || !isAlone(program)) continue;
-    const lifetimeMs = program.lifetimeMs === 0 ? Number.POSITIVE_INFINITY : program.lifetimeMs;
-    lifetimesMs.set(program.ifIndex, Math.max(lifetimeMs, lifetimesMs.get(program.ifIndex) ?? 0));
+  for (const operation of operations) {
+    if (operation.op === 'remove' || !isV4HostPrefix(operation)) continue;
+    const lifetimeMs = operation.lifetimeMs === 0 ? Number.POSITIVE_INFINITY : operation.lifetimeMs;
+    lifetimesMs.set(operation.ifIndex, Math.max(lifetimeMs, lifetimesMs.get(operation.ifIndex) ?? 0));
   }
   return [...lifetimesMs].map(([ifIndex, lifetimeMs]) =>
-    anchorOn(ifIndex, Math.ceil((ANCHOR_LIFETIMES * lifetimeMs) / 1000)),
+    anchorOn(ifIndex, Math.ceil((ANCHOR_LIFETIME_FACTOR * lifetimeMs) / 1000)),
   );
 }
 
 /** The requests that remove anchors left without VIPs after `operations`. `addresses` is the kernel's full list. */
-export function idleAnchors(
-  programs: readonly Program[],
+export function unusedAnchorRemovals(
+  operations: readonly AddressOperation[],
   addresses: Iterable<KernelAddress>,
 ): readonly AddressRequest[] {
-  const removed = programs.filter((program) => program.op === 'remove' && isAlone(program));
+  const removed = operations.filter((operation) => operation.op === 'remove' && isV4HostPrefix(operation));
   if (removed.length === 0) return [];
-  const idle = new Set(removed.map(({ ifIndex }) => ifIndex));
-  const leaving = new Set(removed.map(({ ifIndex, ip }) => `${ifIndex} ${ip}`));
+  const unusedNics = new Set(removed.map(({ ifIndex }) => ifIndex));
+  const removedKeys = new Set(removed.map(({ ifIndex, ip }) => `${ifIndex} ${ip}`));
   for (const { ifIndex, ip, peer } of addresses) {
-    if (peer === ANCHOR && idle.has(ifIndex) && !leaving.has(`${ifIndex} ${ip}`)) idle.delete(ifIndex);
-    if (idle.size === 0) return [];
+    if (peer === ANCHOR && unusedNics.has(ifIndex) && !removedKeys.has(`${ifIndex} ${ip}`))
+      unusedNics.delete(ifIndex);
+    if (unusedNics.size === 0) return [];
   }
-  return [...idle].map((ifIndex) => toRemoval({ ifIndex, ip: ANCHOR, prefixLength: FAMILY_BITS.v4 }));
+  return [...unusedNics].map((ifIndex) => toRemoval({ ifIndex, ip: ANCHOR, prefixLength: FAMILY_BITS.v4 }));
 }
 
 /** The requests of `migrateToAnchor()` must be sent within this time after the addresses were read. */
-export const MOVE_WITHIN_S = 1;
+export const MIGRATE_WITHIN_S = 1;
 
 /**
  * Migrates the VIPs of lbd 0.1.0 (/32 without a peer) by adding each again with the anchor as its peer. No lifetime is extended, and
  * a VIP that is about to expire is skipped. Remove the old addresses only afterwards, so that the host keeps answering.
  */
-export function movesToAnchor(addresses: readonly KernelAddress[]): readonly AddressRequest[] {
+export function migrateToAnchor(addresses: readonly KernelAddress[]): readonly AddressRequest[] {
   const anchors = new Map<IfIndex, AddressRequest>();
-  const moves = addresses.flatMap((address): AddressRequest[] => {
-    if (!isAlone(address) || isAnchor(address) || isBesideAnchor(address)) return [];
+  const additions = addresses.flatMap((address): AddressRequest[] => {
+    if (!isV4HostPrefix(address) || isAnchor(address) || hasExpectedPeer(address)) return [];
     const { ifIndex, ip, prefixLength, validSeconds } = address;
     // The kernel rounds the remaining lifetime up.
-    const left = validSeconds - 1 - MOVE_WITHIN_S;
-    if (left < 1) return [];
-    anchors.set(ifIndex, anchorOn(ifIndex, ANCHOR_LIFETIMES * validSeconds));
+    const remainingS = validSeconds - 1 - MIGRATE_WITHIN_S;
+    if (remainingS < 1) return [];
+    anchors.set(ifIndex, anchorOn(ifIndex, ANCHOR_LIFETIME_FACTOR * validSeconds));
     return [
       {
         kind: 'add',
@@ -102,12 +103,12 @@ export function movesToAnchor(addresses: readonly KernelAddress[]): readonly Add
         scope: RT_SCOPE_HOST,
         flags: IFA_F_NOPREFIXROUTE,
         protocol: LBD_PROTOCOL,
-        preferredSeconds: left,
-        validSeconds: left,
+        preferredSeconds: remainingS,
+        validSeconds: remainingS,
       },
     ];
   });
-  return [...anchors.values(), ...moves];
+  return [...anchors.values(), ...additions];
 }
 
 /** The request that removes an address in the form that the kernel has it, whichever version of lbd added it. */
@@ -134,6 +135,6 @@ export function anchorOn(ifIndex: IfIndex, validSeconds: number): AddressRequest
   };
 }
 
-function isAlone({ ip, prefixLength }: AddressWithPrefix): boolean {
+function isV4HostPrefix({ ip, prefixLength }: AddressWithPrefix): boolean {
   return familyOf(ip) === 'v4' && prefixLength === FAMILY_BITS.v4;
 }

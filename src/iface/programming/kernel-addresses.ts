@@ -2,7 +2,7 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { Target } from '../layer2/layer2-types.ts';
 
-export type Adopted = Target & {
+export type KernelVip = Target & {
   readonly ip: Ip;
   /** When the kernel removes the address; `NEVER` if it is permanent. */
   readonly validUntil: Instant;
@@ -14,35 +14,35 @@ export type Adopted = Target & {
 
 /** The kernel's addresses with lbd's tag, by IP. An IP usually appears once, but may have several NICs or prefix lengths. */
 export class KernelAddresses {
-  readonly #places = new Map<Ip, readonly Adopted[]>();
+  readonly #byIp = new Map<Ip, readonly KernelVip[]>();
 
-  get(ip: Ip, target: Target): Adopted | undefined {
-    return this.ofIp(ip).find((place) => samePlace(place, target));
+  get(ip: Ip, target: Target): KernelVip | undefined {
+    return this.ofIp(ip).find((address) => isSameTarget(address, target));
   }
 
-  ofIp(ip: Ip): readonly Adopted[] {
-    return this.#places.get(ip) ?? [];
+  ofIp(ip: Ip): readonly KernelVip[] {
+    return this.#byIp.get(ip) ?? [];
   }
 
-  all(): readonly Adopted[] {
-    return [...this.#places.values()].flat();
+  all(): readonly KernelVip[] {
+    return [...this.#byIp.values()].flat();
   }
 
-  set(address: Adopted): void {
-    const others = this.ofIp(address.ip).filter((place) => !samePlace(place, address));
-    this.#places.set(address.ip, [...others, address]);
+  set(address: KernelVip): void {
+    const others = this.ofIp(address.ip).filter((place) => !isSameTarget(place, address));
+    this.#byIp.set(address.ip, [...others, address]);
   }
 
   /** Returns whether the address existed. */
   delete(ip: Ip, target: Target): boolean {
-    const places = this.ofIp(ip);
-    const others = places.filter((place) => !samePlace(place, target));
-    if (others.length === 0) this.#places.delete(ip);
-    else this.#places.set(ip, others);
-    return others.length < places.length;
+    const addresses = this.ofIp(ip);
+    const others = addresses.filter((address) => !isSameTarget(address, target));
+    if (others.length === 0) this.#byIp.delete(ip);
+    else this.#byIp.set(ip, others);
+    return others.length < addresses.length;
   }
 }
 
-export function samePlace(left: Target, right: Target): boolean {
+export function isSameTarget(left: Target, right: Target): boolean {
   return left.ifIndex === right.ifIndex && left.prefixLength === right.prefixLength;
 }

@@ -1,17 +1,17 @@
 import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { type AddressKey, addressKey } from '../host/observed.ts';
-import type { Effect, Program, Target } from '../layer2/layer2-types.ts';
+import type { AddressOperation, Effect, Target } from '../layer2/layer2-types.ts';
 import type { KernelAddress } from '../types.ts';
 import { isAltered, mustBeReadded } from './address-request.ts';
-import { type Adopted, KernelAddresses } from './kernel-addresses.ts';
-import { retryAfterRefusal } from './kernel-backoff.ts';
+import { KernelAddresses, type KernelVip } from './kernel-addresses.ts';
+import { retryAtAfterFailure } from './kernel-backoff.ts';
 
-type Refused = {
-  readonly address: Adopted;
+type FailedRemoval = {
+  readonly address: KernelVip;
   readonly attempts: number;
   /** When to retry the removal; `NEVER` while a retry is in flight. */
-  at: Instant;
+  retryAt: Instant;
 };
 
 /**
@@ -21,18 +21,18 @@ type Refused = {
 export class KernelRequests {
   readonly #present = new KernelAddresses();
   /** Removals that no notification has confirmed yet. Bounded by the addresses that were in the kernel. */
-  readonly #leaving = new Map<AddressKey, Adopted>();
+  readonly #pendingRemovals = new Map<AddressKey, KernelVip>();
   /** Removals that the kernel rejected. Bounded by the addresses that were in the kernel. */
-  readonly #refused = new Map<AddressKey, Refused>();
-  #removals: Program[] = [];
-  #creations: Program[] = [];
+  readonly #failedRemovals = new Map<AddressKey, FailedRemoval>();
+  #removals: AddressOperation[] = [];
+  #creations: AddressOperation[] = [];
   #deadline: Instant = NEVER;
 
-  get(ip: Ip, target: Target): Adopted | undefined {
+  get(ip: Ip, target: Target): KernelVip | undefined {
     return this.#present.get(ip, target);
   }
 
-  placesOf(ip: Ip): readonly Adopted[] {
+  addressesOf(ip: Ip): readonly KernelVip[] {
     return this.#present.ofIp(ip);
   }
 
@@ -40,26 +40,26 @@ export class KernelRequests {
     return this.#present.ofIp(ip).length > 0;
   }
 
-  all(): readonly Adopted[] {
+  all(): readonly KernelVip[] {
     return this.#present.all();
   }
 
   /** Records a successful add. The kernel ran it after all earlier removals, so the address exists. */
-  appeared(address: Adopted): void {
-    this.#leaving.delete(placeKey(address.ip, address));
-    this.#refused.delete(placeKey(address.ip, address));
+  onAdded(address: KernelVip): void {
+    this.#pendingRemovals.delete(targetKey(address.ip, address));
+    this.#failedRemovals.delete(targetKey(address.ip, address));
     this.#present.set(address);
   }
 
   /** Records a successful renewal, unless a removal is pending, which the kernel may run afterwards. */
-  renewed(address: Adopted): void {
-    if (!this.#isLeaving(address)) this.#present.set(address);
+  onRenewed(address: KernelVip): void {
+    if (!this.#isBeingRemoved(address)) this.#present.set(address);
   }
 
   /** Records an address notification, unless a removal is pending, which may be newer than the notification. */
-  noticed(address: KernelAddress, now: Instant): void {
+  onNotified(address: KernelAddress, now: Instant): void {
     const { ip, ifIndex, prefixLength, validSeconds } = address;
-    if (this.#isLeaving(address)) return;
+    if (this.#isBeingRemoved(address)) return;
     const validUntil = after(now, validSeconds * 1000);
     this.#present.set({
       ip,
@@ -71,43 +71,43 @@ export class KernelRequests {
     });
   }
 
-  #isLeaving(address: Target & { readonly ip: Ip }): boolean {
-    return this.#leaving.size > 0 && this.#leaving.has(placeKey(address.ip, address));
+  #isBeingRemoved(address: Target & { readonly ip: Ip }): boolean {
+    return this.#pendingRemovals.size > 0 && this.#pendingRemovals.has(targetKey(address.ip, address));
   }
 
   /** Records that the kernel no longer has the address. */
-  vanished(ip: Ip, target: Target): void {
-    this.#leaving.delete(placeKey(ip, target));
-    this.#refused.delete(placeKey(ip, target));
+  onRemoved(ip: Ip, target: Target): void {
+    this.#pendingRemovals.delete(targetKey(ip, target));
+    this.#failedRemovals.delete(targetKey(ip, target));
     this.#present.delete(ip, target);
   }
 
   /** Schedules a retry, with exponential backoff, of a removal that the kernel rejected. */
-  kept(ip: Ip, target: Target, now: Instant): void {
-    const key = placeKey(ip, target);
-    const address = this.#leaving.get(key);
-    this.#leaving.delete(key);
+  onRemovalFailed(ip: Ip, target: Target, now: Instant): void {
+    const key = targetKey(ip, target);
+    const address = this.#pendingRemovals.get(key);
+    this.#pendingRemovals.delete(key);
     if (address === undefined) return;
-    const attempts = (this.#refused.get(key)?.attempts ?? 0) + 1;
-    const at = retryAfterRefusal(attempts, now);
-    this.#refused.set(key, { address, attempts, at });
+    const attempts = (this.#failedRemovals.get(key)?.attempts ?? 0) + 1;
+    const retryAt = retryAtAfterFailure(attempts, now);
+    this.#failedRemovals.set(key, { address, attempts, retryAt });
   }
 
   /** Returns the addresses whose removal is due for a retry, and marks them as present again. */
-  takeKept(now: Instant): readonly Adopted[] {
-    const due = [...this.#refused.values()].filter(({ at }) => at <= now);
-    for (const refused of due) {
-      refused.at = NEVER;
-      this.#present.set(refused.address);
+  takeRemovalRetries(now: Instant): readonly KernelVip[] {
+    const due = [...this.#failedRemovals.values()].filter(({ retryAt }) => retryAt <= now);
+    for (const failedRemoval of due) {
+      failedRemoval.retryAt = NEVER;
+      this.#present.set(failedRemoval.address);
     }
     return due.map(({ address }) => address);
   }
 
   /** When the next rejected removal is due for a retry. */
-  get keptUntil(): Instant {
-    let first: Instant = NEVER;
-    for (const { at } of this.#refused.values()) first = earliest(first, at);
-    return first;
+  get nextRetryAt(): Instant {
+    let earliestAt: Instant = NEVER;
+    for (const { retryAt } of this.#failedRemovals.values()) earliestAt = earliest(earliestAt, retryAt);
+    return earliestAt;
   }
 
   /** Queues an `add`, which fails if the address exists, or a `renew`, which does not. Neither is sent after `deadline`. */
@@ -122,13 +122,13 @@ export class KernelRequests {
     const address = this.#present.get(ip, target);
     if (address === undefined) return;
     this.#present.delete(ip, target);
-    this.#leaving.set(placeKey(ip, target), address);
+    this.#pendingRemovals.set(targetKey(ip, target), address);
     const { ifIndex, prefixLength } = target;
     this.#removals.push({ op: 'remove', ip, ifIndex, prefixLength, lifetimeMs: 0 });
   }
 
   removeAllOf(ip: Ip): void {
-    for (const place of this.#present.ofIp(ip)) this.remove(ip, place);
+    for (const address of this.#present.ofIp(ip)) this.remove(ip, address);
   }
 
   /** Returns the queued requests. Removals come first, so that a moving VIP is never on two NICs. */
@@ -148,6 +148,6 @@ export class KernelRequests {
   }
 }
 
-function placeKey(ip: Ip, { ifIndex, prefixLength }: Target): AddressKey {
+function targetKey(ip: Ip, { ifIndex, prefixLength }: Target): AddressKey {
   return addressKey({ ip, ifIndex, prefixLength });
 }

@@ -1,30 +1,30 @@
 import { familyOf } from '../../lib/ip.ts';
 import { earliest, type Instant, NEVER } from '../../lib/time.ts';
-import type { Program } from '../layer2/layer2-types.ts';
+import type { AddressOperation } from '../layer2/layer2-types.ts';
 
 /** The maximum size of a batch of kernel requests. A removal waits for at most one batch: 13 ms on a NIC with 10,000 addresses. */
-const BATCH_REQUESTS = 64;
+const MAX_BATCH_REQUESTS = 64;
 /** Smaller, because each IPv6 renewal takes the kernel 0.4 ms per thousand IPv6 addresses on the host, and there may be 10,000. */
-const BATCH_V6_RENEWALS = 16;
+const MAX_BATCH_V6_RENEWALS = 16;
 
 /** Kernel requests that are sent together, but not after `deadline`. */
-export type Batch = { readonly requests: Program[]; deadline: Instant | undefined };
+export type Batch = { readonly requests: AddressOperation[]; deadline: Instant | undefined };
 
 /**
  * Prioritises the kernel requests for layer 2 VIPs. Removals go first, so that a VIP is never on two NICs. Renewals go last, because
  * thousands of them take seconds. Bounded by the VIPs, each of which has at most a few pending requests.
  */
-export class ProgramQueue {
-  readonly #removals: Program[] = [];
+export class OperationQueue {
+  readonly #removals: AddressOperation[] = [];
   readonly #additions: Batch[] = [];
   readonly #renewals: Batch[] = [];
 
-  push(requests: readonly Program[], deadline: Instant | undefined): void {
+  push(requests: readonly AddressOperation[], deadline: Instant | undefined): void {
     for (const request of requests) {
       if (request.op === 'remove') this.#removals.push(request);
-      else if (request.op === 'add') batchFor(this.#additions, deadline, BATCH_REQUESTS).push(request);
+      else if (request.op === 'add') batchFor(this.#additions, deadline, MAX_BATCH_REQUESTS).push(request);
       else {
-        const limit = familyOf(request.ip) === 'v6' ? BATCH_V6_RENEWALS : BATCH_REQUESTS;
+        const limit = familyOf(request.ip) === 'v6' ? MAX_BATCH_V6_RENEWALS : MAX_BATCH_REQUESTS;
         batchFor(this.#renewals, deadline, limit).push(request);
       }
     }
@@ -41,7 +41,7 @@ export class ProgramQueue {
  * Returns the last batch if it has room, or else a new one. Requests with and without a deadline are not mixed, and the earliest
  * deadline applies.
  */
-function batchFor(batches: Batch[], deadline: Instant | undefined, limit: number): Program[] {
+function batchFor(batches: Batch[], deadline: Instant | undefined, limit: number): AddressOperation[] {
   const last = batches.at(-1);
   const isSameKind = last !== undefined && (last.deadline === undefined) === (deadline === undefined);
   if (isSameKind && last.requests.length < limit) {

@@ -24,11 +24,11 @@ import { anchorOn } from './anchor.ts';
 export const SOURCE_ROUTES = { table: RT_TABLE_LOCAL, protocol: LBD_PROTOCOL };
 
 /** VIPs are renewed at different times, but each has at least this fraction of its lifetime left. */
-const LIFETIME_LEFT = 0.75;
+const MIN_REMAINING_FRACTION = 0.75;
 
 /** The request that adds or renews the address that keeps the source routes alive. `lifetimeMs` is the VIPs' lifetime; 0 is permanent. */
-export function keepRoutes(link: IfIndex, lifetimeMs: number): AddressRequest {
-  const validSeconds = Math.ceil((LIFETIME_LEFT * lifetimeMs) / 1000);
+export function keepaliveRequest(link: IfIndex, lifetimeMs: number): AddressRequest {
+  const validSeconds = Math.ceil((MIN_REMAINING_FRACTION * lifetimeMs) / 1000);
   return anchorOn(link, lifetimeMs === 0 ? Number.POSITIVE_INFINITY : validSeconds);
 }
 
@@ -47,9 +47,9 @@ export function sourceOf(
   { ip, ifIndex }: Pick<KernelAddress, 'ip' | 'ifIndex'>,
   primaries: readonly KernelAddress[],
 ): Ip | undefined {
-  const ofNic = primaries.filter((own) => own.ifIndex === ifIndex);
-  const near = ofNic
+  const onSameNic = primaries.filter((own) => own.ifIndex === ifIndex);
+  const inSameSubnet = onSameNic
     .filter((own) => prefixContains(prefixOf(own.ip, own.prefixLength), ip))
     .sort((left, right) => right.prefixLength - left.prefixLength);
-  return (near[0] ?? ofNic[0] ?? primaries[0])?.ip;
+  return (inSameSubnet[0] ?? onSameNic[0] ?? primaries[0])?.ip;
 }

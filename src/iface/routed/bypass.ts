@@ -31,10 +31,10 @@ export const BYPASS_TABLE = 118_000_000;
 
 const SPECIFIC_PRIORITY = 10_790;
 const BY_SOURCE_PRIORITY = 10_792;
-const REST_PRIORITY = 10_793;
+const FALLBACK_PRIORITY = 10_793;
 
 /** The maximum number of aggregates with bypass rules per host, because the kernel checks every packet against every rule. */
-export const BYPASSES_MAX = 64;
+export const MAX_BYPASSES = 64;
 
 export type BypassInput = {
   readonly aggregates: readonly Prefix[];
@@ -48,7 +48,7 @@ export type BypassInput = {
 };
 
 /** One or more aggregates, merged into one prefix. */
-type Block = {
+type MergedAggregate = {
   readonly to: Prefix;
   /** The longest prefix length among the merged aggregates. */
   readonly length: number;
@@ -61,7 +61,7 @@ export type Bypass = SourceRoutes & {
 
 /** The rules, routes and drops that the aggregates need in the kernel. */
 export function wantedBypass({ aggregates, routes, routerNics, link, sourceRouting }: BypassInput): Bypass {
-  const blocks = blocksOf(aggregates).slice(0, BYPASSES_MAX);
+  const blocks = mergeAggregates(aggregates).slice(0, MAX_BYPASSES);
   if (blocks.length === 0) return { rules: [], routes: [] };
   return {
     rules: blocks.flatMap((block) => rulesOf(block, sourceRouting)),
@@ -71,29 +71,29 @@ export function wantedBypass({ aggregates, routes, routerNics, link, sourceRouti
 }
 
 /** The aggregates that get no rules because they exceed `MAX_BYPASSES`. Adjacent aggregates count as one. */
-export function unbypassed(aggregates: readonly Prefix[]): readonly Prefix[] {
-  return blocksOf(aggregates)
-    .slice(BYPASSES_MAX)
+export function aggregatesOverLimit(aggregates: readonly Prefix[]): readonly Prefix[] {
+  return mergeAggregates(aggregates)
+    .slice(MAX_BYPASSES)
     .map(({ to }) => to);
 }
 
 function rulesOf(
-  { to, length }: Block,
+  { to, length }: MergedAggregate,
   sourceRouting: readonly SourceRoutingStatus[],
 ): readonly SourceRule[] {
   const family = familyOf(to.network);
-  const common = { from: anyOf(to.network), to, suppressPrefixLength: undefined };
+  const common = { from: defaultPrefixOf(to.network), to, suppressPrefixLength: undefined };
   const bySource = sourceRouting.filter((state) => state.family === family && state.gateway !== undefined);
   return [
     { ...common, priority: SPECIFIC_PRIORITY, table: RT_TABLE_MAIN, suppressPrefixLength: length },
     ...bySource.flatMap(({ subnets, table }) =>
       subnets.map((from) => ({ ...common, priority: BY_SOURCE_PRIORITY, from, table })),
     ),
-    { ...common, priority: REST_PRIORITY, table: BYPASS_TABLE },
+    { ...common, priority: FALLBACK_PRIORITY, table: BYPASS_TABLE },
   ];
 }
 
-function anyOf(ip: Ip): Prefix {
+function defaultPrefixOf(ip: Ip): Prefix {
   return prefixOf(ip, 0);
 }
 
@@ -104,16 +104,16 @@ function copiesOf(routes: readonly KernelRoute[]): readonly SourceRoute[] {
   for (const { destination, gateway, ifIndex, source, metric } of routes) {
     if (ifIndex === undefined) continue;
     const key = `${formatPrefix(destination)} ${metric}`;
-    const known = copies.get(key);
+    const existing = copies.get(key);
     const copy = { table: BYPASS_TABLE, ifIndex, gateway, destination, metric };
-    if (known === undefined || textOf(copy) < textOf(known))
+    if (existing === undefined || textOf(copy) < textOf(existing))
       copies.set(key, source === undefined ? copy : { ...copy, source });
   }
   return [...copies.values()];
 }
 
 /** Merges adjacent aggregates of the same length, and drops those that are inside another. */
-function blocksOf(aggregates: readonly Prefix[]): readonly Block[] {
+function mergeAggregates(aggregates: readonly Prefix[]): readonly MergedAggregate[] {
   const sorted = aggregates
     .filter(({ network, length }) => length < FAMILY_BITS[familyOf(network)])
     .map((prefix) => ({ prefix, family: familyOf(prefix.network), value: ipToNumber(prefix.network) }))
@@ -122,7 +122,7 @@ function blocksOf(aggregates: readonly Prefix[]): readonly Block[] {
       if (left.value !== right.value) return left.value < right.value ? -1 : 1;
       return left.prefix.length - right.prefix.length;
     });
-  const blocks: Block[] = [];
+  const blocks: MergedAggregate[] = [];
   for (const { prefix } of sorted) {
     const outer = blocks.at(-1);
     if (outer !== undefined && prefixContains(outer.to, prefix.network)) {
@@ -130,13 +130,13 @@ function blocksOf(aggregates: readonly Prefix[]): readonly Block[] {
       continue;
     }
     blocks.push({ to: prefix, length: prefix.length });
-    joinLast(blocks);
+    mergeLastBlocks(blocks);
   }
   return blocks;
 }
 
 /** Repeatedly merges the last two blocks while they are the two halves of one prefix. */
-function joinLast(blocks: Block[]): void {
+function mergeLastBlocks(blocks: MergedAggregate[]): void {
   for (;;) {
     const [left, right] = blocks.slice(-2);
     if (left === undefined || right === undefined) return;
@@ -148,7 +148,7 @@ function joinLast(blocks: Block[]): void {
 }
 
 /** All prefixes that cover one of the aggregates, including the aggregates themselves, as text. */
-export function prefixesAround(aggregates: Iterable<Prefix>): ReadonlySet<string> {
+export function coveringPrefixes(aggregates: Iterable<Prefix>): ReadonlySet<string> {
   const texts = new Set<string>();
   for (const { network, length } of aggregates) {
     for (let shorter = length; shorter >= 0; shorter--) {
@@ -164,7 +164,7 @@ export function prefixesAround(aggregates: Iterable<Prefix>): ReadonlySet<string
 /** Whether this is one of lbd's bypass rules for an aggregate. */
 export function isBypassRule({ priority, protocol, to }: KernelRule): boolean {
   if (protocol !== LBD_PROTOCOL || to === undefined) return false;
-  return priority >= SPECIFIC_PRIORITY && priority <= REST_PRIORITY;
+  return priority >= SPECIFIC_PRIORITY && priority <= FALLBACK_PRIORITY;
 }
 
 /** Whether this is one of lbd's bypass routes for an aggregate. */

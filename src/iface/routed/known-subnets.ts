@@ -8,7 +8,7 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
  */
 export const LINGER_MS = 3_600_000;
 /** The maximum number of vanished subnets to remember. The one that vanished first is evicted. */
-export const SUBNETS_MAX = 1_000;
+export const MAX_SUBNETS = 1_000;
 
 type Subnet = {
   readonly subnet: Prefix;
@@ -35,10 +35,10 @@ export class KnownSubnets {
     for (const subnet of subnets) {
       const key = formatPrefix(subnet);
       missing.delete(key);
-      const known = this.#subnets.get(key);
-      if (known !== undefined) known.goneAt = undefined;
+      const existing = this.#subnets.get(key);
+      if (existing !== undefined) existing.goneAt = undefined;
       else {
-        this.#subnets.set(key, { subnet, contains: containment(subnet), goneAt: undefined });
+        this.#subnets.set(key, { subnet, contains: containsPredicate(subnet), goneAt: undefined });
         this.#generation += 1;
       }
     }
@@ -50,7 +50,7 @@ export class KnownSubnets {
     const gone = remembered.map(({ subnet, goneAt }) => ({ subnet, goneAt: earliest(goneAt ?? now, now) }));
     gone.sort((left, right) => left.goneAt - right.goneAt);
     for (const { subnet, goneAt } of gone)
-      this.#subnets.set(formatPrefix(subnet), { subnet, contains: containment(subnet), goneAt });
+      this.#subnets.set(formatPrefix(subnet), { subnet, contains: containsPredicate(subnet), goneAt });
     this.#generation += 1;
   }
 
@@ -66,7 +66,7 @@ export class KnownSubnets {
       this.#subnets.delete(key);
       this.#subnets.set(key, { ...subnet, goneAt: now });
     }
-    let excess = missing.size - SUBNETS_MAX;
+    let excess = missing.size - MAX_SUBNETS;
     for (const [key, { goneAt }] of this.#subnets) {
       if (goneAt === undefined) continue;
       excess -= 1;
@@ -81,7 +81,7 @@ export class KnownSubnets {
     return this.#generation;
   }
 
-  isLocal(ip: Ip): boolean {
+  isLayer2(ip: Ip): boolean {
     return this.#subnets.values().some(({ contains }) => contains(ip));
   }
 
@@ -94,7 +94,7 @@ export class KnownSubnets {
   }
 }
 
-function containment({ network, length }: Prefix): (ip: Ip) => boolean {
+function containsPredicate({ network, length }: Prefix): (ip: Ip) => boolean {
   const family = familyOf(network);
   const shift = BigInt(FAMILY_BITS[family] - length);
   const value = ipToNumber(network) >> shift;

@@ -1,24 +1,24 @@
 import type { Link } from '../types.ts';
-import { isVirtualLink } from './routed-link.ts';
+import { isRoutedLink } from './routed-link.ts';
 
 /**
  * The dummy link's name on hosts with Calico. By default (`first-found`), calico-node takes the node IP from the first link that is
  * not excluded, and the same VIP on every node breaks pod networking. Names that start with "dummy" are excluded
  * (DEFAULT_INTERFACES_TO_EXCLUDE in node/pkg/lifecycle/startup/autodetection).
  */
-export const NAME_BESIDE_CALICO = 'dummy-lb0';
+export const CALICO_SAFE_NAME = 'dummy-lb0';
 
-const EXCEPTION_OF_CALICO = /^dummy/;
+const CALICO_EXCLUDED_NAMES = /^dummy/;
 /** Calico's links for pods (`cali12d4a061371`), VXLAN and WireGuard (`vxlan-v6.calico`, `wireguard.cali`), and eBPF (`bpfin.cali`). */
 const CALICO_LINK = /^cali[0-9a-f]{11}$|\.cali(co)?$/;
 
-export type VirtualNameFacts = {
+export type LinkNameInput = {
   /** The value of `[virtual] interface`, or its default. */
-  readonly configured: string;
+  readonly configuredName: string;
   readonly isConfigured: boolean;
   readonly links: Iterable<Pick<Link, 'name' | 'kind' | 'mac'>>;
   /** The dummy link's name as saved by an earlier run, possibly before a reboot. */
-  readonly remembered: string | undefined;
+  readonly savedName: string | undefined;
   readonly hasCalico: boolean;
 };
 
@@ -27,23 +27,24 @@ export function isCalicoLink({ name }: Pick<Link, 'name'>): boolean {
 }
 
 /** Chooses the name of lbd's dummy link. An earlier name is kept, even across reboots, because routing daemons may refer to it. */
-export function chooseVirtualName(facts: VirtualNameFacts): string {
-  const { configured, isConfigured, links, remembered, hasCalico } = facts;
-  if (isConfigured) return configured;
-  const own = new Set([...links].filter((link) => isVirtualLink(link as Link)).map(({ name }) => name));
-  const usual = [configured, NAME_BESIDE_CALICO];
-  const known = usual.find((name) => own.has(name)) ?? usual.find((name) => name === remembered);
-  return known ?? (hasCalico ? NAME_BESIDE_CALICO : configured);
+export function chooseRoutedLinkName(input: LinkNameInput): string {
+  const { configuredName, isConfigured, links, savedName, hasCalico } = input;
+  if (isConfigured) return configuredName;
+  const ownNames = new Set([...links].filter((link) => isRoutedLink(link as Link)).map(({ name }) => name));
+  const defaultNames = [configuredName, CALICO_SAFE_NAME];
+  const earlierName =
+    defaultNames.find((name) => ownNames.has(name)) ?? defaultNames.find((name) => name === savedName);
+  return earlierName ?? (hasCalico ? CALICO_SAFE_NAME : configuredName);
 }
 
 /** A warning about the link's name on a host with Calico. Undefined if a name is configured, and is either harmless or already in use. */
 export function calicoWarning(name: string, isConfigured: boolean, isInUse: boolean): string | undefined {
   const method = 'IP_AUTODETECTION_METHOD=kubernetes-internal-ip in calico-node';
-  if (!EXCEPTION_OF_CALICO.test(name)) {
+  if (!CALICO_EXCLUDED_NAMES.test(name)) {
     if (isConfigured && isInUse) return undefined;
     return (
       `Calico is on this host and can mistake a VIP on ${name} for the node's address, which breaks pod networking: ` +
-      `set [virtual] interface = "${NAME_BESIDE_CALICO}", or ${method}`
+      `set [virtual] interface = "${CALICO_SAFE_NAME}", or ${method}`
     );
   }
   if (isConfigured) return undefined;

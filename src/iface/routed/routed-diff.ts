@@ -30,8 +30,8 @@ import {
   type LinkRequest,
   type RouteRequest,
 } from '../types.ts';
-import { isVirtualLink, strangerReason, type VirtualLinkType, virtualMac } from './routed-link.ts';
-import type { DesiredVirtual, VirtualSettings } from './routed-types.ts';
+import { foreignLinkReason, isRoutedLink, type RoutedLinkType, routedLinkMac } from './routed-link.ts';
+import type { DesiredRoutedVip, RoutedSettings } from './routed-types.ts';
 
 /**
  * Computes the kernel requests that bring a host's routed VIPs to the desired state. Returns none if the kernel already matches.
@@ -47,11 +47,11 @@ import type { DesiredVirtual, VirtualSettings } from './routed-types.ts';
 /** The metric of an IPv6 prefix route (net/ipv6/addrconf.c, include/uapi/linux/ipv6_route.h). */
 const IP6_RT_PRIO_ADDRCONF = 256;
 
-export type VirtualInput = {
-  readonly settings: VirtualSettings;
+export type RoutedInput = {
+  readonly settings: RoutedSettings;
   /** The link type to create if the link is missing. */
-  readonly type: VirtualLinkType;
-  readonly desired: ReadonlyMap<Ip, DesiredVirtual>;
+  readonly type: RoutedLinkType;
+  readonly desired: ReadonlyMap<Ip, DesiredRoutedVip>;
   /** True if `desired` lists all routed VIPs, so lbd's other addresses on the link can be removed. */
   readonly isComplete: boolean;
   /** Whether to remove an unlisted address even while `desired` is incomplete, because it is a layer 2 VIP or belongs to no Service. */
@@ -59,7 +59,7 @@ export type VirtualInput = {
   readonly observed: Observed;
   readonly isOurs: (address: KernelAddress) => boolean;
   /** Whether this kernel supports the IFA_PROTO tag on addresses. */
-  readonly kernelTags: boolean;
+  readonly hasProtocolTags: boolean;
 };
 
 export type LinkState =
@@ -71,7 +71,7 @@ export type LinkState =
   /** The link was not created by lbd, or is outdated and cannot be removed. */
   | { readonly kind: 'obstructed'; readonly reason: string };
 
-export type VirtualPlan = {
+export type RoutedDiff = {
   readonly link: LinkState;
   /** Ordered so that a route exists only while its VIPs work. */
   readonly requests: readonly KernelRequest[];
@@ -81,43 +81,43 @@ export type VirtualPlan = {
   readonly routes: ReadonlySet<string>;
 };
 
-export function planVirtual(input: VirtualInput): VirtualPlan {
+export function diffRoutedVips(input: RoutedInput): RoutedDiff {
   const link = findLink(input);
-  const own = [...input.observed.links.values()].filter(isVirtualLink);
-  const others = own.filter(({ name }) => name !== input.settings.interface);
-  const requests: KernelRequest[] = others.flatMap((other) =>
+  const ownLinks = [...input.observed.links.values()].filter(isRoutedLink);
+  const staleLinks = ownLinks.filter(({ name }) => name !== input.settings.interface);
+  const requests: KernelRequest[] = staleLinks.flatMap((other) =>
     occupantOf(other, input) === undefined ? [{ kind: 'delete-link', ifIndex: other.index }] : [],
   );
-  if (link.kind === 'ready') return planAddresses(link.link, input, requests);
+  if (link.kind === 'ready') return diffAddresses(link.link, input, requests);
   if (link.kind === 'outdated') requests.push({ kind: 'delete-link', ifIndex: link.link.index });
   const isNeeded = input.desired.values().some(({ standing }) => standing === 'here');
   if (link.kind !== 'obstructed' && isNeeded) {
     const { interface: name, routes } = input.settings;
-    requests.push({ kind: 'create-link', name, type: input.type, mac: virtualMac(routes) });
+    requests.push({ kind: 'create-link', name, type: input.type, mac: routedLinkMac(routes) });
   }
   return { link, requests, present: new Set(), routes: new Set() };
 }
 
 /** The requests that remove lbd's dummy link, or only lbd's addresses if another program also uses the link. */
-export function planRemoval(
-  input: Omit<VirtualInput, 'desired' | 'isComplete' | 'isUnwanted'>,
+export function cleanupRequests(
+  input: Omit<RoutedInput, 'desired' | 'isComplete' | 'isUnwanted'>,
 ): readonly KernelRequest[] {
-  return [...input.observed.links.values()].filter(isVirtualLink).flatMap((link) => {
+  return [...input.observed.links.values()].filter(isRoutedLink).flatMap((link) => {
     if (occupantOf(link, input) === undefined) return [{ kind: 'delete-link', ifIndex: link.index }];
-    const plan = planAddresses(link, { ...input, ...NOTHING_WANTED }, []);
-    return [...plan.requests];
+    const diff = diffAddresses(link, { ...input, ...NOTHING_WANTED }, []);
+    return [...diff.requests];
   });
 }
 
 const NOTHING_WANTED = { desired: new Map(), isComplete: true, isUnwanted: () => true };
 
-function findLink(input: VirtualInput): LinkState {
+function findLink(input: RoutedInput): LinkState {
   const { settings, observed } = input;
   const link = [...observed.links.values()].find(({ name }) => name === settings.interface);
   if (link === undefined) return { kind: 'missing' };
-  if (!isVirtualLink(link)) return { kind: 'obstructed', reason: strangerReason(link) };
-  const isOfType = settings.type === 'auto' || settings.type === link.kind;
-  if (isOfType && link.mac === virtualMac(settings.routes)) return { kind: 'ready', link };
+  if (!isRoutedLink(link)) return { kind: 'obstructed', reason: foreignLinkReason(link) };
+  const hasRightType = settings.type === 'auto' || settings.type === link.kind;
+  if (hasRightType && link.mac === routedLinkMac(settings.routes)) return { kind: 'ready', link };
   const occupant = occupantOf(link, input);
   if (occupant === undefined) return { kind: 'outdated', link };
   const reason = `lbd cannot recreate ${link.name} for the changed [virtual]: ${occupant} is on it and was not added by lbd`;
@@ -127,7 +127,7 @@ function findLink(input: VirtualInput): LinkState {
 /** Describes an address or port that another program added to lbd's dummy link, which prevents the link's removal. */
 export function occupantOf(
   link: Pick<Link, 'index'>,
-  { observed, isOurs }: Pick<VirtualInput, 'observed' | 'isOurs'>,
+  { observed, isOurs }: Pick<RoutedInput, 'observed' | 'isOurs'>,
 ): string | undefined {
   for (const { name, master } of observed.links.values()) if (master === link.index) return name;
   for (const address of observed.addresses.values()) {
@@ -138,70 +138,70 @@ export function occupantOf(
   return undefined;
 }
 
-type RoutePlan = { readonly requests: readonly RouteRequest[]; readonly present: ReadonlySet<string> };
+type RouteDiff = { readonly requests: readonly RouteRequest[]; readonly present: ReadonlySet<string> };
 
 /** A VIP with the route that the kernel creates for its current prefix length. */
-type Routed = Pick<DesiredVirtual, 'ip' | 'route'>;
+type VipRoute = Pick<DesiredRoutedVip, 'ip' | 'route'>;
 
-type Changes = {
+type AddressChanges = {
   readonly removals: KernelAddress[];
   /** VIPs that are in the kernel with the wrong prefix length. */
-  readonly moves: KernelAddress[];
-  readonly alterations: AddressRequest[];
+  readonly prefixChanges: KernelAddress[];
+  readonly repairs: AddressRequest[];
   readonly present: Set<Ip>;
   /** lbd's addresses that are not in the desired list, but stay because the list may be incomplete. */
   readonly kept: Ip[];
   /** For each prefix, a remaining VIP for which the kernel created the prefix route. */
-  readonly connected: Map<string, Routed>;
+  readonly connected: Map<string, VipRoute>;
   /** /128 VIPs whose kernel-created host route is missing. */
-  readonly unrouted: Routed[];
+  readonly unrouted: VipRoute[];
 };
 
-function planAddresses(link: Link, input: VirtualInput, before: readonly KernelRequest[]): VirtualPlan {
+function diffAddresses(link: Link, input: RoutedInput, earlierRequests: readonly KernelRequest[]): RoutedDiff {
   const { desired } = input;
-  const changes = compare(link, input);
-  const { removals, moves, alterations, present } = changes;
+  const changes = compareAddresses(link, input);
+  const { removals, prefixChanges, repairs, present } = changes;
   const toRemove = removals.sort(secondaryFirst);
-  const toMove = moves.sort(secondaryFirst);
-  const settled = new Set([...present, ...[...moves, ...alterations].map(({ ip }) => ip)]);
+  const toMove = prefixChanges.sort(secondaryFirst);
+  const handledIps = new Set([...present, ...[...prefixChanges, ...repairs].map(({ ip }) => ip)]);
   const additions: AddressRequest[] = [];
   for (const wanted of desired.values()) {
-    if (wanted.standing !== 'here' || settled.has(wanted.ip)) continue;
+    if (wanted.standing !== 'here' || handledIps.has(wanted.ip)) continue;
     additions.push(addressRequest('add', link.index, wanted, input.settings));
   }
-  const { requests: routes, present: ownRoutes } = planRoutes(link, input, changes);
+  const { requests: routes, present: ownRoutes } = diffRoutes(link, input, changes);
   const needsPromotion = [...toRemove, ...toMove].some(isPrimary);
   const isUp = (link.flags & IFF_UP) !== 0;
   const requests: readonly KernelRequest[] = [
-    ...before,
-    ...(link.hasLostMark === true ? [markOf(link, input)] : []),
-    ...(isUp && !needsPromotion ? [] : [configuration(link, 'v4')]),
-    ...(isUp ? [] : [configuration(link, 'v6'), { kind: 'raise-link' as const, ifIndex: link.index }]),
+    ...earlierRequests,
+    ...(link.hasLostMark === true ? [restoreMacRequest(link, input)] : []),
+    ...(isUp && !needsPromotion ? [] : [configureRequest(link, 'v4')]),
+    ...(isUp ? [] : [configureRequest(link, 'v6'), { kind: 'raise-link' as const, ifIndex: link.index }]),
     ...routes.filter(({ kind }) => kind === 'delete-route'),
     ...toRemove.map(deletionOf),
-    ...toMove.flatMap((address) => moveOf(address, input)),
-    ...alterations,
+    ...toMove.flatMap((address) => prefixChangeRequests(address, input)),
+    ...repairs,
     ...additions,
     ...routes.filter(({ kind }) => kind === 'add-route'),
   ];
-  for (const { ip } of moves) present.add(ip);
+  for (const { ip } of prefixChanges) present.add(ip);
   return { link: { kind: 'ready', link }, requests, present, routes: ownRoutes };
 }
 
-function markOf({ index }: Link, { settings }: VirtualInput): LinkRequest {
-  return { kind: 'mark-link', ifIndex: index, mac: virtualMac(settings.routes) };
+function restoreMacRequest({ index }: Link, { settings }: RoutedInput): LinkRequest {
+  return { kind: 'mark-link', ifIndex: index, mac: routedLinkMac(settings.routes) };
 }
 
-function configuration({ index }: Link, family: Family): LinkRequest {
+function configureRequest({ index }: Link, family: Family): LinkRequest {
   return { kind: 'configure-link', ifIndex: index, family };
 }
 
-function compare(link: Link, input: VirtualInput): Changes {
+function compareAddresses(link: Link, input: RoutedInput): AddressChanges {
   const { desired, isComplete, settings } = input;
-  const changes: Changes = {
+  const changes: AddressChanges = {
     removals: [],
-    moves: [],
-    alterations: [],
+    prefixChanges: [],
+    repairs: [],
     present: new Set(),
     kept: [],
     connected: new Map(),
@@ -219,100 +219,100 @@ function compare(link: Link, input: VirtualInput): Changes {
       continue;
     }
     const isMisplaced = address.prefixLength !== prefixLengthOf(wanted, settings);
-    if (!isMisplaced && isAsMeant(address, input)) {
+    if (!isMisplaced && isAsConfigured(address, input)) {
       changes.present.add(address.ip);
-      noteRoute(changes, key, address, input);
+      recordRoute(changes, key, address, input);
     } else if (wanted.standing !== 'here') {
       // Until lbd knows that this host should serve the VIP, leave it as it is, even under a different aggregate.
       if (!isOurs) continue;
       changes.present.add(address.ip);
-      noteRoute(changes, key, address, input);
-      changes.alterations.push(...rescoping(address, wanted, settings));
-    } else if (!isMisplaced) changes.alterations.push(...alteration(address, wanted, settings));
+      recordRoute(changes, key, address, input);
+      changes.repairs.push(...scopeRepairRequests(address, wanted, settings));
+    } else if (!isMisplaced) changes.repairs.push(...repairRequests(address, wanted, settings));
     else if (isOurs) misplaced.push(address);
   }
   // While an IPv4 VIP changes its prefix length, the kernel may have it with both lengths.
   for (const address of misplaced) {
     const isMoved = changes.present.has(address.ip);
-    (isMoved ? changes.removals : changes.moves).push(address);
+    (isMoved ? changes.removals : changes.prefixChanges).push(address);
   }
   return changes;
 }
 
 /** Records the route that the kernel creates for an address. It depends on the current prefix length, not the desired one. */
-function noteRoute(
-  changes: Changes,
+function recordRoute(
+  changes: AddressChanges,
   key: AddressKey,
   address: KernelAddress,
-  { observed }: VirtualInput,
+  { observed }: RoutedInput,
 ): void {
   const { ip, prefixLength } = address;
-  const routed = () => ({ ip, route: prefixOf(ip, prefixLength) });
-  if (bringsRoute(address)) changes.connected.set(formatPrefix(routed().route), routed());
-  else if (bringsHostRoute(address) && !observed.hostRoutes.has(key)) changes.unrouted.push(routed());
+  const vipRoute = () => ({ ip, route: prefixOf(ip, prefixLength) });
+  if (createsPrefixRoute(address)) changes.connected.set(formatPrefix(vipRoute().route), vipRoute());
+  else if (createsHostRoute(address) && !observed.hostRoutes.has(key)) changes.unrouted.push(vipRoute());
 }
 
 /** Whether a VIP that is already on the dummy link may stay there. */
-export function mayStay({ standing }: DesiredVirtual): boolean {
+export function mayStay({ standing }: DesiredRoutedVip): boolean {
   return standing === 'here' || standing === 'unknown' || standing === 'kept';
 }
 
 /** Whether all properties of the address, except its prefix length, are as lbd sets them. */
-function isAsMeant(address: KernelAddress, { settings, kernelTags }: VirtualInput): boolean {
+function isAsConfigured(address: KernelAddress, { settings, hasProtocolTags }: RoutedInput): boolean {
   const v6 = familyOf(address.ip) === 'v6';
   if (address.validSeconds !== Number.POSITIVE_INFINITY || address.hasLostRoute === true) return false;
   if (address.preferredSeconds !== (v6 ? 0 : Number.POSITIVE_INFINITY)) return false;
   if (!v6 && address.scope !== RT_SCOPE_LINK) return false;
-  if (hasOwnRoute(address) !== (settings.routes === undefined)) return false;
-  return !kernelTags || (address.protocol === LBD_PROTOCOL && address.hasLostTag !== true);
+  if (hasPrefixRoute(address) !== (settings.routes === undefined)) return false;
+  return !hasProtocolTags || (address.protocol === LBD_PROTOCOL && address.hasLostTag !== true);
 }
 
-function hasOwnRoute({ flags }: KernelAddress): boolean {
+function hasPrefixRoute({ flags }: KernelAddress): boolean {
   return (flags & IFA_F_NOPREFIXROUTE) === 0;
 }
 
 /** The requests that repair an altered address. The kernel cannot change an IPv4 address's scope or flags, so lbd re-adds it. */
-function alteration(
+function repairRequests(
   address: KernelAddress,
-  wanted: DesiredVirtual,
-  settings: VirtualSettings,
+  wanted: DesiredRoutedVip,
+  settings: RoutedSettings,
 ): readonly AddressRequest[] {
   const { ifIndex, ip, scope } = address;
-  if (address.hasLostRoute === true) return anew(address, wanted, settings);
+  if (address.hasLostRoute === true) return readdRequests(address, wanted, settings);
   if (
     familyOf(ip) === 'v6' ||
-    (scope === RT_SCOPE_LINK && hasOwnRoute(address) === (settings.routes === undefined))
+    (scope === RT_SCOPE_LINK && hasPrefixRoute(address) === (settings.routes === undefined))
   )
     return [addressRequest('replace', ifIndex, wanted, settings)];
-  return anew(address, wanted, settings);
+  return readdRequests(address, wanted, settings);
 }
 
 /**
  * Re-adds an address whose scope was changed or whose local route was deleted, even if lbd would otherwise leave it alone. With the
  * wrong scope, no other address in its subnet can be added (EINVAL from __inet_insert_ifa in net/ipv4/devinet.c).
  */
-function rescoping(
+function scopeRepairRequests(
   address: KernelAddress,
-  wanted: DesiredVirtual,
-  settings: VirtualSettings,
+  wanted: DesiredRoutedVip,
+  settings: RoutedSettings,
 ): readonly AddressRequest[] {
   const { ip, scope, hasLostRoute } = address;
-  const isRight = familyOf(ip) === 'v6' || scope === RT_SCOPE_LINK;
-  return isRight && hasLostRoute !== true ? [] : anew(address, wanted, settings);
+  const hasRightScope = familyOf(ip) === 'v6' || scope === RT_SCOPE_LINK;
+  return hasRightScope && hasLostRoute !== true ? [] : readdRequests(address, wanted, settings);
 }
 
 /** The requests that remove an address and add it again with its current prefix length. */
-function anew(
+function readdRequests(
   address: KernelAddress,
-  wanted: DesiredVirtual,
-  settings: VirtualSettings,
+  wanted: DesiredRoutedVip,
+  settings: RoutedSettings,
 ): readonly AddressRequest[] {
   const { ifIndex, prefixLength } = address;
   return [deletionOf(address), { ...addressRequest('add', ifIndex, wanted, settings), prefixLength }];
 }
 
 /** The requests that change a VIP's prefix length. IPv4 allows both lengths at once, so there is no gap; IPv6 does not. */
-function moveOf(address: KernelAddress, input: VirtualInput): readonly AddressRequest[] {
+function prefixChangeRequests(address: KernelAddress, input: RoutedInput): readonly AddressRequest[] {
   const wanted = input.desired.get(address.ip);
   if (wanted === undefined) return [];
   const addition = addressRequest('replace', address.ifIndex, wanted, input.settings);
@@ -329,15 +329,15 @@ function isPrimary({ ip, prefixLength, flags }: KernelAddress): boolean {
 }
 
 /** Whether the kernel created a prefix route for this address. Other addresses may share the route. */
-function bringsRoute(address: KernelAddress): boolean {
-  if (familyOf(address.ip) === 'v4') return isPrimary(address) && hasOwnRoute(address);
-  return address.prefixLength < FAMILY_BITS.v6 && hasOwnRoute(address);
+function createsPrefixRoute(address: KernelAddress): boolean {
+  if (familyOf(address.ip) === 'v4') return isPrimary(address) && hasPrefixRoute(address);
+  return address.prefixLength < FAMILY_BITS.v6 && hasPrefixRoute(address);
 }
 
 /** Whether the kernel created a host route for this address, which it does only for IPv6. */
-function bringsHostRoute(address: KernelAddress): boolean {
+function createsHostRoute(address: KernelAddress): boolean {
   const { ip, prefixLength } = address;
-  return familyOf(ip) === 'v6' && prefixLength === FAMILY_BITS.v6 && hasOwnRoute(address);
+  return familyOf(ip) === 'v6' && prefixLength === FAMILY_BITS.v6 && hasPrefixRoute(address);
 }
 
 function secondaryFirst(left: KernelAddress, right: KernelAddress): number {
@@ -345,7 +345,7 @@ function secondaryFirst(left: KernelAddress, right: KernelAddress): number {
 }
 
 /** The prefix length with which a routed VIP is added to the kernel. */
-export function prefixLengthOf({ ip, route }: DesiredVirtual, settings: VirtualSettings): number {
+export function prefixLengthOf({ ip, route }: DesiredRoutedVip, settings: RoutedSettings): number {
   return settings.routes === undefined ? route.length : FAMILY_BITS[familyOf(ip)];
 }
 
@@ -356,8 +356,8 @@ export function prefixLengthOf({ ip, route }: DesiredVirtual, settings: VirtualS
 function addressRequest(
   kind: 'add' | 'replace',
   ifIndex: IfIndex,
-  wanted: DesiredVirtual,
-  settings: VirtualSettings,
+  wanted: DesiredRoutedVip,
+  settings: RoutedSettings,
 ): AddressRequest {
   const v6 = familyOf(wanted.ip) === 'v6';
   return {
@@ -378,10 +378,10 @@ function addressRequest(
  * that it removes them with their last address (fib_del_ifaddr in net/ipv4/fib_frontend.c, cleanup_prefix_route in
  * net/ipv6/addrconf.c).
  */
-function missingConnected(
+function restoreConnectedRoutes(
   link: Link,
-  { observed }: VirtualInput,
-  { connected, unrouted }: Changes,
+  { observed }: RoutedInput,
+  { connected, unrouted }: AddressChanges,
 ): readonly RouteRequest[] {
   if ((link.flags & IFF_UP) === 0) return [];
   const missing = [...unrouted];
@@ -401,10 +401,10 @@ function missingConnected(
 }
 
 /** The requests for the routes of routed VIPs. VIPs in the same aggregate share one route. */
-function planRoutes(link: Link, input: VirtualInput, changes: Changes): RoutePlan {
+function diffRoutes(link: Link, input: RoutedInput, changes: AddressChanges): RouteDiff {
   const { settings, desired, observed } = input;
   if (settings.routes === undefined)
-    return { requests: missingConnected(link, input, changes), present: new Set() };
+    return { requests: restoreConnectedRoutes(link, input, changes), present: new Set() };
   const { kept } = changes;
   const wanted = new Map<string, Prefix>();
   for (const { ip, route, standing } of desired.values()) {

@@ -12,16 +12,16 @@ import type { KernelRoute, Link } from '../types.ts';
  *
  * No frame carries this MAC, so all hosts can share it. If the route settings change, lbd recreates the link, which removes the old routes.
  */
-const MARK = '02:6c:62:64';
+const MAC_PREFIX = '02:6c:62:64';
 
 /** The link types that can hold routed VIPs. The fallback is a bridge without ports, which every Kubernetes host's kernel supports. */
-export type VirtualLinkType = 'dummy' | 'bridge';
+export type RoutedLinkType = 'dummy' | 'bridge';
 
 /** The MAC that identifies lbd's dummy link and encodes its route settings. */
-export function virtualMac(routes: RouteFilter | undefined): Mac {
+export function routedLinkMac(routes: RouteFilter | undefined): Mac {
   const { protocol, table } = routes ?? { protocol: 0, table: 0 };
   const folded = (table ^ (table >>> 8) ^ (table >>> 16) ^ (table >>> 24)) & 0xff;
-  return parseMac(`${MARK}:${hex(protocol)}:${hex(folded)}`) as Mac;
+  return parseMac(`${MAC_PREFIX}:${hex(protocol)}:${hex(folded)}`) as Mac;
 }
 
 function hex(byte: number): string {
@@ -29,22 +29,22 @@ function hex(byte: number): string {
 }
 
 /** Advice for the operator when the kernel does not support the link type. */
-export function loadModule(type: VirtualLinkType): string {
+export function loadModuleAdvice(type: RoutedLinkType): string {
   return `run "modprobe ${type}" (and add "${type}" to /etc/modules-load.d/ for the next boot)`;
 }
 
 /** Explains why `type = "auto"` created a bridge instead of a dummy link. */
-export const WHY_BRIDGE = `the kernel had no dummy device when lbd created it; to use one, ${loadModule('dummy')}, then stop and start lbd`;
+export const BRIDGE_FALLBACK_NOTE = `the kernel had no dummy device when lbd created it; to use one, ${loadModuleAdvice('dummy')}, then stop and start lbd`;
 
 /** The error message for a link that has the configured name but was not created by lbd. */
-export function strangerReason({ name, kind }: Pick<Link, 'name' | 'kind'>): string {
+export function foreignLinkReason({ name, kind }: Pick<Link, 'name' | 'kind'>): string {
   const what = kind === undefined ? 'an interface' : `a ${kind}`;
   return `${name} is ${what} that lbd did not create: remove it, or set a different name in [virtual] interface`;
 }
 
 /** Whether this is the dummy link (or bridge) that lbd created for routed VIPs. */
-export function isVirtualLink(link: Link): boolean {
-  return (link.kind === 'dummy' || link.kind === 'bridge') && link.mac?.startsWith(`${MARK}:`) === true;
+export function isRoutedLink(link: Link): boolean {
+  return (link.kind === 'dummy' || link.kind === 'bridge') && link.mac?.startsWith(`${MAC_PREFIX}:`) === true;
 }
 
 /** The protocol of the routes that lbd created on its dummy link; undefined if it created none. */
@@ -54,6 +54,6 @@ export function routeProtocolOf({ mac }: Pick<Link, 'mac'>): number | undefined 
 }
 
 /** Whether lbd created this route on its dummy link, judging by the route's protocol and table. */
-export function hasMade(link: Link, { ifIndex, table, protocol }: KernelRoute): boolean {
-  return ifIndex === link.index && isVirtualLink(link) && link.mac === virtualMac({ table, protocol });
+export function isOwnRouteOn(link: Link, { ifIndex, table, protocol }: KernelRoute): boolean {
+  return ifIndex === link.index && isRoutedLink(link) && link.mac === routedLinkMac({ table, protocol });
 }

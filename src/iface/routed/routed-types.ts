@@ -1,19 +1,19 @@
 import type { Ip, Prefix } from '../../lib/ip.ts';
 import type { RouteFilter } from '../netlink/netlink-requests.ts';
-import type { VirtualLinkType } from './routed-link.ts';
+import type { RoutedLinkType } from './routed-link.ts';
 
 /** Types for routed VIPs. The logic is in `routed-diff.ts` and `routed-vips.ts`. */
 
-export type VirtualSettings = {
+export type RoutedSettings = {
   readonly interface: string;
   /** `auto` means a dummy link, or a bridge if the kernel has no dummy support. */
-  readonly type: 'auto' | VirtualLinkType;
+  readonly type: 'auto' | RoutedLinkType;
   /** The table and protocol of the routes that lbd creates. If undefined, the kernel creates a route for each VIP's prefix. */
   readonly routes: RouteFilter | undefined;
 };
 
 /** A routed VIP, and whether this host should serve it. */
-export type DesiredVirtual = {
+export type DesiredRoutedVip = {
   readonly ip: Ip;
   /** The Services that use the VIP, as `namespace/name`, for messages. */
   readonly services: readonly string[];
@@ -37,8 +37,8 @@ export type DesiredVirtual = {
 };
 
 /** An event about routed VIPs, for the log. */
-export type VirtualReport =
-  | { readonly kind: 'link-made'; readonly type: VirtualLinkType; readonly reason: string | undefined }
+export type RoutedReport =
+  | { readonly kind: 'link-made'; readonly type: RoutedLinkType; readonly reason: string | undefined }
   /** The dummy link is missing, and lbd cannot create it. */
   | { readonly kind: 'link-failed'; readonly reason: string }
   | { readonly kind: 'programmed'; readonly added: number; readonly removed: number }
@@ -58,10 +58,10 @@ export type VirtualReport =
   | { readonly kind: 'failed'; readonly reason: string };
 
 /** The status of the dummy link for routed VIPs. */
-export type VirtualLinkStatus = {
+export type RoutedLinkStatus = {
   readonly interface: string;
   /** Undefined while the link does not exist. */
-  readonly type: VirtualLinkType | undefined;
+  readonly type: RoutedLinkType | undefined;
   readonly addresses: number;
   readonly repairs: number;
   /** The error that prevents lbd from creating the link, if the link is needed. */

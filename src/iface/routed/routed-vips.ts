@@ -2,18 +2,18 @@ import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { Observed } from '../host/observed.ts';
 import { isAddressRequest, isRouteRequest } from '../netlink/netlink-requests.ts';
-import { retryAfterRefusal } from '../programming/kernel-backoff.ts';
+import { retryAtAfterFailure } from '../programming/kernel-backoff.ts';
 import type { AddressRequest, AddressStatus, KernelRequest, RouteRequest } from '../types.ts';
 import {
+  cleanupRequests,
+  diffRoutedVips,
   mayStay,
-  planRemoval,
-  planVirtual,
   prefixLengthOf,
-  type VirtualInput,
-  type VirtualPlan,
+  type RoutedDiff,
+  type RoutedInput,
 } from './routed-diff.ts';
-import { isVirtualLink, loadModule, type VirtualLinkType, WHY_BRIDGE } from './routed-link.ts';
-import type { DesiredVirtual, VirtualLinkStatus, VirtualReport, VirtualSettings } from './routed-types.ts';
+import { BRIDGE_FALLBACK_NOTE, isRoutedLink, loadModuleAdvice, type RoutedLinkType } from './routed-link.ts';
+import type { DesiredRoutedVip, RoutedLinkStatus, RoutedReport, RoutedSettings } from './routed-types.ts';
 
 /**
  * Holds the state for a host's routed VIPs that `routed-diff.ts` cannot read from the kernel: the desired VIPs, the backoff for
@@ -21,70 +21,70 @@ import type { DesiredVirtual, VirtualLinkStatus, VirtualReport, VirtualSettings 
  */
 
 /** Limits how often an identical request succeeds per `REPEAT_WINDOW_MS`, because another program may keep removing an address. */
-const REPEATS_MAX = 3;
-const REPEATS_MS = 1_000;
+const MAX_REPEATS = 3;
+const REPEAT_WINDOW_MS = 1_000;
 
 type Failure = { readonly message: string; readonly attempts: number; readonly retryAt: Instant };
 
-export type VirtualOutcome =
+export type RoutedOutcome =
   | { readonly ok: true; readonly request: KernelRequest }
   | { readonly ok: false; readonly request: KernelRequest; readonly errno: string; readonly message: string };
 
-export type VirtualAddressesOptions = Pick<VirtualInput, 'settings' | 'isOurs' | 'kernelTags'> & {
+export type RoutedVipsOptions = Pick<RoutedInput, 'settings' | 'isOurs' | 'hasProtocolTags'> & {
   /** Returns false while routers may still send traffic for the VIP to this host. */
   readonly mayRemove?: ((ip: Ip) => boolean) | undefined;
 };
 
-export class VirtualAddresses {
-  #options: VirtualAddressesOptions;
+export class RoutedVips {
+  #options: RoutedVipsOptions;
   /** Undefined until the desired VIPs are known. Until then, lbd changes nothing. */
-  #desired: ReadonlyMap<Ip, DesiredVirtual> | undefined;
+  #desired: ReadonlyMap<Ip, DesiredRoutedVip> | undefined;
   #isComplete = false;
-  #isUnwanted: VirtualInput['isUnwanted'] = () => false;
+  #isUnwanted: RoutedInput['isUnwanted'] = () => false;
   #isStopped = false;
   /** The requests that the kernel rejected, by `keyOf()`. */
   readonly #failures = new Map<string, Failure>();
   /** When each VIP was first seen in the kernel. */
-  readonly #since = new Map<Ip, Instant>();
+  readonly #heldSince = new Map<Ip, Instant>();
   /** How often each request has succeeded in its current window. `#sweep()` removes expired windows. */
-  readonly #done = new Map<string, { readonly since: Instant; count: number }>();
+  readonly #successCounts = new Map<string, { readonly since: Instant; count: number }>();
   #sweptAt = 0 as Instant;
   #repairs = 0;
   /** The number of repairs of each desired VIP. */
-  readonly #repairsOf = new Map<Ip, number>();
+  readonly #repairsByIp = new Map<Ip, number>();
   /** True if the dummy link existed, was up and was lbd's at the last reconciliation. */
   #hadLink = false;
   /** The routes created by lbd that were in the last dump, or that the kernel has accepted since. */
-  #hadRoutes = new Set<string>();
+  #knownRoutes = new Set<string>();
   /** The routes that were missing at the last reconciliation. */
-  #lackedRoutes: ReadonlySet<string> = new Set();
-  #type: VirtualLinkType;
-  #obstacle: string | undefined;
+  #missingRoutes: ReadonlySet<string> = new Set();
+  #type: RoutedLinkType;
+  #linkError: string | undefined;
   #nextRepeatAt: Instant = NEVER;
-  #reports: VirtualReport[] = [];
+  #reports: RoutedReport[] = [];
 
-  constructor(options: VirtualAddressesOptions) {
+  constructor(options: RoutedVipsOptions) {
     this.#options = options;
     const { type } = options.settings;
     this.#type = type === 'auto' ? 'dummy' : type;
   }
 
   /** Sets the desired VIPs, and returns whether they changed. While the list is incomplete, an unlisted address stays unless `isUnwanted`. */
-  want(
-    desired: readonly DesiredVirtual[],
+  setDesired(
+    desired: readonly DesiredRoutedVip[],
     isComplete: boolean,
-    isUnwanted: VirtualInput['isUnwanted'] = () => false,
+    isUnwanted: RoutedInput['isUnwanted'] = () => false,
   ): boolean {
-    const before = this.#desired;
+    const previous = this.#desired;
     const isSame =
-      before?.size === desired.length &&
+      previous?.size === desired.length &&
       isComplete === this.#isComplete &&
-      desired.every((address) => isSameRequest(address, before.get(address.ip)));
+      desired.every((address) => isSameRequest(address, previous.get(address.ip)));
     this.#desired = new Map(desired.map((address) => [address.ip, address]));
     this.#isComplete = isComplete;
     this.#isUnwanted = isUnwanted;
     if (isSame) return false;
-    for (const map of [this.#since, this.#repairsOf])
+    for (const map of [this.#heldSince, this.#repairsByIp])
       for (const ip of map.keys()) if (!this.#desired.has(ip)) map.delete(ip);
     return true;
   }
@@ -111,54 +111,54 @@ export class VirtualAddresses {
 
   /** The requests to send to the kernel now. Empty if the kernel is up to date, or if all requests are in backoff. */
   requests(observed: Observed, now: Instant): readonly KernelRequest[] {
-    if (this.#isStopped) return planRemoval({ ...this.#options, type: this.#type, observed });
-    const plan = this.#plan(observed);
-    if (plan === undefined) return [];
-    this.#noticeChanges(plan, observed.connectedRoutes !== undefined, now);
+    if (this.#isStopped) return cleanupRequests({ ...this.#options, type: this.#type, observed });
+    const diff = this.#diff(observed);
+    if (diff === undefined) return [];
+    this.#detectDrift(diff, observed.connectedRoutes !== undefined, now);
     this.#sweep(now);
     if (this.#failures.size > 0) {
-      const asked = new Set(plan.requests.map(keyOf));
-      for (const key of this.#failures.keys()) if (!asked.has(key)) this.#failures.delete(key);
+      const requestKeys = new Set(diff.requests.map(keyOf));
+      for (const key of this.#failures.keys()) if (!requestKeys.has(key)) this.#failures.delete(key);
     }
     this.#nextRepeatAt = NEVER;
     const areRoutesKnown = observed.connectedRoutes !== undefined;
-    return plan.requests.filter((request) => {
-      if (request.kind === 'delete' && this.#hasToStay(request.ip)) return false;
+    return diff.requests.filter((request) => {
+      if (request.kind === 'delete' && this.#mustStay(request.ip)) return false;
       // The kernel has accepted this route, but lbd has not dumped the routes since.
       if (!areRoutesKnown && request.kind === 'add-route' && this.#hasRoute(request)) return false;
       return this.#isDue(keyOf(request), now);
     });
   }
 
-  #hasToStay(ip: Ip): boolean {
+  #mustStay(ip: Ip): boolean {
     const wanted = this.#desired?.get(ip);
     return (wanted === undefined || !mayStay(wanted)) && this.#options.mayRemove?.(ip) === false;
   }
 
   #hasRoute({ destination }: RouteRequest): boolean {
-    return this.#hadRoutes.has(formatPrefix(destination));
+    return this.#knownRoutes.has(formatPrefix(destination));
   }
 
-  #routeGranted({ kind, destination }: RouteRequest): void {
+  #onRouteAccepted({ kind, destination }: RouteRequest): void {
     if (this.#options.settings.routes === undefined) return;
     const route = formatPrefix(destination);
-    if (kind === 'add-route') this.#hadRoutes.add(route);
-    else this.#hadRoutes.delete(route);
+    if (kind === 'add-route') this.#knownRoutes.add(route);
+    else this.#knownRoutes.delete(route);
   }
 
   /** Records the kernel's responses to the requests. */
-  answered(outcomes: readonly VirtualOutcome[], now: Instant): void {
+  onResponses(outcomes: readonly RoutedOutcome[], now: Instant): void {
     let added = 0;
     let removed = 0;
     for (const outcome of outcomes) {
       if (outcome.ok) {
         this.#failures.delete(keyOf(outcome.request));
-        this.#count(keyOf(outcome.request), now);
+        this.#countSuccess(keyOf(outcome.request), now);
         if (outcome.request.kind === 'add') added += 1;
         else if (outcome.request.kind === 'delete') removed += 1;
-        else if (outcome.request.kind === 'create-link') this.#linkMade();
-        else if (isRouteRequest(outcome.request)) this.#routeGranted(outcome.request);
-      } else this.#failed(outcome, now);
+        else if (outcome.request.kind === 'create-link') this.#onLinkCreated();
+        else if (isRouteRequest(outcome.request)) this.#onRouteAccepted(outcome.request);
+      } else this.#onFailure(outcome, now);
     }
     if (added + removed > 0) this.#reports.push({ kind: 'programmed', added, removed });
   }
@@ -171,27 +171,27 @@ export class VirtualAddresses {
   }
 
   /** Returns the log events since the last call. */
-  takeReports(): readonly VirtualReport[] {
+  takeReports(): readonly RoutedReport[] {
     const reports = this.#reports;
     this.#reports = [];
     return reports;
   }
 
   statuses(observed: Observed, now: Instant): readonly AddressStatus[] {
-    const plan = this.#plan(observed);
-    if (plan === undefined || this.#desired === undefined) return [];
-    return [...this.#desired.values()].map((wanted) => this.#status(wanted, plan, now));
+    const diff = this.#diff(observed);
+    if (diff === undefined || this.#desired === undefined) return [];
+    return [...this.#desired.values()].map((wanted) => this.#status(wanted, diff, now));
   }
 
   /** Whether the dummy link cannot be created, because another link has its name or the kernel rejects it. */
   get lacksLink(): boolean {
-    return this.#obstacle !== undefined;
+    return this.#linkError !== undefined;
   }
 
-  linkStatus(observed: Observed): VirtualLinkStatus {
+  linkStatus(observed: Observed): RoutedLinkStatus {
     const { settings, isOurs } = this.#options;
     const link = [...observed.links.values()].find(({ name }) => name === settings.interface);
-    const isOwn = link !== undefined && isVirtualLink(link);
+    const isOwn = link !== undefined && isRoutedLink(link);
     let addresses = 0;
     if (isOwn) {
       for (const address of observed.addresses.values())
@@ -199,22 +199,22 @@ export class VirtualAddresses {
     }
     return {
       interface: settings.interface,
-      type: isOwn ? (link.kind as VirtualLinkType) : undefined,
+      type: isOwn ? (link.kind as RoutedLinkType) : undefined,
       addresses,
       repairs: this.#repairs,
-      obstacle: this.#obstacle,
-      note: isOwn && link.kind === 'bridge' ? whyBridge(settings) : undefined,
+      obstacle: this.#linkError,
+      note: isOwn && link.kind === 'bridge' ? bridgeNote(settings) : undefined,
     };
   }
 
-  #plan(observed: Observed): VirtualPlan | undefined {
+  #diff(observed: Observed): RoutedDiff | undefined {
     if (this.#desired === undefined) return undefined;
-    const { settings, isOurs, kernelTags } = this.#options;
+    const { settings, isOurs, hasProtocolTags } = this.#options;
     const desired = this.#desired;
-    return planVirtual({
+    return diffRoutedVips({
       settings,
       isOurs,
-      kernelTags,
+      hasProtocolTags,
       desired,
       isComplete: this.#isComplete,
       isUnwanted: this.#isUnwanted,
@@ -226,46 +226,47 @@ export class VirtualAddresses {
   #isDue(key: string, now: Instant): boolean {
     const failure = this.#failures.get(key);
     if (failure !== undefined && now < failure.retryAt) return false;
-    const done = this.#done.get(key);
-    if (done === undefined || done.count < REPEATS_MAX) return true;
-    const againAt = after(done.since, REPEATS_MS);
-    if (now >= againAt) return true;
-    this.#nextRepeatAt = earliest(this.#nextRepeatAt, againAt);
+    const successes = this.#successCounts.get(key);
+    if (successes === undefined || successes.count < MAX_REPEATS) return true;
+    const allowedAt = after(successes.since, REPEAT_WINDOW_MS);
+    if (now >= allowedAt) return true;
+    this.#nextRepeatAt = earliest(this.#nextRepeatAt, allowedAt);
     return false;
   }
 
-  #count(key: string, now: Instant): void {
-    const done = this.#done.get(key);
-    if (done === undefined || now >= after(done.since, REPEATS_MS))
-      this.#done.set(key, { since: now, count: 1 });
-    else done.count += 1;
+  #countSuccess(key: string, now: Instant): void {
+    const successes = this.#successCounts.get(key);
+    if (successes === undefined || now >= after(successes.since, REPEAT_WINDOW_MS))
+      this.#successCounts.set(key, { since: now, count: 1 });
+    else successes.count += 1;
   }
 
   #sweep(now: Instant): void {
-    if (now < after(this.#sweptAt, REPEATS_MS)) return;
+    if (now < after(this.#sweptAt, REPEAT_WINDOW_MS)) return;
     this.#sweptAt = now;
-    for (const [key, { since }] of this.#done) if (now >= after(since, REPEATS_MS)) this.#done.delete(key);
+    for (const [key, { since }] of this.#successCounts)
+      if (now >= after(since, REPEAT_WINDOW_MS)) this.#successCounts.delete(key);
   }
 
   /** Records which VIPs the kernel has, and counts desired objects that have disappeared as repairs. */
-  #noticeChanges(plan: VirtualPlan, areRoutesKnown: boolean, now: Instant): void {
-    const obstacle = plan.link.kind === 'obstructed' ? plan.link.reason : undefined;
-    if (obstacle !== undefined && obstacle !== this.#obstacle)
-      this.#reports.push({ kind: 'link-failed', reason: obstacle });
+  #detectDrift(diff: RoutedDiff, areRoutesKnown: boolean, now: Instant): void {
+    const linkError = diff.link.kind === 'obstructed' ? diff.link.reason : undefined;
+    if (linkError !== undefined && linkError !== this.#linkError)
+      this.#reports.push({ kind: 'link-failed', reason: linkError });
     // Keep the kernel's error about creating the link for as long as lbd retries.
-    if (plan.link.kind !== 'missing' || !plan.requests.some(({ kind }) => kind === 'create-link'))
-      this.#obstacle = obstacle;
+    if (diff.link.kind !== 'missing' || !diff.requests.some(({ kind }) => kind === 'create-link'))
+      this.#linkError = linkError;
     const missing: Ip[] = [];
     for (const { ip, standing } of this.#desired?.values() ?? []) {
-      if (plan.present.has(ip)) {
-        if (!this.#since.has(ip)) this.#since.set(ip, now);
-      } else if (this.#since.delete(ip) && standing === 'here') missing.push(ip);
+      if (diff.present.has(ip)) {
+        if (!this.#heldSince.has(ip)) this.#heldSince.set(ip, now);
+      } else if (this.#heldSince.delete(ip) && standing === 'here') missing.push(ip);
     }
-    const hasLostLink = this.#noticeLink(plan);
-    const lostRoutes = this.#noticeRoutes(plan, areRoutesKnown);
+    const hasLostLink = this.#detectLostLink(diff);
+    const lostRoutes = this.#detectLostRoutes(diff, areRoutesKnown);
     // lbd repairs nothing on a link that now belongs to another program.
-    if (obstacle !== undefined) return;
-    for (const ip of missing) this.#repairsOf.set(ip, (this.#repairsOf.get(ip) ?? 0) + 1);
+    if (linkError !== undefined) return;
+    for (const ip of missing) this.#repairsByIp.set(ip, (this.#repairsByIp.get(ip) ?? 0) + 1);
     const repairs = missing.length + lostRoutes.length + (hasLostLink ? 1 : 0);
     if (repairs === 0) return;
     this.#repairs += repairs;
@@ -280,41 +281,41 @@ export class VirtualAddresses {
   }
 
   /** Whether the link was intact at the last reconciliation, and must now be created, brought up or given its MAC back. */
-  #noticeLink({ link, requests }: VirtualPlan): boolean {
+  #detectLostLink({ link, requests }: RoutedDiff): boolean {
     const hadLink = this.#hadLink;
-    const isToBeMade = requests.some(makesLink);
-    this.#hadLink = link.kind === 'ready' && !isToBeMade;
+    const needsSetup = requests.some(isLinkSetup);
+    this.#hadLink = link.kind === 'ready' && !needsSetup;
     // The kernel removes all addresses with the link, and all routes when the link goes down.
     const isUp = link.kind === 'ready' && !requests.some(({ kind }) => kind === 'raise-link');
-    if (!isUp) this.#hadRoutes.clear();
-    return hadLink && isToBeMade;
+    if (!isUp) this.#knownRoutes.clear();
+    return hadLink && needsSetup;
   }
 
   /**
    * Returns the routes that another program removed since the last reconciliation. Every newly missing kernel-created route counts,
    * because it came with its address. A route that lbd creates counts only if it existed before and is missing from a fresh dump.
    */
-  #noticeRoutes({ requests, routes }: VirtualPlan, areKnown: boolean): readonly string[] {
+  #detectLostRoutes({ requests, routes }: RoutedDiff, areKnown: boolean): readonly string[] {
     const isOwn = this.#options.settings.routes !== undefined;
-    const lacked = new Set<string>();
+    const missingRoutes = new Set<string>();
     for (const request of requests)
-      if (request.kind === 'add-route') lacked.add(formatPrefix(request.destination));
-    const before = this.#lackedRoutes;
-    this.#lackedRoutes = areKnown ? lacked : lacked.union(before);
-    if (!isOwn) return [...lacked.difference(before)];
+      if (request.kind === 'add-route') missingRoutes.add(formatPrefix(request.destination));
+    const previous = this.#missingRoutes;
+    this.#missingRoutes = areKnown ? missingRoutes : missingRoutes.union(previous);
+    if (!isOwn) return [...missingRoutes.difference(previous)];
     if (!areKnown) return [];
-    const had = this.#hadRoutes;
-    this.#hadRoutes = new Set(routes);
-    return [...lacked.intersection(had)];
+    const knownRoutes = this.#knownRoutes;
+    this.#knownRoutes = new Set(routes);
+    return [...missingRoutes.intersection(knownRoutes)];
   }
 
-  #linkMade(): void {
-    this.#obstacle = undefined;
-    const reason = this.#type === 'bridge' ? whyBridge(this.#options.settings) : undefined;
+  #onLinkCreated(): void {
+    this.#linkError = undefined;
+    const reason = this.#type === 'bridge' ? bridgeNote(this.#options.settings) : undefined;
     this.#reports.push({ kind: 'link-made', type: this.#type, reason });
   }
 
-  #failed({ request, errno, message }: Extract<VirtualOutcome, { ok: false }>, now: Instant): void {
+  #onFailure({ request, errno, message }: Extract<RoutedOutcome, { ok: false }>, now: Instant): void {
     // The object or its link is already gone, and a notification will follow. Count a success, so that retries are limited if none arrives.
     const isGone =
       (request.kind === 'delete' && errno === 'EADDRNOTAVAIL') ||
@@ -322,7 +323,7 @@ export class VirtualAddresses {
       errno === 'ENODEV' ||
       // There is nothing to configure if the kernel lacks the address family.
       (request.kind === 'configure-link' && errno === 'EAFNOSUPPORT');
-    if (isGone) return this.#count(keyOf(request), now);
+    if (isGone) return this.#countSuccess(keyOf(request), now);
     const isTypeMissing = request.kind === 'create-link' && errno === 'EOPNOTSUPP';
     if (isTypeMissing && this.#options.settings.type === 'auto' && this.#type === 'dummy') {
       this.#type = 'bridge';
@@ -331,12 +332,12 @@ export class VirtualAddresses {
     const key = keyOf(request);
     const attempts = (this.#failures.get(key)?.attempts ?? 0) + 1;
     const reason = isTypeMissing
-      ? `the kernel has no ${this.#type} device for ${request.name}: ${loadModule(this.#type)}`
+      ? `the kernel has no ${this.#type} device for ${request.name}: ${loadModuleAdvice(this.#type)}`
       : message;
-    const retryAt = retryAfterRefusal(attempts, now);
+    const retryAt = retryAtAfterFailure(attempts, now);
     this.#failures.set(key, { message: reason, attempts, retryAt });
     if (request.kind === 'create-link') {
-      this.#obstacle = reason;
+      this.#linkError = reason;
       if (attempts === 1) this.#reports.push({ kind: 'link-failed', reason });
       return;
     }
@@ -344,12 +345,12 @@ export class VirtualAddresses {
     if (attempts === (errno === 'EEXIST' ? 2 : 1)) this.#reports.push({ kind: 'failed', reason });
   }
 
-  #status(wanted: DesiredVirtual, plan: VirtualPlan, now: Instant): AddressStatus {
+  #status(wanted: DesiredRoutedVip, diff: RoutedDiff, now: Instant): AddressStatus {
     const { ip, services, standing, reason } = wanted;
     const { settings } = this.#options;
-    const isPresent = plan.present.has(ip);
+    const isPresent = diff.present.has(ip);
     const prefixLength = prefixLengthOf(wanted, settings);
-    const since = this.#since.get(ip) ?? now;
+    const since = this.#heldSince.get(ip) ?? now;
     const common = {
       ip,
       services,
@@ -360,17 +361,17 @@ export class VirtualAddresses {
       heldSinceMs: isPresent ? now - since : undefined,
       announcements: 0,
       unsentFrames: 0,
-      repairs: this.#repairsOf.get(ip) ?? 0,
+      repairs: this.#repairsByIp.get(ip) ?? 0,
       reason,
     };
     if (isPresent) return { ...common, state: 'held' };
-    const isLeft = standing === 'kept' && wanted.others !== undefined && wanted.others !== 'none';
-    if (standing === 'elsewhere' || isLeft) return { ...common, state: 'elsewhere' };
+    const isServedByOthers = standing === 'kept' && wanted.others !== undefined && wanted.others !== 'none';
+    if (standing === 'elsewhere' || isServedByOthers) return { ...common, state: 'elsewhere' };
     if (standing !== 'here') return { ...common, state: 'unserved' };
-    const obstacle = plan.link.kind === 'obstructed' ? plan.link.reason : this.#obstacle;
-    if (plan.link.kind !== 'ready' && obstacle !== undefined)
-      return { ...common, state: 'no-interface', reason: obstacle };
-    const ifIndex = plan.link.kind === 'ready' ? plan.link.link.index : undefined;
+    const linkError = diff.link.kind === 'obstructed' ? diff.link.reason : this.#linkError;
+    if (diff.link.kind !== 'ready' && linkError !== undefined)
+      return { ...common, state: 'no-interface', reason: linkError };
+    const ifIndex = diff.link.kind === 'ready' ? diff.link.link.index : undefined;
     const failure =
       ifIndex === undefined
         ? undefined
@@ -380,19 +381,19 @@ export class VirtualAddresses {
   }
 }
 
-function makesLink({ kind }: KernelRequest): boolean {
+function isLinkSetup({ kind }: KernelRequest): boolean {
   return kind === 'create-link' || kind === 'raise-link' || kind === 'mark-link';
 }
 
-function isSameRequest(wanted: DesiredVirtual, before: DesiredVirtual | undefined): boolean {
-  if (before === undefined || wanted.standing !== before.standing) return false;
-  const [now, then] = [wanted.route, before.route];
-  return now.length === then.length && now.network === then.network;
+function isSameRequest(wanted: DesiredRoutedVip, previous: DesiredRoutedVip | undefined): boolean {
+  if (previous === undefined || wanted.standing !== previous.standing) return false;
+  const [route, previousRoute] = [wanted.route, previous.route];
+  return route.length === previousRoute.length && route.network === previousRoute.network;
 }
 
 /** Explains the fallback to a bridge. Also applies to a bridge created by an earlier lbd process. */
-function whyBridge({ type }: VirtualSettings): string | undefined {
-  return type === 'auto' ? WHY_BRIDGE : undefined;
+function bridgeNote({ type }: RoutedSettings): string | undefined {
+  return type === 'auto' ? BRIDGE_FALLBACK_NOTE : undefined;
 }
 
 /** Identifies a request for backoff. The key includes the link's index, so that a recreated link starts without backoff. */

@@ -21,18 +21,18 @@ import type { IfIndex } from '../types.ts';
  * Services often arrive in a burst, and each needs an urgent probe unless its address was probed ahead. So for one second, other
  * frames leave room for ten such probes (`reserveForService()`). `newVip` frames do so only after a second Service has arrived.
  */
-export const PORT_LIMIT = 14;
+export const MAX_PORT_FRAMES = 14;
 /** Non-urgent frames are sent only while fewer than this many frames were sent in the last second. */
-const ROOM = 12;
+const MAX_NON_URGENT_FRAMES = 12;
 /** The maximum number of other frames in the first second of a burst of new Services. */
-const BESIDE_BATCH = 4;
+const MAX_FRAMES_BESIDE_BURST = 4;
 
-export type FrameNeed = 'confirm' | 'newVip' | 'scan' | 'verify' | 'repeat' | 'background' | 'reminder';
+export type FrameClass = 'confirm' | 'newVip' | 'scan' | 'verify' | 'repeat' | 'background' | 'reminder';
 
 /** A frame may be sent while the last second had fewer than `all` frames in total, and fewer than `own` frames of its class. */
-const SHARES: Readonly<Record<FrameNeed, { readonly all: number; readonly own: number }>> = {
-  confirm: { all: ROOM, own: ROOM },
-  newVip: { all: ROOM, own: ROOM },
+const CLASS_LIMITS: Readonly<Record<FrameClass, { readonly all: number; readonly own: number }>> = {
+  confirm: { all: MAX_NON_URGENT_FRAMES, own: MAX_NON_URGENT_FRAMES },
+  newVip: { all: MAX_NON_URGENT_FRAMES, own: MAX_NON_URGENT_FRAMES },
   scan: { all: 9, own: 5 },
   verify: { all: 10, own: 4 },
   repeat: { all: 8, own: 8 },
@@ -40,122 +40,129 @@ const SHARES: Readonly<Record<FrameNeed, { readonly all: number; readonly own: n
   reminder: { all: 5, own: 5 },
 };
 /** Prevents starvation: after this wait, a class may send one frame if the total is below `MAX_FRAMES_WHEN_STARVED`. */
-const LONGEST_WAIT_MS = 1_000;
-const BELOW_AFTER_WAIT = 8;
+const MAX_WAIT_MS = 1_000;
+const MAX_FRAMES_WHEN_STARVED = 8;
 
 /** One second, plus a margin for jitter on the path to the switch. */
 const WINDOW_MS = 1_050;
 /** How long the rate limit stays suspended after urgent frames exceeded it. Covers the 3 s of a VIP's announcements. */
-const OPEN_MS = 4_000;
+const SUSPEND_MS = 4_000;
 const LONG_AGO = instant(Number.NEGATIVE_INFINITY);
 
-type Lane = {
-  readonly all: Recent;
-  readonly urgent: Recent;
+type PortCounters = {
+  readonly all: SendTimes;
+  readonly urgent: SendTimes;
   /** All frames except urgent and `confirm` frames. */
-  readonly paced: Recent;
-  readonly needs: Readonly<Record<FrameNeed, Recent>>;
-  openUntil: Instant;
+  readonly deferrable: SendTimes;
+  readonly byClass: Readonly<Record<FrameClass, SendTimes>>;
+  suspendedUntil: Instant;
   /** When the first and the last Service of a burst arrived. A second without a new Service ends the burst. */
-  batch: { readonly from: Instant; readonly to: Instant };
+  burst: { readonly from: Instant; readonly to: Instant };
   /** Until this time, `MAX_FRAMES_BESIDE_BURST` also applies to `newVip` frames. */
   reservedUntil: Instant;
 };
 
 /** Keeps one set of counters per NIC and address family, so memory is bounded by the NICs that lbd has used. */
-export class FramePace {
-  readonly #lanes = new Map<string, Lane>();
+export class FrameRateLimiter {
+  readonly #ports = new Map<string, PortCounters>();
 
   /** Returns whether a frame of this class may be sent now, and if so, counts it. */
-  take(need: FrameNeed, ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
-    const lane = this.#lane(ifIndex, ip);
-    const isFree = now < lane.openUntil && now >= lane.needs[need].below(SHARES[need].own);
-    if (!isFree && this.readyAt(need, ifIndex, ip) > now) return false;
-    lane.all.add(now);
-    if (need !== 'confirm') lane.paced.add(now);
-    lane.needs[need].add(now);
+  take(frameClass: FrameClass, ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
+    const port = this.#countersOf(ifIndex, ip);
+    const isExempt =
+      now < port.suspendedUntil && now >= port.byClass[frameClass].fewerThanAt(CLASS_LIMITS[frameClass].own);
+    if (!isExempt && this.readyAt(frameClass, ifIndex, ip) > now) return false;
+    port.all.add(now);
+    if (frameClass !== 'confirm') port.deferrable.add(now);
+    port.byClass[frameClass].add(now);
     return true;
   }
 
   /** The time by which `take()` will allow a frame of this class, if no other frame is sent first. */
-  readyAt(need: FrameNeed, ifIndex: IfIndex, ip: Ip): Instant {
-    const lane = this.#lane(ifIndex, ip);
-    if (need === 'confirm') return lane.all.below(ROOM);
+  readyAt(frameClass: FrameClass, ifIndex: IfIndex, ip: Ip): Instant {
+    const port = this.#countersOf(ifIndex, ip);
+    if (frameClass === 'confirm') return port.all.fewerThanAt(MAX_NON_URGENT_FRAMES);
     // A single new Service is not a burst, so its own probes and announcement are not held back.
-    const reservedUntil = need === 'newVip' ? lane.reservedUntil : after(lane.batch.from, WINDOW_MS);
-    return latest(shareFreeAt(lane, need), earliest(reservedUntil, lane.paced.below(BESIDE_BATCH)));
+    const reservedUntil = frameClass === 'newVip' ? port.reservedUntil : after(port.burst.from, WINDOW_MS);
+    return latest(
+      classReadyAt(port, frameClass),
+      earliest(reservedUntil, port.deferrable.fewerThanAt(MAX_FRAMES_BESIDE_BURST)),
+    );
   }
 
   /** Reserves room for urgent probes, because a new Service is waiting for one and more Services may follow. */
-  serviceWaits(ifIndex: IfIndex, ip: Ip, now: Instant): void {
-    const lane = this.#lane(ifIndex, ip);
-    const isBatch = now < after(lane.batch.to, WINDOW_MS);
-    lane.batch = { from: isBatch ? lane.batch.from : now, to: now };
-    if (isBatch) lane.reservedUntil = after(lane.batch.from, WINDOW_MS);
+  reserveForService(ifIndex: IfIndex, ip: Ip, now: Instant): void {
+    const port = this.#countersOf(ifIndex, ip);
+    const isBurst = now < after(port.burst.to, WINDOW_MS);
+    port.burst = { from: isBurst ? port.burst.from : now, to: now };
+    if (isBurst) port.reservedUntil = after(port.burst.from, WINDOW_MS);
   }
 
   /** Whether the rate limit is currently reserved for the first probes of a burst of new Services. */
   isReserved(ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
-    return now < this.#lane(ifIndex, ip).reservedUntil;
+    return now < this.#countersOf(ifIndex, ip).reservedUntil;
   }
 
   /** Counts an urgent frame, which is sent regardless of the limit. */
-  sent(ifIndex: IfIndex, ip: Ip, now: Instant): void {
-    const lane = this.#lane(ifIndex, ip);
-    if (lane.urgent.below(PORT_LIMIT) > now) lane.openUntil = after(now, OPEN_MS);
-    lane.urgent.add(now);
-    lane.all.add(now);
+  recordUrgent(ifIndex: IfIndex, ip: Ip, now: Instant): void {
+    const port = this.#countersOf(ifIndex, ip);
+    if (port.urgent.fewerThanAt(MAX_PORT_FRAMES) > now) port.suspendedUntil = after(now, SUSPEND_MS);
+    port.urgent.add(now);
+    port.all.add(now);
   }
 
   /** Whether the rate limit is suspended, because urgent frames alone have recently exceeded it. */
-  isOpen(ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
-    return now < this.#lane(ifIndex, ip).openUntil;
+  isSuspended(ifIndex: IfIndex, ip: Ip, now: Instant): boolean {
+    return now < this.#countersOf(ifIndex, ip).suspendedUntil;
   }
 
-  #lane(ifIndex: IfIndex, ip: Ip): Lane {
+  #countersOf(ifIndex: IfIndex, ip: Ip): PortCounters {
     const key = `${ifIndex} ${familyOf(ip)}`;
-    const known = this.#lanes.get(key);
-    if (known !== undefined) return known;
-    const needs = {
-      confirm: new Recent(),
-      newVip: new Recent(),
-      scan: new Recent(),
-      verify: new Recent(),
-      repeat: new Recent(),
-      background: new Recent(),
-      reminder: new Recent(),
+    const existing = this.#ports.get(key);
+    if (existing !== undefined) return existing;
+    const byClass = {
+      confirm: new SendTimes(),
+      newVip: new SendTimes(),
+      scan: new SendTimes(),
+      verify: new SendTimes(),
+      repeat: new SendTimes(),
+      background: new SendTimes(),
+      reminder: new SendTimes(),
     };
-    const lane = {
-      all: new Recent(),
-      urgent: new Recent(),
-      paced: new Recent(),
-      needs,
-      openUntil: LONG_AGO,
-      batch: { from: LONG_AGO, to: LONG_AGO },
+    const port = {
+      all: new SendTimes(),
+      urgent: new SendTimes(),
+      deferrable: new SendTimes(),
+      byClass,
+      suspendedUntil: LONG_AGO,
+      burst: { from: LONG_AGO, to: LONG_AGO },
       reservedUntil: LONG_AGO,
     };
-    this.#lanes.set(key, lane);
-    return lane;
+    this.#ports.set(key, port);
+    return port;
   }
 }
 
 /** When the share of a frame class has room for another frame. */
-function shareFreeAt({ all, needs }: Lane, need: FrameNeed): Instant {
-  const share = SHARES[need];
-  const roomAt = all.below(share.all);
-  if (need === 'newVip') return roomAt;
-  const waitedUntil = latest(after(needs[need].last, LONGEST_WAIT_MS), all.below(BELOW_AFTER_WAIT));
-  return latest(needs[need].below(share.own), earliest(roomAt, waitedUntil));
+function classReadyAt({ all, byClass }: PortCounters, frameClass: FrameClass): Instant {
+  const limits = CLASS_LIMITS[frameClass];
+  const totalReadyAt = all.fewerThanAt(limits.all);
+  if (frameClass === 'newVip') return totalReadyAt;
+  const starvedAt = latest(
+    after(byClass[frameClass].last, MAX_WAIT_MS),
+    all.fewerThanAt(MAX_FRAMES_WHEN_STARVED),
+  );
+  return latest(byClass[frameClass].fewerThanAt(limits.own), earliest(totalReadyAt, starvedAt));
 }
 
-/** The send times of the last `PORT_LIMIT` frames. */
-class Recent {
+/** The send times of the last `MAX_PORT_FRAMES` frames. */
+class SendTimes {
   /** Oldest first. */
   readonly #times: Instant[] = [];
 
   add(now: Instant): void {
     this.#times.push(now);
-    if (this.#times.length > PORT_LIMIT) this.#times.shift();
+    if (this.#times.length > MAX_PORT_FRAMES) this.#times.shift();
   }
 
   get last(): Instant {
@@ -163,7 +170,7 @@ class Recent {
   }
 
   /** The time from which fewer than `count` frames fall within the last second. */
-  below(count: number): Instant {
+  fewerThanAt(count: number): Instant {
     const nth = this.#times[this.#times.length - count];
     return nth === undefined ? LONG_AGO : after(nth, WINDOW_MS);
   }

@@ -26,7 +26,7 @@ const NA_SOLICITED = 0x4000_0000;
 const NA_OVERRIDE = 0x2000_0000;
 /** The fixed part of the message body: the flags and the target address. */
 const BODY_BYTES = 20;
-const BODIES: ReadonlyMap<number, number> = new Map([
+const BODY_LENGTHS: ReadonlyMap<number, number> = new Map([
   [NEIGHBOR_SOLICITATION, BODY_BYTES],
   [NEIGHBOR_ADVERTISEMENT, BODY_BYTES],
 ]);
@@ -56,7 +56,7 @@ type Decoded = Result<NdMessage, FrameProblem<NdProblem>>;
 
 /** Decodes one Ethernet frame and validates it as RFC 4861 7.1.1 and 7.1.2 require. Never throws. */
 export function decodeNd(frame: Uint8Array): Decoded {
-  const packet = decodeNdPacket(frame, BODIES);
+  const packet = decodeNdPacket(frame, BODY_LENGTHS);
   if (!packet.ok) return packet;
   const { envelope, type, body } = packet.value;
   const reader = new ByteReader(body);
@@ -79,12 +79,12 @@ export function decodeNd(frame: Uint8Array): Decoded {
     override: !solicitation && (flags & NA_OVERRIDE) !== 0,
     linkLayer,
   };
-  const broken = solicitation ? brokenSolicitation(message) : brokenAdvertisement(message);
-  return broken ?? ok(message);
+  const validationError = solicitation ? validateSolicitation(message) : validateAdvertisement(message);
+  return validationError ?? ok(message);
 }
 
 /** RFC 4861 7.1.1: a probe must go to the solicited-node address, and must have no link-layer address option. */
-function brokenSolicitation(message: NdMessage): Decoded | undefined {
+function validateSolicitation(message: NdMessage): Decoded | undefined {
   if (message.sourceIp !== V6_UNSPECIFIED) return undefined;
   if (!SOLICITED_NODE.test(message.destinationIp)) {
     return problem('bad-source', SOURCE_OFFSET, `a probe to ${message.destinationIp}`);
@@ -96,7 +96,7 @@ function brokenSolicitation(message: NdMessage): Decoded | undefined {
 }
 
 /** RFC 4861 7.1.2: a multicast advertisement must not have the Solicited flag. */
-function brokenAdvertisement(message: NdMessage): Decoded | undefined {
+function validateAdvertisement(message: NdMessage): Decoded | undefined {
   if (message.sourceIp === V6_UNSPECIFIED) return problem('bad-source', SOURCE_OFFSET, '::');
   if (isMulticast(message.destinationIp) && message.solicited) {
     return problem('bad-flags', ICMP_OFFSET + 4, `solicited, to ${message.destinationIp}`);
@@ -138,7 +138,7 @@ export function solicitedNodeAddress(ip: Ip): Ip {
   return address;
 }
 
-const PLAIN = { kind: 'nd', router: false, solicited: false, override: false } as const;
+const NO_FLAGS = { kind: 'nd', router: false, solicited: false, override: false } as const;
 
 /** Checks whether any machine uses `ip`, without claiming it: the source is `::`, with no link-layer address (RFC 4862 5.4.2). */
 export function encodeNsProbe(mac: Mac, ip: Ip, to?: Mac): Uint8Array {
@@ -160,7 +160,7 @@ function encodeSolicitation(
   const destinationIp = solicitedNodeAddress(target);
   const ethernet = { ethernetSource: mac, ethernetDestination: to ?? multicastMac(destinationIp) };
   return encodeNd({
-    ...PLAIN,
+    ...NO_FLAGS,
     ...ethernet,
     type: 'solicitation',
     sourceIp,
@@ -176,7 +176,7 @@ function encodeSolicitation(
  */
 export function encodeNaAnnouncement(mac: Mac, ip: Ip): Uint8Array {
   return encodeNd({
-    ...PLAIN,
+    ...NO_FLAGS,
     type: 'advertisement',
     ethernetSource: mac,
     ethernetDestination: multicastMac(V6_ALL_NODES),

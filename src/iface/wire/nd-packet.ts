@@ -77,9 +77,10 @@ export function decodeNdPacket(frame: Uint8Array, bodyBytes: ReadonlyMap<number,
   if (sourceIp === undefined || destinationIp === undefined) return truncated(frame);
   const icmp = reader.bytes(payloadLength);
   const [type = 0, code = 0] = icmp;
-  const least = ICMP_HEADER + (bodyBytes.get(type) ?? Number.POSITIVE_INFINITY);
-  if (!Number.isFinite(least)) return problem('not-neighbor-discovery', ICMP_OFFSET, `ICMPv6 type ${type}`);
-  if (icmp.length < least) return problem('truncated', ICMP_OFFSET, `${icmp.length} of ${least} bytes`);
+  const minBytes = ICMP_HEADER + (bodyBytes.get(type) ?? Number.POSITIVE_INFINITY);
+  if (!Number.isFinite(minBytes))
+    return problem('not-neighbor-discovery', ICMP_OFFSET, `ICMPv6 type ${type}`);
+  if (icmp.length < minBytes) return problem('truncated', ICMP_OFFSET, `${icmp.length} of ${minBytes} bytes`);
   if (hopLimit !== HOP_LIMIT) return problem('bad-hop-limit', ETHERNET_HEADER + 7, `${hopLimit}`);
   const sum = checksum(source, destination, icmp);
   if (sum !== 0) return problem('bad-checksum', ICMP_OFFSET + 2, `sum ${sum.toString(16)}`);
@@ -119,17 +120,17 @@ export function readOptions(reader: ByteReader): readonly NdOption[] | undefined
 /** The MAC in the first source or target link-layer address option, if any; `bad` if it is not a valid unicast MAC. */
 export function linkLayerOf(
   options: readonly NdOption[],
-  whose: 'source' | 'target',
+  role: 'source' | 'target',
 ): Mac | undefined | 'bad' {
-  const type = whose === 'source' ? OPTION_SOURCE_LINK_LAYER : OPTION_TARGET_LINK_LAYER;
+  const type = role === 'source' ? OPTION_SOURCE_LINK_LAYER : OPTION_TARGET_LINK_LAYER;
   const option = options.find((each) => each.type === type);
   if (option === undefined) return undefined;
   const mac = macFromBytes(option.value);
   return mac === undefined || !isUnicastMac(mac) ? 'bad' : mac;
 }
 
-export function writeLinkLayer(writer: ByteWriter, whose: 'source' | 'target', mac: Mac): void {
-  const type = whose === 'source' ? OPTION_SOURCE_LINK_LAYER : OPTION_TARGET_LINK_LAYER;
+export function writeLinkLayer(writer: ByteWriter, role: 'source' | 'target', mac: Mac): void {
+  const type = role === 'source' ? OPTION_SOURCE_LINK_LAYER : OPTION_TARGET_LINK_LAYER;
   writer.u8(type).u8(1).bytes(macToBytes(mac));
 }
 

@@ -17,20 +17,20 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
  */
 
 /** RTR_SOLICITATION_INTERVAL and MAX_RTR_SOLICITATIONS (RFC 4861 10). A router that does not reply is marked as silent. */
-const ANSWER_MS = 4_000;
-const SOLICITATIONS = 3;
+const SOLICIT_INTERVAL_MS = 4_000;
+const MAX_SOLICITATIONS = 3;
 /** The minimum time between solicitations, which matters when the NIC flaps. */
-const SOLICIT_PAUSE_MS = 1_000;
+const MIN_SOLICIT_GAP_MS = 1_000;
 /** MaxRtrAdvInterval as FRR sets it for BGP. Up to `ADVERTISE_JITTER` of it is subtracted at random. */
-const ADVERTISE_MS = 10_000;
+const ADVERTISE_INTERVAL_MS = 10_000;
 const ADVERTISE_JITTER = 0.25;
 /** MIN_DELAY_BETWEEN_RAS and MAX_RA_DELAY_TIME (RFC 4861 10). */
-const ADVERTISE_PAUSE_MS = 3_000;
-const ANSWER_DELAY_MS = 500;
+const MIN_ADVERTISE_GAP_MS = 3_000;
+const MAX_REPLY_DELAY_MS = 500;
 /** When another router appears, lbd solicits the current one if it has been silent this long. FRR advertises every 10 s. */
-const QUIET_MS = 15_000;
+const ROUTER_QUIET_MS = 15_000;
 /** The longest interval between advertisements (RFC 4861 6.2.1). */
-const OTHERS_LAST_MS = 1_800_000;
+const ROUTER_EXPIRY_MS = 1_800_000;
 const MAX_ROUTERS = 16;
 
 export type NeighbourRouter = {
@@ -38,9 +38,9 @@ export type NeighbourRouter = {
   readonly isReady: boolean;
   readonly router: Ip | undefined;
   /** When each router last advertised since the NIC became ready. At most `MAX_ROUTERS` entries. */
-  readonly heard: ReadonlyMap<Ip, Instant>;
+  readonly lastSeen: ReadonlyMap<Ip, Instant>;
   /** The number of solicitations left to send unless the router replies. */
-  readonly solicitations: number;
+  readonly solicitationsLeft: number;
   readonly solicitAt: Instant;
   readonly solicitedAt: Instant;
   /** When the router is marked as silent, unless it replies first. */
@@ -60,7 +60,7 @@ export type NeighbourEvent =
 /** The multicast message that this host must send on the NIC. */
 export type NeighbourEffect = 'solicit' | 'advertise';
 
-type Moment = {
+type StepContext = {
   readonly now: Instant;
   readonly random: Random;
   /** Whether a BGP session with this router is up. */
@@ -74,8 +74,8 @@ export function initialNeighbour(router: Ip | undefined): NeighbourRouter {
   return {
     isReady: false,
     router,
-    heard: new Map(),
-    solicitations: 0,
+    lastSeen: new Map(),
+    solicitationsLeft: 0,
     solicitAt: NEVER,
     solicitedAt: LONG_AGO,
     silentAt: NEVER,
@@ -91,27 +91,27 @@ export function neighbourDeadline({ solicitAt, silentAt, advertiseAt }: Neighbou
 }
 
 /** The routers on the link other than the BGP peer, sorted as text. */
-export function otherRouters({ router, heard }: NeighbourRouter): readonly Ip[] {
-  return [...heard.keys()].filter((ip) => ip !== router).sort();
+export function otherRouters({ router, lastSeen }: NeighbourRouter): readonly Ip[] {
+  return [...lastSeen.keys()].filter((ip) => ip !== router).sort();
 }
 
 export function stepNeighbour(
   state: NeighbourRouter,
   event: NeighbourEvent,
-  moment: Moment,
+  context: StepContext,
 ): { readonly state: NeighbourRouter; readonly effects: readonly NeighbourEffect[] } {
-  return send(replace(apply(state, event, moment), moment), moment);
+  return sendDue(replaceSilentRouter(apply(state, event, context), context), context);
 }
 
-function apply(state: NeighbourRouter, event: NeighbourEvent, moment: Moment): NeighbourRouter {
-  const { now } = moment;
+function apply(state: NeighbourRouter, event: NeighbourEvent, context: StepContext): NeighbourRouter {
+  const { now } = context;
   switch (event.kind) {
     case 'link-changed':
       return event.isReady === state.isReady ? state : onLink(state, event.isReady, now);
     case 'advertised':
-      return state.isReady ? onAdvertised(state, event.by, moment) : state;
+      return state.isReady ? onAdvertised(state, event.by, context) : state;
     case 'solicited':
-      return state.isReady ? advertiseSoon(state, moment) : state;
+      return state.isReady ? advertiseSoon(state, context) : state;
     case 'time-passed':
       return now < state.silentAt ? state : { ...state, isSilent: true, silentAt: NEVER };
     default:
@@ -122,62 +122,80 @@ function apply(state: NeighbourRouter, event: NeighbourEvent, moment: Moment): N
 /** Forgets the routers seen so far when the NIC goes up or down, because it may be on a different cable now. */
 function onLink(state: NeighbourRouter, isReady: boolean, now: Instant): NeighbourRouter {
   const { router, solicitedAt, advertisedAt } = state;
-  const silent = { ...initialNeighbour(router), solicitedAt, advertisedAt };
-  if (!isReady) return silent;
-  return ask({ ...silent, isReady, advertiseAt: latest(now, after(advertisedAt, ADVERTISE_PAUSE_MS)) }, now);
+  const resetState = { ...initialNeighbour(router), solicitedAt, advertisedAt };
+  if (!isReady) return resetState;
+  return startSoliciting(
+    { ...resetState, isReady, advertiseAt: latest(now, after(advertisedAt, MIN_ADVERTISE_GAP_MS)) },
+    now,
+  );
 }
 
-function ask(state: NeighbourRouter, now: Instant): NeighbourRouter {
-  const solicitAt = latest(now, after(state.solicitedAt, SOLICIT_PAUSE_MS));
-  return { ...state, solicitations: SOLICITATIONS, solicitAt, silentAt: after(solicitAt, ANSWER_MS) };
+function startSoliciting(state: NeighbourRouter, now: Instant): NeighbourRouter {
+  const solicitAt = latest(now, after(state.solicitedAt, MIN_SOLICIT_GAP_MS));
+  return {
+    ...state,
+    solicitationsLeft: MAX_SOLICITATIONS,
+    solicitAt,
+    silentAt: after(solicitAt, SOLICIT_INTERVAL_MS),
+  };
 }
 
-function onAdvertised(state: NeighbourRouter, by: Ip, moment: Moment): NeighbourRouter {
-  const { now, hasSession } = moment;
-  const heard = new Map([...state.heard].filter(([, at]) => now < after(at, OTHERS_LAST_MS)));
-  if (heard.size < MAX_ROUTERS || heard.has(by) || by === state.router) heard.set(by, now);
+function onAdvertised(state: NeighbourRouter, by: Ip, context: StepContext): NeighbourRouter {
+  const { now, hasSession } = context;
+  const lastSeen = new Map([...state.lastSeen].filter(([, at]) => now < after(at, ROUTER_EXPIRY_MS)));
+  if (lastSeen.size < MAX_ROUTERS || lastSeen.has(by) || by === state.router) lastSeen.set(by, now);
   const router = state.router ?? by;
   if (by === router) {
-    const answered = { solicitations: 0, solicitAt: NEVER, silentAt: NEVER, isSilent: false };
-    const known = { ...state, ...answered, heard, router };
+    const stopSoliciting = { solicitationsLeft: 0, solicitAt: NEVER, silentAt: NEVER, isSilent: false };
+    const refreshed = { ...state, ...stopSoliciting, lastSeen, router };
     // The router may have just started. It accepts a BGP session only from a neighbour whose advertisement it has received.
-    return hasSession(router) ? known : advertiseSoon(known, moment);
+    return hasSession(router) ? refreshed : advertiseSoon(refreshed, context);
   }
-  const isAsked = state.isSilent || state.silentAt !== NEVER;
-  const isQuiet = now >= after(heard.get(router) ?? LONG_AGO, QUIET_MS);
-  const updated = { ...state, heard };
-  return isAsked || !isQuiet || hasSession(router) ? updated : ask(updated, now);
+  const wasSolicited = state.isSilent || state.silentAt !== NEVER;
+  const isQuiet = now >= after(lastSeen.get(router) ?? LONG_AGO, ROUTER_QUIET_MS);
+  const updated = { ...state, lastSeen };
+  return wasSolicited || !isQuiet || hasSession(router) ? updated : startSoliciting(updated, now);
 }
 
-function advertiseSoon(state: NeighbourRouter, { now, random }: Moment): NeighbourRouter {
-  const soon = after(latest(now, after(state.advertisedAt, ADVERTISE_PAUSE_MS)), ANSWER_DELAY_MS * random());
+function advertiseSoon(state: NeighbourRouter, { now, random }: StepContext): NeighbourRouter {
+  const soon = after(
+    latest(now, after(state.advertisedAt, MIN_ADVERTISE_GAP_MS)),
+    MAX_REPLY_DELAY_MS * random(),
+  );
   return { ...state, advertiseAt: earliest(state.advertiseAt, soon) };
 }
 
 /** Replaces a silent router with the one that advertised last, unless the silent router still has a BGP session. */
-function replace(state: NeighbourRouter, moment: Moment): NeighbourRouter {
+function replaceSilentRouter(state: NeighbourRouter, context: StepContext): NeighbourRouter {
   const { router, isSilent } = state;
-  if (router === undefined || !isSilent || moment.hasSession(router)) return state;
-  const heard = new Map(state.heard);
-  heard.delete(router);
-  const [next] = [...heard].toSorted(([, left], [, right]) => right - left);
+  if (router === undefined || !isSilent || context.hasSession(router)) return state;
+  const lastSeen = new Map(state.lastSeen);
+  lastSeen.delete(router);
+  const [next] = [...lastSeen].toSorted(([, left], [, right]) => right - left);
   if (next === undefined) return state;
-  const replaced = { ...state, router: next[0], heard, isSilent: false, solicitations: 0, solicitAt: NEVER };
-  return advertiseSoon(replaced, moment);
+  const replaced = {
+    ...state,
+    router: next[0],
+    lastSeen,
+    isSilent: false,
+    solicitationsLeft: 0,
+    solicitAt: NEVER,
+  };
+  return advertiseSoon(replaced, context);
 }
 
-function send(state: NeighbourRouter, { now, random }: Moment) {
+function sendDue(state: NeighbourRouter, { now, random }: StepContext) {
   const effects: NeighbourEffect[] = [];
   let next = state;
   if (now >= next.solicitAt) {
-    const solicitations = next.solicitations - 1;
-    const solicitAt = solicitations > 0 ? after(now, ANSWER_MS) : NEVER;
-    next = { ...next, solicitations, solicitAt, solicitedAt: now };
+    const solicitationsLeft = next.solicitationsLeft - 1;
+    const solicitAt = solicitationsLeft > 0 ? after(now, SOLICIT_INTERVAL_MS) : NEVER;
+    next = { ...next, solicitationsLeft, solicitAt, solicitedAt: now };
     effects.push('solicit');
   }
   if (now >= next.advertiseAt) {
-    const pauseMs = ADVERTISE_MS * (1 - ADVERTISE_JITTER * random());
-    next = { ...next, advertiseAt: after(now, pauseMs), advertisedAt: now };
+    const intervalMs = ADVERTISE_INTERVAL_MS * (1 - ADVERTISE_JITTER * random());
+    next = { ...next, advertiseAt: after(now, intervalMs), advertisedAt: now };
     effects.push('advertise');
   }
   return { state: next, effects };

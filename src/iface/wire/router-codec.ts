@@ -23,7 +23,7 @@ import {
 const ROUTER_SOLICITATION = 133;
 const ROUTER_ADVERTISEMENT = 134;
 /** Fixed body lengths after the checksum: 4 reserved bytes, or hop limit, flags, lifetime, reachable time and retransmission timer. */
-const BODIES: ReadonlyMap<number, number> = new Map([
+const BODY_LENGTHS: ReadonlyMap<number, number> = new Map([
   [ROUTER_SOLICITATION, 4],
   [ROUTER_ADVERTISEMENT, 12],
 ]);
@@ -54,7 +54,7 @@ type Decoded = Result<RouterMessage, FrameProblem<RouterProblem>>;
 
 /** Decodes one Ethernet frame and validates it as RFC 4861 6.1.1 and 6.1.2 require. Never throws. */
 export function decodeRouterMessage(frame: Uint8Array): Decoded {
-  const packet = decodeNdPacket(frame, BODIES);
+  const packet = decodeNdPacket(frame, BODY_LENGTHS);
   if (!packet.ok) return packet;
   const { envelope, type, body } = packet.value;
   const isSolicitation = type === ROUTER_SOLICITATION;

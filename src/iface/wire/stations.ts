@@ -3,18 +3,18 @@ import type { Mac } from '../../lib/mac.ts';
 import type { WireClaim } from './wire-claims.ts';
 
 /** More machines than most segments have. On overflow, the oldest entry is evicted, and messages show only its MAC. */
-const MOST = 4_096;
+const MAX_MACHINES = 4_096;
 
 /** Learns other machines' IP addresses from the source of their ARP and NDP requests, so that messages can identify a machine by IP. */
-export class Stations {
+export class MachineNames {
   readonly #addresses = new Map<Mac, Ip>();
 
-  note({ mac, ip, isOwn }: WireClaim): void {
-    if (isOwn !== true || this.#addresses.has(mac)) return;
+  record({ mac, ip, isSenderAddress }: WireClaim): void {
+    if (isSenderAddress !== true || this.#addresses.has(mac)) return;
     this.#addresses.set(mac, ip);
-    if (this.#addresses.size <= MOST) return;
-    const first = this.#addresses.keys().next();
-    if (!first.done) this.#addresses.delete(first.value);
+    if (this.#addresses.size <= MAX_MACHINES) return;
+    const oldest = this.#addresses.keys().next();
+    if (!oldest.done) this.#addresses.delete(oldest.value);
   }
 
   /** Returns text such as `02:00:00:00:00:02 (192.0.2.3)`, or only the MAC if the IP is unknown. */

@@ -15,7 +15,7 @@ export type WireClaim = {
   /** An advertisement without the Solicited flag: an announcement, or the reply to a probe without a source address. */
   readonly isUnsolicited?: true;
   /** Set if `ip` is the source of a request, which makes it the sender's own address. */
-  readonly isOwn?: true;
+  readonly isSenderAddress?: true;
 };
 
 /** Extracts the claim that every valid ARP or NDP message makes about its sender. */
@@ -24,7 +24,7 @@ export function claimOf(message: ArpMessage | NdMessage): WireClaim {
     const { operation, senderIp, senderMac: mac, targetIp, ethernetDestination } = message;
     if (senderIp === '0.0.0.0') return { ip: targetIp, mac, kind: 'wants' };
     if (operation === 'request' && senderIp !== targetIp)
-      return { ip: senderIp, mac, kind: 'has', isOwn: true };
+      return { ip: senderIp, mac, kind: 'has', isSenderAddress: true };
     const isReply = operation === 'reply' && ethernetDestination !== MAC_BROADCAST;
     return isReply ? { ip: senderIp, mac, kind: 'has', isReply } : { ip: senderIp, mac, kind: 'has' };
   }
@@ -35,5 +35,5 @@ export function claimOf(message: ArpMessage | NdMessage): WireClaim {
     return message.solicited ? reply : { ...reply, isUnsolicited: true };
   }
   if (message.sourceIp === '::') return { ip: message.target, mac, kind: 'wants' };
-  return { ip: message.sourceIp, mac, kind: 'has', isOwn: true };
+  return { ip: message.sourceIp, mac, kind: 'has', isSenderAddress: true };
 }

@@ -1,32 +1,32 @@
 import type { ServiceKey } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
-import type { PoolUsage, RegisterLookup } from '../types.ts';
-import type { RegisterContent, RegisterRecord } from './types.ts';
+import type { ExternalIpamLookup, PoolUsage } from '../types.ts';
+import type { IpamContent, IpamRecord } from './types.ts';
 
-export type RegisterViewOptions = {
+export type IpamViewOptions = {
   /** The name of the external IPAM, for messages. */
   readonly name: string;
-  readonly content: RegisterContent;
+  readonly content: IpamContent;
   /** Returns why the external IPAM recently refused to record the address, if it did. */
   readonly refusalOf: (ip: Ip) => string | undefined;
   readonly exists: (service: ServiceKey) => boolean;
 };
 
 /** The last snapshot of an external IPAM's records, indexed for allocation. */
-export class RegisterView implements RegisterLookup {
-  readonly #options: RegisterViewOptions;
+export class IpamView implements ExternalIpamLookup {
+  readonly #options: IpamViewOptions;
   /** The winning record of each address: the one with the lowest id. */
-  readonly #byIp = new Map<Ip, RegisterRecord>();
+  readonly #byIp = new Map<Ip, IpamRecord>();
   readonly #byService = new Map<ServiceKey, Ip[]>();
-  readonly #taken: Taken[] = [];
+  readonly #foreignAddresses: ForeignAddress[] = [];
 
-  private constructor(options: RegisterViewOptions) {
+  private constructor(options: IpamViewOptions) {
     this.#options = options;
   }
 
   /** Builds the view in steps, because there may be 200,000 records. */
-  static *of(options: RegisterViewOptions): Generator<undefined, RegisterView> {
-    const view = new RegisterView(options);
+  static *of(options: IpamViewOptions): Generator<undefined, IpamView> {
+    const view = new IpamView(options);
     for (const record of options.content.records) {
       const other = view.#byIp.get(record.ip);
       if (other === undefined || record.id < other.id) view.#byIp.set(record.ip, record);
@@ -35,17 +35,17 @@ export class RegisterView implements RegisterLookup {
     for (const { ip, service } of view.#byIp.values()) {
       yield;
       if (service === undefined) {
-        view.#taken.push(new Taken(view, ip));
+        view.#foreignAddresses.push(new ForeignAddress(view, ip));
         continue;
       }
-      const known = view.#byService.get(service);
-      if (known === undefined) view.#byService.set(service, [ip]);
-      else known.push(ip);
+      const addresses = view.#byService.get(service);
+      if (addresses === undefined) view.#byService.set(service, [ip]);
+      else addresses.push(ip);
     }
     return view;
   }
 
-  objection(ip: Ip, service: ServiceKey | undefined): string | undefined {
+  refusalFor(ip: Ip, service: ServiceKey | undefined): string | undefined {
     const { name, exists, refusalOf } = this.#options;
     const record = this.#byIp.get(ip);
     if (record !== undefined) {
@@ -61,8 +61,8 @@ export class RegisterView implements RegisterLookup {
   isTaken(ip: Ip): boolean {
     const { exists, refusalOf } = this.#options;
     const record = this.#byIp.get(ip);
-    const isOfOther = record !== undefined && (record.service === undefined || exists(record.service));
-    return isOfOther || refusalOf(ip) !== undefined;
+    const isInUse = record !== undefined && (record.service === undefined || exists(record.service));
+    return isInUse || refusalOf(ip) !== undefined;
   }
 
   recordedFor(service: ServiceKey): readonly Ip[] {
@@ -70,12 +70,12 @@ export class RegisterView implements RegisterLookup {
   }
 
   /** The addresses whose records lbd does not own. */
-  get taken(): PoolUsage['blocked'] {
-    return this.#taken;
+  get foreignAddresses(): PoolUsage['blocked'] {
+    return this.#foreignAddresses;
   }
 
   /** Whether lbd has yet to record the address for `service`. False if the address has a record that lbd does not own. */
-  lacks(ip: Ip, service: ServiceKey): boolean {
+  needsRecord(ip: Ip, service: ServiceKey): boolean {
     const record = this.#byIp.get(ip);
     return record === undefined || (record.service !== undefined && record.service !== service);
   }
@@ -88,16 +88,16 @@ export class RegisterView implements RegisterLookup {
 }
 
 /** An address whose record lbd does not own. Formats `reason` lazily, because there may be thousands. */
-class Taken {
+class ForeignAddress {
   readonly ip: Ip;
-  readonly #view: RegisterView;
+  readonly #view: IpamView;
 
-  constructor(view: RegisterView, ip: Ip) {
+  constructor(view: IpamView, ip: Ip) {
     this.#view = view;
     this.ip = ip;
   }
 
   get reason(): string {
-    return this.#view.objection(this.ip, undefined) ?? '';
+    return this.#view.refusalFor(this.ip, undefined) ?? '';
   }
 }

@@ -2,7 +2,7 @@ import type { ServiceKey } from '../../kube/types.ts';
 import { namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant } from '../../lib/time.ts';
-import type { RegisterContent, RegisterRecord, WantedRecord } from './types.ts';
+import type { IpamContent, IpamRecord, WantedRecord } from './types.ts';
 
 /**
  * Computes which external IPAM records to create, update and delete. It compares all records, so it also repairs work that a crash
@@ -10,38 +10,38 @@ import type { RegisterContent, RegisterRecord, WantedRecord } from './types.ts';
  */
 
 /** How long lbd keeps a record that it no longer needs. The pool's `keep_released` overrides this. */
-export const LEFTOVER_MS = 10 * 60_000;
+export const KEEP_UNUSED_MS = 10 * 60_000;
 
 export type ReconcileInput = {
   readonly wanted: ReadonlyMap<Ip, WantedRecord>;
-  readonly records: readonly RegisterRecord[];
+  readonly records: readonly IpamRecord[];
   /** When each record became unused: `unusedSince` from the previous result. */
-  readonly leftSince: ReadonlyMap<string, Instant>;
+  readonly unusedSince: ReadonlyMap<string, Instant>;
   readonly now: Instant;
   /** False while the list of Services may be incomplete. */
   readonly mayRemove: boolean;
   /** Whether the external IPAM recently refused to write this record. */
   readonly isRefused: (wanted: WantedRecord) => boolean;
   /** Whether the external IPAM recently refused to delete this record. */
-  readonly isKept: (record: RegisterRecord) => boolean;
+  readonly isDeletionRefused: (record: IpamRecord) => boolean;
   /** Returns `keep_released` of the address's pool. */
   readonly keepMs: (ip: Ip) => number | undefined;
   /** Returns `max_per_namespace` of the address's pool, with a name that identifies the pool and family. */
-  readonly quotaOf?: ((ip: Ip) => { readonly name: string; readonly most: number } | undefined) | undefined;
+  readonly quotaOf?: ((ip: Ip) => { readonly name: string; readonly limit: number } | undefined) | undefined;
   /** Whether the Service exists and lbd manages it. */
   readonly exists: (service: ServiceKey) => boolean;
 };
 
-export type RegisterChanges = {
-  readonly make: readonly WantedRecord[];
-  readonly rename: readonly { readonly record: RegisterRecord; readonly wanted: WantedRecord }[];
-  readonly remove: readonly RegisterRecord[];
-  readonly leftSince: ReadonlyMap<string, Instant>;
+export type IpamChanges = {
+  readonly create: readonly WantedRecord[];
+  readonly update: readonly { readonly record: IpamRecord; readonly wanted: WantedRecord }[];
+  readonly remove: readonly IpamRecord[];
+  readonly unusedSince: ReadonlyMap<string, Instant>;
 };
 
-export function* reconcile(input: ReconcileInput): Generator<undefined, RegisterChanges> {
+export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChanges> {
   const { wanted, now, mayRemove } = input;
-  const byIp = new Map<Ip, RegisterRecord[]>();
+  const byIp = new Map<Ip, IpamRecord[]>();
   for (const record of input.records) {
     const others = byIp.get(record.ip);
     if (others === undefined) byIp.set(record.ip, [record]);
@@ -51,16 +51,16 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, Register
   const returning = yield* returningServices(input);
   const isWritable = (request: WantedRecord) =>
     request.isReady && request.pool !== undefined && !input.isRefused(request);
-  const make = [...wanted.values()].filter(
+  const create = [...wanted.values()].filter(
     (request) =>
       !byIp.has(request.ip) && isWritable(request) && (request.isInUse || !returning.has(request.service)),
   );
-  const isReturning = ({ service }: RegisterRecord, request: WantedRecord) =>
+  const isReturning = ({ service }: IpamRecord, request: WantedRecord) =>
     !request.isInUse && service !== undefined && service !== request.service && returning.has(service);
-  const rename: RegisterChanges['rename'][number][] = [];
-  const remove: RegisterRecord[] = [];
-  const leftSince = new Map<string, Instant>();
-  const left: Leftover[] = [];
+  const update: IpamChanges['update'][number][] = [];
+  const remove: IpamRecord[] = [];
+  const unusedSince = new Map<string, Instant>();
+  const left: UnusedRecord[] = [];
   for (const [ip, records] of byIp) {
     yield;
     const [first, ...others] = records.toSorted((left, right) => left.id - right.id);
@@ -68,41 +68,44 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, Register
     for (const record of first === undefined ? [] : [first, ...others]) {
       if (record.service === undefined) continue;
       if (request === undefined) {
-        const since = input.leftSince.get(keyOf(record)) ?? now;
-        leftSince.set(keyOf(record), since);
-        const isOver = now >= after(since, input.keepMs(ip) ?? LEFTOVER_MS);
-        if (!mayRemove || input.isKept(record)) continue;
-        if (isOver) remove.push(record);
+        const since = input.unusedSince.get(keyOf(record)) ?? now;
+        unusedSince.set(keyOf(record), since);
+        const isExpired = now >= after(since, input.keepMs(ip) ?? KEEP_UNUSED_MS);
+        if (!mayRemove || input.isDeletionRefused(record)) continue;
+        if (isExpired) remove.push(record);
         else if (input.exists(record.service)) left.push({ record, service: record.service, since });
       } else if (record !== first) {
         // A duplicate record: another client was faster, or lbd retried after a lost response. The lowest id wins.
-        if (mayRemove && !input.isKept(record)) remove.push(record);
+        if (mayRemove && !input.isDeletionRefused(record)) remove.push(record);
       } else if (isWritable(request) && differs(record, request) && !isReturning(record, request))
-        rename.push({ record, wanted: request });
+        update.push({ record, wanted: request });
     }
   }
-  return { make, rename, remove: [...(yield* beyondQuota(left, input)), ...remove], leftSince };
+  return { create, update, remove: [...(yield* recordsOverQuota(left, input)), ...remove], unusedSince };
 }
 
-type Leftover = { readonly record: RegisterRecord; readonly service: ServiceKey; readonly since: Instant };
+type UnusedRecord = { readonly record: IpamRecord; readonly service: ServiceKey; readonly since: Instant };
 
 /**
  * Returns the unused records that exceed their namespace's quota, keeping the newest. An existing Service's unused record blocks its
  * address, so the Service could otherwise exhaust the pool by requesting one address after another.
  */
-function* beyondQuota(left: Leftover[], { quotaOf }: ReconcileInput): Generator<undefined, RegisterRecord[]> {
+function* recordsOverQuota(
+  unused: UnusedRecord[],
+  { quotaOf }: ReconcileInput,
+): Generator<undefined, IpamRecord[]> {
   const counts = new Map<string, number>();
-  const beyond: RegisterRecord[] = [];
-  for (const { record, service } of left.sort((one, other) => other.since - one.since)) {
+  const excess: IpamRecord[] = [];
+  for (const { record, service } of unused.sort((one, other) => other.since - one.since)) {
     yield;
     const quota = quotaOf?.(record.ip);
     if (quota === undefined) continue;
     const key = `${quota.name} ${namespaceOf(service)}`;
     const count = (counts.get(key) ?? 0) + 1;
     counts.set(key, count);
-    if (count > quota.most) beyond.push(record);
+    if (count > quota.limit) excess.push(record);
   }
-  return beyond;
+  return excess;
 }
 
 /**
@@ -127,18 +130,15 @@ function* returningServices({
 }
 
 /** Omits the records that are being updated or deleted. Allocation must not rely on them, even if their Service returns. */
-export function withoutChanged(
-  content: RegisterContent,
-  { rename, remove }: RegisterChanges,
-): RegisterContent {
-  const unsure = new Set([...rename.map(({ record }) => record), ...remove]);
-  return { ...content, records: content.records.filter((record) => !unsure.has(record)) };
+export function withoutChanged(content: IpamContent, { update, remove }: IpamChanges): IpamContent {
+  const changing = new Set([...update.map(({ record }) => record), ...remove]);
+  return { ...content, records: content.records.filter((record) => !changing.has(record)) };
 }
 
-function differs(record: RegisterRecord, { service, hostName }: WantedRecord): boolean {
+function differs(record: IpamRecord, { service, hostName }: WantedRecord): boolean {
   return record.service !== service || (hostName !== undefined && record.hostName.toLowerCase() !== hostName);
 }
 
-function keyOf({ ip, id }: RegisterRecord): string {
+function keyOf({ ip, id }: IpamRecord): string {
   return `${ip} ${id}`;
 }

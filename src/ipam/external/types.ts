@@ -2,7 +2,7 @@ import type { ServiceKey } from '../../kube/types.ts';
 import type { Ip, IpRange } from '../../lib/ip.ts';
 
 /** One IP address record in an external IPAM. */
-export type RegisterRecord = {
+export type IpamRecord = {
   readonly ip: Ip;
   /** If an address has several records, the one with the lowest id wins. */
   readonly id: number;
@@ -14,13 +14,13 @@ export type RegisterRecord = {
   readonly hostName: string;
 };
 
-export type RegisterContent = {
-  readonly records: readonly RegisterRecord[];
+export type IpamContent = {
+  readonly records: readonly IpamRecord[];
   /** Ranges that the external IPAM marks as fully used, in ascending order. */
   readonly populated: readonly IpRange[];
 };
 
-export const NO_CONTENT: RegisterContent = { records: [], populated: [] };
+export const NO_CONTENT: IpamContent = { records: [], populated: [] };
 
 /** A record that the external IPAM should have. */
 export type WantedRecord = {
@@ -46,17 +46,17 @@ export type RefusedRecord = {
 };
 
 /** The fields of a pool that are needed to query external IPAM. */
-export type RegisteredPool = { readonly name: string; readonly ranges: readonly IpRange[] };
+export type IpamPool = { readonly name: string; readonly ranges: readonly IpRange[] };
 
 /** A client for one external IPAM. If a request fails, the method throws an LbdError with a `register.*` code. */
-export interface RegisterClient {
-  read(pools: readonly RegisteredPool[]): Promise<RegisterContent>;
+export interface IpamClient {
+  read(pools: readonly IpamPool[]): Promise<IpamContent>;
   /** Creates records, and returns those that were refused. */
-  make(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]>;
+  create(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]>;
   /** Updates the Service and host name in one of lbd's records. Returns the reason if that is refused. */
-  rename(record: RegisterRecord, wanted: WantedRecord): Promise<string | undefined>;
+  update(record: IpamRecord, wanted: WantedRecord): Promise<string | undefined>;
   /** Deletes a record if it still has lbd's ownership tag. Returns the reason if that is refused. */
-  remove(record: RegisterRecord): Promise<string | undefined>;
+  remove(record: IpamRecord): Promise<string | undefined>;
   /** Whether the token may create records. Undefined if the API cannot report that in advance. */
   mayWrite(): Promise<boolean | undefined>;
   close(): void;

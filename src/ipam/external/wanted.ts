@@ -7,7 +7,7 @@ import type { Allocation } from '../types.ts';
 import type { WantedRecord } from './types.ts';
 
 export type WantedInput = {
-  readonly register: string;
+  readonly ipamName: string;
   readonly pools: readonly PoolConfig[];
   readonly allocations: readonly Allocation[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
@@ -16,48 +16,51 @@ export type WantedInput = {
 };
 
 /** The DNS names that NetBox accepts. */
-const HOST_NAME = /^(?=.{1,253}$)(?:[0-9a-z_-]+|\*)(?:\.[0-9a-z_-]+)*$/;
+const HOST_NAME_PATTERN = /^(?=.{1,253}$)(?:[0-9a-z_-]+|\*)(?:\.[0-9a-z_-]+)*$/;
 
 /** Returns the records that an external IPAM should have: VIPs in use (under their oldest Service), pending VIPs and reservations. */
 export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord> {
-  const { allocations, services, pools, register } = input;
+  const { allocations, services, pools, ipamName } = input;
   const wanted = new Map<Ip, WantedRecord>();
   const compiled = compilePools(pools);
-  const want = (
+  const addRecord = (
     ip: Ip,
     service: ServiceKey,
     { isInUse, isReady }: Pick<WantedRecord, 'isInUse' | 'isReady'>,
   ): void => {
-    const place = locate(compiled, ip);
+    const vip = locate(compiled, ip);
     const pool =
-      isInPool(place) && place.range.pool.rules?.register === register ? place.range.pool.name : undefined;
+      isInPool(vip) && vip.range.pool.rules?.register === ipamName ? vip.range.pool.name : undefined;
     wanted.set(ip, { ip, service, hostName: hostNameOf(services.get(service)), pool, isInUse, isReady });
   };
   for (const allocation of allocations) {
-    for (const ip of hadBy(allocation)) {
+    for (const ip of vipsInUse(allocation)) {
       const other = wanted.get(ip);
       if (other === undefined || isOlder(services.get(allocation.service), services.get(other.service)))
-        want(ip, allocation.service, { isInUse: true, isReady: true });
+        addRecord(ip, allocation.service, { isInUse: true, isReady: true });
     }
   }
   for (const allocation of allocations) {
     if (allocation.kind !== 'probing') continue;
     for (const ip of allocation.unprobed)
-      if (!wanted.has(ip)) want(ip, allocation.service, { isInUse: false, isReady: input.isFree(ip) });
+      if (!wanted.has(ip)) addRecord(ip, allocation.service, { isInUse: false, isReady: input.isFree(ip) });
   }
   // If several Services have the same reserved address, record it for one that still lacks a VIP.
-  const lacking = new Set(allocations.filter(({ kind }) => kind === 'refused').map(({ service }) => service));
+  const refusedServices = new Set(
+    allocations.filter(({ kind }) => kind === 'refused').map(({ service }) => service),
+  );
   const reserved = pools
-    .flatMap(({ rules }) => (rules?.register === register ? Object.entries(rules.reserve ?? {}) : []))
+    .flatMap(({ rules }) => (rules?.register === ipamName ? Object.entries(rules.reserve ?? {}) : []))
     .map(([service, addresses]) => [service as ServiceKey, addresses] as const);
-  reserved.sort(([left], [right]) => Number(lacking.has(right)) - Number(lacking.has(left)));
+  reserved.sort(([left], [right]) => Number(refusedServices.has(right)) - Number(refusedServices.has(left)));
   for (const [service, addresses] of reserved)
-    for (const ip of addresses) if (!wanted.has(ip)) want(ip, service, { isInUse: false, isReady: true });
+    for (const ip of addresses)
+      if (!wanted.has(ip)) addRecord(ip, service, { isInUse: false, isReady: true });
   return wanted;
 }
 
 /** Returns the VIPs in the Service's status, including those of a write that may be in progress. */
-function hadBy(allocation: Allocation): readonly Ip[] {
+function vipsInUse(allocation: Allocation): readonly Ip[] {
   switch (allocation.kind) {
     case 'settled':
       return allocation.addresses;
@@ -82,5 +85,5 @@ function hostNameOf(service: Service | undefined): string | undefined {
   return HOST_NAME_ANNOTATIONS.map((annotation) => {
     const [first = ''] = (service?.annotations[annotation] ?? '').split(',');
     return first.trim().toLowerCase().replace(/\.$/, '');
-  }).find((name) => HOST_NAME.test(name));
+  }).find((name) => HOST_NAME_PATTERN.test(name));
 }

@@ -1,9 +1,9 @@
 import type { ExternalIpamConfig } from '../../config/types.ts';
-import type { Mark } from '../external/mark.ts';
-import type { RegisterClient } from '../external/types.ts';
-import { HttpRegister } from './generic-ipam-client.ts';
+import type { OwnerTag } from '../external/mark.ts';
+import type { IpamClient } from '../external/types.ts';
+import { GenericIpamClient } from './generic-ipam-client.ts';
 import { NetBox } from './netbox.ts';
 
-export function connectRegister(config: ExternalIpamConfig, mark: Mark): RegisterClient {
-  return config.type === 'netbox' ? new NetBox(config, mark) : new HttpRegister(config, mark);
+export function connectExternalIpam(config: ExternalIpamConfig, tag: OwnerTag): IpamClient {
+  return config.type === 'netbox' ? new NetBox(config, tag) : new GenericIpamClient(config, tag);
 }

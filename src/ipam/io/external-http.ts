@@ -21,12 +21,12 @@ import { runInSlices } from '../../sys/in-turns.ts';
 /** 1,000 NetBox records are about 1 MB. */
 const LIMITS = { maxBytes: 16 * 1_024 * 1_024, timeoutMs: 10_000 };
 /** Records 1,000 addresses within seconds, even if each request takes 50 ms. */
-export const REQUESTS_AT_ONCE = 16;
+export const MAX_CONCURRENT_REQUESTS = 16;
 /** Short enough that lbd closes an idle connection before the web server does. */
-const IDLE_MS = 4_000;
-const LONGEST_DETAIL = 300;
+const IDLE_TIMEOUT_MS = 4_000;
+const MAX_DETAIL_LENGTH = 300;
 
-const TOKEN: SecretKind = {
+const TOKEN_SECRET: SecretKind = {
   code: 'register.bad-token',
   content: 'a token',
   maxBytes: 4_096,
@@ -34,11 +34,11 @@ const TOKEN: SecretKind = {
   whenExposed: 'replace the token if others could have read it',
 };
 
-export type Answer = { readonly status: number; readonly body: unknown; readonly detail: string };
+export type IpamResponse = { readonly status: number; readonly body: unknown; readonly detail: string };
 
 export type Method = 'OPTIONS' | 'GET' | 'POST' | 'PUT' | 'PATCH' | 'DELETE';
 
-export class RegisterHttp {
+export class IpamHttp {
   readonly #config: ExternalIpamConfig;
   readonly #scheme: (token: string) => string;
   readonly #agent: HttpAgent | HttpsAgent;
@@ -49,7 +49,7 @@ export class RegisterHttp {
   constructor(config: ExternalIpamConfig, scheme: (token: string) => string) {
     this.#config = config;
     this.#scheme = scheme;
-    const options = { keepAlive: true, maxSockets: REQUESTS_AT_ONCE, timeout: IDLE_MS };
+    const options = { keepAlive: true, maxSockets: MAX_CONCURRENT_REQUESTS, timeout: IDLE_TIMEOUT_MS };
     this.#agent = config.url.startsWith('https:') ? new HttpsAgent(options) : new HttpAgent(options);
   }
 
@@ -59,11 +59,11 @@ export class RegisterHttp {
     path: string,
     body?: unknown,
     expected: readonly number[] = [],
-  ): Promise<Answer> {
+  ): Promise<IpamResponse> {
     const { name, url, tokenFile, caFile } = this.#config;
     const token = tokenFile === undefined ? undefined : readToken(tokenFile);
     if (token !== undefined) this.#filter = this.#filterOf(token);
-    const failed = (what: string, status?: number) =>
+    const requestError = (what: string, status?: number) =>
       new LbdError('register.request-failed', `${name} (${url}): ${what}`, {
         fields: { name, status },
       });
@@ -81,24 +81,26 @@ export class RegisterHttp {
       const options = { method, headers, body: payload, agent: this.#agent, ...ca, ...LIMITS };
       response = await boundedRequest(`${url}${path}`, options);
     } catch (error) {
-      if (error instanceof HttpTimeoutError) throw failed(`no response within ${LIMITS.timeoutMs / 1_000} s`);
-      throw failed(
+      if (error instanceof HttpTimeoutError)
+        throw requestError(`no response within ${LIMITS.timeoutMs / 1_000} s`);
+      throw requestError(
         this.quote(`${error instanceof HttpSizeError ? 'a response of ' : ''}${errorText(error)}`),
       );
     }
     const { status, text } = response;
     const parsed = await parseJson(text);
     const detail = this.quote(text.trim());
-    const isGood = status >= 200 && status < 300;
-    if (isGood && text !== '' && parsed === undefined) throw failed('expected JSON, got something else');
-    if (isGood || expected.includes(status)) return { status, body: parsed, detail };
+    const isSuccess = status >= 200 && status < 300;
+    if (isSuccess && text !== '' && parsed === undefined)
+      throw requestError('expected JSON, got something else');
+    if (isSuccess || expected.includes(status)) return { status, body: parsed, detail };
     const meaning = status === 401 || status === 403 ? ', so the token is wrong or lacks a permission' : '';
-    throw failed(`${method} ${path.split('?')[0]} returned ${status}${meaning}: ${detail}`, status);
+    throw requestError(`${method} ${path.split('?')[0]} returned ${status}${meaning}: ${detail}`, status);
   }
 
   /** Removes the token from response text, and truncates the text to fit an Event. */
   quote(text: string): string {
-    return this.#filter.excerpt(text, LONGEST_DETAIL);
+    return this.#filter.excerpt(text, MAX_DETAIL_LENGTH);
   }
 
   close(): void {
@@ -108,10 +110,14 @@ export class RegisterHttp {
 
 /** Throws an LbdError `register.bad-token` if the file does not contain a valid token. */
 export function readToken(file: string): string {
-  const token = decodeText(readSecretFile(file, TOKEN))?.trim();
-  if (token === '') throw badSecret(file, TOKEN, 'expected a token, got an empty file');
+  const token = decodeText(readSecretFile(file, TOKEN_SECRET))?.trim();
+  if (token === '') throw badSecret(file, TOKEN_SECRET, 'expected a token, got an empty file');
   if (token === undefined || !/^[\x21-\x7e]+$/.test(token))
-    throw badSecret(file, TOKEN, 'expected one token of ASCII characters without spaces, got something else');
+    throw badSecret(
+      file,
+      TOKEN_SECRET,
+      'expected one token of ASCII characters without spaces, got something else',
+    );
   return token;
 }
 
@@ -129,10 +135,10 @@ export async function inParallel<Item, Result>(
   work: (item: Item) => Promise<Result>,
 ): Promise<Result[]> {
   const results: Result[] = [];
-  const left = items.entries();
+  const remaining = items.entries();
   let hasFailed = false;
   const worker = async () => {
-    for (const [index, item] of left) {
+    for (const [index, item] of remaining) {
       if (hasFailed) return;
       try {
         results[index] = await work(item);
@@ -142,6 +148,6 @@ export async function inParallel<Item, Result>(
       }
     }
   };
-  await Promise.all(Array.from({ length: REQUESTS_AT_ONCE }, worker));
+  await Promise.all(Array.from({ length: MAX_CONCURRENT_REQUESTS }, worker));
   return results;
 }

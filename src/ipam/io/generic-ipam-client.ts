@@ -3,39 +3,39 @@ import type { ServiceKey } from '../../kube/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import { runInSlices } from '../../sys/in-turns.ts';
-import type { Mark } from '../external/mark.ts';
+import type { OwnerTag } from '../external/mark.ts';
 import type {
+  IpamClient,
+  IpamContent,
+  IpamPool,
+  IpamRecord,
   RefusedRecord,
-  RegisterClient,
-  RegisterContent,
-  RegisteredPool,
-  RegisterRecord,
   WantedRecord,
 } from '../external/types.ts';
-import { inParallel, RegisterHttp } from './external-http.ts';
+import { IpamHttp, inParallel } from './external-http.ts';
 
 /** A client for any external IPAM that implements the small HTTP API in docs/reference/ipam-api.md. */
 
-const MOST_RECORDS = 200_000;
+const MAX_RECORDS = 200_000;
 /** The reason to report for a 409 response without a body. */
-const TAKEN = 'it is already in use';
+const IN_USE_REASON = 'it is already in use';
 
-export class HttpRegister implements RegisterClient {
+export class GenericIpamClient implements IpamClient {
   readonly #config: ExternalIpamConfig;
   readonly #owner: string;
-  readonly #http: RegisterHttp;
+  readonly #http: IpamHttp;
 
-  constructor(config: ExternalIpamConfig, { owner, cluster }: Mark) {
+  constructor(config: ExternalIpamConfig, { owner, cluster }: OwnerTag) {
     this.#config = config;
     this.#owner = `${owner}/${cluster}`;
-    this.#http = new RegisterHttp(config, (token) => `Bearer ${token}`);
+    this.#http = new IpamHttp(config, (token) => `Bearer ${token}`);
   }
 
-  async read(pools: readonly RegisteredPool[]): Promise<RegisterContent> {
+  async read(pools: readonly IpamPool[]): Promise<IpamContent> {
     const lists = await inParallel(pools, async ({ name }) => {
       const { body } = await this.#http.request('GET', `/addresses?pool=${encodeURIComponent(name)}`);
-      if (!Array.isArray(body) || body.length > MOST_RECORDS) {
-        const message = `${this.#config.name}: expected a list of at most ${MOST_RECORDS} addresses of pool "${name}"`;
+      if (!Array.isArray(body) || body.length > MAX_RECORDS) {
+        const message = `${this.#config.name}: expected a list of at most ${MAX_RECORDS} addresses of pool "${name}"`;
         throw new LbdError('register.unexpected', message, { fields: { name: this.#config.name } });
       }
       return body;
@@ -43,21 +43,21 @@ export class HttpRegister implements RegisterClient {
     return { records: await runInSlices(this.#recordsOf(lists.flat())), populated: [] };
   }
 
-  async make(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]> {
-    const answers = await inParallel(records, (record) => this.#put(record, record.pool));
-    return answers.flat();
+  async create(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]> {
+    const refusals = await inParallel(records, (record) => this.#put(record, record.pool));
+    return refusals.flat();
   }
 
-  async rename(_record: RegisterRecord, wanted: WantedRecord): Promise<string | undefined> {
+  async update(_record: IpamRecord, wanted: WantedRecord): Promise<string | undefined> {
     const [refused] = await this.#put(wanted, wanted.pool);
     return refused?.reason;
   }
 
   /** Sends lbd's owner name, so that the server can refuse if the address has another owner by now. */
-  async remove({ ip }: RegisterRecord): Promise<string | undefined> {
+  async remove({ ip }: IpamRecord): Promise<string | undefined> {
     const path = `/addresses/${encodeURIComponent(ip)}?owner=${encodeURIComponent(this.#owner)}`;
     const { status, detail } = await this.#http.request('DELETE', path, undefined, [404, 409]);
-    return status === 409 ? detail || TAKEN : undefined;
+    return status === 409 ? detail || IN_USE_REASON : undefined;
   }
 
   async mayWrite(): Promise<undefined> {
@@ -68,12 +68,12 @@ export class HttpRegister implements RegisterClient {
     this.#http.close();
   }
 
-  *#recordsOf(entries: readonly unknown[]): Generator<undefined, readonly RegisterRecord[]> {
+  *#recordsOf(entries: readonly unknown[]): Generator<undefined, readonly IpamRecord[]> {
     // A server that ignores `pool` lists each address once per pool. Keep one record, or lbd would delete the others as duplicates.
     // Prefer a record that lbd does not own.
-    const records = new Map<Ip, RegisterRecord>();
+    const records = new Map<Ip, IpamRecord>();
     for (const entry of entries) {
-      const record = this.#record(entry);
+      const record = this.#parseRecord(entry);
       if (!records.has(record.ip) || record.service === undefined) records.set(record.ip, record);
       yield;
     }
@@ -94,12 +94,12 @@ export class HttpRegister implements RegisterClient {
     );
     if (status < 400) return [];
     const isAboutAddress = status === 409;
-    const reason = detail || (isAboutAddress ? TAKEN : `it returned ${status} for the host name`);
+    const reason = detail || (isAboutAddress ? IN_USE_REASON : `it returned ${status} for the host name`);
     return [{ ip, service, reason, isAboutAddress }];
   }
 
   /** Throws on an invalid address, because skipping the record would make the address look free. */
-  #record(raw: unknown): RegisterRecord {
+  #parseRecord(raw: unknown): IpamRecord {
     const fields = typeof raw === 'object' && raw !== null ? (raw as Readonly<Record<string, unknown>>) : {};
     const textOf = (key: string) => (typeof fields[key] === 'string' ? fields[key] : '');
     const ip = parseIp(textOf('address').trim());

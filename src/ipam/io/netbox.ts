@@ -17,101 +17,102 @@ import { after, type Instant, instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { runInSlices } from '../../sys/in-turns.ts';
 import { coveringPrefixes } from '../external/covering.ts';
-import { type Mark, markedService, markText } from '../external/mark.ts';
+import { formatTag, type OwnerTag, taggedService } from '../external/mark.ts';
 import type {
+  IpamClient,
+  IpamContent,
+  IpamPool,
+  IpamRecord,
   RefusedRecord,
-  RegisterClient,
-  RegisterContent,
-  RegisteredPool,
-  RegisterRecord,
   WantedRecord,
 } from '../external/types.ts';
-import { inParallel, RegisterHttp } from './external-http.ts';
+import { IpamHttp, inParallel } from './external-http.ts';
 
 /** A client for the REST API of NetBox 3.4 to 4.7. */
 
-const ADDRESSES = '/api/ipam/ip-addresses/';
+const ADDRESSES_PATH = '/api/ipam/ip-addresses/';
 /** NetBox's default maximum page size. A server may return fewer records. */
-const PAGE = 1_000;
-const MOST_PAGES = 500;
-const MOST_RECORDS = 200_000;
+const PAGE_SIZE = 1_000;
+const MAX_PAGES = 500;
+const MAX_RECORDS = 200_000;
 /** The number of records that one POST request creates. */
-const BATCH = 100;
-const PREFIXES_KEPT_MS = 10 * 60_000;
+const BATCH_SIZE = 100;
+const PREFIX_CACHE_MS = 10 * 60_000;
 
 type Fields = Readonly<Record<string, unknown>>;
 
-export class NetBox implements RegisterClient {
+export class NetBox implements IpamClient {
   readonly #config: ExternalIpamConfig;
-  readonly #mark: Mark;
-  readonly #http: RegisterHttp;
+  readonly #tag: OwnerTag;
+  readonly #http: IpamHttp;
   /** The NetBox prefixes that overlap the pools. Fetched when a new record needs its prefix length. */
   #prefixes: Promise<ReadonlySet<string>> | undefined;
-  #prefixesUntil: Instant = instant(0);
-  #covers: readonly Prefix[] = [];
+  #prefixesExpireAt: Instant = instant(0);
+  #poolPrefixes: readonly Prefix[] = [];
 
-  constructor(config: ExternalIpamConfig, mark: Mark) {
+  constructor(config: ExternalIpamConfig, tag: OwnerTag) {
     this.#config = config;
-    this.#mark = mark;
-    this.#http = new RegisterHttp(config, (token) =>
+    this.#tag = tag;
+    this.#http = new IpamHttp(config, (token) =>
       token.startsWith('nbt_') ? `Bearer ${token}` : `Token ${token}`,
     );
   }
 
-  async read(pools: readonly RegisteredPool[]): Promise<RegisterContent> {
-    const covers = pools.flatMap(({ ranges }) => ranges.flatMap(coveringPrefixes));
-    const isOther = covers.map(formatPrefix).join() !== this.#covers.map(formatPrefix).join();
-    if (isOther || bootTimeMs() >= this.#prefixesUntil) this.#prefixes = undefined;
-    this.#covers = covers;
+  async read(pools: readonly IpamPool[]): Promise<IpamContent> {
+    const poolPrefixes = pools.flatMap(({ ranges }) => ranges.flatMap(coveringPrefixes));
+    const havePoolsChanged =
+      poolPrefixes.map(formatPrefix).join() !== this.#poolPrefixes.map(formatPrefix).join();
+    if (havePoolsChanged || bootTimeMs() >= this.#prefixesExpireAt) this.#prefixes = undefined;
+    this.#poolPrefixes = poolPrefixes;
     const queries = [
-      ...covers.map((prefix) => ({ parent: formatPrefix(prefix) })),
+      ...poolPrefixes.map((prefix) => ({ parent: formatPrefix(prefix) })),
       // Also find lbd's records that are now outside all pools.
-      { description__isw: markText(this.#mark) },
+      { description__isw: formatTag(this.#tag) },
     ];
     const [ranges, lists] = await Promise.all([
       this.#list('/api/ipam/ip-ranges/', {}),
-      inParallel(queries, (query) => this.#list(ADDRESSES, query)),
+      inParallel(queries, (query) => this.#list(ADDRESSES_PATH, query)),
     ]);
     const records = await runInSlices(this.#recordsOf(lists.flat()));
-    if (records.length > MOST_RECORDS)
-      throw this.#error(`expected at most ${MOST_RECORDS} records of its pools`);
+    if (records.length > MAX_RECORDS)
+      throw this.#error(`expected at most ${MAX_RECORDS} records of its pools`);
     const populated = ranges
       .flatMap((range) => populatedRange(range, pools))
       .sort((left, right) => compareIps(left.first, right.first));
     return { records, populated };
   }
 
-  async make(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]> {
+  async create(records: readonly WantedRecord[]): Promise<readonly RefusedRecord[]> {
     if (records.length === 0) return [];
     if (this.#prefixes === undefined) {
       this.#prefixes = this.#readPrefixes();
-      this.#prefixesUntil = after(bootTimeMs(), PREFIXES_KEPT_MS);
+      this.#prefixesExpireAt = after(bootTimeMs(), PREFIX_CACHE_MS);
     }
     const prefixes = await this.#prefixes.catch((error: unknown) => {
       this.#prefixes = undefined;
       throw error;
     });
     const refused: RefusedRecord[] = [];
-    for (let at = 0; at < records.length; at += BATCH)
-      refused.push(...(await this.#post(records.slice(at, at + BATCH), prefixes)));
+    for (let at = 0; at < records.length; at += BATCH_SIZE)
+      refused.push(...(await this.#post(records.slice(at, at + BATCH_SIZE), prefixes)));
     return refused;
   }
 
-  async rename(record: RegisterRecord, wanted: WantedRecord): Promise<string | undefined> {
+  async update(record: IpamRecord, wanted: WantedRecord): Promise<string | undefined> {
     if (!(await this.#isOurs(record))) return undefined;
     const { hostName } = wanted;
-    const change = { description: markText(this.#mark, wanted.service) };
+    const change = { description: formatTag(this.#tag, wanted.service) };
     const body = hostName === undefined ? change : { ...change, dns_name: hostName };
     return this.#change('PATCH', record, body);
   }
 
-  async remove(record: RegisterRecord): Promise<string | undefined> {
+  async remove(record: IpamRecord): Promise<string | undefined> {
     return (await this.#isOurs(record)) ? this.#change('DELETE', record) : undefined;
   }
 
   /** NetBox lists the POST method only for tokens that may use it (netbox/api/metadata.py). */
   async mayWrite(): Promise<boolean | undefined> {
-    const { body } = await this.#http.request('OPTIONS', ADDRESSES);
+    const { body } = await this.#http.request('OPTIONS', ADDRESSES_PATH);
     const { renders, actions } = fieldsOf(body);
     return renders === undefined ? undefined : 'POST' in fieldsOf(actions);
   }
@@ -126,10 +127,10 @@ export class NetBox implements RegisterClient {
    */
   async #change(
     method: 'PATCH' | 'DELETE',
-    { id }: RegisterRecord,
+    { id }: IpamRecord,
     change?: Fields,
   ): Promise<string | undefined> {
-    const path = `${ADDRESSES}${id}/`;
+    const path = `${ADDRESSES_PATH}${id}/`;
     const { status, body } = await this.#http.request(method, path, change, [400, 403, 404, 409]);
     return status < 400 || status === 404 ? undefined : this.#http.quote(errorsText(body));
   }
@@ -140,18 +141,18 @@ export class NetBox implements RegisterClient {
     prefixes: ReadonlySet<string>,
   ): Promise<readonly RefusedRecord[]> {
     const refusal = await this.#send(records, prefixes);
-    return refusal === undefined ? [] : this.#afterRefusal(refusal, records, prefixes);
+    return refusal === undefined ? [] : this.#retryValidRecords(refusal, records, prefixes);
   }
 
   /** Sends all records in one request. Resolves with the response body if NetBox refuses them. */
   async #send(records: readonly WantedRecord[], prefixes: ReadonlySet<string>): Promise<unknown> {
     if (records.length === 0) return undefined;
-    const sent = records.map((record) => this.#body(record, prefixes));
-    const { status, body } = await this.#http.request('POST', ADDRESSES, sent, [400]);
+    const sent = records.map((record) => this.#requestBody(record, prefixes));
+    const { status, body } = await this.#http.request('POST', ADDRESSES_PATH, sent, [400]);
     return status === 400 ? body : undefined;
   }
 
-  async #afterRefusal(
+  async #retryValidRecords(
     refusal: unknown,
     records: readonly WantedRecord[],
     prefixes: ReadonlySet<string>,
@@ -159,22 +160,28 @@ export class NetBox implements RegisterClient {
     const errors = errorsByIndex(refusal, records.length);
     if (errors.size === 0) return this.#postHalves(errorsText(refusal), records, prefixes);
     const refused = records.flatMap(({ ip, service }, index) => {
-      const found = errors.get(index);
-      if (found === undefined) return [];
+      const error = errors.get(index);
+      if (error === undefined) return [];
       return [
         {
           ip,
           service,
-          reason: this.#http.quote(errorsText(found)),
-          isAboutAddress: 'address' in fieldsOf(found),
+          reason: this.#http.quote(errorsText(error)),
+          isAboutAddress: 'address' in fieldsOf(error),
         },
       ];
     });
     const reasons = new Set(refused.map(({ reason, isAboutAddress }) => (isAboutAddress ? '' : reason)));
     const [reason] = reasons;
     // Tenants choose host names, so invalid ones must not fail the records of other Services (safety rule 14).
-    const isOfNames = errors.values().some((found) => 'dns_name' in fieldsOf(found));
-    if (refused.length > 1 && refused.length === records.length && reasons.size === 1 && reason && !isOfNames)
+    const hasHostNameError = errors.values().some((error) => 'dns_name' in fieldsOf(error));
+    if (
+      refused.length > 1 &&
+      refused.length === records.length &&
+      reasons.size === 1 &&
+      reason &&
+      !hasHostNameError
+    )
       throw this.#error(`it refuses every record: ${reason}`);
     const others = records.filter((_, index) => !errors.has(index));
     return [...refused, ...(await this.#post(others, prefixes))];
@@ -200,11 +207,11 @@ export class NetBox implements RegisterClient {
     const refused: RefusedRecord[] = [];
     for (const [index, half] of halves.entries())
       if (refusals[index] !== undefined)
-        refused.push(...(await this.#afterRefusal(refusals[index], half, prefixes)));
+        refused.push(...(await this.#retryValidRecords(refusals[index], half, prefixes)));
     return refused;
   }
 
-  #body({ ip, service, hostName }: WantedRecord, prefixes: ReadonlySet<string>): Fields {
+  #requestBody({ ip, service, hostName }: WantedRecord, prefixes: ReadonlySet<string>): Fields {
     const { vrf, tenant, tags = [] } = this.#config;
     const bits = FAMILY_BITS[familyOf(ip)];
     let length = bits;
@@ -212,7 +219,7 @@ export class NetBox implements RegisterClient {
     return {
       address: `${ip}/${length === 0 ? bits : length}`,
       status: 'active',
-      description: markText(this.#mark, service),
+      description: formatTag(this.#tag, service),
       ...(hostName === undefined ? {} : { dns_name: hostName }),
       ...(vrf === undefined ? {} : { vrf }),
       ...(tenant === undefined ? {} : { tenant: { slug: tenant } }),
@@ -221,13 +228,13 @@ export class NetBox implements RegisterClient {
   }
 
   /** Reads the record again, because another user may have changed it. */
-  async #isOurs({ id }: RegisterRecord): Promise<boolean> {
-    const { status, body } = await this.#http.request('GET', `${ADDRESSES}${id}/`, undefined, [404]);
-    return status !== 404 && markedService(this.#mark, textOf(fieldsOf(body), 'description')) !== undefined;
+  async #isOurs({ id }: IpamRecord): Promise<boolean> {
+    const { status, body } = await this.#http.request('GET', `${ADDRESSES_PATH}${id}/`, undefined, [404]);
+    return status !== 404 && taggedService(this.#tag, textOf(fieldsOf(body), 'description')) !== undefined;
   }
 
   async #readPrefixes(): Promise<ReadonlySet<string>> {
-    const queries = this.#covers
+    const queries = this.#poolPrefixes
       .map(formatPrefix)
       .flatMap((prefix) => [{ contains: prefix }, { within: prefix }]);
     const lists = await inParallel(queries, (query) => this.#list('/api/ipam/prefixes/', query));
@@ -241,39 +248,39 @@ export class NetBox implements RegisterClient {
   /** Fetches all pages by offset. The `next` URL may name a host that only the server can resolve. */
   async #list(path: string, query: Readonly<Record<string, string>>): Promise<readonly Fields[]> {
     const { vrf } = this.#config;
-    const found: Fields[] = [];
-    for (let page = 0; page < MOST_PAGES && found.length <= MOST_RECORDS; page++) {
+    const records: Fields[] = [];
+    for (let page = 0; page < MAX_PAGES && records.length <= MAX_RECORDS; page++) {
       const parameters = new URLSearchParams({
         ...query,
         vrf_id: String(vrf ?? 'null'),
         ordering: 'id',
-        limit: String(PAGE),
-        offset: String(found.length),
+        limit: String(PAGE_SIZE),
+        offset: String(records.length),
       });
       const { body } = await this.#http.request('GET', `${path}?${parameters}`);
       const { results, next } = fieldsOf(body);
-      if (!Array.isArray(results) || results.length > PAGE)
+      if (!Array.isArray(results) || results.length > PAGE_SIZE)
         throw this.#error(
-          `${path} did not return a list of at most ${PAGE} records; is this the URL of NetBox?`,
+          `${path} did not return a list of at most ${PAGE_SIZE} records; is this the URL of NetBox?`,
         );
-      found.push(...results.map(fieldsOf));
-      if (next === null || next === undefined || results.length === 0) return found;
+      records.push(...results.map(fieldsOf));
+      if (next === null || next === undefined || results.length === 0) return records;
     }
-    throw this.#error(`${path} has more than ${MOST_RECORDS} records or ${MOST_PAGES} pages`);
+    throw this.#error(`${path} has more than ${MAX_RECORDS} records or ${MAX_PAGES} pages`);
   }
 
   /** Removes duplicates, because several queries may return the same record. */
-  *#recordsOf(found: readonly Fields[]): Generator<undefined, readonly RegisterRecord[]> {
-    const records = new Map<number, RegisterRecord>();
-    for (const fields of found) {
-      const record = this.#record(fields);
+  *#recordsOf(rawRecords: readonly Fields[]): Generator<undefined, readonly IpamRecord[]> {
+    const records = new Map<number, IpamRecord>();
+    for (const fields of rawRecords) {
+      const record = this.#parseRecord(fields);
       if (record !== undefined) records.set(record.id, record);
       yield;
     }
     return [...records.values()];
   }
 
-  #record(fields: Fields): RegisterRecord | undefined {
+  #parseRecord(fields: Fields): IpamRecord | undefined {
     const { id } = fields;
     const ip = parseIp(textOf(fields, 'address').replace(/\/.*/, ''));
     if (ip === undefined || typeof id !== 'number') return undefined;
@@ -283,7 +290,7 @@ export class NetBox implements RegisterClient {
     return {
       ip,
       id,
-      service: markedService(this.#mark, description),
+      service: taggedService(this.#tag, description),
       // Computed lazily, because there may be 200,000 records.
       get text() {
         return quote() || `record ${id}`;
@@ -305,17 +312,17 @@ export class NetBox implements RegisterClient {
  *   before                [{}, {"address": ["Duplicate …"]}, {}]
  *   some errors, always   {"detail": "…"}
  */
-function errorsByIndex(answer: unknown, count: number): ReadonlyMap<number, unknown> {
-  const { errors } = fieldsOf(answer);
-  const found: readonly (readonly [unknown, unknown])[] = Array.isArray(errors)
+function errorsByIndex(response: unknown, count: number): ReadonlyMap<number, unknown> {
+  const { errors } = fieldsOf(response);
+  const entries: readonly (readonly [unknown, unknown])[] = Array.isArray(errors)
     ? errors.map(fieldsOf).map((each) => [each['index'], each['errors']])
-    : Array.isArray(answer)
-      ? [...answer.entries()].filter(([, each]) => Object.keys(fieldsOf(each)).length > 0)
+    : Array.isArray(response)
+      ? [...response.entries()].filter(([, each]) => Object.keys(fieldsOf(each)).length > 0)
       : [];
-  const known = found.flatMap(([index, each]) =>
+  const validEntries = entries.flatMap(([index, each]) =>
     typeof index === 'number' && index >= 0 && index < count ? [[index, each] as const] : [],
   );
-  return new Map(known.length === 0 && count === 1 ? [[0, answer]] : known);
+  return new Map(validEntries.length === 0 && count === 1 ? [[0, response]] : validEntries);
 }
 
 /** `{"tenant": ["Not found."], "__all__": ["Wrong."]}` becomes `tenant: Not found. Wrong.` */
@@ -327,9 +334,9 @@ function errorsText(errors: unknown): string {
         ? value.map(textOfOne).join(' ')
         : JSON.stringify(value);
   if (typeof errors !== 'object' || errors === null || Array.isArray(errors)) return textOfOne(errors ?? '');
-  const isOfWhole = (key: string) => ['__all__', 'non_field_errors', 'detail'].includes(key);
+  const isGeneralError = (key: string) => ['__all__', 'non_field_errors', 'detail'].includes(key);
   const texts = Object.entries(errors).map(([key, value]) =>
-    isOfWhole(key) ? textOfOne(value) : `${key}: ${textOfOne(value)}`,
+    isGeneralError(key) ? textOfOne(value) : `${key}: ${textOfOne(value)}`,
   );
   return texts.join(' ');
 }
@@ -338,18 +345,18 @@ function errorsText(errors: unknown): string {
  * Returns the range if it is fully used. Before NetBox 4.3 there is no `mark_populated`, and every range counts as used, except one
  * that encloses a whole pool and so describes that pool.
  */
-function populatedRange(fields: Fields, pools: readonly RegisteredPool[]): readonly IpRange[] {
+function populatedRange(fields: Fields, pools: readonly IpamPool[]): readonly IpRange[] {
   const [first, last] = ['start_address', 'end_address'].map((key): Ip | undefined =>
     parseIp(textOf(fields, key).replace(/\/.*/, '')),
   );
   if (first === undefined || last === undefined) return [];
-  const isOfPool = ({ ranges }: RegisteredPool) => {
+  const enclosesPool = ({ ranges }: IpamPool) => {
     const ofFamily = ranges.filter((range) => familyOf(range.first) === familyOf(first));
     const isInside = (range: IpRange) =>
       rangeContains({ first, last }, range.first) && rangeContains({ first, last }, range.last);
     return ofFamily.length > 0 && ofFamily.every(isInside);
   };
-  const isPopulated = fields['mark_populated'] ?? !pools.some(isOfPool);
+  const isPopulated = fields['mark_populated'] ?? !pools.some(enclosesPool);
   return isPopulated === true ? [{ first, last }] : [];
 }
 

@@ -14,12 +14,12 @@ import { LINE_TOO_LONG, LineSplitter } from '../watch/line-splitter.ts';
 import { KEEPALIVE_MS } from './credentials/agents.ts';
 import type { Connection, Credentials } from './credentials/credentials.ts';
 
-export const LARGEST_BODY_BYTES = 32 * 1_024 * 1_024;
+export const MAX_BODY_BYTES = 32 * 1_024 * 1_024;
 /** etcd stores objects of up to 1.5 MiB, and JSON escapes can make them six times as large. */
-export const LONGEST_LINE_BYTES = 10 * 1_024 * 1_024;
+export const MAX_LINE_BYTES = 10 * 1_024 * 1_024;
 const DEFAULT_TIMEOUT_MS = 10_000;
 /** Parsing a larger body takes a millisecond or more. */
-const LONG_BODY_BYTES = 32 * 1_024;
+const LARGE_BODY_BYTES = 32 * 1_024;
 
 /** A failed API request, with the code `kube.request-failed`. */
 export class ApiError extends LbdError {
@@ -47,14 +47,14 @@ export type ApiRequest = {
     | 'application/strategic-merge-patch+json'
     | 'application/apply-patch+yaml';
   /** A larger response fails with `too-large`. Default: `MAX_BODY_BYTES`. */
-  readonly largestBytes?: number | undefined;
+  readonly maxBytes?: number | undefined;
   /** The timeout for the whole response, or for the headers of a watch. */
   readonly timeoutMs?: number;
   readonly signal?: AbortSignal;
   /** Checked right before sending, because the process may have stalled while connecting. False fails the request as `withdrawn`. */
   readonly maySend?: () => boolean;
   /** Called with the response's headers and socket, before the body is read. */
-  readonly onAnswer?: (response: IncomingMessage) => void;
+  readonly onResponse?: (response: IncomingMessage) => void;
 };
 
 export type WatchHandlers = { readonly opened: () => void; readonly line: (line: string) => void };
@@ -62,7 +62,7 @@ export type WatchHandlers = { readonly opened: () => void; readonly line: (line:
 /** Whether the API server responds, for `lbctl status`. */
 export type Reachability = {
   readonly reachable: boolean;
-  readonly heardAt: Instant | undefined;
+  readonly lastResponseAt: Instant | undefined;
   readonly error: string | undefined;
 };
 
@@ -70,7 +70,7 @@ export class ApiClient {
   readonly #credentials: Credentials;
   readonly #now: () => Instant;
   readonly #onReachability: () => void;
-  #reachability: Reachability = { reachable: false, heardAt: undefined, error: undefined };
+  #reachability: Reachability = { reachable: false, lastResponseAt: undefined, error: undefined };
   #address: Ip | undefined;
 
   /** `onReachability` is called when `reachability.reachable` changes. */
@@ -97,11 +97,11 @@ export class ApiClient {
   /** Resolves with the parsed body of a 2xx response. Rejects with ApiError otherwise. */
   async request(request: ApiRequest): Promise<unknown> {
     const response = await this.#send(request);
-    request.onAnswer?.(response);
+    request.onResponse?.(response);
     const body = await this.#body(request, response);
     const status = response.statusCode ?? 0;
     if (status >= 200 && status < 300) return body;
-    throw this.#declined(request, response, body);
+    throw this.#httpError(request, response, body);
   }
 
   /** Streams a watch line by line until the server closes it (resolves) or it fails (ApiError). Handler exceptions are not caught. */
@@ -109,23 +109,23 @@ export class ApiClient {
     const response = await this.#send(request);
     const status = response.statusCode ?? 0;
     if (status !== 200) {
-      throw this.#declined(request, response, await this.#body(request, response));
+      throw this.#httpError(request, response, await this.#body(request, response));
     }
     handlers.opened();
-    const splitter = new LineSplitter(LONGEST_LINE_BYTES);
+    const splitter = new LineSplitter(MAX_LINE_BYTES);
     await this.#consume(request, response, (chunk) => {
       const lines = splitter.push(chunk);
-      if (lines === LINE_TOO_LONG) return `a line of more than ${LONGEST_LINE_BYTES} bytes`;
+      if (lines === LINE_TOO_LONG) return `a line of more than ${MAX_LINE_BYTES} bytes`;
       for (const line of lines) handlers.line(line);
       return undefined;
     });
   }
 
-  #declined(request: ApiRequest, response: IncomingMessage, body: unknown): ApiError {
+  #httpError(request: ApiRequest, response: IncomingMessage, body: unknown): ApiError {
     const status = response.statusCode ?? 0;
     const failure = httpFailure(status, body, response.headers['retry-after'], this.filter);
     // If the request was anonymous, report that instead of suggesting an RBAC rule.
-    const remedy = status === 401 || status === 403 ? this.#credentials.anonymous : undefined;
+    const remedy = status === 401 || status === 403 ? this.#credentials.anonymousReason : undefined;
     return new ApiError({ ...failure, remedy }, request.verb, request.resource);
   }
 
@@ -134,7 +134,7 @@ export class ApiClient {
     const connection = await this.#connection(request);
     const response = await this.#exchange(request, connection);
     if (response.statusCode !== 401) return response;
-    const renewed = await this.#credentials.refused(connection).catch(() => false);
+    const renewed = await this.#credentials.reloadAfterRejection(connection).catch(() => false);
     if (!renewed) return response;
     response.resume();
     return this.#exchange(request, await this.#connection(request));
@@ -153,22 +153,22 @@ export class ApiClient {
     for (let attempt = 0; ; attempt++) {
       const outcome = await exchange(request, connection);
       if (outcome.kind === 'answered') {
-        this.#setReachability({ reachable: true, heardAt: this.#now(), error: undefined });
+        this.#setReachability({ reachable: true, lastResponseAt: this.#now(), error: undefined });
         this.#address = parseIp(outcome.response.socket.remoteAddress ?? '') ?? this.#address;
         return outcome.response;
       }
-      if (outcome.stale && request.verb !== 'watch' && attempt < 3) continue;
-      throw this.#failed(request, outcome.failure);
+      if (outcome.isStaleSocket && request.verb !== 'watch' && attempt < 3) continue;
+      throw this.#transportError(request, outcome.failure);
     }
   }
 
   #setReachability(reachability: Reachability): void {
-    const isNews = reachability.reachable !== this.#reachability.reachable;
+    const hasChanged = reachability.reachable !== this.#reachability.reachable;
     this.#reachability = reachability;
-    if (isNews) this.#onReachability();
+    if (hasChanged) this.#onReachability();
   }
 
-  #failed(request: ApiRequest, failure: ApiFailure): ApiError {
+  #transportError(request: ApiRequest, failure: ApiFailure): ApiError {
     if (request.signal?.aborted !== true && (failure.kind === 'network' || failure.kind === 'timeout')) {
       this.#setReachability({ ...this.#reachability, reachable: false, error: failure.message });
     }
@@ -178,17 +178,17 @@ export class ApiClient {
   }
 
   async #body(request: ApiRequest, response: IncomingMessage): Promise<unknown> {
-    const { largestBytes = LARGEST_BODY_BYTES } = request;
+    const { maxBytes = MAX_BODY_BYTES } = request;
     const chunks: Buffer[] = [];
     let bytes = 0;
     await this.#consume(request, response, (chunk) => {
       bytes += chunk.length;
-      if (bytes > largestBytes) return `a response of more than ${largestBytes} bytes`;
+      if (bytes > maxBytes) return `a response of more than ${maxBytes} bytes`;
       chunks.push(chunk);
       return undefined;
     });
     // Parse a large body in its own event loop turn, because several responses may complete together.
-    if (bytes > LONG_BODY_BYTES) await ownLoopTurn();
+    if (bytes > LARGE_BODY_BYTES) await ownLoopTurn();
     const text = Buffer.concat(chunks).toString('utf8');
     try {
       return JSON.parse(text);
@@ -206,24 +206,24 @@ export class ApiClient {
   #consume(
     request: ApiRequest,
     response: IncomingMessage,
-    take: (chunk: Buffer) => string | undefined,
+    onChunk: (chunk: Buffer) => string | undefined,
   ): Promise<void> {
     return new Promise((resolve, reject) => {
-      let settled = false;
+      let isDone = false;
       const fail = (kind: 'network' | 'too-large', message: string) => {
-        if (settled) return;
-        settled = true;
-        reject(this.#failed(request, otherFailure(kind, message)));
+        if (isDone) return;
+        isDone = true;
+        reject(this.#transportError(request, otherFailure(kind, message)));
       };
       response.on('data', (chunk: Buffer) => {
-        if (settled) return;
-        const tooLarge = take(chunk);
+        if (isDone) return;
+        const tooLarge = onChunk(chunk);
         if (tooLarge === undefined) return;
         fail('too-large', tooLarge);
         response.destroy();
       });
       response.on('end', () => {
-        settled = true;
+        isDone = true;
         resolve();
       });
       response.on('error', (error) => fail('network', networkText(error)));
@@ -234,17 +234,21 @@ export class ApiClient {
 
 type Outcome =
   | { readonly kind: 'answered'; readonly response: IncomingMessage }
-  | { readonly kind: 'failed'; readonly failure: ApiFailure; readonly stale: boolean };
+  | { readonly kind: 'failed'; readonly failure: ApiFailure; readonly isStaleSocket: boolean };
 
 function exchange(request: ApiRequest, connection: Connection): Promise<Outcome> {
   // Check before connecting, to avoid a needless TLS handshake.
   if (request.maySend?.() === false)
-    return Promise.resolve({ kind: 'failed', failure: otherFailure('withdrawn', 'not sent'), stale: false });
+    return Promise.resolve({
+      kind: 'failed',
+      failure: otherFailure('withdrawn', 'not sent'),
+      isStaleSocket: false,
+    });
   return new Promise((resolve) => {
     const timeoutMs = request.timeoutMs ?? DEFAULT_TIMEOUT_MS;
-    const outgoing = open(request, connection);
+    const outgoing = tryStartRequest(request, connection);
     if (!(outgoing instanceof ClientRequest)) {
-      resolve({ kind: 'failed', failure: outgoing, stale: false });
+      resolve({ kind: 'failed', failure: outgoing, isStaleSocket: false });
       return;
     }
     let incoming: IncomingMessage | undefined;
@@ -256,7 +260,7 @@ function exchange(request: ApiRequest, connection: Connection): Promise<Outcome>
       timedOut = true;
       end(`no response within ${Number((timeoutMs / 1_000).toPrecision(2))} s`);
     }, timeoutMs);
-    const settle = () => {
+    const cleanUp = () => {
       clearTimeout(timer);
       request.signal?.removeEventListener('abort', abort);
     };
@@ -273,16 +277,16 @@ function exchange(request: ApiRequest, connection: Connection): Promise<Outcome>
     outgoing.on('response', (response) => {
       incoming = response;
       if (request.verb === 'watch') clearTimeout(timer);
-      response.on('close', settle);
+      response.on('close', cleanUp);
       resolve({ kind: 'answered', response });
     });
     outgoing.on('error', (error) => {
-      settle();
+      cleanUp();
       const code = 'code' in error ? error.code : undefined;
-      const stale = outgoing.reusedSocket && !timedOut && (code === 'ECONNRESET' || code === 'EPIPE');
+      const isStaleSocket = outgoing.reusedSocket && !timedOut && (code === 'ECONNRESET' || code === 'EPIPE');
       const kind = withdrawn ? 'withdrawn' : timedOut ? 'timeout' : 'network';
       const failure = otherFailure(kind, networkText(error, connection.server));
-      resolve({ kind: 'failed', failure, stale });
+      resolve({ kind: 'failed', failure, isStaleSocket });
     });
     request.signal?.addEventListener('abort', abort, { once: true });
     if (request.signal?.aborted === true) abort();
@@ -298,15 +302,15 @@ function whenConnected(socket: Socket, ready: () => void): void {
 }
 
 /** Starts the request. Node throws synchronously for an invalid header or PEM text, both of which come from the kubeconfig. */
-function open(request: ApiRequest, connection: Connection): ClientRequest | ApiFailure {
+function tryStartRequest(request: ApiRequest, connection: Connection): ClientRequest | ApiFailure {
   try {
-    return begin(request, connection);
+    return startRequest(request, connection);
   } catch (error) {
     return otherFailure('credentials', `cannot use the credentials in the kubeconfig: ${errorText(error)}`);
   }
 }
 
-function begin(request: ApiRequest, { server, headers, agent }: Connection): ClientRequest {
+function startRequest(request: ApiRequest, { server, headers, agent }: Connection): ClientRequest {
   const send = server.protocol === 'https:' ? httpsRequest : httpRequest;
   const basePath = server.pathname === '/' ? '' : server.pathname;
   return send({
@@ -332,7 +336,7 @@ function networkText(error: Error, server?: URL): string {
   const text = errorText(first).replace(/; if the root CA is installed locally.*$/, '');
   const hint = code === 'ECONNREFUSED' && server !== undefined ? loopbackHint(server.href) : undefined;
   if (hint !== undefined) return `${text}: ${hint}`;
-  if (typeof code === 'string' && UNKNOWN_AUTHORITY.includes(code)) {
+  if (typeof code === 'string' && UNKNOWN_CA_CODES.includes(code)) {
     return `${text}: the server's certificate is not signed by the CA of the kubeconfig (or, if that names none, by a CA of this system)`;
   }
   // A host without a battery-backed clock boots with an old time.
@@ -341,7 +345,7 @@ function networkText(error: Error, server?: URL): string {
   return text;
 }
 
-const UNKNOWN_AUTHORITY = [
+const UNKNOWN_CA_CODES = [
   'SELF_SIGNED_CERT_IN_CHAIN',
   'DEPTH_ZERO_SELF_SIGNED_CERT',
   'UNABLE_TO_GET_ISSUER_CERT',

@@ -13,7 +13,7 @@ import { CLUSTER_SERVICE, type ClusterIdentity, isSameCluster } from '../cluster
 import { ClusterIps } from '../cluster-ips.ts';
 import type { AnyNote } from '../events.ts';
 import { endpointSliceItem, nodeItem, serviceItem, uidOf } from '../objects.ts';
-import { isOfConditions, type StatusChange } from '../status-patch.ts';
+import { isConditionsOnly, type StatusChange } from '../status-patch.ts';
 import type {
   ClusterChange,
   EndpointSlice,
@@ -34,11 +34,11 @@ import { Credentials } from './credentials/credentials.ts';
 import type { CertificateStatus } from './credentials/tls-material.ts';
 import { readRenewedToken, TokenRenewal } from './credentials/token-renewal.ts';
 import { EventWriter } from './event-writer.ts';
-import { LeaseShell } from './lease-driver.ts';
+import { LeaseDriver } from './lease-driver.ts';
 import { NamespaceWatch } from './namespace-watch.ts';
 import { NodeLabels } from './node-labels.ts';
 import { PodWatch } from './pod-watch.ts';
-import { ReflectorShell } from './reflector-driver.ts';
+import { ReflectorDriver } from './reflector-driver.ts';
 import { NO_CACHE, serviceCacheFile } from './service-cache-file.ts';
 import { ServiceCidrs } from './service-cidrs.ts';
 import { type StatusOutcome, StatusWriter } from './status-writer.ts';
@@ -60,11 +60,11 @@ const NODES_PER_PAGE = 40;
 const SERVICES_PER_PAGE = 50;
 
 /** A missing Service's deletion counts as confirmed once another Service has its VIP. */
-export const SERVICES: ReflectorConfig<Service> = {
+export const SERVICES_REFLECTOR: ReflectorConfig<Service> = {
   resource: 'services',
-  doubts: 'most',
+  suspect: 'most',
   pageLimit: SERVICES_PER_PAGE,
-  holdingsOf: ({ ingress }) => ingress.flatMap(({ ip }) => ip ?? []),
+  exclusiveKeysOf: ({ ingress }) => ingress.flatMap(({ ip }) => ip ?? []),
 };
 
 export type KubeClusterOptions = {
@@ -84,7 +84,7 @@ export type KubeClusterOptions = {
   /** Called when the result of `configMap()` may have changed, before `onChange`. */
   readonly onConfigMap?: () => void;
   /** Whether this host lets other hosts acquire a free Lease first. Default: no. */
-  readonly standsBack?: () => boolean;
+  readonly shouldDefer?: () => boolean;
   /** Whether more hosts share a different configuration than share this host's, so that one of them should have the Lease. */
   readonly isOutvoted?: () => boolean;
   /** Whether lbd may start without a kubeconfig, and load one when it appears. Default: no. */
@@ -130,15 +130,15 @@ export class KubeCluster {
   readonly #options: KubeClusterOptions;
   readonly #credentials: Credentials;
   readonly #client: ApiClient;
-  readonly #services: ReflectorShell<Service>;
-  readonly #endpointSlices: ReflectorShell<EndpointSlice>;
-  readonly #nodes: ReflectorShell<Node>;
+  readonly #services: ReflectorDriver<Service>;
+  readonly #endpointSlices: ReflectorDriver<EndpointSlice>;
+  readonly #nodes: ReflectorDriver<Node>;
   readonly #nodeLabels: NodeLabels;
   readonly #namespaces: NamespaceWatch;
   readonly #pods: PodWatch;
   /** Undefined unless `config_map` is configured. */
   readonly #configMap: ConfigMapWatch | undefined;
-  readonly #lease: LeaseShell;
+  readonly #lease: LeaseDriver;
   readonly #events: EventWriter;
   readonly #statusWriter: StatusWriter;
   readonly #cache: ReturnType<typeof serviceCacheFile>;
@@ -152,7 +152,7 @@ export class KubeCluster {
   /** When the first complete list of Services arrived. */
   #syncedAt: Instant | undefined;
   #verifyTimer: NodeJS.Timeout | undefined;
-  #verifyTurn = 0;
+  #verifyIndex = 0;
   /** Stops polling for a missing kubeconfig. */
   #stopPolling: () => void = () => {};
   #isPinging = false;
@@ -179,14 +179,14 @@ export class KubeCluster {
     this.#cachedUid = cached.cluster.uid;
     const notify = () => this.#notify();
     // Defer to the next event loop turn, because the reflector that recovered is still handling its event.
-    const recovered = () => setImmediate(() => this.#endPauses());
+    const recovered = () => setImmediate(() => this.#endBackoffs());
     const common = { client, logger, random, now, recovered, query: '' };
-    this.#services = new ReflectorShell({
+    this.#services = new ReflectorDriver({
       ...common,
-      config: SERVICES,
+      config: SERVICES_REFLECTOR,
       path: '/api/v1/services',
       convert: (raw) => {
-        this.#clusterIps.see(raw);
+        this.#clusterIps.observeService(raw);
         const item = serviceItem(raw);
         if (item?.key === CLUSTER_SERVICE) this.#uid = uidOf(raw);
         return item;
@@ -194,18 +194,18 @@ export class KubeCluster {
       cached: cached.services,
       isOtherCluster: () => !isSameCluster(cached.cluster, { ...cached.cluster, uid: this.#uid }),
       notify: (change) => {
-        const isQuiet = change !== undefined && isOfConditions(change);
+        const onlyConditions = change !== undefined && isConditionsOnly(change);
         if (this.#services.synced) {
           this.#syncedAt ??= now();
           // Do not rewrite the cache file for conditions alone. The next list supplies them.
-          if (!isQuiet) this.#cache.changed();
+          if (!onlyConditions) this.#cache.changed();
         }
-        this.#notify(change && { ...change, isOfConditions: isQuiet });
+        this.#notify(change && { ...change, isOfConditions: onlyConditions });
       },
     });
-    this.#endpointSlices = new ReflectorShell({
+    this.#endpointSlices = new ReflectorDriver({
       ...common,
-      config: { resource: 'endpointslices', doubts: 'most' },
+      config: { resource: 'endpointslices', suspect: 'most' },
       path: '/apis/discovery.k8s.io/v1/endpointslices',
       // Skip headless Services, which have no VIP. The endpoint controllers set this label.
       query: `labelSelector=${encodeURIComponent('!service.kubernetes.io/headless')}`,
@@ -217,9 +217,9 @@ export class KubeCluster {
         else if (concernsService(change, this.services())) this.#notify('endpoints');
       },
     });
-    this.#nodes = new ReflectorShell({
+    this.#nodes = new ReflectorDriver({
       ...common,
-      config: { resource: 'nodes', doubts: 'each', pageLimit: NODES_PER_PAGE },
+      config: { resource: 'nodes', suspect: 'each', pageLimit: NODES_PER_PAGE },
       path: '/api/v1/nodes',
       convert: nodeItem,
       cached: [],
@@ -257,14 +257,14 @@ export class KubeCluster {
               notify();
             },
           });
-    this.#lease = new LeaseShell({
+    this.#lease = new LeaseDriver({
       client,
       namespace: config.leaseNamespace,
       identity: hostName,
       logger,
       random,
       now,
-      standsBack: options.standsBack ?? (() => false),
+      shouldDefer: options.shouldDefer ?? (() => false),
       isOutvoted: options.isOutvoted ?? (() => false),
       drained: () => this.#statusWriter.drained(),
       notify: () => {
@@ -301,24 +301,24 @@ export class KubeCluster {
 
   /** Starts the reflectors and the leader election. Returns at once, even without a reachable server or a kubeconfig. */
   start(): void {
-    if (this.#credentials.isThere) return this.#begin();
+    if (this.#credentials.isLoaded) return this.#startWatches();
     this.#stopPolling = pollEvery(KUBECONFIG_POLL_S, () => {
       if (!this.#credentials.pollKubeconfig()) return;
       this.#stopPolling();
-      this.#begin();
+      this.#startWatches();
     });
   }
 
-  onThisHost(): ReturnType<Credentials['onThisHost']> {
-    return this.#credentials.onThisHost();
+  localServerConnection(): ReturnType<Credentials['localServerConnection']> {
+    return this.#credentials.localServerConnection();
   }
 
   /** Whether a usable kubeconfig has been loaded. */
   get isConfigured(): boolean {
-    return this.#credentials.isThere;
+    return this.#credentials.isLoaded;
   }
 
-  #begin(): void {
+  #startWatches(): void {
     for (const reflector of this.#reflectors()) reflector.start();
     this.#lease.start();
     this.#serviceCidrs.start();
@@ -337,7 +337,7 @@ export class KubeCluster {
     this.#events.stop();
     this.#serviceCidrs.stop();
     await Promise.all([
-      this.#release(),
+      this.#releaseLease(),
       this.#cache.close(),
       this.#nodeLabels.close(),
       this.#tokenRenewal.stop(),
@@ -409,9 +409,9 @@ export class KubeCluster {
   }
 
   /** Whether the Nodes are listed or access is denied. A denial counts only after Services are listed, as a starting server denies all. */
-  nodesAnswered(): boolean {
+  areNodesListedOrDenied(): boolean {
     if (this.#nodes.synced) return true;
-    return this.#syncedAt !== undefined && this.#nodes.isRefusedSince(this.#syncedAt);
+    return this.#syncedAt !== undefined && this.#nodes.isDeniedSince(this.#syncedAt);
   }
 
   /** Whether this host holds the Lease and has listed the Services since. Otherwise the last allocator's VIPs could look free. */
@@ -427,13 +427,18 @@ export class KubeCluster {
 
   /** Also requires the Nodes, so that no Service gets a node IP, and the ConfigMap's pools, unless access to either is denied. */
   mayAllocate(): boolean {
-    return this.synced() && this.nodesAnswered() && this.#isConfigMapAnswered() && this.isAllocator();
+    return (
+      this.synced() &&
+      this.areNodesListedOrDenied() &&
+      this.#isConfigMapListedOrDenied() &&
+      this.isAllocator()
+    );
   }
 
-  #isConfigMapAnswered(): boolean {
+  #isConfigMapListedOrDenied(): boolean {
     const reflector = this.#configMap?.reflector;
     if (reflector === undefined || reflector.synced) return true;
-    return this.#syncedAt !== undefined && reflector.isRefusedSince(this.#syncedAt);
+    return this.#syncedAt !== undefined && reflector.isDeniedSince(this.#syncedAt);
   }
 
   /** Returns the UID of the allocator's Lease, while this host may allocate. */
@@ -442,13 +447,13 @@ export class KubeCluster {
   }
 
   /** Whether lbd still keeps Services that the last list lacked, pending confirmation of their deletion. */
-  servicesDoubted(): boolean {
+  hasUnconfirmedDeletions(): boolean {
     return this.#services.status().doubt !== undefined;
   }
 
   /** Reports that host `name`, or every other host if undefined, is unreachable by gossip. Its Lease may be free soon. */
-  missed(name: string | undefined): void {
-    this.#lease.missed(name);
+  hostLost(name: string | undefined): void {
+    this.#lease.hostLost(name);
   }
 
   /** Writes a Service's status. Resolves with `stale` if this host is not the allocator. */
@@ -467,8 +472,8 @@ export class KubeCluster {
   }
 
   /** Whether the request for ServiceCIDRs has succeeded or finally failed. */
-  clusterIpsAnswered(): boolean {
-    return this.#serviceCidrs.isAnswered;
+  areClusterIpsKnown(): boolean {
+    return this.#serviceCidrs.hasResponded;
   }
 
   /** How this host reaches the API server. */
@@ -483,11 +488,11 @@ export class KubeCluster {
   }
 
   /** When the API server last responded to a request, with any status. */
-  get heardAt(): Instant | undefined {
-    return this.#client.reachability.heardAt;
+  get lastResponseAt(): Instant | undefined {
+    return this.#client.reachability.lastResponseAt;
   }
 
-  /** Sends a cheap request, only to update `heardAt` and `reachable`. */
+  /** Sends a cheap request, only to update `lastResponseAt` and `reachable`. */
   ping(): void {
     if (this.#stopped || this.#isPinging) return;
     this.#isPinging = true;
@@ -499,7 +504,7 @@ export class KubeCluster {
   }
 
   /** Whether the last request failed. Unlike `!reachable`, this is false before the first response. */
-  get isAway(): boolean {
+  get hasRequestFailed(): boolean {
     const { reachable, error } = this.#client.reachability;
     return !reachable && error !== undefined;
   }
@@ -527,13 +532,13 @@ export class KubeCluster {
   }
 
   /** Finishes all status writes before releasing the Lease, so that none follows the release. */
-  async #release(): Promise<void> {
+  async #releaseLease(): Promise<void> {
     await this.#statusWriter.drained();
     await this.#lease.stop();
   }
 
   #reflectors(): readonly Pick<
-    ReflectorShell<unknown>,
+    ReflectorDriver<unknown>,
     'start' | 'stop' | 'status' | 'verify' | 'interrupt' | 'serverRecovered'
   >[] {
     const configMap = this.#configMap === undefined ? [] : [this.#configMap.reflector];
@@ -551,7 +556,7 @@ export class KubeCluster {
   }
 
   /** Retries everything that is backing off after a failure. */
-  #endPauses(): void {
+  #endBackoffs(): void {
     if (this.#stopped) return;
     for (const reflector of this.#reflectors()) reflector.serverRecovered();
     this.#lease.serverRecovered();
@@ -560,10 +565,10 @@ export class KubeCluster {
   }
 
   async #verify(): Promise<void> {
-    if (this.#credentials.noticeNewKubeconfig()) this.#endPauses();
+    if (this.#credentials.noticeNewKubeconfig()) this.#endBackoffs();
     const reflectors = this.#reflectors();
     const timeoutMs = this.#options.verifyTimeoutMs ?? VERIFY_TIMEOUT_MS;
-    const reflector = reflectors[this.#verifyTurn++ % reflectors.length];
+    const reflector = reflectors[this.#verifyIndex++ % reflectors.length];
     if (reflector === undefined || (await reflector.verify(timeoutMs))) return;
     const reason = 'the API server no longer responds';
     for (const each of this.#reflectors()) each.interrupt(reason);

@@ -17,9 +17,9 @@ import { loadKubeconfig } from './credentials/kubeconfig.ts';
 import { authorityDigests } from './credentials/tls-material.ts';
 
 /** The file has up to two ConfigMap texts of 1 MiB each, and JSON escapes make them larger. */
-const LARGEST_BYTES = 8 * 1_024 * 1_024;
-const DELAY_MS = 100;
-const VERSION = 1;
+const MAX_FILE_BYTES = 8 * 1_024 * 1_024;
+const WRITE_DELAY_MS = 100;
+const FILE_VERSION = 1;
 
 /** The last applied text of the ConfigMap `name` (`namespace/name`). */
 export type SavedConfigMap = { readonly name: string; readonly text: string };
@@ -38,14 +38,14 @@ export type SavedState = SavedLockout & { readonly text?: string | undefined };
 /** `getState` and `cluster` are called right before each write. */
 export function configMapWriter(
   directory: string,
-  taken: () => SavedState & { readonly name: string },
+  getState: () => SavedState & { readonly name: string },
   cluster: () => ClusterIdentity,
   logger: Logger,
 ): StateFileWriter {
   return new StateFileWriter({
     path: pathIn(directory),
-    text: () => `${JSON.stringify({ version: VERSION, ...identityFields(cluster()), ...taken() })}\n`,
-    delayMs: DELAY_MS,
+    text: () => `${JSON.stringify({ version: FILE_VERSION, ...identityFields(cluster()), ...getState() })}\n`,
+    delayMs: WRITE_DELAY_MS,
     logger,
     event: 'kube.config-map-file',
   });
@@ -64,9 +64,9 @@ export function savedConfigMap(
 /** Returns the saved ConfigMap text with its rollback state. Empty if the file is unusable. */
 export function savedState(...[directory, name, kubeconfig]: Parameters<typeof savedConfigMap>): SavedState {
   try {
-    const fields = recordOf(JSON.parse(readStateFile(pathIn(directory), LARGEST_BYTES)));
+    const fields = recordOf(JSON.parse(readStateFile(pathIn(directory), MAX_FILE_BYTES)));
     const { version, text, vip, fallback, skipped } = fields;
-    if (version !== VERSION || fields['name'] !== name) return {};
+    if (version !== FILE_VERSION || fields['name'] !== name) return {};
     if (!isSameCluster(parseIdentity(fields), identityIn(kubeconfig))) return {};
     return {
       text: textOf(text),

@@ -1,9 +1,9 @@
 import { configMapItem } from '../objects.ts';
 import type { ConfigMap } from '../types.ts';
-import { ReflectorShell, type ReflectorShellOptions } from './reflector-driver.ts';
+import { ReflectorDriver, type ReflectorDriverOptions } from './reflector-driver.ts';
 
 export type ConfigMapWatchOptions = Pick<
-  ReflectorShellOptions<ConfigMap>,
+  ReflectorDriverOptions<ConfigMap>,
   'client' | 'logger' | 'random' | 'now' | 'recovered'
 > & {
   /** The ConfigMap's `namespace/name`. */
@@ -20,16 +20,16 @@ export type FoundConfigMap =
 
 /** Watches the ConfigMap with the cluster-wide configuration. */
 export class ConfigMapWatch {
-  readonly reflector: ReflectorShell<ConfigMap>;
+  readonly reflector: ReflectorDriver<ConfigMap>;
 
   constructor({ name, onChange, ...common }: ConfigMapWatchOptions) {
-    const { collection, own } = configMapPath(name);
-    this.reflector = new ReflectorShell({
+    const { collection, objectName } = configMapPath(name);
+    this.reflector = new ReflectorDriver({
       ...common,
-      config: { resource: 'configmaps', doubts: 'most' },
+      config: { resource: 'configmaps', suspect: 'most' },
       path: collection,
       // A role that is limited to one object allows list and watch only with this selector.
-      query: `fieldSelector=${encodeURIComponent(`metadata.name=${own}`)}`,
+      query: `fieldSelector=${encodeURIComponent(`metadata.name=${objectName}`)}`,
       convert: configMapItem,
       cached: [],
       notify: onChange,
@@ -44,7 +44,7 @@ export class ConfigMapWatch {
 }
 
 /** Splits `namespace/name` into the API path of the collection and the URL-encoded object name. */
-export function configMapPath(name: string): { readonly collection: string; readonly own: string } {
-  const [namespace = '', own = ''] = name.split('/').map(encodeURIComponent);
-  return { collection: `/api/v1/namespaces/${namespace}/configmaps`, own };
+export function configMapPath(name: string): { readonly collection: string; readonly objectName: string } {
+  const [namespace = '', objectName = ''] = name.split('/').map(encodeURIComponent);
+  return { collection: `/api/v1/namespaces/${namespace}/configmaps`, objectName };
 }

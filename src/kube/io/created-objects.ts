@@ -3,9 +3,9 @@
 import { LEASE_NAME, type LeaseRecord, leaseRecord } from '../lease.ts';
 import { serviceItem } from '../objects.ts';
 import { ACCOUNT_NAME, DEFAULT_ACCESS, EGRESS_ROLE } from '../permissions.ts';
-import { type RawRecord, recordOf, wholeListOf } from '../raw.ts';
-import { type Kind, locate } from '../resource-paths.ts';
-import { patchVerdict, type StatusChange, statusPatch } from '../status-patch.ts';
+import { fullListOf, type RawRecord, recordOf } from '../raw.ts';
+import { type Kind, resourcePath } from '../resource-paths.ts';
+import { classifyPatchFailure, type StatusChange, statusPatch } from '../status-patch.ts';
 import { ALLOCATED, ANNOUNCED, EGRESS, type Service } from '../types.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
 import { REPORTING_CONTROLLER } from './event-writer.ts';
@@ -34,7 +34,9 @@ export async function findCreated(client: ApiClient): Promise<CreatedObjects> {
   const leases: CreatedObjects['leases'][number][] = [];
   for (const object of await candidates(client)) {
     const { kind, namespace } = object;
-    const raw = await orAbsent(client.request({ verb: 'get', method: 'GET', ...locate(kind, object) }));
+    const raw = await ignoreNotFound(
+      client.request({ verb: 'get', method: 'GET', ...resourcePath(kind, object) }),
+    );
     if (raw !== undefined) objects.push(object);
     const record = kind === 'Lease' ? leaseRecord(raw) : undefined;
     if (record !== undefined && namespace !== undefined) leases.push({ namespace, record });
@@ -58,12 +60,12 @@ export function hasOwnVips({ ingress, isIngressOwn, ingressManager, conditions }
 
 /** Succeeds if the object is already gone. */
 export async function deleteObject(client: ApiClient, { kind, ...object }: ObjectName): Promise<void> {
-  await orAbsent(client.request({ verb: 'delete', method: 'DELETE', ...locate(kind, object) }));
+  await ignoreNotFound(client.request({ verb: 'delete', method: 'DELETE', ...resourcePath(kind, object) }));
 }
 
 /** Removes lbd's conditions from a Service's status, and its VIPs unless `keepsVips` is set. */
 export async function clearStatus(client: ApiClient, listed: Service, keepsVips: boolean): Promise<void> {
-  const { resource, path } = locate('Service', listed);
+  const { resource, path } = resourcePath('Service', listed);
   const conditions = { [ALLOCATED]: null, [ANNOUNCED]: null, [EGRESS]: null };
   let service: Service | undefined = listed;
   for (let conflicts = 0; service !== undefined; conflicts++) {
@@ -79,12 +81,12 @@ export async function clearStatus(client: ApiClient, listed: Service, keepsVips:
       });
       return;
     } catch (error) {
-      const verdict = error instanceof ApiError ? patchVerdict(error.failure) : 'failed';
-      if (verdict === 'gone') return;
-      if (verdict !== 'stale' || conflicts === MAX_CONFLICTS) throw error;
+      const outcome = error instanceof ApiError ? classifyPatchFailure(error.failure) : 'failed';
+      if (outcome === 'gone') return;
+      if (outcome !== 'stale' || conflicts === MAX_CONFLICTS) throw error;
     }
     service = serviceItem(
-      await orAbsent(client.request({ verb: 'get', method: 'GET', resource, path })),
+      await ignoreNotFound(client.request({ verb: 'get', method: 'GET', resource, path })),
     )?.value;
   }
 }
@@ -92,15 +94,15 @@ export async function clearStatus(client: ApiClient, listed: Service, keepsVips:
 /** Returns the objects that `lbctl kubeconfig` and the allocator may have created. */
 async function candidates(client: ApiClient): Promise<readonly ObjectName[]> {
   // A tenant may have a Role or Lease of the same name, so search only namespaces with a binding to lbd's ServiceAccount.
-  const bound = await list(client, 'RoleBinding', ACCOUNT_NAME, (raw) =>
-    wholeListOf(raw['subjects']).some(isOwnAccount) ? nameOf('RoleBinding', raw).namespace : undefined,
+  const boundNamespaces = await list(client, 'RoleBinding', ACCOUNT_NAME, (raw) =>
+    fullListOf(raw['subjects']).some(isOwnAccount) ? nameOf('RoleBinding', raw).namespace : undefined,
   );
-  const { namespace: home } = DEFAULT_ACCESS;
-  const namespaces = [...new Set([home, ...bound])];
+  const { namespace: accountNamespace } = DEFAULT_ACCESS;
+  const namespaces = [...new Set([accountNamespace, ...boundNamespaces])];
   const inEach = (kind: Kind, name: string) => namespaces.map((namespace) => ({ kind, namespace, name }));
   const forCluster = (kind: Kind) => [ACCOUNT_NAME, EGRESS_ROLE].map((name) => ({ kind, name }));
   return [
-    { kind: 'ServiceAccount', namespace: home, name: ACCOUNT_NAME },
+    { kind: 'ServiceAccount', namespace: accountNamespace, name: ACCOUNT_NAME },
     ...inEach('Lease', LEASE_NAME),
     ...forCluster('ClusterRole'),
     ...inEach('Role', ACCOUNT_NAME),
@@ -121,7 +123,7 @@ async function list<T>(
   name: string | undefined,
   pick: (raw: RawRecord) => T | undefined,
 ): Promise<readonly T[]> {
-  const { resource, path } = locate(kind);
+  const { resource, path } = resourcePath(kind);
   const query = new URLSearchParams({ limit: String(PAGE_SIZE) });
   if (name !== undefined) query.set('fieldSelector', `metadata.name=${name}`);
   const picked: T[] = [];
@@ -129,7 +131,7 @@ async function list<T>(
     const page = recordOf(
       await client.request({ verb: 'list', resource, method: 'GET', path: `${path}?${query}` }),
     );
-    picked.push(...wholeListOf(page['items']).flatMap((item) => pick(recordOf(item)) ?? []));
+    picked.push(...fullListOf(page['items']).flatMap((item) => pick(recordOf(item)) ?? []));
     const next = recordOf(page['metadata'])['continue'];
     if (typeof next !== 'string' || next === '') return picked;
     query.set('continue', next);
@@ -141,7 +143,7 @@ function nameOf(kind: Kind, raw: RawRecord): ObjectName {
   return { kind, namespace: String(namespace), name: String(name) };
 }
 
-async function orAbsent(request: Promise<unknown>): Promise<unknown> {
+async function ignoreNotFound(request: Promise<unknown>): Promise<unknown> {
   try {
     return await request;
   } catch (error) {

@@ -18,11 +18,11 @@ import { type ApiClient, ApiError, type ApiRequest } from './api-client.ts';
 import { microTime } from './lease-driver.ts';
 
 export const REPORTING_CONTROLLER = 'lbd.io/lbd';
-const MOST_AT_ONCE = 4;
+const MAX_CONCURRENT_WRITES = 4;
 /** Most Events arise while a client waits for a VIP. The delay lets this host and the API server handle that first. */
-const HESITATION_MS = 100;
+const SEND_DELAY_MS = 100;
 /** events.k8s.io/v1 limits reportingInstance to 128 bytes. */
-const LONGEST_INSTANCE = 128;
+const MAX_INSTANCE_LENGTH = 128;
 
 export type EventWriterOptions = {
   readonly client: ApiClient;
@@ -35,11 +35,11 @@ export class EventWriter {
   readonly #options: EventWriterOptions;
   readonly #queue: EventQueue;
   #timer: NodeJS.Timeout | undefined;
-  #hesitation: NodeJS.Timeout | undefined;
+  #delayTimer: NodeJS.Timeout | undefined;
   #running = 0;
   #serial = 0;
   #error: string | undefined;
-  #refusal: string | undefined;
+  #forbiddenError: string | undefined;
   #stopped = false;
 
   constructor(options: EventWriterOptions) {
@@ -49,7 +49,7 @@ export class EventWriter {
 
   /** The error while the API server forbids writing Events. Other failures affect a single Event and are not reported here. */
   get problem(): string | undefined {
-    return this.#refusal;
+    return this.#forbiddenError;
   }
 
   /** How many Events were dropped because the queue was full. */
@@ -61,36 +61,36 @@ export class EventWriter {
   offer(note: AnyNote): void {
     if (this.#stopped) return;
     offerEvent(this.#queue, note, this.#options.now());
-    this.#hesitation ??= setTimeout(() => {
-      this.#hesitation = undefined;
-      this.#pump();
-    }, HESITATION_MS);
+    this.#delayTimer ??= setTimeout(() => {
+      this.#delayTimer = undefined;
+      this.#sendQueued();
+    }, SEND_DELAY_MS);
   }
 
   /** Sends queued Events as far as the limits allow, without waiting for responses. */
   stop(): void {
-    this.#pump();
+    this.#sendQueued();
     this.#stopped = true;
-    clearTimeout(this.#hesitation);
+    clearTimeout(this.#delayTimer);
     clearTimeout(this.#timer);
   }
 
-  #pump(): void {
+  #sendQueued(): void {
     clearTimeout(this.#timer);
-    while (!this.#stopped && this.#running < MOST_AT_ONCE) {
+    while (!this.#stopped && this.#running < MAX_CONCURRENT_WRITES) {
       const write = takeEvent(this.#queue, this.#options.now());
       if (write === undefined) break;
       this.#running++;
       void this.#send(write).finally(() => {
         this.#running--;
-        this.#pump();
+        this.#sendQueued();
       });
     }
-    if (this.#stopped || this.#running >= MOST_AT_ONCE) return;
+    if (this.#stopped || this.#running >= MAX_CONCURRENT_WRITES) return;
     const now = this.#options.now();
     const deadline = eventsDeadline(this.#queue, now);
     if (deadline !== NEVER)
-      this.#timer = setTimeout(() => this.#pump(), Math.ceil(Math.max(1, deadline - now)));
+      this.#timer = setTimeout(() => this.#sendQueued(), Math.ceil(Math.max(1, deadline - now)));
   }
 
   /** Sends an Event once, without retrying. A repeated error is logged only once. */
@@ -102,12 +102,12 @@ export class EventWriter {
         eventWritten(this.#queue, write.digest, name);
       } else await this.#options.client.request(countRequest(write));
       this.#error = undefined;
-      this.#refusal = undefined;
+      this.#forbiddenError = undefined;
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       // A terminating namespace rejects new Events, which is normal.
       if (error.failure.message.includes('because it is being terminated')) return;
-      if (error.failure.status === 403) this.#refusal = error.message;
+      if (error.failure.status === 403) this.#forbiddenError = error.message;
       if (error.message !== this.#error)
         this.#options.logger.warn({ error: error.message }, 'kube.event.lost');
       this.#error = error.message;
@@ -136,7 +136,7 @@ function createRequest(note: AnyNote, name: string, hostName: string): ApiReques
       metadata: { name, namespace },
       eventTime: microTime(),
       reportingController: REPORTING_CONTROLLER,
-      reportingInstance: hostName.slice(0, LONGEST_INSTANCE),
+      reportingInstance: hostName.slice(0, MAX_INSTANCE_LENGTH),
       action: note.action,
       reason: note.reason,
       regarding: { apiVersion: 'v1', ...subject },

@@ -12,10 +12,10 @@ export async function fetchConfigMap(
   stateDirectory: string,
   timeoutMs: number,
 ): Promise<Result<ConfigMap, string>> {
-  const { collection, own } = configMapPath(name);
+  const { collection, objectName } = configMapPath(name);
   const found = await getOnce(
     { path, context, renewedToken: readRenewedToken(stateDirectory) },
-    { resource: 'configmaps', path: `${collection}/${own}`, timeoutMs },
+    { resource: 'configmaps', path: `${collection}/${objectName}`, timeoutMs },
     parse,
   );
   return found.ok ? (found.value ?? fail('it does not exist')) : found;

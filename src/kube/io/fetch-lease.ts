@@ -1,23 +1,23 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import { ok, type Result } from '../../lib/result.ts';
 import { LEASE_NAME, type LeaseRecord, leaseRecord } from '../lease.ts';
-import { locate } from '../resource-paths.ts';
-import { getOnce, type Reader } from './get-once.ts';
+import { resourcePath } from '../resource-paths.ts';
+import { getOnce, type KubeconfigAccess } from './get-once.ts';
 
 const TIMEOUT_MS = 5_000;
 
 /** Reads the allocator's Lease once. The value is undefined if it does not exist. Never rejects. */
 export function fetchLease(
-  reader: Reader,
+  reader: KubeconfigAccess,
   namespace: string,
 ): Promise<Result<LeaseRecord | undefined, string>> {
-  const target = { ...locate('Lease', { namespace, name: LEASE_NAME }), timeoutMs: TIMEOUT_MS };
+  const target = { ...resourcePath('Lease', { namespace, name: LEASE_NAME }), timeoutMs: TIMEOUT_MS };
   return getOnce(reader, target, leaseRecord);
 }
 
 /** Waits until a host renews or acquires the Lease, which shows that lbd runs there. Returns its name, or undefined after `watchMs`. */
 export async function awaitRenewal(
-  reader: Reader,
+  reader: KubeconfigAccess,
   namespace: string,
   { renewTime }: LeaseRecord,
   { watchMs, everyMs }: { readonly watchMs: number; readonly everyMs: number },

@@ -7,13 +7,13 @@ import { ApiClient, ApiError } from './api-client.ts';
 import { Credentials } from './credentials/credentials.ts';
 
 /** The kubeconfig for a single request: lbd's own, or an administrator's. */
-export type Reader = Omit<ConstructorParameters<typeof Credentials>[0], 'logger' | 'now'>;
+export type KubeconfigAccess = Omit<ConstructorParameters<typeof Credentials>[0], 'logger' | 'now'>;
 
 export type Target = { readonly resource: string; readonly path: string; readonly timeoutMs: number };
 
 /** Reads one object without a watch. The value is undefined if it does not exist. Never rejects. */
 export async function getOnce<T>(
-  reader: Reader,
+  reader: KubeconfigAccess,
   target: Target,
   parse: (raw: unknown) => T,
 ): Promise<Result<T | undefined, string>> {

@@ -14,36 +14,37 @@ export const KUBE_PROXY_METRICS: readonly ProxyEndpoint[] = [
  * On k3s, this port also serves the API server's metrics: 10 MiB or more, which take seconds on a small machine. So lbd keeps only a
  * few lines, and requests `/proxyMode` where that is enough.
  */
-const METRICS = { path: '/metrics', timeoutMs: 10_000, maxBytes: 1 << 30 };
-const MODE = { path: '/proxyMode', timeoutMs: 1_000, maxBytes: 100 };
+const METRICS_REQUEST = { path: '/metrics', timeoutMs: 10_000, maxBytes: 1 << 30 };
+const MODE_REQUEST = { path: '/proxyMode', timeoutMs: 1_000, maxBytes: 100 };
 /** A large response costs the server CPU time, so lbd delays the next scrape by this much per MiB. */
-export const PAUSE_PER_MIB_MS = 200;
+export const DELAY_PER_MIB_MS = 200;
 /** How long `changedAtMs()` waits for a response, because its caller has nftables rules to write. */
 const CHANGE_WAIT_MS = 1_000;
 
 /** When kube-proxy last synced its rules (0: never). Newer versions report each IP family separately, after its first sync. */
-const SYNCED = /^kubeproxy_sync_proxy_rules_last_timestamp_seconds(\{[^}\n]*\})? (\S+)$/gm;
-const QUEUED = /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(\{[^}\n]*\})? /gm;
+const SYNCED_PATTERN = /^kubeproxy_sync_proxy_rules_last_timestamp_seconds(\{[^}\n]*\})? (\S+)$/gm;
+const QUEUED_PATTERN = /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(\{[^}\n]*\})? /gm;
 
-const QUEUED_AT = /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(?:\{[^}\n]*\})? (\S+)$/gm;
+const QUEUED_AT_PATTERN =
+  /^kubeproxy_sync_proxy_rules_last_queued_timestamp_seconds(?:\{[^}\n]*\})? (\S+)$/gm;
 
-const ANY = /^kubeproxy_/m;
+const ANY_METRIC_PATTERN = /^kubeproxy_/m;
 
 /** Whether kube-proxy has programmed its rules. `unknown`: it runs, but its metrics were not read. `absent`: it does not respond. */
 export type ProxyRules = 'written' | 'unwritten' | 'unknown' | 'absent';
 
 /** Returns the mode of this host's kube-proxy, such as `nftables`. Undefined if it does not respond. Never rejects. */
-export async function askProxyMode(endpoints: readonly ProxyEndpoint[]): Promise<string | undefined> {
-  const answers = await Promise.all(
+export async function fetchProxyMode(endpoints: readonly ProxyEndpoint[]): Promise<string | undefined> {
+  const responses = await Promise.all(
     endpoints.map(async (endpoint) => {
       let text = '';
-      const isComplete = await get(endpoint, MODE, (chunk) => {
+      const isComplete = await get(endpoint, MODE_REQUEST, (chunk) => {
         text += chunk.toString('latin1');
       });
       return isComplete ? text : '';
     }),
   );
-  return answers.find((text) => /^\w+$/.test(text));
+  return responses.find((text) => /^\w+$/.test(text));
 }
 
 /** Scrapes the metrics of this host's kube-proxy, which listens on one of the endpoints. No method rejects. */
@@ -53,7 +54,7 @@ export class KubeProxyMetrics {
   /** The kube-proxy lines from the last scrape. */
   #lines = '';
   #reading: Promise<string> | undefined;
-  #pausedUntilMs = 0;
+  #nextScrapeAtMs = 0;
 
   constructor(endpoints: readonly ProxyEndpoint[], nowMs = () => performance.now()) {
     this.#endpoints = endpoints;
@@ -62,7 +63,7 @@ export class KubeProxyMetrics {
 
   /** With `onlyPresence`, returns `unknown` for a running kube-proxy without scraping its metrics. */
   async rules(onlyPresence = false): Promise<ProxyRules> {
-    const hasMode = (await askProxyMode(this.#endpoints)) !== undefined;
+    const hasMode = (await fetchProxyMode(this.#endpoints)) !== undefined;
     if (hasMode && onlyPresence) return 'unknown';
     const rules = proxyRules(await this.#read());
     return hasMode && rules === 'absent' ? 'unknown' : rules;
@@ -70,20 +71,20 @@ export class KubeProxyMetrics {
 
   /** Returns the wall-clock time when kube-proxy last queued a sync, if it responds. A slow response is kept for the next call. */
   async changedAtMs(): Promise<number | undefined> {
-    const { promise: isLate, resolve } = Promise.withResolvers<void>();
+    const { promise: timeout, resolve } = Promise.withResolvers<void>();
     const timer = setTimeout(resolve, CHANGE_WAIT_MS);
-    await Promise.race([this.#read(), isLate]);
+    await Promise.race([this.#read(), timeout]);
     clearTimeout(timer);
-    const times = [...this.#lines.matchAll(QUEUED_AT)].map(([, seconds]) => Number(seconds) * 1_000);
+    const times = [...this.#lines.matchAll(QUEUED_AT_PATTERN)].map(([, seconds]) => Number(seconds) * 1_000);
     const latest = Math.max(0, ...times);
     return latest > 0 ? latest : undefined;
   }
 
   #read(): Promise<string> {
-    if (this.#nowMs() < this.#pausedUntilMs) return Promise.resolve(this.#lines);
+    if (this.#nowMs() < this.#nextScrapeAtMs) return Promise.resolve(this.#lines);
     this.#reading ??= Promise.all(this.#endpoints.map(scrape)).then((results) => {
       const bytes = results.reduce((sum, each) => sum + each.bytes, 0);
-      this.#pausedUntilMs = this.#nowMs() + Math.floor(bytes / 2 ** 20) * PAUSE_PER_MIB_MS;
+      this.#nextScrapeAtMs = this.#nowMs() + Math.floor(bytes / 2 ** 20) * DELAY_PER_MIB_MS;
       this.#lines = results.map(({ lines }) => lines).join('');
       this.#reading = undefined;
       return this.#lines;
@@ -96,7 +97,7 @@ export class KubeProxyMetrics {
 async function scrape(endpoint: ProxyEndpoint): Promise<{ readonly lines: string; readonly bytes: number }> {
   const filter = new ProxyLines();
   let bytes = 0;
-  const isComplete = await get(endpoint, METRICS, (chunk) => {
+  const isComplete = await get(endpoint, METRICS_REQUEST, (chunk) => {
     bytes += chunk.length;
     filter.push(chunk);
   });
@@ -106,7 +107,7 @@ async function scrape(endpoint: ProxyEndpoint): Promise<{ readonly lines: string
 /** Resolves with true if a 200 response arrived completely within the limits. */
 function get(
   { ip, port }: ProxyEndpoint,
-  { path, ...limits }: typeof METRICS,
+  { path, ...limits }: typeof METRICS_REQUEST,
   onChunk: (chunk: Buffer) => void,
 ): Promise<boolean> {
   const isOk = (status: number): boolean => status === 200;
@@ -119,9 +120,9 @@ function get(
 
 export function proxyRules(metrics: string): ProxyRules {
   const written = new Map(
-    [...metrics.matchAll(SYNCED)].map(([, family, time]) => [family, Number(time) > 0]),
+    [...metrics.matchAll(SYNCED_PATTERN)].map(([, family, time]) => [family, Number(time) > 0]),
   );
-  const queued = [...metrics.matchAll(QUEUED)].map(([, family]) => family);
-  if (written.size === 0) return ANY.test(metrics) ? 'unwritten' : 'absent';
+  const queued = [...metrics.matchAll(QUEUED_PATTERN)].map(([, family]) => family);
+  if (written.size === 0) return ANY_METRIC_PATTERN.test(metrics) ? 'unwritten' : 'absent';
   return [...written.keys(), ...queued].every((family) => written.get(family)) ? 'written' : 'unwritten';
 }

@@ -22,9 +22,9 @@ import { type ApiClient, ApiError } from './api-client.ts';
 /** The holder renews 6 s before its deadline. This timeout leaves time for a second attempt, which reads the Lease first. */
 const REQUEST_TIMEOUT_MS = 2_500;
 const RELEASE_TIMEOUT_MS = 1_500;
-const LONGEST_TIMER_MS = 60_000;
+const MAX_TIMER_MS = 60_000;
 
-export type LeaseShellOptions = {
+export type LeaseDriverOptions = {
   readonly client: ApiClient;
   readonly namespace: string;
   readonly identity: string;
@@ -32,7 +32,7 @@ export type LeaseShellOptions = {
   readonly random: Random;
   readonly now: () => Instant;
   /** Whether this host lets other hosts acquire a free Lease first. */
-  readonly standsBack: () => boolean;
+  readonly shouldDefer: () => boolean;
   /** Whether more hosts share a different configuration than share this host's, so that one of them should have the Lease. */
   readonly isOutvoted: () => boolean;
   /** Resolves when this host has no status write in flight. No write may follow the release of the Lease. */
@@ -41,15 +41,15 @@ export type LeaseShellOptions = {
   readonly notify: () => void;
 };
 
-export class LeaseShell {
-  readonly #options: LeaseShellOptions;
+export class LeaseDriver {
+  readonly #options: LeaseDriverOptions;
   #state: LeaseState;
   #uid: string | undefined;
   #timer: NodeJS.Timeout | undefined;
   /** The current request. It rejects only on a bug. */
   #inFlight: Promise<void> = Promise.resolve();
 
-  constructor(options: LeaseShellOptions) {
+  constructor(options: LeaseDriverOptions) {
     this.#options = options;
     this.#state = initialLease(options.identity);
   }
@@ -73,7 +73,7 @@ export class LeaseShell {
   }
 
   /** Reports that host `name`, or every other host if undefined, is unreachable by gossip. The Lease may be free soon. */
-  missed(name: string | undefined): void {
+  hostLost(name: string | undefined): void {
     this.#dispatch({ kind: 'missed', name });
   }
 
@@ -85,8 +85,8 @@ export class LeaseShell {
   /** Releases the Lease, after waiting for the resourceVersion of a pending renewal. Takes at most 2 × RELEASE_TIMEOUT_MS. */
   async stop(): Promise<void> {
     clearTimeout(this.#timer);
-    const late = new Promise<void>((resolve) => setTimeout(resolve, RELEASE_TIMEOUT_MS).unref());
-    await Promise.race([this.#inFlight, late]);
+    const timeout = new Promise<void>((resolve) => setTimeout(resolve, RELEASE_TIMEOUT_MS).unref());
+    await Promise.race([this.#inFlight, timeout]);
     this.#dispatch({ kind: 'stopped' });
     clearTimeout(this.#timer);
     await this.#inFlight;
@@ -102,7 +102,7 @@ export class LeaseShell {
   #run(effect: LeaseEffect): void {
     switch (effect.kind) {
       case 'read':
-        this.#inFlight = this.#answer(effect.attempt, 'get', this.#read());
+        this.#inFlight = this.#handleResponse(effect.attempt, 'get', this.#read());
         return;
       case 'write': {
         const verb = effect.resourceVersion === undefined ? 'create' : 'patch';
@@ -110,7 +110,7 @@ export class LeaseShell {
         const request = isRelease
           ? this.#options.drained().then(() => this.#write(effect))
           : this.#write(effect);
-        this.#inFlight = this.#answer(effect.attempt, verb, request);
+        this.#inFlight = this.#handleResponse(effect.attempt, verb, request);
         return;
       }
       case 'notify':
@@ -124,7 +124,11 @@ export class LeaseShell {
     }
   }
 
-  async #answer(attempt: number, verb: 'get' | 'create' | 'patch', request: Promise<unknown>): Promise<void> {
+  async #handleResponse(
+    attempt: number,
+    verb: 'get' | 'create' | 'patch',
+    request: Promise<unknown>,
+  ): Promise<void> {
     try {
       const lease = await request;
       const record = leaseRecord(lease);
@@ -133,8 +137,8 @@ export class LeaseShell {
         const failure = otherFailure('protocol', 'the response is not a Lease');
         this.#dispatch({ kind: 'failed', attempt, verb, failure });
       } else if (verb === 'get') {
-        const { standsBack, isOutvoted } = this.#options;
-        this.#dispatch({ kind: 'read', attempt, record, standsBack, isOutvoted });
+        const { shouldDefer, isOutvoted } = this.#options;
+        this.#dispatch({ kind: 'read', attempt, record, shouldDefer, isOutvoted });
       } else this.#dispatch({ kind: 'written', attempt, record });
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
@@ -196,7 +200,7 @@ export class LeaseShell {
     clearTimeout(this.#timer);
     const deadline = leaseDeadline(this.#state);
     if (deadline === NEVER) return;
-    const waitMs = Math.min(LONGEST_TIMER_MS, Math.max(0, deadline - this.#options.now()));
+    const waitMs = Math.min(MAX_TIMER_MS, Math.max(0, deadline - this.#options.now()));
     const { isOutvoted } = this.#options;
     this.#timer = setTimeout(
       () => this.#dispatch({ kind: 'deadline-passed', isOutvoted }),

@@ -1,10 +1,10 @@
 import { labelsByName } from '../label-copy.ts';
 import { namespaceItem } from '../objects.ts';
 import type { Namespace, NamespaceLabels } from '../types.ts';
-import { ReflectorShell, type ReflectorShellOptions } from './reflector-driver.ts';
+import { ReflectorDriver, type ReflectorDriverOptions } from './reflector-driver.ts';
 
 export type NamespaceWatchOptions = Pick<
-  ReflectorShellOptions<Namespace>,
+  ReflectorDriverOptions<Namespace>,
   'client' | 'logger' | 'random' | 'now' | 'recovered'
 > & {
   /** Called when the result of `labels()` changes. */
@@ -14,7 +14,7 @@ export type NamespaceWatchOptions = Pick<
 /** Watches namespace labels only while a pool needs them, because lbd may lack the permission. */
 export class NamespaceWatch {
   readonly #options: NamespaceWatchOptions;
-  #reflector: ReflectorShell<Namespace> | undefined;
+  #reflector: ReflectorDriver<Namespace> | undefined;
   #labels: NamespaceLabels | undefined;
 
   constructor(options: NamespaceWatchOptions) {
@@ -22,7 +22,7 @@ export class NamespaceWatch {
   }
 
   /** Empty while the labels are not needed. */
-  get reflectors(): readonly ReflectorShell<Namespace>[] {
+  get reflectors(): readonly ReflectorDriver<Namespace>[] {
     return this.#reflector === undefined ? [] : [this.#reflector];
   }
 
@@ -38,9 +38,9 @@ export class NamespaceWatch {
     this.#labels = undefined;
     if (!isNeeded) return;
     const { onChange: _, ...common } = this.#options;
-    this.#reflector = new ReflectorShell({
+    this.#reflector = new ReflectorDriver({
       ...common,
-      config: { resource: 'namespaces', doubts: 'most' },
+      config: { resource: 'namespaces', suspect: 'most' },
       path: '/api/v1/namespaces',
       query: '',
       convert: namespaceItem,

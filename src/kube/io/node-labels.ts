@@ -7,11 +7,11 @@ import { recordText, type StateDocument, StateRecord } from '../../sys/files/sta
 import { type ClusterIdentity, identityFields, isSameCluster, parseIdentity } from '../cluster-identity.ts';
 import { NO_NODES, NodeMemory, type SavedNodes } from '../node-memory.ts';
 import { labelsOf } from '../objects.ts';
-import { recordOf, wholeListOf } from '../raw.ts';
+import { fullListOf, recordOf } from '../raw.ts';
 import type { Node, RememberedNode } from '../types.ts';
 
 /** Enough for 1,000 nodes with 100 labels each. Beyond that, no labels are saved, and a restart needs the API server for them. */
-export const LARGEST_LABEL_FILE_BYTES = 8 * 1_024 * 1_024;
+export const MAX_LABEL_FILE_BYTES = 8 * 1_024 * 1_024;
 
 export type NodeLabelsOptions = {
   readonly directory: string;
@@ -39,7 +39,7 @@ export class NodeLabels {
     this.#record = new StateRecord({
       directory,
       name: 'node-labels',
-      maxBytes: LARGEST_LABEL_FILE_BYTES,
+      maxBytes: MAX_LABEL_FILE_BYTES,
       read,
       text: () => this.#text(),
       logger,
@@ -66,9 +66,9 @@ export class NodeLabels {
       this.#memory = new NodeMemory(NO_NODES);
     this.#memory.update(nodes, isCurrent, bootTimeMs());
     this.#timer.set(this.#memory.deadline());
-    const { labels: now, ...after } = this.#memory.saved();
+    const { labels: newLabels, ...after } = this.#memory.saved();
     const isSame =
-      now === labels &&
+      newLabels === labels &&
       isDeepStrictEqual(before, after) &&
       isDeepStrictEqual(savedCluster && identityFields(savedCluster), identityFields(cluster));
     if (!isSame) this.#record.changed();
@@ -88,10 +88,10 @@ export class NodeLabels {
   #text(): string {
     const cluster = identityFields(this.#cluster());
     const { labels, ...lists } = this.#memory.saved();
-    const filled = Object.fromEntries(Object.entries(lists).filter(([, names]) => names.length > 0));
+    const nonEmptyLists = Object.fromEntries(Object.entries(lists).filter(([, names]) => names.length > 0));
     // The string length equals the size in bytes, because labels and Node names are ASCII.
-    const text = recordText({ ...cluster, nodes: Object.fromEntries(labels ?? []), ...filled });
-    return text.length <= LARGEST_LABEL_FILE_BYTES ? text : recordText(cluster);
+    const text = recordText({ ...cluster, nodes: Object.fromEntries(labels ?? []), ...nonEmptyLists });
+    return text.length <= MAX_LABEL_FILE_BYTES ? text : recordText(cluster);
   }
 }
 
@@ -99,9 +99,7 @@ function read(document: StateDocument): Saved {
   const nodes = Object.entries(recordOf(document['nodes']));
   const labels = new Map(nodes.map(([name, raw]) => [name, labelsOf(raw) ?? {}]));
   const namesIn = (field: string) =>
-    wholeListOf(document[field]).flatMap((name) =>
-      typeof name === 'string' && labels.has(name) ? name : [],
-    );
+    fullListOf(document[field]).flatMap((name) => (typeof name === 'string' && labels.has(name) ? name : []));
   return {
     labels: 'nodes' in document ? labels : undefined,
     networkUnavailable: namesIn('networkUnavailable'),

@@ -1,12 +1,12 @@
 import { type Pod, podItem, podOwners } from '../pods.ts';
 import type { NodePods } from '../types.ts';
-import { ReflectorShell, type ReflectorShellOptions } from './reflector-driver.ts';
+import { ReflectorDriver, type ReflectorDriverOptions } from './reflector-driver.ts';
 
 /** A Pod has 5 to 20 KB, and a page is parsed in one event loop turn. */
 const PODS_PER_PAGE = 20;
 
 export type PodWatchOptions = Pick<
-  ReflectorShellOptions<Pod>,
+  ReflectorDriverOptions<Pod>,
   'client' | 'logger' | 'random' | 'now' | 'recovered'
 > & {
   readonly node: string;
@@ -17,7 +17,7 @@ export type PodWatchOptions = Pick<
 /** Watches one node's Pods only while egress IPs need them, because lbd otherwise lacks the permission. */
 export class PodWatch {
   readonly #options: PodWatchOptions;
-  #reflector: ReflectorShell<Pod> | undefined;
+  #reflector: ReflectorDriver<Pod> | undefined;
   #pods: NodePods = 'unknown';
 
   constructor(options: PodWatchOptions) {
@@ -25,7 +25,7 @@ export class PodWatch {
   }
 
   /** Empty while the Pods are not needed. */
-  get reflectors(): readonly ReflectorShell<Pod>[] {
+  get reflectors(): readonly ReflectorDriver<Pod>[] {
     return this.#reflector === undefined ? [] : [this.#reflector];
   }
 
@@ -41,9 +41,14 @@ export class PodWatch {
     this.#pods = 'unknown';
     if (!isNeeded) return;
     const { onChange, node, ...common } = this.#options;
-    const reflector = new ReflectorShell<Pod>({
+    const reflector = new ReflectorDriver<Pod>({
       ...common,
-      config: { resource: 'pods', doubts: 'most', pageLimit: PODS_PER_PAGE, holdingsOf: ({ ips }) => ips },
+      config: {
+        resource: 'pods',
+        suspect: 'most',
+        pageLimit: PODS_PER_PAGE,
+        exclusiveKeysOf: ({ ips }) => ips,
+      },
       path: '/api/v1/pods',
       query: `fieldSelector=${encodeURIComponent(`spec.nodeName=${node}`)}`,
       convert: podItem,

@@ -14,7 +14,7 @@ import {
   tokenRequestPath,
 } from '../account-token.ts';
 import { ACCOUNT_NAME, type AccessOptions, accessManifests, type Manifest } from '../permissions.ts';
-import { locate } from '../resource-paths.ts';
+import { resourcePath } from '../resource-paths.ts';
 import { ApiClient } from './api-client.ts';
 import { Credentials } from './credentials/credentials.ts';
 import { loadKubeconfig } from './credentials/kubeconfig.ts';
@@ -73,7 +73,7 @@ export type OwnAccess = {
 };
 
 /** Creates a kubeconfig for another host, with a new token that this host's token requests. Throws an LbdError on failure. */
-export async function kubeconfigForAnother(own: OwnAccess): Promise<string> {
+export async function kubeconfigForPeer(own: OwnAccess): Promise<string> {
   const { kubeconfig: path, context, stateDirectory } = own;
   const renewedToken = readRenewedToken(stateDirectory);
   const credentials = new Credentials({ path, context, renewedToken, logger: SILENT_LOGGER, now });
@@ -117,8 +117,8 @@ function clusterOf(
   if (!URL.canParse(server) || new URL(server).protocol !== 'https:') {
     throw failure(`expected https://HOST:PORT as the server, got ${JSON.stringify(server)}`);
   }
-  const { data, file: named } = loaded.tls['certificate-authority'];
-  const file = options.caFile ?? (data === undefined ? named?.path : undefined);
+  const { data, file: caFile } = loaded.tls['certificate-authority'];
+  const file = options.caFile ?? (data === undefined ? caFile?.path : undefined);
   return { server, caData: file === undefined ? data : Buffer.from(readCa(file)).toString('base64') };
 }
 
@@ -140,7 +140,7 @@ function failure(message: string): LbdError {
 }
 
 async function apply(client: ApiClient, manifest: Manifest): Promise<void> {
-  const { resource, path } = locate(manifest.kind, manifest.metadata);
+  const { resource, path } = resourcePath(manifest.kind, manifest.metadata);
   await client.request({
     verb: 'patch',
     resource,

@@ -6,7 +6,7 @@ import { type Instant, NEVER } from '../../lib/time.ts';
 import { ownLoopTurn } from '../../sys/in-turns.ts';
 import { httpFailure, otherFailure } from '../api-failure.ts';
 import { type Item, resourceVersionOf } from '../objects.ts';
-import { listOf, recordOf, shortTextOf, wholeOf } from '../raw.ts';
+import { integerOf, listOf, recordOf, shortTextOf } from '../raw.ts';
 import type { ReflectorStatus } from '../types.ts';
 import { initialReflector, reflectorDeadline, reflectorStatus, stepReflector } from '../watch/reflector.ts';
 import type {
@@ -15,21 +15,21 @@ import type {
   ReflectorEvent,
   ReflectorState,
 } from '../watch/reflector-types.ts';
-import { Steadiness } from '../watch/steadiness.ts';
+import { WatchStability } from '../watch/steadiness.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
 
 const LIST_TIMEOUT_MS = 30_000;
 const WATCH_OPEN_TIMEOUT_MS = 10_000;
 /** How long the second watch of `verify()` stays open. The server sends missed changes immediately. */
 const VERIFY_SECONDS = 1;
-const LONGEST_TIMER_MS = 60_000;
+const MAX_TIMER_MS = 60_000;
 /** Parsing blocks the event loop, so a larger page is requested again with fewer objects. 100 typical Services are 0.2 MB. */
-const LARGEST_PAGE_BYTES = 512 * 1_024;
+const MAX_PAGE_BYTES = 512 * 1_024;
 /** A safety limit, far above any page size that lbd requests. */
-const MOST_ITEMS_OF_A_PAGE = 100_000;
-const LONGEST_CONTINUE_TOKEN = 16_384;
+const MAX_PAGE_ITEMS = 100_000;
+const MAX_CONTINUE_LENGTH = 16_384;
 
-export type ReflectorShellOptions<Value> = {
+export type ReflectorDriverOptions<Value> = {
   readonly client: ApiClient;
   readonly config: ReflectorConfig<Value>;
   /** The collection's API path, such as `/api/v1/services`. `query` is a selector or empty. */
@@ -50,15 +50,15 @@ export type ReflectorShellOptions<Value> = {
 
 type Change<Value> = { readonly before: Value | undefined; readonly after: Value | undefined };
 
-export class ReflectorShell<Value> {
-  readonly #options: ReflectorShellOptions<Value>;
+export class ReflectorDriver<Value> {
+  readonly #options: ReflectorDriverOptions<Value>;
   #state: ReflectorState<Value>;
   #timer: NodeJS.Timeout | undefined;
   #request = new AbortController();
   #verifying = false;
-  readonly #steadiness = new Steadiness();
+  readonly #stability = new WatchStability();
 
-  constructor(options: ReflectorShellOptions<Value>) {
+  constructor(options: ReflectorDriverOptions<Value>) {
     this.#options = options;
     this.#state = initialReflector(options.config, options.cached);
   }
@@ -83,13 +83,13 @@ export class ReflectorShell<Value> {
   }
 
   /** Whether the last list was started at or after `instant` and was denied (401, 403). */
-  isRefusedSince(instant: Instant): boolean {
-    return this.#state.refusedSince !== undefined && this.#state.refusedSince >= instant;
+  isDeniedSince(instant: Instant): boolean {
+    return this.#state.deniedSince !== undefined && this.#state.deniedSince >= instant;
   }
 
   /** Returns since when the watch has worked without interruption, or undefined while it is broken. */
   steadySince(): Instant | undefined {
-    return this.#steadiness.since(this.#options.now());
+    return this.#stability.since(this.#options.now());
   }
 
   /** Lists all objects again, for a caller that cannot tolerate the watch's lag. */
@@ -135,17 +135,17 @@ export class ReflectorShell<Value> {
     const { attempt, resourceVersion, phase } = this.#state;
     if (phase.kind !== 'watching' || resourceVersion === undefined || this.#verifying) return true;
     this.#verifying = true;
-    let seen = false;
+    let hasSeenChange = false;
     const query = `watch=1&resourceVersion=${resourceVersion}&timeoutSeconds=${VERIFY_SECONDS}`;
     try {
       await this.#options.client.watch(this.#get('watch', query, timeoutMs), {
         opened: () => {},
         line: (line) => {
-          const change = changeOf(line);
+          const change = parseWatchEvent(line);
           const version = resourceVersionOf(recordOf(recordOf(change?.object)['metadata']));
-          if (seen || change === undefined || version === undefined) return;
+          if (hasSeenChange || change === undefined || version === undefined) return;
           if (change.type === 'BOOKMARK' || change.type === 'ERROR') return;
-          seen = true;
+          hasSeenChange = true;
           this.#dispatch({ kind: 'change-verified', attempt, resourceVersion: version });
         },
       });
@@ -164,7 +164,7 @@ export class ReflectorShell<Value> {
     const before = key === undefined ? undefined : this.objects.get(key);
     const { state, effects } = stepReflector(this.#state, event, now, this.#options.random);
     this.#state = state;
-    this.#steadiness.note(state.phase.kind === 'watching' && state.error === undefined, now);
+    this.#stability.record(state.phase.kind === 'watching' && state.error === undefined, now);
     const change = key === undefined ? undefined : { before, after: this.objects.get(key) };
     for (const effect of effects) this.#run(effect, change);
     this.#schedule();
@@ -176,10 +176,10 @@ export class ReflectorShell<Value> {
         this.#request.abort();
         return;
       case 'list':
-        this.#begin(effect.attempt, (signal) => this.#list(effect, signal));
+        this.#startRequest(effect.attempt, (signal) => this.#list(effect, signal));
         return;
       case 'watch':
-        this.#begin(effect.attempt, (signal) => this.#watch(effect, signal));
+        this.#startRequest(effect.attempt, (signal) => this.#watch(effect, signal));
         return;
       case 'check-version':
         void this.#checkVersion(effect);
@@ -198,7 +198,7 @@ export class ReflectorShell<Value> {
     }
   }
 
-  #begin(attempt: number, work: (signal: AbortSignal) => Promise<void>): void {
+  #startRequest(attempt: number, work: (signal: AbortSignal) => Promise<void>): void {
     this.#request = new AbortController();
     work(this.#request.signal).catch((error: unknown) => {
       if (!(error instanceof ApiError)) throw error;
@@ -210,8 +210,8 @@ export class ReflectorShell<Value> {
     const token =
       effect.continueToken === undefined ? '' : `&continue=${encodeURIComponent(effect.continueToken)}`;
     const request = this.#get('list', `limit=${effect.limit}${token}`, LIST_TIMEOUT_MS);
-    const largestBytes = effect.limit > 1 ? LARGEST_PAGE_BYTES : undefined;
-    const page = recordOf(await this.#options.client.request({ ...request, largestBytes, signal }));
+    const maxBytes = effect.limit > 1 ? MAX_PAGE_BYTES : undefined;
+    const page = recordOf(await this.#options.client.request({ ...request, maxBytes, signal }));
     // Yield to the event loop, because parsing the page took long.
     await ownLoopTurn();
     const metadata = recordOf(page['metadata']);
@@ -223,16 +223,14 @@ export class ReflectorShell<Value> {
         this.#options.config.resource,
       );
     }
-    const items = listOf(page['items'], MOST_ITEMS_OF_A_PAGE).flatMap(
-      (raw) => this.#options.convert(raw) ?? [],
-    );
+    const items = listOf(page['items'], MAX_PAGE_ITEMS).flatMap((raw) => this.#options.convert(raw) ?? []);
     this.#dispatch({
       kind: 'page-listed',
       attempt: effect.attempt,
       items,
       isOtherCluster: this.#options.isOtherCluster?.() === true,
       resourceVersion,
-      continueToken: shortTextOf(metadata['continue'], LONGEST_CONTINUE_TOKEN),
+      continueToken: shortTextOf(metadata['continue'], MAX_CONTINUE_LENGTH),
     });
   }
 
@@ -267,7 +265,7 @@ export class ReflectorShell<Value> {
   }
 
   #onLine(attempt: number, line: string): void {
-    const change = changeOf(line);
+    const change = parseWatchEvent(line);
     const failed = (message: string) =>
       this.#dispatch({ kind: 'request-failed', attempt, failure: otherFailure('protocol', message) });
     switch (change?.type) {
@@ -286,7 +284,7 @@ export class ReflectorShell<Value> {
         return;
       }
       case 'ERROR': {
-        const code = wholeOf(recordOf(change.object)['code'], 100, 599) ?? 500;
+        const code = integerOf(recordOf(change.object)['code'], 100, 599) ?? 500;
         this.#dispatch({
           kind: 'request-failed',
           attempt,
@@ -301,8 +299,14 @@ export class ReflectorShell<Value> {
 
   #get(verb: 'list' | 'watch', query: string, timeoutMs: number) {
     const { path, query: selector, config } = this.#options;
-    const whole = selector === '' ? query : `${selector}&${query}`;
-    return { verb, resource: config.resource, method: 'GET', path: `${path}?${whole}`, timeoutMs } as const;
+    const fullQuery = selector === '' ? query : `${selector}&${query}`;
+    return {
+      verb,
+      resource: config.resource,
+      method: 'GET',
+      path: `${path}?${fullQuery}`,
+      timeoutMs,
+    } as const;
   }
 
   /** Caps each timer, because timers stop during a system suspend and CLOCK_BOOTTIME does not. */
@@ -310,12 +314,12 @@ export class ReflectorShell<Value> {
     clearTimeout(this.#timer);
     const deadline = reflectorDeadline(this.#state);
     if (deadline === NEVER) return;
-    const waitMs = Math.min(LONGEST_TIMER_MS, Math.max(0, deadline - this.#options.now()));
+    const waitMs = Math.min(MAX_TIMER_MS, Math.max(0, deadline - this.#options.now()));
     this.#timer = setTimeout(() => this.#dispatch({ kind: 'deadline-passed' }), Math.ceil(waitMs));
   }
 }
 
-function changeOf(line: string): { readonly type: unknown; readonly object: unknown } | undefined {
+function parseWatchEvent(line: string): { readonly type: unknown; readonly object: unknown } | undefined {
   try {
     const record = recordOf(JSON.parse(line));
     return { type: record['type'], object: record['object'] };

@@ -6,9 +6,9 @@ import { PersistedFile } from '../../sys/files/remembered-file.ts';
 import { ownLoopTurn, runInSlices } from '../../sys/in-turns.ts';
 import { type ClusterIdentity, NO_CLUSTER } from '../cluster-identity.ts';
 import type { Service } from '../types.ts';
-import { type CachedServices, cacheText, LARGEST_CACHE_BYTES, parseCache } from '../watch/service-cache.ts';
+import { type CachedServices, cacheText, MAX_CACHE_BYTES, parseCache } from '../watch/service-cache.ts';
 
-const DELAY_MS = 1_000;
+const WRITE_DELAY_MS = 1_000;
 /** Used if there is no usable cache file. */
 export const NO_CACHE: CachedServices = { services: [], isWithNodes: true, cluster: NO_CLUSTER };
 
@@ -24,10 +24,10 @@ export type ServiceCacheFileOptions = {
 export function serviceCacheFile(options: ServiceCacheFileOptions): PersistedFile<CachedServices> {
   const { directory, cluster, services, logger } = options;
   const path = join(directory, 'services.json');
-  let known = 0;
+  let lastOmitted = 0;
   return new PersistedFile({
     path,
-    maxBytes: LARGEST_CACHE_BYTES,
+    maxBytes: MAX_CACHE_BYTES,
     read: (text) => {
       const parsed = parseCache(text, cluster());
       if (!parsed.ok) throw new Error(parsed.error);
@@ -37,11 +37,11 @@ export function serviceCacheFile(options: ServiceCacheFileOptions): PersistedFil
       const { text, omitted } = await runInSlices(cacheText([...services()], cluster()));
       // Yield to the event loop first, because writing megabytes is slow too.
       await ownLoopTurn();
-      if (omitted > known) logger.warn({ file: path, omitted }, 'kube.cache.full');
-      known = omitted;
+      if (omitted > lastOmitted) logger.warn({ file: path, omitted }, 'kube.cache.full');
+      lastOmitted = omitted;
       return text;
     },
-    delayMs: DELAY_MS,
+    delayMs: WRITE_DELAY_MS,
     logger,
     event: 'kube.cache',
     onIgnored: (file, problem) => logger.warn({ file, problem }, 'kube.cache.ignored'),

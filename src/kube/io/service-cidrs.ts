@@ -1,9 +1,9 @@
 import { pollEvery } from '../../sys/poll-every.ts';
-import { isRefusal } from '../api-failure.ts';
+import { isAccessDenied } from '../api-failure.ts';
 import type { ClusterIps } from '../cluster-ips.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
 
-export const SERVICE_CIDRS = {
+export const SERVICE_CIDRS_REQUEST = {
   verb: 'list',
   resource: 'servicecidrs',
   method: 'GET',
@@ -14,7 +14,7 @@ const READ_EVERY_S = 600;
 /** The retry interval until the first definite response. */
 const RETRY_EVERY_S = 2;
 /** After this many errors, such as 429 or 503, allocation proceeds with the inferred clusterIP range. */
-const FAILURES_MAX = 5;
+const MAX_FAILURES = 5;
 
 export type ServiceCidrsOptions = {
   readonly client: Pick<ApiClient, 'request'>;
@@ -29,7 +29,7 @@ export class ServiceCidrs {
   /** The API server has returned the ranges, denied access or responded with 404. */
   #isFinal = false;
   #failures = 0;
-  #isAsking = false;
+  #isFetching = false;
   #stops: readonly (() => void)[] = [];
 
   constructor(options: ServiceCidrsOptions) {
@@ -37,43 +37,43 @@ export class ServiceCidrs {
   }
 
   /** Whether allocation can stop waiting: there was a definite response, or too many errors. */
-  get isAnswered(): boolean {
-    return this.#isFinal || this.#failures >= FAILURES_MAX;
+  get hasResponded(): boolean {
+    return this.#isFinal || this.#failures >= MAX_FAILURES;
   }
 
   start(): void {
     const retry = () => {
-      if (!this.#isFinal) void this.#ask();
+      if (!this.#isFinal) void this.#fetch();
     };
-    this.#stops = [pollEvery(READ_EVERY_S, () => void this.#ask()), pollEvery(RETRY_EVERY_S, retry)];
-    void this.#ask();
+    this.#stops = [pollEvery(READ_EVERY_S, () => void this.#fetch()), pollEvery(RETRY_EVERY_S, retry)];
+    void this.#fetch();
   }
 
   /** Polls at once, because the API server responds again. */
   serverRecovered(): void {
-    void this.#ask();
+    void this.#fetch();
   }
 
   stop(): void {
     for (const stop of this.#stops) stop();
   }
 
-  async #ask(): Promise<void> {
-    if (this.#isAsking) return;
-    this.#isAsking = true;
+  async #fetch(): Promise<void> {
+    if (this.#isFetching) return;
+    this.#isFetching = true;
     const { client, clusterIps, onChange } = this.#options;
-    const [before, wasAnswered] = [clusterIps.ranges, this.isAnswered];
+    const [before, hadResponded] = [clusterIps.ranges, this.hasResponded];
     try {
-      clusterIps.setServiceCidrs(await client.request(SERVICE_CIDRS));
+      clusterIps.setServiceCidrs(await client.request(SERVICE_CIDRS_REQUEST));
       this.#isFinal = true;
     } catch (error) {
       if (!(error instanceof ApiError)) throw error;
       const { kind, status } = error.failure;
       // Do not count network errors: lbd cannot allocate without the API server anyway.
       if (kind !== 'network') this.#failures += 1;
-      this.#isFinal ||= isRefusal(error.failure) || status === 404;
+      this.#isFinal ||= isAccessDenied(error.failure) || status === 404;
     }
-    this.#isAsking = false;
-    if (clusterIps.ranges !== before || this.isAnswered !== wasAnswered) onChange();
+    this.#isFetching = false;
+    if (clusterIps.ranges !== before || this.hasResponded !== hadResponded) onChange();
   }
 }

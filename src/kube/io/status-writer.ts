@@ -4,11 +4,11 @@ import { setImmediate as nextTurn } from 'node:timers/promises';
 import { FairQueue } from '../../lib/fair-share.ts';
 import type { Item } from '../objects.ts';
 import { serviceItem } from '../objects.ts';
-import { patchVerdict, type StatusChange, statusPatch } from '../status-patch.ts';
+import { classifyPatchFailure, type StatusChange, statusPatch } from '../status-patch.ts';
 import type { Service, ServiceKey } from '../types.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
 
-const MOST_AT_ONCE = 32;
+const MAX_CONCURRENT_WRITES = 32;
 /** A write sent just before the renew deadline (10 s) must finish before another host can acquire the Lease (15 s). */
 const TIMEOUT_MS = 4_000;
 
@@ -20,73 +20,73 @@ export type StatusOutcome = 'written' | 'stale' | 'gone' | { readonly error: Api
 
 export class StatusWriter {
   readonly #client: ApiClient;
-  readonly #written: (item: Item<Service>) => void;
+  readonly #onWritten: (item: Item<Service>) => void;
   readonly #mayWrite: () => boolean;
   /** The Services whose VIPs are being written. */
-  readonly #busy = new Set<ServiceKey>();
+  readonly #writingVips = new Set<ServiceKey>();
   /** In-flight writes that change only conditions. */
-  readonly #conditions = new Map<ServiceKey, Promise<StatusOutcome>>();
+  readonly #conditionWrites = new Map<ServiceKey, Promise<StatusOutcome>>();
   /** VIP writes that wait for a free slot, at most one per Service. The queue is fair among namespaces. */
-  readonly #waiting = new FairQueue<() => void>();
+  readonly #vipQueue = new FairQueue<() => void>();
   /** Waiting writes that change only conditions. They run after all waiting VIP writes. */
-  readonly #behind = new FairQueue<() => void>();
-  readonly #idle: (() => void)[] = [];
+  readonly #conditionQueue = new FairQueue<() => void>();
+  readonly #drainWaiters: (() => void)[] = [];
   #running = 0;
   #withIpMode = true;
 
   /** `mayWrite` is checked just before sending, as the Lease may be lost meanwhile. `onWritten` gets the server's response. */
-  constructor(client: ApiClient, mayWrite: () => boolean, written: (item: Item<Service>) => void) {
+  constructor(client: ApiClient, mayWrite: () => boolean, onWritten: (item: Item<Service>) => void) {
     this.#client = client;
     this.#mayWrite = mayWrite;
-    this.#written = written;
+    this.#onWritten = onWritten;
   }
 
   /** Never rejects. */
   async write(service: Service, change: StatusChange): Promise<StatusOutcome> {
     return change.ips === undefined
       ? this.#writeConditions(service, change)
-      : this.#writeAddresses(service, change);
+      : this.#writeVips(service, change);
   }
 
-  async #writeAddresses(service: Service, change: StatusChange): Promise<StatusOutcome> {
+  async #writeVips(service: Service, change: StatusChange): Promise<StatusOutcome> {
     const { key } = service;
-    if (this.#busy.has(key)) return 'stale';
-    this.#busy.add(key);
+    if (this.#writingVips.has(key)) return 'stale';
+    this.#writingVips.add(key);
     // Wait for a pending condition write instead of returning `stale`: if it failed, no newer object would trigger a retry.
-    const earlier = this.#conditions.get(key);
+    const earlier = this.#conditionWrites.get(key);
     if (earlier !== undefined) await earlier;
-    await this.#enter(this.#waiting, service);
+    await this.#acquireSlot(this.#vipQueue, service);
     try {
       return await this.#patch(service, change);
     } finally {
-      this.#busy.delete(key);
-      this.#leave();
+      this.#writingVips.delete(key);
+      this.#releaseSlot();
     }
   }
 
   async #writeConditions(service: Service, change: StatusChange): Promise<StatusOutcome> {
     const { key } = service;
-    await this.#enter(this.#behind, service);
+    await this.#acquireSlot(this.#conditionQueue, service);
     try {
-      if (this.#busy.has(key) || this.#conditions.has(key)) return 'stale';
+      if (this.#writingVips.has(key) || this.#conditionWrites.has(key)) return 'stale';
       const patch = this.#patch(service, change);
-      this.#conditions.set(key, patch);
-      return await patch.finally(() => this.#conditions.delete(key));
+      this.#conditionWrites.set(key, patch);
+      return await patch.finally(() => this.#conditionWrites.delete(key));
     } finally {
-      this.#leave();
+      this.#releaseSlot();
     }
   }
 
   /** Resolves when no write is in flight. */
   async drained(): Promise<void> {
-    while (this.#running > 0) await new Promise<void>((resolve) => this.#idle.push(resolve));
+    while (this.#running > 0) await new Promise<void>((resolve) => this.#drainWaiters.push(resolve));
   }
 
   async #patch(service: Service, change: StatusChange): Promise<StatusOutcome> {
     for (;;) {
       const withIpMode = this.#withIpMode;
       try {
-        const answer = await this.#client.request({
+        const response = await this.#client.request({
           verb: 'patch',
           resource: 'services/status',
           method: 'PATCH',
@@ -96,8 +96,8 @@ export class StatusWriter {
           maySend: this.#mayWrite,
           body: statusPatch(service, change, withIpMode, wholeSeconds(new Date())),
         });
-        const item = serviceItem(answer);
-        if (item !== undefined) this.#written(item);
+        const item = serviceItem(response);
+        if (item !== undefined) this.#onWritten(item);
         return 'written';
       } catch (error) {
         if (!(error instanceof ApiError)) throw error;
@@ -106,25 +106,25 @@ export class StatusWriter {
           await nextTurn();
           return 'stale';
         }
-        const verdict = patchVerdict(error.failure);
-        if (verdict === 'failed') return { error };
-        if (verdict !== 'retry-without-mode') return verdict;
+        const outcome = classifyPatchFailure(error.failure);
+        if (outcome === 'failed') return { error };
+        if (outcome !== 'retry-without-mode') return outcome;
         if (!withIpMode) return { error };
         this.#withIpMode = false;
       }
     }
   }
 
-  async #enter(queue: FairQueue<() => void>, { namespace }: Service): Promise<void> {
-    if (this.#running < MOST_AT_ONCE) this.#running++;
+  async #acquireSlot(queue: FairQueue<() => void>, { namespace }: Service): Promise<void> {
+    if (this.#running < MAX_CONCURRENT_WRITES) this.#running++;
     else await new Promise<void>((resolve) => queue.push(namespace, resolve));
   }
 
   /** Passes the free slot to the next write, VIP writes first. */
-  #leave(): void {
-    const next = this.#waiting.shift() ?? this.#behind.shift();
+  #releaseSlot(): void {
+    const next = this.#vipQueue.shift() ?? this.#conditionQueue.shift();
     if (next !== undefined) next();
-    else if (--this.#running === 0) for (const resolve of this.#idle.splice(0)) resolve();
+    else if (--this.#running === 0) for (const resolve of this.#drainWaiters.splice(0)) resolve();
   }
 }
 

@@ -3,13 +3,13 @@ export const LINE_TOO_LONG = Symbol('line too long');
 
 /** Splits a byte stream into lines of bounded length. Decodes only complete lines, because a chunk may end inside a UTF-8 sequence. */
 export class LineSplitter {
-  readonly #limitBytes: number;
+  readonly #maxLineBytes: number;
   readonly #decoder = new TextDecoder();
   #pieces: Uint8Array[] = [];
   #pieceBytes = 0;
 
-  constructor(limitBytes: number) {
-    this.#limitBytes = limitBytes;
+  constructor(maxLineBytes: number) {
+    this.#maxLineBytes = maxLineBytes;
   }
 
   /** Returns the non-empty lines that `chunk` completes, without their LF. */
@@ -24,7 +24,7 @@ export class LineSplitter {
     }
     if (start < chunk.length) {
       this.#pieceBytes += chunk.length - start;
-      if (this.#pieceBytes > this.#limitBytes) return LINE_TOO_LONG;
+      if (this.#pieceBytes > this.#maxLineBytes) return LINE_TOO_LONG;
       this.#pieces.push(chunk.subarray(start));
     }
     return lines;
@@ -32,10 +32,10 @@ export class LineSplitter {
 
   #finish(last: Uint8Array): string | typeof LINE_TOO_LONG {
     if (this.#pieces.length === 0) {
-      return last.length > this.#limitBytes ? LINE_TOO_LONG : this.#decoder.decode(last);
+      return last.length > this.#maxLineBytes ? LINE_TOO_LONG : this.#decoder.decode(last);
     }
     const whole = new Uint8Array(this.#pieceBytes + last.length);
-    if (whole.length > this.#limitBytes) return LINE_TOO_LONG;
+    if (whole.length > this.#maxLineBytes) return LINE_TOO_LONG;
     let at = 0;
     for (const piece of this.#pieces) {
       whole.set(piece, at);

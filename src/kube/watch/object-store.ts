@@ -13,43 +13,43 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { Item } from '../objects.ts';
 import { isNotNewer } from './resource-version.ts';
 
-export const DOUBT_MS = 30_000;
-const FEWEST_TO_DOUBT = 10;
+export const CONFIRM_AFTER_MS = 30_000;
+const MIN_OBJECTS_TO_SUSPECT = 10;
 
 /** Which lists need confirmation. `each`: any that lacks a known object. `most`: those that lack over half of at least ten objects. */
-export type DoubtRule = 'each' | 'most';
+export type SuspectListRule = 'each' | 'most';
 
 export type ObjectStore<Value> = {
   readonly objects: Map<string, Value>;
   /** The resourceVersion of each stored object. */
   readonly versions: Map<string, string>;
   /** The stored objects that the last complete list lacked, each with the time when it first went missing. */
-  readonly doubted: Map<string, Instant>;
-  readonly doubts: DoubtRule;
-  readonly holdingsOf: HoldingsOf<Value>;
+  readonly unconfirmed: Map<string, Instant>;
+  readonly suspect: SuspectListRule;
+  readonly exclusiveKeysOf: ExclusiveKeysOf<Value>;
 };
 
 /** Returns values that only one object can have at a time, such as a Service's VIPs. */
-export type HoldingsOf<Value> = (value: Value) => readonly string[];
+export type ExclusiveKeysOf<Value> = (value: Value) => readonly string[];
 
 export function emptyStore<Value>(
-  doubts: DoubtRule,
-  holdingsOf: HoldingsOf<Value> = () => [],
+  suspect: SuspectListRule,
+  exclusiveKeysOf: ExclusiveKeysOf<Value> = () => [],
 ): ObjectStore<Value> {
-  return { objects: new Map(), versions: new Map(), doubted: new Map(), doubts, holdingsOf };
+  return { objects: new Map(), versions: new Map(), unconfirmed: new Map(), suspect, exclusiveKeysOf };
 }
 
 /** Clears the store, because its objects belong to another cluster. */
 export function forgetAll<Value>(store: ObjectStore<Value>): void {
-  for (const map of [store.objects, store.versions, store.doubted]) map.clear();
+  for (const map of [store.objects, store.versions, store.unconfirmed]) map.clear();
 }
 
 /** Applies a watch event. Returns whether the stored objects changed. */
 export function applyChange<Value>(store: ObjectStore<Value>, item: Item<Value>, deleted: boolean): boolean {
-  const known = store.versions.get(item.key);
+  const storedVersion = store.versions.get(item.key);
   // Skip the version check for an unconfirmed object, whose version may predate an etcd restore.
-  const comparable = known !== undefined && !store.doubted.has(item.key);
-  if (comparable && isNotNewer(item.resourceVersion, known)) return false;
+  const comparable = storedVersion !== undefined && !store.unconfirmed.has(item.key);
+  if (comparable && isNotNewer(item.resourceVersion, storedVersion)) return false;
   if (deleted || item.value === undefined) return remove(store, item.key);
   const isReplacing = removeReplaced(store, [item]);
   return put(store, item) || isReplacing;
@@ -57,8 +57,8 @@ export function applyChange<Value>(store: ObjectStore<Value>, item: Item<Value>,
 
 /** Applies the response to lbd's own write, unless the object has since been removed or updated. */
 export function applyWritten<Value>(store: ObjectStore<Value>, item: Item<Value>): boolean {
-  const known = store.versions.get(item.key);
-  if (known === undefined || !isNotNewer(known, item.resourceVersion)) return false;
+  const storedVersion = store.versions.get(item.key);
+  if (storedVersion === undefined || !isNotNewer(storedVersion, item.resourceVersion)) return false;
   return applyChange(store, item, false);
 }
 
@@ -70,11 +70,11 @@ export function applyList<Value>(
   now: Instant,
 ): boolean {
   const missing = [...store.objects.keys()].filter((key) => !listed.has(key) && !written.has(key));
-  let changed = settleMissing(store, missing, now);
+  let changed = handleMissing(store, missing, now);
   changed = removeReplaced(store, listed.values()) || changed;
   for (const item of listed.values()) {
-    const known = store.versions.get(item.key);
-    const listIsOlder = known !== undefined && isNotNewer(item.resourceVersion, known);
+    const storedVersion = store.versions.get(item.key);
+    const listIsOlder = storedVersion !== undefined && isNotNewer(item.resourceVersion, storedVersion);
     if (written.has(item.key) && listIsOlder) continue;
     changed = (item.value === undefined ? remove(store, item.key) : put(store, item)) || changed;
   }
@@ -82,22 +82,22 @@ export function applyList<Value>(
 }
 
 /** Removes the missing objects that count as deleted, and marks the others as unconfirmed. */
-function settleMissing<Value>(store: ObjectStore<Value>, missing: readonly string[], now: Instant): boolean {
+function handleMissing<Value>(store: ObjectStore<Value>, missing: readonly string[], now: Instant): boolean {
   const confirmed = missing.filter((key) => {
-    const since = store.doubted.get(key);
-    return since !== undefined && now >= after(since, DOUBT_MS);
+    const since = store.unconfirmed.get(key);
+    return since !== undefined && now >= after(since, CONFIRM_AFTER_MS);
   });
   for (const key of confirmed) remove(store, key);
   const rest = missing.filter((key) => store.objects.has(key));
-  const known = store.objects.size;
-  const isMost = known >= FEWEST_TO_DOUBT && rest.length * 2 > known;
-  const doubtful = store.doubts === 'each' || (store.doubts === 'most' && isMost);
-  const before = new Map(store.doubted);
-  store.doubted.clear();
+  const storedCount = store.objects.size;
+  const isMostMissing = storedCount >= MIN_OBJECTS_TO_SUSPECT && rest.length * 2 > storedCount;
+  const isSuspect = store.suspect === 'each' || (store.suspect === 'most' && isMostMissing);
+  const previous = new Map(store.unconfirmed);
+  store.unconfirmed.clear();
   let changed = confirmed.length > 0;
   for (const key of rest) {
-    const since = before.get(key);
-    if (since !== undefined || doubtful) store.doubted.set(key, since ?? now);
+    const since = previous.get(key);
+    if (since !== undefined || isSuspect) store.unconfirmed.set(key, since ?? now);
     else changed = remove(store, key) || changed;
   }
   return changed;
@@ -105,43 +105,44 @@ function settleMissing<Value>(store: ObjectStore<Value>, missing: readonly strin
 
 /** Removes unconfirmed objects whose exclusive keys one of `items` has newly acquired. Call this before storing `items`. */
 function removeReplaced<Value>(store: ObjectStore<Value>, items: Iterable<Item<Value>>): boolean {
-  if (store.doubted.size === 0) return false;
+  if (store.unconfirmed.size === 0) return false;
   const gained = new Set<string>();
   for (const { key, value } of items) {
-    const known = store.objects.get(key);
-    const before = known === undefined ? [] : store.holdingsOf(known);
-    const holdings = value === undefined ? [] : store.holdingsOf(value);
-    for (const each of holdings) if (!before.includes(each)) gained.add(each);
+    const stored = store.objects.get(key);
+    const previous = stored === undefined ? [] : store.exclusiveKeysOf(stored);
+    const keys = value === undefined ? [] : store.exclusiveKeysOf(value);
+    for (const each of keys) if (!previous.includes(each)) gained.add(each);
   }
   let changed = false;
-  for (const key of store.doubted.keys()) {
+  for (const key of store.unconfirmed.keys()) {
     const value = store.objects.get(key);
-    const isReplaced = value !== undefined && store.holdingsOf(value).some((each) => gained.has(each));
+    const isReplaced = value !== undefined && store.exclusiveKeysOf(value).some((each) => gained.has(each));
     if (isReplaced) changed = remove(store, key) || changed;
   }
   return changed;
 }
 
 /** Returns when a new list can confirm the oldest unconfirmed deletion, or NEVER. */
-export function doubtDeadline<Value>(store: ObjectStore<Value>): Instant {
+export function confirmationDeadline<Value>(store: ObjectStore<Value>): Instant {
   let first: Instant = NEVER;
-  for (const since of store.doubted.values()) first = earliest(first, since);
-  return first === NEVER ? NEVER : after(first, DOUBT_MS);
+  for (const since of store.unconfirmed.values()) first = earliest(first, since);
+  return first === NEVER ? NEVER : after(first, CONFIRM_AFTER_MS);
 }
 
 function put<Value>(store: ObjectStore<Value>, item: Item<Value>): boolean {
   assert(item.value !== undefined, 'only an object with a value is kept');
-  store.doubted.delete(item.key);
-  const known = store.objects.get(item.key);
+  store.unconfirmed.delete(item.key);
+  const stored = store.objects.get(item.key);
   const version = store.versions.get(item.key);
   store.versions.set(item.key, item.resourceVersion);
-  if (known !== undefined && (version === item.resourceVersion || sameJson(known, item.value))) return false;
+  if (stored !== undefined && (version === item.resourceVersion || sameJson(stored, item.value)))
+    return false;
   store.objects.set(item.key, item.value);
   return true;
 }
 
 function remove<Value>(store: ObjectStore<Value>, key: string): boolean {
-  store.doubted.delete(key);
+  store.unconfirmed.delete(key);
   store.versions.delete(key);
   return store.objects.delete(key);
 }
@@ -153,5 +154,5 @@ function sameJson(left: unknown, right: unknown): boolean {
 
 export function checkStore<Value>(store: ObjectStore<Value>): void {
   assert(store.objects.size === store.versions.size, 'each kept object has one resourceVersion');
-  for (const key of store.doubted.keys()) assert(store.objects.has(key), `doubted but not kept: ${key}`);
+  for (const key of store.unconfirmed.keys()) assert(store.objects.has(key), `doubted but not kept: ${key}`);
 }

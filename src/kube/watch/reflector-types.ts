@@ -5,13 +5,13 @@ import type { Instant } from '../../lib/time.ts';
 import type { ApiFailure } from '../api-failure.ts';
 import type { Item } from '../objects.ts';
 import type { ReflectorStatus } from '../types.ts';
-import type { DoubtRule, HoldingsOf, ObjectStore } from './object-store.ts';
+import type { ExclusiveKeysOf, ObjectStore, SuspectListRule } from './object-store.ts';
 
 export type ReflectorConfig<Value> = {
   readonly resource: ReflectorStatus['resource'];
   /** Which lists with missing objects need a second list to confirm the deletions. */
-  readonly doubts: DoubtRule;
-  readonly holdingsOf?: HoldingsOf<Value>;
+  readonly suspect: SuspectListRule;
+  readonly exclusiveKeysOf?: ExclusiveKeysOf<Value>;
   /** Objects per list page, for large objects. Default: `DEFAULT_PAGE_SIZE`. */
   readonly pageLimit?: number;
 };
@@ -34,7 +34,7 @@ export type ReflectorPhase<Value> =
       readonly since: Instant;
       readonly overdueAt: Instant;
       /** A change that the verification watch saw. The main watch counts as dead unless it delivers the change by `dueAt`. */
-      readonly awaited: { readonly resourceVersion: string; readonly by: Instant } | undefined;
+      readonly expectedChange: { readonly resourceVersion: string; readonly dueAt: Instant } | undefined;
     }
   | {
       readonly kind: 'backing-off';
@@ -52,12 +52,12 @@ export type ReflectorState<Value> = {
   /** Consecutive failures. Reset by a complete list or a stable watch. */
   readonly failures: number;
   /** A `server-recovered` event already cut a backoff short. Ignore more, or two failing reflectors would wake each other forever. */
-  readonly isHurried: boolean;
+  readonly wasWokenEarly: boolean;
   /** Consecutive 410 Gone responses without a watch event between them. */
   readonly expirations: number;
   readonly pageLimit: number;
   /** The last list expired between two pages, so the next one is not paginated. */
-  readonly listsWhole: boolean;
+  readonly isUnpaginated: boolean;
   /** Where the next watch starts: the version of the last list, event or bookmark. */
   readonly resourceVersion: string | undefined;
   /** At least one list has completed since startup. */
@@ -65,11 +65,11 @@ export type ReflectorState<Value> = {
   /** When the last complete list started. The stored objects are at least this recent. */
   readonly listedSince: Instant | undefined;
   /** When the last list started, if the server denied it (401, 403). */
-  readonly refusedSince: Instant | undefined;
+  readonly deniedSince: Instant | undefined;
   /** The last failure was a 403. */
   readonly isForbidden?: boolean;
   readonly relists: number;
-  readonly heardAt: Instant | undefined;
+  readonly lastResponseAt: Instant | undefined;
   readonly error: string | undefined;
 };
 

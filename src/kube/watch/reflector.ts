@@ -33,7 +33,7 @@
 import { assert, unreachable } from '../../lib/assert.ts';
 import type { Random } from '../../lib/prng.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { type ApiFailure, failureText, isRefusal } from '../api-failure.ts';
+import { type ApiFailure, failureText, isAccessDenied } from '../api-failure.ts';
 import { backoffMs } from '../backoff.ts';
 import type { Item } from '../objects.ts';
 import type { ReflectorStatus } from '../types.ts';
@@ -42,7 +42,7 @@ import {
   applyList,
   applyWritten,
   checkStore,
-  doubtDeadline,
+  confirmationDeadline,
   emptyStore,
   forgetAll,
 } from './object-store.ts';
@@ -55,11 +55,11 @@ import type {
 } from './reflector-types.ts';
 import { compareResourceVersions, isNotNewer } from './resource-version.ts';
 
-export const PAGE_LIMIT = 100;
+export const DEFAULT_PAGE_SIZE = 100;
 /** The API's `limit` for an unpaginated list. */
-const NO_LIMIT = 0;
-const WATCH_MIN_MS = 5 * 60_000;
-const WATCH_MAX_MS = 10 * 60_000;
+const UNPAGINATED = 0;
+const MIN_WATCH_MS = 5 * 60_000;
+const MAX_WATCH_MS = 10 * 60_000;
 /** How long a watch may outlive its server-side timeout before it counts as dead. */
 const WATCH_GRACE_MS = 15_000;
 /** How far one API server replica may lag behind another before its watch counts as dead. */
@@ -74,7 +74,7 @@ export function initialReflector<Value>(
   config: ReflectorConfig<Value>,
   cached: readonly Item<Value>[] = [],
 ): ReflectorState<Value> {
-  const store = emptyStore<Value>(config.doubts, config.holdingsOf);
+  const store = emptyStore<Value>(config.suspect, config.exclusiveKeysOf);
   for (const item of cached) applyChange(store, item, false);
   return {
     config,
@@ -82,16 +82,16 @@ export function initialReflector<Value>(
     phase: { kind: 'idle' },
     attempt: 0,
     failures: 0,
-    isHurried: false,
+    wasWokenEarly: false,
     expirations: 0,
-    pageLimit: config.pageLimit ?? PAGE_LIMIT,
-    listsWhole: false,
+    pageLimit: config.pageLimit ?? DEFAULT_PAGE_SIZE,
+    isUnpaginated: false,
     resourceVersion: undefined,
     synced: false,
     listedSince: undefined,
-    refusedSince: undefined,
+    deniedSince: undefined,
     relists: 0,
-    heardAt: undefined,
+    lastResponseAt: undefined,
     error: undefined,
   };
 }
@@ -105,26 +105,26 @@ export function stepReflector<Value>(
 ): ReflectorStep<Value> {
   if (state.phase.kind === 'stopped') return { state, effects: [] };
   if ('attempt' in event && event.attempt !== state.attempt) return { state, effects: [] };
-  const heard = isFromServer(event) ? { ...state, heardAt: now } : state;
+  const updated = isFromServer(event) ? { ...state, lastResponseAt: now } : state;
   switch (event.kind) {
     case 'started':
       return state.phase.kind === 'idle' ? startList(state, now) : { state, effects: [] };
     case 'page-listed':
-      return onPage(heard, event, now, random);
+      return onPage(updated, event, now, random);
     case 'watch-opened':
-      return recovered(heard);
+      return clearError(updated);
     case 'object-changed':
-      return onChange(heard, event);
+      return onChange(updated, event);
     case 'bookmarked':
-      return onBookmark(heard, event.resourceVersion, now);
+      return onBookmark(updated, event.resourceVersion, now);
     case 'watch-closed':
-      return onWatchClosed(heard, now, random);
+      return onWatchClosed(updated, now, random);
     case 'request-failed':
-      return onFailure(heard, event.failure, now, random);
+      return onFailure(updated, event.failure, now, random);
     case 'change-verified':
       return onVerified(state, event.resourceVersion, now);
     case 'version-checked':
-      return onVersion(heard, event.resourceVersion, event.resumedFrom, now);
+      return onVersion(updated, event.resourceVersion, event.resumedFrom, now);
     case 'list-wanted':
       return onListWanted(state, now);
     case 'server-recovered':
@@ -149,7 +149,11 @@ function isFromServer<Value>(event: ReflectorEvent<Value>): boolean {
 export function reflectorDeadline<Value>(state: ReflectorState<Value>): Instant {
   if (state.phase.kind === 'backing-off') return state.phase.until;
   if (state.phase.kind === 'watching') {
-    return earliest(state.phase.overdueAt, state.phase.awaited?.by ?? NEVER, doubtDeadline(state.store));
+    return earliest(
+      state.phase.overdueAt,
+      state.phase.expectedChange?.dueAt ?? NEVER,
+      confirmationDeadline(state.store),
+    );
   }
   return NEVER;
 }
@@ -175,7 +179,7 @@ function startList<Value>(state: ReflectorState<Value>, now: Instant): Reflector
       {
         kind: 'list',
         attempt,
-        limit: state.listsWhole ? NO_LIMIT : state.pageLimit,
+        limit: state.isUnpaginated ? UNPAGINATED : state.pageLimit,
         continueToken: undefined,
       },
     ],
@@ -186,10 +190,14 @@ function startWatch<Value>(state: ReflectorState<Value>, now: Instant, random: R
   const { resourceVersion } = state;
   if (resourceVersion === undefined) return startList(state, now);
   const attempt = state.attempt + 1;
-  const timeoutMs = Math.round(WATCH_MIN_MS + (WATCH_MAX_MS - WATCH_MIN_MS) * random());
+  const timeoutMs = Math.round(MIN_WATCH_MS + (MAX_WATCH_MS - MIN_WATCH_MS) * random());
   const overdueAt = after(now, timeoutMs + WATCH_GRACE_MS);
   return {
-    state: { ...state, attempt, phase: { kind: 'watching', since: now, overdueAt, awaited: undefined } },
+    state: {
+      ...state,
+      attempt,
+      phase: { kind: 'watching', since: now, overdueAt, expectedChange: undefined },
+    },
     effects: [
       { kind: 'cancel' },
       { kind: 'watch', attempt, resourceVersion, timeoutMs },
@@ -211,23 +219,23 @@ function onPage<Value>(
   const { continueToken } = page;
   if (continueToken !== undefined) {
     // Grow the page size again, or one large object would cause a request per object in all later lists.
-    const pageLimit = Math.min(2 * state.pageLimit, state.config.pageLimit ?? PAGE_LIMIT);
+    const pageLimit = Math.min(2 * state.pageLimit, state.config.pageLimit ?? DEFAULT_PAGE_SIZE);
     const phase = { ...state.phase, resourceVersion, continueToken };
     return listPage({ ...state, pageLimit, phase }, continueToken);
   }
   if (page.isOtherCluster === true && !state.synced) forgetAll(state.store);
-  const hadDoubt = state.store.doubted.size > 0;
+  const hadUnconfirmed = state.store.unconfirmed.size > 0;
   // The list includes writes up to its own version. Keep the results of later writes.
   const newer = new Set([...written].flatMap(([key, at]) => (isNotNewer(at, resourceVersion) ? [] : [key])));
   applyList(state.store, items, newer, now);
-  const listed = recovered({
+  const listed = clearError({
     ...state,
     synced: true,
     listedSince: since,
-    refusedSince: undefined,
+    deniedSince: undefined,
     failures: 0,
-    isHurried: false,
-    listsWhole: false,
+    wasWokenEarly: false,
+    isUnpaginated: false,
     resourceVersion,
   });
   const watch = startWatch(listed.state, now, random);
@@ -235,7 +243,7 @@ function onPage<Value>(
   const notify: readonly ReflectorEffect[] = [{ kind: 'notify' }];
   return {
     state: watch.state,
-    effects: [...notify, ...listed.effects, ...doubtLog(state, hadDoubt), ...watch.effects],
+    effects: [...notify, ...listed.effects, ...unconfirmedLog(state, hadUnconfirmed), ...watch.effects],
   };
 }
 
@@ -251,12 +259,15 @@ function listPage<Value>(
   };
 }
 
-function doubtLog<Value>(state: ReflectorState<Value>, hadDoubt: boolean): readonly ReflectorEffect[] {
+function unconfirmedLog<Value>(
+  state: ReflectorState<Value>,
+  hadUnconfirmed: boolean,
+): readonly ReflectorEffect[] {
   const { store, config } = state;
-  const fields = { resource: config.resource, missing: store.doubted.size, known: store.objects.size };
-  if (store.doubted.size > 0 && !hadDoubt)
+  const fields = { resource: config.resource, missing: store.unconfirmed.size, known: store.objects.size };
+  if (store.unconfirmed.size > 0 && !hadUnconfirmed)
     return [{ kind: 'log', level: 'warn', event: 'kube.doubt.begun', fields }];
-  if (store.doubted.size === 0 && hadDoubt)
+  if (store.unconfirmed.size === 0 && hadUnconfirmed)
     return [{ kind: 'log', level: 'warn', event: 'kube.doubt.ended', fields }];
   return [];
 }
@@ -285,8 +296,8 @@ function onBookmark<Value>(
   now: Instant,
 ): ReflectorStep<Value> {
   if (state.phase.kind !== 'watching') return { state, effects: [] };
-  const back = onVersion(state, resourceVersion, state.resourceVersion ?? '', now);
-  if (back.effects.length > 0) return back;
+  const relist = onVersion(state, resourceVersion, state.resourceVersion ?? '', now);
+  if (relist.effects.length > 0) return relist;
   return { state: { ...state, resourceVersion, expirations: 0 }, effects: [] };
 }
 
@@ -314,12 +325,14 @@ function onWatchClosed<Value>(
 ): ReflectorStep<Value> {
   if (state.phase.kind !== 'watching') return { state, effects: [] };
   const lifetimeMs = now - state.phase.since;
-  if (lifetimeMs >= SHORT_WATCH_MS) return startWatch(steadied(state, lifetimeMs), now, random);
+  if (lifetimeMs >= SHORT_WATCH_MS) return startWatch(resetIfStable(state, lifetimeMs), now, random);
   return backOff(state, 'watch', undefined, now, random);
 }
 
-function steadied<Value>(state: ReflectorState<Value>, lifetimeMs: number): ReflectorState<Value> {
-  return lifetimeMs >= STEADY_WATCH_MS ? { ...state, failures: 0, isHurried: false, expirations: 0 } : state;
+function resetIfStable<Value>(state: ReflectorState<Value>, lifetimeMs: number): ReflectorState<Value> {
+  return lifetimeMs >= STEADY_WATCH_MS
+    ? { ...state, failures: 0, wasWokenEarly: false, expirations: 0 }
+    : state;
 }
 
 function onFailure<Value>(
@@ -333,35 +346,38 @@ function onFailure<Value>(
   // An oversized response is not a failure while a smaller page may fit.
   if (state.phase.kind === 'listing' && failure.kind === 'too-large') {
     const { continueToken } = state.phase;
-    if (state.listsWhole) return listPage({ ...state, listsWhole: false }, continueToken);
+    if (state.isUnpaginated) return listPage({ ...state, isUnpaginated: false }, continueToken);
     if (state.pageLimit > 1)
       return listPage({ ...state, pageLimit: Math.ceil(state.pageLimit / 5) }, continueToken);
   }
-  const steady =
-    state.phase.kind === 'watching' ? steadied(state, now - state.phase.since) : halfListed(state, failure);
+  const current =
+    state.phase.kind === 'watching'
+      ? resetIfStable(state, now - state.phase.since)
+      : unpaginateIfExpired(state, failure);
   // The first 410 after a stable watch is normal, so list again without backoff.
-  if (failure.status === 410 && steady.expirations === 0)
-    return startList({ ...steady, expirations: 1 }, now);
-  const refusedSince = state.phase.kind === 'listing' && isRefusal(failure) ? state.phase.since : undefined;
-  const failed = blamed(
-    { ...steady, refusedSince, isForbidden: failure.status === 403 },
+  if (failure.status === 410 && current.expirations === 0)
+    return startList({ ...current, expirations: 1 }, now);
+  const deniedSince =
+    state.phase.kind === 'listing' && isAccessDenied(failure) ? state.phase.since : undefined;
+  const failed = recordFailure(
+    { ...current, deniedSince, isForbidden: failure.status === 403 },
     failure,
     watching ? 'watch' : 'list',
   );
   // Notify callers that wait for the first list, so that they can continue without it.
   const notify: readonly ReflectorEffect[] =
-    refusedSince === undefined || state.synced ? [] : [{ kind: 'notify' }];
-  const then = (step: ReflectorStep<Value>) => ({
+    deniedSince === undefined || state.synced ? [] : [{ kind: 'notify' }];
+  const withFailureEffects = (step: ReflectorStep<Value>) => ({
     ...step,
     effects: [...failed.effects, ...notify, ...step.effects],
   });
-  if (failure.status === 410) return then(onExpiredAgain(failed.state, now, random));
+  if (failure.status === 410) return withFailureEffects(onExpiredAgain(failed.state, now, random));
   const next = watching && !invalidatesVersion(failure) ? 'watch' : 'list';
   // If an unpaginated list timed out, go back to pages.
   const isTooSlow = !watching && (failure.kind === 'timeout' || failure.kind === 'network');
-  return then(
+  return withFailureEffects(
     backOff(
-      isTooSlow ? { ...failed.state, listsWhole: false } : failed.state,
+      isTooSlow ? { ...failed.state, isUnpaginated: false } : failed.state,
       next,
       failure.retryAfterMs,
       now,
@@ -371,9 +387,12 @@ function onFailure<Value>(
 }
 
 /** If a list expired between two pages, makes the next list unpaginated, as client-go does. */
-function halfListed<Value>(state: ReflectorState<Value>, failure: ApiFailure): ReflectorState<Value> {
+function unpaginateIfExpired<Value>(
+  state: ReflectorState<Value>,
+  failure: ApiFailure,
+): ReflectorState<Value> {
   const hasPages = state.phase.kind === 'listing' && state.phase.resourceVersion !== undefined;
-  return hasPages && failure.status === 410 ? { ...state, listsWhole: true } : state;
+  return hasPages && failure.status === 410 ? { ...state, isUnpaginated: true } : state;
 }
 
 /** Backs off after repeated 410s without a watch event between them, because the server may be overloaded. */
@@ -394,21 +413,21 @@ function invalidatesVersion(failure: ApiFailure): boolean {
 }
 
 /** Records a failure, and logs it if it differs from the previous one. */
-function blamed<Value>(
+function recordFailure<Value>(
   state: ReflectorState<Value>,
   failure: ApiFailure,
   verb: 'list' | 'watch',
 ): ReflectorStep<Value> {
   const error = failureText(failure, verb, state.config.resource);
   const fields = { resource: state.config.resource, error };
-  const isNews = error !== state.error;
+  const isNewError = error !== state.error;
   return {
     state: { ...state, error },
-    effects: isNews ? [{ kind: 'log', level: 'warn', event: 'kube.request.failed', fields }] : [],
+    effects: isNewError ? [{ kind: 'log', level: 'warn', event: 'kube.request.failed', fields }] : [],
   };
 }
 
-function recovered<Value>(state: ReflectorState<Value>): ReflectorStep<Value> {
+function clearError<Value>(state: ReflectorState<Value>): ReflectorStep<Value> {
   if (state.error === undefined) return { state, effects: [] };
   const fields = { resource: state.config.resource, after: state.error };
   return {
@@ -463,12 +482,12 @@ function onServerRecovered<Value>(
   now: Instant,
   random: Random,
 ): ReflectorStep<Value> {
-  if (state.phase.kind !== 'backing-off' || state.phase.isRetryAfter || state.isHurried)
+  if (state.phase.kind !== 'backing-off' || state.phase.isRetryAfter || state.wasWokenEarly)
     return { state, effects: [] };
-  return again({ ...state, isHurried: true }, state.phase.next, now, random);
+  return retry({ ...state, wasWokenEarly: true }, state.phase.next, now, random);
 }
 
-function again<Value>(
+function retry<Value>(
   state: ReflectorState<Value>,
   next: 'list' | 'watch',
   now: Instant,
@@ -479,18 +498,18 @@ function again<Value>(
 
 function onDeadline<Value>(state: ReflectorState<Value>, now: Instant, random: Random): ReflectorStep<Value> {
   if (now < reflectorDeadline(state)) return { state, effects: [] };
-  if (state.phase.kind === 'backing-off') return again(state, state.phase.next, now, random);
+  if (state.phase.kind === 'backing-off') return retry(state, state.phase.next, now, random);
   if (state.phase.kind !== 'watching') return { state, effects: [] };
-  if (now >= doubtDeadline(state.store)) return startList(state, now);
-  const { awaited } = state.phase;
-  if (awaited !== undefined && now >= awaited.by && now < state.phase.overdueAt) {
-    if (hasSeen(state, awaited.resourceVersion)) {
-      return { state: { ...state, phase: { ...state.phase, awaited: undefined } }, effects: [] };
+  if (now >= confirmationDeadline(state.store)) return startList(state, now);
+  const { expectedChange } = state.phase;
+  if (expectedChange !== undefined && now >= expectedChange.dueAt && now < state.phase.overdueAt) {
+    if (hasSeen(state, expectedChange.resourceVersion)) {
+      return { state: { ...state, phase: { ...state.phase, expectedChange: undefined } }, effects: [] };
     }
     const fields = {
       resource: state.config.resource,
       seen: state.resourceVersion,
-      missing: awaited.resourceVersion,
+      missing: expectedChange.resourceVersion,
     };
     const watch = startWatch(state, now, random);
     return {
@@ -506,10 +525,11 @@ function onVerified<Value>(
   resourceVersion: string,
   now: Instant,
 ): ReflectorStep<Value> {
-  if (state.phase.kind !== 'watching' || state.phase.awaited !== undefined) return { state, effects: [] };
+  if (state.phase.kind !== 'watching' || state.phase.expectedChange !== undefined)
+    return { state, effects: [] };
   if (hasSeen(state, resourceVersion)) return { state, effects: [] };
-  const awaited = { resourceVersion, by: after(now, VERIFY_GRACE_MS) };
-  return { state: { ...state, phase: { ...state.phase, awaited } }, effects: [] };
+  const expectedChange = { resourceVersion, dueAt: after(now, VERIFY_GRACE_MS) };
+  return { state: { ...state, phase: { ...state.phase, expectedChange } }, effects: [] };
 }
 
 function hasSeen<Value>(state: ReflectorState<Value>, resourceVersion: string): boolean {
@@ -525,10 +545,14 @@ export function reflectorStatus<Value>(state: ReflectorState<Value>, now: Instan
     synced: state.synced,
     objects: store.objects.size,
     resourceVersion: state.resourceVersion,
-    silentMs: state.heardAt === undefined ? undefined : Math.max(0, Math.round(now - state.heardAt)),
+    silentMs:
+      state.lastResponseAt === undefined ? undefined : Math.max(0, Math.round(now - state.lastResponseAt)),
     relists: state.relists,
     error: state.error,
-    doubt: store.doubted.size === 0 ? undefined : { missing: store.doubted.size, known: store.objects.size },
+    doubt:
+      store.unconfirmed.size === 0
+        ? undefined
+        : { missing: store.unconfirmed.size, known: store.objects.size },
   };
 }
 
@@ -536,7 +560,7 @@ function shownPhase<Value>(state: ReflectorState<Value>): ReflectorStatus['phase
   const { kind } = state.phase;
   if (kind === 'backing-off') return 'backing-off';
   if (kind !== 'watching') return 'listing';
-  return state.store.doubted.size > 0 ? 'doubting' : 'watching';
+  return state.store.unconfirmed.size > 0 ? 'doubting' : 'watching';
 }
 
 export function checkReflector<Value>(state: ReflectorState<Value>): void {

@@ -6,17 +6,17 @@ import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Steps } from '../../lib/steps.ts';
 import { type ClusterIdentity, identityFields, isSameCluster, parseIdentity } from '../cluster-identity.ts';
 import { type Item, serviceItem } from '../objects.ts';
-import { recordOf, wholeOf } from '../raw.ts';
+import { integerOf, recordOf } from '../raw.ts';
 import type { Service } from '../types.ts';
 
 /** Increment this when the meaning of a field changes. A file with another version is ignored. */
 const CACHE_VERSION = 1;
 /** Increment this when lbd stores more fields of a Service, so that the first list replaces entries from older files. */
-const CACHE_FIELDS = 8;
-export const MOST_CACHED_SERVICES = 10_000;
-export const LARGEST_CACHE_BYTES = 16 * 1_024 * 1_024;
+const CACHE_FIELDS_VERSION = 8;
+export const MAX_CACHED_SERVICES = 10_000;
+export const MAX_CACHE_BYTES = 16 * 1_024 * 1_024;
 /** Space reserved for the file's header. */
-const HEAD_BYTES = 1_024;
+const HEADER_BYTES = 1_024;
 
 export type CachedServices = {
   readonly services: readonly Item<Service>[];
@@ -31,14 +31,14 @@ export type CacheText = { readonly text: string; readonly omitted: number };
 /** Formats the file: one Service per line, oldest first, in the API's JSON format so that the same parser reads both. */
 export function* cacheText(services: Iterable<Service>, cluster: ClusterIdentity): Steps<CacheText> {
   const sorted = [...services].sort((left, right) => left.createdAt - right.createdAt);
-  const head = { version: CACHE_VERSION, fields: CACHE_FIELDS, ...identityFields(cluster) };
+  const head = { version: CACHE_VERSION, fields: CACHE_FIELDS_VERSION, ...identityFields(cluster) };
   const all: Line[] = [];
   for (const service of sorted) {
     yield;
     const text = JSON.stringify(apiShape(service));
-    all.push({ namespace: service.namespace, text, bytes: mostBytes(text) + 2 });
+    all.push({ namespace: service.namespace, text, bytes: maxUtf8Bytes(text) + 2 });
   }
-  const lines = fitting(all);
+  const lines = linesThatFit(all);
   yield;
   // Use a single `join()`, because each further concatenation would copy megabytes.
   const parts = [JSON.stringify(head).slice(0, -1), ',"services":[\n'];
@@ -50,22 +50,22 @@ export function* cacheText(services: Iterable<Service>, cluster: ClusterIdentity
 type Line = { readonly namespace: string; readonly text: string; readonly bytes: number };
 
 /** Returns the lines that fit the limits, omitting the newest Services of the namespaces that use the most space. */
-function fitting(all: readonly Line[]): readonly Line[] {
-  let room = LARGEST_CACHE_BYTES - HEAD_BYTES;
-  if (all.length <= MOST_CACHED_SERVICES && all.reduce((sum, { bytes }) => sum + bytes, 0) <= room)
+function linesThatFit(all: readonly Line[]): readonly Line[] {
+  let freeBytes = MAX_CACHE_BYTES - HEADER_BYTES;
+  if (all.length <= MAX_CACHED_SERVICES && all.reduce((sum, { bytes }) => sum + bytes, 0) <= freeBytes)
     return all;
-  const shareOf = ({ bytes }: Line) => Math.max(bytes / LARGEST_CACHE_BYTES, 1 / MOST_CACHED_SERVICES);
+  const shareOf = ({ bytes }: Line) => Math.max(bytes / MAX_CACHE_BYTES, 1 / MAX_CACHED_SERVICES);
   const kept = new Set<Line>();
   for (const line of fairOrder(all, ({ namespace }) => namespace, shareOf)) {
-    if (kept.size === MOST_CACHED_SERVICES || line.bytes > room) continue;
-    room -= line.bytes;
+    if (kept.size === MAX_CACHED_SERVICES || line.bytes > freeBytes) continue;
+    freeBytes -= line.bytes;
     kept.add(line);
   }
   return all.filter((line) => kept.has(line));
 }
 
 /** Parses the cache file. Fails with a reason if it is incomplete, of another version or from another cluster. */
-export function parseCache(text: string, own: ClusterIdentity): Result<CachedServices, string> {
+export function parseCache(text: string, current: ClusterIdentity): Result<CachedServices, string> {
   let document: unknown;
   try {
     document = JSON.parse(text);
@@ -77,18 +77,20 @@ export function parseCache(text: string, own: ClusterIdentity): Result<CachedSer
     return fail(`expected version ${CACHE_VERSION}, got ${JSON.stringify(record['version'])}`);
   }
   const cluster = parseIdentity(record);
-  if (!isSameCluster(cluster, own)) {
+  if (!isSameCluster(cluster, current)) {
     return fail(
-      `it was saved for server ${JSON.stringify(cluster.server)}, but the kubeconfig points to ${JSON.stringify(own.server)} with a different CA`,
+      `it was saved for server ${JSON.stringify(cluster.server)}, but the kubeconfig points to ${JSON.stringify(current.server)} with a different CA`,
     );
   }
   const services = record['services'];
   if (!Array.isArray(services)) return fail('it contains no list of Services');
-  const items = services.slice(0, MOST_CACHED_SERVICES).flatMap((raw) => cachedItem(raw) ?? []);
+  const items = services.slice(0, MAX_CACHED_SERVICES).flatMap((raw) => cachedItem(raw) ?? []);
   // Clear the resourceVersions of an older file, so that the first list replaces each Service and adds the missing fields.
   return ok({
     services:
-      record['fields'] === CACHE_FIELDS ? items : items.map((item) => ({ ...item, resourceVersion: '' })),
+      record['fields'] === CACHE_FIELDS_VERSION
+        ? items
+        : items.map((item) => ({ ...item, resourceVersion: '' })),
     isWithNodes: record['fields'] !== undefined,
     cluster,
   });
@@ -97,12 +99,12 @@ export function parseCache(text: string, own: ClusterIdentity): Result<CachedSer
 function cachedItem(raw: unknown): Item<Service> | undefined {
   const item = serviceItem(raw);
   if (item?.value === undefined) return undefined;
-  const createdAt = wholeOf(recordOf(raw)['createdAt'], 0, Number.MAX_SAFE_INTEGER) ?? 0;
+  const createdAt = integerOf(recordOf(raw)['createdAt'], 0, Number.MAX_SAFE_INTEGER) ?? 0;
   return { ...item, value: { ...item.value, createdAt } };
 }
 
 /** Returns an upper bound of the UTF-8 size: exact for ASCII, otherwise 3 bytes per UTF-16 unit. */
-function mostBytes(text: string): number {
+function maxUtf8Bytes(text: string): number {
   return /^[\x20-\x7e]*$/.test(text) ? text.length : text.length * 3;
 }
 
@@ -138,7 +140,8 @@ function apiShape(service: Service): unknown {
     status: {
       loadBalancer: { ingress: service.ingress },
       conditions:
-        service.conditions && Object.entries(service.conditions).map(([type, said]) => ({ type, ...said })),
+        service.conditions &&
+        Object.entries(service.conditions).map(([type, condition]) => ({ type, ...condition })),
     },
   };
 }

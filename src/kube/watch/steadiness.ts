@@ -4,14 +4,14 @@ import { after, type Instant } from '../../lib/time.ts';
 const TOLERATED_BREAK_MS = 5_000;
 
 /** Tracks since when a watch has worked without a significant interruption. Pure. */
-export class Steadiness {
+export class WatchStability {
   #steadySince: Instant | undefined;
   /** The start of the current interruption. */
   #brokenSince: Instant | undefined;
 
   /** Call this after each state change. Repeated calls with the same `isHealthy` have no effect. */
-  note(isWell: boolean, now: Instant): void {
-    if (!isWell) this.#brokenSince ??= now;
+  record(isHealthy: boolean, now: Instant): void {
+    if (!isHealthy) this.#brokenSince ??= now;
     else {
       if (this.#steadySince === undefined || this.#isBroken(now)) this.#steadySince = now;
       this.#brokenSince = undefined;

@@ -49,10 +49,10 @@ for (const name of SERVERS) {
     );
     await explains(lbd, router.ip, new RegExp(`${router.ip} is the DHCP server that leased a VIP`));
 
-    const [heir] = cluster.others(web.owner);
-    assert.ok(heir !== undefined);
+    const [standby] = cluster.others(web.owner);
+    assert.ok(standby !== undefined);
     // One of the two is the allocator, which keeps the lease anyway.
-    for (const host of [web.owner, heir]) {
+    for (const host of [web.owner, standby]) {
       const before = confirmations(server, name, web.ip);
       await cluster.drain(host);
       await cluster.ownerOf(web.ip, { but: [host] });
@@ -62,15 +62,15 @@ for (const name of SERVERS) {
       await cluster.undrain(host);
     }
     await web.owner.powerOff();
-    await onNic(heir, web.ip, true);
-    await explains(cluster.lbd(heir), 'web', new RegExp(`leased ${web.ip}`));
+    await onNic(standby, web.ip, true);
+    await explains(cluster.lbd(standby), 'web', new RegExp(`leased ${web.ip}`));
 
     await server.stop('SIGKILL');
     const forgetful = await startDhcpServer(router, name, { range: RANGE, leaseS: HOUR_S });
-    await cluster.lbd(heir).stop('SIGKILL');
-    await startWithDhcp(cluster, heir);
+    await cluster.lbd(standby).stop('SIGKILL');
+    await startWithDhcp(cluster, standby);
     await forgetful.waitForLine(DHCP_SERVERS[name].confirms(web.ip));
-    await held(cluster.lbd(heir), web.ip);
+    await held(cluster.lbd(standby), web.ip);
     assert.deepEqual(addressesOf(await cluster.lab.api.getService('web')), [web.ip]);
   });
 }

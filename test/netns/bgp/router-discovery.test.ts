@@ -83,7 +83,7 @@ async function discover(t: TestContext, isFor: (name: string) => boolean) {
   const discovery = new RouterDiscovery({
     logger: SILENT_LOGGER,
     random: Math.random,
-    known: new Map(),
+    savedRouters: new Map(),
     hasSession: () => false,
     onChange: () => {
       changes += 1;

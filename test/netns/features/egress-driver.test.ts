@@ -9,7 +9,7 @@ import {
   resetEgressFlows,
 } from '../../../src/daemon/features/egress/io/leaving-connections.ts';
 import type { SocketStore } from '../../../src/iface/io/netfilter/table-socket.ts';
-import { PASSED_TTL_MAX } from '../../../src/iface/netfilter/passing-rules.ts';
+import { MAX_FORWARDED_TTL } from '../../../src/iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';
 import { formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../src/lib/ip.ts';
 import { cutOut } from '../../support/nft-listing.ts';
@@ -122,7 +122,7 @@ test('late replies are dropped on the node that had the connection, and do not l
   // It ends here, when its TTL is too low to pass it on.
   await ended;
   socket.close();
-  assert.equal(packetsOf('answers'), Math.floor(PASSED_TTL_MAX / 2));
+  assert.equal(packetsOf('answers'), Math.floor(MAX_FORWARDED_TTL / 2));
   assert.equal(packetsOf('strays'), 0);
   // A port of this host, and no connection has it.
   send(RULES.own[1] ?? 0);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Config } from '../../../src/config/types.ts';
 import { SpreadDriver } from '../../../src/daemon/features/spread/io/spread-driver.ts';
-import { PORTS_MAX, SERVICE_PORTS_MAX } from '../../../src/daemon/features/spread/messages.ts';
+import { MAX_PORTS, MAX_SERVICE_PORTS } from '../../../src/daemon/features/spread/messages.ts';
 import {
   limitRules,
   limitSets,
@@ -38,7 +38,7 @@ test('the kernel accepts the tables when one namespace exceeds all limits of spr
   ip('link add eth0 type veth peer name peer0');
   const nic = { ifIndex: indexOf('eth0'), name: 'eth0' };
   const services = [
-    ...Array(200).fill(withPorts('large', 'greedy', SERVICE_PORTS_MAX)),
+    ...Array(200).fill(withPorts('large', 'greedy', MAX_SERVICE_PORTS)),
     ...Array.from({ length: 300 }, (_, index) => withPorts(`small${index}`, 'greedy', 1)),
     withPorts('web', 'shop', 1),
   ];
@@ -59,14 +59,14 @@ test('the kernel accepts the tables when one namespace exceeds all limits of spr
       ports: own,
       // As on a host that is not a node, which also has the rules for the VIPs of other owners.
       owner: `h${index % 4}` as MemberName,
-      place: { nodes: names as ReadonlySet<string> } as AddressPlacement,
-      yieldingNodes: new Map(),
+      placement: { nodes: names as ReadonlySet<string> } as AddressPlacement,
+      unhealthyNodes: new Map(),
       nic,
       subnet: 'fd77::/64' as SegmentKey,
       isHere: true,
-      able: names,
+      eligible: names,
       spreadHosts: names,
-      obstacles: new Map([[self, 'no-node']]),
+      blockers: new Map([[self, 'no-node']]),
       hosts: HOSTS,
       searched: hosts,
       loneHost: self,
@@ -76,7 +76,7 @@ test('the kernel accepts the tables when one namespace exceeds all limits of spr
   const planner = new SpreadPlanner();
   for (const address of limitRules(limitSets(addresses), self)) planner.add(address);
   const { spread, search } = planner.finish(1);
-  assert.ok(spread.ports.length > PORTS_MAX - SERVICE_PORTS_MAX, `${spread.ports.length} ports`);
+  assert.ok(spread.ports.length > MAX_PORTS - MAX_SERVICE_PORTS, `${spread.ports.length} ports`);
   assert.ok(spread.shares.length >= 128, `${spread.shares.length} sets of hosts`);
 
   const driver = new SpreadDriver({ descriptor: undefined, keep: () => {}, drop: () => {} });

@@ -101,9 +101,12 @@ test('an upgrade renews the VIPs in the older table of spread, and leaves no old
 
   const rules = { seed: 1, nics: [], macs: [], shares: [], ports: [], trials: [] };
   assert.equal(await driver.update(rules, { orders: [], addresses: [] }, []), undefined);
-  assert.deepEqual([await driver.serve([]), await driver.reach([])], [undefined, undefined]);
+  assert.deepEqual(
+    [await driver.updateServers([]), await driver.updateNodePorts([])],
+    [undefined, undefined],
+  );
   assert.deepEqual(tables(), ['table ip lbd-spread', 'table netdev lbd '], 'the first is not of this socket');
-  assert.equal(await driver.serve([{ ip: VIP, port: 6_443, here: HOST, server: HOST }]), undefined);
+  assert.equal(await driver.updateServers([{ ip: VIP, port: 6_443, here: HOST, server: HOST }]), undefined);
   await driver.remove();
   assert.deepEqual(tables(), ['table ip lbd-spread']);
 });

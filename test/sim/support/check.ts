@@ -21,7 +21,7 @@ export type CheckOptions = {
   readonly server: (index: number) => ApiServer;
 };
 
-/** The check of the addresses on one host, for as long as its lbd runs: what `CheckService` does, on the clock of the simulation. */
+/** The check of the addresses on one host, for as long as its lbd runs: what `AddressCheckController` does, on the clock of the simulation. */
 export class SimCheck {
   readonly #host: SimHost;
   readonly #server: ApiServer;

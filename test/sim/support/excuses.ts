@@ -1,6 +1,6 @@
 import { segmentKey } from '../../../src/election/segment-key.ts';
 import type { MemberName } from '../../../src/election/types.ts';
-import { LIFETIME_END_EARLY_MS } from '../../../src/iface/probing/failover-probe-group.ts';
+import { EXPIRY_MARGIN_MS } from '../../../src/iface/probing/failover-probe-group.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { after } from '../../../src/lib/time.ts';
 import type { SimHost } from './host.ts';
@@ -22,7 +22,7 @@ export function isLeftOver(host: SimHost, ip: Ip, other: SimHost): boolean {
   if (entry.kind !== 'take-over' || entry.predecessor.name !== other.name) return true;
   // After the last lifetime ends, the sample stands for all addresses, though the kernel may remove some a second late.
   // Probing each address would take longer.
-  return host.clock() >= after(entry.predecessor.lifetimeEndsAt, -LIFETIME_END_EARLY_MS);
+  return host.clock() >= after(entry.predecessor.lifetimeEndsAt, -EXPIRY_MARGIN_MS);
 }
 
 /** Whether `host` knows that the lbd of `other` ended, but not yet that it started again a moment ago. */

@@ -1,8 +1,8 @@
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
 import { verdictMs } from '../../../src/election/failure-detector/watch-timing.ts';
 import type { ElectionSettings } from '../../../src/election/settings.ts';
-import type { Acquisition, MemberName, Predecessor } from '../../../src/election/types.ts';
-import type { Report as LocalReport, Program } from '../../../src/iface/layer2/layer2-types.ts';
+import type { Acquisition, MemberName, PreviousOwner } from '../../../src/election/types.ts';
+import type { AddressOperation, Report as LocalReport } from '../../../src/iface/layer2/layer2-types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { after } from '../../../src/lib/time.ts';
 import type { Client } from './client.ts';
@@ -85,9 +85,9 @@ export class Invariants {
   /** By client, the addresses that two hosts answer for, and until when that was allowed. */
   readonly #doubles = new Map<Client, Map<Ip, number>>();
   /** When lbd sent the request to the kernel. */
-  readonly #programmedAt = new WeakMap<Program, number>();
+  readonly #programmedAt = new WeakMap<AddressOperation, number>();
   /** Requests for addresses whose owner offered them in a hand-over. */
-  readonly #handedOver = new WeakSet<Program>();
+  readonly #handedOver = new WeakSet<AddressOperation>();
   #lossUntil = Number.NEGATIVE_INFINITY;
 
   constructor(world: World) {
@@ -242,7 +242,7 @@ export class Invariants {
   }
 
   /** lbd sends requests to its kernel. */
-  programming(host: SimHost, requests: readonly Program[]): void {
+  programming(host: SimHost, requests: readonly AddressOperation[]): void {
     const { process } = host;
     if (process === undefined) return;
     for (const request of requests) {
@@ -272,7 +272,7 @@ export class Invariants {
   }
 
   /** The kernel carries a request out. */
-  programmed(host: SimHost, request: Program, isKnown: boolean): void {
+  programmed(host: SimHost, request: AddressOperation, isKnown: boolean): void {
     const { op, ip } = request;
     const ears = this.#ears[host.index];
     if (op === 'remove') this.#superseded.get(host)?.delete(ip);
@@ -353,7 +353,7 @@ export class Invariants {
   }
 
   /** An isolated host that keeps its addresses takes none from an owner that runs and still holds them. */
-  #hearsSomebody(host: SimHost, ip: Ip, { name: owner, lifetimeEndsAt }: Predecessor): void {
+  #hearsSomebody(host: SimHost, ip: Ip, { name: owner, lifetimeEndsAt }: PreviousOwner): void {
     // The owner's lbd ended and its leases expired. A host that hears nothing cannot know that the owner is back.
     if (host.clock() >= after(lifetimeEndsAt, EXPIRY_LATE_MS)) return;
     const ears = this.#ears[host.index];

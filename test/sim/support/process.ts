@@ -17,12 +17,12 @@ import type { OwnMeta } from '../../../src/failover/own-meta.ts';
 import type { OwnSegment } from '../../../src/failover/own-segments.ts';
 import type { Effect, Event } from '../../../src/failover/types.ts';
 import type { HostView, Nic } from '../../../src/iface/host/nic-selection.ts';
-import { wireVerdict } from '../../../src/iface/layer2/layer2-status.ts';
+import { availabilityOf } from '../../../src/iface/layer2/layer2-status.ts';
 import type {
+  AddressAvailability,
+  AddressOperation,
   Frame,
   Report as LocalReport,
-  Program,
-  WireVerdict,
 } from '../../../src/iface/layer2/layer2-types.ts';
 import type { Target } from '../../../src/iface/probing/reachability.ts';
 import type { IfIndex, KernelAddress } from '../../../src/iface/types.ts';
@@ -200,8 +200,8 @@ export class SimProcess {
   }
 
   /** Whether a Service may get the address. */
-  verdict(ip: Ip): WireVerdict {
-    return wireVerdict(this.#failover.local, ip, this.#host.clock());
+  verdict(ip: Ip): AddressAvailability {
+    return availabilityOf(this.#failover.local, ip, this.#host.clock());
   }
 
   message(
@@ -333,7 +333,7 @@ export class SimProcess {
     }
   }
 
-  #program(requests: readonly Program[], deadline: Instant | undefined): void {
+  #program(requests: readonly AddressOperation[], deadline: Instant | undefined): void {
     const host = this.#host;
     const sentAt = host.clock();
     host.world.invariants.programming(host, requests);

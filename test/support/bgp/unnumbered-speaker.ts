@@ -2,7 +2,7 @@ import { createInterface } from 'node:readline';
 import { Speaker } from '../../../src/bgp/io/speaker.ts';
 import { unnumberedNics } from '../../../src/bgp/peers.ts';
 import { NO_RESTART_STATE } from '../../../src/bgp/restart-state.ts';
-import { hostSeen } from '../../../src/daemon/state/bgp-host-view.ts';
+import { bgpHostViewOf } from '../../../src/daemon/state/bgp-host-view.ts';
 import { Rtnetlink } from '../../../src/iface/io/netlink/rtnetlink.ts';
 import { RouterDiscovery } from '../../../src/iface/io/router-discovery.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
@@ -24,7 +24,7 @@ const rtnetlink = new Rtnetlink({ logger: SILENT_LOGGER, onChange: look });
 const discovery = new RouterDiscovery({
   logger,
   random: Math.random,
-  known: new Map(),
+  savedRouters: new Map(),
   hasSession: (nic, router) => speaker.status.hasSession(nic, router),
   onChange: look,
 });
@@ -56,8 +56,8 @@ function links() {
 
 function look(): void {
   const { addresses, routes } = rtnetlink.observed();
-  const facts = { links: links(), addresses: addresses.values(), routes };
-  const seen = hostSeen({ name, facts, isOurs: () => false });
+  const kernelState = { links: links(), addresses: addresses.values(), routes };
+  const seen = bgpHostViewOf({ name, kernelState, isVip: () => false });
   const nics = unnumberedNics(config, name, seen.nics, seen.gateways);
   discovery.update(links().filter((link) => nics.has(link.name)));
   speaker.update(config, { ...seen, routers: discovery.routers });

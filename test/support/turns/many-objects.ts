@@ -1,4 +1,4 @@
-import { ignoredAnnotation } from '../../../src/ipam/requests.ts';
+import { ignoredAnnotationsWarning } from '../../../src/ipam/requests.ts';
 import { serviceItem } from '../../../src/kube/objects.ts';
 import { ALLOCATED, ANNOUNCED } from '../../../src/kube/types.ts';
 import type { Lab } from '../lab/lab.ts';
@@ -11,7 +11,7 @@ export type ClusterSize = {
   /** So many of them have addresses in the network of the hosts, 10.77.128.0 and following. Default: none. */
   readonly local?: number;
   readonly annotations: number;
-  /** So many more have no address: they want one of the pool `WAITED_FOR`, with one sharing key, many ports, and one port that all have. */
+  /** So many more have no address: they want one of the pool `FAST_TIMING`, with one sharing key, many ports, and one port that all have. */
   readonly waiting?: number;
   readonly nodes: number;
 };
@@ -110,7 +110,7 @@ function withStatus(ip: string, object: ApiObject): ApiObject {
     ...object,
     metadata: { ...object.metadata, resourceVersion: '1' },
   })?.value;
-  const unmet = service && ignoredAnnotation(service);
+  const unmet = service && ignoredAnnotationsWarning(service);
   const common = { status: 'True', lastTransitionTime: '2026-01-01T00:00:00Z' };
   const has = `The Service has ${ip}`;
   const place = ip.startsWith('10.77.') ? 'on node1' : 'by routing';

@@ -62,7 +62,7 @@ class End {
   }
 }
 
-/** Runs both ends for this time; `isCut` says when the path is cut. Returns how many packets passed. */
+/** Runs both ends for this time; `isTruncated` says when the path is cut. Returns how many packets passed. */
 function run(ends: readonly [End, End], fromMs: number, toMs: number, isCut = false): number {
   const random = seededRandom(fromMs + 1);
   let passed = 0;

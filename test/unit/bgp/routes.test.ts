@@ -11,9 +11,9 @@ function address(ip: string, route: string, more: Partial<RoutedAddress> = {}): 
     services: [`default/s${ip.split('.').at(-1)}`],
     route: prefix.value,
     pool: 'public',
-    isLocal: false,
-    absence: undefined,
-    isHeld: true,
+    isLayer2: false,
+    absenceReason: undefined,
+    isInKernel: true,
     endpointsHere: undefined,
     hasEndpoints: true,
     createdAt: 1,
@@ -25,12 +25,12 @@ const HOST_ROUTES: readonly (readonly [string, Partial<RoutedAddress>, string | 
   ['gives no obstacle when the kernel has the address', {}, undefined],
   [
     'gives the obstacle when the kernel does not have the address yet',
-    { isHeld: false },
+    { isInKernel: false },
     'it is not on this host yet',
   ],
   [
     'gives the drain as the obstacle when a drained host still has the address',
-    { absence: 'this host is drained' },
+    { absenceReason: 'this host is drained' },
     'this host is drained',
   ],
   ['gives the obstacle when no host has an endpoint', { hasEndpoints: false }, 'no endpoint is ready'],
@@ -47,7 +47,7 @@ describe('advertisableRoutes()', () => {
 
   test('an aggregate is advertised while one of its VIPs is on this host and has endpoints', () => {
     const gone = address('203.0.113.1', '203.0.113.0/24', { hasEndpoints: false });
-    const late = address('203.0.113.2', '203.0.113.0/24', { isHeld: false });
+    const late = address('203.0.113.2', '203.0.113.0/24', { isInKernel: false });
     const served = address('203.0.113.3', '203.0.113.0/24');
     const [route] = advertisableRoutes([gone, late, served]).values();
     assert.equal(route?.withholdReason, undefined);

@@ -1,4 +1,4 @@
-import { Allocator, type WriteOutcome } from '../../../src/daemon/controllers/allocation/status-writes.ts';
+import { StatusWrites, type WriteOutcome } from '../../../src/daemon/controllers/allocation/status-writes.ts';
 import { computePlan, type Plan } from '../../../src/daemon/plan/allocation-plan.ts';
 import { allocate } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
@@ -28,7 +28,7 @@ export class AllocatorBench {
   readonly writes: PendingWrite[] = [];
   readonly events: EventNote[] = [];
   readonly warnings: string[] = [];
-  readonly allocator: Allocator;
+  readonly allocator: StatusWrites;
   readonly former = new FormerAddresses();
   ofHosts: readonly string[] = [];
   pools = [pool('p', ['192.0.2.10-192.0.2.12'])];
@@ -44,7 +44,7 @@ export class AllocatorBench {
 
   constructor() {
     const logger: Logger = { ...SILENT_LOGGER, warn: (_fields, event) => void this.warnings.push(event) };
-    this.allocator = new Allocator({
+    this.allocator = new StatusWrites({
       logger,
       now: () => this.now,
       onGiven: (ips) => void this.given.push(...ips),
@@ -79,12 +79,12 @@ export class AllocatorBench {
       pools: this.pools,
       services: this.mayAllocate ? this.allocator.reserve(this.store) : this.store.values(),
       loadBalancerClass: undefined,
-      verdict: (ip) => (this.taken.has(ip) ? { kind: 'blocked', reason: ANSWERS } : usable()),
-      foundTaken: (service, ip) =>
+      availabilityOf: (ip) => (this.taken.has(ip) ? { kind: 'blocked', reason: ANSWERS } : usable()),
+      lateConflictOf: (service, ip) =>
         this.allocator.isNew(service, ip) && this.taken.has(ip) ? ANSWERS : undefined,
       former,
       hostOf: (ip) => (this.ofHosts.includes(ip) ? 'a host has it' : undefined),
-      isOthers: ({ ingressManager }) => ingressManager !== undefined,
+      isForeign: ({ ingressManager }) => ingressManager !== undefined,
       probeAheadCount: 0,
     });
     this.allocations = allocations;

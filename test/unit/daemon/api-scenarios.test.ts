@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
-import { Allocator } from '../../../src/daemon/controllers/allocation/status-writes.ts';
+import { StatusWrites } from '../../../src/daemon/controllers/allocation/status-writes.ts';
 import { computePlan } from '../../../src/daemon/plan/allocation-plan.ts';
 import { conditionsOfWrite } from '../../../src/daemon/status/conditions.ts';
 import { allocate } from '../../../src/ipam/allocate.ts';
@@ -21,14 +21,14 @@ const POOLS = [pool('p', ['192.0.2.0/24'])];
 /** What the daemon does with Services, without a network. */
 class AllocatingHost {
   readonly cluster: TestCluster;
-  readonly #allocator: Allocator;
+  readonly #allocator: StatusWrites;
   readonly #former = new FormerAddresses();
   #isClosed = false;
   writes = 0;
 
   constructor(cluster: TestCluster) {
     this.cluster = cluster;
-    this.#allocator = new Allocator({
+    this.#allocator = new StatusWrites({
       logger: SILENT_LOGGER,
       now: () => instant(0),
       onGiven: () => {},
@@ -70,7 +70,7 @@ class AllocatingHost {
       pools: POOLS,
       services: mayAllocate ? this.#allocator.reserve(services) : services.values(),
       loadBalancerClass: undefined,
-      verdict: usable,
+      availabilityOf: usable,
       former: this.#former,
       probeAheadCount: 0,
     });

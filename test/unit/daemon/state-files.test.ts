@@ -24,7 +24,7 @@ import {
   loadSysctlsBefore,
   saveSysctlsBefore,
 } from '../../../src/daemon/controllers/network/sysctl-record.ts';
-import { TrialRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
+import { TestRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
 import { EndpointRecord } from '../../../src/daemon/features/spread/io/endpoint-record.ts';
 import { nodeRecord } from '../../../src/daemon/state/hosts/node-watch.ts';
 import { SubnetRecord } from '../../../src/daemon/state/subnet-record.ts';
@@ -107,10 +107,10 @@ const FILES: readonly Kept[] = [
     name: 'endpoints.json',
     write: (directory) => {
       const record = new EndpointRecord(directory, logger);
-      record.learn({ endpoints: new Map([[ADDRESS.ip, new Set(['h1'])]]), yielding: new Map() });
+      record.update({ endpoints: new Map([[ADDRESS.ip, new Set(['h1'])]]), yielding: new Map() });
       return record.close();
     },
-    read: (directory) => new EndpointRecord(directory, logger).known,
+    read: (directory) => new EndpointRecord(directory, logger).lastKnown,
   },
   {
     name: 'pool-ranges.json',
@@ -124,11 +124,11 @@ const FILES: readonly Kept[] = [
   {
     name: 'trials.json',
     write: (directory) => {
-      const record = new TrialRecord(directory, logger);
+      const record = new TestRecord(directory, logger);
       record.save(['h1' as MemberName]);
       return record.close();
     },
-    read: (directory) => new TrialRecord(directory, logger).owners,
+    read: (directory) => new TestRecord(directory, logger).owners,
   },
   {
     name: 'config-map.json',
@@ -162,7 +162,7 @@ const FILES: readonly Kept[] = [
 const cluster = () => ({ ...NO_CLUSTER, server: 'https://a' });
 
 function ownership(directory: string): ManagedAddresses {
-  return new ManagedAddresses({ file: join(directory, 'addresses.json'), logger, kernelTags: false });
+  return new ManagedAddresses({ file: join(directory, 'addresses.json'), logger, hasProtocolTags: false });
 }
 
 function gossip(directory: string): ReturnType<typeof gossipStateFile> {

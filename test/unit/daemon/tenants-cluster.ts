@@ -10,7 +10,7 @@ import { spreadTags } from '../../../src/daemon/features/spread/tags.ts';
 import { computePlan } from '../../../src/daemon/plan/allocation-plan.ts';
 import { RoutedAddresses } from '../../../src/daemon/plan/bgp-routes.ts';
 import { wantedAddresses } from '../../../src/daemon/plan/eligible-nodes.ts';
-import { type AddressPlan, planAddresses } from '../../../src/daemon/plan/vip-plan.ts';
+import { planVips, type VipPlan } from '../../../src/daemon/plan/vip-plan.ts';
 import { EndpointCounts } from '../../../src/daemon/state/endpoint-counts.ts';
 import type { Election } from '../../../src/election/election.ts';
 import type { Claim, Member, MemberName } from '../../../src/election/types.ts';
@@ -109,7 +109,7 @@ export async function decisionsFor(namespace: string, { services: list, slices }
   };
 }
 
-function planOf(services: Services, slices: readonly EndpointSlice[]): AddressPlan {
+function planOf(services: Services, slices: readonly EndpointSlice[]): VipPlan {
   const { allocations } = run(POOLS, services.values());
   const { desired } = runAllSteps(
     computePlan({ services, allocations, isReserved: () => false, isOwn: () => false, mayAllocate: false }),
@@ -131,11 +131,11 @@ function planOf(services: Services, slices: readonly EndpointSlice[]): AddressPl
   const aggregate = {
     route: prefixOf('10.9.0.0' as Ip, 16),
     reason: undefined,
-    reserved: undefined,
-    isPooled: true,
+    reservedReason: undefined,
+    isInPool: true,
   };
   return runAllSteps(
-    planAddresses({
+    planVips({
       ...known,
       wanted,
       withheld: [],
@@ -148,8 +148,8 @@ function planOf(services: Services, slices: readonly EndpointSlice[]): AddressPl
       isBooting: false,
       isDrained: false,
       candidates: () => [],
-      unsure: { v4: undefined, v6: undefined },
-      placeOf: (ip) => (prefixContains(SUBNET, ip) ? undefined : aggregate),
+      whyNotReady: { v4: undefined, v6: undefined },
+      routeOf: (ip) => (prefixContains(SUBNET, ip) ? undefined : aggregate),
     }),
   );
 }
@@ -158,13 +158,13 @@ function eligible({ nodes }: { readonly nodes: ReadonlySet<string> | undefined }
   return new Set(NAMES.filter((_, index) => nodes?.has(NODES[index] ?? '') !== false));
 }
 
-function claimsOf({ elected }: AddressPlan): readonly Claim[] {
+function claimsOf({ elected }: VipPlan): readonly Claim[] {
   return [...elected.addresses.values()].map(
     (place) => ({ ip: place.ip, owner: [...eligible(place)][0] }) as Claim,
   );
 }
 
-async function spreadRulesOf(plan: AddressPlan, services: Services): Promise<SpreadPlan> {
+async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadPlan> {
   const claims = new Map(claimsOf(plan).map((claim) => [claim.ip, claim]));
   const state = {
     settling: { isSettled: true },
@@ -186,24 +186,31 @@ async function spreadRulesOf(plan: AddressPlan, services: Services): Promise<Spr
     lifetimeMs: () => 10_000,
     services: () => services,
     isNode: () => true,
-    endpoints: { known: undefined, learn: () => {}, close: done },
-    tried: { owners: [], save: () => {}, close: done },
+    endpoints: { lastKnown: undefined, update: () => {}, close: done },
+    testRecord: { owners: [], save: () => {}, close: done },
     proxy: () => undefined,
     seed: () => 0,
     announce: () => {},
     states: () => new Map(),
     tryConnection: done,
-    kept: { watchHosts: () => {}, isReachable: () => true, mayForward: () => true },
-    nodes: { update: () => {}, known: [], isSettled: true, silent: [], in: () => [], close: () => {} },
+    peers: { watchHosts: () => {}, isReachable: () => true, mayForward: () => true },
+    nodes: {
+      update: () => {},
+      all: [],
+      isSettled: true,
+      unreachableIps: [],
+      inSubnet: () => [],
+      close: () => {},
+    },
     driver: {
       hasEarlierRules: false,
       update: async (spread, search) => void updated.resolve({ spread, search }),
-      serve: done,
-      reach: done,
+      updateServers: done,
+      updateNodePorts: done,
       renew: done,
       remove: async () => updated.reject(new Error('no VIP is spread')),
       close: done,
-      takePassed: async () => ({ byHost: new Map(), byVip: [] }),
+      takeTraffic: async () => ({ byHost: new Map(), byVip: [] }),
     } as Partial<SpreadingOptions['driver']>,
     logger: {
       ...SILENT_LOGGER,
@@ -216,7 +223,7 @@ async function spreadRulesOf(plan: AddressPlan, services: Services): Promise<Spr
   return updated.promise.finally(() => spreading.close());
 }
 
-function keptElementsOf(plan: AddressPlan) {
+function keptElementsOf(plan: VipPlan) {
   const hosts = new FormerHosts(SELF, () => NIC.ifIndex);
   const claims = claimsOf(plan);
   const added = [];
@@ -226,7 +233,7 @@ function keptElementsOf(plan: AddressPlan) {
   return added;
 }
 
-function routesOf({ addresses }: AddressPlan, services: Services, slices: readonly EndpointSlice[]) {
+function routesOf({ addresses }: VipPlan, services: Services, slices: readonly EndpointSlice[]) {
   const facts = {
     addresses,
     services,

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import fc from 'fast-check';
-import { SERVICE_PORTS_MAX } from '../../../src/daemon/features/spread/messages.ts';
+import { MAX_SERVICE_PORTS } from '../../../src/daemon/features/spread/messages.ts';
 import { endpointSliceItem, serviceItem, serviceKey } from '../../../src/kube/objects.ts';
 import { metaOf } from '../election/ownership-cluster.ts';
 import { DEAD_NODE, decisionsFor, NODES, type Objects } from './tenants-cluster.ts';
@@ -114,8 +114,8 @@ const BATCH: fc.Arbitrary<Batch> = fc.record({
     portRange('TCP', 80, 1),
     portRange('TCP', 61_000, 80),
     portRange('UDP', 61_000, 80),
-    portRange('TCP', 1, SERVICE_PORTS_MAX),
-    portRange('UDP', 1, SERVICE_PORTS_MAX + 1),
+    portRange('TCP', 1, MAX_SERVICE_PORTS),
+    portRange('UDP', 1, MAX_SERVICE_PORTS + 1),
   ),
   annotations: rarely(
     { 'lbd.io/spread': 'false' },
@@ -147,7 +147,7 @@ const GREEDY = {
 /** One for each limit, so that no run depends on luck to reach it. */
 const EXAMPLES: readonly (readonly Batch[])[] = [
   [{ ...GREEDY, count: 1, ports: portRange('TCP', 61_000, 80) }],
-  [{ ...GREEDY, count: 20, ports: portRange('TCP', 1, SERVICE_PORTS_MAX) }],
+  [{ ...GREEDY, count: 20, ports: portRange('TCP', 1, MAX_SERVICE_PORTS) }],
   [{ ...GREEDY, policy: 'Local' }],
   Array(3).fill({ ...GREEDY, sourceRanges: 1 }),
 ];

@@ -42,14 +42,14 @@ test('a host that is about to take an address leaves it when its check fails, an
   const cluster = started();
   const isGranted = () => cluster.hosts.find((host) => host.grant(IP) !== undefined);
   while (isGranted() === undefined) cluster.run(1);
-  const heir = isGranted();
-  assert.ok(heir);
+  const standby = isGranted();
+  assert.ok(standby);
   for (const host of cluster.hosts) cluster.setMeta(host, { unready: [HASHES.unable] });
   cluster.run(10_000);
   assert.deepEqual(cluster.serving(IP), []);
-  cluster.setMeta(heir, ABLE);
+  cluster.setMeta(standby, ABLE);
   cluster.run(1_000);
-  assert.deepEqual(cluster.serving(IP), [heir.name]);
+  assert.deepEqual(cluster.serving(IP), [standby.name]);
 });
 
 test('hosts that do not know the address neither get it nor delay it', () => {

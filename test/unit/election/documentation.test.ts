@@ -4,7 +4,7 @@ import { test } from 'node:test';
 import { KNOBS } from '../../../src/config/schema/gossip-schema.ts';
 import { verdictMs } from '../../../src/election/failure-detector/watch-timing.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
-import { ASKING_MS } from '../../../src/iface/probing/failover-probe-group.ts';
+import { FAILOVER_PROBING_MS } from '../../../src/iface/probing/failover-probe-group.ts';
 
 /** Compares the settings and times in the documentation with the code. */
 
@@ -23,7 +23,7 @@ test('docs/reference/timers.md explains for every setting what a higher and a lo
 test('docs/reference/timers.md lists the times of the profiles that the formulas give', () => {
   const formulas: readonly (readonly [string, (settings: ElectionSettings) => number])[] = [
     ['detection', verdictMs],
-    ['failover', (settings) => Math.max(verdictMs(settings) + ASKING_MS, settings.takeoverFloorMs)],
+    ['failover', (settings) => Math.max(verdictMs(settings) + FAILOVER_PROBING_MS, settings.takeoverFloorMs)],
     ['pause detected', ({ heartbeatMs, overrunMs }) => heartbeatMs + overrunMs],
   ];
   for (const [name, formula] of formulas) {

@@ -90,30 +90,30 @@ function verdict(silentMs: number): VerdictMessage {
 }
 
 test('an heir takes an address only after all neighbours have missed the owner for long enough, whoever judges it', () => {
-  const heir = new Neighbour();
-  const heardAt = heir.now;
-  heir.now = after(heardAt, 40);
-  const said = heir.hear(verdict(200)).filter(({ kind }) => kind === 'verdict');
+  const standby = new Neighbour();
+  const heardAt = standby.now;
+  standby.now = after(heardAt, 40);
+  const said = standby.hear(verdict(200)).filter(({ kind }) => kind === 'verdict');
   assert.deepEqual(
     said.map((message) => message.kind === 'verdict' && message.silence.silentMs),
     [40],
     'the others learn that this host heard the owner later',
   );
-  assert.ok(heir.entry?.kind === 'take-over');
-  assert.equal(heir.entry.predecessor.notBefore, after(heardAt, takeoverFloorMs));
+  assert.ok(standby.entry?.kind === 'take-over');
+  assert.equal(standby.entry.predecessor.notBefore, after(heardAt, takeoverFloorMs));
 });
 
 test('an heir waits longer when another host heard the owner later, but not for a small difference', () => {
-  const heir = new Neighbour();
-  const heardAt = heir.now;
-  heir.now = after(heardAt, 40);
+  const standby = new Neighbour();
+  const heardAt = standby.now;
+  standby.now = after(heardAt, 40);
   const notBeforeWith = (silentMs: number): number => {
-    const said = heir.hear(verdict(silentMs));
+    const said = standby.hear(verdict(silentMs));
     assert.ok(
       silentMs > 40 || !said.some(({ kind }) => kind === 'verdict'),
       'it sends no correction, because it did not hear the owner later',
     );
-    return heir.entry?.kind === 'take-over' ? heir.entry.predecessor.notBefore - heardAt : Number.NaN;
+    return standby.entry?.kind === 'take-over' ? standby.entry.predecessor.notBefore - heardAt : Number.NaN;
   };
   assert.equal(notBeforeWith(200), takeoverFloorMs);
   assert.equal(notBeforeWith(30), takeoverFloorMs);
@@ -121,10 +121,10 @@ test('an heir waits longer when another host heard the owner later, but not for 
 });
 
 test('a host corrects a verdict when it heard the owner later, as others may know only that verdict', () => {
-  const heir = new Neighbour();
-  heir.now = after(heir.now, 40);
+  const standby = new Neighbour();
+  standby.now = after(standby.now, 40);
   const corrected = (silentMs: number, incarnation = 1): unknown[] =>
-    heir
+    standby
       .hear({ ...verdict(silentMs), incarnation })
       .flatMap((message) => (message.kind === 'verdict' ? [message.silence.silentMs] : []));
   assert.deepEqual(corrected(200, 0), [], 'of an earlier life');
@@ -133,28 +133,28 @@ test('a host corrects a verdict when it heard the owner later, as others may kno
 });
 
 test('lifetimes of an owner that is heard only through others count from when it was last heard', () => {
-  const heir = new Neighbour();
+  const standby = new Neighbour();
   /** The watcher reaches the owner, and confirms this whenever it is asked. */
   const relay = (said: readonly Message[]): void => {
     for (const message of said)
       if (message.kind === 'ping-request' && message.target === OWNER)
-        relay(heir.hear({ kind: 'ack', from: WATCHER, seq: message.seq, updates: [] }));
+        relay(standby.hear({ kind: 'ack', from: WATCHER, seq: message.seq, updates: [] }));
   };
-  for (let beats = 0; beats < 240; beats++) relay(heir.live(heartbeatMs, WATCHER));
-  assert.equal(heir.election.grants().size, 0, 'the owner serves');
-  const heardAt = heir.now;
-  heir.live(1_000, WATCHER);
-  assert.ok(heir.entry?.kind === 'take-over');
-  const lifetimeLeftMs = heir.entry.predecessor.lifetimeEndsAt - heardAt;
+  for (let beats = 0; beats < 240; beats++) relay(standby.live(heartbeatMs, WATCHER));
+  assert.equal(standby.election.grants().size, 0, 'the owner serves');
+  const heardAt = standby.now;
+  standby.live(1_000, WATCHER);
+  assert.ok(standby.entry?.kind === 'take-over');
+  const lifetimeLeftMs = standby.entry.predecessor.lifetimeEndsAt - heardAt;
   const { lifetimeMs } = metaOf(1);
   assert.ok(Math.abs(lifetimeLeftMs - lifetimeMs) <= 4 * heartbeatMs, `${lifetimeLeftMs} ms`);
 });
 
 test('a former owner is told repeatedly which addresses it lost until it returns, as it may receive before it can send', () => {
-  const heir = new Neighbour();
-  heir.hear(verdict(200));
-  heir.election.step({ kind: 'local-changed', changes: [[IP, 'held']] }, heir.now);
-  heir.live(200, WATCHER);
+  const standby = new Neighbour();
+  standby.hear(verdict(200));
+  standby.election.step({ kind: 'local-changed', changes: [[IP, 'held']] }, standby.now);
+  standby.live(200, WATCHER);
   const told = (said: readonly Message[]): number =>
     said.filter(
       (message) =>
@@ -162,16 +162,16 @@ test('a former owner is told repeatedly which addresses it lost until it returns
         message.updates.some((update) => update.kind === 'claim' && update.ip === IP),
     ).length;
   // The regular gossip has ended by then.
-  heir.live(5_000, WATCHER);
-  assert.ok(told(heir.live(5_000, WATCHER)) >= 4);
-  assert.deepEqual(heir.orders, []);
+  standby.live(5_000, WATCHER);
+  assert.ok(told(standby.live(5_000, WATCHER)) >= 4);
+  assert.deepEqual(standby.orders, []);
   const member = { kind: 'member', name: OWNER, incarnation: 2, state: 'alive', meta: metaOf(1) } as const;
   const updates = [{ ...member, by: undefined, silence: undefined }];
-  heir.hear({ kind: 'gossip', from: OWNER, updates });
-  heir.live(1_000, WATCHER, OWNER);
-  assert.equal(told(heir.live(5_000, WATCHER, OWNER)), 0);
+  standby.hear({ kind: 'gossip', from: OWNER, updates });
+  standby.live(1_000, WATCHER, OWNER);
+  assert.equal(told(standby.live(5_000, WATCHER, OWNER)), 0);
   // Clients may have learnt from the former owner that it has the address.
-  assert.deepEqual(heir.orders, Array(3).fill(`announce ${IP}`));
+  assert.deepEqual(standby.orders, Array(3).fill(`announce ${IP}`));
 });
 
 test('an address that an earlier lbd left in the kernel is withdrawn when its owner is heard', () => {
@@ -218,13 +218,13 @@ test('a host that hears that it was declared dead renews nothing before a member
 });
 
 test('a suspected owner that has just claimed an address gets time to refute', () => {
-  const heir = new Neighbour();
-  const kind = (): string | undefined => heir.entry?.kind;
-  heir.hear(verdict(200));
+  const standby = new Neighbour();
+  const kind = (): string | undefined => standby.entry?.kind;
+  standby.hear(verdict(200));
   assert.equal(kind(), 'take-over');
   const claim = { kind: 'claim', ip: IP, owner: OWNER, epoch: 2 } as const;
-  heir.hear({ kind: 'gossip', from: OWNER, updates: [claim] });
+  standby.hear({ kind: 'gossip', from: OWNER, updates: [claim] });
   assert.equal(kind(), undefined);
-  heir.live(takeoverFloorMs + heartbeatMs, WATCHER);
+  standby.live(takeoverFloorMs + heartbeatMs, WATCHER);
   assert.equal(kind(), 'take-over');
 });

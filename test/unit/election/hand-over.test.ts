@@ -164,13 +164,13 @@ test('an owner skips an heir after the timeout if it does not answer, and at onc
 test('an heir may take an address for most of the time that the owner waits, and no longer', () => {
   for (const handOverTimeoutMs of [500, 3_000]) {
     const cluster = settled({ hosts: 2, settings: { handOverTimeoutMs } });
-    const [owner, heir] = [cluster.host(0), cluster.host(1)];
+    const [owner, standby] = [cluster.host(0), cluster.host(1)];
     const [ip] = [...owner.held];
     assert.ok(ip !== undefined);
     const startedAt = cluster.now;
     drain(cluster, owner);
-    while (heir.grant(ip) === undefined) cluster.run(0.1);
-    const entry = heir.grant(ip)?.entry;
+    while (standby.grant(ip) === undefined) cluster.run(0.1);
+    const entry = standby.grant(ip)?.entry;
     assert.ok(entry?.kind === 'hand-over');
     const forMs = entry.until - startedAt;
     assert.ok(forMs > 0.7 * handOverTimeoutMs && forMs < handOverTimeoutMs, `${forMs} ms`);
@@ -362,10 +362,10 @@ test('preempt moves addresses to their placement by rank without a command', () 
 
 test('the next heir takes over when an heir dies during the hand-over', () => {
   const cluster = settled({ hosts: 3 });
-  const [host, heir] = [cluster.host(0), cluster.host(1)];
+  const [host, standby] = [cluster.host(0), cluster.host(1)];
   const own = [...host.held];
   drain(cluster, host);
-  cluster.kill(heir, 150);
+  cluster.kill(standby, 150);
   untilDrained(cluster, host, 2_000);
   cluster.run(1_000);
   cluster.checkAgreement(IPS);
@@ -374,12 +374,12 @@ test('the next heir takes over when an heir dies during the hand-over', () => {
 
 test('an owner that misses the message of its heir sees the heir on the wire, and releases the address in time', () => {
   const cluster = settled({ hosts: 2 });
-  const [owner, heir] = [cluster.host(0), cluster.host(1)];
+  const [owner, standby] = [cluster.host(0), cluster.host(1)];
   const own = [...owner.held];
-  cluster.blocked = (from) => from === heir;
+  cluster.blocked = (from) => from === standby;
   drain(cluster, owner);
   cluster.run(200);
-  assert.ok(own.length > 0 && own.every((ip) => !owner.held.has(ip) && heir.held.has(ip)));
+  assert.ok(own.length > 0 && own.every((ip) => !owner.held.has(ip) && standby.held.has(ip)));
   assert.ok(cluster.longestDoubleMs <= OVERLAP_LIMIT_MS, `${cluster.longestDoubleMs} ms`);
-  assert.equal(owner.ownership.claims().digest(), heir.ownership.claims().digest());
+  assert.equal(owner.ownership.claims().digest(), standby.ownership.claims().digest());
 });

@@ -8,7 +8,7 @@ import { Failover } from '../../../src/failover/failover.ts';
 import { CAUSED_LIMIT, FailoverDriver } from '../../../src/failover/io/failover-driver.ts';
 import type { JoinOptions } from '../../../src/failover/types.ts';
 import { type AddressKey, addressKey, type Observed } from '../../../src/iface/host/observed.ts';
-import type { LocalDriver, NamedReport } from '../../../src/iface/io/layer2-driver.ts';
+import type { Layer2Driver, NamedReport } from '../../../src/iface/io/layer2-driver.ts';
 import { ManagedAddresses } from '../../../src/iface/io/managed-addresses.ts';
 import type { RequestOutcome, Rtnetlink } from '../../../src/iface/io/netlink/rtnetlink.ts';
 import type { Wire } from '../../../src/iface/io/wire.ts';
@@ -58,7 +58,7 @@ class OldKernel {
     });
   }
 
-  get driver(): LocalDriver {
+  get driver(): Layer2Driver {
     return this.failover.local;
   }
 
@@ -86,7 +86,7 @@ class OldKernel {
       // Only what the driver uses of both.
       rtnetlink: { observed, apply } as unknown as Rtnetlink,
       wire: wire as unknown as Wire,
-      ownership: new ManagedAddresses({ file: this.record, logger: SILENT_LOGGER, kernelTags: false }),
+      ownership: new ManagedAddresses({ file: this.record, logger: SILENT_LOGGER, hasProtocolTags: false }),
       settings: { prefix: 'host', lifetimeMs: 30_000 },
       rules: { interfaces: [] },
       logger: SILENT_LOGGER,
@@ -108,8 +108,8 @@ class OldKernel {
     return join(this.directory, 'addresses.json');
   }
 
-  grant(entry: Acquisition, ...ips: readonly Ip[]): void {
-    this.plan(ips.map((ip) => ({ ip, services: ['default/a'], entry })));
+  grant(acquisition: Acquisition, ...ips: readonly Ip[]): void {
+    this.plan(ips.map((ip) => ({ ip, services: ['default/a'], acquisition })));
   }
 
   want(...ips: readonly Ip[]): void {
@@ -230,8 +230,8 @@ test('an address is still removed when nothing can be recorded', async (t) => {
   kernel.driver.start();
   kernel.want(X);
   await kernel.until(X, 'held');
-  kernel.plan([{ ip: X, services: [] }], [{ ip: Y, need: 'now' }]);
-  await waitFor(() => kernel.driver.verdict(Y).kind === 'usable', { describe: `${Y} to be probed` });
+  kernel.plan([{ ip: X, services: [] }], [{ ip: Y, urgency: 'now' }]);
+  await waitFor(() => kernel.driver.availabilityOf(Y).kind === 'usable', { describe: `${Y} to be probed` });
   mkdirSync(`${kernel.record}.new`);
   // Both in one batch: Y needs no probe any more.
   kernel.want(Y);
@@ -341,7 +341,7 @@ test('an address that another host claimed just before the take-over is probed b
   const others = Array.from({ length: 10 }, (_, index) => `192.0.2.${20 + index}` as Ip);
   kernel.failover.claimHeard(ETH0, { ip: X, mac: OTHERS, kind: 'has' }, bootTimeMs(), false);
   const now = bootTimeMs();
-  const predecessor = {
+  const previousOwner = {
     name: 'dead' as MemberName,
     mac: '02:00:00:00:00:dd' as Mac,
     ip: '192.0.2.3' as Ip,
@@ -350,7 +350,7 @@ test('an address that another host claimed just before the take-over is probed b
     lifetimeEndsAt: after(now, 10_000),
     lifetimeLateMs: 1_500,
   };
-  kernel.grant({ kind: 'take-over', predecessor }, ...others, X, Y);
+  kernel.grant({ kind: 'take-over', predecessor: previousOwner }, ...others, X, Y);
   await kernel.until(X, 'held');
   const asked = kernel.frames.map((frame) => {
     const decoded = decodeArp(frame);
@@ -371,13 +371,13 @@ test('a routine probe leaves with its mark, and another probe without', (t) => {
   );
 });
 
-test('askReference() broadcasts ARP requests from the host’s own address', (t) => {
+test('sendRequests() broadcasts ARP requests from the host’s own address', (t) => {
   const kernel = new OldKernel(t);
   kernel.driver.start();
   const [gateway] = kernel.driver.gateways(ETH0);
   assert.equal(gateway, '192.0.2.1');
   const far = '198.51.100.1' as Ip;
-  assert.equal(kernel.driver.askReference(ETH0, [gateway, X, far]), 2);
+  assert.equal(kernel.driver.sendRequests(ETH0, [gateway, X, far]), 2);
   const asked = kernel.frames.map((frame) => {
     const decoded = decodeArp(frame);
     assert.ok(decoded.ok);
@@ -441,7 +441,7 @@ test('a frame that has waited in its socket does not tell the election that the 
     report: () => {},
     claimHeard: (_, { ip }) => void heard.push(ip),
   });
-  const claim = { mac: '02:00:00:00:00:09' as Mac, kind: 'has', isOwn: true } as const;
+  const claim = { mac: '02:00:00:00:00:09' as Mac, kind: 'has', isSenderAddress: true } as const;
   failover.claimHeard(ETH0, { ...claim, ip: X }, bootTimeMs(), true);
   failover.claimHeard(ETH0, { ...claim, ip: Y }, bootTimeMs(), false);
   assert.deepEqual(heard, [Y]);

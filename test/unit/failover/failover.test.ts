@@ -9,8 +9,8 @@ import { defends, hasConflict } from '../../../src/election/wire/member-tags.ts'
 import { Failover } from '../../../src/failover/failover.ts';
 import type { OwnMeta } from '../../../src/failover/own-meta.ts';
 import type { Effect, Event, Moment } from '../../../src/failover/types.ts';
-import { viewHost } from '../../../src/iface/host/nic-selection.ts';
-import type { Event as LocalEvent, Program } from '../../../src/iface/layer2/layer2-types.ts';
+import { buildHostView } from '../../../src/iface/host/nic-selection.ts';
+import type { AddressOperation, Event as LocalEvent } from '../../../src/iface/layer2/layer2-types.ts';
 import { PROBE_COUNT } from '../../../src/iface/probing/probing.ts';
 import type { Ip, Prefix } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
@@ -36,13 +36,13 @@ class Host {
   readonly asked: string[] = [];
   readonly reports: Extract<Effect, { kind: 'report-address' }>[] = [];
   isKernelBusy = false;
-  #unanswered: readonly Program[] | undefined;
+  #unanswered: readonly AddressOperation[] | undefined;
 
   constructor() {
     const links = [link(ETH0, 'eth0')];
     const addresses = [kernelAddress(ETH0, OWN_IP, 24, undefined, Number.POSITIVE_INFINITY)];
     const facts = { links, addresses, routes: [defaultRoute(ETH0, '192.0.2.1' as Ip)] };
-    this.tell({ kind: 'host-changed', host: viewHost(facts, { interfaces: [] }, () => false) });
+    this.tell({ kind: 'host-changed', host: buildHostView(facts, { interfaces: [] }, () => false) });
   }
 
   join(): Election {
@@ -120,7 +120,7 @@ class Host {
     return this.failover.local.state(ip);
   }
 
-  #program(requests: readonly Program[]): void {
+  #program(requests: readonly AddressOperation[]): void {
     assert.equal(this.#unanswered, undefined, 'a second batch before the answer to the first');
     for (const { op, ip } of requests) this.asked.push(`${op} ${ip}`);
     this.#unanswered = requests;

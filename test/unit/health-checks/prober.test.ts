@@ -261,9 +261,12 @@ describe('Prober after a 401', () => {
     writeFileSync(path, JSON.stringify(kubeconfig), { mode: 0o600 });
     const credentials = new Credentials({ path, context: 'c', logger: SILENT_LOGGER, now: bootTimeMs });
     t.after(() => credentials.close());
-    await credentials.onThisHost();
+    await credentials.localServerConnection();
     const url = `https://127.0.0.2:${(server.address() as AddressInfo).port}/readyz`;
-    const answer = await probe(t, url, { identify: () => credentials.onThisHost(), ...options }).next();
+    const answer = await probe(t, url, {
+      identify: () => credentials.localServerConnection(),
+      ...options,
+    }).next();
     return { ...answer, hasToken };
   }
 

@@ -2,14 +2,14 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { hasLbdTag } from '../../../src/iface/host/nic-selection.ts';
 import { addressStatuses } from '../../../src/iface/layer2/layer2-status.ts';
-import type { Program } from '../../../src/iface/layer2/layer2-types.ts';
-import { virtualMac } from '../../../src/iface/routed/routed-link.ts';
+import type { AddressOperation } from '../../../src/iface/layer2/layer2-types.ts';
+import { routedLinkMac } from '../../../src/iface/routed/routed-link.ts';
 import type {
-  DesiredVirtual,
-  VirtualReport,
-  VirtualSettings,
+  DesiredRoutedVip,
+  RoutedReport,
+  RoutedSettings,
 } from '../../../src/iface/routed/routed-types.ts';
-import { VirtualAddresses } from '../../../src/iface/routed/routed-vips.ts';
+import { RoutedVips } from '../../../src/iface/routed/routed-vips.ts';
 import type { KernelRequest } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { type Instant, instant } from '../../../src/lib/time.ts';
@@ -50,7 +50,7 @@ function refuse(host: FakeHost, errno: string): void {
   host.refusals.set(VIP as Ip, { errno, message: `add ${VIP}/32 on eth0: ${errno}` });
 }
 
-function asked(host: FakeHost, op: Program['op']): number {
+function asked(host: FakeHost, op: AddressOperation['op']): number {
   return host.programs.flatMap(({ requests }) => requests).filter((each) => each.ip === VIP && each.op === op)
     .length;
 }
@@ -151,16 +151,16 @@ describe('a layer 2 VIP', () => {
 /** The routed VIP state machine, run as its driver does: after each kernel response and at its deadline. */
 class VirtualHost {
   readonly kernel = new VirtualKernel();
-  readonly #machine: VirtualAddresses;
+  readonly #machine: RoutedVips;
   #now: Instant = instant(1_000);
 
-  constructor({ routes }: Pick<VirtualSettings, 'routes'>) {
-    const settings: VirtualSettings = { interface: 'kube-lb0', type: 'dummy', routes };
-    this.#machine = new VirtualAddresses({ settings, isOurs: hasLbdTag, kernelTags: true });
+  constructor({ routes }: Pick<RoutedSettings, 'routes'>) {
+    const settings: RoutedSettings = { interface: 'kube-lb0', type: 'dummy', routes };
+    this.#machine = new RoutedVips({ settings, isOurs: hasLbdTag, hasProtocolTags: true });
   }
 
-  want(...wanted: readonly DesiredVirtual[]): void {
-    this.#machine.want(wanted, true);
+  want(...wanted: readonly DesiredRoutedVip[]): void {
+    this.#machine.setDesired(wanted, true);
   }
 
   run(ms: number): void {
@@ -168,7 +168,7 @@ class VirtualHost {
     for (let rounds = 0; rounds < 1_000; rounds++) {
       const requests = this.#machine.requests(this.kernel, this.#now);
       if (requests.length > 0) {
-        this.#machine.answered(this.kernel.apply(requests), this.#now);
+        this.#machine.onResponses(this.kernel.apply(requests), this.#now);
         continue;
       }
       const next = this.#machine.deadline();
@@ -197,7 +197,7 @@ class VirtualHost {
     return this.kernel.on(link.index).map(({ ip, prefixLength }) => `${ip}/${prefixLength}`);
   }
 
-  reports(): readonly VirtualReport[] {
+  reports(): readonly RoutedReport[] {
     return this.#machine.takeReports();
   }
 
@@ -235,7 +235,7 @@ describe('a routed VIP', () => {
         host.want(A, B);
         host.run(FAULT_MS);
         host.assertAskedSeldom(kind, errno === 'ENODEV', kind === 'add' ? 2 : 1);
-        const reports: readonly VirtualReport[] = host.reports();
+        const reports: readonly RoutedReport[] = host.reports();
         assert.ok(reports.length <= 12, JSON.stringify(reports));
         if (kind === 'add' && errno !== 'ENODEV') {
           assert.match(host.state(A.ip), new RegExp(`^failed: .*${errno}`));
@@ -295,7 +295,7 @@ describe('a routed VIP', () => {
   for (const errno of ['EPERM', 'ENODEV', 'EBUSY', 'ENOBUFS', 'ENOMEM', 'EIO']) {
     test(`is held although lbd's link with an earlier name cannot be removed because of ${errno}; that link goes when the fault is over`, () => {
       const host = new VirtualHost({ routes: undefined });
-      host.kernel.addLink('lb-old', 'dummy', virtualMac(undefined));
+      host.kernel.addLink('lb-old', 'dummy', routedLinkMac(undefined));
       host.kernel.errors.set('delete-link', errno);
       host.want(A);
       host.run(FAULT_MS);

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../src/election/types.ts';
 import { addressStatuses } from '../../../src/iface/layer2/layer2-status.ts';
-import { WIRE_CHECK_MS } from '../../../src/iface/probing/resume-checks.ts';
+import { RESUME_CHECK_MS } from '../../../src/iface/probing/resume-checks.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { after, NEVER } from '../../../src/lib/time.ts';
@@ -21,7 +21,7 @@ function handOver(host: FakeHost, forMs = 400): Acquisition {
 }
 
 function takeOver(host: FakeHost, lifetimeLeftMs = 10_000): Acquisition {
-  const predecessor = {
+  const previousOwner = {
     name: 'node-a' as MemberName,
     mac: OLD,
     ip: OLD_IP,
@@ -30,7 +30,7 @@ function takeOver(host: FakeHost, lifetimeLeftMs = 10_000): Acquisition {
     lifetimeEndsAt: after(host.now, lifetimeLeftMs),
     lifetimeLateMs: 1_500,
   };
-  return { kind: 'take-over', predecessor };
+  return { kind: 'take-over', predecessor: previousOwner };
 }
 
 function states(host: FakeHost, ip: string): readonly string[] {
@@ -302,7 +302,7 @@ test('renewals forbidden: the address expires; it is renewed when renewals are a
   host.advance(10_000);
   assert.deepEqual(host.programs, []);
   host.deliver({ kind: 'renewals', allowed: true, ifIndex: ETH0 });
-  host.advance(WIRE_CHECK_MS);
+  host.advance(RESUME_CHECK_MS);
   const asked: readonly FakeHost['programs'][number][] = host.programs;
   assert.deepEqual(
     asked.map(({ requests }) => requests.map(({ op }) => op)),
@@ -354,7 +354,7 @@ test('renewals forbidden: a new VIP is probed again afterwards too, because its 
   host.deliver({ kind: 'renewals', allowed: true, ifIndex: ETH0 });
   host.advance(200);
   assert.equal(host.status(VIP), 'conflict');
-  assert.equal(host.machine.evidence(OTHER as Ip, host.now)?.kind, 'answered');
+  assert.equal(host.machine.probeResult(OTHER as Ip, host.now)?.kind, 'answered');
 });
 
 test('isStillValid() is false for a stale request', () => {
@@ -366,14 +366,14 @@ test('isStillValid() is false for a stale request', () => {
     prefixLength: 32,
     lifetimeMs: 30_000,
   } as const;
-  assert.equal(host.machine.isMeant(request), true);
-  assert.equal(host.machine.isMeant({ ...request, ifIndex: ETH1 }), false);
+  assert.equal(host.machine.isStillValid(request), true);
+  assert.equal(host.machine.isStillValid({ ...request, ifIndex: ETH1 }), false);
   host.deliver({ kind: 'renewals', allowed: false, ifIndex: ETH0 });
-  assert.equal(host.machine.isMeant(request), false);
-  assert.equal(host.machine.isMeant({ ...request, op: 'remove' }), true);
+  assert.equal(host.machine.isStillValid(request), false);
+  assert.equal(host.machine.isStillValid({ ...request, op: 'remove' }), true);
   host.deliver({ kind: 'renewals', allowed: true, ifIndex: ETH0 });
   host.deliver({ kind: 'withdraw', ips: [VIP as Ip] });
-  assert.equal(host.machine.isMeant(request), false);
+  assert.equal(host.machine.isStillValid(request), false);
 });
 
 test('the lease is the longest remaining lifetime of all addresses', () => {

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { wireVerdict } from '../../../src/iface/layer2/layer2-status.ts';
+import { availabilityOf } from '../../../src/iface/layer2/layer2-status.ts';
 import { AddressProbes } from '../../../src/iface/probing/address-probes.ts';
-import { AHEAD, LATE_ANSWER_MS, WAITED_FOR } from '../../../src/iface/probing/probing.ts';
-import { RecentClaims, STATION_MS } from '../../../src/iface/wire/recent-claims.ts';
+import { FAST_TIMING, LATE_REPLY_MS, SLOW_TIMING } from '../../../src/iface/probing/probing.ts';
+import { CLAIM_RETENTION_MS, RecentClaims } from '../../../src/iface/wire/recent-claims.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
 import { after, instant } from '../../../src/lib/time.ts';
@@ -15,7 +15,7 @@ const X = '192.0.2.10' as Ip;
 const T0 = instant(1_000);
 
 function verdict(host: FakeHost): string {
-  return wireVerdict(host.machine, X, host.now).kind;
+  return availabilityOf(host.machine, X, host.now).kind;
 }
 
 /** This host allocates the address and then holds it. Its status is written as early as allowed, which takes 8 ms. */
@@ -61,9 +61,9 @@ test('a reply while the status is being written keeps the address off the host',
 describe('a machine that answers late', () => {
   const answer = { ip: X, mac: NEIGHBOUR, kind: 'has', isReply: true } as const;
 
-  test(`gets the address back within ${LATE_ANSWER_MS} ms`, () => {
+  test(`gets the address back within ${LATE_REPLY_MS} ms`, () => {
     const { host } = named();
-    host.advance(LATE_ANSWER_MS);
+    host.advance(LATE_REPLY_MS);
     host.deliver({ kind: 'claim-heard', ifIndex: ETH0, claim: answer });
     assert.equal(host.status(X), 'conflict');
     assert.equal(
@@ -85,7 +85,7 @@ describe('a machine that answers late', () => {
     host.hear(X, NEIGHBOUR);
     host.deliver({ kind: 'claim-heard', ifIndex: ETH0, claim: answer, member: 'runs' });
     assert.equal(host.status(X), 'held');
-    host.advance(LATE_ANSWER_MS + 1);
+    host.advance(LATE_REPLY_MS + 1);
     host.deliver({ kind: 'claim-heard', ifIndex: ETH0, claim: answer });
     assert.equal(host.status(X), 'held');
   });
@@ -95,17 +95,17 @@ test('a machine that recently had the address gets time to answer, unless it is 
   const recentClaims = new RecentClaims();
   const member = '02:00:00:00:00:51' as Mac;
   const questions = new AddressProbes(undefined, {
-    overheard: recentClaims,
+    recentClaims,
     memberOf: (mac) => (mac === member ? 'runs' : undefined),
   });
-  assert.equal(questions.paceFor(X, ETH0, T0), WAITED_FOR);
-  recentClaims.note({ ip: X, mac: NEIGHBOUR, kind: 'has' }, ETH0, T0);
-  assert.equal(questions.paceFor(X, ETH0, after(T0, STATION_MS)), AHEAD);
-  assert.equal(questions.paceFor(X, ETH1, T0), WAITED_FOR);
-  assert.equal(questions.paceFor(X, ETH0, after(T0, STATION_MS + 1)), WAITED_FOR);
-  recentClaims.note({ ip: X, mac: member, kind: 'has' }, ETH0, T0);
-  assert.equal(questions.paceFor(X, ETH0, T0), WAITED_FOR);
-  questions.probing.trust(X, ETH0, T0);
-  questions.probing.heard(X, NEIGHBOUR, T0);
-  assert.equal(questions.paceFor(X, ETH0, T0), AHEAD);
+  assert.equal(questions.timingFor(X, ETH0, T0), FAST_TIMING);
+  recentClaims.record({ ip: X, mac: NEIGHBOUR, kind: 'has' }, ETH0, T0);
+  assert.equal(questions.timingFor(X, ETH0, after(T0, CLAIM_RETENTION_MS)), SLOW_TIMING);
+  assert.equal(questions.timingFor(X, ETH1, T0), FAST_TIMING);
+  assert.equal(questions.timingFor(X, ETH0, after(T0, CLAIM_RETENTION_MS + 1)), FAST_TIMING);
+  recentClaims.record({ ip: X, mac: member, kind: 'has' }, ETH0, T0);
+  assert.equal(questions.timingFor(X, ETH0, T0), FAST_TIMING);
+  questions.probing.markFree(X, ETH0, T0);
+  questions.probing.onClaim(X, NEIGHBOUR, T0);
+  assert.equal(questions.timingFor(X, ETH0, T0), SLOW_TIMING);
 });

@@ -8,7 +8,7 @@ import {
   RTPROT_KERNEL,
 } from '../../../src/iface/netlink/netlink-constants.ts';
 import { isAddressRequest, isRouteRequest } from '../../../src/iface/netlink/netlink-requests.ts';
-import type { VirtualOutcome } from '../../../src/iface/routed/routed-vips.ts';
+import type { RoutedOutcome } from '../../../src/iface/routed/routed-vips.ts';
 import type {
   AddressRequest,
   IfIndex,
@@ -133,7 +133,7 @@ export class VirtualKernel implements Observed {
     return new Set(alone.filter(({ ip }) => !this.lostRoutes.has(`${ip}/${FAMILY_BITS.v6}`)).map(addressKey));
   }
 
-  apply(requests: readonly KernelRequest[]): readonly VirtualOutcome[] {
+  apply(requests: readonly KernelRequest[]): readonly RoutedOutcome[] {
     return requests.map((request) => {
       this.asked.push(request);
       const errno = this.errors.get(request.kind) ?? this.#applyOne(request);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseMac } from '../../../src/iface/mac.ts';
-import { sharingProtocol } from '../../../src/iface/shared-gateway.ts';
+import { redundancyProtocolOf } from '../../../src/iface/shared-gateway.ts';
 
 test('redundancyProtocolOf() recognises the virtual MACs of VRRP and HSRP', () => {
   for (const [text, expected] of [
@@ -22,6 +22,6 @@ test('redundancyProtocolOf() recognises the virtual MACs of VRRP and HSRP', () =
   ] as const) {
     const mac = parseMac(text);
     assert.ok(mac !== undefined);
-    assert.equal(sharingProtocol(mac), expected, text);
+    assert.equal(redundancyProtocolOf(mac), expected, text);
   }
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { hasLbdTag, viewHost } from '../../../src/iface/host/nic-selection.ts';
+import { buildHostView, hasLbdTag } from '../../../src/iface/host/nic-selection.ts';
 import { decodeDatagram } from '../../../src/iface/netlink/netlink-codec.ts';
 import { encodeSourceRequest } from '../../../src/iface/netlink/netlink-rule-requests.ts';
 import {
@@ -30,7 +30,7 @@ function states(
     kernelAddress(ETH1, '10.1.0.2' as Ip, 24, undefined, Number.POSITIVE_INFINITY),
     kernelAddress(ETH1, '2001:db8::2' as Ip, 64, undefined, Number.POSITIVE_INFINITY),
   ];
-  const host = viewHost({ links, addresses, routes }, { interfaces: ['eth*'] }, hasLbdTag, formerNames);
+  const host = buildHostView({ links, addresses, routes }, { interfaces: ['eth*'] }, hasLbdTag, formerNames);
   return sourceRouting(settings, host, routes);
 }
 

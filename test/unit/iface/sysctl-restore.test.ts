@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type SysctlPlace, type SysctlReading, sysctlName } from '../../../src/iface/sysctl-plan.ts';
+import { type SysctlId, type SysctlReading, sysctlName } from '../../../src/iface/sysctl-plan.ts';
 import { planRestore } from '../../../src/iface/sysctl-restore.ts';
 
-function host(values: Readonly<Record<string, number>>): (place: SysctlPlace) => SysctlReading {
+function host(values: Readonly<Record<string, number>>): (place: SysctlId) => SysctlReading {
   return (place) => {
     const value = values[sysctlName(place)];
     return value === undefined ? { kind: 'error', text: 'no such interface' } : { kind: 'value', value };

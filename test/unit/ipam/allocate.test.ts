@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
-import { type AllocationResult, PROBE_AHEAD_LIMIT, prepareAllocation } from '../../../src/ipam/allocate.ts';
-import { BLOCKED_LISTED, BLOCKED_TRIES } from '../../../src/ipam/free-addresses.ts';
+import { type AllocationResult, MAX_PROBE_AHEAD, prepareAllocation } from '../../../src/ipam/allocate.ts';
+import { MAX_BLOCKED_SKIPS, MAX_LISTED_BLOCKED } from '../../../src/ipam/free-addresses.ts';
 import type { AddressAvailability } from '../../../src/ipam/types.ts';
 import type { Service } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
@@ -48,7 +48,7 @@ describe('allocate() on new Services', () => {
       service('old', { createdAt: 9, status: ['192.0.2.5', '192.0.2.6'] }),
       service('gone', { createdAt: 10, status: ['10.9.9.9'], annotations: { 'lbd.io/pool': 'web' } }),
     ];
-    const limited = summary(run(POOLS, services, { mostChoices: 1 }));
+    const limited = summary(run(POOLS, services, { maxChoices: 1 }));
     const { b, c, ...others } = limited;
     const { b: _b, c: _c, ...all } = summary(run(POOLS, services));
     assert.deepEqual([b, c], ['probing ', 'probing ']);
@@ -88,7 +88,7 @@ describe('allocate() on new Services', () => {
   it('allocate() skips used, blocked and unusable addresses', () => {
     const services = [service('old', { status: ['192.0.2.0'] }), service('new')];
     assert.equal(
-      brief(allocationOf(run(POOLS, services, { verdict: blockedOnly('192.0.2.1') }), 'new')),
+      brief(allocationOf(run(POOLS, services, { availabilityOf: blockedOnly('192.0.2.1') }), 'new')),
       'assign 192.0.2.2',
     );
     const multicast = [pool('a', ['223.255.255.255-224.0.0.3'])];
@@ -256,7 +256,7 @@ describe('allocate() on requests of a Service', () => {
   for (const [name, change, expected, reason] of cases) {
     it(`allocate() answers ${expected.split(' ').slice(0, 2).join(' ')} when asked for: ${name}`, () => {
       const result = run([...POOLS, EMPTY], [taken, service('a', change)], {
-        verdict: blockedOnly('192.0.2.6'),
+        availabilityOf: blockedOnly('192.0.2.6'),
       });
       const allocation = allocationOf(result, 'a');
       assert.equal(brief(allocation), expected);
@@ -298,7 +298,10 @@ describe('allocate() on requests of a Service', () => {
 
   it("allocate() keeps a Service's old VIP until its new one has been probed", () => {
     const moving = service('a', { status: ['192.0.2.1'], loadBalancerIp: '192.0.2.4' });
-    const allocation = allocationOf(run(POOLS, [moving], { verdict: () => ({ kind: 'unknown' }) }), 'a');
+    const allocation = allocationOf(
+      run(POOLS, [moving], { availabilityOf: () => ({ kind: 'unknown' }) }),
+      'a',
+    );
     assert(allocation.kind === 'probing');
     assert.deepEqual(
       [allocation.addresses, allocation.current, allocation.unprobed],
@@ -337,11 +340,14 @@ describe('allocate() on addresses in status', () => {
   });
 
   it('allocate() needs no probe result for an address that is already in status', () => {
-    const verdict = (address: Ip): AddressAvailability => {
+    const availabilityOf = (address: Ip): AddressAvailability => {
       assert.notEqual(address, '192.0.2.1');
       return { kind: 'unknown' };
     };
-    const result = run(POOLS, [service('a', { status: ['192.0.2.1'] })], { verdict, probeAheadCount: 8 });
+    const result = run(POOLS, [service('a', { status: ['192.0.2.1'] })], {
+      availabilityOf,
+      probeAheadCount: 8,
+    });
     assert.deepEqual(summary(result), { a: 'settled 192.0.2.1' });
   });
 
@@ -415,7 +421,10 @@ describe('allocate() on addresses in status', () => {
     assert(first.kind === 'assign' && second.kind === 'refused');
     assert.deepEqual(first.current, []);
     assert.deepEqual(second.stale, []);
-    assert.deepEqual([first.ofHosts, second.ofHosts], [['10.0.0.11 is of n1'], ['10.0.0.11 is of n1']]);
+    assert.deepEqual(
+      [first.hostIpReasons, second.hostIpReasons],
+      [['10.0.0.11 is of n1'], ['10.0.0.11 is of n1']],
+    );
     assert.match(first.explain, /10\.0\.0\.11 is removed from the status: 10\.0\.0\.11 is of n1/);
   });
 
@@ -548,16 +557,16 @@ describe('allocate() on families', () => {
 
 /** The addresses to probe by ARP or neighbour discovery, and how soon. */
 function wanted({ probeAhead }: AllocationResult): readonly string[] {
-  return probeAhead.map(({ ip, need }) => `${need} ${ip}`);
+  return probeAhead.map(({ ip, urgency }) => `${urgency} ${ip}`);
 }
 
 describe('allocate() and address probes', () => {
   it('allocate() marks an address without a probe result as probing, and probes it first', () => {
-    const verdict = (address: Ip): AddressAvailability => ({
+    const availabilityOf = (address: Ip): AddressAvailability => ({
       kind: address === '192.0.2.1' ? 'unknown' : 'usable',
     });
     const services = [service('a', { createdAt: 1 }), service('b', { createdAt: 2 })];
-    const result = run([WEB], services, { verdict, probeAheadCount: 2 });
+    const result = run([WEB], services, { availabilityOf, probeAheadCount: 2 });
     assert.deepEqual(summary(result), { a: 'assign 192.0.2.0', b: 'probing 192.0.2.1' });
     assert.deepEqual(wanted(result), ['now 192.0.2.1', 'next 192.0.2.2', 'later 192.0.2.3']);
   });
@@ -565,7 +574,7 @@ describe('allocate() and address probes', () => {
   it('allocate() requests probes of the next addresses of each pool and family, and of blocked ones again', () => {
     const result = run([WEB, SPARE, DUAL], [service('a', { status: ['192.0.2.0'] })], {
       probeAheadCount: 2,
-      verdict: blockedOnly('192.0.2.1', '198.51.100.3'),
+      availabilityOf: blockedOnly('192.0.2.1', '198.51.100.3'),
     });
     assert.deepEqual(wanted(result), [
       ...['next 192.0.2.2', 'next 198.51.100.0', 'next 203.0.113.0', 'next 2001:db8::'],
@@ -579,20 +588,20 @@ describe('allocate() and address probes', () => {
 
   it('allocate() limits the number of addresses to probe', () => {
     const result = run([pool('big', ['10.0.0.0/8', '2001:db8::/32'])], [], { probeAheadCount: 10_000 });
-    assert.equal(result.probeAhead.length, PROBE_AHEAD_LIMIT);
-    assert.equal(new Set(result.probeAhead.map(({ ip }) => ip)).size, PROBE_AHEAD_LIMIT);
+    assert.equal(result.probeAhead.length, MAX_PROBE_AHEAD);
+    assert.equal(new Set(result.probeAhead.map(({ ip }) => ip)).size, MAX_PROBE_AHEAD);
   });
 
   it('allocate() stops searching a giant pool whose addresses are all blocked, and reports that', () => {
     let asked = 0;
-    const verdict = (): AddressAvailability => {
+    const availabilityOf = (): AddressAvailability => {
       asked += 1;
       return { kind: 'blocked', reason: 'the fabric answers for all' };
     };
     const services = Array.from({ length: 100 }, (_, index) => service(`s${index}`));
-    const result = run([pool('big', ['10.0.0.0/8'])], services, { verdict, probeAheadCount: 16 });
-    assert.equal(asked, BLOCKED_TRIES);
-    assert.equal(result.usage[0]?.blocked.length, BLOCKED_LISTED);
+    const result = run([pool('big', ['10.0.0.0/8'])], services, { availabilityOf, probeAheadCount: 16 });
+    assert.equal(asked, MAX_BLOCKED_SKIPS);
+    assert.equal(result.usage[0]?.blocked.length, MAX_LISTED_BLOCKED);
     const refused = allocationOf(result, 's1');
     assert(refused.kind === 'refused' && refused.code === 'pool-exhausted');
     assert.match(refused.reason, /4096 lowest others are blocked, such as 10\.0\.0\.0: the fabric answers/);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Renumberings } from '../../../src/ipam/renumber.ts';
-import type { NeededLease, RegisterLookup } from '../../../src/ipam/types.ts';
+import type { ExternalIpamLookup, LeaseRequest } from '../../../src/ipam/types.ts';
 import type { Service, ServiceKey } from '../../../src/kube/types.ts';
 import { allocationOf, applied, ip, pool, run, type ServiceChange, service, summary } from './fixtures.ts';
 
@@ -11,12 +11,12 @@ const HOME = pool('home', ['192.0.2.0/24'], true, { maxLeases: 3 });
 const SPARE = pool('spare', ['198.51.100.0/30']);
 
 /** What the DHCP server gave, by the name of the Service. */
-function leases(given: Readonly<Record<string, string>>): { readonly register: RegisterLookup } {
+function leases(given: Readonly<Record<string, string>>): { readonly externalIpam: ExternalIpamLookup } {
   const recordedFor = (key: ServiceKey) => {
     const text = given[key.replace('default/', '')];
     return text === undefined ? [] : [ip(text)];
   };
-  return { register: { objection: () => undefined, isTaken: () => false, recordedFor } };
+  return { externalIpam: { refusalFor: () => undefined, isTaken: () => false, recordedFor } };
 }
 
 function leaseOf(services: readonly Service[], name: string, given: Readonly<Record<string, string>> = {}) {
@@ -37,8 +37,8 @@ test('a Service waits for its lease, and gets the address that the server gave i
 
 test('lbd probes only the leased address of a DHCP pool', () => {
   const probe = (given: Readonly<Record<string, string>>) => {
-    const verdict = () => ({ kind: 'unknown' }) as const;
-    const options = { ...leases(given), verdict, probeAheadCount: 16 };
+    const availabilityOf = () => ({ kind: 'unknown' }) as const;
+    const options = { ...leases(given), availabilityOf, probeAheadCount: 16 };
     return run([HOME], [service('web')], options).probeAhead.map((each) => each.ip);
   };
   assert.deepEqual(probe({}), []);
@@ -149,7 +149,7 @@ test('new Services with one sharing key wait for one lease', () => {
   const shared = { annotations: { 'lbd.io/sharing-key': 'dns' } };
   const ports = [{ protocol: 'UDP', port: 80 }] as const;
   const services = [service('tcp', shared), service('udp', { ...shared, createdAt: 1, ports })];
-  assert.equal((leaseOf(services, 'udp') as NeededLease).sharedWith, 'default/tcp');
+  assert.equal((leaseOf(services, 'udp') as LeaseRequest).sharedWith, 'default/tcp');
   assert.deepEqual(summary(run([HOME], services, leases({ tcp: '192.0.2.57' }))), {
     tcp: 'assign 192.0.2.57',
     udp: 'assign 192.0.2.57',

@@ -60,7 +60,7 @@ export function run(
   services: Iterable<Service>,
   options: Partial<AllocationInput> = {},
 ): AllocationResult {
-  const input = { pools, services, loadBalancerClass: undefined, verdict: usable, probeAheadCount: 0 };
+  const input = { pools, services, loadBalancerClass: undefined, availabilityOf: usable, probeAheadCount: 0 };
   return allocate({ ...input, ...options });
 }
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { PoolConfig } from '../../../src/config/types.ts';
-import { FORMER_LIMIT, FormerAddresses } from '../../../src/ipam/former-addresses.ts';
+import { FormerAddresses, MAX_FORMER_ENTRIES } from '../../../src/ipam/former-addresses.ts';
 import type { AddressAvailability } from '../../../src/ipam/types.ts';
 import { ALLOCATED, type Service, type ServiceKey } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
@@ -185,10 +185,10 @@ describe('a Service that had X and has no valid address in its status', () => {
     it(`${what}: ${expected ?? 'nothing'}`, () => {
       const former = seen([service('web', { status: [X] })]);
       if (meanwhile !== undefined) see(former, [service('web', meanwhile)]);
-      const verdict = (ip: Ip): AddressAvailability =>
+      const availabilityOf = (ip: Ip): AddressAvailability =>
         [...blocked, ...ofHosts].includes(ip) ? { kind: 'blocked', reason: 'busy' } : { kind: 'usable' };
       const hostOf = (ip: Ip) => (ofHosts.includes(ip) ? 'a host has it' : undefined);
-      const result = run(pools, [service('web', now), ...others], { former, verdict, hostOf });
+      const result = run(pools, [service('web', now), ...others], { former, availabilityOf, hostOf });
       if (expected === undefined) {
         assert.deepEqual(result.allocations, []);
         return;
@@ -203,13 +203,13 @@ describe('a Service that had X and has no valid address in its status', () => {
 
   it('gets X back at once while another address for it is being probed', () => {
     const pools = [pool('web', ['192.0.2.0/29', '2001:db8::/126'])];
-    const verdict = (): AddressAvailability => ({ kind: 'unknown' });
+    const availabilityOf = (): AddressAvailability => ({ kind: 'unknown' });
     const dual = { ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' } as const;
     for (const change of [dual, { ipFamilies: ['IPv6'] } as const, { annotations: OTHER_ADDRESS }]) {
       const former = seen([service('web', { status: [X] })]);
-      const emptied = run(pools, [service('web', change)], { former, verdict });
+      const emptied = run(pools, [service('web', change)], { former, availabilityOf });
       assert.deepEqual(summary(emptied), { web: `assign ${X}` });
-      const next = run(pools, [service('web', { ...change, status: [X] })], { former, verdict });
+      const next = run(pools, [service('web', { ...change, status: [X] })], { former, availabilityOf });
       assert.equal(allocationOf(next, 'web').kind, 'probing');
     }
   });
@@ -270,11 +270,11 @@ describe('FormerAddresses', () => {
   });
 
   it('remembers the newest entries, and counts only changes', () => {
-    const many = Array.from({ length: FORMER_LIMIT + 1 }, (_, index) =>
+    const many = Array.from({ length: MAX_FORMER_ENTRIES + 1 }, (_, index) =>
       service(`s${index}`, { status: [`10.${index >> 16}.${(index >> 8) & 255}.${index & 255}`] }),
     );
     const former = seen(many);
-    assert.equal([...former.all()].length, FORMER_LIMIT);
+    assert.equal([...former.all()].length, MAX_FORMER_ENTRIES);
     assert.equal(had(former, 's0'), undefined);
     const { generation } = former;
     see(former, many);

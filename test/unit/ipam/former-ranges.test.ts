@@ -41,8 +41,8 @@ function observe(
   user: Service | undefined,
   change: Partial<Observation> = {},
 ): readonly string[] {
-  const outlived = user === undefined ? [] : [{ ip: VIP, service: user }];
-  ranges.observe({ outlived, isListed: true, seesAllocator: true, now: instant(0), ...change });
+  const outOfPool = user === undefined ? [] : [{ ip: VIP, service: user }];
+  ranges.observe({ outOfPool, isListed: true, seesAllocator: true, now: instant(0), ...change });
   return ranges.list.map((span) => `${span.pool} ${formatRange(span)}`);
 }
 

@@ -5,7 +5,7 @@ import {
   grantedPorts,
   grantIn,
   grantOf,
-  LONGEST_PORT_LIST,
+  MAX_PORT_LIST_LENGTH,
 } from '../../../src/ipam/grant.ts';
 import type { ServicePort } from '../../../src/kube/types.ts';
 import { fc } from '../fast-check.ts';
@@ -15,7 +15,7 @@ import { tcp } from './tenant-cluster.ts';
 const VIP = ip('192.0.2.1');
 
 function grant(ports: readonly ServicePort[], sharingKey?: string, isOfHost = true) {
-  return grantOf({ service: { ports }, sharingKey, sharedByName: [] }, [VIP], isOfHost);
+  return grantOf({ service: { ports }, sharingKey, sharedWithoutKey: [] }, [VIP], isOfHost);
 }
 
 test('grantOf() lists ports in ranges and the sharing key, and nothing for a VIP that cannot be shared', () => {
@@ -47,6 +47,6 @@ test('text that a Service injects into the reason is not parsed as a grant', () 
 
 test('ports beyond the limit of a grant are unknown', () => {
   const written = grant(tcp(...Array.from({ length: 1_000 }, (_, index) => 2 * index + 1)));
-  assert(written !== undefined && written.length < LONGEST_PORT_LIST + 32);
+  assert(written !== undefined && written.length < MAX_PORT_LIST_LENGTH + 32);
   assert.deepEqual(tcp(1, 1_999).map(grantedPorts(written)), [true, undefined]);
 });

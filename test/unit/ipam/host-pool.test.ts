@@ -10,12 +10,12 @@ const HOST = pool('home', [OWN], true, { isOfHost: true });
 const port = (number: number) => ({ ports: [{ protocol: 'TCP', port: number }] });
 
 /** The allocator's host has the address, as it says of every address of a host. */
-function ofHost(judge: HostAddressLookup['judge'] = usable) {
+function ofHost(availabilityOf: HostAddressLookup['availabilityOf'] = usable) {
   return {
-    ofHost: { isGiven: (_: unknown, address: string) => address === OWN, judge },
+    hostVips: { isHostVip: (_: unknown, address: string) => address === OWN, availabilityOf },
     hostOf: (address: string) => (address === OWN ? `${OWN} is an address of the host h1` : undefined),
-    verdict: (): AddressAvailability => ({ kind: 'blocked', reason: 'a host has it' }),
-    needOf: (address: string) =>
+    availabilityOf: (): AddressAvailability => ({ kind: 'blocked', reason: 'a host has it' }),
+    protectionOf: (address: string) =>
       address === OWN ? { prefix: { network: OWN, length: 32 }, why: 'the API server' } : undefined,
   };
 }
@@ -55,7 +55,7 @@ test('a Service waits while lbd finds out whether the host needs its port, and i
 test("no other pool assigns the host's IP", () => {
   const whole = pool('lan', ['192.0.2.6-192.0.2.8']);
   const services = ['a', 'b', 'c'].map((name, createdAt) => service(name, { createdAt }));
-  const free = { ...ofHost(), verdict: usable, needOf: () => undefined };
+  const free = { ...ofHost(), availabilityOf: usable, protectionOf: () => undefined };
   assert.deepEqual(summary(run([whole, { ...HOST, autoAssign: false }], services, free)), {
     a: 'assign 192.0.2.6',
     b: 'assign 192.0.2.8',
@@ -68,7 +68,7 @@ test('a Service keeps its port on the new address of the host, although an older
   const web = service('web', { createdAt: 1, status: [old] });
   const result = run([HOST], [service('waiting'), web], {
     ...ofHost(),
-    ofHost: { isGiven: () => true, judge: usable },
+    hostVips: { isHostVip: () => true, availabilityOf: usable },
     renumberings: new Map([[web.key, { old: new Set([old]), keepsOld: false }]]),
   });
   assert.deepEqual(summary(result), { web: `assign ${OWN}`, waiting: 'refused pool-exhausted' });

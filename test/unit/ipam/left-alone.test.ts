@@ -21,7 +21,7 @@ function decide(web: Service, options: Partial<AllocationInput> = {}, pools = PO
   return run(pools, [web], {
     compat: ['kube-vip'],
     hostOf: (address) => ([N1, N2, N1_V6].includes(address) ? `${address} is of a node` : undefined),
-    isOthers: (each, address) => provenance.isOthers(each, address),
+    isForeign: (each, address) => provenance.isOthers(each, address),
     ...options,
   });
 }
@@ -71,7 +71,7 @@ test('allocate() lets no host serve the address of a node, present or deleted, b
     'web',
   );
   assert.ok(allocation.kind === 'assign');
-  assert.deepEqual([allocation.current, allocation.ofHosts], [[], [`${N1} is of a node`]]);
+  assert.deepEqual([allocation.current, allocation.hostIpReasons], [[], [`${N1} is of a node`]]);
 });
 
 test('allocate() keeps what ServiceLB wrote while lbd has no VIP for the Service', () => {
@@ -90,10 +90,10 @@ test('allocate() restores the VIP when ServiceLB writes the addresses of nodes o
 });
 
 test('allocate() keeps the address of a node that a "host" pool has', () => {
-  const ofHost = {
-    isGiven: (_: Service, address: string) => address === N1,
-    judge: () => ({ kind: 'usable' }) as const,
+  const hostVips = {
+    isHostVip: (_: Service, address: string) => address === N1,
+    availabilityOf: () => ({ kind: 'usable' }) as const,
   };
   const web = service('web', { status: [N1], ingressManager: 'k3s' });
-  assert.equal(brief(allocationOf(decide(web, { ofHost }, [pool('host', [N1])]), 'web')), `settled ${N1}`);
+  assert.equal(brief(allocationOf(decide(web, { hostVips }, [pool('host', [N1])]), 'web')), `settled ${N1}`);
 });

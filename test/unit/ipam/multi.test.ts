@@ -149,7 +149,7 @@ describe('allocate() in a pool with multi', () => {
     });
     const { probeAhead } = run([racks()], [], { probeAheadCount: 1 });
     assert.deepEqual(
-      probeAhead.map((each) => `${each.need} ${each.ip}`),
+      probeAhead.map((each) => `${each.urgency} ${each.ip}`),
       ['next 198.51.100.0', 'next 192.0.2.0', 'next 2001:db8:1::', 'next 2001:db8:2::'],
     );
   });
@@ -177,11 +177,11 @@ describe('allocate() in a pool with order = "balanced"', () => {
     const even = racks({ order: 'balanced' }, ['198.51.100.0/30', '192.0.2.0/30']);
     const has = service('has', { status: ['198.51.100.3'] });
     assert.equal(summary(run([even], [has, service('a')]))['a'], 'assign 192.0.2.0');
-    const verdict = (address: string) =>
+    const availabilityOf = (address: string) =>
       address.startsWith('192.')
         ? ({ kind: 'blocked', reason: 'busy' } as const)
         : ({ kind: 'usable' } as const);
-    assert.equal(summary(run([even], [has, service('a')], { verdict }))['a'], 'assign 198.51.100.0');
+    assert.equal(summary(run([even], [has, service('a')], { availabilityOf }))['a'], 'assign 198.51.100.0');
   });
 
   it('allocate() probes in advance the addresses that the next Services will get', () => {

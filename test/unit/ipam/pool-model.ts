@@ -356,11 +356,11 @@ class Cluster {
   #allocate(): AllocationResult {
     const former = this.#former;
     const now = this.#now;
-    const verdict = (ip: Ip): AddressAvailability =>
+    const availabilityOf = (ip: Ip): AddressAvailability =>
       this.#blocked.includes(ip) ? { kind: 'blocked', reason: 'busy' } : { kind: 'usable' };
     const result = run(this.#pools, this.#services, {
       former,
-      verdict,
+      availabilityOf,
       namespaces: this.#namespaces,
       releaseOf: (ip, exists) => former.releaseOf(ip, now, exists),
       wantsOtherPool: (each) => former.wantsOtherPool(each),

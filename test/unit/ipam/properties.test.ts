@@ -135,7 +135,7 @@ function assertFreshIsFit(
     }
     if (allocation.kind === 'probing')
       for (const ip of allocation.unprobed)
-        assert(result.probeAhead.some((each) => each.ip === ip && each.need === 'now'));
+        assert(result.probeAhead.some((each) => each.ip === ip && each.urgency === 'now'));
   }
 }
 
@@ -146,10 +146,10 @@ describe('allocate(), for any snapshot', () => {
   it('allocate() gives no address twice without sharing, and only unblocked addresses of pools', () => {
     fc.assert(
       fc.property(snapshot, verdicts, (services, kinds) => {
-        const verdict = opinion(kinds);
-        const result = run(POOLS, services, { verdict, probeAheadCount: 2 });
+        const availabilityOf = opinion(kinds);
+        const result = run(POOLS, services, { availabilityOf, probeAheadCount: 2 });
         assertNobodyCollides(services, result);
-        assertFreshIsFit(POOLS, result, services, verdict);
+        assertFreshIsFit(POOLS, result, services, availabilityOf);
         assert.equal(new Set(result.allocations.map((each) => each.service)).size, result.allocations.length);
       }),
       { numRuns: runs(1_000) },
@@ -161,9 +161,9 @@ describe('allocate(), for any snapshot', () => {
       fc.property(snapshot, fc.subarray(ADDRESSES), (services, hosts) => {
         const ofHosts = new Set(hosts.map(parseIp));
         const hostOf = (ip: Ip) => (ofHosts.has(ip) ? 'a host has it' : undefined);
-        const verdict = (ip: Ip): AddressAvailability =>
+        const availabilityOf = (ip: Ip): AddressAvailability =>
           ofHosts.has(ip) ? { kind: 'blocked', reason: 'a host has it' } : { kind: 'usable' };
-        const result = run(POOLS, services, { verdict, hostOf });
+        const result = run(POOLS, services, { availabilityOf, hostOf });
         for (const allocation of result.allocations)
           for (const ip of given(allocation)) assert(!ofHosts.has(ip), `${allocation.service} has ${ip}`);
         assertNobodyCollides(services, result);
@@ -175,7 +175,7 @@ describe('allocate(), for any snapshot', () => {
   it('allocate() returns the same result for each Service when the input is reordered or copied', () => {
     fc.assert(
       fc.property(snapshot, verdicts, fc.infiniteStream(fc.nat()), (services, kinds, numbers) => {
-        const options = { verdict: opinion(kinds), probeAheadCount: 2 };
+        const options = { availabilityOf: opinion(kinds), probeAheadCount: 2 };
         const first = run(POOLS, services, options);
         const ranks = new Map(services.map((each) => [each, numbers.next().value]));
         const shuffled = services.toSorted((left, right) => (ranks.get(left) ?? 0) - (ranks.get(right) ?? 0));
@@ -331,7 +331,7 @@ class Cluster {
   /** Allocates like the daemon, which does so at each change. */
   run(): AllocationResult {
     const { former, services, verdict } = this;
-    const result = run(POOLS, services, { former, verdict, probeAheadCount: 2 });
+    const result = run(POOLS, services, { former, availabilityOf: verdict, probeAheadCount: 2 });
     former.learn(result.allocations, new Map(services.map((each) => [each.key, each])));
     return result;
   }

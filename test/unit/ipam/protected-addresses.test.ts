@@ -1,21 +1,23 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { FormerLookup } from '../../../src/ipam/former-addresses.ts';
-import type { NeededAddress, NeedLookup } from '../../../src/ipam/types.ts';
+import type { ProtectedAddress, ProtectionLookup } from '../../../src/ipam/types.ts';
 import { ANNOTATIONS } from '../../../src/lib/annotations.ts';
 import { parsePrefix, prefixContains } from '../../../src/lib/ip.ts';
 import { allocationOf, ip, pool, range, run, service, summary } from './fixtures.ts';
 
 const POOL = pool('default', ['192.0.2.0/29']);
 
-function needs(prefixes: Readonly<Record<string, Omit<NeededAddress, 'prefix'>>>): { needOf: NeedLookup } {
+function needs(prefixes: Readonly<Record<string, Omit<ProtectedAddress, 'prefix'>>>): {
+  protectionOf: ProtectionLookup;
+} {
   const list = Object.entries(prefixes).map(([text, need]) => {
     const prefix = parsePrefix(text);
     assert(prefix.ok, text);
     return { ...need, prefix: prefix.value };
   });
   return {
-    needOf: (address, isExempt) =>
+    protectionOf: (address, isExempt) =>
       list.find((need) => prefixContains(need.prefix, address) && isExempt?.(need) !== true),
   };
 }
@@ -90,14 +92,14 @@ test('an operator can reserve the address of the API server for the Service in f
 test('a protected range of a million addresses is skipped in one step', () => {
   const ranges = needs({ '10.96.0.0/12': { why: 'the clusterIP range' } });
   let calls = 0;
-  const needOf: NeedLookup = (...asked) => {
+  const protectionOf: ProtectionLookup = (...asked) => {
     calls += 1;
-    return ranges.needOf(...asked);
+    return ranges.protectionOf(...asked);
   };
   const wide = pool('wide', ['10.100.0.0-10.113.0.0']);
-  assert.deepEqual(summary(run([wide], [service('web')], { needOf })), { web: 'assign 10.112.0.0' });
+  assert.deepEqual(summary(run([wide], [service('web')], { protectionOf })), { web: 'assign 10.112.0.0' });
   assert(calls < 10, `${calls} look-ups`);
-  const within = run([pool('within', ['10.96.0.0/24'])], [service('web')], { needOf });
+  const within = run([pool('within', ['10.96.0.0/24'])], [service('web')], { protectionOf });
   const refused = allocationOf(within, 'web');
   assert.match(
     refused.kind === 'refused' ? refused.reason : '',

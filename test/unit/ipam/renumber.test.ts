@@ -152,10 +152,13 @@ describe('lbctl reassign', () => {
     const { ledger } = run(POOLS, services);
     const request = { services, old: undefined, keepsOld: false, isEnd: false };
     const renumberings = renumberingsOf(targetsOf(request, known, ledger));
-    const [asking] = run(POOLS, services, { renumberings, verdict: () => ({ kind: 'unknown' }) }).allocations;
+    const [asking] = run(POOLS, services, {
+      renumberings,
+      availabilityOf: () => ({ kind: 'unknown' }),
+    }).allocations;
     assert.equal(asking?.kind, 'probing');
     assert.deepEqual(asking.kind === 'probing' && asking.current, ['192.0.2.3']);
-    const [assigned] = run(POOLS, services, { renumberings, verdict: usable }).allocations;
+    const [assigned] = run(POOLS, services, { renumberings, availabilityOf: usable }).allocations;
     assert.match(
       assigned?.kind === 'assign' ? assigned.explain : '',
       /192\.0\.2\.3 is removed from the status: an operator is replacing it \(lbctl reassign\)$/,

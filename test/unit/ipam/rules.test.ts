@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import type { PoolRules } from '../../../src/config/types.ts';
-import { obstacleInPool, type Release } from '../../../src/ipam/former-addresses.ts';
+import { poolRefusalReason, type Release } from '../../../src/ipam/former-addresses.ts';
 import type { Service, ServiceKey } from '../../../src/kube/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import {
@@ -55,12 +55,12 @@ describe('allocate() in a pool with exclude and avoid_buggy_ips', () => {
 
   it('allocate() skips any number of excluded addresses in one step', () => {
     let asked = 0;
-    const verdict = () => {
+    const availabilityOf = () => {
       asked += 1;
       return { kind: 'usable' as const };
     };
     const half = ruled(['2001:db8::/64'], { exclude: [range('2001:db8::/65')] });
-    const result = run([half], [service('a', { ipFamilies: ['IPv6'] })], { verdict });
+    const result = run([half], [service('a', { ipFamilies: ['IPv6'] })], { availabilityOf });
     assert.deepEqual(summary(result), { a: 'assign 2001:db8:0:0:8000::' });
     assert.equal(asked, 1);
     assert.deepEqual([result.usage[0]?.size, result.usage[0]?.withheld], [`${2n ** 64n}`, `${2n ** 63n}`]);
@@ -202,15 +202,15 @@ describe('allocate() in a pool that reserves addresses', () => {
 
   it('poolRefusalReason() and the refusal of a full pool say what the pool withholds', () => {
     assert.equal(
-      obstacleInPool([web], ip('192.0.2.0'), () => undefined),
+      poolRefusalReason([web], ip('192.0.2.0'), () => undefined),
       'pool "web" reserves it for default/promised',
     );
     assert.equal(
-      obstacleInPool([web], ip('192.0.2.1'), () => undefined),
+      poolRefusalReason([web], ip('192.0.2.1'), () => undefined),
       undefined,
     );
     assert.equal(
-      obstacleInPool([web], ip('10.0.0.1'), () => undefined),
+      poolRefusalReason([web], ip('10.0.0.1'), () => undefined),
       undefined,
     );
     const services = [1, 2, 3, 4].map((createdAt) => service(`s${createdAt}`, { createdAt }));
@@ -222,7 +222,7 @@ describe('allocate() in a pool that reserves addresses', () => {
 
   it('allocate() probes reserved addresses ahead, and does not count them as free', () => {
     const { probeAhead, usage } = run([web], [service('holder', { status: ['192.0.2.0'] })]);
-    assert.deepEqual(probeAhead, [{ ip: '2001:db8::7', need: 'later' }]);
+    assert.deepEqual(probeAhead, [{ ip: '2001:db8::7', urgency: 'later' }]);
     assert.equal(usage[0]?.withheld, '1');
     assert.equal(run([web], []).usage[0]?.withheld, '2');
   });
@@ -421,7 +421,7 @@ describe('allocate() in a pool with keep_released', () => {
       refused.kind === 'refused' && refused.reason,
       `spec.loadBalancerIP requests 192.0.2.0: ${KEPT}`,
     );
-    assert.equal(obstacleInPool([web], ip('192.0.2.0'), releaseOf), KEPT);
+    assert.equal(poolRefusalReason([web], ip('192.0.2.0'), releaseOf), KEPT);
     const full = [1, 2, 3, 4].map((createdAt) => service(`s${createdAt}`, { createdAt }));
     const last = allocationOf(run([web], full, { releaseOf }), 's4');
     assert.equal(

@@ -26,7 +26,7 @@ const had = (address: string, uid?: string): Partial<AllocationInput> => ({
   former: { of: () => ({ service: 'default/a' as ServiceKey, uid, addresses: [ip(address)] }) },
 });
 const BUSY: Partial<AllocationInput> = {
-  verdict: () => ({ kind: 'blocked', reason: '02:00:00:00:00:01 answers for it' }),
+  availabilityOf: () => ({ kind: 'blocked', reason: '02:00:00:00:00:01 answers for it' }),
 };
 const ASKS = 'spec.loadBalancerIP requests';
 
@@ -37,7 +37,7 @@ const GIVEN: readonly Case[] = [
   [
     '192.0.2.2: lowest free address of pool "web", being probed',
     {},
-    { verdict: () => ({ kind: 'unknown' }) },
+    { availabilityOf: () => ({ kind: 'unknown' }) },
   ],
   ['192.0.2.3: requested by spec.loadBalancerIP', { loadBalancerIp: '192.0.2.3' }],
   ['192.0.2.3: requested by lbd.io/addresses', annotated('addresses', ' 192.0.2.3,\r\n')],

@@ -102,10 +102,10 @@ describe('allocate() on shared addresses', () => {
 
   it('allocate() probes a shared address once for all its Services', () => {
     const result = run(POOLS, [sharing('a', 'k', 80), sharing('b', 'k', 443)], {
-      verdict: () => ({ kind: 'unknown' }),
+      availabilityOf: () => ({ kind: 'unknown' }),
     });
     assert.deepEqual(summary(result), { a: 'probing 192.0.2.0', b: 'probing 192.0.2.0' });
-    assert.deepEqual(result.probeAhead, [{ ip: '192.0.2.0', need: 'now' }]);
+    assert.deepEqual(result.probeAhead, [{ ip: '192.0.2.0', urgency: 'now' }]);
   });
 
   it('allocate() reads the ports of a waiting Service once, not once for each address that it could share', () => {

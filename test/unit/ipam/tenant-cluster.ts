@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import type { PoolConfig } from '../../../src/config/types.ts';
 import { computePlan } from '../../../src/daemon/plan/allocation-plan.ts';
-import { ClusterNeeds } from '../../../src/daemon/state/protected-addresses/cluster-addresses.ts';
-import { NeededAddresses } from '../../../src/daemon/state/protected-addresses/protected-addresses.ts';
+import { ClusterAddresses } from '../../../src/daemon/state/protected-addresses/cluster-addresses.ts';
+import { ProtectedAddresses } from '../../../src/daemon/state/protected-addresses/protected-addresses.ts';
 import { conditionsOfWrite, type OriginOf, wantedConditions } from '../../../src/daemon/status/conditions.ts';
 import type { AllocationInput } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
@@ -96,16 +96,16 @@ export class TenantCluster {
     const now = instant(++this.#clock);
     const former = this.#former;
     const facts = { clusterIps: [], nodes: new Map(), endpointSlices: new Map(), pools: this.#pools };
-    const needs = new NeededAddresses(
-      new ClusterNeeds().of({ ...facts, services: services.values(), served: SERVED }),
+    const needs = new ProtectedAddresses(
+      new ClusterAddresses().of({ ...facts, services: services.values(), served: SERVED }),
     );
     const { allocations } = run(this.#pools, [...services.values()], {
       ...SERVED,
       former,
       releaseOf: (address, exists) => former.releaseOf(address, now, exists),
       wantsOtherPool: (each) => former.wantsOtherPool(each),
-      needOf: (...asked) => needs.of(...asked),
-      ofHost: { isGiven: (_, address) => address === OWN, judge: usable },
+      protectionOf: (...asked) => needs.of(...asked),
+      hostVips: { isHostVip: (_, address) => address === OWN, availabilityOf: usable },
       ...this.input,
     });
     this.allocations = allocations;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { FORMER_LIMIT, FormerAddresses } from '../../../src/ipam/former-addresses.ts';
-import { SHAREABLE_TRIED } from '../../../src/ipam/sharing.ts';
+import { FormerAddresses, MAX_FORMER_ENTRIES } from '../../../src/ipam/former-addresses.ts';
+import { MAX_SHAREABLE_VIPS } from '../../../src/ipam/sharing.ts';
 import { ALLOCATED, type Service, type ServiceKey } from '../../../src/kube/types.ts';
 import { ip, pool } from './fixtures.ts';
 import { HOST_POOL, ingressOf, OWN, TenantCluster, tcp } from './tenant-cluster.ts';
@@ -109,7 +109,7 @@ test("a Service keeps its port on the host's new address, whoever else wants it 
   cluster.apply('tenant/named', { ports: tcp(443), annotations: { 'lbd.io/addresses': OWN } });
   const renumbering = { old: new Set([old]), keepsOld: false };
   cluster.input = {
-    ofHost: { isGiven: () => true, judge: () => ({ kind: 'usable' }) },
+    hostVips: { isHostVip: () => true, availabilityOf: () => ({ kind: 'usable' }) },
     renumberings: new Map(['shop/web', 'tenant/old'].map((key) => [key as ServiceKey, renumbering])),
   };
   cluster.newAllocator().plan();
@@ -120,7 +120,7 @@ test('an emptied status is not restored for a Service that has added a port that
   const cluster = sharing(true).apply('tenant/old', { ingress: [], ports: tcp(6_443) });
   const isOffending = ({ ports, ingress }: Service) => ingress.length > 0 && ports[0]?.port === 6_443;
   cluster.input = {
-    foundTaken: (service) => (isOffending(service) ? 'is reserved for the API server' : undefined),
+    lateConflictOf: (service) => (isOffending(service) ? 'is reserved for the API server' : undefined),
   };
   cluster.plan();
   assert(!cluster.allocations.some((each) => 'isRestored' in each));
@@ -168,7 +168,7 @@ test('a refusal does not show the sharing key of another namespace', () => {
 
 test('with share = "namespace", other namespaces\' VIPs with the same key do not prevent sharing', () => {
   const cluster = new TenantCluster([pool('lan', ['192.0.2.0/24'], true, { share: 'namespace' })]);
-  for (let index = 0; index < SHAREABLE_TRIED; index++) cluster.apply(`tenant/s${index}`, keyed('k'));
+  for (let index = 0; index < MAX_SHAREABLE_VIPS; index++) cluster.apply(`tenant/s${index}`, keyed('k'));
   cluster
     .apply('shop/a', keyed('k'))
     .apply('shop/b', { ...keyed('k'), ports: tcp(81) })
@@ -182,7 +182,9 @@ test('the history of former VIPs evicts entries of the namespace that has the mo
     uid: undefined,
     addresses: [ip(`10.0.${index >> 8}.${index & 255}`)],
   });
-  const flood = Array.from({ length: FORMER_LIMIT - 1 }, (_, index) => entry(`tenant/s${index}`, index + 1));
+  const flood = Array.from({ length: MAX_FORMER_ENTRIES - 1 }, (_, index) =>
+    entry(`tenant/s${index}`, index + 1),
+  );
   const former = new FormerAddresses([entry('shop/web', 0), ...flood]);
   const { allocations, services } = new TenantCluster([LAN]).apply('tenant/last', {}).settle();
   former.learn(allocations, services);

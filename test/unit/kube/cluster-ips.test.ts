@@ -9,7 +9,7 @@ function service(...clusterIPs: readonly unknown[]): unknown {
 
 function rangesAfter(services: readonly unknown[], cidrs: readonly unknown[] = []): readonly string[] {
   const clusterIps = new ClusterIps();
-  for (const each of services) clusterIps.see(each);
+  for (const each of services) clusterIps.observeService(each);
   if (cidrs.length > 0)
     clusterIps.setServiceCidrs({ items: cidrs.map((each) => ({ spec: { cidrs: each } })) });
   return clusterIps.ranges.map(formatPrefix);
@@ -55,9 +55,9 @@ test('malformed responses are ignored', () => {
 
 test('the ranges are the same array while they do not change', () => {
   const clusterIps = new ClusterIps();
-  clusterIps.see(service('10.96.0.1'));
-  clusterIps.see(service('10.96.0.3'));
+  clusterIps.observeService(service('10.96.0.1'));
+  clusterIps.observeService(service('10.96.0.3'));
   const { ranges } = clusterIps;
-  clusterIps.see(service('10.96.0.2'));
+  clusterIps.observeService(service('10.96.0.2'));
   assert.equal(clusterIps.ranges, ranges);
 });

@@ -4,9 +4,9 @@ import {
   emptyEventQueue,
   eventsDeadline,
   eventWritten,
+  MAX_QUEUED_EVENTS,
+  MAX_RECENT_EVENTS,
   offerEvent,
-  QUEUE_LIMIT,
-  RECENT_LIMIT,
   takeEvent,
 } from '../../../src/kube/events.ts';
 import type { EventNote } from '../../../src/kube/types.ts';
@@ -90,24 +90,24 @@ describe('EventQueue', () => {
 
   it('drops the oldest note over its limit, counts it, and accepts it again later', () => {
     const queue = emptyEventQueue(instant(0));
-    for (let index = 0; index <= QUEUE_LIMIT; index++) offerEvent(queue, note(`${index}`), instant(0));
-    assert.equal(queue.waiting.length, QUEUE_LIMIT);
+    for (let index = 0; index <= MAX_QUEUED_EVENTS; index++) offerEvent(queue, note(`${index}`), instant(0));
+    assert.equal(queue.waiting.length, MAX_QUEUED_EVENTS);
     assert.equal(queue.dropped, 1);
     const next = takeEvent(queue, instant(0));
     assert.equal(next?.kind === 'create' && next.note.note, '1');
     offerEvent(queue, note('0'), instant(0));
-    assert.equal(queue.waiting.length, QUEUE_LIMIT);
+    assert.equal(queue.waiting.length, MAX_QUEUED_EVENTS);
   });
 
   it('neither drops nor delays the Event of one namespace in a flood from another', () => {
     const queue = emptyEventQueue(instant(0));
     const flood = (from: number) => {
-      for (let index = from; index < from + QUEUE_LIMIT; index++)
+      for (let index = from; index < from + MAX_QUEUED_EVENTS; index++)
         offerEvent(queue, note(`${index}`), instant(0));
     };
     flood(0);
     offerEvent(queue, { ...note('mine'), service: { namespace: 'bank', name: 'api', uid: 'u' } }, instant(0));
-    flood(QUEUE_LIMIT);
+    flood(MAX_QUEUED_EVENTS);
     takeEvent(queue, instant(0));
     const second = takeEvent(queue, instant(0));
     assert.equal(second?.kind === 'create' && second.note.note, 'mine');
@@ -141,8 +141,9 @@ describe('EventQueue', () => {
 
   it('remembers a bounded number of notes', () => {
     const queue = emptyEventQueue(instant(0));
-    for (let index = 0; index < RECENT_LIMIT * 2; index++) offerEvent(queue, note(`${index}`), instant(0));
-    assert.ok(queue.recent.size <= RECENT_LIMIT);
+    for (let index = 0; index < MAX_RECENT_EVENTS * 2; index++)
+      offerEvent(queue, note(`${index}`), instant(0));
+    assert.ok(queue.recent.size <= MAX_RECENT_EVENTS);
   });
 
   it('cuts a note to the maximum length of the API, in bytes', () => {

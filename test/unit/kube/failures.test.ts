@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { failureText, httpFailure, otherFailure } from '../../../src/kube/api-failure.ts';
 import { backoffMs } from '../../../src/kube/backoff.ts';
-import { isOfConditions, patchVerdict, statusPatch } from '../../../src/kube/status-patch.ts';
+import { classifyPatchFailure, isConditionsOnly, statusPatch } from '../../../src/kube/status-patch.ts';
 import type { Service, ServiceChange } from '../../../src/kube/types.ts';
 import { compareResourceVersions, isNotNewer } from '../../../src/kube/watch/resource-version.ts';
 import { parseIp } from '../../../src/lib/ip.ts';
@@ -120,38 +120,41 @@ describe('isConditionsOnly()', () => {
         conditions: { 'lbd.io/Allocated': { status: 'True', reason: 'Allocated', message } },
       } as Service;
     });
-    assert.equal(isOfConditions({ before, after }), false);
+    assert.equal(isConditionsOnly({ before, after }), false);
   });
 
   it('is true only when lbd’s conditions and nothing else changed', () => {
     const before = { uid: 'u', resourceVersion: '9', type: 'LoadBalancer' } as Service;
     const conditions = { 'lbd.io/Allocated': { status: 'True', reason: 'Allocated', message: '' } } as const;
     const after = { ...before, resourceVersion: '10', conditions };
-    assert.equal(isOfConditions({ before, after }), true);
+    assert.equal(isConditionsOnly({ before, after }), true);
     const refused = {
       ...after,
       conditions: { 'lbd.io/Allocated': { ...conditions['lbd.io/Allocated'], status: 'False' } },
     };
     assert.equal(
-      isOfConditions({ before, after: refused } as ServiceChange),
+      isConditionsOnly({ before, after: refused } as ServiceChange),
       false,
       'hosts let go of its former address',
     );
-    assert.equal(isOfConditions({ before, after: { ...after, type: 'ClusterIP' } }), false);
-    assert.equal(isOfConditions({ before, after: { ...before, resourceVersion: '10' } }), false);
-    assert.equal(isOfConditions({ before: undefined, after }), false);
+    assert.equal(isConditionsOnly({ before, after: { ...after, type: 'ClusterIP' } }), false);
+    assert.equal(isConditionsOnly({ before, after: { ...before, resourceVersion: '10' } }), false);
+    assert.equal(isConditionsOnly({ before: undefined, after }), false);
   });
 });
 
 describe('classifyPatchFailure()', () => {
   it('distinguishes a conflict, a missing Service, an unknown ipMode and other errors', () => {
-    assert.equal(patchVerdict(httpFailure(409, {}, undefined)), 'stale');
-    assert.equal(patchVerdict(httpFailure(404, {}, undefined)), 'gone');
+    assert.equal(classifyPatchFailure(httpFailure(409, {}, undefined)), 'stale');
+    assert.equal(classifyPatchFailure(httpFailure(404, {}, undefined)), 'gone');
     assert.equal(
-      patchVerdict(httpFailure(422, { message: 'unknown field "…ingress[0].ipMode"' }, undefined)),
+      classifyPatchFailure(httpFailure(422, { message: 'unknown field "…ingress[0].ipMode"' }, undefined)),
       'retry-without-mode',
     );
-    assert.equal(patchVerdict(httpFailure(422, { message: 'ip: Invalid value' }, undefined)), 'failed');
-    assert.equal(patchVerdict(otherFailure('network', 'x')), 'failed');
+    assert.equal(
+      classifyPatchFailure(httpFailure(422, { message: 'ip: Invalid value' }, undefined)),
+      'failed',
+    );
+    assert.equal(classifyPatchFailure(otherFailure('network', 'x')), 'failed');
   });
 });

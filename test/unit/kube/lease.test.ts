@@ -2,6 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { httpFailure, otherFailure } from '../../../src/kube/api-failure.ts';
 import {
+  DEFER_MS,
   holdsLease,
   initialLease,
   type LeaseEffect,
@@ -11,9 +12,8 @@ import {
   leaseDeadline,
   leaseRecord,
   leaseStatus,
+  OUTVOTED_DEFER_MS,
   OUTVOTED_KEEP_MS,
-  OUTVOTED_MS,
-  STAND_BACK_MS,
   stepLease,
 } from '../../../src/kube/lease.ts';
 import { seededRandom } from '../../../src/lib/prng.ts';
@@ -130,7 +130,7 @@ describe('stepLease()', () => {
           kind: 'read',
           attempt: driver.state.attempt,
           record: found,
-          standsBack: () => standsBack,
+          shouldDefer: () => standsBack,
         });
       find(record(holder, 8));
       const freeAt = holder === '' ? 0 : 15_000;
@@ -138,7 +138,7 @@ describe('stepLease()', () => {
         driver.wake();
         find(record(holder, 8));
       }
-      assert.equal(driver.now, freeAt + STAND_BACK_MS);
+      assert.equal(driver.now, freeAt + DEFER_MS);
       // Another host took it meanwhile.
       driver.fail(409);
       find(record('host-c', 9));
@@ -180,7 +180,7 @@ describe('stepLease()', () => {
       driver.wake();
       driver.read(record('', 2));
     }
-    assert.equal(driver.now, releasedAt + OUTVOTED_MS);
+    assert.equal(driver.now, releasedAt + OUTVOTED_DEFER_MS);
     const takenAt = driver.now;
     for (let version = 3; driver.now < takenAt + OUTVOTED_KEEP_MS; version++) {
       driver.written(record('host-a', version));

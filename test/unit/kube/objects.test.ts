@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { endpointSliceItem, namespaceItem, nodeItem, serviceItem } from '../../../src/kube/objects.ts';
 import { epochMsOf } from '../../../src/kube/raw.ts';
-import { MOST_UNKNOWN_ANNOTATIONS } from '../../../src/kube/types.ts';
+import { MAX_UNKNOWN_ANNOTATIONS } from '../../../src/kube/types.ts';
 import { fc } from '../fast-check.ts';
 
 const SERVICE = {
@@ -97,7 +97,7 @@ describe('serviceItem()', () => {
     assert.deepEqual(keptOf('metallb.io'), { 'lbd.io/pool': 'public' });
     const own = keptOf('lbd.io') ?? {};
     assert.equal(own['lbd.io/pool'], 'public');
-    assert.equal(Object.keys(own).length, 1 + MOST_UNKNOWN_ANNOTATIONS);
+    assert.equal(Object.keys(own).length, 1 + MAX_UNKNOWN_ANNOTATIONS);
   });
 
   it('keeps the annotations of other load balancers that lbd can read', () => {

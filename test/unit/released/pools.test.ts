@@ -106,7 +106,7 @@ for (const [release, commit] of RELEASES)
         pools: config,
         services: given,
         loadBalancerClass: undefined,
-        verdict: usable,
+        availabilityOf: usable,
         probeAheadCount: 0,
       });
       const byKey = new Map(allocations.map((each) => [each.service, each]));

@@ -6,11 +6,11 @@ import { formatRestartState, parseRestartState } from '../../../src/bgp/restart-
 import { DrainFile } from '../../../src/daemon/controllers/gossip/drain-file.ts';
 import { isCiliumRecorded } from '../../../src/daemon/controllers/network/cilium-record.ts';
 import { loadSysctlsBefore } from '../../../src/daemon/controllers/network/sysctl-record.ts';
-import { TrialRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
+import { TestRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
 import { EndpointRecord } from '../../../src/daemon/features/spread/io/endpoint-record.ts';
 import { backOffAfterCrashes } from '../../../src/daemon/run/lifecycle/crash-loop.ts';
 import { backOffAfterFailure } from '../../../src/daemon/run/lifecycle/failed-start.ts';
-import { FormerAddressFile, formerText } from '../../../src/daemon/state/hosts/former-address-file.ts';
+import { FormerAddressFile, serializeFormer } from '../../../src/daemon/state/hosts/former-address-file.ts';
 import { hostAddressRecord } from '../../../src/daemon/state/hosts/host-address-record.ts';
 import { nodeRecord } from '../../../src/daemon/state/hosts/node-watch.ts';
 import { SubnetRecord } from '../../../src/daemon/state/subnet-record.ts';
@@ -54,7 +54,7 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
     const file = join(directory, 'addresses.json');
     const bootId = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim();
     writeFileSync(file, JSON.stringify({ ...stored, bootId }));
-    const managed = new ManagedAddresses({ file, logger, kernelTags: false });
+    const managed = new ManagedAddresses({ file, logger, hasProtocolTags: false });
     const isOurs = managed.isOurs({ ifIndex: 2, ip: '10.77.0.200', prefixLength: 24 } as KernelAddress);
     return { bootId: stored['bootId'], addresses: isOurs ? ['2 10.77.0.200/24'] : [] };
   },
@@ -63,18 +63,18 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
     return { server, authorities, cluster, ...saved };
   },
   'endpoints.json': ({ directory }) => {
-    const { endpoints, yielding } = new EndpointRecord(directory, logger).known ?? assert.fail();
+    const { endpoints, yielding } = new EndpointRecord(directory, logger).lastKnown ?? assert.fail();
     return {
       addresses: [...endpoints].map(([ip, nodes]) => ({ ip, nodes: nodes && [...nodes] })),
       yielding: [...yielding].map(([node, reason]) => ({ node, reason })),
     };
   },
   'former-addresses.json': ({ directory }) =>
-    JSON.parse(formerText(new FormerAddressFile(directory, logger, () => NOW, times).addresses.all())),
+    JSON.parse(serializeFormer(new FormerAddressFile(directory, logger, () => NOW, times).addresses.all())),
   'gossip.json': ({ directory }) =>
     JSON.parse(stateText(gossipStateFile({ directory, state: unused, logger }).load() ?? assert.fail())),
   'host-addresses.json': ({ directory }) =>
-    hostAddressRecord({ directory, logger, remembered: unused, now: () => NOW, times }).load(),
+    hostAddressRecord({ directory, logger, stateToSave: unused, now: () => NOW, times }).load(),
   'node-labels.json': ({ directory, stored }) => {
     const cluster = parseIdentity(stored);
     const { labels } = new NodeLabels({ directory, cluster: () => cluster, logger });
@@ -107,7 +107,7 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
     };
   },
   'sysctls.json': ({ directory }) => Object.fromEntries(loadSysctlsBefore(directory)),
-  'trials.json': ({ directory }) => ({ owners: new TrialRecord(directory, logger).owners }),
+  'trials.json': ({ directory }) => ({ owners: new TestRecord(directory, logger).owners }),
   'run/bgp.json': ({ directory }) =>
     JSON.parse(formatRestartState(parseRestartState(readFileSync(join(directory, 'run/bgp.json'), 'utf8')))),
   'run/failed-start.json': async ({ directory, t }) => {

@@ -1,17 +1,17 @@
 import type { Config, ExternalIpamConfig, PoolConfig } from '../../../config/types.ts';
-import { markOf } from '../../../ipam/external/mark.ts';
+import { ownerTagOf } from '../../../ipam/external/mark.ts';
 import { wantedRecords } from '../../../ipam/external/wanted.ts';
-import { connectRegister } from '../../../ipam/io/connect-external-ipam.ts';
+import { connectExternalIpam } from '../../../ipam/io/connect-external-ipam.ts';
 import { compilePools, isInPool, locate } from '../../../ipam/pools.ts';
 import type { Renumberings } from '../../../ipam/renumber.ts';
-import type { AddressAvailability, Allocation, PoolUsage, RegisterLookup } from '../../../ipam/types.ts';
+import type { AddressAvailability, Allocation, ExternalIpamLookup, PoolUsage } from '../../../ipam/types.ts';
 import type { KubeCluster } from '../../../kube/io/cluster.ts';
 import type { EventNote, ServiceKey } from '../../../kube/types.ts';
 import { compareIps, type Ip, type IpRange } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
-import type { AddressPlan } from '../../plan/vip-plan.ts';
-import type { Part } from '../part.ts';
+import type { VipPlan } from '../../plan/vip-plan.ts';
+import type { Controller } from '../part.ts';
 import { RegisterLoop } from './external-ipam-sync.ts';
 
 /** What the allocation needs to know about DHCP leases. */
@@ -26,7 +26,7 @@ export type Leases = {
 
 export type RegisterServiceOptions = {
   readonly config: Config;
-  readonly cluster: Pick<KubeCluster, 'services' | 'servicesDoubted' | 'allocatorUid'>;
+  readonly cluster: Pick<KubeCluster, 'services' | 'hasUnconfirmedDeletions' | 'allocatorUid'>;
   readonly allocations: () => readonly Allocation[];
   /** What this host knows of an address, without the registers. */
   readonly verdict: (ip: Ip) => AddressAvailability;
@@ -41,7 +41,7 @@ export type RegisterServiceOptions = {
 const REFUSALS_LISTED = 5;
 
 /** The outside registers of the pools. Only the allocator reads and writes them. */
-export class RegisterService implements Part, RegisterLookup {
+export class ExternalIpamController implements Controller, ExternalIpamLookup {
   readonly problemCode = 'register';
   readonly #options: RegisterServiceOptions;
   #config: Pick<Config, 'pools' | 'registers'>;
@@ -85,8 +85,8 @@ export class RegisterService implements Part, RegisterLookup {
     return { kind: 'unknown' };
   }
 
-  objection(ip: Ip, service: ServiceKey | undefined): string | undefined {
-    return this.#loops.get(this.#registerOf(ip) ?? '')?.view?.objection(ip, service);
+  refusalFor(ip: Ip, service: ServiceKey | undefined): string | undefined {
+    return this.#loops.get(this.#registerOf(ip) ?? '')?.view?.refusalFor(ip, service);
   }
 
   isTaken(ip: Ip): boolean {
@@ -111,7 +111,7 @@ export class RegisterService implements Part, RegisterLookup {
     const of = [this.#config.pools, ...[...this.#loops.values()].map(({ view }) => view)];
     if (of.length !== this.#taken.of.length || of.some((each, index) => each !== this.#taken.of[index])) {
       const all = [...this.#loops].flatMap(([name, { view }]) =>
-        (view?.taken ?? []).filter(({ ip }) => this.#registerOf(ip) === name),
+        (view?.foreignAddresses ?? []).filter(({ ip }) => this.#registerOf(ip) === name),
       );
       this.#taken = { of, all };
     }
@@ -131,7 +131,7 @@ export class RegisterService implements Part, RegisterLookup {
     if (!isSame) this.#end();
   }
 
-  plan(_plan: AddressPlan): void {
+  plan(_plan: VipPlan): void {
     const { registers = [] } = this.#config;
     const leaseUid = registers.length === 0 ? undefined : this.#options.cluster.allocatorUid();
     if (leaseUid !== this.#leaseUid) this.#end();
@@ -215,11 +215,11 @@ export class RegisterService implements Part, RegisterLookup {
     const { name } = config;
     return new RegisterLoop({
       config,
-      client: connectRegister(config, markOf(config.owner, leaseUid)),
+      client: connectExternalIpam(config, ownerTagOf(config.owner, leaseUid)),
       pools: () => this.#config.pools.filter(({ rules }) => rules?.register === name),
       wanted: () =>
         wantedRecords({
-          register: name,
+          ipamName: name,
           pools: this.#config.pools,
           allocations: allocations(),
           services: cluster.services(),
@@ -233,11 +233,11 @@ export class RegisterService implements Part, RegisterLookup {
       },
       quotaOf: (ip) => {
         const { range } = locate(compilePools(this.#config.pools), ip);
-        const most = range?.pool.rules?.maxPerNamespace;
-        return most === undefined ? undefined : { name: `${range?.pool.name} ${range?.family}`, most };
+        const limit = range?.pool.rules?.maxPerNamespace;
+        return limit === undefined ? undefined : { name: `${range?.pool.name} ${range?.family}`, limit };
       },
       mayWrite: () => cluster.allocatorUid() === leaseUid,
-      isDoubted: () => cluster.servicesDoubted(),
+      isDoubted: () => cluster.hasUnconfirmedDeletions(),
       onChange,
       logger,
       now: bootTimeMs,

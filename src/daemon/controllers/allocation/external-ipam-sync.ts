@@ -1,16 +1,16 @@
 import type { ExternalIpamConfig } from '../../../config/types.ts';
-import { RegisterView } from '../../../ipam/external/external-view.ts';
+import { IpamView } from '../../../ipam/external/external-view.ts';
 import {
+  type IpamChanges,
   type ReconcileInput,
-  type RegisterChanges,
   reconcile,
   withoutChanged,
 } from '../../../ipam/external/reconcile.ts';
 import type {
-  RegisterClient,
-  RegisterContent,
-  RegisteredPool,
-  RegisterRecord,
+  IpamClient,
+  IpamContent,
+  IpamPool,
+  IpamRecord,
   WantedRecord,
 } from '../../../ipam/external/types.ts';
 import type { ServiceKey } from '../../../kube/types.ts';
@@ -48,8 +48,8 @@ const ABOUT_ALL: readonly unknown[] = [401, 403, 429, 503];
 
 export type RegisterLoopOptions = {
   readonly config: ExternalIpamConfig;
-  readonly client: RegisterClient;
-  readonly pools: () => readonly RegisteredPool[];
+  readonly client: IpamClient;
+  readonly pools: () => readonly IpamPool[];
   readonly wanted: () => ReadonlyMap<Ip, WantedRecord>;
   readonly exists: (service: ServiceKey) => boolean;
   readonly keepMs: (ip: Ip) => number | undefined;
@@ -71,12 +71,12 @@ type Refused = { readonly reason: string; readonly until: Instant };
 
 const refusedAddress = (ip: Ip) => `refuses a record of ${ip}`;
 const refusedService = (service: ServiceKey) => `refuses a record for ${service}`;
-const refusedDeletion = ({ ip, id }: RegisterRecord) => `refuses to delete its record ${id} of ${ip}`;
+const refusedDeletion = ({ ip, id }: IpamRecord) => `refuses to delete its record ${id} of ${ip}`;
 
 export class RegisterLoop {
   readonly #options: RegisterLoopOptions;
-  #view: RegisterView | undefined;
-  #populated: RegisterContent['populated'] = [];
+  #view: IpamView | undefined;
+  #populated: IpamContent['populated'] = [];
   #readAt: Instant | undefined;
   /** By what the register refused. Bounded by what lbd asked for within `REFUSED_MS`. */
   readonly #refused = new Map<string, Refused>();
@@ -93,7 +93,7 @@ export class RegisterLoop {
     this.#options = options;
   }
 
-  get view(): RegisterView | undefined {
+  get view(): IpamView | undefined {
     return this.#view;
   }
 
@@ -103,7 +103,7 @@ export class RegisterLoop {
   }
 
   /** Ranges that the register has as a whole. The same array while that does not change. */
-  get populated(): RegisterContent['populated'] {
+  get populated(): IpamContent['populated'] {
     return this.#populated;
   }
 
@@ -136,7 +136,7 @@ export class RegisterLoop {
       request.isReady &&
       request.pool !== undefined &&
       !this.#isRefused(request) &&
-      this.#view?.lacks(request.ip, request.service) === true;
+      this.#view?.needsRecord(request.ip, request.service) === true;
     if (this.#view === undefined || this.#options.wanted().values().some(needsRecord)) void this.#run();
   }
 
@@ -201,7 +201,7 @@ export class RegisterLoop {
    * Takes what the register has, and finds what to change there. Undefined: Services got other addresses meanwhile, so that a record
    * which would be changed may be in use.
    */
-  *#compare(content: RegisterContent): Generator<undefined, RegisterChanges | undefined> {
+  *#compare(content: IpamContent): Generator<undefined, IpamChanges | undefined> {
     const { config, wanted, exists, keepMs, quotaOf, isDoubted, now } = this.#options;
     for (const [what, { until }] of this.#refused) if (now() >= until) this.#refused.delete(what);
     const requests = wanted();
@@ -209,11 +209,11 @@ export class RegisterLoop {
     const all = yield* reconcile({
       wanted: requests,
       records: content.records,
-      leftSince: this.#leftSince,
+      unusedSince: this.#leftSince,
       now: now(),
       mayRemove: !isDoubted(),
       isRefused: (request) => this.#isRefused(request),
-      isKept: (record) => this.#refused.has(refusedDeletion(record)),
+      isDeletionRefused: (record) => this.#refused.has(refusedDeletion(record)),
       keepMs,
       quotaOf,
       exists,
@@ -221,35 +221,35 @@ export class RegisterLoop {
     // Namespaces take turns, so that one with many changes does not delay the others.
     const changes = {
       ...all,
-      make: fairOrder(all.make, ({ service }) => namespaceOf(service)).slice(0, MADE_AT_ONCE),
-      rename: fairOrder(all.rename, ({ wanted }) => namespaceOf(wanted.service)).slice(0, CHANGED_AT_ONCE),
+      create: fairOrder(all.create, ({ service }) => namespaceOf(service)).slice(0, MADE_AT_ONCE),
+      update: fairOrder(all.update, ({ wanted }) => namespaceOf(wanted.service)).slice(0, CHANGED_AT_ONCE),
       remove: all.remove.slice(0, CHANGED_AT_ONCE),
     };
     const refusalOf = (ip: Ip) => this.#refused.get(refusedAddress(ip))?.reason;
     const left = withoutChanged(content, changes);
-    const view = yield* RegisterView.of({ name: config.name, content: left, refusalOf, exists });
+    const view = yield* IpamView.of({ name: config.name, content: left, refusalOf, exists });
     yield;
-    const changed = [...changes.rename.map(({ record }) => record), ...changes.remove];
+    const changed = [...changes.update.map(({ record }) => record), ...changes.remove];
     const latest = changed.length === 0 ? requests : wanted();
     if (changed.some(({ ip }) => latest.get(ip)?.service !== requests.get(ip)?.service)) return undefined;
-    this.#leftSince = changes.leftSince;
+    this.#leftSince = changes.unusedSince;
     this.#view = view;
     if (JSON.stringify(content.populated) !== JSON.stringify(this.#populated))
       this.#populated = content.populated;
     return changes;
   }
 
-  async #write({ make, rename, remove }: RegisterChanges): Promise<void> {
+  async #write({ create, update, remove }: IpamChanges): Promise<void> {
     const { client, mayWrite, isDoubted, now } = this.#options;
     const refuse = (what: string, reason: string | undefined, forMs = REFUSED_MS) => {
       if (reason !== undefined) this.#refused.set(what, { reason, until: after(now(), forMs) });
     };
-    for (const { ip, service, reason, isAboutAddress } of await client.make(make)) {
+    for (const { ip, service, reason, isAboutAddress } of await client.create(create)) {
       if (isAboutAddress) refuse(refusedAddress(ip), reason);
       else refuse(refusedService(service), reason, SERVICE_REFUSED_MS);
     }
-    for (const { record, wanted } of rename)
-      if (mayWrite()) refuse(refusedAddress(record.ip), await refusalOf(client.rename(record, wanted)));
+    for (const { record, wanted } of update)
+      if (mayWrite()) refuse(refusedAddress(record.ip), await refusalOf(client.update(record, wanted)));
     for (const record of remove)
       if (mayWrite() && !isDoubted()) refuse(refusedDeletion(record), await refusalOf(client.remove(record)));
   }
@@ -270,12 +270,12 @@ async function refusalOf(change: Promise<string | undefined>): Promise<string | 
   }
 }
 
-function textsOf({ make, rename, remove }: RegisterChanges): readonly string[] {
+function textsOf({ create, update, remove }: IpamChanges): readonly string[] {
   const textOf = ({ ip, service, hostName }: WantedRecord) =>
     `${ip} for ${service}${hostName === undefined ? '' : ` with the host name ${hostName}`}`;
   return [
-    ...make.map(textOf),
-    ...rename.map(({ wanted }) => textOf(wanted)),
+    ...create.map(textOf),
+    ...update.map(({ wanted }) => textOf(wanted)),
     ...remove.map(({ ip, id }) => `the deletion of record ${id} of ${ip}`),
   ];
 }

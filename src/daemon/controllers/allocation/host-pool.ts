@@ -12,19 +12,19 @@ import { hasHostAddress, type Service, type ServiceKey, type ServicePort } from 
 import { isSameList } from '../../../lib/comparison.ts';
 import { familyOf, type Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import { ciliumObjection } from '../../messages/cilium-host-pool.ts';
+import { ciliumHostPoolError } from '../../messages/cilium-host-pool.ts';
 import { NO_HOST_HAS_IT } from '../../messages/unserved-status.ts';
 import { hostPoolAddresses, hostPoolOf, withHostAddresses } from '../../plan/host-pool.ts';
-import { hostSeen } from '../../state/bgp-host-view.ts';
+import { bgpHostViewOf } from '../../state/bgp-host-view.ts';
 import { statusAddresses } from '../../status/status.ts';
-import type { Where } from '../../status/vip-location.ts';
+import type { VipLocation } from '../../status/vip-location.ts';
 import type { AddressExplanation } from '../../types.ts';
 import { ANSWER_COUNTS_MS, type HostPorts, isSshPort, portRefusal, reservedPort } from './host-ports.ts';
 
 export type HostPoolOptions = {
   readonly host: string;
   readonly view: () => HostView;
-  readonly facts: () => Parameters<typeof hostSeen>[0]['facts'];
+  readonly facts: () => Parameters<typeof bgpHostViewOf>[0]['kernelState'];
   /** The names of the other hosts of the cluster; undefined while this host does not know. */
   readonly others: () => readonly string[] | undefined;
   /** The host that has the address on a NIC now. */
@@ -92,7 +92,7 @@ export class HostPool implements HostAddressLookup {
       this.#made = { of: pools, pools: pool === undefined ? pools : withHostAddresses(pools, this.#own) };
     }
     this.#isPortInUse = false;
-    this.#ciliumObjection = pool && ciliumObjection(pool, this.#options.facts().links);
+    this.#ciliumObjection = pool && ciliumHostPoolError(pool, this.#options.facts().links);
     if (pool === undefined) return pools;
     this.#others = this.#options.others();
     this.#options.ports.refresh();
@@ -135,7 +135,7 @@ export class HostPool implements HostAddressLookup {
   /** What is wrong with the pool, for status. */
   problems(): readonly string[] {
     const pool = hostPoolOf(this.#made.of);
-    const reason = pool && ciliumObjection(pool, this.#options.facts().links);
+    const reason = pool && ciliumHostPoolError(pool, this.#options.facts().links);
     return reason === undefined ? [] : [reason];
   }
 
@@ -146,7 +146,7 @@ export class HostPool implements HostAddressLookup {
     return this.#isPortInUse ? ANSWER_COUNTS_MS : Number.POSITIVE_INFINITY;
   }
 
-  isGiven = (service: Service, ip: Ip): boolean => {
+  isHostVip = (service: Service, ip: Ip): boolean => {
     if (this.#own.includes(ip)) return true;
     if (!hasHostAddress(service)) return false;
     // The condition is older than an address of another pool that lbd is just writing.
@@ -155,9 +155,10 @@ export class HostPool implements HostAddressLookup {
   };
 
   /** Whether all the addresses are those of hosts. */
-  areGiven = (service: Service, ips: readonly Ip[]): boolean => ips.every((ip) => this.isGiven(service, ip));
+  areGiven = (service: Service, ips: readonly Ip[]): boolean =>
+    ips.every((ip) => this.isHostVip(service, ip));
 
-  judge = (service: Service, ip: Ip): AddressAvailability => {
+  availabilityOf = (service: Service, ip: Ip): AddressAvailability => {
     const [other] = this.#others ?? NO_HOSTS;
     if (other !== undefined) {
       const reason = `${ip} is an address of the host ${this.#options.host} and cannot fail over, but the cluster has other hosts, such as ${other}`;
@@ -165,7 +166,7 @@ export class HostPool implements HostAddressLookup {
     }
     if (this.#others === undefined || this.#settling.has(ip)) return { kind: 'unknown' };
     // Its ports are in use, by itself.
-    if (statusAddresses(service).some((each) => this.isGiven(service, each))) return { kind: 'usable' };
+    if (statusAddresses(service).some((each) => this.isHostVip(service, each))) return { kind: 'usable' };
     if (this.#ciliumObjection !== undefined) return { kind: 'blocked', reason: this.#ciliumObjection };
     const verdicts = service.ports.map((port) => this.#judgePort(port, ip, service.namespace));
     const obstacle =
@@ -180,7 +181,7 @@ export class HostPool implements HostAddressLookup {
    * address away, except on the port of SSH. After a start, the grant in the status tells which ports are new.
    */
   lost(service: Service, ip: Ip): string | undefined {
-    if (!this.isGiven(service, ip)) {
+    if (!this.isHostVip(service, ip)) {
       // Another controller emptied its status, and the host has another address since.
       return hasHostAddress(service) && !this.#isOfPool(ip) ? `${ip}: ${NO_HOST_HAS_IT}` : undefined;
     }
@@ -233,13 +234,13 @@ export class HostPool implements HostAddressLookup {
   /** The host whose own address the Service has; undefined for an address of the Service's own. */
   hostOf(ip: Ip, key: ServiceKey): AddressExplanation['ofHost'] {
     const service = this.#options.services().get(key);
-    if (service === undefined || !this.isGiven(service, ip)) return undefined;
+    if (service === undefined || !this.isHostVip(service, ip)) return undefined;
     const name = this.#options.hostWith(ip);
     return name === undefined ? {} : { name };
   }
 
   /** Where the address of a host answers for a Service; undefined for an address of the Service's own. */
-  whereIs = (ip: Ip, key: ServiceKey): Where | undefined => {
+  whereIs = (ip: Ip, key: ServiceKey): VipLocation | undefined => {
     const host = this.hostOf(ip, key);
     if (host === undefined) return undefined;
     return host.name === undefined ? { reason: NO_HOST_HAS_IT } : { place: `on ${host.name}` };
@@ -266,8 +267,8 @@ export class HostPool implements HostAddressLookup {
     const { ownAddresses } = this.#options.view();
     const facts = this.#options.facts();
     const addresses = Array.from(facts.addresses).filter(({ flags }) => (flags & IFA_F_DEPRECATED) === 0);
-    const isOurs = ({ ip }: KernelAddress) => !ownAddresses.has(ip);
-    return hostSeen({ name: this.#options.host, facts: { ...facts, addresses }, isOurs });
+    const isVip = ({ ip }: KernelAddress) => !ownAddresses.has(ip);
+    return bgpHostViewOf({ name: this.#options.host, kernelState: { ...facts, addresses }, isVip });
   }
 }
 

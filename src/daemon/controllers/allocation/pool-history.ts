@@ -1,7 +1,7 @@
 import * as z from 'zod/mini';
 import type { Config, NamedRange, PoolConfig } from '../../../config/types.ts';
-import { FormerRanges, type Observation, type Outlived } from '../../../ipam/former-ranges.ts';
-import { isInPool, locateNow, type Pools } from '../../../ipam/pools.ts';
+import { FormerRanges, type Observation, type OutOfPoolVip } from '../../../ipam/former-ranges.ts';
+import { isInPool, locateWithCurrentPrefix, type Pools } from '../../../ipam/pools.ts';
 import type { Allocation } from '../../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
@@ -99,14 +99,15 @@ export function outlivedVips(
   allocations: readonly Allocation[],
   services: ReadonlyMap<ServiceKey, Service>,
   pools: Pools,
-): readonly Outlived[] {
-  const outlived: Outlived[] = [];
+): readonly OutOfPoolVip[] {
+  const outlived: OutOfPoolVip[] = [];
   for (const allocation of allocations) {
     if (allocation.kind === 'release' || allocation.kind === 'refused') continue;
     if (allocation.kind === 'settled' && allocation.foreign.length === 0) continue;
     const service = services.get(allocation.service);
     for (const ip of allocation.kind === 'settled' ? allocation.addresses : allocation.current)
-      if (service !== undefined && !isInPool(locateNow(pools, ip))) outlived.push({ ip, service });
+      if (service !== undefined && !isInPool(locateWithCurrentPrefix(pools, ip)))
+        outlived.push({ ip, service });
   }
   return outlived;
 }

@@ -1,5 +1,5 @@
 import type { Pools } from '../../../ipam/pools.ts';
-import type { OldAddresses } from '../../../ipam/renumber.ts';
+import type { VipFilter } from '../../../ipam/renumber.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
 import { findService } from '../../status/explain.ts';
@@ -34,7 +34,7 @@ export function readReassignRequest(
   };
 }
 
-function oldAddresses(pool: string | undefined, isPoolless: boolean): OldAddresses {
+function oldAddresses(pool: string | undefined, isPoolless: boolean): VipFilter {
   if (pool !== undefined) return { kind: 'pool', name: pool };
   return isPoolless ? { kind: 'poolless' } : undefined;
 }

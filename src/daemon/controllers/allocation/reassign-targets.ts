@@ -1,6 +1,6 @@
 import type { ReadonlyLedger } from '../../../ipam/ledger.ts';
 import { locate } from '../../../ipam/pools.ts';
-import { type OldAddresses, type Renumberings, replaceable } from '../../../ipam/renumber.ts';
+import { type Renumberings, replaceableVips, type VipFilter } from '../../../ipam/renumber.ts';
 import type { Allocation } from '../../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
@@ -10,7 +10,7 @@ import type { ReassignedService } from '../../types.ts';
 export type ReassignRequest = {
   /** Empty: every Service with such an address. */
   readonly services: readonly Service[];
-  readonly old: OldAddresses;
+  readonly old: VipFilter;
   readonly keepsOld: boolean;
   /** End an earlier renumbering: the old addresses go. */
   readonly isEnd: boolean;
@@ -43,8 +43,8 @@ export function targetsOf(
     const common = { service, before, keepsOld };
     if (claimant === undefined || service.deleting)
       return isNamed ? [{ ...common, old: new Set(), note: 'it has no VIP from lbd' }] : [];
-    const { old, kept } = replaceable(claimant, wanted, isEnd);
-    const left = keepsOld && old.length > 0 ? replaceable(claimant, undefined, true).old : [];
+    const { old, kept } = replaceableVips(claimant, wanted, isEnd);
+    const left = keepsOld && old.length > 0 ? replaceableVips(claimant, undefined, true).old : [];
     if (left.length > 0)
       return [
         {

@@ -1,4 +1,9 @@
-import { type Allocated, type AllocationInput, allocate, allocateInSteps } from '../../../ipam/allocate.ts';
+import {
+  type AllocationInput,
+  type AllocationRun,
+  allocate,
+  allocateInSteps,
+} from '../../../ipam/allocate.ts';
 import type { ReadonlyLedger } from '../../../ipam/ledger.ts';
 import type { Renumberings } from '../../../ipam/renumber.ts';
 import type { Allocation } from '../../../ipam/types.ts';
@@ -49,7 +54,7 @@ export class Reassignments {
   }
 
   /** `allocateInSteps()`, which also gives Services the other addresses that an operator asked for. These go before those of `input`. */
-  *allocate(input: AllocationInput): Steps<Allocated> {
+  *allocate(input: AllocationInput): Steps<AllocationRun> {
     const renumberings = new Map([...(input.renumberings ?? []), ...(this.#renumberings ?? [])]);
     const result = yield* allocateInSteps({ ...input, renumberings });
     this.#last = { input, ledger: result.ledger };

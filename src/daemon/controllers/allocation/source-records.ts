@@ -1,6 +1,6 @@
 import type { NamedRange } from '../../../config/types.ts';
 import { type RecordedLease, recordedSource, sourceText, withSource } from '../../../ipam/source-record.ts';
-import { LONGEST_MESSAGE } from '../../../kube/objects.ts';
+import { MAX_MESSAGE_LENGTH } from '../../../kube/objects.ts';
 import type { ConditionChanges, Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
@@ -38,7 +38,7 @@ export class SourceRecords {
       (each) => each && addresses.includes(each.ip),
     );
     const text = sourceText({ spans: addresses.flatMap((ip) => spanOf(ip) ?? []), lease });
-    const result = withSource(conditions, text, LONGEST_MESSAGE);
+    const result = withSource(conditions, text, MAX_MESSAGE_LENGTH);
     this.#known.set(conditions, { version, lease: confirmed, result });
     return result;
   }

@@ -77,7 +77,7 @@ type Gift = {
 
 type Reservation = { readonly base: Service; readonly write: StatusWrite; readonly service: Service };
 
-export class Allocator {
+export class StatusWrites {
   readonly #options: AllocatorOptions;
   /** Bounded by the Services: an attempt goes when its Service goes. */
   readonly #attempts = new Map<ServiceKey, Attempt>();

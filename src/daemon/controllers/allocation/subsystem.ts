@@ -6,16 +6,16 @@ import { isLocalPortOpen, tryConnect } from '../../../sys/sockets/answers-at.ts'
 import { socketsOf } from '../../../sys/sockets/socket-queries.ts';
 import { hostPoolOf } from '../../plan/host-pool.ts';
 import { otherHostNames } from '../../state/cluster-hosts.ts';
-import { MemberNeeds } from '../../state/protected-addresses/member-dependencies.ts';
-import { NeedsService } from '../../state/protected-addresses/protected-address-watch.ts';
+import { MemberDependencies } from '../../state/protected-addresses/member-dependencies.ts';
+import { ProtectedAddressWatch } from '../../state/protected-addresses/protected-address-watch.ts';
 import type { ClusterSubsystem } from '../cluster-subsystem.ts';
 import type { Context } from '../context.ts';
 import type { HostsSubsystem } from '../hosts-subsystem.ts';
 import type { NetworkSubsystem } from '../network/subsystem.ts';
-import type { Part } from '../part.ts';
+import type { Controller } from '../part.ts';
 import type { RoutedSubsystem } from '../routed-subsystem.ts';
 import { ApiPath } from './api-server-bypass.ts';
-import { type Leases, RegisterService } from './external-ipam-controller.ts';
+import { ExternalIpamController, type Leases } from './external-ipam-controller.ts';
 import { HostPool } from './host-pool.ts';
 import { HostPorts } from './host-ports.ts';
 import { Reassignments } from './reassignments.ts';
@@ -36,7 +36,7 @@ export function buildAllocation(context: Context, sources: Sources) {
   const cluster = sources.cluster.client;
   const hostPool = buildHostPool(context, sources);
   changes.on('kernel', (what) => hostPool.kernelChanged(what));
-  const registers = new RegisterService({
+  const registers = new ExternalIpamController({
     ...context,
     cluster,
     verdict: sources.routed.verdict,
@@ -45,7 +45,7 @@ export function buildAllocation(context: Context, sources: Sources) {
   const needs = buildNeeds(context, sources);
   const apiPath = buildApiPath(context, sources);
   let stopPolling = (): void => {};
-  const ofHost: Part = {
+  const ofHost: Controller = {
     problemCode: 'host-pool-cilium',
     problems: () => hostPool.problems(),
     close: () => apiPath.close(),
@@ -72,7 +72,7 @@ function buildApiPath({ currentConfig, logger, now }: Context, { cluster: { clie
   return new ApiPath({
     hasHostPool: () => hostPoolOf(currentConfig().pools) !== undefined,
     contact: () => client.contact,
-    isAway: () => client.isAway,
+    isAway: () => client.hasRequestFailed,
     listensOn: (port) =>
       (['v4', 'v6'] as const).some((family) => socketsOf({ protocol: 'tcp', family, port }).length > 0),
     accepts: async (host, port) => (await tryConnect(host, port)) === 'accepted',
@@ -94,8 +94,8 @@ function buildHostPool({ config, election, now, onChange }: Context, sources: So
       return { links: links.values(), addresses: addresses.values(), routes };
     },
     others: () =>
-      client.nodesAnswered() ? otherHostNames(config.host, client.nodes(), election()) : undefined,
-    hostWith: (ip) => hosts.addresses.nameOf(ip),
+      client.areNodesListedOrDenied() ? otherHostNames(config.host, client.nodes(), election()) : undefined,
+    hostWith: (ip) => hosts.addresses.hostNameOf(ip),
     services: () => client.services(),
     ports: new HostPorts({ sockets: socketsOf, answersAt: isLocalPortOpen, now, onChange }),
     now,
@@ -103,10 +103,13 @@ function buildHostPool({ config, election, now, onChange }: Context, sources: So
   });
 }
 
-function buildNeeds(context: Context, { cluster: { client }, network, hosts, dhcp }: Sources): NeedsService {
+function buildNeeds(
+  context: Context,
+  { cluster: { client }, network, hosts, dhcp }: Sources,
+): ProtectedAddressWatch {
   const { config, election, now } = context;
-  const memberNeeds = new MemberNeeds(config.host.name);
-  return new NeedsService({
+  const memberNeeds = new MemberDependencies(config.host.name);
+  return new ProtectedAddressWatch({
     config: context.currentConfig,
     contact: () => client.contact,
     cluster: () => ({
@@ -118,11 +121,11 @@ function buildNeeds(context: Context, { cluster: { client }, network, hosts, dhc
       nodes: client.nodes(),
       endpointSlices: client.endpointSlices(),
     }),
-    clusterIpsAnswered: () => client.clusterIpsAnswered(),
+    clusterIpsAnswered: () => client.areClusterIpsKnown(),
     routers: () => {
       const { nextHops = [] } = network.observed();
       // Other nodes are the next hops to their pods. No Service gets the address of a host anyway.
-      const others = [...nextHops].filter((ip) => hosts.addresses.verdict(ip) === undefined);
+      const others = [...nextHops].filter((ip) => hosts.addresses.availabilityOf(ip) === undefined);
       return { gateways: network.host().gateways, others };
     },
     dhcpServers: () => dhcp.servers(),

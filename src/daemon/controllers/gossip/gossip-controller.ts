@@ -14,14 +14,14 @@ import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { VERSION } from '../../../lib/version.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
-import type { AddressPlan } from '../../plan/vip-plan.ts';
+import type { VipPlan } from '../../plan/vip-plan.ts';
 import { GossipStatistics } from '../../state/gossip-statistics.ts';
 import {
-  type ElectionFacts,
+  type ElectionInputs,
   electionOverview,
-  homelessAddresses,
-  livingMembers,
+  liveMembers,
   ownerStatuses,
+  unplacedLayer2Vips,
 } from '../../status/election-status.ts';
 import type { GossipSources } from '../../status/metrics.ts';
 import type { DrainStatus, ElectionOverview, ElectionStatus, OwnerStatus } from '../../types.ts';
@@ -36,7 +36,7 @@ import { ReportSieve } from './report-filter.ts';
 
 /** How often a draining host checks whether it is done. This affects only how long a stop takes. */
 const DRAIN_POLL_MS = 20;
-const POLLS_PER_HEIR_SEARCH = 10;
+const POLLS_PER_STANDBY_SEARCH = 10;
 /** After a change of claims, wait this long before looking for addresses that no host may have. */
 const HOMELESS_CHECK_MS = 100;
 /** How long a stop waits for hand-overs that are under way. */
@@ -53,7 +53,7 @@ export type GossipServiceOptions = {
   /** What other hosts learn of the configuration. */
   readonly shared: SharedConfig;
   /** How a member's settings differ from this host's, by the digest that the member announces. */
-  readonly drift: ElectionFacts['drift'];
+  readonly drift: ElectionInputs['drift'];
   readonly failover: FailoverDriver;
   readonly drain: HostDrain;
   /** Whether this host cannot forward traffic yet since its boot. */
@@ -75,7 +75,7 @@ export type GossipServiceOptions = {
 };
 
 /** Everything of gossip that a host with a table `[gossip]` runs: the election, its state file, its seeds and its keys. */
-export class GossipService {
+export class GossipController {
   readonly #options: GossipServiceOptions;
   readonly #gossip: Gossip;
   readonly #state: ReturnType<typeof gossipStateFile>;
@@ -182,7 +182,7 @@ export class GossipService {
   }
 
   /** Call it before the election learns of the plan. With `discover = "kubernetes"`, the InternalIPs of Nodes are seeds. */
-  plan({ addresses }: AddressPlan): void {
+  plan({ addresses }: VipPlan): void {
     this.#gossip.useFor(addresses.map(({ ip }) => ip));
     const { discover, port } = this.#options.config;
     if (discover !== 'kubernetes') return;
@@ -235,7 +235,7 @@ export class GossipService {
   async beforeStop(isRestart: boolean): Promise<'restarting' | 'leaving'> {
     const { drainOnStop } = this.#options.config;
     if (isRestart || (!drainOnStop && !this.#options.drain.isDraining)) return 'restarting';
-    if (drainOnStop && !(await this.#drain(DRAIN_ON_STOP_MS)) && this.#hasHeirs())
+    if (drainOnStop && !(await this.#drain(DRAIN_ON_STOP_MS)) && this.#hasStandbys())
       this.#options.logger.warn({ limitMs: DRAIN_ON_STOP_MS }, 'gossip.drain-unfinished');
     return this.isDrained ? 'leaving' : 'restarting';
   }
@@ -248,7 +248,7 @@ export class GossipService {
     const deadline = bootTimeMs() + limitMs;
     // Look for possible new owners only now and then: with thousands of addresses that takes long.
     for (let polls = 0; !this.isDrained && bootTimeMs() < deadline; polls++) {
-      if (polls % POLLS_PER_HEIR_SEARCH === 0 && !this.#hasHeirs()) break;
+      if (polls % POLLS_PER_STANDBY_SEARCH === 0 && !this.#hasStandbys()) break;
       if (polls === 0) this.drainForStop();
       await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
     }
@@ -264,7 +264,7 @@ export class GossipService {
     this.#options.onChange();
   }
 
-  #hasHeirs(): boolean {
+  #hasStandbys(): boolean {
     const { ownership } = this.election;
     return ownership.isHandingOver() || ownership.canDrain();
   }
@@ -294,7 +294,7 @@ export class GossipService {
       pausedMs: this.statistics.recentPauses.totalMs(now),
       counters: this.#gossip.counters(),
       refusedLately: this.#gossip.refusals(),
-      refusing: this.#gossip.refusing(),
+      keyRejectedBy: this.#gossip.refusing(),
       drift: this.#options.drift,
       now,
     });
@@ -321,13 +321,13 @@ export class GossipService {
   /** Whether more living members share another configuration than have that of this host. */
   isOutvoted(): boolean {
     const own = this.election.swim.member(this.#options.daemon.host.name as MemberName);
-    const digests = livingMembers(this.election).map(({ meta }) => meta.configDigest);
+    const digests = liveMembers(this.election).map(({ meta }) => meta.configDigest);
     return own !== undefined && isOutvoted(own.meta.configDigest, digests);
   }
 
   /** Addresses that no host may have now. */
   homeless(): readonly OwnerStatus[] {
-    return homelessAddresses(this.election, bootTimeMs());
+    return unplacedLayer2Vips(this.election, bootTimeMs());
   }
 
   /**
@@ -343,8 +343,8 @@ export class GossipService {
       counters: this.#gossip.counters(),
       claims: claims.size,
       owned: own.size - countBlocks(own),
-      homeless: this.homeless().length + unelected,
-      silent: this.election.ownership.silentVips.count(),
+      unplaced: this.homeless().length + unelected,
+      silentVips: this.election.ownership.silentVips.count(),
     };
   }
 

@@ -19,7 +19,7 @@ import type { OwnMeta } from '../../../failover/own-meta.ts';
 import { type AbsentSegment, chooseSegments, type OwnSegment } from '../../../failover/own-segments.ts';
 import type { MemberEffect } from '../../../failover/types.ts';
 import { LINK_LOCAL } from '../../../iface/host/host-subnets.ts';
-import type { LocalDriver } from '../../../iface/io/layer2-driver.ts';
+import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { IfIndex } from '../../../iface/types.ts';
 import type { WireClaim } from '../../../iface/wire/wire-claims.ts';
 import { LbdError } from '../../../lib/errors.ts';
@@ -81,11 +81,11 @@ const REFUSAL_SHOWN_MS = 60_000;
 export class Gossip {
   readonly election: Election;
   readonly #options: GossipOptions;
-  readonly #local: LocalDriver;
+  readonly #local: Layer2Driver;
   readonly #transport: Transport;
   /** The host as `hostChanged()` last saw it. */
-  #host: ReturnType<LocalDriver['host']> | undefined;
-  #nics: ReturnType<LocalDriver['nics']> | undefined;
+  #host: ReturnType<Layer2Driver['host']> | undefined;
+  #nics: ReturnType<Layer2Driver['nics']> | undefined;
   /**
    * Whether this host announces its IPv6 subnets: Services have IPv6 addresses or can get them, or a NIC had no IPv4 subnet.
    * Stays true until lbd ends, because a Service keeps its address when its pool is removed.
@@ -259,7 +259,7 @@ export class Gossip {
 
   #askReference(key: SegmentKey): void {
     const own = this.#segments.get(key);
-    if (own !== undefined) this.#local.askReference(own.ifIndex, this.#references(own));
+    if (own !== undefined) this.#local.sendRequests(own.ifIndex, this.#references(own));
   }
 
   #references({ segment, ifIndex }: { segment: Pick<Segment, 'subnet'>; ifIndex: IfIndex }): readonly Ip[] {

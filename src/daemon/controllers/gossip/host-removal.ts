@@ -9,7 +9,7 @@ import { after, type Instant } from '../../../lib/time.ts';
 import { isBefore030 } from '../../../lib/version.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
 import { isBack, type KnownHosts, namesToForget } from '../../plan/forgotten-hosts.ts';
-import type { HostAddressService } from '../../state/hosts/host-address-watch.ts';
+import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import { type ForgetStatus, STATUS_VERSION } from '../../types.ts';
 
 /** How long gossip repeats a request, so that hosts that are rebooting get it too. */
@@ -22,7 +22,7 @@ export type HostRemovalOptions = {
   /** Includes this host. Undefined without gossip. */
   readonly members: () => ReadonlyMap<MemberName, Member> | undefined;
   readonly removeMember: (name: MemberName) => void;
-  readonly addresses: Pick<HostAddressService, 'known' | 'forget' | 'whyInUse'>;
+  readonly addresses: Pick<HostAddressWatch, 'knownAddresses' | 'forget' | 'whyInUse'>;
   /** What else keeps an IP from Services, such as "a seed in [gossip]". */
   readonly needOf: (ip: Ip) => string | undefined;
   /** Whether the API server has confirmed that this Node was deleted. */
@@ -149,7 +149,7 @@ export class HostRemoval {
     }));
     return {
       members: [{ name: host.name, node: host.node, isRunning: true }, ...others],
-      addresses: addresses.known(),
+      addresses: addresses.knownAddresses(),
     };
   }
 

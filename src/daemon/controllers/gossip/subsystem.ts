@@ -8,18 +8,18 @@ import type { Context } from '../context.ts';
 import type { Features } from '../feature.ts';
 import type { HostsSubsystem } from '../hosts-subsystem.ts';
 import type { NetworkSubsystem } from '../network/subsystem.ts';
-import type { Part } from '../part.ts';
+import type { Controller } from '../part.ts';
 import type { PlannerSubsystem } from '../planner-subsystem.ts';
 import type { RoutedSubsystem } from '../routed-subsystem.ts';
 import { describeDrift, sharedConfig } from './config-digest.ts';
-import { GossipService } from './gossip-controller.ts';
+import { GossipController } from './gossip-controller.ts';
 import { HostRemoval } from './host-removal.ts';
 
 export type GossipSubsystem = {
   /** Undefined before `start()`, and on a host without `[gossip]`. Such a host takes every layer 2 VIP that it can. */
-  readonly service: () => GossipService | undefined;
+  readonly service: () => GossipController | undefined;
   /** Must get each plan before the election does. */
-  readonly part: Part;
+  readonly part: Controller;
   readonly start: () => Promise<void>;
   readonly removal: HostRemoval;
   /** Stops polling. */
@@ -40,7 +40,7 @@ type Sources = {
 
 /** The election among hosts. It joins at `start()`, because its first message has the NICs and the state of all other subsystems. */
 export function buildGossip(context: Context, sources: Sources): GossipSubsystem {
-  let service: GossipService | undefined;
+  let service: GossipController | undefined;
   const { cluster, network, hosts, allocation } = sources;
   const removal = new HostRemoval({
     host: context.config.host,
@@ -68,11 +68,16 @@ export function buildGossip(context: Context, sources: Sources): GossipSubsystem
   };
 }
 
-function join(context: Context, table: GossipConfig, sources: Sources, removal: HostRemoval): GossipService {
+function join(
+  context: Context,
+  table: GossipConfig,
+  sources: Sources,
+  removal: HostRemoval,
+): GossipController {
   const { currentConfig, logger, changes, onChange } = context;
   const { cluster, network, hosts, routed, allocation, checks, features, planner, configuration } = sources;
   const sharedOf = (config: Config) => sharedConfig(config, configuration.revision);
-  const service = new GossipService({
+  const service = new GossipController({
     daemon: currentConfig(),
     config: table,
     shared: sharedOf(currentConfig()),
@@ -81,7 +86,7 @@ function join(context: Context, table: GossipConfig, sources: Sources, removal: 
     drain: hosts.drain,
     isBooting: () => hosts.forwarding.isBooting,
     nodes: () => cluster.client.nodes().values(),
-    needed: () => allocation.needs.forOthers(hosts.prefixPool.known),
+    needed: () => allocation.needs.toGossip(hosts.prefixPool.known),
     tags: () => ({
       states: checks.statics.advertised(),
       ...features.meta(),
@@ -94,7 +99,7 @@ function join(context: Context, table: GossipConfig, sources: Sources, removal: 
     removed: () => removal.removed,
     isNeeded: features.isNeeded,
     lacksRules: features.lacksRules,
-    servicesOf: (ips) => usersOf(ips, planner.reconciler.addressPlan),
+    servicesOf: (ips) => usersOf(ips, planner.reconciler.vipPlan),
     logger,
     onChange,
     changes,
@@ -104,7 +109,7 @@ function join(context: Context, table: GossipConfig, sources: Sources, removal: 
   changes.on('config', (config) => service.reconfigure(sharedOf(config), config.pools));
   changes.on('vip-report', ({ report, entry }) => {
     if (report.kind === 'held' && report.how === 'taken' && entry !== undefined)
-      service.statistics.took(entry.kind);
+      service.statistics.countAcquisition(entry.kind);
   });
   return service;
 }

@@ -1,13 +1,13 @@
 import type { Config } from '../../../config/types.ts';
 import { nicMatcher } from '../../../iface/host/nic-rules.ts';
-import { candidateOf, type HostView, type Nic } from '../../../iface/host/nic-selection.ts';
+import { type HostView, type Nic, toMatchable } from '../../../iface/host/nic-selection.ts';
 import type { Observed } from '../../../iface/host/observed.ts';
 import type { Rtnetlink } from '../../../iface/io/netlink/rtnetlink.ts';
 import {
-  BYPASSES_MAX,
+  aggregatesOverLimit,
   type Bypass,
+  MAX_BYPASSES,
   routerNicsOf,
-  unbypassed,
   wantedBypass,
 } from '../../../iface/routed/bypass.ts';
 import { sourceRouting } from '../../../iface/source-routing.ts';
@@ -17,7 +17,7 @@ import { sourceRoutingSettings } from './source-routing-settings.ts';
 export type AggregateBypassOptions = {
   readonly config: () => Config;
   readonly host: () => HostView;
-  readonly rtnetlink: Pick<Rtnetlink, 'observed' | 'followAggregates'>;
+  readonly rtnetlink: Pick<Rtnetlink, 'observed' | 'trackAggregates'>;
   /** Whether the address is one of a host. A routing daemon may have routes to pods on other nodes, which are no routers. */
   readonly isOfHost: (ip: Ip) => boolean;
   /** Brings the kernel's rules to `wanted()`. Resolves when that is done; returns undefined when nothing is to do. */
@@ -51,8 +51,8 @@ export class AggregateBypass {
     this.#planned = aggregates;
     this.#link = link;
     const all = this.#aggregates();
-    this.#beyond = unbypassed(all);
-    const reading = rtnetlink.followAggregates(all) ?? this.#reading;
+    this.#beyond = aggregatesOverLimit(all);
+    const reading = rtnetlink.trackAggregates(all) ?? this.#reading;
     if (reading !== undefined) {
       this.#reading = reading;
       return reading.then(() => {
@@ -69,17 +69,17 @@ export class AggregateBypass {
   wanted(): Bypass | undefined {
     if (this.#planned === undefined || this.#reading !== undefined) return undefined;
     const { config, host, isOfHost, rtnetlink } = this.#options;
-    const { links, routes, daemonNextHops = [], aroundAggregates = [] } = rtnetlink.observed();
+    const { links, routes, daemonNextHops = [], coveringRoutes = [] } = rtnetlink.observed();
     const aggregates = this.#aggregates();
     if (aggregates.length === 0) return { rules: [], routes: [] };
     const routers = daemonNextHops.filter(({ gateway }) => !isOfHost(gateway));
     const byRoutes = routerNicsOf(
-      [...routes, ...aroundAggregates, ...routers],
+      [...routes, ...coveringRoutes, ...routers],
       (ifIndex) => links.get(ifIndex)?.name,
     );
     return wantedBypass({
       aggregates,
-      routes: aroundAggregates,
+      routes: coveringRoutes,
       routerNics: [...new Set([...byRoutes, ...peerNics(config(), host())])].sort(),
       link: this.#link,
       sourceRouting: sourceRouting(sourceRoutingSettings(config()), host(), routes),
@@ -95,7 +95,7 @@ export class AggregateBypass {
   get inability(): string | undefined {
     const { length } = this.#beyond;
     if (length === 0) return undefined;
-    return `use ${length} of its aggregates, because it has more than ${BYPASSES_MAX}: set shorter prefixes in [pool.aggregate]`;
+    return `use ${length} of its aggregates, because it has more than ${MAX_BYPASSES}: set shorter prefixes in [pool.aggregate]`;
   }
 
   /** An aggregate counts as long as the kernel has its route. */
@@ -117,7 +117,7 @@ function peerNics({ bgp }: Config, { nics }: HostView): readonly string[] {
   const addresses = peers.flatMap(({ address }) => address ?? []);
   const isNamed = nicMatcher(peers.flatMap((peer) => peer.interface ?? []));
   const hasPeer = (nic: Nic) =>
-    isNamed(candidateOf(nic)) ||
+    isNamed(toMatchable(nic)) ||
     nic.subnets.some((subnet) => addresses.some((ip) => prefixContains(subnet, ip)));
   return nics.filter(hasPeer).map(({ name }) => name);
 }

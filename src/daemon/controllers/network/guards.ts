@@ -1,7 +1,7 @@
 import { NeighbourTables } from '../../../iface/io/neighbour-tables.ts';
 import { SysctlGuard } from '../../../iface/io/sysctl-guard.ts';
 import type { Context } from '../context.ts';
-import type { Part } from '../part.ts';
+import type { Controller } from '../part.ts';
 import type { RoutedSubsystem } from '../routed-subsystem.ts';
 import { NicWatch } from './nic-watch.ts';
 import type { NetworkSubsystem } from './subsystem.ts';
@@ -21,19 +21,19 @@ export function buildGuards(
     host: network.host,
     observed: network.observed,
     now,
-    usedBefore: places.nicsBefore,
+    usedBefore: places.previousNics,
   });
   const sysctls: SysctlGuard = new SysctlGuard({
     logger,
     enforce: config.arp.enforceSysctls,
-    before: loadSysctlsBefore(directory),
-    onBefore: () => saveSysctlsBefore(directory, sysctls.before(), logger),
+    originals: loadSysctlsBefore(directory),
+    onOriginalsChanged: () => saveSysctlsBefore(directory, sysctls.originals(), logger),
   });
   const followNics = (): void => {
     sysctls.watch(places.nicsToGuard());
     sourceRouting.hostChanged();
   };
-  const follower: Part = {
+  const follower: Controller = {
     reconfigure: ({ arp }) => {
       sysctls.setEnforce(arp.enforceSysctls);
       followNics();
@@ -44,7 +44,7 @@ export function buildGuards(
       if (links.present.length > 0) sysctls.checkSoon();
     },
   };
-  const parts: readonly Part[] = [
+  const parts: readonly Controller[] = [
     nics,
     sourceRouting,
     sysctls,

@@ -9,7 +9,7 @@ import { familyOf } from '../../../lib/ip.ts';
 import type { Instant } from '../../../lib/time.ts';
 import { lostRouteProblem, nicProblem } from '../../messages/nic-problems.ts';
 import type { Problem } from '../../types.ts';
-import type { Part } from '../part.ts';
+import type { Controller } from '../part.ts';
 
 export type NicWatchOptions = {
   readonly config: PoolsConfig;
@@ -24,7 +24,7 @@ export type NicWatchOptions = {
 };
 
 /** Finds the NICs that this host needs and that do not work, and lost default routes. Other problems may follow from that. */
-export class NicWatch implements Part {
+export class NicWatch implements Controller {
   readonly #options: NicWatchOptions;
   readonly #health: NicHealth;
   readonly #defaultRoutes = new DefaultRouteMemory();
@@ -59,7 +59,7 @@ export class NicWatch implements Part {
   troubles(): readonly Problem[] {
     const host = this.#learn();
     const { links } = this.#options.observed();
-    const troubles = this.#health.troubles(host);
+    const troubles = this.#health.faults(host);
     // The kernel drops the routes of a NIC with its last address.
     const lostRoutes = this.#defaultRoutes
       .lost(this.#options.now())
@@ -81,12 +81,12 @@ export class NicWatch implements Part {
 
   #learn(): HostView {
     const { routes, links } = this.#options.observed();
-    this.#defaultRoutes.learn(routes, links, this.#options.now());
+    this.#defaultRoutes.update(routes, links, this.#options.now());
     const host = this.#options.host();
     if (host === this.#seen) return host;
     this.#seen = host;
     const inUse = new Set(interfacesInUse(host));
-    this.#health.learn(
+    this.#health.update(
       host,
       (nic) => (inUse.has(nic) && servesPool(nic.subnets, this.#pools)) || this.#hasDefaultRoute(nic),
     );

@@ -2,7 +2,7 @@ import { setImmediate, setTimeout as sleep } from 'node:timers/promises';
 import type { Election } from '../../../election/election.ts';
 import type { FailoverDriver } from '../../../failover/io/failover-driver.ts';
 import { type Nic, selectNic } from '../../../iface/host/nic-selection.ts';
-import { ownAddress } from '../../../iface/host/own-address.ts';
+import { sourceAddressFor } from '../../../iface/host/own-address.ts';
 import type { Wire } from '../../../iface/io/wire.ts';
 import type { ArpMessage } from '../../../iface/wire/arp-codec.ts';
 import { requestFrame } from '../../../iface/wire/frames.ts';
@@ -151,7 +151,7 @@ export function wireQuestions(
       const selection = selectNic(ip, view);
       if (selection.kind !== 'nic') throw new ControlRefusal(409, `cannot send a probe: ${selection.reason}`);
       const { nic, subnet } = selection;
-      const source = ownAddress(view, nic, ip);
+      const source = sourceAddressFor(view, nic, ip);
       if (source === undefined)
         throw new ControlRefusal(409, `this host has no address of its own in ${formatPrefix(subnet)}`);
       const isHere = failover.local.state(ip) === 'held';

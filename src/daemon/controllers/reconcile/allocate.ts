@@ -2,8 +2,8 @@
  * Stage 2: decides which VIPs each Service keeps or gets (`ipam/allocate.ts`), and which statuses must be written for that.
  * Every host runs this stage, because it also validates the VIPs in existing statuses. Only the allocator writes.
  */
-import type { LocalDriver } from '../../../iface/io/layer2-driver.ts';
-import type { Allocated } from '../../../ipam/allocate.ts';
+import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
+import type { AllocationRun } from '../../../ipam/allocate.ts';
 import { Ledger } from '../../../ipam/ledger.ts';
 import { compilePools } from '../../../ipam/pools.ts';
 import type { AddressAvailability, PoolUsage } from '../../../ipam/types.ts';
@@ -12,16 +12,16 @@ import type { Ip } from '../../../lib/ip.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import { computePlan, type Plan } from '../../plan/allocation-plan.ts';
 import type { FormerAddressFile } from '../../state/hosts/former-address-file.ts';
-import type { HostAddressService } from '../../state/hosts/host-address-watch.ts';
-import { NeedsInPools } from '../../state/protected-addresses/pool-overlaps.ts';
-import type { NeedsService } from '../../state/protected-addresses/protected-address-watch.ts';
-import type { RegisterService } from '../allocation/external-ipam-controller.ts';
+import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
+import { PoolOverlaps } from '../../state/protected-addresses/pool-overlaps.ts';
+import type { ProtectedAddressWatch } from '../../state/protected-addresses/protected-address-watch.ts';
+import type { ExternalIpamController } from '../allocation/external-ipam-controller.ts';
 import type { HostPool } from '../allocation/host-pool.ts';
 import { outlivedVips, type PoolHistory } from '../allocation/pool-history.ts';
 import type { PrefixPool } from '../allocation/prefix-pool.ts';
 import { Provenance } from '../allocation/provenance.ts';
 import type { Reassignments } from '../allocation/reassignments.ts';
-import type { Allocator } from '../allocation/status-writes.ts';
+import type { StatusWrites } from '../allocation/status-writes.ts';
 import type { Inputs } from './read-inputs.ts';
 import type { CommonDeps } from './types.ts';
 
@@ -35,17 +35,17 @@ type IpamInput = Parameters<Reassignments['allocate']>[0];
 export type AllocateDeps = CommonDeps & {
   /** Wraps `allocateInSteps()` of `ipam/allocate.ts`, and adds the requests of `lbctl reassign`. */
   readonly reassignments: Pick<Reassignments, 'allocate'>;
-  readonly externalIpam: IpamInput['register'] & Pick<RegisterService, 'verdict' | 'renumberings'>;
-  readonly hostPool: IpamInput['ofHost'] & Pick<HostPool, 'renumberings' | 'isGiven' | 'lost'>;
+  readonly externalIpam: IpamInput['externalIpam'] & Pick<ExternalIpamController, 'verdict' | 'renumberings'>;
+  readonly hostPool: IpamInput['hostVips'] & Pick<HostPool, 'renumberings' | 'isHostVip' | 'lost'>;
   readonly prefixPool: Pick<PrefixPool, 'followed'>;
   readonly poolHistory: Pick<PoolHistory, 'observe' | 'spanOf'>;
   readonly formerAddresses: Pick<FormerAddressFile, 'addresses' | 'lookups' | 'learn'>;
-  readonly hostAddresses: Pick<HostAddressService, 'update' | 'hostOf' | 'named'>;
-  readonly protectedAddresses: Pick<NeedsService, 'list' | 'judge'>;
-  readonly layer2: Pick<LocalDriver, 'verdict' | 'isTakenByOther'>;
+  readonly hostAddresses: Pick<HostAddressWatch, 'update' | 'whyHostOwned' | 'withHostAddresses'>;
+  readonly protectedAddresses: Pick<ProtectedAddressWatch, 'list' | 'gateAvailability'>;
+  readonly layer2: Pick<Layer2Driver, 'availabilityOf' | 'isTakenByOther'>;
 };
 
-type AllocationResult = Allocated &
+type AllocationResult = AllocationRun &
   Inputs & {
     readonly plan: Plan;
     /** Unallocated IPs that were found unusable, for example because another machine answers ARP for them. */
@@ -64,7 +64,7 @@ export class AllocateStage {
   /** Undefined while a new allocation is being computed. */
   current: Reconciliation | undefined;
   /** The last completed allocation. Unlike `current`, it stays readable during the next one. */
-  last: Omit<Allocated, 'outlook'> & Partial<Allocated> = {
+  last: Omit<AllocationRun, 'outlook'> & Partial<AllocationRun> = {
     allocations: [],
     leftAlone: [],
     ledger: new Ledger(compilePools([]), () => undefined),
@@ -72,11 +72,11 @@ export class AllocateStage {
   /** True once this host has read the former pool ranges that are recorded in the Services' conditions. */
   hasPoolHistory = false;
   readonly #deps: AllocateDeps;
-  readonly #statusWrites: Allocator;
+  readonly #statusWrites: StatusWrites;
   readonly #provenance: Provenance;
-  readonly #poolOverlaps = new NeedsInPools();
+  readonly #poolOverlaps = new PoolOverlaps();
 
-  constructor(deps: AllocateDeps, statusWrites: Allocator) {
+  constructor(deps: AllocateDeps, statusWrites: StatusWrites) {
     this.#deps = deps;
     this.#statusWrites = statusWrites;
     this.#provenance = new Provenance(
@@ -98,7 +98,7 @@ export class AllocateStage {
       services: cluster.services(),
       allocations: allocated.allocations,
       isReserved: (service) => this.#statusWrites.isReserved(service) || inputs.hasChanged(service),
-      isOfHost: hostPool.isGiven,
+      isOfHost: hostPool.isHostVip,
       followed: prefixPool.followed,
       isOwn: (service, ip) => inputs.isListed && formerAddresses.addresses.isOwn(service, ip),
       mayAllocate: inputs.mayAllocate,
@@ -124,9 +124,9 @@ export class AllocateStage {
     const services = cluster.services();
     // An allocation from before a reload does not show which VIPs have just lost their range.
     if (!isApplied && config().pools === configuredPools) {
-      const outlived = outlivedVips(allocations, services, ledger.pools);
+      const outOfPool = outlivedVips(allocations, services, ledger.pools);
       const seesAllocator = cluster.reachable && !cluster.isAllocator();
-      poolHistory.observe({ outlived, isListed, seesAllocator, now: now() });
+      poolHistory.observe({ outOfPool, isListed, seesAllocator, now: now() });
       this.hasPoolHistory ||= isListed;
     }
     // Wait until the Nodes are known: a status may contain a node IP, which does not belong to the Service.
@@ -138,13 +138,13 @@ export class AllocateStage {
   /** How much of each pool is in use, and which unallocated IPs are blocked. */
   poolUsage(): readonly PoolUsage[] {
     const { hostAddresses, protectedAddresses } = this.#deps;
-    const usage = hostAddresses.named(this.last.outlook?.().usage ?? []);
-    return this.#poolOverlaps.named(usage, protectedAddresses.list(), this.last.ledger);
+    const usage = hostAddresses.withHostAddresses(this.last.outlook?.().usage ?? []);
+    return this.#poolOverlaps.withProtectedAddresses(usage, protectedAddresses.list(), this.last.ledger);
   }
 
   availabilityOf(ip: Ip): AddressAvailability {
     const { protectedAddresses, externalIpam } = this.#deps;
-    return protectedAddresses.judge(externalIpam.verdict(ip));
+    return protectedAddresses.gateAvailability(externalIpam.verdict(ip));
   }
 
   /** Ignores ARP and NDP replies from members: such a member may be the VIP's owner, whose claim has not arrived yet. */
@@ -159,28 +159,28 @@ export class AllocateStage {
     const { cluster, externalIpam, hostPool, hostAddresses, poolHistory, formerAddresses } = this.#deps;
     return {
       ...snapshot,
-      verdict: (ip) => {
+      availabilityOf: (ip) => {
         const availability = this.availabilityOf(ip);
         if (availability.kind === 'blocked') blockedIps.add(ip);
         return availability;
       },
-      register: externalIpam,
+      externalIpam,
       renumberings: new Map([...(externalIpam.renumberings() ?? []), ...hostPool.renumberings()]),
-      ofHost: hostPool,
+      hostVips: hostPool,
       formerPoolOf: (ip) => poolHistory.spanOf(ip)?.pool,
-      hostOf: (ip) => hostAddresses.hostOf(ip),
+      hostOf: (ip) => hostAddresses.whyHostOwned(ip),
       // While its status write is pending, nothing in a Service shows that lbd gave it a shared VIP outside the pools.
-      isOthers: (service, ip) =>
+      isForeign: (service, ip) =>
         !(ip !== undefined && this.#statusWrites.isNew(service, ip)) &&
         this.#provenance.isOthers(service, ip),
       // Report a host's IP under the host's name, even if the IP is also protected as a gossip seed.
-      needOf: (ip, isExempt) =>
-        hostAddresses.hostOf(ip) === undefined ? protectedAddresses.of(ip, isExempt) : undefined,
-      ...(mayAllocate && { foundTaken: (service: Service, ip: Ip) => this.#conflictOf(service, ip) }),
+      protectionOf: (ip, isExempt) =>
+        hostAddresses.whyHostOwned(ip) === undefined ? protectedAddresses.of(ip, isExempt) : undefined,
+      ...(mayAllocate && { lateConflictOf: (service: Service, ip: Ip) => this.#conflictOf(service, ip) }),
       // Until the first list of Services, lbd keeps every VIP that it holds, so it does not need the former addresses.
       ...(isListed && formerAddresses.lookups),
       probeAheadCount: PROBE_AHEAD_COUNT,
-      ...(!cluster.isAllocator() && { mostChoices: MAX_PREDICTIONS }),
+      ...(!cluster.isAllocator() && { maxChoices: MAX_PREDICTIONS }),
     };
   }
 
@@ -189,7 +189,7 @@ export class AllocateStage {
     const lossReason = this.#deps.hostPool.lost(service, ip);
     if (lossReason !== undefined) return lossReason;
     if (!this.#statusWrites.isNew(service, ip) || !this.isUsedByNonMember(ip)) return undefined;
-    const availability = this.#deps.layer2.verdict(ip);
+    const availability = this.#deps.layer2.availabilityOf(ip);
     return availability.kind === 'blocked' ? availability.reason : undefined;
   }
 }

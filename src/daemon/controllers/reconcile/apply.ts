@@ -1,14 +1,14 @@
 /** Stage 5: passes the `VipPlan` to each controller in order. The controllers change the kernel, the election and BGP. */
-import type { AddressPlan } from '../../plan/vip-plan.ts';
-import type { Part } from '../part.ts';
+import type { VipPlan } from '../../plan/vip-plan.ts';
+import type { Controller } from '../part.ts';
 import { KERNEL_FIRST } from './scheduler.ts';
 
 export type ApplyDeps = {
   /** `run/daemon.ts` lists them. */
-  readonly controllers: () => Iterable<Part>;
+  readonly controllers: () => Iterable<Controller>;
 };
 
-export function* applyPlan({ controllers }: ApplyDeps, vipPlan: AddressPlan): Iterable<unknown> {
+export function* applyPlan({ controllers }: ApplyDeps, vipPlan: VipPlan): Iterable<unknown> {
   for (const controller of controllers()) {
     if (controller.prepare !== undefined) yield* controller.prepare(vipPlan);
     yield;

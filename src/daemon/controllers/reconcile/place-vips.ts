@@ -2,9 +2,9 @@
  * Stage 4: builds the `VipPlan`, which says for each VIP whether it is layer 2 or routed, and which hosts may serve it. This file
  * collects the inputs. The rules are pure functions in `plan/eligible-nodes.ts` and `plan/vip-plan.ts`.
  */
-import type { LocalDriver } from '../../../iface/io/layer2-driver.ts';
+import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { DesiredAddress } from '../../../iface/types.ts';
-import { locateNow, type Pools } from '../../../ipam/pools.ts';
+import { locateWithCurrentPrefix, type Pools } from '../../../ipam/pools.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import { holdBasis } from '../../plan/allocation-plan.ts';
@@ -17,24 +17,24 @@ import {
 import { selectsNodes } from '../../plan/node-choices.ts';
 import { nodesWithHost, refusingHosts } from '../../plan/shared-endpoints.ts';
 import { type StaticAddresses, staticAddresses, withStatic } from '../../plan/static-addresses.ts';
-import { type AddressPlan, type AddressPlanInput, planAddresses } from '../../plan/vip-plan.ts';
+import { planVips, type VipPlan, type VipPlanInput } from '../../plan/vip-plan.ts';
 import { otherMembers, otherNodes, stoppedMembers } from '../../state/cluster-hosts.ts';
-import type { Departures } from '../../state/delayed-withdrawals.ts';
-import type { HostAddressService } from '../../state/hosts/host-address-watch.ts';
+import type { DelayedWithdrawals } from '../../state/delayed-withdrawals.ts';
+import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import type { NodeWatch } from '../../state/hosts/node-watch.ts';
 import type { OutageWatch } from '../../state/hosts/outage-watch.ts';
 import type { PodMoves } from '../../state/pod-moves.ts';
-import type { NeedsService } from '../../state/protected-addresses/protected-address-watch.ts';
+import type { ProtectedAddressWatch } from '../../state/protected-addresses/protected-address-watch.ts';
 import { machineAt, outsideAggregates } from '../../state/protected-addresses/protected-addresses.ts';
-import type { AddressPlaces } from '../../state/vip-modes.ts';
-import { livingMembers } from '../../status/election-status.ts';
-import type { CheckService } from '../address-check-controller.ts';
+import type { VipModes } from '../../state/vip-modes.ts';
+import { liveMembers } from '../../status/election-status.ts';
+import type { AddressCheckController } from '../address-check-controller.ts';
 import type { PoolHistory } from '../allocation/pool-history.ts';
 import type { Features } from '../feature.ts';
 import { nodeExclusions } from '../gossip/gossip-options.ts';
-import type { HealthCheckService } from '../kube-proxy-health-controller.ts';
-import type { VirtualService } from '../routed-controller.ts';
-import type { StandbyService } from '../standby-controller.ts';
+import type { KubeProxyHealthController } from '../kube-proxy-health-controller.ts';
+import type { RoutedController } from '../routed-controller.ts';
+import type { StandbyController } from '../standby-controller.ts';
 import type { Reconciliation } from './allocate.ts';
 import type { CommonDeps } from './types.ts';
 
@@ -50,30 +50,30 @@ type EligibilityDeps = {
 /** What decides whether this host is healthy enough to serve a VIP. */
 type HealthDeps = {
   /** Undefined if the configuration turns these checks off. */
-  readonly kubeProxyHealth: Pick<HealthCheckService, 'checked'> | undefined;
-  readonly addressChecks: Pick<CheckService, 'advertised' | 'untaken'>;
+  readonly kubeProxyHealth: Pick<KubeProxyHealthController, 'checked'> | undefined;
+  readonly addressChecks: Pick<AddressCheckController, 'advertised' | 'untaken'>;
   readonly outages: Pick<OutageWatch, 'outage' | 'fault'>;
 };
 
 type RoutingDeps = {
-  readonly vipModes: Pick<AddressPlaces, 'isVirtual' | 'kinds'>;
-  readonly routed: Pick<VirtualService, 'present'>;
-  readonly standby: Pick<StandbyService, 'others'>;
-  readonly delayedWithdrawals: Pick<Departures, 'keeps'>;
-  readonly routeClasses: () => AddressPlanInput['classOf'];
+  readonly vipModes: Pick<VipModes, 'isRouted' | 'classify'>;
+  readonly routed: Pick<RoutedController, 'present'>;
+  readonly standby: Pick<StandbyController, 'others'>;
+  readonly delayedWithdrawals: Pick<DelayedWithdrawals, 'keeps'>;
+  readonly routeClasses: () => VipPlanInput['classOf'];
 };
 
 export type PlacementDeps = CommonDeps &
   EligibilityDeps &
   HealthDeps &
   RoutingDeps & {
-    readonly layer2: Pick<LocalDriver, 'state' | 'statuses'>;
-    readonly hostAddresses: Pick<HostAddressService, 'nodesAnswered' | 'withhold' | 'inAggregates'>;
-    readonly protectedAddresses: Pick<NeedsService, 'list' | 'isStarting'>;
+    readonly layer2: Pick<Layer2Driver, 'state' | 'statuses'>;
+    readonly hostAddresses: Pick<HostAddressWatch, 'nodesAnswered' | 'withhold' | 'inAggregates'>;
+    readonly protectedAddresses: Pick<ProtectedAddressWatch, 'list' | 'isStarting'>;
   };
 
 export class PlacementStage {
-  addressPlan: AddressPlan | undefined;
+  vipPlan: VipPlan | undefined;
   /** Services that get no traffic, because their shared VIP is on hosts without one of their endpoints. */
   unservedServices: readonly UnservedService[] = [];
   readonly #deps: PlacementDeps;
@@ -87,7 +87,7 @@ export class PlacementStage {
   }
 
   /** Returns undefined if lbd does not know the Services or Nodes yet. The host then keeps the VIPs that it has. */
-  *placeVips({ plan, outlook }: Reconciliation): Steps<AddressPlan | undefined> {
+  *placeVips({ plan, outlook }: Reconciliation): Steps<VipPlan | undefined> {
     const { cluster, config, hostAddresses } = this.#deps;
     const statics = staticAddresses(config().addresses);
     const basis = holdBasis({
@@ -106,15 +106,15 @@ export class PlacementStage {
     const snapshot = takeSnapshot(this.#deps);
     const eligibility = yield* findEligibleNodes(this.#deps, snapshot, desired, statics, this.#pools);
     yield;
-    this.addressPlan = yield* planAddresses({
+    this.vipPlan = yield* planVips({
       ...hostInputs(this.#deps, snapshot, desired, eligibility),
-      before: this.addressPlan,
+      before: this.vipPlan,
       desired,
       withheld,
       candidates: () => (basis === 'before' ? [] : outlook().probeAhead),
     });
     this.unservedServices = eligibility.unserved;
-    return this.addressPlan;
+    return this.vipPlan;
   }
 
   /** Whether the VIP is in `[[address]]`, or has been since lbd started. */
@@ -169,17 +169,18 @@ function findEligibleNodes(
     nodes,
     hosts,
     unlabelled: new Set(remembered.flatMap(({ name, state }) => (state === 'recreated' ? name : []))),
-    steadySince: cluster.nodesSteadySince(),
+    syncedSince: cluster.nodesSteadySince(),
     excludeNotReady: gossip?.excludeNotReady === true,
   });
   const poolOf = (ip: Ip) =>
-    locateNow(pools(), ip).range?.pool ?? pools().byName.get(poolHistory.spanOf(ip)?.pool ?? '');
-  const isRefused = refusingHosts(() => (election ? livingMembers(election) : []));
+    locateWithCurrentPrefix(pools(), ip).range?.pool ??
+    pools().byName.get(poolHistory.spanOf(ip)?.pool ?? '');
+  const isRefused = refusingHosts(() => (election ? liveMembers(election) : []));
   const usable: WantedInput['usable'] = (service, ip, endpoints) => {
     const port = services.get(service)?.healthCheckNodePort;
     const isRefusedBy = (node: string) => isRefused(node, ip);
     return podMoves.usable(
-      { ip, service, port, isRouted: vipModes.isVirtual(ip), isRefusedBy },
+      { ip, service, port, isRouted: vipModes.isRouted(ip), isRefusedBy },
       endpoints,
       now(),
     );
@@ -194,7 +195,7 @@ function findEligibleNodes(
     labels: cluster.nodeLabels(),
     poolOf: pools().list.some(selectsNodes) ? poolOf : undefined,
     endpointsSynced,
-    isSpread: (ip, users) => !vipModes.isVirtual(ip) && features.isSpread(ip, users),
+    isSpread: (ip, users) => !vipModes.isRouted(ip) && features.isSpread(ip, users),
     ciliumNodes: deps.ciliumNodes(),
     usable,
     fresh: isComplete && endpointsSynced && cluster.reachable,
@@ -203,9 +204,9 @@ function findEligibleNodes(
     // Without gossip this host cannot know whether lbd runs elsewhere, so it keeps its VIPs even if its Node is unhealthy.
     yieldingNodes: election === undefined ? new Map() : unhealthyNodes,
     nodesWithHost: (ip, isSpread) => {
-      if (election !== undefined) return nodesWithHost(livingMembers(election), ip, isSpread);
+      if (election !== undefined) return nodesWithHost(liveMembers(election), ip, isSpread);
       // Other hosts may serve routed VIPs even without gossip.
-      return vipModes.isVirtual(ip) ? undefined : new Set([host.node]);
+      return vipModes.isRouted(ip) ? undefined : new Set([host.node]);
     },
   });
 }
@@ -216,14 +217,16 @@ function hostInputs(
   { config, election, services, nodes, endpointsSynced, isComplete }: Snapshot,
   desired: readonly DesiredAddress[],
   eligibility: WantedForServices,
-): Omit<AddressPlanInput, 'before' | 'desired' | 'withheld' | 'candidates'> {
+): Omit<VipPlanInput, 'before' | 'desired' | 'withheld' | 'candidates'> {
   const { cluster, addressChecks, protectedAddresses, outages, now } = deps;
   const { name, node } = config.host;
-  const served = new Set(desired.map(({ ip }) => ip));
+  const usedVips = new Set(desired.map(({ ip }) => ip));
   const protectedList = protectedAddresses.list();
   const needed = protectedAddresses.isStarting
     ? undefined
-    : outsideAggregates([...protectedList.all, ...deps.hostAddresses.inAggregates()], (ip) => served.has(ip));
+    : outsideAggregates([...protectedList.all, ...deps.hostAddresses.inAggregates()], (ip) =>
+        usedVips.has(ip),
+      );
   const hasCalico = endpointsSynced ? nodes.values().some((each) => each.hasCalico === true) : undefined;
   const checked = deps.kubeProxyHealth?.checked(eligibility, desired, services, nodes) ?? eligibility;
   const neverPassed = election === undefined ? addressChecks.untaken() : undefined;
@@ -254,13 +257,13 @@ function hostInputs(
     isAllocator: cluster.isAllocator(),
     needHere: (ip) => machineAt(protectedList, ip),
     gossips: election !== undefined,
-    ...deps.vipModes.kinds({
+    ...deps.vipModes.classify({
       endpointsSynced,
       isComplete,
-      isServerAway: cluster.isAway,
+      isServerUnreachable: cluster.hasRequestFailed,
       hasCalico,
-      needed,
-      served,
+      protectedAddresses: needed,
+      usedVips,
     }),
   };
 }

@@ -1,27 +1,27 @@
 /** Stage 1: takes a snapshot of the Services and pools, and parses what each Service requests. */
 import { selectsNamespaces } from '../../../config/pool-rules.ts';
 import { prepareAllocation } from '../../../ipam/allocate.ts';
-import type { NeedsService } from '../../state/protected-addresses/protected-address-watch.ts';
-import type { RegisterService } from '../allocation/external-ipam-controller.ts';
+import type { ProtectedAddressWatch } from '../../state/protected-addresses/protected-address-watch.ts';
+import type { ExternalIpamController } from '../allocation/external-ipam-controller.ts';
 import type { HostPool } from '../allocation/host-pool.ts';
 import type { PrefixPool } from '../allocation/prefix-pool.ts';
-import type { Allocator } from '../allocation/status-writes.ts';
+import type { StatusWrites } from '../allocation/status-writes.ts';
 import type { Scheduler } from './scheduler.ts';
 import { changeDetector, readBudget } from './time-slices.ts';
 import type { CommonDeps } from './types.ts';
 
 export type InputDeps = CommonDeps & {
-  readonly externalIpam: Pick<RegisterService, 'pools'>;
+  readonly externalIpam: Pick<ExternalIpamController, 'pools'>;
   readonly prefixPool: Pick<PrefixPool, 'pools' | 'isFollowing' | 'followed'>;
   readonly hostPool: Pick<HostPool, 'pools'>;
-  readonly protectedAddresses: Pick<NeedsService, 'list'>;
+  readonly protectedAddresses: Pick<ProtectedAddressWatch, 'list'>;
   readonly scheduler: Pick<Scheduler, 'isLate'>;
 };
 
 export type Inputs = NonNullable<ReturnType<typeof readInputs>>;
 
 /** Returns undefined if the time budget ran out. Parsed Services are cached, so the next call continues from there. */
-export function readInputs(deps: InputDeps, statusWrites: Allocator) {
+export function readInputs(deps: InputDeps, statusWrites: StatusWrites) {
   const { cluster, externalIpam, prefixPool, hostPool } = deps;
   const protectedAddresses = deps.protectedAddresses.list();
   const { pools: configuredPools, kubernetes } = deps.config();

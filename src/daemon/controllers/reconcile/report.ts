@@ -1,23 +1,23 @@
 /** Stage 6: the allocator reports, in conditions and Events on the Services, where each VIP is served or why it is not. */
 import { allowsSome } from '../../../election/ownership/node-choice.ts';
-import type { LocalDriver } from '../../../iface/io/layer2-driver.ts';
+import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { Service } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { earliest, type Instant, NEVER } from '../../../lib/time.ts';
-import { unheardNodes } from '../../state/cluster-hosts.ts';
-import type { EndpointFacts, EndpointsOf } from '../../state/endpoint-counts.ts';
-import type { HostAddressService } from '../../state/hosts/host-address-watch.ts';
+import { possiblyServingNodes } from '../../state/cluster-hosts.ts';
+import type { EndpointState, EndpointsOf } from '../../state/endpoint-counts.ts';
+import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import { WantedConditions } from '../../status/conditions.ts';
-import { answeringHosts, homelessAddresses } from '../../status/election-status.ts';
+import { ownerLookup, unplacedLayer2Vips } from '../../status/election-status.ts';
 import { unadvertisedIn } from '../../status/unadvertised.ts';
-import { homelessIn, whereIs } from '../../status/vip-location.ts';
+import { unplacedVips, whereIs } from '../../status/vip-location.ts';
 import type { HostPool } from '../allocation/host-pool.ts';
 import type { SourceRecords } from '../allocation/source-records.ts';
-import type { BgpService } from '../bgp-controller.ts';
+import type { BgpController } from '../bgp-controller.ts';
 import { type ConditionSource, ConditionWriter } from '../condition-writer.ts';
 import { type EventReporter, homelessOf, withoutTrafficOf } from '../event-reporter.ts';
 import type { Features } from '../feature.ts';
-import type { VirtualService } from '../routed-controller.ts';
+import type { RoutedController } from '../routed-controller.ts';
 import type { AllocateStage, Reconciliation } from './allocate.ts';
 import type { PlacementStage } from './place-vips.ts';
 import type { CommonDeps } from './types.ts';
@@ -28,11 +28,11 @@ const HELD = { state: 'held', reason: undefined } as const;
 export type ReportDeps = CommonDeps & {
   /** Returns undefined until the EndpointSlices are listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
-  readonly layer2: Pick<LocalDriver, 'state' | 'isStillServed'>;
-  readonly routed: Pick<VirtualService, 'present'>;
-  readonly bgp: Pick<BgpService, 'whyUnsent'>;
+  readonly layer2: Pick<Layer2Driver, 'state' | 'isStillServed'>;
+  readonly routed: Pick<RoutedController, 'present'>;
+  readonly bgp: Pick<BgpController, 'whyUnsent'>;
   readonly hostPool: Pick<HostPool, 'whereIs'>;
-  readonly hostAddresses: Pick<HostAddressService, 'events'>;
+  readonly hostAddresses: Pick<HostAddressWatch, 'events'>;
   readonly sourceRecords: Pick<SourceRecords, 'add'>;
   readonly features: Pick<Features, 'egressConditions'>;
 };
@@ -64,7 +64,7 @@ export class ReportStage {
     onNextEvents: (at: Instant) => void,
   ): Iterable<unknown> {
     const { cluster, config, hostAddresses, routed, now } = this.#deps;
-    const { addressPlan, unservedServices } = this.#stages.placement;
+    const { vipPlan, unservedServices } = this.#stages.placement;
     const services = cluster.services();
     this.conditions.schedule();
     if (!mayAllocate) return this.#events.notAllocating();
@@ -73,15 +73,15 @@ export class ReportStage {
     const election = this.#deps.election();
     const mayHaveUnseenOwner = this.#unseenOwnerTest();
     const unplaced = [
-      ...(election ? homelessAddresses(election, now()) : []),
-      ...homelessIn(addressPlan, routed, this.#bgpEndpoints()),
+      ...(election ? unplacedLayer2Vips(election, now()) : []),
+      ...unplacedVips(vipPlan, routed, this.#bgpEndpoints()),
     ].filter(({ ip }) => !mayHaveUnseenOwner(ip));
     yield;
     yield* this.#events.unserved([
       ...homelessOf(unplaced, plan.desired, services),
       ...withoutTrafficOf(unservedServices, services),
     ]);
-    const unadvertisedAt = yield* this.#events.unadvertised(unadvertisedIn(addressPlan), services, now());
+    const unadvertisedAt = yield* this.#events.unadvertised(unadvertisedIn(vipPlan), services, now());
     const unmanagedAt = yield* this.#events.leftAlone(leftAlone, config().kubernetes, now());
     onNextEvents(earliest(unadvertisedAt, unmanagedAt ?? NEVER));
   }
@@ -90,11 +90,11 @@ export class ReportStage {
   #conditionSource(): ConditionSource | undefined {
     const { cluster, config, layer2, routed, bgp, hostPool, features, sourceRecords, now } = this.#deps;
     const { allocation, statuses, placement } = this.#stages;
-    const { addressPlan } = placement;
+    const { vipPlan } = placement;
     const election = this.#deps.election();
-    const isReady = cluster.isAllocator() && cluster.nodesAnswered() && cluster.endpointsSynced();
+    const isReady = cluster.isAllocator() && cluster.areNodesListedOrDenied() && cluster.endpointsSynced();
     // Conditions store the former pool ranges. Writing them before the ranges are read would erase those.
-    if (!isReady || addressPlan?.isAllocator !== true || !allocation.hasPoolHistory) return undefined;
+    if (!isReady || vipPlan?.isAllocator !== true || !allocation.hasPoolHistory) return undefined;
     if (election?.ownership.inspect().settling.isSettled === false) return undefined;
     const { host, hasExternalRouting } = config();
     const services = cluster.services();
@@ -103,12 +103,12 @@ export class ReportStage {
       host: host.name,
       bgp: this.#bgpEndpoints(),
       whyUnsent: hasExternalRouting ? undefined : (ip: Ip) => bgp.whyUnsent(ip),
-      planned: new Map(addressPlan.addresses.map((address) => [address.ip, address])),
+      planned: new Map(vipPlan.addresses.map((address) => [address.ip, address])),
       addresses: { get: (ip: Ip) => (routedIps.has(ip) || layer2.state(ip) === 'held' ? HELD : undefined) },
-      owners: election && answeringHosts(election, now()),
+      owners: election && ownerLookup(election, now()),
       unserved: placement.unservedServices,
       ofHost: hostPool.whereIs,
-      mayBeUnheard: this.#unseenOwnerTest(),
+      mayHaveHiddenOwner: this.#unseenOwnerTest(),
     };
     const locationOf = (ip: Ip, { key }: Service) => whereIs(ip, key, locations);
     const egressConditionOf = features.egressConditions();
@@ -130,9 +130,9 @@ export class ReportStage {
   #unseenOwnerTest(): (ip: Ip) => boolean {
     const { cluster, config, layer2 } = this.#deps;
     const election = this.#deps.election();
-    const wanted = this.#stages.placement.addressPlan?.wanted;
+    const wanted = this.#stages.placement.vipPlan?.wanted;
     if (election === undefined || wanted === undefined) return (ip) => layer2.isStillServed(ip);
-    const unreachable = unheardNodes(election, config().host.name, cluster.nodes()).difference(
+    const unreachable = possiblyServingNodes(election, config().host.name, cluster.nodes()).difference(
       wanted.excludedNodes,
     );
     return (ip) => {
@@ -142,7 +142,7 @@ export class ReportStage {
     };
   }
 
-  #bgpEndpoints(): EndpointFacts | undefined {
+  #bgpEndpoints(): EndpointState | undefined {
     const { config, cluster, endpointsOf } = this.#deps;
     return config().bgp && { services: cluster.services(), endpointsOf: endpointsOf() };
   }

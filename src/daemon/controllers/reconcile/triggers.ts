@@ -3,9 +3,9 @@ import type { ClusterChange, ServiceChange } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { type Instant, NEVER } from '../../../lib/time.ts';
 import { isWaitedFor } from '../../plan/urgent-services.ts';
-import type { AddressPlaces } from '../../state/vip-modes.ts';
+import type { VipModes } from '../../state/vip-modes.ts';
 import type { HostPool } from '../allocation/host-pool.ts';
-import type { Allocator } from '../allocation/status-writes.ts';
+import type { StatusWrites } from '../allocation/status-writes.ts';
 import type { ConditionWriter } from '../condition-writer.ts';
 import type { AllocateStage, Reconciliation } from './allocate.ts';
 import type { Scheduler } from './scheduler.ts';
@@ -16,19 +16,24 @@ const CONFLICT_CHECK_MS = 50;
 
 export type TriggerDeps = CommonDeps & {
   readonly scheduler: Scheduler;
-  readonly vipModes: Pick<AddressPlaces, 'isVirtual'>;
+  readonly vipModes: Pick<VipModes, 'isRouted'>;
   readonly hostPool: Pick<HostPool, 'validForMs'>;
 };
 
 export class ReconcileTriggers {
   readonly #deps: TriggerDeps;
   readonly #allocation: AllocateStage;
-  readonly #statusWrites: Allocator;
+  readonly #statusWrites: StatusWrites;
   readonly #conditions: ConditionWriter;
   #conflictTimer: NodeJS.Timeout | undefined;
   #eventsTimer: NodeJS.Timeout | undefined;
 
-  constructor(deps: TriggerDeps, allocation: AllocateStage, writes: Allocator, conditions: ConditionWriter) {
+  constructor(
+    deps: TriggerDeps,
+    allocation: AllocateStage,
+    writes: StatusWrites,
+    conditions: ConditionWriter,
+  ) {
     this.#deps = deps;
     this.#allocation = allocation;
     this.#statusWrites = writes;
@@ -95,7 +100,7 @@ export class ReconcileTriggers {
     const { config, cluster, election, vipModes } = this.#deps;
     const { loadBalancerClass, compat } = config().kubernetes;
     const mayTake = (ip: Ip) => election()?.ownership.mayTake(ip) !== false;
-    const mayProbe = (ip: Ip) => !vipModes.isVirtual(ip) && mayTake(ip);
+    const mayProbe = (ip: Ip) => !vipModes.isRouted(ip) && mayTake(ip);
     return isWaitedFor(change, {
       isAllocator: cluster.isAllocator(),
       loadBalancerClass,

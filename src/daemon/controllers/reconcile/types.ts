@@ -6,10 +6,10 @@ import type { Instant } from '../../../lib/time.ts';
 
 type ServiceView = Pick<KubeCluster, 'services' | 'synced' | 'namespaceLabels'>;
 type EndpointView = Pick<KubeCluster, 'endpointSlices' | 'endpointsSynced'>;
-type NodeView = Pick<KubeCluster, 'nodes' | 'nodesAnswered' | 'nodeLabels' | 'nodesSteadySince'>;
+type NodeView = Pick<KubeCluster, 'nodes' | 'areNodesListedOrDenied' | 'nodeLabels' | 'nodesSteadySince'>;
 /** What an earlier run of lbd recorded about Nodes. */
 type NodeHistory = Pick<KubeCluster, 'rememberedNodes' | 'isServedWithoutNodes'>;
-type ApiConnection = Pick<KubeCluster, 'isConfigured' | 'reachable' | 'isAway'>;
+type ApiConnection = Pick<KubeCluster, 'isConfigured' | 'reachable' | 'hasRequestFailed'>;
 type AllocatorLease = Pick<KubeCluster, 'isAllocator' | 'mayAllocate'>;
 type ApiWriter = Pick<KubeCluster, 'writeStatus' | 'event'>;
 

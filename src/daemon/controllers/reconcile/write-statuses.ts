@@ -1,35 +1,35 @@
 /** Stage 3: the allocator writes new and released VIPs to `status.loadBalancer.ingress` of the Services. */
-import type { LocalDriver } from '../../../iface/io/layer2-driver.ts';
+import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { StatusChange } from '../../../kube/status-patch.ts';
 import { HOST_ADDRESS, HOST_PART, type Service } from '../../../kube/types.ts';
 import { errorText } from '../../../lib/errors.ts';
 import { runInSlices } from '../../../sys/in-turns.ts';
 import type { StatusWrite } from '../../plan/allocation-plan.ts';
 import type { FormerAddressFile } from '../../state/hosts/former-address-file.ts';
-import type { AddressPlaces } from '../../state/vip-modes.ts';
+import type { VipModes } from '../../state/vip-modes.ts';
 import { conditionsOfWrite, type OriginOf } from '../../status/conditions.ts';
-import type { RegisterService } from '../allocation/external-ipam-controller.ts';
+import type { ExternalIpamController } from '../allocation/external-ipam-controller.ts';
 import type { HostPool } from '../allocation/host-pool.ts';
 import type { PrefixPool } from '../allocation/prefix-pool.ts';
 import type { SourceRecords } from '../allocation/source-records.ts';
-import { Allocator, type WriteOutcome } from '../allocation/status-writes.ts';
+import { StatusWrites, type WriteOutcome } from '../allocation/status-writes.ts';
 import type { EventReporter } from '../event-reporter.ts';
 import type { Reconciliation } from './allocate.ts';
 import type { CommonDeps } from './types.ts';
 
 export type StatusDeps = CommonDeps & {
   readonly sourceRecords: Pick<SourceRecords, 'add'>;
-  readonly formerAddresses: Pick<FormerAddressFile, 'complete'>;
-  readonly externalIpam: Pick<RegisterService, 'waiting'>;
+  readonly formerAddresses: Pick<FormerAddressFile, 'markComplete'>;
+  readonly externalIpam: Pick<ExternalIpamController, 'waiting'>;
   readonly hostPool: Pick<HostPool, 'areGiven'>;
   readonly prefixPool: Pick<PrefixPool, 'areOfHostParts'>;
-  readonly vipModes: Pick<AddressPlaces, 'isVirtual'>;
-  readonly layer2: Pick<LocalDriver, 'given'>;
+  readonly vipModes: Pick<VipModes, 'isRouted'>;
+  readonly layer2: Pick<Layer2Driver, 'confirmAllocated'>;
 };
 
 export class StatusStage {
   /** Tracks the pending writes and retries the failed ones. */
-  readonly writes: Allocator;
+  readonly writes: StatusWrites;
   readonly #deps: StatusDeps;
   readonly #events: EventReporter;
 
@@ -37,7 +37,7 @@ export class StatusStage {
   constructor(deps: StatusDeps, events: EventReporter, onChange: () => void) {
     this.#deps = deps;
     this.#events = events;
-    this.writes = new Allocator({
+    this.writes = new StatusWrites({
       writeStatus: (write) => {
         const { service, addresses } = write;
         const conditions = deps.sourceRecords.add(
@@ -51,9 +51,9 @@ export class StatusStage {
       logger: deps.logger,
       now: deps.now,
       onGiven: (ips) => {
-        const layer2Ips = ips.filter((ip) => !deps.vipModes.isVirtual(ip));
+        const layer2Ips = ips.filter((ip) => !deps.vipModes.isRouted(ip));
         // Probe the new VIPs once more, but after the HTTP request has left, so that the probe does not delay it.
-        if (layer2Ips.length > 0) setImmediate(() => deps.layer2.given(layer2Ips));
+        if (layer2Ips.length > 0) setImmediate(() => deps.layer2.confirmAllocated(layer2Ips));
       },
       onChange,
     });
@@ -68,7 +68,7 @@ export class StatusStage {
       return service !== undefined && !hasChanged(service);
     };
     const writes = mayAllocate ? plan.writes.filter(isCurrent) : [];
-    if (mayAllocate) formerAddresses.complete();
+    if (mayAllocate) formerAddresses.markComplete();
     const hasSent = this.writes.carryOut(writes, services, mayAllocate);
     // Refusals cannot wait for the report stage: the responses start a new reconciliation that replaces it, and a write may
     // remove the reason for an Event. There may be thousands, so they get their own event loop turns.
@@ -79,7 +79,7 @@ export class StatusStage {
     return hasSent;
   }
 
-  /** The reason of the `Allocated` condition for VIPs that are a host's own IP or follow an IPv6 prefix. */
+  /** The reason of the `AllocationRun` condition for VIPs that are a host's own IP or follow an IPv6 prefix. */
   readonly originOf: OriginOf = (service, ips) => {
     if (this.#deps.hostPool.areGiven(service, ips)) return HOST_ADDRESS;
     return this.#deps.prefixPool.areOfHostParts(service, ips) ? HOST_PART : undefined;

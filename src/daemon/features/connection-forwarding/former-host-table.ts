@@ -34,11 +34,11 @@ import {
   byAddressOnNic,
   destinationAndNic,
   FAMILIES,
+  foreignConnectionMatches,
+  forwardToHost,
+  MAX_FORWARDED_TTL,
+  MIN_FORWARDED_TTL,
   ofProtocol,
-  ofUnknownConnections,
-  PASSED_TTL_MAX,
-  PASSED_TTL_MIN,
-  passOn,
   relayReset,
   setTtl,
   ttlIs,
@@ -95,13 +95,13 @@ export function replaceTable(family: Family): readonly NetfilterRequest[] {
         id: index + 1,
         ...byAddressOnNic(family),
         value: { type: [type], bytes },
-        more: [
+        extraAttributes: [
           [NFTA_SET_DESC, [[NFTA_SET_DESC_SIZE, MAX_ELEMENTS]]],
           [NFTA_SET_EXPR, expressionBody('counter')],
         ],
       }),
     ),
-    ...ofUnknownConnections(family).map(({ comment, expressions }) =>
+    ...foreignConnectionMatches(family).map(({ comment, expressions }) =>
       table.rule(HOOK_CHAIN, comment, [...expressions, verdict(NFT_GOTO, FORWARD_CHAIN)]),
     ),
     // Linux before 6.5 rejects a map lookup without a destination register, and nft does not print a lookup whose register is unused.
@@ -111,18 +111,18 @@ export function replaceTable(family: Family): readonly NetfilterRequest[] {
       relayReset(family, lookup('last-host', NFT_REG_1, NFT_REG_3)),
     ),
     table.rule(FORWARD_CHAIN, 'from a client', [
-      ...ttlIs(family, NFT_CMP_GT, PASSED_TTL_MAX),
+      ...ttlIs(family, NFT_CMP_GT, MAX_FORWARDED_TTL),
       ...lookupHost(family, 'last-host'),
-      ...setTtl(family, PASSED_TTL_MAX),
-      ...passOn(),
+      ...setTtl(family, MAX_FORWARDED_TTL),
+      ...forwardToHost(),
     ]),
     table.rule(FORWARD_CHAIN, 'from a host that does not know the connection either', [
-      ...ttlIs(family, NFT_CMP_GTE, PASSED_TTL_MIN),
+      ...ttlIs(family, NFT_CMP_GTE, MIN_FORWARDED_TTL),
       ...lookupHost(family, 'host-before'),
-      ...passOn(),
+      ...forwardToHost(),
     ]),
     table.rule(FORWARD_CHAIN, 'no host knows it, if its destination is in last-host', [
-      ...ttlIs(family, NFT_CMP_LTE, PASSED_TTL_MAX),
+      ...ttlIs(family, NFT_CMP_LTE, MAX_FORWARDED_TTL),
       ...lookupHost(family, 'last-host'),
       ...ofProtocol(IPPROTO_TCP),
       counter(),

@@ -21,8 +21,8 @@ import { NftTable } from '../../../iface/netfilter/nft-table.ts';
 import {
   destination,
   FAMILIES,
+  MAX_FORWARDED_TTL,
   ofProtocol,
-  PASSED_TTL_MAX,
   setTtl,
   source,
   TCP_ACK,
@@ -75,8 +75,8 @@ export function packetTestTable(test: PacketTest): readonly NetfilterRequest[] {
     table.chain('postrouting', LAST_HOOK),
     table.rule('output', undefined, [
       ...matchTestPacket,
-      ...ttlIs(family, NFT_CMP_GT, PASSED_TTL_MAX),
-      ...setTtl(family, PASSED_TTL_MAX),
+      ...ttlIs(family, NFT_CMP_GT, MAX_FORWARDED_TTL),
+      ...setTtl(family, MAX_FORWARDED_TTL),
       counter(),
       immediate(NFT_REG_3, ipToBytes(host)),
       meta(NFT_META_OIF, NFT_REG_1),

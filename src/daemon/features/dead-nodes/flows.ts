@@ -39,8 +39,8 @@ export function sweepFilter(
   sweepLevelOf: (node: NodeName) => SweepLevel | undefined,
 ): (flow: Flow) => boolean {
   const nodes = new Map<string, NodeName>();
-  for (const { vip, protocol, port, dead } of redirects)
-    for (const { ip, node } of dead.flat()) nodes.set(`${vip} ${protocol} ${port} ${ip}`, node);
+  for (const { vip, protocol, port, deadPods } of redirects)
+    for (const { ip, node } of deadPods.flat()) nodes.set(`${vip} ${protocol} ${port} ${ip}`, node);
   return ({ vip, protocol, port, pod, hasReply }) => {
     const node = nodes.get(`${vip} ${protocol} ${port} ${pod}`);
     const sweep = node && sweepLevelOf(node);

@@ -1,13 +1,13 @@
 import type { Election } from '../../../election/election.ts';
 import { lifeOf, segmentsOf } from '../../../election/member-segments.ts';
 import { type HostView, longestMatch } from '../../../iface/host/nic-selection.ts';
-import type { Station } from '../../../iface/probing/reachability.ts';
+import type { Machine } from '../../../iface/probing/reachability.ts';
 import type { Node, NodeName } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 
 export type SuspectNode = {
   /** The node's IPs to probe, one for each local NIC that shares a subnet with it. Pod traffic may use any of them. */
-  readonly stations: readonly Station[];
+  readonly stations: readonly Machine[];
   readonly isBooting: boolean;
   /** Undefined if the Node was deleted. */
   readonly node: Pick<Node, 'ready' | 'isOutOfService' | 'bootId' | 'internalIps'> | undefined;
@@ -40,7 +40,7 @@ export function findSuspectNodes(
     if (internalIps.length > 0 && !internalIps.some(nicOf)) continue;
     if (node === undefined && !dead.has(name)) continue;
     const all = [...segmentsOf(member), ...(member.meta.others ?? []), ...internalIps.map((ip) => ({ ip }))];
-    const byNic = Map.groupBy<unknown, Station>(all, ({ ip }) => nicOf(ip));
+    const byNic = Map.groupBy<unknown, Machine>(all, ({ ip }) => nicOf(ip));
     const stations = [...byNic].flatMap(([nic, [first]]) =>
       nic && first ? { ip: first.ip, mac: first.mac } : [],
     );

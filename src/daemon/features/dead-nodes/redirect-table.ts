@@ -18,7 +18,7 @@ import {
   counter,
   destinationNat,
   hasBits,
-  jumpBy,
+  jumpByMap,
   lookup,
   masquerade,
   meta,
@@ -90,7 +90,7 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
   for (const chain of ['prerouting', 'output'])
     yield table.rule(chain, 'Services with pods on a dead node', [
       ...portKey(family),
-      jumpBy('ports', NFT_REG_1),
+      jumpByMap('ports', NFT_REG_1),
     ]);
   yield table.rule('postrouting', 'if kube-proxy uses another mark', [
     originalConntrack(family === 'v4' ? NFT_CT_DST_IP : NFT_CT_DST_IP6, NFT_REG_1),

@@ -28,7 +28,7 @@ export type Redirect = {
   readonly allowsVip?: true;
   /** The live pods, grouped by EndpointSlice, because a named port can have a different number in each. */
   readonly targets: readonly { readonly ips: readonly Ip[]; readonly port: number }[];
-  readonly dead: readonly (readonly Pod[])[];
+  readonly deadPods: readonly (readonly Pod[])[];
 };
 
 /** The result for a Service that has ready pods on the dead `nodes`. */
@@ -126,16 +126,16 @@ export function* planRedirects(
   }
   const accepted: Redirect[] = [];
   const chains = new Set<string>();
-  const used = { targets: 0, dead: 0, rules: 0 };
+  const used = { targets: 0, deadPods: 0, rules: 0 };
   yield* eachInSteps(inFairOrder(demands), (demand) => {
     const { service, nodes, redirects } = demand;
     const targets = used.targets + demand.targets;
-    const dead = used.dead + demand.deadPods;
+    const deadPods = used.deadPods + demand.deadPods;
     const rules = used.rules + newRules(demand, chains);
-    const fits = targets <= MAX_TARGETS && dead <= MAX_DEAD_PODS && rules <= MAX_RULES;
+    const fits = targets <= MAX_TARGETS && deadPods <= MAX_DEAD_PODS && rules <= MAX_RULES;
     outcomes.set(service.key, fits ? { nodes } : { nodes, blocker: 'too-large' });
     if (!fits) return;
-    Object.assign(used, { targets, dead, rules });
+    Object.assign(used, { targets, deadPods, rules });
     for (const chain of demand.chains.keys()) chains.add(chain);
     for (const redirect of redirects) {
       // Services that share a VIP may list the same port, and the kernel rejects the whole table for a duplicate key.
@@ -156,7 +156,7 @@ function* demandOf(
   let [targets, deadPods] = [0, 0];
   yield* eachInSteps(redirects, (redirect) => {
     targets += targetCount(redirect);
-    deadPods += redirect.dead.reduce((sum, pods) => sum + pods.length, 0);
+    deadPods += redirect.deadPods.reduce((sum, pods) => sum + pods.length, 0);
     chains.set(chainKey(redirect), (redirect.sources?.length ?? 1) + (redirect.allowsVip ? 1 : 0));
   });
   return { service, nodes, redirects, targets, deadPods, chains };
@@ -215,22 +215,22 @@ function* redirectsOf(
   nodeIps: readonly Ip[],
 ): Steps<{ readonly nodes: readonly NodeName[]; readonly redirects: readonly Redirect[] }> {
   const nodes = new Set<NodeName>();
-  const ports = new Map<string, { targets: Redirect['targets'][number][]; dead: (readonly Pod[])[] }>();
+  const ports = new Map<string, { targets: Redirect['targets'][number][]; deadPods: (readonly Pod[])[] }>();
   for (const { addressType, ready = [], ports: slicePorts = [] } of slices) {
     yield;
     const family = addressType === 'IPv6' ? 'v6' : 'v4';
-    const [ips, dead]: [Ip[], Pod[]] = [[], []];
+    const [ips, deadPods]: [Ip[], Pod[]] = [[], []];
     for (const { ip, node } of ready.filter((pod) => familyOf(pod.ip) === family)) {
-      if (node !== undefined && deadNodes.has(node)) dead.push({ ip, node });
+      if (node !== undefined && deadNodes.has(node)) deadPods.push({ ip, node });
       else ips.push(ip);
     }
-    for (const { node } of dead) nodes.add(node);
+    for (const { node } of deadPods) nodes.add(node);
     for (const { name = '', protocol, port } of slicePorts) {
       const key = `${family} ${protocol} ${name}`;
-      const backends = ports.get(key) ?? { targets: [], dead: [] };
+      const backends = ports.get(key) ?? { targets: [], deadPods: [] };
       ports.set(key, backends);
       if (ips.length > 0) backends.targets.push({ ips, port });
-      if (dead.length > 0) backends.dead.push(dead);
+      if (deadPods.length > 0) backends.deadPods.push(deadPods);
     }
   }
   const redirects: Redirect[] = [];
@@ -242,7 +242,7 @@ function* redirectsOf(
     yield* eachInSteps(service.ports, ({ name = '', protocol: protocolName, port }) => {
       const [protocol, backends] = [PROTOCOLS[protocolName], ports.get(`${family} ${protocolName} ${name}`)];
       if (protocol === undefined || backends === undefined) return;
-      if (backends.targets.length > 0 && backends.dead.length > 0)
+      if (backends.targets.length > 0 && backends.deadPods.length > 0)
         redirects.push({ vip, protocol, port, ...clients, ...backends });
     });
   }

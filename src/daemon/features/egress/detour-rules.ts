@@ -1,6 +1,6 @@
 import { NFT_GOTO, NFT_REG_1 } from '../../../iface/netfilter/netfilter-constants.ts';
 import type { NetfilterRequest } from '../../../iface/netfilter/netfilter-message.ts';
-import { jumpBy, payload, verdict } from '../../../iface/netfilter/nft-expressions.ts';
+import { jumpByMap, payload, verdict } from '../../../iface/netfilter/nft-expressions.ts';
 import type { NftTable } from '../../../iface/netfilter/nft-table.ts';
 import { FAMILIES, source } from '../../../iface/netfilter/passing-rules.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
@@ -36,7 +36,7 @@ export function* detourChains(
     const [map, chain] = [detourMap(block), viaChain(block)];
     yield table.set(map, { id: FIRST_SET_ID + index, key: [type], keyBytes: bytes, value: 'verdict' });
     yield table.chain(chain);
-    yield table.rule(chain, undefined, [payload(source(family), NFT_REG_1), jumpBy(map, NFT_REG_1)]);
+    yield table.rule(chain, undefined, [payload(source(family), NFT_REG_1), jumpByMap(map, NFT_REG_1)]);
     yield table.rule(chain, undefined, [verdict(NFT_GOTO, snatChain(block))]);
   }
 }

@@ -1,6 +1,6 @@
 import type { EbpfProxy, MemberName } from '../../../election/types.ts';
 import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
-import { ownAddress } from '../../../iface/host/own-address.ts';
+import { sourceAddressFor } from '../../../iface/host/own-address.ts';
 import type { ServiceKey } from '../../../kube/types.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
@@ -216,7 +216,7 @@ export function ownersToTest(
     if (kind !== 'local' || name === undefined) continue;
     const selection = selectNic(vip, host);
     if (selection.kind !== 'nic' || paths.get(vip)?.refusal !== undefined) continue;
-    const localIp = ownAddress(host, selection.nic, vip);
+    const localIp = sourceAddressFor(host, selection.nic, vip);
     const key = testKey(pathKey(selection.subnet, name), address);
     if (localIp === undefined || owners.has(key)) continue;
     const inputs = { blocks, leftOut, isContinuing: () => false };

@@ -14,7 +14,7 @@ import {
 } from '../../../lib/ip.ts';
 import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
 import type { PlannedAddress } from '../../plan/vip-plan.ts';
-import { joined } from '../../state/protected-addresses/pod-networks.ts';
+import { mergePrefixes } from '../../state/protected-addresses/pod-networks.ts';
 import type { EgressRules } from './egress-table.ts';
 import type { EgressRefusal, EgressRefusalCode } from './messages.ts';
 import { egressTag } from './tags.ts';
@@ -219,5 +219,5 @@ export function clusterNetworks(inputs: ClusterInputs): readonly Prefix[] {
   ]);
   const hostRoutes = [...ips].map((ip) => ({ network: ip, length: FAMILY_BITS[familyOf(ip)] }));
   const podPrefixes = nodes?.flatMap(({ podNetworks = [] }) => podNetworks) ?? earlier;
-  return joined([...NEVER_OUTSIDE, ...podPrefixes, ...inside, ...hostRoutes]);
+  return mergePrefixes([...NEVER_OUTSIDE, ...podPrefixes, ...inside, ...hostRoutes]);
 }

@@ -30,7 +30,7 @@ import {
   compare,
   counter,
   immediate,
-  jumpBy,
+  jumpByMap,
   lookup,
   meta,
   payload,
@@ -46,15 +46,15 @@ import {
   destination,
   destinationAndNic,
   FAMILIES,
+  forwardToHost,
   inState,
   keyRegister,
   loadNic,
+  MAX_FORWARDED_TTL,
   nicBytes,
   nicFromBytes,
   nicKey,
   ofProtocol,
-  PASSED_TTL_MAX,
-  passOn,
   STATE_INVALID,
   STATE_NEW,
   setTtl,
@@ -256,7 +256,7 @@ function* podElements(
 }
 
 function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequest> {
-  const { inside, addresses, hosts, leftOut: excluded, own, from } = rules;
+  const { inside, addresses, hosts, leftOut: excluded, own: ownBlocks, from: activeBlocks } = rules;
   const table = TABLES[family];
   const hasFamily = ({ ip }: { readonly ip: Ip }): boolean => familyOf(ip) === family;
   yield* table.add('inside', intervalsOf(inside.filter(({ network: ip }) => hasFamily({ ip }))));
@@ -283,9 +283,12 @@ function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequ
   );
   yield* table.add(
     'own',
-    own.flatMap(highBytesOf).map((high) => ({ key: Uint8Array.of(high, 0, 0, 0) })),
+    ownBlocks.flatMap(highBytesOf).map((high) => ({ key: Uint8Array.of(high, 0, 0, 0) })),
   );
-  const slots = Array.from({ length: SLOTS }, (_, slot) => ({ slot, block: from[slot % from.length] }));
+  const slots = Array.from({ length: SLOTS }, (_, slot) => ({
+    slot,
+    block: activeBlocks[slot % activeBlocks.length],
+  }));
   yield* table.add(
     'from',
     slots.flatMap(({ slot, block }) =>
@@ -331,7 +334,7 @@ function* outRules(family: Family, blocks: readonly number[]): Iterable<Netfilte
     // Choose by source port, so that all servers see a UDP socket at the same port, as STUN needs (RFC 4787, 4.1).
     [IPPROTO_UDP, byteAsMark(SOURCE_PORT_LOW_BYTE, NFT_REG_1, SLOTS - 1)],
   ] as const)
-    yield table.rule('out', undefined, [...ofProtocol(protocol), ...slot, jumpBy('from', NFT_REG_1)]);
+    yield table.rule('out', undefined, [...ofProtocol(protocol), ...slot, jumpByMap('from', NFT_REG_1)]);
   // nft accepts a port range only in a rule that names the protocol.
   for (const block of blocks)
     for (const protocol of PROTOCOLS)
@@ -353,7 +356,7 @@ function* backRules(family: Family): Iterable<NetfilterRequest> {
   yield* excludedBlockRules(family, 'answers');
   for (const { port, expressions } of replyMatchers(family))
     for (const { ttlAbove, change } of [
-      { ttlAbove: PASSED_TTL_MAX, change: setTtl(family, PASSED_TTL_MAX) },
+      { ttlAbove: MAX_FORWARDED_TTL, change: setTtl(family, MAX_FORWARDED_TTL) },
       // A host without lbd routes late replies back. The kernel decrements the TTL of each copy, so the loop ends soon.
       { ttlAbove: 1, change: [] },
     ])
@@ -364,7 +367,7 @@ function* backRules(family: Family): Iterable<NetfilterRequest> {
         ...byteAsMark(port, NFT_REG32_01),
         lookup('hosts', NFT_REG_1, NFT_REG_3),
         ...change,
-        ...passOn(),
+        ...forwardToHost(),
       ]);
 }
 

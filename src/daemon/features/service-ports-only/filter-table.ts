@@ -17,7 +17,7 @@ import {
   destination,
   FAMILIES,
   inState,
-  isNoFirstPacket,
+  isNotSyn,
   isToThisHost,
   keyRegister,
   ofProtocol,
@@ -115,7 +115,7 @@ function dropUnproxied(family: Family): readonly NetfilterRequest[] {
       verdict(NFT_GOTO, UNPROXIED_CHAIN),
     ]),
     // IPVS relies on the host's TCP stack to reset connections that began on a previous owner.
-    rule('gets a reset', [...isNoFirstPacket(), verdict(NF_ACCEPT)]),
+    rule('gets a reset', [...isNotSyn(), verdict(NF_ACCEPT)]),
     rule('from this host', [...byLoopback(NFT_META_IIF), verdict(NF_ACCEPT)]),
     rule('service_ports_only', [counter(), verdict(NF_DROP)]),
   ];

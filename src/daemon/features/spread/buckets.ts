@@ -20,7 +20,7 @@ export type BucketHost = {
 
 export type SearchedHost = BucketHost & { readonly search: SearchRole };
 
-export type Search = {
+export type SearchHops = {
   readonly first: readonly (Ip | undefined)[];
   readonly next: readonly (Ip | undefined)[];
 };
@@ -31,7 +31,7 @@ const BUCKET_HASHES = Array.from({ length: BUCKETS }, (_, bucket) => hashText(`b
 
 /** For each bucket, the IP of the host that gets new connections. Undefined means this host. */
 export function sharesOf(hosts: readonly BucketHost[]): readonly (Ip | undefined)[] {
-  const hashed = hashedOf(hosts);
+  const hashed = withHashes(hosts);
   return BUCKET_HASHES.map((bucket) => firstOf(hashed, bucket)?.ip);
 }
 
@@ -40,23 +40,23 @@ export function sharesOf(hosts: readonly BucketHost[]): readonly (Ip | undefined
  * An `ended` host may have connections but forwards nothing, so it comes last. A `leaving` host is in both positions, because other
  * hosts may have the old or the new order. Without a last host, the search wraps around until the TTL ends it.
  */
-export function searchOf(hosts: readonly SearchedHost[]): Search {
-  const hashed = hashedOf(hosts);
+export function searchHopsOf(hosts: readonly SearchedHost[]): SearchHops {
+  const hashed = withHashes(hosts);
   const self = hashed.find(({ ip }) => ip === undefined);
   const others = hashed.filter((host) => host !== self);
-  const having = (...roles: readonly SearchRole[]) => others.filter(({ search }) => roles.includes(search));
-  const passing = having('passes-on', 'leaving');
-  const ended = having('ended', 'leaving');
-  const last = ended.length > 0 ? ended : having('never');
-  const after = (bucket: number, previous?: Hashed<SearchedHost>) =>
-    (firstOf(passing, bucket, previous) ?? firstOf(last, bucket) ?? firstOf(passing, bucket))?.ip;
+  const withRole = (...roles: readonly SearchRole[]) => others.filter(({ search }) => roles.includes(search));
+  const forwarders = withRole('passes-on', 'leaving');
+  const ended = withRole('ended', 'leaving');
+  const last = ended.length > 0 ? ended : withRole('never');
+  const nextHop = (bucket: number, previous?: Hashed<SearchedHost>) =>
+    (firstOf(forwarders, bucket, previous) ?? firstOf(last, bucket) ?? firstOf(forwarders, bucket))?.ip;
   return {
-    first: BUCKET_HASHES.map((bucket) => after(bucket)),
-    next: BUCKET_HASHES.map((bucket) => after(bucket, self)),
+    first: BUCKET_HASHES.map((bucket) => nextHop(bucket)),
+    next: BUCKET_HASHES.map((bucket) => nextHop(bucket, self)),
   };
 }
 
-function hashedOf<Host extends BucketHost>(hosts: readonly Host[]): readonly Hashed<Host>[] {
+function withHashes<Host extends BucketHost>(hosts: readonly Host[]): readonly Hashed<Host>[] {
   return hosts.map((host) => ({ ...host, hash: hashText(host.name) }));
 }
 

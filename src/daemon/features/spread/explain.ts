@@ -7,7 +7,7 @@ import type { AddressDetails, Client } from '../../status/explain.ts';
 import type { Spreading } from './io/spreading.ts';
 import { clientStatuses, refusedSpread, spreadStatus } from './status.ts';
 
-type Question = {
+type ExplainQuery = {
   readonly ip: Ip;
   readonly owner: string | undefined;
   readonly client: Client | undefined;
@@ -19,7 +19,7 @@ type Question = {
 /** For `lbctl explain`: each host's share of a VIP, and which host serves the client. */
 export function explainSpread(
   spreading: Pick<Spreading, 'spreadAddresses' | 'refused' | 'problems' | 'nodesWithoutLbd' | 'measured'>,
-  { ip, owner, client, election, seed }: Question,
+  { ip, owner, client, election, seed }: ExplainQuery,
 ): AddressDetails {
   const address = spreading.spreadAddresses.get(ip);
   if (address === undefined || election === undefined) {
@@ -27,15 +27,16 @@ export function explainSpread(
     return refusal === undefined ? {} : { sharing: refusedSpread(refusal) };
   }
   const state = election.ownership.inspect();
-  const facts = {
+  const inputs = {
     address,
     owner,
     members: membersOf(election, ip).map(({ name }) => name),
-    obstacleOf: (name: MemberName) => whyNotSpreadHost(state, address.place, name, address.yieldingNodes),
+    ineligibilityOf: (name: MemberName) =>
+      whyNotSpreadHost(state, address.placement, name, address.unhealthyNodes),
     refusal: spreading.problems()[0],
     nodes: spreading.nodesWithoutLbd,
     labels: state.eligibility.rules.labels,
     measured: spreading.measured(ip),
   };
-  return { sharing: spreadStatus(facts), ...(client && { client: clientStatuses(facts, client, seed) }) };
+  return { sharing: spreadStatus(inputs), ...(client && { client: clientStatuses(inputs, client, seed) }) };
 }

@@ -4,7 +4,7 @@ import { problem } from '../../messages/problem.ts';
 import { runTestConnection } from '../common/io/test-connection.ts';
 import type { Peers } from '../connection-forwarding/feature.ts';
 import { explainSpread } from './explain.ts';
-import { TrialRecord } from './io/connectivity-test-record.ts';
+import { TestRecord } from './io/connectivity-test-record.ts';
 import { EndpointRecord } from './io/endpoint-record.ts';
 import { PlainNodes } from './io/plain-nodes.ts';
 import { SpreadDriver } from './io/spread-driver.ts';
@@ -20,25 +20,25 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
   const { config, currentConfig, logger, changes, election } = core;
   const nodes = new PlainNodes({
     ...core,
-    known: () => nodesOutsideGossip(election(), { addresses: core.nodeAddresses(), nodes: core.nodes() }),
+    listNodes: () => nodesOutsideGossip(election(), { addresses: core.nodeAddresses(), nodes: core.nodes() }),
     connect: tryConnect,
     onChange: () => spreading.schedule(),
   });
   const spreading: Spreading = new Spreading({
     ...core,
     nodes,
-    kept: peers,
+    peers,
     endpoints: new EndpointRecord(config.state.directory, logger),
-    tried: new TrialRecord(config.state.directory, logger),
+    testRecord: new TestRecord(config.state.directory, logger),
     driver: new SpreadDriver(core.socket('spread')),
     tryConnection: runTestConnection,
   });
-  peers.addCountedVips(() => spreading.elsewhere);
+  peers.addCountedVips(() => spreading.remoteVips);
   changes.onAny(['claims', 'member-missed', 'host-answers', 'checks', 'kube-proxy'], () =>
     spreading.schedule(),
   );
   changes.on('members', () => spreading.membersChanged());
-  changes.on('host-answers', () => nodes.review());
+  changes.on('host-answers', () => nodes.applyProbes());
   return {
     parts: [spreading],
     start: () => spreading.start(),
@@ -56,7 +56,7 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
       ...spreadProblems(spreading.spreadAddresses, ownerOf, spreading.unanswered),
       ...refusalTexts(spreading.refused, currentConfig()).map((text) => problem('config-warning', text)),
     ],
-    metrics: () => spreadMetrics(spreading.passed),
+    metrics: () => spreadMetrics(spreading.traffic),
     explainAddress: (ip, owner, client) =>
       explainSpread(spreading, { ip, owner, client, election: election(), seed: core.seed() }),
   };

@@ -3,39 +3,41 @@ import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import { OWNER_EXPIRY_MS } from '../connection-forwarding/owner-history.ts';
 import type { Neighbour } from './near-hosts.ts';
-import { VISITED_MAX } from './spread-plan.ts';
+import { MAX_VISITED_HOSTS } from './spread-plan.ts';
 
 /** Maximum number of scopes (subnets or VIPs) with a history. Beyond it, only the current hosts are searched. */
-const SCOPES_MAX = 65_536;
+const MAX_SCOPES = 65_536;
 
 /** Remembers which hosts have served a VIP, to narrow the search when a subnet has more hosts than a packet can visit. */
 export class FormerSpreadHosts {
-  readonly #until = new Map<string, Map<MemberName, Instant>>();
+  readonly #expiryByScope = new Map<string, Map<MemberName, Instant>>();
   /** The last host that served each VIP alone. Bounded by the active-active VIPs. */
   readonly #loneHosts = new Map<Ip, MemberName>();
   /** The best preference rank of each VIP's owner. Bounded by the active-active VIPs. */
   readonly #ownerRanks = new Map<Ip, { readonly owner: MemberName; readonly rank: number }>();
 
   /** The hosts to search for an unknown connection. `scope` is a subnet or VIP whose VIPs always have the same hosts. */
-  searched(
+  hostsToSearch(
     scope: string,
     hosts: readonly Neighbour[],
     spreadHosts: ReadonlySet<MemberName>,
     now: Instant,
   ): readonly Neighbour[] {
-    const known = this.#until.get(scope) ?? new Map<MemberName, Instant>();
-    for (const [name, until] of known) if (until <= now) known.delete(name);
-    for (const name of spreadHosts) known.set(name, after(now, OWNER_EXPIRY_MS));
-    if (this.#until.size < SCOPES_MAX || this.#until.has(scope)) this.#until.set(scope, known);
-    if (hosts.length <= VISITED_MAX) return hosts;
+    const expiries = this.#expiryByScope.get(scope) ?? new Map<MemberName, Instant>();
+    for (const [name, until] of expiries) if (until <= now) expiries.delete(name);
+    for (const name of spreadHosts) expiries.set(name, after(now, OWNER_EXPIRY_MS));
+    if (this.#expiryByScope.size < MAX_SCOPES || this.#expiryByScope.has(scope))
+      this.#expiryByScope.set(scope, expiries);
+    if (hosts.length <= MAX_VISITED_HOSTS) return hosts;
     // A drained host keeps its connections until they close or the host is stopped, however long that takes.
-    return hosts.filter(({ ip, name, isDrained }) => ip === undefined || isDrained || known.has(name));
+    return hosts.filter(({ ip, name, isDrained }) => ip === undefined || isDrained || expiries.has(name));
   }
 
   /** The scope of a VIP whose hosts differ from its subnet's. It inherits the subnet's history, whose hosts may still have connections. */
   ownScope(ip: Ip, subnet: string): string {
-    const wasInSubnet = this.#loneHosts.has(ip) && !this.#until.has(ip);
-    if (wasInSubnet && this.#until.size < SCOPES_MAX) this.#until.set(ip, new Map(this.#until.get(subnet)));
+    const wasInSubnet = this.#loneHosts.has(ip) && !this.#expiryByScope.has(ip);
+    if (wasInSubnet && this.#expiryByScope.size < MAX_SCOPES)
+      this.#expiryByScope.set(ip, new Map(this.#expiryByScope.get(subnet)));
     return ip;
   }
 
@@ -44,8 +46,8 @@ export class FormerSpreadHosts {
    * once. Otherwise all hosts without the label would get a share until the hand-over.
    */
   bestRank(ip: Ip, owner: MemberName, current: number): number {
-    const before = this.#ownerRanks.get(ip);
-    const rank = before?.owner === owner ? Math.min(before.rank, current) : current;
+    const previous = this.#ownerRanks.get(ip);
+    const rank = previous?.owner === owner ? Math.min(previous.rank, current) : current;
     this.#ownerRanks.set(ip, { owner, rank });
     return rank;
   }
@@ -59,7 +61,7 @@ export class FormerSpreadHosts {
   }
 
   forget(ip: Ip): void {
-    this.#until.delete(ip);
+    this.#expiryByScope.delete(ip);
     this.#loneHosts.delete(ip);
     this.#ownerRanks.delete(ip);
   }

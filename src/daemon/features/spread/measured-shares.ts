@@ -5,7 +5,7 @@ import type { Ip } from '../../../lib/ip.ts';
 /** Counts are kept for one to two periods, so that they follow changes of the shares. */
 export const PERIOD_MS = 120_000;
 
-export type Measured = {
+export type MeasuredConnections = {
   /** New connections by host. */
   readonly byHost: ReadonlyMap<string, number>;
   readonly forMs: number;
@@ -32,7 +32,7 @@ export class MeasuredShares {
     this.#current = { forMs: 0, counts: new Map() };
   }
 
-  of(ip: Ip): Measured {
+  of(ip: Ip): MeasuredConnections {
     const byHost = new Map(this.#previous?.counts.get(ip));
     for (const [host, count] of this.#current.counts.get(ip) ?? [])
       byHost.set(host, count + (byHost.get(host) ?? 0));

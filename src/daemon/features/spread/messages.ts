@@ -1,17 +1,17 @@
 import { EBPF_BYPASS_TEXT } from '../common/ebpf-proxies.ts';
 
 /** Maximum number of ports of one Service. It exceeds the size of the default NodePort range. */
-export const SERVICE_PORTS_MAX = 4_096;
+export const MAX_SERVICE_PORTS = 4_096;
 /** Maximum number of ports of all active-active VIPs, so that each table fits one netlink batch. Namespaces share it fairly. */
-export const PORTS_MAX = 65_536;
+export const MAX_PORTS = 65_536;
 
 /** Why a VIP that requests active-active cannot have it. */
 export const SPREAD_REFUSALS = {
   'no-gossip': 'this host has no [gossip], so it knows no other hosts',
   'proxy-mode': 'with ipMode Proxy, kube-proxy on other hosts has no rule for the VIP',
   forbidden: '[local] allow_spread_annotation is false, so lbd ignores lbd.io/spread: "true"',
-  'too-many-ports': `a Service of the VIP has more than ${SERVICE_PORTS_MAX} ports`,
-  'ports-exhausted': `active-active VIPs have more than ${PORTS_MAX} ports in total, and this namespace has used its share`,
+  'too-many-ports': `a Service of the VIP has more than ${MAX_SERVICE_PORTS} ports`,
+  'ports-exhausted': `active-active VIPs have more than ${MAX_PORTS} ports in total, and this namespace has used its share`,
   cilium: `${EBPF_BYPASS_TEXT.cilium}; use its own loadBalancer.algorithm: maglev`,
   calico: EBPF_BYPASS_TEXT.calico,
 } as const;

@@ -1,10 +1,10 @@
-import { type Metric, metrics } from '../../status/metrics-text.ts';
-import type { Passed } from './nft/passed-counters.ts';
+import { labelledMetric, type Metric } from '../../status/metrics-text.ts';
+import type { Traffic } from './nft/passed-counters.ts';
 
 /** `byHost`: what this host, as the owner of VIPs, has forwarded to each host. */
-export function spreadMetrics(byHost: ReadonlyMap<string, Passed>): readonly Metric[] {
-  const per = (name: string, help: string, value: (passed: Passed) => number): Metric =>
-    metrics(
+export function spreadMetrics(byHost: ReadonlyMap<string, Traffic>): readonly Metric[] {
+  const per = (name: string, help: string, value: (passed: Traffic) => number): Metric =>
+    labelledMetric(
       'counter',
       name,
       help,

@@ -4,28 +4,28 @@ import { segmentKey } from '../../../election/segment-key.ts';
 import type { Member, MemberName, SegmentKey } from '../../../election/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
-import type { NearHost, SpreadObstacle } from './spread-plan.ts';
+import type { SpreadBlocker, SubnetHost } from './spread-plan.ts';
 import {
+  cannotReachNode,
   isEbpfProxy,
-  lacksNode,
+  isVerifiedWith,
   type SpreadTag,
   type SpreadTerms,
   searchRoleOf,
   spreadTag,
-  wasTriedBy,
 } from './tags.ts';
 
-const WITHOUT_SPREAD = '0.1.';
+const PRE_SPREAD_VERSION = '0.1.';
 /** A restarting host keeps its share for its VIP lifetime, but at most this long. */
-const RESTART_MS = 60_000;
+const MAX_RESTART_MS = 60_000;
 
 /** A host in a subnet, with what gossip says about its ability to serve active-active VIPs. */
-export type Neighbour = NearHost & {
+export type Neighbour = SubnetHost & {
   /** The host's TCP port for gossip. */
   readonly port: number;
   readonly isDrained: boolean;
   /** Whether its lbd is running. A host without lbd may still have connections. */
-  readonly runs: boolean;
+  readonly isRunning: boolean;
   /** Set if its lbd is restarting or was just killed. kube-proxy keeps serving, so the host keeps its share until this time. */
   readonly restartsUntil: Instant | undefined;
   /** Whether its lbd version predates active-active. */
@@ -37,58 +37,58 @@ export type Neighbour = NearHost & {
 };
 
 /** A snapshot of the live hosts in each subnet, including this host, from gossip. */
-export class NearHosts {
+export class SubnetHosts {
   readonly #election: Election;
   readonly #self: MemberName;
-  readonly #answers: (host: Ip) => boolean;
+  readonly #isReachable: (host: Ip) => boolean;
   readonly #now: Instant;
-  readonly #found = new Map<SegmentKey, readonly Neighbour[]>();
+  readonly #hostsBySubnet = new Map<SegmentKey, readonly Neighbour[]>();
   /** Cached, because most VIPs of one owner have the same result. */
-  readonly #obstacles = new Map<string, ReadonlyMap<MemberName, SpreadObstacle>>();
+  readonly #blockers = new Map<string, ReadonlyMap<MemberName, SpreadBlocker>>();
 
   /** `isReachable`: whether a host without gossip still answers probes. */
-  constructor(election: Election, self: MemberName, answers: (host: Ip) => boolean, now: Instant) {
-    this.#answers = answers;
+  constructor(election: Election, self: MemberName, isReachable: (host: Ip) => boolean, now: Instant) {
+    this.#isReachable = isReachable;
     this.#now = now;
     this.#election = election;
     this.#self = self;
   }
 
-  in(subnet: Prefix): readonly Neighbour[] {
+  inSubnet(subnet: Prefix): readonly Neighbour[] {
     const key = segmentKey(subnet);
-    const found = this.#found.get(key) ?? this.#find(subnet.network);
-    this.#found.set(key, found);
-    return found;
+    const hosts = this.#hostsBySubnet.get(key) ?? this.#find(subnet.network);
+    this.#hostsBySubnet.set(key, hosts);
+    return hosts;
   }
 
   /** For each host in the subnet that gets no share of the VIPs of `owner`, the reason. */
-  obstacles(subnet: Prefix, owner: MemberName, terms: SpreadTerms): ReadonlyMap<MemberName, SpreadObstacle> {
+  blockers(subnet: Prefix, owner: MemberName, terms: SpreadTerms): ReadonlyMap<MemberName, SpreadBlocker> {
     const key = `${segmentKey(subnet)} ${terms.needsNode} ${terms.settings} ${owner}`;
-    const known = this.#obstacles.get(key);
-    if (known !== undefined) return known;
-    const obstacles = new Map<MemberName, SpreadObstacle>();
-    for (const host of this.in(subnet)) {
+    const cached = this.#blockers.get(key);
+    if (cached !== undefined) return cached;
+    const blockers = new Map<MemberName, SpreadBlocker>();
+    for (const host of this.inSubnet(subnet)) {
       const tag = host.tagFor(owner, terms);
-      if (tag !== undefined && tag !== 'able') obstacles.set(host.name, tag);
+      if (tag !== undefined && tag !== 'able') blockers.set(host.name, tag);
     }
     // Hosts can test an owner only once it has a VIP. Until they have tested a new owner, tests with the previous owner count.
-    for (const former of obstacles.size === 0 ? [] : this.#ownersTriedBy(owner))
-      for (const host of this.in(subnet))
+    for (const former of blockers.size === 0 ? [] : this.#ownersVerifiedBy(owner))
+      for (const host of this.inSubnet(subnet))
         if (
           host.name !== former &&
-          obstacles.get(host.name) === 'untried' &&
+          blockers.get(host.name) === 'untried' &&
           host.tagFor(former, terms) === 'able'
         )
-          obstacles.delete(host.name);
-    this.#obstacles.set(key, obstacles);
-    return obstacles;
+          blockers.delete(host.name);
+    this.#blockers.set(key, blockers);
+    return blockers;
   }
 
   /** The owners, including dead ones, with which `host` passed its test, which shows that it may send from another host's VIP. */
-  #ownersTriedBy(host: MemberName): readonly MemberName[] {
+  #ownersVerifiedBy(host: MemberName): readonly MemberName[] {
     const members = this.#election.swim.members();
     const meta = members.get(host)?.meta;
-    return meta === undefined ? [] : [...members.keys()].filter((owner) => wasTriedBy(meta, owner));
+    return meta === undefined ? [] : [...members.keys()].filter((owner) => isVerifiedWith(meta, owner));
   }
 
   #find(network: Ip): readonly Neighbour[] {
@@ -97,29 +97,29 @@ export class NearHosts {
       const segment = segmentsOf(member).find(({ subnet }) => prefixContains(subnet, network));
       if (segment === undefined) continue;
       const { name, meta } = member;
-      const isHere = name === this.#self;
+      const isSelf = name === this.#self;
       const silence = this.#election.swim.silence(name);
-      const life = isHere ? 'runs' : lifeOf(member, silence);
-      if (!isHere && !isHeardAt(member, silence, segment.ip) && !this.#answers(segment.ip)) continue;
+      const life = isSelf ? 'runs' : lifeOf(member, silence);
+      if (!isSelf && !isHeardAt(member, silence, segment.ip) && !this.#isReachable(segment.ip)) continue;
       const restartsUntil = life === 'ended' ? this.#restartsUntil(member) : undefined;
       hosts.push({
         name,
         weight: meta.weight,
-        ip: isHere ? undefined : segment.ip,
+        ip: isSelf ? undefined : segment.ip,
         mac: segment.mac,
         port: meta.endpoint.port,
         isDrained: meta.drained,
-        runs: life === 'runs',
+        isRunning: life === 'runs',
         restartsUntil,
-        search: isHere ? 'passes-on' : searchRoleOf(meta),
-        isOlder: meta.version.startsWith(WITHOUT_SPREAD),
-        lacksNode: (node) => lacksNode(meta, node),
+        search: isSelf ? 'passes-on' : searchRoleOf(meta),
+        isOlder: meta.version.startsWith(PRE_SPREAD_VERSION),
+        lacksNode: (node) => cannotReachNode(meta, node),
         tagFor: (owner, terms) => {
           const tag =
             life === 'runs' || restartsUntil !== undefined ? spreadTag(meta, terms, owner) : undefined;
           // The owner needs no connectivity test for its own VIPs, but its settings must still match.
           const isAble =
-            name === owner && !isEbpfProxy(tag) && tag !== 'no-node' && (isHere || tag !== 'other-settings');
+            name === owner && !isEbpfProxy(tag) && tag !== 'no-node' && (isSelf || tag !== 'other-settings');
           return isAble ? 'able' : tag;
         },
       });
@@ -130,13 +130,13 @@ export class NearHosts {
   #restartsUntil({ name, state, meta }: Member): Instant | undefined {
     const silence = this.#election.swim.silence(name);
     if (state === 'left' || silence === undefined) return undefined;
-    const until = after(silence.lastHeardAt, Math.min(meta.lifetimeMs || RESTART_MS, RESTART_MS));
+    const until = after(silence.lastHeardAt, Math.min(meta.lifetimeMs || MAX_RESTART_MS, MAX_RESTART_MS));
     return until > this.#now ? until : undefined;
   }
 
   /** When the first restarting host loses its share, among the subnets looked up so far. */
   get deadline(): Instant {
-    const all = [...this.#found.values()].flat();
+    const all = [...this.#hostsBySubnet.values()].flat();
     return all.reduce((first, { restartsUntil = NEVER }) => earliest(first, restartsUntil), NEVER);
   }
 }

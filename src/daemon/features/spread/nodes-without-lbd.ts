@@ -15,10 +15,10 @@ export type NodeWithoutLbd = {
    * The node gets connections only if no other can serve the VIP: its lbd has stopped, perhaps for a shutdown, or it has a low
    * priority, as control plane nodes do.
    */
-  readonly isLast: boolean;
+  readonly isLastResort: boolean;
 };
 
-export type NodeFacts = {
+export type NodeInputs = {
   /** The IPs of all Nodes, which lbd remembers across a restart. */
   readonly addresses: Iterable<{ readonly name: string; readonly ip: Ip }>;
   /** Undefined until the Nodes have been listed. */
@@ -28,11 +28,11 @@ export type NodeFacts = {
   readonly rules: NodeRules;
 };
 
-export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeFacts): readonly NodeWithoutLbd[] {
+export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeInputs): readonly NodeWithoutLbd[] {
   const running = new Set<string>();
-  const ended = new Set<string>();
+  const stopped = new Set<string>();
   for (const { name, meta, state } of members) {
-    const known = state === 'left' || state === 'dead' ? ended : running;
+    const known = state === 'left' || state === 'dead' ? stopped : running;
     known.add(name).add(meta.node);
     for (const { ip } of meta.segments) known.add(ip);
   }
@@ -40,24 +40,24 @@ export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeFacts)
   const isExcluded = (name: string): boolean =>
     rules.excludedNodes.has(name) || nodes?.get(name as NodeName)?.isOutOfService === true;
   const isDeleted = (name: string): boolean => nodes?.has(name as NodeName) === false;
-  const found = Map.groupBy(addresses, ({ name }) => name);
-  return [...found].flatMap(([name, known]) => {
+  const byName = Map.groupBy(addresses, ({ name }) => name);
+  return [...byName].flatMap(([name, known]) => {
     const ips = known.map(({ ip }) => ip).sort(compareIps);
     const isIn = (hosts: ReadonlySet<string>): boolean => [name, ...ips].some((each) => hosts.has(each));
     if (isIn(running) || isDeleted(name)) return [];
-    const isLast = isIn(ended) || rules.yieldingNodes.has(name);
-    return [{ name, ips, isExcluded: isExcluded(name), isLast }];
+    const isLastResort = isIn(stopped) || rules.yieldingNodes.has(name);
+    return [{ name, ips, isExcluded: isExcluded(name), isLastResort }];
   });
 }
 
 /** The nodes on which gossip knows no running lbd. Empty without gossip. */
 export function nodesOutsideGossip(
   election: Election | undefined,
-  known: Pick<NodeFacts, 'addresses' | 'nodes'>,
+  inputs: Pick<NodeInputs, 'addresses' | 'nodes'>,
 ): readonly NodeWithoutLbd[] {
   if (election === undefined) return [];
   const { rules } = election.ownership.inspect().eligibility;
-  return nodesWithoutLbd({ ...known, members: election.swim.members().values(), rules });
+  return nodesWithoutLbd({ ...inputs, members: election.swim.members().values(), rules });
 }
 
 /** The node's IP in the subnet, if it has one. */

@@ -19,15 +19,15 @@ import { after, type Instant } from '../../../lib/time.ts';
  */
 
 /** A `returned` node counts as up after this long even if kube-proxy's port stays closed, which may be permanent. */
-const RETURNED_MS = 120_000;
+const MAX_RETURNED_MS = 120_000;
 /** ARP probes must fail for this long, unless a connection to the node's port has already timed out. */
-const SILENT_MS = 300;
+const SILENT_AFTER_MS = 300;
 /** The interval between ARP probes for all nodes together, depending on whether a node's TCP port responds. */
 const PROBE_EVERY_MS = { withPort: 1_000, withoutPort: 300 };
 /** While a node's TCP port responds, ARP probes only keep its MAC current. */
-const MAC_EVERY_MS = 10_000;
+const MAC_REFRESH_MS = 10_000;
 
-type Node = {
+type NodeHealth = {
   state: 'new' | 'up' | 'silent' | 'returned';
   returnedAt: Instant;
   mac?: Mac | undefined;
@@ -41,7 +41,7 @@ type Node = {
 
 export class PlainNodeStates {
   /** Bounded by the number of Nodes. */
-  readonly #nodes = new Map<Ip, Node>();
+  readonly #nodes = new Map<Ip, NodeHealth>();
 
   /** Sets the nodes to watch. */
   update(ips: ReadonlySet<Ip>, now: Instant): void {
@@ -58,7 +58,7 @@ export class PlainNodeStates {
   }
 
   /** Whether the node is up, or is new and may still reply. */
-  isThere(ip: Ip): boolean {
+  isUp(ip: Ip): boolean {
     const state = this.#nodes.get(ip)?.state;
     return state === 'new' || state === 'up';
   }
@@ -69,14 +69,14 @@ export class PlainNodeStates {
   }
 
   /** The nodes whose TCP port is polled. Polling a silent node would make the kernel repeat ARP requests. */
-  get polled(): readonly Ip[] {
+  get ipsToPoll(): readonly Ip[] {
     return [...this.#nodes].flatMap(([ip, { state }]) => (state === 'up' || state === 'returned' ? ip : []));
   }
 
   targets(): readonly Target[] {
     const count = this.#nodes.size;
-    const witnesses = this.polled.map((ip) => ({ ip, mac: this.#nodes.get(ip)?.mac }));
-    const regularMs = Math.max(MAC_EVERY_MS, count * PROBE_EVERY_MS.withPort);
+    const witnesses = this.ipsToPoll.map((ip) => ({ ip, mac: this.#nodes.get(ip)?.mac }));
+    const regularMs = Math.max(MAC_REFRESH_MS, count * PROBE_EVERY_MS.withPort);
     return [...this.#nodes].map(([ip, { state, hasPort, hadPort }]) => ({
       ip,
       witnesses,
@@ -85,29 +85,31 @@ export class PlainNodeStates {
     }));
   }
 
-  /** Applies the results of ARP or NDP probes. Returns whether `macOf()` or `isThere()` changed. */
-  review(stateOf: (ip: Ip) => PathState, now: Instant): boolean {
+  /** Applies the results of ARP or NDP probes. Returns whether `macOf()` or `isUp()` changed. */
+  applyProbes(stateOf: (ip: Ip) => PathState, now: Instant): boolean {
     const hasProxy = this.#hasProxy;
     let isChanged = false;
     for (const [ip, node] of this.#nodes) {
-      const [mac, isThere] = [this.macOf(ip), this.isThere(ip)];
+      const [mac, isUp] = [this.macOf(ip), this.isUp(ip)];
       const path = stateOf(ip);
-      const isSilent = path.answer === 'no' && !node.hasPort && (node.hadPort || path.silentMs >= SILENT_MS);
-      if (isSilent || (node.state === 'new' && path.unansweredMs >= SILENT_MS)) {
+      const isSilent =
+        path.answer === 'no' && !node.hasPort && (node.hadPort || path.silentMs >= SILENT_AFTER_MS);
+      if (isSilent || (node.state === 'new' && path.unansweredMs >= SILENT_AFTER_MS)) {
         node.state = 'silent';
         node.hasPort = false;
       } else if (path.answer === 'yes') {
         node.mac = path.mac;
         if (node.state === 'silent' && hasProxy) Object.assign(node, { state: 'returned', returnedAt: now });
-        else if (node.state !== 'returned' || now >= after(node.returnedAt, RETURNED_MS)) node.state = 'up';
+        else if (node.state !== 'returned' || now >= after(node.returnedAt, MAX_RETURNED_MS))
+          node.state = 'up';
       }
-      isChanged ||= mac !== this.macOf(ip) || isThere !== this.isThere(ip);
+      isChanged ||= mac !== this.macOf(ip) || isUp !== this.isUp(ip);
     }
     return isChanged;
   }
 
   /** Records a connection attempt to the node's kube-proxy, undefined for a timeout. Returns whether `macOf()` changed. */
-  connected(ip: Ip, result: 'accepted' | 'refused' | undefined): boolean {
+  recordConnect(ip: Ip, result: 'accepted' | 'refused' | undefined): boolean {
     const node = this.#nodes.get(ip);
     if (node === undefined || node.state === 'silent') return false;
     node.hasPort = result !== undefined;

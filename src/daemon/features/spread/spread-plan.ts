@@ -6,10 +6,10 @@ import { itemsOverKeyLimit } from '../../../lib/fair-share.ts';
 import { compareIps, familyOf, type Ip } from '../../../lib/ip.ts';
 import type { Mac } from '../../../lib/mac.ts';
 import { assignTestPorts } from '../common/connectivity-test-ports.ts';
-import { type BucketHost, type SearchedHost, searchOf, sharesOf } from './buckets.ts';
-import type { TrialVip } from './connectivity-test-vips.ts';
+import { type BucketHost, type SearchedHost, searchHopsOf, sharesOf } from './buckets.ts';
+import type { TestVip } from './connectivity-test-vips.ts';
 import type { SearchedAddress, SearchOrder, SearchRules } from './nft/search-table.ts';
-import type { HostShares, SpreadPortEntry, SpreadRules, TrialPort } from './nft/spread-table.ts';
+import type { HostShares, SpreadPortEntry, SpreadRules, TestPort } from './nft/spread-table.ts';
 import type { SpreadPort } from './spread-ports.ts';
 import { isEbpfProxy, type SpreadTag } from './tags.ts';
 
@@ -19,12 +19,12 @@ import { isEbpfProxy, type SpreadTag } from './tags.ts';
  */
 
 /** A host with a NIC in a VIP's subnet. */
-export type NearHost = SearchedHost & { readonly mac: Mac };
+export type SubnetHost = SearchedHost & { readonly mac: Mac };
 
 /** A node without lbd. `isUp`: the owner can reach it. `mac` is set if this host can. `isLastResort`: other hosts take precedence. */
 export type PlainNode = BucketHost & {
-  readonly isThere: boolean;
-  readonly isLast: boolean;
+  readonly isUp: boolean;
+  readonly isLastResort: boolean;
   readonly mac: Mac | undefined;
 };
 
@@ -32,10 +32,10 @@ export type PlainNode = BucketHost & {
  * Why a host gets no share. `other-settings`: it has a different `[local] spread` or an older lbd, so the owner serves alone.
  * `untried` and `blocked`: its connectivity test is pending or failed. `cilium` and `calico`: eBPF bypasses lbd's rules.
  */
-export type SpreadObstacle = Exclude<SpreadTag, 'able'>;
+export type SpreadBlocker = Exclude<SpreadTag, 'able'>;
 
 /** A VIP of this host that other hosts use for their connectivity tests. */
-type TrialTarget = Pick<SpreadAddress, 'nic' | 'hosts'> & Pick<TrialVip, 'ip' | 'takenPorts'>;
+type OwnTestVip = Pick<SpreadAddress, 'nic' | 'hosts'> & Pick<TestVip, 'ip' | 'servicePorts'>;
 
 export type SpreadAddress = {
   readonly ip: Ip;
@@ -44,30 +44,30 @@ export type SpreadAddress = {
   readonly ports: readonly SpreadPort[];
   readonly owner: MemberName;
   /** Where the VIP may be. If `nodes` is set, only hosts with an endpoint serve it, so its hosts may differ from other VIPs'. */
-  readonly place: AddressPlacement;
+  readonly placement: AddressPlacement;
   /** Unhealthy Nodes that the election does not know yet, from the saved record, each with the reason. */
-  readonly yieldingNodes: ReadonlyMap<string, string>;
+  readonly unhealthyNodes: ReadonlyMap<string, string>;
   /** Whether `limitSets()` has reduced the VIP to a single host. */
   readonly isLimited?: boolean;
   /** The policy is `Local`, and this host has never known the endpoints. If it is the owner, it serves all connections. */
-  readonly isUnclear?: boolean;
+  readonly lacksEndpoints?: boolean;
   /** This host's NIC in the VIP's subnet. */
   readonly nic: { readonly ifIndex: IfIndex; readonly name: string };
   readonly subnet: SegmentKey;
   /** Whether this host owns the VIP, did a moment ago, or prepares rules for it because it is not a node. */
   readonly isHere: boolean;
   /** The hosts that are eligible for the VIP, including those whose replies do not reach clients under another owner. */
-  readonly able: ReadonlySet<MemberName>;
+  readonly eligible: ReadonlySet<MemberName>;
   /** The hosts that get new connections. If empty, the owner serves them all. */
   readonly spreadHosts: ReadonlySet<MemberName>;
   /** Hosts that get no connections only because other hosts match a preferred node selector. */
   readonly outranked?: ReadonlySet<MemberName>;
   /** For each host in the subnet that gets no share although it may own the VIP, the reason. */
-  readonly obstacles: ReadonlyMap<MemberName, SpreadObstacle>;
+  readonly blockers: ReadonlyMap<MemberName, SpreadBlocker>;
   /** All hosts in the subnet, including this one. */
-  readonly hosts: readonly NearHost[];
+  readonly hosts: readonly SubnetHost[];
   /** The hosts that may have connections to the VIP, and so are searched. */
-  readonly searched: readonly NearHost[];
+  readonly searched: readonly SubnetHost[];
   /** The host that last served the VIP alone. It has connections in all buckets, whatever its position in their orders. */
   readonly loneHost: MemberName;
   /** The nodes without lbd that serve the VIP while they are up. Empty if the owner is a node. */
@@ -76,21 +76,21 @@ export type SpreadAddress = {
 
 /** The hosts that get new connections, or none if the owner serves alone. `isEligibilityKnown` is false while endpoints are unknown. */
 export function spreadHostsOf(
-  able: ReadonlySet<MemberName>,
-  obstacles: ReadonlyMap<MemberName, SpreadObstacle>,
+  eligible: ReadonlySet<MemberName>,
+  blockers: ReadonlyMap<MemberName, SpreadBlocker>,
   owner: MemberName,
-  isClear: boolean,
+  isEligibilityKnown: boolean,
 ): ReadonlySet<MemberName> {
-  const ofOwner = obstacles.get(owner);
-  const areAgreed = !obstacles.values().some((obstacle) => obstacle === 'other-settings');
-  if (isClear && areAgreed && !isEbpfProxy(ofOwner)) {
-    const spreadHosts = able.difference(obstacles);
+  const ownerBlocker = blockers.get(owner);
+  const areAgreed = !blockers.values().some((blocker) => blocker === 'other-settings');
+  if (isEligibilityKnown && areAgreed && !isEbpfProxy(ownerBlocker)) {
+    const spreadHosts = eligible.difference(blockers);
     if (spreadHosts.size > 0) return spreadHosts;
   }
-  if (ofOwner !== 'no-node') return new Set();
+  if (ownerBlocker !== 'no-node') return new Set();
   // An owner that is not a node can only forward connections, so an untested node is better than none.
-  const isHopeless = (name: MemberName) => ['no-node', 'blocked'].includes(obstacles.get(name) ?? '');
-  return new Set([...able].filter((name) => !isHopeless(name)));
+  const cannotServe = (name: MemberName) => ['no-node', 'blocked'].includes(blockers.get(name) ?? '');
+  return new Set([...eligible].filter((name) => !cannotServe(name)));
 }
 
 /** Adds the nodes without lbd that are up. Last-resort nodes are added only if no other host can serve the VIP. */
@@ -98,9 +98,9 @@ export function withPlainNodes(
   spreadHosts: ReadonlySet<MemberName>,
   nodes: readonly PlainNode[],
 ): ReadonlySet<MemberName> {
-  const there = nodes.filter(({ isThere }) => isThere);
-  const first = there.filter(({ isLast }) => !isLast);
-  const chosen = spreadHosts.size + first.length > 0 ? first : there;
+  const upNodes = nodes.filter(({ isUp }) => isUp);
+  const regular = upNodes.filter(({ isLastResort }) => !isLastResort);
+  const chosen = spreadHosts.size + regular.length > 0 ? regular : upNodes;
   return spreadHosts.union(new Set(chosen.map(({ name }) => name)));
 }
 
@@ -119,7 +119,7 @@ export function mostPreferred(
 }
 
 /** Whether endpoints or node selectors give the VIP different hosts from the rest of its subnet. */
-export function hasOwnHosts({ nodes, choice }: SpreadAddress['place']): boolean {
+export function hasOwnHosts({ nodes, choice }: SpreadAddress['placement']): boolean {
   return (nodes ?? choice) !== undefined;
 }
 
@@ -138,24 +138,27 @@ export function bucketHostsOf({
 export type SpreadPlan = { readonly spread: SpreadRules; readonly search: SearchRules };
 
 /** Maximum number of distinct search orders in the kernel. Beyond it, all hosts of the subnet are searched. */
-const ORDERS_MAX = 32;
+const MAX_ORDERS = 32;
 /** Maximum number of distinct host sets for the VIPs of one owner in one IP family. */
-const SETS_MAX = 64;
+const MAX_HOST_SETS = 64;
 
 /**
  * Beyond `limit` distinct host sets, the owner serves a VIP alone, or sends it all to one host if the owner is not a node. Tenants
  * share the limit fairly. Within a tenant the lowest VIPs keep their hosts, so all hosts agree.
  */
-export function limitSets(all: readonly SpreadAddress[], limit = SETS_MAX): readonly SpreadAddress[] {
-  const local = all.filter(({ place, spreadHosts }) => hasOwnHosts(place) && spreadHosts.size > 1);
-  const byOwner = Map.groupBy(local, ({ owner, ip }) => `${owner} ${familyOf(ip)}`).values();
+export function limitSets(all: readonly SpreadAddress[], limit = MAX_HOST_SETS): readonly SpreadAddress[] {
+  const withOwnHosts = all.filter(
+    ({ placement, spreadHosts }) => hasOwnHosts(placement) && spreadHosts.size > 1,
+  );
+  const byOwner = Map.groupBy(withOwnHosts, ({ owner, ip }) => `${owner} ${familyOf(ip)}`).values();
   const limited = new Set(byOwner.flatMap((own) => beyondSets(own, limit, ({ spreadHosts }) => spreadHosts)));
   if (limited.size === 0) return all;
   return all.map((address) => {
     if (!limited.has(address)) return address;
-    const { ip, owner, spreadHosts, obstacles } = address;
-    const left = obstacles.get(owner) === 'no-node' ? oneOf(spreadHosts, ip) : new Set<MemberName>();
-    return { ...address, spreadHosts: left, isLimited: true };
+    const { ip, owner, spreadHosts, blockers } = address;
+    const remaining =
+      blockers.get(owner) === 'no-node' ? pickOneHost(spreadHosts, ip) : new Set<MemberName>();
+    return { ...address, spreadHosts: remaining, isLimited: true };
   });
 }
 
@@ -164,19 +167,19 @@ export function limitSets(all: readonly SpreadAddress[], limit = SETS_MAX): read
  * second, one host gets all of a VIP's connections between a failover and the next plan.
  */
 export function limitRules(all: readonly SpreadAddress[], self: MemberName): readonly SpreadAddress[] {
-  const fewer = all.filter(({ searched, hosts }) => searched.length < hosts.length);
-  const searchAll = beyondSets(fewer, ORDERS_MAX, ({ searched }) => searched.map(({ name }) => name));
+  const narrowed = all.filter(({ searched, hosts }) => searched.length < hosts.length);
+  const searchAll = beyondSets(narrowed, MAX_ORDERS, ({ searched }) => searched.map(({ name }) => name));
   const prepared = all.filter((address) => {
-    const { isHere, place, owner, spreadHosts } = address;
+    const { isHere, placement, owner, spreadHosts } = address;
     const isCounted = owner === self && spreadHosts.size > 0;
-    return isHere && hasOwnHosts(place) && !isCounted && targetsOf(address).size > 1;
+    return isHere && hasOwnHosts(placement) && !isCounted && targetsOf(address).size > 1;
   });
-  const toOneHost = beyondSets(prepared, SETS_MAX, targetsOf);
+  const toOneHost = beyondSets(prepared, MAX_HOST_SETS, targetsOf);
   if (searchAll.size + toOneHost.size === 0) return all;
   return all.map((address) => ({
     ...address,
     ...(searchAll.has(address) && { searched: address.hosts }),
-    ...(toOneHost.has(address) && { spreadHosts: oneOf(targetsOf(address), address.ip) }),
+    ...(toOneHost.has(address) && { spreadHosts: pickOneHost(targetsOf(address), address.ip) }),
   }));
 }
 
@@ -194,7 +197,7 @@ function beyondSets(
   );
 }
 
-function oneOf(hosts: ReadonlySet<MemberName>, ip: Ip): ReadonlySet<MemberName> {
+function pickOneHost(hosts: ReadonlySet<MemberName>, ip: Ip): ReadonlySet<MemberName> {
   const at = hashText(ip) % hosts.size;
   return new Set([...hosts].sort().slice(at, at + 1));
 }
@@ -203,7 +206,7 @@ function oneOf(hosts: ReadonlySet<MemberName>, ip: Ip): ReadonlySet<MemberName> 
  * The number of hosts that a packet can visit. Up to this many, the search uses a fixed seed, so it works even while gossip keys
  * differ. With more, it uses the seed of the shares, so that it begins at the host that most likely has the connection.
  */
-export const VISITED_MAX = 8;
+export const MAX_VISITED_HOSTS = 8;
 const SEARCH_SEED = 0;
 
 /** Builds one `SpreadPlan`. Call `add()` for each VIP that `limitRules()` returns, then `finish()`. */
@@ -217,20 +220,24 @@ export class SpreadPlanner {
   readonly #macs = new Set<Mac>();
 
   /** Reuses the results of the `previous` planner, which are mostly the same. */
-  constructor(before?: SpreadPlanner) {
-    this.shares = new Interned(before?.shares);
-    this.orders = new Interned(before?.orders);
+  constructor(previous?: SpreadPlanner) {
+    this.shares = new Interned(previous?.shares);
+    this.orders = new Interned(previous?.orders);
   }
 
   add(address: SpreadAddress): void {
     const { ip, nic, hosts, searched } = address;
     const family = familyOf(ip);
-    const keyOf = (some: readonly BucketHost[]): string => `${family} ${nic.ifIndex} ${namesOf(some)}`;
+    const keyOf = (hostSet: readonly BucketHost[]): string => `${family} ${nic.ifIndex} ${namesOf(hostSet)}`;
     const by = address.ports.every((port) => port.by === 'client') ? 'client' : 'connection';
     // Until another host has had a share, the previous owner has all connections, and the table `lbd` forwards to it.
     if (searched.some((host) => host.ip !== undefined && host.search !== 'never')) {
-      const areMany = hosts.length > VISITED_MAX;
-      const order = this.orders.indexOf(keyOf(searched), () => ({ family, areMany, ...searchOf(searched) }));
+      const hasManyHosts = hosts.length > MAX_VISITED_HOSTS;
+      const order = this.orders.indexOf(keyOf(searched), () => ({
+        family,
+        areMany: hasManyHosts,
+        ...searchHopsOf(searched),
+      }));
       this.#searched.push({ ip, ifIndex: nic.ifIndex, by, order, lone: loneHostOf(address) });
     }
     for (const { ip: other, mac } of hosts) if (other !== undefined) this.#macs.add(mac);
@@ -248,8 +255,8 @@ export class SpreadPlanner {
   }
 
   /** `seed` must be the same on all hosts. */
-  finish(seed: number, trials: readonly TrialTarget[] = []): SpreadPlan {
-    for (const { nic } of trials) this.#nics.set(nic.ifIndex, nic.name);
+  finish(seed: number, testVips: readonly OwnTestVip[] = []): SpreadPlan {
+    for (const { nic } of testVips) this.#nics.set(nic.ifIndex, nic.name);
     return {
       spread: {
         seed,
@@ -257,12 +264,12 @@ export class SpreadPlanner {
         macs: [...this.#macs].sort(),
         shares: this.shares.values,
         ports: this.#ports,
-        trials: trials.flatMap(trialsAt),
+        trials: testVips.flatMap(testPortsOf),
       },
       search: {
-        orders: this.orders.values.map(({ areMany, ...order }) => ({
+        orders: this.orders.values.map(({ areMany: hasManyHosts, ...order }) => ({
           ...order,
-          seed: areMany ? seed : SEARCH_SEED,
+          seed: hasManyHosts ? seed : SEARCH_SEED,
         })),
         addresses: this.#searched,
       },
@@ -276,14 +283,14 @@ export class SpreadPlanner {
  */
 function targetsOf({
   spreadHosts,
-  able,
-  obstacles,
+  eligible,
+  blockers,
   hosts,
   isLimited,
 }: SpreadAddress): ReadonlySet<MemberName> {
   const self = hosts.find(({ ip }) => ip === undefined)?.name;
   if (spreadHosts.size > 0 || isLimited === true || self === undefined) return spreadHosts;
-  return spreadHostsOf(able, obstacles, self, false);
+  return spreadHostsOf(eligible, blockers, self, false);
 }
 
 /**
@@ -297,9 +304,9 @@ function loneHostOf({ hosts, loneHost, owner }: SpreadAddress): Ip | undefined {
     : undefined;
 }
 
-function trialsAt({ ip, nic, hosts, takenPorts }: TrialTarget): readonly TrialPort[] {
+function testPortsOf({ ip, nic, hosts, servicePorts }: OwnTestVip): readonly TestPort[] {
   const ports = assignTestPorts(hosts.map(({ name }) => name));
-  const taken = new Set(takenPorts);
+  const taken = new Set(servicePorts);
   const isFree = (port: number): boolean => !taken.has(port);
   return hosts.flatMap(({ name, ip: host }) =>
     host === undefined
@@ -312,12 +319,12 @@ function trialsAt({ ip, nic, hosts, takenPorts }: TrialTarget): readonly TrialPo
 class Interned<Value> {
   readonly #values = new Map<string, Value>();
   readonly #indexes = new Map<string, number>();
-  #before: ReadonlyMap<string, Value>;
+  #previous: ReadonlyMap<string, Value>;
 
-  constructor(before: Interned<Value> | undefined) {
-    this.#before = before === undefined ? new Map() : before.#values;
+  constructor(previous: Interned<Value> | undefined) {
+    this.#previous = previous === undefined ? new Map() : previous.#values;
     // Cut the link, or a chain of all earlier plans would stay in memory.
-    if (before !== undefined) before.#before = new Map();
+    if (previous !== undefined) previous.#previous = new Map();
   }
 
   get values(): readonly Value[] {
@@ -327,7 +334,7 @@ class Interned<Value> {
   indexOf(key: string, make: () => Value): number {
     const index = this.#indexes.get(key);
     if (index !== undefined) return index;
-    this.#values.set(key, this.#before.get(key) ?? make());
+    this.#values.set(key, this.#previous.get(key) ?? make());
     this.#indexes.set(key, this.#indexes.size);
     return this.#indexes.size - 1;
   }
@@ -336,17 +343,17 @@ class Interned<Value> {
 type NamedHost = BucketHost & Partial<SearchedHost>;
 
 /** Caches each host's key text, because thousands of VIPs have the same hosts. */
-const texts = new WeakMap<NamedHost, string>();
+const keyTexts = new WeakMap<NamedHost, string>();
 
 function namesOf(hosts: readonly NamedHost[]): string {
   return hosts.map(textOf).sort().join();
 }
 
 function textOf(host: NamedHost): string {
-  const known = texts.get(host);
-  if (known !== undefined) return known;
+  const cached = keyTexts.get(host);
+  if (cached !== undefined) return cached;
   const { name, weight, ip, search } = host;
   const text = `${name}=${weight}@${ip} ${search}`;
-  texts.set(host, text);
+  keyTexts.set(host, text);
   return text;
 }

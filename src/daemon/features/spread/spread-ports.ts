@@ -7,8 +7,8 @@ import { compareIps, formatRange, type Ip, rangeContains } from '../../../lib/ip
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import type { PlannedAddress } from '../../plan/vip-plan.ts';
 import { isTestPort } from '../common/connectivity-test-ports.ts';
-import type { TrialVip } from './connectivity-test-vips.ts';
-import { PORTS_MAX, SERVICE_PORTS_MAX, type SpreadRefusal } from './messages.ts';
+import type { TestVip } from './connectivity-test-vips.ts';
+import { MAX_PORTS, MAX_SERVICE_PORTS, type SpreadRefusal } from './messages.ts';
 import type { SpreadTerms } from './tags.ts';
 
 /** A port of an active-active VIP. */
@@ -42,39 +42,39 @@ export function spreadPorts(
   services: ReadonlyMap<ServiceKey, Service>,
   config: SpreadConfig,
 ): ReadonlyMap<Ip, readonly SpreadPort[]> {
-  const found = new Map<Ip, readonly SpreadPort[]>();
-  for (const { ip, users, refusal } of requests(addresses, services, config))
-    if (refusal === undefined) found.set(ip, portsOf(users));
+  const result = new Map<Ip, readonly SpreadPort[]>();
+  for (const { ip, users, refusal } of limitedRequests(addresses, services, config))
+    if (refusal === undefined) result.set(ip, portsOf(users));
   for (const [ip, port] of staticPorts(addresses, config))
-    found.set(ip, [{ protocol: IPPROTO_TCP, port, by: 'connection' }]);
-  return found;
+    result.set(ip, [{ protocol: IPPROTO_TCP, port, by: 'connection' }]);
+  return result;
 }
 
 /** The VIPs that connectivity tests may use. Includes those over the port limits, which released versions do not know. */
-export function trialVips(
+export function testVipsOf(
   addresses: Addresses,
   services: ReadonlyMap<ServiceKey, Service>,
   config: SpreadConfig,
-): ReadonlyMap<Ip, TrialVip> {
-  const found = new Map<Ip, TrialVip>();
-  for (const { ip, keys, users, refusal } of askedToSpread(addresses, services, config))
+): ReadonlyMap<Ip, TestVip> {
+  const result = new Map<Ip, TestVip>();
+  for (const { ip, keys, users, refusal } of spreadRequests(addresses, services, config))
     if (refusal !== 'proxy-mode' && refusal !== 'forbidden')
-      found.set(ip, { ip, tenant: tenantOf(keys), takenPorts: users.flatMap(trialPortsOf) });
+      result.set(ip, { ip, tenant: tenantOf(keys), servicePorts: users.flatMap(testPortsUsedBy) });
   for (const [ip, port] of staticPorts(addresses, config))
-    found.set(ip, { ip, tenant: '', takenPorts: [port].filter(isTestPort) });
-  return found;
+    result.set(ip, { ip, tenant: '', servicePorts: [port].filter(isTestPort) });
+  return result;
 }
 
 /** Cached, because a Service can have tens of thousands of ports. */
-const knownTrialPorts = new WeakMap<Service, readonly number[]>();
+const testPortCache = new WeakMap<Service, readonly number[]>();
 
-function trialPortsOf(service: Service): readonly number[] {
+function testPortsUsedBy(service: Service): readonly number[] {
   const taken =
-    knownTrialPorts.get(service) ??
+    testPortCache.get(service) ??
     service.ports
       .filter(({ protocol, port }) => protocol === 'TCP' && isTestPort(port))
       .map(({ port }) => port);
-  knownTrialPorts.set(service, taken);
+  testPortCache.set(service, taken);
   return taken;
 }
 
@@ -93,11 +93,11 @@ export function spreadRefusals(
   services: ReadonlyMap<ServiceKey, Service>,
   config: SpreadConfig & Pick<Config, 'gossip'>,
 ): ReadonlyMap<Ip, SpreadRefusal> {
-  const found = new Map<Ip, SpreadRefusal>();
-  for (const { ip, refusal } of requests(addresses, services, config))
-    if (refusal !== undefined) found.set(ip, refusal);
-    else if (config.gossip === undefined) found.set(ip, 'no-gossip');
-  return found;
+  const result = new Map<Ip, SpreadRefusal>();
+  for (const { ip, refusal } of limitedRequests(addresses, services, config))
+    if (refusal !== undefined) result.set(ip, refusal);
+    else if (config.gossip === undefined) result.set(ip, 'no-gossip');
+  return result;
 }
 
 /** Whether the configuration enables active-active for Services. A Service's annotation can also enable it. */
@@ -151,7 +151,7 @@ export function spreadTerms(config: SpreadConfig & Pick<Config, 'gossip'>): {
 }
 
 /** A layer 2 VIP whose Services request active-active. */
-type Request = {
+type SpreadRequest = {
   readonly ip: Ip;
   readonly keys: readonly string[];
   readonly users: readonly Service[];
@@ -159,32 +159,32 @@ type Request = {
 };
 
 /** Lists the requests and applies `MAX_PORTS`. Within a namespace the lowest VIPs come first, so all hosts agree. */
-function requests(
+function limitedRequests(
   addresses: Addresses,
   services: ReadonlyMap<ServiceKey, Service>,
   config: SpreadConfig,
-): readonly Request[] {
-  const all = [...askedToSpread(addresses, services, config)];
+): readonly SpreadRequest[] {
+  const all = [...spreadRequests(addresses, services, config)];
   const granted = all.filter(({ refusal }) => refusal === undefined);
-  const portCount = ({ users }: Request) => users.reduce((sum, { ports }) => sum + ports.length, 0);
-  if (granted.reduce((sum, request) => sum + portCount(request), 0) <= PORTS_MAX) return all;
+  const portCount = ({ users }: SpreadRequest) => users.reduce((sum, { ports }) => sum + ports.length, 0);
+  if (granted.reduce((sum, request) => sum + portCount(request), 0) <= MAX_PORTS) return all;
   granted.sort((left, right) => compareIps(left.ip, right.ip));
-  const refused = itemsOverLimit(granted, PORTS_MAX, ({ keys }) => tenantOf(keys), portCount);
+  const refused = itemsOverLimit(granted, MAX_PORTS, ({ keys }) => tenantOf(keys), portCount);
   return all.map((request) => (refused.has(request) ? { ...request, refusal: 'ports-exhausted' } : request));
 }
 
-function* askedToSpread(
+function* spreadRequests(
   addresses: Addresses,
   services: ReadonlyMap<ServiceKey, Service>,
   config: Pick<Config, 'local' | 'pools'>,
-): Iterable<Request> {
+): Iterable<SpreadRequest> {
   for (const { ip, kind, services: keys } of addresses) {
     if (kind !== 'local') continue;
     // Fast path: this runs for every VIP in every reconciliation, and most are not active-active.
     const first = services.get(keys[0] as ServiceKey);
-    if (first !== undefined && !asksForSpread(first, ip, config)) continue;
+    if (first !== undefined && !requestsSpread(first, ip, config)) continue;
     const users = keys.flatMap((key) => services.get(key as ServiceKey) ?? []);
-    if (allAsk(users, ip, config)) yield { ip, keys, users, refusal: refusalOf(users, ip, config) };
+    if (allRequestSpread(users, ip, config)) yield { ip, keys, users, refusal: refusalOf(users, ip, config) };
   }
 }
 
@@ -194,12 +194,16 @@ export function isSpreadAddress(
   users: readonly Service[],
   config: Pick<Config, 'local' | 'pools'>,
 ): boolean {
-  return allAsk(users, ip, config) && refusalOf(users, ip, config) === undefined;
+  return allRequestSpread(users, ip, config) && refusalOf(users, ip, config) === undefined;
 }
 
 /** Services that share a VIP must all request active-active, because its packets take one path. */
-function allAsk(users: readonly Service[], ip: Ip, config: Pick<Config, 'local' | 'pools'>): boolean {
-  return users.length > 0 && users.every((user) => asksForSpread(user, ip, config));
+function allRequestSpread(
+  users: readonly Service[],
+  ip: Ip,
+  config: Pick<Config, 'local' | 'pools'>,
+): boolean {
+  return users.length > 0 && users.every((user) => requestsSpread(user, ip, config));
 }
 
 function refusalOf(
@@ -209,7 +213,7 @@ function refusalOf(
 ): SpreadRefusal | undefined {
   if (config.local.forbidsSpreadAnnotation && !isSpreadByDefault(ip, config)) return 'forbidden';
   if (hasProxyMode(users, ip)) return 'proxy-mode';
-  return users.some(({ ports }) => ports.length > SERVICE_PORTS_MAX) ? 'too-many-ports' : undefined;
+  return users.some(({ ports }) => ports.length > MAX_SERVICE_PORTS) ? 'too-many-ports' : undefined;
 }
 
 /** kube-proxy has no rule for a VIP with `ipMode: Proxy`, so no other host could serve it. */
@@ -217,7 +221,7 @@ function hasProxyMode(users: readonly Service[], ip: Ip): boolean {
   return users.some(({ ingress }) => ingress.some((entry) => entry.ip === ip && entry.ipMode === 'Proxy'));
 }
 
-function asksForSpread(service: Service, ip: Ip, config: Pick<Config, 'local' | 'pools'>): boolean {
+function requestsSpread(service: Service, ip: Ip, config: Pick<Config, 'local' | 'pools'>): boolean {
   return annotationValue(service, ANNOTATIONS.spread) ?? isSpreadByDefault(ip, config);
 }
 
@@ -233,15 +237,15 @@ function portsOf(users: readonly Service[]): readonly SpreadPort[] {
   // Affinity applies to all Services on the VIP, because a host that searches for a connection does not know its Service.
   const isSticky = users.some((user) => user.isSticky);
   // Deduplicate the ports, because the kernel rejects the whole table for a duplicate key.
-  const found = new Map<number, SpreadPort>();
+  const result = new Map<number, SpreadPort>();
   for (const { ports } of users)
     for (const { protocol: name, port, nodePort } of ports) {
       const protocol = PROTOCOLS[name];
       if (protocol === undefined) continue;
       const key = (protocol << 16) | port;
       const by = isSticky || protocol !== IPPROTO_TCP ? 'client' : 'connection';
-      if (!found.has(key))
-        found.set(key, { protocol, port, by, ...(nodePort === undefined ? {} : { nodePort }) });
+      if (!result.has(key))
+        result.set(key, { protocol, port, by, ...(nodePort === undefined ? {} : { nodePort }) });
     }
-  return [...found.values()];
+  return [...result.values()];
 }

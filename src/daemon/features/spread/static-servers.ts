@@ -2,7 +2,7 @@ import type { StaticAddressConfig } from '../../../config/types.ts';
 import type { AddressState, MemberName } from '../../../election/types.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
-import { ownAddress } from '../../../iface/host/own-address.ts';
+import { sourceAddressFor } from '../../../iface/host/own-address.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { ServedAddress } from './nft/server-table.ts';
 import type { SpreadAddress } from './spread-plan.ts';
@@ -10,28 +10,32 @@ import { spreadStatics } from './spread-ports.ts';
 
 /** Chooses the server to which this host sends the connections of each active-active `[[address]]`. */
 
-type Configured = { readonly addresses?: readonly StaticAddressConfig[] };
-type States = ReadonlyMap<string, AddressState>;
+type StaticsConfig = { readonly addresses?: readonly StaticAddressConfig[] };
+type CheckStates = ReadonlyMap<string, AddressState>;
 
 /** Connections go to this host's own server or, while its health check fails, to a healthy host's. */
 export function serversOf(
-  config: Configured,
+  config: StaticsConfig,
   self: MemberName,
   host: HostView,
-  states: States,
-  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'able' | 'hosts'>>,
+  states: CheckStates,
+  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'eligible' | 'hosts'>>,
 ): readonly ServedAddress[] {
   return spreadStatics(config).flatMap(({ name, ips, port }) =>
     ips.flatMap((ip) => {
       const selection = selectNic(ip, host);
-      const here = selection.kind === 'nic' ? ownAddress(host, selection.nic, ip) : undefined;
-      if (here === undefined) return [];
-      const { able, hosts } = spreadAddresses.get(ip) ?? NOBODY;
-      const others = hosts.flatMap((one) => (one.ip !== undefined && able.has(one.name) ? [one.ip] : []));
+      const localIp = selection.kind === 'nic' ? sourceAddressFor(host, selection.nic, ip) : undefined;
+      if (localIp === undefined) return [];
+      const { eligible, hosts } = spreadAddresses.get(ip) ?? NO_HOSTS;
+      const others = hosts.flatMap((each) =>
+        each.ip !== undefined && eligible.has(each.name) ? [each.ip] : [],
+      );
       const other = others.sort()[hashText(self) % others.length];
-      return [{ ip, port, here, server: states.get(name) === 'able' ? here : (other ?? here) }];
+      return [
+        { ip, port, here: localIp, server: states.get(name) === 'able' ? localIp : (other ?? localIp) },
+      ];
     }),
   );
 }
 
-const NOBODY = { able: new Set<MemberName>(), hosts: [] };
+const NO_HOSTS = { eligible: new Set<MemberName>(), hosts: [] };

@@ -5,35 +5,35 @@ import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { LabelsByName } from '../../../lib/label-selector.ts';
 import { problem, problemList } from '../../messages/problem.ts';
-import { ALONE, type Client } from '../../status/explain.ts';
+import { type Client, SINGLE_OWNER_REASON } from '../../status/explain.ts';
 import type { ClientStatus, MeasuredStatus, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
 import { sharesOf } from './buckets.ts';
-import type { Measured } from './measured-shares.ts';
+import type { MeasuredConnections } from './measured-shares.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from './messages.ts';
 import { bucketOfClient } from './nft/client-bucket.ts';
 import { BUCKETS } from './nft/spread-table.ts';
 import type { NodeWithoutLbd } from './nodes-without-lbd.ts';
-import { bucketHostsOf, type SpreadAddress, type SpreadObstacle } from './spread-plan.ts';
+import { bucketHostsOf, type SpreadAddress, type SpreadBlocker } from './spread-plan.ts';
 import { isSpreadConfigured, portName, type SpreadPort } from './spread-ports.ts';
 import { isEbpfProxy } from './tags.ts';
 
 /** Reports which host serves which connections to an active-active VIP (`[local] spread`). */
 
-export type SpreadFacts = {
+export type SpreadInputs = {
   readonly address: SpreadAddress;
   readonly members: readonly MemberName[];
   readonly owner: string | undefined;
   /** Why a member may not serve the VIP, or undefined if it may. */
-  readonly obstacleOf: (member: MemberName) => string | undefined;
+  readonly ineligibilityOf: (member: MemberName) => string | undefined;
   /** Why this host's kernel does not distribute connections, or undefined if it does. */
   readonly refusal: string | undefined;
   readonly nodes: readonly NodeWithoutLbd[];
   readonly labels?: LabelsByName | undefined;
   /** The measured shares, which only the owner knows. */
-  readonly measured?: Measured | undefined;
+  readonly measured?: MeasuredConnections | undefined;
 };
 
-const OBSTACLES: Readonly<Record<SpreadObstacle, string>> = {
+const BLOCKER_TEXTS: Readonly<Record<SpreadBlocker, string>> = {
   'no-node': 'it is not a node',
   'other-settings': 'it has different settings for spread or excluded Nodes, or runs an older lbd',
   untried: 'it has not yet verified that its replies reach clients',
@@ -42,33 +42,44 @@ const OBSTACLES: Readonly<Record<SpreadObstacle, string>> = {
   calico: SPREAD_REFUSALS.calico,
 };
 
-export function spreadStatus(facts: SpreadFacts): SpreadStatus {
-  const { address, members, owner, obstacleOf } = facts;
-  const buckets = refusalOf(facts) === undefined ? hostsOfBuckets(address) : undefined;
+export function spreadStatus(inputs: SpreadInputs): SpreadStatus {
+  const { address, members, owner, ineligibilityOf } = inputs;
+  const buckets = refusalOf(inputs) === undefined ? hostsOfBuckets(address) : undefined;
   const planned = plannedShares(buckets ?? []);
-  const obstacle = refusalOf(facts);
-  const unused = unusedNodes(facts);
+  const obstacle = refusalOf(inputs);
+  const unused = unusedNodes(inputs);
   return {
     ...(obstacle === undefined ? {} : { obstacle }),
-    ...(facts.measured && buckets && { measured: measuredStatus(facts.measured, planned) }),
+    ...(inputs.measured && buckets && { measured: measuredStatus(inputs.measured, planned) }),
     hosts: [...new Set([...members, ...address.nodes.map(({ name }) => name), ...unused.keys()])].map(
       (name) => {
-        const isAlone = buckets === undefined && name === owner && address.obstacles.get(name) !== 'no-node';
+        const isAlone = buckets === undefined && name === owner && address.blockers.get(name) !== 'no-node';
         const share = isAlone ? 1 : (planned.get(name) ?? 0);
         if (share > 0) return { name, share };
         const node = address.nodes.find((each) => each.name === name);
         if (address.outranked?.has(name)) {
           // Only for nodes without lbd: the election already reports each member's preference.
-          const preference = node && preferenceWords({ node: name }, address.place, facts);
-          return { name, share, reason: preference ? `${OUTRANKED}; ${preference}` : OUTRANKED };
+          const preference = node && preferenceWords({ node: name }, address.placement, inputs);
+          return { name, share, reason: preference ? `${OUTRANKED_TEXT}; ${preference}` : OUTRANKED_TEXT };
         }
-        const refusal = address.obstacles.get(name);
-        const ofNode = node?.isThere === false ? SILENT : node?.isLast === true ? LAST : unused.get(name);
-        const reason = ofNode ?? (refusal === undefined ? obstacleOf(name) : OBSTACLES[refusal]);
+        const refusal = address.blockers.get(name);
+        const nodeReason =
+          node?.isUp === false
+            ? UNREACHABLE_TEXT
+            : node?.isLastResort === true
+              ? LAST_RESORT_TEXT
+              : unused.get(name);
+        const reason = nodeReason ?? (refusal === undefined ? ineligibilityOf(name) : BLOCKER_TEXTS[refusal]);
         return {
           name,
           share,
-          reason: reason ?? (buckets === undefined ? ALONE : address.isLimited ? MANY_SETS : NOT_YET),
+          reason:
+            reason ??
+            (buckets === undefined
+              ? SINGLE_OWNER_REASON
+              : address.isLimited
+                ? TOO_MANY_SETS_TEXT
+                : PENDING_TEXT),
         };
       },
     ),
@@ -84,7 +95,10 @@ function shareOf(part: number, whole: number): number {
   return Math.round((part / whole) * 1000) / 1000;
 }
 
-function measuredStatus({ byHost, forMs }: Measured, planned: ReadonlyMap<string, number>): MeasuredStatus {
+function measuredStatus(
+  { byHost, forMs }: MeasuredConnections,
+  planned: ReadonlyMap<string, number>,
+): MeasuredStatus {
   const connections = byHost.values().reduce((sum, count) => sum + count, 0);
   const names = connections === 0 ? [] : [...new Set([...planned.keys(), ...byHost.keys()])].sort();
   const hosts = names.map((name) => ({
@@ -96,44 +110,48 @@ function measuredStatus({ byHost, forMs }: Measured, planned: ReadonlyMap<string
 }
 
 /** The reason for a VIP that `limitSets()` reduced to one host. */
-const MANY_SETS =
+const TOO_MANY_SETS_TEXT =
   'the VIPs with externalTrafficPolicy Local or node selectors have too many different sets of hosts';
-const UNCLEAR =
+const NO_ENDPOINTS_KNOWN_TEXT =
   'lbd on this host started while the API server was unreachable, and does not know which hosts have endpoints; an owner in this state serves all connections';
-const EXCLUDED = 'it is excluded from load balancing';
-const NO_ENDPOINT = 'it has no ready endpoint (externalTrafficPolicy: Local)';
-const FAR = 'it has no address in the subnet, so it may be behind a router';
-const SILENT = 'it does not respond to the owner';
-const LAST = 'other hosts can serve the VIP and take precedence';
-const NO_NODES = 'the owner is not a node, and its subnet has no node to forward connections to';
-const OUTRANKED = 'hosts with another preference rank serve all connections';
-const NOT_YET = 'it will get its share shortly';
+const EXCLUDED_TEXT = 'it is excluded from load balancing';
+const NO_ENDPOINT_TEXT = 'it has no ready endpoint (externalTrafficPolicy: Local)';
+const OFF_LINK_TEXT = 'it has no address in the subnet, so it may be behind a router';
+const UNREACHABLE_TEXT = 'it does not respond to the owner';
+const LAST_RESORT_TEXT = 'other hosts can serve the VIP and take precedence';
+const NO_NODES_TEXT = 'the owner is not a node, and its subnet has no node to forward connections to';
+const OUTRANKED_TEXT = 'hosts with another preference rank serve all connections';
+const PENDING_TEXT = 'it will get its share shortly';
 
 /** The nodes without lbd to which an owner that is not a node forwards nothing, each with the reason. */
-function unusedNodes(facts: SpreadFacts): ReadonlyMap<MemberName, string> {
-  const { address, members, owner, nodes } = facts;
-  if (address.obstacles.get(owner as MemberName) !== 'no-node') return new Map();
-  const named = new Set<string>([...members, ...address.nodes.map(({ name }) => name)]);
-  const others = nodes.filter(({ name }) => !named.has(name));
+function unusedNodes(inputs: SpreadInputs): ReadonlyMap<MemberName, string> {
+  const { address, members, owner, nodes } = inputs;
+  if (address.blockers.get(owner as MemberName) !== 'no-node') return new Map();
+  const listedNames = new Set<string>([...members, ...address.nodes.map(({ name }) => name)]);
+  const others = nodes.filter(({ name }) => !listedNames.has(name));
   return new Map(
     others.map(({ name, isExcluded }) => {
-      const hasEndpoint = address.place.nodes?.has(name) !== false;
-      const selector = excludingSelector(address.place.choice, facts.labels?.get(name));
-      const reason = selector ? `it does not match ${selector.name}` : hasEndpoint ? FAR : NO_ENDPOINT;
-      return [name as MemberName, isExcluded ? EXCLUDED : reason];
+      const hasEndpoint = address.placement.nodes?.has(name) !== false;
+      const selector = excludingSelector(address.placement.choice, inputs.labels?.get(name));
+      const reason = selector
+        ? `it does not match ${selector.name}`
+        : hasEndpoint
+          ? OFF_LINK_TEXT
+          : NO_ENDPOINT_TEXT;
+      return [name as MemberName, isExcluded ? EXCLUDED_TEXT : reason];
     }),
   );
 }
 
 /** Why the VIP is not being distributed, naming the hosts that prevent it. Undefined if it is. */
-function refusalOf({ address, owner, refusal }: SpreadFacts): string | undefined {
-  const ofOwner = address.obstacles.get(owner as MemberName);
-  if (isEbpfProxy(ofOwner)) return refusedSpread(ofOwner).obstacle;
-  if (ofOwner === 'no-node') return address.spreadHosts.size === 0 ? NO_NODES : refusal;
-  if (address.isUnclear) return UNCLEAR;
-  const others = [...address.obstacles].flatMap(([name, why]) => (why === 'other-settings' ? [name] : []));
+function refusalOf({ address, owner, refusal }: SpreadInputs): string | undefined {
+  const ownerBlocker = address.blockers.get(owner as MemberName);
+  if (isEbpfProxy(ownerBlocker)) return refusedSpread(ownerBlocker).obstacle;
+  if (ownerBlocker === 'no-node') return address.spreadHosts.size === 0 ? NO_NODES_TEXT : refusal;
+  if (address.lacksEndpoints) return NO_ENDPOINTS_KNOWN_TEXT;
+  const others = [...address.blockers].flatMap(([name, why]) => (why === 'other-settings' ? [name] : []));
   if (others.length === 0)
-    return address.isLimited ? `the owner serves all connections: ${MANY_SETS}` : refusal;
+    return address.isLimited ? `the owner serves all connections: ${TOO_MANY_SETS_TEXT}` : refusal;
   return `the owner serves all connections until ${others.sort().join(', ')} has the same settings for spread and excluded Nodes, and the same version of lbd`;
 }
 
@@ -154,7 +172,7 @@ export function withSpreadHosts(
 export function withMeasuredShares(
   owners: readonly OwnerStatus[],
   spreadAddresses: ReadonlyMap<Ip, SpreadAddress>,
-  measuredOf: (ip: Ip) => Measured | undefined,
+  measuredOf: (ip: Ip) => MeasuredConnections | undefined,
 ): readonly OwnerStatus[] {
   if (spreadAddresses.size === 0) return owners;
   // Cached, because most VIPs have the same hosts, and assigning the buckets is slow.
@@ -177,40 +195,42 @@ export function withMeasuredShares(
  * `ownerOf` returns undefined for a VIP without an owner. `unanswered` lists the hosts whose tests get no response.
  */
 export function spreadProblems(
-  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'ip' | 'obstacles' | 'spreadHosts' | 'isLimited'>>,
+  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'ip' | 'blockers' | 'spreadHosts' | 'isLimited'>>,
   ownerOf: (ip: Ip) => string | undefined,
   unanswered: ReadonlySet<MemberName> = new Set(),
 ): readonly Problem[] {
-  const unserved = spreadAddresses.values().filter(({ ip, obstacles, spreadHosts }) => {
-    return spreadHosts.size === 0 && obstacles.get(ownerOf(ip) as MemberName) === 'no-node';
+  const unserved = spreadAddresses.values().filter(({ ip, blockers, spreadHosts }) => {
+    return spreadHosts.size === 0 && blockers.get(ownerOf(ip) as MemberName) === 'no-node';
   });
-  const lost = [...unserved].map(({ ip }) => ip);
+  const unservedIps = [...unserved].map(({ ip }) => ip);
   const limited = [...spreadAddresses.values().filter(({ isLimited }) => isLimited)].map(({ ip }) => ip);
   return [
-    ...(lost.length === 0 ? [] : [problem('config-warning', `no host serves ${some(lost)}: ${NO_NODES}`)]),
+    ...(unservedIps.length === 0
+      ? []
+      : [problem('config-warning', `no host serves ${summarise(unservedIps)}: ${NO_NODES_TEXT}`)]),
     ...(limited.length === 0
       ? []
-      : [problem('config-warning', `only one host serves ${some(limited)}: ${MANY_SETS}`)]),
+      : [problem('config-warning', `only one host serves ${summarise(limited)}: ${TOO_MANY_SETS_TEXT}`)]),
     ...problemList(addressesByHost(spreadAddresses, 'other-settings'), ([host, addresses]) => {
-      const text = `${host} prevents active-active for ${some(addresses)}: it has different settings for spread or excluded Nodes, or runs an older lbd`;
+      const text = `${host} prevents active-active for ${summarise(addresses)}: it has different settings for spread or excluded Nodes, or runs an older lbd`;
       return problem('spread-differs', text, { host });
     }),
     ...problemList(addressesByHost(spreadAddresses, 'blocked'), ([host, addresses]) => {
-      const text = `${host} gets no share of the traffic of ${some(addresses)}: the network drops its replies to clients`;
+      const text = `${host} gets no share of the traffic of ${summarise(addresses)}: the network drops its replies to clients`;
       return problem('spread-blocked', text, { host, address: addresses[0] ?? '' });
     }),
     ...problemList(
       addressesByHost(spreadAddresses, 'untried').filter(([host]) => unanswered.has(host)),
       ([host, addresses]) => {
-        const text = `${host} gets no share of the traffic of ${some(addresses)}: no third machine in the subnet responds to its test connection`;
+        const text = `${host} gets no share of the traffic of ${summarise(addresses)}: no third machine in the subnet responds to its test connection`;
         return problem('spread-blocked', text, { host, address: addresses[0] ?? '' });
       },
     ),
     // Report one problem per CNI, because all hosts usually have the same.
     ...(['cilium', 'calico'] as const).flatMap((proxy) => {
-      const found = addressesByHost(spreadAddresses, proxy);
-      if (found.length === 0) return [];
-      const hosts = some(found.map(([host]) => host));
+      const vipsByHost = addressesByHost(spreadAddresses, proxy);
+      if (vipsByHost.length === 0) return [];
+      const hosts = summarise(vipsByHost.map(([host]) => host));
       const text = `${hosts} cannot serve VIPs active-active: ${SPREAD_REFUSALS[proxy]}`;
       return [problem('config-warning', text)];
     }),
@@ -227,7 +247,7 @@ export function refusalTexts(
   if (isSpreadConfigured(config)) groups.delete('no-gossip');
   return [...groups].map(([reason, addresses]) => {
     const ips = addresses.map(([ip]) => ip);
-    return `the owner of ${some(ips)} serves all connections: ${SPREAD_REFUSALS[reason]}`;
+    return `the owner of ${summarise(ips)} serves all connections: ${SPREAD_REFUSALS[reason]}`;
   });
 }
 
@@ -237,33 +257,34 @@ export function refusedSpread(reason: SpreadRefusal): SpreadStatus & { readonly 
 }
 
 function addressesByHost(
-  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'ip' | 'obstacles'>>,
-  obstacle: SpreadObstacle,
+  spreadAddresses: ReadonlyMap<Ip, Pick<SpreadAddress, 'ip' | 'blockers'>>,
+  blocker: SpreadBlocker,
 ): readonly (readonly [host: MemberName, addresses: readonly Ip[]])[] {
-  const found = new Map<MemberName, Ip[]>();
-  for (const { ip, obstacles } of spreadAddresses.values())
-    for (const [host, why] of obstacles) {
-      if (why !== obstacle) continue;
-      const known = found.get(host);
-      if (known === undefined) found.set(host, [ip]);
-      else known.push(ip);
+  const vipsByHost = new Map<MemberName, Ip[]>();
+  for (const { ip, blockers } of spreadAddresses.values())
+    for (const [host, why] of blockers) {
+      if (why !== blocker) continue;
+      const vips = vipsByHost.get(host);
+      if (vips === undefined) vipsByHost.set(host, [ip]);
+      else vips.push(ip);
     }
-  return [...found];
+  return [...vipsByHost];
 }
 
-function some([first = '', ...more]: readonly string[]): string {
+function summarise([first = '', ...more]: readonly string[]): string {
   return more.length === 0 ? first : `${first} and ${more.length} more`;
 }
 
 /** The hosts that get a client's new connections, by Service port. `seed` is the hash seed of the rules in the kernel. */
 export function clientStatuses(
-  facts: Pick<SpreadFacts, 'address' | 'owner' | 'refusal'>,
+  inputs: Pick<SpreadInputs, 'address' | 'owner' | 'refusal'>,
   client: Client,
   seed: number,
 ): readonly ClientStatus[] {
-  const { address, owner } = facts;
-  const buckets = facts.refusal === undefined ? hostsOfBuckets(address) : undefined;
-  if (buckets === undefined) return [{ host: owner, ports: address.ports.map(portName), reason: ALONE }];
+  const { address, owner } = inputs;
+  const buckets = inputs.refusal === undefined ? hostsOfBuckets(address) : undefined;
+  if (buckets === undefined)
+    return [{ host: owner, ports: address.ports.map(portName), reason: SINGLE_OWNER_REASON }];
   const groups = Map.groupBy(address.ports, ({ by }) => by);
   return [...groups].map(([by, ports]) => ({
     ports: ports.map(portName),
@@ -284,8 +305,8 @@ function hostFor(
 
 /** For each bucket, the host that gets new connections, as the owner programs it. Undefined if the owner serves them all. */
 function hostsOfBuckets(address: SpreadAddress): readonly MemberName[] | undefined {
-  const able = bucketHostsOf(address);
-  const names = new Map(able.map(({ ip, name }) => [ip, name]));
+  const hosts = bucketHostsOf(address);
+  const names = new Map(hosts.map(({ ip, name }) => [ip, name]));
   if (names.size === 0) return undefined;
-  return sharesOf(able).flatMap((ip) => names.get(ip) ?? []);
+  return sharesOf(hosts).flatMap((ip) => names.get(ip) ?? []);
 }

@@ -44,16 +44,16 @@ export type SpreadTerms = {
 type Meta = Pick<MemberMeta, 'unready'>;
 
 /** A host names at most this many owners whose test passed. With more, it counts as able for all. */
-const MAX_TRIED_BY = 8;
+const MAX_VERIFIED_OWNERS = 8;
 /** Owners beyond this limit do not learn that the network blocks this host. */
-const MAX_BLOCKED_BY = 8;
+const MAX_BLOCKED_OWNERS = 8;
 /** Unreachable nodes beyond this limit appear to be up. */
 const MAX_SILENT_NODES = 8;
 
 const NO_NODE = hashText('spread not on a node');
-const TRIED_BY_MANY = hashText('spread tried');
+const VERIFIED_WITH_MANY = hashText('spread tried');
 const settingsTag = (settings: string): number => hashText(`spread ${settings}`);
-const triedTag = (owner: MemberName): number => hashText(`spread tried by ${owner}`);
+const verifiedTag = (owner: MemberName): number => hashText(`spread tried by ${owner}`);
 const blockedTag = (owner: MemberName): number => hashText(`spread blocked by ${owner}`);
 const searchTag = (role: SearchRole): number => hashText(`spread search ${role}`);
 const proxyTag = (proxy: EbpfProxy): number => hashText(`spread not with ${proxy}`);
@@ -67,15 +67,24 @@ const PROXIES = (['cilium', 'calico'] as const).map((proxy) => [proxy, proxyTag(
 /** Returns the most important tags first, because a full list is truncated. */
 export function spreadTags(spread: SpreadState | undefined): readonly number[] {
   if (spread === undefined) return [];
-  const { settings, isNode, proxy, search, triedBy, blockedBy, ownsForNodes, silentNodes } = spread;
+  const {
+    settings,
+    isNode,
+    proxy,
+    search,
+    triedBy: verifiedOwners,
+    blockedBy: blockedOwners,
+    ownsForNodes,
+    silentNodes,
+  } = spread;
   return [
     ...settings.map(settingsTag),
     ...(isNode ? [] : [NO_NODE]),
     ...(search === 'never' ? [] : [searchTag(search)]),
     ...(proxy === undefined ? [] : [proxyTag(proxy)]),
-    ...(triedBy.length > MAX_TRIED_BY ? [TRIED_BY_MANY] : triedBy.map(triedTag)),
+    ...(verifiedOwners.length > MAX_VERIFIED_OWNERS ? [VERIFIED_WITH_MANY] : verifiedOwners.map(verifiedTag)),
     ...(ownsForNodes ? [OWNS_FOR_NODES] : []),
-    ...blockedBy.slice(0, MAX_BLOCKED_BY).map(blockedTag),
+    ...blockedOwners.slice(0, MAX_BLOCKED_OWNERS).map(blockedTag),
     ...silentNodes.slice(0, MAX_SILENT_NODES).map(silentTag),
   ];
 }
@@ -86,13 +95,13 @@ export function spreadTag(meta: Meta, { settings, needsNode }: SpreadTerms, owne
   if (!hasTag(meta, settingsTag(settings))) return 'other-settings';
   if (needsNode && hasTag(meta, NO_NODE)) return 'no-node';
   if (hasTag(meta, blockedTag(owner))) return 'blocked';
-  const isTried = wasTriedBy(meta, owner) || hasTag(meta, TRIED_BY_MANY);
-  return isTried && hasTag(meta, searchTag('passes-on')) ? 'able' : 'untried';
+  const isVerified = isVerifiedWith(meta, owner) || hasTag(meta, VERIFIED_WITH_MANY);
+  return isVerified && hasTag(meta, searchTag('passes-on')) ? 'able' : 'untried';
 }
 
 /** Whether the member reports that its connectivity test with `owner` passed. */
-export function wasTriedBy(meta: Meta, owner: MemberName): boolean {
-  return hasTag(meta, triedTag(owner));
+export function isVerifiedWith(meta: Meta, owner: MemberName): boolean {
+  return hasTag(meta, verifiedTag(owner));
 }
 
 /** What the member does with packets that have no conntrack entry. Its last tags remain known after its lbd exits. */
@@ -101,7 +110,7 @@ export function searchRoleOf(meta: Meta): SearchRole {
 }
 
 /** Whether the member cannot reach this node without lbd, and so forwards no connections to it. */
-export function lacksNode(meta: Meta, node: Ip): boolean {
+export function cannotReachNode(meta: Meta, node: Ip): boolean {
   return hasTag(meta, silentTag(node));
 }
 

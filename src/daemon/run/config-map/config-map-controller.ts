@@ -8,7 +8,7 @@ import type { FoundConfigMap } from '../../../kube/io/config-map-watch.ts';
 import type { ConfigMap } from '../../../kube/types.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { StateFileWriter } from '../../../sys/files/state-file-writer.ts';
-import type { Part } from '../../controllers/part.ts';
+import type { Controller } from '../../controllers/part.ts';
 import { problem, problemList } from '../../messages/problem.ts';
 import type { ConfigMapStatus, Problem } from '../../types.ts';
 import type { Refusal } from './config-source.ts';
@@ -44,7 +44,7 @@ export type ConfigMapServiceOptions = Omit<LockoutGuardOptions, 'cluster'> & {
  * outcome. While the ConfigMap is missing or unreadable nothing changes, unless `LockoutGuard` rolls back the revision that caused
  * it.
  */
-export class ConfigMapService implements Part {
+export class ConfigMapController implements Controller {
   readonly #options: ConfigMapServiceOptions;
   readonly #file: StateFileWriter;
   readonly #guard: LockoutGuard;

@@ -3,7 +3,7 @@ import type { Election } from '../../../election/election.ts';
 import type { AddressState } from '../../../election/types.ts';
 import { addressHashes, stateOf, unreadyOf } from '../../../election/wire/member-tags.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import { livingMembers } from '../../status/election-status.ts';
+import { liveMembers } from '../../status/election-status.ts';
 
 export type VipView = {
   readonly election: Election | undefined;
@@ -22,7 +22,7 @@ export function healthyRevisions(
   // Without gossip, this host sees only its own check. If another host has the VIP, API responses through the VIP are the only evidence.
   if (election === undefined) return states.get(name) === 'able' || !ips.some(isHeld) ? [ownRevision] : [];
   const hashes = addressHashes(name);
-  return livingMembers(election)
+  return liveMembers(election)
     .filter(({ meta }) => stateOf(unreadyOf(meta), hashes) === 'able')
     .map(({ meta }) => meta.configMap)
     .toArray();

@@ -27,7 +27,7 @@ export type LockoutGuardOptions = {
   readonly source: ConfigSource;
   readonly cluster: () => {
     readonly contact: ApiContact;
-    readonly heardAt: Instant | undefined;
+    readonly lastResponseAt: Instant | undefined;
     ping(): void;
   };
   readonly isRouted: (vip: Ip) => boolean;
@@ -96,7 +96,7 @@ export class LockoutGuard {
     const risk = text === this.#goodText ? undefined : this.#riskOf(text);
     if (risk === undefined) return this.#accept(text);
     const confirmAfterS = UNREACHABLE_S + Math.ceil((risk.table?.timeoutMs ?? 0) / 1_000);
-    const fresh = { text, elapsedS: 0, silentS: 0, heardAt: cluster().heardAt };
+    const fresh = { text, elapsedS: 0, silentS: 0, heardAt: cluster().lastResponseAt };
     const running = this.#probation?.text === text ? this.#probation : undefined;
     this.#probation = { ...fresh, ...running, ...risk, confirmAfterS };
     this.#state = { vip: risk.vip, fallback: { text: this.#goodText } };
@@ -110,8 +110,8 @@ export class LockoutGuard {
     const probation = this.#probation;
     if (probation === undefined) return 'nothing';
     probation.elapsedS += 1;
-    probation.silentS = cluster.heardAt === probation.heardAt ? probation.silentS + 1 : 0;
-    probation.heardAt = cluster.heardAt;
+    probation.silentS = cluster.lastResponseAt === probation.heardAt ? probation.silentS + 1 : 0;
+    probation.heardAt = cluster.lastResponseAt;
     if (probation.silentS >= UNREACHABLE_S) return this.#rollBack(probation);
     if (
       probation.elapsedS >= probation.confirmAfterS &&

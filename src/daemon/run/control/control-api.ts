@@ -3,7 +3,7 @@ import type { ConfigListing } from '../../../config/types.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Steps } from '../../../lib/steps.ts';
-import type { GossipService } from '../../controllers/gossip/gossip-controller.ts';
+import type { GossipController } from '../../controllers/gossip/gossip-controller.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
 import type { Client } from '../../status/explain.ts';
 import type {
@@ -30,7 +30,7 @@ export type ControlHost = {
   /** With a `client`, also reports which host serves it. Throws `ControlRefusal` for an unknown subject. */
   readonly explain: (subject: string, client: Client | undefined) => Explanation;
   /** Returns undefined if gossip is not configured. */
-  readonly gossip: () => GossipService | undefined;
+  readonly gossip: () => GossipController | undefined;
   /** Resolves once the new state is saved to disk, or once `drainStatus()` reports why it is not. */
   readonly drain: (command: 'drain' | 'undrain') => Promise<void>;
   readonly drainStatus: () => DrainStatus;
@@ -126,7 +126,7 @@ function parseClient(query: URLSearchParams): Client | undefined {
   throw new ControlRefusal(400, `expected a client, as in 198.51.100.7:40000, got "${from}"`);
 }
 
-function gossipOf({ gossip }: ControlHost): GossipService {
+function gossipOf({ gossip }: ControlHost): GossipController {
   const service = gossip();
   if (service !== undefined) return service;
   throw new ControlRefusal(

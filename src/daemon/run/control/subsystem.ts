@@ -7,7 +7,7 @@ import type { Context } from '../../controllers/context.ts';
 import type { Features } from '../../controllers/feature.ts';
 import type { GossipSubsystem } from '../../controllers/gossip/subsystem.ts';
 import type { HostsSubsystem } from '../../controllers/hosts-subsystem.ts';
-import type { LocalService } from '../../controllers/layer2-controller.ts';
+import type { Layer2Controller } from '../../controllers/layer2-controller.ts';
 import type { GuardsSubsystem } from '../../controllers/network/guards.ts';
 import type { NetworkSubsystem } from '../../controllers/network/subsystem.ts';
 import type { PlannerSubsystem } from '../../controllers/planner-subsystem.ts';
@@ -16,7 +16,7 @@ import { namesOf } from '../../plan/vip-plan.ts';
 import type { Configuration } from '../configuration.ts';
 import { type DocumentSources, HostDocuments } from '../host-documents.ts';
 import type { DaemonLogger } from '../lifecycle/logger.ts';
-import { MetricsService } from '../metrics/metrics-controller.ts';
+import { MetricsController } from '../metrics/metrics-controller.ts';
 import { ProblemLog } from '../problem-log.ts';
 import { SharedStatus } from '../shared-status.ts';
 import { StatusPage } from '../status-page/status-page.ts';
@@ -33,7 +33,7 @@ type Sources = {
   readonly hosts: HostsSubsystem;
   readonly routed: RoutedSubsystem;
   readonly dhcp: NonNullable<DocumentSources['leases']>;
-  readonly layer2: LocalService;
+  readonly layer2: Layer2Controller;
   readonly allocation: AllocationSubsystem;
   readonly checks: ChecksSubsystem;
   readonly guards: GuardsSubsystem;
@@ -70,7 +70,7 @@ export function buildControl(context: ControlContext, sources: Sources, parts: D
   const names = [config.host.name, config.host.node];
   const metrics =
     listen &&
-    new MetricsService({
+    new MetricsController({
       listen,
       logger,
       sources: () => runInSlices(documents.metricSources()),
@@ -174,7 +174,7 @@ function controlHost(
     forget: (subject) => gossip.removal.forget(subject),
     probeAddress: (ip) => network.questions.ask(ip),
     events: (after, subject) =>
-      logger.memory.document(config.host.name, after, namesOf(subject, planner.reconciler.addressPlan)),
+      logger.memory.document(config.host.name, after, namesOf(subject, planner.reconciler.vipPlan)),
     logger,
   };
 }

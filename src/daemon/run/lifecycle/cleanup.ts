@@ -7,8 +7,8 @@ import { allowPromotion, type Promotion } from '../../../iface/io/promotion.ts';
 import { ALL_TABLES } from '../../../iface/netlink/netlink-requests.ts';
 import { isAnchor, toRemoval } from '../../../iface/programming/anchor.ts';
 import { occupantOf } from '../../../iface/routed/routed-diff.ts';
-import { hasMade, isVirtualLink, routeProtocolOf } from '../../../iface/routed/routed-link.ts';
-import { type SysctlPlace, type SysctlReading, sysctlName } from '../../../iface/sysctl-plan.ts';
+import { isOwnRouteOn, isRoutedLink, routeProtocolOf } from '../../../iface/routed/routed-link.ts';
+import { type SysctlId, type SysctlReading, sysctlName } from '../../../iface/sysctl-plan.ts';
 import { planRestore } from '../../../iface/sysctl-restore.ts';
 import type { IfIndex, KernelAddress, Link } from '../../../iface/types.ts';
 import { errorText, LbdError } from '../../../lib/errors.ts';
@@ -85,7 +85,7 @@ async function removeLinks(
   ownership: ManagedAddresses,
 ): Promise<RemovalCounts & { readonly removedLinks: ReadonlySet<IfIndex> }> {
   const isOurs = (address: KernelAddress) => ownership.isOurs(address);
-  const links = [...observed.links.values()].filter(isVirtualLink);
+  const links = [...observed.links.values()].filter(isRoutedLink);
   const removedLinks = new Set<IfIndex>();
   let failures = 0;
   for (const link of links) {
@@ -104,7 +104,7 @@ async function removeLinks(
       continue;
     }
     removedLinks.add(index);
-    ownership.removed(addresses);
+    ownership.onRemoved(addresses);
     const held = addresses.filter(isOurs).map(({ ip, prefixLength }) => `${ip}/${prefixLength}`);
     process.stdout.write(`removed ${name}, a ${kind}, with ${formatList(held)}\n`);
   }
@@ -136,7 +136,7 @@ async function removeRoutes(link: Link): Promise<number> {
   const rtnetlink = new Rtnetlink({ logger: SILENT_LOGGER, onChange: () => {}, ownRoutes });
   try {
     const observed = await rtnetlink.start();
-    const routes = observed.ownRoutes.filter((route) => hasMade(link, route));
+    const routes = observed.ownRoutes.filter((route) => isOwnRouteOn(link, route));
     const requests = routes.map(({ destination, table }) => {
       return { kind: 'delete-route' as const, ifIndex: link.index, destination, table, protocol };
     });
@@ -200,7 +200,7 @@ async function removeAddresses(
     failures += 1;
     process.stderr.write(`cannot remove ${what}: ${outcome?.message ?? 'no response from the kernel'}\n`);
   }
-  ownership.removed([...ours, ...anchors].filter((_, index) => outcomes[index]?.ok === true));
+  ownership.onRemoved([...ours, ...anchors].filter((_, index) => outcomes[index]?.ok === true));
   return { found: vips.length, failures };
 }
 
@@ -231,7 +231,7 @@ function restoreSysctls(directory: string): number {
   return failures;
 }
 
-function readSysctl(sysctl: SysctlPlace): SysctlReading {
+function readSysctl(sysctl: SysctlId): SysctlReading {
   try {
     return { kind: 'value', value: readSysctlNumber({ family: 'ipv4', ...sysctl }) };
   } catch (error) {

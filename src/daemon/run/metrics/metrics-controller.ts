@@ -28,7 +28,7 @@ export type MetricsServiceOptions = {
 };
 
 /** Owns what only metrics need: the HTTP server, the event loop monitor, and counters that nothing else keeps. */
-export class MetricsService {
+export class MetricsController {
   readonly problemCode = 'metrics-port';
   readonly #runtime = new RuntimeMonitor();
   readonly #server: MetricsServer;

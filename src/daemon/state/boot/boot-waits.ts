@@ -1,6 +1,6 @@
 import type { ProxyRules } from '../../../kube/io/kube-proxy-metrics.ts';
 import { FAMILY_NAMES, familyOf } from '../../../lib/ip.ts';
-import type { Target } from './probe-targets.ts';
+import type { ProbeTarget } from './probe-targets.ts';
 
 /**
  * Lists the conditions that a host waits for after a boot, before it counts as able to forward traffic. Pure.
@@ -18,15 +18,15 @@ import type { Target } from './probe-targets.ts';
  */
 
 /** Timeout for reaching a NodePort: a custom `nodePortAddresses` of kube-proxy may exclude the Node's InternalIP. */
-const NODE_PORT_MS = 10_000;
+const NODE_PORT_TIMEOUT_MS = 10_000;
 /** Timeout for reaching all nodes. Calico's routes arrive one BGP session at a time, but a node may be dead or have a NetworkPolicy. */
-const EACH_NODE_MS = 5_000;
+const ALL_NODES_TIMEOUT_MS = 5_000;
 /** Timeout for Cilium's health port, which can be disabled. Cilium translates local connections before its NIC programs are ready. */
-const CILIUM_MS = 30_000;
+const CILIUM_TIMEOUT_MS = 30_000;
 /** Timeout for listing the endpoints: the longest backoff of the reflectors. */
-const API_SERVER_MS = 30_000;
+const API_SERVER_TIMEOUT_MS = 30_000;
 
-export type BootFacts = {
+export type BootState = {
   /** Whether kube-proxy has written its rules; undefined until the first query has completed. */
   readonly rules: ProxyRules | undefined;
   /** Whether kube-proxy has ever responded, in this run or an earlier one. */
@@ -34,73 +34,77 @@ export type BootFacts = {
   /** Whether kubelet has reported the Node as ready in this boot. */
   readonly isNodeReady: boolean;
   /** Undefined until lbd has listed Services, EndpointSlices and Nodes. */
-  readonly targets: readonly Target[] | undefined;
+  readonly targets: readonly ProbeTarget[] | undefined;
   /** The targets that have accepted a connection. */
-  readonly reached: readonly Target[];
+  readonly reached: readonly ProbeTarget[];
 };
 
-export type Wait = {
+export type BootWait = {
   /** What the host is waiting for, to follow the words "waiting for". */
   readonly text: string;
   /** The targets to connect to. A successful connection ends or shortens this wait. */
-  readonly targets: readonly Target[];
+  readonly targets: readonly ProbeTarget[];
   readonly graceMs?: number | undefined;
 };
 
 /** The unmet conditions, in the order in which a booting host meets them. Empty if the host can forward traffic. */
-export function waitsOf(facts: BootFacts): readonly Wait[] {
-  const { rules, targets, reached } = facts;
-  if (rules === undefined || rules === 'unwritten') return [KUBE_PROXY];
-  if (targets === undefined) return [...inferredWaits(facts), API_SERVER];
+export function waitsOf(bootState: BootState): readonly BootWait[] {
+  const { rules, targets, reached } = bootState;
+  if (rules === undefined || rules === 'unwritten') return [KUBE_PROXY_WAIT];
+  if (targets === undefined) return [...inferredWaits(bootState), API_SERVER_WAIT];
   const isProxyProven = reached.some(({ kind }) => kind === 'node-port');
-  const nodePortMs = rules === 'written' ? NODE_PORT_MS : undefined;
-  const ciliumMs = isProxyProven || rules === 'written' ? CILIUM_MS : undefined;
+  const nodePortMs = rules === 'written' ? NODE_PORT_TIMEOUT_MS : undefined;
+  const ciliumMs = isProxyProven || rules === 'written' ? CILIUM_TIMEOUT_MS : undefined;
   const reachedNodes = new Set(reached.map(nodeKey));
-  const missing = targets.filter(
+  const unreached = targets.filter(
     (target) => target.kind !== 'node-port' && !reachedNodes.has(nodeKey(target)),
   );
-  const ofKind = (kind: Target['kind']) => missing.filter((target) => target.kind === kind);
+  const ofKind = (kind: ProbeTarget['kind']) => unreached.filter((target) => target.kind === kind);
   return [
     ...oneOfEachFamily('pod', targets, reached, 'a pod on another node'),
     ...oneOfEachFamily('node-port', targets, reached, 'a NodePort of this host', nodePortMs),
-    ...(isProxyProven ? [] : inferredWaits(facts)),
+    ...(isProxyProven ? [] : inferredWaits(bootState)),
     ...[
-      { text: 'connections to pods on all other nodes', targets: ofKind('pod'), graceMs: EACH_NODE_MS },
+      {
+        text: 'connections to pods on all other nodes',
+        targets: ofKind('pod'),
+        graceMs: ALL_NODES_TIMEOUT_MS,
+      },
       { text: 'Cilium to attach its programs to the NICs', targets: ofKind('cilium'), graceMs: ciliumMs },
     ].filter((wait) => wait.targets.length > 0),
   ];
 }
 
-const KUBE_PROXY: Wait = { text: 'kube-proxy to write its rules', targets: [] };
-const NODE: Wait = { text: 'its Node to become ready', targets: [] };
-const API_SERVER: Wait = {
+const KUBE_PROXY_WAIT: BootWait = { text: 'kube-proxy to write its rules', targets: [] };
+const NODE_READY_WAIT: BootWait = { text: 'its Node to become ready', targets: [] };
+const API_SERVER_WAIT: BootWait = {
   text: 'the API server to list the endpoints',
   targets: [],
-  graceMs: API_SERVER_MS,
+  graceMs: API_SERVER_TIMEOUT_MS,
 };
 
 /** The waits that apply if no connection can test the Service proxy. k3s embeds kube-proxy, and Cilium replaces it. */
-function inferredWaits({ rules, hasProxy, isNodeReady }: BootFacts): readonly Wait[] {
+function inferredWaits({ rules, hasProxy, isNodeReady }: BootState): readonly BootWait[] {
   if (rules === 'written') return [];
-  if (hasProxy) return [KUBE_PROXY];
-  return isNodeReady ? [] : [NODE];
+  if (hasProxy) return [KUBE_PROXY_WAIT];
+  return isNodeReady ? [] : [NODE_READY_WAIT];
 }
 
 function oneOfEachFamily(
-  kind: Target['kind'],
-  all: readonly Target[],
-  reached: readonly Target[],
-  what: string,
+  kind: ProbeTarget['kind'],
+  all: readonly ProbeTarget[],
+  reached: readonly ProbeTarget[],
+  description: string,
   graceMs?: number,
-): readonly Wait[] {
+): readonly BootWait[] {
   return (['v4', 'v6'] as const).flatMap((family) => {
-    const matches = (target: Target) => target.kind === kind && familyOf(target.ip) === family;
+    const matches = (target: ProbeTarget) => target.kind === kind && familyOf(target.ip) === family;
     const targets = all.filter(matches);
     if (targets.length === 0 || reached.some(matches)) return [];
-    return [{ text: `an ${FAMILY_NAMES[family]} connection to ${what}`, targets, graceMs }];
+    return [{ text: `an ${FAMILY_NAMES[family]} connection to ${description}`, targets, graceMs }];
   });
 }
 
-function nodeKey({ kind, ip, node }: Target): string {
+function nodeKey({ kind, ip, node }: ProbeTarget): string {
   return `${kind} ${familyOf(ip)} ${node}`;
 }

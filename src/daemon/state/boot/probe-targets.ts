@@ -14,7 +14,7 @@ const SYSTEM_NAMESPACE = 'kube-system';
 /** cilium-health listens here once the agent has attached its programs to the NICs (`runServer` in Cilium's pkg/health). */
 const CILIUM_HEALTH_PORT = 4240;
 
-export type Target = {
+export type ProbeTarget = {
   /** `pod`: on another node, to test the CNI. `node-port`: on this host, to test the Service proxy. */
   readonly kind: 'pod' | 'node-port' | 'cilium';
   readonly ip: Ip;
@@ -24,7 +24,7 @@ export type Target = {
 };
 
 export type ClusterView = {
-  readonly own: Node;
+  readonly ownNode: Node;
   readonly nodes: ReadonlyMap<NodeName, Node>;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly slices: Iterable<EndpointSlice>;
@@ -33,48 +33,48 @@ export type ClusterView = {
   readonly hasCilium: boolean;
 };
 
-export function* findTargets(view: ClusterView): Steps<readonly Target[]> {
-  const { own, nodes, services, slices } = view;
-  const found = new Map<string, Target[]>();
-  const add = (target: Target): void => {
+export function* findTargets(view: ClusterView): Steps<readonly ProbeTarget[]> {
+  const { ownNode, nodes, services, slices } = view;
+  const targetsByGroup = new Map<string, ProbeTarget[]>();
+  const add = (target: ProbeTarget): void => {
     const key = `${target.kind} ${familyOf(target.ip)} ${target.namespace}`;
-    const list = found.get(key) ?? [];
+    const list = targetsByGroup.get(key) ?? [];
     if (list.length < MAX_TARGETS_PER_NAMESPACE) list.push(target);
-    found.set(key, list);
+    targetsByGroup.set(key, list);
   };
   /** The families in which clients need this host to reach pods on other nodes. */
-  const needed = new Set<Family>();
+  const requiredFamilies = new Set<Family>();
   for (const slice of slices) {
     yield;
     const { namespace, ready = [], ports = [] } = slice;
-    const named = slice.service && services.get(slice.service);
-    const service = named && hasVip(named) ? named : undefined;
+    const sliceService = slice.service && services.get(slice.service);
+    const service = sliceService && hasVip(sliceService) ? sliceService : undefined;
     if (ready[0] === undefined || (service === undefined && namespace !== SYSTEM_NAMESPACE)) continue;
     const family = familyOf(ready[0].ip);
     const tcpPorts = ports.filter(isTcp);
     for (const [index, { ip, node: name }] of ready.entries()) {
       const node = name && nodes.get(name);
       if (node === undefined || !isBehindCni(ip, node, view)) continue;
-      if (service?.externalTrafficPolicy === 'Cluster') needed.add(family);
+      if (service?.externalTrafficPolicy === 'Cluster') requiredFamilies.add(family);
       // A pod may not listen on every port of its Service. Try all ports of the first pod, and only the first port of the others.
       for (const { port } of index === 0 ? tcpPorts : tcpPorts.slice(0, 1))
         add({ kind: 'pod', ip, port, namespace, node: node.name });
     }
-    const ip = own.internalIps.find((each) => familyOf(each) === family);
+    const ip = ownNode.internalIps.find((each) => familyOf(each) === family);
     for (const { nodePort: port } of service?.ports.filter(isTcp) ?? [])
       if (ip !== undefined && port !== undefined)
-        add({ kind: 'node-port', ip, port, namespace, node: own.name });
+        add({ kind: 'node-port', ip, port, namespace, node: ownNode.name });
   }
-  const share = Math.max(1, Math.floor(MAX_TARGETS / found.size));
-  const all = [...found.values()].flatMap((list) => list.slice(0, share));
+  const maxPerGroup = Math.max(1, Math.floor(MAX_TARGETS / targetsByGroup.size));
+  const all = [...targetsByGroup.values()].flatMap((list) => list.slice(0, maxPerGroup));
   const nodePorts = all.filter(({ kind }) => kind === 'node-port');
-  const pods: Target[] = [];
-  for (const family of needed) {
+  const pods: ProbeTarget[] = [];
+  for (const family of requiredFamilies) {
     yield;
     const ofFamily = all.filter(({ kind, ip }) => kind === 'pod' && familyOf(ip) === family);
-    for (const pod of withoutForeign(ofFamily, nodes)) pods.push(pod);
+    for (const pod of withoutNonPods(ofFamily, nodes)) pods.push(pod);
   }
-  return [...pods, ...nodePorts, ...ciliumHealth(view)];
+  return [...pods, ...nodePorts, ...ciliumHealthTargets(view)];
 }
 
 function hasVip({ type, ingress, labels }: Service): boolean {
@@ -86,22 +86,23 @@ function isTcp({ protocol }: { readonly protocol: string }): boolean {
 }
 
 /** Whether reaching `ip` requires the CNI's routes. Local pods, hostNetwork pods and machines on the LAN respond without them. */
-function isBehindCni(ip: Ip, node: Node, { own, subnets }: ClusterView): boolean {
-  if (node.name === own.name || node.internalIps.includes(ip) || node.externalIps.includes(ip)) return false;
+function isBehindCni(ip: Ip, node: Node, { ownNode, subnets }: ClusterView): boolean {
+  if (node.name === ownNode.name || node.internalIps.includes(ip) || node.externalIps.includes(ip))
+    return false;
   return !subnets.some((subnet) => prefixContains(subnet, ip));
 }
 
 /** Drops endpoints outside the Nodes' podCIDRs, if the CNI uses those: an EndpointSlice can list any server as a pod. */
-function withoutForeign(pods: readonly Target[], nodes: ClusterView['nodes']): readonly Target[] {
-  const isInCidr = ({ ip, node }: Target) =>
+function withoutNonPods(pods: readonly ProbeTarget[], nodes: ClusterView['nodes']): readonly ProbeTarget[] {
+  const isInCidr = ({ ip, node }: ProbeTarget) =>
     nodes.get(node)?.podNetworks?.some((cidr) => prefixContains(cidr, ip)) === true;
   return pods.some(isInCidr)
     ? pods.filter((pod) => pod.namespace === SYSTEM_NAMESPACE || isInCidr(pod))
     : pods;
 }
 
-function ciliumHealth({ own, hasCilium }: ClusterView): readonly Target[] {
-  const [ip] = own.internalIps;
+function ciliumHealthTargets({ ownNode, hasCilium }: ClusterView): readonly ProbeTarget[] {
+  const [ip] = ownNode.internalIps;
   if (!hasCilium || ip === undefined) return [];
-  return [{ kind: 'cilium', ip, port: CILIUM_HEALTH_PORT, namespace: SYSTEM_NAMESPACE, node: own.name }];
+  return [{ kind: 'cilium', ip, port: CILIUM_HEALTH_PORT, namespace: SYSTEM_NAMESPACE, node: ownNode.name }];
 }

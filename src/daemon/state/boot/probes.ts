@@ -1,6 +1,6 @@
 import { fairOrder } from '../../../lib/fair-share.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import type { Target } from './probe-targets.ts';
+import type { ProbeTarget } from './probe-targets.ts';
 
 /** Test connections per second and wait. Failed attempts reach no application, and the first success ends the wait. */
 export const MAX_PROBES = 8;
@@ -8,7 +8,10 @@ export const MAX_PROBES = 8;
 export type Connect = (ip: Ip, port: number, ttl?: number) => Promise<boolean>;
 
 /** Connects to a random sample of targets, with an equal share for each namespace (safety rule 14). Returns those that accept. */
-export async function probe(targets: readonly Target[], connect: Connect): Promise<readonly Target[]> {
+export async function probe(
+  targets: readonly ProbeTarget[],
+  connect: Connect,
+): Promise<readonly ProbeTarget[]> {
   const shuffled = targets
     .map((target) => ({ target, rank: Math.random() }))
     .sort((left, right) => left.rank - right.rank)
@@ -18,7 +21,7 @@ export async function probe(targets: readonly Target[], connect: Connect): Promi
   return sample.filter((_, index) => results[index]);
 }
 
-async function isReached({ kind, ip, port }: Target, connect: Connect): Promise<boolean> {
+async function isReached({ kind, ip, port }: ProbeTarget, connect: Connect): Promise<boolean> {
   if (!(await connect(ip, port))) return false;
   // Without the CNI's routes, the SYN goes to the gateway, where a transparent proxy may accept it. A real pod is two hops away, so a
   // connection with TTL 1 must fail.

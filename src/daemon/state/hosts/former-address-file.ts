@@ -1,5 +1,10 @@
 import type { AllocationInput } from '../../../ipam/allocate.ts';
-import { FORMER_LIMIT, type Former, FormerAddresses, type Release } from '../../../ipam/former-addresses.ts';
+import {
+  FormerAddresses,
+  type FormerVips,
+  MAX_FORMER_ENTRIES,
+  type Release,
+} from '../../../ipam/former-addresses.ts';
 import type { Allocation } from '../../../ipam/types.ts';
 import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
@@ -13,21 +18,21 @@ import { type StoredClock, StoredTimes } from '../../../sys/files/stored-times.t
 /** Persists the last VIPs of each Service in `former-addresses.json` in the state directory. */
 
 /** Enough for the maximum number of Services, with the longest names and two VIPs each. */
-const FILE_BYTES_MAX = 16 * 1_024 * 1_024;
+const MAX_FILE_BYTES = 16 * 1_024 * 1_024;
 
 /** Within this time, an allocator that knows a Service's former VIP has written it back: it does so at least every ten minutes. */
-const UNKNOWN_MS = 15 * 60_000;
+const WRITE_BACK_TIMEOUT_MS = 15 * 60_000;
 
 export class FormerAddressFile {
-  readonly #record: StateRecord<readonly Former[]>;
+  readonly #record: StateRecord<readonly FormerVips[]>;
   /** Loaded on first use, so that startup does not wait for the file. */
   #addresses: FormerAddresses | undefined;
-  #written = 0;
+  #writtenGeneration = 0;
   /** True if there was no file, so this host does not know which VIPs Services had before it joined. */
   #isNew = false;
   /** The Services that had no VIP when this host joined, by UID. */
-  #unknown: ReadonlyMap<string, ServiceKey> | undefined;
-  #unknownUntil: Instant = NEVER;
+  #pendingAtJoin: ReadonlyMap<string, ServiceKey> | undefined;
+  #writeBackDeadline: Instant = NEVER;
   readonly #now: () => Instant;
 
   readonly #times: StoredTimes;
@@ -43,9 +48,9 @@ export class FormerAddressFile {
     this.#record = new StateRecord({
       directory,
       name: 'former-addresses',
-      maxBytes: FILE_BYTES_MAX,
+      maxBytes: MAX_FILE_BYTES,
       read: (document) => toAllFormer(document, times.reader(document['clock'], now())),
-      text: () => formerText(this.addresses.all(), times.writer(now())),
+      text: () => serializeFormer(this.addresses.all(), times.writer(now())),
       logger,
     });
   }
@@ -53,18 +58,18 @@ export class FormerAddressFile {
   /** The former VIPs. Returns the same mutable object for the life of the process. */
   get addresses(): FormerAddresses {
     if (this.#addresses !== undefined) return this.#addresses;
-    const remembered = this.#record.load();
-    this.#isNew = remembered === undefined;
-    this.#addresses = new FormerAddresses(remembered);
+    const saved = this.#record.load();
+    this.#isNew = saved === undefined;
+    this.#addresses = new FormerAddresses(saved);
     return this.#addresses;
   }
 
   /** Whether a Service may have had a VIP that only other hosts know, because its status was cleared before this host joined. */
-  mayLack(services: ReadonlyMap<ServiceKey, Service>): boolean {
+  mayBeIncomplete(services: ReadonlyMap<ServiceKey, Service>): boolean {
     const { addresses } = this;
-    if (!this.#isNew || this.#unknown === undefined) return this.#isNew;
-    if (this.#now() >= this.#unknownUntil) return false;
-    return this.#unknown
+    if (!this.#isNew || this.#pendingAtJoin === undefined) return this.#isNew;
+    if (this.#now() >= this.#writeBackDeadline) return false;
+    return this.#pendingAtJoin
       .entries()
       .some(([uid, key]) => services.get(key)?.uid === uid && addresses.of(key)?.uid !== uid);
   }
@@ -72,13 +77,13 @@ export class FormerAddressFile {
   /** Records the Services' current VIPs. Changes are written to the file within about a second. */
   *learn(allocations: readonly Allocation[], services: ReadonlyMap<ServiceKey, Service>): Steps<void> {
     yield* this.addresses.learnInSteps(allocations, services, this.#now());
-    if (this.#unknown === undefined) {
-      this.#unknown = withoutAddress(allocations, services);
-      this.#unknownUntil = after(this.#now(), UNKNOWN_MS);
+    if (this.#pendingAtJoin === undefined) {
+      this.#pendingAtJoin = servicesWithoutVip(allocations, services);
+      this.#writeBackDeadline = after(this.#now(), WRITE_BACK_TIMEOUT_MS);
     }
     const { generation } = this.addresses;
-    if (generation === this.#written && !this.#times.hasJumped(this.#now())) return;
-    this.#written = generation;
+    if (generation === this.#writtenGeneration && !this.#times.hasJumped(this.#now())) return;
+    this.#writtenGeneration = generation;
     this.#record.changed();
   }
 
@@ -98,7 +103,7 @@ export class FormerAddressFile {
   }
 
   /** Marks the record as complete, even if it is empty. Call when this host is the allocator, since no other host knows more. */
-  complete(): void {
+  markComplete(): void {
     if (!this.#isNew) return;
     this.#isNew = false;
     this.#record.changed();
@@ -110,13 +115,13 @@ export class FormerAddressFile {
   }
 }
 
-function withoutAddress(
+function servicesWithoutVip(
   allocations: readonly Allocation[],
   services: ReadonlyMap<ServiceKey, Service>,
 ): ReadonlyMap<string, ServiceKey> {
-  const lacking = allocations.filter((each) => each.kind !== 'release' && each.kind !== 'settled');
+  const pending = allocations.filter((each) => each.kind !== 'release' && each.kind !== 'settled');
   return new Map(
-    lacking.flatMap(({ service: key }) => {
+    pending.flatMap(({ service: key }) => {
       const uid = services.get(key)?.uid;
       return uid === undefined ? [] : [[uid, key] as const];
     }),
@@ -130,30 +135,30 @@ type InstantOf = ReturnType<StoredTimes['reader']>;
  * Serializes one Service per line, oldest first: its name, its UID while it still has the VIPs, the VIPs, and an object with the
  * requested pools and the wall-clock time of the release.
  */
-export function formerText(
-  all: Iterable<Former>,
+export function serializeFormer(
+  all: Iterable<FormerVips>,
   { clock, wallOf }: Writer = { wallOf: (at) => at },
 ): string {
   const lines: string[] = [];
   for (const { service, uid, addresses, pools, releasedAt } of all) {
-    const more = { pools, releasedAt: releasedAt && wallOf(releasedAt) };
-    lines.push(JSON.stringify([service, uid ?? null, ...addresses, more]));
+    const details = { pools, releasedAt: releasedAt && wallOf(releasedAt) };
+    lines.push(JSON.stringify([service, uid ?? null, ...addresses, details]));
   }
   const head = recordText({ clock }).trimEnd().slice(0, -1);
   return `${head},"services":[\n${lines.join(',\n')}\n]}\n`;
 }
 
 /** Parses the file, skipping invalid entries. Throws if the text is not a state file. */
-export function parseFormer(text: string): readonly Former[] {
+export function parseFormer(text: string): readonly FormerVips[] {
   return toAllFormer(readRecord(text));
 }
 
-function toAllFormer({ services }: StateDocument, instantOf: InstantOf = instant): readonly Former[] {
-  const entries: readonly unknown[] = Array.isArray(services) ? services.slice(-FORMER_LIMIT) : [];
+function toAllFormer({ services }: StateDocument, instantOf: InstantOf = instant): readonly FormerVips[] {
+  const entries: readonly unknown[] = Array.isArray(services) ? services.slice(-MAX_FORMER_ENTRIES) : [];
   return entries.flatMap((entry) => toFormer(entry, instantOf) ?? []);
 }
 
-function toFormer(entry: unknown, instantOf: InstantOf): Former | undefined {
+function toFormer(entry: unknown, instantOf: InstantOf): FormerVips | undefined {
   if (!Array.isArray(entry)) return undefined;
   const [service, uid, ...rest] = entry as readonly unknown[];
   if (typeof service !== 'string' || (uid !== null && typeof uid !== 'string')) return undefined;

@@ -4,15 +4,15 @@ import { converted, ipSchema, lenient, validItems } from '../../../lib/state-sch
 import type { Instant } from '../../../lib/time.ts';
 import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
 import type { StoredTimes } from '../../../sys/files/stored-times.ts';
-import { ADDRESSES_MAX, type KnownAddress } from './host-addresses.ts';
+import { type KnownAddress, MAX_HOST_ADDRESSES } from './host-addresses.ts';
 
 /** Persists `HostAddresses` in the state directory, so that lbd knows the other hosts' addresses right after it starts. */
 
 /** Enough for `MAX_HOST_ADDRESSES` entries with the longest names. */
-const FILE_BYTES_MAX = 32 << 20;
-const NAME_LENGTH_MAX = 253;
+const MAX_FILE_BYTES = 32 << 20;
+const MAX_NAME_LENGTH = 253;
 
-export type RememberedAddresses = {
+export type SavedHostAddresses = {
   readonly addresses: readonly KnownAddress[];
   /** Whether the API server has listed all Nodes, or denied the request. */
   readonly nodesAnswered: boolean;
@@ -22,31 +22,31 @@ export type HostAddressRecordOptions = {
   readonly directory: string;
   readonly logger: Logger;
   /** Returns the state to save. Called at the time of each write. */
-  readonly remembered: () => RememberedAddresses;
+  readonly stateToSave: () => SavedHostAddresses;
   readonly now: () => Instant;
   readonly times: StoredTimes;
 };
 
-export function hostAddressRecord(options: HostAddressRecordOptions): StateRecord<RememberedAddresses> {
-  const { directory, logger, remembered, now, times } = options;
+export function hostAddressRecord(options: HostAddressRecordOptions): StateRecord<SavedHostAddresses> {
+  const { directory, logger, stateToSave, now, times } = options;
   return new StateRecord({
     directory,
     name: 'host-addresses',
-    maxBytes: FILE_BYTES_MAX,
+    maxBytes: MAX_FILE_BYTES,
     read: (document) => {
-      const known = schemaOf(times.reader(document['clock'], now()));
-      const addresses = validItems(known, ADDRESSES_MAX, document['addresses']);
+      const addressSchema = schemaOf(times.reader(document['clock'], now()));
+      const addresses = validItems(addressSchema, MAX_HOST_ADDRESSES, document['addresses']);
       // Older versions of lbd do not write `nodesAnswered`. They knew the Nodes if the record has any.
       const hasNodes = addresses.some(({ kind }) => kind === 'node');
       return { addresses, nodesAnswered: hasNodes || document['nodesAnswered'] === true };
     },
-    text: () => textOf(remembered(), times.writer(now())),
+    text: () => serialize(stateToSave(), times.writer(now())),
     logger,
   });
 }
 
-function textOf(
-  { addresses, nodesAnswered }: RememberedAddresses,
+function serialize(
+  { addresses, nodesAnswered }: SavedHostAddresses,
   { clock, wallOf }: ReturnType<StoredTimes['writer']>,
 ): string {
   const entries = addresses.map(({ since, goneAt, ...address }) => ({
@@ -57,11 +57,12 @@ function textOf(
   return recordText({ clock, nodesAnswered, addresses: entries });
 }
 
-const NAME = z.string().check(z.regex(new RegExp(`^[^]{0,${NAME_LENGTH_MAX}}$`)));
+const NAME = z.string().check(z.regex(new RegExp(`^[^]{0,${MAX_NAME_LENGTH}}$`)));
 const IS_TRUE = lenient((stored) => stored === true);
 
 function schemaOf(instantOf: ReturnType<StoredTimes['reader']>): z.ZodMiniType<KnownAddress> {
-  const timeOf = (wall: unknown) => (typeof wall === 'number' ? instantOf(wall) : undefined);
+  const timeOf = (wallClockMs: unknown) =>
+    typeof wallClockMs === 'number' ? instantOf(wallClockMs) : undefined;
   return z.object({
     ip: ipSchema,
     kind: z.enum(['node', 'member']),

@@ -5,9 +5,9 @@ import type { Election } from '../../../election/election.ts';
 import type { MemberMeta } from '../../../election/types.ts';
 import type { HostView } from '../../../iface/host/nic-selection.ts';
 import { ownAddresses } from '../../../iface/host/own-addresses.ts';
-import type { WireVerdict } from '../../../iface/layer2/layer2-types.ts';
+import type { AddressAvailability } from '../../../iface/layer2/layer2-types.ts';
 import type { AddressStatus, DesiredAddress } from '../../../iface/types.ts';
-import type { Allocation, NeededAddress, PoolUsage } from '../../../ipam/types.ts';
+import type { Allocation, PoolUsage, ProtectedAddress } from '../../../ipam/types.ts';
 import type { Node, NodeEventNote, NodeName } from '../../../kube/types.ts';
 import { familyOf, type Ip, type IpRange, prefixOf, prefixRange, rangeContains } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
@@ -18,20 +18,20 @@ import { pollEvery } from '../../../sys/poll-every.ts';
 import { problem, problemList } from '../../messages/problem.ts';
 import { unservedStatus } from '../../messages/unserved-status.ts';
 import type { Problem } from '../../types.ts';
-import { needOfHost } from '../protected-addresses/protected-addresses.ts';
-import { hostAddressRecord, type RememberedAddresses } from './host-address-record.ts';
+import { protectHostAddress } from '../protected-addresses/protected-addresses.ts';
+import { hostAddressRecord, type SavedHostAddresses } from './host-address-record.ts';
 import {
+  type AddressSource,
   type HostAddress,
   HostAddresses,
   type KnownAddress,
-  placeOf,
+  nicKeyOf,
   type ReportedAddress,
-  type Source,
 } from './host-addresses.ts';
 
 const POLL_EVERY_S = 1;
 /** The status lists at most this many host addresses for each pool; there may be thousands. */
-const NAMED_MAX = 64;
+const MAX_LISTED_PER_POOL = 64;
 
 export type HostAddressServiceOptions = {
   readonly config: () => Config;
@@ -49,22 +49,22 @@ export type HostAddressServiceOptions = {
   readonly onChange: () => void;
 };
 
-const FULL = problem(
+const TOO_MANY_ADDRESSES = problem(
   'address-of-host',
   'hosts have more addresses than lbd can track: make sure that no pool contains any of them',
 );
 
-type Blocked = PoolUsage['blocked'][number];
+type BlockedAddress = PoolUsage['blocked'][number];
 
 /** Feeds `HostAddresses` from the API server, gossip and the kernel, so that no host's own address is used as a VIP. */
-export class HostAddressService {
+export class HostAddressWatch {
   readonly #options: HostAddressServiceOptions;
-  readonly #record: StateRecord<RememberedAddresses>;
+  readonly #record: StateRecord<SavedHostAddresses>;
   readonly #times = new StoredTimes();
   readonly #addresses: HostAddresses;
-  readonly #nodes = new WeakMap<Node, readonly ReportedAddress[]>();
-  readonly #members = new WeakMap<MemberMeta, readonly ReportedAddress[]>();
-  readonly #hosts = new WeakMap<HostView, readonly ReportedAddress[]>();
+  readonly #nodeCache = new WeakMap<Node, readonly ReportedAddress[]>();
+  readonly #memberCache = new WeakMap<MemberMeta, readonly ReportedAddress[]>();
+  readonly #hostViewCache = new WeakMap<HostView, readonly ReportedAddress[]>();
   #knowsNodes: boolean;
   #nodesAnswered: boolean;
   #allocations: readonly Allocation[] = [];
@@ -72,16 +72,16 @@ export class HostAddressService {
   #swimVersion: number | undefined;
   readonly #stopPolling: () => void;
   /** Cache of the host addresses in each pool, valid for one generation of `HostAddresses`. */
-  #covered: { readonly generation: number; readonly by: Map<PoolConfig, readonly Blocked[]> } = {
+  #poolCache: { readonly generation: number; readonly byPool: Map<PoolConfig, readonly BlockedAddress[]> } = {
     generation: -1,
-    by: new Map(),
+    byPool: new Map(),
   };
   /** Cache of `inAggregates()`, valid for one generation of `HostAddresses`. */
   #inAggregates: {
     readonly generation: number;
     readonly pools: readonly PoolConfig[];
-    readonly found: readonly NeededAddress[];
-  } = { generation: -1, pools: [], found: [] };
+    readonly addresses: readonly ProtectedAddress[];
+  } = { generation: -1, pools: [], addresses: [] };
   /** Keys of the Kubernetes Events that were written and still apply. */
   #writtenEvents: ReadonlySet<string> = new Set();
 
@@ -91,8 +91,8 @@ export class HostAddressService {
     this.#record = hostAddressRecord({
       directory: state.directory,
       logger: options.logger,
-      remembered: () => ({
-        addresses: this.#addresses.remembered(),
+      stateToSave: () => ({
+        addresses: this.#addresses.savedAddresses(),
         nodesAnswered: this.#nodesAnswered,
       }),
       now: bootTimeMs,
@@ -115,43 +115,43 @@ export class HostAddressService {
     this.#allocations = allocations;
     this.#swimVersion = this.#options.election()?.swim.version;
     const nodes = this.#options.nodes();
-    const before = this.#addresses.generation;
+    const previous = this.#addresses.generation;
     this.#addresses.update(
       {
         nodes: nodes && this.#nodeSources(nodes),
         members: this.#memberSources(),
-        hadService: this.#hadService(allocations),
+        wasVip: this.#hadService(allocations),
       },
       bootTimeMs(),
     );
     this.#knowsNodes ||= nodes !== undefined;
-    const isAnswered = !this.#nodesAnswered && this.#options.nodesAnswered();
-    this.#nodesAnswered ||= isAnswered;
-    if (isAnswered || this.#addresses.generation !== before) this.#record.changed();
+    const isFirstAnswer = !this.#nodesAnswered && this.#options.nodesAnswered();
+    this.#nodesAnswered ||= isFirstAnswer;
+    if (isFirstAnswer || this.#addresses.generation !== previous) this.#record.changed();
   }
 
   /** Describes the host that certainly owns `ip`, in which case no Service may keep it; undefined if there is none. */
-  hostOf(ip: Ip): string | undefined {
+  whyHostOwned(ip: Ip): string | undefined {
     const owner = this.#addresses.ownerOf(ip);
-    return owner?.isCertain === true ? describe(owner) : undefined;
+    return owner?.isCertain === true ? describeOwner(owner) : undefined;
   }
 
   /** The name of the host that has the address on a NIC now. */
-  nameOf(ip: Ip): string | undefined {
+  hostNameOf(ip: Ip): string | undefined {
     const owner = this.#addresses.ownerOf(ip);
     return owner?.goneAt === undefined ? owner?.name : undefined;
   }
 
   /** The Nodes' addresses. Also available while the API server is unreachable. */
-  ofNodes(): Iterable<Pick<HostAddress, 'name' | 'ip'>> {
+  nodeAddresses(): Iterable<Pick<HostAddress, 'name' | 'ip'>> {
     const all = Iterator.from(this.#addresses.all());
     return all.filter(({ kind, goneAt, isCertain }) => kind === 'node' && goneAt === undefined && isCertain);
   }
 
   /** Blocks the allocation of a host's address; undefined if no host has `ip`. */
-  verdict(ip: Ip): WireVerdict | undefined {
+  availabilityOf(ip: Ip): AddressAvailability | undefined {
     const owner = this.#addresses.ownerOf(ip);
-    return owner && { kind: 'blocked', reason: describe(owner) };
+    return owner && { kind: 'blocked', reason: describeOwner(owner) };
   }
 
   /**
@@ -171,74 +171,79 @@ export class HostAddressService {
     const withheld: AddressStatus[] = [];
     for (const address of desired) {
       const owner = this.#addresses.ownerOf(address.ip);
-      const isHere = owner?.kind === 'member' && owner.name === self && owner.goneAt === undefined;
+      const isOnThisHost = owner?.kind === 'member' && owner.name === self && owner.goneAt === undefined;
       const isShared = isStatic(address.ip) && (owner?.kind === 'node' || owner?.isMain === false);
-      if (owner === undefined || isHere || isShared) free.push(address);
+      if (owner === undefined || isOnThisHost || isShared) free.push(address);
       else
         withheld.push(
-          unservedStatus(address, `${describe(owner)}; lbd uses it once that host no longer has it`),
+          unservedStatus(address, `${describeOwner(owner)}; lbd uses it once that host no longer has it`),
         );
     }
     return { free, withheld };
   }
 
   /** The host addresses inside the pools' aggregates. No advertised prefix may cover them. */
-  inAggregates(): readonly NeededAddress[] {
+  inAggregates(): readonly ProtectedAddress[] {
     const pools = servingPools(this.#options.config());
     const { generation } = this.#addresses;
     if (this.#inAggregates.generation !== generation || this.#inAggregates.pools !== pools) {
       const aggregates = pools.flatMap(aggregatesOf);
       const isInside = ({ ip }: HostAddress) => aggregates.some((range) => rangeContains(range, ip));
       const inside = aggregates.length === 0 ? [] : [...this.#addresses.all()].filter(isInside);
-      const found = inside.map(({ ip, name }) => needOfHost(ip, name));
-      this.#inAggregates = { generation, pools, found };
+      const addresses = inside.map(({ ip, name }) => protectHostAddress(ip, name));
+      this.#inAggregates = { generation, pools, addresses };
     }
-    return this.#inAggregates.found;
+    return this.#inAggregates.addresses;
   }
 
   /** Adds each host address in a pool to that pool's blocked addresses, even if the allocator has not tried it. */
-  named(usage: readonly PoolUsage[]): readonly PoolUsage[] {
+  withHostAddresses(usage: readonly PoolUsage[]): readonly PoolUsage[] {
     const { pools } = this.#options.config();
     return usage.map((pool) => {
       const config = pools.find(({ name }) => name === pool.name);
-      const covered = config === undefined ? [] : this.#coveredBy(config);
-      const known = new Set(pool.blocked.map(({ ip }) => ip));
-      return { ...pool, blocked: [...pool.blocked, ...covered.filter(({ ip }) => !known.has(ip))] };
+      const covered = config === undefined ? [] : this.#hostAddressesIn(config);
+      const blockedIps = new Set(pool.blocked.map(({ ip }) => ip));
+      return { ...pool, blocked: [...pool.blocked, ...covered.filter(({ ip }) => !blockedIps.has(ip))] };
     });
   }
 
   problems(allocations: readonly Allocation[]): readonly Problem[] {
-    const mistaken = problemList(this.#addresses.mistaken(), (address) => {
-      const user = allocations.find((each) => 'addresses' in each && each.addresses.includes(address.ip));
-      const whose = `the VIP of ${user?.service ?? 'a Service'}`;
-      const text = `Node ${address.node} lists ${address.ip} as its own address, but it is ${whose}: ${this.#remedy(address)}`;
+    const nodeConflicts = problemList(this.#addresses.vipsListedByNodes(), (address) => {
+      const allocation = allocations.find(
+        (each) => 'addresses' in each && each.addresses.includes(address.ip),
+      );
+      const vipText = `the VIP of ${allocation?.service ?? 'a Service'}`;
+      const text = `Node ${address.node} lists ${address.ip} as its own address, but it is ${vipText}: ${this.#remedy(address)}`;
       return problem('node-lists-address', text, { address: address.ip, host: address.node });
     });
-    const given = allocations.flatMap((each) =>
-      ('ofHosts' in each ? (each.ofHosts ?? []) : []).map((reason) => ({ service: each.service, reason })),
+    const hostOwnedVips = allocations.flatMap((each) =>
+      ('hostIpReasons' in each ? (each.hostIpReasons ?? []) : []).map((reason) => ({
+        service: each.service,
+        reason,
+      })),
     );
-    const kept = problemList(given, ({ service, reason }) =>
+    const serviceProblems = problemList(hostOwnedVips, ({ service, reason }) =>
       problem('address-of-host', `${service} cannot keep the VIP in its status: ${reason}`, { service }),
     );
-    return [...mistaken, ...kept, ...(this.#addresses.isFull ? [FULL] : [])];
+    return [...nodeConflicts, ...serviceProblems, ...(this.#addresses.isFull ? [TOO_MANY_ADDRESSES] : [])];
   }
 
   /** Kubernetes Events for Nodes that list a VIP as their own address. Each is returned once while the conflict lasts. */
   events(): readonly NodeEventNote[] {
-    const notes = this.#addresses.mistaken().map((address): NodeEventNote => {
+    const notes = this.#addresses.vipsListedByNodes().map((address): NodeEventNote => {
       const note = `${address.ip} is listed as an address of this Node, but belongs to a Service: ${this.#remedy(address)}`;
       const node = address.node as NodeName;
       return { node, type: 'Warning', reason: 'AddressConflict', action: 'Announce', note };
     });
     const keyOf = ({ node, note }: NodeEventNote): string => `${node} ${note}`;
-    const before = this.#writtenEvents;
+    const previous = this.#writtenEvents;
     this.#writtenEvents = new Set(notes.map(keyOf));
-    return notes.filter((note) => !before.has(keyOf(note)));
+    return notes.filter((note) => !previous.has(keyOf(note)));
   }
 
   /** The present and former addresses of all hosts. */
-  known(): readonly KnownAddress[] {
-    return this.#addresses.remembered();
+  knownAddresses(): readonly KnownAddress[] {
+    return this.#addresses.savedAddresses();
   }
 
   /** Forgets the matching addresses that their host no longer has. Returns whether there were any. */
@@ -254,7 +259,7 @@ export class HostAddressService {
     if (owner === undefined || owner.goneAt !== undefined) return undefined;
     const remedy =
       owner.kind === 'node' ? `; if it was removed, run "kubectl delete node ${owner.name}" first` : '';
-    return `${describe(owner)}, which still uses it${remedy}`;
+    return `${describeOwner(owner)}, which still uses it${remedy}`;
   }
 
   /** Writes pending changes and stops polling. Never rejects. */
@@ -266,27 +271,29 @@ export class HostAddressService {
   #poll(): void {
     if (this.#times.hasJumped(bootTimeMs())) this.#record.changed();
     if (this.#options.election()?.swim.version === this.#swimVersion) return;
-    const before = this.#addresses.generation;
+    const previous = this.#addresses.generation;
     this.update(this.#allocations);
-    if (this.#addresses.generation !== before) this.#options.onChange();
+    if (this.#addresses.generation !== previous) this.#options.onChange();
   }
 
   #hadService(allocations: readonly Allocation[]): (ip: Ip) => boolean {
     const { pools } = this.#options.config();
     const claims = this.#options.election()?.ownership.claims();
-    let settled: ReadonlySet<Ip> | undefined;
-    const isSettled = (ip: Ip): boolean => {
-      settled ??= new Set(allocations.flatMap((each) => (each.kind === 'settled' ? each.addresses : [])));
-      return settled.has(ip);
+    let assignedVips: ReadonlySet<Ip> | undefined;
+    const isAssigned = (ip: Ip): boolean => {
+      assignedVips ??= new Set(
+        allocations.flatMap((each) => (each.kind === 'settled' ? each.addresses : [])),
+      );
+      return assignedVips.has(ip);
     };
-    let poolless: ReadonlySet<Ip> | undefined;
+    let vipsOutsidePools: ReadonlySet<Ip> | undefined;
     const isKeptWithoutPool = (ip: Ip): boolean => {
-      poolless ??= new Set(
+      vipsOutsidePools ??= new Set(
         allocations.flatMap((each) =>
           each.kind === 'settled' ? each.addresses.filter((own) => each.foreign.includes(own)) : [],
         ),
       );
-      return poolless.has(ip);
+      return vipsOutsidePools.has(ip);
     };
     return (ip) => {
       if (!pools.some(({ ranges }) => ranges.some((range) => rangeContains(range, ip))))
@@ -294,55 +301,55 @@ export class HostAddressService {
       // If an earlier run saved no Nodes, the election's claims and the kernel show which addresses were VIPs.
       if (claims?.get(ip)?.owner !== undefined || this.#options.isHeld(ip)) return true;
       // Before the Nodes were known, a Service may have been given a Node's address, so its status proves nothing.
-      return this.#knowsNodes && isSettled(ip);
+      return this.#knowsNodes && isAssigned(ip);
     };
   }
 
-  *#nodeSources(nodes: ReadonlyMap<NodeName, Node>): Iterable<Source> {
+  *#nodeSources(nodes: ReadonlyMap<NodeName, Node>): Iterable<AddressSource> {
     for (const node of nodes.values()) {
-      const addresses = remember(this.#nodes, node, ({ internalIps, externalIps }) =>
+      const addresses = memoize(this.#nodeCache, node, ({ internalIps, externalIps }) =>
         [...new Set([...internalIps, ...externalIps])].map((ip) => ({ ip, nic: '', isMain: true })),
       );
       yield { kind: 'node', name: node.name, node: node.name, isHere: true, addresses };
     }
   }
 
-  *#memberSources(): Iterable<Source> {
+  *#memberSources(): Iterable<AddressSource> {
     const { name: self, node } = this.#options.config().host;
-    const own = remember(this.#hosts, this.#options.host(), addressesOfHost);
-    yield { kind: 'member', name: self, node, isHere: true, addresses: own };
+    const ownAddresses = memoize(this.#hostViewCache, this.#options.host(), addressesOfHost);
+    yield { kind: 'member', name: self, node, isHere: true, addresses: ownAddresses };
     for (const { name, state, meta } of this.#options.election()?.swim.members().values() ?? []) {
       if (name === self) continue;
-      const addresses = remember(this.#members, meta, addressesOfMember);
-      const isHere = state === 'alive' || state === 'suspect';
-      yield { kind: 'member', name, node: meta.node, isHere, addresses };
+      const addresses = memoize(this.#memberCache, meta, addressesOfMember);
+      const isOnThisHost = state === 'alive' || state === 'suspect';
+      yield { kind: 'member', name, node: meta.node, isHere: isOnThisHost, addresses };
     }
   }
 
-  #coveredBy(pool: PoolConfig): readonly Blocked[] {
+  #hostAddressesIn(pool: PoolConfig): readonly BlockedAddress[] {
     const { generation } = this.#addresses;
-    if (this.#covered.generation !== generation) this.#covered = { generation, by: new Map() };
-    const known = this.#covered.by.get(pool) ?? this.#findCovered(pool);
-    this.#covered.by.set(pool, known);
-    return known;
+    if (this.#poolCache.generation !== generation) this.#poolCache = { generation, byPool: new Map() };
+    const cached = this.#poolCache.byPool.get(pool) ?? this.#findHostAddressesIn(pool);
+    this.#poolCache.byPool.set(pool, cached);
+    return cached;
   }
 
-  #findCovered(pool: PoolConfig): readonly Blocked[] {
-    const covered: Blocked[] = [];
+  #findHostAddressesIn(pool: PoolConfig): readonly BlockedAddress[] {
+    const covered: BlockedAddress[] = [];
     for (const owner of this.#addresses.all()) {
       if (!poolContains(pool, owner.ip)) continue;
-      covered.push({ ip: owner.ip, reason: describe(owner) });
-      if (covered.length === NAMED_MAX) break;
+      covered.push({ ip: owner.ip, reason: describeOwner(owner) });
+      if (covered.length === MAX_LISTED_PER_POOL) break;
     }
     return covered;
   }
 
   #remedy({ ip, node }: KnownAddress): string {
     const family = familyOf(ip);
-    const own = [...this.#addresses.all()].find(
+    const mainAddress = [...this.#addresses.all()].find(
       (each) => each.node === node && each.isMain && familyOf(each.ip) === family,
     );
-    return `start kubelet there with --node-ip=${own?.ip ?? "and the host's own address"}`;
+    return `start kubelet there with --node-ip=${mainAddress?.ip ?? "and the host's own address"}`;
   }
 }
 
@@ -357,7 +364,7 @@ function aggregatesOf({ ranges, aggregate }: PoolConfig): readonly IpRange[] {
 }
 
 /** `10.0.0.11 is an address of the host n1`. For an unreachable host, adds the command that forgets the address. */
-function describe({ ip, name, goneAt }: HostAddress): string {
+function describeOwner({ ip, name, goneAt }: HostAddress): string {
   if (goneAt === undefined) return `${ip} is an address of the host ${name}`;
   return `${ip} is an address of the host ${name}, which is unreachable (run "lbctl forget ${ip}" if it was removed permanently)`;
 }
@@ -372,20 +379,20 @@ function addressesOfMember({ segments, cutOff = [], others = [] }: MemberMeta): 
   for (const { ip, mac: nic } of others) {
     if (main.some((each) => each.ip === ip)) continue;
     // A member does not always gossip its IPv6 subnets. In that case, the NIC's first IPv6 address is the main address.
-    const isKnown = reported.some((each) => placeOf(each) === placeOf({ ip, nic }));
+    const isKnown = reported.some((each) => nicKeyOf(each) === nicKeyOf({ ip, nic }));
     reported.push({ ip, nic, isMain: !isKnown && main.some((each) => each.nic === nic) });
   }
   return reported;
 }
 
-function remember<Key extends object>(
-  known: WeakMap<Key, readonly ReportedAddress[]>,
+function memoize<Key extends object>(
+  cache: WeakMap<Key, readonly ReportedAddress[]>,
   key: Key,
   read: (key: Key) => readonly ReportedAddress[],
 ): readonly ReportedAddress[] {
-  const before = known.get(key);
-  if (before !== undefined) return before;
+  const previous = cache.get(key);
+  if (previous !== undefined) return previous;
   const addresses = read(key);
-  known.set(key, addresses);
+  cache.set(key, addresses);
   return addresses;
 }

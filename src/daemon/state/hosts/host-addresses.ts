@@ -19,7 +19,7 @@ export const FORGET_MS = 7 * 24 * 3_600_000;
 /** How often to look for expired addresses while nothing changes. */
 const CHECK_EVERY_MS = 60_000;
 /** Limit for all hosts together. On overflow, the addresses that have been gone longest are dropped first, then the newest. */
-export const ADDRESSES_MAX = 32_768;
+export const MAX_HOST_ADDRESSES = 32_768;
 
 export type ReportedAddress = {
   readonly ip: Ip;
@@ -29,7 +29,7 @@ export type ReportedAddress = {
   readonly isMain: boolean;
 };
 
-export type Source = {
+export type AddressSource = {
   readonly kind: 'node' | 'member';
   readonly name: string;
   /** The name of the host's Node. */
@@ -41,7 +41,7 @@ export type Source = {
 };
 
 export type KnownAddress = ReportedAddress & {
-  readonly kind: Source['kind'];
+  readonly kind: AddressSource['kind'];
   readonly name: string;
   readonly node: string;
   readonly since: Instant;
@@ -56,15 +56,15 @@ export type KnownAddress = ReportedAddress & {
 /** `isCertain` is false if the address may be on the NIC as the VIP of a Service. */
 export type HostAddress = KnownAddress & { readonly isCertain: boolean };
 
-export type HostFacts = {
+export type HostAddressSources = {
   /** Undefined until the API server has listed all Nodes. */
-  readonly nodes: Iterable<Source> | undefined;
-  readonly members: Iterable<Source>;
+  readonly nodes: Iterable<AddressSource> | undefined;
+  readonly members: Iterable<AddressSource>;
   /** Whether the address has been a Service's VIP until now. */
-  readonly hadService: (ip: Ip) => boolean;
+  readonly wasVip: (ip: Ip) => boolean;
 };
 
-type KnownSource = {
+type TrackedSource = {
   /** The last `#round` in which this source was present. */
   round: number;
   reported: readonly ReportedAddress[] | undefined;
@@ -73,24 +73,27 @@ type KnownSource = {
   readonly addresses: Map<Ip, KnownAddress>;
 };
 
-type Sources = Map<string, KnownSource>;
+type Sources = Map<string, TrackedSource>;
 
 export class HostAddresses {
-  readonly #sources: Readonly<Record<Source['kind'], Sources>> = { node: new Map(), member: new Map() };
+  readonly #sources: Readonly<Record<AddressSource['kind'], Sources>> = {
+    node: new Map(),
+    member: new Map(),
+  };
   #generation = 0;
   /** Counts the calls of `#updateSources()`. */
   #round = 0;
   /** The time and generation of the last search for expired addresses. */
-  #checked = { at: instant(0), generation: -1 };
+  #lastExpiryCheck = { at: instant(0), generation: -1 };
   #isFull = false;
   #owners: ReadonlyMap<Ip, HostAddress> = new Map();
-  #mistaken: readonly KnownAddress[] = [];
-  /** The generation for which `#owners` and `#mistaken` are valid. */
-  #judged = 0;
+  #vipsListedByNodes: readonly KnownAddress[] = [];
+  /** The generation for which `#owners` and `#vipsListedByNodes` are valid. */
+  #indexedGeneration = 0;
 
-  constructor(remembered: readonly KnownAddress[] = []) {
-    for (const address of remembered.slice(0, ADDRESSES_MAX))
-      this.#put(this.#source(address.kind, address.name, address.node), address);
+  constructor(savedAddresses: readonly KnownAddress[] = []) {
+    for (const address of savedAddresses.slice(0, MAX_HOST_ADDRESSES))
+      this.#put(this.#ensureSource(address.kind, address.name, address.node), address);
   }
 
   /** Changes whenever the result of a lookup may have changed. */
@@ -105,105 +108,108 @@ export class HostAddresses {
 
   /** The host that has the address, or may come back with it; undefined when it belongs to no host. */
   ownerOf(ip: Ip): HostAddress | undefined {
-    this.#judge();
+    this.#updateIndex();
     return this.#owners.get(ip);
   }
 
   all(): Iterable<HostAddress> {
-    this.#judge();
+    this.#updateIndex();
     return this.#owners.values();
   }
 
   /** The VIPs that Nodes list as their own addresses. */
-  mistaken(): readonly KnownAddress[] {
-    this.#judge();
-    return this.#mistaken;
+  vipsListedByNodes(): readonly KnownAddress[] {
+    this.#updateIndex();
+    return this.#vipsListedByNodes;
   }
 
   /** The addresses to save for the next run. */
-  remembered(): readonly KnownAddress[] {
-    return [...this.#known()];
+  savedAddresses(): readonly KnownAddress[] {
+    return [...this.#allAddresses()];
   }
 
-  update({ nodes, members, hadService }: HostFacts, now: Instant): void {
-    if (nodes !== undefined) this.#hear('node', nodes, hadService, now);
-    this.#hear('member', members, hadService, now);
-    this.#findMistakes(hadService);
-    if (this.#checked.generation === this.#generation && now < after(this.#checked.at, CHECK_EVERY_MS))
+  update({ nodes, members, wasVip }: HostAddressSources, now: Instant): void {
+    if (nodes !== undefined) this.#updateSources('node', nodes, wasVip, now);
+    this.#updateSources('member', members, wasVip, now);
+    this.#markVipsListedByNodes(wasVip);
+    if (
+      this.#lastExpiryCheck.generation === this.#generation &&
+      now < after(this.#lastExpiryCheck.at, CHECK_EVERY_MS)
+    )
       return;
-    this.#forgetOld(now);
-    this.#checked = { at: now, generation: this.#generation };
+    this.#expire(now);
+    this.#lastExpiryCheck = { at: now, generation: this.#generation };
   }
 
   /** Forgets the matching addresses that their source no longer has. Returns whether there were any. */
   forget(matches: (address: KnownAddress) => boolean): boolean {
-    const before = this.#generation;
-    for (const source of this.#all())
-      for (const known of source.addresses.values())
-        if (known.goneAt !== undefined && !known.isForgotten && matches(known))
-          this.#put(source, { ...known, isForgotten: true });
-    return this.#generation > before;
+    const previousGeneration = this.#generation;
+    for (const source of this.#allSources())
+      for (const entry of source.addresses.values())
+        if (entry.goneAt !== undefined && !entry.isForgotten && matches(entry))
+          this.#put(source, { ...entry, isForgotten: true });
+    return this.#generation > previousGeneration;
   }
 
-  #hear(
-    kind: Source['kind'],
-    sources: Iterable<Source>,
-    hadService: HostFacts['hadService'],
+  #updateSources(
+    kind: AddressSource['kind'],
+    sources: Iterable<AddressSource>,
+    wasVip: HostAddressSources['wasVip'],
     now: Instant,
   ): void {
     this.#round += 1;
-    let heard = 0;
+    let sourceCount = 0;
     for (const { name, node, isHere, addresses } of sources) {
-      const known = this.#sources[kind].get(name);
-      const isNew = known === undefined;
-      const source = known ?? this.#source(kind, name, node);
+      const entry = this.#sources[kind].get(name);
+      const isNew = entry === undefined;
+      const source = entry ?? this.#ensureSource(kind, name, node);
       source.round = this.#round;
-      heard += 1;
+      sourceCount += 1;
       if (source.reported === addresses && source.isHere === isHere) continue;
       Object.assign(source, { reported: addresses, isHere, node });
       // For an unreachable host, gossip only repeats the addresses that are already known.
-      if (isHere || isNew) this.#take(source, kind, name, addresses, hadService, now);
-      if (!isHere) this.#leave(source, now);
+      if (isHere || isNew) this.#updateAddresses(source, kind, name, addresses, wasVip, now);
+      if (!isHere) this.#markGone(source, now);
     }
-    if (heard === this.#sources[kind].size) return;
+    if (sourceCount === this.#sources[kind].size) return;
     for (const [name, source] of this.#sources[kind]) {
       if (source.round === this.#round) continue;
       Object.assign(source, { reported: undefined, isHere: false });
-      this.#leave(source, now);
+      this.#markGone(source, now);
       if (source.addresses.size === 0) this.#sources[kind].delete(name);
     }
   }
 
-  #take(
-    source: KnownSource,
-    kind: Source['kind'],
+  #updateAddresses(
+    source: TrackedSource,
+    kind: AddressSource['kind'],
     name: string,
     reported: readonly ReportedAddress[],
-    hadService: HostFacts['hadService'],
+    wasVip: HostAddressSources['wasVip'],
     now: Instant,
   ): void {
     const { addresses, node } = source;
     // Only a new address replaces others, because a NIC may have several, for VLANs and further subnets.
     const replaced = new Set<string>();
     for (const address of reported) {
-      const known = addresses.get(address.ip);
-      if (known !== undefined && isSame(known, address, node)) continue;
+      const entry = addresses.get(address.ip);
+      if (entry !== undefined && isSame(entry, address, node)) continue;
       // Keep `isMain` of a known address: another address may briefly come first on the NIC while the main one is missing.
-      const { since = now, isLate = hadService(address.ip), isMain = address.isMain } = known ?? {};
+      const { since = now, isLate = wasVip(address.ip), isMain = address.isMain } = entry ?? {};
       const state = { since, goneAt: undefined, isLate, isMain, isForgotten: false };
       this.#put(source, { ...address, kind, name, node, ...state });
-      if (known === undefined && !isLate) replaced.add(placeOf(address));
+      if (entry === undefined && !isLate) replaced.add(nicKeyOf(address));
     }
     const present = new Set(reported.map(({ ip }) => ip));
-    for (const [ip, known] of addresses)
-      if (!present.has(ip) && replaced.has(placeOf(known))) this.#drop(source, ip);
-    for (const [ip, known] of addresses) {
+    for (const [ip, entry] of addresses)
+      if (!present.has(ip) && replaced.has(nicKeyOf(entry))) this.#drop(source, ip);
+    for (const [ip, entry] of addresses) {
       if (present.has(ip)) continue;
-      const wasThere = known.goneAt === undefined;
-      const wasForService = known.isLate || (wasThere && isBeside(known) && hadService(ip));
-      if ((wasForService && hasOther(known, reported)) || this.#wasTyped(known, reported))
+      const wasPresent = entry.goneAt === undefined;
+      const wasForService = entry.isLate || (wasPresent && isSecondary(entry) && wasVip(ip));
+      if ((wasForService && nicHasMainAddress(entry, reported)) || this.#wasAddedByHand(entry, reported))
         this.#drop(source, ip);
-      else if (wasThere) this.#put(source, { ...known, goneAt: now });
+      else if (wasPresent) this.#put(source, { ...entry, goneAt: now });
     }
   }
 
@@ -211,126 +217,135 @@ export class HostAddresses {
    * Whether a VIP was added by hand to a NIC with no other address of its family. Not so for addresses that may come back: one that
    * the Node lists, or the main address of a NIC that has lost all addresses.
    */
-  #wasTyped({ ip, nic, node, isLate, isMain }: KnownAddress, reported: readonly ReportedAddress[]): boolean {
+  #wasAddedByHand(
+    { ip, nic, node, isLate, isMain }: KnownAddress,
+    reported: readonly ReportedAddress[],
+  ): boolean {
     const isOfNode = this.#sources.node.get(node)?.addresses.has(ip) === true;
     return isLate && !isOfNode && reported.some((other) => other.isMain && (!isMain || other.nic === nic));
   }
 
-  #leave(source: KnownSource, now: Instant): void {
-    for (const known of source.addresses.values())
-      if (known.goneAt === undefined) this.#put(source, { ...known, goneAt: now });
+  #markGone(source: TrackedSource, now: Instant): void {
+    for (const entry of source.addresses.values())
+      if (entry.goneAt === undefined) this.#put(source, { ...entry, goneAt: now });
   }
 
   /**
    * Finds VIPs that a Node listed before this host joined. If the member on that Node does not report the address on a NIC and a
    * Service has it, the address belongs to the Service.
    */
-  #findMistakes(hadService: HostFacts['hadService']): void {
-    const members = new Map<string, KnownSource>();
+  #markVipsListedByNodes(wasVip: HostAddressSources['wasVip']): void {
+    const members = new Map<string, TrackedSource>();
     for (const member of this.#sources.member.values()) if (member.isHere) members.set(member.node, member);
     for (const source of this.#sources.node.values()) {
-      const own = members.get(source.node)?.addresses;
-      if (own === undefined) continue;
-      for (const known of source.addresses.values())
-        if (!known.isLate && !own.has(known.ip) && hadService(known.ip))
-          this.#put(source, { ...known, isLate: true });
+      const nicAddresses = members.get(source.node)?.addresses;
+      if (nicAddresses === undefined) continue;
+      for (const entry of source.addresses.values())
+        if (!entry.isLate && !nicAddresses.has(entry.ip) && wasVip(entry.ip))
+          this.#put(source, { ...entry, isLate: true });
     }
   }
 
-  #forgetOld(now: Instant): void {
+  #expire(now: Instant): void {
     let count = 0;
-    for (const source of this.#all()) {
+    for (const source of this.#allSources()) {
       for (const [ip, { goneAt }] of source.addresses)
         if (goneAt !== undefined && now >= after(goneAt, FORGET_MS)) this.#drop(source, ip);
       count += source.addresses.size;
     }
-    if (count > ADDRESSES_MAX) this.#makeRoom(count - ADDRESSES_MAX);
-    if (!this.#isFull || count >= ADDRESSES_MAX) return;
+    if (count > MAX_HOST_ADDRESSES) this.#makeRoom(count - MAX_HOST_ADDRESSES);
+    if (!this.#isFull || count >= MAX_HOST_ADDRESSES) return;
     this.#isFull = false;
     // There is room again, so reread all sources in the next update.
-    for (const source of this.#all()) source.reported = undefined;
+    for (const source of this.#allSources()) source.reported = undefined;
   }
 
   #makeRoom(excess: number): void {
-    const all = this.remembered();
+    const all = this.savedAddresses();
     const gone = all.filter(({ goneAt }) => goneAt !== undefined);
     gone.sort((left, right) => (left.goneAt ?? 0) - (right.goneAt ?? 0));
     const present = all.filter(({ goneAt }) => goneAt === undefined);
     present.sort((left, right) => right.since - left.since);
     for (const { kind, name, node, ip } of [...gone, ...present].slice(0, excess))
-      this.#drop(this.#source(kind, name, node), ip);
+      this.#drop(this.#ensureSource(kind, name, node), ip);
     this.#isFull ||= excess > gone.length;
   }
 
-  #put(source: KnownSource, address: KnownAddress): void {
+  #put(source: TrackedSource, address: KnownAddress): void {
     source.addresses.set(address.ip, address);
     this.#generation += 1;
   }
 
-  #drop(source: KnownSource, ip: Ip): void {
+  #drop(source: TrackedSource, ip: Ip): void {
     source.addresses.delete(ip);
     this.#generation += 1;
   }
 
-  #source(kind: Source['kind'], name: string, node: string): KnownSource {
-    const known = this.#sources[kind].get(name);
-    if (known !== undefined) return known;
-    const created: KnownSource = { round: 0, reported: undefined, isHere: false, node, addresses: new Map() };
+  #ensureSource(kind: AddressSource['kind'], name: string, node: string): TrackedSource {
+    const entry = this.#sources[kind].get(name);
+    if (entry !== undefined) return entry;
+    const created: TrackedSource = {
+      round: 0,
+      reported: undefined,
+      isHere: false,
+      node,
+      addresses: new Map(),
+    };
     this.#sources[kind].set(name, created);
     return created;
   }
 
-  *#all(): Iterable<KnownSource> {
+  *#allSources(): Iterable<TrackedSource> {
     yield* this.#sources.node.values();
     yield* this.#sources.member.values();
   }
 
-  *#known(): Iterable<KnownAddress> {
-    for (const { addresses } of this.#all()) yield* addresses.values();
+  *#allAddresses(): Iterable<KnownAddress> {
+    for (const { addresses } of this.#allSources()) yield* addresses.values();
   }
 
-  #judge(): void {
-    if (this.#judged === this.#generation) return;
-    this.#judged = this.#generation;
-    const byIp = Map.groupBy(this.#known(), ({ ip }) => ip);
+  #updateIndex(): void {
+    if (this.#indexedGeneration === this.#generation) return;
+    this.#indexedGeneration = this.#generation;
+    const byIp = Map.groupBy(this.#allAddresses(), ({ ip }) => ip);
     const owners = new Map<Ip, HostAddress>();
-    const mistaken: KnownAddress[] = [];
+    const vipsListedByNodes: KnownAddress[] = [];
     for (const [ip, reported] of byIp) {
       const owner = ownerAmong(reported.filter(({ isForgotten }) => !isForgotten));
       if (owner !== undefined) owners.set(ip, owner);
-      else mistaken.push(...reported.filter(({ goneAt }) => goneAt === undefined));
+      else vipsListedByNodes.push(...reported.filter(({ goneAt }) => goneAt === undefined));
     }
     this.#owners = owners;
-    this.#mistaken = mistaken;
+    this.#vipsListedByNodes = vipsListedByNodes;
   }
 }
 
 /** Picks the host that owns an address, given all reports of that address. */
 function ownerAmong(reported: readonly KnownAddress[]): HostAddress | undefined {
   const onNics = reported.filter(({ kind }) => kind === 'member');
-  const isBoth = onNics.length > 0 && onNics.length < reported.length;
-  const certain = reported.filter(({ isLate, isMain }) => isBoth || (isMain && !isLate));
+  const isInBothSources = onNics.length > 0 && onNics.length < reported.length;
+  const certain = reported.filter(({ isLate, isMain }) => isInBothSources || (isMain && !isLate));
   const owners = certain.length > 0 ? certain : onNics;
   const owner = owners.find(({ goneAt }) => goneAt === undefined) ?? owners[0];
   return owner && { ...owner, isCertain: certain.length > 0 };
 }
 
-function isSame(known: KnownAddress, { nic }: ReportedAddress, node: string): boolean {
-  const isPresent = known.goneAt === undefined && !known.isForgotten;
-  return isPresent && known.nic === nic && known.node === node;
+function isSame(entry: KnownAddress, { nic }: ReportedAddress, node: string): boolean {
+  const isPresent = entry.goneAt === undefined && !entry.isForgotten;
+  return isPresent && entry.nic === nic && entry.node === node;
 }
 
 /** Whether the NIC still has a main address. A NIC that has lost all its addresses will get them back. */
-function hasOther(gone: KnownAddress, reported: readonly ReportedAddress[]): boolean {
-  return reported.some((address) => address.isMain && placeOf(address) === placeOf(gone));
+function nicHasMainAddress(gone: KnownAddress, reported: readonly ReportedAddress[]): boolean {
+  return reported.some((address) => address.isMain && nicKeyOf(address) === nicKeyOf(gone));
 }
 
 /** Whether the address is a secondary one, which a program such as kube-vip may have added as a VIP. */
-function isBeside({ kind, isMain }: KnownAddress): boolean {
+function isSecondary({ kind, isMain }: KnownAddress): boolean {
   return kind === 'member' && !isMain;
 }
 
 /** A key made of the address's IP family and NIC. */
-export function placeOf({ ip, nic }: Pick<ReportedAddress, 'ip' | 'nic'>): string {
+export function nicKeyOf({ ip, nic }: Pick<ReportedAddress, 'ip' | 'nic'>): string {
   return `${familyOf(ip)} ${nic}`;
 }

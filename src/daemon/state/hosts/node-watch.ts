@@ -12,14 +12,14 @@ import { DeadlineTimer } from '../../../sys/deadline-timer.ts';
 import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
 import {
   DELETED,
+  MAX_REMEMBERED_NODES,
   type NodeView,
-  REMEMBERED_MAX,
-  type RememberedNode,
-  YieldingNodes,
+  type SavedNode,
+  UnhealthyNodes,
 } from '../unhealthy-nodes.ts';
 
-const FILE_BYTES_MAX = 1 << 21;
-const LONGEST_NAME = 253;
+const MAX_FILE_BYTES = 1 << 21;
+const MAX_NAME_LENGTH = 253;
 
 export type NodeWatchOptions = {
   /** The name of this host's Node. */
@@ -36,11 +36,11 @@ export type NodeWatchOptions = {
 export class NodeWatch {
   readonly #options: NodeWatchOptions;
   readonly #record: StateRecord<SavedNodes>;
-  #nodes: YieldingNodes;
+  #nodes: UnhealthyNodes;
   /** The Nodes saved by an earlier run. Kept until the API server has shown whether they belong to its cluster. */
   #saved: SavedNodes | undefined;
   readonly #timer: DeadlineTimer;
-  #yielding: ReadonlyMap<string, string> = new Map();
+  #unhealthy: ReadonlyMap<string, string> = new Map();
   #logged: ReadonlyMap<string, string> = new Map();
   /** The revision that is on disk or being written; undefined if the file names another cluster. */
   #savedRevision: number | undefined = 0;
@@ -55,7 +55,7 @@ export class NodeWatch {
       logger,
     });
     this.#saved = this.#record.load() ?? { nodes: [], cluster: NO_CLUSTER };
-    this.#nodes = restored(this.#saved, cluster());
+    this.#nodes = restoreNodes(this.#saved, cluster());
     this.#timer = new DeadlineTimer(options.onChange);
   }
 
@@ -63,8 +63,8 @@ export class NodeWatch {
   update(view: NodeView): ReadonlyMap<string, string> {
     this.#compareClusters();
     this.#nodes.update(view, bootTimeMs());
-    this.#yielding = this.#nodes.yielding();
-    return this.#yielding;
+    this.#unhealthy = this.#nodes.confirmed();
+    return this.#unhealthy;
   }
 
   /** Saves and logs the result of `update()`. */
@@ -84,20 +84,20 @@ export class NodeWatch {
     const cluster = clusterNow();
     if (cluster.uid === undefined) return;
     this.#saved = undefined;
-    const wasTaken = isSameCluster(saved.cluster, { ...cluster, uid: undefined });
-    if (isSameCluster(saved.cluster, cluster) !== wasTaken) this.#nodes = restored(saved, cluster);
-    const [before, now] = [saved.cluster, cluster].map((each) => JSON.stringify(identityFields(each)));
-    if (before !== now) this.#savedRevision = undefined;
+    const wasRestored = isSameCluster(saved.cluster, { ...cluster, uid: undefined });
+    if (isSameCluster(saved.cluster, cluster) !== wasRestored) this.#nodes = restoreNodes(saved, cluster);
+    const [previous, now] = [saved.cluster, cluster].map((each) => JSON.stringify(identityFields(each)));
+    if (previous !== now) this.#savedRevision = undefined;
   }
 
   /** Why this host's Node counts as unhealthy; undefined if it does not. */
   get ownReason(): string | undefined {
-    return this.#yielding.get(this.#options.node);
+    return this.#unhealthy.get(this.#options.node);
   }
 
   /** Whether the Node once existed and has been missing from the API server for `CONFIRM_MS`. */
   isDeleted(node: string): boolean {
-    return this.#yielding.get(node) === DELETED;
+    return this.#unhealthy.get(node) === DELETED;
   }
 
   /** Whether lbd ever saw this host's Node. */
@@ -113,16 +113,16 @@ export class NodeWatch {
 
   #log(): void {
     const { logger } = this.#options;
-    const [before, yielding] = [this.#logged, this.#yielding];
-    for (const [node, reason] of yielding)
-      if (!before.has(node)) logger.warn({ node, reason }, 'node.yielding');
-    for (const node of before.keys()) if (!yielding.has(node)) logger.info({ node }, 'node.well');
-    this.#logged = yielding;
+    const [previous, unhealthy] = [this.#logged, this.#unhealthy];
+    for (const [node, reason] of unhealthy)
+      if (!previous.has(node)) logger.warn({ node, reason }, 'node.yielding');
+    for (const node of previous.keys()) if (!unhealthy.has(node)) logger.info({ node }, 'node.well');
+    this.#logged = unhealthy;
   }
 }
 
-function restored({ nodes, cluster }: SavedNodes, own: ClusterIdentity): YieldingNodes {
-  return new YieldingNodes(isSameCluster(cluster, own) ? nodes : [], bootTimeMs());
+function restoreNodes({ nodes, cluster }: SavedNodes, ownCluster: ClusterIdentity): UnhealthyNodes {
+  return new UnhealthyNodes(isSameCluster(cluster, ownCluster) ? nodes : [], bootTimeMs());
 }
 
 type NodeRecordOptions = {
@@ -130,11 +130,11 @@ type NodeRecordOptions = {
   /** Returns the identity of the Nodes' cluster. Called at the time of each write. */
   readonly cluster: () => ClusterIdentity;
   /** Returns the Nodes to save. Called at the time of each write. */
-  readonly nodes: () => readonly RememberedNode[];
+  readonly nodes: () => readonly SavedNode[];
   readonly logger: Logger;
 };
 
-type SavedNodes = { readonly nodes: readonly RememberedNode[]; readonly cluster: ClusterIdentity };
+type SavedNodes = { readonly nodes: readonly SavedNode[]; readonly cluster: ClusterIdentity };
 
 /** Persists the hosts' Nodes in `nodes.json`, so that after a restart lbd can distinguish a deleted Node from one that never existed. */
 export function nodeRecord(options: NodeRecordOptions): StateRecord<SavedNodes> {
@@ -142,7 +142,7 @@ export function nodeRecord(options: NodeRecordOptions): StateRecord<SavedNodes> 
   return new StateRecord({
     directory,
     name: 'nodes',
-    maxBytes: FILE_BYTES_MAX,
+    maxBytes: MAX_FILE_BYTES,
     read: (document) => ({ nodes: toNodes(document['nodes']), cluster: parseIdentity(document) }),
     text: () => {
       const entries = nodes().map(({ name, isDeleted }) => [name, isDeleted ? 'deleted' : 'there']);
@@ -152,9 +152,9 @@ export function nodeRecord(options: NodeRecordOptions): StateRecord<SavedNodes> 
   });
 }
 
-function toNodes(nodes: unknown): readonly RememberedNode[] {
+function toNodes(nodes: unknown): readonly SavedNode[] {
   return Object.entries(recordOf(nodes))
-    .filter(([name, state]) => name.length <= LONGEST_NAME && (state === 'there' || state === 'deleted'))
-    .slice(0, REMEMBERED_MAX)
+    .filter(([name, state]) => name.length <= MAX_NAME_LENGTH && (state === 'there' || state === 'deleted'))
+    .slice(0, MAX_REMEMBERED_NODES)
     .map(([name, state]) => ({ name, isDeleted: state === 'deleted' }));
 }

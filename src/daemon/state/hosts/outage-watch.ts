@@ -58,7 +58,7 @@ export class OutageWatch {
 
   poll(): void {
     const { lacksLink, lacksRouter, lacksIpv6, onChange } = this.#options;
-    const [before, faultBefore] = [this.outage, this.fault];
+    const [previousOutage, previousFault] = [this.outage, this.fault];
     const now = this.#options.now();
     const fault = lacksLink() ? 'no-link' : lacksRouter() ? 'no-router' : undefined;
     this.#faultSince = fault && (this.#faultSince ?? now);
@@ -66,8 +66,8 @@ export class OutageWatch {
     const hasLasted = this.#faultSince !== undefined && now >= after(this.#faultSince, OUTAGE_AFTER_MS);
     this.#outage = hasLasted || this.#outage !== undefined ? fault : undefined;
     this.#lacksIpv6 = lacksIpv6();
-    if (this.outage !== before) onChange();
-    else if (this.fault !== faultBefore) this.#options.onFault?.();
+    if (this.outage !== previousOutage) onChange();
+    else if (this.fault !== previousFault) this.#options.onFault?.();
   }
 
   close(): void {

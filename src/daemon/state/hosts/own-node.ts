@@ -2,7 +2,7 @@ import type { Node, NodeName } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { closestMatch } from '../../../lib/text/suggest.ts';
 
-export type OwnNodeFacts = {
+export type OwnNodeState = {
   /** The value of `host.node`. */
   readonly name: string;
   /** All Nodes of the cluster; undefined while lbd does not know them. */
@@ -10,12 +10,18 @@ export type OwnNodeFacts = {
   /** Whether lbd has seen a Node with this name before. */
   readonly hadNode: boolean;
   /** Why the Node counts as unhealthy, such as `is not ready`; undefined if it is healthy. */
-  readonly yields: string | undefined;
+  readonly unhealthyReason: string | undefined;
   readonly ownIps: Pick<ReadonlySet<Ip>, 'has'>;
 };
 
 /** Describes what is wrong with this host's Node; undefined if nothing is. Pure. */
-export function ownNodeProblem({ name, nodes, hadNode, yields, ownIps }: OwnNodeFacts): string | undefined {
+export function ownNodeProblem({
+  name,
+  nodes,
+  hadNode,
+  unhealthyReason,
+  ownIps,
+}: OwnNodeState): string | undefined {
   const isMissing = nodes !== undefined && !nodes.has(name as NodeName);
   // A cluster without any Node is still being set up.
   const isReported = isMissing && (nodes.size > 0 || hadNode);
@@ -24,8 +30,8 @@ export function ownNodeProblem({ name, nodes, hadNode, yields, ownIps }: OwnNode
     ? `the Node ${name} was deleted: restart kubelet there, or remove lbd from this host`
     : isReported
       ? missingNodeText(name, nodes.values(), ownIps)
-      : yields && `the Node ${name} ${yields}`;
-  return yields === undefined
+      : unhealthyReason && `the Node ${name} ${unhealthyReason}`;
+  return unhealthyReason === undefined
     ? problem
     : `${problem}; meanwhile this host leaves its VIPs to hosts with a healthy Node`;
 }
@@ -37,10 +43,10 @@ export function missingNodeText(
   ownIps: Pick<ReadonlySet<Ip>, 'has'>,
 ): string {
   const problem = `the cluster has no Node "${name}", so this host serves no Service with externalTrafficPolicy Local`;
-  const near = nearestNode(name, [...nodes], ownIps);
-  return near === undefined
+  const suggestion = nearestNode(name, [...nodes], ownIps);
+  return suggestion === undefined
     ? `${problem}: set host.node to the name of its Node`
-    : `${problem}; did you mean "${near}"? Set host.node to the name of its Node`;
+    : `${problem}; did you mean "${suggestion}"? Set host.node to the name of its Node`;
 }
 
 /** The Node with an address of this host, else one with the same first label, else one whose name is a likely misspelling. */
@@ -49,10 +55,10 @@ function nearestNode(
   nodes: readonly Pick<Node, 'name' | 'internalIps'>[],
   ownIps: Pick<ReadonlySet<Ip>, 'has'>,
 ): string | undefined {
-  const own = nodes.find(({ internalIps }) => internalIps.some((ip) => ownIps.has(ip)));
-  if (own !== undefined) return own.name;
-  const alike = nodes.find((other) => firstLabel(other.name) === firstLabel(name));
-  if (alike !== undefined) return alike.name;
+  const byAddress = nodes.find(({ internalIps }) => internalIps.some((ip) => ownIps.has(ip)));
+  if (byAddress !== undefined) return byAddress.name;
+  const byFirstLabel = nodes.find((other) => firstLabel(other.name) === firstLabel(name));
+  if (byFirstLabel !== undefined) return byFirstLabel.name;
   // A Node with addresses that are not this host's is another machine, even if its name is similar.
   return closestMatch(
     name,

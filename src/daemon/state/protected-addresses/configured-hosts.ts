@@ -5,16 +5,16 @@ import type {
   SeedConfig,
   StaticAddressConfig,
 } from '../../../config/types.ts';
-import type { NeededAddress } from '../../../ipam/types.ts';
+import type { ProtectedAddress } from '../../../ipam/types.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
 import { type Ip, parseIp, unusableReason } from '../../../lib/ip.ts';
-import { alone } from './protected-addresses.ts';
+import { hostPrefixOf } from './protected-addresses.ts';
 
 /** A machine that lbd or this host is configured to use. `host` is an IP address or a DNS name. */
-export type NeededHost = Omit<NeededAddress, 'prefix'> & { readonly host: string };
+export type ProtectedHost = Omit<ProtectedAddress, 'prefix'> & { readonly host: string };
 
 /** The parts of the configuration that refer to other machines. */
-export type TalkingConfig = {
+export type MachinesConfig = {
   readonly addresses?: readonly Pick<StaticAddressConfig, 'name' | 'ips'>[];
   readonly bgp: { readonly peers: readonly Pick<BgpPeerConfig, 'address'>[] } | undefined;
   readonly registers?: readonly Pick<ExternalIpamConfig, 'name' | 'url'>[];
@@ -24,12 +24,14 @@ export type TalkingConfig = {
 };
 
 /** The machines that lbd's configuration refers to. */
-export function configuredHosts(config: TalkingConfig): readonly NeededHost[] {
+export function configuredHosts(config: MachinesConfig): readonly ProtectedHost[] {
   const { bgp, registers = [], gossip, addresses = [] } = config;
-  const own = addresses.flatMap(({ name, ips }) => ips.map((host) => ({ host, name })));
+  const staticVips = addresses.flatMap(({ name, ips }) => ips.map((host) => ({ host, name })));
   const routers = bgp?.peers.flatMap(({ address }) => address ?? []) ?? [];
   return [
-    ...own.map(({ host, name }) => ({ host, why: `"${name}" in [[address]]`, mayBeService: true }) as const),
+    ...staticVips.map(
+      ({ host, name }) => ({ host, why: `"${name}" in [[address]]`, mayBeService: true }) as const,
+    ),
     ...routers.map((host) => ({ host, why: 'a router in [[bgp.peer]]' })),
     ...registers.flatMap(({ name, url }) => hostOfUrl(url, `the external IPAM ${name} ([[ipam]])`)),
     ...(gossip?.seeds ?? []).map(
@@ -42,35 +44,35 @@ export function configuredHosts(config: TalkingConfig): readonly NeededHost[] {
 }
 
 /** The host of a URL; empty if the text is not a URL. */
-export function hostOfUrl(url: string | undefined, why: string): readonly NeededHost[] {
+export function hostOfUrl(url: string | undefined, why: string): readonly ProtectedHost[] {
   if (url === undefined || !URL.canParse(url)) return [];
   const host = new URL(url).hostname.replace(/^\[|\]$/g, '');
   return host === '' ? [] : [{ host, why, mayBeService: true }];
 }
 
 /** Converts machines to protected addresses. `addressesOf` resolves a DNS name. */
-export function needsOf(
-  hosts: readonly NeededHost[],
+export function protectedAddressesOf(
+  hosts: readonly ProtectedHost[],
   addressesOf: (name: string) => readonly Ip[],
-): readonly NeededAddress[] {
-  return hosts.flatMap(({ host, ...need }) => {
+): readonly ProtectedAddress[] {
+  return hosts.flatMap(({ host, ...entry }) => {
     const ip = parseIp(host);
     const addresses = ip === undefined ? addressesOf(host) : [ip];
     // Skip addresses such as 127.0.0.1, which every host has for itself.
     const usable = addresses.filter((each) => unusableReason(each) === undefined);
-    return usable.map((each) => ({ ...need, prefix: alone(each) }));
+    return usable.map((each) => ({ ...entry, prefix: hostPrefixOf(each) }));
   });
 }
 
 /** The API server or its proxy: both the configured host and the address that lbd is connected to. */
-export function apiServerHosts({ server, proxyUrl, address }: ApiContact): readonly NeededHost[] {
+export function apiServerHosts({ server, proxyUrl, address }: ApiContact): readonly ProtectedHost[] {
   const why = "the API server of this host's kubeconfig";
-  const byProxy = 'the proxy to the API server';
-  const answering = { why: proxyUrl === undefined ? why : byProxy, mayBeService: true } as const;
+  const proxyReason = 'the proxy to the API server';
+  const connected = { why: proxyUrl === undefined ? why : proxyReason, mayBeService: true } as const;
   return [
     ...hostOfUrl(server, why),
-    ...hostOfUrl(proxyUrl, byProxy),
-    ...(address === undefined ? [] : [{ host: address, ...answering }]),
+    ...hostOfUrl(proxyUrl, proxyReason),
+    ...(address === undefined ? [] : [{ host: address, ...connected }]),
   ];
 }
 
@@ -78,17 +80,19 @@ export function apiServerHosts({ server, proxyUrl, address }: ApiContact): reado
 export type Routers = { readonly gateways: Iterable<Ip>; readonly others: Iterable<Ip> };
 
 /** This host's routers. The router of a specific route, such as a VPN gateway, may be a pod behind a Service. */
-export function gatewayHosts({ gateways, others }: Routers): readonly NeededHost[] {
+export function gatewayHosts({ gateways, others }: Routers): readonly ProtectedHost[] {
   const why = "the gateway of one of this host's routes";
-  const known = new Set(gateways);
+  const defaultGateways = new Set(gateways);
   return [
-    ...[...known].map((host) => ({ host, why })),
-    ...[...others].filter((ip) => !known.has(ip)).map((host) => ({ host, why, mayBeService: true as const })),
+    ...[...defaultGateways].map((host) => ({ host, why })),
+    ...[...others]
+      .filter((ip) => !defaultGateways.has(ip))
+      .map((host) => ({ host, why, mayBeService: true as const })),
   ];
 }
 
 /** The DHCP servers that leased VIPs. The leases would expire if the servers became unreachable. */
-export function dhcpServerHosts(servers: Iterable<Ip>): readonly NeededHost[] {
+export function dhcpServerHosts(servers: Iterable<Ip>): readonly ProtectedHost[] {
   const why = 'the DHCP server that leased a VIP';
   return [...servers].map((host) => ({ host, why, mayBeService: true }));
 }

@@ -1,19 +1,19 @@
 import type { PoolConfig } from '../../../config/types.ts';
-import type { NeededAddress } from '../../../ipam/types.ts';
+import type { ProtectedAddress } from '../../../ipam/types.ts';
 import { CLUSTER_SERVICE } from '../../../kube/cluster-identity.ts';
 import type { EndpointSlice, Node, Service } from '../../../kube/types.ts';
 import type { ServedClasses } from '../../../lib/compat.ts';
 import type { Prefix } from '../../../lib/ip.ts';
-import type { TalkingConfig } from './configured-hosts.ts';
-import { NeedsService } from './protected-address-watch.ts';
-import type { NeededAddresses } from './protected-addresses.ts';
+import type { MachinesConfig } from './configured-hosts.ts';
+import { ProtectedAddressWatch } from './protected-address-watch.ts';
+import type { ProtectedAddresses } from './protected-addresses.ts';
 
 /** Timeout for DNS lookups, because a DNS server may be unreachable. */
-const LIMIT_MS = 3_000;
-const NOBODY: readonly NeededAddress[] = [];
+const DNS_TIMEOUT_MS = 3_000;
+const NO_ADDRESSES: readonly ProtectedAddress[] = [];
 
-export type FindNeedsOptions = {
-  readonly config: TalkingConfig & {
+export type FindProtectedOptions = {
+  readonly config: MachinesConfig & {
     readonly kubernetes: ServedClasses;
     readonly pools?: readonly PoolConfig[];
   };
@@ -30,10 +30,10 @@ export type FindNeedsOptions = {
 };
 
 /** Builds the list of protected addresses once, for a CLI command. Unlike the daemon's list, it lacks gateways and DHCP servers. */
-export async function findNeeds(options: FindNeedsOptions): Promise<NeededAddresses> {
+export async function findProtectedAddresses(options: FindProtectedOptions): Promise<ProtectedAddresses> {
   const { config, server = '', proxyUrl, services, clusterIps, serverEndpoints, isOffline } = options;
   const nodes = new Map(options.nodes.map((node) => [node.name, node]));
-  const needs = new NeedsService({
+  const watch = new ProtectedAddressWatch({
     config: () => config,
     contact: () => ({ server, proxyUrl, address: undefined }),
     routers: () => ({ gateways: [], others: [] }),
@@ -47,11 +47,11 @@ export async function findNeeds(options: FindNeedsOptions): Promise<NeededAddres
       endpointSlices: new Map(serverEndpoints && [[CLUSTER_SERVICE, serverEndpoints]]),
     }),
     clusterIpsAnswered: () => true,
-    others: () => NOBODY,
+    others: () => NO_ADDRESSES,
     onChange: () => {},
     ...(isOffline ? { resolve: async () => [] } : {}),
   });
-  const late = AbortSignal.timeout(LIMIT_MS);
-  await Promise.race([needs.refresh(), new Promise((resolve) => late.addEventListener('abort', resolve))]);
-  return needs.list();
+  const timeout = AbortSignal.timeout(DNS_TIMEOUT_MS);
+  await Promise.race([watch.refresh(), new Promise((resolve) => timeout.addEventListener('abort', resolve))]);
+  return watch.list();
 }

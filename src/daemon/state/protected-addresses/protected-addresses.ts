@@ -1,5 +1,5 @@
-import { describeNeed } from '../../../ipam/free-addresses.ts';
-import type { NeededAddress } from '../../../ipam/types.ts';
+import { describeProtected } from '../../../ipam/free-addresses.ts';
+import type { ProtectedAddress } from '../../../ipam/types.ts';
 import {
   FAMILY_BITS,
   type Family,
@@ -12,56 +12,56 @@ import {
   prefixRange,
 } from '../../../lib/ip.ts';
 
-const RANGES_KNOWN_MAX = 10_000;
-const NO_RANGES: readonly NeededAddress[] = [];
+const MAX_CACHED_LOOKUPS = 10_000;
+const NO_RANGES: readonly ProtectedAddress[] = [];
 
 /**
  * The addresses that the cluster and this host depend on, each with its reason. A protected address is not allocated, and no route to
  * kube-lb0 covers it. The hosts' own addresses have stricter rules and are in `HostAddresses` (safety rule 5).
  */
-export class NeededAddresses {
+export class ProtectedAddresses {
   /** All entries, ranges first. An address may appear several times, for different reasons. */
-  readonly all: readonly NeededAddress[];
-  readonly #ranges: readonly NeededAddress[];
-  readonly #single: ReadonlyMap<Ip, readonly NeededAddress[]>;
+  readonly all: readonly ProtectedAddress[];
+  readonly #ranges: readonly ProtectedAddress[];
+  readonly #byIp: ReadonlyMap<Ip, readonly ProtectedAddress[]>;
   /** Cache of the ranges that contain an address. Each reconciliation looks up the same free addresses. */
-  readonly #rangesOf = new Map<Ip, readonly NeededAddress[]>();
+  readonly #rangeCache = new Map<Ip, readonly ProtectedAddress[]>();
   /** The single addresses as numbers, ascending. Built by the first call of `within()`. */
-  #sorted: Readonly<Record<Family, readonly Numbered[]>> | undefined;
+  #sorted: Readonly<Record<Family, readonly NumericEntry[]>> | undefined;
 
-  constructor(found: Iterable<NeededAddress> = []) {
-    const { ranges = [], single = [] } = Object.groupBy(found, ({ prefix }) =>
+  constructor(entries: Iterable<ProtectedAddress> = []) {
+    const { ranges = [], single = [] } = Object.groupBy(entries, ({ prefix }) =>
       isSingle(prefix) ? 'single' : 'ranges',
     );
     this.#ranges = ranges;
-    this.#single = Map.groupBy(single, ({ prefix }) => prefix.network);
+    this.#byIp = Map.groupBy(single, ({ prefix }) => prefix.network);
     this.all = [...ranges, ...single];
   }
 
   /** The entry that protects `ip`, ignoring exempt entries; undefined if there is none. */
-  of(ip: Ip, isExempt: (need: NeededAddress) => boolean = () => false): NeededAddress | undefined {
-    return this.#rangesWith(ip).find((each) => !isExempt(each)) ?? this.alone(ip, isExempt);
+  of(ip: Ip, isExempt: (entry: ProtectedAddress) => boolean = () => false): ProtectedAddress | undefined {
+    return this.#rangesWith(ip).find((each) => !isExempt(each)) ?? this.exactMatchOf(ip, isExempt);
   }
 
-  #rangesWith(ip: Ip): readonly NeededAddress[] {
-    const known = this.#rangesOf.get(ip);
-    if (known !== undefined) return known;
-    const found = this.#ranges.filter(({ prefix }) => prefixContains(prefix, ip));
-    if (this.#rangesOf.size >= RANGES_KNOWN_MAX) this.#rangesOf.clear();
-    this.#rangesOf.set(ip, found.length === 0 ? NO_RANGES : found);
-    return found;
+  #rangesWith(ip: Ip): readonly ProtectedAddress[] {
+    const cached = this.#rangeCache.get(ip);
+    if (cached !== undefined) return cached;
+    const entries = this.#ranges.filter(({ prefix }) => prefixContains(prefix, ip));
+    if (this.#rangeCache.size >= MAX_CACHED_LOOKUPS) this.#rangeCache.clear();
+    this.#rangeCache.set(ip, entries.length === 0 ? NO_RANGES : entries);
+    return entries;
   }
 
   /** Like `of()`, but ignores ranges. */
-  alone(ip: Ip, isExempt: (need: NeededAddress) => boolean): NeededAddress | undefined {
-    return this.#single.get(ip)?.find((each) => !isExempt(each));
+  exactMatchOf(ip: Ip, isExempt: (entry: ProtectedAddress) => boolean): ProtectedAddress | undefined {
+    return this.#byIp.get(ip)?.find((each) => !isExempt(each));
   }
 
   /** A protected address in `prefix`, or a protected range that overlaps it; undefined if there is none. */
-  within(prefix: Prefix): NeededAddress | undefined {
+  within(prefix: Prefix): ProtectedAddress | undefined {
     const range = this.#ranges.find((each) => prefixesOverlap(each.prefix, prefix));
     if (range !== undefined) return range;
-    this.#sorted ??= { v4: this.#numbered('v4'), v6: this.#numbered('v6') };
+    this.#sorted ??= { v4: this.#sortedEntries('v4'), v6: this.#sortedEntries('v6') };
     const sorted = this.#sorted[familyOf(prefix.network)];
     const { first, last } = prefixRange(prefix);
     const from = ipToNumber(first);
@@ -75,24 +75,24 @@ export class NeededAddresses {
     return next !== undefined && next.value <= ipToNumber(last) ? next.need : undefined;
   }
 
-  #numbered(family: Family): readonly Numbered[] {
-    const needs = [...this.#single.values()].flatMap((each) => each[0] ?? []);
-    const numbered = needs
+  #sortedEntries(family: Family): readonly NumericEntry[] {
+    const entries = [...this.#byIp.values()].flatMap((each) => each[0] ?? []);
+    const numbered = entries
       .filter(({ prefix }) => familyOf(prefix.network) === family)
-      .map((need) => ({ value: ipToNumber(need.prefix.network), need }));
+      .map((entry) => ({ value: ipToNumber(entry.prefix.network), need: entry }));
     return numbered.sort((left, right) => (left.value < right.value ? -1 : 1));
   }
 }
 
-type Numbered = { readonly value: bigint; readonly need: NeededAddress };
+type NumericEntry = { readonly value: bigint; readonly need: ProtectedAddress };
 
 /** Keeps a host's address out of aggregates. The address may also be a VIP that another program added to the host. */
-export function needOfHost(ip: Ip, host: string): NeededAddress {
-  return { prefix: alone(ip), why: `an address of the host ${host}`, mayBeService: true };
+export function protectHostAddress(ip: Ip, host: string): ProtectedAddress {
+  return { prefix: hostPrefixOf(ip), why: `an address of the host ${host}`, mayBeService: true };
 }
 
 /** The /32 or /128 of an address. */
-export function alone(ip: Ip): Prefix {
+export function hostPrefixOf(ip: Ip): Prefix {
   return { network: ip, length: FAMILY_BITS[familyOf(ip)] };
 }
 
@@ -101,20 +101,20 @@ function isSingle({ network, length }: Prefix): boolean {
 }
 
 /** Describes the protected machine at `ip`, if it cannot be a Service. This host must not add that address to its NICs. */
-export function machineAt(needs: Pick<NeededAddresses, 'alone'>, ip: Ip): string | undefined {
-  const need = needs.alone(
+export function machineAt(entries: Pick<ProtectedAddresses, 'exactMatchOf'>, ip: Ip): string | undefined {
+  const entry = entries.exactMatchOf(
     ip,
     ({ mayBeService, isForwarded }) => mayBeService === true || isForwarded === true,
   );
-  return need && describeNeed(ip, need);
+  return entry && describeProtected(ip, entry);
 }
 
 /** The protected addresses that no aggregate may cover. An entry is exempt if it may be a Service, and a Service has that VIP. */
 export function outsideAggregates(
-  needs: readonly NeededAddress[],
+  entries: readonly ProtectedAddress[],
   hasService: (ip: Ip) => boolean,
-): readonly NeededAddress[] {
-  return needs.filter(({ prefix, mayBeService, isForwarded }) => {
+): readonly ProtectedAddress[] {
+  return entries.filter(({ prefix, mayBeService, isForwarded }) => {
     return isForwarded !== true && !(mayBeService === true && hasService(prefix.network));
   });
 }

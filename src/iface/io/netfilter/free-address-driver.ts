@@ -11,7 +11,7 @@ export class FreeAddressDriver {
   readonly #socket: TableSocket;
   readonly #logger: Logger;
   /** The installed drops, as JSON; undefined if unknown. */
-  #present: string | undefined;
+  #installedJson: string | undefined;
   #failure: string | undefined;
 
   constructor(store: SocketStore, logger: Logger) {
@@ -25,10 +25,10 @@ export class FreeAddressDriver {
    */
   async update(drops: FreeAddressDrops): Promise<void> {
     if (drops.aggregates.length === 0 || drops.routerNics.length === 0) return this.#remove();
-    const wanted = JSON.stringify(drops);
-    if (wanted === this.#present) return;
+    const desiredJson = JSON.stringify(drops);
+    if (desiredJson === this.#installedJson) return;
     const failure = await this.#socket.change(replaceFreeAddressTables(drops));
-    this.#present = failure === undefined ? wanted : undefined;
+    this.#installedJson = failure === undefined ? desiredJson : undefined;
     if (failure !== undefined && failure !== this.#failure)
       this.#logger.warn({ error: failure }, 'free-addresses.not-dropped');
     this.#failure = failure;
@@ -41,13 +41,13 @@ export class FreeAddressDriver {
 
   /** Closes the socket. The tables stay for as long as systemd holds a copy of it. */
   async close(): Promise<void> {
-    this.#present = undefined;
+    this.#installedJson = undefined;
     await this.#socket.close();
   }
 
   async #remove(): Promise<void> {
     this.#failure = undefined;
-    this.#present = undefined;
+    this.#installedJson = undefined;
     await this.#socket.remove(replaceFreeAddressTables(NO_DROPS));
   }
 }

@@ -24,7 +24,7 @@ import { errnoName } from '../../netlink/netlink-constants.ts';
 /** The receive buffer size. The kernel sends at most 32 KiB per datagram. */
 const DATAGRAM_BYTES = 65_536;
 /** lbd yields to the event loop after encoding a message of at least this size. */
-const LONG_PART_BYTES = 4_096;
+const YIELD_AFTER_BYTES = 4_096;
 /** Large enough for one batch with all elements of all maps. */
 const SEND_BUFFER_BYTES = 16 * 1024 * 1024;
 
@@ -38,14 +38,14 @@ const readFile = promisify(read);
 export class NetfilterSocket {
   readonly fd: number;
   /** The last queued request. Requests run one at a time, and `close()` waits too, because a closed descriptor's number may be reused. */
-  #last: Promise<unknown>;
+  #lastRequest: Promise<unknown>;
   /** Each request uses this sequence number and the next one. */
   #sequence = 0;
 
   /** Discards unread responses first, because `fd` may be inherited from a process that exited before reading them. */
   constructor(fd: number) {
     this.fd = fd;
-    this.#last = this.#readUnread().catch(() => {});
+    this.#lastRequest = this.#drain().catch(() => {});
   }
 
   /** Throws `SystemError` if the kernel has no netfilter support. */
@@ -67,47 +67,50 @@ export class NetfilterSocket {
   /**
    * Sends a request and passes each response message to `onMessage`. Resolves with the first errno, if any. Rejects if a system call fails.
    */
-  ask(request: NetfilterRequest, take: (message: NetfilterMessage) => void): Promise<string | undefined> {
-    return this.#inTurn((sequence) => [encodeRequest(request, sequence)], take);
+  query(
+    request: NetfilterRequest,
+    onMessage: (message: NetfilterMessage) => void,
+  ): Promise<string | undefined> {
+    return this.#enqueue((sequence) => [encodeRequest(request, sequence)], onMessage);
   }
 
   /** Like `query()`, but for a batch of changes that the kernel applies atomically. */
   change(requests: Iterable<NetfilterRequest>): Promise<string | undefined> {
-    return this.#inTurn((sequence) => encodeBatch(requests, sequence));
+    return this.#enqueue((sequence) => encodeBatch(requests, sequence));
   }
 
   async close(): Promise<void> {
-    await this.#last;
+    await this.#lastRequest;
     await promisify(close)(this.fd);
   }
 
-  #inTurn(
+  #enqueue(
     encode: (sequence: number) => Iterable<Uint8Array>,
-    take: (message: NetfilterMessage) => void = () => {},
+    onMessage: (message: NetfilterMessage) => void = () => {},
   ): Promise<string | undefined> {
     this.#sequence = (this.#sequence + 2) >>> 0;
     const sequence = this.#sequence;
-    const asked = this.#last.then(() => this.#ask(encode(sequence), sequence, take));
-    this.#last = asked.catch(() => {});
-    return asked;
+    const result = this.#lastRequest.then(() => this.#exchange(encode(sequence), sequence, onMessage));
+    this.#lastRequest = result.catch(() => {});
+    return result;
   }
 
   /** Discards unread responses. Always rejects with EAGAIN in the end, because the socket is non-blocking. */
-  async #readUnread(): Promise<never> {
+  async #drain(): Promise<never> {
     const buffer = new Uint8Array(DATAGRAM_BYTES);
     for (;;) await readFile(this.fd, buffer, 0, buffer.length, null);
   }
 
-  async #ask(
+  async #exchange(
     request: Iterable<Uint8Array>,
     sequence: number,
-    take: (message: NetfilterMessage) => void,
+    onMessage: (message: NetfilterMessage) => void,
   ): Promise<string | undefined> {
     const parts: Uint8Array[] = [];
     for (const part of request) {
       parts.push(part);
       // Yield to the event loop, because encoding thousands of elements takes a long time.
-      if (part.length >= LONG_PART_BYTES) await nextTurn();
+      if (part.length >= YIELD_AFTER_BYTES) await nextTurn();
     }
     await writeFile(this.fd, Buffer.concat(parts));
     const buffer = new Uint8Array(DATAGRAM_BYTES);
@@ -120,7 +123,7 @@ export class NetfilterSocket {
         const isLast = message.sequence === sequence;
         // Skip responses to an earlier request that failed halfway.
         if (!isLast && message.sequence !== sequence + 1) continue;
-        if (message.kind === 'object') take(message);
+        if (message.kind === 'object') onMessage(message);
         else if (message.errno !== 0) failure ??= errnoName(message.errno);
         if (message.kind === 'answer' && isLast) return failure;
       }

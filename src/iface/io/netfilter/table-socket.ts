@@ -3,7 +3,7 @@ import {
   DUMP_TABLES,
   type LegacyTables,
   legacyTableIn,
-  succeeding,
+  replacingLegacyTables,
   toLegacyTable,
 } from '../../netfilter/legacy-tables.ts';
 import type { NetfilterMessage, NetfilterRequest } from '../../netfilter/netfilter-message.ts';
@@ -24,7 +24,7 @@ export type SocketStore = {
 export class TableSocket {
   readonly #store: SocketStore;
   #socket: NetfilterSocket | undefined;
-  #legacy: LegacyTables = new Set();
+  #legacyTables: LegacyTables = new Set();
   /** Resolves when the legacy tables have been listed. All requests and `close()` wait for it, so they keep their order. */
   readonly #ready: Promise<unknown> | undefined;
 
@@ -32,12 +32,12 @@ export class TableSocket {
     this.#store = store;
     if (store.descriptor === undefined) return;
     this.#socket = new NetfilterSocket(store.descriptor);
-    const take = (message: NetfilterMessage): void => {
+    const onMessage = (message: NetfilterMessage): void => {
       const table = legacyTableIn(message);
-      if (table !== undefined) this.#legacy.add(table);
+      if (table !== undefined) this.#legacyTables.add(table);
     };
     // Ignore errors here: the first change will fail too, and report them.
-    this.#ready = this.#socket.ask(DUMP_TABLES, take).catch(() => {});
+    this.#ready = this.#socket.query(DUMP_TABLES, onMessage).catch(() => {});
   }
 
   /** Whether the kernel still has tables from the previous lbd process. */
@@ -51,13 +51,13 @@ export class TableSocket {
   }
 
   /** Like `NetfilterSocket.query()`. Returns no messages if the socket is not open. */
-  async ask(
+  async query(
     request: NetfilterRequest,
-    take: (message: NetfilterMessage) => void,
+    onMessage: (message: NetfilterMessage) => void,
   ): Promise<string | undefined> {
     const socket = this.#socket;
     await this.#ready;
-    return socket?.ask(toLegacyTable(request, this.#legacy), take);
+    return socket?.query(toLegacyTable(request, this.#legacyTables), onMessage);
   }
 
   /** Applies the changes atomically. Resolves with the error if the kernel rejects them. */
@@ -69,9 +69,11 @@ export class TableSocket {
       }
       const socket = this.#socket;
       await this.#ready;
-      const left = new Set(this.#legacy);
-      const failure = await socket.change(left.size === 0 ? requests : succeeding(requests, left));
-      if (failure === undefined) this.#legacy = this.#legacy.intersection(left);
+      const remainingLegacy = new Set(this.#legacyTables);
+      const failure = await socket.change(
+        remainingLegacy.size === 0 ? requests : replacingLegacyTables(requests, remainingLegacy),
+      );
+      if (failure === undefined) this.#legacyTables = this.#legacyTables.intersection(remainingLegacy);
       return failure;
     } catch (error) {
       return errorText(error);
@@ -91,7 +93,7 @@ export class TableSocket {
     const socket = this.#socket;
     this.#socket = undefined;
     await this.#ready;
-    this.#legacy = new Set();
+    this.#legacyTables = new Set();
     await socket?.close();
   }
 }

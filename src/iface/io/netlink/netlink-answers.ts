@@ -10,18 +10,18 @@ import type { Exchange } from './request-socket.ts';
 /** Interprets the kernel's netlink responses, and describes requests for the operator. */
 
 /** Returns the messages of a netlink dump, or its error. */
-export function readDump(what: string, exchange: Exchange): Result<readonly NetlinkMessage[], string> {
-  if (exchange.kind !== 'answered') return fail(`dump of ${what}: ${exchange.errno}: ${exchange.text}`);
+export function readDump(dumpName: string, exchange: Exchange): Result<readonly NetlinkMessage[], string> {
+  if (exchange.kind !== 'answered') return fail(`dump of ${dumpName}: ${exchange.errno}: ${exchange.text}`);
   const end = exchange.messages.at(-1);
   if (end === undefined || !('status' in end) || end.status.errno === 0) return ok(exchange.messages);
   const errno = errnoName(end.status.errno);
   // Not an error: the kernel lacks the address family, or the table has never had a route.
   if (errno === 'ENOENT' || errno === 'EOPNOTSUPP' || errno === 'EAFNOSUPPORT') return ok([]);
-  return fail(`dump of ${what}: ${errno}${end.status.text === undefined ? '' : `: ${end.status.text}`}`);
+  return fail(`dump of ${dumpName}: ${errno}${end.status.text === undefined ? '' : `: ${end.status.text}`}`);
 }
 
 /** Groups the messages of a dump into links and addresses, and adds `routes`. */
-export function sortDump(messages: readonly NetlinkMessage[], routes: readonly KernelRoute[]): KernelDump {
+export function groupDump(messages: readonly NetlinkMessage[], routes: readonly KernelRoute[]): KernelDump {
   return {
     links: messages.flatMap((message) => (message.kind === 'link' ? [message.link] : [])),
     addresses: messages.flatMap((message) => (message.kind === 'address' ? [message.address] : [])),

@@ -54,8 +54,8 @@ const NOTIFICATION_GROUPS = [
 function notificationFilter(ownProtocol: number): Uint8Array {
   return assemble([
     [LOAD_HALF, 0, 0, 4], // nlmsg_type, in host order
-    [JUMP_EQUAL, 5, 0, swapped(RTM_NEWROUTE)],
-    [JUMP_EQUAL, 0, 8, swapped(RTM_DELROUTE)],
+    [JUMP_EQUAL, 5, 0, byteSwapped(RTM_NEWROUTE)],
+    [JUMP_EQUAL, 0, 8, byteSwapped(RTM_DELROUTE)],
     [LOAD_BYTE, 0, 0, NLMSG_HDRLEN + 4],
     [JUMP_EQUAL, 0, 2, RT_TABLE_LOCAL],
     [LOAD_WORD, 0, 0, 12], // nlmsg_pid
@@ -73,7 +73,7 @@ function notificationFilter(ownProtocol: number): Uint8Array {
 const NO_PROTOCOL = 0x100;
 
 /** BPF loads use network byte order, so a 16-bit number in host (little-endian) order appears swapped. */
-function swapped(value: number): number {
+function byteSwapped(value: number): number {
   return ((value & 0xff) << 8) | (value >> 8);
 }
 
@@ -89,8 +89,8 @@ export function openRuleSocket(receiveBufferBytes: number, ownProtocol: number):
   const mask = groups.reduce((bits, group) => bits | (1 << (group - 1)), 0);
   const filter = assemble([
     [LOAD_HALF, 0, 0, 4],
-    [JUMP_EQUAL, 1, 0, swapped(RTM_NEWROUTE)],
-    [JUMP_EQUAL, 0, 2, swapped(RTM_DELROUTE)],
+    [JUMP_EQUAL, 1, 0, byteSwapped(RTM_NEWROUTE)],
+    [JUMP_EQUAL, 0, 2, byteSwapped(RTM_DELROUTE)],
     [LOAD_BYTE, 0, 0, NLMSG_HDRLEN + 5],
     [JUMP_EQUAL, 0, 1, ownProtocol],
     [RETURN, 0, 0, KEEP_ALL],

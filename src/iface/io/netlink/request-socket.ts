@@ -11,14 +11,14 @@ import { isFromKernel, openRequestSocket } from './netlink-socket.ts';
 /** Enough for the responses to one batch of requests. The kernel doubles this for its own bookkeeping. */
 const RECEIVE_BUFFER_BYTES = 1024 * 1024;
 /** The most that one error response, with its text, takes of the receive buffer. The kernel counts whole allocations. */
-const ANSWER_COST_BYTES = 2048;
-const IN_FLIGHT_LIMIT = 400;
-const IN_FLIGHT_MINIMUM = 4;
+const RESPONSE_COST_BYTES = 2048;
+const MAX_IN_FLIGHT = 400;
+const MIN_IN_FLIGHT = 4;
 /**
  * The target duration of one sendmsg, which blocks the event loop while the kernel works: 0.2 ms per request on a NIC with 10,000
  * addresses. After a slower send, the next batch is smaller.
  */
-const SEND_LIMIT_MS = 10;
+const MAX_SEND_MS = 10;
 /** Only a safety net. The kernel responds during sendmsg (or recvmsg for a dump), so a response is either already queued or lost. */
 const EXCHANGE_TIMEOUT_MS = 5_000;
 
@@ -36,7 +36,7 @@ export type Exchange =
       readonly messages: readonly NetlinkMessage[];
     };
 
-type Pending = {
+type PendingExchange = {
   readonly first: number;
   readonly last: number;
   readonly messages: NetlinkMessage[];
@@ -48,11 +48,11 @@ type Pending = {
 /** A netlink socket that runs one request-response exchange at a time. It opens on first use, and reopens after any failure. */
 export class RequestSocket {
   #socket: RawSocket | undefined;
-  #pending: Pending | undefined;
-  #roomLimit = IN_FLIGHT_LIMIT;
-  #paceLimit = IN_FLIGHT_LIMIT;
+  #pending: PendingExchange | undefined;
+  #limitByBuffer = MAX_IN_FLIGHT;
+  #limitByTime = MAX_IN_FLIGHT;
   #lastSequence = 0;
-  #closed = false;
+  #isClosed = false;
   /** True if `readNow()` was already called in this event loop turn. */
   #hasRead = false;
   /** The netlink ports of the current and the previous socket, whose requests may still cause notifications. */
@@ -65,7 +65,7 @@ export class RequestSocket {
 
   /** The most requests per send. Their responses must fit in the receive buffer, and the send must not block for long. */
   get inFlightLimit(): number {
-    return Math.min(this.#roomLimit, this.#paceLimit);
+    return Math.min(this.#limitByBuffer, this.#limitByTime);
   }
 
   /** Reserves `count` consecutive sequence numbers, and returns the first. */
@@ -91,12 +91,12 @@ export class RequestSocket {
   ): Promise<Exchange> {
     assert(this.#pending === undefined, 'one exchange at a time');
     const startedMs = performance.now();
-    const unsent = this.#send(bytes, options.deadline);
-    if (unsent !== undefined) return Promise.resolve(unsent);
-    this.#pace(last - first + 1, performance.now() - startedMs);
+    const sendFailure = this.#send(bytes, options.deadline);
+    if (sendFailure !== undefined) return Promise.resolve(sendFailure);
+    this.#adaptBatchSize(last - first + 1, performance.now() - startedMs);
     return new Promise((resolve) => {
       const timer = setTimeout(
-        () => this.#lose('ETIMEDOUT', `no response within ${EXCHANGE_TIMEOUT_MS} ms`),
+        () => this.#failExchange('ETIMEDOUT', `no response within ${EXCHANGE_TIMEOUT_MS} ms`),
         EXCHANGE_TIMEOUT_MS,
       );
       const isWanted = options.isWanted ?? (() => true);
@@ -116,19 +116,19 @@ export class RequestSocket {
   }
 
   close(): void {
-    this.#closed = true;
-    this.#lose('ECANCELED', 'lbd closed the netlink socket');
+    this.#isClosed = true;
+    this.#failExchange('ECANCELED', 'lbd closed the netlink socket');
   }
 
-  #pace(count: number, tookMs: number): void {
-    const affordable = Math.floor((count * SEND_LIMIT_MS) / tookMs);
+  #adaptBatchSize(count: number, durationMs: number): void {
+    const affordable = Math.floor((count * MAX_SEND_MS) / durationMs);
     // A short send says little about a long one, so the limit rises slowly and falls at once.
-    if (affordable < count) this.#paceLimit = Math.max(IN_FLIGHT_MINIMUM, affordable);
-    else this.#paceLimit = Math.min(IN_FLIGHT_LIMIT, Math.max(this.#paceLimit, count * 2));
+    if (affordable < count) this.#limitByTime = Math.max(MIN_IN_FLIGHT, affordable);
+    else this.#limitByTime = Math.min(MAX_IN_FLIGHT, Math.max(this.#limitByTime, count * 2));
   }
 
   #send(bytes: Uint8Array, deadline: Instant | undefined): Exchange | undefined {
-    if (this.#closed) return { kind: 'not-sent', errno: 'ECANCELED', text: 'the netlink socket is closed' };
+    if (this.#isClosed) return { kind: 'not-sent', errno: 'ECANCELED', text: 'the netlink socket is closed' };
     try {
       const socket = this.#open();
       const outcome =
@@ -152,11 +152,11 @@ export class RequestSocket {
     this.#socket = socket;
     const port = parseSockaddrNetlink(socket.localAddress())?.pid;
     this.#ports = [...(port === undefined ? [] : [port]), ...this.#ports].slice(0, 2);
-    const room = socket.numberOption(SOL_SOCKET, SO_RCVBUF);
-    this.#roomLimit = Math.max(1, Math.floor(room / ANSWER_COST_BYTES));
+    const bufferBytes = socket.numberOption(SOL_SOCKET, SO_RCVBUF);
+    this.#limitByBuffer = Math.max(1, Math.floor(bufferBytes / RESPONSE_COST_BYTES));
     socket.startPolling({
       onDatagrams: (datagrams) => this.#receive(datagrams),
-      onError: (error) => this.#lose(error.code, errorText(error)),
+      onError: (error) => this.#failExchange(error.code, errorText(error)),
       onThrow: (thrown) => {
         throw thrown;
       },
@@ -167,32 +167,33 @@ export class RequestSocket {
   #receive(datagrams: readonly Datagram[]): void {
     for (const datagram of datagrams) {
       if (!isFromKernel(datagram)) continue;
-      if (datagram.isTruncated) return this.#lose('EMSGSIZE', `a response of ${datagram.fullLength} bytes`);
+      if (datagram.isTruncated)
+        return this.#failExchange('EMSGSIZE', `a response of ${datagram.fullLength} bytes`);
       const { messages, problems } = decodeDatagram(datagram.bytes);
       const problem = problems[0];
       if (problem !== undefined) {
-        return this.#lose('EPROTO', `${problem.code} at byte ${problem.offset}: ${problem.detail}`);
+        return this.#failExchange('EPROTO', `${problem.code} at byte ${problem.offset}: ${problem.detail}`);
       }
-      for (const message of messages) this.#take(message);
+      for (const message of messages) this.#onMessage(message);
     }
   }
 
-  #take(message: NetlinkMessage): void {
+  #onMessage(message: NetlinkMessage): void {
     const pending = this.#pending;
     if (pending === undefined) return;
     if (message.sequence < pending.first || message.sequence > pending.last) return;
-    if (message.kind === 'overrun') return this.#lose('ENOBUFS', 'NLMSG_OVERRUN');
+    if (message.kind === 'overrun') return this.#failExchange('ENOBUFS', 'NLMSG_OVERRUN');
     // Keep a message with the `interrupted` flag even if it is unwanted, because the kernel flags only one per dump.
-    const ends = message.kind === 'ack' || message.kind === 'done';
-    if (ends || message.interrupted || pending.isWanted(message)) pending.messages.push(message);
-    if (!ends || message.sequence !== pending.last) return;
+    const isFinal = message.kind === 'ack' || message.kind === 'done';
+    if (isFinal || message.interrupted || pending.isWanted(message)) pending.messages.push(message);
+    if (!isFinal || message.sequence !== pending.last) return;
     this.#pending = undefined;
     clearTimeout(pending.timer);
     pending.resolve({ kind: 'answered', messages: pending.messages });
   }
 
   /** Fails the exchange because responses were lost. Closes the socket, so that no late response can reach the next exchange. */
-  #lose(errno: string, text: string): void {
+  #failExchange(errno: string, text: string): void {
     this.#reset();
     const pending = this.#pending;
     if (pending === undefined) return;

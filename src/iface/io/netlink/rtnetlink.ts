@@ -8,10 +8,10 @@ import type { Datagram, RawSocket } from '../../../sys/sockets/socket.ts';
 import { isSystemError } from '../../../sys/system-error.ts';
 import {
   addressKey,
+  type ChangeSubject,
   type Observed,
   type ObservedChanges,
   ObservedState,
-  type Subject,
   subjectsOf,
 } from '../../host/observed.ts';
 import { decodeDatagram, type NetlinkMessage } from '../../netlink/netlink-codec.ts';
@@ -26,8 +26,8 @@ import {
   writeRequests,
 } from '../../netlink/netlink-requests.ts';
 import type { AddressRequest, KernelRequest, KernelRoute } from '../../types.ts';
-import { GrantedAddresses } from './granted-addresses.ts';
-import { describeRequest, readDump, sortDump } from './netlink-answers.ts';
+import { UnreportedAddresses } from './granted-addresses.ts';
+import { describeRequest, groupDump, readDump } from './netlink-answers.ts';
 import { isFromKernel, openNotificationSocket } from './netlink-socket.ts';
 import { type Exchange, RequestSocket } from './request-socket.ts';
 
@@ -43,26 +43,26 @@ import { type Exchange, RequestSocket } from './request-socket.ts';
 /** The kernel counts 4 MB of notifications for a change of 4,000 addresses. The memory is used only while they are queued. */
 const NOTIFICATION_BUFFER_BYTES = 16 * 1024 * 1024;
 /** The maximum size of one send, which blocks the event loop while the kernel processes it. */
-const SEND_LIMIT_BYTES = 32 * 1024;
+const MAX_SEND_BYTES = 32 * 1024;
 /** For batches up to this size, lbd reads the responses at once (`readNow()`), because an announcement may be waiting for them. */
-const FEW_REQUESTS = 16;
+const MAX_READ_NOW_REQUESTS = 16;
 const DUMP_ATTEMPTS = 5;
 /** The minimum time between resynchronisations and between route dumps, to bound their CPU use. */
 const RESYNC_INTERVAL_MS = 200;
 /** The delay after a failed resynchronisation doubles each time, up to this. */
-const RESYNC_INTERVAL_MAX_MS = 5_000;
+const MAX_RESYNC_INTERVAL_MS = 5_000;
 /**
  * How often the cache is compared with a full dump. Rare, because only a bug causes a difference, and 20,000 addresses take 0.1 s to read.
  */
 const COMPARE_INTERVAL_MS = 60_000;
 /** How long after a dump the notification for a change that it already contains can still arrive. */
-const STRAGGLERS_MS = 50;
+const LATE_NOTIFICATION_MS = 50;
 /** Routes change in bursts, so lbd waits this long and then reads them all in one dump. */
 const ROUTES_DELAY_MS = 20;
 /** The minimum time between route dumps after one of lbd's routes was deleted. Repairs are rate limited, so these dumps are rare. */
 const LOST_ROUTE_INTERVAL_MS = 50;
 /** The maximum number of notifications to buffer during a dump. Above it, lbd repeats the dump. */
-const BUFFERED_MESSAGES_LIMIT = 100_000;
+const MAX_BUFFERED_MESSAGES = 100_000;
 
 export type RequestOutcome<Request extends KernelRequest = AddressRequest> =
   | { readonly ok: true; readonly request: Request }
@@ -105,18 +105,18 @@ export class Rtnetlink {
   readonly #requests = new RequestSocket();
   readonly #ownRoutes: RouteFilter | undefined;
   readonly #state: ObservedState;
-  readonly #granted = new GrantedAddresses();
+  readonly #unreported = new UnreportedAddresses();
   #notifications: RawSocket | undefined;
   /** Notifications that arrived during a full dump, to be applied after it. */
   #buffer: NetlinkMessage[] | undefined;
   /** The last queued job. Requests and dumps run one at a time. */
-  #last: Promise<unknown> = Promise.resolve();
+  #lastJob: Promise<unknown> = Promise.resolve();
   /** The number of running and queued jobs. */
   #jobCount = 0;
-  #emit: NodeJS.Immediate | undefined;
+  #emitImmediate: NodeJS.Immediate | undefined;
   readonly #openNotifications: typeof openNotificationSocket;
   /** The subjects of all notifications since the periodic comparison began; undefined between comparisons. */
-  #heard: Set<Subject> | undefined;
+  #notifiedSubjects: Set<ChangeSubject> | undefined;
   #compareTimer: NodeJS.Timeout | undefined;
   readonly #compareIntervalMs: number;
   #resyncTimer: NodeJS.Timeout | undefined;
@@ -124,7 +124,7 @@ export class Rtnetlink {
   #routesDueAtMs = 0;
   #dumpedAtMs = Number.NEGATIVE_INFINITY;
   #resyncIntervalMs = RESYNC_INTERVAL_MS;
-  #closed = false;
+  #isClosed = false;
   #counters = {
     notifications: 0,
     ignored: 0,
@@ -182,13 +182,13 @@ export class Rtnetlink {
   ): Promise<readonly RequestOutcome<Request>[]> {
     return this.#serialised(async () => {
       const outcomes: RequestOutcome<Request>[] = [];
-      this.#granted.begin();
+      this.#unreported.begin();
       while (outcomes.length < requests.length) {
         outcomes.push(...(await this.#applyChunk(requests, outcomes.length, options.deadline)));
       }
       // Most notifications are sent before the response, but on the other socket. Read them now to preserve that order.
       this.#notifications?.deliverNow();
-      if (this.#state.assume(this.#granted.end(outcomes, this.#state.addresses))) this.#emitSoon();
+      if (this.#state.assumePresent(this.#unreported.end(outcomes, this.#state.addresses))) this.#emitSoon();
       return outcomes;
     });
   }
@@ -196,8 +196,8 @@ export class Rtnetlink {
   /**
    * Sets the aggregates whose covering routes are cached. Resolves when those routes have been read; returns undefined if nothing changed.
    */
-  followAggregates(aggregates: Iterable<Prefix>): Promise<void> | undefined {
-    if (!this.#state.followAggregates(aggregates)) return undefined;
+  trackAggregates(aggregates: Iterable<Prefix>): Promise<void> | undefined {
+    if (!this.#state.trackAggregates(aggregates)) return undefined;
     return this.#serialised(() => this.#refreshRoutes());
   }
 
@@ -210,11 +210,11 @@ export class Rtnetlink {
 
   /** Closes both sockets. Pending and later requests fail with `ECANCELED`. */
   close(): void {
-    this.#closed = true;
+    this.#isClosed = true;
     this.#notifications?.close();
     this.#notifications = undefined;
     this.#requests.close();
-    clearImmediate(this.#emit);
+    clearImmediate(this.#emitImmediate);
     clearTimeout(this.#compareTimer);
     clearTimeout(this.#resyncTimer);
     clearTimeout(this.#routesTimer);
@@ -222,13 +222,13 @@ export class Rtnetlink {
 
   /** Runs jobs one at a time. If the queue is empty, the job starts synchronously, so its request reaches the kernel at once. */
   #serialised<Value>(job: () => Promise<Value>): Promise<Value> {
-    const isAlone = this.#jobCount === 0;
+    const isQueueEmpty = this.#jobCount === 0;
     this.#jobCount += 1;
-    const result = isAlone ? job() : this.#last.then(job);
-    const ended = () => {
+    const result = isQueueEmpty ? job() : this.#lastJob.then(job);
+    const onJobDone = () => {
       this.#jobCount -= 1;
     };
-    this.#last = result.then(ended, ended);
+    this.#lastJob = result.then(onJobDone, onJobDone);
     return result;
   }
 
@@ -239,37 +239,37 @@ export class Rtnetlink {
   ): Promise<readonly RequestOutcome<Request>[]> {
     const limit = Math.min(requests.length, from + this.#requests.inFlightLimit);
     const first = this.#requests.takeSequences(limit - from);
-    const writer = new ByteWriter(SEND_LIMIT_BYTES);
-    const count = writeRequests(writer, first, requests.slice(from, limit), SEND_LIMIT_BYTES);
+    const writer = new ByteWriter(MAX_SEND_BYTES);
+    const count = writeRequests(writer, first, requests.slice(from, limit), MAX_SEND_BYTES);
     const chunk = requests.slice(from, from + count);
     const last = first + count - 1;
     const exchanging = this.#requests.exchange(writer.finish(), first, last, { deadline });
-    if (requests.length <= FEW_REQUESTS) this.#requests.readNow();
+    if (requests.length <= MAX_READ_NOW_REQUESTS) this.#requests.readNow();
     const exchange = await exchanging;
-    const answers = exchange.kind === 'not-sent' ? [] : exchange.messages;
+    const responses = exchange.kind === 'not-sent' ? [] : exchange.messages;
     const outcomes = new Map<number, RequestOutcome<Request>>();
-    for (const answer of answers) {
-      if (answer.kind !== 'ack') continue;
-      const request = chunk[answer.sequence - first];
-      if (request !== undefined) outcomes.set(answer.sequence, this.#outcome(request, answer));
+    for (const response of responses) {
+      if (response.kind !== 'ack') continue;
+      const request = chunk[response.sequence - first];
+      if (request !== undefined) outcomes.set(response.sequence, this.#outcome(request, response));
     }
     if (exchange.kind === 'lost') await this.#dumpAfterLoss(exchange);
     return chunk.map((request, index) => {
-      return outcomes.get(first + index) ?? this.#unanswered(request, exchange);
+      return outcomes.get(first + index) ?? this.#implicitOutcome(request, exchange);
     });
   }
 
   #outcome<Request extends KernelRequest>(
     request: Request,
-    answer: Extract<NetlinkMessage, { kind: 'ack' }>,
+    response: Extract<NetlinkMessage, { kind: 'ack' }>,
   ): RequestOutcome<Request> {
-    const { errno, text } = answer.status;
+    const { errno, text } = response.status;
     if (errno === 0) return { ok: true, request };
     const name = errnoName(errno);
-    return this.#failed(request, name, text ?? '');
+    return this.#failureOutcome(request, name, text ?? '');
   }
 
-  #failed<Request extends KernelRequest>(
+  #failureOutcome<Request extends KernelRequest>(
     request: Request,
     errno: string,
     text: string,
@@ -285,27 +285,30 @@ export class Rtnetlink {
   }
 
   /** The outcome of a request that got no response. The kernel responds only to failed requests, and to the last one in a chunk. */
-  #unanswered<Request extends KernelRequest>(request: Request, exchange: Exchange): RequestOutcome<Request> {
+  #implicitOutcome<Request extends KernelRequest>(
+    request: Request,
+    exchange: Exchange,
+  ): RequestOutcome<Request> {
     if (exchange.kind === 'answered') return { ok: true, request };
-    if (exchange.kind === 'not-sent') return this.#failed(request, exchange.errno, exchange.text);
+    if (exchange.kind === 'not-sent') return this.#failureOutcome(request, exchange.errno, exchange.text);
     // The kernel processed the request, but the response was lost, so infer the outcome from the current state.
     if (this.#isFulfilled(request)) return { ok: true, request };
     const text = `the kernel's response was lost (${exchange.text}), and the request had no visible effect`;
-    return this.#failed(request, exchange.errno, text);
+    return this.#failureOutcome(request, exchange.errno, text);
   }
 
   #isFulfilled(request: KernelRequest): boolean {
     // Link and route requests count as failed, and the caller retries them if they are still needed.
     if (!isAddressRequest(request)) return false;
-    const known = this.#state.addresses.get(addressKey(request));
-    if (request.kind === 'delete') return known === undefined;
-    if (known === undefined || known.protocol !== request.protocol) return false;
+    const address = this.#state.addresses.get(addressKey(request));
+    if (request.kind === 'delete') return address === undefined;
+    if (address === undefined || address.protocol !== request.protocol) return false;
     // Allow two seconds for the exchange, the dump and the kernel's rounding.
-    return known.validSeconds >= request.validSeconds - 2 && known.validSeconds <= request.validSeconds;
+    return address.validSeconds >= request.validSeconds - 2 && address.validSeconds <= request.validSeconds;
   }
 
   async #dumpAfterLoss(exchange: Extract<Exchange, { kind: 'lost' }>): Promise<void> {
-    if (this.#closed) return;
+    if (this.#isClosed) return;
     this.#logger.warn({ errno: exchange.errno, error: exchange.text }, 'netlink.answer-lost');
     await this.#dumpEverything();
     this.#emitSoon();
@@ -315,7 +318,7 @@ export class Rtnetlink {
     const socket = this.#openNotifications(this.#notificationBufferBytes, this.#ownRoutes?.protocol);
     this.#notifications = socket;
     socket.startPolling({
-      onDatagrams: (datagrams) => this.#notified(datagrams),
+      onDatagrams: (datagrams) => this.#onDatagrams(datagrams),
       onError: (error) => {
         if (error.stopped || error.code !== 'ENOBUFS') this.#unsubscribe();
         this.#resyncSoon(errorText(error));
@@ -331,7 +334,7 @@ export class Rtnetlink {
     this.#notifications = undefined;
   }
 
-  #notified(datagrams: readonly Datagram[]): void {
+  #onDatagrams(datagrams: readonly Datagram[]): void {
     for (const datagram of datagrams) {
       if (!isFromKernel(datagram)) continue;
       const { messages, ignored, problems } = decodeDatagram(datagram.bytes);
@@ -343,25 +346,26 @@ export class Rtnetlink {
         this.#logger.warn({ length, problem: problems[0]?.code ?? 'truncated' }, 'netlink.unreadable');
         this.#resyncSoon('a notification could not be read');
       }
-      for (const message of messages) this.#notifiedOf(message);
+      for (const message of messages) this.#onNotification(message);
     }
-    this.#followRoutes();
+    this.#scheduleRouteDump();
     this.#emitSoon();
   }
 
-  #notifiedOf(message: NetlinkMessage): void {
-    this.#granted.heard(message);
-    if (this.#heard !== undefined) for (const subject of subjectsOf(message)) this.#heard.add(subject);
+  #onNotification(message: NetlinkMessage): void {
+    this.#unreported.onNotification(message);
+    if (this.#notifiedSubjects !== undefined)
+      for (const subject of subjectsOf(message)) this.#notifiedSubjects.add(subject);
     if (message.kind === 'overrun') this.#resyncSoon('NLMSG_OVERRUN');
     else if (this.#buffer === undefined) this.#state.apply(message);
-    else if (this.#buffer.length < BUFFERED_MESSAGES_LIMIT) this.#buffer.push(message);
+    else if (this.#buffer.length < MAX_BUFFERED_MESSAGES) this.#buffer.push(message);
     else this.#resyncSoon('too many notifications during a dump');
   }
 
   #emitSoon(): void {
-    if (this.#closed) return;
-    this.#emit ??= setImmediate(() => {
-      this.#emit = undefined;
+    if (this.#isClosed) return;
+    this.#emitImmediate ??= setImmediate(() => {
+      this.#emitImmediate = undefined;
       // A dump is in progress, and the changes are reported when it ends.
       if (this.#buffer !== undefined) return;
       const changes = this.#state.takeChanges();
@@ -370,22 +374,22 @@ export class Rtnetlink {
   }
 
   #resyncSoon(reason: string): void {
-    if (this.#closed || this.#resyncTimer !== undefined) return;
+    if (this.#isClosed || this.#resyncTimer !== undefined) return;
     this.#logger.warn({ reason }, 'netlink.resync');
     this.#counters.resynchronisations += 1;
-    const pause = Math.max(0, this.#dumpedAtMs + this.#resyncIntervalMs - performance.now());
-    this.#resyncTimer = setTimeout(() => void this.#serialised(() => this.#resync()), pause);
+    const delayMs = Math.max(0, this.#dumpedAtMs + this.#resyncIntervalMs - performance.now());
+    this.#resyncTimer = setTimeout(() => void this.#serialised(() => this.#resync()), delayMs);
   }
 
   async #resync(): Promise<void> {
     // From here on, a new error schedules another resynchronisation.
     this.#resyncTimer = undefined;
-    if (this.#closed) return;
+    if (this.#isClosed) return;
     const failure = this.#resubscribe() ?? (await this.#dumpEverything());
     this.#dumpedAtMs = performance.now();
     if (failure === undefined) this.#resyncIntervalMs = RESYNC_INTERVAL_MS;
     else {
-      this.#resyncIntervalMs = Math.min(RESYNC_INTERVAL_MAX_MS, this.#resyncIntervalMs * 2);
+      this.#resyncIntervalMs = Math.min(MAX_RESYNC_INTERVAL_MS, this.#resyncIntervalMs * 2);
       // The cause is unknown, so reopen the notification socket too.
       this.#unsubscribe();
       this.#resyncSoon(failure);
@@ -404,7 +408,7 @@ export class Rtnetlink {
   }
 
   #compareLater(): void {
-    if (this.#closed) return;
+    if (this.#isClosed) return;
     this.#compareTimer = setTimeout(
       () => void this.#compare().then(() => this.#compareLater()),
       this.#compareIntervalMs,
@@ -413,16 +417,16 @@ export class Rtnetlink {
 
   /** Compares the cache with a full dump. If a change had no notification, reopens the notification socket. */
   async #compare(): Promise<void> {
-    const heard = new Set<Subject>();
-    this.#heard = heard;
-    let differing: ReadonlySet<Subject> = new Set();
+    const notifiedSubjects = new Set<ChangeSubject>();
+    this.#notifiedSubjects = notifiedSubjects;
+    let differing: ReadonlySet<ChangeSubject> = new Set();
     const failure = await this.#serialised(() => this.#dumpEverything((found) => (differing = found)));
     this.#emitSoon();
     if (failure !== undefined) this.#resyncSoon(failure);
-    await new Promise((resolve) => setTimeout(resolve, STRAGGLERS_MS).unref());
-    this.#heard = undefined;
-    const missed = [...differing].filter((subject) => !heard.has(subject));
-    if (this.#closed || missed.length === 0) return;
+    await new Promise((resolve) => setTimeout(resolve, LATE_NOTIFICATION_MS).unref());
+    this.#notifiedSubjects = undefined;
+    const missed = [...differing].filter((subject) => !notifiedSubjects.has(subject));
+    if (this.#isClosed || missed.length === 0) return;
     this.#counters.missed += missed.length;
     this.#logger.warn({ changes: missed.length, example: missed[0] }, 'netlink.missed');
     this.#unsubscribe();
@@ -430,7 +434,9 @@ export class Rtnetlink {
   }
 
   /** Replaces the cache with a full dump, and returns any error. Must run as a serialised job. */
-  async #dumpEverything(onCompared?: (differing: ReadonlySet<Subject>) => void): Promise<string | undefined> {
+  async #dumpEverything(
+    onCompared?: (differing: ReadonlySet<ChangeSubject>) => void,
+  ): Promise<string | undefined> {
     const buffer: NetlinkMessage[] = [];
     this.#buffer = buffer;
     try {
@@ -443,8 +449,8 @@ export class Rtnetlink {
       const failed = [...dumps, routes].find((result) => !result.ok);
       if (failed?.ok === false) return failed.error;
       const messages = dumps.flatMap((result) => (result.ok ? result.value : []));
-      const dump = sortDump(messages, routes.ok ? routes.value : []);
-      this.#granted.read();
+      const dump = groupDump(messages, routes.ok ? routes.value : []);
+      this.#unreported.onFullDump();
       const differing = this.#state.replaceAll(dump, onCompared !== undefined);
       onCompared?.(differing);
       return undefined;
@@ -453,12 +459,12 @@ export class Rtnetlink {
       this.#buffer = undefined;
       for (const message of buffer) this.#state.apply(message);
       this.#dumpedAtMs = performance.now();
-      this.#followRoutes();
+      this.#scheduleRouteDump();
     }
   }
 
-  #followRoutes(): void {
-    if (this.#closed || !this.#state.routesStale || this.#buffer !== undefined) return;
+  #scheduleRouteDump(): void {
+    if (this.#isClosed || !this.#state.routesStale || this.#buffer !== undefined) return;
     const nowMs = performance.now();
     const intervalMs = this.#state.hasLostRoute ? LOST_ROUTE_INTERVAL_MS : RESYNC_INTERVAL_MS;
     const dueAtMs = Math.max(nowMs + ROUTES_DELAY_MS, this.#dumpedAtMs + intervalMs);
@@ -471,24 +477,27 @@ export class Rtnetlink {
   async #refreshRoutes(): Promise<void> {
     clearTimeout(this.#routesTimer);
     this.#routesTimer = undefined;
-    if (this.#closed) return;
+    if (this.#isClosed) return;
     this.#state.beginRouteDump();
     const routes = await this.#dumpRoutes();
     this.#dumpedAtMs = performance.now();
     if (routes.ok) this.#state.replaceRoutes(routes.value);
     else this.#resyncSoon(routes.error);
-    this.#followRoutes();
+    this.#scheduleRouteDump();
     this.#emitSoon();
   }
 
   async #dumpRoutes(): Promise<Result<readonly KernelRoute[], string>> {
     const routes: KernelRoute[] = [];
-    const own = this.#ownRoutes;
+    const ownRoutes = this.#ownRoutes;
     const beginFilter = () => {
       const isWanted = this.#state.routeDumpFilter();
       return (message: NetlinkMessage) => message.kind !== 'route' || message.routes.some(isWanted);
     };
-    const filters = own === undefined || own.table === MAIN_ROUTES.table ? [MAIN_ROUTES] : [MAIN_ROUTES, own];
+    const filters =
+      ownRoutes === undefined || ownRoutes.table === MAIN_ROUTES.table
+        ? [MAIN_ROUTES]
+        : [MAIN_ROUTES, ownRoutes];
     for (const filter of filters) {
       for (const family of ['v4', 'v6'] as const) {
         const encode = (sequence: number) => encodeDumpRoutes(sequence, family, filter);
@@ -502,22 +511,22 @@ export class Rtnetlink {
 
   /** Reads one dump, and retries while the kernel flags it as interrupted. After `DUMP_ATTEMPTS`, uses the result and schedules a resync. */
   async #dump(
-    what: string,
+    dumpName: string,
     encode: (sequence: number) => Uint8Array,
     beginFilter?: () => (message: NetlinkMessage) => boolean,
   ): Promise<Result<readonly NetlinkMessage[], string>> {
-    let result: Result<readonly NetlinkMessage[], string> = fail(`no dump of ${what}`);
-    for (let attempt = 1; attempt <= DUMP_ATTEMPTS && !this.#closed; attempt++) {
+    let result: Result<readonly NetlinkMessage[], string> = fail(`no dump of ${dumpName}`);
+    for (let attempt = 1; attempt <= DUMP_ATTEMPTS && !this.#isClosed; attempt++) {
       const sequence = this.#requests.takeSequences(1);
       const exchange = await this.#requests.exchange(encode(sequence), sequence, sequence, {
         isWanted: beginFilter?.(),
       });
-      result = readDump(what, exchange);
+      result = readDump(dumpName, exchange);
       if (!result.ok) continue;
       if (!result.value.some((message) => message.interrupted)) return result;
       this.#counters.interruptedDumps += 1;
     }
-    if (result.ok) this.#resyncSoon(`${what} changed during each of ${DUMP_ATTEMPTS} dumps`);
+    if (result.ok) this.#resyncSoon(`${dumpName} changed during each of ${DUMP_ATTEMPTS} dumps`);
     return result;
   }
 }

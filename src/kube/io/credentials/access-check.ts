@@ -27,16 +27,16 @@ import {
   PERMISSIONS,
   type Permission,
 } from '../../permissions.ts';
-import { recordOf, shortTextOf, wholeListOf } from '../../raw.ts';
+import { fullListOf, recordOf, shortTextOf } from '../../raw.ts';
 import type { EndpointSlice, NamespaceLabels, Node, Service } from '../../types.ts';
 import { ApiClient, ApiError } from '../api-client.ts';
-import { SERVICE_CIDRS } from '../service-cidrs.ts';
+import { SERVICE_CIDRS_REQUEST } from '../service-cidrs.ts';
 import { Credentials } from './credentials.ts';
 import type { CertificateStatus } from './tls-material.ts';
 import { readRenewedToken } from './token-renewal.ts';
 
 const OBJECTS_PER_PAGE = 250;
-const CONTINUE_LENGTH_MAX = 4_096;
+const MAX_CONTINUE_LENGTH = 4_096;
 
 export type AccessCheckOptions = {
   readonly config: Pick<KubernetesConfig, 'kubeconfig' | 'context' | 'leaseNamespace' | 'configMap'>;
@@ -90,7 +90,7 @@ export type KubeconfigReport =
   | { readonly kind: 'unusable'; readonly problem: string; readonly server?: string };
 
 /** Facts from the headers and TLS session of an API server response. */
-export type ServerSeen = {
+export type ResponseInfo = {
   /** How far this host's clock is ahead of the server's, accurate to a second. Undefined without a Date header. */
   readonly clockAheadMs: number | undefined;
   /** The remaining validity of the server's certificate. Undefined without TLS. */
@@ -103,7 +103,7 @@ export type ApiReport =
       /** The Kubernetes version, such as `v1.36.0`, if the server reports it. */
       readonly version: string | undefined;
       readonly tookMs: number;
-      readonly seen?: ServerSeen;
+      readonly seen?: ResponseInfo;
       /** The number of permissions that were checked. */
       readonly asked: number;
       readonly missing: readonly Permission[];
@@ -131,8 +131,8 @@ export async function checkAccess(options: AccessCheckOptions): Promise<AccessRe
     return { kubeconfig: kubeconfigProblem(error), api: undefined };
   }
   try {
-    const obstacle = await obstacleOf(credentials);
-    if (obstacle !== undefined) return { kubeconfig: obstacle, api: undefined };
+    const unusable = await checkCredentials(credentials);
+    if (unusable !== undefined) return { kubeconfig: unusable, api: undefined };
     const text = credentials.accountToken();
     const token = text === undefined ? undefined : parseAccountToken(text);
     const kubeconfig = {
@@ -143,7 +143,7 @@ export async function checkAccess(options: AccessCheckOptions): Promise<AccessRe
       certificate: credentials.certificate(Date.now()),
     } as const;
     if (options.isOffline) return { kubeconfig, api: undefined };
-    const api = await askApi(new ApiClient(credentials, now), options, token);
+    const api = await queryApi(new ApiClient(credentials, now), options, token);
     if (api.kind === 'answers' || problems.length === 0) return { kubeconfig, api };
     // Append credential warnings, because an unreadable token file explains a 401.
     return { kubeconfig, api: { ...api, problem: `${api.problem}; ${problems.join('; ')}` } };
@@ -152,11 +152,11 @@ export async function checkAccess(options: AccessCheckOptions): Promise<AccessRe
   }
 }
 
-async function obstacleOf(credentials: Credentials): Promise<KubeconfigReport | undefined> {
-  const { anonymous, server } = credentials;
+async function checkCredentials(credentials: Credentials): Promise<KubeconfigReport | undefined> {
+  const { anonymousReason, server } = credentials;
   // Allow anonymous access without TLS, which means a local proxy with its own credentials, such as "kubectl proxy".
-  if (anonymous !== undefined && server.startsWith('https:'))
-    return { kind: 'unusable', problem: anonymous, server };
+  if (anonymousReason !== undefined && server.startsWith('https:'))
+    return { kind: 'unusable', problem: anonymousReason, server };
   try {
     await credentials.checkFiles();
     return undefined;
@@ -196,7 +196,7 @@ function kubeconfigProblem(error: LbdError): KubeconfigReport {
   return { kind: errno === 'ENOENT' ? 'missing' : 'unusable', problem: errorText(error) };
 }
 
-async function askApi(
+async function queryApi(
   client: ApiClient,
   options: AccessCheckOptions,
   token: AccountToken | undefined,
@@ -204,20 +204,20 @@ async function askApi(
   const startedAt = performance.now();
   try {
     const { timeoutMs } = options;
-    let seen: ServerSeen | undefined;
+    let responseInfo: ResponseInfo | undefined;
     const request = {
       verb: 'get',
       resource: '/version',
       method: 'GET',
       path: '/version',
       timeoutMs,
-      onAnswer: (response: IncomingMessage) => {
-        seen = seenIn(response, Date.now());
+      onResponse: (response: IncomingMessage) => {
+        responseInfo = responseInfoOf(response, Date.now());
       },
     } as const;
     const version = shortTextOf(recordOf(await client.request(request))['gitVersion'], 64);
     const tookMs = performance.now() - startedAt;
-    const leftMs = Math.max(1, timeoutMs - tookMs);
+    const remainingMs = Math.max(1, timeoutMs - tookMs);
     // Check only the permissions that this configuration needs. For example, only an expiring ServiceAccount token is renewed.
     const permissions = [...PERMISSIONS, ...(options.hasEgress === true ? EGRESS_PERMISSIONS : [])].filter(
       ({ scope, resource }) =>
@@ -225,13 +225,13 @@ async function askApi(
         (resource !== 'namespaces' || options.selectsNamespaces !== false) &&
         (scope !== 'config-map' || options.config.configMap !== undefined),
     );
-    const answers = await Promise.all(
-      permissions.map((permission) => mayI(client, permission, options.config, token, leftMs)),
+    const allowed = await Promise.all(
+      permissions.map((permission) => isAllowed(client, permission, options.config, token, remainingMs)),
     );
-    const missing = permissions.filter((_, index) => answers[index] === false);
+    const missing = permissions.filter((_, index) => allowed[index] === false);
     const mayList = !missing.some(({ verb, resource }) => verb === 'list' && resource === 'nodes');
     const clusterIps = new ClusterIps();
-    const untilEnd = () => Math.max(1, startedAt + timeoutMs - performance.now());
+    const timeLeftMs = () => Math.max(1, startedAt + timeoutMs - performance.now());
     const [listed, cluster, serverEndpoints] = await Promise.all([
       mayList ? listAll(client, 'nodes', (raw) => nodeItem(raw)?.value, startedAt + timeoutMs) : undefined,
       options.listForMs === undefined
@@ -242,19 +242,19 @@ async function askApi(
             options.selectsNamespaces === true,
             performance.now() + options.listForMs,
           ),
-      readServerEndpoints(client, untilEnd()),
-      readServiceCidrs(client, clusterIps, untilEnd()),
+      readServerEndpoints(client, timeLeftMs()),
+      readServiceCidrs(client, clusterIps, timeLeftMs()),
     ]);
     const nodes = listed?.ok ? listed.value : undefined;
     const isKnown = options.node === undefined || nodes?.some(({ name }) => name === options.node) === true;
     const otherNodes = isKnown ? undefined : nodes;
-    const asked = permissions.length;
+    const checkedCount = permissions.length;
     return {
       kind: 'answers',
       version,
       tookMs,
-      ...(seen && { seen }),
-      asked,
+      ...(responseInfo && { seen: responseInfo }),
+      asked: checkedCount,
       missing,
       nodes,
       otherNodes,
@@ -268,23 +268,23 @@ async function askApi(
   }
 }
 
-function seenIn({ headers, socket }: IncomingMessage, nowMs: number): ServerSeen {
+function responseInfoOf({ headers, socket }: IncomingMessage, nowMs: number): ResponseInfo {
   const serverMs = Date.parse(headers.date ?? '');
   const isTls = socket instanceof TLSSocket;
   return {
     // The Date header has whole seconds, so the server's time may be up to one second later.
-    clockAheadMs: Number.isNaN(serverMs) ? undefined : beyond(nowMs - serverMs, 1_000),
-    serverCertificateMs: isTls ? validFor(socket.getPeerCertificate(), nowMs) : undefined,
+    clockAheadMs: Number.isNaN(serverMs) ? undefined : excessMs(nowMs - serverMs, 1_000),
+    serverCertificateMs: isTls ? remainingValidityMs(socket.getPeerCertificate(), nowMs) : undefined,
   };
 }
 
 /** Returns by how much `differenceMs` lies outside the range from 0 to `rangeMs`. */
-function beyond(differenceMs: number, rangeMs: number): number {
+function excessMs(differenceMs: number, rangeMs: number): number {
   return differenceMs < 0 ? differenceMs : Math.max(0, differenceMs - rangeMs);
 }
 
 /** Returns the certificate's remaining validity. Node passes null or an empty object if there is no certificate. */
-function validFor(certificate: object | null, nowMs: number): number | undefined {
+function remainingValidityMs(certificate: object | null, nowMs: number): number | undefined {
   const until =
     certificate !== null && 'valid_to' in certificate ? Date.parse(String(certificate.valid_to)) : NaN;
   return Number.isNaN(until) ? undefined : until - nowMs;
@@ -302,7 +302,7 @@ async function listCluster(
       client,
       'services',
       (raw) => {
-        clusterIps.see(raw);
+        clusterIps.observeService(raw);
         return listedService(raw);
       },
       deadline,
@@ -313,7 +313,7 @@ async function listCluster(
   ]);
   if (!services.ok) return services;
   const labels = namespaces.ok
-    ? new Map(namespaces.value.map(({ name, labels: own }) => [name, own]))
+    ? new Map(namespaces.value.map(({ name, labels: namespaceLabels }) => [name, namespaceLabels]))
     : undefined;
   return ok({ services: services.value, namespaces: labels });
 }
@@ -324,7 +324,7 @@ async function readServerEndpoints(client: ApiClient, timeoutMs: number): Promis
   const path = `/apis/discovery.k8s.io/v1/namespaces/${namespace}/endpointslices?fieldSelector=metadata.name%3D${name}`;
   const request = { verb: 'list', resource: 'endpointslices', method: 'GET', path, timeoutMs } as const;
   try {
-    const [slice] = wholeListOf(recordOf(await client.request(request))['items']);
+    const [slice] = fullListOf(recordOf(await client.request(request))['items']);
     return endpointSliceItem(slice)?.value;
   } catch (error) {
     if (error instanceof ApiError) return undefined;
@@ -335,7 +335,7 @@ async function readServerEndpoints(client: ApiClient, timeoutMs: number): Promis
 /** Ignores errors: API servers before 1.33 have no ServiceCIDRs, and older lbd roles may not read them. */
 async function readServiceCidrs(client: ApiClient, clusterIps: ClusterIps, timeoutMs: number): Promise<void> {
   try {
-    clusterIps.setServiceCidrs(await client.request({ ...SERVICE_CIDRS, timeoutMs }));
+    clusterIps.setServiceCidrs(await client.request({ ...SERVICE_CIDRS_REQUEST, timeoutMs }));
   } catch (error) {
     if (!(error instanceof ApiError)) throw error;
   }
@@ -359,28 +359,28 @@ async function listAll<Value>(
   deadline: number,
 ): Promise<Result<readonly Value[], string>> {
   const values: Value[] = [];
-  let from = '';
+  let continueToken = '';
   do {
     const timeoutMs = deadline - performance.now();
     if (timeoutMs <= 0) return fail(`the API server did not list all ${resource} in time`);
-    const path = `/api/v1/${resource}?limit=${OBJECTS_PER_PAGE}&continue=${encodeURIComponent(from)}`;
+    const path = `/api/v1/${resource}?limit=${OBJECTS_PER_PAGE}&continue=${encodeURIComponent(continueToken)}`;
     try {
       const request = { verb: 'list', resource, method: 'GET', path, timeoutMs } as const;
       const page = recordOf(await client.request(request));
-      for (const raw of wholeListOf(page['items'])) {
+      for (const raw of fullListOf(page['items'])) {
         const value = toValue(raw);
         if (value !== undefined) values.push(value);
       }
-      from = shortTextOf(recordOf(page['metadata'])['continue'], CONTINUE_LENGTH_MAX) ?? '';
+      continueToken = shortTextOf(recordOf(page['metadata'])['continue'], MAX_CONTINUE_LENGTH) ?? '';
     } catch (error) {
       if (error instanceof ApiError) return fail(errorText(error));
       throw error;
     }
-  } while (from !== '');
+  } while (continueToken !== '');
   return ok(values);
 }
 
-async function mayI(
+async function isAllowed(
   client: ApiClient,
   permission: Permission,
   { leaseNamespace, configMap }: AccessCheckOptions['config'],
@@ -399,7 +399,7 @@ async function mayI(
     ...(namespace === undefined ? {} : { namespace }),
     ...(name === undefined ? {} : { name }),
   };
-  const answer = await client.request({
+  const review = await client.request({
     verb: 'create',
     resource: 'selfsubjectaccessreviews',
     method: 'POST',
@@ -411,5 +411,5 @@ async function mayI(
     },
     timeoutMs,
   });
-  return recordOf(recordOf(answer)['status'])['allowed'] === true;
+  return recordOf(recordOf(review)['status'])['allowed'] === true;
 }

@@ -14,9 +14,9 @@ export const KEEPALIVE_MS = 10_000;
  * Go's default TLS groups. A star sends a key share in the ClientHello, which saves older servers a round trip. OpenSSL's list adds
  * the slow groups of RFC 7919, which would quadruple the cost of starting a handshake to 1 ms, for 32 connections in a burst.
  */
-const GROUPS = '*X25519MLKEM768:*X25519:P-256:P-384:P-521';
-const MOST_SOCKETS = 64;
-const MOST_IDLE_SOCKETS = 40;
+const TLS_GROUPS = '*X25519MLKEM768:*X25519:P-256:P-384:P-521';
+const MAX_SOCKETS = 64;
+const MAX_IDLE_SOCKETS = 40;
 
 export type AgentOptions = {
   /** The API server's URL, `https://host:port`. */
@@ -38,27 +38,27 @@ export async function makeAgent(options: AgentOptions): Promise<HttpAgent> {
   const pool = {
     keepAlive: true,
     keepAliveMsecs: KEEPALIVE_MS,
-    maxSockets: MOST_SOCKETS,
-    maxFreeSockets: MOST_IDLE_SOCKETS,
+    maxSockets: MAX_SOCKETS,
+    maxFreeSockets: MAX_IDLE_SOCKETS,
   };
   if (secureContext === undefined) return new HttpAgent(pool);
-  const { skipsVerification, serverName, otherName } = options;
+  const { skipsVerification, serverName, otherName: alternativeName } = options;
   return new HttpsAgent({
     ...pool,
     // Share one context, or Node would parse the system's 200 KB of CAs for each connection.
     secureContext,
     rejectUnauthorized: !skipsVerification,
-    ...nameOptions(serverName, otherName),
+    ...nameOptions(serverName, alternativeName),
   });
 }
 
 /** SNI cannot carry an IP address (RFC 6066, section 3), but the certificate may be issued for one. */
-function nameOptions(serverName: string | undefined, otherName?: string) {
+function nameOptions(serverName: string | undefined, alternativeName?: string) {
   if (serverName === undefined) return {};
   return {
     servername: isIP(serverName) === 0 ? serverName : '',
     checkServerIdentity: (_host: string, certificate: PeerCertificate) =>
-      otherName !== undefined && checkServerIdentity(otherName, certificate) === undefined
+      alternativeName !== undefined && checkServerIdentity(alternativeName, certificate) === undefined
         ? undefined
         : checkServerIdentity(serverName, certificate),
   };
@@ -66,7 +66,7 @@ function nameOptions(serverName: string | undefined, otherName?: string) {
 
 function contextOf({ ca, cert, key }: TlsMaterial) {
   try {
-    return createSecureContext({ ca, cert, key, ecdhCurve: GROUPS });
+    return createSecureContext({ ca, cert, key, ecdhCurve: TLS_GROUPS });
   } catch (error) {
     const { reason, code } = error as NodeJS.ErrnoException & { readonly reason?: string };
     throw new LbdError(
@@ -97,14 +97,14 @@ async function proxyAgent(options: AgentOptions, proxyUrl: string): Promise<Http
     },
     { name: 'user', certData: base64(tls?.cert), keyData: base64(tls?.key) },
   );
-  const made: RequestOptions = {};
-  await kubeConfig.applyToHTTPSOptions(made);
-  const agent = made.agent as HttpAgent & { readonly options: object };
+  const requestOptions: RequestOptions = {};
+  await kubeConfig.applyToHTTPSOptions(requestOptions);
+  const agent = requestOptions.agent as HttpAgent & { readonly options: object };
   Object.assign(agent.options, nameOptions(serverName));
   // client-node drops `keepAlive`, without which each request would need a TLS handshake.
   return Object.assign(agent, {
     keepAlive: true,
     keepAliveMsecs: KEEPALIVE_MS,
-    maxFreeSockets: MOST_IDLE_SOCKETS,
+    maxFreeSockets: MAX_IDLE_SOCKETS,
   });
 }

@@ -26,7 +26,7 @@ import {
 /** How often the credential files and the exec plugin are rechecked while there are requests. */
 const RECHECK_MS = 10_000;
 const PROVIDER_TIMEOUT_MS = 30_000;
-const LONGEST_TOKEN = 64 * 1_024;
+const MAX_TOKEN_LENGTH = 64 * 1_024;
 /** Every API server's certificate has this name, because pods verify it. */
 const IN_CLUSTER_NAME = 'kubernetes.default.svc';
 
@@ -55,13 +55,13 @@ export class Credentials {
   #connection: Connection | undefined;
   #checkedAt = Number.NEGATIVE_INFINITY;
   /** The kubeconfig's modification time when `noticeNewKubeconfig()` last reported a change. */
-  #noticedMs: number | undefined;
+  #reportedMtimeMs: number | undefined;
   #refreshing: Promise<Connection> | undefined;
   #agentDigest = '';
   /** The cached agent of `localServerConnection()`. */
-  #local: { readonly digest: string; readonly agent: Agent } | undefined;
+  #localAgent: { readonly digest: string; readonly agent: Agent } | undefined;
   /** The last client certificate and key from an exec plugin. */
-  #fromPlugin: RequestOptions = {};
+  #pluginOptions: RequestOptions = {};
   /** The kubeconfig's client certificate, in PEM. */
   #certificate: string | undefined;
   #problem = '';
@@ -79,12 +79,12 @@ export class Credentials {
       this.#loaded = noKubeconfig();
       const isMissing =
         error.cause instanceof Error && 'code' in error.cause && error.cause.code === 'ENOENT';
-      if (!isMissing) this.#complain(errorText(error));
+      if (!isMissing) this.#reportProblem(errorText(error));
     }
   }
 
   /** Whether a kubeconfig is loaded. False only with `mayBeMissing`, until `pollKubeconfig()` finds a usable one. */
-  get isThere(): boolean {
+  get isLoaded(): boolean {
     return this.#loaded.server !== '';
   }
 
@@ -129,8 +129,8 @@ export class Credentials {
   }
 
   /** Why requests would be anonymous. Undefined if there are credentials. */
-  get anonymous(): string | undefined {
-    return this.#loaded.anonymous;
+  get anonymousReason(): string | undefined {
+    return this.#loaded.anonymousReason;
   }
 
   /** Checks the kubeconfig's files and exec plugin without sending a request. Throws an LbdError `kube.credentials` if one is bad. */
@@ -159,23 +159,23 @@ export class Credentials {
    * Returns settings for requests to an API server on this host, regardless of the kubeconfig's URL. Its certificate must be signed
    * by the kubeconfig's CA, for the kubeconfig's server name or `kubernetes.default.svc`. Never rejects.
    */
-  async onThisHost(): Promise<Result<Omit<Connection, 'server'>, string>> {
-    if (!this.isThere) return fail(this.problem ?? 'there is no kubeconfig');
+  async localServerConnection(): Promise<Result<Omit<Connection, 'server'>, string>> {
+    if (!this.isLoaded) return fail(this.problem ?? 'there is no kubeconfig');
     try {
       const { headers } = await this.current();
-      const options = agentOptions(this.#loaded, this.#fromPlugin);
+      const options = agentOptions(this.#loaded, this.#pluginOptions);
       if (options.tls === undefined || options.skipsVerification)
         return fail('the kubeconfig does not verify the certificate of the API server');
       const serverName = options.serverName ?? new URL(options.server).hostname.replace(/^\[|\]$/g, '');
       // Accept the in-cluster name only from the cluster's own CA, not from the system's CAs.
-      const otherName = options.tls.ca === undefined ? undefined : IN_CLUSTER_NAME;
-      const wanted = { ...options, proxyUrl: undefined, serverName, otherName };
+      const alternativeName = options.tls.ca === undefined ? undefined : IN_CLUSTER_NAME;
+      const wanted = { ...options, proxyUrl: undefined, serverName, otherName: alternativeName };
       const digest = JSON.stringify(wanted);
-      if (this.#local?.digest !== digest) {
-        this.#local?.agent.destroy();
-        this.#local = { digest, agent: await makeAgent(wanted) };
+      if (this.#localAgent?.digest !== digest) {
+        this.#localAgent?.agent.destroy();
+        this.#localAgent = { digest, agent: await makeAgent(wanted) };
       }
-      return ok({ headers, agent: this.#local.agent });
+      return ok({ headers, agent: this.#localAgent.agent });
     } catch (error) {
       return fail(errorText(error));
     }
@@ -183,29 +183,29 @@ export class Credentials {
 
   /** Returns the kubeconfig's inline token or its renewed successor. Undefined if the kubeconfig uses other credentials. */
   accountToken(): string | undefined {
-    const given = this.#givenToken();
-    return given === undefined ? undefined : this.#following(given);
+    const configured = this.#configuredToken();
+    return configured === undefined ? undefined : this.#newestToken(configured);
   }
 
   /** Returns the client certificate's validity. Undefined if lbd has a token, or a plugin that renews its own certificate. */
   certificate(wallNowMs: number): CertificateStatus | undefined {
-    const isAlone =
+    const isCertificateOnly =
       this.#loaded.exec === undefined && this.#connection?.headers['authorization'] === undefined;
-    return this.#certificate === undefined || !isAlone
+    return this.#certificate === undefined || !isCertificateOnly
       ? undefined
       : certificateStatus(this.#certificate, wallNowMs);
   }
 
-  #givenToken(): string | undefined {
+  #configuredToken(): string | undefined {
     const { kubeConfig, tokenFile } = this.#loaded;
     const user = kubeConfig.getCurrentUser();
     const isOnlyToken = tokenFile === undefined && user?.exec == null && user?.authProvider == null;
     return isOnlyToken && typeof user?.token === 'string' ? user.token.trim() : undefined;
   }
 
-  #following(given: string): string {
+  #newestToken(configured: string): string {
     const renewed = this.#renewedToken;
-    return renewed !== undefined && supersedes(renewed, given) ? renewed : given;
+    return renewed !== undefined && supersedes(renewed, configured) ? renewed : configured;
   }
 
   /** Uses a renewed token from the next request on. */
@@ -215,7 +215,7 @@ export class Credentials {
   }
 
   /** Reloads all credentials after a 401. Returns whether they differ from the rejected ones, so that a retry makes sense. */
-  async refused(connection: Connection): Promise<boolean> {
+  async reloadAfterRejection(connection: Connection): Promise<boolean> {
     if (this.#connection === connection) {
       this.#reload();
       this.#checkedAt = Number.NEGATIVE_INFINITY;
@@ -238,7 +238,7 @@ export class Credentials {
   close(): void {
     this.#loaded.exec?.close();
     this.#connection?.agent.destroy();
-    this.#local?.agent.destroy();
+    this.#localAgent?.agent.destroy();
   }
 
   #refresh(): Promise<Connection> {
@@ -249,26 +249,26 @@ export class Credentials {
   }
 
   async #build(): Promise<Connection> {
-    if (this.#unreadSinceMs() !== undefined) this.#reload();
+    if (this.#changedMtimeMs() !== undefined) this.#reload();
     const loaded = this.#loaded;
     const options: RequestOptions = { headers: {} };
     try {
       await withTimeout(loaded.kubeConfig.applyToHTTPSOptions(options));
-      if (loaded.exec !== undefined) Object.assign(options, await askPlugin(loaded.exec));
+      if (loaded.exec !== undefined) Object.assign(options, await runPlugin(loaded.exec));
     } catch (error) {
       throw new LbdError(
         'kube.credentials',
         `cannot get credentials from the kubeconfig: ${problemOf(error)}`,
       );
     }
-    this.#fromPlugin = options;
+    this.#pluginOptions = options;
     const headers = this.#headers(options, loaded.tokenFile);
     const agent = await this.#agent(loaded, options);
-    const known = this.#connection;
-    const same = known?.agent === agent && known.headers['authorization'] === headers['authorization'];
-    if (known === undefined || !same || known.server.href !== new URL(loaded.server).href) {
+    const previous = this.#connection;
+    const same = previous?.agent === agent && previous.headers['authorization'] === headers['authorization'];
+    if (previous === undefined || !same || previous.server.href !== new URL(loaded.server).href) {
       this.#connection = { server: new URL(loaded.server), headers, agent };
-      if (known !== undefined && known.agent !== agent) closeIdleSockets(known.agent);
+      if (previous !== undefined && previous.agent !== agent) closeIdleSockets(previous.agent);
     }
     this.#checkedAt = this.#options.now();
     return this.#connection ?? { server: new URL(loaded.server), headers, agent };
@@ -292,7 +292,7 @@ export class Credentials {
     try {
       return readToken(file);
     } catch (error) {
-      this.#complain(errorText(error));
+      this.#reportProblem(errorText(error));
     }
     const last = this.#connection?.headers['authorization']?.replace(/^Bearer /, '');
     return last ?? this.#loaded.kubeConfig.getCurrentUser()?.token;
@@ -300,39 +300,39 @@ export class Credentials {
 
   /** Creates a new agent if its settings changed. Keeps the last good agent while files are being replaced. */
   async #agent(loaded: LoadedKubeconfig, options: RequestOptions): Promise<Agent> {
-    const known = this.#connection?.agent;
+    const previous = this.#connection?.agent;
     try {
       const wanted = agentOptions(loaded, options);
       const digest = JSON.stringify(wanted);
-      if (known !== undefined && digest === this.#agentDigest) return known;
+      if (previous !== undefined && digest === this.#agentDigest) return previous;
       const agent = await makeAgent(wanted);
       this.#agentDigest = digest;
       this.#certificate = wanted.tls?.cert;
       return agent;
     } catch (error) {
-      if (known === undefined) throw error;
-      this.#complain(errorText(error));
-      return known;
+      if (previous === undefined) throw error;
+      this.#reportProblem(errorText(error));
+      return previous;
     }
   }
 
   /** Loads the kubeconfig if none is loaded yet. Retries even an unmodified file, whose permissions may have been fixed. */
   pollKubeconfig(): boolean {
-    if (this.#unreadSinceMs() !== undefined) this.#reload();
-    return this.isThere;
+    if (this.#changedMtimeMs() !== undefined) this.#reload();
+    return this.isLoaded;
   }
 
   /** Whether the kubeconfig was modified since the last call and has not been reloaded. The next request reloads it. */
   noticeNewKubeconfig(): boolean {
-    const modifiedMs = this.#unreadSinceMs();
-    const isNew = modifiedMs !== undefined && modifiedMs !== this.#noticedMs;
-    this.#noticedMs = modifiedMs;
+    const modifiedMs = this.#changedMtimeMs();
+    const isNew = modifiedMs !== undefined && modifiedMs !== this.#reportedMtimeMs;
+    this.#reportedMtimeMs = modifiedMs;
     if (isNew) this.#checkedAt = Number.NEGATIVE_INFINITY;
     return isNew;
   }
 
   /** Returns the kubeconfig's modification time, if it differs from that of the loaded version. */
-  #unreadSinceMs(): number | undefined {
+  #changedMtimeMs(): number | undefined {
     try {
       const { mtimeMs } = statSync(this.#options.path);
       return mtimeMs === this.#loaded.modifiedMs ? undefined : mtimeMs;
@@ -347,11 +347,11 @@ export class Credentials {
       this.#loaded = this.#load();
       this.#problem = '';
     } catch (error) {
-      this.#complain(errorText(error));
+      this.#reportProblem(errorText(error));
     }
   }
 
-  #complain(problem: string): void {
+  #reportProblem(problem: string): void {
     if (problem !== this.#problem) this.#options.logger.warn({ problem }, 'kube.credentials.problem');
     this.#problem = problem;
   }
@@ -382,18 +382,18 @@ function noKubeconfig(): LoadedKubeconfig {
     tls: { 'certificate-authority': NO_SOURCE, 'client-certificate': NO_SOURCE, 'client-key': NO_SOURCE },
     tokenFile: undefined,
     exec: undefined,
-    anonymous: undefined,
+    anonymousReason: undefined,
     modifiedMs: 0,
   };
 }
 
 function readToken(file: NamedFile): string {
   const token = readNamedFile('tokenFile', file).trim();
-  if (token.length <= LONGEST_TOKEN && /^[\x21-\x7e]+$/.test(token)) return token;
+  if (token.length <= MAX_TOKEN_LENGTH && /^[\x21-\x7e]+$/.test(token)) return token;
   throw new LbdError('kube.credentials', `${file.path}, the tokenFile of the kubeconfig, contains no token`);
 }
 
-async function askPlugin(plugin: ExecPlugin): Promise<RequestOptions> {
+async function runPlugin(plugin: ExecPlugin): Promise<RequestOptions> {
   const { token, certificate, key } = await plugin.credential();
   return {
     ...(token === undefined ? {} : { headers: { authorization: `Bearer ${token}` } }),
@@ -414,12 +414,12 @@ function closeIdleSockets(agent: Agent): void {
 
 async function withTimeout(work: Promise<void>): Promise<void> {
   let timer: NodeJS.Timeout | undefined;
-  const late = new Promise<never>((_, reject) => {
+  const timeout = new Promise<never>((_, reject) => {
     const text = `its auth-provider did not respond within ${PROVIDER_TIMEOUT_MS / 1_000} s`;
     timer = setTimeout(() => reject(new LbdError('kube.credentials', text)), PROVIDER_TIMEOUT_MS);
   });
   try {
-    await Promise.race([work, late]);
+    await Promise.race([work, timeout]);
   } finally {
     clearTimeout(timer);
   }

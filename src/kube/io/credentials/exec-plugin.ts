@@ -6,7 +6,7 @@ import { join, resolve } from 'node:path';
 import type { Readable } from 'node:stream';
 import { LbdError } from '../../../lib/errors.ts';
 import { listOf, type RawRecord, recordOf, shortTextOf } from '../../raw.ts';
-import { plainWords } from '../sanitize.ts';
+import { sanitizeOutput } from '../sanitize.ts';
 import { readNamedFile, type TlsSource } from './tls-material.ts';
 
 /** `spec.cluster` of an ExecCredential, with that API's field names. */
@@ -49,16 +49,16 @@ export type ExecSource = {
   readonly directory: string;
 };
 
-type Cached = { readonly credential: ExecCredential; readonly expiresAtMs: number };
+type CachedCredential = { readonly credential: ExecCredential; readonly expiresAtMs: number };
 
 const TIMEOUT_MS = 30_000;
-const LONGEST_ANSWER_BYTES = 1 << 20;
+const MAX_OUTPUT_BYTES = 1 << 20;
 /** How many characters to keep from the end of the plugin's stderr, where the error message usually is. */
-const LONGEST_COMPLAINT = 2_048;
+const MAX_STDERR_LENGTH = 2_048;
 
 /** As in client-go, the plugin is not used if the user entry has one of these keys. */
 const OTHER_CREDENTIALS = ['token', 'tokenFile', 'client-certificate', 'client-certificate-data', 'username'];
-const MOST_ARGUMENTS = 1_000;
+const MAX_ARGUMENTS = 1_000;
 
 /** Returns the user entry's exec plugin, if it is used. Throws an LbdError `kube.credentials` if its settings are invalid. */
 export function execPluginOf(source: ExecSource): ExecPlugin | undefined {
@@ -71,18 +71,18 @@ export function execPluginOf(source: ExecSource): ExecPlugin | undefined {
     if (exec[key] != null && !Array.isArray(exec[key]))
       throw failure(`has ${key} in the kubeconfig that are not a list: put each on its own line after "- "`);
   }
-  const env = listOf(exec['env'], MOST_ARGUMENTS).map(recordOf);
+  const env = listOf(exec['env'], MAX_ARGUMENTS).map(recordOf);
   return new ExecPlugin({
     apiVersion: shortTextOf(exec['apiVersion'], 128) ?? 'client.authentication.k8s.io/v1',
     command: command.includes('/') ? resolve(directory, command) : command,
-    args: listOf(exec['args'], MOST_ARGUMENTS).map(String),
+    args: listOf(exec['args'], MAX_ARGUMENTS).map(String),
     env: Object.fromEntries(env.map(({ name, value }) => [String(name), String(value)])),
     cluster: exec['provideClusterInfo'] === true ? () => execClusterOf(source) : undefined,
   });
 }
 
 function execClusterOf({ cluster, server, authority: { data, file } }: ExecSource): ExecCluster {
-  const extensions = listOf(cluster['extensions'], MOST_ARGUMENTS).map(recordOf);
+  const extensions = listOf(cluster['extensions'], MAX_ARGUMENTS).map(recordOf);
   const fromFile = () => file && Buffer.from(readNamedFile('certificate-authority', file)).toString('base64');
   return {
     server,
@@ -97,7 +97,7 @@ function execClusterOf({ cluster, server, authority: { data, file } }: ExecSourc
 
 export class ExecPlugin {
   readonly #options: ExecPluginOptions;
-  #cached: Cached | undefined;
+  #cached: CachedCredential | undefined;
   #running: ChildProcess | undefined;
 
   constructor(options: ExecPluginOptions) {
@@ -107,24 +107,24 @@ export class ExecPlugin {
   /** Returns the cached credential, or runs the plugin if that has expired. Rejects with an LbdError `kube.credentials`. */
   async credential(): Promise<ExecCredential> {
     if (this.#cached === undefined || this.#cached.expiresAtMs <= Date.now())
-      this.#cached = parseAnswer(await this.#run());
+      this.#cached = parseCredential(await this.#run());
     return this.#cached.credential;
   }
 
   /** Resolves the plugin's command in `searchPath` without running it. Throws an LbdError if it is not executable. */
-  findCommand(searched = process.env['PATH'] ?? ''): string {
+  findCommand(searchPath = process.env['PATH'] ?? ''): string {
     const { command, env } = this.#options;
-    const directories = command.includes('/') ? [''] : (env['PATH'] ?? searched).split(':');
+    const directories = command.includes('/') ? [''] : (env['PATH'] ?? searchPath).split(':');
     const files = directories.map((directory) => join(directory, command));
     const codes = files.map(whyNotExecutable);
     const found = files[codes.indexOf(undefined)];
-    if (found === undefined) throw notRun(codes.find((code) => code !== 'ENOENT') ?? 'ENOENT');
+    if (found === undefined) throw cannotRunError(codes.find((code) => code !== 'ENOENT') ?? 'ENOENT');
     return found;
   }
 
   /** Kills the plugin if it is running. */
   close(): void {
-    if (this.#running !== undefined) endGroup(this.#running);
+    if (this.#running !== undefined) killGroup(this.#running);
   }
 
   /** Runs the plugin and resolves with its stdout. */
@@ -135,39 +135,39 @@ export class ExecPlugin {
     const child = startPlugin(command, args, { ...process.env, ...env, KUBERNETES_EXEC_INFO: info });
     this.#running = child;
     return new Promise((resolve, reject) => {
-      const giveUp = (problem: string): void => {
-        endGroup(child);
+      const abort = (problem: string): void => {
+        killGroup(child);
         reject(failure(problem));
       };
-      const timer = setTimeout(() => giveUp(`did not respond within ${timeoutMs / 1_000} s`), timeoutMs);
-      const answer: Buffer[] = [];
-      let answerBytes = 0;
-      let complaint = '';
-      let isCut = false;
+      const timer = setTimeout(() => abort(`did not respond within ${timeoutMs / 1_000} s`), timeoutMs);
+      const stdoutChunks: Buffer[] = [];
+      let stdoutBytes = 0;
+      let stderr = '';
+      let isTruncated = false;
       child.stdout.on('data', (chunk: Buffer) => {
-        answerBytes += chunk.length;
-        if (answerBytes <= LONGEST_ANSWER_BYTES) answer.push(chunk);
-        else giveUp(`wrote more than ${LONGEST_ANSWER_BYTES} bytes`);
+        stdoutBytes += chunk.length;
+        if (stdoutBytes <= MAX_OUTPUT_BYTES) stdoutChunks.push(chunk);
+        else abort(`wrote more than ${MAX_OUTPUT_BYTES} bytes`);
       });
       child.stderr.setEncoding('utf8').on('data', (text: string) => {
-        complaint += text;
-        if (complaint.length <= LONGEST_COMPLAINT) return;
-        complaint = complaint.slice(-LONGEST_COMPLAINT);
-        isCut = true;
+        stderr += text;
+        if (stderr.length <= MAX_STDERR_LENGTH) return;
+        stderr = stderr.slice(-MAX_STDERR_LENGTH);
+        isTruncated = true;
       });
       child.on('error', ({ code }: NodeJS.ErrnoException) => {
         clearTimeout(timer);
-        reject(notRun(code));
+        reject(cannotRunError(code));
       });
       child.on('close', (status, signal) => {
         clearTimeout(timer);
         this.#running = undefined;
-        if (status === 0) return resolve(Buffer.concat(answer).toString('utf8'));
+        if (status === 0) return resolve(Buffer.concat(stdoutChunks).toString('utf8'));
         // Drop a line whose start was truncated, because a secret in it might not be recognised.
-        const whole = isCut ? complaint.replace(/^[^\n]*/, '') : complaint;
-        const said = plainWords(whole, [...args, ...Object.values(env)]);
-        const end = signal === null ? `exited with status ${status}` : `was killed by ${signal}`;
-        reject(failure(said === '' ? end : `${end}: ${said}`));
+        const completeLines = isTruncated ? stderr.replace(/^[^\n]*/, '') : stderr;
+        const message = sanitizeOutput(completeLines, [...args, ...Object.values(env)]);
+        const exitText = signal === null ? `exited with status ${status}` : `was killed by ${signal}`;
+        reject(failure(message === '' ? exitText : `${exitText}: ${message}`));
       });
     });
   }
@@ -183,15 +183,15 @@ function startPlugin(command: string, args: readonly string[], env: NodeJS.Proce
     );
   } catch (error) {
     // Report only the error code, because the message may quote a secret argument.
-    throw notRun((error as NodeJS.ErrnoException).code);
+    throw cannotRunError((error as NodeJS.ErrnoException).code);
   }
 }
 
-const OOM_SCORE = '/proc/self/oom_score_adj';
+const OOM_SCORE_PATH = '/proc/self/oom_score_adj';
 
 /** Runs `start` without the systemd unit's OOMScoreAdjust=-900, which is meant for lbd alone but is inherited by children. */
 function withoutOomScore<T>(start: () => T): T {
-  const score = readFileSync(OOM_SCORE, 'utf8');
+  const score = readFileSync(OOM_SCORE_PATH, 'utf8');
   if (!setOomScore('0')) return start();
   try {
     return start();
@@ -203,14 +203,14 @@ function withoutOomScore<T>(start: () => T): T {
 /** Returns false if the process may not set the score, for example in a container with a higher minimum. */
 function setOomScore(score: string): boolean {
   try {
-    writeFileSync(OOM_SCORE, score);
+    writeFileSync(OOM_SCORE_PATH, score);
     return true;
   } catch {
     return false;
   }
 }
 
-function endGroup({ pid }: ChildProcess): void {
+function killGroup({ pid }: ChildProcess): void {
   if (pid === undefined) return;
   try {
     process.kill(-pid, 'SIGKILL');
@@ -220,7 +220,7 @@ function endGroup({ pid }: ChildProcess): void {
 }
 
 /** Parses the plugin's ExecCredential. Errors never quote the output, which may contain a secret even if it is invalid. */
-function parseAnswer(text: string): Cached {
+function parseCredential(text: string): CachedCredential {
   let document: unknown;
   try {
     document = JSON.parse(text);
@@ -229,7 +229,7 @@ function parseAnswer(text: string): Cached {
   }
   const status = recordOf(recordOf(document)['status']);
   const [token, certificate, key] = ['token', 'clientCertificateData', 'clientKeyData'].map((name) =>
-    shortTextOf(status[name], LONGEST_ANSWER_BYTES),
+    shortTextOf(status[name], MAX_OUTPUT_BYTES),
   );
   if (token === undefined && certificate === undefined && key === undefined)
     throw failure('returned neither a token nor a certificate');
@@ -252,7 +252,7 @@ function whyNotExecutable(file: string): string | undefined {
   }
 }
 
-function notRun(code: string | undefined): LbdError {
+function cannotRunError(code: string | undefined): LbdError {
   const why = code === 'ENOENT' ? ', because the command was not found on this host' : '';
   return failure(`cannot be run: ${code}${why}`);
 }

@@ -15,10 +15,10 @@ import { listOf, type RawRecord, recordOf, shortTextOf } from '../../raw.ts';
 import { type ExecPlugin, execPluginOf } from './exec-plugin.ts';
 import { parseSecretYaml } from './secret-yaml.ts';
 import {
-  isLeftOut,
-  leftOutProblem,
+  isRedacted,
   type NamedFile,
   namedFile,
+  redactedProblem,
   type TlsKey,
   type TlsSource,
   type TlsSources,
@@ -36,12 +36,12 @@ export type LoadedKubeconfig = {
   /** The user entry's exec plugin. Undefined if it has none, or also has other credentials. */
   readonly exec: ExecPlugin | undefined;
   /** Why requests would be anonymous. Undefined if there are credentials. */
-  readonly anonymous: string | undefined;
+  readonly anonymousReason: string | undefined;
   readonly modifiedMs: number;
 };
 
-const LARGEST_BYTES = 4 * 1_024 * 1_024;
-const MOST_ENTRIES = 1_000;
+const MAX_FILE_BYTES = 4 * 1_024 * 1_024;
+const MAX_ENTRIES = 1_000;
 
 /** Throws an LbdError (`kube.kubeconfig-…`) if the file is missing, world-readable or not YAML, or lacks the context or server. */
 export function checkKubeconfig(path: string, context: string | undefined): void {
@@ -56,29 +56,33 @@ export function loadKubeconfig(
 ): LoadedKubeconfig {
   const { text, modifiedMs } = readChecked(path, mayBeExposed);
   const directory = dirname(resolve(path));
-  const document = parsed(path, text);
-  const clusters = listOf(document['clusters'], MOST_ENTRIES);
-  const users = listOf(document['users'], MOST_ENTRIES);
+  const document = parseDocument(path, text);
+  const clusters = listOf(document['clusters'], MAX_ENTRIES);
+  const users = listOf(document['users'], MAX_ENTRIES);
   const kubeConfig = new KubeConfig();
   try {
     kubeConfig.loadFromOptions({
       clusters: newClusters(clusters.map(preparedCluster)),
-      contexts: newContexts(listOf(document['contexts'], MOST_ENTRIES)),
+      contexts: newContexts(listOf(document['contexts'], MAX_ENTRIES)),
       users: newUsers(users.map(preparedUser)),
       currentContext: document['current-context'],
     });
   } catch (error) {
-    throw refuse('invalid', path, `is not a usable kubeconfig: ${shapeProblem(error)}`);
+    throw kubeconfigError('invalid', path, `is not a usable kubeconfig: ${shapeProblem(error)}`);
   }
   selectContext(kubeConfig, path, context);
   const server = serverOf(kubeConfig, path);
-  const cluster = recordOf(named(clusters, kubeConfig.getCurrentCluster()?.name)['cluster']);
+  const cluster = recordOf(entryNamed(clusters, kubeConfig.getCurrentCluster()?.name)['cluster']);
   const userName = kubeConfig.getCurrentUser()?.name;
-  const user = recordOf(named(users, userName)['user']);
+  const user = recordOf(entryNamed(users, userName)['user']);
   const tokenFile = tokenFileOf(user);
   const removed = tokenFile === undefined ? removedProvider(user) : undefined;
   if (removed !== undefined)
-    throw refuse('invalid', path, `gives user ${JSON.stringify(userName)} the auth-provider ${removed}`);
+    throw kubeconfigError(
+      'invalid',
+      path,
+      `gives user ${JSON.stringify(userName)} the auth-provider ${removed}`,
+    );
   const source = (record: RawRecord, key: TlsKey) => sourceOf(record, key, directory);
   const tls = {
     'certificate-authority': source(cluster, 'certificate-authority'),
@@ -92,19 +96,19 @@ export function loadKubeconfig(
     tls,
     tokenFile: tokenFile === undefined ? undefined : namedFile(tokenFile, directory),
     exec: execPluginOf({ user, directory, cluster, server, authority: tls['certificate-authority'] }),
-    anonymous: anonymity(named(users, userName)['user'], userName),
+    anonymousReason: anonymousReasonOf(entryNamed(users, userName)['user'], userName),
     modifiedMs,
   };
 }
 
 /** The keys of a user entry that provide credentials. Any one is enough. */
-const CREDENTIALS = [
+const CREDENTIAL_KEYS = [
   ...['token', 'tokenFile', 'token-file', 'client-certificate', 'client-certificate-data'],
   ...['username', 'exec', 'auth-provider'],
 ];
 
 /** The replacements for auth-providers that client-go had until Kubernetes 1.25. */
-const SUCCESSORS: Readonly<Record<string, string>> = {
+const PROVIDER_REPLACEMENTS: Readonly<Record<string, string>> = {
   gcp: 'the exec plugin gke-gcloud-auth-plugin',
   azure: 'the exec plugin kubelogin',
 };
@@ -114,35 +118,37 @@ function removedProvider(user: RawRecord): string | undefined {
   const provider = user['auth-provider'];
   const name = shortTextOf(recordOf(provider)['name'], 64) ?? '';
   if (!provider || name === 'oidc') return undefined;
-  const successor = Object.hasOwn(SUCCESSORS, name) ? SUCCESSORS[name] : 'an exec plugin';
+  const successor = Object.hasOwn(PROVIDER_REPLACEMENTS, name)
+    ? PROVIDER_REPLACEMENTS[name]
+    : 'an exec plugin';
   return `${JSON.stringify(name)}, which Kubernetes no longer supports: use ${successor}, a token or a client certificate instead ("lbctl kubeconfig" creates a kubeconfig with a token for lbd)`;
 }
 
 /** Returns why the raw user entry provides no usable credentials, or undefined if it does. */
-function anonymity(written: unknown, name: string | undefined): string | undefined {
-  const user = recordOf(written);
+function anonymousReasonOf(rawUser: unknown, name: string | undefined): string | undefined {
+  const user = recordOf(rawUser);
   const token = user['token'];
   if (typeof token === 'string' && token !== '') {
     const problem = tokenProblem(token.trim());
     if (problem !== undefined) return problem;
   }
-  if (CREDENTIALS.some((key) => Boolean(user[key]))) return undefined;
-  return `user ${JSON.stringify(name)} of the kubeconfig has no credentials${misspeltCredentials(written)}`;
+  if (CREDENTIAL_KEYS.some((key) => Boolean(user[key]))) return undefined;
+  return `user ${JSON.stringify(name)} of the kubeconfig has no credentials${misspeltCredentials(rawUser)}`;
 }
 
 /** Suggests a likely typo in a user entry without credentials. Never quotes the entry. */
-function misspeltCredentials(written: unknown): string {
-  if (typeof written === 'string') return ': the space after a colon may be missing';
-  const meant = Object.keys(recordOf(written)).map((key) =>
+function misspeltCredentials(rawUser: unknown): string {
+  if (typeof rawUser === 'string') return ': the space after a colon may be missing';
+  const suggestions = Object.keys(recordOf(rawUser)).map((key) =>
     closestMatch(key, ['token', 'tokenFile', 'exec']),
   );
-  const key = meant.find((each) => each !== undefined);
+  const key = suggestions.find((each) => each !== undefined);
   return key === undefined ? '' : `: ${key} may be misspelt`;
 }
 
 /** Returns why the text is not a valid token, without quoting it. */
 function tokenProblem(token: string): string | undefined {
-  if (isLeftOut(token)) return leftOutProblem('token', 'token');
+  if (isRedacted(token)) return redactedProblem('token', 'token');
   if (/\s/.test(token))
     return 'the token of the kubeconfig contains white space: use only the token itself, without "Bearer"';
   if (/^(?:\$\{?\w+\}?|<.*>|\{\{.*\}\})$/.test(token))
@@ -152,14 +158,14 @@ function tokenProblem(token: string): string | undefined {
   return `the token of the kubeconfig contains an invalid character${lookalike === undefined ? '' : `: ${lookalike}`}`;
 }
 
-function named(entries: readonly unknown[], name: unknown): RawRecord {
+function entryNamed(entries: readonly unknown[], name: unknown): RawRecord {
   return recordOf(entries.find((entry) => recordOf(entry)['name'] === name));
 }
 
 function sourceOf(record: RawRecord, key: TlsKey, directory: string): TlsSource {
-  const file = shortTextOf(record[key], LARGEST_BYTES);
+  const file = shortTextOf(record[key], MAX_FILE_BYTES);
   return {
-    data: shortTextOf(record[`${key}-data`], LARGEST_BYTES),
+    data: shortTextOf(record[`${key}-data`], MAX_FILE_BYTES),
     file: file === undefined ? undefined : namedFile(file, directory),
   };
 }
@@ -169,34 +175,34 @@ function readChecked(path: string, mayBeExposed: boolean): { text: string; modif
   try {
     stat = statSync(path);
   } catch (error) {
-    throw refuse('missing', path, `cannot be read: ${errorText(error)}`, error);
+    throw kubeconfigError('missing', path, `cannot be read: ${errorText(error)}`, error);
   }
-  if (!stat.isFile()) throw refuse('invalid', path, 'is not a regular file');
+  if (!stat.isFile()) throw kubeconfigError('invalid', path, 'is not a regular file');
   if ((stat.mode & 0o007) !== 0 && !mayBeExposed) {
     const mode = (stat.mode & 0o777).toString(8).padStart(4, '0');
-    throw refuse(
+    throw kubeconfigError(
       'exposed',
       path,
       `is accessible to every user of this host (mode ${mode}): run chmod 640 ${path}`,
     );
   }
-  if (stat.size > LARGEST_BYTES)
-    throw refuse('invalid', path, `has ${stat.size} bytes, expected at most ${LARGEST_BYTES}`);
+  if (stat.size > MAX_FILE_BYTES)
+    throw kubeconfigError('invalid', path, `has ${stat.size} bytes, expected at most ${MAX_FILE_BYTES}`);
   try {
     const bytes = readFileSync(path);
     // Fall back to UTF-8: in an unknown encoding, only comments and names can be garbled.
     return { text: decodeText(bytes) ?? bytes.toString('utf8'), modifiedMs: stat.mtimeMs };
   } catch (error) {
-    throw refuse('missing', path, `cannot be read: ${errorText(error)}`, error);
+    throw kubeconfigError('missing', path, `cannot be read: ${errorText(error)}`, error);
   }
 }
 
-function parsed(path: string, text: string): RawRecord {
+function parseDocument(path: string, text: string): RawRecord {
   const yaml = parseSecretYaml(text);
-  if (!yaml.ok) throw refuse('invalid', path, `is not valid YAML: ${yaml.error}`);
+  if (!yaml.ok) throw kubeconfigError('invalid', path, `is not valid YAML: ${yaml.error}`);
   const document = yaml.value;
   if (typeof document !== 'object' || document === null || Array.isArray(document)) {
-    throw refuse(
+    throw kubeconfigError(
       'invalid',
       path,
       'is not a kubeconfig: expected a YAML mapping with clusters, users and contexts',
@@ -216,11 +222,11 @@ function preparedCluster(entry: unknown): unknown {
     ...kept
   } = recordOf(record['cluster']);
   const server = kept['server'];
-  const spelt =
+  const normalized =
     typeof server === 'string'
       ? server.trim().replace(/^\w+(?=:)/, (scheme) => scheme.toLowerCase())
       : server;
-  return { ...record, cluster: { ...kept, server: spelt } };
+  return { ...record, cluster: { ...kept, server: normalized } };
 }
 
 /** Prepares a user entry for client-node: removes the files that lbd reads itself, and the exec plugin. */
@@ -228,8 +234,8 @@ function preparedUser(entry: unknown): unknown {
   const record = recordOf(entry);
   const user = recordOf(record['user']);
   const {
-    tokenFile: _ours,
-    'token-file': _oursToo,
+    tokenFile: _tokenFile,
+    'token-file': _legacyTokenFile,
     'client-certificate': _certificateFile,
     'client-certificate-data': _certificate,
     'client-key': _keyFile,
@@ -250,26 +256,26 @@ function tokenFileOf(user: RawRecord): string | undefined {
 function selectContext(kubeConfig: KubeConfig, path: string, context: string | undefined): void {
   const names = kubeConfig.getContexts().map((entry) => entry.name);
   const wanted = context ?? kubeConfig.getCurrentContext();
-  const known = names.length === 0 ? 'it has none' : `it has ${names.join(', ')}`;
+  const contextList = names.length === 0 ? 'it has none' : `it has ${names.join(', ')}`;
   if (typeof wanted !== 'string' || wanted === '') {
-    throw refuse(
+    throw kubeconfigError(
       'no-context',
       path,
-      `has no current-context: set kubernetes.context to one of its contexts (${known})`,
+      `has no current-context: set kubernetes.context to one of its contexts (${contextList})`,
     );
   }
   if (!names.includes(wanted))
-    throw refuse('no-context', path, `has no context ${JSON.stringify(wanted)}: ${known}`);
+    throw kubeconfigError('no-context', path, `has no context ${JSON.stringify(wanted)}: ${contextList}`);
   kubeConfig.setCurrentContext(wanted);
 }
 
 function serverOf(kubeConfig: KubeConfig, path: string): string {
   const context = kubeConfig.getCurrentContext();
   const cluster = kubeConfig.getCurrentCluster();
-  const named = kubeConfig.getContextObject(context);
+  const contextEntry = kubeConfig.getContextObject(context);
   const missing = (kind: 'cluster' | 'user') => {
-    const name = JSON.stringify(named?.[kind] ?? '');
-    return refuse(
+    const name = JSON.stringify(contextEntry?.[kind] ?? '');
+    return kubeconfigError(
       'invalid',
       path,
       `has no ${kind} ${name}, which context ${JSON.stringify(context)} refers to`,
@@ -279,12 +285,12 @@ function serverOf(kubeConfig: KubeConfig, path: string): string {
   if (kubeConfig.getCurrentUser() === null) throw missing('user');
   const url = URL.canParse(cluster.server) ? new URL(cluster.server) : undefined;
   if (url === undefined || (url.protocol !== 'https:' && url.protocol !== 'http:')) {
-    throw refuse('invalid', path, 'has a server that is not a URL: expected https://HOST:PORT');
+    throw kubeconfigError('invalid', path, 'has a server that is not a URL: expected https://HOST:PORT');
   }
   // Strip any user and password from the URL, because they are unused and the status shows the server.
   const server = cluster.server.replace(/^(\w+:\/\/)[^/?#]*@/, '$1').replace(/\/+$/, '');
   if (url.protocol === 'http:' && !cluster.skipTLSVerify) {
-    throw refuse(
+    throw kubeconfigError(
       'invalid',
       path,
       `names ${server}, which is not encrypted: expected https://, or insecure-skip-tls-verify: true to allow it`,
@@ -293,8 +299,11 @@ function serverOf(kubeConfig: KubeConfig, path: string): string {
   return server;
 }
 
-function refuse(code: string, path: string, what: string, cause?: unknown): LbdError {
-  return new LbdError(`kube.kubeconfig-${code}`, `kubeconfig ${path} ${what}`, { fields: { path }, cause });
+function kubeconfigError(code: string, path: string, problem: string, cause?: unknown): LbdError {
+  return new LbdError(`kube.kubeconfig-${code}`, `kubeconfig ${path} ${problem}`, {
+    fields: { path },
+    cause,
+  });
 }
 
 /** Keeps client-node's message only if it names a missing key. Its other errors may quote secret values. */

@@ -3,7 +3,7 @@ import { fail, ok, type Result } from '../../../lib/result.ts';
 import { lookalikeIn } from '../../../lib/text/lookalikes.ts';
 
 /** Maps js-yaml's syntax errors to fixed messages. js-yaml's own messages quote the input, which may contain secrets. */
-const REASONS: readonly (readonly [RegExp, string])[] = [
+const ERROR_MESSAGES: readonly (readonly [RegExp, string])[] = [
   [/^tab characters/, 'a tab in the indentation, where YAML allows only spaces'],
   [/^duplicated mapping key/, 'a duplicate key'],
   [/quoted scalar/, 'a string without its closing quote'],
@@ -17,7 +17,7 @@ const REASONS: readonly (readonly [RegExp, string])[] = [
   [/^aliases exceeded/, 'too many references such as "*name"'],
 ];
 
-const UNKNOWN = 'characters that YAML does not allow there';
+const GENERIC_MESSAGE = 'characters that YAML does not allow there';
 
 /** Parses YAML that contains secrets. An error names the problem and its line, but never quotes the text. */
 export function parseSecretYaml(text: string): Result<unknown, string> {
@@ -43,10 +43,10 @@ function onlyDocument(text: string): unknown {
 /** Describes a js-yaml error without quoting the text. */
 export function yamlProblem(error: unknown, text: string): string {
   // js-yaml's documentation says that it may throw other exceptions.
-  if (!(error instanceof YAMLException)) return `got ${UNKNOWN}`;
+  if (!(error instanceof YAMLException)) return `got ${GENERIC_MESSAGE}`;
   const { reason, mark } = error;
   if (/input is empty/.test(reason)) return 'expected a document, but the input is empty';
-  const found = REASONS.find(([pattern]) => pattern.test(reason))?.[1] ?? UNKNOWN;
+  const found = ERROR_MESSAGES.find(([pattern]) => pattern.test(reason))?.[1] ?? GENERIC_MESSAGE;
   if (mark === undefined) return `got ${found}`;
   // Also check the previous line: if a lookalike character breaks a key, js-yaml reports the line after it.
   const lines = text.split('\n').slice(Math.max(0, mark.line - 1), mark.line + 1);

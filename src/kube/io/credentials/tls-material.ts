@@ -5,7 +5,7 @@ import { readFileSync, statSync } from 'node:fs';
 import { resolve } from 'node:path';
 import { getCACertificates } from 'node:tls';
 import { LbdError } from '../../../lib/errors.ts';
-import { AUTHORITIES_MAX } from '../../cluster-identity.ts';
+import { MAX_AUTHORITIES } from '../../cluster-identity.ts';
 
 /** Kubeconfig keys that name a file. Each has a `-data` variant for inline content. */
 export type TlsKey = 'certificate-authority' | 'client-certificate' | 'client-key';
@@ -25,10 +25,10 @@ export type NamedFile = {
 };
 
 /** Resolves a path from a kubeconfig. Tokens never start with a slash and base64 has no dots, so a value with both is surely a path. */
-export function namedFile(written: string, directory: string): NamedFile {
+export function namedFile(value: string, directory: string): NamedFile {
   return {
-    path: resolve(directory, written),
-    isSurelyPath: /^\/.*\//.test(written) && written.includes('.'),
+    path: resolve(directory, value),
+    isSurelyPath: /^\/.*\//.test(value) && value.includes('.'),
   };
 }
 
@@ -41,14 +41,14 @@ export type TlsMaterial = {
   readonly key: string | undefined;
 };
 
-const CONTENTS: Readonly<Record<TlsKey, string>> = {
+const CONTENT_NAMES: Readonly<Record<TlsKey, string>> = {
   'certificate-authority': 'certificate',
   'client-certificate': 'certificate',
   'client-key': 'private key',
 };
-const LARGEST_FILE_BYTES = 1_024 * 1_024;
+const MAX_FILE_BYTES = 1_024 * 1_024;
 /** Placeholders that "kubectl config view" or users write instead of secrets. */
-const LEFT_OUT = /^\W*(?:DATA\W?)?(?:OMITTED|REDACTED)\W*$/i;
+const REDACTED_PATTERN = /^\W*(?:DATA\W?)?(?:OMITTED|REDACTED)\W*$/i;
 
 /** Throws an LbdError `kube.credentials` that names the kubeconfig key, and never quotes a secret. */
 export function readTlsMaterial(sources: TlsSources): TlsMaterial {
@@ -64,7 +64,7 @@ export function authorityDigests(sources: TlsSources): readonly string[] {
   try {
     const certificates =
       readPem('certificate-authority', sources)?.match(/-----BEGIN [^-]+-----[^-]+/g) ?? [];
-    return certificates.length > AUTHORITIES_MAX
+    return certificates.length > MAX_AUTHORITIES
       ? []
       : certificates.map((pem) => createHash('sha256').update(pem.replaceAll(/\s/g, '')).digest('hex'));
   } catch {
@@ -86,11 +86,11 @@ export function checkClientCertificate({ cert, key }: TlsMaterial): void {
 }
 
 /** Whether the text is a placeholder from "kubectl config view" instead of a secret. */
-export function isLeftOut(text: string): boolean {
-  return LEFT_OUT.test(text);
+export function isRedacted(text: string): boolean {
+  return REDACTED_PATTERN.test(text);
 }
 
-export function leftOutProblem(key: string, what: string): string {
+export function redactedProblem(key: string, what: string): string {
   return `the ${key} of the kubeconfig contains no ${what}: "kubectl config view" needs --raw`;
 }
 
@@ -102,39 +102,43 @@ export type CertificateStatus = {
   readonly isLate: boolean;
 };
 
-const LATE_MS = 7 * 86_400_000;
+const EXPIRY_WARNING_MS = 7 * 86_400_000;
 
 /** Returns the remaining validity of a PEM certificate. `nowMs` is in milliseconds since the epoch. */
 export function certificateStatus(pem: string, nowMs: number): CertificateStatus {
   const { validFromDate, validToDate } = new X509Certificate(pem);
   const expiresInMs = validToDate.getTime() - nowMs;
-  const lifeMs = validToDate.getTime() - validFromDate.getTime();
-  return { expiresInMs, isLate: expiresInMs < Math.min(LATE_MS, lifeMs / 5) };
+  const lifetimeMs = validToDate.getTime() - validFromDate.getTime();
+  return { expiresInMs, isLate: expiresInMs < Math.min(EXPIRY_WARNING_MS, lifetimeMs / 5) };
 }
 
 function readPem(key: TlsKey, sources: TlsSources): string | undefined {
   const { data, file } = sources[key];
   if (data !== undefined) {
-    if (isLeftOut(data)) throw failure(leftOutProblem(`${key}-data`, CONTENTS[key]));
-    return checked(key, Buffer.from(data, 'base64').toString('latin1'), `the ${key}-data of the kubeconfig`);
+    if (isRedacted(data)) throw failure(redactedProblem(`${key}-data`, CONTENT_NAMES[key]));
+    return validatePem(
+      key,
+      Buffer.from(data, 'base64').toString('latin1'),
+      `the ${key}-data of the kubeconfig`,
+    );
   }
   return file === undefined
     ? undefined
-    : checked(key, readNamedFile(key, file), `${file.path}, the ${key} of the kubeconfig,`);
+    : validatePem(key, readNamedFile(key, file), `${file.path}, the ${key} of the kubeconfig,`);
 }
 
 /** Reads the file that kubeconfig key `key` refers to. On EACCES, the thrown LbdError has the path in its field `unseen`. */
 export function readNamedFile(key: string, file: NamedFile): string {
   const { path } = file;
-  let problem = `expected a file of at most ${LARGEST_FILE_BYTES} bytes`;
+  let problem = `expected a file of at most ${MAX_FILE_BYTES} bytes`;
   try {
     const stat = statSync(path);
     // Read only regular files, because a pipe or device might never end.
-    if (stat.isFile() && stat.size <= LARGEST_FILE_BYTES) return readFileSync(path, 'utf8');
+    if (stat.isFile() && stat.size <= MAX_FILE_BYTES) return readFileSync(path, 'utf8');
     if (!stat.isFile()) problem = 'expected a file';
   } catch (error) {
-    const isHidden = (error as NodeJS.ErrnoException).code === 'EACCES';
-    throw failure(fileProblem(key, file, error), isHidden ? { unseen: path } : {});
+    const isDenied = (error as NodeJS.ErrnoException).code === 'EACCES';
+    throw failure(fileProblem(key, file, error), isDenied ? { unseen: path } : {});
   }
   throw failure(`${problem} at ${path}, the ${key} of the kubeconfig`);
 }
@@ -142,30 +146,30 @@ export function readNamedFile(key: string, file: NamedFile): string {
 /** Describes a read error. Omits the path if it might be the secret itself. */
 function fileProblem(key: string, { path, isSurelyPath }: NamedFile, error: unknown): string {
   const { code = '' } = error as NodeJS.ErrnoException;
-  const isThere = !['', 'ENOENT', 'ENOTDIR', 'ENAMETOOLONG'].includes(code);
-  if (isThere || isSurelyPath) return `cannot read ${path}, the ${key} of the kubeconfig: ${code}`;
+  const exists = !['', 'ENOENT', 'ENOTDIR', 'ENAMETOOLONG'].includes(code);
+  if (exists || isSurelyPath) return `cannot read ${path}, the ${key} of the kubeconfig: ${code}`;
   const dataKey = key === 'tokenFile' ? 'token' : `${key}-data`;
   return `the ${key} of the kubeconfig names a file that does not exist (${code}); the data itself belongs in ${dataKey}`;
 }
 
-function checked(key: TlsKey, pem: string, where: string): string {
+function validatePem(key: TlsKey, pem: string, where: string): string {
   try {
     if (key === 'client-key') createPrivateKey(pem);
     else new X509Certificate(pem);
     return pem;
   } catch {
     throw failure(
-      `${where} contains no ${CONTENTS[key]} in PEM${where.includes('-data') ? ', encoded in base64' : ''}`,
+      `${where} contains no ${CONTENT_NAMES[key]} in PEM${where.includes('-data') ? ', encoded in base64' : ''}`,
     );
   }
 }
 
-let authorities: string | undefined;
+let cachedSystemCas: string | undefined;
 
 /** Read once per process, so a CA that is added to the host takes effect after a restart. */
 function systemAuthorities(): string {
-  authorities ??= [...new Set(getCACertificates('system'))].join('\n');
-  return authorities;
+  cachedSystemCas ??= [...new Set(getCACertificates('system'))].join('\n');
+  return cachedSystemCas;
 }
 
 function failure(message: string, fields: Readonly<Record<string, string>> = {}): LbdError {

@@ -23,8 +23,8 @@ import type { Credentials } from './credentials.ts';
 /** Poll instead of setting one long timer, because the wall clock may be stepped. */
 const CHECK_INTERVAL_MS = 60_000;
 const FIRST_RETRY_MS = 60_000;
-const LAST_RETRY_MS = 3_600_000;
-const FILE_BYTES_MAX = 64 * 1_024;
+const MAX_RETRY_MS = 3_600_000;
+const MAX_FILE_BYTES = 64 * 1_024;
 
 export type TokenRenewalOptions = {
   readonly client: ApiClient;
@@ -39,7 +39,7 @@ export type TokenRenewalOptions = {
 /** Returns the renewed token that an earlier run saved, if any. Never throws. */
 export function readRenewedToken(stateDirectory: string): string | undefined {
   try {
-    const text = readStateFile(fileIn(stateDirectory), FILE_BYTES_MAX).trim();
+    const text = readStateFile(fileIn(stateDirectory), MAX_FILE_BYTES).trim();
     return parseAccountToken(text) === undefined ? undefined : text;
   } catch {
     return undefined;
@@ -56,9 +56,9 @@ export class TokenRenewal {
   #attempt: Promise<void> | undefined;
   readonly #stopping = new AbortController();
   #failures = 0;
-  #restUntilMs = 0;
+  #backoffUntilMs = 0;
   /** A renewed token that is in use but not yet saved in the state directory. */
-  #unsaved: string | undefined;
+  #unsavedToken: string | undefined;
   #error: string | undefined;
 
   constructor(options: TokenRenewalOptions) {
@@ -92,11 +92,11 @@ export class TokenRenewal {
   #check(): void {
     const now = this.#options.wallNow();
     // If the clock was set back, end the backoff instead of extending it.
-    const rests = now < this.#restUntilMs && now > this.#restUntilMs - LAST_RETRY_MS;
+    const isBackingOff = now < this.#backoffUntilMs && now > this.#backoffUntilMs - MAX_RETRY_MS;
     const token = this.#token();
-    if (rests || this.#attempt !== undefined || token === undefined) return;
+    if (isBackingOff || this.#attempt !== undefined || token === undefined) return;
     if (isRenewalDue(token, now)) this.#run(() => this.#renew(token));
-    else if (this.#unsaved !== undefined) this.#run(() => this.#save());
+    else if (this.#unsavedToken !== undefined) this.#run(() => this.#save());
     else this.#error = undefined;
   }
 
@@ -115,14 +115,14 @@ export class TokenRenewal {
     this.#failures = 0;
     this.#error = undefined;
     // Back off even after a success: with a very wrong clock, a new token looks old and would be renewed in a loop.
-    this.#restUntilMs = this.#options.wallNow() + LAST_RETRY_MS;
+    this.#backoffUntilMs = this.#options.wallNow() + MAX_RETRY_MS;
   }
 
   #failed(error: unknown): void {
     if (this.#stopping.signal.aborted) return;
     this.#failures += 1;
-    this.#restUntilMs =
-      this.#options.wallNow() + exponentialBackoffMs(this.#failures, FIRST_RETRY_MS, LAST_RETRY_MS);
+    this.#backoffUntilMs =
+      this.#options.wallNow() + exponentialBackoffMs(this.#failures, FIRST_RETRY_MS, MAX_RETRY_MS);
     this.#error = errorText(error);
     this.#options.logger.warn({ error: this.#error, failures: this.#failures }, 'kube.token.renewal-failed');
   }
@@ -135,7 +135,7 @@ export class TokenRenewal {
       throw new ApiError(failure, 'create', 'serviceaccounts/token');
     }
     credentials.renewed(granted.text);
-    this.#unsaved = granted.text;
+    this.#unsavedToken = granted.text;
     await this.#save();
     const expires = new Date(granted.token.expiresAtMs).toISOString();
     logger.info({ account: `${old.namespace}/${old.name}`, expires }, 'kube.token.renewed');
@@ -157,8 +157,8 @@ export class TokenRenewal {
     const path = fileIn(stateDirectory);
     try {
       makeDirectory(stateDirectory, 0o750);
-      await replaceStateFile(path, `${this.#unsaved}\n`);
-      this.#unsaved = undefined;
+      await replaceStateFile(path, `${this.#unsavedToken}\n`);
+      this.#unsavedToken = undefined;
     } catch (error) {
       throw new Error(`the renewed token is in use, but cannot be saved to ${path}`, { cause: error });
     }

@@ -7,7 +7,7 @@ import { checkCilium } from '../../../../src/cli/check/check-cilium.ts';
 import { readCiliumSettings } from '../../../../src/cli/check/cilium-settings.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { nicRules } from '../../../../src/daemon/controllers/network/nic-rules.ts';
-import { hasLbdTag, viewHost } from '../../../../src/iface/host/nic-selection.ts';
+import { buildHostView, hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
 import { ANCHOR } from '../../../../src/iface/programming/anchor.ts';
 import type { IfIndex, KernelAddress, Link } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -53,7 +53,7 @@ function remarks(
     addresses: [...ours, ...OWN],
     routes: [],
   };
-  const host = viewHost(facts, nicRules(config), hasLbdTag);
+  const host = buildHostView(facts, nicRules(config), hasLbdTag);
   const nodes = nodeIps && [{ internalIps: nodeIps as Ip[] }];
   return checkCilium(config, { ...facts, host }, nodes, () => settingsIn(settings)).remarks.map(
     ({ severity, text }) => `${severity}: ${text}`,

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { describeAggregates, describeRouted } from '../../../../src/cli/check/describe-routed.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import { EMPTY_HOST } from '../../../../src/iface/host/nic-selection.ts';
-import { virtualMac } from '../../../../src/iface/routed/routed-link.ts';
+import { routedLinkMac } from '../../../../src/iface/routed/routed-link.ts';
 import type { IfIndex, Link } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
@@ -24,7 +24,7 @@ function remark(text: string, modules: Modules = BOTH, links: readonly Link[] = 
   return remarks[0] && `${remarks[0].severity}: ${remarks[0].text}`;
 }
 
-function link(kind: string | undefined, mac = virtualMac(undefined)): Link {
+function link(kind: string | undefined, mac = routedLinkMac(undefined)): Link {
   const index = 9 as IfIndex;
   return { index, name: 'kube-lb0', kind, mac, flags: 0 } as unknown as Link;
 }

@@ -3,8 +3,8 @@ import { once } from 'node:events';
 import { type AddressInfo, createServer } from 'node:net';
 import { test } from 'node:test';
 import { type Diagnosis, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
-import { diagnoseTraffic, followPath } from '../../../../src/cli/doctor/path.ts';
-import { addressesToAsk, diagnoseWire } from '../../../../src/cli/doctor/wire.ts';
+import { diagnoseTraffic, tracePath } from '../../../../src/cli/doctor/path.ts';
+import { diagnoseWire, vipsToProbe } from '../../../../src/cli/doctor/wire.ts';
 import { plainPaint } from '../../../../src/cli/render/table.ts';
 import type {
   AddressExplanation,
@@ -71,7 +71,7 @@ test('tracePath() traces a VIP from its Service to its pods, up to the first fau
       addresses: [{ ...ADDRESS, ...address }],
     };
     answers = { explanation, wire: { ...HEARD, ...wire } };
-    return said(await followPath(socket, 'default/web'));
+    return said(await tracePath(socket, 'default/web'));
   };
   assert.equal(
     await followed(),
@@ -149,7 +149,7 @@ test('tracePath() traces an [[address]] to its health check, and says nothing of
   });
   const followed = async (results?: Omit<CheckStatus, 'text' | 'port'>) => {
     check = results && { text: 'tcp://:1', port, ...results };
-    const text = said(await followPath(socket, vip));
+    const text = said(await tracePath(socket, vip));
     assert.match(text, /^ok Configuration 127\.0\.0\.1 is the \[\[address\]\] "api"\n/);
     assert.doesNotMatch(text, /service|endpoint|pod|kube-proxy/i);
     return text.split('\n').slice(3, -1);
@@ -197,7 +197,7 @@ test('vipsToProbe() picks eight VIPs, those of other hosts first', () => {
   const owners = Array.from({ length: 9 }, (_, index) =>
     owner(`192.0.2.${index + 1}`, index === 0 ? { state: 'mine' } : {}),
   );
-  const ips = addressesToAsk(statusDocument({ election: electionStatus({ owners }) }));
+  const ips = vipsToProbe(statusDocument({ election: electionStatus({ owners }) }));
   assert.equal(ips.length, 8);
   assert.ok(!ips.includes(ip('192.0.2.1')));
 });

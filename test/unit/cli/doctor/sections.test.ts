@@ -7,7 +7,7 @@ import { diagnoseConfiguration } from '../../../../src/cli/doctor/configuration.
 import { type Diagnosis, finding, renderDiagnoses } from '../../../../src/cli/doctor/findings.ts';
 import { diagnoseHost } from '../../../../src/cli/doctor/host.ts';
 import { diagnoseMembers } from '../../../../src/cli/doctor/members.ts';
-import { diagnoseOthers, hasRoutingDaemon, portObstacle } from '../../../../src/cli/doctor/others.ts';
+import { diagnoseOthers, hasRoutingDaemon, portConflictFinding } from '../../../../src/cli/doctor/others.ts';
 import { diagnoseRouters } from '../../../../src/cli/doctor/routers.ts';
 import { diagnoseService } from '../../../../src/cli/doctor/service.ts';
 import { type RunProgram, unitState } from '../../../../src/cli/doctor/unit-state.ts';
@@ -189,7 +189,7 @@ test('diagnoseHost() names a NIC that is down or without an address, and nothing
   const follows = [{ title: 'Pools', remarks: [warning('The pool is in no subnet.'), note('Fine.')] }];
   const healthy = diagnoseHost(config(POOL), observed(nic(['10.0.0.0/24'])), [], undefined, undefined);
   assert.equal(said(healthy.diagnosis), 'ok Host eth0 has 10.0.0.0/24');
-  assert.equal(healthy.cutOff, undefined);
+  assert.equal(healthy.isolationCause, undefined);
   const other = diagnoseHost(config(POOL), observed(nic(['10.0.0.0/24'])), follows, undefined, undefined);
   assert.equal(said(other.diagnosis), 'WARNING Host The pool is in no subnet');
   const owners = [owner('10.0.0.10', { owner: 'edge-3' })];
@@ -203,7 +203,7 @@ test('diagnoseHost() names a NIC that is down or without an address, and nothing
     said(down.diagnosis),
     'ERROR Host eth0 is down: this host cannot serve VIPs in 10.0.0.0/24; edge-3 owns its VIPs\n ip link set eth0 up',
   );
-  assert.equal(down.cutOff, 'eth0 is down');
+  assert.equal(down.isolationCause, 'eth0 is down');
   const used = observed(nic(['10.9.0.0/24']));
   const leftOut = { ...nic(['10.0.0.0/24'], false), name: 'eth1', ifIndex: 3 as IfIndex };
   const both = { ...used, host: { ...used.host, nics: [...used.host.nics, leftOut] } };
@@ -235,7 +235,7 @@ test('diagnoseHost() names a NIC that is down or without an address, and nothing
   );
   const bare = diagnoseHost(config(POOL), observed(nic(['fd00::/64'])), follows, undefined, undefined);
   assert.match(said(bare.diagnosis), /^ERROR Host eth0 has no IPv4 address$/m);
-  assert.equal(bare.cutOff, 'eth0 has no IPv4 address');
+  assert.equal(bare.isolationCause, 'eth0 has no IPv4 address');
   const lost = { severity: 'error', code: 'nic-without-address', text: 'eth0 has lost 10.0.0.1' } as const;
   const known = statusDocument({ problems: [lost] });
   const told = diagnoseHost(config(POOL), observed(nic(['fd00::/64'])), follows, undefined, known);
@@ -247,9 +247,9 @@ test('diagnoseHost() finds the NIC of a problem in its subjects, and loses no pr
     diagnoseHost(config(POOL), observed(one, false), [], undefined, statusDocument({ problems }));
   const downNic = nic(['10.0.0.0/24'], false);
   const isDown = problem('nic-down', 'in any words', { nic: 'eth0' });
-  assert.equal(diagnose(downNic, isDown).cutOff, 'eth0 is down');
+  assert.equal(diagnose(downNic, isDown).isolationCause, 'eth0 is down');
   const lost = problem('nic-without-address', 'in: any words', { nic: 'eth0', address: 'fd00::1/64' });
-  assert.equal(diagnose(nic([]), lost).cutOff, 'eth0 lost its IP address fd00::1/64');
+  assert.equal(diagnose(nic([]), lost).isolationCause, 'eth0 lost its IP address fd00::1/64');
   const { subjects: _, ...ofOlderDaemon } = isDown;
   assert.deepEqual(diagnose(downNic, ofOlderDaemon), diagnose(downNic, isDown));
   assert.match(said(diagnose(nic([], false), ofOlderDaemon).diagnosis), /^ERROR Host in any words/);
@@ -261,8 +261,8 @@ test('diagnoseHost() reports a lost default route, which does not isolate the ho
   const host = observed(nic(['10.0.0.0/24']), false);
   const unused = { ...nic(['10.9.0.0/24'], false), name: 'eth1' };
   const beside = { ...host, host: { ...host.host, nics: [...host.host.nics, unused] } };
-  const { diagnosis, cutOff } = diagnoseHost(config(POOL), beside, [], undefined, status);
-  assert.deepEqual([said(diagnosis), cutOff], [`ERROR Host ${text}`, undefined]);
+  const { diagnosis, isolationCause } = diagnoseHost(config(POOL), beside, [], undefined, status);
+  assert.deepEqual([said(diagnosis), isolationCause], [`ERROR Host ${text}`, undefined]);
 });
 
 test('diagnoseHost() reports a full state directory', () => {
@@ -374,10 +374,16 @@ test('diagnoseOthers() and portConflictFinding() name the programs that conflict
   assert.equal(hasRoutingDaemon([{ pid: 1, name: 'bird', command: 'bird' }]), true);
   const own = config(`${POOL}[gossip]\nseeds = ["10.0.0.2"]\ninsecure = true\n`);
   const taken = { protocol: 'UDP', port: 7946, inode: '1' } as const;
-  assert.equal(portObstacle(own, [taken], () => speaker)?.text, 'speaker (pid 12) is using UDP port 7946');
-  assert.equal(portObstacle(own, [taken], () => undefined)?.text, 'another program is using UDP port 7946');
   assert.equal(
-    portObstacle(own, [{ ...taken, port: 7947 }], () => speaker),
+    portConflictFinding(own, [taken], () => speaker)?.text,
+    'speaker (pid 12) is using UDP port 7946',
+  );
+  assert.equal(
+    portConflictFinding(own, [taken], () => undefined)?.text,
+    'another program is using UDP port 7946',
+  );
+  assert.equal(
+    portConflictFinding(own, [{ ...taken, port: 7947 }], () => speaker),
     undefined,
   );
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { addressToFollow, diagnoseEndpoints } from '../../../../src/cli/doctor/path.ts';
+import { addressToTrace, diagnoseEndpoints } from '../../../../src/cli/doctor/path.ts';
 import type { Explanation } from '../../../../src/daemon/types.ts';
 import { ip } from '../support/status-document.ts';
 
@@ -47,7 +47,7 @@ test('addressToTrace() prefers the VIP with a problem', () => {
       { ...common, ip: V4 },
       { ...common, ip: V6, ...second },
     ];
-    return addressToFollow({
+    return addressToTrace({
       version: 1,
       host: 'h1',
       gossips: true,

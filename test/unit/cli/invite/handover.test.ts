@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import { type JoinBundle, parseJoinBundle, serializeBundle } from '../../../../src/cli/invite/handover.ts';
 import { hostTable, isDefaultConfig, withoutHost } from '../../../../src/cli/invite/host-table.ts';
 import { lbctl } from '../../../../src/cli/lbctl.ts';
-import { kubeconfigForAnother } from '../../../../src/kube/io/provision.ts';
+import { kubeconfigForPeer } from '../../../../src/kube/io/provision.ts';
 import { startApiServer } from '../../../support/apiserver/server.ts';
 import { ROOT } from '../../docs/pages.ts';
 import { testIo } from '../support/test-io.ts';
@@ -74,7 +74,7 @@ test('a kubeconfig that another host cannot use is not transferred', async () =>
   const api = await startApiServer();
   const directory = mkdtempSync(join(tmpdir(), 'lbd-handover-'));
   const kubeconfig = join(directory, 'kubeconfig');
-  const another = () => kubeconfigForAnother({ kubeconfig, context: undefined, stateDirectory: directory });
+  const another = () => kubeconfigForPeer({ kubeconfig, context: undefined, stateDirectory: directory });
   try {
     writeFileSync(kubeconfig, api.kubeconfigFor('admin'), { mode: 0o600 });
     await assert.rejects(another(), /has no ServiceAccount token, .*"lbctl kubeconfig" creates a new one/);

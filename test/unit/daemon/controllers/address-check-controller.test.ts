@@ -5,7 +5,7 @@ import { createServer as createSecureServer } from 'node:https';
 import type { AddressInfo } from 'node:net';
 import { test } from 'node:test';
 import { parseCheckUrl } from '../../../../src/config/check-url.ts';
-import { CheckService } from '../../../../src/daemon/controllers/address-check-controller.ts';
+import { AddressCheckController } from '../../../../src/daemon/controllers/address-check-controller.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { fail } from '../../../../src/lib/result.ts';
@@ -24,7 +24,7 @@ test('a shorter timeout counts at once, also while the server hangs', async (t) 
     host: { name: 'one', node: 'one' },
   });
   const changed = Promise.withResolvers<void>();
-  const service = new CheckService({
+  const service = new AddressCheckController({
     config: config(60_000),
     isHeld: () => true,
     isRouted: () => false,
@@ -56,7 +56,7 @@ test('status warns of a certificate that clients of the address do not accept', 
   assert.ok(check.ok);
   const ips = ['10.0.0.1', '10.0.0.2'] as Ip[];
   const address = { name: 'control-plane', ips, hosts: [], check: check.value, timeoutMs: 1_000 };
-  const service = new CheckService({
+  const service = new AddressCheckController({
     config: { addresses: [address], host: { name: 'one', node: 'one' } },
     isHeld: () => true,
     isRouted: () => false,
@@ -85,7 +85,7 @@ test('status and the log report a check that passes on a 401 alone, and its end'
   const address = { name: 'web', ips: ['10.0.0.1' as Ip], hosts: [], check: check.value, timeoutMs: 1_000 };
   const events: string[] = [];
   const log = (_fields: object, event: string) => void events.push(event);
-  const service = new CheckService({
+  const service = new AddressCheckController({
     config: { addresses: [address], host: { name: 'one', node: 'one' } },
     isHeld: () => false,
     isRouted: () => false,

@@ -12,8 +12,8 @@ import {
 import { toBgp } from '../../../../src/config/config.ts';
 import { bgpSchema } from '../../../../src/config/schema/bgp-schema.ts';
 import type { BgpConfig, Config } from '../../../../src/config/types.ts';
-import { BgpService } from '../../../../src/daemon/controllers/bgp-controller.ts';
-import type { AddressPlan, PlannedAddress } from '../../../../src/daemon/plan/vip-plan.ts';
+import { BgpController } from '../../../../src/daemon/controllers/bgp-controller.ts';
+import type { PlannedAddress, VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import type { KernelAddress } from '../../../../src/iface/types.ts';
 import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
 import { FAMILY_BITS, familyOf, type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
@@ -50,7 +50,7 @@ function planned(ip: Ip, change: Partial<PlannedAddress> = {}): PlannedAddress {
 
 const NOTHING_WANTED = { addresses: new Map(), excludedNodes: new Set<string>(), fresh: true };
 
-function planOf(addresses: readonly PlannedAddress[], change: Partial<AddressPlan> = {}): AddressPlan {
+function planOf(addresses: readonly PlannedAddress[], change: Partial<VipPlan> = {}): VipPlan {
   return {
     addresses,
     wanted: NOTHING_WANTED,
@@ -81,7 +81,7 @@ function setUp(
   const web = service('web');
   const held = new Set<Ip>([IP]);
   const shown = { hasEndpoints: true, endpoints: 1, removable: 0, onUpdate: () => {} };
-  const bgpService = new BgpService({
+  const bgpService = new BgpController({
     config: { bgp, pools: [], host: { name: 'h1', node: 'h1' } } as unknown as Config,
     store: { descriptors: new Map(), keep: () => true, drop() {} },
     environment: { RUNTIME_DIRECTORY: directory },
@@ -294,11 +294,11 @@ test('a restart during the wait after a damaged record waits again, and one afte
   const router = await routerOf(t);
   const config = configOf(router.port);
   const first = setUp(t, config, 'damaged');
-  const established = (bgp: BgpService) => {
+  const established = (bgp: BgpController) => {
     bgp.start();
     return waitFor(() => bgp.peers()[0]?.state === 'established', { describe: 'the session' });
   };
-  const restart = async (before: BgpService) => {
+  const restart = async (before: BgpController) => {
     await before.handOver();
     const { service: bgp } = setUp(t, config, [], first.directory);
     await established(bgp);

@@ -10,8 +10,8 @@ import { renderPeers, routeText } from '../../../../src/cli/render/render-bgp.ts
 import { plainPaint } from '../../../../src/cli/render/table.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Config } from '../../../../src/config/types.ts';
-import { BgpService } from '../../../../src/daemon/controllers/bgp-controller.ts';
-import type { AddressPlan, PlannedAddress } from '../../../../src/daemon/plan/vip-plan.ts';
+import { BgpController } from '../../../../src/daemon/controllers/bgp-controller.ts';
+import type { PlannedAddress, VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { bgpProblems } from '../../../../src/daemon/status/bgp-status.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -62,7 +62,7 @@ const DB: Vip = { last: 2, services: [service('db')] };
 
 /** BGP on a node with these labels. Its kernel has every VIP that was ever planned. */
 class Node {
-  readonly bgp: BgpService;
+  readonly bgp: BgpController;
   readonly directory: string;
   #config: Config;
   #labels: OwnLabels;
@@ -80,7 +80,7 @@ class Node {
     this.#labels = labels;
     const known = () =>
       this.#vips.flatMap(({ services }) => services).filter((one) => typeof one !== 'string');
-    this.bgp = new BgpService({
+    this.bgp = new BgpController({
       config: this.#config,
       store: { descriptors: new Map(), keep: () => true, drop() {} },
       environment: { RUNTIME_DIRECTORY: directory },
@@ -128,13 +128,13 @@ class Node {
       }),
     );
     for (const { ip } of addresses) this.#held.add(ip);
-    const plan: Partial<AddressPlan> = {
+    const plan: Partial<VipPlan> = {
       addresses,
       isComplete: true,
       endpointsSynced: true,
       isDrained: false,
     };
-    this.bgp.plan(plan as AddressPlan);
+    this.bgp.plan(plan as VipPlan);
     return this;
   }
 

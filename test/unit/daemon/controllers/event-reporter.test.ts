@@ -6,11 +6,11 @@ import {
   withoutTrafficOf,
 } from '../../../../src/daemon/controllers/event-reporter.ts';
 import type { Move } from '../../../../src/election/effects.ts';
-import { RIVAL_ADVICE } from '../../../../src/iface/layer2/address-defence.ts';
+import { CONFLICT_ADVICE } from '../../../../src/iface/layer2/address-defence.ts';
 import type { Report } from '../../../../src/iface/layer2/layer2-types.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import type { Allocation } from '../../../../src/ipam/types.ts';
-import { QUEUE_LIMIT } from '../../../../src/kube/events.ts';
+import { MAX_QUEUED_EVENTS } from '../../../../src/kube/events.ts';
 import type { EventNote, Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
@@ -50,11 +50,13 @@ test('refused() emits one event per refusal while it lasts', () => {
 
 test('refused() emits the last events of thousands, because no more can wait', () => {
   const told = new Told();
-  const names = Array.from({ length: 2 * QUEUE_LIMIT }, (_, index) => `s${index}`);
+  const names = Array.from({ length: 2 * MAX_QUEUED_EVENTS }, (_, index) => `s${index}`);
   runAllSteps(told.reporter.refused(names.map((name) => refusal(name, 'exhausted'))));
-  const expected = names.slice(QUEUE_LIMIT).map((name) => `${name}: Warning AllocationFailed: exhausted`);
+  const expected = names
+    .slice(MAX_QUEUED_EVENTS)
+    .map((name) => `${name}: Warning AllocationFailed: exhausted`);
   assert.deepEqual(told.take(), expected);
-  assert.equal(told.reporter.skipped, QUEUE_LIMIT);
+  assert.equal(told.reporter.skipped, MAX_QUEUED_EVENTS);
 });
 
 test('refused() emits each event once when the next plan comes before its last step', () => {
@@ -103,7 +105,7 @@ const WORDS: readonly (readonly [report: Report, told: string | undefined])[] = 
   ],
   [
     { kind: 'rival-heard', ip: X, mac: MAC, ifIndex: ETH0 },
-    `Warning AddressConflict: 02:00:00:00:00:99 claims 192.0.2.10, which is announced on eth0 of edge-1: ${RIVAL_ADVICE}`,
+    `Warning AddressConflict: 02:00:00:00:00:99 claims 192.0.2.10, which is announced on eth0 of edge-1: ${CONFLICT_ADVICE}`,
   ],
   [
     { kind: 'add-failed', ip: X, ifIndex: ETH0, reason: 'EPERM' },
@@ -204,13 +206,13 @@ test('reported() names the host that an address came from', () => {
     interface: 'eth0',
     services: [],
   };
-  const predecessor = { name: 'edge-2', mac: MAC, ip: X, notBefore: 0, floorMs: 0, lifetimeEndsAt: 0 };
+  const previousOwner = { name: 'edge-2', mac: MAC, ip: X, notBefore: 0, floorMs: 0, lifetimeEndsAt: 0 };
   const entries = [
     undefined,
     { kind: 'first' },
     { kind: 'return' },
     { kind: 'hand-over', from: 'edge-2', until: 0 },
-    { kind: 'take-over', predecessor },
+    { kind: 'take-over', predecessor: previousOwner },
   ] as Parameters<typeof told.reporter.reported>[2][];
   for (const entry of entries) told.reporter.reported(named, [service('a')], entry);
   const announced = 'Announced 192.0.2.10 on eth0 of edge-1';
@@ -259,16 +261,16 @@ test('unserved() emits one event per reason while an address does not serve a Se
 
 test('unserved() emits one event a step, only the last of thousands, and the rest after an early stop', () => {
   const told = new Told();
-  const names = Array.from({ length: 2 * QUEUE_LIMIT }, (_, index) => `s${index}`);
+  const names = Array.from({ length: 2 * MAX_QUEUED_EVENTS }, (_, index) => `s${index}`);
   const addresses = [{ ip: X, note: 'no endpoint', services: names.map((name) => service(name)) }];
   const [first, ...rest] = names
-    .slice(QUEUE_LIMIT)
+    .slice(MAX_QUEUED_EVENTS)
     .map((name) => `${name}: Warning NoEligibleHost: no endpoint`);
   told.reporter.unserved(addresses).next();
   assert.deepEqual(told.take(), [first]);
   runAllSteps(told.reporter.unserved(addresses));
   assert.deepEqual(told.take(), rest);
-  assert.equal(told.reporter.skipped, QUEUE_LIMIT);
+  assert.equal(told.reporter.skipped, MAX_QUEUED_EVENTS);
 });
 
 test('homelessOf() and withoutTrafficOf() give each Service the reason why its address does not serve it', () => {
@@ -286,7 +288,7 @@ test('homelessOf() and withoutTrafficOf() give each Service the reason why its a
 
 test('a flood of Events from one namespace does not displace that of another', () => {
   const told = new Told();
-  const flood = Array.from({ length: 2 * QUEUE_LIMIT }, (_, index) => service(`s${index}`));
+  const flood = Array.from({ length: 2 * MAX_QUEUED_EVENTS }, (_, index) => service(`s${index}`));
   const services = [service('web', { namespace: 'shop' }), ...flood];
   runAllSteps(told.reporter.unserved([{ ip: X, note: 'no endpoint', services }]));
   assert.equal(told.take()[0], 'web: Warning NoEligibleHost: no endpoint');

@@ -3,7 +3,7 @@ import { once } from 'node:events';
 import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { type TestContext, test } from 'node:test';
-import { HealthCheckService } from '../../../../src/daemon/controllers/kube-proxy-health-controller.ts';
+import { KubeProxyHealthController } from '../../../../src/daemon/controllers/kube-proxy-health-controller.ts';
 import type { WantedForServices } from '../../../../src/daemon/plan/eligible-nodes.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
@@ -16,7 +16,7 @@ const IP = '10.0.0.9' as Ip;
 
 /** A server on its own port that answers with `status`, and the health checks of a Service with that port. */
 class Bench {
-  readonly checks: HealthCheckService;
+  readonly checks: KubeProxyHealthController;
   status = 200;
   requests: string[] = [];
   changes = 0;
@@ -29,7 +29,7 @@ class Bench {
       response.statusCode = this.status;
       response.end('{"service": {}}');
     });
-    this.checks = new HealthCheckService({
+    this.checks = new KubeProxyHealthController({
       node: 'n1',
       addresses: () => this.held.map((ip) => ({ ip, state: 'held' }) as AddressStatus),
       logger: SILENT_LOGGER,

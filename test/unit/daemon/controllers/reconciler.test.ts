@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { KERNEL_FIRST } from '../../../../src/daemon/controllers/reconcile/scheduler.ts';
 import { Reconciler, type ReconcilerDeps } from '../../../../src/daemon/controllers/reconciler.ts';
-import { type AddressPlan, localHere } from '../../../../src/daemon/plan/vip-plan.ts';
+import { localHere, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
 import type { AnyNote } from '../../../../src/kube/events.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
@@ -297,7 +297,7 @@ test('a host that is not the allocator any more when lbd has decided writes no a
 function started(
   t: TestContext,
   cluster: Partial<ReconcilerDeps['cluster']>,
-  hostOf: (ip: Ip) => string | undefined = () => undefined,
+  whyHostOwned: (ip: Ip) => string | undefined = () => undefined,
   meanwhile?: () => void,
   after: 'allocation' | 'plan' = 'plan',
 ): {
@@ -305,7 +305,7 @@ function started(
   readonly follow: () => readonly unknown[];
   /** The steps that `follow()` does. */
   readonly rest: () => Iterable<unknown>;
-  readonly plans: readonly AddressPlan[];
+  readonly plans: readonly VipPlan[];
   /** How often the reconciler allocated, and set the time of the next plan. */
   readonly counts: { readonly allocations: number; readonly timers: number };
   /** How often the reconciler asked for a plan. */
@@ -325,27 +325,28 @@ function started(
     ofAbsentHosts: new Set<Ip>(),
     judged: new Set<Ip>(),
   };
-  const verdict = (ip: Ip) => {
+  const availabilityOf = (ip: Ip) => {
     wire.judged.add(ip);
     return wire.blocked.has(ip) ? ({ kind: 'blocked', reason: 'a machine has it' } as const) : usable();
   };
   const counts = { allocations: 0, timers: 0 };
   let rest: Iterable<unknown> = [];
-  const plans: AddressPlan[] = [];
+  const plans: VipPlan[] = [];
   const deps = standInDeps(configWith({ name: 'h1', node: 'n1' }, POOLS));
   const reconciler: Reconciler = new Reconciler({
     ...deps,
     cluster: { ...deps.cluster, ...cluster },
     layer2: {
       ...deps.layer2,
-      verdict,
+      availabilityOf,
       isTakenByOther: (ip, options) =>
         wire.blocked.has(ip) && !(options?.ignoreMembers && wire.ofMembers.has(ip)),
     },
-    hostAddresses: { ...deps.hostAddresses, hostOf },
+    hostAddresses: { ...deps.hostAddresses, whyHostOwned },
     externalIpam: {
       ...deps.externalIpam,
-      verdict: (ip) => (wire.ofAbsentHosts.has(ip) ? { kind: 'blocked', reason: 'h2 has it' } : verdict(ip)),
+      verdict: (ip) =>
+        wire.ofAbsentHosts.has(ip) ? { kind: 'blocked', reason: 'h2 has it' } : availabilityOf(ip),
     },
     reassignments: {
       *allocate(input) {

@@ -5,11 +5,11 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import type { Config } from '../../../../src/config/types.ts';
 import {
-  VirtualService,
+  RoutedController,
   type VirtualServiceOptions,
 } from '../../../../src/daemon/controllers/routed-controller.ts';
-import { planAddresses } from '../../../../src/daemon/plan/vip-plan.ts';
-import { AddressPlaces, type KnownOfCluster } from '../../../../src/daemon/state/vip-modes.ts';
+import { planVips } from '../../../../src/daemon/plan/vip-plan.ts';
+import { type ClusterKnowledge, VipModes } from '../../../../src/daemon/state/vip-modes.ts';
 import type { Election } from '../../../../src/election/election.ts';
 import { ChosenNics } from '../../../../src/iface/host/chosen-nics.ts';
 import { EMPTY_HOST, type HostView, type Nic } from '../../../../src/iface/host/nic-selection.ts';
@@ -17,7 +17,7 @@ import { ObservedState } from '../../../../src/iface/host/observed.ts';
 import type { ManagedAddresses } from '../../../../src/iface/io/managed-addresses.ts';
 import type { Rtnetlink } from '../../../../src/iface/io/netlink/rtnetlink.ts';
 import { LINGER_MS } from '../../../../src/iface/routed/known-subnets.ts';
-import { virtualMac } from '../../../../src/iface/routed/routed-link.ts';
+import { routedLinkMac } from '../../../../src/iface/routed/routed-link.ts';
 import type { IfIndex, Link } from '../../../../src/iface/types.ts';
 import { formatPrefix, type Ip, type Prefix } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
@@ -82,21 +82,21 @@ function setUp(
       counts.changes += 1;
     },
   };
-  const places = new AddressPlaces({
+  const places = new VipModes({
     ...common,
     chosenNics: new ChosenNics(),
     forwarding: {
       restore() {},
-      remembered: () => ({ hasProxy: false }),
+      savedState: () => ({ hasProxy: false }),
       get isBooting() {
         return shown.isBooting;
       },
     },
     election: () => shown.election as Election | undefined,
     isDrained: () => false,
-    lacking: () => bypass?.lacking ?? [],
+    aggregatesWithoutRules: () => bypass?.lacking ?? [],
   });
-  const service = new VirtualService({
+  const service = new RoutedController({
     ...common,
     places,
     ownership: {
@@ -115,9 +115,9 @@ function setUp(
     service.close();
     rmSync(directory, { recursive: true, force: true });
   });
-  const plan = (ip: Ip, known: KnownOfCluster) => {
+  const plan = (ip: Ip, known: ClusterKnowledge) => {
     const planned = runAllSteps(
-      planAddresses({
+      planVips({
         desired: [{ ip, services: ['default/web'] }],
         withheld: [],
         wanted: { addresses: new Map(), excludedNodes: new Set<string>(), fresh: true },
@@ -129,7 +129,7 @@ function setUp(
         candidates: () => [],
         isAllocator: true,
         ...known,
-        ...places.kinds(known),
+        ...places.classify(known),
       }),
     );
     places.plan();
@@ -223,8 +223,9 @@ test('a host that gossips adds no virtual address before it has an election and 
 
 test('without gossip, a host that boots leaves addresses to others only if the API server has answered all the time', (t) => {
   const { places, shown } = setUp(t);
-  const isBooting = (isServerAway: boolean) =>
-    places.kinds({ endpointsSynced: true, isComplete: true, isServerAway, needed: [] }).isBooting;
+  const isBooting = (isServerUnreachable: boolean) =>
+    places.classify({ endpointsSynced: true, isComplete: true, isServerUnreachable, protectedAddresses: [] })
+      .isBooting;
   assert.equal(isBooting(false), false);
   shown.isBooting = true;
   assert.equal(isBooting(false), true);
@@ -239,7 +240,7 @@ test('the service names the link dummy-lb0 beside Calico, also after a boot, and
   assert.match(service.linkStatus().warning ?? '', /kubernetes-internal-ip/);
   isLocal();
   assert.equal(service.linkStatus().interface, 'dummy-lb0');
-  (observed.links as Map<IfIndex, Link>).set(8 as IfIndex, link('dummy-lb0', 8, virtualMac(undefined)));
+  (observed.links as Map<IfIndex, Link>).set(8 as IfIndex, link('dummy-lb0', 8, routedLinkMac(undefined)));
   isLocal();
   await waitFor(() => readFileSync(file, 'utf8').includes('dummy-lb0'), {
     describe: 'the name in the record',
@@ -253,7 +254,7 @@ test('the service names the link dummy-lb0 beside Calico, also after a boot, and
 test('the service says whether the kernel has a single address, while its link is up', (t) => {
   const { service, observed } = setUp(t);
   const has = (flags: number, text: string) => {
-    const own = { ...link('kube-lb0', 7, virtualMac(undefined)), flags };
+    const own = { ...link('kube-lb0', 7, routedLinkMac(undefined)), flags };
     observed.replaceAll({ links: [own], addresses: [foreignAddress(own.index, text)], routes: [] });
     assert.equal(service.hasAlone(IP), service.present().has(IP));
     return service.hasAlone(IP);
@@ -283,7 +284,7 @@ test('an aggregate that has no rules is not used, and its addresses are routed a
   };
   const { plan, counts, observed } = setUp(t, undefined, false, bypass);
   const planned = () => {
-    const [address] = plan(IP, { endpointsSynced: true, isComplete: true, needed: [] }).addresses;
+    const [address] = plan(IP, { endpointsSynced: true, isComplete: true, protectedAddresses: [] }).addresses;
     assert.ok(address !== undefined);
     return [formatPrefix(address.route), address.reason];
   };
@@ -297,7 +298,7 @@ test('an aggregate that has no rules is not used, and its addresses are routed a
 
 test('the first plan gives nobody the first or last address of an aggregate', (t) => {
   const { places } = setUp(t, undefined, false, { lacking: [], plan: () => undefined });
-  assert.equal(places.verdict('203.0.113.0' as Ip)?.kind, 'blocked');
-  assert.equal(places.verdict('203.0.113.255' as Ip)?.kind, 'blocked');
-  assert.equal(places.verdict(IP), undefined);
+  assert.equal(places.availabilityOf('203.0.113.0' as Ip)?.kind, 'blocked');
+  assert.equal(places.availabilityOf('203.0.113.255' as Ip)?.kind, 'blocked');
+  assert.equal(places.availabilityOf(IP), undefined);
 });

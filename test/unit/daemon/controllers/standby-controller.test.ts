@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { retentionOf } from '../../../../src/bgp/retention.ts';
-import { StandbyService } from '../../../../src/daemon/controllers/standby-controller.ts';
-import type { AddressPlan } from '../../../../src/daemon/plan/vip-plan.ts';
+import { StandbyController } from '../../../../src/daemon/controllers/standby-controller.ts';
+import type { VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import type { Unready } from '../../../../src/election/wire/member-tags.ts';
 import { familyScope, reachOf } from '../../../../src/election/wire/route-tags.ts';
 import { UNKNOWN } from '../../../../src/iface/probing/path-check.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
 function standby(context: TestContext) {
-  const service = new StandbyService({
+  const service = new StandbyController({
     election: () => undefined,
     bgp: { retention: () => retentionOf([]), routers: () => [], routerHeardAt: () => instant(0) },
     mayRoute: () => true,
@@ -19,8 +19,8 @@ function standby(context: TestContext) {
     onChange: () => {},
   });
   context.after(() => service.close());
-  const plan = (fields: Partial<AddressPlan>) =>
-    service.plan({ addresses: [], hosts: { facts: {} }, ...fields } as AddressPlan);
+  const plan = (fields: Partial<VipPlan>) =>
+    service.plan({ addresses: [], hosts: { snapshot: {} }, ...fields } as VipPlan);
   /** What other hosts read from its tags. */
   const reach = () => reachOf({ hashes: new Set(service.tags) } as unknown as Unready, [familyScope('v4')]);
   return { service, plan, reach };

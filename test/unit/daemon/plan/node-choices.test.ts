@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { nodeChoice } from '../../../../src/daemon/plan/node-choices.ts';
 import { excludingSelector, preferenceRank } from '../../../../src/election/ownership/node-choice.ts';
 import type { NodeChoice } from '../../../../src/election/types.ts';
-import { ignoredAnnotation } from '../../../../src/ipam/requests.ts';
+import { ignoredAnnotationsWarning } from '../../../../src/ipam/requests.ts';
 import { MAX_REQUIREMENTS } from '../../../../src/lib/annotation-parsers.ts';
 import type { Labels } from '../../../../src/lib/label-selector.ts';
 import { service } from '../../ipam/fixtures.ts';
@@ -72,7 +72,7 @@ test('of Services that share a VIP, only those in the namespace that had it firs
 
 test('an invalid annotation is ignored with a warning, and the selectors of the pool stay', () => {
   const labels = (count: number) => Array.from({ length: count }, (_, index) => `!l${index}`);
-  assert.equal(ignoredAnnotation(selecting(labels(MAX_REQUIREMENTS).join())), undefined);
+  assert.equal(ignoredAnnotationsWarning(selecting(labels(MAX_REQUIREMENTS).join())), undefined);
   for (const [invalid, expected] of [
     [
       selecting('rack: 2'),
@@ -84,7 +84,7 @@ test('an invalid annotation is ignored with a warning, and the selectors of the 
     [selecting(`rack in (${'2,'.repeat(500)}2)`), /expected at most 1000 characters/],
     [preferring(labels(MAX_REQUIREMENTS + 1).join(';')), /^lbd.io\/prefer-nodes: expected at most 16 labels/],
   ] as const) {
-    assert.match(ignoredAnnotation(invalid)?.reason ?? '', expected);
+    assert.match(ignoredAnnotationsWarning(invalid)?.reason ?? '', expected);
     assert.equal(nodeChoice(DMZ, [invalid])?.key, nodeChoice(DMZ)?.key);
   }
 });

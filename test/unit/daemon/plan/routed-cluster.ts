@@ -4,11 +4,11 @@ import type { PeerReach } from '../../../../src/bgp/types.ts';
 import { wantedAddresses } from '../../../../src/daemon/plan/eligible-nodes.ts';
 import type { ChoosingPool } from '../../../../src/daemon/plan/node-choices.ts';
 import { type ClassSources, routeClasses } from '../../../../src/daemon/plan/route-classes.ts';
-import { type AddressPlan, planAddresses } from '../../../../src/daemon/plan/vip-plan.ts';
-import { Departures } from '../../../../src/daemon/state/delayed-withdrawals.ts';
+import { planVips, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
+import { DelayedWithdrawals } from '../../../../src/daemon/state/delayed-withdrawals.ts';
 import type { RoutingFault } from '../../../../src/daemon/state/hosts/outage-watch.ts';
 import { LABEL_WAIT_MS } from '../../../../src/election/ownership/failback.ts';
-import type { HostFacts } from '../../../../src/election/ownership/ineligibility.ts';
+import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
 import { decodeTags, UNHEARD } from '../../../../src/election/wire/member-tags.ts';
 import { HAS_PEERS } from '../../../../src/election/wire/route-tags.ts';
 import type { Service } from '../../../../src/kube/types.ts';
@@ -28,7 +28,7 @@ export const FAST: ChoosingPool = { name: 'fast', rules: { preferNodes: ['fast']
 
 type Host = {
   readonly name: string;
-  readonly departures: Departures;
+  readonly departures: DelayedWithdrawals;
   pool: ChoosingPool;
   labels: LabelsByName | undefined;
   isUp: boolean;
@@ -45,7 +45,7 @@ type Host = {
   /** It has just started. */
   isUnsure: boolean;
   hasExternalRouting?: boolean;
-  plan: AddressPlan | undefined;
+  plan: VipPlan | undefined;
   deadline: number;
 };
 
@@ -83,7 +83,15 @@ export class Cluster {
       isUnsure: false,
     };
     const host = (name: string): Host => {
-      return { name, pool, labels, ...flags, departures: new Departures(), plan: undefined, deadline: NEVER };
+      return {
+        name,
+        pool,
+        labels,
+        ...flags,
+        departures: new DelayedWithdrawals(),
+        plan: undefined,
+        deadline: NEVER,
+      };
     };
     [this.a, this.b, this.c] = [host('a'), host('b'), host('c')];
   }
@@ -135,10 +143,15 @@ export class Cluster {
       yieldingNodes: this.yielding,
       nodesWithHost: () => undefined,
     });
-    const place = { route: prefix('203.0.113.0/24'), reason: undefined, reserved: undefined, isPooled: true };
+    const place = {
+      route: prefix('203.0.113.0/24'),
+      reason: undefined,
+      reservedReason: undefined,
+      isInPool: true,
+    };
     const { reach: reachOf } = host;
     const unsure = host.isUnsure ? 'too early' : undefined;
-    const planning = planAddresses({
+    const planning = planVips({
       ...common,
       withheld: [],
       wanted: runAllSteps(wanted),
@@ -155,10 +168,10 @@ export class Cluster {
       hasExternalRouting: host.hasExternalRouting,
       hasBgpPeers: this.hasBgpPeers,
       needHere: (ip) => (host.isNeeded && ip === VIP ? 'a router' : undefined),
-      unsure: { v4: unsure, v6: unsure },
+      whyNotReady: { v4: unsure, v6: unsure },
       classOf:
         reachOf && routeClasses({ ...common, rules: this.rules, poolOf: () => host.pool.name, reachOf }),
-      placeOf: () => (this.isRouted ? place : undefined),
+      routeOf: () => (this.isRouted ? place : undefined),
       isHeld: () => host.isHeld,
       keeps: (ip, departure) => host.departures.keeps(ip, departure, instant(this.now)),
     });
@@ -168,11 +181,11 @@ export class Cluster {
     host.isHeld = standing === 'here' || (standing === 'unknown' && host.isHeld);
   }
 
-  #heard({ name, isUp, isDrained, isBooting, isAbsent, reach, plan }: Host): HostFacts {
+  #heard({ name, isUp, isDrained, isBooting, isAbsent, reach, plan }: Host): HostState {
     const named = { name, node: name };
     if (!this.gossips)
       return { ...named, isUsable: true, isDrained: false, isBooting: false, unready: UNHEARD };
-    const hasPeers = plan?.hosts.facts.classes?.values().some(({ peers }) => peers !== 'none');
+    const hasPeers = plan?.hosts.snapshot.classes?.values().some(({ peers }) => peers !== 'none');
     const list = [
       ...(plan?.serving ?? []),
       ...((reach && plan?.routeTags) ?? []),

@@ -2,15 +2,15 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { membersOfVirtual } from '../../../../src/daemon/plan/routed-vips.ts';
 import {
-  type AddressPlan,
-  type AddressPlanInput,
   localHere,
-  planAddresses,
+  planVips,
+  type VipPlan,
+  type VipPlanInput,
   virtualOf,
 } from '../../../../src/daemon/plan/vip-plan.ts';
 import { otherNodes } from '../../../../src/daemon/state/cluster-hosts.ts';
-import { homelessIn, whereIs } from '../../../../src/daemon/status/vip-location.ts';
-import type { HostFacts } from '../../../../src/election/ownership/ineligibility.ts';
+import { unplacedVips, whereIs } from '../../../../src/daemon/status/vip-location.ts';
+import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
 import type { AddressState, Wanted } from '../../../../src/election/types.ts';
 import { addressHashes, advertisedStates, decodeTags } from '../../../../src/election/wire/member-tags.ts';
 import type { NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
@@ -21,7 +21,7 @@ import { service } from '../../ipam/fixtures.ts';
 const LOCAL = '10.0.0.9' as Ip;
 const IP = '203.0.113.5' as Ip;
 
-function hosts(...nodes: readonly string[]): readonly HostFacts[] {
+function hosts(...nodes: readonly string[]): readonly HostState[] {
   const common = {
     isUsable: true,
     isDrained: false,
@@ -31,7 +31,7 @@ function hosts(...nodes: readonly string[]): readonly HostFacts[] {
   return nodes.map((node) => ({ ...common, name: node.replace('n', 'h'), node }));
 }
 
-type Change = Partial<AddressPlanInput> &
+type Change = Partial<VipPlanInput> &
   Partial<Omit<Wanted, 'addresses'>> & { readonly on?: Wanted['addresses'] };
 
 /** One virtual address and one local one, of a Service `default/web`, on h1. */
@@ -47,7 +47,7 @@ function input(
 ) {
   const web = service('web', { externalTrafficPolicy: policy });
   return runAllSteps(
-    planAddresses({
+    planVips({
       desired: [
         { ip: LOCAL, services: [web.key] },
         { ip: IP, services: [web.key] },
@@ -65,22 +65,22 @@ function input(
       isBooting: false,
       services: new Map([[web.key, web]]),
       endpointsSynced: true,
-      unsure: { v4: undefined, v6: undefined },
-      placeOf: (ip) =>
+      whyNotReady: { v4: undefined, v6: undefined },
+      routeOf: (ip) =>
         ip === LOCAL
           ? undefined
           : {
               route: { network: '203.0.113.0' as Ip, length: 24 },
               reason: undefined,
-              reserved: undefined,
-              isPooled: true,
+              reservedReason: undefined,
+              isInPool: true,
             },
       ...change,
     }),
   );
 }
 
-function shown(split: AddressPlan): string {
+function shown(split: VipPlan): string {
   const [address, ...others] = virtualOf(split);
   assert.ok(address !== undefined && others.length === 0);
   const { standing, route, reason } = address;
@@ -91,7 +91,7 @@ function on(...nodes: readonly string[]): Wanted['addresses'] {
   return new Map([[IP, { ip: IP, nodes: new Set(nodes) }]]);
 }
 
-test('planAddresses() separates local addresses and puts virtual ones on every host', () => {
+test('planVips() separates local addresses and puts virtual ones on every host', () => {
   const split = input();
   assert.deepEqual(
     localHere(split).map(({ ip }) => ip),
@@ -100,7 +100,7 @@ test('planAddresses() separates local addresses and puts virtual ones on every h
   assert.equal(shown(split), 'here 203.0.113.0/24');
 });
 
-test('planAddresses() gives an address with externalTrafficPolicy Local a host route, on hosts with an endpoint only', () => {
+test('planVips() gives an address with externalTrafficPolicy Local a host route, on hosts with an endpoint only', () => {
   assert.equal(shown(input({ on: on('n1', 'n2') }, 'Local')), 'here 203.0.113.5/32');
   const policy = 'no host is eligible now: its externalTrafficPolicy is Local, and';
   assert.equal(
@@ -111,31 +111,31 @@ test('planAddresses() gives an address with externalTrafficPolicy Local a host r
   assert.equal(shown(nowhere), `nowhere 203.0.113.5/32: ${policy} no node has a usable endpoint`);
 });
 
-test('planAddresses() keeps an address off this host when kube-proxy is not ready for it', () => {
+test('planVips() keeps an address off this host when kube-proxy is not ready for it', () => {
   const unready = new Map([[IP, 'kube-proxy is not ready here']]);
   const split = input({ on: on('n1', 'n2'), unready }, 'Local');
   assert.equal(shown(split), 'elsewhere 203.0.113.5/32: kube-proxy is not ready here');
   assert.match(shown(input({ on: on('n2'), unready }, 'Local')), /it has endpoints only on other nodes: n2/);
 });
 
-test('planAddresses() changes nothing while the endpoints of an address are unknown', () => {
+test('planVips() changes nothing while the endpoints of an address are unknown', () => {
   const unsynced = { endpointsSynced: false };
   assert.match(shown(input(unsynced, 'Local')), /^unknown 203\.0\.113\.5\/32: it is not known yet/);
   assert.equal(shown(input(unsynced)), 'here 203.0.113.0/24', 'nobody asks for endpoints');
 });
 
-test('planAddresses() says that lbd is stopping when that is why the host drains', () => {
+test('planVips() says that lbd is stopping when that is why the host drains', () => {
   const stopping = input({ isDrained: true, isStopping: true });
   assert.match(shown(stopping), /^elsewhere .*: this host: its lbd is stopping$/);
 });
 
-test('planAddresses() gives nothing to a drained or excluded host', () => {
+test('planVips() gives nothing to a drained or excluded host', () => {
   assert.match(shown(input({ isDrained: true })), /^elsewhere .*: this host: it is drained/);
   assert.match(shown(input({ excludedNodes: new Set(['n1']) })), /^elsewhere .*: its node n1 is excluded/);
   assert.match(shown(input({ excludedNodes: new Set(['n2']) })), /^here /);
 });
 
-test('planAddresses() keeps an address on a drained host while no other host may serve it', () => {
+test('planVips() keeps an address on a drained host while no other host may serve it', () => {
   const drained = (...names: readonly string[]) =>
     hosts(...names).map((host) => ({ ...host, isDrained: true }));
   const all = { isDrained: true, others: drained('n2') };
@@ -151,7 +151,7 @@ test('planAddresses() keeps an address on a drained host while no other host may
   assert.match(shown(input({ ...lone, on: on('n1', 'n2') }, 'Local')), /^elsewhere /, 'without gossip');
 });
 
-test('planAddresses() leaves an address to hosts that can forward already while this host has just booted', () => {
+test('planVips() leaves an address to hosts that can forward already while this host has just booted', () => {
   const isBooting = true;
   const waits = /^elsewhere .*: this host: it has booted and cannot forward traffic yet/;
   assert.match(shown(input({ isBooting })), waits);
@@ -175,10 +175,10 @@ test('planAddresses() leaves an address to hosts that can forward already while 
   assert.match(shown(input({ isBooting, others: undefined })), waits, 'without gossip');
 });
 
-test('planAddresses() takes a routed [[address]] off a host whose check fails only when it may pass elsewhere', () => {
+test('planVips() takes a routed [[address]] off a host whose check fails only when it may pass elsewhere', () => {
   const rule = { allows: () => true, hashes: addressHashes('dns') };
   const onAny = new Map([[IP, { ip: IP, nodes: undefined, rule }]]);
-  const standing = (own: AddressState, others: AddressPlanInput['others']) =>
+  const standing = (own: AddressState, others: VipPlanInput['others']) =>
     shown(input({ on: onAny, states: new Map([['dns', own]]), others })).split(' ')[0];
   const saying = (state: AddressState) => {
     const unready = decodeTags(advertisedStates([['dns', state]]));
@@ -198,7 +198,7 @@ test('planAddresses() takes a routed [[address]] off a host whose check fails on
   }
 });
 
-test('planAddresses() says why no host may serve an address', () => {
+test('planVips() says why no host may serve an address', () => {
   const reasons = (...given: Parameters<typeof input>) =>
     virtualOf(input(...given)).flatMap(({ standing, reason }) => (standing === 'nowhere' ? [reason] : []));
   const excludedNodes = new Set(['n1', 'n2']);
@@ -216,11 +216,11 @@ test('planAddresses() says why no host may serve an address', () => {
   );
   assert.deepEqual(reasons({ excludedNodes: new Set(['n1']) }), []);
   assert.deepEqual(reasons({ excludedNodes, others: undefined }), [], 'other hosts are not known');
-  const unsure = { v4: 'too early', v6: undefined };
-  assert.deepEqual(reasons({ excludedNodes, unsure }), []);
+  const whyNotReady = { v4: 'too early', v6: undefined };
+  assert.deepEqual(reasons({ excludedNodes, whyNotReady }), []);
 });
 
-test('planAddresses() leaves an address to other hosts when this host’s Node yields and another host can serve it', () => {
+test('planVips() leaves an address to other hosts when this host’s Node yields and another host can serve it', () => {
   const yieldingNodes = new Map([['n1', 'was deleted']]);
   assert.equal(
     shown(input({ yieldingNodes })),
@@ -237,27 +237,27 @@ test('planAddresses() leaves an address to other hosts when this host’s Node y
   assert.match(shown(input({ yieldingNodes, on: on('n1') }, 'Local')), /^here /);
 });
 
-test('planAddresses() adds no address while the subnets of other hosts are unknown', () => {
-  const unsure = { v4: 'too early', v6: undefined };
-  assert.equal(shown(input({ unsure })), 'unknown 203.0.113.0/24: too early');
-  assert.match(shown(input({ unsure, isDrained: true })), /^elsewhere/);
-  assert.equal(shown(input({ unsure: { v4: undefined, v6: 'too early' } })), 'here 203.0.113.0/24');
+test('planVips() adds no address while the subnets of other hosts are unknown', () => {
+  const whyNotReady = { v4: 'too early', v6: undefined };
+  assert.equal(shown(input({ whyNotReady })), 'unknown 203.0.113.0/24: too early');
+  assert.match(shown(input({ whyNotReady, isDrained: true })), /^elsewhere/);
+  assert.equal(shown(input({ whyNotReady: { v4: undefined, v6: 'too early' } })), 'here 203.0.113.0/24');
 });
 
-test('planAddresses() treats a shared address as Local when one of its Services has externalTrafficPolicy Local', () => {
+test('planVips() treats a shared address as Local when one of its Services has externalTrafficPolicy Local', () => {
   const [one, two] = [service('one'), service('two', { externalTrafficPolicy: 'Local' })];
   const services = new Map<ServiceKey, Service>([one, two].map((each) => [each.key, each]));
   const desired = [{ ip: IP, services: [one.key, two.key] }];
   assert.equal(shown(input({ services, desired, on: on('n1') })), 'here 203.0.113.5/32');
 });
 
-test('planAddresses() adds an address outside every pool to no host, and keeps it where it already is', () => {
+test('planVips() adds an address outside every pool to no host, and keeps it where it already is', () => {
   const split = input({
-    placeOf: () => ({
+    routeOf: () => ({
       route: { network: IP, length: 32 },
       reason: undefined,
-      reserved: undefined,
-      isPooled: false,
+      reservedReason: undefined,
+      isInPool: false,
     }),
     desired: [{ ip: IP, services: [] }],
   });
@@ -265,7 +265,7 @@ test('planAddresses() adds an address outside every pool to no host, and keeps i
   assert.equal(placeOf(split, service('web').key), undefined);
 });
 
-test('planAddresses() adds no address that this host needs itself, and keeps it where it already is', () => {
+test('planVips() adds no address that this host needs itself, and keeps it where it already is', () => {
   const needHere = (ip: Ip) => (ip === IP ? `${ip} is a router` : undefined);
   const plan = input({ needHere });
   assert.equal(shown(plan), `kept 203.0.113.0/24: this host needs it: ${IP} is a router`);
@@ -279,7 +279,7 @@ test('planAddresses() adds no address that this host needs itself, and keeps it 
 test('an address that its only host needs is homeless, unless the host has it already', () => {
   const plan = input({ needHere: () => 'it is a router', others: [] });
   const homeless = (...present: readonly Ip[]) =>
-    homelessIn(plan, { present: () => new Set(present) }, undefined).map(({ ip }) => ip);
+    unplacedVips(plan, { present: () => new Set(present) }, undefined).map(({ ip }) => ip);
   assert.deepEqual([homeless(), homeless(IP)], [[IP], []]);
 });
 
@@ -296,7 +296,7 @@ test('a virtual address that no host serves is nowhere in the condition, the pro
   const web = service('web');
   assert.equal(placeOf(plan, web.key), undefined);
   assert.deepEqual(
-    homelessIn(plan, { present: () => new Set() }, undefined).map(({ ip }) => ip),
+    unplacedVips(plan, { present: () => new Set() }, undefined).map(({ ip }) => ip),
     [IP],
   );
   assert.deepEqual(
@@ -335,7 +335,7 @@ test('a drained host goes on serving what no other host may have', () => {
   assert.match(shown(input({ isDrained, others })), /^here /);
 });
 
-test('planAddresses() looks at each host as often for thousands of addresses as for one', () => {
+test('planVips() looks at each host as often for thousands of addresses as for one', () => {
   const looks = (addresses: number, change: Change) => {
     let count = 0;
     const others = hosts('n2', 'n3').map((host) => ({

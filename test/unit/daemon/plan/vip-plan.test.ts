@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type AddressPlanInput, localHere, planAddresses } from '../../../../src/daemon/plan/vip-plan.ts';
+import { localHere, planVips, type VipPlanInput } from '../../../../src/daemon/plan/vip-plan.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
@@ -11,9 +11,9 @@ const LOCAL = '10.0.0.9' as Ip;
 const VIRTUAL = '203.0.113.9' as Ip;
 const WITHHELD = '10.0.0.1' as Ip;
 
-function planOf(input: Partial<AddressPlanInput>) {
+function planOf(input: Partial<VipPlanInput>) {
   return runAllSteps(
-    planAddresses({
+    planVips({
       desired: [LOCAL, VIRTUAL].map((ip) => ({ ip, services: ['default/web'] })),
       withheld: [],
       wanted: { addresses: new Map(), excludedNodes: new Set(), fresh: true },
@@ -28,17 +28,17 @@ function planOf(input: Partial<AddressPlanInput>) {
       host: 'h1',
       isBooting: false,
       isDrained: false,
-      unsure: { v4: undefined, v6: undefined },
-      placeOf: (ip) =>
+      whyNotReady: { v4: undefined, v6: undefined },
+      routeOf: (ip) =>
         ip === VIRTUAL
-          ? { route: prefix('203.0.113.0/24'), reason: undefined, reserved: undefined, isPooled: true }
+          ? { route: prefix('203.0.113.0/24'), reason: undefined, reservedReason: undefined, isInPool: true }
           : undefined,
       ...input,
     }),
   );
 }
 
-function wantedOn(node: string): AddressPlanInput['wanted'] {
+function wantedOn(node: string): VipPlanInput['wanted'] {
   const addresses = new Map([LOCAL, VIRTUAL].map((ip) => [ip, { ip, nodes: new Set([node]) }]));
   return { addresses, excludedNodes: new Set(), fresh: true };
 }
@@ -47,7 +47,7 @@ function told(plan: ReturnType<typeof planOf>): readonly string[] {
   return plan.addresses.map(({ ip, kind, standing }) => `${ip} ${kind} ${standing}`);
 }
 
-test('planAddresses() lists every address once, with its kind and where it stands', () => {
+test('planVips() lists every address once, with its kind and where it stands', () => {
   assert.deepEqual(told(planOf({})), [`${VIRTUAL} virtual here`, `${LOCAL} local here`]);
   const elsewhere = planOf({ wanted: wantedOn('n2') });
   assert.deepEqual(told(elsewhere), [`${VIRTUAL} virtual elsewhere`, `${LOCAL} local nowhere`]);
@@ -58,7 +58,7 @@ test('planAddresses() lists every address once, with its kind and where it stand
   );
 });
 
-test('planAddresses() leaves local addresses to the election when the host gossips, wherever the endpoints are', () => {
+test('planVips() leaves local addresses to the election when the host gossips, wherever the endpoints are', () => {
   const plan = planOf({ wanted: wantedOn('n2'), gossips: true });
   assert.deepEqual(
     localHere(plan).map(({ ip }) => ip),
@@ -67,7 +67,7 @@ test('planAddresses() leaves local addresses to the election when the host gossi
   assert.deepEqual(plan.unserved, []);
 });
 
-test('planAddresses() lists a withheld address, one that a host has as its own, as unserved and plans it nowhere', () => {
+test('planVips() lists a withheld address, one that a host has as its own, as unserved and plans it nowhere', () => {
   const [own] = planOf({ wanted: wantedOn('n2') }).unserved;
   assert.ok(own !== undefined);
   const plan = planOf({ withheld: [{ ...own, ip: WITHHELD }] });
@@ -78,7 +78,7 @@ test('planAddresses() lists a withheld address, one that a host has as its own, 
   assert.ok(plan.addresses.every(({ ip }) => ip !== WITHHELD));
 });
 
-test('planAddresses() keeps the objects of the plan before for what has not changed', () => {
+test('planVips() keeps the objects of the plan before for what has not changed', () => {
   const before = planOf({ wanted: wantedOn('n1') });
   const same = planOf({ wanted: wantedOn('n1'), before });
   assert.equal(same.addresses, before.addresses);

@@ -3,7 +3,7 @@ import { appendFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { revisionOf } from '../../../../src/config/io/load.ts';
-import { ConfigMapService } from '../../../../src/daemon/run/config-map/config-map-controller.ts';
+import { ConfigMapController } from '../../../../src/daemon/run/config-map/config-map-controller.ts';
 import { type ConfigSource, openConfig } from '../../../../src/daemon/run/config-map/config-source.ts';
 import { NO_CLUSTER } from '../../../../src/kube/cluster-identity.ts';
 import type { AnyNote } from '../../../../src/kube/events.ts';
@@ -30,7 +30,7 @@ const revision = (text: string | undefined) => text && revisionOf({ text });
 class Host {
   contact: ApiContact = { server: `https://${VIP}:6443`, proxyUrl: undefined, address: VIP };
   reachable = true;
-  heardAt: Instant | undefined;
+  lastResponseAt: Instant | undefined;
   isRouted = false;
   /** The texts of the hosts where the check passes. */
   healthy: readonly string[] = [];
@@ -40,7 +40,7 @@ class Host {
   readonly #directory: string;
   readonly #file: string;
   #found: FoundConfigMap = { kind: 'unread', why: undefined };
-  #running: { readonly source: ConfigSource; readonly service: ConfigMapService } | undefined;
+  #running: { readonly source: ConfigSource; readonly service: ConfigMapController } | undefined;
   #tick: (() => void) | undefined;
 
   static async with(context: TestContext, text: string | undefined, files = ''): Promise<Host> {
@@ -58,7 +58,7 @@ class Host {
     writeFileSync(this.#file, `${kubernetes}[state]\ndirectory = "${directory}"\n${files}`);
   }
 
-  get service(): ConfigMapService {
+  get service(): ConfigMapController {
     return this.#running?.service ?? assert.fail();
   }
 
@@ -74,7 +74,7 @@ class Host {
     this.#found = { kind: 'unread', why: undefined };
     this.contact = { ...this.contact, address: undefined };
     this.applied = source.loaded.configMap?.text;
-    const service = new ConfigMapService({
+    const service = new ConfigMapController({
       source,
       name: NAME,
       cluster: () => this,
@@ -123,7 +123,7 @@ class Host {
   isAllocator = () => false;
   event = (note: AnyNote) => void this.notes.push(note);
   ping(): void {
-    if (this.reachable) this.heardAt = instant((this.heardAt ?? 0) + 1);
+    if (this.reachable) this.lastResponseAt = instant((this.lastResponseAt ?? 0) + 1);
   }
 }
 

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { appendFileSync, readFileSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
-import { ConfigMapService } from '../../../../src/daemon/run/config-map/config-map-controller.ts';
+import { ConfigMapController } from '../../../../src/daemon/run/config-map/config-map-controller.ts';
 import { openConfig } from '../../../../src/daemon/run/config-map/config-source.ts';
 import { NO_CLUSTER } from '../../../../src/kube/cluster-identity.ts';
 import type { AnyNote } from '../../../../src/kube/events.ts';
@@ -28,7 +28,7 @@ async function serviceOn(context: TestContext) {
   const cluster = {
     reachable: true,
     contact: { server: '', proxyUrl: undefined, address: undefined },
-    heardAt: undefined,
+    lastResponseAt: undefined,
     ping: () => assert.fail(),
     found: { kind: 'unread', why: undefined } as FoundConfigMap,
     isHolder: false,
@@ -39,7 +39,7 @@ async function serviceOn(context: TestContext) {
     event: (note: AnyNote) => void cluster.notes.push(note),
   };
   const taken: string[] = [];
-  const service = new ConfigMapService({
+  const service = new ConfigMapController({
     source: opened.value,
     name: NAME,
     cluster: () => cluster,

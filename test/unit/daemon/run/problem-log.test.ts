@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
-import { listAll, problem } from '../../../../src/daemon/messages/problem.ts';
+import { problem, truncateProblems } from '../../../../src/daemon/messages/problem.ts';
 import { MAX_CHECK_GAP_MS, MIN_CHECK_GAP_MS, ProblemLog } from '../../../../src/daemon/run/problem-log.ts';
 import type { Problem } from '../../../../src/daemon/types.ts';
 import { instant } from '../../../../src/lib/time.ts';
@@ -56,7 +56,7 @@ test('a problem that a long list no longer shows has not ended', (t) => {
   log.onWarning();
   pass(MIN_CHECK_GAP_MS);
   const others = Array.from({ length: 10 }, (_, index) => dead(`h${index}`));
-  log.observe(listAll([...others, dead('last')]));
+  log.observe(truncateProblems([...others, dead('last')]));
   assert.deepEqual(host.ended, []);
   log.observe(others);
   assert.deepEqual(host.ended, ['last is dead']);
@@ -87,7 +87,7 @@ test('the wording of problems does not decide which of them have ended', (t) => 
   pass(MIN_CHECK_GAP_MS);
   host.problems = [problem('member-dead', 'lost a', { host: 'a' }), warning('x 2')];
   pass(MAX_CHECK_GAP_MS);
-  const reworded = listAll(others).map((each) => ({ ...each, text: 'reworded' }));
+  const reworded = truncateProblems(others).map((each) => ({ ...each, text: 'reworded' }));
   log.observe([...reworded, warning('y 3')]);
   assert.deepEqual(host.ended, ['x 1']);
 });

@@ -3,11 +3,11 @@ import { test } from 'node:test';
 import { retentionOf } from '../../../../src/bgp/retention.ts';
 import {
   AbsentHosts,
-  type Evidence,
+  type LivenessEvidence,
   OUTAGE_MS,
   UNTAGGED_WAIT_MS,
 } from '../../../../src/daemon/state/absent-hosts.ts';
-import type { HostFacts } from '../../../../src/election/ownership/ineligibility.ts';
+import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
 import type { Silence } from '../../../../src/election/types.ts';
 import { decodeTags } from '../../../../src/election/wire/member-tags.ts';
 import { STARTING, type Waits, waitTags } from '../../../../src/election/wire/route-tags.ts';
@@ -16,18 +16,18 @@ import { instant } from '../../../../src/lib/time.ts';
 const WAITS: Waits = { restart: 7_000, crash: 2_000, silence: 4_000 };
 const STEP_MS = 100;
 
-function host(isUsable: boolean, list: readonly number[]): HostFacts {
+function host(isUsable: boolean, list: readonly number[]): HostState {
   const unready = decodeTags(list);
   return { name: 'h1', node: 'h1', isUsable, isDrained: false, isBooting: false, unready };
 }
 
 type Fault = {
   readonly why?: Silence['why'];
-  readonly kernel?: (atMs: number) => ReturnType<Evidence['kernelOf']>;
+  readonly kernel?: (atMs: number) => ReturnType<LivenessEvidence['probeResultOf']>;
   readonly tags?: readonly number[];
   readonly isHeard?: (atMs: number) => boolean;
   /** The host as gossip shows it. Default: gone. */
-  readonly seen?: (atMs: number) => HostFacts | undefined;
+  readonly seen?: (atMs: number) => HostState | undefined;
   /** This host has started after the fault began. */
   readonly isNew?: boolean;
 };
@@ -35,13 +35,13 @@ type Fault = {
 /** When the wait ends for a host that was last heard at 0. */
 function waitedMs({ why, kernel, tags = waitTags(WAITS), isHeard, seen, isNew }: Fault): number {
   const absent = new AbsentHosts();
-  const look = (facts: HostFacts, atMs: number) =>
+  const look = (facts: HostState, atMs: number) =>
     absent.update(
       [facts],
       {
         silenceOf: () => why && { why, lastHeardAt: instant(0) },
-        kernelOf: () => kernel?.(atMs) ?? 'unknown',
-        isHeardSince: () => isHeard?.(atMs) ?? true,
+        probeResultOf: () => kernel?.(atMs) ?? 'unknown',
+        hasReceivedSince: () => isHeard?.(atMs) ?? true,
         ownWaits: WAITS,
       },
       instant(atMs),

@@ -119,12 +119,18 @@ test('of() uses a host route when the aggregate would cover addresses that the h
 
 test('of() names the reserved role of an address in its aggregate: network, broadcast or anycast', () => {
   const found = places([aggregated('a', ['203.0.113.0/24', '2001:db8:a::/112'], { v4: 24, v6: 64 })]);
-  assert.match(found.of('203.0.113.0' as Ip)?.reserved ?? '', /is the network address of 203\.0\.113\.0\/24/);
-  assert.match(found.of('203.0.113.255' as Ip)?.reserved ?? '', /is the broadcast address of/);
-  assert.match(found.of('2001:db8:a::' as Ip)?.reserved ?? '', /is the subnet-router anycast address of/);
-  assert.equal(found.of('203.0.113.1' as Ip)?.reserved, undefined);
+  assert.match(
+    found.of('203.0.113.0' as Ip)?.reservedReason ?? '',
+    /is the network address of 203\.0\.113\.0\/24/,
+  );
+  assert.match(found.of('203.0.113.255' as Ip)?.reservedReason ?? '', /is the broadcast address of/);
+  assert.match(
+    found.of('2001:db8:a::' as Ip)?.reservedReason ?? '',
+    /is the subnet-router anycast address of/,
+  );
+  assert.equal(found.of('203.0.113.1' as Ip)?.reservedReason, undefined);
   const alone = places([pool('a', ['203.0.113.0/24'])]);
-  assert.equal(alone.of('203.0.113.0' as Ip)?.reserved, undefined);
+  assert.equal(alone.of('203.0.113.0' as Ip)?.reservedReason, undefined);
 });
 
 test('of() follows changes of the host’s subnets, of other members’ subnets and of the pools', () => {
@@ -144,8 +150,8 @@ test('of() is undefined before the classifier has seen the host', () => {
 
 test('of() reports whether a pool contains the address', () => {
   const found = places([pool('far', ['203.0.113.0/28'])]);
-  assert.equal(found.of('203.0.113.15' as Ip)?.isPooled, true);
-  assert.equal(found.of('203.0.113.16' as Ip)?.isPooled, false);
+  assert.equal(found.of('203.0.113.15' as Ip)?.isInPool, true);
+  assert.equal(found.of('203.0.113.16' as Ip)?.isInPool, false);
 });
 
 test('of() is undefined for an hour for an address that was in a known subnet or claimed before a restart', () => {
@@ -174,7 +180,7 @@ test('savedSubnets() returns the subnets that the next run needs, with the time 
   const found = places([], host(['10.0.0.0/24']), ['10.0.9.0/24']);
   found.update(host(['10.0.0.0/24']), [], 5 as Instant);
   assert.deepEqual(
-    found.remembered().map(({ subnet: prefix, goneAt }) => [formatPrefix(prefix), goneAt]),
+    found.savedSubnets().map(({ subnet: prefix, goneAt }) => [formatPrefix(prefix), goneAt]),
     [
       ['10.0.0.0/24', undefined],
       ['10.0.9.0/24', 5],

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { hostSeen } from '../../../../src/daemon/state/bgp-host-view.ts';
+import { bgpHostViewOf } from '../../../../src/daemon/state/bgp-host-view.ts';
 import { hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
-import { virtualMac } from '../../../../src/iface/routed/routed-link.ts';
+import { routedLinkMac } from '../../../../src/iface/routed/routed-link.ts';
 import {
   type IfIndex,
   type KernelAddress,
@@ -70,7 +70,7 @@ function seen(
   } = {},
 ) {
   const { links = LINKS, addresses = ADDRESSES, routes = [] } = facts;
-  return hostSeen({ name: 'a', facts: { links, addresses, routes }, isOurs: hasLbdTag });
+  return bgpHostViewOf({ name: 'a', kernelState: { links, addresses, routes }, isVip: hasLbdTag });
 }
 
 describe('bgpHostViewOf()', () => {
@@ -126,7 +126,7 @@ test('lists the NICs that are up, except enslaved links and links for VIPs', () 
       link(4, 'eth2', { flags: 0 }),
       link(5, 'bond0', { kind: 'bond' }),
       link(6, 'eth3', { master: 5 as IfIndex }),
-      link(7, 'kube-lb0', { kind: 'dummy', mac: virtualMac(undefined) }),
+      link(7, 'kube-lb0', { kind: 'dummy', mac: routedLinkMac(undefined) }),
       link(8, 'kube-ipvs0', { kind: 'dummy' }),
     ],
   });
@@ -136,7 +136,7 @@ test('lists the NICs that are up, except enslaved links and links for VIPs', () 
 test('lists the global addresses of the host, the most stable first, without VIPs', () => {
   const links = [
     ...LINKS,
-    link(7, 'kube-lb0', { kind: 'dummy', mac: virtualMac(undefined) }),
+    link(7, 'kube-lb0', { kind: 'dummy', mac: routedLinkMac(undefined) }),
     link(8, 'kube-ipvs0', { kind: 'dummy' }),
     link(9, 'blue', { kind: 'vrf' }),
     link(10, 'eth9', { master: 9 as IfIndex }),

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  BOOT_MS,
   ClassifierReadiness,
+  MAX_BOOT_MS,
   NETWORK_WAIT_MS,
   RESTART_WAIT_MS,
-  type ReadinessFacts,
+  type ReadinessInputs,
 } from '../../../../src/daemon/state/classifier-readiness.ts';
 import { EMPTY_HOST } from '../../../../src/iface/host/nic-selection.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -17,12 +17,12 @@ const ELSEWHERE = 'it is not known yet whether it is in a subnet of another host
 const START = 1_000 as Instant;
 const LATER = (START + NETWORK_WAIT_MS) as Instant;
 
-function facts(own: readonly string[], more: Partial<ReadinessFacts> = {}): ReadinessFacts {
+function facts(own: readonly string[], more: Partial<ReadinessInputs> = {}): ReadinessInputs {
   const host = { ...EMPTY_HOST, ownAddresses: new Map(own.map((ip) => [ip as Ip, 'eth0'])) };
-  return { host, isSettled: true, memberCount: 1, hasCompany: false, ...more };
+  return { host, isHoldDownOver: true, memberCount: 1, hasLiveMember: false, ...more };
 }
 
-function reasons(given: ReadinessFacts, now = START): readonly (string | undefined)[] {
+function reasons(given: ReadinessInputs, now = START): readonly (string | undefined)[] {
   const { v4, v6 } = new ClassifierReadiness(START).reasons(given, now);
   return [v4, v6];
 }
@@ -46,7 +46,7 @@ test('a host without an address of one family waits for one, then serves that fa
 });
 
 test('a host that booted long ago waits only seconds for an address of the other family', () => {
-  const startedAt = BOOT_MS as Instant;
+  const startedAt = MAX_BOOT_MS as Instant;
   const reasonsAfter = (ms: number, own: readonly string[]) =>
     new ClassifierReadiness(startedAt).reasons(facts(own), (startedAt + ms) as Instant);
   assert.equal(reasonsAfter(RESTART_WAIT_MS - 1, ['10.0.0.1']).v6, NO_ADDRESS_V6);
@@ -56,17 +56,17 @@ test('a host that booted long ago waits only seconds for an address of the other
 
 test('a host with gossip is not ready until its hold-down ends', () => {
   const own = ['10.0.0.1', 'fd00::1'];
-  assert.deepEqual(reasons(facts(own, { isSettled: false }), LATER), [ELSEWHERE, ELSEWHERE]);
+  assert.deepEqual(reasons(facts(own, { isHoldDownOver: false }), LATER), [ELSEWHERE, ELSEWHERE]);
 });
 
 test('a host that had other members waits until one is alive, but with a timeout, because all may be dead', () => {
   const own = ['10.0.0.1', 'fd00::1'];
   const alone = facts(own, { memberCount: 2 });
   assert.deepEqual(reasons(alone), [ELSEWHERE, ELSEWHERE]);
-  assert.deepEqual(reasons(facts(own, { memberCount: 2, hasCompany: true })), [undefined, undefined]);
+  assert.deepEqual(reasons(facts(own, { memberCount: 2, hasLiveMember: true })), [undefined, undefined]);
   assert.deepEqual(reasons(alone, LATER), [undefined, undefined]);
   const classifierReadiness = new ClassifierReadiness(START);
-  classifierReadiness.reasons(facts([], { memberCount: 2, hasCompany: true }), START);
+  classifierReadiness.reasons(facts([], { memberCount: 2, hasLiveMember: true }), START);
   const { v4 } = classifierReadiness.reasons(alone, START);
   assert.equal(v4, undefined, 'a host that was heard once has announced its subnets');
 });

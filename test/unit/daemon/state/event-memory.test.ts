@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import {
-  BYTES_MAX,
-  DEBUG_MAX,
-  EVENTS_MAX,
   EVENTS_PER_TURN,
   EventMemory,
-  WAITING_MAX,
+  MAX_BYTES,
+  MAX_DEBUG_EVENTS,
+  MAX_EVENTS,
+  MAX_QUEUED_EVENTS,
 } from '../../../../src/daemon/state/event-memory.ts';
 import { MAX_GROUP_SIZE } from '../../../../src/lib/log/log-groups.ts';
 import { instant } from '../../../../src/lib/time.ts';
@@ -143,11 +143,11 @@ test('latest() returns the last events with the given names, newest first', () =
 
 test('the memory keeps the last 4,096 events and says how many it forgot', () => {
   const { events } = memory();
-  for (let count = 0; count < EVENTS_MAX + 10; count++) events.add('info', 'gossip.joined', { member: 'h2' });
+  for (let count = 0; count < MAX_EVENTS + 10; count++) events.add('info', 'gossip.joined', { member: 'h2' });
   const document = events.document('h1', 0);
   assert.deepEqual(
     [document.events.length, document.events[0]?.id, document.next, document.forgotten],
-    [EVENTS_MAX, 11, EVENTS_MAX + 10, 10],
+    [MAX_EVENTS, 11, MAX_EVENTS + 10, 10],
   );
 });
 
@@ -158,17 +158,17 @@ test('long events take at most 2 MiB, and the newest one is always there', () =>
     events.add('info', 'service.allocated', { service: 'default/web', addresses });
   const document = events.document('h1', 0);
   assert.equal(document.events.at(-1)?.id, 1_000);
-  assert.ok(JSON.stringify(document).length < BYTES_MAX, `${document.events.length} events`);
+  assert.ok(JSON.stringify(document).length < MAX_BYTES, `${document.events.length} events`);
 });
 
 test('debug events from repeated connections of unknown hosts displace only other debug events', () => {
   const { events } = memory();
   events.add('warn', 'gossip.died', { member: 'h2' });
-  for (let count = 0; count < 2 * EVENTS_MAX; count++)
+  for (let count = 0; count < 2 * MAX_EVENTS; count++)
     events.add('debug', 'gossip.connection.failed', { from: '192.0.2.9', failure: 'closed' });
   const { events: kept, forgotten } = events.document('h1', 0);
-  assert.deepEqual([kept.length, kept[0]?.event], [DEBUG_MAX + 1, 'gossip.died']);
-  assert.equal(forgotten, 2 * EVENTS_MAX - DEBUG_MAX);
+  assert.deepEqual([kept.length, kept[0]?.event], [MAX_DEBUG_EVENTS + 1, 'gossip.died']);
+  assert.equal(forgotten, 2 * MAX_EVENTS - MAX_DEBUG_EVENTS);
 });
 
 test('thousands of events at once do not block the event loop, because they are formatted in later turns', async () => {
@@ -181,11 +181,11 @@ test('thousands of events at once do not block the event loop, because they are 
     },
   };
   const add = () => events.add('info', 'gossip.left', fields, { members: ['h2'] });
-  for (let count = 0; count < WAITING_MAX; count++) add();
+  for (let count = 0; count < MAX_QUEUED_EVENTS; count++) add();
   assert.equal(sentences, 0);
   add();
   assert.equal(sentences, EVENTS_PER_TURN, 'more do not wait');
   await turn();
   assert.equal(sentences, 2 * EVENTS_PER_TURN);
-  assert.equal(events.document('h1', 0).next, WAITING_MAX + 1, 'an answer has all of them');
+  assert.equal(events.document('h1', 0).next, MAX_QUEUED_EVENTS + 1, 'an answer has all of them');
 });

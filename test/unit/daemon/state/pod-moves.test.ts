@@ -1,22 +1,22 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  ARRIVALS_MAX,
-  ARRIVALS_PER_NAMESPACE_MAX,
-  type LocalVip,
-  NOT_READY_MAX_MS,
+  type LocalPolicyVip,
+  MAX_ARRIVALS,
+  MAX_ARRIVALS_PER_NAMESPACE,
+  MAX_NOT_READY_MS,
+  MAX_PROBED_NODES,
+  MAX_UNANSWERED_MS,
   OVERLAP_MS,
   PodMoves,
   PROBE_EVERY_MS,
-  PROBED_NODES_MAX,
   type ProbeResult,
-  UNANSWERED_MAX_MS,
 } from '../../../../src/daemon/state/pod-moves.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
 
-const VIP: LocalVip = {
+const VIP: LocalPolicyVip = {
   ip: '10.0.0.200' as Ip,
   service: 'default/web' as ServiceKey,
   port: 30_000,
@@ -30,11 +30,11 @@ class Host {
   readonly probed = new Set<string>();
   nodes = '';
   isLastResort = false;
-  readonly #vip: LocalVip;
+  readonly #vip: LocalPolicyVip;
   #endpoints = { ready: new Set<string>(), terminating: new Set<string>() };
   #now = instant(0);
 
-  constructor(self: string, vip: Partial<LocalVip> = {}) {
+  constructor(self: string, vip: Partial<LocalPolicyVip> = {}) {
     this.moves = new PodMoves(self);
     this.#vip = { ...VIP, ...vip };
   }
@@ -59,7 +59,7 @@ class Host {
       const { probes, hasChanged } = this.moves.advance(this.#now);
       for (const probe of probes) {
         this.probed.add(probe.node);
-        this.moves.answered(probe, result, this.#now);
+        this.moves.recordResult(probe, result, this.#now);
       }
       if (hasChanged) this.plan();
     }
@@ -69,7 +69,7 @@ class Host {
 }
 
 /** The pod moves from a to b. */
-const moving = (self: string, vip?: Partial<LocalVip>) =>
+const moving = (self: string, vip?: Partial<LocalPolicyVip>) =>
   new Host(self, vip).endpoints('a').endpoints('ab').endpoints('b', 'a');
 
 test('the old node keeps the VIP until kube-proxy on the new one is ready, and a moment longer', () => {
@@ -91,8 +91,8 @@ test('the new node does not advertise a routed VIP before it forwards, but accep
 
 test('the wait has a limit, and a closed port needs none', () => {
   for (const [result, ms] of [
-    ['not-ready', NOT_READY_MAX_MS],
-    ['unanswered', UNANSWERED_MAX_MS],
+    ['not-ready', MAX_NOT_READY_MS],
+    ['unanswered', MAX_UNANSWERED_MS],
   ] as const) {
     const host = moving('a');
     assert.equal(host.pass(ms - 1, result).nodes, 'a');
@@ -115,7 +115,7 @@ test('a node with terminating endpoints leaves at once if another one has forwar
 test('the old node serves for as long as the new one refuses the VIP for its health check', () => {
   let isRefused = true;
   const host = moving('a', { isRefusedBy: (node) => node === 'b' && isRefused });
-  assert.equal(host.pass(2 * NOT_READY_MAX_MS, 'not-ready').nodes, 'ab');
+  assert.equal(host.pass(2 * MAX_NOT_READY_MS, 'not-ready').nodes, 'ab');
   assert.equal(host.moves.isMoving, true);
   isRefused = false;
   assert.equal(host.plan().pass(OVERLAP_MS, 'ready').nodes, 'b');
@@ -124,7 +124,7 @@ test('the old node serves for as long as the new one refuses the VIP for its hea
 
 test('hosts without an endpoint send no probes, and among many nodes each probes only itself', () => {
   assert.deepEqual(moving('c').pass(1_000, 'ready').probed, new Set());
-  const many = Array.from({ length: PROBED_NODES_MAX }, (_, index) => `n${index}`);
+  const many = Array.from({ length: MAX_PROBED_NODES }, (_, index) => `n${index}`);
   const host = new Host('a').endpoints(many).endpoints([...many, 'a', 'b']);
   assert.deepEqual(host.pass(1_000, 'ready').probed, new Set('a'));
 });
@@ -133,15 +133,15 @@ test('probes of new nodes are limited in total and per namespace, and end with t
   const moves = new PodMoves('a');
   const now = instant(0);
   const probesAfter = (namespace: string): number => {
-    for (let index = 0; index < ARRIVALS_MAX; index++)
+    for (let index = 0; index < MAX_ARRIVALS; index++)
       for (const ready of ['a', 'ab']) {
         const vip = { ...VIP, service: `${namespace}/web${index}` as ServiceKey };
         moves.usable(vip, { ready: new Set(ready), terminating: new Set() }, now);
       }
     return moves.advance(now).probes.length;
   };
-  const rest = ARRIVALS_MAX - ARRIVALS_PER_NAMESPACE_MAX;
-  assert.deepEqual(['one', 'two', 'three'].map(probesAfter), [ARRIVALS_PER_NAMESPACE_MAX, rest, 0]);
+  const rest = MAX_ARRIVALS - MAX_ARRIVALS_PER_NAMESPACE;
+  assert.deepEqual(['one', 'two', 'three'].map(probesAfter), [MAX_ARRIVALS_PER_NAMESPACE, rest, 0]);
   moves.forgetOthers();
   moves.forgetOthers();
   assert.equal(moves.deadline(), NEVER);

@@ -3,7 +3,7 @@ import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
-import { type Remembered, SubnetRecord } from '../../../../src/daemon/state/subnet-record.ts';
+import { type SavedNetwork, SubnetRecord } from '../../../../src/daemon/state/subnet-record.ts';
 import { formatPrefix, parsePrefix } from '../../../../src/lib/ip.ts';
 import type { Instant } from '../../../../src/lib/time.ts';
 import { StoredTimes } from '../../../../src/sys/files/stored-times.ts';
@@ -13,7 +13,7 @@ function at(ms: number): Instant {
   return ms as Instant;
 }
 
-function subnet(text: string): Remembered['subnets'][number]['subnet'] {
+function subnet(text: string): SavedNetwork['subnets'][number]['subnet'] {
   const parsed = parsePrefix(text);
   assert.ok(parsed.ok, text);
   return parsed.value;
@@ -46,7 +46,7 @@ function setUp(t: TestContext) {
   return { directory, file, warnings, record, text, passMs };
 }
 
-const REMEMBERED: Remembered = {
+const REMEMBERED: SavedNetwork = {
   subnets: [
     { subnet: subnet('10.0.0.0/24'), goneAt: undefined },
     { subnet: subnet('fd00::/64'), goneAt: at(40_000) },

@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   CONFIRM_MS,
+  MAX_REMEMBERED_NODES,
   type NodeView,
-  REMEMBERED_MAX,
-  type RememberedNode,
-  YieldingNodes,
+  type SavedNode,
+  UnhealthyNodes,
 } from '../../../../src/daemon/state/unhealthy-nodes.ts';
 import type { Node, NodeName } from '../../../../src/kube/types.ts';
 import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';
@@ -16,11 +16,11 @@ const HOSTS = ['h1', 'h2', 'h3', 'h4'];
 class Bench {
   now: Instant = instant(0);
   readonly nodes = new Map(HOSTS.map((name) => node(name)));
-  readonly yielding: YieldingNodes;
+  readonly yielding: UnhealthyNodes;
   view: Partial<NodeView> = {};
 
-  constructor(restored: readonly RememberedNode[] = []) {
-    this.yielding = new YieldingNodes(restored, this.now);
+  constructor(restored: readonly SavedNode[] = []) {
+    this.yielding = new UnhealthyNodes(restored, this.now);
   }
 
   /** Moves the clock and looks at the Nodes. Returns the Nodes that yield, and why. */
@@ -29,11 +29,11 @@ class Bench {
     const usual = {
       nodes: this.nodes,
       hosts: new Set(HOSTS),
-      steadySince: instant(0),
+      syncedSince: instant(0),
       excludeNotReady: true,
     };
     this.yielding.update({ ...usual, ...this.view }, this.now);
-    return Object.fromEntries(this.yielding.yielding());
+    return Object.fromEntries(this.yielding.confirmed());
   }
 
   delete(...names: readonly string[]): void {
@@ -107,15 +107,15 @@ test('nothing changes while the API server is unreachable, and the 30 s start ag
   bench.look();
   bench.delete('h1');
   bench.look();
-  bench.view = { steadySince: undefined };
+  bench.view = { syncedSince: undefined };
   assert.deepEqual(bench.look(CONFIRM_MS), {});
   assert.equal(bench.yielding.deadline(), 2 * CONFIRM_MS);
   // The API server has been back for a while when lbd looks at the Nodes again.
-  bench.view = { steadySince: instant(CONFIRM_MS + 10_000) };
+  bench.view = { syncedSince: instant(CONFIRM_MS + 10_000) };
   assert.deepEqual(bench.look(CONFIRM_MS), {});
   assert.deepEqual(bench.look(9_999), {});
   assert.deepEqual(bench.look(1), WAS_DELETED);
-  bench.view = { steadySince: undefined, nodes: new Map() };
+  bench.view = { syncedSince: undefined, nodes: new Map() };
   assert.deepEqual(bench.look(10 * CONFIRM_MS), WAS_DELETED);
 });
 
@@ -142,7 +142,7 @@ test('the Nodes that existed, and those that were deleted, are remembered over a
   assert.notEqual(there.yielding.revision, before);
   const deleted = new Bench(there.yielding.remembered());
   assert.deepEqual(
-    Object.fromEntries(deleted.yielding.yielding()),
+    Object.fromEntries(deleted.yielding.confirmed()),
     WAS_DELETED,
     'before the API server answers',
   );
@@ -180,13 +180,13 @@ test('no Node is unhealthy while more than half of them are not ready, nor for 3
 });
 
 test('a full record forgets deleted Nodes without a host first', () => {
-  const old = Array.from({ length: REMEMBERED_MAX }, (_, index) => ({
+  const old = Array.from({ length: MAX_REMEMBERED_NODES }, (_, index) => ({
     name: `old-${index}`,
     isDeleted: true,
   }));
   const bench = new Bench([{ name: 'h1', isDeleted: true }, ...old]);
   bench.look();
-  assert.equal(bench.yielding.remembered().length, REMEMBERED_MAX);
+  assert.equal(bench.yielding.remembered().length, MAX_REMEMBERED_NODES);
   assert.ok(HOSTS.every((name) => bench.yielding.hasSeen(name)));
   assert.ok(!bench.yielding.hasSeen('old-0'));
 });

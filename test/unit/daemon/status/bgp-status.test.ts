@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { PeerView } from '../../../../src/bgp/io/speaker-status.ts';
 import { listConfig } from '../../../../src/config/io/load.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
-import { peerStatus, placeOfSetting } from '../../../../src/daemon/status/bgp-status.ts';
+import { locationOfSetting, peerStatus } from '../../../../src/daemon/status/bgp-status.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { instant, NEVER } from '../../../../src/lib/time.ts';
 
@@ -32,7 +32,8 @@ test('the status of a peer gives the line of the setting that prevents its sessi
   assert.ok(parsed.ok);
   const listing = listConfig({ ...parsed.value, digest: '', files: [] });
   const reasonOf = (...view: Parameters<typeof peerWithout>) =>
-    peerStatus(peerWithout(...view), NOW, (peer, setting) => placeOfSetting(listing, peer, setting)).reason;
+    peerStatus(peerWithout(...view), NOW, (peer, setting) => locationOfSetting(listing, peer, setting))
+      .reason;
   const closed = '; since then: the peer closed the connection';
   const wrong = 'the router has ASN 64513, expected 64999';
   assert.equal(

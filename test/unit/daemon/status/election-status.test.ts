@@ -2,12 +2,12 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { GossipStatistics } from '../../../../src/daemon/state/gossip-statistics.ts';
 import {
-  closedSubnets,
-  type ElectionFacts,
+  type ElectionInputs,
   electionOverview,
-  homelessAddresses,
   ownerStatuses,
   refusalOf,
+  unplacedLayer2Vips,
+  unusableSubnets,
 } from '../../../../src/daemon/status/election-status.ts';
 import { NO_SUBNET } from '../../../../src/daemon/status/vip-location.ts';
 import type { Report } from '../../../../src/election/effects.ts';
@@ -91,7 +91,7 @@ function election(refusal?: ElectionOptions['refusal']): Election {
   return one;
 }
 
-const FACTS: ElectionFacts = {
+const FACTS: ElectionInputs = {
   name: 'h0' as MemberName,
   draining: false,
   encrypted: true,
@@ -122,10 +122,12 @@ test('electionOverview() lists the members by name, with their details', () => {
 });
 
 test('electionOverview() gives a refused key as the reason why a member seems dead', () => {
-  let now: Partial<ElectionFacts> = {};
-  const one = election((member) => refusalOf(member, now.refusing ?? new Set(), now.refusedLately ?? []));
+  let now: Partial<ElectionInputs> = {};
+  const one = election((member) =>
+    refusalOf(member, now.keyRejectedBy ?? new Set(), now.refusedLately ?? []),
+  );
   const ip = meta(1).endpoint.ip;
-  const seen = (facts: Partial<ElectionFacts>) => {
+  const seen = (facts: Partial<ElectionInputs>) => {
     now = facts;
     const { members, refusedLately, refusedBy } = electionOverview(one, { ...FACTS, ...facts });
     return [members.find(({ name }) => name === 'h1')?.silence, refusedLately, refusedBy];
@@ -133,7 +135,7 @@ test('electionOverview() gives a refused key as the reason why a member seems de
   const refused = [{ why: 'key', from: ip }];
   const named = [{ why: 'key', from: ip, member: 'h1' }];
   // Some packet was refused, but the host is heard.
-  assert.deepEqual(seen({ refusing: new Set([ip]), refusedLately: refused }), [undefined, named, named]);
+  assert.deepEqual(seen({ keyRejectedBy: new Set([ip]), refusedLately: refused }), [undefined, named, named]);
   one.step(
     {
       kind: 'message',
@@ -149,7 +151,7 @@ test('electionOverview() gives a refused key as the reason why a member seems de
     NOW,
   );
   assert.deepEqual(seen({}), [undefined, undefined, undefined]);
-  assert.deepEqual(seen({ refusing: new Set([ip]) }), ['refuses-key', undefined, named]);
+  assert.deepEqual(seen({ keyRejectedBy: new Set([ip]) }), ['refuses-key', undefined, named]);
   assert.deepEqual(seen({ refusedLately: refused }), ['refused', named, undefined]);
   assert.deepEqual(seen({ refusedLately: [{ why: 'forged', from: ip }] })[0], undefined);
 });
@@ -166,8 +168,8 @@ test('electionOverview() does not report that a host which has left refuses the 
     },
     NOW,
   );
-  const refusing = new Set([meta(1).endpoint.ip]);
-  assert.equal(electionOverview(one, { ...FACTS, refusing }).refusedBy, undefined);
+  const keyRejectedBy = new Set([meta(1).endpoint.ip]);
+  assert.equal(electionOverview(one, { ...FACTS, keyRejectedBy }).refusedBy, undefined);
 });
 
 test('unusableSubnets() has the subnet of a NIC that is down, until a host is seen there again', () => {
@@ -182,17 +184,19 @@ test('unusableSubnets() has the subnet of a NIC that is down, until a host is se
     },
     NOW,
   );
-  assert.deepEqual(closedSubnets(one), []);
+  assert.deepEqual(unusableSubnets(one), []);
   one.step({ kind: 'meta-changed', meta: meta(0, { segments: [] }) }, LATER);
-  assert.deepEqual(closedSubnets(one), ['10.0.0.0/24']);
+  assert.deepEqual(unusableSubnets(one), ['10.0.0.0/24']);
   one.step({ kind: 'meta-changed', meta: meta(0) }, LATER);
-  assert.deepEqual(closedSubnets(one), ['10.0.0.0/24']);
+  assert.deepEqual(unusableSubnets(one), ['10.0.0.0/24']);
 });
 
 test('ownerStatuses() names the owner of each address in a known subnet', () => {
-  const found = ownerStatuses(election(), LATER).map(({ ip, state, owner, epoch, heir, sinceMs }) => {
-    return [ip, state, owner, epoch, heir, sinceMs];
-  });
+  const found = ownerStatuses(election(), LATER).map(
+    ({ ip, state, owner, epoch, heir: standby, sinceMs }) => {
+      return [ip, state, owner, epoch, standby, sinceMs];
+    },
+  );
   assert.deepEqual(found, [
     [MINE, 'mine', 'h0', 3, 'h1', 9_000],
     [THEIRS, 'theirs', 'h1', 4, 'h0', 9_000],
@@ -204,29 +208,29 @@ test('ownerStatuses() names the owner of each address in a known subnet', () => 
 test('ownerStatuses() omits only standbys and reasons beyond its work limit', () => {
   const all = ownerStatuses(election(), LATER);
   const quick = ownerStatuses(election(), LATER, 0);
-  for (const [index, { ip, state, owner, epoch, sinceMs, heir, reason }] of quick.entries()) {
+  for (const [index, { ip, state, owner, epoch, sinceMs, heir: standby, reason }] of quick.entries()) {
     const full = all[index] ?? assert.fail();
     assert.deepEqual([ip, owner, epoch, sinceMs], [full.ip, full.owner, full.epoch, full.sinceMs]);
     assert.equal(state, full.state === 'nobody' ? 'free' : full.state);
-    assert.equal(heir, undefined);
+    assert.equal(standby, undefined);
     assert.equal(reason === undefined, full.state === 'mine' || full.state === 'theirs');
   }
   // With three members and a limit of 3, only the first of the four VIPs gets a standby.
   const some = ownerStatuses(election(), LATER, 3);
   assert.deepEqual(
-    some.map(({ heir }) => heir),
+    some.map(({ heir: standby }) => standby),
     ['h1', undefined, undefined, undefined],
   );
 });
 
 test('unplacedLayer2Vips() returns the VIPs without an eligible host, with the reason, once the hold-down is over', () => {
   const one = election();
-  assert.deepEqual(homelessAddresses(one, NOW), []);
+  assert.deepEqual(unplacedLayer2Vips(one, NOW), []);
   one.step({ kind: 'time-passed' }, LATER);
   const reason =
     'no host is eligible now: its externalTrafficPolicy is Local, and no node has a usable endpoint';
   assert.deepEqual(
-    homelessAddresses(one, LATER).map((owner) => [owner.ip, owner.reason]),
+    unplacedLayer2Vips(one, LATER).map((owner) => [owner.ip, owner.reason]),
     [
       [NOBODYS, reason],
       ['192.0.2.1', NO_SUBNET],
@@ -249,14 +253,19 @@ test('GossipStatistics counts reports, and shows a name conflict for a minute', 
   ];
   for (const report of reports) statistics.count(report, NOW);
   statistics.count({ kind: 'verdict', name: 'h1' as MemberName, silence }, NOW, 'refuses-key');
-  assert.equal(statistics.verdicts['refuses-key'], 1);
-  statistics.took('take-over');
+  assert.equal(statistics.failureReports['refuses-key'], 1);
+  statistics.countAcquisition('take-over');
   assert.deepEqual(
-    [statistics.verdicts['process-gone'], statistics.pauses, statistics.pausedMs, statistics.superseded],
+    [
+      statistics.failureReports['process-gone'],
+      statistics.pauses,
+      statistics.pausedMs,
+      statistics.superseded,
+    ],
     [1, 1, 250, 1],
   );
   assert.deepEqual(
-    [statistics.handedOver, statistics.handedOverMs, statistics.taken],
+    [statistics.handedOver, statistics.handedOverMs, statistics.acquisitions],
     [2, 100, { first: 0, return: 0, 'hand-over': 0, 'take-over': 1 }],
   );
   assert.deepEqual(statistics.nameConflict(instant(66_000)), {
@@ -273,7 +282,7 @@ test('unplacedLayer2Vips() gives the reason for each host when all are excluded 
   one.step({ kind: 'wanted-changed', wanted: { addresses, excludedNodes, fresh: true } }, LATER);
   const excluded = (host: number) => `h${host}: its node n${host} is excluded from load balancing`;
   assert.deepEqual(
-    homelessAddresses(one, LATER).map(({ reason }) => reason),
+    unplacedLayer2Vips(one, LATER).map(({ reason }) => reason),
     [
       `no host is eligible now: ${excluded(0)}; ${excluded(1)}; ${excluded(2)}`,
       `no host is eligible now: its externalTrafficPolicy is Local, and its endpoints are on n1, where no host is eligible: ${excluded(1)}`,

@@ -38,7 +38,7 @@ function sources(change: Partial<ExplainSources> = {}): ExplainSources {
     localOf: () => undefined,
     routeOf: () => undefined,
     releaseOf: () => undefined,
-    obstacle: () => undefined,
+    whyUnavailable: () => undefined,
     ownerOf: (ip) => owner(ip),
     membersOf: () => [{ name: 'edge-2' as never, role: 'owner', rank: 0, reason: 'owns it' }],
     ...change,
@@ -122,7 +122,7 @@ test('explain() finds an unmanaged Service by its address, and gives the command
 
 test('explain() accepts an address that no Service has', () => {
   const other = '192.0.2.77' as Ip;
-  const known = { ownerOf: () => undefined, membersOf: () => [], obstacle: () => 'a printer answers' };
+  const known = { ownerOf: () => undefined, membersOf: () => [], whyUnavailable: () => 'a printer answers' };
   const { services, addresses } = explain(other, sources(known));
   assert.deepEqual(services, []);
   assert.deepEqual(addresses, [
@@ -179,7 +179,10 @@ test('with Cilium, explain says that a move resets connections, and not that the
 
 test('explain() does not call the address of a host unavailable when a pool consists of it', () => {
   const pools = sources().pools.map((pool) => ({ ...pool, rules: { isOfHost: true as const } }));
-  const [address] = explain('192.0.2.1', sources({ pools, obstacle: () => 'this host has it' })).addresses;
+  const [address] = explain(
+    '192.0.2.1',
+    sources({ pools, whyUnavailable: () => 'this host has it' }),
+  ).addresses;
   assert.equal(address?.obstacle, undefined);
   assert.match(address?.restriction ?? '', /only the Services of pool "p" share/);
 });

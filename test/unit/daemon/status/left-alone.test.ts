@@ -7,8 +7,8 @@ import {
   LEFT_ALONE_EVENTS_MAX,
   LEFT_ALONE_PAUSE_MS,
 } from '../../../../src/daemon/controllers/event-reporter.ts';
-import { leftAloneWords, RANGES_IN_COMMAND_MAX } from '../../../../src/daemon/messages/left-alone.ts';
-import { LEFT_ALONE_LISTED_MAX, leftAloneStatus } from '../../../../src/daemon/status/left-alone-status.ts';
+import { MAX_RANGES_IN_COMMAND, unmanagedMessage } from '../../../../src/daemon/messages/left-alone.ts';
+import { MAX_UNMANAGED_LISTED, unmanagedStatus } from '../../../../src/daemon/status/left-alone-status.ts';
 import type { LeftAlone } from '../../../../src/ipam/types.ts';
 import type { EventNote } from '../../../../src/kube/types.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
@@ -36,7 +36,7 @@ function withRanges(length: number): LeftAlone {
   return ofClass('web', { sourceRanges });
 }
 
-const MANY = Array.from({ length: 2 * LEFT_ALONE_LISTED_MAX }, (_, index) => ofClass(`s${index}`));
+const MANY = Array.from({ length: 2 * MAX_UNMANAGED_LISTED }, (_, index) => ofClass(`s${index}`));
 const OF_TENANT = ofClass('api', { namespace: 'shop' });
 const LEFTOVER = left('old', 'foreign-address', { status: ['198.51.100.7'], ingressManager: 'cloud' });
 
@@ -51,19 +51,19 @@ function reporter(): (all: readonly LeftAlone[], nowMs?: number) => readonly Eve
 }
 
 test('status lists leftovers first, and a namespace with many Services displaces no other', () => {
-  const { count, services = [] } = leftAloneStatus([...MANY, OF_TENANT, LEFTOVER], SERVED).leftAlone ?? {};
-  assert.deepEqual([count, services.length], [MANY.length + 2, LEFT_ALONE_LISTED_MAX]);
+  const { count, services = [] } = unmanagedStatus([...MANY, OF_TENANT, LEFTOVER], SERVED).leftAlone ?? {};
+  assert.deepEqual([count, services.length], [MANY.length + 2, MAX_UNMANAGED_LISTED]);
   assert.equal(services[0]?.name, 'default/old');
   assert.ok(services.some(({ name }) => name === 'shop/api'));
-  assert.deepEqual(leftAloneStatus([], SERVED), {});
+  assert.deepEqual(unmanagedStatus([], SERVED), {});
 });
 
 test('lbctl status stays ok and short beside a second load balancer, and does not wrap a command', () => {
-  const document = { ...statusDocument(), ...leftAloneStatus([...MANY, LEFTOVER], SERVED) };
+  const document = { ...statusDocument(), ...unmanagedStatus([...MANY, LEFTOVER], SERVED) };
   const lines = renderStatus(document, plainPaint, { columns: 80, rows: 40 }).split('\n');
   assert.match(lines[0] ?? '', /: ok, .*; 1001 left alone$/);
   assert.ok(lines.length <= 40);
-  const command = `    ${leftAloneWords(LEFTOVER, SERVED).command}`;
+  const command = `    ${unmanagedMessage(LEFTOVER, SERVED).command}`;
   assert.ok(!lines.includes(command));
   assert.ok(renderStatus(document, plainPaint, { columns: 80, verbose: true }).split('\n').includes(command));
   assert.ok(lines.includes('  and 999 more: see --all, or lbctl explain'));
@@ -93,15 +93,15 @@ test('thousands of Services of another class get their Events in batches, and di
 });
 
 test('no text has a command that would lose source ranges', () => {
-  const longest = withRanges(RANGES_IN_COMMAND_MAX);
-  assert.match(leftAloneWords(longest, SERVED).command ?? '', /"198\.51\.100\.63\/32"\]/);
+  const longest = withRanges(MAX_RANGES_IN_COMMAND);
+  assert.match(unmanagedMessage(longest, SERVED).command ?? '', /"198\.51\.100\.63\/32"\]/);
   assert.match(
     reporter()([longest])[0]?.note ?? '',
     /^lbd ignores this Service, see "lbctl explain default\/web"/,
   );
   // An empty list stands for ranges that lbd could not read.
-  for (const length of [RANGES_IN_COMMAND_MAX + 1, 0])
-    assert.equal(leftAloneWords(withRanges(length), SERVED).command, undefined);
+  for (const length of [MAX_RANGES_IN_COMMAND + 1, 0])
+    assert.equal(unmanagedMessage(withRanges(length), SERVED).command, undefined);
 });
 
 test('the command for an ignored Service empties its status only if lbd would not take the address over', () => {
@@ -110,11 +110,11 @@ test('the command for an ignored Service empties its status only if lbd would no
     status: ['198.51.100.7'],
   });
   assert.match(
-    leftAloneWords(ignored, SERVED).command ?? '',
+    unmanagedMessage(ignored, SERVED).command ?? '',
     /kube-vip\.io\/ignore- && kubectl patch .*status/,
   );
   assert.match(
-    leftAloneWords({ ...ignored, hasPoolAddress: true }, SERVED).command ?? '',
+    unmanagedMessage({ ...ignored, hasPoolAddress: true }, SERVED).command ?? '',
     /kube-vip\.io\/ignore-$/,
   );
 });

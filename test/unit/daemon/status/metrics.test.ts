@@ -9,9 +9,9 @@ import { RuntimeMonitor } from '../../../../src/daemon/state/runtime-monitor.ts'
 import { collectMetrics, type MetricSources } from '../../../../src/daemon/status/metrics.ts';
 import {
   formatMetrics,
+  labelledMetric,
   METRICS_CONTENT_TYPE,
   metric,
-  metrics,
 } from '../../../../src/daemon/status/metrics-text.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
@@ -61,7 +61,7 @@ function figure(parsed: Parsed, name: string, labels = ''): number | undefined {
 
 test('formatMetrics() escapes special characters in labels and help', () => {
   const odd = 'a"b\\c\nd';
-  const text = formatMetrics([metrics('gauge', 'x', 'Back\\slash\nline.', 'label', [[odd, 1.5]])]);
+  const text = formatMetrics([labelledMetric('gauge', 'x', 'Back\\slash\nline.', 'label', [[odd, 1.5]])]);
   assert.equal(text, '# HELP x Back\\\\slash\\nline.\n# TYPE x gauge\nx{label="a\\"b\\\\c\\nd"} 1.5\n');
   assert.equal(formatMetrics([metric('gauge', 'x', 'None.', undefined)]).trim(), '');
 });

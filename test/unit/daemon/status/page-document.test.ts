@@ -3,13 +3,13 @@ import { test } from 'node:test';
 import { problem, problemList } from '../../../../src/daemon/messages/problem.ts';
 import { EventMemory } from '../../../../src/daemon/state/event-memory.ts';
 import {
-  ADDRESSES_MAX,
-  HISTORY_MAX,
-  HOSTS_MAX,
+  MAX_ADDRESS_ROWS,
+  MAX_HISTORY_ROWS,
+  MAX_HOST_ROWS,
+  MAX_PROBLEM_ROWS,
+  MAX_SERVICES_PER_ROW,
+  MAX_TEXT_LENGTH,
   PageContent,
-  PROBLEMS_MAX,
-  SERVICES_MAX,
-  TEXT_MAX,
 } from '../../../../src/daemon/status/page-document.ts';
 import type { ServiceStatus, StatusDocument } from '../../../../src/daemon/types.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
@@ -205,7 +205,7 @@ test('hosts that are down come first, and notes say what is unusual', () => {
 });
 
 test('a filter finds each of its words in any column, and also Services for which the row has no room', () => {
-  const sharers = Array.from({ length: SERVICES_MAX + 2 }, (_, index) => service(`a/s${index}`));
+  const sharers = Array.from({ length: MAX_SERVICES_PER_ROW + 2 }, (_, index) => service(`a/s${index}`));
   const fields = {
     services: [...sharers, service('b/other', { addresses: [ip('192.0.2.11')] })],
     election: electionStatus({
@@ -213,26 +213,26 @@ test('a filter finds each of its words in any column, and also Services for whic
     }),
   };
   const found = (...words: readonly string[]) => page(fields, ...words).addresses.rows.map((row) => row.ip);
-  assert.deepEqual(found(`a/s${SERVICES_MAX + 1}`), ['192.0.2.10']);
+  assert.deepEqual(found(`a/s${MAX_SERVICES_PER_ROW + 1}`), ['192.0.2.10']);
   assert.deepEqual(found('other', 'edge-3'), ['192.0.2.11']);
   assert.deepEqual(found('other', 'edge-2'), []);
   assert.equal(page(fields, 'other', 'edge-3').filter, 'other edge-3');
   const [first] = page(fields).addresses.rows;
-  assert.deepEqual([first?.services.length, first?.moreServices], [SERVICES_MAX, 2]);
+  assert.deepEqual([first?.services.length, first?.moreServices], [MAX_SERVICES_PER_ROW, 2]);
 });
 
 test('a response limits its VIPs, hosts and problems, and counts the rest', () => {
-  const status = largeStatus({ services: ADDRESSES_MAX + 7, hosts: HOSTS_MAX + 1 });
-  const problem = { severity: 'warning' as const, text: 'x'.repeat(TEXT_MAX + 1) };
-  const problems = Array.from({ length: PROBLEMS_MAX + 2 }, () => problem);
+  const status = largeStatus({ services: MAX_ADDRESS_ROWS + 7, hosts: MAX_HOST_ROWS + 1 });
+  const problem = { severity: 'warning' as const, text: 'x'.repeat(MAX_TEXT_LENGTH + 1) };
+  const problems = Array.from({ length: MAX_PROBLEM_ROWS + 2 }, () => problem);
   const content = new PageContent({ ...status, problems }, NOTHING);
   const all = content.document([]);
-  assert.deepEqual([all.addresses.rows.length, all.addresses.more], [ADDRESSES_MAX, 7]);
-  assert.deepEqual([all.hosts.rows.length, all.hosts.more], [HOSTS_MAX, 1]);
-  assert.deepEqual([all.problems.rows.length, all.problems.more], [PROBLEMS_MAX, 2]);
-  assert.equal(all.problems.rows[0]?.text.length, TEXT_MAX + 1);
+  assert.deepEqual([all.addresses.rows.length, all.addresses.more], [MAX_ADDRESS_ROWS, 7]);
+  assert.deepEqual([all.hosts.rows.length, all.hosts.more], [MAX_HOST_ROWS, 1]);
+  assert.deepEqual([all.problems.rows.length, all.problems.more], [MAX_PROBLEM_ROWS, 2]);
+  assert.equal(all.problems.rows[0]?.text.length, MAX_TEXT_LENGTH + 1);
   const some = content.document(['10.77.']).addresses;
-  assert.deepEqual([some.rows.length, some.more], [ADDRESSES_MAX, 7]);
+  assert.deepEqual([some.rows.length, some.more], [MAX_ADDRESS_ROWS, 7]);
 });
 
 test('BGP peers are listed only with [bgp]', () => {
@@ -256,13 +256,14 @@ test('the history has VIP moves and membership changes, with truncated texts', (
   const events = new EventMemory(() => instant(0), '');
   events.add('info', 'gossip.moved', { addresses: ['192.0.2.10'], from: 'edge-2', to: 'edge-3' });
   events.add('info', 'control.command', { command: 'drain' });
-  events.add('warn', 'gossip.died', { member: 'x'.repeat(TEXT_MAX) });
+  events.add('warn', 'gossip.died', { member: 'x'.repeat(MAX_TEXT_LENGTH) });
   const { history } = new PageContent(statusDocument(), events).document([]);
   assert.deepEqual(
     history.map(({ text }) => text.slice(0, 30)),
     ['192.0.2.10 moved from edge-2 t', 'x'.repeat(30)],
   );
-  assert.equal(history[1]?.text.length, TEXT_MAX + 1);
-  for (let index = 0; index < HISTORY_MAX; index++) events.add('warn', 'gossip.died', { member: 'edge-2' });
-  assert.equal(new PageContent(statusDocument(), events).document([]).history.length, HISTORY_MAX);
+  assert.equal(history[1]?.text.length, MAX_TEXT_LENGTH + 1);
+  for (let index = 0; index < MAX_HISTORY_ROWS; index++)
+    events.add('warn', 'gossip.died', { member: 'edge-2' });
+  assert.equal(new PageContent(statusDocument(), events).document([]).history.length, MAX_HISTORY_ROWS);
 });

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { PoolConfig } from '../../../../src/config/types.ts';
 import { ControlRefusal } from '../../../../src/daemon/messages/control-refusal.ts';
 import {
-  ADDRESSES_LISTED,
+  MAX_LISTED_ADDRESSES,
   type PoolSources,
   poolsDocument,
 } from '../../../../src/daemon/status/pool-status.ts';
@@ -51,15 +51,15 @@ function sources(services: readonly Service[], change: Partial<PoolSources> = {}
   const gone = { service: service('gone').key, uid: undefined, addresses: [ip('192.0.2.5')] };
   const former = new FormerAddresses([{ ...gone, releasedAt: instant(0) }]);
   const releaseOf = (address: Ip) => former.releaseOf(address, instant(12 * MINUTE_MS), () => true);
-  const verdict = (address: Ip): AddressAvailability =>
+  const availabilityOf = (address: Ip): AddressAvailability =>
     TAKEN.has(address) ? { kind: 'blocked', reason: PRINTER } : { kind: 'usable' };
-  const { allocations, usage, ledger } = run(POOLS, services, { former, releaseOf, verdict });
+  const { allocations, usage, ledger } = run(POOLS, services, { former, releaseOf, availabilityOf });
   return {
     ledger,
     usage: usage.map(({ name }) => ({
       blocked: name === 'public' ? [...TAKEN].map((each) => ({ ip: each, reason: PRINTER })) : [],
     })),
-    registered: [],
+    ipamAddresses: [],
     readAgoMs: () => undefined,
     services: new Map(services.map((each) => [each.key, each])),
     allocations,
@@ -143,7 +143,7 @@ test('poolsDocument() counts an address that an external IPAM assigned elsewhere
   const reason = 'netbox has it: "camera"';
   const registered = ['192.0.2.1', '192.0.2.6'].map((each) => ({ ip: ip(each), reason }));
   const [before, after] = [[], registered].map((each) =>
-    poolsDocument(sources(SERVICES, { registered: each }), HOST, 'public'),
+    poolsDocument(sources(SERVICES, { ipamAddresses: each }), HOST, 'public'),
   );
   const [old, now] = [before, after].map((each) => each?.pools[0]?.families[0]);
   assert.deepEqual([Number(now?.free), now?.taken], [Number(old?.free) - 1, Number(old?.taken) + 1]);
@@ -177,13 +177,13 @@ test('poolsDocument() lists at most 1,000 addresses of a pool, first those witho
     service(`s${index}`, { status: [`2001:db8::1:${index.toString(16)}`], ipFamilies: ['IPv6'] }),
   );
   const { addresses = [], addressCount } = poolsDocument(sources(many), HOST, 'public');
-  assert.equal(addresses.length, ADDRESSES_LISTED);
+  assert.equal(addresses.length, MAX_LISTED_ADDRESSES);
   assert.equal(addressCount, 1_200 + 7);
   assert.equal(
     addresses.findIndex(({ state }) => state === 'used'),
     7,
   );
-  assert.equal(addresses.at(-1)?.ip, `2001:db8::1:${(ADDRESSES_LISTED - 8).toString(16)}`);
+  assert.equal(addresses.at(-1)?.ip, `2001:db8::1:${(MAX_LISTED_ADDRESSES - 8).toString(16)}`);
 });
 
 test('poolsDocument() names the pools when it is asked for another one', () => {

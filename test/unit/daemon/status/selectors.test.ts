@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { parseConfig } from '../../../../src/config/parse.ts';
-import { SelectorService } from '../../../../src/daemon/controllers/selector-controller.ts';
-import type { AddressPlan } from '../../../../src/daemon/plan/vip-plan.ts';
+import { SelectorController } from '../../../../src/daemon/controllers/selector-controller.ts';
+import type { VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { ANNOUNCED, type Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { LabelsByName } from '../../../../src/lib/label-selector.ts';
@@ -123,14 +123,14 @@ test('a drain counts a routed VIP as left until another host has taken over', as
 function problems(toml: string, labels: LabelsByName | undefined, services: readonly Service[] = []) {
   const parsed = parseConfig(toml, 'f', { hostName: 'h1' });
   assert.ok(parsed.ok);
-  const part = new SelectorService({
+  const part = new SelectorController({
     config: () => parsed.value.config,
     cluster: { nodeLabels: () => labels, services: () => new Map(services.map((each) => [each.key, each])) },
     onChange: () => {},
   });
   part.plan({
     addresses: [{ ip: LAYER2, services: services.map(({ key }) => key) }],
-  } as unknown as AddressPlan);
+  } as unknown as VipPlan);
   part.close();
   return part.codedProblems().map(({ severity, code, text }) => `${severity} ${code}: ${text}`);
 }

@@ -4,7 +4,7 @@ import { nicProblem } from '../../../../src/daemon/messages/nic-problems.ts';
 import { problem } from '../../../../src/daemon/messages/problem.ts';
 import { computePlan } from '../../../../src/daemon/plan/allocation-plan.ts';
 import { findProblems, type ProblemSources, serviceStatuses } from '../../../../src/daemon/status/status.ts';
-import { silentAddresses } from '../../../../src/daemon/status/vip-location.ts';
+import { unservedVips } from '../../../../src/daemon/status/vip-location.ts';
 import type { ServiceStatus } from '../../../../src/daemon/types.ts';
 import type { AddressStatus, IfIndex } from '../../../../src/iface/types.ts';
 import type { Allocation } from '../../../../src/ipam/types.ts';
@@ -229,7 +229,7 @@ function silentOf(
   const known = new Map(Object.entries(owners).map(([ip, fields]) => [ip as Ip, owner(ip, fields)]));
   const addresses = new Map(here.map((each) => [each.ip, each]));
   const ips = new Set([...known.keys(), ...addresses.keys()]);
-  return silentAddresses([...ips], { ...NOWHERE, addresses, owners: known });
+  return unservedVips([...ips], { ...NOWHERE, addresses, owners: known });
 }
 
 function problems(change: Partial<ProblemSources>): readonly string[] {
@@ -414,7 +414,7 @@ test('findProblems() asks for a NIC only for an address that the status of its S
     );
     const where = { ...NOWHERE, owners: new Map() };
     const statuses = serviceStatuses(services, allocations, where);
-    const silent = silentAddresses(
+    const silent = unservedVips(
       served.map(({ ip }) => ip),
       where,
     );
@@ -491,6 +491,6 @@ test('findProblems() lists the state of a NIC before what follows from it', () =
       'error: Kubernetes API: no route to host',
     ]);
   }
-  const lost = { ...trouble, kind: 'no-address', lost: '10.0.0.2/24' } as const;
+  const lost = { ...trouble, kind: 'no-address', lostAddress: '10.0.0.2/24' } as const;
   assert.equal(nicProblem(lost, undefined).remedy, 'ip address add 10.0.0.2/24 dev eth0');
 });

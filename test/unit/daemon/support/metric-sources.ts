@@ -73,8 +73,8 @@ function gossip(): GossipSources {
     },
     claims: 3,
     owned: 2,
-    homeless: 0,
-    silent: 1,
+    unplaced: 0,
+    silentVips: 1,
   };
 }
 
@@ -137,7 +137,7 @@ export function metricSources(change: Partial<MetricSources> = {}): MetricSource
     addresses: [held(X, 3)],
     addressEvents: new Map([['held', 7]]),
     announcements: 21,
-    virtualRepairs: 2,
+    routedRepairs: 2,
     sourceRoutingRepairs: 4,
     sysctlDrifts: 1,
     kubeProxy: { ready: 3, unready: 1 },

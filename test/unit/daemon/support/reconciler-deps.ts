@@ -3,7 +3,7 @@ import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Config, PoolConfig } from '../../../../src/config/types.ts';
 import { combineFeatures } from '../../../../src/daemon/controllers/feature.ts';
 import type { ReconcilerDeps } from '../../../../src/daemon/controllers/reconciler.ts';
-import { NeededAddresses } from '../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
+import { ProtectedAddresses } from '../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
 import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
@@ -40,11 +40,11 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
       synced: () => true,
       isServedWithoutNodes: () => false,
       endpointsSynced: () => true,
-      nodesAnswered: () => true,
+      areNodesListedOrDenied: () => true,
       isAllocator: () => false,
       mayAllocate: () => false,
       reachable: true,
-      isAway: false,
+      hasRequestFailed: false,
       writeStatus: () => assert.fail('this host does not allocate'),
       event: () => {},
     },
@@ -52,40 +52,45 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     layer2: {
       state: () => 'absent',
       statuses: () => [],
-      given: () => {},
-      verdict: () => ({ kind: 'usable' }),
+      confirmAllocated: () => {},
+      availabilityOf: () => ({ kind: 'usable' }),
       isTakenByOther: () => false,
       isStillServed: () => false,
     },
     routed: { present: () => new Set() },
     vipModes: {
-      isVirtual: () => false,
-      kinds: () => ({
+      isRouted: () => false,
+      classify: () => ({
         isBooting: false,
         isDrained: false,
-        unsure: { v4: undefined, v6: undefined },
-        placeOf: () => undefined,
+        whyNotReady: { v4: undefined, v6: undefined },
+        routeOf: () => undefined,
       }),
     },
     hostAddresses: {
       nodesAnswered: true,
       update: () => {},
-      hostOf: () => undefined,
+      whyHostOwned: () => undefined,
       withhold: (free) => ({ free, withheld: [] }),
       inAggregates: () => [],
-      named: (usage) => usage,
+      withHostAddresses: (usage) => usage,
       events: () => [],
     },
-    formerAddresses: { addresses: former, lookups: { former }, learn: function* () {}, complete: () => {} },
+    formerAddresses: {
+      addresses: former,
+      lookups: { former },
+      learn: function* () {},
+      markComplete: () => {},
+    },
     protectedAddresses: {
-      list: () => new NeededAddresses(),
-      judge: (availability) => availability,
+      list: () => new ProtectedAddresses(),
+      gateAvailability: (availability) => availability,
       isStarting: false,
     },
     externalIpam: {
       pools: () => config.pools,
       verdict: () => ({ kind: 'usable' }),
-      objection: () => undefined,
+      refusalFor: () => undefined,
       isTaken: () => false,
       recordedFor: () => [],
       waiting: () => [],
@@ -93,9 +98,9 @@ export function standInDeps(config: Config): Omit<ReconcilerDeps, 'scheduler' | 
     },
     hostPool: {
       pools: (pools) => pools,
-      isGiven: () => false,
+      isHostVip: () => false,
       areGiven: () => false,
-      judge: () => ({ kind: 'unknown' }),
+      availabilityOf: () => ({ kind: 'unknown' }),
       lost: () => undefined,
       renumberings: () => new Map(),
       whereIs: () => undefined,

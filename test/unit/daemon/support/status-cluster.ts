@@ -4,23 +4,18 @@ import { parseConfig } from '../../../../src/config/parse.ts';
 import { combineFeatures } from '../../../../src/daemon/controllers/feature.ts';
 import { Reconciler } from '../../../../src/daemon/controllers/reconciler.ts';
 import { unservedStatus } from '../../../../src/daemon/messages/unserved-status.ts';
-import {
-  type AddressPlan,
-  localHere,
-  plannedEvent,
-  virtualOf,
-} from '../../../../src/daemon/plan/vip-plan.ts';
+import { localHere, plannedEvent, type VipPlan, virtualOf } from '../../../../src/daemon/plan/vip-plan.ts';
 import { ConfigOrigin } from '../../../../src/daemon/run/config-origin.ts';
 import { HostDocuments } from '../../../../src/daemon/run/host-documents.ts';
 import { unreadyReasons } from '../../../../src/daemon/run/metrics/readiness.ts';
 import { AddressClassifier } from '../../../../src/daemon/state/address-classifier.ts';
 import { ClassifierReadiness, NETWORK_WAIT_MS } from '../../../../src/daemon/state/classifier-readiness.ts';
 import { EndpointCounts } from '../../../../src/daemon/state/endpoint-counts.ts';
-import { NeededAddresses } from '../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
+import { ProtectedAddresses } from '../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
 import {
   electionOverview,
-  homelessAddresses,
   ownerStatuses,
+  unplacedLayer2Vips,
 } from '../../../../src/daemon/status/election-status.ts';
 import type {
   BgpPeerStatus,
@@ -44,8 +39,8 @@ import {
   withConflicts,
 } from '../../../../src/election/wire/member-tags.ts';
 import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
-import { hasLbdTag, viewHost } from '../../../../src/iface/host/nic-selection.ts';
-import { VirtualAddresses } from '../../../../src/iface/routed/routed-vips.ts';
+import { buildHostView, hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
+import { RoutedVips } from '../../../../src/iface/routed/routed-vips.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import { FormerAddresses } from '../../../../src/ipam/former-addresses.ts';
 import type { AddressAvailability } from '../../../../src/ipam/types.ts';
@@ -190,7 +185,7 @@ export async function tell(t: TestContext, situation: Situation, allocator = 'h1
     explain: (subject) => documents.explain(subject),
     conditions,
     events,
-    homeless: figures.gossip?.homeless,
+    homeless: figures.gossip?.unplaced,
     allocations: figures.allocations.map(({ kind }) => kind),
     unready: unreadyReasons(documents.readiness()),
   };
@@ -206,10 +201,10 @@ class ToldHost {
   readonly #startedAt = after(this.#now, -STARTED_AGO_MS);
   readonly #election: Election;
   readonly #kernel = new VirtualKernel();
-  readonly #virtual = new VirtualAddresses({
+  readonly #virtual = new RoutedVips({
     settings: { interface: 'kube-lb0', type: 'auto', routes: undefined },
     isOurs: hasLbdTag,
-    kernelTags: true,
+    hasProtocolTags: true,
   });
   #follow: () => unknown = () => {};
 
@@ -223,7 +218,7 @@ class ToldHost {
     assert.ok(parsed.ok, JSON.stringify(parsed));
     const { config } = parsed.value;
     const { ownAddresses = [['10.0.0.1' as Ip, 24]], verdict = () => ({ kind: 'usable' }) } = situation;
-    const view = viewHost(
+    const view = buildHostView(
       {
         links: [link(ETH0, 'eth0')],
         addresses: ownAddresses.map(([ip, length]) => kernelAddress(ETH0, ip, length, undefined, 1e9)),
@@ -237,7 +232,10 @@ class ToldHost {
     places.update(view, [SUBNET], now);
     // lbd has waited for an IPv6 address as long as it ever does: that is longer on a machine that has just booted.
     const readiness = new ClassifierReadiness(after(now, -NETWORK_WAIT_MS));
-    const unsure = readiness.reasons({ host: view, isSettled: true, memberCount: 3, hasCompany: true }, now);
+    const whyNotReady = readiness.reasons(
+      { host: view, isHoldDownOver: true, memberCount: 3, hasLiveMember: true },
+      now,
+    );
     const services = new Map(situation.services.map((service) => [service.key, service]));
     for (const { name, conditions } of services.values()) this.conditions[name] = { ...conditions };
     const slices = slicesOf(situation);
@@ -247,7 +245,7 @@ class ToldHost {
     const isDraining = drained.includes('h1');
     const former = new FormerAddresses();
     const { router } = situation;
-    const needed = new NeededAddresses(
+    const needed = new ProtectedAddresses(
       router && [{ prefix: { network: router, length: 32 }, why: 'a router' }],
     );
     const cluster = {
@@ -261,12 +259,12 @@ class ToldHost {
       synced: () => situation.isUnanswered !== true,
       isServedWithoutNodes: () => false,
       endpointsSynced: () => true,
-      nodesAnswered: () => true,
+      areNodesListedOrDenied: () => true,
       isAllocator: () => isAllocator,
       mayAllocate: () => isAllocator,
       reachable: true,
       isConfigured: true,
-      isAway: false,
+      hasRequestFailed: false,
       writeStatus: (service: Service, { conditions }: StatusChange) => {
         this.conditions[service.name] = { ...this.conditions[service.name], ...conditions };
         return Promise.resolve('written' as const);
@@ -280,7 +278,7 @@ class ToldHost {
       }),
     };
     const counts = () => ({ all: this.#held().length, held: this.#held().length });
-    const local = { statuses: () => this.#held(), counts, lifetimeMs: () => 30_000, roundMs: () => 0 };
+    const local = { statuses: () => this.#held(), counts, lifetimeMs: () => 30_000, scanPeriodMs: () => 0 };
     if (situation.hasForeignLink) this.#kernel.addLink('kube-lb0', 'bridge', '02:00:00:00:01:00');
     const virtual = {
       addresses: () => this.#virtual.statuses(this.#kernel, now),
@@ -299,15 +297,20 @@ class ToldHost {
         ...deps.layer2,
         ...local,
         state: (ip) => (this.#held().some((address) => address.ip === ip) ? 'held' : 'absent'),
-        verdict,
+        availabilityOf: verdict,
         isStillServed: (ip) => situation.isStillServed === true && places.of(ip) === undefined,
       },
       outages: { outage: situation.outages?.['h1'], fault: undefined },
       delayedWithdrawals: { keeps: () => situation.isDeparting === true },
       routed: virtual,
       vipModes: {
-        isVirtual: (ip) => places.of(ip) !== undefined,
-        kinds: () => ({ isBooting: false, isDrained: isDraining, unsure, placeOf: (ip) => places.of(ip) }),
+        isRouted: (ip) => places.of(ip) !== undefined,
+        classify: () => ({
+          isBooting: false,
+          isDrained: isDraining,
+          whyNotReady,
+          routeOf: (ip) => places.of(ip),
+        }),
       },
       hostAddresses: {
         ...deps.hostAddresses,
@@ -351,7 +354,7 @@ class ToldHost {
       registers: {
         taken: () => [],
         readAgoMs: () => undefined,
-        objection: () => undefined,
+        refusalFor: () => undefined,
         isTaken: () => false,
         recordedFor: () => [],
       },
@@ -363,7 +366,7 @@ class ToldHost {
       gossip: () => (isAlone ? undefined : this.#gossip(isDraining)),
       drain: { isDraining, problem: undefined },
       local: { ...local, host: () => view, lastRenewedAt: () => undefined },
-      localService: { addresses: () => [...this.#held(), ...(this.reconciler.addressPlan?.unserved ?? [])] },
+      localService: { addresses: () => [...this.#held(), ...(this.reconciler.vipPlan?.unserved ?? [])] },
       virtual,
       places: { withoutReserved: (pools) => pools },
       nics: { troubles: () => [] },
@@ -452,7 +455,7 @@ class ToldHost {
   }
 
   /** What the parts of the daemon would do: the kernel grants everything at once. */
-  #carryOut(plan: AddressPlan): void {
+  #carryOut(plan: VipPlan): void {
     const [election, now] = [this.#election, this.#now];
     election.step({ kind: 'wanted-changed', wanted: plannedEvent(plan, election).wanted }, now);
     election.step({ kind: 'time-passed' }, now);
@@ -469,17 +472,17 @@ class ToldHost {
     this.#addVirtual(virtualOf(plan), plan.isComplete);
   }
 
-  #addVirtual(addresses: AddressPlan['addresses'], isComplete: boolean): void {
+  #addVirtual(addresses: VipPlan['addresses'], isComplete: boolean): void {
     const now = this.#now;
-    this.#virtual.want(addresses, isComplete);
+    this.#virtual.setDesired(addresses, isComplete);
     for (let requests = this.#virtual.requests(this.#kernel, now); requests.length > 0; ) {
-      this.#virtual.answered(this.#kernel.apply(requests), now);
+      this.#virtual.onResponses(this.#kernel.apply(requests), now);
       requests = this.#virtual.requests(this.#kernel, now);
     }
   }
 
   #held(): readonly AddressStatus[] {
-    const plan = this.reconciler?.addressPlan;
+    const plan = this.reconciler?.vipPlan;
     const ips = this.#situation.isAlone
       ? (plan ? localHere(plan) : []).map(({ ip }) => ip)
       : this.#election.grants().keys();
@@ -496,11 +499,11 @@ class ToldHost {
       stateProblem: undefined,
       nameConflict: undefined,
       counters: { sent: 1, sentBytes: 2, received: 3, receivedBytes: 4, refused: {} },
-      refusing: new Set(refusing.map((name) => metaOf(name, []).endpoint.ip)),
+      keyRejectedBy: new Set(refusing.map((name) => metaOf(name, []).endpoint.ip)),
       drift: () => undefined,
       now,
     });
-    const homeless = () => homelessAddresses(election, now);
+    const homeless = () => unplacedLayer2Vips(election, now);
     return {
       election,
       keyProblem: undefined,
@@ -510,7 +513,7 @@ class ToldHost {
       figures: (unelected: number) => ({
         ...(metricSources().gossip ?? assert.fail()),
         election: overview,
-        homeless: homeless().length + unelected,
+        unplaced: homeless().length + unelected,
       }),
     };
   }

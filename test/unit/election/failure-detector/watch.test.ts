@@ -119,16 +119,17 @@ test('Neighbours judge a host that cannot send, and that host judges nobody', ()
 
 test('Watch of a host that takes over always knows whether it was heard within the last heartbeat interval', () => {
   const network = settled({ hosts: 5, reference: true });
-  const heir = network.host(2);
-  const unansweredMs = (): number => network.clock(heir) - (heir.watch.answered(DATA)?.until ?? Number.NaN);
-  heir.isTakingOver = true;
+  const standby = network.host(2);
+  const unansweredMs = (): number =>
+    network.clock(standby) - (standby.watch.answered(DATA)?.until ?? Number.NaN);
+  standby.isTakingOver = true;
   network.run(PROFILES.lan.heartbeatMs + 5);
   for (let look = 0; look < 50; look++) {
     network.run(11);
     assert.ok(unansweredMs() <= PROFILES.lan.heartbeatMs + 5, `${unansweredMs()} ms`);
   }
-  network.passes = ({ from }) => from !== heir.name;
-  network.referencePasses = (name) => name !== heir.name;
+  network.passes = ({ from }) => from !== standby.name;
+  network.referencePasses = (name) => name !== standby.name;
   network.run(500);
   assert.ok(unansweredMs() >= 500, `${unansweredMs()} ms`);
 });

@@ -40,9 +40,9 @@ test('viewAddress() names owner, epoch, since and heir, the same on all hosts', 
   for (const host of others) {
     const theirs = view(host);
     assert.equal(theirs.state, 'theirs');
-    assert.deepEqual([theirs.owner, theirs.epoch, theirs.heir], [owner.name, 1, mine.heir]);
+    assert.deepEqual([theirs.owner, theirs.epoch, theirs.standby], [owner.name, 1, mine.standby]);
   }
-  assert.notEqual(mine.heir, owner.name);
+  assert.notEqual(mine.standby, owner.name);
 });
 
 test('viewAddress() gives nothing for addresses outside every subnet, or that no Service wants', () => {
@@ -84,11 +84,11 @@ test('viewAddress() says what an address waits for', () => {
   assert.equal(view(owner).reason, `it cannot reach any other host in the subnet of ${IP}`);
   cluster.kill(owner, 100, 0);
   cluster.run(101);
-  const heir = view(witness).heir as MemberName;
-  const bystander = others.find((host) => host.name !== heir);
+  const standby = view(witness).standby as MemberName;
+  const bystander = others.find((host) => host.name !== standby);
   assert.ok(bystander !== undefined);
   assert.equal(view(bystander).state, 'orphaned');
-  assert.equal(view(bystander).reason, `${owner.name}: it sends no heartbeats; ${heir} will take it over`);
+  assert.equal(view(bystander).reason, `${owner.name}: it sends no heartbeats; ${standby} will take it over`);
 });
 
 test('viewAddress() names an owner that is no member, as after a restart of all hosts', () => {

@@ -80,8 +80,8 @@ test('a take-over names the previous owner with its MAC and IP address, and the 
   const diedAt = cluster.now;
   cluster.kill(victim, 100, 0);
   cluster.run(101);
-  const heirs = cluster.hosts.filter((host) => host !== victim);
-  const granted = heirs.flatMap((host) => ips.flatMap((ip) => host.grant(ip) ?? []));
+  const standbys = cluster.hosts.filter((host) => host !== victim);
+  const granted = standbys.flatMap((host) => ips.flatMap((ip) => host.grant(ip) ?? []));
   assert.equal(granted.length, ips.length);
   for (const { entry } of granted) {
     assert.deepEqual(entry, {
@@ -321,9 +321,9 @@ test('the next heir takes an address after a pause when the first heir does not 
     return place && eligibility.rankOf(cluster.host(index).name, place);
   };
   cluster.want(wantedOf([...IPS, ip]), cluster.hosts.slice(0, 2));
-  const isHeir = rank(0) !== 0 && rank(1) !== 0;
+  const isStandby = rank(0) !== 0 && rank(1) !== 0;
   cluster.run(500);
-  assert.equal(cluster.serving(ip).length, isHeir ? 0 : 1);
+  assert.equal(cluster.serving(ip).length, isStandby ? 0 : 1);
   cluster.run(10_000);
   assert.equal(cluster.serving(ip).length, 1);
 });
@@ -365,16 +365,16 @@ test('a restarted lbd finds its addresses in the kernel and keeps them without a
 test('a restarted heir replaces an owner at once if it died after the restart, and after the cold start if before', () => {
   for (const isOutlived of [true, false]) {
     const cluster = settled(2);
-    const [owner, heir] = [cluster.host(0), cluster.host(1)];
+    const [owner, standby] = [cluster.host(0), cluster.host(1)];
     if (!isOutlived) cluster.kill(owner);
     cluster.run(100);
-    restart(cluster, heir);
+    restart(cluster, standby);
     cluster.run(100);
     if (isOutlived) cluster.kill(owner);
     cluster.run(SETTINGS.settleMs - 101);
-    assert.equal(heir.held.size === IPS.length, isOutlived);
+    assert.equal(standby.held.size === IPS.length, isOutlived);
     cluster.run(200);
-    assert.equal(heir.held.size, IPS.length);
+    assert.equal(standby.held.size, IPS.length);
   }
 });
 
@@ -396,26 +396,26 @@ test('a rebalance right after a start brings addresses once the cold start is ov
 
 test('a restarted host takes everything at once when the two other hosts die together', () => {
   const cluster = settled(3);
-  const heir = cluster.host(2);
-  restart(cluster, heir);
+  const standby = cluster.host(2);
+  restart(cluster, standby);
   cluster.run(100);
   cluster.kill(cluster.host(0));
   cluster.kill(cluster.host(1));
   cluster.run(SETTINGS.settleMs / 2);
-  assert.equal(heir.held.size, IPS.length);
+  assert.equal(standby.held.size, IPS.length);
 });
 
 test('a host that has just started takes nothing over before it knows which hosts may have it', () => {
   const cluster = settled(2);
-  const heir = cluster.host(1);
-  const own = restart(cluster, heir, false);
+  const standby = cluster.host(1);
+  const own = restart(cluster, standby, false);
   cluster.run(100);
   cluster.kill(cluster.host(0));
   cluster.run(500);
-  assert.deepEqual([...heir.held], own);
+  assert.deepEqual([...standby.held], own);
   cluster.want(wantedOf(IPS));
   cluster.run(100);
-  assert.equal(heir.held.size, IPS.length);
+  assert.equal(standby.held.size, IPS.length);
 });
 
 test('an owner that reports the loss of its subnet is replaced, and its claim is superseded', () => {
@@ -424,9 +424,9 @@ test('an owner that reports the loss of its subnet is replaced, and its claim is
   const own = [...host.held];
   cluster.setMeta(host, { segments: [] });
   assert.equal(host.held.size, 0);
-  const [heir] = cluster.hosts.filter((other) => other.taking.size > 0);
-  assert.ok(heir !== undefined);
-  for (const [, { entry }] of heir.taking) {
+  const [standby] = cluster.hosts.filter((other) => other.taking.size > 0);
+  assert.ok(standby !== undefined);
+  for (const [, { entry }] of standby.taking) {
     assert.equal(entry.kind, 'take-over');
     if (entry.kind === 'take-over')
       assert.equal(entry.predecessor.lifetimeEndsAt, after(cluster.now, 10_000));

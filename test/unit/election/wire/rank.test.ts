@@ -23,9 +23,9 @@ function shares(
   const counts = new Map(names.map((name) => [name, 0]));
   for (const ip of ADDRESSES) {
     const toBe = eligibility.firstOwnerOf(ip);
-    const heir = eligibility.heir(eligibility.addPlace({ ip, nodes: undefined })) ?? '';
-    assert.equal(toBe, heir);
-    counts.set(heir, (counts.get(heir) ?? 0) + 1);
+    const standby = eligibility.standby(eligibility.addPlace({ ip, nodes: undefined })) ?? '';
+    assert.equal(toBe, standby);
+    counts.set(standby, (counts.get(standby) ?? 0) + 1);
   }
   return counts;
 }
@@ -62,15 +62,15 @@ test('only the addresses of a host that leaves move, and they spread over all th
   for (const [index, name] of names.entries())
     eligibility.memberChanged(name as MemberName, metaOf(index), true);
   const places = ADDRESSES.map((ip) => eligibility.addPlace({ ip, nodes: undefined }));
-  const before = places.map((place) => eligibility.heir(place));
+  const before = places.map((place) => eligibility.standby(place));
   eligibility.memberChanged('node-3' as MemberName, metaOf(3), false);
-  const heirs = new Set<string | undefined>();
+  const standbys = new Set<string | undefined>();
   for (const [index, place] of places.entries()) {
-    const heir = eligibility.heir(place);
-    if (before[index] === 'node-3') heirs.add(heir);
-    else assert.equal(heir, before[index]);
+    const standby = eligibility.standby(place);
+    if (before[index] === 'node-3') standbys.add(standby);
+    else assert.equal(standby, before[index]);
   }
-  assert.equal(heirs.size, 19);
+  assert.equal(standbys.size, 19);
 });
 
 test('heir() returns the member of rank 0, and the ranks of all candidates are a permutation', () => {
@@ -92,9 +92,9 @@ test('heir() returns the member of rank 0, and the ranks of all candidates are a
       ranks.map((rank) => Math.min(rank, 3)),
       'counted up to a limit',
     );
-    const heir = eligibility.heir(place);
-    assert.equal(heir, names[ranks.indexOf(0)]);
-    assert.equal(eligibility.heir(place, new Set(heir && [heir])), names[ranks.indexOf(1)]);
+    const standby = eligibility.standby(place);
+    assert.equal(standby, names[ranks.indexOf(0)]);
+    assert.equal(eligibility.standby(place, new Set(standby && [standby])), names[ranks.indexOf(1)]);
   }
 });
 
@@ -141,19 +141,19 @@ test('only members with a subnet that holds the address are candidates, v4 and v
   const v4 = eligibility.addPlace({ ip: '192.0.2.200' as Ip, nodes: undefined });
   const v6 = eligibility.addPlace({ ip: '2001:db8::200' as Ip, nodes: undefined });
   const elsewhere = eligibility.addPlace({ ip: '198.51.100.1' as Ip, nodes: undefined });
-  assert.equal(eligibility.heir(v4), undefined);
+  assert.equal(eligibility.standby(v4), undefined);
   assert.equal(eligibility.memberChanged(first, metaOf(1, { segments: both }), true), true);
   assert.equal(eligibility.memberChanged(second, metaOf(2, { segments: both.slice(0, 1) }), true), true);
   assert.equal(eligibility.rankOf(second, v6), undefined);
-  assert.equal(eligibility.heir(v6), first);
-  assert.equal(eligibility.heir(elsewhere), undefined);
+  assert.equal(eligibility.standby(v6), first);
+  assert.equal(eligibility.standby(elsewhere), undefined);
   assert.deepEqual([...eligibility.placesIn('2001:db8::/64' as never)], [v6]);
   // The first member loses IPv6 and keeps IPv4.
   assert.equal(eligibility.memberChanged(first, metaOf(1, { segments: both.slice(0, 1) }), true), true);
-  assert.equal(eligibility.heir(v6), undefined);
+  assert.equal(eligibility.standby(v6), undefined);
   assert.equal(eligibility.reaches(first, v4), true);
   assert.equal(eligibility.memberChanged(second, undefined, false), true);
-  assert.equal(eligibility.heir(v4), first);
+  assert.equal(eligibility.standby(v4), first);
 });
 
 test('drained members, excluded nodes and nodes without an endpoint are not candidates', () => {
@@ -170,7 +170,7 @@ test('drained members, excluded nodes and nodes without an endpoint are not cand
     true,
   );
   assert.deepEqual(candidates(), ['c']);
-  assert.equal(eligibility.heir(place), 'c');
+  assert.equal(eligibility.standby(place), 'c');
   // Nothing relevant changed.
   assert.equal(eligibility.memberChanged('c' as MemberName, metaOf(2, { version: '2.0.0' }), true), false);
   assert.equal(
@@ -195,7 +195,7 @@ test('a host that is no node may own an address whose endpoints are on other nod
   };
   tell(true);
   const ownerOf = (isSpread: boolean, ...nodes: readonly string[]) =>
-    eligibility.heir(eligibility.addPlace({ ip: address(0), nodes: new Set(nodes), isSpread }));
+    eligibility.standby(eligibility.addPlace({ ip: address(0), nodes: new Set(nodes), isSpread }));
   assert.equal(ownerOf(true, 'node-7'), edge);
   assert.equal(ownerOf(true), undefined, 'nobody could serve it');
   assert.equal(ownerOf(false, 'node-7'), undefined);

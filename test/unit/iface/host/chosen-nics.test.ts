@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ChosenNics } from '../../../../src/iface/host/chosen-nics.ts';
-import { hasLbdTag, viewHost } from '../../../../src/iface/host/nic-selection.ts';
+import { buildHostView, hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
 import type { KernelAddress, KernelRoute, Link } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Instant } from '../../../../src/lib/time.ts';
@@ -26,9 +26,9 @@ type Facts = {
 function runOf(chosen = new ChosenNics()) {
   let now = 0;
   return ({ routes, links = LINKS, addresses = [FIRST, SECOND] }: Facts) => {
-    const rules = { interfaces: [], chosen: chosen.at(now as Instant) };
-    const host = viewHost({ links, addresses, routes }, rules, hasLbdTag);
-    chosen.learn(host, routes, now as Instant);
+    const rules = { interfaces: [], chosen: chosen.choiceAt(now as Instant) };
+    const host = buildHostView({ links, addresses, routes }, rules, hasLbdTag);
+    chosen.update(host, routes, now as Instant);
     now += MINUTE_MS;
     return host.nics.flatMap(({ ifIndex, name }) => (host.selected.v4.has(ifIndex) ? [name] : [])).join();
   };
@@ -46,7 +46,7 @@ test('the selection saved by an earlier run is restored', () => {
   const before = new ChosenNics();
   runOf(before)({ routes: [OVER_ETH0] });
   const next = new ChosenNics();
-  next.restore(before.at(0 as Instant));
+  next.restore(before.choiceAt(0 as Instant));
   assert.equal(runOf(next)({ routes: [OVER_ETH1] }), 'eth0');
 });
 
@@ -61,7 +61,7 @@ test('a default route selects its NIC when it appears within seconds of the firs
   const selected = runOf(chosen);
   assert.equal(selected({ routes: [], addresses: [] }), 'eth0,eth1', 'no network yet');
   assert.equal(selected({ routes: [OVER_ETH0] }), 'eth0');
-  assert.deepEqual(chosen.at(MINUTE_MS as Instant), { v4: ['eth0'] });
+  assert.deepEqual(chosen.choiceAt(MINUTE_MS as Instant), { v4: ['eth0'] });
 });
 
 test('the current default route selects its NIC when no chosen NIC has a subnet any more', () => {
@@ -76,14 +76,14 @@ test('a better default route within a minute of the first one adds its NIC, whic
   const selectedAfter = (ms: number, later: readonly KernelRoute[], first = slow) => {
     const chosen = new ChosenNics();
     const learn = (routes: readonly KernelRoute[], now: number) => {
-      const rules = { interfaces: [], chosen: chosen.at(now as Instant) };
+      const rules = { interfaces: [], chosen: chosen.choiceAt(now as Instant) };
       const facts = { links: LINKS, addresses: [FIRST, SECOND], routes };
-      return chosen.learn(viewHost(facts, rules, hasLbdTag), routes, now as Instant);
+      return chosen.update(buildHostView(facts, rules, hasLbdTag), routes, now as Instant);
     };
     assert.equal(learn([first], 0), false);
     const isMore = learn(later, ms);
     assert.equal(learn(later, ms), false, 'nothing new');
-    const { v4 } = chosen.at(ms as Instant);
+    const { v4 } = chosen.choiceAt(ms as Instant);
     assert.equal(isMore, v4?.length === 2, 'the host has to be looked at again');
     return v4?.join();
   };

@@ -16,7 +16,7 @@ const DOWN = link(ETH0, 'eth0', { flags: UP.flags & ~0x10000 });
 const START = instant(1_000);
 
 function believesUp(damping: LinkDamping, now: Link): boolean {
-  const [believed] = [...damping.believed(new Map([[now.index, now]]))];
+  const [believed] = [...damping.dampedLinks(new Map([[now.index, now]]))];
   assert.ok(believed !== undefined);
   return isLinkUp(believed);
 }
@@ -25,7 +25,7 @@ function believesUp(damping: LinkDamping, now: Link): boolean {
 function flap(damping: LinkDamping, transitions: number, everyMs: number): readonly boolean[] {
   return Array.from({ length: transitions }, (_, index) => {
     const now = index % 2 === 0 ? DOWN : UP;
-    damping.changed(now, 1, after(START, index * everyMs));
+    damping.recordTransitions(now, 1, after(START, index * everyMs));
     return believesUp(damping, now);
   });
 }
@@ -48,7 +48,7 @@ test('a link that was up before it flapped counts as up, however its changes are
       flap(damping, alone, 10);
       for (let transitions = alone; transitions < 40; transitions += together) {
         const isUp = (transitions + together) % 2 === 0;
-        damping.changed(isUp ? UP : DOWN, together, after(START, 10 * transitions));
+        damping.recordTransitions(isUp ? UP : DOWN, together, after(START, 10 * transitions));
         if (!damping.isFlapping()) continue;
         assert.equal(
           believesUp(damping, isUp ? UP : DOWN),
@@ -62,10 +62,10 @@ test('a link that was up before it flapped counts as up, however its changes are
 
 test('a link that was down for long before it flapped counts as down', () => {
   const damping = new LinkDamping();
-  damping.changed(DOWN, 1, START);
+  damping.recordTransitions(DOWN, 1, START);
   const later = after(START, 10 * FLAPPING_WITHIN_MS);
   for (let transitions = 0; transitions < 6; transitions += 2)
-    damping.changed(DOWN, 2, after(later, transitions));
+    damping.recordTransitions(DOWN, 2, after(later, transitions));
   assert.equal(damping.isFlapping(), true);
   assert.equal(believesUp(damping, UP), false);
 });
@@ -87,12 +87,12 @@ test('every transition takes effect when a link changes slowly', () => {
 
 test('a link that went down and up between two updates is reported, and other links are unchanged', () => {
   const damping = new LinkDamping();
-  assert.equal(damping.changed(UP, 2, START), true);
-  assert.equal(damping.changed(UP, 20, after(START, 10)), false, 'it flaps');
+  assert.equal(damping.recordTransitions(UP, 2, START), true);
+  assert.equal(damping.recordTransitions(UP, 20, after(START, 10)), false, 'it flaps');
   const other = link(ETH1, 'eth1');
   const links = new Map([UP, other].map((each) => [each.index, each]));
-  assert.deepEqual([...damping.believed(links)], [UP, other]);
+  assert.deepEqual([...damping.dampedLinks(links)], [UP, other]);
   assert.equal(damping.isFlapping(), true);
-  assert.deepEqual([...damping.believed(new Map([[ETH1, other]]))], [other]);
+  assert.deepEqual([...damping.dampedLinks(new Map([[ETH1, other]]))], [other]);
   assert.equal(damping.isFlapping(), false, 'it is gone');
 });

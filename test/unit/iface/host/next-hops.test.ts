@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NEXT_HOPS_MAX, NextHops } from '../../../../src/iface/host/next-hops.ts';
+import { MAX_NEXT_HOPS, NextHops } from '../../../../src/iface/host/next-hops.ts';
 import type { IfIndex, KernelRoute } from '../../../../src/iface/types.ts';
 import { type Ip, parsePrefix } from '../../../../src/lib/ip.ts';
 
@@ -29,18 +29,21 @@ test('NextHops tracks the gateways of static routes, but not those of routing da
     { ...route('192.0.2.0/24', '192.0.2.5'), gateway: undefined },
   ]);
   assert.deepEqual([...hops.all], ['192.0.2.1', '192.0.2.2']);
-  hops.notified(route('10.1.0.0/16', '192.0.2.2', { protocol: 3 }), false);
+  hops.applyNotification(route('10.1.0.0/16', '192.0.2.2', { protocol: 3 }), false);
   assert.deepEqual([...hops.all], ['192.0.2.1', '192.0.2.2'], 'another route has the same router');
-  hops.notified(route('10.0.0.0/8', '192.0.2.2'), false);
-  hops.notified(route('10.0.0.0/8', '192.0.2.9'), true);
+  hops.applyNotification(route('10.0.0.0/8', '192.0.2.2'), false);
+  hops.applyNotification(route('10.0.0.0/8', '192.0.2.9'), true);
   assert.deepEqual([...hops.all], ['192.0.2.1', '192.0.2.9']);
 });
 
 test('NextHops limits the number of routes whose gateways it tracks', () => {
   const hops = new NextHops();
-  for (let index = 0; index < NEXT_HOPS_MAX + 9; index++)
-    hops.notified(route(`10.${index >> 8}.${index & 255}.0/24`, `192.${index >> 8}.2.${index & 255}`), true);
-  assert.equal(hops.all.size, NEXT_HOPS_MAX);
+  for (let index = 0; index < MAX_NEXT_HOPS + 9; index++)
+    hops.applyNotification(
+      route(`10.${index >> 8}.${index & 255}.0/24`, `192.${index >> 8}.2.${index & 255}`),
+      true,
+    );
+  assert.equal(hops.all.size, MAX_NEXT_HOPS);
 });
 
 test('NextHops lists each next hop of routing daemons once', () => {
@@ -52,11 +55,11 @@ test('NextHops lists each next hop of routing daemons once', () => {
     route('10.2.0.0/16', '192.0.2.9'),
   ];
   assert.equal(hops.replace(routes), true);
-  assert.deepEqual(hops.ofDaemons, [{ gateway: '192.0.2.3', ifIndex: 1 }]);
+  assert.deepEqual(hops.daemonHops, [{ gateway: '192.0.2.3', ifIndex: 1 }]);
   assert.equal(hops.replace(routes), false);
   const other = route('10.3.0.0/16', '192.0.2.3', { protocol: 186, ifIndex: 2 as IfIndex });
-  assert.deepEqual([hops.notified(other, true), hops.notified(other, true)], [true, false]);
-  assert.equal(hops.ofDaemons.length, 2);
+  assert.deepEqual([hops.applyNotification(other, true), hops.applyNotification(other, true)], [true, false]);
+  assert.equal(hops.daemonHops.length, 2);
   assert.equal(hops.replace([other]), true);
-  assert.deepEqual(hops.ofDaemons, [{ gateway: '192.0.2.3', ifIndex: 2 }]);
+  assert.deepEqual(hops.daemonHops, [{ gateway: '192.0.2.3', ifIndex: 2 }]);
 });

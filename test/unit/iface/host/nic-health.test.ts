@@ -1,7 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { NicHealth } from '../../../../src/iface/host/nic-health.ts';
-import { type HostView, hasLbdTag, type Nic, viewHost } from '../../../../src/iface/host/nic-selection.ts';
+import {
+  buildHostView,
+  type HostView,
+  hasLbdTag,
+  type Nic,
+} from '../../../../src/iface/host/nic-selection.ts';
 import type { KernelRoute } from '../../../../src/iface/types.ts';
 import { formatPrefix, type Ip, prefixOf } from '../../../../src/lib/ip.ts';
 import { defaultRoute, ETH0, ETH1, kernelAddress, link } from '../../../support/fake-host.ts';
@@ -25,7 +30,7 @@ function host(eth0: NicState, eth1: NicState = ['down'], more: readonly KernelRo
   );
   const links = nics.map(([ifIndex, name, [state]]) => ({ ...link(ifIndex, name), flags: NIC_FLAGS[state] }));
   const routes = eth0[0] === 'up' && eth0.length > 1 ? [defaultRoute(ETH0, ROUTER)] : [];
-  return viewHost({ links, addresses, routes: [...routes, ...more] }, { interfaces: [] }, hasLbdTag);
+  return buildHostView({ links, addresses, routes: [...routes, ...more] }, { interfaces: [] }, hasLbdTag);
 }
 
 /** This host needs the NIC with the subnets of A. Without a default route, it is unknown whether it needs any other. */
@@ -38,13 +43,13 @@ function isNeeded({ nics }: HostView): (nic: Nic) => boolean | undefined {
 /** What is wrong after the host was in each of these states, `eth0 down 192.0.2.0/24`. */
 function troublesAfter(hosts: readonly HostView[], usedBefore: readonly string[] = []): readonly string[] {
   const health = new NicHealth(new Set(usedBefore));
-  for (const each of hosts) health.learn(each, isNeeded(each));
+  for (const each of hosts) health.update(each, isNeeded(each));
   const last = hosts.at(-1);
   assert.ok(last);
   return health
-    .troubles(last)
-    .map(({ kind, name, subnets, lost = '' }) =>
-      [name, kind, lost, ...subnets.map(formatPrefix)].filter((text) => text !== '').join(' '),
+    .faults(last)
+    .map(({ kind, name, subnets, lostAddress = '' }) =>
+      [name, kind, lostAddress, ...subnets.map(formatPrefix)].filter((text) => text !== '').join(' '),
     );
 }
 
@@ -111,9 +116,9 @@ test('NicHealth does not report container bridges, even on a host without a defa
 test('NicHealth forgets after a reload that a NIC had an address', () => {
   const health = new NicHealth(new Set());
   const states = [host(['up', B], ['up', A]), host(['up', B], ['up'])] as const;
-  for (const each of states) health.learn(each, isNeeded(each));
-  assert.equal(health.troubles(states[1]).length, 1);
+  for (const each of states) health.update(each, isNeeded(each));
+  assert.equal(health.faults(states[1]).length, 1);
   health.forget();
-  health.learn(states[1], isNeeded(states[1]));
-  assert.deepEqual(health.troubles(states[1]), []);
+  health.update(states[1], isNeeded(states[1]));
+  assert.deepEqual(health.faults(states[1]), []);
 });

@@ -3,6 +3,7 @@ import { test } from 'node:test';
 import { NicNames } from '../../../../src/iface/host/nic-names.ts';
 import type { PoolNicRules } from '../../../../src/iface/host/nic-rules.ts';
 import {
+  buildHostView,
   type HostView,
   hasLbdTag,
   interfacesInUse,
@@ -10,7 +11,6 @@ import {
   nicOf,
   selectNic,
   strictArpNics,
-  viewHost,
 } from '../../../../src/iface/host/nic-selection.ts';
 import {
   type IfIndex,
@@ -54,7 +54,7 @@ function view(facts: Facts = {}): HostView {
     pools = [],
     formerNames = new Map(),
   } = facts;
-  return viewHost({ links, addresses, routes }, { interfaces: patterns, pools }, hasLbdTag, formerNames);
+  return buildHostView({ links, addresses, routes }, { interfaces: patterns, pools }, hasLbdTag, formerNames);
 }
 
 /** Where `ip` is placed, in one line: `eth0 192.0.2.0/24`, or the kind and the reason. */
@@ -256,7 +256,7 @@ test('a renamed NIC stays selected by the name under which it had addresses', ()
       patterns: ['eth0'],
       formerNames: names.all,
     });
-    names.learn(host);
+    names.update(host);
     return placed('192.0.2.7', host).split(' ')[0];
   };
   assert.equal(at('lan0'), 'none:');
@@ -267,7 +267,7 @@ test('a renamed NIC stays selected by the name under which it had addresses', ()
   assert.equal(at('lan1'), 'none:');
   assert.equal(at('eth0'), 'eth0');
   // The former names do not apply to a new NIC that gets the same index.
-  names.learn(view({ links: [], addresses: [] }));
+  names.update(view({ links: [], addresses: [] }));
   assert.equal(at('lan0'), 'none:');
 });
 

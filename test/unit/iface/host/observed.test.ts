@@ -223,17 +223,17 @@ test('routeDumpFilter() keeps what replaceRoutes() uses, and one route for each 
   assert.ok(aggregate.ok);
   const statesOf = (taken: readonly KernelRoute[]) => {
     const state = started();
-    state.followAggregates([aggregate.value]);
+    state.trackAggregates([aggregate.value]);
     state.replaceRoutes(taken);
     return {
       routes: state.routes,
       nextHops: state.nextHops,
       daemonNextHops: state.daemonNextHops,
-      around: state.aroundAggregates,
+      around: state.coveringRoutes,
     };
   };
   const state = started();
-  state.followAggregates([aggregate.value]);
+  state.trackAggregates([aggregate.value]);
   const kept = routes.filter(state.routeDumpFilter());
   assert.ok(kept.length < 300, `${kept.length} routes`);
   assert.deepEqual(statesOf(kept), statesOf(routes));

@@ -23,9 +23,9 @@ class State {
   }
 
   /** The state of a newly started process, read from the file. */
-  open(kernelTags = false): ManagedAddresses {
+  open(hasProtocolTags = false): ManagedAddresses {
     const logger: Logger = { ...SILENT_LOGGER, warn: (_fields, event) => void this.warnings.push(event) };
-    return new ManagedAddresses({ file: this.file, logger, kernelTags });
+    return new ManagedAddresses({ file: this.file, logger, hasProtocolTags });
   }
 
   recorded(): readonly string[] {
@@ -39,7 +39,7 @@ test('with IFA_PROTO support, nothing is recorded and only the tag counts', (t) 
   assert.equal(ownership.claim([X]), undefined);
   assert.equal(ownership.isOurs(X), false);
   assert.equal(ownership.isOurs({ ...X, protocol: LBD_PROTOCOL }), true);
-  ownership.removed([X]);
+  ownership.onRemoved([X]);
   assert.equal(existsSync(state.file), false);
 });
 
@@ -59,7 +59,7 @@ test('the record survives a restart of the process within a boot', (t) => {
   const restarted = state.open();
   assert.equal(restarted.isOurs(X), true);
   assert.equal(restarted.isOurs(Y), false);
-  restarted.removed([X]);
+  restarted.onRemoved([X]);
   assert.equal(state.open().isOurs(X), false);
 });
 
@@ -151,7 +151,7 @@ test('a record that cannot be removed is logged, and removed with the next succe
   const ownership = state.open();
   ownership.claim([X]);
   block(state);
-  ownership.removed([X]);
+  ownership.onRemoved([X]);
   assert.deepEqual(state.warnings, ['address.record-failed']);
   assert.equal(ownership.isOurs(X), false);
   rmSync(`${state.file}.new`, { recursive: true });
@@ -163,7 +163,7 @@ test("an address does not count as lbd's own when the kernel rejected it", (t) =
   const state = new State(t);
   const ownership = state.open();
   ownership.claim([X]);
-  ownership.refused([X]);
+  ownership.onRejected([X]);
   assert.equal(ownership.isOurs(X), false);
   assert.equal(state.open().isOurs(X), false);
 });
@@ -171,9 +171,9 @@ test("an address does not count as lbd's own when the kernel rejected it", (t) =
 test('an address of lbd stays its own when the kernel rejects to add it a second time', (t) => {
   const ownership = new State(t).open();
   ownership.claim([X]);
-  ownership.present([X]);
+  ownership.onPresent([X]);
   ownership.claim([X]);
-  ownership.refused([X]);
+  ownership.onRejected([X]);
   assert.equal(ownership.isOurs(X), true);
 });
 
@@ -181,8 +181,8 @@ test("an address does not count as lbd's own any more when it is gone", (t) => {
   const state = new State(t);
   const ownership = state.open();
   ownership.claim([X]);
-  ownership.present([X]);
-  ownership.absent([X]);
+  ownership.onPresent([X]);
+  ownership.onAbsent([X]);
   assert.equal(ownership.isOurs(X), false);
   assert.equal(state.open().isOurs(X), false);
 });
@@ -190,22 +190,22 @@ test("an address does not count as lbd's own any more when it is gone", (t) => {
 test('a removal notification is ignored while the address is being added, because it is about the earlier address', (t) => {
   const ownership = new State(t).open();
   ownership.claim([X]);
-  ownership.present([X]);
-  ownership.removed([X]);
+  ownership.onPresent([X]);
+  ownership.onRemoved([X]);
   ownership.claim([X]);
-  ownership.absent([X]);
+  ownership.onAbsent([X]);
   assert.equal(ownership.isOurs(X), true);
-  ownership.present([X]);
-  ownership.absent([X]);
+  ownership.onPresent([X]);
+  ownership.onAbsent([X]);
   assert.equal(ownership.isOurs(X), false);
 });
 
 test("an address stays lbd's own when another program removes it during a renewal", (t) => {
   const ownership = new State(t).open();
   ownership.claim([X]);
-  ownership.present([X]);
+  ownership.onPresent([X]);
   ownership.claim([X]);
-  ownership.absent([X]);
+  ownership.onAbsent([X]);
   assert.equal(ownership.isOurs(X), true);
 });
 

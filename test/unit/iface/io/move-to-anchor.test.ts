@@ -45,7 +45,7 @@ class Kernel {
         return errno === undefined ? { ok: true, request } : { ok: false, request, errno, message: errno };
       });
     await moveToAnchor({
-      ownership: new ManagedAddresses({ file: '/nonexistent', logger: SILENT_LOGGER, kernelTags: true }),
+      ownership: new ManagedAddresses({ file: '/nonexistent', logger: SILENT_LOGGER, hasProtocolTags: true }),
       logger: SILENT_LOGGER,
       // Only the methods that moveToAnchor() uses.
       open: () => ({ start, apply, close() {} }) as unknown as Rtnetlink,

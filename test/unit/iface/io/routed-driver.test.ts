@@ -6,8 +6,8 @@ import { type TestContext, test } from 'node:test';
 import { addressKey, linkSubject, type ObservedChanges } from '../../../../src/iface/host/observed.ts';
 import { ManagedAddresses } from '../../../../src/iface/io/managed-addresses.ts';
 import type { Rtnetlink } from '../../../../src/iface/io/netlink/rtnetlink.ts';
-import { VirtualDriver } from '../../../../src/iface/io/routed-driver.ts';
-import type { DesiredVirtual } from '../../../../src/iface/routed/routed-types.ts';
+import { RoutedDriver } from '../../../../src/iface/io/routed-driver.ts';
+import type { DesiredRoutedVip } from '../../../../src/iface/routed/routed-types.ts';
 import type { KernelAddress, KernelRequest } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
@@ -19,7 +19,7 @@ type Told = { readonly by?: string; readonly addresses?: number; readonly routes
 class Host {
   readonly kernel = new VirtualKernel();
   readonly repairs: Told[] = [];
-  readonly driver: VirtualDriver;
+  readonly driver: RoutedDriver;
   #answer: () => void = () => {};
 
   constructor(t: TestContext) {
@@ -29,13 +29,13 @@ class Host {
       await new Promise<void>((resolve) => (this.#answer = resolve));
       return outcomes;
     };
-    this.driver = new VirtualDriver({
+    this.driver = new RoutedDriver({
       // Only what the driver uses.
       rtnetlink: { observed: () => this.kernel, apply } as unknown as Rtnetlink,
       ownership: new ManagedAddresses({
         file: join(directory, 'addresses.json'),
         logger: SILENT_LOGGER,
-        kernelTags: true,
+        hasProtocolTags: true,
       }),
       settings: { interface: 'kube-lb0', type: 'auto', routes: undefined },
       logger: {
@@ -52,7 +52,7 @@ class Host {
 
   want(...ips: readonly string[]): void {
     const desired = ips.map(
-      (ip): DesiredVirtual => ({
+      (ip): DesiredRoutedVip => ({
         ip: ip as Ip,
         services: [],
         route: prefix(ip.includes(':') ? '2001:db8::/64' : '203.0.113.0/24'),

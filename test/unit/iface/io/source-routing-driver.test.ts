@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { openSync } from 'node:fs';
 import { join } from 'node:path';
 import { test } from 'node:test';
-import { hasLbdTag, viewHost } from '../../../../src/iface/host/nic-selection.ts';
+import { buildHostView, hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
 import { FreeAddressDriver } from '../../../../src/iface/io/netfilter/free-address-driver.ts';
 import {
   SourceRoutingDriver,
@@ -63,7 +63,7 @@ class Kernel {
 }
 
 const ROUTES = [{ ...defaultRoute(ETH1, '10.1.0.1' as Ip), metric: 200 }];
-const HOST = viewHost(
+const HOST = buildHostView(
   {
     links: [link(ETH1, 'eth1')],
     addresses: [kernelAddress(ETH1, '10.1.0.2' as Ip, 24, undefined, Number.POSITIVE_INFINITY)],
@@ -167,7 +167,7 @@ test('the driver lists the aggregates whose rules the kernel rejects, until it a
   });
   const { driver, kernel } = start({ wanted: () => bypass, inability: undefined });
   kernel.refused = { kind: 'add-rule', errno: 'EOPNOTSUPP' };
-  await driver.settle();
+  await driver.syncNow();
   assert.deepEqual(driver.refused, [aggregate, aggregate]);
   kernel.refused = undefined;
   await waitFor(() => driver.refused.length === 0, { describe: 'an end of it' });
@@ -184,14 +184,14 @@ test('status reports that packets for unallocated addresses loop back when the k
   const store = { descriptor, keep: () => {}, drop: () => {} };
   const freeAddresses = new FreeAddressDriver(store, { ...SILENT_LOGGER, warn });
   const { driver } = start({ wanted: () => bypass, inability: undefined }, freeAddresses);
-  await driver.settle();
+  await driver.syncNow();
   assert.match(
     driver.problems().join(),
     /^source routing: cannot drop packets for free addresses of aggregates, so they go back to the router: EBADF/,
   );
   assert.deepEqual(warnings, ['free-addresses.not-dropped']);
   bypass = wantedBypass({ ...options, aggregates: [], routerNics: [] });
-  await driver.settle();
+  await driver.syncNow();
   assert.deepEqual(driver.problems(), []);
   driver.close();
 });

@@ -64,7 +64,7 @@ test('watch() corrects wrong values, keeps the previous ones and writes nothing 
   host.set('eth0', 0, 1);
   host.set('eth1', 0, 0);
   let saves = 0;
-  const guard = host.guard({ onBefore: () => (saves += 1) });
+  const guard = host.guard({ onOriginalsChanged: () => (saves += 1) });
   guard.watch(['eth0']);
   assert.deepEqual(
     ['all', 'eth0', 'eth1'].map((nic) => host.get(nic)),
@@ -137,12 +137,12 @@ test('states() returns the values that an earlier run found before it wrote its 
   const host = new Host(t);
   host.set('all', 0, 0);
   host.set('eth0', 1, 2);
-  const guard = host.guard({ before: new Map([['net.ipv4.conf.eth0.arp_ignore', '0']]) });
+  const guard = host.guard({ originals: new Map([['net.ipv4.conf.eth0.arp_ignore', '0']]) });
   guard.watch(['eth0']);
   host.set('eth0', 3, 2);
   guard.check();
   assert.equal(guard.states()[0]?.before, '0');
-  assert.equal(guard.before().get('net.ipv4.conf.eth0.arp_ignore'), '0');
+  assert.equal(guard.originals().get('net.ipv4.conf.eth0.arp_ignore'), '0');
 });
 
 test('wrong values are reported and left alone while enforce is false', (t) => {
@@ -164,7 +164,7 @@ test('wrong values are reported and left alone while enforce is false', (t) => {
 
 test('unchanged values are only read; every 30 s the guard checks whether the files are still the same', (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
-  const followed = t.mock.method(SysctlWatch.prototype, 'follow');
+  const followed = t.mock.method(SysctlWatch.prototype, 'setPaths');
   const host = new Host(t);
   host.set('all', 0, 0);
   host.set('eth0', 1, 2);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { ANNOUNCE_AT_MS, type Announcement, Announcing } from '../../../../src/iface/layer2/announcing.ts';
-import { PORT_LIMIT } from '../../../../src/iface/wire/frame-rate-limit.ts';
+import { MAX_PORT_FRAMES } from '../../../../src/iface/wire/frame-rate-limit.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';
 import { ETH0, ETH1 } from '../../../support/fake-host.ts';
@@ -38,7 +38,7 @@ test('an address is announced at once and again over the first seconds', () => {
 
 test('announceOnce() sends one announcement immediately', () => {
   const announcing = new Announcing();
-  announcing.once(X, ETH0, T0);
+  announcing.announceOnce(X, ETH0, T0);
   assert.deepEqual(drain(announcing), [{ at: 0, ip: X, ifIndex: ETH0, form: 'both' }]);
   assert.equal(announcing.count(X), 1);
 });
@@ -47,7 +47,7 @@ test('announceOnce() adds nothing to a series in progress', () => {
   const announcing = new Announcing();
   announcing.start(X, ETH0, T0);
   announcing.advance(T0);
-  announcing.once(X, ETH0, after(T0, 10));
+  announcing.announceOnce(X, ETH0, after(T0, 10));
   assert.deepEqual(announcing.advance(after(T0, 10)), []);
 });
 
@@ -92,7 +92,7 @@ function isPaced(sent: readonly (Sent & { readonly frames: number })[], perSecon
     level = Math.max(0, level - ((at - before) * perSecond) / 1_000) + count;
     before = at;
     // The last few repeats are spare frames. Rounding adds less than 4 over 20,000 frames.
-    if (level > 256 + PORT_LIMIT + 4) return false;
+    if (level > 256 + MAX_PORT_FRAMES + 4) return false;
   }
   return true;
 }
@@ -138,7 +138,7 @@ for (const family of ['v4', 'v6'] as const) {
 test('single announcements of many addresses are sent at 2,000 frames a second', () => {
   const announcing = new Announcing();
   const ips = Array.from({ length: 2_000 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
-  for (const ip of ips) announcing.once(ip, ETH0, T0);
+  for (const ip of ips) announcing.announceOnce(ip, ETH0, T0);
   const sent = drain(announcing).map((each) => ({ ...each, frames: frames(each) }));
   assert.equal(
     sent.reduce((sum, each) => sum + each.frames, 0),
@@ -158,22 +158,22 @@ test('setPeriod() announces each held VIP once per interval, until the interval 
   run(10_000);
   assert.deepEqual(seen, ANNOUNCE_AT_MS.v4);
   seen.length = 0;
-  announcing.every(60_000, [[X, ETH0]], after(T0, 10_000));
+  announcing.setPeriod(60_000, [[X, ETH0]], after(T0, 10_000));
   run(200_000);
   assert.deepEqual(seen, [70_000, 130_000, 190_000]);
   seen.length = 0;
-  announcing.quiet(X);
+  announcing.cancelSeries(X);
   announcing.start(X, ETH1, after(T0, 200_000));
   run(270_000);
   assert.deepEqual(seen, [...ANNOUNCE_AT_MS.v4.map((ms) => 200_000 + ms), 263_000]);
-  announcing.every(0, [[X, ETH1]], after(T0, 270_000));
+  announcing.setPeriod(0, [[X, ETH1]], after(T0, 270_000));
   assert.equal(announcing.deadline(), NEVER);
 });
 
 test('periodic announcements of many addresses are sent at the rate of repeats', () => {
   const announcing = new Announcing();
   const ips = Array.from({ length: 3_000 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
-  announcing.every(
+  announcing.setPeriod(
     10_000,
     ips.map((ip) => [ip, ETH0] as const),
     T0,
@@ -188,7 +188,7 @@ test('periodic announcements of many addresses are sent at the rate of repeats',
 test('the first announcement of a series is sent at once when the budget for single ones is used up', () => {
   const announcing = new Announcing();
   const ips = Array.from({ length: 300 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
-  for (const ip of ips) announcing.once(ip, ETH0, T0);
+  for (const ip of ips) announcing.announceOnce(ip, ETH0, T0);
   assert.equal(announcing.advance(T0).length, 256);
   announcing.start(X, ETH0, T0);
   assert.deepEqual(announcing.advance(T0), [{ ifIndex: ETH0, ip: X, form: 'first' }]);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { wireVerdict } from '../../../../src/iface/layer2/layer2-status.ts';
-import { ANSWER_MS } from '../../../../src/iface/probing/probing.ts';
+import { availabilityOf } from '../../../../src/iface/layer2/layer2-status.ts';
+import { TYPICAL_REPLY_MS } from '../../../../src/iface/probing/probing.ts';
 import type { Candidate } from '../../../../src/iface/types.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
@@ -30,8 +30,8 @@ function mostInASecond({ arpSentAt }: Pick<FakeHost, 'arpSentAt'>): number {
 /** The allocator's candidates when the first `used` addresses of the pool are taken and `waiting` more are needed. */
 function candidates(used: number, waiting = 0): readonly Candidate[] {
   return POOL.slice(used, used + waiting + AHEAD).map((ip, index) => {
-    if (index < waiting) return { ip, need: 'now' };
-    return { ip, need: index === waiting ? 'next' : 'later' };
+    if (index < waiting) return { ip, urgency: 'now' };
+    return { ip, urgency: index === waiting ? 'next' : 'later' };
   });
 }
 
@@ -45,7 +45,11 @@ function takeTwo(host: FakeHost, used: number): void {
   const held = firstOfPool(used);
   const wanted = POOL.slice(used, used + 2);
   host.planCandidates(held, candidates(used, 2));
-  for (let ms = 0; !wanted.every((ip) => wireVerdict(host.machine, ip, host.now).kind === 'usable'); ms++) {
+  for (
+    let ms = 0;
+    !wanted.every((ip) => availabilityOf(host.machine, ip, host.now).kind === 'usable');
+    ms++
+  ) {
     assert.ok(ms < 200, 'a Service waits for too long');
     host.advance(1);
   }
@@ -57,7 +61,7 @@ test('an idle allocator keeps its next free addresses probed with at most 5 ARP 
   for (let second = 0; second < 300; second++) {
     host.advance(1_000);
     for (const { ip } of candidates(0))
-      assert.equal(wireVerdict(host.machine, ip, host.now).kind, 'usable', `${ip} after ${second} s`);
+      assert.equal(availabilityOf(host.machine, ip, host.now).kind, 'usable', `${ip} after ${second} s`);
   }
   assert.ok(mostInASecond(host) <= SPARE_LIMIT, `${mostInASecond(host)} frames`);
   // Three probes for each, and then one every 40 s.
@@ -86,7 +90,7 @@ for (const { when, afterMs } of [
       const times = host.frames.filter((each) => each.ip === ip && each.frame === 'announce');
       const heldAt = host.states.find((each) => each.ip === ip && each.state === 'held')?.at;
       assert.ok(
-        (times[0]?.at ?? 0) - (heldAt ?? 0) <= ANSWER_MS,
+        (times[0]?.at ?? 0) - (heldAt ?? 0) <= TYPICAL_REPLY_MS,
         'announced when another machine has not answered',
       );
       assert.ok(host.machine.announcements(ip).announcements >= 5);
@@ -98,7 +102,7 @@ test('the next address is already probed each time when Services appear one afte
   const host = new FakeHost().start().planCandidates([], candidates(0)).advance(10_000);
   for (let used = 0; used < 60; used++) {
     const next = POOL[used] as Ip;
-    assert.equal(wireVerdict(host.machine, next, host.now).kind, 'usable', `Service ${used}`);
+    assert.equal(availabilityOf(host.machine, next, host.now).kind, 'usable', `Service ${used}`);
     const held = POOL.slice(0, used + 1).map((ip) => ({ ip, services: [] }));
     host.planCandidates(held, candidates(used + 1)).advance(200);
   }
@@ -133,7 +137,7 @@ test('a restart with hundreds of addresses announces each of them, below the lim
 /** Services get the first `count` addresses of the pool at once, which lbd probed ahead. The status is written in 5 ms. */
 function giveAtOnce(host: FakeHost, count: number, ahead: readonly Candidate[]): readonly Ip[] {
   const ips = POOL.slice(0, count);
-  for (const ip of ips) assert.equal(wireVerdict(host.machine, ip, host.now).kind, 'usable');
+  for (const ip of ips) assert.equal(availabilityOf(host.machine, ip, host.now).kind, 'usable');
   host.deliver({ kind: 'allocated', ips });
   host.advance(5).planCandidates(
     ips.map((ip) => ({ ip, services: [] })),
@@ -144,7 +148,7 @@ function giveAtOnce(host: FakeHost, count: number, ahead: readonly Candidate[]):
 
 const AHEAD_16: readonly Candidate[] = POOL.slice(0, 32).map((ip, index) => ({
   ip,
-  need: index === 0 ? 'next' : 'later',
+  urgency: index === 0 ? 'next' : 'later',
 }));
 
 test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when ten Services get an address at once`, () => {
@@ -172,9 +176,9 @@ function nameInTurn(host: FakeHost, ips: readonly Ip[], gapMs: number, writeMs =
     assert.ok(ms < ips.length * gapMs + writeMs + 200, 'a Service waits for too long');
     const named = ips.filter((_, index) => index * gapMs <= ms);
     for (const ip of named)
-      if (!given.has(ip) && wireVerdict(host.machine, ip, host.now).kind === 'usable')
+      if (!given.has(ip) && availabilityOf(host.machine, ip, host.now).kind === 'usable')
         given.set(ip, ms + writeMs);
-    const waiting = named.flatMap((ip) => (given.has(ip) ? [] : [{ ip, need: 'now' } as const]));
+    const waiting = named.flatMap((ip) => (given.has(ip) ? [] : [{ ip, urgency: 'now' } as const]));
     const desired = [...given].flatMap(([ip, atMs]) => (atMs <= ms ? [{ ip, services: [] }] : []));
     host.planCandidates(desired, [...waiting, ...candidates(0)]).advance(1);
     for (const [index, ip] of ips.entries())
@@ -235,7 +239,7 @@ test('a machine that missed the only probe for a requested address gets it back 
 test('a probe that the NIC failed to send is repeated, even at the rate limit', () => {
   const host = idleHost();
   const ip = NAMED.at(-1) as Ip;
-  const waiting = NAMED.map((each) => ({ ip: each, need: 'now' }) as const);
+  const waiting = NAMED.map((each) => ({ ip: each, urgency: 'now' }) as const);
   host.planCandidates([], waiting).advance(10);
   host.deliver({ kind: 'probes-unsent', ips: [ip] });
   const before = probesFor(host, ip);
@@ -250,7 +254,7 @@ test("a machine that appeared since the last probe keeps its address, and the VI
   const before = host.evidenceChanges;
   giveAtOnce(host, 1, AHEAD_16.slice(0, 9));
   assert.ok(host.evidenceChanges > before, 'the allocator decides again');
-  assert.equal(wireVerdict(host.machine, ip, host.now).kind, 'blocked');
+  assert.equal(availabilityOf(host.machine, ip, host.now).kind, 'blocked');
   assert.equal(host.status(ip), 'conflict');
   assert.ok(host.frames.every((each) => each.frame === 'probe'));
 });
@@ -290,7 +294,7 @@ test("a machine that starts to use one of a host's 40 VIPs is reported within 10
   host.arpSentAt.length = 0;
   host.advance(60_000);
   assert.ok(mostInASecond(host) < PORT_LIMIT, `${mostInASecond(host)} frames`);
-  assert.equal(host.machine.lifetimes.roundMs, 8_440);
+  assert.equal(host.machine.lifetimes.scanPeriodMs, 8_440);
 });
 
 test('the conflict scan probes each of up to 40 VIPs every 8.5 s, in bursts that leave room for nine urgent frames', () => {
@@ -339,10 +343,10 @@ test('a conflict scan of more VIPs takes longer, and status reports its period',
     [],
   );
   host.advance(300_000);
-  const { roundMs } = host.machine.lifetimes;
-  assert.equal(roundMs, 4 * 8_440);
+  const { scanPeriodMs } = host.machine.lifetimes;
+  assert.equal(scanPeriodMs, 4 * 8_440);
   host.frames.length = 0;
-  host.advance(roundMs + 1_000);
+  host.advance(scanPeriodMs + 1_000);
   const asked = new Set(host.frames.flatMap(({ ip, frame }) => (frame === 'probe' ? [ip] : [])));
   assert.equal(asked.size, ips.length);
 });
@@ -417,7 +421,7 @@ for (const order of [
       }
     }
     assert.ok(host.machine.isTakenByOther(ip));
-    assert.equal(wireVerdict(host.machine, ip, host.now).kind, 'blocked');
+    assert.equal(availabilityOf(host.machine, ip, host.now).kind, 'blocked');
   });
 }
 
@@ -426,7 +430,7 @@ test(`a host sends fewer than ${PORT_LIMIT} ARP frames in any second when nine r
     const host = idleHost();
     const [first, ...others] = NAMED as [Ip, ...Ip[]];
     nameInTurn(host, [first], 0);
-    const waiting = others.map((ip) => ({ ip, need: 'now' }) as const);
+    const waiting = others.map((ip) => ({ ip, urgency: 'now' }) as const);
     host.advance(laterMs).planCandidates([{ ip: first, services: [] }], [...waiting, ...candidates(0)]);
     assert.ok(
       mostInASecond(host.advance(10_000)) < PORT_LIMIT,

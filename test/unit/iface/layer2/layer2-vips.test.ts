@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
-import { DEFEND_INTERVAL_MS, MEMBER_SHOWN_MS } from '../../../../src/iface/layer2/address-defence.ts';
+import { DEFEND_INTERVAL_MS, MEMBER_CLAIM_VALID_MS } from '../../../../src/iface/layer2/address-defence.ts';
 import { ANNOUNCE_AT_MS } from '../../../../src/iface/layer2/announcing.ts';
-import { addressStatuses, wireVerdict } from '../../../../src/iface/layer2/layer2-status.ts';
+import { addressStatuses, availabilityOf } from '../../../../src/iface/layer2/layer2-status.ts';
 import { SUBNET_GRACE_MS } from '../../../../src/iface/layer2/layer2-vips.ts';
 import { CONFLICT_RETRY_MS } from '../../../../src/iface/probing/probing.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -54,7 +54,7 @@ test('silence proves nothing while the NIC sends no probes', () => {
 test('a candidate that was probed ahead is added at once', () => {
   const host = new FakeHost().start().plan([], [VIP]).advance(200);
   assert.equal(host.evidenceChanges, 1);
-  assert.deepEqual(wireVerdict(host.machine, VIP as Ip, host.now), { kind: 'usable' });
+  assert.deepEqual(availabilityOf(host.machine, VIP as Ip, host.now), { kind: 'usable' });
   host.want(VIP);
   assert.equal(host.status(VIP), 'held');
 });
@@ -63,7 +63,7 @@ test('a candidate stays usable, as lbd probes it again before its probe result e
   const host = new FakeHost().start().plan([], [VIP]).advance(200);
   for (let second = 0; second < 300; second++) {
     host.advance(1_000);
-    assert.deepEqual(wireVerdict(host.machine, VIP as Ip, host.now), { kind: 'usable' });
+    assert.deepEqual(availabilityOf(host.machine, VIP as Ip, host.now), { kind: 'usable' });
   }
   assert.ok(host.frames.length < 40, `${host.frames.length} probes in five minutes`);
 });
@@ -86,12 +86,12 @@ test('a candidate that a neighbour answers for is blocked, and usable after a la
   const host = new FakeHost().start();
   host.neighbours.set(VIP as Ip, NEIGHBOUR);
   host.plan([], [VIP]).advance(200);
-  assert.equal(wireVerdict(host.machine, VIP as Ip, host.now).kind, 'blocked');
+  assert.equal(availabilityOf(host.machine, VIP as Ip, host.now).kind, 'blocked');
   host.plan([], ['192.0.2.11']).advance(CONFLICT_RETRY_MS - 1_000);
-  assert.equal(wireVerdict(host.machine, VIP as Ip, host.now).kind, 'blocked');
+  assert.equal(availabilityOf(host.machine, VIP as Ip, host.now).kind, 'blocked');
   host.neighbours.delete(VIP as Ip);
   host.advance(2_000);
-  assert.equal(wireVerdict(host.machine, VIP as Ip, host.now).kind, 'usable');
+  assert.equal(availabilityOf(host.machine, VIP as Ip, host.now).kind, 'usable');
 });
 
 test('all addresses are renewed in one batch after a quarter of their lifetime', () => {
@@ -329,7 +329,7 @@ test('lbd defends a held address against a foreign claim once per ten seconds, a
 
 test('lbd releases a VIP whose DHCP lease has expired, once another machine claims it', () => {
   const host = held(VIP).advance(5_000);
-  const isLost = { ip: VIP as Ip, services: [], isLost: true } as const;
+  const isLost = { ip: VIP as Ip, services: [], isLeaseLost: true } as const;
   host.deliver({ kind: 'desired-changed', addresses: [isLost], candidates: [] });
   host.advance(60_000);
   assert.ok(host.holds(VIP));
@@ -386,7 +386,7 @@ test('an address stays held when a member claims it; status shows the claim only
   }
   assert.equal(shown()?.state, 'held');
   assert.match(shown()?.disputed ?? '', new RegExp(`^${NEIGHBOUR} answers for it too, for 3\\.0 s: `));
-  host.advance(MEMBER_SHOWN_MS + 1);
+  host.advance(MEMBER_CLAIM_VALID_MS + 1);
   assert.deepEqual([shown()?.state, shown()?.disputed, shown()?.reason], ['held', undefined, undefined]);
 });
 
@@ -640,7 +640,7 @@ test('a late response to a renewal does not restore an address that is being rem
   assert.ok(removed.some((effect) => effect.kind === 'program' && effect.requests[0]?.op === 'remove'));
   const request = { op: 'renew', ip, ifIndex, prefixLength: 32, lifetimeMs: 30_000 } as const;
   host.machine.step({ kind: 'programmed', outcomes: [{ ok: true, request }], sentAt: host.now }, host.now);
-  const addresses = [{ ip, services: [], entry: { kind: 'return' } as const }];
+  const addresses = [{ ip, services: [], acquisition: { kind: 'return' } as const }];
   host.machine.step({ kind: 'desired-changed', addresses, candidates: [] }, host.now);
   assert.equal(host.machine.state(ip), 'taking');
 });

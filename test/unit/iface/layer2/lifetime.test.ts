@@ -2,10 +2,10 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
 import {
-  adoptedRenewal,
+  adoptedRenewalAt,
   lifetimeFor,
-  newlyHeld,
-  nextRenewal,
+  newHeldVip,
+  nextRenewalAt,
   type RenewalLoad,
   renewalCostMs,
   renewDeadline,
@@ -18,17 +18,17 @@ const VIP = '192.0.2.10';
 const TARGET = { ifIndex: ETH0, prefixLength: 32 };
 
 test('a renewal is due at a quarter of the lifetime, and allowed until half of it', () => {
-  assert.equal(nextRenewal(instant(1_000), 30_000), 8_500);
-  assert.equal(renewDeadline(newlyHeld(TARGET, instant(31_000), instant(1_000))), 16_000);
+  assert.equal(nextRenewalAt(instant(1_000), 30_000), 8_500);
+  assert.equal(renewDeadline(newHeldVip(TARGET, instant(31_000), instant(1_000))), 16_000);
 });
 
 test('an adopted address may be renewed until half of its remaining lifetime is over', () => {
-  assert.equal(renewDeadline(newlyHeld(TARGET, instant(5_000), instant(1_000))), 3_000);
+  assert.equal(renewDeadline(newHeldVip(TARGET, instant(5_000), instant(1_000))), 3_000);
 });
 
 test('a permanent address is never due, and may always be renewed', () => {
-  assert.equal(nextRenewal(instant(1_000), 0), NEVER);
-  assert.equal(renewDeadline(newlyHeld(TARGET, NEVER, instant(1_000))), NEVER);
+  assert.equal(nextRenewalAt(instant(1_000), 0), NEVER);
+  assert.equal(renewDeadline(newHeldVip(TARGET, NEVER, instant(1_000))), NEVER);
 });
 
 for (const [v4, v6, virtualV6, lifetimeMs] of [
@@ -45,15 +45,15 @@ for (const [v4, v6, virtualV6, lifetimeMs] of [
   [0, 300, 10_000, 150_000],
 ] as const) {
   test(`lifetimeFor() gives ${lifetimeMs / 1000} s for ${v4} IPv4 and ${v6} IPv6 addresses beside ${virtualV6} routed VIPs`, () => {
-    const load: RenewalLoad = { v4, v6, v6OfHost: v6 + virtualV6 };
+    const load: RenewalLoad = { v4, v6, hostV6Count: v6 + virtualV6 };
     assert.equal(lifetimeFor(30_000, load), lifetimeMs);
-    const share = renewalCostMs(load) / (nextRenewal(instant(0), lifetimeMs) - 0);
+    const share = renewalCostMs(load) / (nextRenewalAt(instant(0), lifetimeMs) - 0);
     assert.ok(share <= 0.04 || lifetimeMs === 3_600_000, `${share} of a core`);
   });
 }
 
 test('a configured lifetime of more than an hour, or of 0, does not grow', () => {
-  const load = { v4: 0, v6: 10_000, v6OfHost: 10_000 };
+  const load = { v4: 0, v6: 10_000, hostV6Count: 10_000 };
   assert.equal(lifetimeFor(86_400_000, load), 86_400_000);
   assert.equal(lifetimeFor(0, load), 0);
 });
@@ -65,7 +65,7 @@ test('the lifetime of all addresses grows with their number, and shrinks again',
   const many = Array.from({ length: 150 }, (_, at) => `192.0.2.${at + 20}`);
   const seconds = () => new Set([...host.kernel.values()].filter(hasLbdTag).map((each) => each.validSeconds));
   // Many other IPv6 addresses make a renewal seem expensive. 150 IPv4 addresses alone have no effect.
-  host.deliver({ kind: 'addresses-changed', present: [], gone: [], v6OfHost: 100_000 });
+  host.deliver({ kind: 'addresses-changed', present: [], gone: [], hostV6Count: 100_000 });
   host.want(...many).advance(3_000);
   assert.deepEqual(seconds(), new Set([2]));
   const v6 = Array.from({ length: 3 }, (_, at) => `2001:db8::${at + 20}`);
@@ -82,9 +82,9 @@ test('the lifetime of all addresses grows with their number, and shrinks again',
 });
 
 test('an adopted address is renewed after a quarter of its remaining lifetime, or at once when that is overdue', () => {
-  assert.equal(adoptedRenewal(instant(1_000), instant(25_000), 30_000), 7_000);
-  assert.equal(adoptedRenewal(instant(1_000), instant(15_000), 30_000), 1_000);
-  assert.equal(adoptedRenewal(instant(1_000), NEVER, 30_000), 1_000);
+  assert.equal(adoptedRenewalAt(instant(1_000), instant(25_000), 30_000), 7_000);
+  assert.equal(adoptedRenewalAt(instant(1_000), instant(15_000), 30_000), 1_000);
+  assert.equal(adoptedRenewalAt(instant(1_000), NEVER, 30_000), 1_000);
 });
 
 for (const [before, after] of [

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DEFEND_INTERVAL_MS } from '../../../../src/iface/layer2/address-defence.ts';
 import { addressStatuses } from '../../../../src/iface/layer2/layer2-status.ts';
-import { Stations } from '../../../../src/iface/wire/stations.ts';
+import { MachineNames } from '../../../../src/iface/wire/stations.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { ETH0, FakeHost, link } from '../../../support/fake-host.ts';
@@ -66,14 +66,14 @@ test('when two clusters allocate the same VIP, each host reports the other and t
 });
 
 test('a machine is identified by its IP after it has sent a request from that IP', () => {
-  const stations = new Stations();
-  stations.note({ ip: VIP, mac: MACS[0], kind: 'has' });
+  const stations = new MachineNames();
+  stations.record({ ip: VIP, mac: MACS[0], kind: 'has' });
   assert.equal(stations.nameOf(MACS[0]), MACS[0]);
-  stations.note({ ip: '192.0.2.3' as Ip, mac: MACS[0], kind: 'has', isOwn: true });
+  stations.record({ ip: '192.0.2.3' as Ip, mac: MACS[0], kind: 'has', isSenderAddress: true });
   assert.equal(stations.nameOf(MACS[0]), `${MACS[0]} (192.0.2.3)`);
   for (let index = 0; index < 4_096; index++) {
     const mac = `02:01:00:00:${(index >> 8).toString(16).padStart(2, '0')}:${(index & 255).toString(16).padStart(2, '0')}`;
-    stations.note({ ip: VIP, mac: mac as Mac, kind: 'has', isOwn: true });
+    stations.record({ ip: VIP, mac: mac as Mac, kind: 'has', isSenderAddress: true });
   }
   assert.equal(stations.nameOf(MACS[0]), MACS[0], 'forgotten for others');
 });

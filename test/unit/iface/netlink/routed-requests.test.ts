@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { decodeDatagram } from '../../../../src/iface/netlink/netlink-codec.ts';
 import { writeRequests } from '../../../../src/iface/netlink/netlink-requests.ts';
-import { isVirtualLink, virtualMac } from '../../../../src/iface/routed/routed-link.ts';
+import { isRoutedLink, routedLinkMac } from '../../../../src/iface/routed/routed-link.ts';
 import type { IfIndex, KernelRequest, Link } from '../../../../src/iface/types.ts';
 import { ByteWriter } from '../../../../src/lib/bytes.ts';
 import type { Family, Ip } from '../../../../src/lib/ip.ts';
@@ -23,7 +23,7 @@ test('a request that creates a link has name, type and mark in the kernel’s ow
     kind: 'create-link',
     name: 'kube-lb0',
     type: 'dummy',
-    mac: virtualMac({ table: 254, protocol: 108 }),
+    mac: routedLinkMac({ table: 254, protocol: 108 }),
   };
   const bytes = written([create]);
   const { messages, problems } = decodeDatagram(bytes);
@@ -60,7 +60,7 @@ test('a link is configured by nested attributes, one family in a request', () =>
 test('raising and deleting a link name it by its index and change nothing else', () => {
   const raise = Buffer.from(written([{ kind: 'raise-link', ifIndex: LINK }])).toString('hex');
   assert.equal(raise.slice(32), '00000000070000000100000001000000');
-  const mark = written([{ kind: 'mark-link', ifIndex: LINK, mac: virtualMac(undefined) }]);
+  const mark = written([{ kind: 'mark-link', ifIndex: LINK, mac: routedLinkMac(undefined) }]);
   assert.equal(
     Buffer.from(mark).toString('hex').slice(32),
     ['00000000070000000000000000000000', '0a000100026c626400000000'].join(''),
@@ -102,12 +102,12 @@ test('property: the kernel reads a requested route as lbd wrote it', () => {
 test('isRoutedLink() recognises lbd’s MAC, on the link types that lbd creates', () => {
   const of = (kind: string | undefined, mac: string): Link => link(LINK, 'any', { kind, mac: mac as Mac });
   for (const protocol of [5, 255]) {
-    const mac = virtualMac({ table: 4_294_967_295, protocol });
-    assert.ok(isVirtualLink(of('dummy', mac)), mac);
+    const mac = routedLinkMac({ table: 4_294_967_295, protocol });
+    assert.ok(isRoutedLink(of('dummy', mac)), mac);
   }
-  assert.equal(virtualMac(undefined), '02:6c:62:64:00:00');
-  assert.ok(isVirtualLink(of('bridge', '02:6c:62:64:00:00')));
-  assert.ok(!isVirtualLink(of('veth', '02:6c:62:64:00:00')), 'a NIC that happens to have such an address');
-  assert.ok(!isVirtualLink(of(undefined, '02:6c:62:64:00:00')));
-  assert.ok(!isVirtualLink(of('dummy', '02:6c:62:65:00:00')));
+  assert.equal(routedLinkMac(undefined), '02:6c:62:64:00:00');
+  assert.ok(isRoutedLink(of('bridge', '02:6c:62:64:00:00')));
+  assert.ok(!isRoutedLink(of('veth', '02:6c:62:64:00:00')), 'a NIC that happens to have such an address');
+  assert.ok(!isRoutedLink(of(undefined, '02:6c:62:64:00:00')));
+  assert.ok(!isRoutedLink(of('dummy', '02:6c:62:65:00:00')));
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { MemberName, Predecessor } from '../../../../src/election/types.ts';
+import type { MemberName, PreviousOwner } from '../../../../src/election/types.ts';
 import { AddressProbes } from '../../../../src/iface/probing/address-probes.ts';
 import { SAMPLES } from '../../../../src/iface/probing/failover-probes.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -13,7 +13,7 @@ const OLD = '02:00:00:00:00:10' as Mac;
 const OWN = '02:00:00:00:00:50' as Mac;
 const ROUND_TRIP_MS = 0.5;
 
-const PREDECESSOR: Predecessor = {
+const PREVIOUS_OWNER: PreviousOwner = {
   name: 'node-a' as MemberName,
   mac: OLD,
   ip: '192.0.2.3' as Ip,
@@ -26,29 +26,29 @@ const PREDECESSOR: Predecessor = {
 /** When each address may be added. `endOf` returns when the old owner's kernel removes it. */
 function takeOver(ips: readonly Ip[], endOf: (ip: Ip) => Instant): ReadonlyMap<Ip, Instant> {
   const questions = new AddressProbes(undefined, {
-    answeredAt: (_, ip) => ({ until: NEVER, isExpected: ip !== undefined }),
+    connectivityOf: (_, ip) => ({ until: NEVER, isExpected: ip !== undefined }),
   });
   const taken = new Map<Ip, Instant>();
   const answers: { readonly at: Instant; readonly ip: Ip }[] = [];
   const ask = (ip: Ip, now: Instant): void => {
     if (taken.has(ip)) return;
-    const word = questions.ask(ip, ETH0, now);
+    const word = questions.probe(ip, ETH0, now);
     assert.notEqual(word.kind, 'answered', `${ip} counts as a conflict`);
     if (word.kind === 'free') taken.set(ip, now);
   };
   for (const ip of ips) {
-    questions.entitle(ip, { kind: 'take-over', predecessor: PREDECESSOR }, false);
+    questions.setAcquisition(ip, { kind: 'take-over', predecessor: PREVIOUS_OWNER }, false);
     ask(ip, T0);
   }
   for (let now = T0; taken.size < ips.length && now < after(T0, 20_000); ) {
     while ((answers[0]?.at ?? NEVER) <= now) {
-      const { ip } = answers.shift() ?? { ip: PREDECESSOR.ip };
+      const { ip } = answers.shift() ?? { ip: PREVIOUS_OWNER.ip };
       const claim = { kind: 'has', ip, mac: OLD, isReply: true } as const;
-      if (questions.heard(claim, ETH0, OWN, true, now)) ask(ip, now);
+      if (questions.onClaim(claim, ETH0, OWN, true, now)) ask(ip, now);
     }
     const { frames, concluded } = questions.advance(now);
     for (const { ip } of frames) {
-      if (ip === PREDECESSOR.ip || now < endOf(ip)) answers.push({ at: after(now, ROUND_TRIP_MS), ip });
+      if (ip === PREVIOUS_OWNER.ip || now < endOf(ip)) answers.push({ at: after(now, ROUND_TRIP_MS), ip });
     }
     for (const ip of concluded) ask(ip, now);
     const next = Math.min(questions.deadline(), answers[0]?.at ?? NEVER);
@@ -59,7 +59,7 @@ function takeOver(ips: readonly Ip[], endOf: (ip: Ip) => Instant): ReadonlyMap<I
 
 test('VIPs left in the kernel by an exited lbd are acquired when they expire, even if the first ones are already gone', () => {
   const ips = Array.from({ length: 3 * SAMPLES }, (_, index) => `192.0.2.${100 + index}` as Ip);
-  const endsAt = after(PREDECESSOR.lifetimeEndsAt, 200);
+  const endsAt = after(PREVIOUS_OWNER.lifetimeEndsAt, 200);
   // That lbd was killed before it had added the first VIPs, or an operator removed them.
   const isGone = (ip: Ip) => ips.indexOf(ip) < SAMPLES;
   const taken = takeOver(ips, (ip) => (isGone(ip) ? T0 : endsAt));
@@ -75,7 +75,7 @@ test('a VIP that a kernel removes shortly after others is acquired soon, while t
   const [last] = ips;
   assert.ok(last !== undefined);
   for (let lateMs = 0; lateMs <= 150; lateMs += 2) {
-    const { lifetimeEndsAt } = PREDECESSOR;
+    const { lifetimeEndsAt } = PREVIOUS_OWNER;
     const endsAt = after(lifetimeEndsAt, lateMs);
     const endOf = (ip: Ip) =>
       ip === last ? endsAt : after(lifetimeEndsAt, ips.indexOf(ip) % 3 === 0 ? 0 : 1_000);

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { MemberName, Predecessor } from '../../../../src/election/types.ts';
-import { ASKING_MS, LIFETIME_END_SAMPLES } from '../../../../src/iface/probing/failover-probe-group.ts';
+import type { MemberName, PreviousOwner } from '../../../../src/election/types.ts';
+import { EXPIRY_SAMPLES, FAILOVER_PROBING_MS } from '../../../../src/iface/probing/failover-probe-group.ts';
 import {
+  FailoverProbes,
   SAMPLES,
   type StillServed,
-  TakeOvers,
   YIELD_MS,
 } from '../../../../src/iface/probing/failover-probes.ts';
 import type { ProbeFrame } from '../../../../src/iface/probing/probing.ts';
@@ -26,7 +26,7 @@ const STRANGER = '02:00:00:00:00:99' as Mac;
 const OWN = '02:00:00:00:00:50' as Mac;
 
 /** This host last heard it 170 ms ago; the usual floor is 220 ms. Its lifetime has 10 s left. */
-const PREDECESSOR: Predecessor = {
+const PREVIOUS_OWNER: PreviousOwner = {
   name: 'node-a' as MemberName,
   mac: OLD,
   ip: '192.0.2.3' as Ip,
@@ -52,12 +52,12 @@ class Bench {
   isExpected = false;
   roundTripMs = 0.5;
   readonly overheard = new RecentClaims();
-  readonly takeOvers = new TakeOvers(undefined, {
-    answeredAt: () => {
+  readonly takeOvers = new FailoverProbes(undefined, {
+    connectivityOf: () => {
       const { answeredUntil: until, isExpected } = this;
       return until === undefined ? undefined : { until, isExpected };
     },
-    overheard: this.overheard,
+    recentClaims: this.overheard,
   });
   /** Times are relative to T0. */
   readonly frames: Frame[] = [];
@@ -70,17 +70,17 @@ class Bench {
   #answers: { readonly at: Instant; readonly ip: Ip; readonly mac: Mac }[] = [];
 
   join(...ips: readonly Ip[]): this {
-    return this.joinWith(PREDECESSOR, ...ips);
+    return this.joinWith(PREVIOUS_OWNER, ...ips);
   }
 
-  joinWith(predecessor: Predecessor, ...ips: readonly Ip[]): this {
-    for (const ip of ips) this.takeOvers.join(ip, ETH0, predecessor, this.now);
+  joinWith(previousOwner: PreviousOwner, ...ips: readonly Ip[]): this {
+    for (const ip of ips) this.takeOvers.join(ip, ETH0, previousOwner, this.now);
     return this;
   }
 
   /** The old owner serves these and its own address. */
   serves(...ips: readonly Ip[]): this {
-    for (const ip of [...ips, PREDECESSOR.ip]) this.stations.set(ip, OLD);
+    for (const ip of [...ips, PREVIOUS_OWNER.ip]) this.stations.set(ip, OLD);
     return this;
   }
 
@@ -98,7 +98,7 @@ class Bench {
       while ((this.#answers[0]?.at ?? NEVER) <= this.now) {
         const answer = this.#answers.shift();
         if (answer !== undefined)
-          this.takeOvers.heard({ ...answer, kind: 'has', isReply: true }, ETH0, this.now);
+          this.takeOvers.onClaim({ ...answer, kind: 'has', isReply: true }, ETH0, this.now);
       }
       this.#advance();
       if (this.now >= until && this.takeOvers.deadline() > this.now) return this;
@@ -107,7 +107,7 @@ class Bench {
   }
 
   #advance(): void {
-    const { frames, concluded, served } = this.takeOvers.advance(this.now);
+    const { frames, concluded, stillServed } = this.takeOvers.advance(this.now);
     for (const frame of frames) {
       const { ip, to } = frame;
       this.frames.push({ at: this.now - T0, ip, to });
@@ -115,8 +115,8 @@ class Bench {
       if (mac === undefined || (to !== undefined && to !== mac) || this.lossy(frame)) continue;
       this.#answers.push({ at: after(this.now, this.roundTripMs), ip, mac });
     }
-    for (const { ip, how } of concluded) this.concluded.push({ at: this.now - T0, ip, how });
-    for (const each of served) this.served.push({ ...each, at: this.now - T0 });
+    for (const { ip, result } of concluded) this.concluded.push({ at: this.now - T0, ip, how: result });
+    for (const each of stillServed) this.served.push({ ...each, at: this.now - T0 });
   }
 }
 
@@ -129,7 +129,7 @@ test('a silent VIP is free at the earliest failover time, after three broadcasts
   const probe = { ip: X, to: undefined };
   assert.deepEqual(bench.frames, [
     { at: 0, ...probe },
-    { at: 0, ip: PREDECESSOR.ip, to: OLD },
+    { at: 0, ip: PREVIOUS_OWNER.ip, to: OLD },
     { at: 15, ...probe },
     { at: 30, ...probe },
   ]);
@@ -138,8 +138,8 @@ test('a silent VIP is free at the earliest failover time, after three broadcasts
 });
 
 test('a silent VIP is free as soon as the probes end when the earliest failover time has already passed', () => {
-  const bench = new Bench().joinWith({ ...PREDECESSOR, notBefore: T0 }, X).run(1_000);
-  assert.deepEqual(bench.concluded, [{ at: ASKING_MS, ip: X, how: 'free' }]);
+  const bench = new Bench().joinWith({ ...PREVIOUS_OWNER, notBefore: T0 }, X).run(1_000);
+  assert.deepEqual(bench.concluded, [{ at: FAILOVER_PROBING_MS, ip: X, how: 'free' }]);
 });
 
 test('silence proves nothing while this host has no connectivity, and it probes again once a peer replies', () => {
@@ -182,7 +182,7 @@ test('a host that had no connectivity for a while repeats all probes', () => {
 test('silence counts on a segment without other hosts when the previous owner answers for its node IP', () => {
   const stopped = new Bench();
   stopped.answeredUntil = after(T0, -1_000);
-  stopped.stations.set(PREDECESSOR.ip, OLD);
+  stopped.stations.set(PREVIOUS_OWNER.ip, OLD);
   stopped.join(X).run(200);
   assert.deepEqual(stopped.concluded, [{ at: 50, ip: X, how: 'free' }]);
 
@@ -197,11 +197,11 @@ test('silence counts on a segment where no machine replies only after the last l
   bench.answeredUntil = after(T0, -1_000);
   const lifetimeEndsAt = after(T0, 5_000);
   bench
-    .joinWith({ ...PREDECESSOR, lifetimeEndsAt }, X)
+    .joinWith({ ...PREVIOUS_OWNER, lifetimeEndsAt }, X)
     .serves(X)
     .run(1_000);
   // Either the previous owner lost power, or this host is isolated.
-  bench.silence(X, PREDECESSOR.ip).run(4_900);
+  bench.silence(X, PREVIOUS_OWNER.ip).run(4_900);
   assert.deepEqual(bench.concluded, []);
   bench.run(200);
   assert.equal(bench.concluded.length, 1);
@@ -211,7 +211,7 @@ test('a host that gets no replies backs off, and still fails over at once when t
   const bench = new Bench();
   bench.answeredUntil = after(T0, -1_000);
   const lifetimeEndsAt = after(T0, 60_000);
-  bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt }, X).run(60_990);
+  bench.joinWith({ ...PREVIOUS_OWNER, lifetimeEndsAt }, X).run(60_990);
   assert.deepEqual(bench.concluded, []);
   assert.ok(bench.frames.length <= 550, `${bench.frames.length} frames in a minute`);
   bench.run(11);
@@ -222,10 +222,10 @@ test('this host also probes for the samples of a host with a higher MAC, so that
   const ips = Array.from({ length: 100 }, (_, index) => `192.0.2.${100 + index}` as Ip);
   const bench = new Bench().join(...ips).run(5);
   const others = ips.slice(SAMPLES);
-  for (const ip of others) bench.takeOvers.wanted(ip, STRANGER, OWN, ETH0, bench.now);
+  for (const ip of others) bench.takeOvers.onCompetingProbe(ip, STRANGER, OWN, ETH0, bench.now);
   bench.run(100);
   const asked = new Set(bench.frames.filter(({ to }) => to === undefined).map(({ ip }) => ip));
-  assert.deepEqual([...asked], ips.slice(0, LIFETIME_END_SAMPLES + SAMPLES), 'as many as such an heir has');
+  assert.deepEqual([...asked], ips.slice(0, EXPIRY_SAMPLES + SAMPLES), 'as many as such an heir has');
   assert.deepEqual(new Set(bench.concluded.map(({ at }) => at)), new Set([50]), 'and no later for it');
 });
 
@@ -233,7 +233,7 @@ test('a host that expects peers but reaches none acquires nothing, however long 
   const bench = new Bench();
   bench.isExpected = true;
   bench.answeredUntil = after(T0, -1_000);
-  bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt: after(T0, -5_000) }, X).run(1_000);
+  bench.joinWith({ ...PREVIOUS_OWNER, lifetimeEndsAt: after(T0, -5_000) }, X).run(1_000);
   assert.deepEqual(bench.concluded, []);
   bench.answeredUntil = bench.now;
   bench.run(100);
@@ -243,7 +243,7 @@ test('a host that expects peers but reaches none acquires nothing, however long 
 test('the end of a lifetime is detected just as fast when no other host answers', () => {
   const bench = new Bench();
   bench.answeredUntil = after(T0, -1_000);
-  bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt: after(T0, 5_000) }, X).serves(X);
+  bench.joinWith({ ...PREVIOUS_OWNER, lifetimeEndsAt: after(T0, 5_000) }, X).serves(X);
   bench.run(5_300).silence(X).run(40);
   assert.equal(bench.concluded.length, 1);
 });
@@ -252,12 +252,12 @@ test("a host whose own port fails around a lifetime's expiry does not mistake th
   for (const lifetimeEndsAt of [after(T0, 5_000), after(T0, 3_600)]) {
     const bench = new Bench();
     bench
-      .joinWith({ ...PREDECESSOR, lifetimeEndsAt }, X)
+      .joinWith({ ...PREVIOUS_OWNER, lifetimeEndsAt }, X)
       .serves(X)
       .run(5_000);
     // A peer replied until now. An owner that answers beyond its lifetime has renewed it, unknown to this host.
     bench.answeredUntil = bench.now;
-    bench.silence(X, PREDECESSOR.ip).run(150);
+    bench.silence(X, PREVIOUS_OWNER.ip).run(150);
     assert.deepEqual(bench.concluded, []);
   }
 });
@@ -276,7 +276,7 @@ test('silent samples free only themselves before the last lifetime of their owne
 test('VIPs of an exited lbd are probed individually until the last lifetime expires, even when all samples are silent at once', () => {
   const ips = Array.from({ length: SAMPLES + 2 }, (_, index) => `192.0.2.${100 + index}` as Ip);
   const bench = new Bench();
-  bench.stations.set(PREDECESSOR.ip, OLD);
+  bench.stations.set(PREVIOUS_OWNER.ip, OLD);
   bench.join(...ips).run(500);
   assert.deepEqual(
     bench.concluded.map(({ how }) => how),
@@ -288,7 +288,7 @@ test('hundreds of addresses that the kernel removes one after the other are free
   // The kernel removes them in the order of its hash table, which is unknown: 7 and 300 have no common divisor.
   for (let first = 0; first < 300; first += 13) {
     const bench = new Bench();
-    bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt: after(T0, 500) }, ...HUNDREDS).serves(...HUNDREDS);
+    bench.joinWith({ ...PREVIOUS_OWNER, lifetimeEndsAt: after(T0, 500) }, ...HUNDREDS).serves(...HUNDREDS);
     bench.run(600);
     for (let at = 0; at < 300; at++) {
       bench.silence(HUNDREDS[(first + 7 * at) % 300] as Ip);
@@ -313,7 +313,7 @@ test('each address is probed individually when the kernel removes some and keeps
   for (const stays of stay) {
     for (let runMs = 600; runMs < 700; runMs += 7) {
       const bench = new Bench();
-      bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt: after(T0, 500) }, ...HUNDREDS).serves(...HUNDREDS);
+      bench.joinWith({ ...PREVIOUS_OWNER, lifetimeEndsAt: after(T0, 500) }, ...HUNDREDS).serves(...HUNDREDS);
       bench.run(runMs).silence(...HUNDREDS.filter((_, index) => !stays(index)));
       bench.run(120);
       assert.equal(bench.concluded.length, 300);
@@ -326,8 +326,8 @@ test('a standby that starts while the kernel has removed only some VIPs acquires
   const stay = HUNDREDS.filter((_, index) => index >= SAMPLES && index % 2 === 0);
   for (const endedMs of [0, 50, 900]) {
     const bench = new Bench().serves(...stay);
-    const predecessor = { ...PREDECESSOR, notBefore: T0, lifetimeEndsAt: after(T0, -endedMs) };
-    bench.joinWith(predecessor, ...HUNDREDS).run(300);
+    const previousOwner = { ...PREVIOUS_OWNER, notBefore: T0, lifetimeEndsAt: after(T0, -endedMs) };
+    bench.joinWith(previousOwner, ...HUNDREDS).run(300);
     const free = bench.concluded.filter(({ how }) => how === 'free').map(({ ip }) => ip);
     assert.deepEqual(new Set(free).intersection(new Set(stay)), new Set());
   }
@@ -345,7 +345,7 @@ test('a VIP that another host has acquired does not split its failover group', (
 
 test("three frames lost in a row are not mistaken for a lifetime's expiry", () => {
   const bench = new Bench()
-    .joinWith({ ...PREDECESSOR, lifetimeEndsAt: after(T0, 500) }, X)
+    .joinWith({ ...PREVIOUS_OWNER, lifetimeEndsAt: after(T0, 500) }, X)
     .serves(X)
     .run(600);
   const lostFrom = bench.now;
@@ -355,7 +355,7 @@ test("three frames lost in a row are not mistaken for a lifetime's expiry", () =
 });
 
 test('one more probe is sent as late as possible when the probes end a little before the earliest failover time', () => {
-  const bench = new Bench().joinWith({ ...PREDECESSOR, notBefore: after(T0, 70) }, X).run(1_000);
+  const bench = new Bench().joinWith({ ...PREVIOUS_OWNER, notBefore: after(T0, 70) }, X).run(1_000);
   assert.deepEqual(
     bench.frames.flatMap(({ ip, at }) => (ip === X ? [at] : [])),
     [0, 15, 30, 55],
@@ -364,11 +364,11 @@ test('one more probe is sent as late as possible when the probes end a little be
 });
 
 test('the probes are repeated right before the earliest failover time when they ended long before it', () => {
-  const bench = new Bench().joinWith({ ...PREDECESSOR, notBefore: after(T0, 200) }, X);
+  const bench = new Bench().joinWith({ ...PREVIOUS_OWNER, notBefore: after(T0, 200) }, X);
   bench.run(100).serves(X).run(60);
   assert.equal(bench.concluded.length, 0);
   assert.equal(bench.served.length, 1, 'it came back meanwhile');
-  bench.silence(X, PREDECESSOR.ip).run(500);
+  bench.silence(X, PREVIOUS_OWNER.ip).run(500);
   assert.equal(bench.concluded.length, 1);
 });
 
@@ -385,7 +385,7 @@ test('silent samples do not free an address that another host claimed a moment a
   const [taken, stale, former, elsewhere] = ips.slice(SAMPLES) as [Ip, Ip, Ip, Ip];
   const bench = new Bench();
   const note = (ip: Ip, mac: Mac, nic: IfIndex, atMs: number): void =>
-    bench.overheard.note({ ip, mac, kind: 'has' }, nic, after(T0, atMs));
+    bench.overheard.record({ ip, mac, kind: 'has' }, nic, after(T0, atMs));
   note(stale, STRANGER, ETH0, -1_100);
   note(taken, STRANGER, ETH0, -200);
   note(former, STRANGER, ETH0, -200);
@@ -402,8 +402,8 @@ test('silent samples do not free an address that another host claimed a moment a
 test('RecentClaims is bounded and keeps the latest claims', () => {
   const recentClaims = new RecentClaims();
   const ips = Array.from({ length: 40_000 }, (_, index) => ipFromNumber('v4', 0x0a000000n + BigInt(index)));
-  for (const ip of ips) recentClaims.note({ ip, mac: STRANGER, kind: 'has' }, ETH0, T0);
-  const known = ips.filter((ip) => recentClaims.isSaidByOther(ip, ETH0, OLD, T0));
+  for (const ip of ips) recentClaims.record({ ip, mac: STRANGER, kind: 'has' }, ETH0, T0);
+  const known = ips.filter((ip) => recentClaims.isClaimedByOther(ip, ETH0, OLD, T0));
   assert.ok(known.length >= 16_384 && known.length <= 2 * 16_384);
   assert.deepEqual(known, ips.slice(-known.length));
 });
@@ -416,10 +416,10 @@ test('a previous owner that answers is polled by unicast every 50 ms, also for i
     [['node-a', OLD, 2]],
   );
   assert.equal(bench.takeOvers.state(Y)?.servedSince, after(T0, bench.roundTripMs));
-  assert.equal(bench.takeOvers.state(Y)?.fabricUntil, undefined);
+  assert.equal(bench.takeOvers.state(Y)?.proxyDeadline, undefined);
   const polled = polls(bench, X).length + polls(bench, Y).length;
   assert.ok(polled >= 37 && polled <= 41, `${polled} polls in 2 s`);
-  const own = polls(bench, PREDECESSOR.ip).length;
+  const own = polls(bench, PREVIOUS_OWNER.ip).length;
   assert.ok(own >= 38 && own <= 41, `${own} polls of its own address in 2 s`);
   assert.equal(bench.frames.filter(({ to, at }) => to === undefined && at > 50).length, 0);
 });
@@ -470,9 +470,9 @@ test('a VIP is free only after the whole minimum delay when its host falls silen
       .join(X)
       .run(3_000 + atMs);
     const cutAt = bench.now - T0;
-    bench.silence(X, PREDECESSOR.ip).run(1_000);
+    bench.silence(X, PREVIOUS_OWNER.ip).run(1_000);
     const took = (bench.concluded[0]?.at ?? Number.NaN) - cutAt;
-    assert.ok(took >= PREDECESSOR.floorMs && took <= PREDECESSOR.floorMs + 65, `${took} ms`);
+    assert.ok(took >= PREVIOUS_OWNER.floorMs && took <= PREVIOUS_OWNER.floorMs + 65, `${took} ms`);
   }
 });
 
@@ -491,7 +491,7 @@ test('a host that receives from the previous owner but cannot reach it does not 
     bench.answeredUntil = bench.now;
     bench.lossy = () => true;
     bench.run(200);
-    bench.takeOvers.heard({ ip: announced, mac: OLD, kind: 'has' }, ETH0, bench.now);
+    bench.takeOvers.onClaim({ ip: announced, mac: OLD, kind: 'has' }, ETH0, bench.now);
     bench.run(1_000);
     assert.deepEqual(bench.concluded, []);
   }
@@ -499,10 +499,10 @@ test('a host that receives from the previous owner but cannot reach it does not 
 
 test('occasional frame loss does not make a host look like a proxying switch, and rarely splits its VIPs', () => {
   const ips = Array.from({ length: 40 }, (_, index) => `192.0.2.${100 + index}` as Ip);
-  const predecessor = { ...PREDECESSOR, lifetimeEndsAt: after(T0, 500) };
+  const previousOwner = { ...PREVIOUS_OWNER, lifetimeEndsAt: after(T0, 500) };
   let parted = 0;
   for (let seed = 0; seed < 200; seed++) {
-    const bench = new Bench().joinWith(predecessor, ...ips).serves(...ips);
+    const bench = new Bench().joinWith(previousOwner, ...ips).serves(...ips);
     const random = seededRandom(seed);
     bench.lossy = () => random() < 0.05;
     bench.run(5_000);
@@ -516,7 +516,7 @@ test('occasional frame loss does not make a host look like a proxying switch, an
 test('a permanent VIP does not fail over while its owner answers', () => {
   const bench = new Bench()
     .serves(X)
-    .joinWith({ ...PREDECESSOR, lifetimeEndsAt: NEVER }, X)
+    .joinWith({ ...PREVIOUS_OWNER, lifetimeEndsAt: NEVER }, X)
     .run(60_000);
   assert.equal(bench.concluded.length, 0);
   bench.silence(X).run(1_000);
@@ -527,8 +527,8 @@ test('a switch that answers for a dead host blocks the failover until a second a
   const bench = new Bench().join(X);
   bench.stations.set(X, OLD);
   bench.run(1_000);
-  assert.equal(bench.takeOvers.state(X)?.fabricUntil, after(T0, 11_000));
-  assert.ok(polls(bench, PREDECESSOR.ip).length < 10, 'it is asked less often then');
+  assert.equal(bench.takeOvers.state(X)?.proxyDeadline, after(T0, 11_000));
+  assert.ok(polls(bench, PREVIOUS_OWNER.ip).length < 10, 'it is asked less often then');
   bench.run(20_000);
   assert.deepEqual(bench.concluded, [{ at: 11_000, ip: X, how: 'free' }]);
 });
@@ -546,9 +546,9 @@ test('a proxying switch is detected after five probes 50 ms apart', () => {
   const bench = new Bench().join(X);
   bench.stations.set(X, OLD);
   bench.run(249);
-  assert.equal(bench.takeOvers.state(X)?.fabricUntil, undefined);
+  assert.equal(bench.takeOvers.state(X)?.proxyDeadline, undefined);
   bench.run(5);
-  assert.notEqual(bench.takeOvers.state(X)?.fabricUntil, undefined);
+  assert.notEqual(bench.takeOvers.state(X)?.proxyDeadline, undefined);
 });
 
 test('a host that answers for its node IP again no longer counts as a proxying switch, and keeps its VIPs', () => {
@@ -556,12 +556,12 @@ test('a host that answers for its node IP again no longer counts as a proxying s
   bench.stations.set(X, OLD);
   bench.run(2_000).serves(X).run(15_000);
   assert.equal(bench.concluded.length, 0);
-  assert.equal(bench.takeOvers.state(X)?.fabricUntil, undefined);
+  assert.equal(bench.takeOvers.state(X)?.proxyDeadline, undefined);
 });
 
 test("a host that was silent and answers again around its lifetime's expiry is not mistaken for a proxying switch", () => {
-  const bench = new Bench().joinWith({ ...PREDECESSOR, lifetimeEndsAt: T0 }, X);
-  bench.serves(X).run(780).silence(X, PREDECESSOR.ip).run(190).serves(X).run(2_000);
+  const bench = new Bench().joinWith({ ...PREVIOUS_OWNER, lifetimeEndsAt: T0 }, X);
+  bench.serves(X).run(780).silence(X, PREVIOUS_OWNER.ip).run(190).serves(X).run(2_000);
   assert.deepEqual(bench.concluded, []);
 });
 
@@ -575,14 +575,14 @@ test('a VIP behind a proxying switch is free as soon as the switch falls silent'
 test('a permanent VIP behind a proxying switch is freed only by silence', () => {
   const bench = new Bench();
   bench.stations.set(X, OLD);
-  bench.joinWith({ ...PREDECESSOR, lifetimeEndsAt: NEVER }, X).run(600_000);
+  bench.joinWith({ ...PREVIOUS_OWNER, lifetimeEndsAt: NEVER }, X).run(600_000);
   assert.equal(bench.concluded.length, 0);
   assert.ok(bench.frames.length < 10 * 600, `${bench.frames.length} frames in 10 minutes`);
 });
 
 test('an address that a third MAC answers for leaves the group, and the others are probed individually', () => {
   const bench = new Bench().join(X, Y);
-  assert.equal(bench.takeOvers.heard({ ip: X, mac: STRANGER, kind: 'has' }, ETH0, bench.now), 'other');
+  assert.equal(bench.takeOvers.onClaim({ ip: X, mac: STRANGER, kind: 'has' }, ETH0, bench.now), 'other');
   bench.run(1_000);
   assert.deepEqual(bench.concluded, [{ at: 50, ip: Y, how: 'unverified' }]);
   assert.equal(bench.takeOvers.isFree(Y, bench.now), false);
@@ -603,11 +603,11 @@ test('samples that other hosts answer for are replaced until the previous owner 
 test('this host yields to another one that probes for the address with a lower MAC, and not to one with a higher MAC', () => {
   const lower = '02:00:00:00:00:4f' as Mac;
   const yielding = new Bench().join(X).run(20);
-  yielding.takeOvers.wanted(X, lower, OWN, ETH0, yielding.now);
+  yielding.takeOvers.onCompetingProbe(X, lower, OWN, ETH0, yielding.now);
   yielding.run(1_000);
-  assert.deepEqual(yielding.concluded, [{ at: 20 + YIELD_MS + ASKING_MS, ip: X, how: 'free' }]);
+  assert.deepEqual(yielding.concluded, [{ at: 20 + YIELD_MS + FAILOVER_PROBING_MS, ip: X, how: 'free' }]);
   const first = new Bench().join(X).run(20);
-  first.takeOvers.wanted(X, STRANGER, OWN, ETH0, first.now);
+  first.takeOvers.onCompetingProbe(X, STRANGER, OWN, ETH0, first.now);
   first.run(1_000);
   assert.equal(first.concluded[0]?.at, 50);
 });
@@ -615,19 +615,19 @@ test('this host yields to another one that probes for the address with a lower M
 test('only one of two standbys acquires a VIP when both believe that they should', () => {
   const macs = ['02:00:00:00:00:21', '02:00:00:00:00:22'] as unknown as readonly Mac[];
   for (let offset = 0; offset < 60; offset += 3) {
-    const heirs = macs.map(() => new TakeOvers());
+    const standbys = macs.map(() => new FailoverProbes());
     const added: (Mac | undefined)[] = [];
     for (let ms = 0; ms < 1_000; ms += 0.5) {
       const now = after(T0, ms);
-      heirs.forEach((heir, index) => {
-        if (ms === index * offset) heir.join(X, ETH0, PREDECESSOR, now);
-        const round = heir.advance(now);
-        if (round.concluded.some(({ how }) => how === 'free')) added.push(macs[index]);
-        for (const other of heirs) {
-          if (other === heir || round.frames.length === 0) continue;
+      standbys.forEach((standby, index) => {
+        if (ms === index * offset) standby.join(X, ETH0, PREVIOUS_OWNER, now);
+        const round = standby.advance(now);
+        if (round.concluded.some(({ result }) => result === 'free')) added.push(macs[index]);
+        for (const other of standbys) {
+          if (other === standby || round.frames.length === 0) continue;
           const own = macs[1 - index] ?? OWN;
-          if (added.includes(own)) heir.heard({ ip: X, mac: own, kind: 'has' }, ETH0, now);
-          else other.wanted(X, macs[index] ?? OWN, own, ETH0, now);
+          if (added.includes(own)) standby.onClaim({ ip: X, mac: own, kind: 'has' }, ETH0, now);
+          else other.onCompetingProbe(X, macs[index] ?? OWN, own, ETH0, now);
         }
       });
     }
@@ -638,7 +638,7 @@ test('only one of two standbys acquires a VIP when both believe that they should
 test('a host that keeps probing and never takes the address does not block it', () => {
   const bench = new Bench().join(X);
   for (let round = 0; round < 100; round++) {
-    bench.takeOvers.wanted(X, '02:00:00:00:00:01' as Mac, OWN, ETH0, bench.now);
+    bench.takeOvers.onCompetingProbe(X, '02:00:00:00:00:01' as Mac, OWN, ETH0, bench.now);
     bench.run(10);
   }
   assert.equal(bench.concluded.length, 1);
@@ -648,7 +648,7 @@ test('silence proves nothing when the probes were not sent', () => {
   const bench = new Bench().join(X);
   for (let round = 0; round < 50; round++) {
     bench.run(15);
-    bench.takeOvers.unsent([X], bench.now);
+    bench.takeOvers.onUnsent([X], bench.now);
   }
   assert.equal(bench.concluded.length, 0);
   bench.run(60);
@@ -660,7 +660,7 @@ test('polls that were not sent do not count as missed', () => {
   bench.silence(X);
   for (let round = 0; round < 500; round++) {
     bench.run(1);
-    bench.takeOvers.unsent([X, PREDECESSOR.ip], bench.now);
+    bench.takeOvers.onUnsent([X, PREVIOUS_OWNER.ip], bench.now);
   }
   assert.equal(bench.concluded.length, 0);
 });
@@ -671,7 +671,7 @@ test('an address that joins after the others were found free is probed again, as
     bench.join(Y).run(1);
     assert.equal(bench.concluded.length, 1);
     bench.run(100);
-    assert.deepEqual(bench.concluded.at(-1), { at: laterMs + ASKING_MS, ip: Y, how: 'free' });
+    assert.deepEqual(bench.concluded.at(-1), { at: laterMs + FAILOVER_PROBING_MS, ip: Y, how: 'free' });
   }
 });
 
@@ -687,7 +687,7 @@ test('an address that joins while the samples are probed is probed individually,
 
 test('a new earliest failover time applies when the previous owner was seen again after the silence', () => {
   const bench = new Bench().join(X).run(100);
-  bench.joinWith({ ...PREDECESSOR, notBefore: after(T0, 300) }, Y).run(1_000);
+  bench.joinWith({ ...PREVIOUS_OWNER, notBefore: after(T0, 300) }, Y).run(1_000);
   assert.equal(bench.concluded.at(-1)?.at, 300);
 });
 
@@ -702,18 +702,18 @@ test('leave() ends the wait for an address, and the group ends with its last add
 });
 
 test('join() with another previous owner moves the address to that group', () => {
-  const other: Predecessor = { ...PREDECESSOR, name: 'node-b' as MemberName, ip: '192.0.2.4' as Ip };
+  const other: PreviousOwner = { ...PREVIOUS_OWNER, name: 'node-b' as MemberName, ip: '192.0.2.4' as Ip };
   const bench = new Bench().join(X).run(30).joinWith(other, X).run(1_000);
   assert.equal(bench.takeOvers.state(X), undefined);
-  assert.deepEqual(bench.concluded, [{ at: 30 + ASKING_MS, ip: X, how: 'free' }]);
+  assert.deepEqual(bench.concluded, [{ at: 30 + FAILOVER_PROBING_MS, ip: X, how: 'free' }]);
 });
 
 test('a claim on another NIC is ignored', () => {
   const { takeOvers, now } = new Bench().join(X);
-  assert.equal(takeOvers.heard({ ip: X, mac: OLD, kind: 'has' }, ETH1, now), 'irrelevant');
+  assert.equal(takeOvers.onClaim({ ip: X, mac: OLD, kind: 'has' }, ETH1, now), 'irrelevant');
   assert.equal(takeOvers.isInterestedIn(X, ETH1), false);
   assert.equal(takeOvers.isInterestedIn(X, ETH0), true);
-  assert.equal(takeOvers.isInterestedIn(PREDECESSOR.ip, ETH0), true);
+  assert.equal(takeOvers.isInterestedIn(PREVIOUS_OWNER.ip, ETH0), true);
   assert.equal(takeOvers.isInterestedIn('192.0.2.77' as Ip, ETH0), false);
 });
 
@@ -725,7 +725,7 @@ test('failovers from a hundred dead hosts behind a proxying switch stay within t
     bench.stations.set(ip, mac);
     const name = `node-${host}` as MemberName;
     const own = ipFromNumber('v4', 0x0a020000n + BigInt(host));
-    bench.joinWith({ ...PREDECESSOR, name, mac, ip: own, lifetimeEndsAt: after(T0, 2_000) }, ip);
+    bench.joinWith({ ...PREVIOUS_OWNER, name, mac, ip: own, lifetimeEndsAt: after(T0, 2_000) }, ip);
   }
   bench.run(10_000);
   assert.equal(bench.concluded.length, 100);
@@ -738,7 +738,7 @@ test('failovers from a hundred dead hosts behind a proxying switch stay within t
 
 test('an address on another NIC is probed on that NIC', () => {
   const bench = new Bench();
-  bench.takeOvers.join(X, ETH1 as IfIndex, PREDECESSOR, T0);
+  bench.takeOvers.join(X, ETH1 as IfIndex, PREVIOUS_OWNER, T0);
   assert.ok(bench.takeOvers.advance(T0).frames.every(({ ifIndex }) => ifIndex === ETH1));
 });
 
@@ -755,14 +755,14 @@ test('property: an address is never free before the earliest failover time or wh
       (phases, { lifetimeLeftMs, floorMs }) => {
         const bench = new Bench();
         const notBefore = after(T0, floorMs);
-        bench.joinWith({ ...PREDECESSOR, notBefore, lifetimeEndsAt: after(T0, lifetimeLeftMs) }, X, Y);
+        bench.joinWith({ ...PREVIOUS_OWNER, notBefore, lifetimeEndsAt: after(T0, lifetimeLeftMs) }, X, Y);
         let silentSince = 0;
         for (const { serves, ms } of phases) {
           const from = bench.now - T0;
           if (serves) bench.serves(X, Y);
           else {
             if (bench.stations.size > 0) silentSince = bench.now - T0;
-            bench.silence(X, Y, PREDECESSOR.ip);
+            bench.silence(X, Y, PREVIOUS_OWNER.ip);
           }
           bench.run(ms);
           const at = bench.concluded[0]?.at;
@@ -773,10 +773,10 @@ test('property: an address is never free before the earliest failover time or wh
           return;
         }
         if (bench.stations.size > 0) silentSince = bench.now - T0;
-        bench.silence(X, Y, PREDECESSOR.ip).run(1_000);
+        bench.silence(X, Y, PREVIOUS_OWNER.ip).run(1_000);
         const took = (bench.concluded[0]?.at ?? Number.NaN) - Math.max(silentSince, floorMs);
         // If the previous owner answered before, this host may be isolated.
-        const cutMs = bench.served.length > 0 ? PREDECESSOR.floorMs : 0;
+        const cutMs = bench.served.length > 0 ? PREVIOUS_OWNER.floorMs : 0;
         assert.ok(took <= cutMs + 150, `${took} ms`);
       },
     ),

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import type { NicSelection } from '../../../../src/iface/host/nic-selection.ts';
-import { wireVerdict } from '../../../../src/iface/layer2/layer2-status.ts';
+import { availabilityOf } from '../../../../src/iface/layer2/layer2-status.ts';
 import { ProbeAhead } from '../../../../src/iface/probing/probe-ahead.ts';
 import { CONFLICT_RETRY_MS, Probing } from '../../../../src/iface/probing/probing.ts';
 import type { Candidate } from '../../../../src/iface/types.ts';
@@ -16,7 +16,7 @@ const T0 = instant(1_000);
 const NOBODY = () => false;
 
 function later(...ips: readonly Ip[]): readonly Candidate[] {
-  return ips.map((ip) => ({ ip, need: 'later' }));
+  return ips.map((ip) => ({ ip, urgency: 'later' }));
 }
 
 const ON_ETH0: NicSelection = {
@@ -35,40 +35,40 @@ test('candidates are probed at once, and again before their probe results expire
   candidates.replace(later(X));
   assert.ok(candidates.deadline() <= T0);
   candidates.advance(T0, NOBODY);
-  assert.equal(probing.isAsking(X), true);
+  assert.equal(probing.isProbing(X), true);
   probing.forget(X);
-  probing.trust(X, ETH0, T0);
+  probing.markFree(X, ETH0, T0);
   candidates.schedule(T0);
   candidates.advance(T0, NOBODY);
   assert.equal(candidates.deadline(), probing.dueAt(X));
   candidates.advance(after(probing.dueAt(X), -1), NOBODY);
-  assert.equal(probing.isAsking(X), false);
+  assert.equal(probing.isProbing(X), false);
   candidates.advance(probing.dueAt(X), NOBODY);
-  assert.equal(probing.isAsking(X), true);
+  assert.equal(probing.isProbing(X), true);
 });
 
 test('only one of several due candidates is probed at a time', () => {
   const { probing, candidates } = setUp();
   candidates.replace(later(X, Y));
   candidates.advance(T0, NOBODY);
-  assert.deepEqual([probing.isAsking(X), probing.isAsking(Y)], [true, false]);
+  assert.deepEqual([probing.isProbing(X), probing.isProbing(Y)], [true, false]);
   assert.equal(candidates.deadline(), NEVER);
-  probing.heard(X, NEIGHBOUR, T0);
+  probing.onClaim(X, NEIGHBOUR, T0);
   assert.ok(candidates.deadline() <= T0);
   candidates.advance(T0, NOBODY);
-  assert.equal(probing.isAsking(Y), true);
+  assert.equal(probing.isProbing(Y), true);
 });
 
 test('a candidate is probed at once when a Service waits for it or would get it next', () => {
   const { probing, candidates } = setUp();
   const [first, second, third] = [X, Y, '192.0.2.12' as Ip] as const;
-  candidates.replace([{ ip: first, need: 'next' }, ...later(second, third)]);
+  candidates.replace([{ ip: first, urgency: 'next' }, ...later(second, third)]);
   candidates.advance(T0, NOBODY);
-  assert.deepEqual([probing.isAsking(first), probing.isAsking(second)], [true, false]);
-  candidates.replace([{ ip: first, need: 'now' }, { ip: second, need: 'next' }, ...later(third)]);
+  assert.deepEqual([probing.isProbing(first), probing.isProbing(second)], [true, false]);
+  candidates.replace([{ ip: first, urgency: 'now' }, { ip: second, urgency: 'next' }, ...later(third)]);
   candidates.advance(T0, NOBODY);
   assert.deepEqual(
-    [first, second, third].map((ip) => probing.isAsking(ip)),
+    [first, second, third].map((ip) => probing.isProbing(ip)),
     [true, true, false],
   );
 });
@@ -77,7 +77,7 @@ test('a candidate is skipped while the host is acquiring it', () => {
   const { probing, candidates } = setUp();
   candidates.replace(later(X, Y));
   candidates.advance(T0, (ip) => ip === X);
-  assert.deepEqual([probing.isAsking(X), probing.isAsking(Y)], [false, true]);
+  assert.deepEqual([probing.isProbing(X), probing.isProbing(Y)], [false, true]);
 });
 
 test("a candidate that belongs on no NIC is not probed until the host's network changes", () => {
@@ -89,20 +89,20 @@ test("a candidate that belongs on no NIC is not probed until the host's network 
   selection = ON_ETH0;
   candidates.schedule(T0);
   candidates.advance(T0, NOBODY);
-  assert.equal(probing.isAsking(X), true);
+  assert.equal(probing.isProbing(X), true);
 });
 
 test('an address that a machine answered for is probed until it is free, even when it is no longer a candidate', () => {
   const { probing, candidates } = setUp();
   candidates.replace(later(X));
   candidates.advance(T0, NOBODY);
-  probing.heard(X, NEIGHBOUR, T0);
+  probing.onClaim(X, NEIGHBOUR, T0);
   candidates.replace([]);
   candidates.advance(T0, NOBODY);
   assert.equal(candidates.has(X), false);
   assert.equal(candidates.deadline(), after(T0, CONFLICT_RETRY_MS));
   candidates.advance(after(T0, CONFLICT_RETRY_MS), NOBODY);
-  assert.equal(probing.isAsking(X), true);
+  assert.equal(probing.isProbing(X), true);
   probing.forget(X);
   candidates.schedule(T0);
   candidates.advance(T0, NOBODY);
@@ -116,19 +116,19 @@ test('an address that a machine outside the cluster answered for stays blocked w
     .plan([], [X])
     .advance(200)
     .deliver({ kind: 'released', ips: [X] });
-  assert.equal(wireVerdict(host.machine, X, host.now).kind, 'blocked');
+  assert.equal(availabilityOf(host.machine, X, host.now).kind, 'blocked');
 });
 
 test('an address is probed again after its link was unplugged, despite earlier silence', () => {
   const host = new FakeHost().start().plan([], [X]).advance(200);
-  assert.equal(wireVerdict(host.machine, X, host.now).kind, 'usable');
+  assert.equal(availabilityOf(host.machine, X, host.now).kind, 'usable');
   host.links = [link(ETH0, 'eth0', { flags: 0x3 })];
   host.observe().advance(10_000);
   host.links = [link(ETH0, 'eth0')];
   // Another host takes the address while this one hears nothing.
   host.neighbours.set(X, NEIGHBOUR);
   host.observe();
-  assert.equal(wireVerdict(host.machine, X, host.now).kind, 'blocked');
+  assert.equal(availabilityOf(host.machine, X, host.now).kind, 'blocked');
   host.want(X).advance(1_000);
   assert.equal(host.status(X), 'conflict');
   assert.equal(host.holds(X), false);
@@ -139,7 +139,7 @@ test('an address that moves to another NIC is probed there, despite silence on t
   host.links = [link(ETH0, 'eth0'), link(ETH1, 'eth1')];
   host.putHostAddress(ETH1, '192.0.2.3' as Ip, 24);
   host.start().plan([], [X]).advance(200);
-  assert.equal(wireVerdict(host.machine, X, host.now).kind, 'usable');
+  assert.equal(availabilityOf(host.machine, X, host.now).kind, 'usable');
   host.frames.length = 0;
   host.routes = [defaultRoute(ETH1, '192.0.2.1' as Ip)];
   host.observe().want(X);
@@ -153,7 +153,7 @@ test("a probe result is kept when the host's network changes but the address sta
   const host = new FakeHost().start().plan([], [X]).advance(200);
   host.links = [link(ETH0, 'lan0')];
   host.observe();
-  assert.equal(wireVerdict(host.machine, X, host.now).kind, 'usable');
+  assert.equal(availabilityOf(host.machine, X, host.now).kind, 'usable');
   host.want(X);
   assert.equal(host.status(X), 'held');
 });
@@ -174,20 +174,20 @@ describe('a member that answers for the address of a deleted Service', () => {
 
   test('is probed again at once, and the address is free when the member has removed it', () => {
     const host = deletedService().advance(30);
-    assert.equal(wireVerdict(host.machine, X, host.now).kind, 'unknown');
+    assert.equal(availabilityOf(host.machine, X, host.now).kind, 'unknown');
     host.neighbours.clear();
     const changes = host.evidenceChanges;
     host.advance(200);
-    assert.equal(wireVerdict(host.machine, X, host.now).kind, 'usable');
+    assert.equal(availabilityOf(host.machine, X, host.now).kind, 'usable');
     assert.equal(host.evidenceChanges, changes + 1);
   });
 
   test('blocks the address when it still answers after a second, and is probed less and less often', () => {
     const host = deletedService().advance(999);
-    assert.equal(wireVerdict(host.machine, X, host.now).kind, 'unknown');
+    assert.equal(availabilityOf(host.machine, X, host.now).kind, 'unknown');
     const changes = host.evidenceChanges;
     host.advance(300);
-    assert.deepEqual(wireVerdict(host.machine, X, host.now), {
+    assert.deepEqual(availabilityOf(host.machine, X, host.now), {
       kind: 'blocked',
       reason: `${MEMBER} answers for ${X} on eth0`,
     });
@@ -199,22 +199,22 @@ describe('a member that answers for the address of a deleted Service', () => {
 
   test('is probed again at once when it has released the address', () => {
     const host = deletedService().advance(30_000);
-    assert.equal(wireVerdict(host.machine, X, host.now).kind, 'blocked');
+    assert.equal(availabilityOf(host.machine, X, host.now).kind, 'blocked');
     host.neighbours.clear();
     const changes = host.evidenceChanges;
     host.deliver({ kind: 'released', ips: [X] });
-    assert.equal(wireVerdict(host.machine, X, host.now).kind, 'unknown');
+    assert.equal(availabilityOf(host.machine, X, host.now).kind, 'unknown');
     assert.equal(host.evidenceChanges, changes + 1);
     host.advance(200);
-    assert.equal(wireVerdict(host.machine, X, host.now).kind, 'usable');
+    assert.equal(availabilityOf(host.machine, X, host.now).kind, 'usable');
   });
 
   test('is ignored while another Service has the address', () => {
     const host = deletedService().advance(2_000);
     host.plan([], []);
     host.hear(X, MEMBER).advance(60_000);
-    assert.equal(wireVerdict(host.machine, X, host.now).kind, 'unknown');
+    assert.equal(availabilityOf(host.machine, X, host.now).kind, 'unknown');
     host.plan([], [X]).advance(30);
-    assert.equal(wireVerdict(host.machine, X, host.now).kind, 'unknown');
+    assert.equal(availabilityOf(host.machine, X, host.now).kind, 'unknown');
   });
 });

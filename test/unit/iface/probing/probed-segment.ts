@@ -1,8 +1,8 @@
 import { EMPTY_HOST, type HostView } from '../../../../src/iface/host/nic-selection.ts';
 import type { Frame } from '../../../../src/iface/layer2/layer2-types.ts';
-import { Reachability, type Station, type Target } from '../../../../src/iface/probing/reachability.ts';
+import { type Machine, Reachability, type Target } from '../../../../src/iface/probing/reachability.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
-import { FramePace } from '../../../../src/iface/wire/frame-rate-limit.ts';
+import { FrameRateLimiter } from '../../../../src/iface/wire/frame-rate-limit.ts';
 import { type Ip, prefixOf } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { type Instant, instant } from '../../../../src/lib/time.ts';
@@ -19,10 +19,10 @@ const HOST: HostView = {
 
 /** `Reachability` on one segment whose machines reply at once, in virtual time. */
 export class ProbedSegment {
-  readonly pace = new FramePace();
-  witnesses: readonly Station[] = [WITNESS];
+  readonly pace = new FrameRateLimiter();
+  witnesses: readonly Machine[] = [WITNESS];
   readonly reachability = new Reachability({
-    pace: this.pace,
+    rateLimiter: this.pace,
     host: () => HOST,
     witnesses: () => this.witnesses,
     macOf: (ip) => this.#heard.get(ip),
@@ -58,6 +58,6 @@ export class ProbedSegment {
     const mac = this.macs.get(ip) ?? (to === undefined ? this.suppressed.get(ip) : undefined);
     if (isLost || mac === undefined || (to ?? mac) !== mac) return;
     this.#heard.set(ip, mac);
-    this.reachability.heard({ ip, mac, kind: 'has', isReply: true }, NIC, this.now);
+    this.reachability.onClaim({ ip, mac, kind: 'has', isReply: true }, NIC, this.now);
   }
 }

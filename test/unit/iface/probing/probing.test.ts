@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  AHEAD,
   CONFLICT_RETRY_MS,
-  EVIDENCE_FRESH_MS,
-  EVIDENCE_LIMIT,
+  FAST_TIMING,
+  MAX_RESULTS,
   PROBE_COUNT,
   Probing,
-  WAITED_FOR,
+  RESULT_VALID_MS,
+  SLOW_TIMING,
 } from '../../../../src/iface/probing/probing.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
@@ -47,12 +47,12 @@ function silent(ip = X, ifIndex = ETH0, now = T0): Probing {
 }
 
 /** When the silence that `silent()` found became valid. */
-const SILENT_AT = after(T0, PROBE_COUNT * AHEAD.intervalMs);
+const SILENT_AT = after(T0, PROBE_COUNT * SLOW_TIMING.intervalMs);
 
 test('an address is probed three times, 50 ms apart, followed by 50 ms of listening', () => {
   const probing = new Probing();
   probing.request(X, ETH0, T0);
-  assert.equal(probing.isAsking(X), true);
+  assert.equal(probing.isProbing(X), true);
   const probe = [`${X} on ${ETH0}`];
   assert.deepEqual(drain(probing, T0), [
     { at: 0, probes: probe, concluded: [] },
@@ -60,33 +60,33 @@ test('an address is probed three times, 50 ms apart, followed by 50 ms of listen
     { at: 100, probes: probe, concluded: [] },
     { at: 150, probes: [], concluded: [X] },
   ]);
-  assert.equal(probing.isAsking(X), false);
-  assert.deepEqual(probing.evidence(X, SILENT_AT)?.kind, 'silent');
+  assert.equal(probing.isProbing(X), false);
+  assert.deepEqual(probing.resultOf(X, SILENT_AT)?.kind, 'silent');
 });
 
 test('probes are closer together while a Service waits, and its status may name the address before they conclude', () => {
   const probing = new Probing();
-  probing.request(X, ETH0, T0, WAITED_FOR);
+  probing.request(X, ETH0, T0, FAST_TIMING);
   for (const ms of [0, 8, 16]) {
     assert.equal(probing.advance(after(T0, ms)).frames.length, 1);
     assert.equal(probing.isPresumedFree(X), false);
   }
   assert.equal(probing.deadline(), after(T0, 24));
-  assert.deepEqual(probing.advance(after(T0, 24)), { frames: [], presumed: [X], concluded: [] });
+  assert.deepEqual(probing.advance(after(T0, 24)), { frames: [], presumedFree: [X], concluded: [] });
   assert.equal(probing.isPresumedFree(X), true);
-  assert.equal(probing.evidence(X, after(T0, 24)), undefined);
+  assert.equal(probing.resultOf(X, after(T0, 24)), undefined);
   assert.deepEqual(drain(probing, after(T0, 24)), [{ at: 16, probes: [], concluded: [X] }]);
-  assert.equal(probing.evidence(X, after(T0, 40))?.kind, 'silent');
+  assert.equal(probing.resultOf(X, after(T0, 40))?.kind, 'silent');
 });
 
 test('an address is no longer presumed free after a reply, an unsent probe or a restart of the probes', () => {
   for (const end of [
-    (probing: Probing) => probing.heard(X, NEIGHBOUR, after(T0, 31)),
-    (probing: Probing) => probing.unsent(X),
+    (probing: Probing) => probing.onClaim(X, NEIGHBOUR, after(T0, 31)),
+    (probing: Probing) => probing.onUnsent(X),
     (probing: Probing) => probing.restart(X, after(T0, 31)),
   ]) {
     const probing = new Probing();
-    probing.request(X, ETH0, T0, WAITED_FOR);
+    probing.request(X, ETH0, T0, FAST_TIMING);
     for (const ms of [0, 8, 16, 24]) probing.advance(after(T0, ms));
     assert.equal(probing.isPresumedFree(X), true);
     end(probing);
@@ -96,11 +96,11 @@ test('an address is no longer presumed free after a reply, an unsent probe or a 
 
 test('earlier probes count when a Service starts to wait: only the missing ones are sent, closer together', () => {
   const probing = new Probing();
-  probing.requestSpare(X, ETH0, T0);
+  probing.requestBackground(X, ETH0, T0);
   for (const ms of [0, 50]) assert.equal(probing.advance(after(T0, ms)).frames.length, 1);
-  probing.request(X, ETH0, after(T0, 60), WAITED_FOR);
+  probing.request(X, ETH0, after(T0, 60), FAST_TIMING);
   // A second request changes nothing either.
-  probing.request(X, ETH0, after(T0, 65), WAITED_FOR);
+  probing.request(X, ETH0, after(T0, 65), FAST_TIMING);
   assert.deepEqual(
     drain(probing, after(T0, 60)).map(({ at, probes }) => [at, probes.length]),
     [
@@ -124,11 +124,11 @@ test('a reply ends the probes at once, and counts until the next ones', () => {
   const probing = new Probing();
   probing.request(X, ETH0, T0);
   probing.advance(T0);
-  assert.equal(probing.heard(X, NEIGHBOUR, after(T0, 1)), true);
-  assert.equal(probing.isAsking(X), false);
+  assert.equal(probing.onClaim(X, NEIGHBOUR, after(T0, 1)), true);
+  assert.equal(probing.isProbing(X), false);
   assert.equal(probing.deadline(), NEVER);
   const retryAt = after(T0, 1 + CONFLICT_RETRY_MS);
-  const evidence = probing.evidence(X, after(T0, 1e9));
+  const evidence = probing.resultOf(X, after(T0, 1e9));
   assert.ok(evidence?.kind === 'answered');
   assert.deepEqual([evidence.mac, evidence.at, evidence.retryAt], [NEIGHBOUR, T0 + 1, retryAt]);
   assert.deepEqual(
@@ -139,18 +139,18 @@ test('a reply ends the probes at once, and counts until the next ones', () => {
 
 test('a reply after silence counts; a reply for an address that was never probed does not', () => {
   const probing = silent();
-  assert.equal(probing.heard(X, NEIGHBOUR, after(SILENT_AT, 5_000)), true);
-  assert.equal(probing.evidence(X, after(SILENT_AT, 5_000))?.kind, 'answered');
-  assert.equal(probing.heard(Y, NEIGHBOUR, T0), false);
-  assert.equal(probing.evidence(Y, T0), undefined);
+  assert.equal(probing.onClaim(X, NEIGHBOUR, after(SILENT_AT, 5_000)), true);
+  assert.equal(probing.resultOf(X, after(SILENT_AT, 5_000))?.kind, 'answered');
+  assert.equal(probing.onClaim(Y, NEIGHBOUR, T0), false);
+  assert.equal(probing.resultOf(Y, T0), undefined);
 });
 
 test('a later reply from another MAC replaces the first and postpones the next probes', () => {
   const probing = silent();
-  probing.heard(X, NEIGHBOUR, SILENT_AT);
+  probing.onClaim(X, NEIGHBOUR, SILENT_AT);
   const other = '02:00:00:00:00:98' as Mac;
-  probing.heard(X, other, after(SILENT_AT, 1_000));
-  const evidence = probing.evidence(X, after(SILENT_AT, 1_000));
+  probing.onClaim(X, other, after(SILENT_AT, 1_000));
+  const evidence = probing.resultOf(X, after(SILENT_AT, 1_000));
   assert.ok(evidence?.kind === 'answered');
   assert.equal(evidence.mac, other);
   assert.equal(probing.dueAt(X), after(SILENT_AT, 1_000 + CONFLICT_RETRY_MS));
@@ -158,22 +158,22 @@ test('a later reply from another MAC replaces the first and postpones the next p
 
 test('silence after a reply ends the conflict', () => {
   const probing = silent();
-  probing.heard(X, NEIGHBOUR, SILENT_AT);
+  probing.onClaim(X, NEIGHBOUR, SILENT_AT);
   const again = probing.dueAt(X);
   probing.request(X, ETH0, again);
   drain(probing, again);
-  assert.equal(probing.evidence(X, after(again, 150))?.kind, 'silent');
+  assert.equal(probing.resultOf(X, after(again, 150))?.kind, 'silent');
   assert.deepEqual([...probing.conflicts()], []);
 });
 
 test('silence is valid for a minute, and the address is probed again 20 s before that ends', () => {
   const probing = silent();
-  const due = after(SILENT_AT, EVIDENCE_FRESH_MS - 20_000);
+  const due = after(SILENT_AT, RESULT_VALID_MS - 20_000);
   assert.equal(probing.dueAt(X), due);
   assert.equal(probing.isDue(X, after(due, -1)), false);
   assert.equal(probing.isDue(X, due), true);
-  assert.equal(probing.evidence(X, after(SILENT_AT, EVIDENCE_FRESH_MS))?.kind, 'silent');
-  assert.equal(probing.evidence(X, after(SILENT_AT, EVIDENCE_FRESH_MS + 1)), undefined);
+  assert.equal(probing.resultOf(X, after(SILENT_AT, RESULT_VALID_MS))?.kind, 'silent');
+  assert.equal(probing.resultOf(X, after(SILENT_AT, RESULT_VALID_MS + 1)), undefined);
 });
 
 test('an address that was never probed is due at once; one that is being probed is not due', () => {
@@ -187,7 +187,7 @@ test('an address that was never probed is due at once; one that is being probed 
 
 test('an address that a machine answered for is due at its retry time', () => {
   const probing = silent();
-  probing.heard(X, NEIGHBOUR, T0);
+  probing.onClaim(X, NEIGHBOUR, T0);
   assert.equal(probing.isDue(X, after(T0, CONFLICT_RETRY_MS - 1)), false);
   assert.equal(probing.isDue(X, after(T0, CONFLICT_RETRY_MS)), true);
 });
@@ -197,15 +197,15 @@ test('forget() stops the probes and drops the result', () => {
   probing.request(Y, ETH0, T0);
   probing.forget(X);
   probing.forget(Y);
-  assert.equal(probing.evidence(X, SILENT_AT), undefined);
-  assert.equal(probing.isAsking(Y), false);
+  assert.equal(probing.resultOf(X, SILENT_AT), undefined);
+  assert.equal(probing.isProbing(Y), false);
   assert.equal(probing.deadline(), NEVER);
 });
 
 test('markFree() counts as a probe series without a reply', () => {
   const probing = new Probing();
-  probing.trust(X, ETH0, T0);
-  assert.equal(probing.evidence(X, T0)?.kind, 'silent');
+  probing.markFree(X, ETH0, T0);
+  assert.equal(probing.resultOf(X, T0)?.kind, 'silent');
   assert.equal(probing.isDue(X, T0), false);
 });
 
@@ -213,11 +213,11 @@ test('an unsent probe is repeated before silence counts', () => {
   const probing = new Probing();
   probing.request(X, ETH0, T0);
   probing.advance(T0);
-  probing.unsent(X);
-  probing.unsent(Y);
+  probing.onUnsent(X);
+  probing.onUnsent(Y);
   const rounds = drain(probing, after(T0, 50));
   assert.equal(rounds.filter(({ probes }) => probes.length === 1).length, PROBE_COUNT);
-  assert.equal(rounds.at(-1)?.at, PROBE_COUNT * AHEAD.intervalMs);
+  assert.equal(rounds.at(-1)?.at, PROBE_COUNT * SLOW_TIMING.intervalMs);
 });
 
 test('keepOnly() drops probes and results from any NIC other than the current one of the address', () => {
@@ -230,10 +230,10 @@ test('keepOnly() drops probes and results from any NIC other than the current on
     const probing = silent();
     probing.request(Y, ETH0, SILENT_AT);
     probing.keepOnly(nicOf(nic));
-    assert.equal(probing.evidence(X, SILENT_AT) !== undefined, kept);
-    assert.equal(probing.isAsking(Y), kept);
+    assert.equal(probing.resultOf(X, SILENT_AT) !== undefined, kept);
+    assert.equal(probing.isProbing(Y), kept);
     const answered = silent();
-    answered.heard(X, NEIGHBOUR, SILENT_AT);
+    answered.onClaim(X, NEIGHBOUR, SILENT_AT);
     answered.keepOnly(nicOf(nic));
     assert.equal([...answered.conflicts()].length, kept ? 1 : 0);
   }
@@ -256,10 +256,10 @@ test('a thousand addresses are probed within the budget of 5,000 frames a second
 test('the oldest result is dropped when the limit is exceeded', () => {
   const probing = new Probing();
   const at = (index: number) => ipFromNumber('v4', 0x0a000000n + BigInt(index));
-  for (let index = 0; index <= EVIDENCE_LIMIT; index++) probing.trust(at(index), ETH0, T0);
-  assert.equal(probing.evidence(at(0), T0), undefined);
-  assert.equal(probing.evidence(at(1), T0)?.kind, 'silent');
-  assert.equal(probing.evidence(at(EVIDENCE_LIMIT), T0)?.kind, 'silent');
+  for (let index = 0; index <= MAX_RESULTS; index++) probing.markFree(at(index), ETH0, T0);
+  assert.equal(probing.resultOf(at(0), T0), undefined);
+  assert.equal(probing.resultOf(at(1), T0)?.kind, 'silent');
+  assert.equal(probing.resultOf(at(MAX_RESULTS), T0)?.kind, 'silent');
 });
 
 test('one more probe is sent when the host was paused during the probes, as it may have missed a reply', () => {
@@ -269,23 +269,23 @@ test('one more probe is sent when the host was paused during the probes, as it m
   const wokeAt = after(T0, 700);
   const { frames, concluded } = probing.advance(wokeAt);
   assert.deepEqual([frames.length, concluded.length], [1, 0]);
-  assert.equal(probing.evidence(X, wokeAt), undefined);
-  assert.deepEqual(drain(probing, after(wokeAt, AHEAD.intervalMs)).at(-1)?.concluded, [X]);
+  assert.equal(probing.resultOf(X, wokeAt), undefined);
+  assert.deepEqual(drain(probing, after(wokeAt, SLOW_TIMING.intervalMs)).at(-1)?.concluded, [X]);
 });
 
 test('the only probe that refreshes a cached result is not skipped in a burst of new Services', () => {
   const probing = silent();
-  const now = after(T0, EVIDENCE_FRESH_MS);
-  assert.ok(probing.requestSpare(X, ETH0, now));
-  for (const ip of [Y, X]) probing.request(ip, ETH0, now, WAITED_FOR, 'first');
+  const now = after(T0, RESULT_VALID_MS);
+  assert.ok(probing.requestBackground(X, ETH0, now));
+  for (const ip of [Y, X]) probing.request(ip, ETH0, now, FAST_TIMING, 'first');
   assert.ok(drain(probing, now).some(({ at, probes }) => at === 0 && probes.includes(`${X} on ${ETH0}`)));
 });
 
 test('a burst of new Services delays the confirmation probe for a recent result, but does not drop it', () => {
   const probing = new Probing();
-  probing.trust(X, ETH0, T0);
+  probing.markFree(X, ETH0, T0);
   const now = after(T0, 600);
-  for (const ip of [Y, '192.0.2.12' as Ip]) probing.request(ip, ETH0, now, WAITED_FOR, 'first');
+  for (const ip of [Y, '192.0.2.12' as Ip]) probing.request(ip, ETH0, now, FAST_TIMING, 'first');
   probing.confirm(X, ETH0, now);
   const rounds = drain(probing, now).filter(({ probes }) => probes.includes(`${X} on ${ETH0}`));
   assert.deepEqual(

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { FREEZE_MS } from '../../../../src/iface/probing/path-check.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
-import { PORT_LIMIT } from '../../../../src/iface/wire/frame-rate-limit.ts';
+import { MAX_PORT_FRAMES } from '../../../../src/iface/wire/frame-rate-limit.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { ipOf, macOf, NIC, ProbedSegment, WITNESS } from './probed-segment.ts';
 
@@ -68,7 +68,7 @@ test('a reply on another NIC does not count as a witness, and an address outside
   const far = '192.0.2.1' as Ip;
   segment.watch([{ ip: far, everyMs: 1_000 }], 'far');
   segment.run(10_000, () =>
-    segment.reachability.heard({ ...WITNESS, kind: 'has', isReply: true }, 3 as IfIndex, segment.now),
+    segment.reachability.onClaim({ ...WITNESS, kind: 'has', isReply: true }, 3 as IfIndex, segment.now),
   );
   assert.deepEqual([state().answer, segment.reachability.of(far).answer], ['unknown', 'unknown']);
   assert.ok(!segment.frames.some(({ ip }) => ip === far));
@@ -85,8 +85,8 @@ test('announcements do not count as replies', () => {
   const { segment, state } = watching();
   for (const claim of [{}, { isReply: true, isUnsolicited: true }] as const) {
     segment.run(2_000);
-    segment.reachability.heard({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
-    segment.reachability.heard({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
+    segment.reachability.onClaim({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
+    segment.reachability.onClaim({ ip: HOST, mac: MAC, kind: 'has', ...claim }, NIC, segment.now);
     assert.equal(state().answer, 'no');
   }
 });
@@ -139,7 +139,7 @@ test('a long-dead host is probed rarely, until it sends a frame', () => {
   segment.run(100_500);
   assert.ok(segment.frames.length - before <= 16);
   segment.macs.set(HOST, MAC);
-  assert.equal(segment.reachability.heard({ ip: HOST, mac: MAC, kind: 'has' }, NIC, segment.now), true);
+  assert.equal(segment.reachability.onClaim({ ip: HOST, mac: MAC, kind: 'has' }, NIC, segment.now), true);
   assert.equal(state().answer, 'no', 'expected only a reply to count');
   segment.run(300);
   assert.equal(state().answer, 'yes');
@@ -192,13 +192,14 @@ test('many dead hosts stay within the ARP rate of a switch port, and each gets i
   segment.run(120_000);
   assert.equal(segment.reachability.silent().length, ips.length);
   for (const [index, { at }] of segment.frames.entries())
-    assert.ok((segment.frames[index + PORT_LIMIT]?.at ?? Number.POSITIVE_INFINITY) - at >= 1_000);
+    assert.ok((segment.frames[index + MAX_PORT_FRAMES]?.at ?? Number.POSITIVE_INFINITY) - at >= 1_000);
 });
 
 test("only an urgent target is probed while a failover exhausts the port's ARP rate", () => {
   for (const isUrgent of [true, false]) {
     const segment = new ProbedSegment();
-    for (let frame = 0; frame < PORT_LIMIT - 1; frame++) segment.pace.sent(NIC, HOST, segment.now);
+    for (let frame = 0; frame < MAX_PORT_FRAMES - 1; frame++)
+      segment.pace.recordUrgent(NIC, HOST, segment.now);
     segment.watch([{ ...TARGET, isUrgent }]);
     segment.run(100);
     assert.equal(segment.reachability.of(HOST).answer, isUrgent ? 'no' : 'unknown');

@@ -1,9 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../../src/election/types.ts';
-import { TAKE_OVER_PROBES } from '../../../../src/iface/probing/failover-probe-group.ts';
+import { FAILOVER_PROBES } from '../../../../src/iface/probing/failover-probe-group.ts';
 import { SAMPLES } from '../../../../src/iface/probing/failover-probes.ts';
-import { COMPARE_MS, INTERRUPTIONS, WIRE_CHECK_MS } from '../../../../src/iface/probing/resume-checks.ts';
+import {
+  COMPARE_MS,
+  MAX_INTERRUPTIONS,
+  RESUME_CHECK_MS,
+} from '../../../../src/iface/probing/resume-checks.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { after } from '../../../../src/lib/time.ts';
 import { ETH0, FakeHost, NEIGHBOUR } from '../../../support/fake-host.ts';
@@ -49,20 +53,20 @@ function hearMember(host: FakeHost, ip: string): void {
 
 test('a few samples are probed several times before all addresses are renewed', () => {
   const host = paused(holding(12));
-  host.advance(WIRE_CHECK_MS - 1);
+  host.advance(RESUME_CHECK_MS - 1);
   assert.deepEqual(renewed(host), []);
-  assert.equal(probed(host).length, SAMPLES * TAKE_OVER_PROBES);
+  assert.equal(probed(host).length, SAMPLES * FAILOVER_PROBES);
   assert.equal(new Set(probed(host)).size, SAMPLES);
   host.advance(1);
   assert.equal(renewed(host).length, 12);
-  assert.equal(probed(host).length, SAMPLES * TAKE_OVER_PROBES);
+  assert.equal(probed(host).length, SAMPLES * FAILOVER_PROBES);
 });
 
 test('a renewal that becomes due during the probes waits for their end', () => {
   const host = holding(1);
   const dueAt = host.machine.deadline();
   host.advance(dueAt - 10 - host.now);
-  paused(host).advance(WIRE_CHECK_MS - 1);
+  paused(host).advance(RESUME_CHECK_MS - 1);
   assert.ok(host.now > dueAt);
   assert.deepEqual(renewed(host), []);
   host.advance(1);
@@ -88,17 +92,17 @@ test('isStillValid() is false for a queued renewal until the probes are over', (
     prefixLength: 32,
     lifetimeMs: 30_000,
   } as const;
-  paused(host).advance(WIRE_CHECK_MS - 1);
-  assert.equal(host.machine.isMeant(request), false);
+  paused(host).advance(RESUME_CHECK_MS - 1);
+  assert.equal(host.machine.isStillValid(request), false);
   host.advance(1);
-  assert.equal(host.machine.isMeant(request), true);
+  assert.equal(host.machine.isStillValid(request), true);
 });
 
 test('nothing is announced until the probes are over', () => {
   const host = holding(1);
   host.deliver({ kind: 'renewals', allowed: false, ifIndex: ETH0 });
   host.deliver({ kind: 'announce', ips: [VIP as Ip] });
-  paused(host).advance(WIRE_CHECK_MS - 1);
+  paused(host).advance(RESUME_CHECK_MS - 1);
   host.deliver({ kind: 'announce', ips: [VIP as Ip] });
   const announced = () => host.frames.filter(({ frame }) => frame === 'announce').length;
   assert.equal(announced(), 0);
@@ -139,7 +143,7 @@ test('an address is renewed when this host has the higher epoch, although a memb
 test('an address is defended and renewed when a machine that is not a member answers', () => {
   const host = holding(1);
   host.neighbours.set(VIP as Ip, NEIGHBOUR);
-  paused(host).advance(WIRE_CHECK_MS);
+  paused(host).advance(RESUME_CHECK_MS);
   assert.deepEqual(renewed(host), [VIP]);
   assert.equal(host.frames.filter(({ frame }) => frame === 'announce').length, 1);
 });
@@ -166,7 +170,7 @@ test('thousands of addresses are probed within the frame budget of the NIC', () 
 
 test('a host that is paused again and again finally renews after a short check', () => {
   const host = holding(3);
-  for (let pause = 0; pause < INTERRUPTIONS; pause++) {
+  for (let pause = 0; pause < MAX_INTERRUPTIONS; pause++) {
     paused(host).advance(20);
     assert.deepEqual(renewed(host), [], `${pause}`);
   }
@@ -180,7 +184,7 @@ test('a host that is paused again and again finally renews after a short check',
 test('unsent probes are repeated, but a NIC that sends nothing does not block renewals for long', () => {
   const host = holding(1);
   host.sends = false;
-  paused(host).advance(WIRE_CHECK_MS);
+  paused(host).advance(RESUME_CHECK_MS);
   assert.deepEqual(renewed(host), []);
   host.advance(500);
   assert.deepEqual(renewed(host), [VIP]);
@@ -190,7 +194,7 @@ test('unsent probes are repeated, but a NIC that sends nothing does not block re
   host.sends = true;
   host.frames.length = 0;
   host.advance(200);
-  assert.equal(probed(host).length, TAKE_OVER_PROBES);
+  assert.equal(probed(host).length, FAILOVER_PROBES);
   assert.deepEqual(renewed(host), [VIP]);
 });
 

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Program } from '../../../../src/iface/layer2/layer2-types.ts';
+import type { AddressOperation } from '../../../../src/iface/layer2/layer2-types.ts';
 import {
   ANCHOR,
   anchorsFor,
-  idleAnchors,
-  isBesideAnchor,
-  movesToAnchor,
+  hasExpectedPeer,
+  migrateToAnchor,
+  unusedAnchorRemovals,
 } from '../../../../src/iface/programming/anchor.ts';
 import { type AddressRequest, type IfIndex, LBD_PROTOCOL } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -15,7 +15,7 @@ import { ETH0, ETH1, kernelAddress } from '../../../support/fake-host.ts';
 const X = '192.0.2.10' as Ip;
 const Y = '192.0.2.11' as Ip;
 
-function program(overrides: Partial<Program> = {}): Program {
+function program(overrides: Partial<AddressOperation> = {}): AddressOperation {
   return { op: 'add', ip: X, ifIndex: ETH0, prefixLength: 32, lifetimeMs: 30_000, ...overrides };
 }
 
@@ -52,20 +52,20 @@ test('unusedAnchorRemovals() removes the anchor with its last VIP', () => {
   });
   const addresses = [beside(ETH0, X), beside(ETH0, Y), beside(ETH1, X)];
   const removal = (ip: Ip) => program({ op: 'remove', ip });
-  assert.deepEqual(idleAnchors([removal(X)], addresses), []);
-  assert.deepEqual(idleAnchors([removal(X), removal(Y)], addresses).map(summary), [
+  assert.deepEqual(unusedAnchorRemovals([removal(X)], addresses), []);
+  assert.deepEqual(unusedAnchorRemovals([removal(X), removal(Y)], addresses).map(summary), [
     ['delete', ETH0, ANCHOR, undefined],
   ]);
-  assert.deepEqual(idleAnchors([program({ op: 'renew' })], []), []);
+  assert.deepEqual(unusedAnchorRemovals([program({ op: 'renew' })], []), []);
 });
 
 test("migrateToAnchor() re-adds an older lbd's VIPs with the anchor as their peer, without extending their lifetime", () => {
   const old = kernelAddress(ETH0, X, 32, LBD_PROTOCOL, 20);
-  assert.deepEqual(movesToAnchor([old]).map(summary), [
+  assert.deepEqual(migrateToAnchor([old]).map(summary), [
     ['replace', ETH0, ANCHOR, undefined, 40],
     ['add', ETH0, X, ANCHOR, 18],
   ]);
-  assert.deepEqual(movesToAnchor([{ ...old, validSeconds: 2 }]), [], 'it is about to expire');
+  assert.deepEqual(migrateToAnchor([{ ...old, validSeconds: 2 }]), [], 'it is about to expire');
 });
 
 test("migrateToAnchor() skips anchors, migrated VIPs, v6 addresses and those with the subnet's prefix length", () => {
@@ -75,14 +75,14 @@ test("migrateToAnchor() skips anchors, migrated VIPs, v6 addresses and those wit
     kernelAddress(ETH0, Y, 24, LBD_PROTOCOL, 30),
     kernelAddress(ETH0, '2001:db8::1' as Ip, 128, LBD_PROTOCOL, 30),
   ];
-  assert.deepEqual(movesToAnchor(right), []);
+  assert.deepEqual(migrateToAnchor(right), []);
 });
 
 test('hasExpectedPeer() is true only for addresses in the form that lbd gives to layer 2 VIPs', () => {
   const address = kernelAddress(ETH0, X, 32, undefined, 30);
-  assert.equal(isBesideAnchor({ ...address, peer: ANCHOR }), true);
-  assert.equal(isBesideAnchor(address), false);
-  assert.equal(isBesideAnchor({ ...address, peer: Y }), false);
-  assert.equal(isBesideAnchor({ ...address, ip: ANCHOR }), false);
-  assert.equal(isBesideAnchor({ ...address, prefixLength: 24 }), true);
+  assert.equal(hasExpectedPeer({ ...address, peer: ANCHOR }), true);
+  assert.equal(hasExpectedPeer(address), false);
+  assert.equal(hasExpectedPeer({ ...address, peer: Y }), false);
+  assert.equal(hasExpectedPeer({ ...address, ip: ANCHOR }), false);
+  assert.equal(hasExpectedPeer({ ...address, prefixLength: 24 }), true);
 });

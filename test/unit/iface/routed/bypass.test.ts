@@ -5,11 +5,11 @@ import { describe } from '../../../../src/iface/io/source-routing-kernel.ts';
 import { decodeDatagram } from '../../../../src/iface/netlink/netlink-codec.ts';
 import { encodeSourceRequest } from '../../../../src/iface/netlink/netlink-rule-requests.ts';
 import {
-  BYPASSES_MAX,
+  aggregatesOverLimit,
   type BypassInput,
   isBypassRoute,
   isBypassRule,
-  unbypassed,
+  MAX_BYPASSES,
   wantedBypass,
 } from '../../../../src/iface/routed/bypass.ts';
 import { FIRST_TABLE, isOwnRule, isOwnSourceRoute } from '../../../../src/iface/source-routing.ts';
@@ -69,10 +69,10 @@ test('neighbouring aggregates share their rules, and one inside another has none
 });
 
 test('the number of aggregates with rules is limited, and the others are listed', () => {
-  const many = Array.from({ length: BYPASSES_MAX + 3 }, (_, index) => `10.${index}.0.0/24`);
-  assert.equal(wanted(many, { routerNics: [] }).rules.length, 2 * BYPASSES_MAX);
-  assert.deepEqual(unbypassed(many.map(prefix)), many.slice(BYPASSES_MAX).map(prefix));
-  assert.deepEqual(unbypassed(many.slice(0, BYPASSES_MAX).map(prefix)), []);
+  const many = Array.from({ length: MAX_BYPASSES + 3 }, (_, index) => `10.${index}.0.0/24`);
+  assert.equal(wanted(many, { routerNics: [] }).rules.length, 2 * MAX_BYPASSES);
+  assert.deepEqual(aggregatesOverLimit(many.map(prefix)), many.slice(MAX_BYPASSES).map(prefix));
+  assert.deepEqual(aggregatesOverLimit(many.slice(0, MAX_BYPASSES).map(prefix)), []);
 });
 
 test('rules and routes are read back as written, and belong to no other feature', () => {
@@ -116,16 +116,16 @@ test('ObservedState tracks the routes that cover aggregates, and none without an
   const beside = { ...DEFAULT, destination: prefix('198.51.0.0/16') };
   const read = () => {
     state.replaceRoutes([DEFAULT, around, inside, beside]);
-    return [state.routes, state.aroundAggregates];
+    return [state.routes, state.coveringRoutes];
   };
   assert.deepEqual(read(), [[DEFAULT], []]);
-  assert.equal(state.followAggregates([prefix('203.0.113.0/24')]), true);
+  assert.equal(state.trackAggregates([prefix('203.0.113.0/24')]), true);
   assert.deepEqual(read(), [[DEFAULT], [DEFAULT, around]]);
-  assert.equal(state.followAggregates([prefix('203.0.113.0/24')]), false);
-  assert.equal(state.followAggregates([prefix('198.51.100.0/24')]), true);
+  assert.equal(state.trackAggregates([prefix('203.0.113.0/24')]), false);
+  assert.equal(state.trackAggregates([prefix('198.51.100.0/24')]), true);
   assert.deepEqual(read(), [[DEFAULT], [DEFAULT, beside]]);
-  assert.equal(state.followAggregates([]), true);
+  assert.equal(state.trackAggregates([]), true);
   assert.deepEqual(read(), [[DEFAULT], []]);
-  state.followAggregates([prefix('192.0.2.0/24')]);
+  state.trackAggregates([prefix('192.0.2.0/24')]);
   assert.deepEqual(read(), [[DEFAULT], [DEFAULT]], 'although the relevant routes are the same as before');
 });

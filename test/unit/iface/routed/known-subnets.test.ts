@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { KnownSubnets, LINGER_MS, SUBNETS_MAX } from '../../../../src/iface/routed/known-subnets.ts';
+import { KnownSubnets, LINGER_MS, MAX_SUBNETS } from '../../../../src/iface/routed/known-subnets.ts';
 import { type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
 import { type Instant, NEVER } from '../../../../src/lib/time.ts';
 import { prefix } from '../routed-kernel.ts';
@@ -14,14 +14,15 @@ function at(ms: number): Instant {
 
 test('isLayer2() is true for addresses in a known subnet, in both families', () => {
   const knownSubnets = new KnownSubnets();
-  assert.ok(!knownSubnets.isLocal('192.0.2.1' as Ip));
+  assert.ok(!knownSubnets.isLayer2('192.0.2.1' as Ip));
   knownSubnets.update([LAN, LAN6], at(0));
   for (const ip of ['192.0.2.0', '192.0.2.255', '2001:db8::ffff'])
-    assert.ok(knownSubnets.isLocal(ip as Ip), ip);
-  for (const ip of ['192.0.3.0', '2001:db8:0:1::', '0.0.0.1']) assert.ok(!knownSubnets.isLocal(ip as Ip), ip);
+    assert.ok(knownSubnets.isLayer2(ip as Ip), ip);
+  for (const ip of ['192.0.3.0', '2001:db8:0:1::', '0.0.0.1'])
+    assert.ok(!knownSubnets.isLayer2(ip as Ip), ip);
   knownSubnets.update([prefix('0.0.0.0/0')], at(1));
-  assert.ok(knownSubnets.isLocal('203.0.113.1' as Ip));
-  assert.ok(!knownSubnets.isLocal('2001:db9::' as Ip));
+  assert.ok(knownSubnets.isLayer2('203.0.113.1' as Ip));
+  assert.ok(!knownSubnets.isLayer2('2001:db9::' as Ip));
 });
 
 test('a subnet still counts for an hour after it has gone, and the hour restarts when it comes back', () => {
@@ -33,9 +34,9 @@ test('a subnet still counts for an hour after it has gone, and the hour restarts
   knownSubnets.update([LAN], at(2_000));
   knownSubnets.update([], at(3_000));
   knownSubnets.update([], at(3_000 + LINGER_MS - 1));
-  assert.ok(knownSubnets.isLocal('192.0.2.1' as Ip));
+  assert.ok(knownSubnets.isLayer2('192.0.2.1' as Ip));
   knownSubnets.update([], at(3_000 + LINGER_MS));
-  assert.ok(!knownSubnets.isLocal('192.0.2.1' as Ip));
+  assert.ok(!knownSubnets.isLayer2('192.0.2.1' as Ip));
 });
 
 test('generation changes only when the results of isLayer2() may change', () => {
@@ -52,10 +53,10 @@ test('generation changes only when the results of isLayer2() may change', () => 
 test('the subnet that went first is forgotten when there are too many', () => {
   const knownSubnets = new KnownSubnets();
   const subnet = (index: number) => ({ network: ipFromNumber('v4', BigInt(index) << 8n), length: 24 });
-  const all = Array.from({ length: SUBNETS_MAX + 2 }, (_, index) => subnet(index + 1));
+  const all = Array.from({ length: MAX_SUBNETS + 2 }, (_, index) => subnet(index + 1));
   knownSubnets.update(all, at(0));
   knownSubnets.update(all.slice(1), at(1));
   knownSubnets.update([], at(2));
-  assert.ok(!knownSubnets.isLocal(subnet(1).network));
-  assert.ok(knownSubnets.isLocal(subnet(SUBNETS_MAX + 2).network));
+  assert.ok(!knownSubnets.isLayer2(subnet(1).network));
+  assert.ok(knownSubnets.isLayer2(subnet(MAX_SUBNETS + 2).network));
 });

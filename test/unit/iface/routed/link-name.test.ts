@@ -2,27 +2,27 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   calicoWarning,
-  chooseVirtualName,
+  chooseRoutedLinkName,
   isCalicoLink,
-  type VirtualNameFacts,
+  type LinkNameInput,
 } from '../../../../src/iface/routed/link-name.ts';
-import { virtualMac } from '../../../../src/iface/routed/routed-link.ts';
+import { routedLinkMac } from '../../../../src/iface/routed/routed-link.ts';
 import type { Link } from '../../../../src/iface/types.ts';
 
-const DEFAULT: VirtualNameFacts = {
-  configured: 'kube-lb0',
+const DEFAULT: LinkNameInput = {
+  configuredName: 'kube-lb0',
   isConfigured: false,
   links: [],
-  remembered: undefined,
+  savedName: undefined,
   hasCalico: false,
 };
 
-function choose(facts: Partial<VirtualNameFacts>): string {
-  return chooseVirtualName({ ...DEFAULT, ...facts });
+function choose(facts: Partial<LinkNameInput>): string {
+  return chooseRoutedLinkName({ ...DEFAULT, ...facts });
 }
 
 function own(name: string): Pick<Link, 'name' | 'kind' | 'mac'> {
-  return { name, kind: 'dummy', mac: virtualMac(undefined) };
+  return { name, kind: 'dummy', mac: routedLinkMac(undefined) };
 }
 
 test('chooseRoutedLinkName() avoids kube-lb0 with Calico, unless that name is configured or already in use', () => {
@@ -30,7 +30,7 @@ test('chooseRoutedLinkName() avoids kube-lb0 with Calico, unless that name is co
   assert.equal(choose({ hasCalico: true }), 'dummy-lb0');
   assert.equal(choose({ hasCalico: true, isConfigured: true }), 'kube-lb0');
   assert.equal(choose({ hasCalico: true, links: [own('kube-lb0')] }), 'kube-lb0');
-  assert.equal(choose({ hasCalico: true, remembered: 'kube-lb0' }), 'kube-lb0', 'after a boot');
+  assert.equal(choose({ hasCalico: true, savedName: 'kube-lb0' }), 'kube-lb0', 'after a boot');
   assert.equal(
     choose({ hasCalico: true, links: [{ name: 'kube-lb0', kind: 'dummy', mac: undefined }] }),
     'dummy-lb0',
@@ -40,9 +40,9 @@ test('chooseRoutedLinkName() avoids kube-lb0 with Calico, unless that name is co
 
 test('chooseRoutedLinkName() keeps dummy-lb0 when Calico is not seen, as it is after a boot', () => {
   assert.equal(choose({ links: [own('dummy-lb0')] }), 'dummy-lb0');
-  assert.equal(choose({ remembered: 'dummy-lb0' }), 'dummy-lb0');
-  assert.equal(choose({ remembered: 'dummy-lb0', isConfigured: true }), 'kube-lb0');
-  assert.equal(choose({ remembered: 'lb1' }), 'kube-lb0', 'the name of a former configuration');
+  assert.equal(choose({ savedName: 'dummy-lb0' }), 'dummy-lb0');
+  assert.equal(choose({ savedName: 'dummy-lb0', isConfigured: true }), 'kube-lb0');
+  assert.equal(choose({ savedName: 'lb1' }), 'kube-lb0', 'the name of a former configuration');
 });
 
 test('isCalicoLink() knows the links of Calico by name', () => {

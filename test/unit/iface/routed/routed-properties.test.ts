@@ -2,9 +2,9 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
 import { IFF_UP } from '../../../../src/iface/netlink/netlink-constants.ts';
-import { isVirtualLink } from '../../../../src/iface/routed/routed-link.ts';
-import type { DesiredVirtual, VirtualSettings } from '../../../../src/iface/routed/routed-types.ts';
-import { VirtualAddresses } from '../../../../src/iface/routed/routed-vips.ts';
+import { isRoutedLink } from '../../../../src/iface/routed/routed-link.ts';
+import type { DesiredRoutedVip, RoutedSettings } from '../../../../src/iface/routed/routed-types.ts';
+import { RoutedVips } from '../../../../src/iface/routed/routed-vips.ts';
 import type { IfIndex, KernelAddress, Link } from '../../../../src/iface/types.ts';
 import { FAMILY_BITS, familyOf, formatPrefix, type Ip, prefixOf } from '../../../../src/lib/ip.ts';
 import type { Instant } from '../../../../src/lib/time.ts';
@@ -21,7 +21,7 @@ const IPS = [
   ...['2001:db8::1', '2001:db8::2', '2001:db8:0:1::1', '2001:db8:5::9'],
 ] as Ip[];
 
-const SETTINGS: readonly VirtualSettings[] = [
+const SETTINGS: readonly RoutedSettings[] = [
   { interface: 'kube-lb0', type: 'auto', routes: undefined },
   { interface: 'kube-lb0', type: 'bridge', routes: undefined },
   { interface: 'kube-lb0', type: 'auto', routes: { table: 1000, protocol: 108 } },
@@ -29,8 +29,8 @@ const SETTINGS: readonly VirtualSettings[] = [
 ];
 
 type Action =
-  | { readonly kind: 'want'; readonly wanted: readonly DesiredVirtual[] }
-  | { readonly kind: 'restart'; readonly settings: VirtualSettings }
+  | { readonly kind: 'want'; readonly wanted: readonly DesiredRoutedVip[] }
+  | { readonly kind: 'restart'; readonly settings: RoutedSettings }
   /** Another program changes what lbd created. */
   | { readonly kind: 'lose'; readonly pick: number }
   | { readonly kind: 'alter'; readonly pick: number; readonly change: Partial<KernelAddress> }
@@ -41,7 +41,7 @@ type Action =
   | { readonly kind: 'refuse'; readonly what: 'add' | 'create-link' | 'delete'; readonly errno: string }
   | { readonly kind: 'relent' };
 
-const wanted: fc.Arbitrary<readonly DesiredVirtual[]> = fc
+const wanted: fc.Arbitrary<readonly DesiredRoutedVip[]> = fc
   .uniqueArray(
     fc.record({
       ip: fc.constantFrom(...IPS),
@@ -88,9 +88,9 @@ const action: fc.Arbitrary<Action> = fc.oneof(
 
 class World {
   readonly kernel = new VirtualKernel();
-  settings: VirtualSettings = SETTINGS[0] as VirtualSettings;
-  machine: VirtualAddresses;
-  wanted: readonly DesiredVirtual[] = [];
+  settings: RoutedSettings = SETTINGS[0] as RoutedSettings;
+  machine: RoutedVips;
+  wanted: readonly DesiredRoutedVip[] = [];
   nowMs = 0;
   /** Objects of other programs: NICs, and addresses on those NICs and on lbd's link. */
   readonly strangers: Link;
@@ -102,12 +102,12 @@ class World {
     this.kernel.put(foreignAddress(this.strangers.index, '10.0.0.1/24'));
   }
 
-  #machine(): VirtualAddresses {
-    return new VirtualAddresses({ settings: this.settings, isOurs: hasLbdTag, kernelTags: true });
+  #machine(): RoutedVips {
+    return new RoutedVips({ settings: this.settings, isOurs: hasLbdTag, hasProtocolTags: true });
   }
 
   get #own(): IfIndex | undefined {
-    return [...this.kernel.links.values()].find(isVirtualLink)?.index;
+    return [...this.kernel.links.values()].find(isRoutedLink)?.index;
   }
 
   do(what: Action): void {
@@ -115,12 +115,12 @@ class World {
     switch (what.kind) {
       case 'want':
         this.wanted = what.wanted;
-        this.machine.want(what.wanted, true);
+        this.machine.setDesired(what.wanted, true);
         break;
       case 'restart':
         this.settings = what.settings;
         this.machine = this.#machine();
-        this.machine.want(this.wanted, true);
+        this.machine.setDesired(this.wanted, true);
         break;
       case 'lose':
       case 'alter': {
@@ -179,7 +179,7 @@ class World {
   /** One run of the driver: sends the requests, and gives the answers to the machine. */
   turn(): void {
     const requests = this.machine.requests(this.kernel, this.nowMs as Instant);
-    this.machine.answered(this.kernel.apply(requests), this.nowMs as Instant);
+    this.machine.onResponses(this.kernel.apply(requests), this.nowMs as Instant);
     this.checkStrangers();
   }
 
@@ -212,8 +212,8 @@ class World {
 
   #checkWanted(): void {
     const link = this.kernel.linkOf(this.settings.interface);
-    const own = [...this.kernel.links.values()].filter(isVirtualLink);
-    const isOwn = link !== undefined && isVirtualLink(link);
+    const own = [...this.kernel.links.values()].filter(isRoutedLink);
+    const isOwn = link !== undefined && isRoutedLink(link);
     assert.ok(own.length <= 1 && own.every(({ name }) => name === this.settings.interface));
     const here = this.wanted.filter(({ standing }) => standing === 'here');
     if (here.length > 0) assert.ok(isOwn && (link.flags & IFF_UP) !== 0);
@@ -260,7 +260,7 @@ test('property: lbd itself never causes a gap for an address that stays wanted',
   fc.assert(
     fc.property(fc.array(wanted, { minLength: 2, maxLength: 20 }), (wishes) => {
       const world = new World();
-      let before: readonly DesiredVirtual[] = [];
+      let before: readonly DesiredRoutedVip[] = [];
       for (const wish of wishes) {
         world.do({ kind: 'want', wanted: wish });
         const stays = wish.filter(({ ip, standing, route }) => {
@@ -270,7 +270,7 @@ test('property: lbd itself never causes a gap for an address that stays wanted',
         });
         const requests = world.machine.requests(world.kernel, world.nowMs as Instant);
         for (const request of requests) {
-          world.machine.answered(world.kernel.apply([request]), world.nowMs as Instant);
+          world.machine.onResponses(world.kernel.apply([request]), world.nowMs as Instant);
           const there = new Set([...world.kernel.addresses.values()].map(({ ip }) => ip));
           for (const { ip } of stays) assert.ok(there.has(ip), `${ip} after ${JSON.stringify(request)}`);
         }

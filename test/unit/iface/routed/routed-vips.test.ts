@@ -3,24 +3,24 @@ import { test } from 'node:test';
 import { hasLbdTag } from '../../../../src/iface/host/nic-selection.ts';
 import { IFA_F_NOPREFIXROUTE, IFF_UP } from '../../../../src/iface/netlink/netlink-constants.ts';
 import type {
-  DesiredVirtual,
-  VirtualReport,
-  VirtualSettings,
+  DesiredRoutedVip,
+  RoutedReport,
+  RoutedSettings,
 } from '../../../../src/iface/routed/routed-types.ts';
-import { VirtualAddresses } from '../../../../src/iface/routed/routed-vips.ts';
+import { RoutedVips } from '../../../../src/iface/routed/routed-vips.ts';
 import type { IfIndex, KernelRequest } from '../../../../src/iface/types.ts';
 import { familyOf, formatPrefix, type Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import type { Instant } from '../../../../src/lib/time.ts';
 import { foreignAddress, prefix, VirtualKernel } from '../routed-kernel.ts';
 
-const SETTINGS: VirtualSettings = { interface: 'kube-lb0', type: 'auto', routes: undefined };
-const OWN_ROUTES: VirtualSettings = { ...SETTINGS, routes: { table: 1000, protocol: 108 } };
+const SETTINGS: RoutedSettings = { interface: 'kube-lb0', type: 'auto', routes: undefined };
+const OWN_ROUTES: RoutedSettings = { ...SETTINGS, routes: { table: 1000, protocol: 108 } };
 
 /** A host with routed VIPs. Its kernel executes each request at once. */
 class Host {
   readonly kernel = new VirtualKernel();
-  machine: VirtualAddresses;
+  machine: RoutedVips;
   nowMs = 1_000;
 
   constructor(settings = SETTINGS) {
@@ -33,8 +33,8 @@ class Host {
     return this;
   }
 
-  #machine(settings: VirtualSettings): VirtualAddresses {
-    return new VirtualAddresses({ settings, isOurs: hasLbdTag, kernelTags: true });
+  #machine(settings: RoutedSettings): RoutedVips {
+    return new RoutedVips({ settings, isOurs: hasLbdTag, hasProtocolTags: true });
   }
 
   get now(): Instant {
@@ -47,13 +47,13 @@ class Host {
     for (let round = 0; round < 10; round++) {
       const requests = this.machine.requests(this.kernel, this.now);
       if (requests.length === 0) return this.kernel.asked.slice(from);
-      this.machine.answered(this.kernel.apply(requests), this.now);
+      this.machine.onResponses(this.kernel.apply(requests), this.now);
     }
     assert.fail(`no end of ${JSON.stringify(this.machine.requests(this.kernel, this.now))}`);
   }
 
-  want(...wanted: readonly DesiredVirtual[]): readonly KernelRequest[] {
-    this.machine.want(wanted, true);
+  want(...wanted: readonly DesiredRoutedVip[]): readonly KernelRequest[] {
+    this.machine.setDesired(wanted, true);
     return this.settle();
   }
 
@@ -72,7 +72,7 @@ class Host {
     return this.kernel.on(this.link).map(({ ip, prefixLength }) => `${ip}/${prefixLength}`);
   }
 
-  reports(): readonly VirtualReport[] {
+  reports(): readonly RoutedReport[] {
     return this.machine.takeReports();
   }
 
@@ -82,7 +82,7 @@ class Host {
   }
 }
 
-function here(route: string, ip = route.split('/')[0] ?? ''): DesiredVirtual {
+function here(route: string, ip = route.split('/')[0] ?? ''): DesiredRoutedVip {
   return {
     ip: ip as Ip,
     services: ['default/web'],
@@ -92,7 +92,10 @@ function here(route: string, ip = route.split('/')[0] ?? ''): DesiredVirtual {
   };
 }
 
-function away(wanted: DesiredVirtual, standing: DesiredVirtual['standing'] = 'elsewhere'): DesiredVirtual {
+function away(
+  wanted: DesiredRoutedVip,
+  standing: DesiredRoutedVip['standing'] = 'elsewhere',
+): DesiredRoutedVip {
   return { ...wanted, standing, reason: 'no endpoint is here' };
 }
 
@@ -165,7 +168,7 @@ test('the primary address of an aggregate is removed last', () => {
   const host = new Host();
   const many = Array.from({ length: 20 }, (_, index) => here('203.0.113.0/24', `203.0.113.${index + 1}`));
   host.want(...many);
-  const asked = host.want(many[19] as DesiredVirtual);
+  const asked = host.want(many[19] as DesiredRoutedVip);
   assert.equal(host.kernel.promotions, 1);
   assert.equal(asked[0]?.kind, 'configure-link', 'so that the last one is promoted and not removed');
   assert.deepEqual(host.addresses(), ['203.0.113.20/24']);
@@ -214,7 +217,7 @@ test('an address that belongs on other hosts is removed, and one whose placement
 test('an address missing from an incomplete list stays', () => {
   const host = new Host();
   host.want(A, B);
-  host.restart().machine.want([SIX], false);
+  host.restart().machine.setDesired([SIX], false);
   host.settle();
   assert.deepEqual(host.addresses(), ['203.0.113.1/24', '203.0.113.2/24', '2001:db8::1/64']);
   host.want(SIX);
@@ -224,12 +227,12 @@ test('an address missing from an incomplete list stays', () => {
 test('an address missing from an incomplete list is removed when it is known to be a layer 2 VIP', () => {
   const host = new Host();
   host.want(A, B);
-  host.restart().machine.want([SIX], false, (ip) => ip === B.ip);
+  host.restart().machine.setDesired([SIX], false, (ip) => ip === B.ip);
   host.settle();
   assert.deepEqual(host.addresses(), ['203.0.113.1/24', '2001:db8::1/64']);
   // This is learnt later, for an address that is present.
-  host.machine.want([SIX], false, (ip) => ip === A.ip);
-  host.machine.want([], false, (ip) => ip === A.ip);
+  host.machine.setDesired([SIX], false, (ip) => ip === A.ip);
+  host.machine.setDesired([], false, (ip) => ip === A.ip);
   host.settle();
   assert.deepEqual(host.addresses(), ['2001:db8::1/64']);
 });
@@ -296,7 +299,7 @@ test('type = "dummy" says which command to run when the kernel has no dummy devi
 });
 
 test('the link is recreated when the configuration needs another one', () => {
-  for (const settings of [OWN_ROUTES, { ...SETTINGS, type: 'bridge' } satisfies VirtualSettings]) {
+  for (const settings of [OWN_ROUTES, { ...SETTINGS, type: 'bridge' } satisfies RoutedSettings]) {
     const host = new Host();
     host.want(A);
     const asked = host.restart(settings).want(A);
@@ -310,7 +313,7 @@ test('a link of lbd with an earlier name is removed', () => {
   const host = new Host();
   host.want(A);
   host.restart({ ...SETTINGS, interface: 'lb1' });
-  host.machine.want([A], true);
+  host.machine.setDesired([A], true);
   host.settle();
   assert.deepEqual(
     [...host.kernel.links.values()].map(({ name }) => name),
@@ -328,7 +331,7 @@ test('an address that another program put on the link stays, and so does the lin
   host.restart(OWN_ROUTES).want(A);
   assert.match(host.state(A.ip), /^no-interface: .*198\.51\.100\.1\/32 is on it and was not added by lbd/);
   host.machine.stop();
-  host.machine.answered(host.kernel.apply(host.machine.requests(host.kernel, host.now)), host.now);
+  host.machine.onResponses(host.kernel.apply(host.machine.requests(host.kernel, host.now)), host.now);
   assert.deepEqual(host.addresses(), ['198.51.100.1/32']);
 });
 
@@ -426,7 +429,7 @@ test('a link that goes down and then disappears is recreated at once, also the t
     host.kernel.setFlags(going, 0);
     const requests = host.machine.requests(host.kernel, host.now);
     host.kernel.deleteLink(going);
-    host.machine.answered(host.kernel.apply(requests), host.now);
+    host.machine.onResponses(host.kernel.apply(requests), host.now);
     host.settle();
     assert.equal(host.addresses().length, 2, `round ${round}`);
     assert.equal((host.kernel.links.get(host.link)?.flags ?? 0) & IFF_UP, IFF_UP);
@@ -502,7 +505,7 @@ test("with lbd's own routes, a missing route is restored, and the route of an un
   host.kernel.ownRoutes = [];
   host.settle();
   assert.equal(host.kernel.ownRoutes.length, 2);
-  host.restart(OWN_ROUTES).machine.want([SIX], false);
+  host.restart(OWN_ROUTES).machine.setDesired([SIX], false);
   host.settle();
   assert.equal(host.kernel.ownRoutes.length, 2);
   assert.equal(familyOf(A.ip), 'v4');
@@ -606,7 +609,7 @@ test('the deleted host route of an IPv6 address is restored as the kernel made i
       route: '2001:db8:1::9/128',
     },
   ]);
-  host.machine.answered(host.kernel.apply([request]), host.now);
+  host.machine.onResponses(host.kernel.apply([request]), host.now);
   host.advance(5_000).machine.requests(host.kernel, host.now);
   assert.deepEqual(host.reports(), [], 'a failed repair that is repeated counts once');
   host.kernel.errors.clear();
@@ -618,14 +621,14 @@ test('losses while other requests are in progress are counted too', () => {
   for (const settings of [SETTINGS, OWN_ROUTES]) {
     const host = new Host(settings);
     host.want(A, SIX);
-    host.machine.want([A, B, SIX], true);
+    host.machine.setDesired([A, B, SIX], true);
     const requests = host.machine.requests(host.kernel, host.now);
     host.kernel.lostRoutes.add('2001:db8::/64');
     host.kernel.ownRoutes = host.kernel.ownRoutes.filter(({ family }) => family === 'v4');
     const own = host.kernel.links.get(host.link) ?? assert.fail();
     host.kernel.links.set(own.index, { ...own, hasLostMark: true });
     host.reports();
-    host.machine.answered(host.kernel.apply(requests), host.now);
+    host.machine.onResponses(host.kernel.apply(requests), host.now);
     host.settle();
     assert.deepEqual(
       host.reports().filter(({ kind }) => kind === 'repaired'),

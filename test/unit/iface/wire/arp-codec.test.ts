@@ -78,7 +78,12 @@ test('encodeArpAnnouncement() broadcasts a claim on the address in both forms', 
 
 test('claimOf() distinguishes a machine that has the address from one that probes for it', () => {
   assert.deepEqual(claimOf(decoded(vectors.arpReply)), { ip: IP_TWO, mac: TWO, kind: 'has', isReply: true });
-  assert.deepEqual(claimOf(decoded(vectors.arpWhoHas)), { ip: IP_ONE, mac: ONE, kind: 'has', isOwn: true });
+  assert.deepEqual(claimOf(decoded(vectors.arpWhoHas)), {
+    ip: IP_ONE,
+    mac: ONE,
+    kind: 'has',
+    isSenderAddress: true,
+  });
   assert.deepEqual(claimOf(decoded(vectors.arpGratuitousReply)), { ip: IP_ONE, mac: ONE, kind: 'has' });
   assert.deepEqual(claimOf(decoded(vectors.arpProbe)), { ip: IP_TWO, mac: ONE, kind: 'wants' });
 });

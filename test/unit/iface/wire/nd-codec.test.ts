@@ -72,7 +72,12 @@ test('encodeNsProbe() writes the probe that Linux writes, without its nonce', ()
 
 test('claimOf() distinguishes a machine that has the address from one that probes for it', () => {
   assert.deepEqual(claimOf(decoded(vectors.naReply)), { ip: IP_TWO, mac: TWO, kind: 'has', isReply: true });
-  assert.deepEqual(claimOf(decoded(vectors.nsRequest)), { ip: IP_ONE, mac: ONE, kind: 'has', isOwn: true });
+  assert.deepEqual(claimOf(decoded(vectors.nsRequest)), {
+    ip: IP_ONE,
+    mac: ONE,
+    kind: 'has',
+    isSenderAddress: true,
+  });
   assert.deepEqual(claimOf(decoded(vectors.nsProbe)), { ip: '2001:db8::99', mac: TWO, kind: 'wants' });
 });
 

@@ -8,9 +8,9 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { type TestContext, test } from 'node:test';
-import { markOf } from '../../../../src/ipam/external/mark.ts';
+import { ownerTagOf } from '../../../../src/ipam/external/mark.ts';
 import type { WantedRecord } from '../../../../src/ipam/external/types.ts';
-import { HttpRegister } from '../../../../src/ipam/io/generic-ipam-client.ts';
+import { GenericIpamClient } from '../../../../src/ipam/io/generic-ipam-client.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import { compareIps } from '../../../../src/lib/ip.ts';
 import { ip, range } from '../fixtures.ts';
@@ -39,18 +39,21 @@ test('the example server of docs/reference/ipam-api.md keeps the records of lbd 
   const ended = once(server, 'exit');
   const [line] = await once(createInterface({ input: server.stdout }), 'line');
   const url = `http://127.0.0.1:${/\d+/.exec(String(line))?.[0]}`;
-  const mark = markOf('edge-1', '3f2a91c0-0000');
-  const register = new HttpRegister({ name: 'csv', type: 'http', url, owner: 'edge-1', tokenFile }, mark);
+  const mark = ownerTagOf('edge-1', '3f2a91c0-0000');
+  const register = new GenericIpamClient(
+    { name: 'csv', type: 'http', url, owner: 'edge-1', tokenFile },
+    mark,
+  );
   t.after(async () => {
     register.close();
     server.kill();
     await ended;
     rmSync(directory, { recursive: true });
   });
-  const refused = await register.make([wanted('192.0.2.1', 'shop/web'), wanted('192.0.2.2', 'shop/web')]);
+  const refused = await register.create([wanted('192.0.2.1', 'shop/web'), wanted('192.0.2.2', 'shop/web')]);
   const reason = '"taken by printer, 3rd floor"';
   assert.deepEqual(refused, [{ ip: '192.0.2.1', service: 'shop/web', reason, isAboutAddress: true }]);
-  await register.make([wanted('192.0.2.2', 'shop/web'), wanted('2001:db8::1', 'shop/web')]);
+  await register.create([wanted('192.0.2.2', 'shop/web'), wanted('2001:db8::1', 'shop/web')]);
   // The server writes them in the order in which the parallel requests came.
   const records = (await register.read(POOLS)).records.toSorted((left, right) =>
     compareIps(left.ip, right.ip),
@@ -65,7 +68,7 @@ test('the example server of docs/reference/ipam-api.md keeps the records of lbd 
   );
   const [printer, web, other] = records;
   assert.ok(printer !== undefined && web !== undefined && other !== undefined);
-  await register.rename(web, wanted('192.0.2.2', 'shop/api'));
+  await register.update(web, wanted('192.0.2.2', 'shop/api'));
   for (const record of [printer, other, other]) await register.remove(record);
   assert.deepEqual(readFileSync(file, 'utf8').trim().split(/\r?\n/).sort(), [
     '192.0.2.1,web,"printer, 3rd floor",,',
@@ -80,7 +83,7 @@ async function readFrom(list: readonly unknown[], t: TestContext) {
   await once(server, 'listening');
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
   const config = { name: 'csv', type: 'http', url, owner: 'edge-1' } as const;
-  const register = new HttpRegister(config, markOf('edge-1', '3f2a91c0-0000'));
+  const register = new GenericIpamClient(config, ownerTagOf('edge-1', '3f2a91c0-0000'));
   t.after(() => {
     register.close();
     server.close();
@@ -116,16 +119,16 @@ test('GenericIpamClient limits the refusal of a host name to that Service', asyn
   const server = createServer((_, response) => response.writeHead(422).end()).listen(0, '127.0.0.1');
   await once(server, 'listening');
   const url = `http://127.0.0.1:${(server.address() as AddressInfo).port}`;
-  const register = new HttpRegister(
+  const register = new GenericIpamClient(
     { name: 'csv', type: 'http', url, owner: 'edge-1' },
-    markOf('edge-1', '3f2a91c0-0000'),
+    ownerTagOf('edge-1', '3f2a91c0-0000'),
   );
   t.after(() => {
     register.close();
     server.close();
   });
   const plain = wanted('192.0.2.1', 'tenant/web');
-  const [refused] = await register.make([{ ...plain, hostName: 'not-allowed.example' }]);
+  const [refused] = await register.create([{ ...plain, hostName: 'not-allowed.example' }]);
   assert.deepEqual([refused?.service, refused?.isAboutAddress], ['tenant/web', false]);
-  await assert.rejects(register.make([plain]), /422/);
+  await assert.rejects(register.create([plain]), /422/);
 });

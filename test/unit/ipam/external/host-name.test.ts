@@ -20,7 +20,7 @@ function recorded(annotations: Readonly<Record<string, string>>): string | undef
     { kind: 'settled', service: service.key, addresses: [ip], foreign: [], unmet: undefined, explain: '' },
   ];
   const services = new Map([[service.key, service]]);
-  const input = { register: 'netbox', pools: [], allocations, services, isFree: () => true };
+  const input = { ipamName: 'netbox', pools: [], allocations, services, isFree: () => true };
   return wantedRecords(input).get(ip)?.hostName;
 }
 

@@ -1,14 +1,14 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { markedService, markOf, markText } from '../../../../src/ipam/external/mark.ts';
+import { formatTag, ownerTagOf, taggedService } from '../../../../src/ipam/external/mark.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 
-const MARK = markOf('edge-1', '3f2a91c0-1b2c-4d3e-8f90-000000000000');
+const MARK = ownerTagOf('edge-1', '3f2a91c0-1b2c-4d3e-8f90-000000000000');
 const WEB = 'shop/web' as ServiceKey;
 
 test("formatTag() writes owner, cluster and Service, and taggedService() accepts only this cluster's tag", () => {
-  assert.equal(markText(MARK, WEB), 'lbd edge-1 3f2a91c0 shop/web');
-  assert.equal(markedService(MARK, markText(MARK, WEB)), WEB);
+  assert.equal(formatTag(MARK, WEB), 'lbd edge-1 3f2a91c0 shop/web');
+  assert.equal(taggedService(MARK, formatTag(MARK, WEB)), WEB);
   for (const text of [
     'lbd edge-2 3f2a91c0 shop/web',
     'lbd edge-1 00000000 shop/web',
@@ -18,11 +18,11 @@ test("formatTag() writes owner, cluster and Service, and taggedService() accepts
     'printer, 3rd floor',
     '',
   ])
-    assert.equal(markedService(MARK, text), undefined, text);
+    assert.equal(taggedService(MARK, text), undefined, text);
 });
 
 test('the longest owner tag fits into a NetBox description', () => {
-  const longest = markText(
+  const longest = formatTag(
     { ...MARK, owner: 'o'.repeat(40) },
     `${'n'.repeat(63)}/${'s'.repeat(63)}` as ServiceKey,
   );

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import type { ExternalIpamConfig } from '../../../../src/config/types.ts';
 import { coveringPrefixes } from '../../../../src/ipam/external/covering.ts';
-import { markOf } from '../../../../src/ipam/external/mark.ts';
+import { ownerTagOf } from '../../../../src/ipam/external/mark.ts';
 import type { WantedRecord } from '../../../../src/ipam/external/types.ts';
 import { NetBox } from '../../../../src/ipam/io/netbox.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
@@ -13,7 +13,7 @@ import { formatPrefix } from '../../../../src/lib/ip.ts';
 import { NetBoxServer } from '../../../support/stand-ins/netbox.ts';
 import { ip, range } from '../fixtures.ts';
 
-const MARK = markOf('edge-1', '3f2a91c0-0000');
+const MARK = ownerTagOf('edge-1', '3f2a91c0-0000');
 const POOLS = [{ name: 'web', ranges: [range('192.0.2.0/24')] }];
 const TOKEN = '0123456789abcdef';
 
@@ -86,7 +86,7 @@ netboxTest(
     server.add({ address: '192.0.2.3/24' });
     await netbox.read(POOLS);
     const names = ['192.0.2.1', '192.0.2.2', '192.0.2.3', '192.0.2.99'];
-    const refused = await netbox.make(names.map((each) => wanted(each, 'shop/web', 'web.example')));
+    const refused = await netbox.create(names.map((each) => wanted(each, 'shop/web', 'web.example')));
     assert.deepEqual(
       refused.map((each) => each.ip),
       ['192.0.2.3'],
@@ -112,12 +112,12 @@ netboxTest(
   async ({ server, netbox }) => {
     await netbox.read(POOLS);
     const reason = 'tenant: Related object not found using the provided attributes';
-    assert.deepEqual(await netbox.make([wanted('192.0.2.1')]), [
+    assert.deepEqual(await netbox.create([wanted('192.0.2.1')]), [
       { ip: '192.0.2.1', service: 'shop/web', reason, isAboutAddress: false },
     ]);
     server.requests.length = 0;
     const all = Array.from({ length: 250 }, (_, last) => wanted(`192.0.2.${last}`));
-    await assert.rejects(netbox.make(all), /it refuses every record: tenant: Related object not found/);
+    await assert.rejects(netbox.create(all), /it refuses every record: tenant: Related object not found/);
     assert.deepEqual(server.requests, ['POST /api/ipam/ip-addresses/']);
   },
   { tenant: 'unknown' },
@@ -130,13 +130,13 @@ netboxTest(
     const all = Array.from({ length: 100 }, (_, last) => wanted(`192.0.2.${last}`));
     server.refusesByScript = () => true;
     server.requests.length = 0;
-    await assert.rejects(netbox.make(all), /it refuses every record: Ask the network team\.$/);
+    await assert.rejects(netbox.create(all), /it refuses every record: Ask the network team\.$/);
     assert.equal(server.requests.filter((request) => request.startsWith('POST')).length, 4);
 
     // One in each half.
     const wrong = ['192.0.2.7', '192.0.2.70'];
     server.refusesByScript = (address) => wrong.includes(address);
-    const refused = await netbox.make(all);
+    const refused = await netbox.create(all);
     assert.deepEqual(
       refused.map(({ ip: address, reason }) => `${address} ${reason}`),
       wrong.map((address) => `${address} Ask the network team.`),
@@ -155,7 +155,7 @@ for (const version of ['4.6', '4.7'] as const)
       await netbox.read(POOLS);
       server.requests.length = 0;
       const all = Array.from({ length: 9 }, (_, last) => wanted(`192.0.2.${last}`));
-      const refused = await netbox.make(all);
+      const refused = await netbox.create(all);
       assert.deepEqual(
         refused.map(({ ip: address, reason }) => `${address} ${reason}`),
         [3, 7].map(
@@ -187,7 +187,7 @@ netboxTest(
     assert.ok(record !== undefined);
     server.requiredField = 'owner';
     server.protection = 'Deletion is prevented by a protection rule: status is not deprecated';
-    assert.equal(await netbox.rename(record, wanted('192.0.2.1')), "Missing required custom field 'owner'.");
+    assert.equal(await netbox.update(record, wanted('192.0.2.1')), "Missing required custom field 'owner'.");
     assert.equal(await netbox.remove(record), server.protection);
   },
 );
@@ -203,11 +203,11 @@ netboxTest(
     server.records = server.records.map((each) =>
       each.id === third.id ? { ...each, description: 'mine' } : each,
     );
-    await netbox.rename(first, wanted('192.0.2.1'));
+    await netbox.update(first, wanted('192.0.2.1'));
     await netbox.remove(second);
     await netbox.remove(second);
     await netbox.remove(third);
-    await netbox.rename(third, wanted('192.0.2.3'));
+    await netbox.update(third, wanted('192.0.2.3'));
     assert.deepEqual(server.records.map(({ description }) => description).sort(), [
       'lbd edge-1 3f2a91c0 shop/web',
       'mine',
@@ -278,7 +278,7 @@ netboxTest(
   'make() does not fail for all Services because NetBox refuses the host names of some',
   async ({ netbox }) => {
     await netbox.read(POOLS);
-    const refused = await netbox.make(
+    const refused = await netbox.create(
       [1, 2].map((last) => wanted(`192.0.2.${last}`, `tenant/s${last}`, 'a.invalid')),
     );
     assert.deepEqual(

@@ -1,17 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { RegisterView } from '../../../../src/ipam/external/external-view.ts';
+import { IpamView } from '../../../../src/ipam/external/external-view.ts';
 import {
-  LEFTOVER_MS,
-  type RegisterChanges,
+  type IpamChanges,
+  KEEP_UNUSED_MS,
   reconcile,
   withoutChanged,
 } from '../../../../src/ipam/external/reconcile.ts';
-import {
-  NO_CONTENT,
-  type RegisterContent,
-  type RegisterRecord,
-} from '../../../../src/ipam/external/types.ts';
+import { type IpamContent, type IpamRecord, NO_CONTENT } from '../../../../src/ipam/external/types.ts';
 import { wantedRecords } from '../../../../src/ipam/external/wanted.ts';
 import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -30,12 +26,12 @@ const ADDRESSES = [0, 1, 2, 3, 4, 5].map((last) => ip(`192.0.2.${last}`));
 
 class World {
   services: readonly Service[] = [];
-  records: readonly RegisterRecord[] = [];
+  records: readonly IpamRecord[] = [];
   isDoubted = false;
   now: Instant = instant(0);
   #nextId = 1;
   /** What lbd knows, until it is killed. */
-  #content: RegisterContent | undefined;
+  #content: IpamContent | undefined;
   #leftSince: ReadonlyMap<string, Instant> = new Map();
   #writes: (() => void)[] = [];
 
@@ -59,16 +55,16 @@ class World {
       reconcile({
         wanted: this.wanted(),
         records: content.records,
-        leftSince: this.#leftSince,
+        unusedSince: this.#leftSince,
         now: this.now,
         mayRemove: !this.isDoubted,
         isRefused: () => false,
-        isKept: () => false,
+        isDeletionRefused: () => false,
         keepMs: () => undefined,
         exists: (service) => this.services.some(({ key }) => key === service),
       }),
     );
-    this.#leftSince = changes.leftSince;
+    this.#leftSince = changes.unusedSince;
     this.#content = withoutChanged(content, changes);
     this.#writes = this.#writesOf(changes);
   }
@@ -77,10 +73,10 @@ class World {
     this.#writes.shift()?.();
   }
 
-  #writesOf({ make, rename, remove }: RegisterChanges): (() => void)[] {
+  #writesOf({ create, update, remove }: IpamChanges): (() => void)[] {
     return [
-      ...make.map((wanted) => () => this.add(wanted.ip, wanted.service)),
-      ...rename.map(({ record, wanted }) => () => {
+      ...create.map((wanted) => () => this.add(wanted.ip, wanted.service)),
+      ...update.map(({ record, wanted }) => () => {
         this.records = this.records.map((each) =>
           each.id === record.id ? { ...each, service: wanted.service } : each,
         );
@@ -96,16 +92,16 @@ class World {
     const keys = new Set(this.services.map(({ key }) => key));
     const exists = (key: ServiceKey) => keys.has(key);
     const content = this.#content ?? NO_CONTENT;
-    const view = finished(RegisterView.of({ name: 'r', content, refusalOf: () => undefined, exists }));
-    const verdict = (address: Ip) =>
+    const view = finished(IpamView.of({ name: 'r', content, refusalOf: () => undefined, exists }));
+    const availabilityOf = (address: Ip) =>
       view.isRecorded(address) ? { kind: 'usable' as const } : { kind: 'unknown' as const };
-    return run(POOLS, this.services, { register: view, verdict });
+    return run(POOLS, this.services, { externalIpam: view, availabilityOf });
   }
 
   wanted() {
     const { allocations } = this.allocate();
     const services = new Map(this.services.map((each) => [each.key, each]));
-    return wantedRecords({ register: 'r', pools: POOLS, allocations, services, isFree: () => true });
+    return wantedRecords({ ipamName: 'r', pools: POOLS, allocations, services, isFree: () => true });
   }
 
   /** Writes the status of each Service that can have an address. */
@@ -153,7 +149,7 @@ function step(world: World, { kind, at }: { readonly kind: string; readonly at: 
   else if (kind === 'assign') world.assign();
   else if (kind === 'kill') world.kill();
   else if (kind === 'doubt') world.isDoubted = !world.isDoubted;
-  else if (kind === 'wait') world.now = after(world.now, LEFTOVER_MS / 2);
+  else if (kind === 'wait') world.now = after(world.now, KEEP_UNUSED_MS / 2);
   else if (kind === 'delete') world.services = world.services.filter((each) => each.name !== name);
   else if (kind === 'create' && !world.services.some((each) => each.name === name))
     world.services = [...world.services, service(name, { createdAt: Number(world.now) })];
@@ -182,7 +178,7 @@ test("a VIP is recorded before the status write and assigned once, and the recor
         for (let write = 0; write < 20; write++) world.write();
         world.read();
         world.assign();
-        world.now = after(world.now, LEFTOVER_MS / 2);
+        world.now = after(world.now, KEEP_UNUSED_MS / 2);
       }
       const theirs = new Set(world.records.flatMap((each) => (each.service === undefined ? each.ip : [])));
       const wanted = [...world.wanted().values()].filter((each) => !theirs.has(each.ip));
@@ -213,7 +209,7 @@ test('a Service that returns while its unused record is being deleted waits for 
   assert.deepEqual(world.services[0]?.ingress.length, 1);
   world.services = [];
   cycle();
-  world.now = after(world.now, LEFTOVER_MS);
+  world.now = after(world.now, KEEP_UNUSED_MS);
   world.read();
   world.services = [service('a')];
   world.write();
@@ -236,7 +232,7 @@ test('no record is deleted while the list of Services is unconfirmed', () => {
   world.services = [];
   world.isDoubted = true;
   for (let cycle = 0; cycle < 4; cycle++) {
-    world.now = after(world.now, LEFTOVER_MS);
+    world.now = after(world.now, KEEP_UNUSED_MS);
     world.read();
     for (let write = 0; write < 5; write++) world.write();
   }

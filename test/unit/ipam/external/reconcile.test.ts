@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { LEFTOVER_MS, type ReconcileInput, reconcile } from '../../../../src/ipam/external/reconcile.ts';
-import type { RegisterRecord, WantedRecord } from '../../../../src/ipam/external/types.ts';
+import { KEEP_UNUSED_MS, type ReconcileInput, reconcile } from '../../../../src/ipam/external/reconcile.ts';
+import type { IpamRecord, WantedRecord } from '../../../../src/ipam/external/types.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import { instant } from '../../../../src/lib/time.ts';
 import { finished } from '../../../support/finished.ts';
@@ -9,7 +9,7 @@ import { ip } from '../fixtures.ts';
 
 const A = ip('192.0.2.1');
 
-function record(id: number, service?: string): RegisterRecord {
+function record(id: number, service?: string): IpamRecord {
   return { ip: A, id, service: service as ServiceKey | undefined, text: 'printer', hostName: '' };
 }
 
@@ -19,28 +19,24 @@ function wish(change: Partial<WantedRecord> = {}): WantedRecord {
 }
 
 /** What is done, in words: `make`, `rename 1`, `remove 2`. */
-function done(
-  records: readonly RegisterRecord[],
-  wanted?: WantedRecord,
-  change: Partial<ReconcileInput> = {},
-) {
+function done(records: readonly IpamRecord[], wanted?: WantedRecord, change: Partial<ReconcileInput> = {}) {
   const changes = finished(
     reconcile({
       wanted: new Map(wanted === undefined ? [] : [[wanted.ip, wanted]]),
       records,
-      leftSince: new Map(records.map(({ id }) => [`${A} ${id}`, instant(0)])),
-      now: instant(LEFTOVER_MS),
+      unusedSince: new Map(records.map(({ id }) => [`${A} ${id}`, instant(0)])),
+      now: instant(KEEP_UNUSED_MS),
       mayRemove: true,
       isRefused: () => false,
-      isKept: () => false,
+      isDeletionRefused: () => false,
       keepMs: () => undefined,
       exists: () => true,
       ...change,
     }),
   );
   return [
-    ...changes.make.map(() => 'make'),
-    ...changes.rename.map((each) => `rename ${each.record.id}`),
+    ...changes.create.map(() => 'make'),
+    ...changes.update.map((each) => `rename ${each.record.id}`),
     ...changes.remove.map(({ id }) => `remove ${id}`),
   ].join(', ');
 }
@@ -51,7 +47,13 @@ const CASES: readonly (readonly [what: string, ...Parameters<typeof done>, expec
   ['makes none outside the pools of the register', [], wish({ pool: undefined }), {}, ''],
   ['makes none that the register refused', [], wish(), { isRefused: () => true }, ''],
   ['changes none that the register refused', [record(1, 'shop/old')], wish(), { isRefused: () => true }, ''],
-  ['deletes none that the register keeps', [record(1, 'shop/old')], undefined, { isKept: () => true }, ''],
+  [
+    'deletes none that the register keeps',
+    [record(1, 'shop/old')],
+    undefined,
+    { isDeletionRefused: () => true },
+    '',
+  ],
   ['leaves a right record', [record(1, 'shop/web')], wish(), {}, ''],
   ['writes another Service into its own record', [record(1, 'shop/old')], wish(), {}, 'rename 1'],
   [
@@ -73,15 +75,27 @@ const CASES: readonly (readonly [what: string, ...Parameters<typeof done>, expec
     'remove 2',
   ],
   ['removes a leftover', [record(1, 'shop/old')], undefined, {}, 'remove 1'],
-  ['keeps a leftover for 10 minutes', [record(1, 'a/b')], undefined, { now: instant(LEFTOVER_MS - 1) }, ''],
+  [
+    'keeps a leftover for 10 minutes',
+    [record(1, 'a/b')],
+    undefined,
+    { now: instant(KEEP_UNUSED_MS - 1) },
+    '',
+  ],
   [
     'keeps a leftover for keep_released',
     [record(1, 'a/b')],
     undefined,
-    { keepMs: () => LEFTOVER_MS + 1 },
+    { keepMs: () => KEEP_UNUSED_MS + 1 },
     '',
   ],
-  ['counts from when it saw the leftover first', [record(1, 'a/b')], undefined, { leftSince: new Map() }, ''],
+  [
+    'counts from when it saw the leftover first',
+    [record(1, 'a/b')],
+    undefined,
+    { unusedSince: new Map() },
+    '',
+  ],
   ['removes nothing while the Services are doubted', [record(1, 'a/b')], undefined, { mayRemove: false }, ''],
 ];
 
@@ -101,23 +115,23 @@ for (const [what, records, wanted, change, expected] of CASES)
 
 test("reconcile() counts an unused record's age from when it was first seen until it is deleted", () => {
   const since = new Map([[`${A} 1`, instant(0)]]);
-  const input = { wanted: new Map(), records: [record(1, 'shop/old')], leftSince: since, mayRemove: true };
+  const input = { wanted: new Map(), records: [record(1, 'shop/old')], unusedSince: since, mayRemove: true };
   const others = {
     isRefused: () => false,
-    isKept: () => false,
+    isDeletionRefused: () => false,
     keepMs: () => undefined,
     exists: () => false,
   };
-  const { remove, leftSince } = finished(reconcile({ ...input, ...others, now: instant(LEFTOVER_MS) }));
+  const { remove, unusedSince } = finished(reconcile({ ...input, ...others, now: instant(KEEP_UNUSED_MS) }));
   assert.equal(remove.length, 1);
-  assert.deepEqual(leftSince, since);
+  assert.deepEqual(unusedSince, since);
 });
 
 test("reconcile() keeps only a namespace's newest unused records, up to its quota", () => {
   const owners = ['tenant/a', 'tenant/b', 'shop/web', 'tenant/a'];
   const records = owners.map((owner, id) => ({ ...record(id, owner), ip: ip(`192.0.2.${id}`) }));
-  const leftSince = new Map(records.map((each) => [`${each.ip} ${each.id}`, instant(each.id + 1)]));
-  assert.equal(done(records, undefined, { leftSince }), '');
-  const quotaOf = () => ({ name: 'web', most: 1 });
-  assert.equal(done(records, undefined, { leftSince, quotaOf }), 'remove 1, remove 0');
+  const unusedSince = new Map(records.map((each) => [`${each.ip} ${each.id}`, instant(each.id + 1)]));
+  assert.equal(done(records, undefined, { unusedSince }), '');
+  const quotaOf = () => ({ name: 'web', limit: 1 });
+  assert.equal(done(records, undefined, { unusedSince, quotaOf }), 'remove 1, remove 0');
 });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { join } from 'node:path';
 import { afterEach, beforeEach, describe, it } from 'node:test';
-import { recordOf, wholeListOf } from '../../../../src/kube/raw.ts';
+import { fullListOf, recordOf } from '../../../../src/kube/raw.ts';
 import type { StatusChange } from '../../../../src/kube/status-patch.ts';
 import { ALLOCATED, ANNOUNCED, type NodeName, type Service } from '../../../../src/kube/types.ts';
 import { type Ip, parseIp } from '../../../../src/lib/ip.ts';
@@ -125,7 +125,7 @@ describe('KubeCluster', () => {
     harness.api.faults.hang({ resources: ['configmaps'] });
     const waiting = harness.cluster({ configMap: 'kube-system/lbd' });
     await waiting.ready();
-    await waiting.until(() => waiting.view.nodesAnswered(), 'the Nodes are known');
+    await waiting.until(() => waiting.view.areNodesListedOrDenied(), 'the Nodes are known');
     assert.equal(waiting.view.mayAllocate(), false);
     await waiting.view.stop();
     await harness.api.faults.clear();
@@ -309,7 +309,7 @@ describe('KubeCluster.writeStatus()', () => {
     harness.loadService('web');
     const conditionsOf = async () => {
       const status = recordOf(recordOf(await harness.admin('GET', `${SERVICES}/web`))['status']);
-      return wholeListOf(status['conditions']).map(recordOf);
+      return fullListOf(status['conditions']).map(recordOf);
     };
     const others = { type: 'example.com/Ready', status: 'True', reason: 'Yes', message: '' };
     const lastTransitionTime = '2026-01-02T03:04:05Z';
@@ -405,7 +405,7 @@ describe('the allocator', () => {
     stopsAt = now();
     await first.view.stop();
     assert.equal(first.view.isAllocator(), false);
-    second.view.missed('host-a');
+    second.view.hostLost('host-a');
     stopsAt = instant(stopsAt + 2_000);
     await second.until(() => second.view.isAllocator(), 'host-b allocates');
     stopsAt = NEVER;
@@ -458,11 +458,11 @@ describe('KubeCluster.areNodesListedOrDenied()', () => {
     harness.api.faults.fail(503, nodes);
     const cluster = harness.cluster();
     await cluster.until(() => cluster.view.synced() && failureOf(cluster) !== undefined, 'the failure');
-    assert.equal(cluster.view.nodesAnswered(), false);
+    assert.equal(cluster.view.areNodesListedOrDenied(), false);
     await harness.api.faults.clear();
     harness.api.faults.fail(403, nodes);
     await cluster.until(() => /403/.test(failureOf(cluster) ?? ''), 'the refusal');
-    assert.equal(cluster.view.nodesAnswered(), true);
+    assert.equal(cluster.view.areNodesListedOrDenied(), true);
   });
 
   it('ignores a refusal from before the Services were listed', async () => {
@@ -471,7 +471,7 @@ describe('KubeCluster.areNodesListedOrDenied()', () => {
     harness.api.faults.fail(403, { resources: ['services'], times: 1 });
     const cluster = harness.cluster();
     await cluster.until(() => cluster.view.synced() && failureOf(cluster) !== undefined, 'both are known');
-    assert.equal(cluster.view.nodesAnswered(), false);
+    assert.equal(cluster.view.areNodesListedOrDenied(), false);
   });
 });
 

@@ -4,9 +4,9 @@ import { createServer, type RequestListener } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { type TestContext, test } from 'node:test';
 import {
-  askProxyMode,
+  DELAY_PER_MIB_MS,
+  fetchProxyMode,
   KubeProxyMetrics,
-  PAUSE_PER_MIB_MS,
   proxyRules,
 } from '../../../../src/kube/io/kube-proxy-metrics.ts';
 import { MAX_LINE_BYTES, MAX_LINES, ProxyLines } from '../../../../src/kube/proxy-lines.ts';
@@ -46,8 +46,8 @@ test('fetchProxyMode() uses the endpoint on which kube-proxy listens', async (t)
     response.end(url === '/proxyMode' ? 'nftables' : ''),
   );
   const other = await serveOn(t, '127.0.0.1', (_, response) => response.writeHead(404).end('lost'));
-  assert.equal(await askProxyMode([other, proxy]), 'nftables');
-  assert.equal(await askProxyMode([other]), undefined);
+  assert.equal(await fetchProxyMode([other, proxy]), 'nftables');
+  assert.equal(await fetchProxyMode([other]), undefined);
 });
 
 test('rules() uses the endpoint on which kube-proxy listens', async (t) => {
@@ -87,7 +87,7 @@ test('KubeProxyMetrics finds kube-proxy behind 40 MiB of other metrics, and dela
   let nowMs = 0;
   const metrics = new KubeProxyMetrics([endpoint], () => nowMs);
   assert.equal(await metrics.rules(), 'written');
-  nowMs = 40 * PAUSE_PER_MIB_MS - 1;
+  nowMs = 40 * DELAY_PER_MIB_MS - 1;
   assert.equal(await metrics.changedAtMs(), 1.781e12);
   assert.equal(scrapes(), 1);
   nowMs += 1;

@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { NO_CLUSTER } from '../../../../src/kube/cluster-identity.ts';
-import { LARGEST_LABEL_FILE_BYTES, NodeLabels } from '../../../../src/kube/io/node-labels.ts';
+import { MAX_LABEL_FILE_BYTES, NodeLabels } from '../../../../src/kube/io/node-labels.ts';
 import { nodeItem } from '../../../../src/kube/objects.ts';
 import type { Node } from '../../../../src/kube/types.ts';
 import type { Labels } from '../../../../src/lib/label-selector.ts';
@@ -76,7 +76,7 @@ test('labels count as unknown if the file is damaged, or if they do not all fit'
   const { file, open, save, warnings } = setUp(t);
   const value = 'v'.repeat(63);
   const many = Object.fromEntries(Array.from({ length: 1_000 }, (_, index) => [`l${index}`, value]));
-  const count = Math.ceil(LARGEST_LABEL_FILE_BYTES / JSON.stringify(many).length);
+  const count = Math.ceil(MAX_LABEL_FILE_BYTES / JSON.stringify(many).length);
   await save([node('n1', { zone: 'dmz' })]);
   await save(Array.from({ length: count }, (_, index) => node(`n${index}`, many)));
   assert.deepEqual([open().labels, warnings], [undefined, []]);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { ApiClient, WatchHandlers } from '../../../../src/kube/io/api-client.ts';
-import { ReflectorShell } from '../../../../src/kube/io/reflector-driver.ts';
+import { ReflectorDriver } from '../../../../src/kube/io/reflector-driver.ts';
 import { namespaceItem } from '../../../../src/kube/objects.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { SecretFilter } from '../../../../src/lib/text/secret-filter.ts';
@@ -19,9 +19,9 @@ test("an error within a watch is reported without lbd's token", async (t) => {
       handlers.line(JSON.stringify(error));
     },
   };
-  const shell = new ReflectorShell({
+  const shell = new ReflectorDriver({
     client: client as unknown as ApiClient,
-    config: { resource: 'namespaces', doubts: 'most' },
+    config: { resource: 'namespaces', suspect: 'most' },
     path: '/api/v1/namespaces',
     query: '',
     convert: namespaceItem,

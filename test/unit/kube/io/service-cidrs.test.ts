@@ -22,7 +22,7 @@ async function asked(...statuses: readonly number[]) {
   for (const _ of statuses) {
     cidrs.serverRecovered();
     await nextTurn();
-    answered.push(cidrs.isAnswered);
+    answered.push(cidrs.hasResponded);
   }
   return { answered, ranges: clusterIps.ranges.map(formatPrefix) };
 }

@@ -2,11 +2,11 @@ import assert from 'node:assert/strict';
 import { describe, it } from 'node:test';
 import { type ApiFailure, httpFailure, otherFailure } from '../../../../src/kube/api-failure.ts';
 import type { Item } from '../../../../src/kube/objects.ts';
-import type { DoubtRule } from '../../../../src/kube/watch/object-store.ts';
+import type { SuspectListRule } from '../../../../src/kube/watch/object-store.ts';
 import {
   checkReflector,
+  DEFAULT_PAGE_SIZE,
   initialReflector,
-  PAGE_LIMIT,
   reflectorDeadline,
   reflectorStatus,
   stepReflector,
@@ -34,11 +34,11 @@ class Driver {
   readonly log: string[] = [];
   notified = 0;
 
-  constructor(options: { doubts?: DoubtRule; cached?: readonly Item<Value>[] } = {}) {
+  constructor(options: { doubts?: SuspectListRule; cached?: readonly Item<Value>[] } = {}) {
     const config = {
       resource: 'services',
-      doubts: options.doubts ?? 'most',
-      holdingsOf: ({ text }: Value) => [text],
+      suspect: options.doubts ?? 'most',
+      exclusiveKeysOf: ({ text }: Value) => [text],
     } as const;
     this.state = initialReflector(config, options.cached);
     this.send({ kind: 'started' });
@@ -101,7 +101,7 @@ const GONE = httpFailure(410, { reason: 'Expired' }, undefined);
 const UNAVAILABLE = httpFailure(503, { message: 'try later' }, undefined);
 const LOST = otherFailure('network', 'socket hang up');
 
-function watching(count: number, options: { doubts?: DoubtRule } = {}): Driver {
+function watching(count: number, options: { doubts?: SuspectListRule } = {}): Driver {
   const driver = new Driver(options);
   driver.page(
     Array.from({ length: count }, (_, index) => item(`o${index}`, 10 + index)),
@@ -121,11 +121,16 @@ describe('stepReflector()', () => {
     assert.deepEqual(driver.asked(), {
       kind: 'list',
       attempt: 1,
-      limit: PAGE_LIMIT,
+      limit: DEFAULT_PAGE_SIZE,
       continueToken: undefined,
     });
     driver.page([item('a', 5)], 40, 'next');
-    assert.deepEqual(driver.asked(), { kind: 'list', attempt: 2, limit: PAGE_LIMIT, continueToken: 'next' });
+    assert.deepEqual(driver.asked(), {
+      kind: 'list',
+      attempt: 2,
+      limit: DEFAULT_PAGE_SIZE,
+      continueToken: 'next',
+    });
     assert.equal(driver.notified, 0, 'half a list says nothing');
     driver.page([item('b', 6)], 41);
     assert.deepEqual(driver.asked(), {
@@ -218,7 +223,7 @@ describe('stepReflector()', () => {
     driver.page([item('o1', 11)], 300);
     assert.deepEqual(driver.keys(), ['o1'], 'the pages of the abandoned list do not count');
     driver.send({ kind: 'list-wanted' });
-    assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: PAGE_LIMIT });
+    assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: DEFAULT_PAGE_SIZE });
   });
 
   it('backs off longer with each 410 until a watch delivers an event', () => {
@@ -283,7 +288,7 @@ describe('stepReflector()', () => {
   });
 
   it('begins with the page size of its configuration', () => {
-    const state = initialReflector({ resource: 'nodes', doubts: 'each', pageLimit: 40 });
+    const state = initialReflector({ resource: 'nodes', suspect: 'each', pageLimit: 40 });
     const { effects } = stepReflector(state, { kind: 'started' }, instant(0), () => 0.5);
     assert.partialDeepStrictEqual(effects, [{ kind: 'cancel' }, { kind: 'list', limit: 40 }]);
   });
@@ -312,7 +317,7 @@ describe('stepReflector()', () => {
       const asked = driver.asked();
       return asked?.kind === 'list' && asked.limit;
     });
-    assert.deepEqual(limits, [2, 4, 8, 16, 32, 64, PAGE_LIMIT, PAGE_LIMIT]);
+    assert.deepEqual(limits, [2, 4, 8, 16, 32, 64, DEFAULT_PAGE_SIZE, DEFAULT_PAGE_SIZE]);
   });
 
   it('goes on with the same list when a later page is too large', () => {
@@ -330,7 +335,7 @@ describe('stepReflector()', () => {
     driver.fail(GONE);
     assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: 0 });
     driver.fail(otherFailure('too-large', 'an answer'));
-    assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: PAGE_LIMIT });
+    assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: DEFAULT_PAGE_SIZE });
   });
 
   it('returns to pages when a single page takes too long', () => {
@@ -341,7 +346,7 @@ describe('stepReflector()', () => {
       assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: 0 });
       driver.fail(failure);
       driver.wake();
-      assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: PAGE_LIMIT });
+      assert.partialDeepStrictEqual(driver.asked(), { kind: 'list', limit: DEFAULT_PAGE_SIZE });
     }
   });
 
@@ -450,11 +455,11 @@ describe('a refused list', () => {
     const begun = driver.now;
     driver.fail(httpFailure(403, {}, undefined));
     assert.equal(driver.notified, 1);
-    assert.equal(driver.state.refusedSince, begun);
+    assert.equal(driver.state.deniedSince, begun);
     driver.wake();
     driver.fail(httpFailure(503, {}, undefined));
     assert.equal(driver.notified, 1);
-    assert.equal(driver.state.refusedSince, undefined);
+    assert.equal(driver.state.deniedSince, undefined);
   });
 });
 
@@ -594,7 +599,7 @@ describe('confirmation of a mass disappearance', () => {
     driver.change(item('o6', 202, 'back'));
     assert.ok(!driver.keys().includes('o5'));
     assert.equal(driver.state.store.objects.get('o6')?.text, 'back');
-    assert.equal(driver.state.store.doubted.has('o6'), false);
+    assert.equal(driver.state.store.unconfirmed.has('o6'), false);
   });
 
   it('ends for an object when another one gets its exclusive key, in the list or later', () => {
@@ -605,7 +610,7 @@ describe('confirmation of a mass disappearance', () => {
     assert.ok(!driver.keys().includes('o3'));
     driver.change(item('next', 201, 'o4'));
     assert.ok(!driver.keys().includes('o4'));
-    assert.equal(driver.state.store.doubted.size, 7);
+    assert.equal(driver.state.store.unconfirmed.size, 7);
   });
 
   it('is not needed with fewer than ten known objects, or when only half are missing', () => {

@@ -10,8 +10,8 @@ import type { Service } from '../../../../src/kube/types.ts';
 import { applyChange, applyList, emptyStore } from '../../../../src/kube/watch/object-store.ts';
 import {
   cacheText,
-  LARGEST_CACHE_BYTES,
-  MOST_CACHED_SERVICES,
+  MAX_CACHE_BYTES,
+  MAX_CACHED_SERVICES,
   parseCache,
 } from '../../../../src/kube/watch/service-cache.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
@@ -127,7 +127,7 @@ describe('parseCache()', () => {
 describe('cacheText()', () => {
   it('leaves out the newest Services over the limits for number and size, and returns how many', () => {
     const one = service('a');
-    const many = Array.from({ length: MOST_CACHED_SERVICES + 3 }, (_, index) => ({
+    const many = Array.from({ length: MAX_CACHED_SERVICES + 3 }, (_, index) => ({
       ...one,
       name: `s${index}`,
       createdAt: index,
@@ -144,19 +144,19 @@ describe('cacheText()', () => {
         SERVER,
       ),
     );
-    assert.ok(big.omitted > 0 && Buffer.byteLength(big.text) <= LARGEST_CACHE_BYTES);
+    assert.ok(big.omitted > 0 && Buffer.byteLength(big.text) <= MAX_CACHE_BYTES);
   });
 
   it('leaves out Services of the namespace that uses most of the file', () => {
     const small = { ...service('small'), namespace: 'tenant' };
-    const large = { ...small, labels: { note: 'x'.repeat(LARGEST_CACHE_BYTES / 100) } };
+    const large = { ...small, labels: { note: 'x'.repeat(MAX_CACHE_BYTES / 100) } };
     const late = { ...large, namespace: 'shop', name: 'late', createdAt: small.createdAt + 1 };
-    for (const flood of [Array(MOST_CACHED_SERVICES).fill(small), Array(100).fill(large)])
+    for (const flood of [Array(MAX_CACHED_SERVICES).fill(small), Array(100).fill(large)])
       assert(runAllSteps(cacheText([...flood, late], SERVER)).text.includes('"late"'));
   });
 
   it('leaves out only a Service that does not fit', () => {
-    const large = { ...service('large'), labels: { note: 'x'.repeat(LARGEST_CACHE_BYTES) }, createdAt: 1 };
+    const large = { ...service('large'), labels: { note: 'x'.repeat(MAX_CACHE_BYTES) }, createdAt: 1 };
     const { text, omitted } = runAllSteps(cacheText([large, { ...service('small'), createdAt: 2 }], SERVER));
     assert.equal(omitted, 1);
     assert.match(text, /"small"/);
@@ -227,7 +227,7 @@ describe('cacheText() with tenants', () => {
   it('keeps the newest Service of one namespace when another has filled the cache', () => {
     const old = service('old');
     const web = { ...service('web', { namespace: 'bank' }), createdAt: old.createdAt + 1 };
-    const { text, omitted } = runAllSteps(cacheText([...Array(MOST_CACHED_SERVICES).fill(old), web], SERVER));
+    const { text, omitted } = runAllSteps(cacheText([...Array(MAX_CACHED_SERVICES).fill(old), web], SERVER));
     assert.deepEqual([text.includes('"bank"'), omitted], [true, 1]);
   });
 });

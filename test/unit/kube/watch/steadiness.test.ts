@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Steadiness } from '../../../../src/kube/watch/steadiness.ts';
+import { WatchStability } from '../../../../src/kube/watch/steadiness.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
 test('WatchStability returns since when there was no interruption of 5 s', () => {
-  const steadiness = new Steadiness();
+  const steadiness = new WatchStability();
   const notes: readonly (readonly [boolean, number, number | undefined])[] = [
     [false, 0, undefined],
     [true, 1_000, 1_000],
@@ -16,10 +16,10 @@ test('WatchStability returns since when there was no interruption of 5 s', () =>
     [true, 90_000, 90_000],
   ];
   for (const [isWell, now, since] of notes) {
-    steadiness.note(isWell, instant(now));
+    steadiness.record(isWell, instant(now));
     assert.equal(steadiness.since(instant(now)), since, `at ${now}`);
   }
-  steadiness.note(false, instant(100_000));
+  steadiness.record(false, instant(100_000));
   assert.equal(steadiness.since(instant(104_999)), 90_000);
   assert.equal(steadiness.since(instant(105_000)), undefined, 'with no note since');
 });

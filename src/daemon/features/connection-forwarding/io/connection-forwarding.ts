@@ -9,7 +9,7 @@ import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Instant } from '../../../../lib/time.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
-import type { Part } from '../../../controllers/part.ts';
+import type { Controller } from '../../../controllers/part.ts';
 import { problem } from '../../../messages/problem.ts';
 import { type StaticAddresses, staticAddresses } from '../../../plan/static-addresses.ts';
 import type { FlowCounts, Problem } from '../../../types.ts';
@@ -50,7 +50,7 @@ export type ConnectionForwardingOptions = {
 };
 
 /** Keeps connections alive when a layer 2 VIP moves, by programming the kernel with what `FormerHosts` decides. */
-export class ConnectionForwarding implements Part {
+export class ConnectionForwarding implements Controller {
   readonly problemCode = 'connections-not-kept';
   readonly #options: ConnectionForwardingOptions;
   readonly #driver: ConnectionForwardingOptions['driver'];

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import type { Config } from '../../../../config/types.ts';
-import type { Part } from '../../../controllers/part.ts';
+import type { Controller } from '../../../controllers/part.ts';
 
 const TCP_LOOSE = '/proc/sys/net/netfilter/nf_conntrack_tcp_loose';
 
@@ -8,7 +8,7 @@ const TCP_LOOSE = '/proc/sys/net/netfilter/nf_conntrack_tcp_loose';
  * Reports a problem if conntrack does not pick up mid-stream TCP packets (`nf_conntrack_tcp_loose` is 0). After a VIP moves, such
  * packets are then neither forwarded by lbd's rules nor sent by kube-proxy to a pod that would reset the connection.
  */
-export class ConntrackWatch implements Part {
+export class ConntrackWatch implements Controller {
   readonly problemCode = 'conntrack-strict';
   readonly #file: string;
   #canVipsMove: boolean;

@@ -18,7 +18,7 @@ export async function countConnections(vips: ReadonlySet<Ip>): Promise<FlowCount
   const counts = { tcp: 0, udp: 0 };
   const socket = NetfilterSocket.open();
   try {
-    const failure = await socket.ask(DUMP_ALL_ENTRIES, (message) => {
+    const failure = await socket.query(DUMP_ALL_ENTRIES, (message) => {
       const entry = decodeEntry(message);
       if (entry === undefined) return;
       const isUdp = tupleProtocol(entry.original) === IPPROTO_UDP;

@@ -33,7 +33,7 @@ export class FormerHostDriver {
     if (!this.#socket.isOpen) return elements;
     for (const family of FAMILIES)
       for (const map of MAPS) {
-        const failure = await this.#socket.ask(dumpElements(family, map), (part) =>
+        const failure = await this.#socket.query(dumpElements(family, map), (part) =>
           elements.push(...decodeElements(map, part)),
         );
         if (failure === undefined && !this.#createdFamilies.has(family)) this.#staleFamilies.add(family);

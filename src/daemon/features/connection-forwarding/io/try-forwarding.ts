@@ -21,7 +21,7 @@ export async function testForwarding(test: PacketTest): Promise<TestOutcome> {
     if ((await netfilter.change(packetTestTable(test))) !== undefined) return 'unknown';
     send(test);
     const counts: number[] = [];
-    await netfilter.ask(dumpTestRules(test), (rule) => counts.push(counterOfRule(rule)?.packets ?? 0));
+    await netfilter.query(dumpTestRules(test), (rule) => counts.push(counterOfRule(rule)?.packets ?? 0));
     const [forwarded = 0, passed] = counts;
     if (forwarded === 0 || passed === undefined) return 'unknown';
     return passed > 0 ? 'passed' : 'dropped';

@@ -5,8 +5,8 @@ import { mapInSteps } from '../../../../lib/steps.ts';
 import { runInSlices } from '../../../../sys/in-turns.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Core } from '../../../controllers/feature.ts';
-import type { Part } from '../../../controllers/part.ts';
-import type { AddressPlan } from '../../../plan/vip-plan.ts';
+import type { Controller } from '../../../controllers/part.ts';
+import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { ServiceDetails } from '../../../status/explain.ts';
 import { KernelQueue } from '../../common/io/kernel-work.ts';
 import { type SweepLevel, sweepFilter } from '../flows.ts';
@@ -45,7 +45,7 @@ export type DeadNodesOptions = Pick<
 type AvoidedNode = { sweptLevel?: SweepLevel };
 
 /** Keeps connections away from the pods of dead nodes: probes the nodes, programs DNAT rules, then deletes conntrack entries. */
-export class DeadNodes implements Part {
+export class DeadNodes implements Controller {
   readonly problemCode = 'dead-nodes';
   readonly #options: DeadNodesOptions;
   readonly #states = new NodeStates();
@@ -60,7 +60,7 @@ export class DeadNodes implements Part {
     (reason) => this.#options.logger.warn({ reason }, 'dead-nodes.not-reset'),
   );
   #stopChecking: () => void = () => {};
-  #vips: AddressPlan['addresses'] = [];
+  #vips: VipPlan['addresses'] = [];
   /** The nodes whose gossip has stopped and that lbd therefore probes. */
   #suspects: ReadonlyMap<NodeName, SuspectNode> = new Map();
   /** The redirects that are programmed in the kernel. */
@@ -92,7 +92,7 @@ export class DeadNodes implements Part {
     this.schedule();
   }
 
-  plan({ addresses }: AddressPlan): void {
+  plan({ addresses }: VipPlan): void {
     this.#vips = addresses;
     this.schedule();
   }

@@ -29,7 +29,7 @@ export class RedirectDriver {
     try {
       for (let deleted = 0; ; ) {
         const matches: Flow[] = [];
-        const failure = await socket.ask(DUMP_ALL_ENTRIES, (message) => {
+        const failure = await socket.query(DUMP_ALL_ENTRIES, (message) => {
           const flow = decodeFlow(message);
           if (flow !== undefined && matches.length < MAX_FLOWS && shouldDelete(flow)) matches.push(flow);
         });
@@ -51,7 +51,7 @@ async function deleteVipFlows(socket: NetfilterSocket, vip: Ip, flows: Iterable<
   let deleted = 0;
   try {
     for (const flow of flows) {
-      if ((await socket.ask(deleteEntry(familyOf(vip), flow.key), () => {})) !== undefined) continue;
+      if ((await socket.query(deleteEntry(familyOf(vip), flow.key), () => {})) !== undefined) continue;
       deleted += 1;
       if (flow.protocol === IPPROTO_TCP && flow.hasReply) prompter.prompt(flow);
     }

@@ -1,4 +1,4 @@
-import { type FrameProtocol, FrameSockets, NOT_OTHERS } from '../../../../iface/io/frame-sockets.ts';
+import { DROP_OTHER_HOST, type FrameProtocol, FrameSockets } from '../../../../iface/io/frame-sockets.ts';
 import type { IfIndex } from '../../../../iface/types.ts';
 import type { RecordedLease } from '../../../../ipam/source-record.ts';
 import type { Ip } from '../../../../lib/ip.ts';
@@ -80,7 +80,7 @@ const DHCP: FrameProtocol<DhcpReply> = {
   name: 'dhcp',
   etherType: ETH_P_IP,
   filter: assemble([
-    ...NOT_OTHERS,
+    ...DROP_OTHER_HOST,
     [LOAD_BYTE, 0, 0, 14 + 9],
     [JUMP_EQUAL, 0, 6, IPPROTO_UDP],
     [LOAD_HALF, 0, 0, 14 + 6],

@@ -13,8 +13,8 @@ import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Random } from '../../../../lib/prng.ts';
 import { bootTimeMs } from '../../../../sys/clock.ts';
-import type { Part } from '../../../controllers/part.ts';
-import { listAll, problem } from '../../../messages/problem.ts';
+import type { Controller } from '../../../controllers/part.ts';
+import { problem, truncateProblems } from '../../../messages/problem.ts';
 import type { Problem, ServiceLease } from '../../../types.ts';
 import type { DhcpIdentity } from '../dhcp-codec.ts';
 import { isLost, type Lease } from '../lease.ts';
@@ -24,7 +24,7 @@ import { leaseIdentities } from './lease-identity.ts';
 
 export type LeaseServiceOptions = {
   readonly config: Config;
-  readonly cluster: Pick<KubeCluster, 'services' | 'servicesDoubted' | 'mayAllocate' | 'clusterUid'>;
+  readonly cluster: Pick<KubeCluster, 'services' | 'hasUnconfirmedDeletions' | 'mayAllocate' | 'clusterUid'>;
   readonly allocations: () => readonly Allocation[];
   readonly host: () => HostView;
   /** Whether this host has the VIP. */
@@ -42,7 +42,7 @@ type ActiveLease = PlannedLease & Pick<WantedLease, 'identity'> & { readonly nic
  * Maintains the leases of pools with `ipam = "dhcp"`. The allocator acquires leases for new Services and renews all of them. A VIP's
  * owner also renews its lease, which works without the API server.
  */
-export class LeaseService implements Part {
+export class LeaseController implements Controller {
   readonly #options: LeaseServiceOptions;
   readonly #client: DhcpClient;
   #config: PoolsConfig;
@@ -105,7 +105,7 @@ export class LeaseService implements Part {
       return [{ ...lease, nic, identity }];
     });
     this.#activeLeases = new Map(active.map((lease) => [lease.service, lease]));
-    const mayRelease = isAllocator && !cluster.servicesDoubted();
+    const mayRelease = isAllocator && !cluster.hasUnconfirmedDeletions();
     this.#client.setLeases(
       active.map((lease) => ({
         ...lease,
@@ -156,7 +156,9 @@ export class LeaseService implements Part {
         lostVips.add(request.ip);
     }
     if (lostVips.size === 0) return addresses;
-    return addresses.map((address) => (lostVips.has(address.ip) ? { ...address, isLost: true } : address));
+    return addresses.map((address) =>
+      lostVips.has(address.ip) ? { ...address, isLeaseLost: true } : address,
+    );
   }
 
   /** Why a Service is still waiting for a lease, or undefined if it is not. */
@@ -194,7 +196,7 @@ export class LeaseService implements Part {
       const text = `${service} has no lease for ${request.ip}: max_leases of pool "${pool}" is too low`;
       return problem('dhcp', text, { service, pool });
     });
-    return listAll([...problemTexts, ...beyond]);
+    return truncateProblems([...problemTexts, ...beyond]);
   }
 
   close(): void {

@@ -2,7 +2,7 @@ import type { ClusterSubsystem } from '../../../controllers/cluster-subsystem.ts
 import type { Context } from '../../../controllers/context.ts';
 import type { NetworkSubsystem } from '../../../controllers/network/subsystem.ts';
 import type { RoutedSubsystem } from '../../../controllers/routed-subsystem.ts';
-import { LeaseService } from './lease-controller.ts';
+import { LeaseController } from './lease-controller.ts';
 
 type Sources = {
   readonly cluster: ClusterSubsystem;
@@ -11,8 +11,8 @@ type Sources = {
 };
 
 /** Builds the controller for pools with `ipam = "dhcp"`. It is not a `Feature`, because allocation depends on the leases. */
-export function buildDhcp(context: Context, { cluster, network, routed }: Sources): LeaseService {
-  const leases = new LeaseService({
+export function buildDhcp(context: Context, { cluster, network, routed }: Sources): LeaseController {
+  const leases = new LeaseController({
     ...context,
     cluster: cluster.client,
     host: network.host,

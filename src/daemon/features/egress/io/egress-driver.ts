@@ -1,5 +1,5 @@
 import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
-import { inOrder, type NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+import { concatRequests, type NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import type { Family, Prefix } from '../../../../lib/ip.ts';
 import {
   changeEgressRules,
@@ -45,9 +45,9 @@ export class EgressDriver {
     const [pods, inside, hosts]: [SnatPod[], Prefix[], EgressRules['hosts'][number][]] = [[], [], []];
     for (const family of FAMILIES) {
       const bounds: IntervalBound[] = [];
-      await this.#socket.ask(dumpPods(family), (part) => pods.push(...decodePods(part)));
-      await this.#socket.ask(dumpHosts(family), (part) => hosts.push(...decodeHosts(part)));
-      await this.#socket.ask(dumpInside(family), (part) => bounds.push(...decodeBounds(part)));
+      await this.#socket.query(dumpPods(family), (part) => pods.push(...decodePods(part)));
+      await this.#socket.query(dumpHosts(family), (part) => hosts.push(...decodeHosts(part)));
+      await this.#socket.query(dumpInside(family), (part) => bounds.push(...decodeBounds(part)));
       inside.push(...networksBetween(family, bounds));
     }
     return { pods, inside, hosts };
@@ -63,7 +63,7 @@ export class EgressDriver {
       const renewal = renewPods(family, pods, timeoutMs);
       return programmed.rules === wanted.rules ? [renewal] : [changeEgressRules(family, rules), renewal];
     });
-    const failure = await this.#socket.change(inOrder(...changes));
+    const failure = await this.#socket.change(concatRequests(...changes));
     if (failure === undefined) this.#programmed = wanted;
     return failure;
   }

@@ -20,9 +20,9 @@ import { PORTS_PER_BLOCK } from '../../../../lib/port-ranges.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
-import type { Part } from '../../../controllers/part.ts';
-import type { AddressPlan, PlannedAddress } from '../../../plan/vip-plan.ts';
-import { livingMembers } from '../../../status/election-status.ts';
+import type { Controller } from '../../../controllers/part.ts';
+import type { PlannedAddress, VipPlan } from '../../../plan/vip-plan.ts';
+import { liveMembers } from '../../../status/election-status.ts';
 import { type PathState, pathKey } from '../../common/connectivity-test-owners.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
 import { KernelQueue } from '../../common/io/kernel-work.ts';
@@ -125,7 +125,7 @@ export type EgressOptions = {
 };
 
 /** The egress controller: gives pods their Service's VIP as source IP, by applying what `PortBlocks` and `decideEgress()` decide. */
-export class Egress implements Part {
+export class Egress implements Controller {
   readonly #options: EgressOptions;
   readonly #blocks: PortBlocks;
   readonly #tests: ConnectivityTests;
@@ -136,7 +136,7 @@ export class Egress implements Part {
   readonly #timer = new DeadlineTimer(() => this.schedule());
   #stopCounting: () => void = () => {};
   #config: Config;
-  #plan: AddressPlan | undefined;
+  #plan: VipPlan | undefined;
   /** Each pod's egress IP as programmed in the kernel. At startup, as the previous process left it. */
   #podVips: ReadonlyMap<Ip, Ip> = new Map();
   /** The egress IPs that Services had when the rules were last programmed. */
@@ -251,7 +251,7 @@ export class Egress implements Part {
     return egressOf({
       compat: kubernetes.compat,
       slices: this.#options.endpointSlices().values(),
-      members: election === undefined ? [] : livingMembers(election),
+      members: election === undefined ? [] : liveMembers(election),
       here: {
         node: host.node,
         isEnabled: egress !== undefined,
@@ -283,7 +283,7 @@ export class Egress implements Part {
     this.schedule();
   }
 
-  plan(plan: AddressPlan): void {
+  plan(plan: VipPlan): void {
     this.#plan = plan;
     this.#networks = undefined;
     this.schedule();
@@ -344,7 +344,7 @@ export class Egress implements Part {
   /** Programs only the forwarding of replies to other hosts' pods. Local pods still use the node's IP. */
   async #forwardRepliesOnly(
     election: Election,
-    plan: AddressPlan,
+    plan: VipPlan,
     requesting: readonly EgressService[],
   ): Promise<void> {
     const { driver, now } = this.#options;
@@ -382,7 +382,7 @@ export class Egress implements Part {
     };
   }
 
-  async #apply(election: Election, plan: AddressPlan, requesting: readonly EgressService[]): Promise<void> {
+  async #apply(election: Election, plan: VipPlan, requesting: readonly EgressService[]): Promise<void> {
     const { host, driver, now, proxy } = this.#options;
     const claims = election.ownership.claims();
     const neighbours = this.#neighbours(election);
@@ -485,7 +485,7 @@ export class Egress implements Part {
   }
 
   /** Resets the connections from a VIP that their namespace no longer has. They would keep using it and get no replies. */
-  async #resetLostVips({ addresses }: AddressPlan): Promise<void> {
+  async #resetLostVips({ addresses }: VipPlan): Promise<void> {
     // A VIP whose Service merely stopped requesting egress is not lost, so its connections continue.
     const lost = lostAddresses(this.#served, addresses);
     this.#served = this.#addresses.served;
@@ -505,7 +505,7 @@ export class Egress implements Part {
 
   /** The local pods that should use an egress IP. Until the endpoints are listed, those in the kernel's rules. */
   #findPods(
-    plan: AddressPlan,
+    plan: VipPlan,
     requesting: readonly EgressService[],
     networks: readonly Prefix[],
     neighbours: readonly EgressNeighbour[],
@@ -520,7 +520,7 @@ export class Egress implements Part {
     });
   }
 
-  #clusterNetworks(plan: AddressPlan, neighbours: readonly EgressNeighbour[]): readonly Prefix[] {
+  #clusterNetworks(plan: VipPlan, neighbours: readonly EgressNeighbour[]): readonly Prefix[] {
     const { host, nodes } = this.#options;
     return clusterNetworks({
       planned: plan.addresses,

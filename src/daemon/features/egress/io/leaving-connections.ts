@@ -133,13 +133,13 @@ export function portUseOf(servers: ReadonlyMap<Ip, CountsByServer>): PortUse {
 type SendRequest = (
   request: NetfilterRequest,
   onConnection: (connection: EgressFlow) => void,
-) => ReturnType<NetfilterSocket['ask']>;
+) => ReturnType<NetfilterSocket['query']>;
 
 async function withSocket<Result>(work: (send: SendRequest) => Promise<Result>): Promise<Result> {
   const socket = NetfilterSocket.open();
   try {
     return await work((request, onConnection) =>
-      socket.ask(request, (message) => {
+      socket.query(request, (message) => {
         const connection = decodeEgressFlow(message);
         if (connection !== undefined) onConnection(connection);
       }),

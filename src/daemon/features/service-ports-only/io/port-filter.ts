@@ -6,10 +6,10 @@ import { after, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { runInSlices } from '../../../../sys/in-turns.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
-import type { Part } from '../../../controllers/part.ts';
+import type { Controller } from '../../../controllers/part.ts';
 import { problem } from '../../../messages/problem.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
-import type { AddressPlan } from '../../../plan/vip-plan.ts';
+import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
 import { KernelQueue } from '../../common/io/kernel-work.ts';
 import { type FilteredVip, filteredVips } from '../vip-ports.ts';
@@ -35,14 +35,14 @@ export type PortFilterOptions = {
 };
 
 /** Keeps the kernel's port filter in sync with the plan and the configuration, and reports failures. */
-export class PortFilter implements Part {
+export class PortFilter implements Controller {
   readonly #options: PortFilterOptions;
   readonly #queue = new KernelQueue(
     () => this.#sync(),
     (reason) => this.#recordFailure(reason),
   );
   readonly #retryTimer = new DeadlineTimer(() => this.#queue.schedule());
-  #vips: AddressPlan['addresses'] | undefined;
+  #vips: VipPlan['addresses'] | undefined;
   #filtered: ReadonlyMap<Ip, FilteredVip> = new Map();
   #kernelError: string | undefined;
   #listDueAt: Instant = NEVER;
@@ -64,7 +64,7 @@ export class PortFilter implements Part {
     this.#queue.schedule();
   }
 
-  plan({ addresses }: Pick<AddressPlan, 'addresses'>): void {
+  plan({ addresses }: Pick<VipPlan, 'addresses'>): void {
     this.#vips = addresses;
     if (this.#options.currentConfig().servicePortsOnly === true) this.#queue.schedule();
   }

@@ -6,14 +6,14 @@ import { validItems } from '../../../../lib/state-schemas.ts';
 import { recordText, StateRecord } from '../../../../sys/files/state-record.ts';
 
 /** No need to save more, because gossip reports any number above eight as "many". */
-const OWNERS_MAX = 16;
-const FILE_BYTES_MAX = 64 << 10;
+const MAX_OWNERS = 16;
+const MAX_FILE_BYTES = 64 << 10;
 
 /**
  * Maintains `trials.json` in the state directory: the VIP owners with which this host's connectivity test passed. Without it, a
  * restart would briefly give this host's share to others, and UDP clients would reach other pods.
  */
-export class TrialRecord {
+export class TestRecord {
   readonly #record: StateRecord<readonly MemberName[]>;
   #owners: readonly MemberName[];
 
@@ -21,8 +21,8 @@ export class TrialRecord {
     this.#record = new StateRecord({
       directory,
       name: 'trials',
-      maxBytes: FILE_BYTES_MAX,
-      read: ({ owners }) => validItems(z.string(), OWNERS_MAX, owners) as readonly MemberName[],
+      maxBytes: MAX_FILE_BYTES,
+      read: ({ owners }) => validItems(z.string(), MAX_OWNERS, owners) as readonly MemberName[],
       text: () => recordText({ owners: this.#owners }),
       isWrittenAtOnce: true,
       logger,
@@ -36,7 +36,7 @@ export class TrialRecord {
   }
 
   save(all: readonly MemberName[]): void {
-    const owners = all.slice(0, OWNERS_MAX);
+    const owners = all.slice(0, MAX_OWNERS);
     if (isDeepStrictEqual(owners, this.#owners)) return;
     this.#owners = owners;
     this.#record.changed();

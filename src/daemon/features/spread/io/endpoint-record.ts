@@ -6,21 +6,21 @@ import { ipSchema, validItems } from '../../../../lib/state-schemas.ts';
 import { recordText, StateRecord } from '../../../../sys/files/state-record.ts';
 
 /** For each VIP, the nodes with a usable endpoint. Undefined if any node may serve it, because of another Service on the VIP. */
-export type NodesOfAddresses = ReadonlyMap<Ip, ReadonlySet<string> | undefined>;
+export type NodesByVip = ReadonlyMap<Ip, ReadonlySet<string> | undefined>;
 
 export type KnownSpreadHosts = {
-  readonly endpoints: NodesOfAddresses;
+  readonly endpoints: NodesByVip;
   /** The unhealthy or excluded Nodes, which give up their share, each with the reason. */
   readonly yielding: ReadonlyMap<string, string>;
 };
 
 /** Maximum number of names in each list of the file. A restart without the API server does not know the entries beyond it. */
-const NAMES_MAX = 100_000;
+const MAX_NAMES = 100_000;
 /** Enough for that many names of maximum length. */
-const FILE_BYTES_MAX = 32 << 20;
+const MAX_FILE_BYTES = 32 << 20;
 
-const ENTRY = z.object({ ip: ipSchema, nodes: z.optional(z.array(z.string())) });
-const YIELDING = z.object({ node: z.string(), reason: z.string() });
+const ENDPOINTS_ENTRY = z.object({ ip: ipSchema, nodes: z.optional(z.array(z.string())) });
+const UNHEALTHY_ENTRY = z.object({ node: z.string(), reason: z.string() });
 
 /**
  * Maintains `endpoints.json` in the state directory: the endpoint nodes of active-active VIPs with `externalTrafficPolicy: Local`,
@@ -29,37 +29,40 @@ const YIELDING = z.object({ node: z.string(), reason: z.string() });
  */
 export class EndpointRecord {
   readonly #record: StateRecord<KnownSpreadHosts>;
-  #known: KnownSpreadHosts | undefined;
+  #lastKnown: KnownSpreadHosts | undefined;
 
   constructor(directory: string, logger: Logger) {
     this.#record = new StateRecord({
       directory,
       name: 'endpoints',
-      maxBytes: FILE_BYTES_MAX,
+      maxBytes: MAX_FILE_BYTES,
       read: ({ addresses, yielding }) => ({
         endpoints: new Map(
-          validItems(ENTRY, NAMES_MAX, addresses).map(({ ip, nodes }) => [ip, nodes && new Set(nodes)]),
+          validItems(ENDPOINTS_ENTRY, MAX_NAMES, addresses).map(({ ip, nodes }) => [
+            ip,
+            nodes && new Set(nodes),
+          ]),
         ),
         yielding: new Map(
-          validItems(YIELDING, NAMES_MAX, yielding).map(({ node, reason }) => [node, reason]),
+          validItems(UNHEALTHY_ENTRY, MAX_NAMES, yielding).map(({ node, reason }) => [node, reason]),
         ),
       }),
-      text: () => recordText(documentOf(this.#known)),
+      text: () => recordText(documentOf(this.#lastKnown)),
       logger,
     });
-    this.#known = this.#record.load();
+    this.#lastKnown = this.#record.load();
   }
 
   /** The last known state, from this run or an earlier one. Undefined if there is none. */
-  get known(): KnownSpreadHosts | undefined {
-    return this.#known;
+  get lastKnown(): KnownSpreadHosts | undefined {
+    return this.#lastKnown;
   }
 
   /** Updates the state. If it changed, the file is written within about a second. */
-  learn(now: KnownSpreadHosts): void {
-    const before = this.#known;
-    this.#known = now;
-    if (before === undefined || !isDeepStrictEqual(before, now)) this.#record.changed();
+  update(current: KnownSpreadHosts): void {
+    const previous = this.#lastKnown;
+    this.#lastKnown = current;
+    if (previous === undefined || !isDeepStrictEqual(previous, current)) this.#record.changed();
   }
 
   /** Flushes pending changes and stops. Never rejects. */
@@ -74,8 +77,8 @@ function documentOf(
   let count = 0;
   const addresses = [...endpoints].flatMap(([ip, nodes]) => {
     count += (nodes?.size ?? 0) + 1;
-    return count > NAMES_MAX ? [] : [{ ip, nodes: nodes && [...nodes].sort() }];
+    return count > MAX_NAMES ? [] : [{ ip, nodes: nodes && [...nodes].sort() }];
   });
-  const nodes = [...yielding].slice(0, NAMES_MAX).map(([node, reason]) => ({ node, reason }));
+  const nodes = [...yielding].slice(0, MAX_NAMES).map(([node, reason]) => ({ node, reason }));
   return { addresses, yielding: nodes };
 }

@@ -1,7 +1,7 @@
 import { segmentsOf } from '../../../../election/member-segments.ts';
 import type { Member, MemberName } from '../../../../election/types.ts';
 import { MeasuredShares } from '../measured-shares.ts';
-import type { Passed } from '../nft/passed-counters.ts';
+import type { Traffic } from '../nft/passed-counters.ts';
 import { chainTo } from '../nft/spread-table.ts';
 import type { NodeWithoutLbd } from '../nodes-without-lbd.ts';
 import type { SpreadDriver } from './spread-driver.ts';
@@ -9,23 +9,27 @@ import type { SpreadDriver } from './spread-driver.ts';
 export const COUNT_EVERY_S = 10;
 
 /** Totals of the traffic that this host, as the owner of VIPs, has sent to each host since lbd started. */
-export class PassedByHost {
-  readonly #driver: Pick<SpreadDriver, 'takePassed'>;
-  readonly #totals = new Map<string, Passed>();
+export class TrafficByHost {
+  readonly #driver: Pick<SpreadDriver, 'takeTraffic'>;
+  readonly #totals = new Map<string, Traffic>();
   /** The recent connections to each VIP. */
   readonly recent = new MeasuredShares();
 
-  constructor(driver: Pick<SpreadDriver, 'takePassed'>) {
+  constructor(driver: Pick<SpreadDriver, 'takeTraffic'>) {
     this.#driver = driver;
   }
 
-  get totals(): ReadonlyMap<string, Passed> {
+  get totals(): ReadonlyMap<string, Traffic> {
     return this.#totals;
   }
 
   /** Reads the kernel's counters. Call it every `COUNT_EVERY_S`. */
-  async count(members: Iterable<Member>, nodes: readonly NodeWithoutLbd[], self: MemberName): Promise<void> {
-    const { byHost, byVip } = await this.#driver.takePassed();
+  async readCounters(
+    members: Iterable<Member>,
+    nodes: readonly NodeWithoutLbd[],
+    self: MemberName,
+  ): Promise<void> {
+    const { byHost, byVip } = await this.#driver.takeTraffic();
     if (byHost.size === 0) return this.recent.add([], COUNT_EVERY_S * 1_000);
     const names = new Map<string, string>([[chainTo(undefined), self]]);
     for (const { name, ips } of nodes) for (const ip of ips) names.set(chainTo(ip), name);
@@ -34,7 +38,7 @@ export class PassedByHost {
     // Fall back to the chain name, because gossip forgets a host that has been down for a long time.
     const nameOf = (chain: string): string => names.get(chain) ?? chain;
     this.recent.add(
-      byVip.map((count) => ({ ...count, host: nameOf(count.host) })),
+      byVip.map((readCounters) => ({ ...readCounters, host: nameOf(readCounters.host) })),
       COUNT_EVERY_S * 1_000,
     );
     for (const [chain, { connections, bytes }] of byHost) {

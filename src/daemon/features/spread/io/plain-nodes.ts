@@ -16,12 +16,12 @@ const POLL_EVERY_MS = 250;
 /** Limit on connection attempts. With more than 25 nodes, each is polled less often. */
 const POLLS_PER_SECOND = 100;
 /** Nodes without lbd all have the default weight. */
-const WEIGHT = 100;
+const DEFAULT_WEIGHT = 100;
 
 export type PlainNodesOptions = {
   readonly host: () => HostView;
   /** Lists the nodes without lbd. Empty while there is no active-active VIP. */
-  readonly known: () => readonly NodeWithoutLbd[];
+  readonly listNodes: () => readonly NodeWithoutLbd[];
   readonly reachability: Core['reachability'];
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   /** Opens a TCP connection. A refusal also proves that the node is up. Undefined on timeout. */
@@ -37,9 +37,9 @@ export class PlainNodes {
   readonly #states = new PlainNodeStates();
   readonly #timer = new DeadlineTimer(() => this.#poll());
   #nextPollAt: Instant | undefined;
-  #known: readonly NodeWithoutLbd[] = [];
+  #nodes: readonly NodeWithoutLbd[] = [];
   /** The node IPs that this host probes. */
-  #near: ReadonlySet<Ip> = new Set();
+  #probedIps: ReadonlySet<Ip> = new Set();
   #healthPort = KUBE_PROXY_HEALTH_PORT;
 
   constructor(options: PlainNodesOptions) {
@@ -48,12 +48,14 @@ export class PlainNodes {
 
   /** Refreshes the list of nodes. If `isOwner`, this host may have to forward connections to them, so it probes them. */
   update(isOwner: boolean): void {
-    const { known, host } = this.#options;
-    this.#known = known();
+    const { listNodes: all, host } = this.#options;
+    this.#nodes = all();
     const subnets = isOwner ? host().nics.flatMap((nic) => nic.subnets) : [];
-    const near = this.#usable.flatMap((node) => subnets.flatMap((subnet) => addressIn(node, subnet) ?? []));
-    if (near.length > 0) this.#healthPort = this.#findHealthPort();
-    this.#watch(new Set(near));
+    const probedIps = this.#usable.flatMap((node) =>
+      subnets.flatMap((subnet) => addressIn(node, subnet) ?? []),
+    );
+    if (probedIps.length > 0) this.#healthPort = this.#findHealthPort();
+    this.#watch(new Set(probedIps));
   }
 
   /** Prefers a Service's `healthCheckNodePort`, which kube-proxy opens on every node only after it has written its first rules. */
@@ -64,12 +66,12 @@ export class PlainNodes {
   }
 
   /** All nodes without lbd, reachable or not. */
-  get known(): readonly NodeWithoutLbd[] {
-    return this.#known;
+  get all(): readonly NodeWithoutLbd[] {
+    return this.#nodes;
   }
 
   get #usable(): readonly NodeWithoutLbd[] {
-    return this.#known.filter(({ isExcluded }) => !isExcluded);
+    return this.#nodes.filter(({ isExcluded }) => !isExcluded);
   }
 
   /** False while this host does not yet know which nodes are reachable. */
@@ -78,54 +80,63 @@ export class PlainNodes {
   }
 
   /** The IPs of the nodes that do not reply to this host. */
-  get silent(): readonly Ip[] {
-    return [...this.#near].filter((ip) => !this.#states.isThere(ip)).sort();
+  get unreachableIps(): readonly Ip[] {
+    return [...this.#probedIps].filter((ip) => !this.#states.isUp(ip)).sort();
   }
 
   /** The nodes in a subnet. Reachability comes from the owner's report (`isSilent`) if given, else from this host's own probes. */
-  in(subnet: Prefix, isSilent?: (ip: Ip) => boolean): readonly PlainNode[] {
+  inSubnet(subnet: Prefix, isSilent?: (ip: Ip) => boolean): readonly PlainNode[] {
     return this.#usable.flatMap((node) => {
       const ip = addressIn(node, subnet);
       const mac = ip && this.#states.macOf(ip);
       if (ip === undefined) return [];
-      const isThere = isSilent === undefined ? this.#states.isThere(ip) : !isSilent(ip);
-      return [{ name: node.name as MemberName, weight: WEIGHT, ip, mac, isThere, isLast: node.isLast }];
+      const isUp = isSilent === undefined ? this.#states.isUp(ip) : !isSilent(ip);
+      return [
+        {
+          name: node.name as MemberName,
+          weight: DEFAULT_WEIGHT,
+          ip,
+          mac,
+          isUp,
+          isLastResort: node.isLastResort,
+        },
+      ];
     });
   }
 
   /** Applies the results of ARP and NDP probes. */
-  review(): void {
+  applyProbes(): void {
     const { reachability, onChange, now } = this.#options;
-    const isChanged = this.#states.review((ip) => reachability.of(ip), now());
+    const isChanged = this.#states.applyProbes((ip) => reachability.of(ip), now());
     reachability.watch('nodes without lbd', this.#states.targets());
     if (isChanged) onChange();
   }
 
   /** Stops probing until the next `update()`. */
   close(): void {
-    this.#known = [];
+    this.#nodes = [];
     this.#watch(new Set());
   }
 
-  #watch(near: ReadonlySet<Ip>): void {
+  #watch(probedIps: ReadonlySet<Ip>): void {
     const now = this.#options.now();
-    this.#near = near;
-    this.#states.update(near, now);
-    this.review();
-    this.#nextPollAt = near.size === 0 ? undefined : (this.#nextPollAt ?? now);
+    this.#probedIps = probedIps;
+    this.#states.update(probedIps, now);
+    this.applyProbes();
+    this.#nextPollAt = probedIps.size === 0 ? undefined : (this.#nextPollAt ?? now);
     this.#timer.set(this.#nextPollAt ?? NEVER);
   }
 
   #poll(): void {
-    const everyMs = Math.max(POLL_EVERY_MS, (this.#near.size * 1_000) / POLLS_PER_SECOND);
+    const everyMs = Math.max(POLL_EVERY_MS, (this.#probedIps.size * 1_000) / POLLS_PER_SECOND);
     this.#nextPollAt = after(this.#options.now(), everyMs);
-    this.#watch(this.#near);
-    for (const ip of this.#states.polled) void this.#connect(ip);
+    this.#watch(this.#probedIps);
+    for (const ip of this.#states.ipsToPoll) void this.#connect(ip);
   }
 
   async #connect(ip: Ip): Promise<void> {
     const result = await this.#options.connect(ip, this.#healthPort);
-    if (this.#states.connected(ip, result)) this.#options.onChange();
-    if (result === undefined) this.review();
+    if (this.#states.recordConnect(ip, result)) this.#options.onChange();
+    if (result === undefined) this.applyProbes();
   }
 }

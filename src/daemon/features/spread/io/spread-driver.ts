@@ -1,14 +1,14 @@
 import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
 import {
-  inOrder,
+  concatRequests,
   type NetfilterMessage,
   type NetfilterRequest,
 } from '../../../../iface/netfilter/netfilter-message.ts';
 import { type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
 import type { ConnectionCount } from '../measured-shares.ts';
-import { countsIn } from '../nft/connection-counts.ts';
+import { decodeCounts } from '../nft/connection-counts.ts';
 import { changeNodePorts, type NodePort, removeNodePorts, replaceNodePorts } from '../nft/node-port-table.ts';
-import { type Passed, PassedSum, passedIn } from '../nft/passed-counters.ts';
+import { decodeTraffic, type Traffic, TrafficSum } from '../nft/passed-counters.ts';
 import { removeSearchTables, replaceSearchTables, type SearchRules } from '../nft/search-table.ts';
 import { dumpServed, removeServedTables, replaceServedTables, servedFamilies } from '../nft/served-table.ts';
 import {
@@ -19,7 +19,7 @@ import {
 } from '../nft/server-table.ts';
 import {
   chainTo,
-  dumpPassed,
+  dumpHostCounts,
   dumpSpreadTable,
   removeSpreadTable,
   renewAddresses,
@@ -28,25 +28,25 @@ import {
   type SpreadRules,
 } from '../nft/spread-table.ts';
 
-const BOTH = ['v4', 'v6'] as const;
+const BOTH_FAMILIES = ['v4', 'v6'] as const;
 
 /** Programs the active-active tables. They last as long as their socket, so each VIP's entry has a timeout in case lbd hangs. */
 export class SpreadDriver {
   readonly #socket: TableSocket;
   /** A fingerprint of the rules in the kernel. Undefined while their state is unknown. */
-  #present: { readonly spread: string; readonly search: string } | undefined;
+  #programmed: { readonly spread: string; readonly search: string } | undefined;
   /** Whether this process created the table, rather than an earlier one. */
-  #isOwn = false;
-  readonly #passed = new PassedSum();
+  #isOwnTable = false;
+  readonly #trafficByHost = new TrafficSum();
   /** Counters keyed by chain and VIP, separated by a space. */
-  readonly #passedByVip = new PassedSum();
+  readonly #trafficByVip = new TrafficSum();
   #servedFamilies: readonly Family[] = [];
   /** A fingerprint of the `lbd-servers` elements, for each family whose table this process created. */
-  readonly #served = new Map<Family, string>();
+  readonly #servers = new Map<Family, string>();
   /** A fingerprint of the `lbd-node-ports` elements, for each family whose table this process created. */
-  readonly #reached = new Map<Family, string>();
+  readonly #nodePorts = new Map<Family, string>();
   /** The fingerprint maps whose unused tables from an earlier process have already been removed. */
-  readonly #swept = new Set<Map<Family, string>>();
+  readonly #cleanedUp = new Set<Map<Family, string>>();
 
   constructor(store: SocketStore) {
     this.#socket = new TableSocket(store);
@@ -64,22 +64,22 @@ export class SpreadDriver {
     addresses: readonly SpreadAddressEntry[],
   ): Promise<string | undefined> {
     const wanted = { spread: JSON.stringify(spread), search: JSON.stringify(search) };
-    const isNew = wanted.spread !== this.#present?.spread;
+    const isNew = wanted.spread !== this.#programmed?.spread;
     // While a table is replaced, a packet may miss both the old and the new one. So keep unchanged search tables, as in a drain.
-    const isSearchNew = wanted.search !== this.#present?.search;
-    this.#present = undefined;
+    const isSearchNew = wanted.search !== this.#programmed?.search;
+    this.#programmed = undefined;
     // Read the counters before they vanish with the table. Only traffic until the replacement goes uncounted.
-    if (isNew) await this.#count();
+    if (isNew) await this.#readCounters();
     const spreadRequests = isNew
-      ? inOrder(replaceSpreadTable(spread, addresses), replaceServedTables(spread.ports))
+      ? concatRequests(replaceSpreadTable(spread, addresses), replaceServedTables(spread.ports))
       : renewAddresses(addresses);
     const failure = await this.#socket.change(
-      isSearchNew ? inOrder(spreadRequests, replaceSearchTables(search)) : spreadRequests,
+      isSearchNew ? concatRequests(spreadRequests, replaceSearchTables(search)) : spreadRequests,
     );
     if (failure !== undefined) return failure;
-    this.#present = wanted;
+    this.#programmed = wanted;
     if (isNew) this.#restartCounts(servedFamilies(spread.ports));
-    this.#isOwn = true;
+    this.#isOwnTable = true;
     return undefined;
   }
 
@@ -89,110 +89,110 @@ export class SpreadDriver {
   }
 
   /** Directs connections to `[[address]]` VIPs to a server, on whichever host they arrive. Resolves with the reason on failure. */
-  async serve(addresses: readonly ServedAddress[]): Promise<string | undefined> {
-    return this.#place(this.#served, addresses, replaceServerTable, changeServers, removeServerTables);
+  async updateServers(addresses: readonly ServedAddress[]): Promise<string | undefined> {
+    return this.#syncTables(this.#servers, addresses, replaceServerTable, changeServers, removeServerTables);
   }
 
   /** Directs this host's own connections to active-active VIPs to a NodePort. Resolves with the reason on failure. */
-  async reach(ports: readonly NodePort[]): Promise<string | undefined> {
-    return this.#place(this.#reached, ports, replaceNodePorts, changeNodePorts, removeNodePorts);
+  async updateNodePorts(ports: readonly NodePort[]): Promise<string | undefined> {
+    return this.#syncTables(this.#nodePorts, ports, replaceNodePorts, changeNodePorts, removeNodePorts);
   }
 
   /** Creates each family's table when it is first needed, and afterwards changes only its elements. */
-  async #place<Entry extends { readonly ip: Ip }>(
-    present: Map<Family, string>,
+  async #syncTables<Entry extends { readonly ip: Ip }>(
+    programmed: Map<Family, string>,
     wanted: readonly Entry[],
     replace: (family: Family, entries: readonly Entry[]) => Iterable<NetfilterRequest>,
     change: (family: Family, entries: readonly Entry[]) => Iterable<NetfilterRequest>,
     remove: (families: readonly Family[]) => Iterable<NetfilterRequest>,
   ): Promise<string | undefined> {
-    if (this.hasEarlierRules && this.#socket.isOpen && !this.#swept.has(present)) {
+    if (this.hasEarlierRules && this.#socket.isOpen && !this.#cleanedUp.has(programmed)) {
       // Remove an earlier process's tables that this one does not need, because nothing else would replace them.
-      const unused = BOTH.filter((family) => !wanted.some(({ ip }) => familyOf(ip) === family));
+      const unused = BOTH_FAMILIES.filter((family) => !wanted.some(({ ip }) => familyOf(ip) === family));
       const failure = unused.length === 0 ? undefined : await this.#socket.change(remove(unused));
       if (failure !== undefined) return failure;
     }
-    this.#swept.add(present);
-    for (const family of BOTH) {
+    this.#cleanedUp.add(programmed);
+    for (const family of BOTH_FAMILIES) {
       const entries = wanted.filter(({ ip }) => familyOf(ip) === family);
       const text = JSON.stringify(entries);
-      const before = present.get(family);
-      if (text === before || (before === undefined && entries.length === 0)) continue;
-      const changes = before === undefined ? replace : change;
+      const oldText = programmed.get(family);
+      if (text === oldText || (oldText === undefined && entries.length === 0)) continue;
+      const changes = oldText === undefined ? replace : change;
       const failure = await this.#socket.change(changes(family, entries));
       if (failure !== undefined) return failure;
-      present.set(family, text);
+      programmed.set(family, text);
     }
     return undefined;
   }
 
   /** Returns the counts since the last call, including those of replaced tables. Hosts are identified by chain name. */
-  async takePassed(): Promise<{
-    readonly byHost: ReadonlyMap<string, Passed>;
+  async takeTraffic(): Promise<{
+    readonly byHost: ReadonlyMap<string, Traffic>;
     readonly byVip: readonly ConnectionCount[];
   }> {
-    await this.#count();
-    const byVip = [...this.#passedByVip.take()].flatMap(([key, { connections }]) => {
+    await this.#readCounters();
+    const byVip = [...this.#trafficByVip.takeIncreases()].flatMap(([key, { connections }]) => {
       const [host = '', ip = ''] = key.split(' ');
       return connections === 0 ? [] : [{ ip: ip as Ip, host, connections }];
     });
-    return { byHost: this.#passed.take(), byVip };
+    return { byHost: this.#trafficByHost.takeIncreases(), byVip };
   }
 
   async remove(): Promise<void> {
     if (!this.#socket.isOpen) return;
-    await this.#count();
-    this.#forget();
+    await this.#readCounters();
+    this.#resetState();
     await this.#socket.remove([
       ...removeSpreadTable(),
       ...removeServedTables(),
       ...removeSearchTables(),
-      ...removeServerTables(BOTH),
-      ...removeNodePorts(BOTH),
+      ...removeServerTables(BOTH_FAMILIES),
+      ...removeNodePorts(BOTH_FAMILIES),
     ]);
   }
 
   /** The tables stay in the kernel as long as systemd keeps the socket. */
   async close(): Promise<void> {
-    this.#forget();
+    this.#resetState();
     await this.#socket.close();
   }
 
-  #forget(): void {
-    this.#present = undefined;
-    this.#isOwn = false;
-    this.#served.clear();
-    this.#reached.clear();
+  #resetState(): void {
+    this.#programmed = undefined;
+    this.#isOwnTable = false;
+    this.#servers.clear();
+    this.#nodePorts.clear();
     this.#restartCounts([]);
   }
 
   #restartCounts(families: readonly Family[]): void {
-    this.#passed.restart();
-    this.#passedByVip.restart();
+    this.#trafficByHost.restart();
+    this.#trafficByVip.restart();
     this.#servedFamilies = families;
   }
 
-  async #count(): Promise<void> {
-    if (!this.#isOwn) return;
+  async #readCounters(): Promise<void> {
+    if (!this.#isOwnTable) return;
     // Ignore errors: a failure to read statistics must not block rule updates.
-    const ask = (request: NetfilterRequest, take: (message: NetfilterMessage) => void) =>
-      this.#socket.ask(request, take).catch(() => {});
-    const here = chainTo(undefined);
-    const busy: string[] = [];
-    await ask(dumpSpreadTable(), (message) => {
-      const counted = passedIn(message);
+    const dump = (request: NetfilterRequest, onMessage: (message: NetfilterMessage) => void) =>
+      this.#socket.query(request, onMessage).catch(() => {});
+    const localChain = chainTo(undefined);
+    const activeChains: string[] = [];
+    await dump(dumpSpreadTable(), (message) => {
+      const counted = decodeTraffic(message);
       if (counted === undefined) return;
-      const added = this.#passed.saw(counted.chain, counted.passed);
-      if (added.connections > 0 && counted.chain !== here) busy.push(counted.chain);
+      const added = this.#trafficByHost.record(counted.chain, counted.traffic);
+      if (added.connections > 0 && counted.chain !== localChain) activeChains.push(counted.chain);
     });
     const sets = [
-      ...busy.map((chain) => [chain, dumpPassed(chain)] as const),
-      ...this.#servedFamilies.map((family) => [here, dumpServed(family)] as const),
+      ...activeChains.map((chain) => [chain, dumpHostCounts(chain)] as const),
+      ...this.#servedFamilies.map((family) => [localChain, dumpServed(family)] as const),
     ];
     for (const [chain, request] of sets)
-      await ask(request, (message) => {
-        for (const { ip, connections } of countsIn(message))
-          this.#passedByVip.saw(`${chain} ${ip}`, { connections });
+      await dump(request, (message) => {
+        for (const { ip, connections } of decodeCounts(message))
+          this.#trafficByVip.record(`${chain} ${ip}`, { connections });
       });
   }
 }

@@ -16,15 +16,15 @@ const BLOCK_BYTES = 12;
 
 /** jhash() of linux/jhash.h on a little-endian machine, which is hashlittle() of Bob Jenkins' lookup3.c. */
 export function jhash(data: Uint8Array, seed: number): number {
-  const tags = new DataView(new ArrayBuffer(Math.ceil(data.length / BLOCK_BYTES) * BLOCK_BYTES));
-  new Uint8Array(tags.buffer).set(data);
+  const words = new DataView(new ArrayBuffer(Math.ceil(data.length / BLOCK_BYTES) * BLOCK_BYTES));
+  new Uint8Array(words.buffer).set(data);
   let a = (0xdeadbeef + data.length + seed) | 0;
   let [b, c] = [a, a];
   for (let at = 0; at < data.length; at += BLOCK_BYTES) {
-    a = (a + tags.getUint32(at, true)) | 0;
-    b = (b + tags.getUint32(at + 4, true)) | 0;
-    c = (c + tags.getUint32(at + 8, true)) | 0;
-    if (at + BLOCK_BYTES >= data.length) return last(a, b, c);
+    a = (a + words.getUint32(at, true)) | 0;
+    b = (b + words.getUint32(at + 4, true)) | 0;
+    c = (c + words.getUint32(at + 8, true)) | 0;
+    if (at + BLOCK_BYTES >= data.length) return finalMix(a, b, c);
     a = ((a - c) ^ rotate(c, 4)) | 0;
     c = (c + b) | 0;
     b = ((b - a) ^ rotate(a, 6)) | 0;
@@ -41,7 +41,7 @@ export function jhash(data: Uint8Array, seed: number): number {
   return c >>> 0;
 }
 
-function last(first: number, second: number, third: number): number {
+function finalMix(first: number, second: number, third: number): number {
   let [a, b, c] = [first, second, third];
   c = ((c ^ b) - rotate(b, 14)) | 0;
   a = ((a ^ c) - rotate(c, 11)) | 0;

@@ -12,7 +12,7 @@ import {
   type NetfilterMessage,
   type NetfilterRequest,
 } from '../../../../iface/netfilter/netfilter-message.ts';
-import { bitwise, compare, countIn, payload } from '../../../../iface/netfilter/nft-expressions.ts';
+import { bitwise, compare, countInSet, payload } from '../../../../iface/netfilter/nft-expressions.ts';
 import { elementsOfDump, type NftTable } from '../../../../iface/netfilter/nft-table.ts';
 import {
   destination,
@@ -30,7 +30,7 @@ export function countingSet(table: NftTable, name: string, id: number, family: F
   return table.set(name, { id, key: [type], keyBytes: bytes, flags: NFT_SET_EVAL });
 }
 
-export function isFirstPacket(): readonly Attribute[] {
+export function matchSyn(): readonly Attribute[] {
   const mask = Uint8Array.of(TCP_SYN | TCP_ACK);
   return [
     ...tcpFlags(),
@@ -40,11 +40,11 @@ export function isFirstPacket(): readonly Attribute[] {
 }
 
 export function countByVip(set: string, family: Family): readonly Attribute[] {
-  return [payload(destination(family), NFT_REG_1), countIn(set, NFT_REG_1)];
+  return [payload(destination(family), NFT_REG_1), countInSet(set, NFT_REG_1)];
 }
 
 /** Decodes the per-VIP counters in one message of a counting set's dump. */
-export function countsIn(
+export function decodeCounts(
   message: NetfilterMessage,
 ): readonly { readonly ip: Ip; readonly connections: number }[] {
   return elementsOfDump(message).flatMap(({ key, element }) => {

@@ -20,7 +20,7 @@ import {
 import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
 import { destination, FAMILIES, keyRegister, portKey } from '../../../../iface/netfilter/passing-rules.ts';
 import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
-import { LEAVING, OF_THIS_HOST } from './server-table.ts';
+import { BEFORE_SNAT, OUTPUT_NAT } from './server-table.ts';
 
 /**
  * The tables `ip lbd-node-ports` and `ip6 lbd-node-ports`, which let a host that is not a node reach active-active VIPs itself. It
@@ -46,7 +46,7 @@ const OWN_ADDRESS = 'own-address';
 
 export function* replaceNodePorts(family: Family, ports: readonly NodePort[]): Iterable<NetfilterRequest> {
   const table = TABLES[family];
-  const { type, bytes, family: number } = FAMILIES[family];
+  const { type, bytes, family: nfFamily } = FAMILIES[family];
   // The nftables register that follows the node's IP.
   const portRegister = family === 'v4' ? NFT_REG32_09 : NFT_REG_4;
   yield* table.replace();
@@ -58,19 +58,19 @@ export function* replaceNodePorts(family: Family, ports: readonly NodePort[]): I
   });
   yield table.set(OWN_ADDRESS, { id: 2, key: [type], keyBytes: bytes, value: { type: [type], bytes } });
   yield* addNodePorts(family, ports);
-  yield table.chain('output', OF_THIS_HOST);
+  yield table.chain('output', OUTPUT_NAT);
   yield table.rule('output', undefined, [
     payload(destination(family), NFT_REG_1),
     meta(NFT_META_L4PROTO, keyRegister(family, 0)),
     payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 1)),
     lookup(NODE_PORTS, NFT_REG_1, NFT_REG_3),
-    destinationNat(NFT_REG_3, number, portRegister),
+    destinationNat(NFT_REG_3, nfFamily, portRegister),
   ]);
-  yield table.chain('postrouting', LEAVING);
+  yield table.chain('postrouting', BEFORE_SNAT);
   yield table.rule('postrouting', 'answers have to come back also when the address moves', [
     originalConntrack(family === 'v4' ? NFT_CT_DST_IP : NFT_CT_DST_IP6, NFT_REG_1),
     lookup(OWN_ADDRESS, NFT_REG_1, NFT_REG_3),
-    sourceNat(NFT_REG_3, number),
+    sourceNat(NFT_REG_3, nfFamily),
   ]);
 }
 
@@ -95,8 +95,8 @@ function* addNodePorts(family: Family, ports: readonly NodePort[]): Iterable<Net
   );
   yield* TABLES[family].add(
     OWN_ADDRESS,
-    new Map(ports.map(({ ip, here }) => [ip, here]))
+    new Map(ports.map(({ ip, here: localIp }) => [ip, localIp]))
       .entries()
-      .map(([ip, here]) => ({ key: ipToBytes(ip), value: ipToBytes(here) })),
+      .map(([ip, localIp]) => ({ key: ipToBytes(ip), value: ipToBytes(localIp) })),
   );
 }

@@ -8,7 +8,7 @@ import {
 import type { Attribute, NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import {
   counter,
-  jumpBy,
+  jumpByMap,
   lookup,
   resetConnection,
   u32Host,
@@ -20,11 +20,11 @@ import {
   byAddressOnNic,
   destinationAndNic,
   FAMILIES,
+  foreignConnectionMatches,
+  forwardToHost,
+  MAX_FORWARDED_TTL,
+  MIN_FORWARDED_TTL,
   ofProtocol,
-  ofUnknownConnections,
-  PASSED_TTL_MAX,
-  PASSED_TTL_MIN,
-  passOn,
   relayReset,
   setTtl,
   ttlIs,
@@ -72,7 +72,7 @@ const TABLES = {
  * The TTL with which a packet reaches the host that served the VIP alone. That host then starts the ordered search, even if it
  * considers a different host to be the lone one.
  */
-const LONE_TTL = PASSED_TTL_MAX + 1;
+const LONE_TTL = MAX_FORWARDED_TTL + 1;
 const HOOK_CHAIN = 'prerouting';
 /** Before the table `lbd`, which handles VIPs that a single host serves. */
 const HOOK = { ...AFTER_CONNTRACK, priority: AFTER_CONNTRACK.priority - 1 };
@@ -100,11 +100,11 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
   yield table.set('connections', { id: id++, ...byAddress });
   yield table.set('errors', { id: id++, ...byAddress });
   yield table.set('lone-hosts', { id: id++, ...byAddress, value: { type: [type], bytes } });
-  for (const { comment, isError, expressions } of ofUnknownConnections(family))
+  for (const { comment, isError, expressions } of foreignConnectionMatches(family))
     yield table.rule(HOOK_CHAIN, comment, [
       ...expressions,
       ...destinationAndNic(family),
-      jumpBy(isError ? 'errors' : 'connections', NFT_REG_1),
+      jumpByMap(isError ? 'errors' : 'connections', NFT_REG_1),
     ]);
   yield table.set('addresses', { id: id++, key: byAddress.key, keyBytes: byAddress.keyBytes });
   yield table.rule(
@@ -121,7 +121,7 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
     }
     for (const { chain, bucket } of bucketChains(family, index, order.seed)) {
       yield table.chain(chain);
-      yield* rulesBy(table, chain, family, index, bucket);
+      yield* searchRules(table, chain, family, index, bucket);
     }
   }
   const toElement =
@@ -144,7 +144,7 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
   );
 }
 
-function rulesBy(
+function searchRules(
   table: NftTable,
   chain: string,
   family: Family,
@@ -157,24 +157,24 @@ function rulesBy(
       ...destinationAndNic(family),
       lookup('lone-hosts', NFT_REG_1, NFT_REG_3),
       ...setTtl(family, LONE_TTL + 1),
-      ...passOn(),
+      ...forwardToHost(),
     ]),
     table.rule(chain, 'from a client, or from the owner', [
-      ...ttlIs(family, NFT_CMP_GT, PASSED_TTL_MAX),
+      ...ttlIs(family, NFT_CMP_GT, MAX_FORWARDED_TTL),
       ...bucket,
       lookup(`first-${index}`, NFT_REG_1, NFT_REG_3),
-      ...setTtl(family, PASSED_TTL_MAX),
-      ...passOn(),
+      ...setTtl(family, MAX_FORWARDED_TTL),
+      ...forwardToHost(),
     ]),
     table.rule(chain, 'from a host that does not know the connection either', [
-      ...ttlIs(family, NFT_CMP_GTE, PASSED_TTL_MIN),
-      ...ttlIs(family, NFT_CMP_LTE, PASSED_TTL_MAX),
+      ...ttlIs(family, NFT_CMP_GTE, MIN_FORWARDED_TTL),
+      ...ttlIs(family, NFT_CMP_LTE, MAX_FORWARDED_TTL),
       ...bucket,
       lookup(`next-${index}`, NFT_REG_1, NFT_REG_3),
-      ...passOn(),
+      ...forwardToHost(),
     ]),
     table.rule(chain, 'no host knows it', [
-      ...ttlIs(family, NFT_CMP_LTE, PASSED_TTL_MAX),
+      ...ttlIs(family, NFT_CMP_LTE, MAX_FORWARDED_TTL),
       ...ofProtocol(IPPROTO_TCP),
       counter(),
       resetConnection(),

@@ -5,7 +5,7 @@ import { NftTable, TYPE } from '../../../../iface/netfilter/nft-table.ts';
 import { FAMILIES, tcpDestination } from '../../../../iface/netfilter/passing-rules.ts';
 import { type Family, familyOf } from '../../../../lib/ip.ts';
 import { IPPROTO_TCP } from '../../../../sys/constants.ts';
-import { countByVip, countingSet, isFirstPacket } from './connection-counts.ts';
+import { countByVip, countingSet, matchSyn } from './connection-counts.ts';
 import { addressAndPort, type SpreadPortEntry } from './spread-table.ts';
 
 /**
@@ -18,8 +18,8 @@ const TABLES = {
   v6: new NftTable(FAMILIES.v6.family, 'lbd-served'),
 };
 /** NF_INET_PRE_ROUTING with NF_IP_PRI_RAW, before any DNAT. */
-const ARRIVING = { number: 0, priority: -300 };
-const COUNTS = 'connections';
+const BEFORE_DNAT = { number: 0, priority: -300 };
+const COUNTS_SET = 'connections';
 
 /** The families that need a table: those with a TCP port. */
 export function servedFamilies(ports: readonly SpreadPortEntry[]): readonly Family[] {
@@ -32,21 +32,21 @@ export function* replaceServedTables(ports: readonly SpreadPortEntry[]): Iterabl
     const table = TABLES[family];
     const { type, bytes } = FAMILIES[family];
     yield* table.replace();
-    yield countingSet(table, COUNTS, 1, family);
+    yield countingSet(table, COUNTS_SET, 1, family);
     yield table.set('ports', { id: 2, key: [type, TYPE.port], keyBytes: bytes + 4 });
-    const own = Iterator.from(ports).filter(
+    const tcpPorts = Iterator.from(ports).filter(
       ({ ip, protocol }) => protocol === IPPROTO_TCP && familyOf(ip) === family,
     );
     yield* table.add(
       'ports',
-      own.map((port) => ({ key: addressAndPort(port) })),
+      tcpPorts.map((port) => ({ key: addressAndPort(port) })),
     );
-    yield table.chain('prerouting', ARRIVING);
+    yield table.chain('prerouting', BEFORE_DNAT);
     yield table.rule('prerouting', undefined, [
-      ...isFirstPacket(),
+      ...matchSyn(),
       ...tcpDestination(family),
       lookup('ports', NFT_REG_1, undefined),
-      ...countByVip(COUNTS, family),
+      ...countByVip(COUNTS_SET, family),
     ]);
   }
 }
@@ -56,5 +56,5 @@ export function removeServedTables(): readonly NetfilterRequest[] {
 }
 
 export function dumpServed(family: Family): NetfilterRequest {
-  return TABLES[family].dumpElements(COUNTS);
+  return TABLES[family].dumpElements(COUNTS_SET);
 }

@@ -64,10 +64,10 @@ const TABLES = {
   v6: new NftTable(FAMILIES.v6.family, 'lbd-servers'),
 };
 /** NF_INET_PRE_ROUTING and NF_INET_LOCAL_OUT, with NF_IP_PRI_NAT_DST. */
-const ARRIVING = { number: 0, priority: -100, type: 'nat' } as const;
-export const OF_THIS_HOST = { number: 3, priority: -100, type: 'nat' } as const;
+const PREROUTING_NAT = { number: 0, priority: -100, type: 'nat' } as const;
+export const OUTPUT_NAT = { number: 3, priority: -100, type: 'nat' } as const;
 /** NF_INET_POST_ROUTING, just before NF_IP_PRI_NAT_SRC, where CNIs masquerade pod IPs. */
-export const LEAVING = { number: 4, priority: 95, type: 'nat' } as const;
+export const BEFORE_SNAT = { number: 4, priority: 95, type: 'nat' } as const;
 /** NF_INET_LOCAL_IN, after all firewalls but before conntrack confirms the connection (at priority INT_MAX - 1 for IPv6). */
 const AFTER_FIREWALL = { number: 1, priority: 2_000_000_000 };
 /** NF_INET_LOCAL_OUT with NF_IP_PRI_RAW. */
@@ -79,7 +79,7 @@ export function* replaceServerTable(
   served: readonly ServedAddress[],
 ): Iterable<NetfilterRequest> {
   const table = TABLES[family];
-  const { type, bytes, family: number } = FAMILIES[family];
+  const { type, bytes, family: nfFamily } = FAMILIES[family];
   const byPort = { key: [type, TYPE.port], keyBytes: bytes + 4, value: { type: [type], bytes } };
   yield* table.replace();
   yield table.set('servers', { id: 1, ...byPort });
@@ -88,37 +88,37 @@ export function* replaceServerTable(
   yield table.set('addresses', { id: 4, key: [type], keyBytes: bytes });
   yield* addServers(family, served);
   yield* firewallPass(family);
-  yield table.chain('output', OF_THIS_HOST);
+  yield table.chain('output', OUTPUT_NAT);
   yield table.rule('output', undefined, [
     ...tcpDestination(family),
     lookup('servers', NFT_REG_1, NFT_REG_3),
-    destinationNat(NFT_REG_3, number),
+    destinationNat(NFT_REG_3, nfFamily),
   ]);
-  yield table.chain('postrouting', LEAVING);
-  const fromHere = [
+  yield table.chain('postrouting', BEFORE_SNAT);
+  const snatToLocalIp = [
     ...originalDestination(family),
     lookup('own-address', NFT_REG_1, NFT_REG_3),
-    sourceNat(NFT_REG_3, number),
+    sourceNat(NFT_REG_3, nfFamily),
   ];
   yield table.rule('postrouting', 'the VIP may move away from a local client', [
     payload(source(family), NFT_REG_1),
     lookup('addresses', NFT_REG_1, undefined),
-    ...fromHere,
+    ...snatToLocalIp,
   ]);
   yield table.rule('postrouting', 'the server of this host sees the client, whatever a CNI masquerades', [
     ...byLoopback(NFT_META_OIF),
     ...originalDestination(family),
     lookup('ports', NFT_REG_1, undefined),
     payload(source(family), NFT_REG_3),
-    sourceNat(NFT_REG_3, number),
+    sourceNat(NFT_REG_3, nfFamily),
   ]);
-  yield table.rule('postrouting', 'answers have to come back through this host', fromHere);
+  yield table.rule('postrouting', 'answers have to come back through this host', snatToLocalIp);
 }
 
 /** Passes each connection's first packet through the host's firewall, and reinjects it into `output` if it is accepted. */
 function* firewallPass(family: Family): Iterable<NetfilterRequest> {
   const table = TABLES[family];
-  yield table.chain('prerouting', ARRIVING);
+  yield table.chain('prerouting', PREROUTING_NAT);
   // Hide another host's VIP from the firewall, because ufw drops packets whose destination is not local.
   yield table.rule('prerouting', 'another host has the VIP', [
     ...tcpDestination(family),
@@ -165,12 +165,12 @@ export function removeServerTables(families: readonly Family[]): readonly Netfil
 function* addServers(family: Family, served: readonly ServedAddress[]): Iterable<NetfilterRequest> {
   const table = TABLES[family];
   const elements = (value: 'server' | 'here') =>
-    served.map((one) => ({ key: addressAndPort(one), value: ipToBytes(one[value]) }));
+    served.map((entry) => ({ key: addressAndPort(entry), value: ipToBytes(entry[value]) }));
   yield* table.add('servers', elements('server'));
   yield* table.add('own-address', elements('here'));
   yield* table.add(
     'ports',
-    served.map((one) => ({ key: addressAndPort(one) })),
+    served.map((entry) => ({ key: addressAndPort(entry) })),
   );
   yield* table.add(
     'addresses',

@@ -27,7 +27,7 @@ import {
   hasBits,
   hash,
   immediate,
-  jumpBy,
+  jumpByMap,
   lookup,
   meta,
   payload,
@@ -47,7 +47,7 @@ import type { IfIndex } from '../../../../iface/types.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import type { Mac } from '../../../../lib/mac.ts';
 import { ETH_P_IP, ETH_P_IPV6, IPPROTO_TCP } from '../../../../sys/constants.ts';
-import { countByVip, countingSet, isFirstPacket } from './connection-counts.ts';
+import { countByVip, countingSet, matchSyn } from './connection-counts.ts';
 
 /**
  * The table `netdev lbd`, with which a VIP's owner distributes traffic among hosts. It sees frames before routing and conntrack.
@@ -89,7 +89,7 @@ export type SpreadAddressEntry = {
 };
 
 /** A port of a VIP that is reserved for the connectivity tests of `host`. Packets to it are forwarded there. */
-export type TrialPort = {
+export type TestPort = {
   readonly ip: Ip;
   readonly ifIndex: IfIndex;
   readonly port: number;
@@ -111,7 +111,7 @@ export type SpreadRules = {
   readonly macs: readonly Mac[];
   readonly shares: readonly HostShares[];
   readonly ports: readonly SpreadPortEntry[];
-  readonly trials: readonly TrialPort[];
+  readonly trials: readonly TestPort[];
 };
 
 const TABLE = new NftTable(NFPROTO_NETDEV, 'lbd');
@@ -123,7 +123,7 @@ const PACKET_HOST = 0;
 /** ARPHRD_ETHER, 16 bits in host order. */
 const ETHERNET = new Uint8Array(Uint16Array.of(1).buffer);
 const ICMP_BYTES = 8;
-const BOTH = ['v4', 'v6'] as const;
+const BOTH_FAMILIES = ['v4', 'v6'] as const;
 
 /** Header layouts. `fragmentedAt` is the offset at which a fragment carries its packet's protocol. */
 const HEADERS = {
@@ -154,7 +154,7 @@ export function* replaceSpreadTable(
   rules: SpreadRules,
   addresses: readonly SpreadAddressEntry[],
 ): Iterable<NetfilterRequest> {
-  const { macs, nics, shares, ports, trials, seed } = rules;
+  const { macs, nics, shares, ports, trials: testPorts, seed } = rules;
   yield* TABLE.replace();
   let id = 1;
   yield TABLE.set('hosts', { id: id++, key: [TYPE.mac], keyBytes: MAC_BYTES });
@@ -162,15 +162,15 @@ export function* replaceSpreadTable(
     'hosts',
     macs.map((mac) => ({ key: macToBytes(mac) })),
   );
-  for (const family of BOTH) {
+  for (const family of BOTH_FAMILIES) {
     const { type, bytes } = FAMILIES[family];
     const verdicts = { value: 'verdict' } as const;
     const flags = NFT_SET_TIMEOUT;
     yield TABLE.set(`addresses-${family}`, { id: id++, key: [type], keyBytes: bytes, flags });
     const byPort = { key: [type, TYPE.protocol, TYPE.port], keyBytes: bytes + 8, ...verdicts };
     yield TABLE.set(`ports-${family}`, { id: id++, ...byPort });
-    const ofTrial = { key: [type, TYPE.port], keyBytes: bytes + 4, ...verdicts };
-    yield TABLE.set(`trials-${family}`, { id: id++, ...ofTrial });
+    const byTestPort = { key: [type, TYPE.port], keyBytes: bytes + 4, ...verdicts };
+    yield TABLE.set(`trials-${family}`, { id: id++, ...byTestPort });
     const byProtocol = { key: [type, TYPE.mark], keyBytes: bytes + 4, ...verdicts };
     yield TABLE.set(`errors-${family}`, { id: id++, ...byProtocol });
     // nft has a name for the protocol field in the IPv4 header, but not in the IPv6 fragment header.
@@ -186,7 +186,7 @@ export function* replaceSpreadTable(
       ...shares.flatMap(({ family, ifIndex, buckets }) =>
         [...new Set(buckets)].map((host) => ({ family, ifIndex, host })),
       ),
-      ...trials.map(({ ip, ifIndex, host }) => ({ family: familyOf(ip), ifIndex, host })),
+      ...testPorts.map(({ ip, ifIndex, host }) => ({ family: familyOf(ip), ifIndex, host })),
     ],
   );
   for (const [index, { family, buckets }] of shares.entries()) {
@@ -206,28 +206,28 @@ export function* replaceSpreadTable(
     );
     for (const { chain, bucket } of bucketChains(family, index, seed)) {
       yield TABLE.chain(chain);
-      yield TABLE.rule(chain, undefined, [...isFamily(family), ...bucket, jumpBy(map, NFT_REG_1)]);
+      yield TABLE.rule(chain, undefined, [...isFamily(family), ...bucket, jumpByMap(map, NFT_REG_1)]);
     }
   }
-  for (const family of BOTH) {
-    const own = ports.filter(({ ip }) => familyOf(ip) === family);
-    yield* TABLE.add(`ports-${family}`, Iterator.from(own).map(toPortElement));
-    const tried = trials.filter(({ ip }) => familyOf(ip) === family);
+  for (const family of BOTH_FAMILIES) {
+    const ofFamily = ports.filter(({ ip }) => familyOf(ip) === family);
+    yield* TABLE.add(`ports-${family}`, Iterator.from(ofFamily).map(toPortElement));
+    const tests = testPorts.filter(({ ip }) => familyOf(ip) === family);
     yield* TABLE.add(
       `trials-${family}`,
-      tried.map(({ ip, port, host }) => ({
+      tests.map(({ ip, port, host }) => ({
         key: addressAndPort({ ip, port }),
         value: chainTo(host),
       })),
     );
     yield* TABLE.add(
       `errors-${family}`,
-      toProtocolElements(own, ({ by, shares }) => chainBy(by, 'quoted', shares)),
+      toProtocolElements(ofFamily, ({ by, shares }) => chainBy(by, 'quoted', shares)),
     );
     // Without a port, a TCP fragment may reach the wrong host, which reassembles the packet and searches for its connection.
     yield* TABLE.add(
       `fragments-${family}`,
-      toProtocolElements(own, ({ shares }) => chainBy('client', 'header', shares)),
+      toProtocolElements(ofFamily, ({ shares }) => chainBy('client', 'header', shares)),
     );
   }
   for (const nic of nics) yield* nicChain(nic);
@@ -235,12 +235,12 @@ export function* replaceSpreadTable(
 
 /** Restarts the kernel timeout of each VIP. VIPs that are not listed stop being distributed at once. */
 export function* renewAddresses(addresses: readonly SpreadAddressEntry[]): Iterable<NetfilterRequest> {
-  for (const family of BOTH) yield TABLE.empty(`addresses-${family}`);
+  for (const family of BOTH_FAMILIES) yield TABLE.empty(`addresses-${family}`);
   yield* addAddresses(addresses);
 }
 
 function* addAddresses(addresses: readonly SpreadAddressEntry[]): Iterable<NetfilterRequest> {
-  for (const family of BOTH)
+  for (const family of BOTH_FAMILIES)
     yield* TABLE.add(
       `addresses-${family}`,
       addresses
@@ -276,25 +276,25 @@ function nicHooks(name: string, { name: device, bridge }: SpreadNic): readonly N
 function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
   // Use the index, because nft cannot parse every NIC name as a chain name, for example `10g0` or `bridge`.
   const name = `nic-${nic.ifIndex}`;
-  const ofHosts = { header: NFT_PAYLOAD_LL_HEADER, offset: SOURCE_MAC_AT, length: MAC_BYTES };
+  const sourceMac = { header: NFT_PAYLOAD_LL_HEADER, offset: SOURCE_MAC_AT, length: MAC_BYTES };
   return [
     ...nicHooks(name, nic),
-    ...BOTH.map((family) =>
+    ...BOTH_FAMILIES.map((family) =>
       TABLE.rule(name, 'a host tries whether its answers to clients arrive', [
         ...isFamily(family),
         ...ofProtocol(IPPROTO_TCP),
         payload(destination(family), NFT_REG_1),
         payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 0)),
-        jumpBy(`trials-${family}`, NFT_REG_1),
+        jumpByMap(`trials-${family}`, NFT_REG_1),
       ]),
     ),
     TABLE.rule(name, 'passed on once already', [
       ...isEthernet(),
-      payload(ofHosts, NFT_REG_1),
+      payload(sourceMac, NFT_REG_1),
       lookup('hosts', NFT_REG_1, undefined),
       verdict(NF_ACCEPT),
     ]),
-    ...BOTH.map((family) =>
+    ...BOTH_FAMILIES.map((family) =>
       TABLE.rule(name, undefined, [
         ...isFamily(family),
         payload(destination(family), NFT_REG_1),
@@ -309,23 +309,23 @@ function rulesOf(family: Family): readonly NetfilterRequest[] {
   const { icmp, icmpType } = FAMILIES[family];
   const quoted = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 0, length: 1 };
   const { protocolAt, fragmentedAt } = HEADERS[family];
-  const ofFragment = { header: NFT_PAYLOAD_NETWORK_HEADER, offset: fragmentedAt, length: 1 };
+  const protocolField = { header: NFT_PAYLOAD_NETWORK_HEADER, offset: fragmentedAt, length: 1 };
   return [
     TABLE.rule(family, 'fragments, of which only the first has a port', [
       ...isFamily(family),
       ...isFragment(family),
       payload(destination(family), NFT_REG_1),
       ...(family === 'v4'
-        ? [payload(ofFragment, keyRegister(family, 0))]
-        : byteAsMark(ofFragment, keyRegister(family, 0))),
-      jumpBy(`fragments-${family}`, NFT_REG_1),
+        ? [payload(protocolField, keyRegister(family, 0))]
+        : byteAsMark(protocolField, keyRegister(family, 0))),
+      jumpByMap(`fragments-${family}`, NFT_REG_1),
     ]),
     TABLE.rule(family, undefined, [
       ...isFamily(family),
       payload(destination(family), NFT_REG_1),
       meta(NFT_META_L4PROTO, keyRegister(family, 0)),
       payload({ header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: 2, length: 2 }, keyRegister(family, 1)),
-      jumpBy(`ports-${family}`, NFT_REG_1),
+      jumpByMap(`ports-${family}`, NFT_REG_1),
     ]),
     TABLE.rule(family, 'a router says that packets to a client are too big', [
       ...isFamily(family),
@@ -334,7 +334,7 @@ function rulesOf(family: Family): readonly NetfilterRequest[] {
       compare(NFT_REG_1, NFT_CMP_EQ, Uint8Array.of(icmpType)),
       payload(destination(family), NFT_REG_1),
       ...byteAsMark({ ...quoted, offset: ICMP_BYTES + protocolAt }, keyRegister(family, 0)),
-      jumpBy(`errors-${family}`, NFT_REG_1),
+      jumpByMap(`errors-${family}`, NFT_REG_1),
     ]),
   ];
 }
@@ -396,24 +396,24 @@ export function dumpSpreadTable(): NetfilterRequest {
 }
 
 /** Requests a dump of the per-VIP connection counts for the host with this chain (see `chainTo()`). */
-export function dumpPassed(chain: string): NetfilterRequest {
+export function dumpHostCounts(chain: string): NetfilterRequest {
   return TABLE.dumpElements(chain);
 }
 
-type Way = { readonly family: Family; readonly ifIndex: IfIndex; readonly host: Ip | undefined };
+type NextHop = { readonly family: Family; readonly ifIndex: IfIndex; readonly host: Ip | undefined };
 
-function* hostChains(nextId: () => number, ways: readonly Way[]): Iterable<NetfilterRequest> {
-  const made = new Set<string>();
-  for (const { family, ifIndex, host } of ways) {
+function* hostChains(nextId: () => number, hops: readonly NextHop[]): Iterable<NetfilterRequest> {
+  const createdChains = new Set<string>();
+  for (const { family, ifIndex, host } of hops) {
     const chain = chainTo(host);
-    if (made.has(chain)) continue;
-    made.add(chain);
+    if (createdChains.has(chain)) continue;
+    createdChains.add(chain);
     yield TABLE.chain(chain);
     if (host !== undefined) yield countingSet(TABLE, chain, nextId(), family);
     const byVip = host === undefined ? [] : [...isFamily(family), ...countByVip(chain, family)];
-    yield TABLE.rule(chain, 'new connections', [...isFirstPacket(), counter(), ...byVip]);
-    const there = host === undefined ? [verdict(NF_ACCEPT)] : forwardTo(host, family, ifIndex);
-    yield TABLE.rule(chain, undefined, [counter(), ...there]);
+    yield TABLE.rule(chain, 'new connections', [...matchSyn(), counter(), ...byVip]);
+    const action = host === undefined ? [verdict(NF_ACCEPT)] : forwardTo(host, family, ifIndex);
+    yield TABLE.rule(chain, undefined, [counter(), ...action]);
   }
 }
 

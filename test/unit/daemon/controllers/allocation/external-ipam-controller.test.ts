@@ -4,8 +4,8 @@ import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { parseConfig } from '../../../../../src/config/parse.ts';
 import type { Config } from '../../../../../src/config/types.ts';
-import { RegisterService } from '../../../../../src/daemon/controllers/allocation/external-ipam-controller.ts';
-import type { AddressPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
+import { ExternalIpamController } from '../../../../../src/daemon/controllers/allocation/external-ipam-controller.ts';
+import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
 import type { Allocation } from '../../../../../src/ipam/types.ts';
 import type { Service } from '../../../../../src/kube/types.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
@@ -23,7 +23,7 @@ class Cluster {
   unknown: readonly string[] = [];
   readonly netbox: NetBoxServer;
   readonly config: Config;
-  registers: RegisterService;
+  registers: ExternalIpamController;
   #allocations: readonly Allocation[] = [];
   #isPlanned = false;
   #isClosed = false;
@@ -99,8 +99,8 @@ class Cluster {
   #plan(): void {
     const { registers } = this;
     const { allocations } = run(registers.pools(), this.services.values(), {
-      verdict: (ip) => registers.verdict(ip),
-      register: registers,
+      availabilityOf: (ip) => registers.verdict(ip),
+      externalIpam: registers,
     });
     this.#allocations = allocations;
     const services = new Map(this.services);
@@ -115,17 +115,17 @@ class Cluster {
       this.planSoon();
     }
     this.services = services;
-    registers.plan({} as AddressPlan);
+    registers.plan({} as VipPlan);
   }
 
-  #start(): RegisterService {
-    return new RegisterService({
+  #start(): ExternalIpamController {
+    return new ExternalIpamController({
       config: this.config,
       allocations: () => this.#allocations,
       verdict: (ip) => ({ kind: this.unknown.includes(ip) ? 'unknown' : 'usable' }),
       cluster: {
         services: () => this.services,
-        servicesDoubted: () => false,
+        hasUnconfirmedDeletions: () => false,
         allocatorUid: () => '3f2a91c0-1b2c',
       },
       onChange: () => this.planSoon(),
@@ -162,7 +162,7 @@ test('a Service gets an address that nobody has in NetBox, and it is recorded fi
   );
   assert.ok(Number(cluster.registers.readAgoMs('netbox')) < 60_000);
   assert.match(
-    cluster.registers.objection('192.0.2.1' as never, undefined) ?? '',
+    cluster.registers.refusalFor('192.0.2.1' as never, undefined) ?? '',
     /^netbox lists it as in use: "printer"$/,
   );
 });
@@ -190,15 +190,15 @@ test('without [[ipam]] the pools stay as they are and nothing is asked', () => {
   assert.ok(parsed.ok);
   const { config } = parsed.value;
   const never = (): never => assert.fail('nothing is asked');
-  const registers = new RegisterService({
+  const registers = new ExternalIpamController({
     config,
     allocations: never,
-    cluster: { services: never, servicesDoubted: never, allocatorUid: never },
+    cluster: { services: never, hasUnconfirmedDeletions: never, allocatorUid: never },
     verdict: () => ({ kind: 'usable' }),
     onChange: never,
     logger: SILENT_LOGGER,
   });
-  registers.plan({} as AddressPlan);
+  registers.plan({} as VipPlan);
   assert.equal(registers.pools(), config.pools);
   assert.deepEqual(registers.verdict('192.0.2.1' as never), { kind: 'usable' });
   assert.deepEqual([registers.waiting(), registers.problems()], [[], []]);
@@ -328,7 +328,7 @@ test('a full register refuses a Service and says how many addresses it has', asy
   const cluster = await Cluster.create(context, 'addresses = ["192.0.2.1-192.0.2.2"]');
   for (const last of [1, 2]) cluster.netbox.add({ address: `192.0.2.${last}/24` });
   cluster.set(service('a'));
-  await waitFor(async () => cluster.registers.objection('192.0.2.1' as never, undefined), {
+  await waitFor(async () => cluster.registers.refusalFor('192.0.2.1' as never, undefined), {
     describe: 'the records',
   });
   assert.deepEqual(
@@ -336,7 +336,7 @@ test('a full register refuses a Service and says how many addresses it has', asy
     ['192.0.2.1: netbox lists it as in use: "record 1"', '192.0.2.2: netbox lists it as in use: "record 2"'],
   );
   const { allocations } = run(cluster.registers.pools(), cluster.services.values(), {
-    register: cluster.registers,
+    externalIpam: cluster.registers,
   });
   const [allocation] = allocations;
   assert.ok(allocation?.kind === 'refused');

@@ -5,15 +5,15 @@ import {
   MADE_AT_ONCE,
   RegisterLoop,
 } from '../../../../../src/daemon/controllers/allocation/external-ipam-sync.ts';
-import type { RegisterClient, RegisterRecord, WantedRecord } from '../../../../../src/ipam/external/types.ts';
+import type { IpamClient, IpamRecord, WantedRecord } from '../../../../../src/ipam/external/types.ts';
 import type { ServiceKey } from '../../../../../src/kube/types.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { bootTimeMs } from '../../../../../src/sys/clock.ts';
 import { ip } from '../../../ipam/fixtures.ts';
 
 /** A register with two records of Services that are gone, and whose time is over. */
-class Leftovers implements RegisterClient {
-  records: readonly RegisterRecord[] = ['192.0.2.1', '192.0.2.2'].map((address, id) => {
+class Leftovers implements IpamClient {
+  records: readonly IpamRecord[] = ['192.0.2.1', '192.0.2.2'].map((address, id) => {
     return { ip: ip(address), id, service: 'shop/old' as ServiceKey, text: '', hostName: '' };
   });
   onRead = () => {};
@@ -23,11 +23,11 @@ class Leftovers implements RegisterClient {
     this.onRead();
     return { records: this.records, populated: [] };
   }
-  async make() {
+  async create() {
     return [];
   }
-  async rename(): Promise<undefined> {}
-  async remove(record: RegisterRecord): Promise<undefined> {
+  async update(): Promise<undefined> {}
+  async remove(record: IpamRecord): Promise<undefined> {
     this.records = this.records.filter((each) => each !== record);
     this.onRemove();
   }
@@ -110,7 +110,7 @@ test('RegisterLoop reads the register again after some records, so that no Servi
   const client = new Leftovers();
   client.records = [];
   const made: number[] = [];
-  const make = async (records: readonly WantedRecord[]) => {
+  const create = async (records: readonly WantedRecord[]) => {
     if (records.length > 0) made.push(records.length);
     const news = records.map((each, id) => ({
       ip: each.ip,
@@ -130,7 +130,7 @@ test('RegisterLoop reads the register again after some records, so that no Servi
   const recorded: number[] = [];
   const loop = new RegisterLoop({
     config: { name: 'netbox', type: 'netbox', url: 'http://netbox.invalid', owner: 'edge-1' },
-    client: Object.assign(client, { make }),
+    client: Object.assign(client, { create }),
     pools: () => [],
     wanted: () => new Map(wanted.map((each) => [each.ip, each])),
     exists: () => true,
@@ -179,13 +179,13 @@ test('RegisterLoop lets namespaces take turns', async (context) => {
     return { ip: ip(`192.0.2.${index}`), service: owner as ServiceKey, ...how };
   });
   let first: readonly WantedRecord[] | undefined;
-  const make = async (records: readonly WantedRecord[]) => {
+  const create = async (records: readonly WantedRecord[]) => {
     first ??= records;
     return [];
   };
   const loop = new RegisterLoop({
     config: { name: 'netbox', type: 'netbox', url: 'http://netbox.invalid', owner: 'edge-1' },
-    client: Object.assign(new Leftovers(), { records: [], make }),
+    client: Object.assign(new Leftovers(), { records: [], create }),
     pools: () => [],
     wanted: () => new Map(wanted.map((each) => [each.ip, each])),
     exists: () => true,

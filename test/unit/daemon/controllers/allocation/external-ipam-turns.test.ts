@@ -5,7 +5,7 @@ import { test } from 'node:test';
 import { parseConfig } from '../../../../../src/config/parse.ts';
 import { RegisterLoop } from '../../../../../src/daemon/controllers/allocation/external-ipam-sync.ts';
 import type { WantedRecord } from '../../../../../src/ipam/external/types.ts';
-import { connectRegister } from '../../../../../src/ipam/io/connect-external-ipam.ts';
+import { connectExternalIpam } from '../../../../../src/ipam/io/connect-external-ipam.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { bootTimeMs } from '../../../../../src/sys/clock.ts';
 import { ip } from '../../../ipam/fixtures.ts';
@@ -34,7 +34,7 @@ test('lbd reads and compares the records of a large register in steps, between w
   const isRead = Promise.withResolvers<void>();
   const loop = new RegisterLoop({
     config,
-    client: connectRegister(config, { owner: 'edge', cluster: '3f2a91c0' }),
+    client: connectExternalIpam(config, { owner: 'edge', cluster: '3f2a91c0' }),
     pools: () => parsed.value.config.pools,
     wanted: () => new Map<never, WantedRecord>(),
     exists: () => false,
@@ -51,7 +51,7 @@ test('lbd reads and compares the records of a large register in steps, between w
   loop.schedule();
   await isRead.promise;
   assert.deepEqual([loop.error, loop.view?.recordedFor('shop/old' as never).length], [undefined, RECORDS]);
-  assert.equal(loop.view?.lacks(ip(addresses[0] ?? ''), 'shop/old' as never), false);
+  assert.equal(loop.view?.needsRecord(ip(addresses[0] ?? ''), 'shop/old' as never), false);
   const steps = clock.mock.callCount();
   // lbd makes six passes over the records, to convert, compare and index them. Each has a step for each record.
   assert.ok(steps >= 6 * RECORDS, `${steps} steps`);

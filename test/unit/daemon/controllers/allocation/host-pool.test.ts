@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { PoolConfig } from '../../../../../src/config/types.ts';
 import { HostPool } from '../../../../../src/daemon/controllers/allocation/host-pool.ts';
-import { hasLbdTag, viewHost } from '../../../../../src/iface/host/nic-selection.ts';
+import { buildHostView, hasLbdTag } from '../../../../../src/iface/host/nic-selection.ts';
 import { IFA_F_DEPRECATED, IFA_F_TEMPORARY } from '../../../../../src/iface/netlink/netlink-constants.ts';
 import type { AddressAvailability } from '../../../../../src/ipam/types.ts';
 import { ALLOCATED, HOST_ADDRESS, type Service } from '../../../../../src/kube/types.ts';
@@ -33,7 +33,7 @@ class Bench {
   nowMs = 0;
   readonly pool = new HostPool({
     host: 'h1',
-    view: () => viewHost(this.#facts(), { interfaces: [] }, hasLbdTag),
+    view: () => buildHostView(this.#facts(), { interfaces: [] }, hasLbdTag),
     facts: () => this.#facts(),
     others: () => this.others,
     hostWith: (ip) => (this.addresses.some((each) => each.ip === ip) ? 'h1' : undefined),
@@ -63,7 +63,7 @@ class Bench {
   }
 
   judge(change: ServiceChange = {}): string {
-    const verdict = this.pool.judge(service('web', change), OLD);
+    const verdict = this.pool.availabilityOf(service('web', change), OLD);
     return verdict.kind === 'blocked' ? verdict.reason : verdict.kind;
   }
 }
@@ -89,7 +89,7 @@ test('a pool of other addresses stays as it is', () => {
   const pools = [pool('lan', ['192.0.2.0/24'])];
   const bench = new Bench();
   assert.equal(bench.pool.pools(pools), pools);
-  assert.equal(bench.pool.isGiven(service('web'), OLD), false);
+  assert.equal(bench.pool.isHostVip(service('web'), OLD), false);
 });
 
 test('Services follow the host to another address, whatever lbd remembers', () => {
@@ -185,10 +185,10 @@ test('a Service keeps an address of a host without the pool, also on another hos
   const web = of('web', { status: [OLD] });
   bench.services = [web];
   bench.ranges([pool('lan', ['10.0.0.0/24'])]);
-  assert.equal(bench.pool.isGiven(web, OLD), true);
+  assert.equal(bench.pool.isHostVip(web, OLD), true);
   // The write of an address from the other pool is under way.
   const other = '10.0.0.200' as Ip;
-  assert.equal(bench.pool.isGiven(of('web', { status: [other, OLD] }), other), false);
+  assert.equal(bench.pool.isHostVip(of('web', { status: [other, OLD] }), other), false);
   assert.equal(bench.pool.lost(web, other), undefined);
   // Its status was empty in between, and lbd remembers an address that the host had.
   assert.match(bench.pool.lost(of('web', {}), '10.0.1.1' as Ip) ?? '', /no host has it any longer/);
@@ -216,7 +216,7 @@ test('a Service that gets the hostPort of a pod loses the address, and keeps it 
     const bench = new Bench();
     bench.services = [web(80)];
     bench.ranges();
-    bench.pool.judge(web(80, []), OLD);
+    bench.pool.availabilityOf(web(80, []), OLD);
     assert.equal(bench.pool.lost(web(9_000), OLD), undefined, 'lbd has no answer yet');
     bench.hostPort = hostPort;
     return bench;

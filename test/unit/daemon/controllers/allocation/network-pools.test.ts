@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { PrefixPool } from '../../../../../src/daemon/controllers/allocation/prefix-pool.ts';
 import { planLeases, renumberingFor } from '../../../../../src/daemon/features/dhcp/leases.ts';
 import { computePlan } from '../../../../../src/daemon/plan/allocation-plan.ts';
-import { hasLbdTag, viewHost } from '../../../../../src/iface/host/nic-selection.ts';
+import { buildHostView, hasLbdTag } from '../../../../../src/iface/host/nic-selection.ts';
 import { IFA_F_DEPRECATED } from '../../../../../src/iface/netlink/netlink-constants.ts';
 import type { KernelAddress } from '../../../../../src/iface/types.ts';
 import { ALLOCATED, HOST_PART, type Service, type ServiceKey } from '../../../../../src/kube/types.ts';
@@ -41,7 +41,7 @@ class PrefixHost {
   readonly #pool = new PrefixPool({
     config: { pools: PREFIX_POOLS },
     view: () =>
-      viewHost(
+      buildHostView(
         { links: [link(ETH0, 'eth0')], addresses: this.#addresses, routes: [] },
         { interfaces: [] },
         hasLbdTag,
@@ -132,7 +132,7 @@ test('whatever DHCP servers grant and whenever the allocator changes, Services k
     let leases: ReturnType<typeof planLeases>['leases'] = [];
     const granted = new Map<ServiceKey, Ip>();
     const recordedFor = (key: ServiceKey) => [granted.get(key)].filter((ip) => ip !== undefined);
-    const register = { objection: () => undefined, isTaken: () => false, recordedFor };
+    const externalIpam = { refusalFor: () => undefined, isTaken: () => false, recordedFor };
     for (const { created, grants, isNewAllocator } of steps) {
       for (const change of created) services.push(service(`s${services.length}`, change));
       if (isNewAllocator) granted.clear();
@@ -147,8 +147,11 @@ test('whatever DHCP servers grant and whenever the allocator changes, Services k
         }),
       );
       const before = services;
-      services = applied(before, run(DHCP_POOLS, before, { register, renumberings }));
-      const { allocations } = run(DHCP_POOLS, services, { register, verdict: () => ({ kind: 'unknown' }) });
+      services = applied(before, run(DHCP_POOLS, before, { externalIpam, renumberings }));
+      const { allocations } = run(DHCP_POOLS, services, {
+        externalIpam,
+        availabilityOf: () => ({ kind: 'unknown' }),
+      });
       const plan = planLeases({
         pools: DHCP_POOLS,
         allocations,

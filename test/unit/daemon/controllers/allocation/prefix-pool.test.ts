@@ -3,11 +3,11 @@ import { test } from 'node:test';
 import { PrefixPool } from '../../../../../src/daemon/controllers/allocation/prefix-pool.ts';
 import { computePlan } from '../../../../../src/daemon/plan/allocation-plan.ts';
 import { prefixProblems } from '../../../../../src/daemon/status/pool-status.ts';
-import { hasLbdTag, viewHost } from '../../../../../src/iface/host/nic-selection.ts';
+import { buildHostView, hasLbdTag } from '../../../../../src/iface/host/nic-selection.ts';
 import { IFA_F_DEPRECATED, IFA_F_TEMPORARY } from '../../../../../src/iface/netlink/netlink-constants.ts';
 import type { KernelAddress } from '../../../../../src/iface/types.ts';
 import { ALLOCATED, HOST_PART, type Service } from '../../../../../src/kube/types.ts';
-import { MOST_ADDRESSES } from '../../../../../src/lib/annotation-parsers.ts';
+import { MAX_SERVICE_VIPS } from '../../../../../src/lib/annotation-parsers.ts';
 import { networkOf } from '../../../../../src/lib/host-part.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../../src/lib/steps.ts';
@@ -37,7 +37,7 @@ class Bench {
     config: { pools: POOLS },
     view: () => {
       const facts = { links: [link(ETH0, 'eth0')], addresses: this.addresses, routes: [] };
-      return viewHost(facts, { interfaces: [] }, hasLbdTag);
+      return buildHostView(facts, { interfaces: [] }, hasLbdTag);
     },
     addresses: () => this.addresses,
     others: () => this.others?.map((ip) => ({ host: 'h2', network: networkOf(ip as Ip) })),
@@ -180,7 +180,7 @@ test('an allocator that takes another of two preferred prefixes for the newer on
 
 test('many deprecated prefixes do not cost a Service its IPv4 address', () => {
   const bench = new Bench();
-  const former = Array.from({ length: MOST_ADDRESSES - 1 }, (_, index) => `2001:db8:a${index}::1:7`);
+  const former = Array.from({ length: MAX_SERVICE_VIPS - 1 }, (_, index) => `2001:db8:a${index}::1:7`);
   bench.addresses = AFTER;
   bench.others = [`${NEW}6`, ...former];
   const dual = { ipFamilies: ['IPv6', 'IPv4'], ipFamilyPolicy: 'RequireDualStack' } as const;

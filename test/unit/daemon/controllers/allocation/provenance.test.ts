@@ -32,7 +32,7 @@ function decide(
     () => former,
     () => answered,
   );
-  const result = run(POOLS, [one], { former, isOthers: (each, ip) => provenance.isOthers(each, ip) });
+  const result = run(POOLS, [one], { former, isForeign: (each, ip) => provenance.isOthers(each, ip) });
   return { is: summary(result)['web'], former };
 }
 
@@ -86,7 +86,7 @@ test('a Service whose address another controller overwrote gets the one of lbd b
   const former = new FormerAddresses([
     { service: OTHERS.key, uid: OTHERS.uid, addresses: ['192.0.2.3' as Ip] },
   ]);
-  const result = run(POOLS, [OTHERS], { former, isOthers: () => true });
+  const result = run(POOLS, [OTHERS], { former, isForeign: () => true });
   assert.equal(summary(result)['web'], 'assign 192.0.2.3');
 });
 

@@ -51,7 +51,7 @@ class Host {
         pools: POOLS,
         services,
         loadBalancerClass: undefined,
-        verdict: usable,
+        availabilityOf: usable,
         probeAheadCount: 0,
       };
       this.services = applied(services, runAllSteps(this.#reassignments.allocate(input)));

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { HostRemoval, REPEAT_MS } from '../../../../../src/daemon/controllers/gossip/host-removal.ts';
-import { HostAddresses, type Source } from '../../../../../src/daemon/state/hosts/host-addresses.ts';
+import { type AddressSource, HostAddresses } from '../../../../../src/daemon/state/hosts/host-addresses.ts';
 import type { Member, MemberMeta, MemberName, MemberState } from '../../../../../src/election/types.ts';
 import { MAX_FORGET_TAGS } from '../../../../../src/election/wire/forget-tags.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
@@ -20,7 +20,11 @@ function world() {
   };
   const clock = { now: instant(0) };
   const tags = new Map<string, readonly number[]>();
-  const sourceOf = (kind: Source['kind'], name: string, { node, ips, state }: Machine): Source => ({
+  const sourceOf = (
+    kind: AddressSource['kind'],
+    name: string,
+    { node, ips, state }: Machine,
+  ): AddressSource => ({
     kind,
     name,
     node,
@@ -49,7 +53,7 @@ function world() {
       members: () => (hasGossip ? members() : undefined),
       removeMember: (name) => removed.add(name),
       addresses: {
-        known: () => addresses.remembered(),
+        knownAddresses: () => addresses.savedAddresses(),
         forget: (matches) => addresses.forget(matches),
         whyInUse: (ip) => {
           const owner = addresses.ownerOf(ip);
@@ -67,7 +71,7 @@ function world() {
         each.hasNode ? sourceOf('node', each.node, each) : [],
       );
       const sources = listed().map(([name, each]) => sourceOf('member', name, each));
-      addresses.update({ nodes, members: sources, hadService: () => false }, clock.now);
+      addresses.update({ nodes, members: sources, wasVip: () => false }, clock.now);
       removal.update();
       const reserved = Array.from(addresses.all(), ({ ip }) => ip).filter((ip) => !/\.1[12]$/.test(ip));
       return { members: [...members().keys()], reserved: reserved.sort() };

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { NicWatch } from '../../../../../src/daemon/controllers/network/nic-watch.ts';
-import { hasLbdTag, viewHost } from '../../../../../src/iface/host/nic-selection.ts';
+import { buildHostView, hasLbdTag } from '../../../../../src/iface/host/nic-selection.ts';
 import type { KernelAddress } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { parseRange } from '../../../../../src/lib/ip.ts';
@@ -25,7 +25,7 @@ function hostWith(eth0: number, eth1: number, more: readonly KernelAddress[] = [
     kernelAddress(ETH1, '198.51.100.2' as Ip, 24, undefined, Number.POSITIVE_INFINITY),
   ];
   const routes = eth0 === UP ? [defaultRoute(routeOver, '192.0.2.1' as Ip)] : [];
-  const host = viewHost({ links: links.values(), addresses, routes }, { interfaces: [] }, hasLbdTag);
+  const host = buildHostView({ links: links.values(), addresses, routes }, { interfaces: [] }, hasLbdTag);
   return { host, observed: { links, routes } };
 }
 

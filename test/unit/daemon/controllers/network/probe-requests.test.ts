@@ -9,7 +9,7 @@ import {
 } from '../../../../../src/daemon/controllers/network/probe-requests.ts';
 import { ControlRefusal } from '../../../../../src/daemon/messages/control-refusal.ts';
 import { EMPTY_HOST } from '../../../../../src/iface/host/nic-selection.ts';
-import type { LocalDriver } from '../../../../../src/iface/io/layer2-driver.ts';
+import type { Layer2Driver } from '../../../../../src/iface/io/layer2-driver.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import { decodeArp, encodeArp, encodeArpProbe } from '../../../../../src/iface/wire/arp-codec.ts';
 import { decodeNd, encodeNd } from '../../../../../src/iface/wire/nd-codec.ts';
@@ -158,7 +158,7 @@ test('lbd asks only for addresses of Services, and only where this host has an a
     sent += 1;
     return { sent: 1, unsent: [] };
   };
-  const local = { host: () => host, state: () => 'absent' } as unknown as LocalDriver;
+  const local = { host: () => host, state: () => 'absent' } as unknown as Layer2Driver;
   const web = service('web', { status: [IP, '192.0.2.1' as Ip] });
   const questions = wireQuestions(
     'h1',

@@ -6,7 +6,7 @@ import {
   planLeases,
   renumberingFor,
 } from '../../../../../src/daemon/features/dhcp/leases.ts';
-import type { RegisterLookup } from '../../../../../src/ipam/types.ts';
+import type { ExternalIpamLookup } from '../../../../../src/ipam/types.ts';
 import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import { ip, pool, run, service, summary } from '../../../ipam/fixtures.ts';
 
@@ -24,9 +24,9 @@ function plan(
     const text = given[key.replace('default/', '')];
     return text === undefined ? [] : [ip(text)];
   };
-  const register: RegisterLookup = { objection: () => undefined, isTaken: () => false, recordedFor };
-  const verdict = () => ({ kind: 'unknown' }) as const;
-  const { allocations } = run(POOLS, services, { register, verdict });
+  const externalIpam: ExternalIpamLookup = { refusalFor: () => undefined, isTaken: () => false, recordedFor };
+  const availabilityOf = () => ({ kind: 'unknown' }) as const;
+  const { allocations } = run(POOLS, services, { externalIpam, availabilityOf });
   const known = new Map(services.map((each) => [each.key, each]));
   return planLeases({ pools: POOLS, allocations, services: known, isAllocator });
 }
@@ -94,9 +94,13 @@ test('the leased address comes first in the status, even if it is the third one 
   const [lease = assert.fail()] = plan([web]).leases;
   const after = (granted: string) => {
     const renumbering = renumberingFor(lease, ip(granted));
-    const register = { objection: () => undefined, isTaken: () => false, recordedFor: () => [ip(granted)] };
+    const externalIpam = {
+      refusalFor: () => undefined,
+      isTaken: () => false,
+      recordedFor: () => [ip(granted)],
+    };
     const renumberings = renumbering && new Map([[web.key, renumbering]]);
-    return summary(run(POOLS, [web], { register, renumberings }))['web'];
+    return summary(run(POOLS, [web], { externalIpam, renumberings }))['web'];
   };
   assert.equal(after('192.0.2.80'), 'settled 192.0.2.80 192.0.2.5');
   assert.equal(after('192.0.2.5'), 'assign 192.0.2.5 192.0.2.80');

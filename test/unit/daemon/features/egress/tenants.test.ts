@@ -8,7 +8,7 @@ import type { EgressRules, SnatPod } from '../../../../../src/daemon/features/eg
 import { Egress, type EgressOptions } from '../../../../../src/daemon/features/egress/io/egress.ts';
 import type { BlockOrder } from '../../../../../src/daemon/features/egress/port-blocks.ts';
 import { egressTag, egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
-import type { AddressPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
+import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { claimedAs, PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
 import type { Claim, MemberName } from '../../../../../src/election/types.ts';
 import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/member-tags.ts';
@@ -149,7 +149,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     now: bootTimeMs,
   } as unknown as EgressOptions);
   await egress.start();
-  egress.plan({ addresses, isComplete: true } as unknown as AddressPlan);
+  egress.plan({ addresses, isComplete: true } as unknown as VipPlan);
   const { rules, pods } = await updated.promise;
   await setImmediate();
   const tag = egressTag({

@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { type SearchedHost, searchOf, sharesOf } from '../../../../../src/daemon/features/spread/buckets.ts';
+import {
+  type SearchedHost,
+  searchHopsOf,
+  sharesOf,
+} from '../../../../../src/daemon/features/spread/buckets.ts';
 import { BUCKETS } from '../../../../../src/daemon/features/spread/nft/spread-table.ts';
 import type { SearchRole } from '../../../../../src/daemon/features/spread/tags.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
@@ -55,7 +59,7 @@ test('a search finds a connection on any host, from any other, also where hosts 
           const seen = [1, 2, 3, 4, 5, 6, 7, 8].filter(
             (one) => one === self || self % 2 === 0 || !unseen.includes(one),
           );
-          return [ipOf(self), searchOf(seenBy(self, seen))] as const;
+          return [ipOf(self), searchHopsOf(seenBy(self, seen))] as const;
         }),
       );
       let at = searches.get(ipOf(from))?.first[bucket];
@@ -78,7 +82,7 @@ function passesTo(
   roleOf: (host: number) => SearchRole,
   hosts: readonly number[],
 ): number | undefined {
-  const searchFrom = (host: number) => searchOf(seenBy(host, hosts, undefined, roleOf));
+  const searchFrom = (host: number) => searchHopsOf(seenBy(host, hosts, undefined, roleOf));
   let at = searchFrom(from).first[bucket];
   for (let passes = 1; at !== undefined && passes <= PASSES_MAX; passes += 1) {
     if (to(at)) return passes;
@@ -115,7 +119,7 @@ test('a search finds connections while only some hosts know that another one is 
     fc.property(host, host, host, steps, knows, bucket, (from, to, leaver, [before, then], isTold, at) => {
       fc.pre(from !== to);
       const searchFrom = (self: number) =>
-        searchOf(
+        searchHopsOf(
           seenBy(self, hosts, undefined, (one) => {
             if (one !== leaver) return 'passes-on';
             return isTold[self] ? then : before;

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { chooseTrialVips } from '../../../../../src/daemon/features/spread/connectivity-test-vips.ts';
+import { chooseTestVips } from '../../../../../src/daemon/features/spread/connectivity-test-vips.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 
 function chosen(...vips: readonly (readonly [last: number, tenant: string, ...takenPorts: number[]])[]) {
-  const all = vips.map(([last, tenant, ...takenPorts]) => ({
+  const all = vips.map(([last, tenant, ...servicePorts]) => ({
     ip: `10.0.0.${last}` as Ip,
     tenant,
-    takenPorts,
+    servicePorts,
   }));
-  return chooseTrialVips(all, 3).map(({ ip }) => Number(ip.split('.').at(-1)));
+  return chooseTestVips(all, 3).map(({ ip }) => Number(ip.split('.').at(-1)));
 }
 
 test('the first VIP is the lowest, as in released versions, whatever its ports are', () => {

@@ -21,7 +21,9 @@ test('among many hosts, the search covers those that had a share within a day, a
   const former = new FormerSpreadHosts();
   const [, first, second, third] = NAMES as [MemberName, MemberName, MemberName, MemberName];
   const searched = (spreadHosts: readonly MemberName[], atMs: number, drained?: MemberName) =>
-    former.searched('subnet', hosts(drained), new Set(spreadHosts), instant(atMs)).map(({ name }) => name);
+    former
+      .hostsToSearch('subnet', hosts(drained), new Set(spreadHosts), instant(atMs))
+      .map(({ name }) => name);
   assert.deepEqual(searched([first, second, third], 0), ['h0', first, second, third]);
   assert.deepEqual(searched([first], OWNER_EXPIRY_MS - 1, second), ['h0', first, second, third]);
   assert.deepEqual(searched([first], OWNER_EXPIRY_MS, second), ['h0', first, second]);
@@ -44,7 +46,7 @@ test('a VIP that gets hosts of its own is still searched on those of its subnet,
   const [, first, second] = NAMES as [MemberName, MemberName, MemberName];
   const [known, added] = ['10.0.0.200', '10.0.0.201'] as [Ip, Ip];
   const searched = (scope: string, spreadHosts: readonly MemberName[]) =>
-    former.searched(scope, hosts(), new Set(spreadHosts), instant(0)).map(({ name }) => name);
+    former.hostsToSearch(scope, hosts(), new Set(spreadHosts), instant(0)).map(({ name }) => name);
   searched('subnet', [first, second]);
   former.loneHost(known, first, new Set([first, second]));
   assert.deepEqual(searched(former.ownScope(known, 'subnet'), [first]), ['h0', first, second]);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NearHosts } from '../../../../../src/daemon/features/spread/near-hosts.ts';
+import { SubnetHosts } from '../../../../../src/daemon/features/spread/near-hosts.ts';
 import { type SpreadState, spreadTags } from '../../../../../src/daemon/features/spread/tags.ts';
 import type { Election } from '../../../../../src/election/election.ts';
 import type { Member, MemberName } from '../../../../../src/election/types.ts';
@@ -9,16 +9,16 @@ import { instant } from '../../../../../src/lib/time.ts';
 import { metaOf, nameOf, SUBNET } from '../../../election/ownership-cluster.ts';
 
 const TERMS = { settings: 'true', needsNode: true };
-const [FORMER, HEIR, OTHER] = [0, 1, 2].map(nameOf) as [MemberName, MemberName, MemberName];
+const [FORMER, STANDBY, OTHER] = [0, 1, 2].map(nameOf) as [MemberName, MemberName, MemberName];
 const TRIED = { triedBy: [FORMER] };
 
 /** Why hosts get no share from the new owner, given the test results that it and the other host gossip. */
 function obstacles(
-  heir: Partial<SpreadState>,
+  standby: Partial<SpreadState>,
   other: Partial<SpreadState>,
   former: Member['state'] = 'alive',
 ) {
-  const members = [{ triedBy: [HEIR] }, heir, other].map((told, index): [MemberName, Member] => {
+  const members = [{ triedBy: [STANDBY] }, standby, other].map((told, index): [MemberName, Member] => {
     const spread: SpreadState = {
       settings: [TERMS.settings],
       isNode: true,
@@ -37,7 +37,7 @@ function obstacles(
     swim: { members: () => new Map(members), silence: () => undefined },
   } as unknown as Election;
   return Object.fromEntries(
-    new NearHosts(election, HEIR, () => false, instant(0)).obstacles(SUBNET, HEIR, TERMS),
+    new SubnetHosts(election, STANDBY, () => false, instant(0)).blockers(SUBNET, STANDBY, TERMS),
   );
 }
 
@@ -49,5 +49,5 @@ test('a new owner gives shares at once to the same hosts as the previous owner, 
 test("a test with the previous owner counts only if the new owner's passed too, and until a test with the new owner fails", () => {
   assert.deepEqual(obstacles({}, TRIED), { [OTHER]: 'untried' });
   assert.deepEqual(obstacles(TRIED, {}), { [OTHER]: 'untried' });
-  assert.deepEqual(obstacles(TRIED, { ...TRIED, blockedBy: [HEIR] }), { [OTHER]: 'blocked' });
+  assert.deepEqual(obstacles(TRIED, { ...TRIED, blockedBy: [STANDBY] }), { [OTHER]: 'blocked' });
 });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  type NodeFacts,
+  type NodeInputs,
   nodesWithoutLbd,
 } from '../../../../../src/daemon/features/spread/nodes-without-lbd.ts';
 import type { MemberName, MemberState } from '../../../../../src/election/types.ts';
@@ -12,11 +12,13 @@ import { metaOf } from '../../../election/ownership-cluster.ts';
 const NAMES = ['n1', 'n2', 'n3', 'n4', 'n5'] as const;
 const ADDRESSES = NAMES.map((name, index) => ({ name, ip: `10.0.0.${index + 1}` as Ip }));
 
-function found(facts: Partial<NodeFacts>): string {
+function found(facts: Partial<NodeInputs>): string {
   const rules = { excludedNodes: new Set<string>(), yieldingNodes: new Map<string, string>() };
   const nodes = nodesWithoutLbd({ addresses: ADDRESSES, nodes: undefined, members: [], rules, ...facts });
   return nodes
-    .map(({ name, isExcluded, isLast }) => (isExcluded ? `${name}:excluded` : isLast ? `${name}:last` : name))
+    .map(({ name, isExcluded, isLastResort }) =>
+      isExcluded ? `${name}:excluded` : isLastResort ? `${name}:last` : name,
+    )
     .join(' ');
 }
 

@@ -14,13 +14,13 @@ function started(...ips: readonly Ip[]) {
   const segment = Object.assign(new ProbedSegment(), { witnesses: [] });
   const states = new PlainNodeStates();
   states.update(new Set(ips), segment.now);
-  const review = () => states.review((ip) => segment.reachability.of(ip), segment.now);
+  const review = () => states.applyProbes((ip) => segment.reachability.of(ip), segment.now);
   const run = (up: readonly Ip[], ms: number, port: Port = 'accepted') => {
     for (const ip of ips) if (!up.includes(ip)) segment.macs.delete(ip);
     for (const ip of up) if (!segment.macs.has(ip)) segment.macs.set(ip, macOf(Number(ip.slice(-2))));
     for (let left = ms; left > 0; left -= POLL_MS) {
-      for (const ip of states.polled)
-        states.connected(ip, up.includes(ip) && port !== 'dropped' ? port : undefined);
+      for (const ip of states.ipsToPoll)
+        states.recordConnect(ip, up.includes(ip) && port !== 'dropped' ? port : undefined);
       segment.watch(states.targets());
       segment.run(POLL_MS, review);
     }
@@ -49,7 +49,7 @@ test('while no node replies, all stay up, because this host may be isolated', ()
 
 test('a new node counts as up until its probes have gone unanswered', () => {
   const { states, run } = started(N1, N2, N3);
-  const there = () => [N1, N2, N3].filter((ip) => states.isThere(ip));
+  const there = () => [N1, N2, N3].filter((ip) => states.isUp(ip));
   assert.deepEqual([there(), states.isSettled], [[N1, N2, N3], false]);
   run([N1, N2], 1_000);
   assert.deepEqual([there(), states.isSettled], [[N1, N2], true]);
@@ -91,7 +91,7 @@ test('a node that joins, or was off when lbd started, gets connections when its 
     run([N1], 5_000);
     states.update(new Set([N1, N2]), segment.now);
     assert.deepEqual(run([N1, N2], 30_000, 'refused'), [N1]);
-    assert.equal(states.isThere(N2), false);
+    assert.equal(states.isUp(N2), false);
     assert.deepEqual(run([N1, N2], 1_000), [N1, N2]);
   }
 });

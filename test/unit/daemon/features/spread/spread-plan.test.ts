@@ -7,7 +7,7 @@ import {
   mostPreferred,
   type PlainNode,
   type SpreadAddress,
-  type SpreadObstacle,
+  type SpreadBlocker,
   SpreadPlanner,
   spreadHostsOf,
   withPlainNodes,
@@ -34,15 +34,15 @@ function address(subnet: number, last: number, more: Partial<SpreadAddress> = {}
     ip: `10.0.${subnet}.${last}` as Ip,
     tenant: 'shop',
     owner: 'h1' as MemberName,
-    place: { nodes: undefined } as AddressPlacement,
-    yieldingNodes: new Map(),
+    placement: { nodes: undefined } as AddressPlacement,
+    unhealthyNodes: new Map(),
     ports: [{ protocol: IPPROTO_TCP, port: 80, by: 'connection' }],
     nic: { ifIndex: 2 as IfIndex, name: 'eth0' },
     subnet: `10.0.${subnet}.0/24` as SegmentKey,
     isHere: true,
-    able: new Set(),
+    eligible: new Set(),
     spreadHosts: new Set(hosts.map(({ name }) => name)),
-    obstacles: new Map(),
+    blockers: new Map(),
     hosts,
     nodes: [],
     searched: hosts,
@@ -59,7 +59,7 @@ function planOf(...addresses: readonly SpreadAddress[]) {
 
 test('the owner forwards the test ports that no Service uses, even at a VIP that it serves alone', () => {
   const { ip, nic, hosts } = address(1, 20);
-  const { spread } = new SpreadPlanner().finish(7, [{ ip, nic, hosts, takenPorts: [61_008, 61_015] }]);
+  const { spread } = new SpreadPlanner().finish(7, [{ ip, nic, hosts, servicePorts: [61_008, 61_015] }]);
   assert.deepEqual(spread.nics, [nic]);
   assert.deepEqual(
     spread.trials.map((trial) => `${trial.ip}:${trial.port} to ${trial.host}`),
@@ -75,9 +75,9 @@ test('a VIP that one host serves alone is searched for connections, but not dist
 
 test('a host that is not a node has the rules for a VIP that another owner serves alone, in case it takes the VIP over', () => {
   const [h1, h2] = ['h1', 'h2'] as [MemberName, MemberName];
-  const alone = { owner: h2, able: new Set([h2]), spreadHosts: new Set<MemberName>() };
-  const targets = (obstacles: SpreadAddress['obstacles']) =>
-    planOf(address(1, 20, { ...alone, obstacles })).spread.shares.map(({ buckets }) => [...new Set(buckets)]);
+  const alone = { owner: h2, eligible: new Set([h2]), spreadHosts: new Set<MemberName>() };
+  const targets = (blockers: SpreadAddress['blockers']) =>
+    planOf(address(1, 20, { ...alone, blockers })).spread.shares.map(({ buckets }) => [...new Set(buckets)]);
   assert.deepEqual(targets(new Map([[h1, 'no-node']])), [['10.0.1.2']]);
   assert.deepEqual(targets(new Map()), []);
 });
@@ -110,7 +110,7 @@ test('a search begins at the host that served the VIP alone, if that host forwar
 test('spreadHostsOf() is empty while the hosts disagree, unless the owner can only forward connections', () => {
   const names = (...all: readonly string[]) => all as readonly MemberName[];
   const able = new Set(names('h1', 'h2', 'h3'));
-  const spreadHosts = (obstacles: Readonly<Record<string, SpreadObstacle>>, isClear = true) => [
+  const spreadHosts = (obstacles: Readonly<Record<string, SpreadBlocker>>, isClear = true) => [
     ...spreadHostsOf(able, new Map(Object.entries(obstacles)) as never, 'h1' as MemberName, isClear),
   ];
   assert.deepEqual(spreadHosts({ h2: 'untried' }), ['h1', 'h3']);
@@ -124,15 +124,22 @@ test('spreadHostsOf() is empty while the hosts disagree, unless the owner can on
 
 test('a node whose lbd has stopped gets connections when no other host can serve the VIP', () => {
   const [h1, h2, n1] = ['h1', 'h2', 'n1'] as [MemberName, MemberName, MemberName];
-  const node = { name: h2, weight: 100, ip: '10.0.1.2' as Ip, mac: undefined, isThere: true, isLast: true };
-  const other = { ...node, name: n1, ip: '10.0.1.3' as Ip, isLast: false };
+  const node = {
+    name: h2,
+    weight: 100,
+    ip: '10.0.1.2' as Ip,
+    mac: undefined,
+    isUp: true,
+    isLastResort: true,
+  };
+  const other = { ...node, name: n1, ip: '10.0.1.3' as Ip, isLastResort: false };
   const spreadHosts = (lbd: readonly MemberName[], ...nodes: readonly PlainNode[]) => [
     ...withPlainNodes(new Set(lbd), nodes),
   ];
   assert.deepEqual(spreadHosts([], node), [h2]);
   assert.deepEqual(spreadHosts([h1], node), [h1]);
   assert.deepEqual(spreadHosts([], node, other), [n1]);
-  assert.deepEqual(spreadHosts([], node, { ...other, isThere: false }), [h2]);
+  assert.deepEqual(spreadHosts([], node, { ...other, isUp: false }), [h2]);
   assert.deepEqual(spreadHosts([h1], node, other), [h1, n1]);
   // Gossip still knows it as a host.
   const shared = address(1, 20, { spreadHosts: new Set([h2]), nodes: [node] });
@@ -141,12 +148,12 @@ test('a node whose lbd has stopped gets connections when no other host can serve
 
 test("limitSets() keeps the hosts of each owner's lowest VIPs, and reduces the others to one host", () => {
   const hosts = Array.from({ length: 6 }, (_, index) => `h${index + 1}` as MemberName);
-  const of = (last: number, owner: string, spreadHosts: readonly number[], obstacle?: SpreadObstacle) =>
+  const of = (last: number, owner: string, spreadHosts: readonly number[], obstacle?: SpreadBlocker) =>
     address(1, last, {
       owner: owner as MemberName,
-      place: { nodes: new Set() as ReadonlySet<string> } as AddressPlacement,
+      placement: { nodes: new Set() as ReadonlySet<string> } as AddressPlacement,
       spreadHosts: new Set(spreadHosts.flatMap((index) => hosts[index] ?? [])),
-      obstacles: new Map(obstacle === undefined ? [] : [[owner as MemberName, obstacle]]),
+      blockers: new Map(obstacle === undefined ? [] : [[owner as MemberName, obstacle]]),
     });
   const all = [
     of(13, 'h1', [0, 3]),
@@ -168,7 +175,7 @@ function crowded(more: Partial<SpreadAddress> = {}): readonly SpreadAddress[] {
   return others.map((host, index) =>
     address(1, 10 + index, {
       tenant: index < 100 ? 'greedy' : 'shop',
-      place: { nodes: new Set() as ReadonlySet<string> } as AddressPlacement,
+      placement: { nodes: new Set() as ReadonlySet<string> } as AddressPlacement,
       hosts: [self, ...others],
       searched: [self, host],
       spreadHosts: new Set([self.name, host.name]),
@@ -195,7 +202,7 @@ test('VIPs with node selectors count against the limit of sets', () => {
   const choice = nodeChoice({ name: 'dmz', rules: { nodeSelector: ['dmz'] } });
   const all = [2, 3].map((other) =>
     address(1, other, {
-      place: { nodes: undefined, choice } as AddressPlacement,
+      placement: { nodes: undefined, choice } as AddressPlacement,
       spreadHosts: new Set(['h1', `h${other}`] as MemberName[]),
     }),
   );

@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Config } from '../../../../../src/config/types.ts';
-import { PORTS_MAX, SERVICE_PORTS_MAX } from '../../../../../src/daemon/features/spread/messages.ts';
+import { MAX_PORTS, MAX_SERVICE_PORTS } from '../../../../../src/daemon/features/spread/messages.ts';
 import {
   isSpreadAddress,
   spreadPorts,
   spreadRefusals,
   spreadTerms,
-  trialVips,
+  testVipsOf,
 } from '../../../../../src/daemon/features/spread/spread-ports.ts';
 import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
 import { type Ip, parseRange } from '../../../../../src/lib/ip.ts';
@@ -133,7 +133,7 @@ function cluster(
 }
 
 test('a Service with too many ports is not spread, and released versions can still run tests at its VIP', () => {
-  const [large, fitting] = [withPorts(SERVICE_PORTS_MAX + 1), withPorts(SERVICE_PORTS_MAX)];
+  const [large, fitting] = [withPorts(MAX_SERVICE_PORTS + 1), withPorts(MAX_SERVICE_PORTS)];
   const facts = cluster(config(true), [
     ['a/large', large],
     ['a/fitting', fitting],
@@ -144,20 +144,20 @@ test('a Service with too many ports is not spread, and released versions can sti
     [large, fitting].map((one) => isSpreadAddress(IP, [one], config(true))),
     [false, true],
   );
-  assert.ok(trialVips(...facts).has(IP));
+  assert.ok(testVipsOf(...facts).has(IP));
 });
 
 test('many Services of one namespace get only the ports that other namespaces leave', () => {
-  const large = withPorts(SERVICE_PORTS_MAX);
+  const large = withPorts(MAX_SERVICE_PORTS);
   const greedy = Array.from(
-    { length: PORTS_MAX / SERVICE_PORTS_MAX },
+    { length: MAX_PORTS / MAX_SERVICE_PORTS },
     (_, index) => [`greedy/s${index}`, large] as const,
   );
   assert.equal(spreadRefusals(...cluster(config(true), greedy)).size, 0);
   const [addresses, ...rest] = cluster(config(true), [...greedy, ['shop/web', large]]);
   for (const order of [addresses, addresses.toReversed()]) {
     assert.deepEqual([...spreadRefusals(order, ...rest)], [['10.0.0.215', 'ports-exhausted']]);
-    assert.equal([...spreadPorts(order, ...rest).values()].flat().length, PORTS_MAX);
+    assert.equal([...spreadPorts(order, ...rest).values()].flat().length, MAX_PORTS);
   }
 });
 
@@ -170,7 +170,7 @@ test('where the annotation is forbidden, it can only turn spread off', () => {
   for (const settings of [config(false), config(true, false)].map(forbidding)) {
     const facts = cluster(settings, [['a/web', annotated('true')]]);
     assert.deepEqual([...spreadRefusals(...facts)], [[IP, 'forbidden']]);
-    assert.deepEqual([spreadPorts(...facts).size, trialVips(...facts).size], [0, 0]);
+    assert.deepEqual([spreadPorts(...facts).size, testVipsOf(...facts).size], [0, 0]);
     assert.equal(isSpreadAddress(IP, [annotated('true')], settings), false);
   }
   assert.ok(found(forbidding(config(false, true)), annotated('true')));
@@ -188,6 +188,6 @@ test('only the TCP ports of a Service conflict with test ports', () => {
     { protocol: 'TCP', port: 61_001 },
     { protocol: 'TCP', port: 80 },
   ];
-  const vips = trialVips(...cluster(config(true), [['a/turn', service({ ports })]]));
-  assert.deepEqual(vips.get(IP), { ip: IP, tenant: 'a', takenPorts: [61_001] });
+  const vips = testVipsOf(...cluster(config(true), [['a/turn', service({ ports })]]));
+  assert.deepEqual(vips.get(IP), { ip: IP, tenant: 'a', servicePorts: [61_001] });
 });

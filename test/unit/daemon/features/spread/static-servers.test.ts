@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { CheckConfig, StaticAddressConfig } from '../../../../../src/config/types.ts';
-import type { NearHost } from '../../../../../src/daemon/features/spread/spread-plan.ts';
+import type { SubnetHost } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import { serversOf } from '../../../../../src/daemon/features/spread/static-servers.ts';
 import type { AddressState, MemberName } from '../../../../../src/election/types.ts';
 import { EMPTY_HOST, type HostView, type Nic } from '../../../../../src/iface/host/nic-selection.ts';
@@ -41,10 +41,11 @@ function states(state: AddressState): ReadonlyMap<string, AddressState> {
 
 test('connections go to the local server while it is healthy, else to a healthy host, else to the local server anyway', () => {
   const hosts = ['h1', 'h2', 'h3'].map(
-    (name, index) => ({ name, ip: index === 0 ? undefined : `10.0.0.1${index + 1}` }) as unknown as NearHost,
+    (name, index) =>
+      ({ name, ip: index === 0 ? undefined : `10.0.0.1${index + 1}` }) as unknown as SubnetHost,
   );
   const serverOf = (state: AddressState, able: readonly string[]) => {
-    const shared = new Map([[IP, { hosts, able: new Set(able as MemberName[]) }]]);
+    const shared = new Map([[IP, { hosts, eligible: new Set(able as MemberName[]) }]]);
     const [served] = serversOf(config(IP), SELF, HOST, states(state), shared);
     assert.equal(served?.here, OWN);
     return served?.server;

@@ -1,17 +1,17 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Config } from '../../../../../src/config/types.ts';
-import type { SpreadAddress, SpreadObstacle } from '../../../../../src/daemon/features/spread/spread-plan.ts';
+import type { SpreadAddress, SpreadBlocker } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import {
   clientStatuses,
   refusalTexts,
-  type SpreadFacts,
+  type SpreadInputs,
   spreadProblems,
   spreadStatus,
   withMeasuredShares,
   withSpreadHosts,
 } from '../../../../../src/daemon/features/spread/status.ts';
-import { unspreadClient } from '../../../../../src/daemon/status/explain.ts';
+import { singleOwnerClientStatus } from '../../../../../src/daemon/status/explain.ts';
 import type { OwnerStatus } from '../../../../../src/daemon/types.ts';
 import type { AddressPlacement } from '../../../../../src/election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
@@ -32,15 +32,15 @@ function facts({
 }: {
   readonly self?: string;
   readonly spreadHosts?: readonly string[];
-  readonly obstacles?: readonly (readonly [string, SpreadObstacle])[];
+  readonly obstacles?: readonly (readonly [string, SpreadBlocker])[];
   readonly refusal?: string;
-} = {}): SpreadFacts {
+} = {}): SpreadInputs {
   const address: SpreadAddress = {
     ip: '192.0.2.10' as Ip,
     owner: 'h1' as MemberName,
-    place: { nodes: undefined } as AddressPlacement,
+    placement: { nodes: undefined } as AddressPlacement,
     tenant: 'default',
-    yieldingNodes: new Map(),
+    unhealthyNodes: new Map(),
     ports: [
       { protocol: IPPROTO_TCP, port: 80, by: 'connection' },
       { protocol: IPPROTO_UDP, port: 53, by: 'client' },
@@ -48,9 +48,9 @@ function facts({
     nic: { ifIndex: 2 as IfIndex, name: 'eth0' },
     subnet: '192.0.2.0/24' as SegmentKey,
     isHere: self === 'h1',
-    able: new Set(),
+    eligible: new Set(),
     spreadHosts: new Set(spreadHosts as MemberName[]),
-    obstacles: new Map(obstacles as [MemberName, SpreadObstacle][]),
+    blockers: new Map(obstacles as [MemberName, SpreadBlocker][]),
     searched: [],
     loneHost: 'h1' as MemberName,
     nodes: [],
@@ -62,12 +62,12 @@ function facts({
       mac: `02:00:00:00:00:0${index + 1}` as Mac,
     })),
   };
-  const obstacleOf = (name: string) => (name === 'h3' ? 'it is drained' : undefined);
+  const ineligibilityOf = (name: string) => (name === 'h3' ? 'it is drained' : undefined);
   return {
     address,
     members: MEMBERS,
     owner: 'h1',
-    obstacleOf,
+    ineligibilityOf,
     refusal,
     nodes: [],
   };
@@ -105,7 +105,7 @@ test('spreadStatus() names the host that prevents active-active', () => {
 
 test('spreadStatus() says that a host that has never reached the API server does not know the endpoints', () => {
   const { address, ...more } = facts({ spreadHosts: [] });
-  const { obstacle } = spreadStatus({ ...more, address: { ...address, isUnclear: true } });
+  const { obstacle } = spreadStatus({ ...more, address: { ...address, lacksEndpoints: true } });
   assert.match(
     obstacle ?? '',
     /started while the API server was unreachable, and does not know.* an owner in this state serves all/,
@@ -124,14 +124,14 @@ test("spreadStatus() names a CNI that bypasses lbd's rules", () => {
 
 test('spreadStatus() lists the nodes without lbd of an owner that is not a node', () => {
   const { address, ...more } = facts({ spreadHosts: ['n1'], obstacles: [['h1', 'no-node']] });
-  const node = (name: string, isThere: boolean, isLast = false) => {
+  const node = (name: string, isUp: boolean, isLastResort = false) => {
     return {
       name: name as MemberName,
       weight: 100,
       ip: '192.0.2.21' as Ip,
       mac: undefined,
-      isThere,
-      isLast,
+      isUp,
+      isLastResort,
     };
   };
   const nodes = [node('n1', true), node('n2', false), node('n3', true, true)];
@@ -152,11 +152,11 @@ test('spreadStatus() says why an owner that is not a node does not use a node wi
     name,
     ips: [],
     isExcluded: name === 'n1',
-    isLast: false,
+    isLastResort: false,
   }));
   const { address, ...more } = facts({ spreadHosts: ['h2'], obstacles: [['h1', 'no-node']] });
-  const place = { nodes: new Set(['n1', 'n3']) as ReadonlySet<string> } as AddressPlacement;
-  const edge = { ...more, address: { ...address, place } };
+  const placement = { nodes: new Set(['n1', 'n3']) as ReadonlySet<string> } as AddressPlacement;
+  const edge = { ...more, address: { ...address, placement } };
   assert.deepEqual(spreadStatus({ ...edge, nodes: known }).hosts.slice(-3), [
     { name: 'n1', share: 0, reason: 'it is excluded from load balancing' },
     { name: 'n2', share: 0, reason: 'it has no ready endpoint (externalTrafficPolicy: Local)' },
@@ -192,7 +192,7 @@ test('withSpreadHosts() counts the hosts that serve a VIP besides its owner', ()
 });
 
 test('spreadProblems() names each host that prevents active-active or gets no share, once', () => {
-  const obstacles = new Map([
+  const blockers = new Map([
     ['h2' as MemberName, 'other-settings' as const],
     ['h3' as MemberName, 'no-node' as const],
     ['h4' as MemberName, 'blocked' as const],
@@ -200,7 +200,7 @@ test('spreadProblems() names each host that prevents active-active or gets no sh
     ['h6' as MemberName, 'cilium' as const],
   ]);
   const ips = ['192.0.2.10', '192.0.2.11', '192.0.2.12'] as Ip[];
-  const shared = new Map(ips.map((ip) => [ip, { ip, obstacles, spreadHosts: new Set<MemberName>() }]));
+  const shared = new Map(ips.map((ip) => [ip, { ip, blockers, spreadHosts: new Set<MemberName>() }]));
   assert.deepEqual(
     spreadProblems(shared, () => 'h1').map(({ severity, text, remedy }) => [severity, text, remedy]),
     [
@@ -226,7 +226,7 @@ test('spreadProblems() names each host that prevents active-active or gets no sh
     [],
   );
   const problems = (more: object, unanswered?: ReadonlySet<MemberName>) => {
-    const address = { ip: ips[0] as Ip, obstacles: new Map(), spreadHosts: new Set<MemberName>(), ...more };
+    const address = { ip: ips[0] as Ip, blockers: new Map(), spreadHosts: new Set<MemberName>(), ...more };
     return spreadProblems(new Map([[address.ip, address]]), () => 'h1', unanswered).map((each) => each.text);
   };
   assert.match(
@@ -287,8 +287,8 @@ test('the owner serves every client of a VIP that is not distributed', () => {
   const reason = 'the owner serves all connections';
   const ports = ['TCP 80', 'UDP 53'];
   assert.deepEqual(clientStatuses(facts({ spreadHosts: [] }), client, 7), [{ host: 'h1', ports, reason }]);
-  assert.deepEqual(unspreadClient('local', 'h1'), { host: 'h1', ports: [], reason });
-  assert.equal(unspreadClient('virtual', undefined).reason, 'routers choose the host');
+  assert.deepEqual(singleOwnerClientStatus('local', 'h1'), { host: 'h1', ports: [], reason });
+  assert.equal(singleOwnerClientStatus('virtual', undefined).reason, 'routers choose the host');
 });
 
 test("each host's measured share is shown next to its planned share, even where they differ", () => {

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { describe, type TestContext, test } from 'node:test';
 import {
-  FORGET_MS,
+  FORGET_PROXY_MS,
   ForwardingWatch,
-  LIMIT_MS,
-  type RememberedForwarding,
+  MAX_WAIT_MS,
+  type SavedForwarding,
 } from '../../../../../src/daemon/state/boot/forwarding-watch.ts';
-import type { Target } from '../../../../../src/daemon/state/boot/probe-targets.ts';
+import type { ProbeTarget } from '../../../../../src/daemon/state/boot/probe-targets.ts';
 import { MAX_PROBES } from '../../../../../src/daemon/state/boot/probes.ts';
 import type { ProxyRules } from '../../../../../src/kube/io/kube-proxy-metrics.ts';
 import type { Node, NodeName } from '../../../../../src/kube/types.ts';
@@ -14,7 +14,7 @@ import type { Ip } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { instant } from '../../../../../src/lib/time.ts';
 
-function target(kind: Target['kind'], ip: string, node = 'far', namespace = 'default'): Target {
+function target(kind: ProbeTarget['kind'], ip: string, node = 'far', namespace = 'default'): ProbeTarget {
   return { kind, ip: ip as Ip, port: 80, node: node as NodeName, namespace };
 }
 
@@ -30,14 +30,14 @@ const DEFAULTS = {
   upMs: 10_000,
   rules: 'absent' as ProxyRules,
   node: READY as typeof READY | undefined,
-  targets: [] as readonly Target[] | undefined,
-  accepting: [] as readonly Target[],
+  targets: [] as readonly ProbeTarget[] | undefined,
+  accepting: [] as readonly ProbeTarget[],
   /** It accepts every connection, also with a TTL of 1. */
   hasProxyingGateway: false,
 };
 type Host = typeof DEFAULTS;
 
-async function start(t: TestContext, known: RememberedForwarding | undefined, given: Partial<Host> = {}) {
+async function start(t: TestContext, known: SavedForwarding | undefined, given: Partial<Host> = {}) {
   t.mock.timers.reset();
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const host = { ...DEFAULTS, ...given };
@@ -46,7 +46,7 @@ async function start(t: TestContext, known: RememberedForwarding | undefined, gi
   const watch = new ForwardingWatch({
     boot: 'this',
     now: () => instant(host.upMs),
-    askRules: async () => {
+    queryRules: async () => {
       seen.asked += 1;
       return host.rules;
     },
@@ -61,7 +61,7 @@ async function start(t: TestContext, known: RememberedForwarding | undefined, gi
     onChange: () => {
       seen.changes += 1;
     },
-    onProxy: () => seen.lacksProxy.push(watch.lacksProxy),
+    onProxyChange: () => seen.lacksProxy.push(watch.lacksProxy),
   });
   t.after(() => watch.close());
   if (known !== undefined) watch.restore(known);
@@ -166,21 +166,21 @@ describe('the limit', () => {
     const first = await start(t, REBOOTED, SLOW);
     assert.equal(first.watch.isBooting, true);
     first.watch.close();
-    const { after, watch, seen } = await start(t, first.watch.remembered(), { ...SLOW, upMs: 700_000 });
-    assert.match(await after(LIMIT_MS - 100_001), /pod/);
+    const { after, watch, seen } = await start(t, first.watch.savedState(), { ...SLOW, upMs: 700_000 });
+    assert.match(await after(MAX_WAIT_MS - 100_001), /pod/);
     assert.equal(await after(1), 'nothing');
     const waitedFor = 'an IPv4 connection to a pod on another node';
     assert.deepEqual(seen.logs, [
       { event: 'host.forwarding-unproven', waitedFor },
       { event: 'host.forwards', uptimeMs: 720_000, note: `the limit ended the wait for ${waitedFor}` },
     ]);
-    assert.deepEqual(watch.remembered(), { boot: 'this', hasProxy: false });
+    assert.deepEqual(watch.savedState(), { boot: 'this', hasProxy: false });
   });
 
-  const cases: readonly (readonly [string, RememberedForwarding | undefined, number, boolean])[] = [
+  const cases: readonly (readonly [string, SavedForwarding | undefined, number, boolean])[] = [
     ['after a restart or an upgrade of lbd', { boot: 'this', hasProxy: true }, 10_000, false],
-    ['without a record on a host that has been up for long', undefined, LIMIT_MS, false],
-    ['without a record on a host that has just booted', undefined, LIMIT_MS - 1, true],
+    ['without a record on a host that has been up for long', undefined, MAX_WAIT_MS, false],
+    ['without a record on a host that has just booted', undefined, MAX_WAIT_MS - 1, true],
     [
       'after a reboot during the wait',
       { hasProxy: false, waiting: { boot: 'last', sinceMs: 0 } },
@@ -195,7 +195,7 @@ describe('the limit', () => {
     });
 
   test('counts from the boot on a host that is not a node', async (t) => {
-    const { after, seen } = await start(t, REBOOTED, { upMs: LIMIT_MS - 1, node: undefined });
+    const { after, seen } = await start(t, REBOOTED, { upMs: MAX_WAIT_MS - 1, node: undefined });
     assert.match(await after(0), /Node/);
     assert.equal(await after(1), 'nothing');
     assert.equal(seen.logs.length, 1, 'no warning');
@@ -203,15 +203,15 @@ describe('the limit', () => {
 });
 
 test('the watch keeps polling, and forgets kube-proxy only when it has been absent for ten minutes', async (t) => {
-  const { watch, seen, after } = await start(t, undefined, { upMs: LIMIT_MS });
+  const { watch, seen, after } = await start(t, undefined, { upMs: MAX_WAIT_MS });
   const hasProxyAfter = async (ms: number, rules: ProxyRules) => {
     await after(ms, { rules });
-    return watch.remembered().hasProxy;
+    return watch.savedState().hasProxy;
   };
   assert.equal(await hasProxyAfter(60_000, 'absent'), false);
   assert.equal(await hasProxyAfter(60_000, 'written'), true, 'it started late');
   assert.equal(await hasProxyAfter(60_000, 'absent'), true, 'it may be restarting');
-  assert.equal(await hasProxyAfter(FORGET_MS - 60_001, 'absent'), true);
+  assert.equal(await hasProxyAfter(FORGET_PROXY_MS - 60_001, 'absent'), true);
   assert.equal(await hasProxyAfter(1, 'absent'), false);
   assert.equal(seen.changes, 0);
   assert.deepEqual(seen.lacksProxy, [true, false, true], 'a restart of kube-proxy is no change');

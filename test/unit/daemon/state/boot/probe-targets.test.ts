@@ -43,7 +43,7 @@ function targets(apps: readonly App[], more: Partial<ClusterView> = {}): readonl
     return { service: service?.value ?? assert.fail(), slice: slice?.value ?? assert.fail() };
   });
   const view = {
-    own: OWN,
+    ownNode: OWN,
     nodes: new Map(NODES.map((each) => [each.name, each])),
     services: new Map(objects.map(({ service }) => [service.key, service])),
     slices: objects.map(({ slice }) => slice),

@@ -5,8 +5,8 @@ import { join } from 'node:path';
 import { afterEach, beforeEach, describe, it } from 'node:test';
 import {
   FormerAddressFile,
-  formerText,
   parseFormer,
+  serializeFormer,
 } from '../../../../../src/daemon/state/hosts/former-address-file.ts';
 import type { ServiceKey } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
@@ -94,24 +94,24 @@ describe('FormerAddressFile', () => {
     const emptied = cluster([]);
     const whole = cluster(['192.0.2.5']);
     const file = start();
-    assert.equal(file.mayLack(new Map()), true, 'before the Services are known');
+    assert.equal(file.mayBeIncomplete(new Map()), true, 'before the Services are known');
     runAllSteps(file.learn(emptied.allocations, emptied.services));
-    assert.equal(file.mayLack(emptied.services), true);
+    assert.equal(file.mayBeIncomplete(emptied.services), true);
     const later = now;
     now = instant(20 * 60_000);
     assert.equal(
-      file.mayLack(emptied.services),
+      file.mayBeIncomplete(emptied.services),
       false,
       'an allocator that knew it would have written it back',
     );
     now = later;
-    assert.equal(file.mayLack(new Map()), false, 'the Service is gone');
+    assert.equal(file.mayBeIncomplete(new Map()), false, 'the Service is gone');
     runAllSteps(file.learn(whole.allocations, whole.services));
-    assert.equal(file.mayLack(emptied.services), false, 'it was written back');
+    assert.equal(file.mayBeIncomplete(emptied.services), false, 'it was written back');
     await file.close();
     const again = start();
     runAllSteps(again.learn(emptied.allocations, emptied.services));
-    assert.equal(again.mayLack(emptied.services), false, 'this host has a record');
+    assert.equal(again.mayBeIncomplete(emptied.services), false, 'this host has a record');
   });
 
   it('mayBeIncomplete() is false once this host is the allocator, also after a restart', async () => {
@@ -119,13 +119,13 @@ describe('FormerAddressFile', () => {
     const { allocations } = run([pool('p', ['192.0.2.0/24'])], [...services.values()]);
     const first = open();
     runAllSteps(first.learn(allocations, services));
-    assert.equal(first.mayLack(services), true);
-    first.complete();
-    assert.equal(first.mayLack(services), false);
+    assert.equal(first.mayBeIncomplete(services), true);
+    first.markComplete();
+    assert.equal(first.mayBeIncomplete(services), false);
     await first.close();
     const second = open();
     runAllSteps(second.learn(allocations, services));
-    assert.equal(second.mayLack(services), false);
+    assert.equal(second.mayBeIncomplete(services), false);
     await second.close();
   });
 
@@ -150,12 +150,12 @@ describe('parseFormer()', () => {
       releasedAt: instant(-7),
     };
     const bad = [7, [], ['a/b'], ['a/b', 'u'], ['a/b', 7, '192.0.2.1'], ['a/b', null, 'x', 7, '127.0.0.300']];
-    const text = formerText([good as never]).replace(
+    const text = serializeFormer([good as never]).replace(
       '[\n',
       `[\n${bad.map((each) => JSON.stringify(each)).join(',')},\n`,
     );
     assert.deepEqual(parseFormer(text), [good]);
-    assert.deepEqual(parseFormer(formerText([])), []);
+    assert.deepEqual(parseFormer(serializeFormer([])), []);
     assert.deepEqual(parseFormer('{"format":1,"services":"none"}'), []);
   });
 });

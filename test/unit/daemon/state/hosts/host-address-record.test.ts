@@ -35,7 +35,7 @@ function recordAt(t: TestContext, directory: string, upMs: number, wallMs: numbe
   const record = hostAddressRecord({
     directory,
     logger: SILENT_LOGGER,
-    remembered: () => ({ addresses: [AWAY, PRESENT], nodesAnswered: true }),
+    stateToSave: () => ({ addresses: [AWAY, PRESENT], nodesAnswered: true }),
     now: () => instant(upMs),
     times: new StoredTimes({ wallClock: () => wallMs, boot: String(upMs) }),
   });
@@ -65,7 +65,7 @@ test('load() counts the time that the host was off towards how long an address h
   // The address stays the host’s for the rest of the week, then becomes free.
   const addresses = new HostAddresses(known);
   const ownerAt = (at: number) => {
-    addresses.update({ nodes: [], members: [], hadService: () => false }, at as Instant);
+    addresses.update({ nodes: [], members: [], wasVip: () => false }, at as Instant);
     return addresses.ownerOf(AWAY.ip)?.name;
   };
   assert.equal(ownerAt(now + FORGET_MS - 13 * HOUR_MS - 1), 'h1');
@@ -76,7 +76,7 @@ test('an address still belongs to its host when the record was written before th
   const directory = await written(t, 0);
   const known = recordAt(t, directory, 60_000, WALL_MS).load()?.addresses;
   const addresses = new HostAddresses(known);
-  addresses.update({ nodes: [], members: [], hadService: () => false }, instant(60_000));
+  addresses.update({ nodes: [], members: [], wasVip: () => false }, instant(60_000));
   assert.equal(addresses.ownerOf(AWAY.ip)?.name, 'h1');
 });
 

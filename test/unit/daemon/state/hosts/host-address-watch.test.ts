@@ -4,7 +4,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import { parseConfig } from '../../../../../src/config/parse.ts';
-import { HostAddressService } from '../../../../../src/daemon/state/hosts/host-address-watch.ts';
+import { HostAddressWatch } from '../../../../../src/daemon/state/hosts/host-address-watch.ts';
 import type { Election } from '../../../../../src/election/election.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
@@ -66,9 +66,9 @@ function setUp(t: TestContext, rules = '') {
   const warnings: string[] = [];
   const changes: string[] = [];
   const note = (_fields: object, event: string) => void warnings.push(event);
-  const services: HostAddressService[] = [];
+  const services: HostAddressWatch[] = [];
   const start = () => {
-    const service = new HostAddressService({
+    const service = new HostAddressWatch({
       config: () => config,
       nodes: () => facts.nodes,
       nodesAnswered: () => facts.nodes !== undefined || facts.areNodesRefused,
@@ -99,9 +99,9 @@ test('the watch knows the addresses of Nodes after a restart while the API serve
   const again = start();
   assert.equal(again.nodesAnswered, true);
   again.update([]);
-  assert.match(again.hostOf(OTHER) ?? '', /^10\.0\.0\.12 is an address of the host n2/);
-  assert.equal(again.verdict(OTHER)?.kind, 'blocked');
-  assert.equal(again.hostOf(VIP), undefined);
+  assert.match(again.whyHostOwned(OTHER) ?? '', /^10\.0\.0\.12 is an address of the host n2/);
+  assert.equal(again.availabilityOf(OTHER)?.kind, 'blocked');
+  assert.equal(again.whyHostOwned(VIP), undefined);
   writeFileSync(file, readFileSync(file, 'utf8').slice(0, -9));
   start().update([]);
   assert.deepEqual(warnings, ['state.host-addresses-ignored']);
@@ -129,7 +129,7 @@ test('the watch reports a Node that lists a Service’s address once, with the r
   service.update([]);
   facts.nodes = nodesOf({ n1: VIP });
   service.update([settled(VIP)]);
-  assert.equal(service.hostOf(VIP), undefined);
+  assert.equal(service.whyHostOwned(VIP), undefined);
   assert.deepEqual(toldProblems(service.problems([settled(VIP)])), [
     'error: Node n1 lists 10.0.0.200 as its own address, but it is the VIP of default/web: start kubelet there with --node-ip=10.0.0.11',
   ]);
@@ -146,8 +146,8 @@ test('without a record from an earlier run, the watch recognizes VIPs by what th
   facts.held.add(VIP);
   const service = start();
   service.update([settled(VIP), settled(OTHER)]);
-  assert.equal(service.hostOf(VIP), undefined);
-  assert.match(service.hostOf(OTHER) ?? '', /n2/);
+  assert.equal(service.whyHostOwned(VIP), undefined);
+  assert.match(service.whyHostOwned(OTHER) ?? '', /n2/);
 });
 
 test('withhold() withholds a secondary address of another host, and the Service keeps it in its status', (t) => {
@@ -157,7 +157,7 @@ test('withhold() withholds a secondary address of another host, and the Service 
   facts.election = electionWith([VIP]);
   const service = start();
   service.update([]);
-  assert.equal(service.hostOf(VIP), undefined);
+  assert.equal(service.whyHostOwned(VIP), undefined);
   const desired = [VIP, OTHER, here].map((ip) => ({ ip, services: [WEB] }));
   const { free, withheld } = service.withhold(desired, () => false);
   assert.deepEqual(
@@ -198,13 +198,13 @@ test('withHostAddresses() adds hosts’ addresses inside a pool to the pool’s 
   const blocked = [{ ip: OWN, reason: 'it is here' }];
   const usage = { name: 'lan', addresses: [], family: 'v4', size: '213', allocated: 0, blocked } as const;
   assert.deepEqual(
-    service.named([usage])[0]?.blocked.map(({ ip, reason }) => `${ip}: ${reason}`),
+    service.withHostAddresses([usage])[0]?.blocked.map(({ ip, reason }) => `${ip}: ${reason}`),
     ['10.0.0.11: it is here', '10.0.0.12: 10.0.0.12 is an address of the host n2'],
   );
 });
 
 test('inAggregates() has the addresses of hosts, also of dead ones, in the whole aggregate of a pool', (t) => {
-  const textsOf = (service: HostAddressService) =>
+  const textsOf = (service: HostAddressWatch) =>
     service.inAggregates().map(({ prefix, why }) => `${prefix.network}/${prefix.length} ${why}`);
   const { facts, start } = setUp(t, 'exclude = ["10.0.0.12"]\naggregate = { v4 = 24 }\n');
   facts.nodes = nodesOf({ n2: OTHER, n3: '10.0.0.1', n4: '10.0.1.1', n5: 'fd00::5' });
@@ -242,7 +242,7 @@ test('forget() frees the address of an absent host, and names the host when it i
   facts.nodes = nodesOf({});
   service.update([]);
   assert.match(
-    service.hostOf(OTHER) ?? '',
+    service.whyHostOwned(OTHER) ?? '',
     /which is unreachable \(run "lbctl forget 10\.0\.0\.12" if it was removed permanently\)/,
   );
   assert.equal(service.whyInUse(OTHER), undefined);
@@ -250,7 +250,7 @@ test('forget() frees the address of an absent host, and names the host when it i
     service.forget(({ name }) => name === 'n2'),
     true,
   );
-  assert.equal(service.hostOf(OTHER), undefined);
+  assert.equal(service.whyHostOwned(OTHER), undefined);
 });
 
 test('the watch notices a new secondary address of a member between reconciliations', async (t) => {
@@ -258,8 +258,8 @@ test('the watch notices a new secondary address of a member between reconciliati
   const service = start();
   facts.election = electionWith([VIP]);
   await waitFor(() => changes.length > 0, { describe: 'a change' });
-  assert.equal(service.verdict(VIP)?.kind, 'blocked');
-  assert.equal(service.hostOf(VIP), undefined, 'a Service may have it there');
+  assert.equal(service.availabilityOf(VIP)?.kind, 'blocked');
+  assert.equal(service.whyHostOwned(VIP), undefined, 'a Service may have it there');
 });
 
 test('the first IPv6 address of a NIC belongs to its host, even if the host gossips only IPv4 subnets', (t) => {
@@ -268,8 +268,8 @@ test('the first IPv6 address of a NIC belongs to its host, even if the host goss
   const [first, second] = ['fd00::12' as Ip, 'fd00::99' as Ip];
   facts.election = electionWith([first, second], [OTHER]);
   service.update([]);
-  assert.match(service.hostOf(first) ?? '', /^fd00::12 is an address of the host n2/);
-  assert.equal(service.hostOf(second), undefined, 'a Service may have it there');
+  assert.match(service.whyHostOwned(first) ?? '', /^fd00::12 is an address of the host n2/);
+  assert.equal(service.whyHostOwned(second), undefined, 'a Service may have it there');
 });
 
 test('a Service keeps a VIP whose pool was removed when a Node reports that address later', (t) => {
@@ -280,5 +280,5 @@ test('a Service keeps a VIP whose pool was removed when a Node reports that addr
   service.update([]);
   facts.nodes = nodesOf({ n1: OWN, n2: poolless });
   service.update([{ ...settled(poolless), foreign: [poolless] } as Allocation]);
-  assert.equal(service.hostOf(poolless), undefined);
+  assert.equal(service.whyHostOwned(poolless), undefined);
 });

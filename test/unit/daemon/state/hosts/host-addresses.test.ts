@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  ADDRESSES_MAX,
+  type AddressSource,
   FORGET_MS,
   HostAddresses,
+  MAX_HOST_ADDRESSES,
   type ReportedAddress,
-  type Source,
 } from '../../../../../src/daemon/state/hosts/host-addresses.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { type Instant, instant } from '../../../../../src/lib/time.ts';
@@ -13,12 +13,16 @@ import { fc } from '../../../fast-check.ts';
 
 const [A, B, C] = ['10.0.0.11', '10.0.0.12', '10.0.0.200'] as Ip[] as [Ip, Ip, Ip];
 
-function node(name: string, ...ips: readonly Ip[]): Source {
+function node(name: string, ...ips: readonly Ip[]): AddressSource {
   const addresses = ips.map((ip): ReportedAddress => ({ ip, nic: '', isMain: true }));
   return { kind: 'node', name, node: name, isHere: true, addresses };
 }
 
-function member(name: string, ips: readonly Ip[], more: Partial<Source & ReportedAddress> = {}): Source {
+function member(
+  name: string,
+  ips: readonly Ip[],
+  more: Partial<AddressSource & ReportedAddress> = {},
+): AddressSource {
   const { isHere = true, nic = 'eth0', isMain = true } = more;
   const addresses = ips.map((ip): ReportedAddress => ({ ip, nic, isMain }));
   return { kind: 'member', name, node: name, isHere, addresses };
@@ -30,13 +34,17 @@ class View {
   now: Instant = instant(0);
   readonly services = new Set<Ip>();
 
-  hear(nodes: readonly Source[] | undefined, members: readonly Source[] = [], afterMs = 1_000): void {
+  hear(
+    nodes: readonly AddressSource[] | undefined,
+    members: readonly AddressSource[] = [],
+    afterMs = 1_000,
+  ): void {
     this.now = instant(this.now + afterMs);
-    this.hosts.update({ nodes, members, hadService: (ip) => this.services.has(ip) }, this.now);
+    this.hosts.update({ nodes, members, wasVip: (ip) => this.services.has(ip) }, this.now);
   }
 
   restart(): void {
-    this.hosts = new HostAddresses(this.hosts.remembered());
+    this.hosts = new HostAddresses(this.hosts.savedAddresses());
   }
 
   owner(ip: Ip): string | undefined {
@@ -93,13 +101,13 @@ test('a Node that lists a Service’s address does not get it, and keeps its own
   view.hear([node('n1', C)]);
   assert.equal(view.owner(C), undefined);
   assert.deepEqual(
-    view.hosts.mistaken().map(({ name, ip }) => [name, ip]),
+    view.hosts.vipsListedByNodes().map(({ name, ip }) => [name, ip]),
     [['n1', C]],
   );
   assert.equal(view.owner(A), 'n1');
   view.hear([node('n1', C)], [member('n4', [C])]);
   assert.equal(view.owner(C), 'n1', 'a member has it as its own');
-  assert.deepEqual(view.hosts.mistaken(), []);
+  assert.deepEqual(view.hosts.vipsListedByNodes(), []);
 });
 
 test('an address that a Node listed before any Service had it stays the host’s', () => {
@@ -130,7 +138,7 @@ test('a secondary address on a NIC may belong to a Service until a Node lists it
 });
 
 test('a VIP that another program added to a NIC is free as soon as it is removed there', () => {
-  const withOwn = (...ips: readonly Ip[]): Source => {
+  const withOwn = (...ips: readonly Ip[]): AddressSource => {
     const { addresses } = member('n1', ips, { isMain: false });
     return { ...member('n1', []), addresses: [...member('n1', [A]).addresses, ...addresses] };
   };
@@ -193,10 +201,10 @@ test('a full HostAddresses drops the address that disappeared first, and adds a 
       return `10.${value >> 16}.${(value >> 8) & 255}.${value & 255}` as Ip;
     });
   view.hear([node('gone', A)]);
-  view.hear([node('full', ...ips(1 << 20, ADDRESSES_MAX))]);
+  view.hear([node('full', ...ips(1 << 20, MAX_HOST_ADDRESSES))]);
   assert.equal(view.owner(A), undefined);
   assert.equal(view.hosts.isFull, false);
-  const full = node('full', ...ips(1 << 20, ADDRESSES_MAX));
+  const full = node('full', ...ips(1 << 20, MAX_HOST_ADDRESSES));
   const late = node('late', B);
   view.hear([full, late]);
   assert.equal(view.owner(B), undefined);

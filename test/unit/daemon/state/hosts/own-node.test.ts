@@ -44,17 +44,20 @@ test('ownNodeProblem() reports a missing or failed Node once the Nodes are known
       name: 'h3',
       nodes: others,
       hadNode: false,
-      yields: undefined,
+      unhealthyReason: undefined,
       ownIps: new Set(),
       ...facts,
     });
   const leaves = 'meanwhile this host leaves its VIPs to hosts with a healthy Node';
   assert.match(problem({}) ?? '', /^the cluster has no Node "h3", .*host\.node to the name of its Node$/);
   assert.match(
-    problem({ hadNode: true, yields: 'was deleted' }) ?? '',
+    problem({ hadNode: true, unhealthyReason: 'was deleted' }) ?? '',
     new RegExp(`^the Node h3 was deleted: restart kubelet .*; ${leaves}$`),
   );
-  assert.equal(problem({ name: 'h1', yields: 'is not ready' }), `the Node h1 is not ready; ${leaves}`);
+  assert.equal(
+    problem({ name: 'h1', unhealthyReason: 'is not ready' }),
+    `the Node h1 is not ready; ${leaves}`,
+  );
   assert.equal(problem({ name: 'h1' }), undefined);
   assert.equal(problem({ nodes: undefined }), undefined);
   assert.equal(problem({ nodes: new Map() }), undefined);

@@ -1,15 +1,15 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  type ClusterFacts,
-  ClusterNeeds,
+  ClusterAddresses,
+  type ClusterObjects,
 } from '../../../../../src/daemon/state/protected-addresses/cluster-addresses.ts';
 import { endpointSliceItem } from '../../../../../src/kube/objects.ts';
 import type { NodeName } from '../../../../../src/kube/types.ts';
 import { formatPrefix } from '../../../../../src/lib/ip.ts';
 import { ip, pool, service } from '../../../ipam/fixtures.ts';
 
-const NOTHING: ClusterFacts = {
+const NOTHING: ClusterObjects = {
   services: [],
   served: { loadBalancerClass: undefined },
   clusterIps: [],
@@ -17,8 +17,8 @@ const NOTHING: ClusterFacts = {
   endpointSlices: new Map(),
 };
 
-function found(facts: Partial<ClusterFacts>): readonly string[] {
-  return new ClusterNeeds().of({ ...NOTHING, ...facts }).map(({ prefix, why, askedBy }) => {
+function found(facts: Partial<ClusterObjects>): readonly string[] {
+  return new ClusterAddresses().of({ ...NOTHING, ...facts }).map(({ prefix, why, askedBy }) => {
     return `${formatPrefix(prefix)} ${why}${askedBy === undefined ? '' : `, asked by ${askedBy.join()}`}`;
   });
 }
@@ -55,7 +55,7 @@ test('an externalIP is protected, and only Services of lbd that list it may requ
 });
 
 test('of() returns the same array until a Service with externalIPs changes', () => {
-  const needs = new ClusterNeeds();
+  const needs = new ClusterAddresses();
   const gateway = service('gateway', { externalIps: [ip('192.0.2.1')] });
   const before = needs.of({ ...NOTHING, services: [gateway] });
   assert.equal(needs.of({ ...NOTHING, services: [service('web'), gateway] }), before);

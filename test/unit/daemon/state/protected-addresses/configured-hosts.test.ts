@@ -6,8 +6,8 @@ import {
   apiServerHosts,
   configuredHosts,
   gatewayHosts,
-  type NeededHost,
-  needsOf,
+  type ProtectedHost,
+  protectedAddressesOf,
 } from '../../../../../src/daemon/state/protected-addresses/configured-hosts.ts';
 import { HOST_FILES } from '../../../../../src/daemon/state/protected-addresses/host-files.ts';
 import { readHostFiles } from '../../../../../src/daemon/state/protected-addresses/io/read-host-files.ts';
@@ -22,8 +22,8 @@ const NAMES: Readonly<Record<string, readonly Ip[]>> = {
 };
 
 /** Each needed address with the reason, and `*` if a Service may serve it. */
-function needs(hosts: readonly NeededHost[]): readonly string[] {
-  return needsOf(hosts, (name) => NAMES[name] ?? []).map(
+function needs(hosts: readonly ProtectedHost[]): readonly string[] {
+  return protectedAddressesOf(hosts, (name) => NAMES[name] ?? []).map(
     ({ prefix, why, mayBeService }) => `${prefix.network}${mayBeService ? '*' : ''} ${why}`,
   );
 }

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  MemberNeeds,
-  NEED_KEPT_MS,
+  MemberDependencies,
+  RETENTION_MS,
 } from '../../../../../src/daemon/state/protected-addresses/member-dependencies.ts';
 import type { Member, MemberState } from '../../../../../src/election/types.ts';
 import { instant } from '../../../../../src/lib/time.ts';
@@ -22,11 +22,11 @@ function electionWith(told: Record<string, Told>, isSettled = true) {
   return {
     swim: { members: () => new Map(members), version },
     ownership: { inspect: () => ({ settling: { isSettled } }) },
-  } as unknown as Parameters<MemberNeeds['of']>[0];
+  } as unknown as Parameters<MemberDependencies['of']>[0];
 }
 
 test('of() lists the protected addresses of all other members once, and returns the same array until they change', () => {
-  const needs = new MemberNeeds('h1');
+  const needs = new MemberDependencies('h1');
   const told = {
     h1: { needed: ['192.0.2.1'] },
     h3: { needed: ['192.0.2.2', '192.0.2.3'] },
@@ -47,17 +47,17 @@ test('of() lists the protected addresses of all other members once, and returns 
 });
 
 test('of() is undefined during the hold-down while no other host is known, and empty without gossip', () => {
-  const needs = new MemberNeeds('h1');
+  const needs = new MemberDependencies('h1');
   assert.equal(needs.of(electionWith({ h1: {} }, false), NOW), undefined);
   assert.deepEqual(needs.of(electionWith({ h1: {} }), NOW), []);
   assert.deepEqual(needs.of(undefined, NOW), []);
 });
 
 test('of() keeps an address for a while after its host stops gossiping it, as after a restart of lbd', () => {
-  const needs = new MemberNeeds('h1');
+  const needs = new MemberDependencies('h1');
   const found = needs.of(electionWith({ h1: {}, h2: { needed: ['192.0.2.2'] } }), NOW);
   assert.equal(needs.of(electionWith({ h1: {}, h2: {} }), instant(1_000)), found);
   const later = electionWith({ h1: {}, h2: {}, h3: {} });
-  assert.equal(needs.of(later, instant(NEED_KEPT_MS)), found);
-  assert.deepEqual(needs.of(later, instant(NEED_KEPT_MS + 1_000)), []);
+  assert.equal(needs.of(later, instant(RETENTION_MS)), found);
+  assert.deepEqual(needs.of(later, instant(RETENTION_MS + 1_000)), []);
 });

@@ -1,19 +1,19 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { NeedsInPools } from '../../../../../src/daemon/state/protected-addresses/pool-overlaps.ts';
+import { PoolOverlaps } from '../../../../../src/daemon/state/protected-addresses/pool-overlaps.ts';
 import {
-  alone,
-  NeededAddresses,
+  hostPrefixOf,
+  ProtectedAddresses,
 } from '../../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
 import { blockedCount } from '../../../../../src/daemon/status/blocked-count.ts';
 import { poolFigures } from '../../../../../src/daemon/status/pool-status.ts';
 import { ip, pool, range, run, service } from '../../../ipam/fixtures.ts';
 
-const NEEDS = new NeededAddresses([
+const NEEDS = new ProtectedAddresses([
   { prefix: { network: ip('10.96.0.0'), length: 12 }, why: 'the clusterIP range' },
-  { prefix: alone(ip('192.0.2.1')), why: 'a router' },
-  { prefix: alone(ip('192.0.2.2')), why: 'the API server' },
-  { prefix: alone(ip('192.0.2.3')), why: 'a name server' },
+  { prefix: hostPrefixOf(ip('192.0.2.1')), why: 'a router' },
+  { prefix: hostPrefixOf(ip('192.0.2.2')), why: 'the API server' },
+  { prefix: hostPrefixOf(ip('192.0.2.3')), why: 'a name server' },
 ]);
 const needOf = NEEDS.of.bind(NEEDS);
 
@@ -27,8 +27,8 @@ test('the blocked addresses and the usage of a pool include its free protected a
     service('api', { status: ['192.0.2.2'] }),
     service('first', { status: ['10.111.255.0'] }),
   ];
-  const { usage, ledger, allocations } = run(pools, services, { needOf, probeAheadCount: 8 });
-  const named = new NeedsInPools().named(usage, NEEDS, ledger);
+  const { usage, ledger, allocations } = run(pools, services, { protectionOf: needOf, probeAheadCount: 8 });
+  const named = new PoolOverlaps().withProtectedAddresses(usage, NEEDS, ledger);
   assert.deepEqual(
     named.map(({ blocked }) => blocked),
     [
@@ -47,7 +47,7 @@ test('the blocked addresses and the usage of a pool include its free protected a
   const figures = poolFigures({
     ledger,
     usage: named,
-    registered: [],
+    ipamAddresses: [],
     readAgoMs: () => undefined,
     services: new Map(),
     allocations,

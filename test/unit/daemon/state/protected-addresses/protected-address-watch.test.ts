@@ -1,16 +1,16 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { ClusterFacts } from '../../../../../src/daemon/state/protected-addresses/cluster-addresses.ts';
-import type { NeededHost } from '../../../../../src/daemon/state/protected-addresses/configured-hosts.ts';
-import { NeedsService } from '../../../../../src/daemon/state/protected-addresses/protected-address-watch.ts';
-import { alone } from '../../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
-import type { NeededAddress } from '../../../../../src/ipam/types.ts';
+import type { ClusterObjects } from '../../../../../src/daemon/state/protected-addresses/cluster-addresses.ts';
+import type { ProtectedHost } from '../../../../../src/daemon/state/protected-addresses/configured-hosts.ts';
+import { ProtectedAddressWatch } from '../../../../../src/daemon/state/protected-addresses/protected-address-watch.ts';
+import { hostPrefixOf } from '../../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
+import type { ProtectedAddress } from '../../../../../src/ipam/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { ip, pool } from '../../../ipam/fixtures.ts';
 
-const FILE_HOST: NeededHost = { host: '192.0.2.2', why: 'a name server' };
+const FILE_HOST: ProtectedHost = { host: '192.0.2.2', why: 'a name server' };
 
-const CLUSTER: ClusterFacts = {
+const CLUSTER: ClusterObjects = {
   services: [],
   served: { loadBalancerClass: undefined },
   clusterIps: [],
@@ -18,17 +18,17 @@ const CLUSTER: ClusterFacts = {
   endpointSlices: new Map(),
 };
 
-const NOBODY: readonly NeededAddress[] = [];
+const NOBODY: readonly ProtectedAddress[] = [];
 
 type Answers = Record<string, readonly string[] | undefined>;
 
-function serviceWith(answers: Answers, others: () => readonly NeededAddress[] | undefined = () => NOBODY) {
+function serviceWith(answers: Answers, others: () => readonly ProtectedAddress[] | undefined = () => NOBODY) {
   const seeds = [{ host: 'seed.example' }];
   const asked: string[] = [];
   const dhcpServers: Ip[] = [];
   const clusterIps = { isAnswered: true };
   let changes = 0;
-  const needs = new NeedsService({
+  const needs = new ProtectedAddressWatch({
     config: () => ({ bgp: undefined, gossip: { seeds, reference: undefined } }),
     contact: () => ({ server: 'https://192.0.2.1:6443', proxyUrl: undefined, address: undefined }),
     routers: () => ({ gateways: [], others: [] }),
@@ -50,7 +50,7 @@ function serviceWith(answers: Answers, others: () => readonly NeededAddress[] | 
   return { needs, seeds, dhcpServers, clusterIps, asked, changes: () => changes };
 }
 
-const addresses = (needs: NeedsService) => needs.list().all.map(({ prefix }) => prefix.network);
+const addresses = (needs: ProtectedAddressWatch) => needs.list().all.map(({ prefix }) => prefix.network);
 
 test('the list has configured IPs immediately, and DNS names and system files after refresh()', async () => {
   const { needs, changes } = serviceWith({ 'seed.example': ['192.0.2.3'] });
@@ -69,9 +69,9 @@ test('no free address is usable before the API server has answered about the ran
   t.after(() => needs.close());
   await needs.refresh();
   await new Promise(setImmediate);
-  assert.equal(needs.judge({ kind: 'usable' }).kind, 'usable');
+  assert.equal(needs.gateAvailability({ kind: 'usable' }).kind, 'usable');
   clusterIps.isAnswered = false;
-  assert.equal(needs.judge({ kind: 'usable' }).kind, 'unknown');
+  assert.equal(needs.gateAvailability({ kind: 'usable' }).kind, 'unknown');
 });
 
 test('the list has the DHCP servers of the leases that this host keeps now', () => {
@@ -130,13 +130,13 @@ test('in the first ten minutes, an unresolved name is retried every second', asy
 test('free addresses are not usable until the first lookups have completed', async () => {
   const { needs, changes } = serviceWith({ 'seed.example': undefined });
   const blocked = { kind: 'blocked', reason: 'a host has it' } as const;
-  assert.deepEqual(needs.judge({ kind: 'usable' }), { kind: 'unknown' });
-  assert.deepEqual(needs.judge(blocked), blocked);
+  assert.deepEqual(needs.gateAvailability({ kind: 'usable' }), { kind: 'unknown' });
+  assert.deepEqual(needs.gateAvailability(blocked), blocked);
   needs.start();
   try {
     await needs.refresh();
     await new Promise(setImmediate);
-    assert.deepEqual(needs.judge({ kind: 'usable' }), { kind: 'usable' });
+    assert.deepEqual(needs.gateAvailability({ kind: 'usable' }), { kind: 'usable' });
     assert(changes() > 0);
   } finally {
     needs.close();
@@ -144,18 +144,18 @@ test('free addresses are not usable until the first lookups have completed', asy
 });
 
 test('the list includes the protected addresses of other hosts, and free addresses wait until those are known', async () => {
-  let others: readonly NeededAddress[] | undefined;
+  let others: readonly ProtectedAddress[] | undefined;
   const { needs, changes } = serviceWith({ 'seed.example': ['192.0.2.3'] }, () => others);
   needs.start();
   try {
     await needs.refresh();
     await new Promise(setImmediate);
-    assert.deepEqual(needs.judge({ kind: 'usable' }), { kind: 'unknown' });
+    assert.deepEqual(needs.gateAvailability({ kind: 'usable' }), { kind: 'unknown' });
     const before = changes();
-    others = [{ prefix: alone(ip('192.0.2.9')), why: 'an address that the host h2 needs' }];
+    others = [{ prefix: hostPrefixOf(ip('192.0.2.9')), why: 'an address that the host h2 needs' }];
     await needs.refresh();
     assert.equal(changes(), before + 1);
-    assert.deepEqual(needs.judge({ kind: 'usable' }), { kind: 'usable' });
+    assert.deepEqual(needs.gateAvailability({ kind: 'usable' }), { kind: 'usable' });
     assert(addresses(needs).includes(ip('192.0.2.9')));
   } finally {
     needs.close();
@@ -163,11 +163,11 @@ test('the list includes the protected addresses of other hosts, and free address
 });
 
 test('toGossip() lists the protected addresses inside pools, then the servers from the system files', async () => {
-  const others = [{ prefix: alone(ip('192.0.2.4')), why: 'an address that the host h2 needs' }];
+  const others = [{ prefix: hostPrefixOf(ip('192.0.2.4')), why: 'an address that the host h2 needs' }];
   const { needs } = serviceWith({ 'seed.example': ['192.0.2.3'] }, () => others);
   await needs.refresh();
   const pools = [pool('a', ['192.0.2.2-192.0.2.9']), pool('b', ['198.51.100.0/24'])];
-  assert.deepEqual(needs.forOthers(pools), ['192.0.2.2', '192.0.2.3']);
-  assert.deepEqual(needs.forOthers([pool('a', ['192.0.2.3/32'])]), ['192.0.2.3', '192.0.2.2']);
-  assert.deepEqual(needs.forOthers([]), ['192.0.2.2']);
+  assert.deepEqual(needs.toGossip(pools), ['192.0.2.2', '192.0.2.3']);
+  assert.deepEqual(needs.toGossip([pool('a', ['192.0.2.3/32'])]), ['192.0.2.3', '192.0.2.2']);
+  assert.deepEqual(needs.toGossip([]), ['192.0.2.2']);
 });

@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  alone,
+  hostPrefixOf,
   machineAt,
-  NeededAddresses,
   outsideAggregates,
+  ProtectedAddresses,
 } from '../../../../../src/daemon/state/protected-addresses/protected-addresses.ts';
 import { type Prefix, parsePrefix } from '../../../../../src/lib/ip.ts';
 import { ip } from '../../../ipam/fixtures.ts';
@@ -15,11 +15,11 @@ function prefix(text: string): Prefix {
   return parsed.value;
 }
 
-const LIST = new NeededAddresses([
-  { prefix: alone(ip('192.0.2.7')), why: 'the API server', mayBeService: true },
-  { prefix: alone(ip('192.0.2.7')), why: 'a router' },
+const LIST = new ProtectedAddresses([
+  { prefix: hostPrefixOf(ip('192.0.2.7')), why: 'the API server', mayBeService: true },
+  { prefix: hostPrefixOf(ip('192.0.2.7')), why: 'a router' },
   { prefix: prefix('10.96.0.0/12'), why: 'the clusterIP range' },
-  { prefix: alone(ip('2001:db8::7')), why: 'a name server', mayBeService: true },
+  { prefix: hostPrefixOf(ip('2001:db8::7')), why: 'a name server', mayBeService: true },
 ]);
 
 test('of() finds the entry that protects an address, exactly or by a range', () => {
@@ -33,8 +33,8 @@ test('of() finds the entry that protects an address, exactly or by a range', () 
 
 test('exactMatchOf() ignores ranges', () => {
   const any = () => false;
-  assert.equal(LIST.alone(ip('192.0.2.7'), any)?.why, 'the API server');
-  assert.equal(LIST.alone(ip('10.100.3.4'), any), undefined);
+  assert.equal(LIST.exactMatchOf(ip('192.0.2.7'), any)?.why, 'the API server');
+  assert.equal(LIST.exactMatchOf(ip('10.100.3.4'), any), undefined);
 });
 
 test('within() finds a protected address in a prefix, and a range that overlaps it', () => {
@@ -53,7 +53,7 @@ test('machineAt() describes the machine at an address, unless it may be a Servic
 
 test('outsideAggregates() exempts externalIPs, and addresses that may be a Service and are a VIP', () => {
   const forwarded = {
-    prefix: alone(ip('192.0.2.9')),
+    prefix: hostPrefixOf(ip('192.0.2.9')),
     why: 'one of the externalIPs of default/a',
     isForwarded: true,
   } as const;

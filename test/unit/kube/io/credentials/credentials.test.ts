@@ -46,7 +46,7 @@ describe('localServerConnection()', () => {
     const options = { path: harness.kubeconfig('lbd'), context: undefined, logger: harness.logger, now };
     const credentials = new Credentials(options);
     harness.closeWith(async () => credentials.close());
-    const identity = await credentials.onThisHost();
+    const identity = await credentials.localServerConnection();
     assert.ok(identity.ok);
     const asked = request({ host: '127.0.0.1', port, path: '/api/v1/services', ...identity.value }).end();
     const [response] = (await once(asked, 'response')) as [IncomingMessage];
@@ -132,7 +132,7 @@ describe('ApiClient', () => {
     const client = clientFor(harness.kubeconfig('lbd'));
     const request = { verb: 'list', resource: 'services', method: 'GET', path: '/api/v1/services' } as const;
     const isRefused = ({ failure }: { failure: { kind: string } }) => failure.kind === 'too-large';
-    await assert.rejects(client.request({ ...request, largestBytes: 10 }), isRefused);
+    await assert.rejects(client.request({ ...request, maxBytes: 10 }), isRefused);
   });
 
   it('redacts the token from a response that echoes the request', async () => {
@@ -539,7 +539,7 @@ describe('Credentials that may be missing', () => {
     assert.throws(() => new Credentials(options), LbdError);
     const credentials = new Credentials({ ...options, mayBeMissing: true });
     harness.closeWith(async () => credentials.close());
-    assert.equal(credentials.isThere, false);
+    assert.equal(credentials.isLoaded, false);
     assert.match(credentials.problem ?? '', /chmod 640/);
     chmodSync(path, 0o640);
     assert.equal(credentials.pollKubeconfig(), true);

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import { ExecPlugin, type ExecPluginOptions } from '../../../../../src/kube/io/credentials/exec-plugin.ts';
-import { plainWords } from '../../../../../src/kube/io/sanitize.ts';
+import { sanitizeOutput } from '../../../../../src/kube/io/sanitize.ts';
 import { waitFor } from '../../../../support/wait.ts';
 
 function plugin(script: string, options: Partial<ExecPluginOptions> = {}): ExecPlugin {
@@ -171,18 +171,21 @@ for (const [text, shown] of [
   ['word '.repeat(100), `${'word '.repeat(40)}…`],
 ] as const) {
   test(`sanitizeOutput() of ${JSON.stringify(text.slice(0, 40))} is ${JSON.stringify(shown.slice(0, 40))}`, () => {
-    assert.equal(plainWords(text), shown);
+    assert.equal(sanitizeOutput(text), shown);
   });
 }
 
 test('sanitizeOutput() redacts known secrets, a single line of one, and the part after its "="', () => {
   const given = ['open', 'opensesame', '--password=battery', 'first line\nstaple'];
-  assert.equal(plainWords('opensesame, battery and staple are wrong', given), '…, … and … are wrong');
-  assert.equal(plainWords('no a+b in cab', ['', '=', 'a+b', 'a']), 'no … in cab');
+  assert.equal(sanitizeOutput('opensesame, battery and staple are wrong', given), '…, … and … are wrong');
+  assert.equal(sanitizeOutput('no a+b in cab', ['', '=', 'a+b', 'a']), 'no … in cab');
 });
 
 test('sanitizeOutput() redacts an encoded secret', () => {
   const encoded = btoa('user:opensesame').slice(0, -2);
-  assert.equal(plainWords(`the server got ${encoded} from us`, ['opensesame']), 'the server got … from us');
-  assert.equal(plainWords('refused: open%20sesame', ['open sesame']), 'refused: …');
+  assert.equal(
+    sanitizeOutput(`the server got ${encoded} from us`, ['opensesame']),
+    'the server got … from us',
+  );
+  assert.equal(sanitizeOutput('refused: open%20sesame', ['open sesame']), 'refused: …');
 });

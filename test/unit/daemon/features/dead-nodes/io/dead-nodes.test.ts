@@ -11,7 +11,7 @@ import {
   MAX_UNVERIFIED_MS,
   PROXY_SYNC_MS,
 } from '../../../../../../src/daemon/features/dead-nodes/view-age.ts';
-import type { AddressPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
+import type { VipPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import { EMPTY_HOST } from '../../../../../../src/iface/host/nic-selection.ts';
 import { type Ip, prefixOf } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
@@ -100,7 +100,7 @@ function running(context: TestContext) {
   } as unknown as DeadNodesOptions);
   context.after(() => nodes.close());
   nodes.start();
-  nodes.plan({ addresses: [{ ip: VIP, services: [WEB.key] }] } as unknown as AddressPlan);
+  nodes.plan({ addresses: [{ ip: VIP, services: [WEB.key] }] } as unknown as VipPlan);
   return { world, nodes, reason: () => nodes.explain(WEB).deadNodes?.reason ?? '' };
 }
 

@@ -8,13 +8,13 @@ import { Egress, type EgressOptions } from '../../../../../../src/daemon/feature
 import type { BlockOrder } from '../../../../../../src/daemon/features/egress/port-blocks.ts';
 import { egressProblems } from '../../../../../../src/daemon/features/egress/status.ts';
 import { egressTags } from '../../../../../../src/daemon/features/egress/tags.ts';
-import type { AddressPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
+import type { VipPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
 import { claimedAs, PORT_BLOCKS } from '../../../../../../src/election/ownership/port-blocks.ts';
 import type { Claim, Member, MemberName } from '../../../../../../src/election/types.ts';
 import { advertisedStates, advertisedUnready } from '../../../../../../src/election/wire/member-tags.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
-import { GRANT_EGRESS } from '../../../../../../src/kube/permissions.ts';
+import { GRANT_EGRESS_COMMAND } from '../../../../../../src/kube/permissions.ts';
 import type { Node, NodeName, NodePods, Service } from '../../../../../../src/kube/types.ts';
 import { formatPrefix, type Ip, type Prefix, parsePrefix } from '../../../../../../src/lib/ip.ts';
 import { LOG_EVENTS } from '../../../../../../src/lib/log/log-events.ts';
@@ -186,7 +186,7 @@ class Host {
     }));
     this.#called = Promise.withResolvers();
     this.#looked = Promise.withResolvers();
-    this.egress.plan({ addresses, isComplete } as unknown as AddressPlan);
+    this.egress.plan({ addresses, isComplete } as unknown as VipPlan);
   }
 
   #note(call: string): undefined {
@@ -304,10 +304,10 @@ test('without the permission for Pods, lbd warns once and names the command, unt
   };
   assert.deepEqual(
     [await remedies('forbidden'), await remedies('forbidden')],
-    [[GRANT_EGRESS], [GRANT_EGRESS]],
+    [[GRANT_EGRESS_COMMAND], [GRANT_EGRESS_COMMAND]],
   );
   assert.deepEqual(host.warnings, ['egress.unverified']);
-  assert.equal(LOG_EVENTS['egress.unverified'].remedy, GRANT_EGRESS);
+  assert.equal(LOG_EVENTS['egress.unverified'].remedy, GRANT_EGRESS_COMMAND);
   assert.deepEqual(await remedies(new Map()), []);
   assert.equal(host.arePodsWatched, true);
   host.egress.reconfigure(config(false));

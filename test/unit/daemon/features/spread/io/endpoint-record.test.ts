@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import {
   EndpointRecord,
-  type NodesOfAddresses,
+  type NodesByVip,
 } from '../../../../../../src/daemon/features/spread/io/endpoint-record.ts';
 import type { Ip } from '../../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../../src/lib/log/logger.ts';
@@ -18,25 +18,25 @@ function directoryFor(t: TestContext): string {
   return directory;
 }
 
-function known(entries: Readonly<Record<string, readonly string[]>>): NodesOfAddresses {
+function known(entries: Readonly<Record<string, readonly string[]>>): NodesByVip {
   return new Map(Object.entries(entries).map(([ip, nodes]) => [ip as Ip, new Set(nodes)]));
 }
 
-async function afterRestart(directory: string, learned: NodesOfAddresses) {
+async function afterRestart(directory: string, learned: NodesByVip) {
   const record = new EndpointRecord(directory, SILENT_LOGGER);
-  record.learn({ endpoints: learned, yielding: YIELDING });
+  record.update({ endpoints: learned, yielding: YIELDING });
   await record.close();
-  const { known: after } = new EndpointRecord(directory, SILENT_LOGGER);
+  const { lastKnown: after } = new EndpointRecord(directory, SILENT_LOGGER);
   assert.deepEqual(after?.yielding, YIELDING);
   return after?.endpoints;
 }
 
 test('the next run loads the nodes with endpoints, including an empty list', async (t) => {
   const directory = directoryFor(t);
-  assert.equal(new EndpointRecord(directory, SILENT_LOGGER).known, undefined);
+  assert.equal(new EndpointRecord(directory, SILENT_LOGGER).lastKnown, undefined);
   const first = known({ '10.0.0.1': ['n1', 'n2'], '10.0.0.2': [] });
   assert.deepEqual(await afterRestart(directory, first), first);
-  const any: NodesOfAddresses = new Map([['10.0.0.3' as Ip, undefined]]);
+  const any: NodesByVip = new Map([['10.0.0.3' as Ip, undefined]]);
   assert.deepEqual(await afterRestart(directory, any), any, 'any node may serve it');
   for (const next of [known({ '10.0.0.1': ['n1', 'n3'], '10.0.0.2': [] }), known({})])
     assert.deepEqual(await afterRestart(directory, next), next);

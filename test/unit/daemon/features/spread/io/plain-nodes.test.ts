@@ -30,7 +30,7 @@ test('a node whose port stops responding is probed at once, and gets no traffic 
   let changed = Promise.withResolvers<void>();
   const nodes = new PlainNodes({
     host: () => HOST,
-    known: () => [{ name: 'n1', ips: [NODE], isExcluded: false, isLast: false }],
+    listNodes: () => [{ name: 'n1', ips: [NODE], isExcluded: false, isLastResort: false }],
     reachability: {
       watch: (_, [target]) => {
         isUrgent ||= target?.isUrgent === true;
@@ -45,7 +45,7 @@ test('a node whose port stops responding is probed at once, and gets no traffic 
     onChange: () => changed.resolve(),
     now: bootTimeMs,
   });
-  const answers = () => nodes.in(SUBNET).some(({ mac }) => mac !== undefined);
+  const answers = () => nodes.inSubnet(SUBNET).some(({ mac }) => mac !== undefined);
   /** Resolves when the node answers, or does not. */
   const until = async (wanted: boolean) => {
     while (answers() !== wanted) {
@@ -59,10 +59,10 @@ test('a node whose port stops responding is probed at once, and gets no traffic 
     await connected.promise;
     there.delete(NODE);
     await until(false);
-    assert.deepEqual(nodes.silent, [NODE]);
+    assert.deepEqual(nodes.unreachableIps, [NODE]);
     there.add(NODE);
     await until(true);
-    assert.deepEqual(nodes.silent, []);
+    assert.deepEqual(nodes.unreachableIps, []);
   } finally {
     nodes.close();
   }
@@ -82,7 +82,7 @@ test('nodes are not polled at the health check port of a Service that kube-proxy
   const asked = Promise.withResolvers<number>();
   const nodes = new PlainNodes({
     host: () => HOST,
-    known: () => [{ name: 'n1', ips: [NODE], isExcluded: false, isLast: false }],
+    listNodes: () => [{ name: 'n1', ips: [NODE], isExcluded: false, isLastResort: false }],
     reachability: { watch: () => {}, of: () => YES },
     services: () => new Map(services.map((each) => [each.key, each])),
     connect: async (_, port) => void asked.resolve(port),

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { Config } from '../../../../../../src/config/types.ts';
 import type {
   KnownSpreadHosts,
-  NodesOfAddresses,
+  NodesByVip,
 } from '../../../../../../src/daemon/features/spread/io/endpoint-record.ts';
 import {
   Spreading,
@@ -15,7 +15,7 @@ import type {
 } from '../../../../../../src/daemon/features/spread/nft/spread-table.ts';
 import { spreadTerms } from '../../../../../../src/daemon/features/spread/spread-ports.ts';
 import { type SpreadState, spreadTags } from '../../../../../../src/daemon/features/spread/tags.ts';
-import type { AddressPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
+import type { VipPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
 import type { AddressPlacement } from '../../../../../../src/election/ownership/eligibility.ts';
 import type { Member, MemberName, Silence } from '../../../../../../src/election/types.ts';
@@ -37,7 +37,7 @@ function driver(hasEarlierRules: boolean): SpreadingOptions['driver'] {
   return { hasEarlierRules } as SpreadingOptions['driver'];
 }
 
-function tried(...owners: readonly MemberName[]): SpreadingOptions['tried'] {
+function tried(...owners: readonly MemberName[]): SpreadingOptions['testRecord'] {
   return { owners, save: () => {}, close: async () => {} };
 }
 
@@ -52,7 +52,7 @@ test('a reason that prevents active-active is logged once, not for each plan', (
     logger: { ...SILENT_LOGGER, warn: (fields, event) => logged.push([event, fields['reason']]) },
   } as Partial<SpreadingOptions> as SpreadingOptions);
   const addresses = [{ ip: IP, kind: 'local', services: [KEY] }];
-  const plan = () => spreading.plan({ addresses } as unknown as AddressPlan);
+  const plan = () => spreading.plan({ addresses } as unknown as VipPlan);
   plan();
   assert.deepEqual(logged, []);
   annotations = { 'lbd.io/spread': 'true' };
@@ -73,7 +73,7 @@ test('a host gossips the same state after a restart, even if only annotations en
   const [booted, restarted] = [false, true].map((hasEarlierRules) => {
     const spreading = new Spreading({
       config,
-      tried: tried(nameOf(1)),
+      testRecord: tried(nameOf(1)),
       isNode: () => true,
       nodes: { silent: [] } as unknown as SpreadingOptions['nodes'],
       driver: driver(hasEarlierRules),
@@ -100,8 +100,8 @@ const NODE = {
   weight: 100,
   ip: '10.0.0.99' as Ip,
   mac: macOf(99),
-  isThere: true,
-  isLast: false,
+  isUp: true,
+  isLastResort: false,
 };
 
 type Work = {
@@ -112,7 +112,7 @@ type Work = {
 };
 
 /** What host 0 does while host 1 has the address. Both are no nodes. Host 2 is one. */
-async function workOfHeir(
+async function workOfStandby(
   { isNode = false, ...owner }: Partial<Member> & { readonly isNode?: boolean },
   silence?: Silence,
   more: Partial<SpreadingOptions> = {},
@@ -169,33 +169,33 @@ async function workOfHeir(
     lifetimeMs: () => 10_000,
     services: () => new Map([[KEY, service('web', { status: [IP] })]]),
     isNode: () => false,
-    endpoints: { known: undefined, learn: () => {}, close: done },
-    tried: tried(),
+    endpoints: { lastKnown: undefined, update: () => {}, close: done },
+    testRecord: tried(),
     proxy: () => undefined,
     seed: () => 0,
     announce: () => {},
     states: () => new Map(),
     tryConnection: async () => undefined,
-    kept: { watchHosts: () => {}, isReachable: () => false, mayForward: () => true },
+    peers: { watchHosts: () => {}, isReachable: () => false, mayForward: () => true },
     nodes: {
       update: () => {},
-      known: [],
+      all: [],
       isSettled: true,
-      silent: [],
+      unreachableIps: [],
       // The owner says of each node whether it answers.
-      in: () => [NODE],
+      inSubnet: () => [NODE],
       close: () => {},
     },
     driver: {
       hasEarlierRules: false,
       update: async (rules: SpreadRules, _search: unknown, held: readonly SpreadAddressEntry[]) =>
         updated.resolve({ rules, held }),
-      serve: done,
-      reach: done,
+      updateServers: done,
+      updateNodePorts: done,
       renew: done,
       remove: done,
       close: done,
-      takePassed: async () => new Map(),
+      takeTraffic: async () => new Map(),
     },
     logger: SILENT_LOGGER,
     now: () => instant(1_000),
@@ -209,7 +209,7 @@ async function workOfHeir(
     wanted: { ...wanted, excludedNodes: new Set() },
     isComplete: true,
     endpointsSynced,
-  } as unknown as AddressPlan);
+  } as unknown as VipPlan);
   spreading.start();
   try {
     return { ...(await updated.promise), spreading };
@@ -224,7 +224,7 @@ test('a host that is not a node has the rules for a VIP before it takes over fro
     lastHeardAt: instant(0),
     lifetimeEndsAt: instant(0),
   } as unknown as Silence;
-  for (const work of [workOfHeir({}), workOfHeir({}, silence), workOfHeir({ state: 'dead' })]) {
+  for (const work of [workOfStandby({}), workOfStandby({}, silence), workOfStandby({ state: 'dead' })]) {
     const { rules } = await work;
     assert.deepEqual(
       rules.ports.map(({ ip, port }) => `${ip} ${port}`),
@@ -250,30 +250,30 @@ test('a host gossips that it is not a node before it knows its peers, and lacks 
     isNode: () => false,
     states: () => new Map(),
     announce: told.resolve,
-    endpoints: { known: undefined, learn: () => {}, close: done },
-    tried: tried(),
+    endpoints: { lastKnown: undefined, update: () => {}, close: done },
+    testRecord: tried(),
     nodes: { silent: [], close: () => {} } as unknown as SpreadingOptions['nodes'],
-    driver: { ...driver(false), serve: done, close: done },
+    driver: { ...driver(false), updateServers: done, close: done },
     now: () => instant(0),
   } as Partial<SpreadingOptions> as SpreadingOptions);
-  starting.plan({ addresses: [{ ip: IP, kind: 'local', services: [KEY] }] } as unknown as AddressPlan);
+  starting.plan({ addresses: [{ ip: IP, kind: 'local', services: [KEY] }] } as unknown as VipPlan);
   starting.start();
   await told.promise;
   await starting.close();
   assert.equal(starting.advertised?.isNode, false);
   assert.deepEqual([starting.lacksRules(IP), starting.lacksRules(OTHER_IP)], [true, false]);
-  assert.equal((await workOfHeir({})).spreading.lacksRules(IP), false);
+  assert.equal((await workOfStandby({})).spreading.lacksRules(IP), false);
 });
 
 test('after a start without the API server, a host uses the last known endpoints', async () => {
   const localService = service('web', { status: [IP], externalTrafficPolicy: 'Local' });
-  const spreadHosts = async (endpointsSynced: boolean, before?: NodesOfAddresses) => {
+  const spreadHosts = async (endpointsSynced: boolean, before?: NodesByVip) => {
     const services = () => new Map([[KEY, localService]]);
-    const known = before && { endpoints: before, yielding: new Map() };
-    const endpoints = { known, learn: () => {}, close: async () => {} };
-    const { spreading } = await workOfHeir({}, undefined, { services, endpoints }, endpointsSynced);
-    const { spreadHosts: all, isUnclear } = spreading.spreadAddresses.get(IP) ?? assert.fail();
-    return [...all, isUnclear];
+    const lastKnown = before && { endpoints: before, yielding: new Map() };
+    const endpoints = { lastKnown, update: () => {}, close: async () => {} };
+    const { spreading } = await workOfStandby({}, undefined, { services, endpoints }, endpointsSynced);
+    const { spreadHosts: all, lacksEndpoints } = spreading.spreadAddresses.get(IP) ?? assert.fail();
+    return [...all, lacksEndpoints];
   };
   const known = new Map([[IP, new Set([nameOf(2)])]]);
   assert.deepEqual(await spreadHosts(false, known), [nameOf(2), false]);
@@ -284,14 +284,14 @@ test('after a start without the API server, a host uses the last known endpoints
 test('a host saves the endpoints of each active-active VIP, including one whose NIC is down', async () => {
   let learned: KnownSpreadHosts | undefined;
   const endpoints: SpreadingOptions['endpoints'] = {
-    known: undefined,
-    learn: (now) => {
+    lastKnown: undefined,
+    update: (now) => {
       learned = now;
     },
     close: async () => {},
   };
   const localService = service('web', { status: [IP], externalTrafficPolicy: 'Local' });
-  await workOfHeir({}, undefined, { services: () => new Map([[KEY, localService]]), endpoints });
+  await workOfStandby({}, undefined, { services: () => new Map([[KEY, localService]]), endpoints });
   assert.deepEqual([...(learned?.endpoints.keys() ?? [])], [IP, OTHER_IP]);
 });
 
@@ -299,20 +299,20 @@ test('after a start without the API server, a host with an unhealthy Node gets a
   const localService = service('web', { status: [IP], externalTrafficPolicy: 'Local' });
   const [other, node] = [nameOf(1), nameOf(2)];
   const spreadHosts = async (...yielding: readonly MemberName[]) => {
-    const known: KnownSpreadHosts = {
+    const lastKnown: KnownSpreadHosts = {
       endpoints: new Map([[IP, new Set([other, node])]]),
       yielding: new Map(yielding.map((name) => [metaOf(name === other ? 1 : 2).node, 'is not ready'])),
     };
-    const { spreading } = await workOfHeir(
+    const { spreading } = await workOfStandby(
       { isNode: true },
       undefined,
       {
         services: () => new Map([[KEY, localService]]),
-        endpoints: { known, learn: () => {}, close: async () => {} },
+        endpoints: { lastKnown, update: () => {}, close: async () => {} },
       },
       false,
     );
-    return [...(spreading.spreadAddresses.get(IP)?.able ?? [])];
+    return [...(spreading.spreadAddresses.get(IP)?.eligible ?? [])];
   };
   assert.deepEqual(await spreadHosts(), [other, node]);
   assert.deepEqual(await spreadHosts(node), [other]);
@@ -320,7 +320,7 @@ test('after a start without the API server, a host with an unhealthy Node gets a
 });
 
 test("a VIP's entry times out with the VIP's lifetime, which grows with the number of VIPs", async () => {
-  const { held } = await workOfHeir({}, undefined, { isHeld: () => true, lifetimeMs: () => 390_000 });
+  const { held } = await workOfStandby({}, undefined, { isHeld: () => true, lifetimeMs: () => 390_000 });
   assert.deepEqual(
     held,
     [IP, OTHER_IP].map((ip) => ({ ip, timeoutMs: 395_000 })),

@@ -1,6 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { PassedSum, passedIn } from '../../../../../../src/daemon/features/spread/nft/passed-counters.ts';
+import {
+  decodeTraffic,
+  TrafficSum,
+} from '../../../../../../src/daemon/features/spread/nft/passed-counters.ts';
 import { fc } from '../../../../fast-check.ts';
 
 /** The two rules of the chain `to-10.0.0.2`, as Linux 6.18 lists them: the one for new connections, and that for all packets. */
@@ -27,16 +30,16 @@ const ALL_PACKETS = Uint8Array.fromHex(
 );
 
 function passed(attributes: Uint8Array) {
-  return passedIn({ kind: 'object', sequence: 1, type: 0, attributes });
+  return decodeTraffic({ kind: 'object', sequence: 1, type: 0, attributes });
 }
 
-test('passedIn() reads new connections from one rule of a chain, and bytes from the other', () => {
-  assert.deepEqual(passed(FIRST_PACKETS), { chain: 'to-10.0.0.2', passed: { connections: 7 } });
-  assert.deepEqual(passed(ALL_PACKETS), { chain: 'to-10.0.0.2', passed: { bytes: 2 ** 32 + 255 } });
+test('decodeTraffic() reads new connections from one rule of a chain, and bytes from the other', () => {
+  assert.deepEqual(passed(FIRST_PACKETS), { chain: 'to-10.0.0.2', traffic: { connections: 7 } });
+  assert.deepEqual(passed(ALL_PACKETS), { chain: 'to-10.0.0.2', traffic: { bytes: 2 ** 32 + 255 } });
   assert.equal(passed(new Uint8Array(0)), undefined);
 });
 
-test('passedIn() never throws, whatever the bytes', () => {
+test('decodeTraffic() never throws, whatever the bytes', () => {
   const at = fc.integer({ min: 0, max: ALL_PACKETS.length - 1 });
   fc.assert(
     fc.property(at, fc.integer({ min: 0, max: 255 }), at, (index, value, end) => {
@@ -45,22 +48,22 @@ test('passedIn() never throws, whatever the bytes', () => {
   );
 });
 
-test('PassedSum adds up counters of several tables', () => {
-  const sum = new PassedSum();
-  sum.saw('here', { connections: 3 });
-  sum.saw('here', { bytes: 100 });
-  sum.saw('to-a', { bytes: 5 });
+test('TrafficSum adds up counters of several tables', () => {
+  const sum = new TrafficSum();
+  sum.record('here', { connections: 3 });
+  sum.record('here', { bytes: 100 });
+  sum.record('to-a', { bytes: 5 });
   assert.deepEqual(
-    [...sum.take()],
+    [...sum.takeIncreases()],
     [
       ['here', { connections: 3, bytes: 100 }],
       ['to-a', { connections: 0, bytes: 5 }],
     ],
   );
-  sum.saw('here', { connections: 4 });
+  sum.record('here', { connections: 4 });
   sum.restart();
-  sum.saw('here', { connections: 2 });
-  sum.saw('here', { bytes: 10 });
-  assert.deepEqual([...sum.take()], [['here', { connections: 3, bytes: 10 }]]);
-  assert.equal(sum.take().size, 0);
+  sum.record('here', { connections: 2 });
+  sum.record('here', { bytes: 10 });
+  assert.deepEqual([...sum.takeIncreases()], [['here', { connections: 3, bytes: 10 }]]);
+  assert.equal(sum.takeIncreases().size, 0);
 });
