@@ -18,10 +18,7 @@ export type ConfigurationOptions = {
   readonly vips: () => VipView;
 };
 
-/**
- * The configuration in use. Applies reloads from the files and the ConfigMap. Emits `config` after each reload, and when former pool
- * ranges change.
- */
+/** The configuration in use, reloaded from files and ConfigMap. Emits `config` on each reload and change of former pool ranges. */
 export class Configuration {
   readonly origin: ConfigOrigin;
   readonly history: PoolHistory;

@@ -13,10 +13,7 @@ type OpenProblem = {
   readonly problem: Problem;
   readonly key: string;
   readonly since: Instant;
-  /**
-   * True if the problem persisted or followed a warning. Others are transients of a start or failover that a reader happened to see,
-   * and are not logged.
-   */
+  /** True if the problem persisted or followed a warning. The end of a mere transient, as in a start or failover, is not logged. */
   readonly isNotable: boolean;
 };
 

@@ -8,10 +8,7 @@ import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 /** DNS, which many gateways serve. Other gateways refuse the connection, which proves only that the first packet arrives. */
 const GATEWAY_PORT = 53;
 
-/**
- * The third machine, which plays the client in a test. `isHost`: it runs lbd. A gateway may refuse the connection, which still proves
- * one round trip.
- */
+/** The machine that plays the client in a test. `isHost`: it runs lbd. A gateway may refuse, which still proves one round trip. */
 export type TestTarget = { readonly ip: Ip; readonly port: number; readonly isHost: boolean };
 
 /** The test result: whether clients in a subnet receive the packets that this host sends from a given owner's VIP. */

@@ -118,10 +118,7 @@ export class FormerHosts {
     for (const ip of this.#history.addresses()) this.#dirtyVips.add(ip);
   }
 
-  /**
-   * Returns the kernel changes for the next batch of VIPs, or undefined if none is left. They count as applied until
-   * `forgetProgrammed()` is called.
-   */
+  /** The kernel changes for the next batch of VIPs; undefined when done. They count as applied until `forgetProgrammed()`. */
   takeChanges(now: Instant): ElementChanges | undefined {
     if (this.#dirtyVips.size === 0) return undefined;
     const removed: MapElement[] = [];

@@ -1,10 +1,7 @@
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../../lib/time.ts';
 
-/**
- * Remembers the owners of each layer 2 VIP, newest first. A host that gets a VIP back moves to the front. Each host forwards unknown
- * connections only to owners before it, so packets cannot loop.
- */
+/** Remembers each layer 2 VIP's owners, newest first and each once. Hosts forward only to earlier owners, so packets cannot loop. */
 
 /** Matches kube-proxy's default for idle connections (`--conntrack-tcp-timeout-established`). */
 export const OWNER_EXPIRY_MS = 24 * 60 * 60 * 1_000;

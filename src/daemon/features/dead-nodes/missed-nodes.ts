@@ -13,10 +13,7 @@ export type SuspectNode = {
   readonly node: Pick<Node, 'ready' | 'isOutOfService' | 'bootId' | 'internalIps'> | undefined;
 };
 
-/**
- * The nodes whose lbd is silent or has exited, and the `dead` nodes that are still booting. Pod traffic usually goes to a node's
- * InternalIP, so a node is omitted if this host cannot probe that address.
- */
+/** The nodes whose lbd is silent or has exited, and `dead` ones still booting. Omits a node whose InternalIP cannot be probed. */
 export function findSuspectNodes(
   swim: Pick<Election['swim'], 'members' | 'silence'>,
   host: HostView,

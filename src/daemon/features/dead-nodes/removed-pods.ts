@@ -2,10 +2,7 @@ import type { EndpointSlice, NodeName } from '../../../kube/types.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import type { Candidate } from './redirects.ts';
 
-/**
- * Remembers the pods of dead nodes after Kubernetes removes them from their EndpointSlices. kube-proxy keeps using them until it has
- * synced, and their connections may still need a reset.
- */
+/** Remembers dead pods after they leave their EndpointSlices: kube-proxy uses them until it syncs, and their flows may need a reset. */
 
 /** `slice` is a copy with only this pod. `removedAtMs` is wall-clock time, as in kube-proxy's metrics. */
 type Entry = { readonly node: NodeName; readonly slice: EndpointSlice; removedAtMs?: number };

@@ -17,10 +17,7 @@ export function isApplied(changedAtMs: number, proxyChangedAtMs: number | undefi
   return nowMs - changedAtMs >= (isLagging ? MAX_UNVERIFIED_MS : PROXY_SYNC_MS);
 }
 
-/**
- * Whether lbd's cache is stale. All times are wall-clock. `currentAtMs`: when the watches were last healthy. `proxyChangedAtMs`: when
- * kube-proxy last saw a change, if known.
- */
+/** Whether lbd's cache, last current at `currentAtMs`, is older than kube-proxy's last change, if known. Wall-clock times. */
 export function isOutdated(
   currentAtMs: number,
   proxyChangedAtMs: number | undefined,

@@ -6,10 +6,7 @@ import type { Mac } from '../../../lib/mac.ts';
 import { fail, ok, type Result } from '../../../lib/result.ts';
 import { ETH_P_IP, IPPROTO_UDP } from '../../../sys/constants.ts';
 
-/**
- * The client side of DHCPv4 over Ethernet (RFC 2131 2, options of RFC 2132). Requests and replies are all broadcast, because the
- * Service's VIP may be on another host's NIC, or on none yet.
- */
+/** DHCPv4 client messages (RFC 2131 2, RFC 2132). All frames are broadcast, because the VIP may be on another host, or on none. */
 
 const SERVER_PORT = 67;
 export const CLIENT_PORT = 68;

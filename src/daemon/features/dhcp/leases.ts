@@ -6,10 +6,7 @@ import type { Service, ServiceKey } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { LeaseRequest } from './lease.ts';
 
-/**
- * Plans the leases of pools with `ipam = "dhcp"`. Each Service has one lease, for its first VIP in such a pool. If Services share a
- * VIP, the oldest has the lease.
- */
+/** Plans the leases of DHCP pools: one per Service, for its first VIP there. If Services share a VIP, the oldest has the lease. */
 
 export type PlannedLease = {
   readonly service: ServiceKey;

@@ -164,10 +164,7 @@ export function snatPodsOf(
   );
 }
 
-/**
- * Whether a pod's connection may keep a source IP other than the pod's current egress IP. `served`: all VIPs of Services, such as a
- * former first VIP. `networks`: the cluster's networks.
- */
+/** Whether a connection may keep a source other than its pod's egress IP. `served`: all Service VIPs. `networks`: the cluster's. */
 export function mayKeepSourceIp(
   { pod, address, server }: Pick<EgressFlow, 'pod' | 'address' | 'server'>,
   pods: EgressDecision['pods'],

@@ -435,10 +435,7 @@ function blockOf(port: typeof PORT, register: number): readonly Attribute[] {
   return [payload(port, register), bitwise(register, BLOCK_MASK, ZERO_XOR)];
 }
 
-/**
- * The keys of a block in the sets `hosts` and `own`: the high bytes of its ports. nft types a whole port differently in a TCP header
- * and in an ICMP error, and would reject one of the rules.
- */
+/** A block's keys in `hosts` and `own`: the ports' high bytes, since nft gives whole ports conflicting types in TCP and ICMP rules. */
 function highBytesOf(block: number): readonly number[] {
   return Array.from({ length: PORTS_PER_BLOCK >> 8 }, (_, index) => (block >> 8) + index);
 }

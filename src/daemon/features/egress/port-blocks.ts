@@ -265,10 +265,7 @@ const MAX_SINGLE_ACKS = 4;
  */
 const MAX_GROUPS = 8;
 
-/**
- * The texts with which a host acknowledges the block owners and each VIP. A host without the API server may know different VIPs,
- * which then affects only the pods that use those.
- */
+/** The texts that acknowledge the block owners and each VIP. Separate, so that a host with stale VIPs affects only their pods. */
 export function ackTexts(
   claims: Pick<Claims, 'get'>,
   addresses: readonly Ip[],

@@ -99,10 +99,7 @@ export function replaceFilterTable(family: Family, hasKubeProxy: boolean): reado
   ];
 }
 
-/**
- * Drops new connections to a listed port that kube-proxy did not take. Untracked packets pass: Cilium delivers those for its Envoy
- * proxy to the host with the VIP as their destination.
- */
+/** Drops new connections to a listed port that kube-proxy did not take. Untracked packets pass, because Cilium's Envoy gets them. */
 function dropUnproxied(family: Family): readonly NetfilterRequest[] {
   const table = TABLES[family];
   const rule = (comment: string, expressions: readonly Attribute[]) =>

@@ -11,10 +11,7 @@ export type NodeWithoutLbd = {
   readonly ips: readonly Ip[];
   /** The node is excluded from load balancing, and gets no connections. */
   readonly isExcluded: boolean;
-  /**
-   * The node gets connections only if no other can serve the VIP: its lbd has stopped, perhaps for a shutdown, or it has a low
-   * priority, as control plane nodes do.
-   */
+  /** Used only if no other node can serve: its lbd has stopped (maybe a shutdown), or it has low priority (control plane). */
   readonly isLastResort: boolean;
 };
 

@@ -13,10 +13,7 @@ import type { HostShares, SpreadPortEntry, SpreadRules, TestPort } from './nft/s
 import type { SpreadPort } from './spread-ports.ts';
 import { isEbpfProxy, type SpreadTag } from './tags.ts';
 
-/**
- * Plans the kernel rules for active-active VIPs. A VIP's owner needs to know which hosts get new connections. Every host needs to
- * know where to search for a connection that it does not have.
- */
+/** Plans the rules for active-active VIPs: where the owner sends new connections, and where each host searches for unknown ones. */
 
 /** A host with a NIC in a VIP's subnet. */
 export type SubnetHost = SearchedHost & { readonly mac: Mac };
@@ -104,10 +101,7 @@ export function withPlainNodes(
   return spreadHosts.union(new Set(chosen.map(({ name }) => name)));
 }
 
-/**
- * The hosts with the best preference rank. Ranks better than `ownerRank` come last: a preferred host gets connections again only with
- * the failback, so a flapping host does not move shares.
- */
+/** The best-ranked hosts. Ranks better than `ownerRank` come last until the failback, so that a flapping host moves no shares. */
 export function mostPreferred(
   hosts: ReadonlySet<MemberName>,
   rankOf: (host: MemberName) => number,

@@ -116,10 +116,7 @@ export class ConfigSource {
     return merged;
   }
 
-  /**
-   * Merges the ConfigMap's text with the files and uses the result if it is valid. `text` is undefined if the ConfigMap has only
-   * `ignored` entries.
-   */
+  /** Uses the ConfigMap's text merged with the files, if that is valid. `text` is undefined if there are only `ignored` entries. */
   tryApply(text: string | undefined, ignored: readonly string[] = []): LoadResult {
     const merged =
       text === undefined ? fail([this.#missingEntryProblem(ignored)]) : this.#merge(this.#files, text);

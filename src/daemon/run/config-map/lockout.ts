@@ -12,10 +12,7 @@ export type LockoutRisk = {
   readonly table: StaticAddressConfig | undefined;
 };
 
-/**
- * The IPs at which this host reaches the API server. For a DNS name, this is the source of the last response, or before any response
- * the `remembered` IP from the previous run.
- */
+/** The API server's IPs. For a DNS name: the source of the last response, or until then the IP `remembered` from the last run. */
 export function apiServerIps(
   { server, proxyUrl, address }: ApiContact,
   remembered: Ip | undefined,

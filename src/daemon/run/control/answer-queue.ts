@@ -35,10 +35,7 @@ export class ResponseQueue {
     this.#cpuMs = cpuMs;
   }
 
-  /**
-   * Queues a request and resolves with the result of `build`. Waiting requests with the same key share one call, made after the last
-   * of them arrived. A request is dropped once `isAborted` returns true.
-   */
+  /** Queues a request, which is dropped once `isAborted`. Requests that wait with the same key share one later call of `build`. */
   add<Body>(key: unknown, build: () => Body, isAborted: () => boolean): Promise<Awaited<Body>> {
     const { promise, resolve } = Promise.withResolvers<unknown>();
     this.#dropAborted();

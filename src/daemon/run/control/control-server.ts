@@ -71,10 +71,7 @@ export class ControlServer {
     this.#server.on('clientError', (_error, socket) => socket.destroy());
   }
 
-  /**
-   * Binds the socket, replacing an existing one. Call it only while holding the host lock, which proves that an existing socket is
-   * stale. Throws `LbdError` if the directory or the socket cannot be created.
-   */
+  /** Binds the socket, replacing an old one, so call it only with the host lock. Throws `LbdError` if that or mkdir fails. */
   async listen(): Promise<void> {
     try {
       makeDirectory(dirname(this.#path));
@@ -178,10 +175,7 @@ function requireEmptyBody(request: IncomingMessage): Promise<void> {
   });
 }
 
-/**
- * Serializes the response. A short one is built in this event loop turn, so the queue measures it. A long one takes several turns,
- * which are charged afterwards.
- */
+/** Serializes the response: a short one in this event loop turn, which the queue measures; a long one in several, charged later. */
 function buildJson(handler: Handler, query: string | undefined, queue: ResponseQueue): Promise<Buffer> {
   function* make(body: unknown): Generator<unknown, Buffer> {
     const parts: Buffer[] = [];

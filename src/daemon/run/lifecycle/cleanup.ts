@@ -75,10 +75,7 @@ async function removeFromKernel(directory: string): Promise<RemovalCounts> {
 
 type RemovalCounts = { readonly found: number; readonly failures: number };
 
-/**
- * Removes the links that hold routed VIPs. A link that another program also uses is kept, and only lbd's routes and addresses are
- * removed from it.
- */
+/** Removes the links that hold routed VIPs. From a link that another program also uses, removes only lbd's routes and addresses. */
 async function removeLinks(
   rtnetlink: Rtnetlink,
   observed: Observed,

@@ -21,10 +21,7 @@ const MAX_BACKOFF_MS = 10_000;
 /** The hash of a failure's text, and how many times in a row it has occurred. */
 type FailureRecord = { readonly failure: string; readonly times: number };
 
-/**
- * Waits if the previous start had the same failure. Call it after printing the failure. A change to the `watched` files or
- * directories ends the wait. Resolves with `stopped` if SIGTERM arrived. Never rejects.
- */
+/** Waits if the already printed `failure` is a repeat. A change to `watched` ends the wait, as does SIGTERM (`stopped`). Never rejects. */
 export async function backOffAfterFailure(
   failure: string,
   watched: readonly string[],

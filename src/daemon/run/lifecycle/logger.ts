@@ -28,10 +28,7 @@ export type DaemonLogger = Logger & {
   flush(): void;
 };
 
-/**
- * Logs one line per event: to journald if stderr is connected to it, else to stderr. Never blocks on a slow reader. Repeated warnings
- * are summarised (`repeats.ts`). Tests override `journalSocket`.
- */
+/** Logs each event to journald or stderr without blocking, and summarises repeats (`repeats.ts`). Tests set `journalSocket`. */
 export function createLogger(config: LogConfig, journalSocket?: string): DaemonLogger {
   const stderr = new StderrWriter(BUFFER_BYTES);
   const journal = isJournal(process.env['JOURNAL_STREAM'])

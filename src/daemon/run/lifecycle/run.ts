@@ -147,10 +147,7 @@ function reload(source: ConfigSource, daemon: Daemon, notify: ServiceNotifier): 
   notify.ready();
 }
 
-/**
- * Updates the status line and pings the systemd watchdog until the returned function is called. Both run on the event loop, so
- * systemd restarts a daemon whose loop hangs.
- */
+/** Feeds systemd's status line and watchdog from the event loop, so that a hung loop causes a restart. Returns a stop function. */
 function keepAlive(daemon: Daemon, notify: ServiceNotifier): () => void {
   let last: string | undefined;
   const sendStatus = () => {

@@ -122,10 +122,7 @@ function filterOf(url: string): readonly string[] {
   return filter.slice(0, MAX_FILTER_LENGTH).toLowerCase().split(/\s+/).filter(Boolean);
 }
 
-/**
- * Whether the `Host` header is an IP address, `localhost`, or one of `names`. This blocks DNS rebinding, where another site resolves
- * its own name to this host so that its scripts can read lbd's responses.
- */
+/** Whether `Host` is an IP, `localhost` or one of `names`. Blocks DNS rebinding, by which another site could read lbd's responses. */
 export function isHostHeaderAllowed(header: string | undefined, names: readonly string[]): boolean {
   const [, bracketed, name = ''] = /^(?:\[([^\]]*)\]|([^:]*))(?::\d*)?$/.exec(header ?? '') ?? [];
   if (bracketed !== undefined) return parseIp(bracketed) !== undefined;
@@ -140,10 +137,7 @@ function readPage(): string {
     : readFileSync(fileURLToPath(new URL('./page.html', import.meta.url)), 'utf8');
 }
 
-/**
- * The Content-Security-Policy. It allows only the page's inline script and style, requests only to this origin, and no HTML built
- * from strings (`require-trusted-types-for`).
- */
+/** The CSP: only the inline script and style, only same-origin requests, and no HTML built from strings (Trusted Types). */
 function securityPolicy(page: string): string {
   const hashes = (tag: string): string =>
     [...page.matchAll(new RegExp(`<${tag}>(.*?)</${tag}>`, 'gs'))]

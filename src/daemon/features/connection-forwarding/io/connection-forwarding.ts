@@ -122,10 +122,7 @@ export class ConnectionForwarding implements Controller {
     this.#queue.schedule();
   }
 
-  /**
-   * Call it when a host stops or resumes answering probes. It skips the rate limit: until a rule is restored, each packet resets a
-   * connection.
-   */
+  /** Call it when a host's reachability changes. Skips the rate limit: until a rule is restored, each packet causes a reset. */
   onReachabilityChange(): void {
     if (this.#formerHosts.hostsToProbe.size > 0) this.#queue.scheduleNow();
   }
@@ -162,10 +159,7 @@ export class ConnectionForwarding implements Controller {
     return this.#formerHosts.formerHostOf(ip);
   }
 
-  /**
-   * Counts the connections and UDP flows that this host serves for VIPs of other hosts. Undefined if unknown. Concurrent calls share
-   * one dump.
-   */
+  /** Counts the flows that this host serves for other hosts' VIPs; undefined if unknown. Concurrent calls share one dump. */
   connections(): Promise<FlowCounts | undefined> {
     this.#pendingCount ??= this.#countConnections().finally(() => {
       this.#pendingCount = undefined;
@@ -271,10 +265,7 @@ export class ConnectionForwarding implements Controller {
     await this.#sync();
   }
 
-  /**
-   * Undefined if the path is blocked, and for an `[[address]]`: its connections are reset on a move, because the server behind it may
-   * have stopped.
-   */
+  /** Undefined if the path is blocked, and for an `[[address]]`, whose server on the previous owner may have stopped. */
   #nicOf(ip: Ip): IfIndex | undefined {
     if (this.#staticVips.has(ip)) return undefined;
     return this.#paths.nicOf(ip);

@@ -10,10 +10,7 @@ import type { Ip } from '../../../../lib/ip.ts';
 import { IPPROTO_UDP } from '../../../../sys/constants.ts';
 import type { FlowCounts } from '../../../types.ts';
 
-/**
- * Counts the established TCP connections and UDP flows that this host serves for these VIPs. Undefined if the conntrack dump fails.
- * The dump arrives in parts of 32 KiB, so it does not block the event loop.
- */
+/** Counts the established TCP connections and UDP flows served here, in non-blocking 32 KiB parts. Undefined if the dump fails. */
 export async function countConnections(vips: ReadonlySet<Ip>): Promise<FlowCounts | undefined> {
   const counts = { tcp: 0, udp: 0 };
   const socket = NetfilterSocket.open();

@@ -11,10 +11,7 @@ import type { TestConnection } from '../../common/connectivity-test-table.ts';
 import { ConnectivityTests } from '../../common/io/connectivity-tests.ts';
 import type { testForwarding } from './try-forwarding.ts';
 
-/**
- * Discard (RFC 863). The result applies to all Services, so the test needs a port that no firewall opens on purpose, unlike those of
- * Services, gossip and other tests. Nothing binds to it.
- */
+/** Discard (RFC 863), never bound. The result applies to all Services, so the port must be one that no firewall opens on purpose. */
 const TEST_PORT = 9;
 
 export type ForwardingPathsOptions = {
@@ -50,10 +47,7 @@ export class ForwardingPaths {
     });
   }
 
-  /**
-   * The NIC on which the VIP's packets are forwarded, or undefined if there is none or it is blocked. Also registers the VIP's subnet
-   * for testing.
-   */
+  /** The NIC that forwards the VIP's packets; undefined if there is none or it is blocked. Also enrols the subnet for testing. */
   nicOf(vip: Ip): IfIndex | undefined {
     if (!this.#subnetByVip.has(vip)) this.#locate(vip);
     const nicSubnet = this.#subnetByVip.get(vip);

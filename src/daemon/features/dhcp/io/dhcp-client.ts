@@ -114,10 +114,7 @@ export class DhcpClient {
       });
   }
 
-  /**
-   * Sets the leases that this host maintains, and drops the rest. A dropped lease is released if `isUnused` says that its Service no
-   * longer has the VIP.
-   */
+  /** Sets the leases to maintain, and drops the rest. A dropped lease is released if `isUnused`: its Service lost the VIP. */
   setLeases(all: readonly WantedLease[], isUnused: (name: string, ip: Ip) => boolean): void {
     const wanted = new Map(all.map((each) => [each.identity.mac, each]));
     // Release first, because another Service may now have the address.

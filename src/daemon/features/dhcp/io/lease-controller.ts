@@ -38,10 +38,7 @@ export type LeaseServiceOptions = {
 
 type ActiveLease = PlannedLease & Pick<WantedLease, 'identity'> & { readonly nic: Nic | undefined };
 
-/**
- * Maintains the leases of pools with `ipam = "dhcp"`. The allocator acquires leases for new Services and renews all of them. A VIP's
- * owner also renews its lease, which works without the API server.
- */
+/** Maintains DHCP leases. The allocator acquires and renews all of them. A VIP's owner renews its own, even without the API server. */
 export class LeaseController implements Controller {
   readonly #options: LeaseServiceOptions;
   readonly #client: DhcpClient;

@@ -7,10 +7,7 @@ import type { DhcpIdentity } from '../dhcp-codec.ts';
 /** The maximum length of a DNS label (RFC 1035 2.3.4). */
 const MAX_LABEL_LENGTH = 63;
 
-/**
- * Derives a Service's DHCP identity from the cluster's UID. It is the same on all hosts, and after the Service is recreated. Never
- * change this function: static leases in routers refer to the MAC.
- */
+/** A Service's DHCP identity, stable across hosts and re-creation. Never change it: static leases in routers refer to the MAC. */
 export function leaseIdentity(clusterUid: string, service: ServiceKey): DhcpIdentity {
   const digest = createHash('sha256').update(`lbd ${clusterUid} ${service}`).digest();
   // 0x02 means locally administered and unicast (IEEE 802-2014 8.2).

@@ -22,10 +22,7 @@ const FAMILIES: readonly Family[] = ['v4', 'v6'];
 
 export type InheritedEgress = Pick<EgressRules, 'inside' | 'hosts'> & { readonly pods: readonly SnatPod[] };
 
-/**
- * Programs the egress tables. They last as long as their socket, so each pod's entry has a timeout: if lbd hangs, a new pod that
- * reuses the IP must not inherit the egress IP.
- */
+/** Programs the egress tables. Pod entries time out, so that if lbd hangs, a new pod with the same IP does not inherit the VIP. */
 export class EgressDriver {
   readonly #socket: TableSocket;
   /** A fingerprint of the rules that this process programmed. Undefined if there are none or their state is unknown. */

@@ -64,10 +64,7 @@ import type { SpreadDriver } from './spread-driver.ts';
 
 /** A previous owner keeps distributing a VIP's traffic for this long, because some clients learn of the new owner late. */
 const LINGER_MS = 5_000;
-/**
- * When lbd stops, its rules vanish. It notifies the other hosts first, in two steps of this length, so that they can update their own
- * rules. Meanwhile, clients learn of the new owners.
- */
+/** Before lbd stops, it notifies other hosts in two steps of this length, so that they update their rules and clients follow. */
 const LEAVING_STEP_MS = 1_000;
 /** The kernel timeout of a VIP's entry if VIPs have no lifetime. */
 const DEFAULT_TIMEOUT_MS = 60_000;
@@ -186,10 +183,7 @@ export class Spreading implements Controller {
     this.#traffic = new TrafficByHost(options.driver);
   }
 
-  /**
-   * What this host gossips about active-active, or undefined if no VIP uses it. At startup the Services are unknown, but the
-   * configuration or the previous process's rules show that the host takes part.
-   */
+  /** What this host gossips about active-active, if it takes part. At startup, its configuration or inherited rules show that. */
   get advertised(): SpreadState | undefined {
     const { services, statics } = this.#terms;
     const isRequested = isSpreadConfigured(this.#config) || this.#ports.size > 0 || this.#hasEarlierRules;

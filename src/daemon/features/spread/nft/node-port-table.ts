@@ -22,10 +22,7 @@ import { destination, FAMILIES, keyRegister, portKey } from '../../../../iface/n
 import { type Family, type Ip, ipToBytes } from '../../../../lib/ip.ts';
 import { BEFORE_SNAT, OUTPUT_NAT } from './server-table.ts';
 
-/**
- * The tables `ip lbd-node-ports` and `ip6 lbd-node-ports`, which let a host that is not a node reach active-active VIPs itself. It
- * has no kube-proxy, so its own connections go to a node's NodePort.
- */
+/** The `lbd-node-ports` tables. A host that is not a node has no kube-proxy, so it reaches active-active VIPs at a NodePort. */
 
 export type NodePort = {
   readonly ip: Ip;

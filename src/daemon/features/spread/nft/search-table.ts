@@ -68,10 +68,7 @@ const TABLES = {
   v4: new NftTable(FAMILIES.v4.family, 'lbd-spread'),
   v6: new NftTable(FAMILIES.v6.family, 'lbd-spread'),
 };
-/**
- * The TTL with which a packet reaches the host that served the VIP alone. That host then starts the ordered search, even if it
- * considers a different host to be the lone one.
- */
+/** The TTL of a packet sent to the VIP's lone host. The receiver starts the ordered search, whichever host it considers lone. */
 const LONE_TTL = MAX_FORWARDED_TTL + 1;
 const HOOK_CHAIN = 'prerouting';
 /** Before the table `lbd`, which handles VIPs that a single host serves. */

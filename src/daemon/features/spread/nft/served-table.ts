@@ -8,10 +8,7 @@ import { IPPROTO_TCP } from '../../../../sys/constants.ts';
 import { countByVip, countingSet, matchSyn } from './connection-counts.ts';
 import { addressAndPort, type SpreadPortEntry } from './spread-table.ts';
 
-/**
- * The tables `ip lbd-served` and `ip6 lbd-served`, which count the connections that a VIP's owner serves itself. The distributing
- * table cannot count these, because it would miss those that bypass it.
- */
+/** The `lbd-served` tables count the connections that a VIP's owner serves itself. `netdev lbd` would miss those that bypass it. */
 
 const TABLES = {
   v4: new NftTable(FAMILIES.v4.family, 'lbd-served'),
