@@ -150,7 +150,7 @@ export class RoutedAddresses {
   }
 }
 
-/** The cache entry of a VIP. `inputs` is the cache key, which is valid only for a VIP with one Service. */
+/** The cache entry of a VIP. `cacheKey` is valid only for a VIP with one Service. */
 type Known = {
   readonly address: PlannedAddress;
   readonly isLeaving: boolean;
