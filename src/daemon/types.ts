@@ -1,3 +1,5 @@
+/** The JSON documents of the control socket. Their fields and values are released, and are never renamed. */
+
 import type { EbpfProxy } from '../election/types.ts';
 import type { RoutedLinkStatus } from '../iface/routed/routed-types.ts';
 import type { AddressStatus, SysctlState } from '../iface/types.ts';
@@ -11,10 +13,7 @@ import type { Family, Ip } from '../lib/ip.ts';
 /** Increases when a field changes its meaning or is removed, not when one is added. */
 export const STATUS_VERSION = 1;
 
-/**
- * The one document that describes this host: `GET /v1/status` on the control socket. `lbctl` shows nothing else. Durations
- * are relative and in milliseconds, so that a reader does not need this host's clock.
- */
+/** `GET /v1/status`: the state of this host. Durations are relative, in milliseconds, so that a reader needs no shared clock. */
 export type StatusDocument = {
   readonly version: typeof STATUS_VERSION;
   readonly lbd: {
@@ -29,14 +28,14 @@ export type StatusDocument = {
     readonly name: string;
     readonly nodeName: string;
     readonly uptimeMs: number;
-    /** After a boot: what it waits for until it counts as able to forward traffic. */
+    /** After a boot: what the host is waiting for before it can forward traffic. */
     readonly waitsFor?: string;
   };
   readonly config: {
     readonly file: string;
     readonly digest: string;
     readonly loadedMsAgo: number;
-    /** Problems of the last refused reload, kept until a reload succeeds. */
+    /** The errors of the last rejected reload, kept until a reload succeeds. */
     readonly reloadProblems: readonly string[];
     readonly warnings: readonly string[];
     /** Absent when the configuration names no ConfigMap. */
@@ -45,15 +44,15 @@ export type StatusDocument = {
   readonly kubernetes: {
     readonly server: string | undefined;
     readonly reachable: boolean;
-    /** True while Services come from the state directory, because the API server has not answered since start. */
+    /** True while Services come from the disk cache, because the API server has not responded since lbd started. */
     readonly fromCache: boolean;
     readonly error: string | undefined;
-    /** Failed writes other than statuses, by the last try: the Service cache, Events. */
+    /** The latest errors from writing the Service cache or Events. */
     readonly unwritten: readonly string[];
     readonly reflectors: readonly ReflectorStatus[];
     /** The ServiceAccount token of the kubeconfig, if it expires. */
     readonly token?: TokenStatus | undefined;
-    /** The client certificate of the kubeconfig, if the API server knows lbd by it. */
+    /** The client certificate of the kubeconfig, if lbd authenticates with it. */
     readonly certificate?: CertificateStatus | undefined;
     readonly allocator: {
       readonly holder: string | undefined;
@@ -63,18 +62,15 @@ export type StatusDocument = {
   };
   readonly pools: readonly PoolStatus[];
   readonly services: readonly ServiceStatus[];
-  /** LoadBalancer Services that lbd does not serve. `count` includes those beyond the limit of the list. Absent when there are none. */
+  /** LoadBalancer Services that lbd does not manage; absent if none. The list may be truncated, `count` is not. */
   readonly leftAlone?: {
     readonly count: number;
     readonly services: readonly (LeftAloneStatus & { readonly name: string })[];
   };
   readonly addresses: readonly AddressStatus[];
-  /** The link of virtual addresses. Absent in a document of an older lbd. */
+  /** The dummy interface that holds routed VIPs. Older versions omit it. */
   readonly virtual?: RoutedLinkStatus;
-  /**
-   * How long lbd takes to ask for each held address once whether another machine has it. Absent when that is less than 10 s, and
-   * in a document of an older lbd.
-   */
+  /** How long one round of conflict probes for all held VIPs takes. Absent if under 10 s, and in older versions. */
   readonly conflictCheckMs?: number;
   readonly sysctls: readonly SysctlState[];
   /** Absent without `[bgp]`. */
@@ -84,23 +80,23 @@ export type StatusDocument = {
   readonly problems: readonly Problem[];
 };
 
-/** The ConfigMap with the configuration of all hosts. A revision is the first digits of the SHA-256 of its text. */
+/** The ConfigMap that configures all hosts. A revision is a prefix of the SHA-256 of its text. */
 export type ConfigMapStatus = {
-  /** `namespace/name` */
+  /** The ConfigMap, as `namespace/name`. */
   readonly name: string;
-  /** The one in use; absent while this host has none. */
+  /** The revision in use; absent while this host has none. */
   readonly revision?: string;
-  /** The last one, if it has mistakes. */
+  /** The latest revision, if it is invalid. */
   readonly refused?: string;
-  /** The last one, if this host rolled it back because it lost the API server. */
+  /** The latest revision, if this host rolled it back after losing contact with the API server. */
   readonly rolledBack?: string;
 };
 
 export type LeftAloneWords = {
   readonly reason: string;
-  /** What to do. With a `command`, the words that lead to it. */
+  /** What the operator should do. If there is a `command`, this text introduces it. */
   readonly advice: string;
-  /** One line for a shell. It contains nothing that a tenant can choose freely. */
+  /** A shell command. It never contains free text from a tenant. */
   readonly command?: string;
 };
 
@@ -109,33 +105,24 @@ export type LeftAloneStatus = LeftAloneWords & Pick<LeftAlone, 'cause'>;
 export type ServiceStatus = {
   readonly name: string;
   readonly addresses: readonly Ip[];
-  /** `announced`: this host holds each address, or a living member owns it. */
+  /** `announced`: every VIP is held by this host or owned by a live member. */
   readonly state: 'announced' | 'allocated' | 'probing' | 'refused' | 'partial';
-  /** Why it is not announced, or a remark on one that is, such as that no endpoint is ready. */
+  /** Why the Service is not announced, or a note on an announced one, such as that no endpoint is ready. */
   readonly reason: string | undefined;
-  /**
-   * What of `reason` is about which address; absent when all of it is about each. Of a `partial` Service, the addresses without
-   * a text are announced.
-   */
+  /** `reason` split by VIP; absent if it applies to all. In a `partial` Service, the VIPs without an entry are announced. */
   readonly reasons?: Readonly<Record<Ip, string>>;
-  /**
-   * All that keeps it from being announced is that it has no ready endpoint: so BGP tells no router of it. That is normal for a
-   * Service that is scaled to zero. Absent for others.
-   */
+  /** The Service is unannounced only because it has no ready endpoint, so BGP withholds its route. Normal when scaled to zero. */
   readonly isIdle?: true;
-  /**
-   * This host leaves it to others and does not know whether they serve it, and that is all that keeps it from being announced. That is
-   * normal without gossip. Absent for others.
-   */
+  /** The Service counts as unannounced only because this host cannot see whether others serve it. Normal without gossip. */
   readonly isLeftToOthers?: true;
 };
 
-/** `families` is absent in a document of an older lbd. */
+/** Older versions omit `families`. */
 export type PoolStatus = PoolUsage & { readonly families?: readonly FamilyFigures[] };
 
 /**
- * How many addresses of one family a pool has, and how many of them are in each state of `PoolAddressStatus` or free. The rest
- * is what the rules of the pool leave out. Sizes are decimal text, because they exceed the exact range of a float.
+ * A pool's IPs of one family, counted by state. The remainder is excluded by the pool's rules. Sizes are decimal strings, because
+ * they can exceed the exact range of a float.
  */
 export type FamilyFigures = Readonly<Record<PoolAddressStatus['state'], number>> & {
   readonly family: Family;
@@ -146,61 +133,61 @@ export type FamilyFigures = Readonly<Record<PoolAddressStatus['state'], number>>
 /** `GET /v1/pools`, and `GET /v1/pools?name=…` for one pool with its addresses. */
 export type PoolsDocument = {
   readonly version: typeof STATUS_VERSION;
-  /** The host that answers. Only the allocator probes every address, so another host may miss some that are taken. */
+  /** The responding host. Only the allocator probes every IP, so other hosts may miss some that are taken. */
   readonly host: string;
   readonly allocator: { readonly holder: string | undefined; readonly self: boolean };
   readonly pools: readonly {
     readonly name: string;
-    /** As written in the configuration. */
+    /** The pool's ranges, as written in the configuration. */
     readonly addresses: readonly string[];
-    /** False: only for Services that ask for the pool. */
+    /** If false, only Services that request the pool get its IPs. */
     readonly autoAssign: boolean;
-    /** The namespaces and Services that it is for, in words; absent: all. */
+    /** Describes the namespaces and Services that may use the pool; absent if all may. */
     readonly audience?: string;
-    /** The outside register that has to agree, and how long ago this host read it. Only the host that allocates does. */
+    /** The pool's external IPAM, and how long ago this host read it. Only the allocator reads it. */
     readonly register?: { readonly name: string; readonly readAgoMs?: number };
-    /** Those that the pool has, v4 first. */
+    /** One entry per IP family of the pool, IPv4 first. */
     readonly families: readonly FamilyFigures[];
   }[];
-  /** At most 1,000 addresses that are not free, first those that no Service has. Absent without `name`. */
+  /** Up to 1,000 IPs that are not free, those without a Service first. Only with `?name=`. */
   readonly addresses?: readonly PoolAddressStatus[];
-  /** All that are not free. Absent without `name`. */
+  /** The total number of IPs that are not free. Only with `?name=`. */
   readonly addressCount?: number;
 };
 
 export type PoolAddressStatus = {
   readonly ip: Ip;
   /**
-   * `used`: in the status of a Service, or chosen for one. `reserved`: for Services that do not have it yet. `kept`: for those that had it
-   * before (keep_released). `taken`: by another machine or a host, or in an outside register.
+   * `used`: allocated to a Service. `reserved`: set aside for specific Services. `kept`: held for its former Services
+   * (`keep_released`). `taken`: used by another machine or a host, or recorded in an external IPAM.
    */
   readonly state: 'used' | 'reserved' | 'kept' | 'taken';
-  /** The Services that have it, that it is reserved for, or that had it before. */
+  /** The Services that use the IP, that it is reserved for, or that used it last. */
   readonly services: readonly string[];
-  /** Who has taken it, or why the Service does not have it. */
+  /** Which machine uses the IP, or why the Service does not have it. */
   readonly reason?: string;
-  /** Only for `kept`. */
+  /** For a `kept` IP: when it was released, and how much longer it is kept. */
   readonly released?: { readonly agoMs: number; readonly keptForMs: number };
 };
 
-/** The answer to `POST /v1/reload`. */
+/** The response to `POST /v1/reload`. */
 export type ReloadDocument = {
   readonly version: typeof STATUS_VERSION;
   readonly outcome: 'applied' | 'unchanged' | 'refused';
-  /** Of the configuration in use afterwards. */
+  /** The digest of the configuration in use after the reload. */
   readonly digest: string;
-  /** Why it was refused. */
+  /** Why the reload was refused. */
   readonly problems: readonly string[];
-  /** About the configuration in use. */
+  /** Warnings about the configuration in use. */
   readonly warnings: readonly string[];
-  /** Changed tables that only a restart applies. */
+  /** Changed TOML tables that take effect only after a restart. */
   readonly restartNeededFor: readonly string[];
   readonly areKeysReloaded: boolean;
-  /** Why lbd kept the old gossip keys; absent when it did not. */
+  /** Why lbd kept the old gossip keys, if it did. */
   readonly keyProblem?: string | undefined;
 };
 
-/** The answer to `POST /v1/reassign`. */
+/** The response to `POST /v1/reassign`. */
 export type ReassignDocument = {
   readonly version: typeof STATUS_VERSION;
   readonly host: string;
@@ -211,8 +198,8 @@ export type ReassignDocument = {
 export type ReassignedService = {
   readonly name: string;
   /**
-   * `planned`: it would get `after`. `written`: it has `after` now. `waiting`: it gets new addresses later. `kept`: it keeps its
-   * addresses because it names them or has no others. `refused`: there is no new address for it.
+   * `planned`: the Service would get `after`. `written`: it has `after` now. `waiting`: it gets new VIPs later. `kept`: it requests
+   * its VIPs explicitly or has no alternative. `refused`: no new VIP is available.
    */
   readonly state: 'planned' | 'written' | 'waiting' | 'kept' | 'refused';
   readonly before: readonly Ip[];
@@ -220,53 +207,50 @@ export type ReassignedService = {
   readonly reason?: string;
 };
 
-/** `GET /v1/members`: the election without its addresses, which can be many. */
+/** `GET /v1/members`: the election's state without the owner of each VIP, which can be a long list. */
 export type MembersDocument = {
   readonly version: typeof STATUS_VERSION;
   readonly election: ElectionOverview;
 };
 
-/** `GET /v1/drain`, and the answer to `POST /v1/drain` and `/v1/undrain`. */
+/** The response to `GET /v1/drain`, `POST /v1/drain` and `POST /v1/undrain`. */
 export type DrainStatus = {
   readonly drained: boolean;
-  /** Drained, and nothing is left on this host. */
+  /** The host is drained, and holds no more VIPs. */
   readonly done: boolean;
-  /** Addresses that are still on this host. */
+  /** The number of VIPs that are still on this host. */
   readonly left: number;
-  /** At most 10 of the addresses that no other host may have now. `homelessCount` counts all of them. */
+  /** Up to 10 of the VIPs for which no other host is eligible. `homelessCount` is their total. */
   readonly homeless: readonly Ip[];
   readonly homelessCount: number;
   /** No other member is running, so no layer 2 VIP can move. */
   readonly isLastHost?: true | undefined;
   /** With `isLastHost`: how many members have stopped or are dead, and so may return. */
   readonly goneHosts?: number | undefined;
-  /** Local addresses that stay on this host, because it has no [gossip] or is the last host. Absent when there are none. */
+  /** The number of layer 2 VIPs that stay because this host has no `[gossip]` or is the last host. Absent if none. */
   readonly staying?: number | undefined;
   /**
-   * With `?connections`: TCP connections that this host still serves for addresses that are on other hosts now. They end when it is off.
-   * Absent when lbd cannot count them.
+   * With `?connections`: TCP connections that this host still serves for VIPs that have moved. They break when it shuts down. Absent
+   * if lbd cannot count them.
    */
   readonly connections?: number | undefined;
-  /**
-   * With `connections`: UDP flows to those addresses that conntrack on this host still knows. They have moved with their VIP, and the new
-   * owner chooses a pod for each again.
-   */
+  /** With `?connections`: UDP flows to moved VIPs that are still in conntrack. The new owner picks a pod for each again. */
   readonly udpFlows?: number | undefined;
-  /** Why the connections to a local address end when it moves to another host; absent when they go on. */
+  /** Why connections to a layer 2 VIP are reset when it moves; absent if they survive. */
   readonly connectionLoss?: string | undefined;
-  /** Why a restart of lbd would not keep the drain state; absent when it would. */
+  /** Why the drain would not survive a restart of lbd; absent if it would. */
   readonly problem?: string | undefined;
 };
 
 /** The fields of `DrainStatus` that come from conntrack. */
 export type FlowCounts = { readonly connections: number; readonly udpFlows: number };
 
-/** The answer to `POST /v1/forget?address=…` or `?host=…`. A daemon older than 0.3.0 sends only `version` and `ip`. */
+/** The response to `POST /v1/forget?address=…` or `?host=…`. Versions before 0.3.0 send only `version` and `ip`. */
 export type ForgetStatus = {
   readonly version: typeof STATUS_VERSION;
-  /** The address of the request, else the first of `released`. */
+  /** The IP from the request, or else the first of `released`. */
   readonly ip?: Ip | undefined;
-  /** Absent when the address was not that of a removed host. */
+  /** The forgotten host; absent if the IP did not belong to a removed host. */
   readonly host?: string | undefined;
   /** The IPs that Services may use again. */
   readonly released?: readonly Ip[];
@@ -276,39 +260,39 @@ export type ForgetStatus = {
   readonly repeatOn?: readonly string[] | 'all';
 };
 
-/** The members, and the owner of each address, as this host sees them. */
+/** The gossip members and the owner of each layer 2 VIP, as this host sees them. */
 export type ElectionStatus = ElectionOverview & { readonly owners: readonly OwnerStatus[] };
 
 export type ElectionOverview = {
   readonly name: string;
   readonly incarnation: number;
   readonly drained: boolean;
-  /** Nothing is left on this host. */
+  /** The drain is complete: this host holds no more VIPs. */
   readonly drainDone: boolean;
-  /** Why a restart of lbd would not keep the drain state; absent when it would. */
+  /** Why the drain would not survive a restart of lbd; absent if it would. */
   readonly drainProblem?: string | undefined;
   readonly encrypted: boolean;
-  /** Why the last reload kept the old keys; absent when it did not. */
+  /** Why the last reload kept the old gossip keys, if it did. */
   readonly keyProblem?: string | undefined;
   /** Why lbd could not write claims and epochs to the state directory. */
   readonly stateProblem: string | undefined;
-  /** 0 is healthy; up to 8 for a host that is too slow to judge others (Lifeguard). */
+  /** Lifeguard's local health score: 0 is healthy, and up to 8 for a host that is too slow to declare others dead. */
   readonly healthScore: number;
   readonly segments: readonly SegmentStatus[];
-  /** Subnets of this host in which it takes no address; undefined when there are none. */
+  /** Subnets of this host in which it takes no VIPs; undefined if there are none. */
   readonly absent?: readonly AbsentSubnet[] | undefined;
   readonly members: readonly MemberStatus[];
-  /** The hosts that were removed from the members within the last day; absent when there are none. */
+  /** Members that were removed within the last day; absent if there are none. */
   readonly removed?: readonly string[];
-  /** The endpoints of two hosts that use one name; undefined when there was no conflict lately. */
+  /** The gossip endpoints of two hosts that use the same name; undefined without a recent conflict. */
   readonly nameConflict: readonly string[] | undefined;
-  /** That name, which need not be this host's. */
+  /** The member name that two hosts use. It need not be this host's. */
   readonly conflictingName?: string | undefined;
-  /** How long this host was paused lately; absent when that is too short to explain a timeout. */
+  /** The length of a recent stall of this process; absent if too short to explain a timeout. */
   readonly pausedMs?: number | undefined;
-  /** Senders that this host rejected lately, and why; absent when there were none. */
+  /** Senders whose packets this host recently rejected, with the reason; absent if none. */
   readonly refusedLately?: readonly RefusedSender[] | undefined;
-  /** Hosts that refuse this host's key; absent when there are none. */
+  /** Hosts that reject this host's gossip key; absent if none. */
   readonly refusedBy?: readonly RefusedSender[] | undefined;
   readonly traffic: {
     readonly sent: number;
@@ -322,15 +306,15 @@ export type ElectionOverview = {
 
 export type RefusedSender = {
   readonly why: string;
-  /** An address. */
+  /** The sender's IP. */
   readonly from: string;
-  /** The name of the member that has the address; absent when none has. */
+  /** The member with that IP, if there is one. */
   readonly member?: string;
 };
 
 export type AbsentSubnet = {
   readonly subnet: string;
-  /** This host's own address there. */
+  /** This host's IP in the subnet. */
   readonly ip: Ip;
   /** `bind`: `gossip.bind` does not include `ip`. `limit`: this host has more subnets than a member can announce. */
   readonly why: 'bind' | 'limit';
@@ -339,13 +323,13 @@ export type AbsentSubnet = {
 export type SegmentStatus = {
   readonly subnet: string;
   readonly ip: Ip;
-  /** This host hears no other host there. */
+  /** This host receives packets from no other host in the subnet. */
   readonly isolated: boolean;
-  /** Other members have this subnet, but this host heard none of them there since lbd started or since it got the subnet. */
+  /** Other members have this subnet, but nothing has arrived from them on it since lbd started or joined the subnet. */
   readonly neverHeard: boolean;
-  /** Whether lbd may renew and add addresses there now. */
+  /** Whether lbd may add and renew VIPs in the subnet now. */
   readonly mayRenew: boolean;
-  /** False after a pause of this host, until a neighbour there confirms its claims. */
+  /** False after this process stalled, until a neighbour in the subnet confirms its claims. */
   readonly confirmed: boolean;
   readonly neighbours: readonly string[];
 };
@@ -357,29 +341,29 @@ export type MemberStatus = {
   readonly incarnation: number;
   readonly sinceMs: number;
   readonly rttMs: number | undefined;
-  /** Only for neighbours: this host hears the other members just now and then. */
+  /** Time since the last packet from the member. Only for neighbours, because other members send rarely. */
   readonly heardMsAgo: number | undefined;
   readonly isNeighbour: boolean;
-  /** This host hears the member over TCP only. */
+  /** This host reaches the member only over TCP. */
   readonly udpLost: boolean;
   readonly silence: string | undefined;
   readonly version: string;
   readonly node: string;
   readonly endpoint: { readonly ip: Ip; readonly port: number };
   readonly segments: readonly string[];
-  /** The MAC addresses of its NICs in these segments. */
+  /** The MAC addresses of the member's NICs in `segments`. */
   readonly macs: readonly string[];
   readonly drained: boolean;
-  /** It is `drained` only because its lbd is stopping or has stopped. */
+  /** The member is `drained` only because its lbd is stopping or has stopped. */
   readonly isStopping?: true;
   readonly weight: number;
   /** Digest of the settings that all hosts must share. */
   readonly configDigest: string;
-  /** How these settings differ from this host's; undefined when they do not. */
+  /** How the member's shared settings differ from this host's; undefined if they match. */
   readonly drift: string | undefined;
-  /** The revision of the ConfigMap that it goes by; absent when there is none. */
+  /** The ConfigMap revision that the member uses, if any. */
   readonly configMap?: string;
-  /** How many addresses it owns. */
+  /** The number of VIPs that the member owns. */
   readonly addresses: number;
 };
 
@@ -389,27 +373,27 @@ export type OwnerStatus = {
   readonly owner: string | undefined;
   readonly epoch: number;
   readonly sinceMs: number | undefined;
-  /** The member that would take over. Undefined when there is none, or when there are too many addresses and members to look. */
+  /** The standby, which would take over. Undefined if there is none, or if there are too many VIPs and members to compute it. */
   readonly heir: string | undefined;
-  /** Why the address is not where it should be, or why its owner has it although it serves only what no other host may. */
+  /** Why the VIP is not where it should be, or why it is on a host that serves only as a last resort. */
   readonly reason: string | undefined;
-  /** Another host owns it and does not hold it, because a machine outside the cluster answers for it. */
+  /** Another host owns the VIP but does not hold it, because a machine outside the cluster answers ARP or NDP for it. */
   readonly isInConflict?: true;
-  /** Its owner is alive, but a neighbour's ARP or NDP probes for it get no answer. */
+  /** The owner is alive, but a neighbour's ARP or NDP probes for the VIP get no reply. */
   readonly isSilent?: true;
-  /** Another host holds it, and defends it against a machine outside the cluster. */
+  /** Another host holds the VIP, and defends it against a machine outside the cluster. */
   readonly isDefended?: true;
-  /** How many other hosts serve its connections, too ([local] spread). Absent when the owner serves them alone. */
+  /** For an active-active VIP (`[local] spread`): how many hosts besides the owner serve its connections. */
   readonly otherSharers?: number;
-  /** Only on the owner of such a VIP, and only if it had connections. */
+  /** The measured distribution of an active-active VIP. Only on its owner, and only if it had connections. */
   readonly measured?: MeasuredStatus;
 };
 
-/** The recent TCP connections to a VIP with `spread`, as the owner's kernel counted them. */
+/** Recent TCP connections to an active-active VIP, as counted by the owner's kernel. */
 export type MeasuredStatus = {
   readonly connections: number;
   readonly forMs: number;
-  /** Shares are from 0 to 1. Empty without connections. */
+  /** Each host's actual and planned share, from 0 to 1. Empty without connections. */
   readonly hosts: readonly { readonly name: string; readonly share: number; readonly planned: number }[];
 };
 
@@ -417,19 +401,19 @@ export type MeasuredStatus = {
 export type EventsDocument = {
   readonly version: typeof STATUS_VERSION;
   readonly host: string;
-  /** The id after which to ask next. Ids begin anew with each start. */
+  /** The value of `?after=` for the next request. IDs restart with each start of lbd. */
   readonly next: number;
-  /** Different for each start of lbd. */
+  /** Identifies this run of lbd, so that a client can detect a restart. */
   readonly start: string;
-  /** How many older events the memory no longer has. */
+  /** How many older events were dropped from the in-memory log. */
   readonly forgotten: number;
-  /** How far back the memory goes, in ms. */
+  /** How far back the in-memory log goes. */
   readonly reachesMs: number;
   readonly events: readonly {
     readonly id: number;
     readonly agoMs: number;
     readonly severity: 'error' | 'warning' | 'info' | 'debug';
-    /** A name of docs/reference/log-events.md. */
+    /** A log event name from docs/reference/log-events.md. */
     readonly event: string;
     /** The event in one sentence. */
     readonly text: string;
@@ -439,44 +423,44 @@ export type EventsDocument = {
   }[];
 };
 
-/** `GET /v1/explain?subject=…`: why a Service has its address, and why a host serves it or does not. */
+/** `GET /v1/explain?subject=…`: why a Service has its VIP, and why each host does or does not serve it. */
 export type Explanation = {
   readonly version: typeof STATUS_VERSION;
-  /** The host that answers. */
+  /** The responding host. */
   readonly host: string;
-  /** Without gossip addresses have no owners: each host takes every address that it can. */
+  /** Whether gossip is on. Without it VIPs have no owners, and each host takes every VIP that it can. */
   readonly gossips: boolean;
-  /** What serves Services on this host in place of kube-proxy. */
+  /** The eBPF proxy that replaces kube-proxy on this host, if any. */
   readonly proxy?: EbpfProxy;
-  /** After a boot: what this host waits for until it counts as able to forward traffic. */
+  /** After a boot: what the host is waiting for before it can forward traffic. */
   readonly waitsFor?: string;
-  /** Empty when the subject is an address that no Service has. */
+  /** Empty if the subject is an IP that no Service uses. */
   readonly services: readonly {
     readonly name: string;
     /** Undefined when lbd does not manage this Service. */
     readonly state: ServiceStatus['state'] | undefined;
     readonly addresses: readonly Ip[];
-    /** Why it has these addresses, or none. */
+    /** Why the Service has these VIPs, or none. */
     readonly allocation: string;
-    /** What else is wrong with it; undefined when nothing is. */
+    /** Any other problem with the Service. */
     readonly reason: string | undefined;
-    /** As in `ServiceStatus`. */
+    /** `reason` split by VIP, as in `ServiceStatus`. */
     readonly reasons?: ServiceStatus['reasons'];
     readonly isIdle?: ServiceStatus['isIdle'];
     readonly isLeftToOthers?: ServiceStatus['isLeftToOthers'];
-    /** Absent unless lbd leaves this LoadBalancer Service alone. */
+    /** Why lbd does not manage this LoadBalancer Service; absent if it does. */
     readonly leftAlone?: LeftAloneStatus;
-    /** Absent unless another load balancer has left a finalizer on a Service of lbd. */
+    /** Advice on a finalizer that another load balancer left on the Service, if there is one. */
     readonly finalizer?: LeftAloneWords;
-    /** Where its traffic goes; absent while lbd does not know the endpoints, and in a document of an older lbd. */
+    /** The Service's ports and endpoints. Absent until the endpoints are listed, and in older versions. */
     readonly traffic?: ServiceTraffic;
-    /** Only for an [[address]] with a health check. */
+    /** Only for an `[[address]]` with a health check. */
     readonly check?: CheckStatus;
-    /** Absent for a Service without an address from DHCP. */
+    /** The DHCP lease, if the Service's VIP comes from DHCP. */
     readonly dhcp?: ServiceLease;
-    /** Absent for a Service whose pods are to leave with the addresses of their nodes. */
+    /** Present if the Service's VIP is an egress IP. */
     readonly egress?: ServiceEgress;
-    /** Absent while no dead node has pods of the Service and this host could avoid them. */
+    /** Present if the Service has pods on dead nodes that this host could avoid. */
     readonly deadNodes?: ServiceDeadNodes;
     /** Why routers may break its `sessionAffinity: ClientIP`; absent when they cannot. */
     readonly affinity?: string;
@@ -484,24 +468,24 @@ export type Explanation = {
   readonly addresses: readonly AddressExplanation[];
 };
 
-/** The health check of an [[address]], on the living hosts that run it. */
+/** The results of an `[[address]]` health check on the live hosts that run it. */
 export type CheckStatus = {
   readonly text: string;
   readonly port: number;
   readonly passingOn: readonly string[];
   readonly failingOn: readonly string[];
-  /** Why it fails on the host that answers; absent when it does not. */
+  /** Why the check fails on the responding host; absent if it passes. */
   readonly failure?: string;
 };
 
-/** By what DHCP servers know a Service, and what this host knows of its lease. */
+/** A Service's identity towards DHCP servers, and its lease as this host knows it. */
 export type ServiceLease = {
   readonly mac: string;
   readonly hostName: string;
-  /** The address of the lease and the server that gave it; absent while this host keeps no lease for the Service. */
+  /** The leased IP, and in `server` the DHCP server. Absent while this host has no lease for the Service. */
   readonly ip?: Ip;
   readonly server?: Ip;
-  /** Until the lease ends; negative once it has. Absent for one without an end. */
+  /** Time until the lease expires; negative afterwards. Absent for an infinite lease. */
   readonly leftMs?: number;
   readonly problem?: string;
 };
@@ -510,80 +494,80 @@ export type ServiceLease = {
 export type ServiceDeadNodes = {
   /** The dead nodes with ready pods of the Service, as far as this host has probed them. */
   readonly nodes: readonly string[];
-  /** Why connections do not avoid such pods; absent: they do. */
+  /** Why connections still go to pods on these nodes; absent if they avoid them. */
   readonly reason?: string;
 };
 
-/** The nodes with pods of a Service that are to leave the cluster with its address (`lbd.io/egress`). */
+/** The nodes whose pods should use the Service's VIP as their egress IP (`lbd.io/egress`). */
 export type ServiceEgress = {
   readonly nodes: readonly {
     readonly node: string;
     readonly pods: number;
-    /** Why they leave with another address; absent: they do not. */
+    /** Why the node's pods do not use the egress IP; absent if they do. */
     readonly reason?: string;
-    /** Only the node knows whether they do. `reason` says how to find out. */
+    /** Only the node itself knows whether its pods use the egress IP. `reason` says how to find out. */
     readonly isUnknown?: true;
   }[];
 };
 
 export type ServiceTraffic = {
   readonly ports: readonly { readonly protocol: string; readonly port: number }[];
-  /** Endpoints of all families, and how many of them are ready. */
+  /** The number of endpoints, across all IP families. */
   readonly endpoints: number;
   readonly ready: number;
   /** Nodes with ready endpoints that gossip cannot reach, and how many each has. Kubernetes notices a dead node much later. */
   readonly unreachable?: readonly { readonly node: string; readonly ready: number }[];
 };
 
-/** `GET /v1/wire?address=…`: which machines answer for a local address of a Service, as this host hears it. */
+/** `GET /v1/wire?address=…`: which machines reply when this host sends an ARP or NDP probe for a layer 2 VIP. */
 export type WireDocument = {
   readonly version: typeof STATUS_VERSION;
-  /** The host that asked. */
+  /** The host that sent the probe. */
   readonly host: string;
   readonly ip: Ip;
   readonly interface: string;
-  /** This host has the address itself. Then it can only hear whether anybody else answers. */
+  /** This host holds the VIP itself, so the probe can only reveal other machines. */
   readonly isHere: boolean;
   /** The owner, as this host sees it; undefined when there is none, or without gossip. */
   readonly owner: string | undefined;
-  /** `host` is absent for a machine that is no member. */
+  /** The replies. `host` is absent for a machine that is not a member. */
   readonly answers: readonly { readonly mac: string; readonly host?: string }[];
-  /** Another host on the same segment, from which to ask whether this one answers; absent when there is none. */
+  /** Another host in the subnet, from which to check that this host replies; absent if there is none. */
   readonly askFrom?: string;
 };
 
 export type AddressExplanation = {
   readonly ip: Ip;
-  /** The pool in this host's configuration that contains the address. */
+  /** The pool in this host's configuration that contains the IP. */
   readonly pool: string | undefined;
-  /** The host whose own address it is, if Services have it by a pool with `addresses = ["host"]`. `name` is absent if no host has it now. */
+  /** Present for a VIP from the host pool (`addresses = ["host"]`). `name` is the host that has the IP now, if any. */
   readonly ofHost?: { readonly name?: string };
-  /** Its status on this host; undefined when this host should not have it. */
+  /** The VIP's status on this host; undefined if this host should not hold it. */
   readonly local: AddressStatus | undefined;
-  /** Undefined when it is in no host's subnet, or no Service has it. */
+  /** The result of the election. Undefined for a routed VIP, and for an IP that no Service uses. */
   readonly owner: OwnerStatus | undefined;
-  /** The owner first, then the candidates by rank, then the members that may not have it. */
+  /** The owner first, then the candidates by rank, then the ineligible members. */
   readonly members: readonly {
     readonly name: string;
     readonly role: 'owner' | 'heir' | 'candidate' | 'ineligible';
     readonly rank: number | undefined;
     readonly reason: string;
   }[];
-  /** Its route and the routers that have it from this host; absent when it has no route. */
+  /** The VIP's BGP route, and which peers get it from this host; absent if it has no route. */
   readonly route?: BgpRouteStatus;
-  /** It is a routed VIP, and as far as lbd knows, nothing advertises it. */
+  /** This is a routed VIP, and as far as lbd knows, no host advertises it. */
   readonly isUnadvertised?: true;
-  /** Why no Service would get it now; undefined when lbd knows no reason. */
+  /** Why no Service could get this IP now; undefined if lbd knows no reason. */
   readonly obstacle: string | undefined;
-  /** Which Services can get it, if it is free but not for all of them. */
+  /** Which Services can get this free IP, if not all can. */
   readonly restriction?: string;
-  /** The Services that had it last. `keptForMs`: how much longer it is kept for them (keep_released). */
+  /** The Services that last used the IP. `keptForMs`: how much longer it is kept for them (`keep_released`). */
   readonly released?: {
     readonly by: readonly string[];
     readonly agoMs: number;
     readonly keptForMs?: number;
   };
-  /** How its owner got it, if this host saw that. `why` is as in the log event `gossip.moved`. */
+  /** The VIP's last move, if this host saw it. `why` is as in the log event `gossip.moved`. */
   readonly lastMove?: {
     readonly from: string;
     readonly to: string;
@@ -592,65 +576,65 @@ export type AddressExplanation = {
   };
   /** The flap dampers on this host that currently delay the VIP; absent if there are none. */
   readonly dampers?: readonly DamperStatus[];
-  /** lbd chose it for a Service, but could not write the Service's status yet. */
+  /** lbd allocated the VIP, but has not been able to write the Service's status yet. */
   readonly isUnwritten?: boolean;
   /**
-   * This host has the address, and passes packets of older connections to this other one, where they began. Absent when there is none,
-   * when it has been down since, and on other hosts.
+   * The previous owner, to which this host forwards packets of connections that began there. Present only on the current owner, and
+   * only if the previous one has stayed up.
    */
   readonly formerHost?: string;
-  /** Which hosts serve its connections together. Absent when its owner serves them alone on purpose ([local] spread). */
+  /** The hosts that share the connections of an active-active VIP. Absent if `spread` is off for it. */
   readonly sharing?: SpreadStatus;
-  /** Which host serves the client in `?from=`. Absent without it, and when the client has no address of this family. */
+  /** Which host serves the client in `?from=`. Absent without that parameter, or if the client has no IP of this family. */
   readonly client?: readonly ClientStatus[];
 };
 
 export type SpreadStatus = {
-  /** What keeps the owner from sharing; absent when it shares. */
+  /** Why the owner serves all connections alone; absent if it distributes them. */
   readonly obstacle?: string;
-  /** Only on the owner. */
+  /** The measured distribution. Only on the owner. */
   readonly measured?: MeasuredStatus;
   readonly hosts: readonly {
     readonly name: string;
-    /** Its planned part of all new connections, from 0 to 1. */
+    /** The host's planned share of new connections, from 0 to 1. */
     readonly share: number;
-    /** Why it has none. */
+    /** Why the host gets no share. */
     readonly reason?: string;
   }[];
 };
 
 export type ClientStatus = {
-  /** Undefined when lbd cannot tell. */
+  /** The host that serves the client; undefined if unknown. */
   readonly host: string | undefined;
-  /** Those of the Services, such as `TCP 443`; empty: all. */
+  /** The Service ports that this entry covers, such as `TCP 443`. Empty means all. */
   readonly ports: readonly string[];
   readonly reason: string;
 };
 
-/** `GET /v1/bgp`: the BGP peers of this host, and the routes that lbd told each of them. */
+/** `GET /v1/bgp`: this host's BGP peers, and the routes that lbd advertises to each. */
 export type BgpDocument = {
   readonly version: typeof STATUS_VERSION;
   readonly asn: number;
   readonly routerId: Ip;
   readonly peers: readonly BgpPeerStatus[];
-  /** The peers that this host does not have because of a `node_selector`; absent when there are none. */
+  /** Peers whose `node_selector` excludes this host; absent if there are none. */
   readonly excluded?: readonly { readonly name: string; readonly reason: string }[];
   readonly routes: readonly BgpRouteStatus[];
 };
 
 export type BgpPeerStatus = {
   readonly name: string;
-  /** Undefined while it is not known. */
+  /** The peer's IP; undefined until it is discovered. */
   readonly address: Ip | undefined;
-  /** The ASN of the router, or the one that the configuration requires; undefined: any. */
+  /** The peer's actual or configured ASN; undefined if any is accepted. */
   readonly asn: number | undefined;
   readonly state: 'idle' | 'connecting' | 'established';
   readonly sinceMs: number | undefined;
-  /** How many sessions came up since lbd was started. */
+  /** How many sessions were established since lbd started. */
   readonly sessions: number;
-  /** Routes that lbd told this peer. */
+  /** The number of routes advertised to this peer. */
   readonly told: { readonly v4: number; readonly v6: number };
-  /** Absent without `bfd`. */
+  /** The state of the BFD session; absent if BFD is not configured. */
   readonly bfd?:
     | {
         readonly state: 'down' | 'init' | 'up' | 'off';
@@ -666,7 +650,7 @@ export type BgpRouteStatus = {
   readonly prefix: string;
   readonly pool: string | undefined;
   readonly services: readonly string[];
-  /** Why lbd tells no router of it; undefined when it does. */
+  /** Why lbd advertises the route to no peer; undefined if it does. */
   readonly obstacle: string | undefined;
   /** A remark, such as that the route is an aggregate. */
   readonly note: string | undefined;
@@ -676,23 +660,23 @@ export type BgpRouteStatus = {
 export type BgpExportStatus = {
   readonly name: string;
   readonly told: boolean;
-  /** `64512:100`, `med 7`, `weight 3`. */
+  /** The route's attributes as text, such as `64512:100`, `med 7` or `weight 3`. */
   readonly attributes: readonly string[];
   /** The selector of a rule that explains the decision: `matches node_selector "edge" (/etc/lbd.toml:12)`. */
   readonly selector?: string;
   /** The location of the rule that withholds the route from this peer: `/etc/lbd.toml:31`. */
   readonly withheldBy?: string;
-  /** Why this peer does not get the route although others do; undefined when it does. */
+  /** Why this peer does not get the route although others do; undefined if it gets it. */
   readonly reason: string | undefined;
 };
 
-/** Something an operator should look at, most urgent first. A document of an older lbd has no `code` and no `remedy`. */
+/** Something that an operator should look at. Older versions omit `code` and `remedy`. */
 export type Problem = {
   readonly severity: 'error' | 'warning';
   readonly text: string;
-  /** What kind of problem it is: a heading of docs/reference/problems.md. Stable. */
+  /** The stable identifier of this kind of problem: a heading in docs/reference/problems.md. */
   readonly code?: string;
-  /** What to type; absent where the text only counts further problems. */
+  /** The command or step that fixes the problem; absent if `text` only counts further problems. */
   readonly remedy?: string;
   /** What the problem is about. Absent if it concerns the whole host, and in the status of an older lbd. */
   readonly subjects?: Subjects;

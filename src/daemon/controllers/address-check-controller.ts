@@ -17,12 +17,12 @@ import type { Controller } from './part.ts';
 
 export type CheckServiceOptions = {
   readonly config: Pick<Config, 'addresses' | 'host'>;
-  /** Whether this host has the address now. */
+  /** Whether this host holds the VIP now. */
   readonly isHeld: (ip: Ip) => boolean;
-  /** Whether it is in no subnet of a host, so that each host whose check passes has it. */
+  /** Whether the VIP is routed, so that every host whose check passes holds it. */
   readonly isRouted: (ip: Ip) => boolean;
   readonly identify: Identify;
-  /** `advertised()` may give another result now. */
+  /** Called when `advertised()` may have changed. */
   readonly onChange: () => void;
   readonly logger: Logger;
 };
@@ -31,21 +31,21 @@ type Checked = {
   address: StaticAddressConfig & { readonly check: CheckConfig };
   readonly state: CheckState;
   readonly prober: Prober;
-  /** Fires at `timerAt`: the deadline of `state`, or an earlier one. */
+  /** Fires at `timerAt`, which is the deadline of `state` or earlier. */
   timer: NodeJS.Timeout | undefined;
   timerAt: Instant;
   certificate: ServerCertificate | undefined;
-  /** Of the last good answer. */
+  /** Why the last successful response does not prove that the server is healthy. */
   weakness: string | undefined;
-  /** It has passed since lbd started, or this host had the address then. */
+  /** The check has passed since lbd started, or this host already held the VIP at startup. */
   hasPassed: boolean;
-  /** As the log says. */
+  /** The last logged result was a failure. */
   hasFailed: boolean;
-  /** As other hosts know it. */
+  /** The state that was last advertised in gossip. */
   advertised: AddressState;
 };
 
-/** Runs the checks of [[address]] on this host. */
+/** Runs the health checks of `[[address]]` entries on this host. */
 export class AddressCheckController implements Controller {
   readonly problemCode = 'address-certificate';
   readonly #options: CheckServiceOptions;
@@ -58,7 +58,7 @@ export class AddressCheckController implements Controller {
     this.#config = options.config;
   }
 
-  /** Call this when lbd knows which addresses this host has from before. */
+  /** Call this once lbd knows which VIPs are left on the host from its previous run. */
   start(): void {
     this.reconfigure(this.#config);
   }
@@ -84,23 +84,23 @@ export class AddressCheckController implements Controller {
     this.#advertise();
   }
 
-  /** What this host says of each [[address]] that it may have. */
+  /** The state to advertise in gossip for each `[[address]]` that this host may serve. */
   advertised(): ReadonlyMap<string, AddressState> {
     return this.#advertised;
   }
 
-  /** Why the check of an address fails here; undefined when it passes, or when this host does not ask it. */
+  /** Why the check of an `[[address]]` fails here. Undefined if it passes, or if this host does not run it. */
   reason(name: string): string | undefined {
     const checked = this.#checks.get(name);
     return checked?.state.isPassing === false ? checked.state.reason : undefined;
   }
 
-  /** Whether the check of each address passes here. */
+  /** Whether the check of each `[[address]]` passes here. */
   states(): ReadonlyMap<string, boolean> {
     return new Map(this.#checks.entries().map(([name, { state }]) => [name, state.isPassing]));
   }
 
-  /** Addresses that this host does not take without gossip: their checks never passed. Later it keeps them, as nobody else takes them. */
+  /** VIPs whose check has never passed, which a host without gossip does not take. After one pass it keeps them. */
   untaken(): ReadonlyMap<Ip, string> {
     const waiting = this.#checks.values().filter(({ hasPassed }) => !hasPassed);
     return new Map(
@@ -112,7 +112,7 @@ export class AddressCheckController implements Controller {
     );
   }
 
-  /** Clients of the addresses get these certificates, which lbd does not need. */
+  /** Warns about expiring or mismatched server certificates. They affect the VIP's clients, not lbd. */
   problems(): readonly string[] {
     return [...this.#checks.values()].flatMap(({ address: { name, ips, check }, certificate }) => {
       if (certificate === undefined) return [];
@@ -126,7 +126,7 @@ export class AddressCheckController implements Controller {
     });
   }
 
-  /** Checks that pass although lbd cannot see whether the server is healthy. */
+  /** Warns about checks that pass without proving that the server is healthy. */
   codedProblems(): readonly Problem[] {
     return [...this.#checks.values()].flatMap(({ address: { name, check }, state, weakness }) =>
       weakness === undefined || !state.isPassing
@@ -138,7 +138,7 @@ export class AddressCheckController implements Controller {
     );
   }
 
-  /** Hosts count the moves that late answers caused, so that these become rare. */
+  /** Counts the moves caused by slow check responses, for flap damping. */
   moved(moves: readonly Move[]): void {
     for (const { ip, why } of moves) {
       if (why !== 'check-late') continue;
@@ -159,8 +159,8 @@ export class AddressCheckController implements Controller {
   }
 
   /**
-   * `before`: another check of the same address. What it found stands until the new one knows better. `share`: checks that begin together are
-   * spread over the time between two questions; this one begins after so much of it.
+   * Starts a check. It inherits the result of `previous`, an earlier check of the same `[[address]]`, until it has its own. `stagger`
+   * is the fraction of the probe interval to wait first, so that checks do not all probe at once.
    */
   #begin(address: Checked['address'], before: Checked | undefined, share: number): void {
     const { name, check, timeoutMs } = address;
@@ -206,7 +206,7 @@ export class AddressCheckController implements Controller {
     this.#checks.delete(name);
   }
 
-  /** Tells of a change, and waits for the deadline. A later deadline moves no timer: it is set again when it ends. */
+  /** Logs and advertises a changed result, and arms the timer. For a later deadline the timer is re-armed when it fires. */
   #settle(checked: Checked): void {
     const { state, advertised: before, address } = checked;
     const { isPassing, advertised } = state;
@@ -240,7 +240,7 @@ export class AddressCheckController implements Controller {
 
   #noteHeld({ address, state }: Checked, now: Instant): void {
     const hasLost = state.holds(this.#heldOf(address), now);
-    // A routed address leaves this host without a move that the hosts could count.
+    // Losing a routed VIP causes no move in the election, so count it here for flap damping.
     if (hasLost && address.ips.some((ip) => this.#options.isRouted(ip))) state.lostLate(now);
   }
 

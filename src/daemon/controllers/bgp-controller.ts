@@ -52,13 +52,13 @@ import { type BgpDocument, type BgpPeerStatus, type BgpRouteStatus, STATUS_VERSI
 import type { DescriptorStore } from './descriptors.ts';
 import type { Controller } from './part.ts';
 
-/** How long an address stays at most for a router that does not read the withdrawal. */
+/** Remove a VIP after this long even if a router has not read the withdrawal of its route. */
 const WITHDRAWAL_LIMIT_MS = 1_000;
 /** After a withdrawal, a router still sends traffic here until its forwarding table has changed. */
 const FORWARDING_MS = 200;
-/** EndpointSlices are listed at the same time as Services; a busy API server takes a while. */
+/** How long to wait for EndpointSlices after the Services are listed. A busy API server takes a while. */
 const ENDPOINTS_WAIT_MS = 30_000;
-/** If the record of the previous lbd is unusable, routers get no routes for at most this long after the first plan. */
+/** If the previous process's BGP state is unusable, hold back routes for at most this long after the first `VipPlan`. */
 const BAD_RECORD_WAIT_MS = 5_000;
 const SAVE_DELAY_MS = 500;
 /** Enough for 100 peers that all have the same 100,000 routes. */
@@ -68,102 +68,99 @@ export type BgpServiceOptions = {
   readonly config: Config;
   readonly store: DescriptorStore;
   readonly environment: Environment;
-  /** The host as it is now, without `routers` and `labels`. */
+  /** The host's current state, without `routers` and `labels`. */
   readonly host: () => BgpHostView;
-  /** The same object as long as the labels are the same. */
+  /** The labels of this host's Node. Returns the same object while they are unchanged. */
   readonly labels: () => OwnLabels;
   readonly links: () => Iterable<Link>;
   /** The names of NICs with a carrier. */
   readonly nicsUp: () => readonly string[];
   readonly ifIndexOf: (nic: string) => number;
-  /** The addresses of Services that the kernel of this host has. */
+  /** The VIPs that are configured on this host. */
   readonly held: () => ReadonlySet<Ip>;
   /** Whether lbd added this address for a Service. */
   readonly isOurs: (address: KernelAddress) => boolean;
-  /** The virtual addresses among those of `held()`. */
+  /** The routed VIPs among `held()`. */
   readonly virtualHeld: () => ReadonlySet<Ip>;
   readonly poolOf: (ip: Ip) => string | undefined;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
-  /** Undefined until lbd knows the endpoints. */
+  /** Returns undefined until the EndpointSlices are listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly readPassword: (file: string) => Uint8Array;
   readonly logger: Logger;
-  /** Addresses for which `mayRemove()` was false may go now. */
+  /** Called when VIPs that `mayRemove()` blocked may now be removed. */
   readonly onRemovable: () => void;
-  /** Peers, sessions or rules changed, and with them `routeClasses()` or `retention()`. */
+  /** Called when peers, sessions or rules changed, which affects `routeClasses()` and `retention()`. */
   readonly onPeers?: () => void;
 };
 
-/** After an update that took longer, the next one waits for this many times as long. */
+/** After a route update that took longer than this, the next one waits `UPDATE_BACKOFF_FACTOR` times its duration. */
 const SHORT_UPDATE_MS = 10;
 const UPDATE_PAUSES = 4;
-/** With so many addresses, an update has a turn of the event loop to itself. */
+/** With this many VIPs, a route update gets its own event loop turn. */
 const MANY_ADDRESSES = 1_000;
 
-/**
- * Tells routers by BGP of the addresses that this host serves. lbd announces a route after the kernel has an address under
- * it, and removes the last address under a route after it withdrew the route.
- */
+/** Advertises this host's VIPs over BGP. A route goes out after its VIP is added, and is withdrawn before the VIP is removed. */
 export class BgpController implements Controller {
   readonly problemCode = 'router-unknown';
-  /** Whether the previous lbd left a record without any session. */
+  /** Whether the previous lbd process had no BGP session when it exited. */
   readonly lackedRouter: boolean;
   readonly #options: BgpServiceOptions;
-  /** The state that the previous lbd left, until the first speaker takes it. */
+  /** The BGP state of the previous lbd process, until the first speaker adopts it. */
   #restartState: RestartState;
   #descriptors: ReadonlyMap<string, number>;
-  /** True while routers still have the routes of the previous lbd and this one has told them nothing. */
+  /** True while routers still have the previous process's routes, and this process has not replaced them. */
   #isResuming = false;
   readonly #file: StateFileWriter | undefined;
   readonly #timer = new DeadlineTimer(() => this.#updateInTurn());
-  /** Ends the wait for what is still unknown after a restart. */
+  /** Limits the wait for Services and endpoints after a restart. */
   readonly #certaintyTimer = new DeadlineTimer(() => this.#update());
-  /** Undefined until there is a peer without an address. */
+  /** Finds the routers of unnumbered peers. Undefined until there is such a peer. */
   #discovery: RouterDiscovery | undefined;
-  /** The processor time of the last `#update()`, and when it ended. */
+  /** The CPU time of the last `#update()`, and when it ended. */
   #last = { tookMs: 0, at: bootTimeMs() };
   #updating: NodeJS.Timeout | undefined;
-  /** Looks at the host once for all changes of one turn of the event loop. */
+  /** A speaker update is pending. It covers all host changes of one event loop turn. */
   #isScheduled = false;
-  /** The state of the host for which the peers were last updated, as text. */
+  /** The host state at the last speaker update, as text for comparison. */
   #hostText = '';
   #peersText: string | undefined;
-  /** lbd is ending: sessions begin and end only by `handOver()` and `end()` from now on. */
+  /** lbd is stopping. From now on only `handOver()` and `end()` touch the sessions. */
   #isOver = false;
   #config: BgpConfig | undefined;
   #policy: RoutingPolicy;
-  /** The labels that the speaker goes by. */
+  /** The Node labels that the speaker last used. */
   #labels: OwnLabels;
   #speaker: Speaker | undefined;
   #plan: VipPlan | undefined;
   readonly #routedAddresses = new RoutedAddresses();
-  /** Services and endpoints are read once for a plan: each change of them brings another plan. */
+  /** Services and endpoints are read once per `VipPlan`, because any change to them produces a new plan. */
   #readings = new WeakMap<VipPlan, Reading>();
-  /** The last result of `#routedAddresses`. */
+  /** The last result of `#routeInputs`. */
   #addresses: readonly RoutedAddress[] = [];
   /** An index of `#addresses`, built on demand. */
   #byIp: ReadonlyMap<Ip, RoutedAddress> | undefined;
   #routes: ReadonlyMap<string, AdvertisableRoute> = new Map();
-  /** What the speaker was last told. */
+  /** The arguments of the last `speaker.advertise()`. */
   #advertised:
     | { readonly speaker: Speaker; readonly routes: unknown; readonly isLeaving: boolean }
     | undefined;
-  /** The result of `held()` when lbd last told routers. */
+  /** The result of `held()` at the last route update. */
   #held: ReadonlySet<Ip> = new Set();
-  /** The routes of each address for which routers send traffic here. */
+  /** For each advertised VIP, the routes that attract its traffic. */
   #carried: ReadonlyMap<Ip, readonly string[]> = new Map();
-  /** Addresses that get no more traffic once their route is withdrawn, and how long they wait for that. */
+  /** VIPs that wait for their route to be withdrawn before they are removed. */
   readonly #leaving = new Map<Ip, Leaving>();
-  /** The record of the previous lbd is unusable, and this one waits for Services and endpoints before it tells routers. */
+  /** The previous process's BGP state is unusable, so nothing is advertised until Services and endpoints are listed. */
   #isSilent: boolean;
   #silentUntil: Instant | undefined;
   #servicesKnownAt: Instant | undefined;
-  /** When this drained host stops serving; undefined when it is not drained. */
+  /** When this drained host withdraws its routes; undefined if it is not drained. */
   #leavesAt: Instant | undefined;
-  /** Whether routers were last told of a host that is drained but still serves. */
+  /** Whether the last route update was for a host that is drained but still serving. */
   #isLeaving = false;
   #nicsUp: ReadonlySet<string> = new Set();
-  /** The state for the next lbd, once this one has handed over its sessions. */
+  /** The state for the next lbd process, once the sessions are handed over. */
   #handedOver: RestartState | undefined;
 
   constructor(options: BgpServiceOptions) {
@@ -297,7 +294,7 @@ export class BgpController implements Controller {
     };
   }
 
-  /** The route that contains `ip`; undefined when there is none. */
+  /** The status of the route that covers `ip`, if there is one. */
   routeOf(ip: Ip, placeOf: (rule: number) => string): BgpRouteStatus | undefined {
     const speaker = this.#speaker;
     const address = this.#addresses.find((each) => each.ip === ip);
@@ -325,7 +322,7 @@ export class BgpController implements Controller {
     return [...known, ...(this.#speaker?.problems().map(unreachablePeer) ?? [])];
   }
 
-  /** Tells which peers would get the route of a VIP. Valid for one plan. `canHold`: this host can add routed VIPs. */
+  /** Returns a lookup of the peers that would get a VIP's route, valid for one reconciliation. `canHold`: routed VIPs can be added. */
   routeClasses(canHold: boolean): ReturnType<typeof routeClasses> {
     const { services, poolOf } = this.#options;
     return routeClasses({
@@ -351,12 +348,12 @@ export class BgpController implements Controller {
     return this.#speaker?.status.lastReceivedAt() ?? instant(0);
   }
 
-  /** Whether this host has peers, and no session with any of them. */
+  /** Whether this host has peers, but no established session. */
   get lacksRouter(): boolean {
     return this.#speaker?.status.isUnconnected === true;
   }
 
-  /** Leaves every session open for the next lbd, without a message to the router. Resolves when the next lbd can take over. */
+  /** Leaves all sessions open for the next lbd process, unnoticed by the routers. Resolves when that process can take over. */
   async handOver(): Promise<void> {
     this.#stopUpdates();
     if (this.#speaker === undefined) return;
@@ -366,7 +363,7 @@ export class BgpController implements Controller {
     await this.#file?.close();
   }
 
-  /** Tells routers that this host no longer serves anything. Call this before any address is removed. */
+  /** Closes all sessions, so that routers drop this host's routes. Call this before any VIP is removed. */
   end(why: string): void {
     this.#stopUpdates();
     this.#endSessions(why);
@@ -414,7 +411,7 @@ export class BgpController implements Controller {
     const known = { ...seen, routers: this.#discovery?.routers ?? seen.routers };
     const indexes = [...links()].map(({ name, index }) => [name, index]);
     const text = JSON.stringify([known, [...known.routers], indexes]);
-    // Each pod that starts or stops changes a link, and usually nothing else. After problems update anyway: they may be over.
+    // Skip no-op updates, because every pod start or stop changes a link. But retry after problems, which may have cleared.
     if (text !== this.#hostText || this.#speaker.problems().length > 0)
       this.#speaker.update(this.#config, known);
     if (text !== this.#hostText) this.#peersChanged();
@@ -424,7 +421,7 @@ export class BgpController implements Controller {
     this.#nicsUp = up;
   }
 
-  /** Looks for the routers at the other ends of NICs with unnumbered sessions. */
+  /** Discovers the routers on NICs with unnumbered sessions. */
   #discover(config: BgpConfig, { name, nics, gateways, ipv6Gateways, labels }: BgpHostView): void {
     const { formerGateways, routers } = this.#restartState;
     const hasSelector = config.peers.some(({ nodeSelector }) => nodeSelector !== undefined);
@@ -442,14 +439,14 @@ export class BgpController implements Controller {
     this.#discovery.update([...this.#options.links()].filter((link) => names.has(link.name)));
   }
 
-  /** How long `RouterDiscovery` keeps a router depends on the state of its session, so look again. */
+  /** Also updates `RouterDiscovery`, which keeps a router for longer while its session is up. */
   #sessionChanged(): void {
     this.#file?.changed();
     this.#peersChanged();
     if (this.#discovery !== undefined && !this.#isOver) this.#schedule();
   }
 
-  /** Asks for a plan only if something changed: each pod that starts changes a link. */
+  /** Triggers a reconciliation only if the peers really changed, because every pod start changes a link. */
   #peersChanged(): void {
     const peers = this.#speaker?.status.fingerprint();
     if (peers !== this.#peersText) this.#options.onPeers?.();
@@ -480,7 +477,7 @@ export class BgpController implements Controller {
     });
   }
 
-  /** Works out the routes and tells routers. */
+  /** Computes the routes and advertises them. */
   #update(): void {
     clearTimeout(this.#updating);
     this.#updating = undefined;
@@ -499,7 +496,7 @@ export class BgpController implements Controller {
     this.#held = this.#options.held();
     const facts = this.#factsOf(plan, isLeaving, this.#held);
     this.#isResuming = this.#isEarly(plan, facts.endpointsOf !== undefined);
-    // Read again when lbd stops resuming: readings may be older than the first list of endpoints.
+    // Drop the cache when resuming ends: its entries may predate the first list of endpoints.
     if (wasResuming && !this.#isResuming) this.#readings = new WeakMap();
     const reading = this.#readings.get(plan) ?? runAllSteps(this.#routedAddresses.read(facts));
     this.#readings.set(plan, reading);
@@ -516,7 +513,7 @@ export class BgpController implements Controller {
     this.#last = { tookMs: threadCpuMs() - startedMs, at: bootTimeMs() };
   }
 
-  /** End-of-RIB after an incomplete plan would make routers drop routes that the previous lbd told them. */
+  /** Whether to keep holding back routes. End-of-RIB after an incomplete plan would make routers drop the old ones. */
   #staysSilent({ isComplete, endpointsSynced, isDrained }: VipPlan): boolean {
     if (isDrained || (isComplete && endpointsSynced)) return false;
     this.#silentUntil ??= after(bootTimeMs(), BAD_RECORD_WAIT_MS);
@@ -542,17 +539,16 @@ export class BgpController implements Controller {
   #advertise(speaker: Speaker, { isDrained }: VipPlan): void {
     const { speaker: before, routes, isLeaving } = this.#advertised ?? {};
     const isSame = speaker === before && this.#routes === routes && isDrained === isLeaving;
-    // What stays on a drained host is for as long as no other host has an endpoint: routers should prefer that one.
+    // A drained host advertises its remaining routes with low preference, so that routers switch once another host has an endpoint.
     const isEarly = this.#isResuming;
     if (!isSame || isEarly) speaker.advertise(this.#routes, { isLeaving: isDrained, isEarly });
-    // The routes of the previous lbd depend on what the kernel has.
+    // Do not cache while resuming: which old routes are kept depends on the VIPs in the kernel.
     this.#advertised = isEarly ? undefined : { speaker, routes: this.#routes, isLeaving: isDrained };
   }
 
   /**
-   * Whether routers keep the routes of the previous lbd, because Services or endpoints are not known yet. An API server that
-   * lists Services but no EndpointSlices may refuse those for good, so the wait for them is limited. A drain is an order and
-   * does not wait.
+   * Whether to keep the previous process's routes, because Services or endpoints are not listed yet. The wait for endpoints is
+   * limited, because the API server may deny them permanently. A drain never waits.
    */
   #isEarly({ isComplete, isDrained }: VipPlan, hasEndpoints: boolean): boolean {
     if (!this.#isResuming || isDrained || (isComplete && hasEndpoints)) return false;
@@ -578,11 +574,11 @@ export class BgpController implements Controller {
     this.#carried = carried;
   }
 
-  /** Lets addresses go soon after their route was withdrawn, or at once if the route stays for other addresses. */
+  /** Allows a VIP's removal shortly after its route is withdrawn, or at once if the route stays for other VIPs. */
   #releaseLeaving(): void {
     const now = bootTimeMs();
     const before = this.#leaving.size;
-    // Also when that time is over: only `#update()` ends the drain.
+    // Keep the drain deadline even if it has passed, because only `#update()` completes the drain.
     let next: Instant = this.#isLeaving && this.#leavesAt !== undefined ? this.#leavesAt : NEVER;
     for (const [ip, leaving] of this.#leaving) {
       const ending = leaving.routes.filter(
@@ -600,10 +596,10 @@ export class BgpController implements Controller {
   }
 }
 
-/** An address that lbd is about to remove. */
+/** A VIP that lbd is about to remove. */
 type Leaving = {
   readonly routes: readonly string[];
-  /** When lbd may remove it, whatever routers do. */
+  /** When the VIP may be removed, whatever the routers do. */
   until: Instant;
   /** As far as lbd knows, no router has the route any more. */
   isWithdrawn: boolean;
@@ -613,7 +609,7 @@ function policyOf(config: Config): RoutingPolicy {
   return { rules: config.bgp?.rules ?? [], pools: servingPools(config) };
 }
 
-/** Undefined when there is a file that lbd cannot use. */
+/** Returns undefined if the file exists but is unusable. */
 function readRestartState(path: string, logger: Logger): RestartState | undefined {
   try {
     const restartState = parseRestartState(readStateFile(path, RESTART_STATE_BYTES_MAX));

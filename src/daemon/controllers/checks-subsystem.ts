@@ -16,7 +16,7 @@ type Sources = {
   readonly layer2: Layer2Controller;
 };
 
-/** Health checks: those of [[address]], and whether kube-proxy is ready for Services with the policy Local. */
+/** Builds the health checks: those of `[[address]]`, and kube-proxy's readiness for `externalTrafficPolicy: Local`. */
 export function buildChecks(context: Context, { cluster, network, routed, layer2 }: Sources) {
   const { config, logger, changes, onChange } = context;
   const statics = new AddressCheckController({

@@ -2,8 +2,8 @@ import { unreadyOf } from '../../election/wire/member-tags.ts';
 import type { Context } from './context.ts';
 
 /**
- * Follows the nodes on which Cilium replaces kube-proxy: this one by `isHere`, others by what their lbd gossips. All hosts must agree on
- * them, also while a cluster migrates node by node.
+ * Tracks the nodes where Cilium replaces kube-proxy: this one by `isHere`, the others by gossip. All hosts must agree on them, even
+ * while a cluster migrates node by node.
  */
 export function followCiliumNodes(context: Context, isHere: () => boolean): () => ReadonlySet<string> {
   const { config, changes, election } = context;

@@ -7,7 +7,7 @@ import type { Context } from './context.ts';
 
 export type ClusterSubsystem = ReturnType<typeof buildCluster>;
 
-/** The client of the API server, and what lbd derives from its objects. */
+/** Builds the Kubernetes client, and the state that lbd derives from its objects. */
 export function buildCluster(context: Context) {
   const { config, logger, now, changes, onChange } = context;
   const { name: hostName, node } = config.host;
@@ -22,11 +22,11 @@ export function buildCluster(context: Context) {
     onChange: changes.emitter('cluster'),
     onConfigMap: changes.emitter('config-map'),
     onRecovered: changes.emitter('api-recovered'),
-    // The plan tells the election whether this host's view of the cluster is current.
+    // Reconcile, because the `VipPlan` tells the election whether this host's view of the cluster is current.
     onReachability: changes.emitter('plan-input'),
     shouldDefer: () => former.mayBeIncomplete(client.services()),
     isOutvoted: context.isOutvoted,
-    // VIPs of [[address]] need no cluster.
+    // VIPs of `[[address]]` work without Kubernetes.
     mayLackKubeconfig: config.addresses !== undefined,
     random: Math.random,
     now,
@@ -45,12 +45,12 @@ export function buildCluster(context: Context) {
     former,
     nodeWatch,
     parts: [nodeWatch],
-    /** Undefined until lbd knows the endpoints. */
+    /** Returns undefined until the EndpointSlices are listed. */
     endpointsOf: () =>
       client.endpointsSynced() ? endpoints.count(client.endpointSlices().values()) : undefined,
-    /** Undefined until the API server has listed them. */
+    /** Returns undefined until the Nodes are listed. */
     nodes: () => (client.nodesSynced() ? client.nodes() : undefined),
-    /** Without the permission to read Nodes, every host counts as one. */
+    /** Whether this host is a Kubernetes Node. Without permission to read Nodes, assume that it is. */
     isNode: (): boolean => {
       if (!client.nodesSynced()) return nodeWatch.hadNode || client.areNodesListedOrDenied();
       return client.nodes().size === 0 || client.nodes().has(node as NodeName);

@@ -15,35 +15,35 @@ import { runInSlices } from '../../sys/in-turns.ts';
 import type { WriteOutcome } from './allocation/status-writes.ts';
 
 /**
- * Writes the conditions of Services that are not as they should be. Level-triggered: each look compares all Services, and
- * what still differs after a write, a refusal or a pause is found by the next look.
+ * Keeps the conditions of Services up to date. Level-triggered: each pass compares all Services, and so retries whatever still
+ * differs. Writes are rate limited by kind:
  *
- *   at once              a condition that is new, gone or has another code, grant or source; Announced that becomes True
- *   one a second         Announced that names another host, or none
- *   every 5 minutes      another sentence of Allocated with the same code, for each Service
+ *   at once              a condition is added or removed, or its reason, grant or source changes; Announced becomes True
+ *   one per second       Announced names another host, or none
+ *   every 5 minutes      only the message of Allocated changes (per Service)
  */
 
-/** Few, so that they cost the API server and hosts of older versions little while thousands of Services are new. */
+/** Kept low, so that thousands of new Services put little load on the API server and on hosts with older versions. */
 const MOST_AT_ONCE = 8;
-/** Comparing thousands of Services takes milliseconds. */
+/** The minimum interval between passes. Comparing thousands of Services takes milliseconds. */
 const COMPARE_PAUSE_MS = 200;
-/** Compare this often even if nothing was heard of a change: no event tells when the election knows all owners. */
+/** Compare at this interval even without a change: no event signals that the election knows all owners. */
 const COMPARE_AGAIN_MS = 10_000;
 const MOVE_PAUSE_MS = 1_000;
 const SENTENCE_PAUSE_MS = 300_000;
 const RETRY_FIRST_MS = 1_000;
 const RETRY_LAST_MS = 600_000;
-/** After `stale` or `gone`, the watch normally brings the newer version much sooner. */
+/** Retry delay after a write found the Service changed or deleted. The watch normally delivers that much sooner. */
 const RECHECK_MS = 5_000;
 
 export type ConditionSource = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
-  /** What the conditions should say, the same object while that is the same; undefined: leave them. */
+  /** The desired conditions, as the same object while they are unchanged. Undefined leaves them as they are. */
   readonly wanted: (service: Service) => ConditionChanges | undefined;
 };
 
 export type ConditionWriterOptions = {
-  /** Undefined while this host does not allocate, or does not know enough. */
+  /** Returns undefined while this host is not the allocator, or does not know all owners. */
   readonly source: () => ConditionSource | undefined;
   readonly write: (service: Service, conditions: ConditionChanges) => Promise<WriteOutcome>;
   readonly logger: Pick<Logger, 'warn'>;
@@ -53,30 +53,30 @@ export type ConditionWriterOptions = {
 type Due = { readonly service: Service; readonly changes: ConditionChanges };
 type Pause = {
   readonly service: Service;
-  /** 0 when only this version of the Service could not be written. */
+  /** Consecutive failures; 0 if the write only hit an outdated version of the Service. */
   readonly failures: number;
   readonly until: Instant;
-  /** The API server asked for this pause, or one before it ended early. */
+  /** The backoff must run in full: the API server sent `Retry-After`, or an earlier backoff was already cut short. */
   readonly isFixed: boolean;
 };
 type Pace = 'now' | 'move' | 'sentence';
 
 export class ConditionWriter {
   readonly #options: ConditionWriterOptions;
-  /** The next one last. */
+  /** The writes to send, with the next one last. */
   #due: Due[] = [];
   readonly #writing = new Set<ServiceKey>();
-  /** When Allocated was written. Like `#pauses` bounded by the Services. */
+  /** When each Service's Allocated condition was last written. Bounded by the number of Services. */
   readonly #written = new Map<ServiceKey, Instant>();
   readonly #pauses = new Map<ServiceKey, Pause>();
-  /** Since when this host allocates. The allocator before it may have written a sentence right before. */
+  /** When this host became the allocator. The previous allocator may have written a message just before. */
   #since: Instant | undefined;
   #comparedAt = instant(0);
   #movedAt = instant(0);
   #timer: NodeJS.Timeout | undefined;
   #timerAt: Instant = NEVER;
   #isComparing = false;
-  /** What the conditions of these Services should say, and do. */
+  /** Services whose conditions were found to match these desired ones, so that they need no comparison. */
   readonly #fitting = new WeakMap<Service, ConditionChanges>();
   #isClosed = false;
 
@@ -84,12 +84,12 @@ export class ConditionWriter {
     this.#options = options;
   }
 
-  /** Call this after a change that may concern conditions. */
+  /** Call this after any change that may affect conditions. */
   schedule(): void {
     this.#scheduleAt(after(this.#comparedAt, COMPARE_PAUSE_MS));
   }
 
-  /** The API server answers again: ends the first pause after failures, unless it asked for that pause. */
+  /** The API server is reachable again: cuts short the first backoff of each Service, unless the server requested it. */
   serverRecovered(): void {
     const until = this.#options.now();
     for (const [key, pause] of this.#pauses)
@@ -169,7 +169,7 @@ export class ConditionWriter {
     this.#writeNext();
   }
 
-  /** When the first of the changes may be written. */
+  /** The earliest time at which the rate limits allow one of the changes. */
   #dueAt(service: Service, paces: readonly (readonly [ConditionType, Pace])[], now: Instant): Instant {
     const pause = this.#pauses.get(service.key);
     if (pause !== undefined && pause.until > now && (pause.failures > 0 || pause.service === service))
@@ -219,7 +219,7 @@ export class ConditionWriter {
   }
 }
 
-/** The conditions that differ from what they should say, and how soon each may be written. */
+/** The conditions that differ from the desired ones, each with its rate limit. */
 function pacesOf(service: Service, wanted: ConditionChanges): readonly (readonly [ConditionType, Pace])[] {
   const paces: (readonly [ConditionType, Pace])[] = [];
   for (const type in wanted) {

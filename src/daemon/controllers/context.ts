@@ -11,54 +11,54 @@ import type { Notifier } from '../../lib/notifier.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { Descriptors } from './descriptors.ts';
 
-/** Everything that subsystems notify each other of. The sender does not know who listens. */
+/** The events that subsystems send each other. A sender does not know its listeners. */
 export type Changes = {
-  /** An input of the plan changed, so a new plan is due. */
+  /** An input of the reconciler changed. */
   'plan-input': [];
   /** What this host advertises about itself in gossip changed. */
   'own-meta': [];
   /** A reload was applied, or the former ranges of pools changed. */
   config: [config: Config];
 
-  // This host.
-  /** Links, addresses or routes. */
+  // Events about this host.
+  /** The kernel's links, addresses or routes changed. */
   kernel: [changes: ObservedChanges];
-  /** NICs, or the owners, probes or states of layer 2 VIPs. */
+  /** A NIC changed, or the owner, probe result or state of a layer 2 VIP. */
   'layer2-vips': [];
-  /** Something happened to one layer 2 VIP that the log and the Events report. */
+  /** Something happened to a layer 2 VIP that belongs in the log and in an Event. */
   'vip-report': [report: NamedReport];
   /** This host is about to remove these layer 2 VIPs. */
   'vips-leaving': [ips: readonly Ip[]];
-  /** Nobody answered the probes for a free address. */
+  /** ARP or NDP probes for an unallocated IP got no reply, so the IP is usable. */
   'address-free': [];
-  /** The routed VIPs in the kernel. */
+  /** The routed VIPs in the kernel changed. */
   'routed-vips': [];
-  /** The result of an [[address]] check. */
+  /** The result of an `[[address]]` health check changed. */
   checks: [];
-  /** Whether kube-proxy runs here. */
+  /** kube-proxy was found to be present or absent on this host. */
   'kube-proxy': [];
 
-  // The cluster.
+  // Events from the API server.
   cluster: [change: ClusterChange];
   'config-map': [];
-  /** The API server answers again. */
+  /** The API server is reachable again. */
   'api-recovered': [];
 
-  // Other hosts.
-  /** A VIP may have another owner. */
+  // Events about other hosts.
+  /** A layer 2 VIP may have a new owner. */
   claims: [];
   moves: [moves: readonly Move[]];
   /** Members joined, left or changed their metadata. */
   members: [];
-  /** A member fell silent or left. Undefined: this host is isolated on a segment. */
+  /** A member stopped responding or left. Undefined means that this host is isolated in a subnet. */
   'member-missed': [name: string | undefined];
-  /** A target of `reachability` stopped answering ARP or NDP, or answers again. While it is newly silent, this repeats with each probe. */
+  /** A probed host stopped or resumed replying to ARP or NDP. Repeats with each probe shortly after it stopped. */
   'host-answers': [];
 };
 
-/** What each subsystem is built with. Functions return the present state, because subsystems also act between plans. */
+/** What every subsystem is built with. Functions return live state, because subsystems also act between reconciliations. */
 export type Context = {
-  /** At the start. */
+  /** The configuration at startup. */
   readonly config: Config;
   readonly currentConfig: () => Config;
   readonly logger: Logger;
@@ -66,25 +66,22 @@ export type Context = {
   readonly changes: Notifier<Changes>;
   /** Emits `plan-input`. */
   readonly onChange: () => void;
-  /** Emits `own-meta`, so that other hosts learn of the change at once, then `plan-input`. */
+  /** Emits `own-meta`, so that other hosts learn of the change at once, and then `plan-input`. */
   readonly onOwnChange: () => void;
   readonly descriptors: Descriptors;
 } & Lookups;
 
-/**
- * All that a subsystem may read from one that is built after it. Everything else is passed to its builder. Do not call these while
- * building.
- */
+/** What a subsystem may read from subsystems that are built after it. Do not call these while building. */
 export type Lookups = {
-  /** Undefined on a host that does not gossip, and until gossip starts. */
+  /** Returns undefined on a host without gossip, and until gossip starts. */
   readonly election: () => Election | undefined;
   /** The same number on all hosts, derived from the gossip key. */
   readonly seed: () => number;
-  /** Whether more hosts share another configuration than have this one. */
+  /** Whether more hosts share a different configuration than share this host's. */
   readonly isOutvoted: () => boolean;
-  /** Those of the last plan. */
+  /** The allocations of the last reconciliation. */
   readonly allocations: () => readonly Allocation[];
-  /** See `Reconciler`. */
+  /** Whether an unplanned VIP may be removed even before the Services are listed. */
   readonly isUnwanted: (ip: Ip) => boolean;
   /** Whether the Service's VIP is an egress IP. */
   readonly isForEgress: (service: Service | undefined) => boolean;

@@ -2,15 +2,15 @@ import type { SocketStore } from '../../iface/io/netfilter/table-socket.ts';
 
 /** systemd's file descriptor store, which keeps connections open when this process exits. */
 export type DescriptorStore = {
-  /** The descriptors that the previous lbd left there, by name. */
+  /** The descriptors that the previous lbd process stored, by name. */
   readonly descriptors: ReadonlyMap<string, number>;
-  /** Only sends the descriptor. `VerifiedStore` finds out whether systemd has it. */
+  /** Sends the descriptor to systemd, without confirmation. `VerifiedStore` checks that it arrived. */
   readonly keep: (name: string, fd: number) => void;
   readonly drop: (name: string) => void;
 };
 
 export type Descriptors = {
-  /** Reserves a name for a socket that owns nftables rules. The names are released: a restart may be an upgrade. */
+  /** Reserves a name for a socket that owns nftables rules. Never change a name, because a restart may be an upgrade. */
   readonly socket: (name: string) => SocketStore;
   /** The store without the reserved names. BGP adopts or closes these descriptors when it starts. */
   readonly rest: DescriptorStore;
@@ -20,13 +20,12 @@ export function divideStore(store: DescriptorStore): Descriptors {
   const rest = new Map(store.descriptors);
   return {
     socket: (name) => {
-      // Older versions use the plain name, and do not know today's table names (ADR 21). After a downgrade they close this socket, which
-      // removes the tables.
+      // Older versions use the plain name and other table names (ADR 21). After a downgrade they close this socket, which removes the tables.
       const stored = `${name}-2`;
       const legacy = store.descriptors.get(name);
       for (const each of [name, stored]) rest.delete(each);
       if (legacy !== undefined) {
-        // In this order, because systemd ignores a descriptor that it has already.
+        // Drop first, because systemd ignores a descriptor that it already has.
         store.drop(name);
         store.keep(stored, legacy);
       }

@@ -17,15 +17,15 @@ import type { UnservedService } from '../plan/eligible-nodes.ts';
 import { unadvertisedText } from '../status/unadvertised.ts';
 
 /**
- * At most so many Events at once say that lbd leaves a Service alone. A second load balancer may have thousands of Services, and
- * their Events must leave room in the queue for those of lbd's own. The others follow in batches.
+ * The batch size for `LeftAlone` Events. A second load balancer may have thousands of Services, whose Events must leave room in the
+ * queue for those of lbd's own Services.
  */
 export const LEFT_ALONE_EVENTS_MAX = MAX_QUEUED_EVENTS / 4;
 export const LEFT_ALONE_PAUSE_MS = 30_000;
-/** Other hosts need a moment to say that they advertise a new VIP, and an Event cannot be taken back. */
+/** Delay before a `NotAdvertised` Event: other hosts need a moment to report that they advertise a new VIP. */
 export const UNADVERTISED_AFTER_MS = 2_000;
 
-/** Writes Events on the Services whose addresses something happened to. Does not repeat an Event while its reason holds. */
+/** Emits Kubernetes Events on Services about their VIPs. An Event is not repeated while its cause lasts. */
 export class EventReporter {
   readonly #write: (note: EventNote) => void;
   readonly #host: string;
@@ -33,15 +33,15 @@ export class EventReporter {
   readonly #unserved = new LastingEvents();
   readonly #leftAlone = new LastingEvents();
   readonly #unadvertised = new LastingEvents();
-  /** When the Event of each VIP that nothing advertises is due. */
+  /** When the `NotAdvertised` Event of each VIP is due. */
   #unadvertisedDue: ReadonlyMap<Ip, Instant> = new Map();
-  /** When the next batch may be written; undefined while no Service waits for one. */
+  /** When the next batch of `LeftAlone` Events may be sent; undefined if none is pending. */
   #nextBatchAt: Instant | undefined;
-  /** The Event of each Service that is left alone, so that a plan does not word thousands of them again. */
+  /** Caches the Event of each unmanaged Service, so that thousands are not formatted again in every reconciliation. */
   readonly #notes = new WeakMap<Service, WordedNote>();
-  /** Bounded by the pending moves, each of which the election reports within seconds. */
+  /** Events that wait for the reason of a VIP's move. Bounded, because the election reports each move within seconds. */
   readonly #awaitingReason = new Map<Ip, (move: Move) => void>();
-  /** Bounded by the Services. */
+  /** The VIPs of each Service at the last call of `allocated()`, for `Released` Events. */
   #allocated = new Map<
     ServiceKey,
     { readonly reference: EventNote['service']; readonly addresses: readonly Ip[] }
@@ -52,18 +52,18 @@ export class EventReporter {
     this.#host = host;
   }
 
-  /** How many Events were left out since the start, because more arose at once than can wait. */
+  /** How many Events were dropped since startup because the queue was full. */
   get skipped(): number {
     return this.#refusals.skipped + this.#unserved.skipped;
   }
 
-  /** Takes all refusals that hold now. */
+  /** Takes all current allocation warnings, and emits the new ones. */
   refused(notes: readonly EventNote[]): Steps<void> {
     const keyed = notes.values().map((note) => [`${note.service.uid} ${note.reason}`, note] as const);
     return this.#refusals.write(keyed, this.#write);
   }
 
-  /** Takes all LoadBalancer Services that lbd leaves alone now. Returns when to call it again; undefined if all have their Event. */
+  /** Takes all unmanaged LoadBalancer Services, and emits a batch of Events. Returns when the next batch is due, if any. */
   *leftAlone(all: readonly LeftAlone[], served: ServedClasses, now: Instant): Steps<Instant | undefined> {
     if (this.#nextBatchAt !== undefined && now < this.#nextBatchAt) return this.#nextBatchAt;
     const notes = yield* mapInSteps(all, (left) => this.#leftAloneNote(left, served));
@@ -80,7 +80,7 @@ export class EventReporter {
     const { namespace, name, uid } = service;
     const words = unmanagedMessage(left, served);
     const text = `lbd ignores this Service: ${inOneLine(words)}`;
-    // Half a command would do harm.
+    // A note that is too long would be truncated, and half a shell command could do harm.
     const isTooLong = Buffer.byteLength(text) > MAX_NOTE_LENGTH;
     const note: EventNote = {
       service: { namespace, name, uid },
@@ -96,12 +96,12 @@ export class EventReporter {
     return keyed;
   }
 
-  /** Takes all Services with an address that does not serve them now. */
+  /** Takes all VIPs that currently do not serve their Services, and emits the new Events. */
   unserved(addresses: readonly UnservingAddress[]): Steps<void> {
     return this.#unserved.write(addressNotes(addresses, 'NoEligibleHost'), this.#write);
   }
 
-  /** Takes all routed VIPs that nothing advertises now. Returns when to call it again. */
+  /** Takes all routed VIPs that no host advertises, and emits the Events that are due. Returns when to call it again. */
   *unadvertised(
     addresses: readonly DesiredAddress[],
     services: ReadonlyMap<ServiceKey, Service>,
@@ -121,7 +121,7 @@ export class EventReporter {
     return this.#unadvertisedDue.values().reduce((next, at) => (at > now ? earliest(next, at) : next), NEVER);
   }
 
-  /** Takes all Services that have an address now. A Service that disappeared since the last call has released its addresses. */
+  /** Takes all allocations, and emits `Released` for each Service that has disappeared since the last call. */
   allocated(allocations: readonly Allocation[], services: ReadonlyMap<ServiceKey, Service>): void {
     for (const [key, { reference, addresses }] of this.#allocated) {
       const service = services.get(key);
@@ -138,7 +138,7 @@ export class EventReporter {
     }
   }
 
-  /** Another host is the allocator now, and writes these Events. */
+  /** Resets the state, because another host is the allocator and emits these Events. */
   notAllocating(): void {
     this.#allocated.clear();
     this.#unserved.forget();
@@ -148,7 +148,7 @@ export class EventReporter {
   }
 
   /**
-   * Something happened to an address that `services` use. `entry` and `move` say how this host got an address that it holds now. While
+   * Emits an Event on `services` for a report about their layer 2 VIP. `entry` and `move` say how this host acquired the VIP. While
    * the reason for the move is pending, the Event waits for `moved()`.
    */
   reported(
@@ -177,26 +177,26 @@ export class EventReporter {
 
 type Arrival = { readonly entry: Acquisition; readonly move: Move | undefined };
 
-/** An Event, and what it is about: it replaces an earlier one with the same key. */
+/** An Event with a key for its subject. It replaces an earlier Event with the same key. */
 type KeyedNote = readonly [key: string, note: EventNote];
 
 type WordedNote = Omit<LeftAlone, 'service'> & { readonly served: ServedClasses; readonly keyed: KeyedNote };
 
-/** Events about states that last. Each is written when its state begins, and when its text changes. */
+/** Deduplicates Events about lasting states. Each is emitted when its state begins, and when its text changes. */
 class LastingEvents {
   skipped = 0;
-  /** The text for each key. Bounded by the states that hold now. */
+  /** The last text for each key. Bounded by the states that currently hold. */
   #known = new Map<string, string>();
   /** At most MAX_QUEUED_EVENTS. After a start there may be thousands, and the queue would drop all but the last. */
   #unwritten: KeyedNote[] = [];
 
-  /** Takes all that hold now, and writes one a step. If the caller stops early, the next call writes those that still hold. */
+  /** Takes all current states, and emits one Event per step. If the caller stops early, the next call continues. */
   *write(notes: Iterable<KeyedNote>, write: (note: EventNote) => void): Steps<void> {
     this.skipped += this.#admit(notes, MAX_QUEUED_EVENTS).size;
     yield* this.#flush(write);
   }
 
-  /** The same, but those beyond the limit are left for the next call. Returns whether there were none. */
+  /** Like `write()`, but defers the Events beyond `limit` to the next call. Returns true if none were deferred. */
   *writeSome(notes: Iterable<KeyedNote>, write: (note: EventNote) => void, limit: number): Steps<boolean> {
     const deferred = this.#admit(notes, limit);
     for (const [key] of deferred) this.#known.delete(key);
@@ -204,7 +204,7 @@ class LastingEvents {
     return deferred.size === 0;
   }
 
-  /** Returns the new Events that exceed the limit. */
+  /** Queues the new Events, and returns those that exceed `limit`. */
   #admit(notes: Iterable<KeyedNote>, limit: number): ReadonlySet<KeyedNote> {
     const known = new Map<string, string>();
     for (const [key, note] of notes) {
@@ -213,7 +213,7 @@ class LastingEvents {
     }
     this.#known = known;
     this.#unwritten = this.#unwritten.filter(([key, { note }]) => known.get(key) === note);
-    // Within a namespace, warnings get room first, and then the newest.
+    // Within a namespace, warnings have priority, and then the newest Events.
     const { Warning = [], Normal = [] } = Object.groupBy(
       this.#unwritten.toReversed(),
       ([, { type }]) => type,
@@ -251,7 +251,7 @@ export type UnservingAddress = {
   readonly services: readonly Service[];
 };
 
-/** The addresses of `homeless` that Services use, each with its Services. */
+/** Builds the Event text for each unplaced VIP (one without an eligible host) that Services use. */
 export function homelessOf(
   homeless: readonly { readonly ip: Ip; readonly reason: string | undefined }[],
   desired: readonly DesiredAddress[],
@@ -266,7 +266,7 @@ export function homelessOf(
   });
 }
 
-/** The same for Services without traffic on a shared address, because the address follows the endpoints of others. */
+/** Builds the Event text for each Service that gets no traffic, because its shared VIP follows other Services' endpoints. */
 export function withoutTrafficOf(
   unserved: readonly UnservedService[],
   services: ReadonlyMap<ServiceKey, Service>,
@@ -279,7 +279,7 @@ export function withoutTrafficOf(
   });
 }
 
-/** How this host got an address, in words, and whether a failover or a hand-over brought it. Undefined if no host had it before. */
+/** Describes how this host acquired a VIP. `isDirect`: by failover or hand-over. Undefined if it had no previous owner. */
 function originOf({
   entry,
   move,

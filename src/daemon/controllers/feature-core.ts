@@ -13,7 +13,7 @@ export type CoreSources = {
   readonly checks: ChecksSubsystem;
 };
 
-/** The view of the daemon that features get. */
+/** Builds the interface through which optional features use the daemon. */
 export function buildCore(context: Context, { cluster, network, hosts, checks }: CoreSources): Core {
   const { config, currentConfig, logger, now, changes, election, seed } = context;
   const { client } = cluster;

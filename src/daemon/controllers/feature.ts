@@ -14,7 +14,7 @@ import type { FlowCounts, OwnerStatus, Problem } from '../types.ts';
 import type { Context } from './context.ts';
 import type { Controller } from './part.ts';
 
-/** What a feature may use of the daemon. It learns what happens from `changes`. Functions return the present state, from `start()` on. */
+/** What an optional feature may use of the daemon. Events arrive through `changes`. The functions work from `start()` on. */
 export type Core = Pick<
   Context,
   'config' | 'currentConfig' | 'logger' | 'now' | 'changes' | 'election' | 'seed'
@@ -23,64 +23,64 @@ export type Core = Pick<
     readonly socket: Context['descriptors']['socket'];
     readonly host: () => HostView;
     readonly observed: () => Observed;
-    /** Whether this host has the layer 2 VIP. */
+    /** Whether this host holds the layer 2 VIP. */
     readonly isHeld: (ip: Ip) => boolean;
     /** The kernel lifetime of layer 2 VIPs; 0 if they are permanent. */
     readonly lifetimeMs: () => number;
     readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
-    /** Whether an earlier lbd could forward traffic since this boot. */
+    /** Whether an earlier lbd process has been able to forward traffic since this boot. */
     readonly ranBefore: () => boolean;
-    /** Whether the check of each [[address]] passes here. */
+    /** The state of each `[[address]]` health check on this host. */
     readonly states: () => NonNullable<OwnMeta['states']>;
-    /** Undefined until the API server has listed them. */
+    /** Returns undefined until the Nodes are listed. */
     readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
-    /** How the watches of the API server are doing. */
+    /** The status of the API server watches. */
     readonly watches: () => readonly ReflectorStatus[];
     readonly nodeAddresses: HostAddressWatch['nodeAddresses'];
     readonly isNode: () => boolean;
     /** The CNI that replaces kube-proxy here, if any. */
     readonly proxy: () => EbpfProxy | undefined;
-    /** Whether no kube-proxy runs here; false until that is known. */
+    /** Whether kube-proxy is absent from this host; false until that is known. */
     readonly lacksKubeProxy: () => boolean;
-    /** Gives an event to the election. */
+    /** Sends an event to the election. */
     readonly dispatch: (event: Event) => void;
-    /** Call it when `meta()` changed. */
+    /** Gossips this host's metadata. Call this when `meta()` has changed. */
     readonly announce: () => void;
   };
 
 /** An optional feature. The daemon knows it only by this type. Add a hook together with the feature that needs it. */
 export type Feature = Partial<Features> & Pick<Features, 'parts'>;
 
-/** All hooks. `combineFeatures()` makes one such object from the list of features. */
+/** All hooks that a feature can implement. `combineFeatures()` merges the features into one such object. */
 export type Features = {
   readonly parts: readonly Controller[];
   /** Runs after the kernel's state is known, and before gossip starts. */
   start(): void | Promise<void>;
-  /** lbd stops, and its nftables rules will not outlive it. Gossip still runs. */
+  /** Runs when lbd stops and its nftables rules will not outlive it. Gossip is still running. */
   leave(): Promise<void>;
 
-  // The election.
+  // Hooks for the election.
   /** What this host advertises in gossip. */
   meta(): Pick<OwnMeta, 'spread' | 'egress'>;
-  /** Whether several hosts serve the connections to the layer 2 VIP of these Services. */
+  /** Whether the layer 2 VIP of these Services is active-active. */
   isSpread(ip: Ip, users: readonly Service[]): boolean;
   /** Whether the Service's VIP is an egress IP. */
   isForEgress(service: Service | undefined): boolean;
   /** Whether gossip must remember this member after it died. */
   isNeeded(member: MemberName): boolean;
-  /** Whether this host must not take the VIP yet, because its rules are missing. */
+  /** Whether this host must not take the VIP yet, because its nftables rules are missing. */
   lacksRules(ip: Ip): boolean;
 
-  // Reports.
-  /** Adds to the owners in status. */
+  // Hooks for status, metrics and conditions.
+  /** Adds the feature's details to the VIP owners in status. */
   owners(owners: readonly OwnerStatus[]): readonly OwnerStatus[];
   problems(ownerOf: (ip: Ip) => string | undefined): readonly Problem[];
-  /** Exported only on hosts that gossip. */
+  /** The feature's metrics. They are exported only on hosts with gossip. */
   metrics(): readonly Metric[];
   explainService(service: Service): ServiceDetails;
-  /** `client` has the family of `ip`. */
+  /** The feature's part of `lbctl explain` for a VIP. `client` has the same family as `ip`. */
   explainAddress(ip: Ip, owner: string | undefined, client: Client | undefined): AddressDetails;
-  /** Returns a function, so that thousands of Services share the preparation. Null: the Service needs no `lbd.io/Egress`. */
+  /** Returns a lookup of each Service's `lbd.io/Egress` condition (null for none), so that thousands share one preparation. */
   egressConditions(): (service: Service) => Condition | null;
   /** The connections and UDP flows through this host to VIPs of other hosts; undefined if unknown. */
   countConnections(): Promise<FlowCounts | undefined>;

@@ -17,7 +17,7 @@ import type { NetworkSubsystem } from './network/subsystem.ts';
 
 export type HostsSubsystem = ReturnType<typeof buildHosts>;
 
-/** The hosts' own addresses and IPv6 prefixes, and whether this host is drained or cannot forward traffic yet. */
+/** Builds the watches of host IPs and IPv6 prefixes, and of whether this host is drained or cannot forward traffic yet. */
 export function buildHosts(
   context: Context,
   { cluster, network }: { readonly cluster: ClusterSubsystem; readonly network: NetworkSubsystem },

@@ -16,20 +16,20 @@ import type { Problem } from '../types.ts';
 
 const LOOPBACK = '127.0.0.1' as Ip;
 const LONGEST_TIMER_MS = 60_000;
-/** Report changes at most this often, so that 1,000 Services at a start do not cause 1,000 plans. */
+/** Report changes at most this often, so that 1,000 Services at startup do not cause 1,000 reconciliations. */
 const REPORT_EVERY_MS = 100;
 
 export type HealthCheckOptions = {
   /** The name of this host's Node. */
   readonly node: string;
-  /** The addresses on this host now, with their states. */
+  /** The VIPs on this host, with their states. */
   readonly addresses: () => readonly AddressStatus[];
   readonly logger: Logger;
-  /** `checked()` may give another result now. */
+  /** Called when `withReadiness()` may return another result. */
   readonly onChange: () => void;
 };
 
-/** Checks by the Services' healthCheckNodePort whether this host's kube-proxy is ready for the addresses of this host. */
+/** Polls each Service's `healthCheckNodePort` to learn whether this host's kube-proxy is ready for its VIPs. */
 export class KubeProxyHealthController {
   readonly #options: HealthCheckOptions;
   readonly #checks = new HealthChecks(bootTimeMs());
@@ -46,8 +46,8 @@ export class KubeProxyHealthController {
   }
 
   /**
-   * Sets the Services to check: those with an endpoint on this host. Adds to `wanted` the addresses that this host may not
-   * have, by the answers so far. Without a local endpoint the port always reports failure, so lbd does not ask.
+   * Returns `wanted` plus the VIPs that this host must decline, and updates the set of Services to poll. Only Services with an
+   * endpoint on this host are polled, because the port of any other always reports failure.
    */
   checked(
     wanted: WantedForServices,
@@ -58,7 +58,7 @@ export class KubeProxyHealthController {
     const { node } = this.#options;
     const users = usersOf(wanted, desired, services, node);
     const own = nodes.get(node as NodeName);
-    // kube-proxy keeps listening on the address of a deleted Node, and maybe only there.
+    // Keep the IP of a deleted Node: kube-proxy still listens there, and maybe only there.
     if (own !== undefined) this.#ip = own.internalIps[0] ?? LOOPBACK;
     const isNew = [...users.keys()].some((service) => !this.#known.has(service));
     const held = new Set(isNew ? heldOf(this.#options.addresses()) : []);
@@ -73,24 +73,24 @@ export class KubeProxyHealthController {
     return { ...wanted, unready };
   }
 
-  /** Asks kube-proxy about the Services that `checked()` has set. */
+  /** Polls kube-proxy for the Services that `withReadiness()` selected. */
   plan(): void {
     this.#ask();
   }
 
-  /** For status: the Services for which kube-proxy is not ready here, and its answers. */
+  /** The Services for which kube-proxy is not ready here, with its responses. */
   codedProblems(): readonly Problem[] {
     return problemList([...this.#checks.refused()], ([service, reason]) =>
       problem('kube-proxy', refusalText(service, reason), { service }),
     );
   }
 
-  /** How many Services are checked, by the last result. */
+  /** The number of polled Services, grouped by their last result. */
   counts(): ReturnType<HealthChecks['counts']> {
     return this.#checks.counts();
   }
 
-  /** If Services share the VIP, the one with the longest remaining delay. */
+  /** The VIP's flap damper. If Services share the VIP, returns the one with the longest remaining delay. */
   damperStatus(ip: Ip): DamperStatus | undefined {
     return this.#unreadyVips
       .flatMap((vip) => (vip.ip === ip ? (this.#checks.damperStatus(vip.service) ?? []) : []))
@@ -127,7 +127,7 @@ export class KubeProxyHealthController {
     this.#ask();
   }
 
-  /** Reports a first change at once. Further ones wait, so that one plan covers them. */
+  /** Reports the first change at once, and batches further ones into one reconciliation. */
   #report(): void {
     if (this.#isClosed || this.#reportTimer !== undefined) return;
     const pauseMs = Math.max(0, this.#reportedAt + REPORT_EVERY_MS - bootTimeMs());
@@ -139,7 +139,7 @@ export class KubeProxyHealthController {
   }
 }
 
-/** Undefined when the configuration turns these checks off. */
+/** Returns undefined if `health_check_node_ports` is off. */
 export function healthChecksOf(
   { kubernetes, host }: Config,
   options: Omit<HealthCheckOptions, 'node'>,
@@ -157,7 +157,7 @@ function heldOf(addresses: readonly AddressStatus[]): readonly Ip[] {
   return addresses.filter(({ state }) => state === 'held').map(({ ip }) => ip);
 }
 
-/** The Services to check, each with its addresses that need endpoints on this host. */
+/** The Services to poll, each with its VIPs that need an endpoint on this host. */
 function usersOf(
   wanted: WantedForServices,
   desired: readonly DesiredAddress[],
@@ -172,7 +172,7 @@ function usersOf(
     // With only terminating endpoints here the port reports failure, but no other host can take the VIP yet.
     if (nodes?.has(node) !== true || isLastResort) continue;
     for (const key of keys as readonly ServiceKey[]) {
-      // Without an endpoint of the Service here, the port reports failure as well.
+      // Skip a Service without an endpoint here: its port would always report failure.
       if (services.get(key)?.healthCheckNodePort === undefined || isUnserved(key, ip)) continue;
       const known = users.get(key);
       if (known === undefined) users.set(key, [ip]);

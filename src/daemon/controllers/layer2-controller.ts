@@ -13,16 +13,19 @@ import type { Controller } from './part.ts';
 
 export type LocalServiceOptions = {
   readonly failover: FailoverDriver;
-  /** Undefined on a host that does not gossip. */
+  /** Returns undefined on a host without gossip. */
   readonly election: () => Election | undefined;
-  /** Marks addresses whose lease is over. */
+  /** Marks the VIPs whose DHCP lease has expired. */
   readonly markLostVips: (addresses: readonly DesiredAddress[]) => readonly DesiredAddress[];
 };
 
-/** Local addresses: with gossip, this host holds those that the election grants to it; without gossip, all that it can. */
+/**
+ * Applies the layer 2 VIPs of a `VipPlan`. `Failover` elects their owners, and has `Layer2Driver` probe, add and announce those that
+ * this host wins. Without gossip, this host holds every VIP that it can.
+ */
 export class Layer2Controller implements Controller {
   readonly #options: LocalServiceOptions;
-  /** Addresses that no host may announce. */
+  /** VIPs that no host may announce. */
   #unserved: readonly AddressStatus[] = [];
 
   constructor(options: LocalServiceOptions) {

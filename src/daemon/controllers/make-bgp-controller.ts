@@ -23,13 +23,13 @@ export type BgpSources = {
   readonly virtual: RoutedController;
   readonly places: Pick<VipModes, 'poolOf'>;
   readonly cluster: Pick<KubeCluster, 'services' | 'nodeLabels'>;
-  /** Undefined until lbd knows the endpoints. */
+  /** Returns undefined until the EndpointSlices are listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly logger: Logger;
   readonly onPeers: () => void;
 };
 
-/** The BGP speaker, with what it reads of the host and the cluster. */
+/** Wires the BGP controller to the state of the host and the cluster. */
 export function makeBgpService(sources: BgpSources): BgpController {
   const { config, store, rtnetlink, ownership, local, virtual, places, cluster, endpointsOf, logger } =
     sources;

@@ -5,7 +5,7 @@ import { problem } from '../messages/problem.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';
 
-/** Codes whose remedy needs no values. */
+/** The problem codes whose remedy text takes no parameters. */
 type PartProblemCode =
   | 'address-certificate'
   | 'connections-not-kept'
@@ -19,34 +19,31 @@ type PartProblemCode =
   | 'router-unknown'
   | 'source-routing';
 
-/**
- * A part of the daemon that serves addresses or watches over them. The daemon calls every part, in the order of its list. A
- * part implements only the methods that it needs.
- */
+/** A component that applies the `VipPlan` or monitors VIPs. The daemon calls all controllers in order. Every hook is optional. */
 export interface Controller {
-  /** The configuration was reloaded. Tables that need a restart have their old values. */
+  /** Called after a reload. TOML tables that need a restart keep their old values. */
   reconfigure?(config: Config): void;
-  /** Links, addresses or routes of the host changed. */
+  /** Called when the host's links, addresses or routes changed. */
   kernelChanged?(changes: ObservedChanges): void;
-  /** Comes before `plan()`, for what takes long with thousands of addresses. It changes nothing on the host. */
+  /** Runs before `apply()`, for work that is slow with thousands of VIPs. It must not change the host. */
   prepare?(plan: VipPlan): Steps<void>;
-  /** A new plan, always complete. */
+  /** Brings the host in line with the plan, which always lists all VIPs. */
   plan?(plan: VipPlan): void;
-  /** The kernel is about to answer, and routers wait for that: the rest of the plan can come after it. */
+  /** True while urgent netlink requests are pending. The reconciler then handles their replies before it continues. */
   readonly awaitsKernel?: boolean;
-  /** Problems for an operator to look at. */
+  /** Problems to show in `lbctl status`. */
   problems?(): readonly string[];
-  /** What kind of problems these are; without it they are shown as warnings of the configuration. */
+  /** The code of `problems()`. Default: `config-warning`. */
   readonly problemCode?: PartProblemCode;
-  /** Problems of other kinds than `problemCode`. */
+  /** Problems that carry their own codes. */
   codedProblems?(): readonly Problem[];
-  /** Removes everything that lbd added to the host. Resolves when the kernel has answered. */
+  /** Removes everything that the controller added to the host. Resolves when the kernel has confirmed it. */
   removeAll?(): Promise<void>;
-  /** Stops the part and leaves its addresses on the host. */
+  /** Stops the controller, and leaves its VIPs on the host. */
   close?(): void | Promise<void>;
 }
 
-/** The problems of a part, for status. */
+/** All problems of a controller, for status. */
 export function problemsOf(part: Controller): readonly Problem[] {
   const code = part.problemCode ?? 'config-warning';
   return [...(part.problems?.() ?? []).map((text) => problem(code, text)), ...(part.codedProblems?.() ?? [])];

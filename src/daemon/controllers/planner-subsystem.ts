@@ -30,7 +30,7 @@ type Sources = {
   readonly features: Features;
 };
 
-/** Makes a plan whenever its inputs change, gives it to `parts`, and reports the outcome in the log, conditions and Events. */
+/** Wires the reconciler to the other subsystems, and routes their change events to its triggers. */
 export function buildPlanner(context: Context, sources: Sources, parts: ReconcilerDeps['controllers']) {
   const { logger, now, changes } = context;
   const { cluster, network, hosts, routed, allocation, checks, features } = sources;
@@ -73,7 +73,7 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
       version: context.currentConfig,
     }),
     scheduler,
-    // BGP needs the counts of endpoints. After thousands of EndpointSlices changed, they take a turn of their own.
+    // Count the endpoints for BGP in a step of its own, because that is slow after thousands of EndpointSlices changed.
     controllers: () => [{ plan: () => void cluster.endpointsOf() }, ...parts()],
     logger,
     now,
@@ -84,7 +84,7 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
     const rival = what.kind === 'rival-heard' ? network.failover.memberWith(what.mac) : undefined;
     reportLog.write(named, rival);
     reconciler.conditions.schedule();
-    // No Event for a conflict with a member: claims settle it in milliseconds, and a hand-over overlaps on purpose.
+    // No Event for a conflict with a member: claims resolve it in milliseconds, and a hand-over overlaps on purpose.
     if (rival !== undefined) return;
     const known = cluster.client.services();
     const users = services.flatMap((key) => known.get(key as ServiceKey) ?? []);
@@ -101,17 +101,17 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
   changes.onAny(['claims', 'members', 'routed-vips'], () => reconciler.conditions.schedule());
   changes.on('vip-report', report);
   changes.on('moves', (moves) => reconciler.events.moved(moves));
-  // Idle clients of an [[address]] would wait for half a minute before they connect to the new owner.
+  // Reset connections to a departing `[[address]]`. Idle clients would otherwise take half a minute to reconnect.
   changes.on('vips-leaving', (ips) => resetConnections(ips.filter((ip) => reconciler.wasStatic(ip))));
   return {
     reconciler,
     planNow: () => scheduler.now(),
-    /** Makes the first plan. Until then, changes lead to none. */
+    /** Runs the first reconciliation. Changes before that trigger none. */
     start(): void {
       reconciler.start();
       scheduler.now();
     },
-    /** No more plans. VIPs are still logged while they are removed. */
+    /** Stops reconciling. The removal of VIPs is still logged. */
     quiesce: () => reconciler.close(),
     close: () => reportLog.close(),
   };

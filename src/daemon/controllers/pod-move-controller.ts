@@ -12,11 +12,11 @@ export type PodMoveOptions = {
   /** The name of this host's Node. */
   readonly node: string;
   readonly nodes: () => ReadonlyMap<NodeName, Node>;
-  /** `moves.usable()` has other results now. */
+  /** Called when the results of `PodMoves` have changed. */
   readonly onChange: () => void;
 };
 
-/** Sends the probes of `PodMoves` to kube-proxy on the nodes that have just got an endpoint. */
+/** Probes kube-proxy on nodes that have just gained an endpoint, so that `PodMoves` moves a VIP there only once it is ready. */
 export class PodMoveController implements Controller {
   readonly moves: PodMoves;
   readonly #options: PodMoveOptions;
@@ -55,7 +55,7 @@ export class PodMoveController implements Controller {
     const ips = this.#options.nodes().get(node as NodeName)?.internalIps ?? [];
     const own = node === this.#options.node ? LOOPBACK : undefined;
     const ip = ips.find((each) => familyOf(each) === familyOf(vip)) ?? ips[0] ?? own;
-    // Without an address there is no kube-proxy to wait for.
+    // Without a node IP, there is no kube-proxy to wait for.
     if (ip === undefined) return 'closed';
     const { reason, failure = 'not-ready' } = await probeHealthPort(ip, port);
     return reason === undefined ? 'ready' : failure;

@@ -5,8 +5,8 @@ import { TokenBucket } from '../../lib/token-bucket.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 
 /**
- * Logs what happens to addresses, one line each. A NIC that flaps with thousands of addresses would fill the journal: beyond
- * a burst and a rate, lbd counts lines by their kind and writes one summary.
+ * Logs one line per layer 2 VIP report. A flapping NIC with thousands of VIPs would fill the journal, so lines beyond a rate limit
+ * are counted by kind and summarized.
  */
 const LINES_BURST = 10_000;
 const LINES_PER_S = 1_000;
@@ -24,7 +24,7 @@ export class ReportLog {
     this.#logger = logger;
   }
 
-  /** `member` is the name of the other host in the report, if that host is a member of the gossip. */
+  /** `member` names the other machine in the report, if it is a gossip member. */
   write({ report, ...named }: NamedReport, member: string | undefined): void {
     const { kind, ...about } = report;
     const level = QUIET.has(kind) || member !== undefined ? 'info' : 'warn';

@@ -29,25 +29,25 @@ export type VirtualServiceOptions = {
     VipModes,
     'isRouted' | 'aggregateOf' | 'keepOnly' | 'aggregatesWithoutRules' | 'linkName' | 'isCalicoNode'
   >;
-  /** False while routers may still send traffic for a virtual address to this host. */
+  /** False while routers may still send traffic for a routed VIP to this host. */
   readonly mayRemove: (ip: Ip) => boolean;
-  /** See `Reconciler`. */
+  /** Whether an unplanned VIP may be removed even before the Services are listed. */
   readonly isUnwanted: (ip: Ip) => boolean;
   readonly logger: Logger;
-  /** Absent: other machines in an aggregate cannot be reached from this host. */
+  /** Keeps other machines inside an aggregate reachable from this host. */
   readonly bypass?: Pick<AggregateBypass, 'plan' | 'lacking'>;
-  /** The plan uses an aggregate that has no rules. */
+  /** Called when the plan uses an aggregate whose bypass rules are missing, so that it must be recomputed. */
   readonly onChange: () => void;
-  /** `present()` may have changed. */
+  /** Called when `present()` may have changed. */
   readonly onProgrammed?: () => void;
 };
 
-/** Puts on this host the virtual addresses that it should serve. */
+/** Applies the routed VIPs of a `VipPlan`: adds those that this host serves to the dummy interface `kube-lb0`. */
 export class RoutedController implements Controller {
   readonly #options: VirtualServiceOptions;
   readonly #driver: RoutedDriver;
   #pools: readonly PoolConfig[];
-  /** The last plan for the driver, which may have to wait for the rules of `bypass`. */
+  /** The latest input for the driver, which may have to wait for the rules of `bypass`. */
   #planned: Parameters<RoutedDriver['plan']> | undefined;
 
   constructor(options: VirtualServiceOptions) {
@@ -81,7 +81,7 @@ export class RoutedController implements Controller {
   }
 
   #program(): void {
-    // The plan may use an aggregate that turned out to have no rules.
+    // Reconcile again if the bypass rules of an aggregate in the plan turned out to be missing.
     const { bypass, places, onChange } = this.#options;
     if (textOf(bypass?.lacking) !== textOf(places.aggregatesWithoutRules)) return onChange();
     if (this.#planned !== undefined) this.#driver.plan(...this.#planned);
@@ -91,19 +91,19 @@ export class RoutedController implements Controller {
     return this.#driver.isProgramming;
   }
 
-  /** Removes addresses that `mayRemove` had kept here. */
+  /** Removes the VIPs that `mayRemove` had blocked. */
   removalAllowed(): void {
     this.#driver.removalAllowed();
   }
 
-  /** The virtual addresses that the kernel has, if lbd's link is up. */
+  /** The routed VIPs in the kernel. Empty while lbd's dummy interface is down. */
   present(): ReadonlySet<Ip> {
     const { links, addresses } = this.#options.rtnetlink.observed();
     const own = addresses.values().filter(({ ifIndex }) => isVirtualUp(links.get(ifIndex)));
     return new Set(own.map(({ ip }) => ip));
   }
 
-  /** Whether the kernel has an address that is routed alone, if lbd's link is up. As `present()`, for many questions about single ones. */
+  /** Whether the VIP is on the dummy interface as a /32 or /128, and the interface is up. Cheaper than `present()` for one VIP. */
   hasAlone(ip: Ip): boolean {
     const { links, addresses } = this.#options.rtnetlink.observed();
     const prefixLength = FAMILY_BITS[familyOf(ip)];
@@ -122,7 +122,7 @@ export class RoutedController implements Controller {
     return this.#driver.interface;
   }
 
-  /** Whether another link has the name of lbd's, or the kernel refuses to make it. */
+  /** Whether the dummy interface is missing, because its name is taken or the kernel refused to create it. */
   get lacksLink(): boolean {
     return this.#driver.lacksLink;
   }
@@ -153,18 +153,18 @@ export class RoutedController implements Controller {
     });
   }
 
-  /** Whether this host may need the link, because a pool has addresses outside its subnets. */
+  /** Whether this host may need the dummy interface, because a pool has IPs outside its subnets. */
   #mayNeedLink(): boolean {
     const host = this.#options.host();
     return this.#pools.some(({ ranges }) => ranges.some((range) => hasRoutedPart(range, host)));
   }
 
-  /** Removes everything that lbd added for virtual addresses, with the link. */
+  /** Removes all routed VIPs and the dummy interface. */
   removeAll(): Promise<void> {
     return this.#driver.removeAll();
   }
 
-  /** Leaves the link and its addresses on the host. */
+  /** Leaves the dummy interface and its VIPs on the host. */
   close(): void {
     this.#driver.close();
   }

@@ -24,7 +24,7 @@ type Sources = {
   readonly hosts: HostsSubsystem;
 };
 
-/** Routed VIPs: which VIPs are routed, `kube-lb0`, its routing rules, and BGP. */
+/** Builds everything for routed VIPs: their classification, the dummy interface `kube-lb0`, routing rules and BGP. */
 export function buildRouted(context: Context, { cluster, network, hosts }: Sources) {
   const { config, currentConfig, logger, changes, descriptors } = context;
   const { rtnetlink, ownership, local, host } = network;
@@ -113,9 +113,9 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     bgp,
     outages,
     selectors,
-    // BGP withdraws a route before its last VIP is removed.
+    // BGP comes first, so that it withdraws a route before the route's last VIP is removed.
     parts: [bgp, places, virtual, selectors, standby],
-    /** Whether a Service may get the address, and if not, why. */
+    /** Whether a Service may get the IP, and if not, why. */
     verdict: (ip: Ip): AddressAvailability => {
       const here = places.availabilityOf(ip) ?? local.availabilityOf(ip);
       return here.kind === 'blocked' ? here : (hosts.addresses.availabilityOf(ip) ?? here);

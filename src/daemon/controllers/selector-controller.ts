@@ -12,11 +12,11 @@ import type { Controller } from './part.ts';
 export type SelectorServiceOptions = {
   readonly config: () => Config;
   readonly cluster: Pick<KubeCluster, 'nodeLabels' | 'services'>;
-  /** A wait of `departures` is over. */
+  /** Called when a delayed withdrawal is due. */
   readonly onChange: () => void;
 };
 
-/** Runs the timer of `DelayedWithdrawals`, and reports label selectors that have no effect or match no node. */
+/** Runs the timer of `DelayedWithdrawals`, and reports node selectors that have no effect or match no node. */
 export class SelectorController implements Controller {
   readonly departures = new DelayedWithdrawals();
   readonly #options: SelectorServiceOptions;

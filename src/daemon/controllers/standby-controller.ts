@@ -22,14 +22,14 @@ import { AbsentHosts } from '../state/absent-hosts.ts';
 import type { BgpController } from './bgp-controller.ts';
 import type { Controller } from './part.ts';
 
-/** Standbys use this share of the time for which routers keep the routes, so that their own routes arrive first. */
+/** Standbys wait this fraction of the time that routers retain a failed host's routes, so that their own arrive in time. */
 const WAIT_SHARE = 0.8;
 const NO_WAITS: Waits = { restart: 0, crash: 0, silence: 0 };
 const ALL_DOWN = [reachTag(familyScope('v4'), 'down'), reachTag(familyScope('v6'), 'down')];
-/** For at most this long after its start, lbd says that it is starting while sessions are down. */
+/** For at most this long after startup, lbd gossips that it is starting while its BGP sessions are down. */
 const STARTING_MS = 12_000;
 const PROBE_EVERY_MS = 250;
-/** A stop waits at most this long for a standby. */
+/** When lbd stops, it waits at most this long for a standby to take over. */
 const HAND_OVER_LIMIT_MS = 3_000;
 const HAND_OVER_POLL_MS = 20;
 /** Time for gossip to reach the standbys, and for their routes to reach the routers. */
@@ -38,17 +38,17 @@ const SPREAD_MS = 300;
 export type StandbyServiceOptions = {
   readonly election: () => Election | undefined;
   readonly bgp: Pick<BgpController, 'retention' | 'routers' | 'routerHeardAt'>;
-  /** Whether this host has `[bgp]`, or routed VIPs of an earlier run. */
+  /** Whether this host has `[bgp]`, or routed VIPs from an earlier run. */
   readonly mayRoute: () => boolean;
   readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
   readonly now: () => Instant;
-  /** `tags` changed. */
+  /** Called when `tags` changed. */
   readonly onTags: () => void;
-  /** Asks for a new plan. */
+  /** Triggers a reconciliation. */
   readonly onChange: () => void;
 };
 
-/** What hosts that stand by for each other's routed VIPs need: this host's tags, the wait for absent hosts, and the hand-over at a stop. */
+/** Failover of routed VIPs to standby hosts: this host's gossip tags, the wait for absent hosts, and the hand-over at shutdown. */
 export class StandbyController implements Controller {
   readonly #options: StandbyServiceOptions;
   readonly #absent = new AbsentHosts();
@@ -70,7 +70,7 @@ export class StandbyController implements Controller {
     return [STARTING, ...ALL_DOWN];
   }
 
-  /** Call it for each plan. See `AbsentHosts`. */
+  /** Returns the other hosts, with absent ones still counted as serving while routers retain their routes. Call once per plan. */
   others(members: readonly HostState[]): readonly HostState[] {
     const { election, reachability, bgp, now } = this.#options;
     const elected = election();
@@ -83,7 +83,7 @@ export class StandbyController implements Controller {
         const target = this.#targetOf(name);
         return target === undefined ? 'unknown' : reachability.of(target.ip).answer;
       },
-      // Without sessions of lbd, nothing else could ever end the wait.
+      // Whether this host's own network has worked since `at`. Without BGP sessions assume so, or the wait would never end.
       hasReceivedSince: (at: Instant) => isHealthy || bgp.routers().length === 0 || bgp.routerHeardAt() >= at,
       ownWaits: this.#waits(),
     };
@@ -115,8 +115,8 @@ export class StandbyController implements Controller {
   }
 
   /**
-   * Call it before a stop that ends the BGP sessions. Routers will not keep the routes, so standbys must not wait for this host. If it
-   * is the only one that serves a VIP, it calls `drain` and resolves when they have had time to advertise.
+   * Call this before a stop that closes the BGP sessions, so that standbys do not wait for this host. If it alone serves a VIP, this
+   * calls `drain` and resolves once the standbys have had time to advertise.
    */
   async beforeStop(drain: (() => void) | undefined): Promise<void> {
     const { now } = this.#options;
@@ -142,7 +142,7 @@ export class StandbyController implements Controller {
   #updateTags(): void {
     const { bgp, onTags } = this.#options;
     const { serving = [], routeTags, isComplete } = this.#plan ?? {};
-    // Until lbd has listed the Services, others may have routed VIPs that this host does not know.
+    // Until the Services are listed, other hosts may have routed VIPs that this host does not know.
     const withoutRouted = isComplete ? [] : ALL_DOWN;
     const before = this.tags;
     this.#tags =
@@ -165,7 +165,7 @@ export class StandbyController implements Controller {
     return { restart: restart * WAIT_SHARE, crash: crash * WAIT_SHARE, silence: silence * WAIT_SHARE };
   }
 
-  /** Routers are witnesses, too: in a cluster of two, there may be no other. */
+  /** The ARP or NDP probe target for a member. Routers serve as witnesses, because a two-host cluster may have no other. */
   #targetOf(name: string): Target | undefined {
     const { election, bgp } = this.#options;
     const meta = election()?.swim.member(name as MemberName)?.meta;
@@ -183,7 +183,7 @@ export class StandbyController implements Controller {
   }
 }
 
-/** Whether this host may have left a VIP to others. Hosts that have not send no probes: there may be a thousand of them. */
+/** Whether this host is a standby for some routed VIP. Other hosts send no probes, because there may be a thousand of them. */
 function standsBy(plan: VipPlan): boolean {
   const { self, rules } = plan.hosts.snapshot;
   const routed = virtualOf(plan);

@@ -5,9 +5,9 @@ import type { Problem } from '../types.ts';
 import type { DescriptorStore } from './descriptors.ts';
 import type { Controller } from './part.ts';
 
-/** One query covers all the sockets of a start. */
+/** Delay before querying systemd, so that one query covers all sockets stored at startup. */
 export const SETTLE_MS = 1_000;
-/** While sockets are missing or systemd does not answer. systemd and SELinux log each refusal. */
+/** Retry interval while sockets are missing or systemd does not respond. Long, because systemd and SELinux log each denial. */
 export const RETRY_MS = 300_000;
 
 /**
@@ -22,13 +22,13 @@ export class VerifiedStore implements DescriptorStore, Controller {
   readonly #store: DescriptorStore;
   readonly #logger: Pick<Logger, 'warn'>;
   readonly #ask: (() => Promise<StoreUsage | undefined>) | undefined;
-  /** The names that systemd should have. Inherited descriptors have no number here: it has these for certain. */
+  /** The descriptors that systemd should have, by name. Inherited ones map to undefined, because it certainly has them. */
   readonly #expected: Map<string, number | undefined>;
   #timer: NodeJS.Timeout | undefined;
   #isClosed = false;
   #loss: string | undefined;
 
-  /** `ask`: undefined without a service manager. */
+  /** `queryUsage` is undefined without a service manager. */
   constructor(
     store: DescriptorStore,
     ask: (() => Promise<StoreUsage | undefined>) | undefined,
@@ -53,7 +53,7 @@ export class VerifiedStore implements DescriptorStore, Controller {
     if (this.#timer !== undefined) this.#verifyIn(SETTLE_MS);
   };
 
-  /** Some nftables tables will vanish when this process exits. False while that is unknown. */
+  /** True if systemd lacks some sockets, so that their nftables tables will vanish when this process exits. */
   get hasLoss(): boolean {
     return this.#loss !== undefined;
   }
@@ -62,7 +62,7 @@ export class VerifiedStore implements DescriptorStore, Controller {
     return this.#loss === undefined ? [] : [problem('sockets-not-stored', this.#loss)];
   }
 
-  /** Call it before the sockets are closed, because their numbers may be reused. */
+  /** Stops verifying. Call this before the sockets are closed, because their numbers may be reused. */
   quiesce(): void {
     this.#isClosed = true;
     clearTimeout(this.#timer);
@@ -87,7 +87,7 @@ export class VerifiedStore implements DescriptorStore, Controller {
       this.#loss = undefined;
       return;
     }
-    // The first message may have found systemd's queue full.
+    // Resend once right away: the first message may have found systemd's queue full.
     if (!sendsAgain) return this.#verifyIn(0, true);
     const [count, expected, cause] = [usage.count, this.#expected.size, causeOf(usage)];
     const loss = `systemd stored only ${count} of ${expected} sockets, so a restart of lbd interrupts its nftables rules: ${cause}`;

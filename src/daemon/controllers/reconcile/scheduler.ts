@@ -2,29 +2,29 @@ import { after, type Instant, instant } from '../../../lib/time.ts';
 import { TokenBucket } from '../../../lib/token-bucket.ts';
 import { inOwnLoopTurn } from '../../../sys/in-turns.ts';
 
-/** Planning up to this long causes no pause, so that a single new Service does not wait after the previous plan. */
+/** CPU time that reconciliations may use before backoff starts, so that a single new Service is never delayed. */
 const FREE_MS = 20;
-/** During a burst, the pauses are this many times as long as the plans. */
+/** During a burst, back off for this many times the CPU time that reconciliations used. */
 const PAUSES = 7;
-/** More than this many changes of Services at once are a flood. A new Service changes twice before it has its address. */
+/** More Service changes than this in one burst are a flood. A new Service changes twice before it has its VIP. */
 const FLOOD_CHANGES = 100;
-/** A higher steady rate is a flood, too. */
+/** A sustained rate of Service changes above this is a flood, too. */
 const FLOOD_CHANGES_PER_S = 40;
-/** In a flood, `later()` waits until the last plan is this old. */
+/** In a flood, `later()` keeps at least this interval between reconciliations. */
 const FLOOD_GAP_MS = 500;
-/** A flood is over when no change has exceeded the limit for this long. */
+/** A flood ends when the rate of changes has stayed within the limit for this long. */
 const FLOOD_ENDS_MS = 1_000;
-/** The delay of a plan for which no Service waits. By then a new Service usually has its address: one plan covers both. */
+/** The delay for changes that no Service waits on. By then a new Service usually has its VIP, so one run covers both. */
 const LATER_MS = 50;
-/** After this time, a plan goes on in another turn of the event loop, so that other work is not delayed. */
+/** After working this long, a reconciliation yields to the event loop, so that heartbeats and I/O are not delayed. */
 const LONG_MS = 3;
-/** The same for the first half of a plan, for which new Services wait. */
+/** The time slice of the allocate stage. It is longer, because new Services wait for it. */
 const LONG_FIRST_MS = 10;
-/** How long the second half of a plan waits for the answers to its first half. The API server usually answers sooner. */
+/** How long the remaining stages wait for responses to status writes. The API server usually responds sooner. */
 const ANSWERS_MS = 20;
-/** A step of a plan that yields this has asked the kernel for something urgent: the answers come before the next step. */
+/** A stage yields this after an urgent netlink request, so that the kernel's replies are handled before its next step. */
 export const KERNEL_FIRST = Symbol('the kernel first');
-/** The shortest and the longest pause that a timer can make. */
+/** The shortest delay that `setTimeout()` supports. */
 const SHORTEST_PAUSE_MS = 1;
 const LONGEST_PAUSE_MS = 0x7fff_ffff;
 
@@ -32,39 +32,37 @@ const LONGEST_PAUSE_MS = 0x7fff_ffff;
 export type Scheduler = Omit<ReconcileScheduler, 'now' | 'pauseMs'>;
 
 /**
- * Decides when to plan: once for all changes of one turn of the event loop, at its end. By then the requests of the previous
- * plan have left for the kernel and the API server. A plan in the same turn would delay them.
+ * Decides when `reconcile()` runs, and slices it across event loop turns. All changes of one turn share one run at its end. By then
+ * the previous run's requests have left for the kernel and the API server.
  *
- * During a burst of changes to thousands of Services, pauses limit planning to an eighth of the time: each plan covers more
- * changes, so that there are fewer. While Services change in a flood, the plans for them are further apart even if they are short.
- * Then claims, probes and requests to the kernel go in batches too, which saves more than the plans themselves.
+ * In a burst, backoff limits reconciling to an eighth of the CPU time. In a flood of Service changes, even short runs are spaced out,
+ * so that claims, probes and netlink requests are batched. That saves more than the runs themselves cost.
  */
 export class ReconcileScheduler {
   readonly #plan: (isForEndpoints: boolean) => void;
   readonly #clock: () => Instant;
   readonly #cpuMs: () => number;
   #isDue = false;
-  /** Since the last plan began, nothing but endpoints has asked for another one. */
+  /** Only endpoints have changed since the last reconciliation began. */
   #isForEndpoints = false;
   #later: NodeJS.Timeout | undefined;
   #last: NodeJS.Timeout | undefined;
   #rest: Iterator<unknown> | undefined;
   #restTimer: NodeJS.Timeout | undefined;
-  /** The first half of the current plan. */
+  /** The steps of the current allocate stage. */
   #first: Iterator<unknown, unknown> | undefined;
-  /** Some steps of `#first` or `#rest` are done. The next plan waits for the others, so that none is left out again and again. */
+  /** A reconciliation has run some of its steps. The next one waits for it, so that late stages cannot starve. */
   #isHalfway = false;
   #isLate = false;
   #startedAt: Instant;
   #endedAt: Instant;
-  /** Processor time spent on plans, less the share of the time between them. */
+  /** The CPU time that reconciliations used recently. It decays while they are idle. */
   #spentMs = 0;
   readonly #changes = new TokenBucket(FLOOD_CHANGES_PER_S, FLOOD_CHANGES);
   #floodEndsAt = instant(0);
-  /** When the last plan began. */
   #plannedAt = instant(0);
 
-  /** `cpuMs`: the processor time that this thread has used. On a busy host the clock would count other programs. */
+  /** `cpuMs` returns this thread's CPU time. On a busy host, wall time would count other processes. */
   constructor(plan: (isForEndpoints: boolean) => void, clock: () => Instant, cpuMs: () => number = clock) {
     this.#plan = plan;
     this.#clock = clock;
@@ -72,24 +70,24 @@ export class ReconcileScheduler {
     this.#startedAt = this.#endedAt = clock();
   }
 
-  /** Counts a change of a Service. Call it before asking for the plan. */
+  /** Counts a Service change for flood detection. Call this before `soon()` or `later()`. */
   serviceChanged(): void {
     const now = this.#clock();
     if (this.#changes.take(1, now) === 0) this.#floodEndsAt = after(now, FLOOD_ENDS_MS);
   }
 
-  /** Whether so many Services change that their plans should wait: ask for them with `later()`. */
+  /** Whether Services are changing so fast that callers should use `later()` instead of `soon()`. */
   get isFlooded(): boolean {
     return this.#clock() < this.#floodEndsAt;
   }
 
-  /** Something changed that may give this host work: plan at the end of this turn, or after the pause. */
+  /** Reconciles at the end of this event loop turn, or after the backoff. */
   soon(): void {
     this.#isForEndpoints = false;
     this.soonForEndpoints();
   }
 
-  /** The same after a change of endpoints, which needs no new allocation. */
+  /** Like `soon()`, for a change of endpoints, which needs no new allocation. */
   soonForEndpoints(): void {
     if (this.#isDue) return;
     this.#isDue = true;
@@ -105,7 +103,7 @@ export class ReconcileScheduler {
     else setTimeout(() => inOwnLoopTurn(plan), pauseMs);
   }
 
-  /** Something changed that gives this host nothing to do at once: plan within `LATER_MS`, or with the next batch of a flood. */
+  /** For a change that is not urgent: reconciles within `DEFER_MS`, or with the next batch of a flood. */
   later(): void {
     this.#isForEndpoints = false;
     if (this.#isDue || this.#later !== undefined) return;
@@ -113,7 +111,7 @@ export class ReconcileScheduler {
     this.#later = setTimeout(() => this.soon(), Math.max(LATER_MS, gapMs));
   }
 
-  /** Plan after this time even if nothing changes. Replaces the time of the last call; infinity for none. */
+  /** Reconciles after `ms` even if nothing changes. Replaces the previous timeout; infinity cancels it. */
   within(ms: number): void {
     clearTimeout(this.#last);
     if (ms !== Number.POSITIVE_INFINITY)
@@ -133,21 +131,18 @@ export class ReconcileScheduler {
     this.#timed(() => this.#plan(isForEndpoints));
   }
 
-  /**
-   * Does the first half of the current plan, in one turn of the event loop or in several. `then` gets its result and calls
-   * `finish()`.
-   */
+  /** Runs the allocate stage in time slices. `onDone` receives the result and calls `finish()`. */
   begin<Result>(work: Iterator<unknown, Result>, then: (result: Result) => void): void {
     this.#first = work;
     const goOn = (isLate: boolean): void => {
-      // `now()` has begun another plan.
+      // `now()` has started a newer reconciliation.
       if (this.#first !== work) return;
       this.#isLate = isLate;
       let step = work.next();
       while (step.done !== true && !this.#isLong(LONG_FIRST_MS)) step = work.next();
       this.#isHalfway = step.done !== true;
       if (step.done !== true) {
-        // What is left of the last plan: that of this one replaces it.
+        // Cancel the previous reconciliation's remaining stages. This one will run them anyway.
         clearTimeout(this.#restTimer);
         this.#restTimer = undefined;
         return inOwnLoopTurn(() => this.#timed(() => goOn(true)));
@@ -158,15 +153,14 @@ export class ReconcileScheduler {
     goOn(false);
   }
 
-  /** Whether other work had its turns since the first half of the current plan began. */
+  /** Whether the allocate stage was interrupted by other work, so that Services may have changed. */
   get isLate(): boolean {
     return this.#isLate;
   }
 
   /**
-   * Ends the current plan with the steps of `rest`, in one turn of the event loop or in several. If the plan has sent requests to
-   * the API server, `rest` waits: their answers ask for another plan, whose `rest` replaces this one. So the host is free when
-   * they come.
+   * Runs the remaining stages in time slices. If status writes were sent, waits first, so that the host is idle when the responses
+   * arrive. They trigger a new reconciliation, whose remaining stages replace these.
    */
   finish(rest: Iterable<unknown>, hasSent: boolean): void {
     this.#rest = rest[Symbol.iterator]();
@@ -187,7 +181,7 @@ export class ReconcileScheduler {
       const isForKernel = step.value === KERNEL_FIRST;
       if (!isForKernel && !this.#isLong()) continue;
       this.#isHalfway = true;
-      // What the kernel tells is read in the next turn, and carried out at its end.
+      // The kernel's replies are read in the next event loop turn and handled at its end, so skip one turn.
       if (isForKernel) setImmediate(() => this.#restNextTurn());
       else this.#restNextTurn();
       return;
@@ -212,7 +206,7 @@ export class ReconcileScheduler {
     this.#spentMs = leftMs + this.#cpuMs() - usedMs;
   }
 
-  /** How long the next plan has to wait. */
+  /** How long the next reconciliation has to wait. */
   get pauseMs(): number {
     return Math.max(0, (this.#spentMs - FREE_MS) * PAUSES - (this.#clock() - this.#endedAt));
   }
