@@ -26,9 +26,9 @@ export interface Controller {
   /** Called when the host's links, addresses or routes changed. */
   kernelChanged?(changes: ObservedChanges): void;
   /** Runs before `apply()`, for work that is slow with thousands of VIPs. It must not change the host. */
-  prepare?(plan: VipPlan): Steps<void>;
+  prepare?(vipPlan: VipPlan): Steps<void>;
   /** Brings the host in line with the plan, which always lists all VIPs. */
-  plan?(plan: VipPlan): void;
+  plan?(vipPlan: VipPlan): void;
   /** True while urgent netlink requests are pending. The reconciler then handles their replies before it continues. */
   readonly awaitsKernel?: boolean;
   /** Problems to show in `lbctl status`. */

@@ -14,7 +14,7 @@ import { familyOf, formatPrefix, type Ip, type Prefix, parseIp } from '../../lib
  *   deprecated here, or only on other hosts         first                             stays
  *   on no live host                                 first                             is removed
  *
- * A unique local address never replaces a global one, because the router may be about to get a new prefix. Pure.
+ * A ULA never replaces a global one, because the router may be about to get a new prefix. Pure.
  */
 export type Networks = {
   /** The prefix from which this host allocates VIPs. */
@@ -52,7 +52,7 @@ export function followPrefix(
     add(entry, ip);
     former.push(ip);
   }
-  // Prefixes can stay valid for weeks. Drop the oldest, or the limit on VIPs would cut off an IPv4 VIP that follows.
+  // Prefixes can stay valid for weeks. Drop the oldest, or the limit on VIPs would drop an IPv4 VIP that follows.
   for (const ip of former.toReversed()) if (found.size > MAX_SERVICE_VIPS) found.delete(ip);
   return [...found.values()];
 }
