@@ -50,7 +50,7 @@ describe('a host that boots', { skip: SKIP }, () => {
     assert.deepEqual(await textsOnLink(host), []);
   };
 
-  test('serves a routed address when kube-proxy has written its rules, and after a restart of lbd at once', async () => {
+  test('serves a routed VIP once kube-proxy has written its rules, and at once after a restart of lbd', async () => {
     const host = withProxy as LabHost;
     await rulesWritten(host, 0);
     const proxy = await host.spawn([process.execPath, '-e', KUBE_PROXY]);
@@ -88,7 +88,7 @@ describe('a host that boots', { skip: SKIP }, () => {
     assert.ok(!lbd.logs.some(({ event, removed }) => event === 'virtual.programmed' && Number(removed) > 0));
   });
 
-  test('serves it without a kube-proxy when its Node is ready in this boot', async () => {
+  test('serves a routed VIP without kube-proxy once its Node is ready in this boot', async () => {
     const host = without as LabHost;
     await cluster.setReady([host], true);
     await cluster.startLbd(host, { uptimeS: UPTIME_S });

@@ -30,7 +30,7 @@ describe('a running lbd', { skip: SKIP }, () => {
   afterEach(() => scenario.reset());
   after(() => scenario?.close());
 
-  test('restores an address that another program removed', async () => {
+  test('restores a VIP that another program removed', async () => {
     const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService();
     const before = (await held(lbd, ip)).announcements;
@@ -53,7 +53,7 @@ describe('a running lbd', { skip: SKIP }, () => {
     });
   });
 
-  test('restores the lifetime of an address that another program made permanent', async () => {
+  test('restores the lifetime of a VIP that another program made permanent', async () => {
     const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService();
     const monitor = await host.monitor(['ip', '-4', '-o', 'monitor', 'address']);
@@ -73,7 +73,7 @@ describe('a running lbd', { skip: SKIP }, () => {
     await monitor.stop();
   });
 
-  test('leaves an address alone when another program removed that of lbd and added its own', async () => {
+  test("leaves an address alone when another program replaced lbd's VIP with its own", async () => {
     const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService();
     await whilePaused(lbd, () =>
@@ -88,7 +88,7 @@ describe('a running lbd', { skip: SKIP }, () => {
     assert.deepEqual(await scenario.tagged(), []);
   });
 
-  test('takes an address back as soon as somebody who typed it on the NIC has removed it', async () => {
+  test('restores a VIP as soon as an administrator removes a manual copy from the NIC', async () => {
     const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService();
     for (const length of [24, 16]) {
@@ -105,7 +105,7 @@ describe('a running lbd', { skip: SKIP }, () => {
     }
   });
 
-  test('names the copy that another program makes when it moves the NIC into a bridge, as Antrea does, and goes on without it', async () => {
+  test('reports the copy of a VIP that another program makes when it moves the NIC into a bridge, as Antrea does', async () => {
     const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService();
     await whilePaused(lbd, () =>
@@ -133,7 +133,7 @@ describe('a running lbd', { skip: SKIP }, () => {
     await host.linkUp();
   });
 
-  test("restores its addresses after all addresses of the NIC, including the host's own, were flushed", async () => {
+  test("restores its VIPs after all addresses of the NIC, including the host's own, were flushed", async () => {
     const { host } = scenario;
     const { lbd, ip } = await scenario.startWithService();
     await host.run(['ip', 'addr', 'flush', 'dev', 'eth0']);
@@ -143,7 +143,7 @@ describe('a running lbd', { skip: SKIP }, () => {
     await scenario.ping(ip);
   });
 
-  test('reports that the NIC is down, and restores the address when it is up again', async () => {
+  test('reports that the NIC is down, and restores the VIP when it is up again', async () => {
     const { host, client } = scenario;
     const { lbd, ip } = await scenario.startWithService();
     await host.linkDown();
@@ -164,7 +164,7 @@ describe('a running lbd', { skip: SKIP }, () => {
     await scenario.ping(ip);
   });
 
-  test('has its addresses again after 100 link flaps', async () => {
+  test('has its VIPs again after 100 link flaps', async () => {
     const { host } = scenario;
     // The host's own v6 address stays, as on a host that lost only its carrier.
     await scenario.sysctl('net/ipv6/conf/eth0/keep_addr_on_down', 1);

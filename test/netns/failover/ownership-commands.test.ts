@@ -47,7 +47,7 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     });
   }
 
-  test('lbctl reassign names the host that allocates addresses', async () => {
+  test('lbctl reassign names the host that allocates VIPs', async () => {
     for (const host of cluster.hosts) {
       const { kubernetes } = await cluster
         .lbd(host)
@@ -62,7 +62,7 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     }
   });
 
-  test('lbctl members lists the hosts with their neighbourhood, and marks the local host', async () => {
+  test('lbctl members lists the hosts with their neighbours, and marks the local host', async () => {
     // The round-trip time is known only after a neighbour was probed.
     await cluster
       .lbd(first)
@@ -111,7 +111,7 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     }
   });
 
-  test('lbctl explain says why a Service has its address, and the role of each host', async () => {
+  test('lbctl explain says why a Service has its VIP, and the role of each host', async () => {
     const { ip, owner } = await cluster.serve({ name: 'why' });
     await announced(first, 'why');
     for (const subject of ['default/why', 'why', ip]) {
@@ -138,7 +138,7 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     );
   });
 
-  test('lbctl drains, undrains and rebalances a host, and Events say where the address went', async () => {
+  test('lbctl drains, undrains and rebalances a host, and Events say where the VIP went', async () => {
     const { ip, owner } = await cluster.serve({ name: 'move' });
     const isToldOn = (host: LabHost) =>
       cluster.lab.api.waitForService(
@@ -209,7 +209,7 @@ describe('commands among three hosts', { skip: SKIP }, () => {
     }
   });
 
-  test('an address that no host may have is shown as an error with its reason, until a host may have it', async () => {
+  test('a VIP that no host may have is shown as an error with its reason, until a host may have it', async () => {
     await cluster.lab.api.createService({ name: 'local', spec: { externalTrafficPolicy: 'Local' } });
     const { addresses } = await cluster.lab.api.waitForAddresses('local');
     const ip = addresses[0] ?? '';
@@ -277,7 +277,7 @@ describe('two hosts that do not gossip', { skip: SKIP }, () => {
   });
   after(() => cluster?.close());
 
-  test('one of them reports that the other would take the same addresses', async () => {
+  test('one of them reports that the other would take the same VIPs', async () => {
     const [one, two] = cluster.hosts;
     assert.ok(one !== undefined && two !== undefined);
     const told = await waitFor(
@@ -306,7 +306,7 @@ describe('two hosts that do not gossip', { skip: SKIP }, () => {
     assert.match(stdout, /use +unavailable +lbd allocates only addresses that are in a pool/);
   });
 
-  test('a drain affects only virtual addresses, and status shows a reminder', async () => {
+  test('a drain affects only routed VIPs, and status shows a reminder', async () => {
     const lbd = cluster.lbd(cluster.hosts[0] ?? assert.fail());
     assert.match((await lbd.lbctl(['drain', '--wait=60s'])).stdout, /^this host is drained: /);
     const reminder = /this host is drained: until "lbctl undrain" it serves only/;

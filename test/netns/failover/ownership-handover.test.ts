@@ -58,7 +58,7 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
     await cluster.joined();
   }
 
-  test('a drained host hands over its addresses, and takes none until it is undrained, even after a restart', async () => {
+  test('a drained host hands over its VIPs, and takes none until it is undrained, even after a restart', async () => {
     const { ip, owner } = await cluster.serve({ name: 'drain' });
     const now = await moves(ip, owner, () => cluster.drain(owner));
     await reachesItOver(owner, ip);
@@ -102,7 +102,7 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
     }
   }
 
-  test('a host that stops with drain_on_stop hands over its addresses first, and then leaves', async () => {
+  test('a host that stops with drain_on_stop hands over its VIPs first, and then leaves', async () => {
     const { ip, owner } = await cluster.serve({ name: 'stop' });
     const lbd = cluster.lbd(owner);
     let logged: readonly number[] = [];
@@ -131,7 +131,7 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
     assert.equal((await cluster.lbd(owner).status()).election?.drained, false);
   });
 
-  test('a host hands over its addresses when its Node is excluded from load balancing', async () => {
+  test('a host hands over its VIPs when its Node is excluded from load balancing', async () => {
     const { ip, owner } = await cluster.serve({ name: 'exclude' });
     const now = await moves(ip, owner, () => cluster.labelNode(owner, { [EXCLUDE]: '' }));
     await cluster.labelNode(owner, { [EXCLUDE]: null });
@@ -139,7 +139,7 @@ describe('hand-over among three hosts', { skip: SKIP }, () => {
     assert.deepEqual(await cluster.holders(ip), [now]);
   });
 
-  test('the last host stops without a drain, because no other host can take its addresses', async () => {
+  test('the last host stops without a drain, because no other host can take its VIPs', async () => {
     const { ip } = await cluster.serve({ name: 'last' });
     const [last, ...others] = cluster.hosts as [LabHost, ...LabHost[]];
     for (const host of others) await cluster.lbd(host).stop('SIGTERM');

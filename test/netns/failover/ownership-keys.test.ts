@@ -74,7 +74,7 @@ describe('hosts with keys', { skip: SKIP }, () => {
     }
   });
 
-  test('listen on UDP and TCP only in the subnet of gossip.bind, and take no address in others', async () => {
+  test('listen on UDP and TCP only in the subnet of gossip.bind, and acquire no VIP in others', async () => {
     for (const host of members) {
       const { stdout } = await host.run(['ss', '-Hlntu', 'sport = :7946']);
       const sockets = stdout.trim().split('\n');
@@ -99,7 +99,7 @@ describe('hosts with keys', { skip: SKIP }, () => {
     }
   });
 
-  test('change their key in three steps, and no address moves', async () => {
+  test('change their key in three steps, and no VIP moves', async () => {
     const { ip, owner } = await cluster.serve({ name: 'rotation' });
     const clients = await cluster.watch(ip, { probeMs: 20 });
     const fromMs = labTimeMs();
@@ -178,7 +178,7 @@ describe('hosts with keys', { skip: SKIP }, () => {
     assert.deepEqual(aliveMembers(await lbd.status()), [stranger.name]);
   });
 
-  test('reject a host with another key, which takes no address, and report it', async () => {
+  test('reject a host with another key, which acquires no VIP, and report it', async () => {
     const { ip, owner } = await cluster.serve({ name: 'wrong' });
     const clients = await cluster.watch(ip, { probeMs: 20 });
     const fromMs = labTimeMs();

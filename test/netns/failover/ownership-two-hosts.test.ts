@@ -5,7 +5,7 @@ import { movedFrom, onlyOn } from '../../support/cluster-waits.ts';
 import type { LabHost } from '../../support/lab/lab-host.ts';
 import { SKIP } from '../../support/scenario.ts';
 
-describe('of two hosts', { skip: SKIP }, () => {
+describe('a cluster of two hosts', { skip: SKIP }, () => {
   let cluster: Cluster;
 
   before(async () => {
@@ -14,7 +14,7 @@ describe('of two hosts', { skip: SKIP }, () => {
   });
   after(() => cluster?.close());
 
-  test('the address that moved keeps its owner and its epoch when both stop and start again', async () => {
+  test('the VIP that moved keeps its owner and its epoch when both stop and start again', async () => {
     const { ip, owner } = await cluster.serve({ name: 'moved' });
     await cluster.drain(owner);
     const now = await movedFrom(cluster, ip, owner);
@@ -34,7 +34,7 @@ describe('of two hosts', { skip: SKIP }, () => {
     assert.equal(await cluster.ownerOf(ip), now);
   });
 
-  test('the other takes over when the owner is isolated, and keeps the address when the first returns', async () => {
+  test('the VIP fails over when the owner is isolated, and stays when the previous owner returns', async () => {
     const { ip, owner } = await cluster.serve({ name: 'cut' });
     await cluster.settled();
     await cluster.lab.segment().disconnect(owner);

@@ -30,7 +30,7 @@ describe('three hosts on a bad network', { skip: SKIP }, () => {
   });
   after(() => cluster?.close());
 
-  test('no address moves when UDP between the owner and the others is blocked, and status reports it', async () => {
+  test('no VIP moves when UDP between the owner and the others is blocked, and status reports it', async () => {
     const claims = await agreedClaims(cluster);
     const clients = await cluster.watch(ip, { probeMs: 20 });
     const fromMs = labTimeMs();
@@ -64,7 +64,7 @@ describe('three hosts on a bad network', { skip: SKIP }, () => {
     assert.deepEqual(await agreedClaims(cluster), claims);
   });
 
-  test('the owner defends its address, and reports it, when a host outside the cluster takes it', async () => {
+  test('the owner defends its VIP, and reports it, when a host outside the cluster takes it', async () => {
     const stranger = cluster.lab.host('stranger');
     const claims = await agreedClaims(cluster);
     const lbd = cluster.lbd(owner);
@@ -91,7 +91,7 @@ describe('three hosts on a bad network', { skip: SKIP }, () => {
     await stranger.ipBatch([`addr del ${ip}/32 dev eth0`]);
   });
 
-  test('a host takes over when the lifetime has expired, although a switch answers ARP for the dead owner', async () => {
+  test('a VIP fails over when its lifetime has expired, although a switch answers ARP for the dead owner', async () => {
     const reasonOn = async (host: LabHost) => addressOf(await cluster.lbd(host).status(), ip)?.reason;
     // A kernel plays the switch with ARP suppression (RFC 9161), because it answers in time on a busy machine too.
     await cluster.lab

@@ -17,7 +17,7 @@ const WATCH_MS = 500;
  * Three hosts that gossip, on real kernels: which host has a VIP after a fault of its owner. `make bench ONLY=ownership`
  * measures how long each failover takes.
  */
-describe('of three hosts', { skip: SKIP }, () => {
+describe('a cluster of three hosts', { skip: SKIP }, () => {
   let cluster: Cluster;
   /** All faults affect this VIP: a new Service would have to wait for the Lease of an allocator that was killed. */
   let ip: string;
@@ -67,7 +67,7 @@ describe('of three hosts', { skip: SKIP }, () => {
     });
   }
 
-  test('one has the address of a Service, and all know which one', async () => {
+  test('one host owns the VIP of a Service, and all agree which', async () => {
     const owner = await cluster.ownerOf(ip);
     await cluster.settled();
     for (const host of cluster.hosts) {
@@ -80,7 +80,7 @@ describe('of three hosts', { skip: SKIP }, () => {
     }
   });
 
-  test('they watch each other over IPv6 as long as there can be IPv6 addresses', async () => {
+  test('the hosts monitor each other over IPv6 as long as there can be IPv6 VIPs', async () => {
     const segments = async (host: LabHost) =>
       (await cluster.lbd(host).status()).election?.segments.map(({ subnet }) => subnet).join();
     for (const host of cluster.hosts) assert.equal(await segments(host), '10.77.0.0/24');
@@ -111,7 +111,7 @@ describe('of three hosts', { skip: SKIP }, () => {
     assert.deepEqual(await cluster.holders(ip6), [owner]);
   });
 
-  test("no address moves when the owner's lbd is killed or stopped, and restarted within the lifetime", async () => {
+  test("no VIP moves when the owner's lbd is killed or stopped, and restarted within the lifetime", async () => {
     const claims = await agreedClaims(cluster);
     const { losses } = await during(async (owner) => {
       for (const signal of ['SIGTERM', 'SIGKILL'] as const) {
@@ -124,7 +124,7 @@ describe('of three hosts', { skip: SKIP }, () => {
     assert.deepEqual(await agreedClaims(cluster), claims);
   });
 
-  test('the owner is isolated: another takes over, the first releases the VIP, and takes nothing back when it returns', async () => {
+  test('an isolated owner releases the VIP, which fails over and does not move back', async () => {
     await during(async (owner, clients) => {
       await cluster.lab.segment().disconnect(owner);
       const next = await failover(owner, clients);
@@ -133,7 +133,7 @@ describe('of three hosts', { skip: SKIP }, () => {
     });
   });
 
-  test('the cable of the owner is pulled: another takes over, and the first releases the VIP and names the cause', async () => {
+  test('an owner whose cable is pulled releases the VIP and names the cause, and the VIP fails over', async () => {
     await during(async (owner, clients) => {
       await cluster.lab.segment().carrierDown(owner);
       const next = await failover(owner, clients);
@@ -147,7 +147,7 @@ describe('of three hosts', { skip: SKIP }, () => {
     });
   });
 
-  test("the owner's kernel answers until another takes over when its lbd is killed and not restarted", async () => {
+  test("the owner's kernel answers until the failover when its lbd is killed and not restarted", async () => {
     await during(async (owner, clients) => {
       await shortenLifetime(owner);
       await cluster.lbd(owner).stop('SIGKILL');
@@ -158,7 +158,7 @@ describe('of three hosts', { skip: SKIP }, () => {
     });
   });
 
-  test("another takes over when the owner's lbd hangs and its kernel removes the address, and lbd accepts that when it resumes", async () => {
+  test("a VIP fails over when the owner's lbd hangs and the VIP expires, and lbd accepts that when it resumes", async () => {
     await during(async (owner, clients) => {
       await shortenLifetime(owner);
       cluster.lbd(owner).kill('SIGSTOP');
@@ -168,7 +168,7 @@ describe('of three hosts', { skip: SKIP }, () => {
     });
   });
 
-  test('the API server is away: an address is taken over all the same', async () => {
+  test('a VIP fails over while the API server is unreachable', async () => {
     const { apiServer } = cluster.lab;
     await apiServer.fault('refuseConnections');
     await apiServer.fault('dropConnections');

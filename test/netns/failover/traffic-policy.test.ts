@@ -53,7 +53,7 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
     assert.deepEqual(addressesEver('follow'), [ip]);
   });
 
-  test('Local: the host for each address depends on the endpoints of the same family', async () => {
+  test('Local: the host for each VIP depends on the endpoints of the same family', async () => {
     const { api } = cluster.lab;
     const spec = { ...LOCAL, ipFamilies: ['IPv4', 'IPv6'], ipFamilyPolicy: 'RequireDualStack' };
     await setEndpoints(api, 'families', [h1], 'IPv4');
@@ -83,7 +83,7 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
     assert.equal(await cluster.ownerOf(ip, { but: [h1, h2] }), h3);
   });
 
-  test('Local: no host announces the address without an endpoint, and status, explain and an Event say so', async () => {
+  test('Local: no host announces the VIP without an endpoint, and status, explain and an Event say so', async () => {
     const { api } = cluster.lab;
     await setEndpoints(api, 'bare', [h1]);
     const { ip } = await cluster.serve({ name: 'bare', spec: LOCAL });
@@ -119,7 +119,7 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
     assert.deepEqual(addressesEver('bare'), [ip]);
   });
 
-  test('Local: a younger Service that shares an address does not take it away from the older one', async () => {
+  test('Local: a newer Service that shares a VIP does not take it away from the older one', async () => {
     const { api } = cluster.lab;
     const sharing = { annotations: { 'lbd.io/sharing-key': 'one' }, spec: LOCAL };
     const spec = (port: number) => ({ ...LOCAL, ports: [{ port }] });
@@ -150,7 +150,7 @@ describe('externalTrafficPolicy among three hosts', { skip: SKIP }, () => {
     assert.equal(await cluster.ownerOf(ip, { but: [h1] }), h2, 'the host that has endpoints of both');
   });
 
-  test('a changed policy moves the address only if necessary, and the Service keeps its address', async () => {
+  test('a changed policy moves the VIP only if necessary, and the Service keeps its VIP', async () => {
     const { api } = cluster.lab;
     // A host may see the new policy before the latest endpoints.
     await setEndpoints(api, 'change', cluster.hosts);
@@ -196,7 +196,7 @@ describe('externalTrafficPolicy on a host without gossip', { skip: SKIP }, () =>
   afterEach(() => scenario.reset());
   after(() => scenario?.close());
 
-  test('Local: the host has the address while it has an endpoint, and gives the reason when it has none', async () => {
+  test('Local: the host has the VIP while it has an endpoint, and gives the reason when it has none', async () => {
     const { api, host, client } = scenario;
     await setEndpoints(api, 'web', [host]);
     const { lbd, ip } = await scenario.startWithService({}, { spec: LOCAL });

@@ -20,7 +20,7 @@ function started(hosts = 3): Cluster {
   return cluster;
 }
 
-test('every host reports that late answers moved an address, also when it hears of the move first', () => {
+test('every host reports that a health check timeout moved a VIP, even if the claim arrives first', () => {
   const cluster = started();
   cluster.run(SETTINGS.settleMs + 1_000);
   const owner = cluster.hostNamed(cluster.serving(IP)[0]);
@@ -38,7 +38,7 @@ test('every host reports that late answers moved an address, also when it hears 
   }
 });
 
-test('a host that is about to take an address leaves it when its check fails, and takes it when that passes', () => {
+test('a host abandons acquiring a VIP when its check fails, and acquires it when the check passes', () => {
   const cluster = started();
   const isGranted = () => cluster.hosts.find((host) => host.grant(IP) !== undefined);
   while (isGranted() === undefined) cluster.run(1);
@@ -52,7 +52,7 @@ test('a host that is about to take an address leaves it when its check fails, an
   assert.deepEqual(cluster.serving(IP), [standby.name]);
 });
 
-test('hosts that do not know the address neither get it nor delay it', () => {
+test('hosts that do not know the VIP neither get it nor delay it', () => {
   const waits = [3, 30].map((hosts) => {
     const cluster = started(hosts);
     const from = cluster.now;

@@ -93,7 +93,7 @@ const unready: fc.Arbitrary<MemberMeta['unready']> = fc.oneof(
     .map((list) => list.sort((left, right) => left - right)),
 );
 
-/** All eight segments fit together, whichever of them are cut off. */
+/** All eight segments fit together, whichever of them are isolated. */
 export const meta: fc.Arbitrary<MemberMeta> = fc
   .tuple(
     wholeMeta,

@@ -11,7 +11,7 @@ import { address, metaOf, wantedOf } from './ownership-cluster.ts';
 const NOW = instant(1_000);
 const PEER = 'h1' as MemberName;
 
-test('results for many addresses are one step: one write of the state file and one plan', () => {
+test('results for many VIPs are one step: one write of the state file and one reconciliation', () => {
   const election = oneElection({ meta: metaOf(0), now: NOW });
   const ips = Array.from({ length: 200 }, (_, index) => address(index));
   election.step({ kind: 'wanted-changed', wanted: wantedOf(ips) }, NOW);

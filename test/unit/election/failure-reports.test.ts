@@ -9,7 +9,7 @@ import { after, type Instant, instant } from '../../../src/lib/time.ts';
 import { oneElection } from '../../support/one-election.ts';
 import { address, metaOf, wantedOf } from './ownership-cluster.ts';
 
-/** What the heirs of a silent owner are told about it, and what the owner itself is told. */
+/** The failure reports that the standbys of an unreachable owner get, and the notices to the owner itself. */
 
 const T0 = instant(1_000);
 const IP = address(0);
@@ -17,7 +17,7 @@ const [OWNER, WATCHER] = ['h1' as MemberName, 'h2' as MemberName];
 const [SEGMENT] = metaOf(0).segments.map(({ subnet }) => segmentKey(subnet));
 const { heartbeatMs, settleMs, takeoverFloorMs } = PROFILES.lan;
 
-/** One of three hosts. It hears the others every 50 ms, and is the heir of the host that owns the address. */
+/** One of three hosts. It gets the others' heartbeats every 50 ms, and is the VIP's standby. */
 class Neighbour {
   readonly election = oneElection({ meta: metaOf(0), now: T0 });
   now: Instant = T0;
@@ -89,7 +89,7 @@ function verdict(silentMs: number): VerdictMessage {
   return { kind: 'verdict', from: WATCHER, target: OWNER, incarnation: 1, segment: SEGMENT, silence };
 }
 
-test('an heir takes an address only after all neighbours have missed the owner for long enough, whoever judges it', () => {
+test('a standby acquires a VIP only after all neighbours have missed the owner for long enough, whichever reports it', () => {
   const standby = new Neighbour();
   const heardAt = standby.now;
   standby.now = after(heardAt, 40);
@@ -103,7 +103,7 @@ test('an heir takes an address only after all neighbours have missed the owner f
   assert.equal(standby.entry.predecessor.notBefore, after(heardAt, takeoverFloorMs));
 });
 
-test('an heir waits longer when another host heard the owner later, but not for a small difference', () => {
+test('a standby waits longer when another host saw the owner later, but not for a small difference', () => {
   const standby = new Neighbour();
   const heardAt = standby.now;
   standby.now = after(heardAt, 40);
@@ -120,7 +120,7 @@ test('an heir waits longer when another host heard the owner later, but not for 
   assert.equal(notBeforeWith(5), 35 + takeoverFloorMs);
 });
 
-test('a host corrects a verdict when it heard the owner later, as others may know only that verdict', () => {
+test('a host corrects a failure report when it saw the owner later, as others may know only that failure report', () => {
   const standby = new Neighbour();
   standby.now = after(standby.now, 40);
   const corrected = (silentMs: number, incarnation = 1): unknown[] =>
@@ -132,7 +132,7 @@ test('a host corrects a verdict when it heard the owner later, as others may kno
   assert.deepEqual(corrected(200), [40]);
 });
 
-test('lifetimes of an owner that is heard only through others count from when it was last heard', () => {
+test('the VIP lifetime of an owner that is reached only through relays counts from when it was last seen', () => {
   const standby = new Neighbour();
   /** The watcher reaches the owner, and confirms this whenever it is asked. */
   const relay = (said: readonly Message[]): void => {
@@ -150,7 +150,7 @@ test('lifetimes of an owner that is heard only through others count from when it
   assert.ok(Math.abs(lifetimeLeftMs - lifetimeMs) <= 4 * heartbeatMs, `${lifetimeLeftMs} ms`);
 });
 
-test('a former owner is told repeatedly which addresses it lost until it returns, as it may receive before it can send', () => {
+test('a previous owner gets the new claims repeatedly until it returns, as it may receive before it can send', () => {
   const standby = new Neighbour();
   standby.hear(verdict(200));
   standby.election.step({ kind: 'local-changed', changes: [[IP, 'held']] }, standby.now);
@@ -174,7 +174,7 @@ test('a former owner is told repeatedly which addresses it lost until it returns
   assert.deepEqual(standby.orders, Array(3).fill(`announce ${IP}`));
 });
 
-test('an address that an earlier lbd left in the kernel is withdrawn when its owner is heard', () => {
+test('a VIP that an earlier lbd left in the kernel is withdrawn when its owner is seen', () => {
   const host = new Neighbour();
   host.election.step({ kind: 'local-changed', changes: [[IP, 'held']] }, host.now);
   host.live(1_000, OWNER, WATCHER);
@@ -184,7 +184,7 @@ test('an address that an earlier lbd left in the kernel is withdrawn when its ow
   assert.deepEqual(host.orders, [`withdraw ${IP}`]);
 });
 
-test('a host that was paused for a while exchanges states to get the gossip that it missed', () => {
+test('a host that stalled for a while does a push/pull to get the gossip that it missed', () => {
   const exchangesAfter = (pauseMs: number): number => {
     // After a start, a host exchanges states every second for a while anyway, but not at all of these times.
     const counts = [5_000, 5_450, 5_900].map((startMs) => {
@@ -199,7 +199,7 @@ test('a host that was paused for a while exchanges states to get the gossip that
   assert.equal(exchangesAfter(400), 1);
 });
 
-test('a host that hears that it was declared dead renews nothing before a member has confirmed its claims', () => {
+test('a host that learns that it was declared dead renews nothing before a member has confirmed its claims', () => {
   const host = new Neighbour();
   assert.ok(SEGMENT !== undefined);
   host.live(1_000, OWNER, WATCHER);
@@ -217,7 +217,7 @@ test('a host that hears that it was declared dead renews nothing before a member
   assert.ok(host.election.watch.mayRenew(SEGMENT));
 });
 
-test('a suspected owner that has just claimed an address gets time to refute', () => {
+test('a suspected owner that has just claimed a VIP gets time to refute', () => {
   const standby = new Neighbour();
   const kind = (): string | undefined => standby.entry?.kind;
   standby.hear(verdict(200));

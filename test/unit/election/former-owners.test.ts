@@ -9,7 +9,7 @@ const T0 = instant(1_000);
 const [X, Y] = ['192.0.2.10', '192.0.2.11'] as Ip[] as [Ip, Ip];
 const [A, B] = ['node-a', 'node-b'] as MemberName[] as [MemberName, MemberName];
 
-test('FormerOwners reminds each former owner every second of the addresses it lost, until it is back', () => {
+test('FormerOwners reminds each previous owner every second of the VIPs it lost, until it is back', () => {
   const owners = new FormerOwners();
   assert.equal(owners.deadline(), NEVER);
   owners.tookOver(X, A, T0);
@@ -34,7 +34,7 @@ test('FormerOwners reminds each former owner every second of the addresses it lo
   assert.equal(owners.deadline(), NEVER);
 });
 
-test('FormerOwners forgets an address that this host has handed over', () => {
+test('FormerOwners forgets a VIP that this host has handed over', () => {
   const owners = new FormerOwners();
   owners.tookOver(X, A, T0);
   owners.tookOver(Y, A, T0);

@@ -50,7 +50,7 @@ function offers(effects: readonly Effect[]): readonly (readonly Ip[])[] {
   );
 }
 
-test('a drained host hands over all addresses with no gap, a short overlap and one move per address', () => {
+test('a drained host hands over all VIPs with no gap, a short overlap and one move per VIP', () => {
   for (let seed = 1; seed <= 10; seed++) {
     const cluster = settled({ hosts: 4, seed });
     const host = cluster.host(seed % 4);
@@ -66,7 +66,7 @@ test('a drained host hands over all addresses with no gap, a short overlap and o
   }
 });
 
-test('a new owner announces again after the old one released, as clients may have asked while both answered', () => {
+test('a new owner announces again after the previous one released, as clients may have sent ARP requests while both answered', () => {
   const cluster = settled({ hosts: 3 });
   const host = cluster.host(0);
   const own = [...host.held];
@@ -79,7 +79,7 @@ test('a new owner announces again after the old one released, as clients may hav
   assert.deepEqual(announced.sort(), own.sort());
 });
 
-test('a drain with 1,000 addresses takes a few seconds, in bounded batches', () => {
+test('a drain with 1,000 VIPs takes a few seconds, in bounded batches', () => {
   const ips = Array.from({ length: 1_000 }, (_, index) => address(index));
   const cluster = new Cluster({ hosts: 3 });
   for (const other of [1, 2]) cluster.setMeta(cluster.host(other), { drained: true });
@@ -111,7 +111,7 @@ test('a drain completes without a gap when the network loses a third of the pack
   }
 });
 
-test('a drained host keeps its addresses and its drain stays open when no other host can take over', () => {
+test('a drained host keeps its VIPs and its drain stays open when no other host can take over', () => {
   const cluster = settled({ hosts: 1 });
   const host = cluster.host(0);
   drain(cluster, host);
@@ -125,7 +125,7 @@ test('a drained host keeps its addresses and its drain stays open when no other 
   assert.equal(host.held.size, IPS.length);
 });
 
-test('undrain keeps the addresses not yet handed over, and takes none back', () => {
+test('undrain keeps the VIPs not yet handed over, and takes none back', () => {
   const cluster = settled({ hosts: 3 });
   const host = cluster.host(0);
   const own = [...host.held];
@@ -143,7 +143,7 @@ test('undrain keeps the addresses not yet handed over, and takes none back', () 
   cluster.checkAgreement(IPS);
 });
 
-test('an owner skips an heir after the timeout if it does not answer, and at once if it cannot take the address', () => {
+test('an owner skips a standby after the timeout if it does not reply, and at once if it declines', () => {
   const cluster = settled({ hosts: 3 });
   const [host, deaf] = [cluster.host(0), cluster.host(1)];
   cluster.blocked = (_, to) => to === deaf;
@@ -161,7 +161,7 @@ test('an owner skips an heir after the timeout if it does not answer, and at onc
   other.checkAgreement(IPS);
 });
 
-test('an heir may take an address for most of the time that the owner waits, and no longer', () => {
+test("a standby may add a VIP for most of the owner's timeout, and no longer", () => {
   for (const handOverTimeoutMs of [500, 3_000]) {
     const cluster = settled({ hosts: 2, settings: { handOverTimeoutMs } });
     const [owner, standby] = [cluster.host(0), cluster.host(1)];
@@ -177,7 +177,7 @@ test('an heir may take an address for most of the time that the owner waits, and
   }
 });
 
-test('an owner whose node lost its last endpoint offers the address to the heir among the other hosts', () => {
+test('an owner whose node lost its last endpoint offers the VIP to the standby among the other hosts', () => {
   const cluster = settled({ hosts: 4 });
   const [ip] = IPS;
   assert.ok(ip !== undefined);
@@ -190,7 +190,7 @@ test('an owner whose node lost its last endpoint offers the address to the heir 
   cluster.checkAgreement(IPS);
 });
 
-test('an owner that reports that it is not ready hands over an address that is bound to endpoints', () => {
+test('an owner that reports that it is not ready hands over a VIP that is bound to endpoints', () => {
   const cluster = settled({ hosts: 3 });
   const [ip, free] = IPS;
   assert.ok(ip !== undefined && free !== undefined);
@@ -218,13 +218,13 @@ test('an owner that reports that it is not ready hands over an address that is b
   assert.deepEqual(cluster.serving(ip), [owner.name]);
 });
 
-test('advertisedUnready() lists a few addresses, and reports "all" for many', () => {
+test('advertisedUnready() lists a few VIPs, and reports "all" for many', () => {
   assert.equal(advertisedUnready([]), undefined);
   assert.equal(advertisedUnready(IPS)?.length, IPS.length);
   assert.equal(advertisedUnready(Array.from({ length: 65 }, (_, index) => address(index))), 'all');
 });
 
-test('an address has no owner while no host may have it', () => {
+test('a VIP has no owner while no host may have it', () => {
   const cluster = settled({ hosts: 3 });
   const [ip] = IPS;
   assert.ok(ip !== undefined);
@@ -238,7 +238,7 @@ test('an address has no owner while no host may have it', () => {
   cluster.checkAgreement(IPS);
 });
 
-test('a member with a fresh view asks an owner with a stale one for an address, and the owner hands it over', () => {
+test('a member with a fresh view requests a VIP from an owner with a stale one, and the owner hands it over', () => {
   const cluster = settled({ hosts: 3 });
   const [ip] = IPS;
   assert.ok(ip !== undefined);
@@ -255,7 +255,7 @@ test('a member with a fresh view asks an owner with a stale one for an address, 
   cluster.checkAgreement(IPS);
 });
 
-test('an owner that learns of a move before its heir does offers the address again soon', () => {
+test('an owner that learns of a move before its standby does offers the VIP again soon', () => {
   const cluster = settled({ hosts: 3 });
   const [ip] = IPS;
   assert.ok(ip !== undefined);
@@ -276,13 +276,13 @@ test('an owner that learns of a move before its heir does offers the address aga
   cluster.checkAgreement(IPS);
 });
 
-test('an owner whose fresh view disagrees declines a request, and is not asked continuously', () => {
+test('an owner whose fresh view disagrees declines a request, which is then not repeated continuously', () => {
   const cluster = settled({ hosts: 3 });
   const [ip] = IPS;
   assert.ok(ip !== undefined);
   const owner = cluster.hostNamed(cluster.serving(ip)[0] as MemberName);
   const others = cluster.hosts.filter((host) => host !== owner);
-  // The others exclude its node. In its own view it is the heir, or the others are no better than it.
+  // The others exclude its node. In its own view it is the standby, or the others are no better than it.
   const nodes = new Map([[ip, others.map(({ meta }) => meta.node)]]);
   cluster.want(withNodes(IPS, new Map([[ip, [owner.meta.node]]])), [owner]);
   cluster.want(withNodes(IPS, nodes), others);
@@ -294,7 +294,7 @@ test('an owner whose fresh view disagrees declines a request, and is not asked c
   assert.ok(requests.length >= 1 && requests.length <= 4, `${requests.length} requests in 10 s`);
 });
 
-test('rebalance moves only misplaced addresses, in bounded batches', () => {
+test('rebalance moves only misplaced VIPs, in bounded batches', () => {
   const ips = Array.from({ length: 200 }, (_, index) => address(index));
   const cluster = new Cluster({ hosts: 4 });
   const late = cluster.host(3);
@@ -344,7 +344,7 @@ test('rebalance repeats its request while the owner has not received it, or its 
   assert.ok(asked.length < 10, `${asked.length} packets with requests, and then no more`);
 });
 
-test('preempt moves addresses to their placement by rank without a command', () => {
+test('preempt moves VIPs to their placement by rank without a command', () => {
   const cluster = new Cluster({ hosts: 3, settings: { preempt: true } });
   const late = cluster.host(2);
   cluster.setMeta(late, { drained: true });
@@ -360,7 +360,7 @@ test('preempt moves addresses to their placement by rank without a command', () 
   assert.equal(cluster.longestGapMs, 0);
 });
 
-test('the next heir takes over when an heir dies during the hand-over', () => {
+test('the next standby takes over when a standby dies during the hand-over', () => {
   const cluster = settled({ hosts: 3 });
   const [host, standby] = [cluster.host(0), cluster.host(1)];
   const own = [...host.held];
@@ -372,7 +372,7 @@ test('the next heir takes over when an heir dies during the hand-over', () => {
   for (const ip of own) assert.equal(cluster.serving(ip).length, 1);
 });
 
-test('an owner that misses the message of its heir sees the heir on the wire, and releases the address in time', () => {
+test("an owner that misses its standby's message sees the standby's ARP announcement, and releases the VIP in time", () => {
   const cluster = settled({ hosts: 2 });
   const [owner, standby] = [cluster.host(0), cluster.host(1)];
   const own = [...owner.held];

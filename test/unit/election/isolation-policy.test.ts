@@ -49,7 +49,7 @@ test('IsolationPolicy counts the most members seen alive at one time, and keeps 
   assert.equal(restarted.company.hadCompany, true);
 });
 
-test('IsolationPolicy still counts dead members when another leaves, as they may only be cut off', () => {
+test('IsolationPolicy still counts dead members when another leaves, as they may only be isolated', () => {
   const table = new Table('auto', 1);
   table.set(FIVE);
   assert.equal(table.set({ h3: 'dead', h4: 'dead' }), false);

@@ -25,7 +25,7 @@ function lateHost(lateMs: number): { readonly election: Election; readonly at: I
   return { election, at };
 }
 
-test('a host that gets its address long after its start waits for the others before it takes unowned addresses', () => {
+test('a host that gets its IP long after startup waits for the others before it acquires unowned VIPs', () => {
   const { election, at } = lateHost(60_000);
   const joinedAt = after(at, 100);
   election.step({ kind: 'time-passed' }, joinedAt);
@@ -41,7 +41,7 @@ test('a host that gets its address long after its start waits for the others bef
   assert.deepEqual([...election.grants()], []);
 });
 
-test('a host that is alone takes unowned addresses when that wait is over, and not earlier', () => {
+test('a host that is alone acquires unowned VIPs when that wait is over, and not earlier', () => {
   const { election, at } = lateHost(60_000);
   election.step({ kind: 'time-passed' }, after(at, settleMs - 1));
   assert.equal(election.grants().has(IP), false);

@@ -37,7 +37,7 @@ test('a host also pings a dead member on its former segments, as the network of 
   }
 });
 
-test('a host exchanges states with a member heard on a segment that the member was not on', () => {
+test('a host does a push/pull with a member seen on a segment that the member was not on', () => {
   for (const incarnation of [1, 2]) {
     const election = knowing({ state: 'dead', meta: { ...META, segments: [] } });
     assert.deepEqual(
@@ -79,7 +79,7 @@ function exchangesAfter(
   return effects.flatMap((effect) => (effect.kind === 'exchange' ? [effect.with] : []));
 }
 
-test('an lbd counts as ended while its kernel may still have its addresses and another member could report its return', () => {
+test('an lbd counts as exited while its kernel may still have its VIPs and another member could report its return', () => {
   const ended = { why: 'process-gone', silentMs: 0, lifetimeLeftMs: 9_000 } as const;
   const segment = META.segments.map(({ subnet }) => segmentKey(subnet))[0];
   assert.ok(segment !== undefined);

@@ -108,7 +108,7 @@ for (const [cause, happen, own, seen] of CAUSES) {
   });
 }
 
-test('only the former owner knows that its kernel refused the VIP', () => {
+test('only the previous owner knows that its kernel refused the VIP', () => {
   const { owner: first } = settled();
   const cluster = new Cluster({ hosts: 3 });
   const owner = cluster.hostNamed(first.name);

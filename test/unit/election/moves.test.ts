@@ -18,7 +18,7 @@ function movesOf(host: Host): readonly Move[] {
   return host.reports.flatMap((report) => (report.kind === 'moved' ? report.moves : []));
 }
 
-test('every host reports each address that moves from a dead host, with its new owner and why', () => {
+test('every host reports each VIP that moves from a dead host, with its new owner and why', () => {
   const cluster = settled();
   const [dead, ...others] = cluster.hosts;
   assert.ok(dead !== undefined);
@@ -36,7 +36,7 @@ test('every host reports each address that moves from a dead host, with its new 
   }
 });
 
-test('a drained host and the others report its addresses as moved because of the drain', () => {
+test('a drained host and the others report its VIPs as moved because of the drain', () => {
   const cluster = settled();
   const drained = cluster.host(1);
   const lost = [...drained.held].sort();
@@ -50,7 +50,7 @@ test('a drained host and the others report its addresses as moved because of the
   }
 });
 
-test('first owners are no moves, nor is what a starting host hears of the time before', () => {
+test("a first owner is not a move, nor is a claim that predates a host's start", () => {
   const cluster = settled();
   assert.deepEqual(cluster.hosts.flatMap(movesOf), []);
   const host = cluster.host(0);
@@ -66,7 +66,7 @@ test('first owners are no moves, nor is what a starting host hears of the time b
   assert.deepEqual(movesOf(host), []);
 });
 
-test('an address has moved when another host claims it soon after its release', () => {
+test('a VIP has moved when another host claims it soon after its release', () => {
   for (const [afterMs, count] of [
     [5_000, 1],
     [15_000, 0],

@@ -143,7 +143,7 @@ export class Cluster {
   /** Whether packets from one host to another are dropped. Undefined: none are. */
   blocked: ((from: Host, to: Host) => boolean) | undefined;
   refuses: ((host: Host, ip: Ip) => boolean) | undefined;
-  /** Hosts with a failed port: nobody hears them, whatever they answer. */
+  /** Hosts with a failed switch port: none of their packets arrive. */
   readonly unplugged = new Set<Host>();
   readonly #gossipMs: number;
   readonly #loss: number;

@@ -13,7 +13,7 @@ const NOW = instant(1_000);
 const PEER = 'h1' as MemberName;
 const META = metaOf(1);
 
-test('a host doubts its claims on a segment after a pause even when it knows no other member there, as some may have joined', () => {
+test("a host's claims on a segment are unconfirmed after a stall even when it knows no other member there, as some may have joined", () => {
   for (const memberCount of [1, 3]) {
     const election = oneElection({
       meta: metaOf(0),

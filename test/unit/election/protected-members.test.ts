@@ -7,7 +7,7 @@ import { metaOf } from './ownership-cluster.ts';
 
 const HOUR_MS = 3_600_000;
 
-test('a host forgets a member that has been dead for a day, unless it still passes packets on to it', () => {
+test('a host forgets a member that has been dead for a day, unless it still forwards packets to it', () => {
   const needed = new Set<string>(['h1']);
   const election = oneElection({ meta: metaOf(0), now: instant(0), isNeeded: (name) => needed.has(name) });
   const members = [1, 2].map((index) => {

@@ -7,7 +7,7 @@ import { after, instant } from '../../../src/lib/time.ts';
 import { oneElection } from '../../support/one-election.ts';
 import { metaOf, SEGMENT } from './ownership-cluster.ts';
 
-/** A host of a cluster of three that hears nobody when it starts. */
+/** A host in a cluster of three that receives nothing when it starts. */
 
 const NOW = instant(1_000);
 const { settleMs } = PROFILES.lan;
@@ -26,7 +26,7 @@ function pass(election: Election, fromMs: number, forMs: number, event?: Electio
   }
 }
 
-test('a host asks its gateways while it has heard nobody, and renews only when nobody is left to confirm its claims', () => {
+test('a host probes its gateways until it sees a peer, and renews only when no peer is left to confirm its claims', () => {
   const election = loneHost();
   const effects = election.step({ kind: 'time-passed' }, NOW);
   assert.ok(effects.some(({ kind }) => kind === 'ask-reference'));
@@ -40,7 +40,7 @@ test('a host asks its gateways while it has heard nobody, and renews only when n
   assert.equal(election.mayRenew(SEGMENT), true);
 });
 
-test('a host that hears nobody in time is isolated, and still says that it never heard anybody after its NIC was down', () => {
+test('a host that sees no peer in time is isolated, and still awaits its first peer after its NIC was down', () => {
   const election = loneHost();
   pass(election, 0, settleMs - 10);
   assert.equal(election.watch.isIsolated(SEGMENT), false);

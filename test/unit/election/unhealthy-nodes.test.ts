@@ -6,7 +6,7 @@ import { address, Cluster, type Host, SETTINGS, SUBNET, wantedOf } from './owner
 /** Hosts whose Node was deleted or is not ready: they own only addresses that no other host may have. */
 
 const IPS = Array.from({ length: 30 }, (_, index) => address(index));
-/** Longer than any hand-over or take-over here. */
+/** Longer than any hand-over or failover here. */
 const LONG_MS = 10_000;
 
 function started(hosts = 3): Cluster {
@@ -27,7 +27,7 @@ function ownersAre(cluster: Cluster, hosts: readonly Host[]): void {
   assert.deepEqual([...owners].sort(), hosts.map(({ name }) => name).sort());
 }
 
-test('a host whose Node yields hands over all addresses without a gap and takes no new ones', () => {
+test('a host with an unhealthy Node hands over all VIPs without a gap and acquires no new ones', () => {
   const cluster = started();
   const [first, second, third] = cluster.hosts as [Host, Host, Host];
   cluster.want(wantedOf(IPS, yieldingOf(first)));
@@ -47,7 +47,7 @@ test('a host whose Node yields hands over all addresses without a gap and takes 
   assert.ok(!new Set(cluster.owners(more).values()).has(first.name));
 });
 
-test('no address moves when all Nodes yield, and new addresses get an owner', () => {
+test('no VIP moves when all Nodes are unhealthy, and new VIPs get an owner', () => {
   const cluster = started();
   const before = cluster.owners(IPS);
   cluster.want(wantedOf(IPS, yieldingOf(...cluster.hosts)));
@@ -59,7 +59,7 @@ test('no address moves when all Nodes yield, and new addresses get an owner', ()
   assert.equal(cluster.serving(one).length, 1);
 });
 
-test('a host whose Node yields takes over when no other host is left, and hands back when one returns', () => {
+test('a host with an unhealthy Node acquires VIPs when no other host is left, and hands them back when one returns', () => {
   const cluster = started(2);
   const [first, second] = cluster.hosts as [Host, Host];
   cluster.want(wantedOf(IPS, yieldingOf(first)));
@@ -89,7 +89,7 @@ test('a drained host that was alone hands over as soon as another host joins', (
   ownersAre(cluster, [second]);
 });
 
-test('the heir asks a yielding owner for its addresses when the owner does not know that its Node should yield', () => {
+test('the standby requests the VIPs of an owner that does not know that its Node is unhealthy', () => {
   const cluster = started();
   const [first, ...others] = cluster.hosts as [Host, Host, Host];
   cluster.want(wantedOf(IPS, { fresh: false }), [first]);
@@ -99,7 +99,7 @@ test('the heir asks a yielding owner for its addresses when the owner does not k
   assert.equal(cluster.longestGapMs, 0);
 });
 
-test('a drained host does not offer a VIP to itself when a yielding host declines before it learns of the drain', () => {
+test('a drained host does not offer a VIP to itself when a host with an unhealthy Node declines before it learns of the drain', () => {
   const cluster = new Cluster({ hosts: 2 });
   const [labelled, worker] = cluster.hosts as [Host, Host];
   cluster.want(wantedOf(IPS, yieldingOf(labelled)));

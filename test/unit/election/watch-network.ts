@@ -177,7 +177,7 @@ export class Network {
     }
   }
 
-  /** The claims of `host` changed while it was away, and gossip has told all other members. */
+  /** The claims of `host` changed while it was unreachable, and gossip has reached all other members. */
   supersede(host: Host): void {
     const known = this.host((host.index + 1) % this.hosts.length).records.get(host.name);
     assert.ok(known);

@@ -33,7 +33,7 @@ import { waitFor } from '../../support/wait.ts';
 const X = '192.0.2.10' as Ip;
 const Y = '192.0.2.11' as Ip;
 
-/** A kernel without address tags, with the real driver, clock and record. Every frame is sent; nobody answers. */
+/** A kernel without address tags, with the real driver, clock and record. Every frame is sent, and none gets a reply. */
 class OldKernel {
   readonly directory = mkdtempSync(join(tmpdir(), 'lbd-driver-'));
   readonly addresses = new Map<AddressKey, KernelAddress>();
@@ -169,12 +169,12 @@ class OldKernel {
   }
 }
 
-test("an address is added, recognised as lbd's own and removed on a kernel without address tags", async (t) => {
+test("a VIP is added, recognised as lbd's own and removed on a kernel without address tags", async (t) => {
   const kernel = new OldKernel(t);
   kernel.driver.start();
   kernel.want(X);
   await kernel.until(X, 'held');
-  // The kernel's notification has arrived. The driver must not take the address for somebody else's.
+  // The kernel's notification has arrived. The driver must not mistake the VIP for another program's address.
   await new Promise((resolve) => setImmediate(resolve));
   assert.equal(kernel.state(X), 'held');
   kernel.want();
@@ -182,7 +182,7 @@ test("an address is added, recognised as lbd's own and removed on a kernel witho
   assert.deepEqual(kernel.asked, [`add ${X}`, `delete ${X}`]);
 });
 
-test('an address is not taken while the answer to its probe waits in a full socket', async (t) => {
+test('a VIP is not added while the reply to its probe is queued in a full socket', async (t) => {
   const kernel = new OldKernel(t);
   const answer = { ip: X, mac: '02:00:00:00:00:99' as Mac, kind: 'has', isReply: true } as const;
   kernel.readBacklog = () => {
@@ -195,7 +195,7 @@ test('an address is not taken while the answer to its probe waits in a full sock
   assert.deepEqual(kernel.asked, []);
 });
 
-test('an address is added again when it was removed before the kernel answered the first add', async (t) => {
+test('a VIP is added again when it was removed before the kernel answered the first add', async (t) => {
   const kernel = new OldKernel(t);
   kernel.driver.start();
   const busy = Promise.withResolvers<void>();
@@ -212,7 +212,7 @@ test('an address is added again when it was removed before the kernel answered t
   assert.deepEqual(kernel.asked, [`add ${X}`, `add ${X}`]);
 });
 
-test('an address that cannot be recorded is not added, and status says why', async (t) => {
+test('a VIP that cannot be recorded is not added, and status says why', async (t) => {
   const kernel = new OldKernel(t);
   mkdirSync(`${kernel.record}.new`);
   kernel.driver.start();
@@ -225,7 +225,7 @@ test('an address that cannot be recorded is not added, and status says why', asy
   await kernel.until(X, 'held');
 });
 
-test('an address is still removed when nothing can be recorded', async (t) => {
+test('a VIP is still removed when nothing can be recorded', async (t) => {
   const kernel = new OldKernel(t);
   kernel.driver.start();
   kernel.want(X);
@@ -240,7 +240,7 @@ test('an address is still removed when nothing can be recorded', async (t) => {
   assert.equal(kernel.has(Y), false);
 });
 
-test("an address that is released and taken again at once still counts as lbd's own", async (t) => {
+test("a VIP that is released and taken again at once still counts as lbd's own", async (t) => {
   const kernel = new OldKernel(t);
   kernel.driver.start();
   kernel.want(X);
@@ -256,7 +256,7 @@ test("an address that is released and taken again at once still counts as lbd's 
   await waitFor(() => !kernel.has(X), { describe: `${X} to go` });
 });
 
-test('an address that somebody else added first is never removed, although lbd tried to add it', async (t) => {
+test('an address that another program added first is never removed, although lbd tried to add it', async (t) => {
   const kernel = new OldKernel(t);
   kernel.driver.start();
   kernel.errors.set(X, 'EEXIST');
@@ -273,7 +273,7 @@ test('an address that somebody else added first is never removed, although lbd t
   assert.deepEqual(kernel.asked, [`add ${X}`]);
 });
 
-test('a restarted lbd adopts only addresses that are both recorded and in the kernel', async (t) => {
+test('a restarted lbd adopts only VIPs that are both recorded and in the kernel', async (t) => {
   const kernel = new OldKernel(t);
   kernel.driver.start();
   kernel.want(X);
@@ -286,7 +286,7 @@ test('a restarted lbd adopts only addresses that are both recorded and in the ke
   assert.ok(kernel.has(Y));
 });
 
-test("an address that expired while lbd was down, and that somebody else added again, is not lbd's", async (t) => {
+test("a VIP that expired while lbd was down, and that another program added again, is not lbd's", async (t) => {
   const kernel = new OldKernel(t);
   kernel.driver.start();
   kernel.want(X);
@@ -317,7 +317,7 @@ function hold(kernel: OldKernel): () => void {
   };
 }
 
-test('removals go before queued adds, and an address that was withdrawn is not added', async (t) => {
+test('removals go before queued adds, and a VIP that was withdrawn is not added', async (t) => {
   const kernel = new OldKernel(t);
   kernel.driver.start();
   kernel.grant(HAND_OVER, X);
@@ -335,7 +335,7 @@ test('removals go before queued adds, and an address that was withdrawn is not a
   assert.equal(kernel.state(withdrawn), undefined);
 });
 
-test('an address that another host claimed just before the take-over is probed by itself', async (t) => {
+test('a VIP that another host claimed just before the failover is probed by itself', async (t) => {
   const kernel = new OldKernel(t);
   kernel.driver.start();
   const others = Array.from({ length: 10 }, (_, index) => `192.0.2.${20 + index}` as Ip);
@@ -419,7 +419,7 @@ test('an exception in a step ends the process, even when the caller catches it',
   assert.throws(() => call?.arguments[0](), /a bug/);
 });
 
-test('events that cause each other without end do not keep the event loop', async (t) => {
+test('events that cause each other endlessly do not block the event loop', async (t) => {
   const { failover } = new OldKernel(t);
   const [events, steps] = [3 * CAUSED_LIMIT, t.mock.method(Failover.prototype, 'step', () => [])];
   steps.mock.mockImplementation(() => {
@@ -431,7 +431,7 @@ test('events that cause each other without end do not keep the event loop', asyn
   await waitFor(() => steps.mock.callCount() > events, { describe: 'the remaining events' });
 });
 
-test('a frame that has waited in its socket does not tell the election that the NIC receives', (t) => {
+test('a frame that was queued in its socket does not prove to the election that the NIC receives', (t) => {
   const { failover } = new OldKernel(t);
   t.mock.method(Failover.prototype, 'join', () => {});
   const heard: Ip[] = [];

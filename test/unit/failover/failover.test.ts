@@ -148,7 +148,7 @@ function alone(...ips: readonly Ip[]): { readonly host: Host; readonly election:
   return { host, election };
 }
 
-test('without an election the host holds every address that the plan lists', () => {
+test('without an election the host holds every VIP that the plan lists', () => {
   const host = new Host();
   host.want(X, Y);
   host.run(1_000);
@@ -157,7 +157,7 @@ test('without an election the host holds every address that the plan lists', () 
   assert.equal(host.asked.at(-1), `remove ${X}`);
 });
 
-test('an address that another machine claimed while no Service had it is probed for before it is added', () => {
+test('a VIP that another machine claimed while no Service had it is probed for before it is added', () => {
   const host = new Host();
   host.want(X);
   host.run(1_000);
@@ -182,7 +182,7 @@ test('with an election the host holds only what it is granted', () => {
   assert.deepEqual(host.asked, [`add ${X}`]);
 });
 
-test('an address that the election took from this host is probed for before it is added again', () => {
+test('a VIP that the election took from this host is probed for before it is added again', () => {
   const { host } = alone(X);
   host.asked.length = 0;
   host.want();
@@ -194,7 +194,7 @@ test('an address that the election took from this host is probed for before it i
   assert.deepEqual(host.asked, [`remove ${X}`, `add ${X}`]);
 });
 
-test('join() tells the election which addresses an earlier lbd left in the kernel', () => {
+test('join() notifies the election of the VIPs that an earlier lbd left in the kernel', () => {
   const host = new Host();
   host.tell({ kind: 'addresses-changed', present: [ownAddress(ETH0, X, 32, 20)], gone: [] });
   const heard = listen(host.join());
@@ -233,7 +233,7 @@ test('a report has the Services and the grant of the moment in which it was made
   assert.equal(election.grants().get(X)?.entry.kind, 'return');
 });
 
-test('the election hears of a longer lifetime before it hears of the addresses that caused it', () => {
+test('the election learns of a longer lifetime before the VIPs that caused it', () => {
   const host = new Host();
   const heard = listen(host.join());
   const many = Array.from({ length: 200 }, (_, index) => `192.0.2.${index + 20}` as Ip);
@@ -254,7 +254,7 @@ test('the election hears of a longer lifetime before it hears of the addresses t
   assert.equal(count, many.length);
 });
 
-test('a plan announces what this host is not ready for before the election learns the addresses', () => {
+test("a plan gossips this host's unready VIPs before the election learns the wanted ones", () => {
   const host = new Host();
   const heard = listen(host.join());
   const wanted: Wanted = {
@@ -288,7 +288,7 @@ test('the kernel gets one batch at a time, without requests that are outdated by
   assert.deepEqual([host.state(X), host.state(Y), host.state(Z)], ['held', 'absent', 'held']);
 });
 
-test('after a pause the host probes its addresses before it renews them, whichever event comes first', () => {
+test('after a stall the host probes its VIPs before it renews them, whichever event comes first', () => {
   const events: readonly Event[] = [
     { kind: 'time-passed' },
     { kind: 'addresses-changed', present: [], gone: [] },
@@ -306,7 +306,7 @@ test('after a pause the host probes its addresses before it renews them, whichev
   }
 });
 
-test('probes end in silence only after the sockets were read: an answer may still wait there', () => {
+test('probes time out only after the sockets were read, because a reply may be queued', () => {
   const host = new Host();
   const isProbe = ({ kind }: Effect) => kind === 'frames';
   let probes = host.want(X).filter(isProbe).length;
@@ -324,7 +324,7 @@ test('probes end in silence only after the sockets were read: an answer may stil
   assert.deepEqual(host.asked, [`add ${X}`]);
 });
 
-test('the election judges a message by its arrival, and its time never goes back', () => {
+test('the election dates a message by its arrival, and its time never goes back', () => {
   const { host, election } = alone(X);
   const heard = listen(election);
   const hello = { kind: 'hello', from: 'h1' as MemberName, incarnation: 1 } as const;
@@ -375,7 +375,7 @@ test('a renewal ban ends with the segment that it was for', () => {
   ]);
 });
 
-test('after stopped the host takes no address, whatever the election grants', () => {
+test('after stopped the host acquires no VIP, whatever the election grants', () => {
   const { host } = alone(X);
   host.tell({ kind: 'stopped' });
   assert.equal(host.asked.at(-1), `remove ${X}`);
@@ -384,7 +384,7 @@ test('after stopped the host takes no address, whatever the election grants', ()
   assert.equal(host.asked.at(-1), `remove ${X}`);
 });
 
-test('after a farewell the election hears nothing more, and the addresses stay', () => {
+test('after a farewell the election gets no more events, and the VIPs stay', () => {
   const { host, election } = alone(X);
   const heard = listen(election);
   host.tell({ kind: 'farewell', why: 'restarting' });
@@ -396,7 +396,7 @@ test('after a farewell the election hears nothing more, and the addresses stay',
   assert.equal(host.state(X), 'held');
 });
 
-test('routine probes for more than 40 addresses need no wake-up of their own', () => {
+test('routine probes for more than 40 VIPs need no wake-up of their own', () => {
   const host = new Host();
   host.want(...Array.from({ length: 50 }, (_, index) => `192.0.2.${100 + index}` as Ip));
   host.run(300_000);
@@ -411,7 +411,7 @@ test('routine probes for more than 40 addresses need no wake-up of their own', (
   assert.ok(probes >= 40 && probes <= 55, `${probes} probes`);
 });
 
-test('the other hosts hear that this one defends an address, until the other machine lets go', () => {
+test('the other hosts learn that this one defends a VIP, until the other machine releases it', () => {
   const { host, election } = alone(X, Y);
   const told = () => {
     const { meta } = election.swim.member('h0' as MemberName) ?? assert.fail();

@@ -29,13 +29,13 @@ const OWN: OwnMeta = {
   others: [{ ip: '10.0.0.12' as Ip, mac: segment.mac }],
 };
 
-test('memberMeta() tells what the host needs, without its own addresses and those of a family that it lacks', () => {
+test("memberMeta() lists protected addresses, except the host's own and those of a family that it lacks", () => {
   const needed = ['10.0.0.11', '10.0.0.12', '10.0.0.13', 'fd00::1'] as Ip[];
   assert.deepEqual(memberMeta({ ...OWN, needed }, 30_000).needed, ['10.0.0.13']);
   assert.equal(memberMeta({ ...OWN, needed: ['fd00::1' as Ip] }, 30_000).needed, undefined);
 });
 
-test('memberMeta() tells as many needed addresses as a member can announce', () => {
+test('memberMeta() lists as many protected addresses as fit', () => {
   const needed = Array.from({ length: 40 }, (_, index) => `10.0.1.${index}` as Ip);
   const meta = memberMeta({ ...OWN, needed }, 30_000);
   assert.equal(meta.needed?.length, MAX_SEGMENTS - 2);
@@ -44,7 +44,7 @@ test('memberMeta() tells as many needed addresses as a member can announce', () 
   assert.ok((long.needed?.length ?? 0) > 0 && metaBytes(long) <= MAX_META_BYTES);
 });
 
-test('memberMeta() tells conflicts as far as there is room, and displaces no address that the host is not ready for', () => {
+test('memberMeta() adds conflict tags as far as there is room, and displaces no unready VIP', () => {
   const ips = (net: number, length: number) =>
     Array.from({ length }, (_, index) => `10.${net}.0.${index}` as Ip);
   const conflicts = ips(2, 100);
@@ -66,7 +66,7 @@ test('memberMeta() tells conflicts as far as there is room, and displaces no add
   }
 });
 
-test('memberMeta() tells an outage if there is room, and displaces nothing', () => {
+test('memberMeta() adds an outage tag if there is room, and displaces nothing', () => {
   const told = new Set<unknown>();
   for (let count = 0; count <= MAX_UNREADY + 1; count++) {
     const ips = Array.from({ length: count }, (_, index) => `10.1.${index >> 8}.${index & 255}` as Ip);

@@ -6,13 +6,13 @@ import type { Ip } from '../../../src/lib/ip.ts';
 const NOW = Date.UTC(2026, 0, 1);
 const days = (count: number) => ({ names: '', validUntilMs: NOW + count * 86_400_000 });
 
-test('lacking() finds the addresses that a certificate is not for, in any notation', () => {
+test('missingIps() finds the IPs that a certificate does not cover, in any notation', () => {
   const names = 'DNS:kubernetes, IP Address:10.0.0.11, IP Address:FD00:0:0:0:0:0:0:64';
   const ips = ['10.0.0.11', '10.0.0.100', 'fd00::64', 'fd00::65'] as Ip[];
   assert.deepEqual(lacking({ names, validUntilMs: 0 }, ips), ['10.0.0.100', 'fd00::65']);
 });
 
-test('endText() warns two weeks before the end of a certificate', () => {
+test('expiryText() warns two weeks before a certificate expires', () => {
   assert.equal(endText(days(15), NOW), undefined);
   assert.equal(endText(days(14), NOW), 'expires in 14 days');
   assert.equal(endText(days(0.5), NOW), 'expires in 1 day');

@@ -31,26 +31,26 @@ class Checked {
 }
 
 describe('a check', () => {
-  test('passes after three good answers in a row', () => {
+  test('passes after three good responses in a row', () => {
     const checked = new Checked().answers('good', 'good', 'bad', 'good', 'good');
     assert.equal(checked.state.isPassing, false);
     assert.equal(checked.answers('good').state.isPassing, true);
   });
 
-  test('passes at once on a host that has the address after a restart of lbd, until the timeout', () => {
+  test('passes at once on a host that has the VIP after a restart of lbd, until the timeout', () => {
     const checked = new Checked(true);
     assert.equal(checked.wait(4_999).state.isPassing, true);
     assert.equal(checked.wait(1).state.isPassing, false);
   });
 
-  test('fails at once when the server ends, and then needs three good answers again', () => {
+  test('fails at once when the server shuts down, and then needs three good responses again', () => {
     const checked = new Checked().answers('good', 'good', 'good', 'ending');
     assert.equal(checked.state.advertised, 'unable');
     assert.equal(checked.answers('good', 'good').state.advertised, 'unable');
     assert.equal(checked.answers('good').state.advertised, 'able');
   });
 
-  test('does not fail by bad answers while a good one comes within the timeout', () => {
+  test('survives bad responses while a good one comes within the timeout', () => {
     const checked = new Checked(true).answers('bad', 'bad', 'bad', 'good', 'bad', 'bad', 'bad', 'bad');
     assert.equal(checked.state.isPassing, true);
     assert.equal(checked.state.reason, 'bad');
@@ -58,7 +58,7 @@ describe('a check', () => {
     assert.equal(checked.state.advertised, 'late');
   });
 
-  test('begins to wait again when this host takes the address', () => {
+  test('restarts its timeout when this host acquires the VIP', () => {
     const checked = new Checked().answers('good', 'good', 'good').wait(3_600);
     checked.state.holds(1, checked.now);
     assert.equal(checked.wait(100).state.advertised, 'keeps', 'it takes no others');
@@ -66,7 +66,7 @@ describe('a check', () => {
     assert.equal(checked.wait(1).state.isPassing, false);
   });
 
-  test('lets a host keep its address after one good answer, and take others after three', () => {
+  test('lets a host keep its VIP after one good response, and acquire others after three', () => {
     const checked = new Checked(true).answers('good', 'good', 'good').wait(5_000);
     assert.equal(checked.state.advertised, 'late');
     assert.equal(checked.answers('good', 'good').state.advertised, 'keeps');
@@ -76,13 +76,13 @@ describe('a check', () => {
     assert.equal(checked.state.advertised, 'late');
   });
 
-  test('gets two seconds for an answer after lbd stood still, once', () => {
+  test('gets two seconds for an answer after lbd stalled, once', () => {
     const checked = new Checked(true).answers('good').wait(60_000);
     assert.equal(checked.answers('bad').state.isPassing, true);
     assert.equal(checked.wait(1_000).state.isPassing, false);
   });
 
-  test('waits twice as long after each late loss of any host, at most 5 min, until ten good minutes have passed', () => {
+  test('doubles its timeout after each move that a timeout caused, up to 5 min, until it has passed for ten minutes', () => {
     const checked = new Checked(true);
     const patience = [0, 1, 2, 3, 4, 5, 6, 7].map(() => {
       const { patienceMs } = checked.state;
@@ -98,7 +98,7 @@ describe('a check', () => {
     assert.equal(checked.answers('good').state.patienceMs, 5_000);
   });
 
-  test('fails sooner on a host without the address, so that nobody gets it when all fail together', () => {
+  test('fails sooner on a host without the VIP, so that no host acquires it when all fail together', () => {
     const owner = new Checked(true).answers('good');
     // Its last good answer came up to one question later.
     const other = new Checked().answers('good', 'good', 'good');

@@ -74,7 +74,7 @@ describe('Prober', () => {
     [500, '[-]a\n'.repeat(6), 'bad', '500 with [-]a, [-]a, [-]a, [-]a, [-]a, …'],
     [500, '[+]ping ok\n[-]shutdown failed: reason withheld\n', 'ending', '500 with [-]shutdown'],
   ] as const) {
-    test(`takes ${status} ${JSON.stringify(body)} as ${verdict}`, async (t) => {
+    test(`treats ${status} ${JSON.stringify(body)} as ${verdict}`, async (t) => {
       const { port } = await serving(t, (_request, response) => response.writeHead(status).end(body));
       const answer = await probe(t, `http://:${port}/readyz`).next();
       assert.equal(answer.verdict, verdict);
@@ -83,7 +83,7 @@ describe('Prober', () => {
     });
   }
 
-  test('learns at once that a server has ended, by its closed connection', WAITS, async (t) => {
+  test('learns at once that a server has exited, by its closed connection', WAITS, async (t) => {
     const { server, port } = await serving(t, (_request, response) => response.end('ok'));
     const answers = probe(t, `http://:${port}/`, NO_INTERVAL);
     assert.equal((await answers.next()).verdict, 'good');
@@ -98,7 +98,7 @@ describe('Prober', () => {
   });
 
   for (const scheme of ['http', 'https', 'tcp']) {
-    test(`asks once a second by ${scheme} while nothing listens`, async (t) => {
+    test(`checks once a second by ${scheme} while nothing listens`, async (t) => {
       const { server, port } = await serving(t, () => {});
       server.close();
       const startedAt = performance.now();
@@ -122,7 +122,7 @@ describe('Prober', () => {
       assert.ok(fourth.at - startedAt > 1_900, `${fourth.at - startedAt} ms`);
     });
 
-  test('connects for a tcp check, and learns at once that nobody listens any more', WAITS, async (t) => {
+  test('connects for a tcp check, and learns at once that the port is closed', WAITS, async (t) => {
     const sockets: { destroy(): void }[] = [];
     const server = createTcpServer((socket) => sockets.push(socket)).listen(0, '127.0.0.1');
     await once(server, 'listening');
@@ -134,7 +134,7 @@ describe('Prober', () => {
   });
 });
 
-test('Prober tells of the certificate of each server that answers, once', async (t) => {
+test('Prober reports the certificate of each server that responds, once', async (t) => {
   const authority = CertificateAuthority.create('kubernetes');
   const pairOf = (name: string) => {
     const { certPem: cert, keyPem: key } = authority.server([name]);
@@ -167,7 +167,7 @@ test('Prober tells of the certificate of each server that answers, once', async 
   assert.deepEqual(names, ['DNS:first', 'DNS:second']);
 });
 
-describe('Prober gives one verdict on an odd response, and goes on', { concurrency: true }, () => {
+describe('Prober returns one result for an odd response, and continues', { concurrency: true }, () => {
   const OK = 'HTTP/1.1 200 OK\r\n';
   const repeat = (socket: Socket, text: string) => {
     const timer = setInterval(() => socket.write(text), 50);

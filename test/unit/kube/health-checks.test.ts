@@ -55,7 +55,7 @@ class Bench {
   }
 }
 
-test('a new Service is ready after its first good answer, and not before', () => {
+test('a new Service is ready after its first good response, and not before', () => {
   const bench = new Bench().want(1);
   assert.match(bench.checks.unready().get(WEB) ?? '', /port 30123 has not been checked yet/);
   bench.answer = () => BAD;
@@ -73,7 +73,7 @@ test('a Service already served here, as after a restart, is ready until it fails
   assert.equal(bench.run(RECHECK_MS).isReady, false);
 });
 
-test('single bad answers have no effect, however many there are', () => {
+test('single bad responses have no effect, however many there are', () => {
   const bench = new Bench().want(1, true);
   let count = 0;
   bench.answer = () => (count++ % FALL_COUNT === 0 ? undefined : BAD);
@@ -82,7 +82,7 @@ test('single bad answers have no effect, however many there are', () => {
   assert.ok(count > 60);
 });
 
-test('a Service that flaps needs good answers for longer each time, until it was stable for a minute', () => {
+test('a Service that flaps needs good responses for longer each time, until it was stable for a minute', () => {
   const bench = new Bench().want(1, true);
   const outages: number[] = [];
   for (let round = 0; round < 8; round++) {

@@ -109,7 +109,7 @@ test('relays() returns the members next to the target first, without the target 
   assert.deepEqual(ringOf(0, 1).relays(target, 3, random), []);
 });
 
-test('any() returns each of the other members, and undefined for a host that is alone', () => {
+test('randomMember() returns each of the other members, and undefined for a host that is alone', () => {
   const random = seededRandom(2);
   const ring = ringOf(0, 6);
   const seen = new Set<MemberName>();

@@ -78,7 +78,7 @@ const FAULTS: readonly Fault[] = [
   },
 ];
 
-test('Watch comes to rest after faults of every kind, and an isolated or unconfirmed host judges nobody', () => {
+test('the failure detector converges after faults of every kind, and an isolated or unconfirmed host reports no failure', () => {
   for (const seed of SEEDS) {
     const random = seededRandom(seed);
     const hosts = 2 + Math.floor(random() * 7);
@@ -137,7 +137,7 @@ function assertNoVerdictInDoubt(network: Network): void {
   });
 }
 
-test('Watch hears a host again as soon as its cable is back, although all members hold it for dead', () => {
+test('the failure detector sees a host again as soon as its cable is back, although all members consider it dead', () => {
   for (const hosts of [2, 5]) {
     const network = new Network({ hosts });
     network.run(1_000);

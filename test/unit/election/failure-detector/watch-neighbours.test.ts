@@ -36,7 +36,7 @@ function assertMutual(network: Network, hosts: readonly Host[]): void {
   }
 }
 
-test('Watch judges a process that ended within 25 ms of the end of its connection', () => {
+test('the failure detector reports an exited process within 25 ms of its connection closing', () => {
   for (const how of ['fin', 'rst'] as const) {
     for (const seed of SEEDS) {
       const network = settled({ hosts: 5, seed });
@@ -55,7 +55,7 @@ test('Watch judges a process that ended within 25 ms of the end of its connectio
   }
 });
 
-test('Watch judges nobody when only a watch connection ends, and opens a new one', () => {
+test('the failure detector reports no failure when only the TCP connection closes, and opens a new one', () => {
   for (const seed of SEEDS) {
     const network = settled({ hosts: 4, seed, loss: 0 });
     const [host, name] = [network.host(1), network.host(1).watch.neighbours(DATA)[0]];
@@ -68,7 +68,7 @@ test('Watch judges nobody when only a watch connection ends, and opens a new one
   }
 });
 
-test('Watch connects again to a neighbour that ended just before this host became isolated', () => {
+test('the failure detector connects again to a neighbour that ended just before this host became isolated', () => {
   const network = settled({ hosts: 2 });
   const [host, other] = [network.host(0), network.host(1)];
   network.killProcess(other);
@@ -83,7 +83,7 @@ test('Watch connects again to a neighbour that ended just before this host becam
   );
 });
 
-test('Watch of a paused host judges a process that ended meanwhile only after it is confirmed', () => {
+test('the failure detector of a stalled host reports a process that ended meanwhile only after it is confirmed', () => {
   const network = settled({ hosts: 5 });
   const sleeper = network.host(1);
   const victim = network.hosts.find(({ name }) => name === sleeper.watch.neighbours(DATA)[0]);
@@ -103,7 +103,7 @@ test('Watch of a paused host judges a process that ended meanwhile only after it
   assert.ok(verdict && confirmed && verdict.at >= confirmed.at);
 });
 
-test('Watch does not judge a host that announced its restart and returns with the same incarnation', () => {
+test('the failure detector does not report a host that announced its restart and returns with the same incarnation', () => {
   const network = settled({ hosts: 5 });
   const host = network.host(2);
   farewell(network, host, 'restarting', 3_000);
@@ -121,7 +121,7 @@ test('Watch does not judge a host that announced its restart and returns with th
   assert.equal(network.of('verdict').length, 2);
 });
 
-test('Watch judges a host that does not return from an announced restart, so that its heirs watch the wire', () => {
+test('the failure detector reports a host that does not return from an announced restart, so that its standbys probe its VIPs', () => {
   const network = settled({ hosts: 5 });
   const host = network.host(2);
   farewell(network, host, 'restarting', 3_000);
@@ -137,7 +137,7 @@ test('Watch judges a host that does not return from an announced restart, so tha
   }
 });
 
-test('Watch accepts the announcement of a restart that it reads after the end of the connection', () => {
+test('the failure detector accepts the announcement of a restart that it reads after the end of the connection', () => {
   const network = settled({ hosts: 5 });
   const host = network.host(2);
   network.killProcess(host);
@@ -150,7 +150,7 @@ test('Watch accepts the announcement of a restart that it reads after the end of
   );
 });
 
-test('Watch does not judge a host that announced that it leaves', () => {
+test('the failure detector does not report a host that announced that it leaves', () => {
   const network = settled({ hosts: 5 });
   const host = network.host(2);
   farewell(network, host, 'leaving', undefined);
@@ -161,7 +161,7 @@ test('Watch does not judge a host that announced that it leaves', () => {
   assert.deepEqual(network.events, []);
 });
 
-test('Watch judges a host that dies, although a leave message from before its restart arrives only then', () => {
+test('the failure detector reports a host that dies, although a leave message from before its restart arrives only then', () => {
   const network = settled({ hosts: 5 });
   const host = network.host(2);
   const earlier = { ...host };
@@ -181,7 +181,7 @@ test('Watch judges a host that dies, although a leave message from before its re
   for (const { at } of verdicts) assert.ok(at - from <= 212, `${at - from} ms`);
 });
 
-test('Watch accepts a host that restarts after the verdict, with the same incarnation or a higher one', () => {
+test('the failure detector accepts a host that restarts after the failure report, with the same incarnation or a higher one', () => {
   for (const incarnation of [1, 2]) {
     const network = settled({ hosts: 5 });
     const host = network.host(2);
@@ -200,7 +200,7 @@ test('Watch accepts a host that restarts after the verdict, with the same incarn
   }
 });
 
-test('Watch reports nothing when a host restarts faster than the detection time', () => {
+test('the failure detector reports nothing when a host restarts faster than the detection time', () => {
   const network = settled({ hosts: 5 });
   const host = network.host(2);
   network.kill(host);
@@ -210,7 +210,7 @@ test('Watch reports nothing when a host restarts faster than the detection time'
   assert.deepEqual(network.of('verdict'), []);
 });
 
-test('Watch vouches for a suspected neighbour while it hears that neighbour', () => {
+test("the failure detector vouches for a suspected neighbour while it receives that neighbour's packets", () => {
   const network = settled({ hosts: 5 });
   const host = network.host(2);
   network.tell(host, 'suspect');
@@ -224,7 +224,7 @@ test('Watch vouches for a suspected neighbour while it hears that neighbour', ()
   assert.equal(network.of('vouched').length, vouched.length);
 });
 
-test('Watch is mutual on a ring of 1 to 12 hosts with two neighbours each', () => {
+test('the failure detector is mutual on a ring of 1 to 12 hosts with two neighbours each', () => {
   for (let hosts = 1; hosts <= 12; hosts++) {
     const network = settled({ hosts });
     assertMutual(network, network.hosts);
@@ -233,7 +233,7 @@ test('Watch is mutual on a ring of 1 to 12 hosts with two neighbours each', () =
   }
 });
 
-test('Watch follows members that join and leave, and connects only to neighbours', () => {
+test('the failure detector follows members that join and leave, and connects only to neighbours', () => {
   for (const seed of SEEDS) {
     const network = settled({ hosts: 8, seed });
     const gone = network.hosts.filter((_, index) => index % 3 === seed % 3);
@@ -260,7 +260,7 @@ test('Watch follows members that join and leave, and connects only to neighbours
   }
 });
 
-test('Watch closes the ring around a dead host: the hosts on either side of it watch each other', () => {
+test('the failure detector closes the ring around a dead host: the hosts on either side of it watch each other', () => {
   const network = settled({ hosts: 6 });
   const victim = network.host(4);
   const [left, right] = victim.watch
@@ -281,7 +281,7 @@ test('Watch closes the ring around a dead host: the hosts on either side of it w
   assert.equal(left.watch.neighbours(DATA).length, 2);
 });
 
-test('Watch judges a host on the segment whose NIC failed, and not on its other segment', () => {
+test('the failure detector reports a host on the segment whose NIC failed, and not on its other segment', () => {
   for (const dead of [DATA, STORAGE]) {
     const alive: SegmentKey = dead === DATA ? STORAGE : DATA;
     const network = settled({ hosts: 5, segments: [DATA, STORAGE], reference: true });
@@ -303,7 +303,7 @@ test('Watch judges a host on the segment whose NIC failed, and not on its other 
   }
 });
 
-test('Watch ignores a heartbeat that arrives over another segment than its own', () => {
+test('the failure detector ignores a heartbeat that arrives over another segment than its own', () => {
   const network = settled({ hosts: 2, segments: [DATA, STORAGE] });
   const [one, other] = [network.host(0), network.host(1)];
   const before = one.watch.peers().find(({ segment }) => segment === DATA)?.lastHeardAt;
@@ -329,7 +329,7 @@ test('Watch ignores a heartbeat that arrives over another segment than its own',
   assert.equal(one.out.length, 0);
 });
 
-test('Watch stops watching neighbours on a segment that the host has left', () => {
+test('the failure detector stops watching neighbours on a segment that the host has left', () => {
   const network = settled({ hosts: 3, segments: [DATA, STORAGE] });
   const host = network.host(0);
   const own = network.member(host, 'alive').meta.segments.slice(1);

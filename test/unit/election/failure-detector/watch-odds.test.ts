@@ -109,11 +109,11 @@ type Trial = {
   readonly settings: ElectionSettings;
   readonly peers: number;
   readonly loss: number;
-  /** True: only packets of one neighbour can be lost, until a verdict. False: those of all can, until isolation. */
+  /** True: only one neighbour's packets can be lost, until it is declared failed. False: all packets can, until isolation. */
   readonly only: boolean;
 };
 
-/** How often a window after a heartbeat of a healthy neighbour ends in a verdict, or in isolation. */
+/** How often a window after a healthy neighbour's heartbeat ends in a failure report, or in isolation. */
 function frequency({ settings, peers, loss, only }: Trial, windows: number): number {
   const random = seededRandom(Math.round(loss * 1_000) + peers);
   const lost = (packets: number) => random() >= (1 - loss) ** packets;
@@ -186,7 +186,7 @@ function assertNear(measured: number, expected: number, what: string): void {
   );
 }
 
-test('a false verdict is less likely than 1e-9 at 5 % loss and 1e-6 at 30 %', () => {
+test('a false failure report is less likely than 1e-9 at 5 % loss and 1e-6 at 30 %', () => {
   assert.ok(verdictOdds(0.05, 0) < 1e-9);
   assert.ok(verdictOdds(0.3, 0) < 1e-6);
 });
@@ -196,7 +196,7 @@ test('a false isolation is less likely than 1e-9 at 5 % loss and 1e-6 at 30 %', 
   assert.ok(isolationOdds(0.3, 1) < 1e-6);
 });
 
-test('Watch judges a healthy neighbour as often as the formula says', () => {
+test('the failure detector reports a healthy neighbour as often as the formula says', () => {
   for (const [loss, k] of [
     [0.7, 1],
     [0.6, 1],
@@ -207,7 +207,7 @@ test('Watch judges a healthy neighbour as often as the formula says', () => {
   }
 });
 
-test('Watch declares itself isolated among healthy neighbours as often as the formula says', () => {
+test('the failure detector declares itself isolated among healthy neighbours as often as the formula says', () => {
   for (const [loss, peers] of [
     [0.6, 1],
     [0.7, 1],
@@ -218,7 +218,7 @@ test('Watch declares itself isolated among healthy neighbours as often as the fo
   }
 });
 
-test('Watch sends as many probes before a verdict when its timers are always late', () => {
+test('the failure detector sends as many probes before a failure report when its timers are always late', () => {
   const settings = LAN;
   const lone = new Lone(settings, 3, instant(0));
   const [watched, ...others] = lone.watch.neighbours(SEGMENT);
@@ -247,7 +247,7 @@ test('Watch sends as many probes before a verdict when its timers are always lat
   assert.fail('no verdict');
 });
 
-test('Watch does not count silence during a timer delay longer than an overrun', () => {
+test('the failure detector does not count silence while this host stalls', () => {
   const lone = new Lone(LAN, 3, instant(0));
   for (const name of lone.peers) lone.hear(name, 0, instant(0));
   lone.watch.advance(instant(LAN.heartbeatMs + LAN.overrunMs + 500));

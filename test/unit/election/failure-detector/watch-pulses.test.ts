@@ -20,7 +20,7 @@ function sentIn(network: Network, ms: number): number {
   return network.sent - before;
 }
 
-test('Watch sends almost no heartbeats while it hears pulses and there is no news', () => {
+test('the failure detector sends almost no heartbeats while pulse packets arrive and nothing changes', () => {
   for (const hosts of [1, 2, 3, 10]) {
     const network = settled({ hosts, segments: [DATA, STORAGE], seed: hosts });
     // One of a heartbeat and its answer each way, every 10 s.
@@ -29,7 +29,7 @@ test('Watch sends almost no heartbeats while it hears pulses and there is no new
   }
 });
 
-test('Watch opens a connection that has ended within 1.5 s, also while heartbeats pause', () => {
+test('the failure detector opens a connection that has ended within 1.5 s, also while heartbeats pause', () => {
   for (let seed = 1; seed <= 10; seed++) {
     const network = settled({ hosts: 3, seed });
     const host = network.host(1);
@@ -42,14 +42,14 @@ test('Watch opens a connection that has ended within 1.5 s, also while heartbeat
   }
 });
 
-test('Watch sends heartbeats at the normal rate when there are no pulses', () => {
+test('the failure detector sends heartbeats at the normal rate when there are no pulses', () => {
   const network = new Network({ hosts: 3, seed: 3 });
   network.run(2_000);
   assert.ok(network.hosts.every(({ watch }) => !watch.isCalm));
   assert.ok(sentIn(network, 1_000) >= 3 * 2 * 19);
 });
 
-test('Watch uses heartbeats as usual when only some hosts send pulses', () => {
+test('the failure detector uses heartbeats as usual when only some hosts send pulses', () => {
   for (let seed = 1; seed <= 10; seed++) {
     const network = new Network({ hosts: 5, pulses: 'even', seed });
     network.run(20_000);
@@ -68,7 +68,7 @@ test('Watch uses heartbeats as usual when only some hosts send pulses', () => {
   }
 });
 
-test('Watch judges a dead host as soon after its last pulse as after its last heartbeat', () => {
+test('the failure detector reports a dead host as soon after its last pulse as after its last heartbeat', () => {
   for (let seed = 1; seed <= 25; seed++) {
     const network = settled({ hosts: 5, seed, jitterMs: 2 });
     network.run(50 * network.random());
@@ -92,7 +92,7 @@ test('Watch judges a dead host as soon after its last pulse as after its last he
   }
 });
 
-test('Watch sends news to its neighbours until each has answered, then falls back to pulses', () => {
+test('the failure detector sends changes to its neighbours until each has acknowledged them, then relies on pulse packets', () => {
   const network = settled({ hosts: 3, seed: 4 });
   const [host, other] = [network.host(0), network.host(1)];
   for (let round = 0; round < 20; round++) {
@@ -110,7 +110,7 @@ test('Watch sends news to its neighbours until each has answered, then falls bac
   assert.deepEqual(network.of('verdict'), []);
 });
 
-test('Watch learns from its neighbours of a pause that its clock hides, once they hear its pulse again', () => {
+test('the failure detector learns from its neighbours of a stall that its clock hides, once its pulse packets arrive again', () => {
   for (const pausedMs of [160, 400, 3_000]) {
     const network = settled({ hosts: 4, seed: pausedMs });
     const host = network.host(1);
@@ -126,7 +126,7 @@ test('Watch learns from its neighbours of a pause that its clock hides, once the
   }
 });
 
-test('Watch keeps sending heartbeats while it probes a neighbour, or asks whether its own claims still stand', () => {
+test('the failure detector keeps sending heartbeats while it probes a neighbour or confirms its own claims', () => {
   const network = settled({ hosts: 4, segments: [DATA, STORAGE], seed: 3 });
   const cut = network.host(0).name;
   network.passes = ({ from, to, segment }) => segment !== STORAGE || (from !== cut && to !== cut);
@@ -142,7 +142,7 @@ test('Watch keeps sending heartbeats while it probes a neighbour, or asks whethe
   assert.equal(host.watch.isCalm, false);
 });
 
-test('Watch does not take lost pulses for a pause of the sender, and does not ask the sender about one', () => {
+test('the failure detector does not mistake lost pulse packets for a stall of the sender', () => {
   for (const hosts of [3, 10]) {
     const network = settled({ hosts, seed: hosts });
     network.loss = 0.05;
@@ -152,7 +152,7 @@ test('Watch does not take lost pulses for a pause of the sender, and does not as
   }
 });
 
-test('Watch is isolated and releases its addresses in time when all pulses end', () => {
+test('the failure detector is isolated and releases its VIPs in time when all pulses end', () => {
   const network = settled({ hosts: 4, seed: 8 });
   const host = network.host(2);
   const from = network.now;
@@ -165,7 +165,7 @@ test('Watch is isolated and releases its addresses in time when all pulses end',
   );
 });
 
-test('Watch detects in time the death of a neighbour that has just restarted and never sent a pulse', () => {
+test('the failure detector detects in time the death of a neighbour that has just restarted and never sent a pulse', () => {
   for (let seed = 1; seed <= 10; seed++) {
     const network = settled({ hosts: 2, seed });
     const [host, other] = [network.host(0), network.host(1)];
@@ -181,7 +181,7 @@ test('Watch detects in time the death of a neighbour that has just restarted and
   }
 });
 
-test('Watch stops sending heartbeats over TCP some seconds after UDP works again', () => {
+test('the failure detector stops sending heartbeats over TCP some seconds after UDP works again', () => {
   const network = new Network({ hosts: 3, seed: 7 });
   let overTcp = 0;
   network.run(2_000);
@@ -220,7 +220,7 @@ function missedAfterMs(network: Network, victim: Host): number {
   return found === undefined ? Number.POSITIVE_INFINITY : found.at - from;
 }
 
-test('Watch judges a dead host in time although an attacker on the path delays its pulses', () => {
+test('the failure detector reports a dead host in time although an attacker on the path delays its pulses', () => {
   for (const keptMs of ['more and more', 100, 149]) {
     for (let seed = 1; seed <= 10; seed++) {
       const network = settled({ hosts: 2 + (seed % 3), seed });
@@ -235,7 +235,7 @@ test('Watch judges a dead host in time although an attacker on the path delays i
   }
 });
 
-test('Watch judges a dead host in time although an attacker on the path drops its UDP and delays its TCP', () => {
+test('the failure detector reports a dead host in time although an attacker on the path drops its UDP and delays its TCP', () => {
   for (let seed = 1; seed <= 10; seed++) {
     const network = settled({ hosts: 3, seed });
     const victim = network.host(1);

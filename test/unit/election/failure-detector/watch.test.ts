@@ -33,7 +33,7 @@ function mend(network: Network): void {
   network.referencePasses = () => true;
 }
 
-test('Watch sends one heartbeat each way per pair of neighbours and interval, and reports nothing, whatever the jitter', () => {
+test('the failure detector sends one heartbeat each way per pair of neighbours and interval, and reports nothing, whatever the jitter', () => {
   for (const hosts of [1, 2, 3, 10]) {
     const network = new Network({ hosts, jitterMs: 30, seed: hosts });
     network.run(60_000);
@@ -44,7 +44,7 @@ test('Watch sends one heartbeat each way per pair of neighbours and interval, an
   }
 });
 
-test('Watch measures the round trip to each neighbour', () => {
+test('the failure detector measures the round trip to each neighbour', () => {
   const network = settled({ hosts: 4 });
   network.run(10_000);
   for (const { watch } of network.hosts) {
@@ -55,7 +55,7 @@ test('Watch measures the round trip to each neighbour', () => {
   }
 });
 
-test('Both neighbours of a dead host judge it 150 to 210 ms after its last heartbeat', () => {
+test('both neighbours of a dead host declare it failed 150 to 210 ms after its last heartbeat', () => {
   for (const hosts of [3, 10]) {
     for (const seed of SEEDS) {
       const network = settled({ hosts, seed, jitterMs: 2 });
@@ -82,7 +82,7 @@ test('Both neighbours of a dead host judge it 150 to 210 ms after its last heart
   }
 });
 
-test('Watch of two hosts judges the other host only while a reference answers', () => {
+test('with two hosts, the failure detector reports the other host only while a gateway replies', () => {
   for (const reference of [true, false]) {
     const network = settled({ hosts: 2, reference });
     network.kill(network.host(1));
@@ -91,7 +91,7 @@ test('Watch of two hosts judges the other host only while a reference answers', 
   }
 });
 
-test('Watch judges two adjacent hosts that die at the same time', () => {
+test('the failure detector reports two adjacent hosts that die at the same time', () => {
   for (const seed of SEEDS) {
     const network = settled({ hosts: 8, seed });
     const first = network.host(seed % 8);
@@ -105,7 +105,7 @@ test('Watch judges two adjacent hosts that die at the same time', () => {
   }
 });
 
-test('Neighbours judge a host that cannot send, and that host judges nobody', () => {
+test('neighbours declare a host failed that cannot send, and that host reports no failure', () => {
   const network = settled({ hosts: 5, reference: true });
   const mute = network.host(2);
   const watchers = neighboursOf(mute);
@@ -117,7 +117,7 @@ test('Neighbours judge a host that cannot send, and that host judges nobody', ()
   );
 });
 
-test('Watch of a host that takes over always knows whether it was heard within the last heartbeat interval', () => {
+test('during a failover, a host knows whether its packets arrived within the last heartbeat interval', () => {
   const network = settled({ hosts: 5, reference: true });
   const standby = network.host(2);
   const unansweredMs = (): number =>
@@ -134,7 +134,7 @@ test('Watch of a host that takes over always knows whether it was heard within t
   assert.ok(unansweredMs() >= 500, `${unansweredMs()} ms`);
 });
 
-test('Watch of a host that cannot receive is isolated, judges nobody, and reports that it released its addresses', () => {
+test('a host that cannot receive is isolated, reports no failure, and announces that it released its VIPs', () => {
   const network = settled({ hosts: 5, reference: true });
   const deaf = network.host(2);
   const watchers = neighboursOf(deaf);
@@ -162,7 +162,7 @@ test('Watch of a host that cannot receive is isolated, judges nobody, and report
   assert.equal(deaf.watch.isConfirmed(DATA), true);
 });
 
-test('Watch judges nobody when two hosts cannot reach each other but others can reach both', () => {
+test('the failure detector reports no failure when two hosts cannot reach each other but others can reach both', () => {
   for (const oneWay of [true, false]) {
     const network = settled({ hosts: 6, seed: 3 });
     const [one, other] = [network.host(1).name, network.host(1).watch.neighbours(DATA)[0]];
@@ -173,7 +173,7 @@ test('Watch judges nobody when two hosts cannot reach each other but others can 
   }
 });
 
-test('Watch judges nobody while 30 % of all packets are lost for 60 s', () => {
+test('the failure detector reports no failure while 30 % of all packets are lost for 60 s', () => {
   for (const hosts of [2, 3, 10]) {
     const network = new Network({ hosts, loss: 0.3, seed: hosts, jitterMs: 5 });
     network.run(60_000);
@@ -183,7 +183,7 @@ test('Watch judges nobody while 30 % of all packets are lost for 60 s', () => {
   }
 });
 
-test('Watch judges nobody after a pause that its clock shows, and is confirmed within a round trip', () => {
+test('the failure detector reports no failure after a stall that its clock shows, and is confirmed within a round trip', () => {
   for (const seed of SEEDS) {
     const network = settled({ hosts: 3 + (seed % 4), seed });
     const sleeper = network.host(0);
@@ -208,7 +208,7 @@ test('Watch judges nobody after a pause that its clock shows, and is confirmed w
   }
 });
 
-test('Watch learns from the first answer of a pause that its clock hides', () => {
+test('the failure detector learns from the first reply about a stall that its clock hides', () => {
   for (const pausedMs of [300, 5_000]) {
     const network = settled({ hosts: 5 });
     const sleeper = network.host(3);
@@ -228,7 +228,7 @@ test('Watch learns from the first answer of a pause that its clock hides', () =>
   }
 });
 
-test('Watch exchanges states before it is confirmed when others took its addresses during a pause', () => {
+test('the failure detector does a push/pull before it is confirmed when its VIPs failed over during a stall', () => {
   for (const hidden of [false, true]) {
     const network = settled({ hosts: 5 });
     const sleeper = network.host(3);
@@ -246,7 +246,7 @@ test('Watch exchanges states before it is confirmed when others took its address
   }
 });
 
-test('Watch is isolated within 200 ms when nobody answers after a pause', () => {
+test('a host is isolated within 200 ms when no peer replies after a stall', () => {
   const network = settled({ hosts: 5, reference: true });
   const sleeper = network.host(3);
   network.pause(sleeper);
@@ -261,7 +261,7 @@ test('Watch is isolated within 200 ms when nobody answers after a pause', () => 
   assert.equal(network.of('verdict').filter(({ host }) => host === sleeper.name).length, 0);
 });
 
-test('Watch is isolated 150 ms after the last packet it heard, never later, and returns with the next packet', () => {
+test('a host is isolated 150 ms after the last packet received, never later, and recovers with the next packet', () => {
   for (const reference of [true, false]) {
     for (const seed of SEEDS) {
       const network = settled({ hosts: 2 + (seed % 9), seed, reference });
@@ -291,7 +291,7 @@ test('Watch is isolated 150 ms after the last packet it heard, never later, and 
   }
 });
 
-test('Watch judges a dead host after an isolation shorter than the time for a verdict, and not after a longer one', () => {
+test('the failure detector reports a dead host after an isolation shorter than the detection time, and not after a longer one', () => {
   for (const [pausedMs, judges] of [
     [165, true],
     [260, false],
@@ -311,7 +311,7 @@ test('Watch judges a dead host after an isolation shorter than the time for a ve
   }
 });
 
-test('Watch that holds its addresses while isolated reports neither a release nor a ban on renewals', () => {
+test('a host that holds its VIPs while isolated reports neither a release nor a ban on renewals', () => {
   const network = settled({ hosts: 5, settings: { isolation: 'hold' } });
   const deaf = network.host(2);
   network.passes = ({ to }) => to !== deaf.name;
@@ -325,7 +325,7 @@ test('Watch that holds its addresses while isolated reports neither a release no
   assert.equal(network.of('verdict').length, 2);
 });
 
-test('Watch is not isolated while the reference answers, although all peers are gone', () => {
+test('a host is not isolated while the gateway replies, although all peers are gone', () => {
   const network = settled({ hosts: 3, reference: true });
   const last = network.host(0);
   for (const host of network.hosts) if (host !== last) network.kill(host);
@@ -349,7 +349,7 @@ test('Watch is not isolated while the reference answers, although all peers are 
   );
 });
 
-test('Watch is confirmed by the reference after a pause when its last peer was heard once more and then died', () => {
+test('the gateway confirms a host after a stall when its last peer was seen once more and then died', () => {
   const network = settled({ hosts: 2, reference: true });
   const [last, peer] = [network.host(0), network.host(1)];
   network.pause(last);
@@ -366,7 +366,7 @@ test('Watch is confirmed by the reference after a pause when its last peer was h
   assert.deepEqual(network.of('isolated'), []);
 });
 
-test('Watch of a host whose peers all left is not isolated', () => {
+test('a host whose peers all left is not isolated', () => {
   const network = settled({ hosts: 3 });
   const last = network.host(0);
   for (const host of network.hosts) {
@@ -379,7 +379,7 @@ test('Watch of a host whose peers all left is not isolated', () => {
   assert.equal(last.watch.mayRenew(DATA), true);
 });
 
-test('Watch does not count as alone when its last peer leaves and another returns at the same time', () => {
+test('a host does not count as alone when its last peer leaves and another returns at the same time', () => {
   const network = settled({ hosts: 3 });
   const [last, leaving, back] = [network.host(0), network.host(1), network.host(2)];
   network.kill(back);
@@ -393,7 +393,7 @@ test('Watch does not count as alone when its last peer leaves and another return
   assert.equal(last.watch.mayRenew(DATA), false);
 });
 
-test('Watch reads queued packets before it counts as alone, when it was paused just after its last peer left', () => {
+test('a host reads queued packets before it counts as alone, when it stalled just after its last peer left', () => {
   const network = settled({ hosts: 2 });
   const [last, leaving] = [network.host(0), network.host(1)];
   network.kill(leaving);
@@ -408,7 +408,7 @@ test('Watch reads queued packets before it counts as alone, when it was paused j
   assert.equal(last.watch.mayRenew(DATA), true);
 });
 
-test('Watch judges nobody when a switch fails under all hosts, nor when its ports return one by one', () => {
+test('the failure detector reports no failure when a switch fails under all hosts, nor when its ports return one by one', () => {
   for (const seed of SEEDS) {
     const network = settled({ hosts: 7, seed, reference: true, jitterMs: 3 });
     let up: readonly Host[] = [];
@@ -430,7 +430,7 @@ test('Watch judges nobody when a switch fails under all hosts, nor when its port
   }
 });
 
-test('Watch judges nobody when UDP is lost between hosts but TCP works, and reports this once', () => {
+test('the failure detector reports no failure when UDP is lost between hosts but TCP works, and reports this once', () => {
   const network = settled({ hosts: 4 });
   const lost = network.host(1);
   const udpLost = ({ from, to, tcp }: Path) => !tcp && (from === lost.name || to === lost.name);
@@ -450,7 +450,7 @@ test('Watch judges nobody when UDP is lost between hosts but TCP works, and repo
   assert.ok(network.sent - before < 10 * 42 * 4, 'heartbeats are back to their normal rate');
 });
 
-test('Watch meets the limits of each profile: no event at its latency and loss, verdict and isolation in time', () => {
+test("the failure detector meets each profile's limits: no event at its latency and loss, and failure and isolation in time", () => {
   for (const [profile, latencyMs, loss] of [
     ['fast', [0.05, 0.2], 0.01],
     ['lan', [0.1, 2], 0.05],

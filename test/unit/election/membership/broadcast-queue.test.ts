@@ -95,7 +95,7 @@ test('the queue is bounded, and drops the updates sent most often first', () => 
   assert.equal(queue.size, QUEUED_MEMBERS_LIMIT + QUEUED_CLAIMS_LIMIT, 'it was gone');
 });
 
-test('take() computes the ages in a silence at the time of sending', () => {
+test('take() computes the ages in a failure report at the time of sending', () => {
   const queue = new BroadcastQueue();
   const silence = { why: 'silent', lastHeardAt: instant(4_800), lifetimeEndsAt: instant(9_000) } as const;
   queue.putMember(member('a', 1, 'b'), silence);

@@ -8,7 +8,7 @@ import type { Ip } from '../../../../src/lib/ip.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 import { after, type Instant, instant, NEVER } from '../../../../src/lib/time.ts';
 
-test('KeyedRateLimit allows each key once per pause, and limits all keys together per second', () => {
+test('KeyedRateLimit allows each key once per interval, and limits all keys together per second', () => {
   const keyedRateLimit = new KeyedRateLimit<string>(100, 3);
   const at = (key: string, ms: number) => keyedRateLimit.allows(key, instant(ms));
   assert.deepEqual(
@@ -18,7 +18,7 @@ test('KeyedRateLimit allows each key once per pause, and limits all keys togethe
   assert.equal(at('c', 1_000), true);
 });
 
-test('IndirectProbes refuse requests over their limit, and pass on late answers for a while', () => {
+test('IndirectProbes rejects requests over its limit, and forwards late acks for a while', () => {
   const indirectProbes = new IndirectProbes();
   const requester = { to: { ip: '10.0.0.1' as Ip, port: 7946 }, seq: 1 };
   for (let seq = 0; seq < RELAY_LIMIT; seq++)
@@ -34,7 +34,7 @@ test('IndirectProbes refuse requests over their limit, and pass on late answers 
   assert.equal(indirectProbes.acked(4), undefined, 'but not for ever');
 });
 
-test('Seeds are asked a few at a time, with growing pauses while this host is alone', () => {
+test('Seeds are contacted a few at a time, with backoff while this host is alone', () => {
   const seeds = new Seeds(seededRandom(6));
   const endpoints: Endpoint[] = [1, 2, 3, 4, 5, 6].map((n) => ({ ip: `10.0.0.${n}` as Ip, port: 7946 }));
   assert.equal(seeds.deadline(), NEVER);

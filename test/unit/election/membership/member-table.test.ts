@@ -6,7 +6,7 @@ import { seededRandom } from '../../../../src/lib/prng.ts';
 import { instant } from '../../../../src/lib/time.ts';
 import { metaOf } from '../ownership-cluster.ts';
 
-test('a full table forgets the member that has been dead for longest, but none that this host needs', () => {
+test('a full table evicts the member that has been dead longest, but none that this host forwards packets to', () => {
   const forgotten: string[] = [];
   const table = new MemberTable(
     'self' as MemberName,

@@ -42,7 +42,7 @@ test('fewer confirmations are enough when fewer members can confirm', () => {
   assert.equal(one.endsAt(), 1_000);
 });
 
-test('hasten() only shortens the wait', () => {
+test('shorten() only shortens the wait', () => {
   const suspect = suspicion();
   assert.equal(suspect.hasten(1_200, instant(500)), true);
   assert.equal(suspect.endsAt(), 1_700);
@@ -51,7 +51,7 @@ test('hasten() only shortens the wait', () => {
   assert.equal(suspect.isOnlyOf(A), true);
 });
 
-test('shift() extends the wait of a suspect, and restart() starts it again', () => {
+test('postpone() extends the wait of a suspect, and restart() starts it again', () => {
   const suspect = suspicion(0);
   suspect.asked = 2;
   suspect.shift(300);
@@ -61,7 +61,7 @@ test('shift() extends the wait of a suspect, and restart() starts it again', () 
   assert.equal(suspect.asked, 0);
 });
 
-test('SuspicionTimers end the earliest suspicion first, after two pings in the last chance, and shift() puts off all', () => {
+test('SuspicionTimers ends the earliest suspicion first, after two last-chance pings, and postpone() delays all', () => {
   const timers = new SuspicionTimers();
   timers.set(A, suspicion(), 500);
   timers.set(B, suspicion(0), 500);

@@ -128,7 +128,7 @@ class Bench {
   }
 }
 
-test('heard() answers a ping for this host and ignores a ping for any other', () => {
+test('receive() answers a ping for this host and ignores a ping for any other', () => {
   const bench = new Bench(1);
   const ping = { kind: 'ping', from: name(1), seq: 7, updates: [] } as const;
   bench.swim.heard({ ...ping, target: name(9) }, endpoint(1), T0);
@@ -140,7 +140,7 @@ test('heard() answers a ping for this host and ignores a ping for any other', ()
   );
 });
 
-test('heard() returns the claims of a packet and applies its members', () => {
+test('receive() returns the claims of a packet and applies its members', () => {
   const bench = new Bench(1);
   const claim = { kind: 'claim', ip: '192.0.2.1' as Ip, owner: name(1), epoch: 3 } as const;
   const claims = bench.swim.heard(gossip(1, claim, alive(2)), endpoint(1), T0);
@@ -148,7 +148,7 @@ test('heard() returns the claims of a packet and applies its members', () => {
   assert.equal(bench.stateOf(2), 'alive');
 });
 
-test('heard() probes a member for another host, and passes on its answer, or a nack when none arrives in time', () => {
+test('receive() relays a ping for another host, and forwards the ack, or sends a nack when none arrives in time', () => {
   const bench = new Bench(2);
   bench.answering = (number) => number !== 2;
   const request = { kind: 'ping-request', from: name(1), target: name(2), updates: [] } as const;
@@ -192,7 +192,7 @@ for (const [profile, settings] of Object.entries(PROFILES))
   });
 
 for (const [profile, settings] of Object.entries(PROFILES)) {
-  test(`a probing host keeps its health score when helpers confirm in time that the member is silent (${profile})`, () => {
+  test(`a probing host keeps its health score when relays send their nacks in time (${profile})`, () => {
     const bench = new Bench(5, settings);
     bench.answering = () => false;
     const pings = () => bench.sent().filter((message) => message.kind === 'ping');
@@ -210,7 +210,7 @@ for (const [profile, settings] of Object.entries(PROFILES)) {
   });
 }
 
-test('members heard by the neighbour watch are probed in one round of four, unless this host considers itself slow', () => {
+test('members that the failure detector sees are probed in one round of four, unless this host considers itself slow', () => {
   const bench = new Bench(4);
   const turns = (to: readonly number[]) =>
     to.map((number) => bench.sent(number).filter(({ kind }) => kind === 'ping').length);
@@ -227,7 +227,7 @@ test('members heard by the neighbour watch are probed in one round of four, unle
   assert.ok(Math.min(third, fourth) > 0.75 * Math.min(...silent), `${third} ${fourth} ${silent}`);
 });
 
-test('a host that skips its probes because it hears all members still sends gossip at once', () => {
+test("a host that skips its probes because it sees all members' heartbeats still sends gossip at once", () => {
   const bench = new Bench(2);
   bench.watched = [1, 2];
   for (let epoch = 1; epoch <= 16; epoch++) {
@@ -398,7 +398,7 @@ test('a suspect gets two direct pings with the suspicion before it is declared d
   assert.equal(bench.stateOf(1), 'dead');
 });
 
-test('a suspect that another member reaches is not declared dead, and this host exchanges states with that member', () => {
+test('a suspect that another member reaches is not declared dead, and this host does a push/pull with that member', () => {
   const bench = new Bench(5);
   bench.answering = (number) => number !== 1;
   const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
@@ -422,7 +422,7 @@ test('a suspect that another member reaches is not declared dead, and this host 
   assert.equal(bench.stateOf(1), 'dead');
 });
 
-test('judge() makes a member suspect with the silence that the watcher measured, and gossips it', () => {
+test('applyFailureReport() makes a member suspect with the reported times, and gossips that', () => {
   const bench = new Bench(3);
   bench.answering = (number) => number !== 1;
   const silence = {
@@ -445,7 +445,7 @@ test('judge() makes a member suspect with the silence that the watcher measured,
   assert.equal(bench.swim.silence(name(1)), undefined);
 });
 
-test('the silence recorded for an earlier incarnation of a member does not apply to a later one', () => {
+test('the failure report about an earlier incarnation of a member does not apply to a later one', () => {
   for (const state of ['suspect', 'dead'] as const) {
     const bench = new Bench(3);
     const ended = { why: 'process-gone', silentMs: 0, lifetimeLeftMs: 5_000 } as const;
@@ -460,7 +460,7 @@ test('the silence recorded for an earlier incarnation of a member does not apply
   }
 });
 
-test('the end of an expired lease does not change when members report it again', () => {
+test('the end of an expired VIP lifetime does not change when members report it again', () => {
   const bench = new Bench(3);
   const tell = (lifetimeLeftMs: number): void =>
     bench.hear(2, {
@@ -475,7 +475,7 @@ test('the end of an expired lease does not change when members report it again',
   assert.equal(bench.swim.version, version, 'the repeated report changes nothing');
 });
 
-test('judge() of an outdated incarnation changes nothing', () => {
+test('applyFailureReport() of an outdated incarnation changes nothing', () => {
   const bench = new Bench(3);
   bench.hear(1, alive(1, 4));
   const { version } = bench.swim;
@@ -484,7 +484,7 @@ test('judge() of an outdated incarnation changes nothing', () => {
   assert.equal(bench.swim.version, version);
 });
 
-test('vouch() withdraws a suspicion raised only by this host, and tells the suspect of any other so that it refutes', () => {
+test('vouch() retracts a suspicion that only this host raised, and notifies the suspect of any other so that it refutes', () => {
   const bench = new Bench(5);
   const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
   bench.swim.judge(name(1), 1, silence, SELF, T0);
@@ -504,7 +504,7 @@ test('vouch() withdraws a suspicion raised only by this host, and tells the susp
   );
 });
 
-test('vouch() tells a suspect of the suspicion at once, even shortly after the last notice, which it may have missed', () => {
+test('vouch() notifies a suspect at once, even shortly after the last notification, which it may have missed', () => {
   const bench = new Bench(3);
   const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
   bench.swim.judge(name(1), 1, silence, name(2), T0);
@@ -516,7 +516,7 @@ test('vouch() tells a suspect of the suspicion at once, even shortly after the l
   );
 });
 
-test('contact() tells a member that it is dead here, and exchanges states if its incarnation is newer, both rarely', () => {
+test('checkIncarnation() notifies a member that seems dead, and does a push/pull if its incarnation is newer, both rate-limited', () => {
   const bench = new Bench(3);
   bench.hear(2, said(1, 'dead', 1));
   bench.clear();
@@ -579,7 +579,7 @@ test('a flood of members that do not exist stays within the table limit, and new
   assert.equal(bench.swim.member(SELF)?.state, 'alive');
 });
 
-test('a host tells the others its metadata only when that is news', () => {
+test('a host gossips its metadata only when it has changed', () => {
   const bench = new Bench(3);
   const { swim } = bench;
   const { incarnation, meta } = swim.self;
@@ -595,13 +595,13 @@ test('an update of an unknown member without metadata is ignored', () => {
   assert.equal(bench.swim.members().size, 2);
 });
 
-test('a host asks an unknown sender for its state, once a second', () => {
+test('a host starts a push/pull with an unknown sender, at most once a second', () => {
   const bench = new Bench(1);
   for (let count = 0; count < 10; count++) bench.hear(60);
   assert.equal(bench.exchanges(), 1);
 });
 
-test('a host sends nothing when it has no members and no news', () => {
+test('a host sends nothing when it has no members and no updates', () => {
   const bench = new Bench();
   assert.equal(bench.swim.deadline(), NEVER);
   bench.live(10_000);
@@ -641,7 +641,7 @@ test('a host that leaves does not refute its own leave message when others repea
   assert.deepEqual(bench.reports(), []);
 });
 
-test('take() names each changed member once', () => {
+test('takeChanged() names each changed member once', () => {
   const bench = new Bench(2);
   assert.deepEqual([...bench.swim.take()].sort(), [SELF, name(1), name(2)]);
   bench.hear(1, alive(1, 2), alive(1, 3));

@@ -19,7 +19,7 @@ test('ten hosts that know one seed know each other within a second', (t) => {
   assert.ok(tookMs <= 1_000);
 });
 
-test('a host that is alone asks its seeds until one answers', () => {
+test('a host that is alone contacts its seeds until one replies', () => {
   const network = new SwimNetwork(2);
   const early = network.add('early');
   const late = network.add('late');
@@ -71,7 +71,7 @@ test('the remaining host of two declares the other dead', () => {
 });
 
 if (IS_TEST_ALL)
-  test('1,000 members agree on a death that two watchers judged within 3.0 s', (t) => {
+  test('1,000 members agree within 3.0 s on a death that two neighbours reported', (t) => {
     const network = new SwimNetwork(8);
     network.keepReports = false;
     const hosts = network.joined(1_000);
@@ -95,7 +95,7 @@ if (IS_TEST_ALL)
     assert.ok(tookMs <= 3_000, `${tookMs}`);
   });
 
-test('a wrong verdict is refuted before any host is declared dead', () => {
+test('a wrong failure report is refuted before any host is declared dead', () => {
   const network = new SwimNetwork(9);
   const hosts = network.joined(20);
   const [judge, victim] = hosts;
@@ -131,7 +131,7 @@ test('two halves that were separated for 60 s join again on their own within 10 
   }
 });
 
-test('all hosts find each other again when all were cut off and return one by one', (t) => {
+test('all hosts find each other again when all were isolated and return one by one', (t) => {
   const network = new SwimNetwork(13);
   const hosts = network.joined(50);
   network.run(3_000);
@@ -168,7 +168,7 @@ test('all suspicions are refuted with 5 % loss and no TCP', (t) => {
   assert.equal(network.reported('died'), 0);
 });
 
-test('two hosts that cannot hear each other stay alive because others reach both', () => {
+test('two hosts that cannot reach each other stay alive because others reach both', () => {
   const network = new SwimNetwork(16);
   const [, a, b] = network.joined(5);
   network.passes = (from, to) => !((from === a && to === b) || (from === b && to === a));
@@ -196,7 +196,7 @@ test('a host that cannot receive does not harm others', () => {
   }
 });
 
-test('a host that was paused for a while suspects nobody because of it', () => {
+test('a host that stalled for a while suspects no member because of it', () => {
   for (const pauseMs of [300, 1_000, 2_000, 10_000]) {
     const network = new SwimNetwork(18);
     const hosts = network.joined(10);

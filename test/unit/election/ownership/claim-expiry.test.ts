@@ -58,7 +58,7 @@ class Host {
   }
 }
 
-test('a claim of a missing member to an unused address is released after a day, and forgotten after another day', () => {
+test('a claim of a missing member to an unused VIP is released after a day, and forgotten after another day', () => {
   const host = new Host(A).learn(address(0), B, 4).learn(address(1), undefined, 9);
   host.gone.add(B);
   host.live(AGED_MS + 2 * CHECK_EVERY_MS);
@@ -68,7 +68,7 @@ test('a claim of a missing member to an unused address is released after a day, 
   assert.equal(host.claims.size, 1, 'the highest release stays');
 });
 
-test('a claim stays while its address is wanted, its owner may still have it, or the view is not fresh', () => {
+test('a claim stays while its VIP is wanted, its owner may still have it, or the view is not fresh', () => {
   const host = new Host(A).learn(address(0), B, 4).learn(address(1), C, 4).learn(address(2), undefined, 1);
   host.learn(address(9), undefined, 9);
   host.gone.add(B);
@@ -81,7 +81,7 @@ test('a claim stays while its address is wanted, its owner may still have it, or
   assert.equal(host.claims.size, 4);
 });
 
-test('a new claim always wins over an old one, also on hosts that forgot the address or never knew it', () => {
+test('a new claim always wins over an old one, also on hosts that forgot the VIP or never knew it', () => {
   const ip = address(0);
   const forgot = new Host(A).learn(ip, undefined, 7).learn(address(1), undefined, 8);
   forgot.live(2 * AGED_MS);
@@ -92,7 +92,7 @@ test('a new claim always wins over an old one, also on hosts that forgot the add
     host.wanted.add(ip);
     const claim = host.holdings.claim(ip, later);
     assert.ok(claim.epoch > 7, `epoch ${claim.epoch}`);
-    // The old owner was away for days, and its state file still lists the address.
+    // The previous owner was down for days, and its state file still lists the VIP.
     assert.equal(host.claims.merge({ ip, owner: B, epoch: 6 }, later), 'older');
     assert.equal(host.claims.get(ip)?.owner, claim.owner);
   }

@@ -77,7 +77,7 @@ test('tables and their digests are equal after the same claims in any order, rep
   );
 });
 
-test('digests differ when owners or epochs do, and ignore released addresses', () => {
+test('digests differ when owners or epochs do, and ignore released VIPs', () => {
   const released = table();
   released.merge(claim(0, undefined, 3), NOW);
   assert.equal(released.digest(), table().digest());
@@ -95,7 +95,7 @@ test('digests differ when owners or epochs do, and ignore released addresses', (
   assert.ok(seen.size >= 5_999);
 });
 
-test('a table over CLAIM_LIMIT drops unwanted claims first, the oldest first, and never its own', () => {
+test('a table over MAX_CLAIMS drops unwanted claims first, the oldest first, and never its own', () => {
   const wanted = new Set([address(0), address(1)]);
   const claims = table(A, (ip) => wanted.has(ip as never));
   claims.merge(claim(0, B, 1), NOW);
@@ -110,7 +110,7 @@ test('a table over CLAIM_LIMIT drops unwanted claims first, the oldest first, an
   assert.equal(claims.ownedBy(B).size, claims.size - 1);
 });
 
-test('wanted claims up to WANTED_LIMIT stay, and are the same on all hosts, whatever else they hear', () => {
+test('wanted claims up to MAX_WANTED_VIPS stay, and are the same on all hosts, whatever other claims arrive', () => {
   const wanted = new Set(Array.from({ length: WANTED_LIMIT }, (_, index) => address(index)));
   const left = table(A, (ip) => wanted.has(ip as never));
   const right = table(B, (ip) => wanted.has(ip as never));
@@ -129,7 +129,7 @@ test('wanted claims up to WANTED_LIMIT stay, and are the same on all hosts, what
   assert.ok(left.size <= CLAIM_LIMIT && right.size <= CLAIM_LIMIT);
 });
 
-test('a new claim to a dropped address gets a higher epoch than others may still know', () => {
+test('a new claim to a dropped VIP gets a higher epoch than others may still know', () => {
   const claims = table(A, () => false);
   claims.merge(claim(0, B, 7), NOW);
   assert.equal(claims.floor, 0);
@@ -138,7 +138,7 @@ test('a new claim to a dropped address gets a higher epoch than others may still
   assert.equal(claims.floor, 7);
 });
 
-test('CLAIM_LIMIT also holds when all claims are wanted', () => {
+test('MAX_CLAIMS also holds when all claims are wanted', () => {
   const claims = table(A);
   for (let index = 0; index < CLAIM_LIMIT + 100; index++) claims.merge(claim(index, B, 1), NOW);
   assert.ok(claims.size <= CLAIM_LIMIT);

@@ -30,7 +30,7 @@ type Rules = Partial<WantedAddress> & {
 const DRAINED = { drained: true };
 const BOOTING = { isBooting: true };
 
-test('spreadHosts() has all hosts that may have the address, and of those that would rather not only the least reluctant', () => {
+test('spreadHosts() returns the eligible hosts of the best priority tier', () => {
   assert.deepEqual(sharersOf([]), ['host-0', 'host-1', 'host-2']);
   assert.deepEqual(sharersOf([{}, DRAINED]), ['host-0', 'host-2']);
   assert.deepEqual(sharersOf([DRAINED, DRAINED, BOOTING]), ['host-0', 'host-1']);

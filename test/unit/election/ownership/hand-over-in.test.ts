@@ -20,7 +20,7 @@ function standby() {
   return { incoming, sent };
 }
 
-test('a declined offer stays declined when it is repeated, and a new offer is judged again', () => {
+test('a declined offer stays declined when it is repeated, and a new offer is evaluated again', () => {
   const { incoming, sent } = standby();
   assert.deepEqual(
     incoming.offered(OFFER, OWNER, instant(0), () => 'decline'),

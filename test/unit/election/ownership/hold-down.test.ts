@@ -10,7 +10,7 @@ const SEGMENT = '192.0.2.0/24' as SegmentKey;
 const OTHER = 'other' as MemberName;
 const SETTINGS = PROFILES.lan;
 
-/** A host that started long ago and was isolated for `afterMs`. Its peer is away unless `isBack`. */
+/** A host that started long ago and was isolated for `afterMs`. Its peer is unreachable unless `isBack`. */
 function returned(afterMs: number, isBack = true): { readonly settling: HoldDown; readonly at: Instant } {
   const holdDown = new HoldDown(SETTINGS, [SEGMENT], instant(0));
   holdDown.advance(instant(10_000));
@@ -29,14 +29,14 @@ function openAfterMs(settling: HoldDown, from: Instant): number {
   return Number.POSITIVE_INFINITY;
 }
 
-test('HoldDown waits after an isolation, and longer for members that are still away', () => {
+test('HoldDown waits after an isolation, and longer for members that are still unreachable', () => {
   const { settling, at } = returned(30_000);
   assert.equal(openAfterMs(settling, at), SETTINGS.returnSettleMs);
   const waiting = returned(30_000, false);
   assert.equal(openAfterMs(waiting.settling, waiting.at), 10_000);
 });
 
-test('HoldDown waits no longer than the isolation lasted when that was too short for a verdict, whoever is away', () => {
+test('HoldDown waits no longer than an isolation lasted if that was shorter than the detection time, whichever members are missing', () => {
   const judgedMs = verdictMs(SETTINGS);
   for (const isBack of [true, false]) {
     const { settling, at } = returned(judgedMs - 1, isBack);

@@ -196,7 +196,7 @@ class Chaos {
   }
 }
 
-test('each address ends with one owner, the same on all hosts, after random faults', () => {
+test('each VIP ends with one owner, the same on all hosts, after random faults', () => {
   for (let seed = 1; seed <= SEEDS; seed++) {
     const chaos = new Chaos(seed);
     try {

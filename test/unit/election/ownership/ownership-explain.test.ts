@@ -30,7 +30,7 @@ function reasons(host: Host): Record<string, string> {
   );
 }
 
-test('viewAddress() names owner, epoch, since and heir, the same on all hosts', () => {
+test('viewAddress() names owner, epoch, since and standby, the same on all hosts', () => {
   const { cluster, owner, others } = settled();
   const mine = view(owner);
   assert.equal(mine.state, 'mine');
@@ -45,7 +45,7 @@ test('viewAddress() names owner, epoch, since and heir, the same on all hosts', 
   assert.notEqual(mine.standby, owner.name);
 });
 
-test('viewAddress() gives nothing for addresses outside every subnet, or that no Service wants', () => {
+test('viewAddress() gives nothing for VIPs outside every subnet, or that no Service wants', () => {
   const { cluster, owner } = settled();
   assert.equal(viewAddress(owner.ownership.inspect(), address(1)), undefined);
   const virtual = '198.51.100.7' as Ip;
@@ -53,7 +53,7 @@ test('viewAddress() gives nothing for addresses outside every subnet, or that no
   assert.equal(viewAddress(owner.ownership.inspect(), virtual), undefined);
 });
 
-test('viewAddress() says what an address waits for', () => {
+test('viewAddress() says what a VIP waits for', () => {
   const cold = new Cluster({ hosts: 1 });
   cold.want(wantedOf([IP]));
   assert.deepEqual(
@@ -101,7 +101,7 @@ test('viewAddress() names an owner that is no member, as after a restart of all 
   assert.match(reason ?? '', /^gone: it is not a known member; lbd has just started/);
 });
 
-test('viewAddress() names no owner when no host may have the address', () => {
+test('viewAddress() names no owner when no host may have the VIP', () => {
   const { cluster, owner } = settled();
   const wanted = wantedOf([IP]);
   cluster.want({ ...wanted, addresses: new Map([[IP, { ip: IP, nodes: new Set<string>() }]]) });

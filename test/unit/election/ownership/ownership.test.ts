@@ -19,7 +19,7 @@ function settled(hosts: number, ips: readonly Ip[] = IPS, seed = 1): Cluster {
   return cluster;
 }
 
-test('a host claims nothing at a cold start before the join has settled, even when it is alone', () => {
+test('a host claims nothing during the startup hold-down, even when it is alone', () => {
   const cluster = new Cluster({ hosts: 1 });
   cluster.want(wantedOf(IPS));
   cluster.run(SETTINGS.settleMs - 1);
@@ -30,14 +30,14 @@ test('a host claims nothing at a cold start before the join has settled, even wh
   assert.equal(cluster.host(0).held.size, IPS.length);
 });
 
-test('free addresses have one owner each after a cold start, spread over the hosts', () => {
+test('free VIPs have one owner each after a cold start, spread over the hosts', () => {
   const cluster = settled(5);
   assert.equal(cluster.longestDoubleMs, 0);
   for (const host of cluster.hosts) assert.ok(host.held.size > 0, `${host.name} has none`);
   assert.deepEqual(new Set(cluster.takes.values()), new Set([1]));
 });
 
-test('no address moves when a host joins', () => {
+test('no VIP moves when a host joins', () => {
   const cluster = settled(4);
   const before = cluster.owners(IPS);
   const joiner = new Host(cluster, 4);
@@ -53,7 +53,7 @@ test('no address moves when a host joins', () => {
   cluster.checkAgreement(IPS);
 });
 
-test('only the addresses of a dead host move, each once and to its heir', () => {
+test('only the VIPs of a dead host move, each once and to its standby', () => {
   for (let seed = 1; seed <= 20; seed++) {
     const cluster = settled(5, IPS, seed);
     const before = cluster.owners(IPS);
@@ -73,7 +73,7 @@ test('only the addresses of a dead host move, each once and to its heir', () => 
   }
 });
 
-test('a take-over names the previous owner with its MAC and IP address, and the earliest time to take the address', () => {
+test('a failover names the previous owner with its MAC and IP address, and the earliest time to take the VIP', () => {
   const cluster = settled(3);
   const victim = cluster.host(1);
   const ips = [...victim.held];
@@ -99,7 +99,7 @@ test('a take-over names the previous owner with its MAC and IP address, and the 
   }
 });
 
-test('a take-over is cancelled without effect when the owner refutes before the heir holds the address', () => {
+test('a failover is cancelled without effect when the owner refutes before the standby holds the VIP', () => {
   const cluster = settled(3);
   const victim = cluster.host(1);
   const before = cluster.owners(IPS);
@@ -117,7 +117,7 @@ test('a take-over is cancelled without effect when the owner refutes before the 
   cluster.checkAgreement(IPS);
 });
 
-test('no address moves on a suspicion without a verdict', () => {
+test('no VIP moves on a suspicion without a failure report', () => {
   const cluster = settled(3);
   const victim = cluster.host(1);
   cluster.tellAll(victim, { state: 'suspect' });
@@ -127,7 +127,7 @@ test('no address moves on a suspicion without a verdict', () => {
   cluster.checkAgreement(IPS);
 });
 
-test('a host gives up only its own blocks of ports', () => {
+test('a host releases only its own port blocks', () => {
   const { hosts, now } = settled(2);
   const [first, second] = hosts;
   assert.ok(first && second);
@@ -153,10 +153,10 @@ test('a claim with a higher epoch ends the grant in the same step', () => {
   assert.ok(owner.out.some((effect) => effect.kind === 'report' && effect.report.kind === 'superseded'));
 });
 
-test('one owner remains after concurrent claims, in whatever order hosts hear them', () => {
+test('one owner remains after concurrent claims, in whatever order hosts receive them', () => {
   for (let seed = 1; seed <= 30; seed++) {
     const cluster = new Cluster({ hosts: 4, seed, gossipMs: 400 });
-    // No host knows another, so each is heir of every address.
+    // No host knows another, so each is standby of every address.
     for (const host of cluster.hosts) {
       host.members.clear();
       for (const other of cluster.hosts) host.ownership.membersChanged([other.name], cluster.now);
@@ -170,7 +170,7 @@ test('one owner remains after concurrent claims, in whatever order hosts hear th
   }
 });
 
-test('each address has one owner after two halves that each took everything are joined again', () => {
+test('each VIP has one owner after two halves that each took everything are joined again', () => {
   for (let seed = 1; seed <= 10; seed++) {
     const cluster = settled(6, IPS, seed);
     const half = (index: number): number => Math.floor(index / 3);
@@ -189,7 +189,7 @@ test('each address has one owner after two halves that each took everything are 
   }
 });
 
-test('isolation ends the grants on that segment, and a returning host first takes back its own addresses', () => {
+test('isolation ends the grants on that segment, and a returning host first takes back its own VIPs', () => {
   const cluster = settled(3);
   const host = cluster.host(0);
   const own = new Set(host.held);
@@ -208,7 +208,7 @@ test('isolation ends the grants on that segment, and a returning host first take
   cluster.checkAgreement(IPS);
 });
 
-test('a returning host leaves what others took while it was isolated, and takes nothing else before the hold-down ends', () => {
+test('a returning host leaves what others took while it was isolated, and acquires nothing else before the hold-down ends', () => {
   const cluster = settled(3);
   const [host, dead] = [cluster.host(0), cluster.host(1)];
   cluster.do(host, () => host.ownership.isolated(SEGMENT, cluster.now));
@@ -278,7 +278,7 @@ function rebootSwitch(cluster: Cluster, downMs: number, overMs: number): void {
   }
 }
 
-test('hosts that return over 5 s after a switch reboot take back their own addresses and no others', () => {
+test('hosts that return over 5 s after a switch reboot take back their own VIPs and no others', () => {
   for (const hosts of [2, 3, 10]) {
     for (let seed = 1; seed <= 20; seed++) {
       const cluster = new Cluster({ hosts, seed });
@@ -310,7 +310,7 @@ test('a host that does not return from a common isolation is replaced after the 
   for (const ip of IPS) assert.equal(cluster.serving(ip).filter((name) => name !== gone.name).length, 1);
 });
 
-test('the next heir takes an address after a pause when the first heir does not know of it', () => {
+test('the next standby acquires a VIP after its rank delay when the first standby does not know the VIP', () => {
   const cluster = settled(3);
   const ip = address(1_000);
   const [, , ignorant] = cluster.hosts;
@@ -328,7 +328,7 @@ test('the next heir takes an address after a pause when the first heir does not 
   assert.equal(cluster.serving(ip).length, 1);
 });
 
-test('the next host gets an address when the kernel of the first refuses it', () => {
+test('the next host gets a VIP when the kernel of the first refuses it', () => {
   const cluster = new Cluster({ hosts: 3 });
   cluster.refuses = (host) => host.index === 0;
   cluster.want(wantedOf(IPS));
@@ -352,7 +352,7 @@ function restart(cluster: Cluster, host: Host, fresh = true): readonly Ip[] {
   return own;
 }
 
-test('a restarted lbd finds its addresses in the kernel and keeps them without a gap', () => {
+test('a restarted lbd finds its VIPs in the kernel and keeps them without a gap', () => {
   const cluster = settled(3);
   const host = cluster.host(0);
   const own = restart(cluster, host);
@@ -362,7 +362,7 @@ test('a restarted lbd finds its addresses in the kernel and keeps them without a
   for (const ip of own) assert.equal(cluster.takes.get(ip), 1);
 });
 
-test('a restarted heir replaces an owner at once if it died after the restart, and after the cold start if before', () => {
+test('a restarted standby replaces an owner at once if it died after the restart, and after the cold start if before', () => {
   for (const isOutlived of [true, false]) {
     const cluster = settled(2);
     const [owner, standby] = [cluster.host(0), cluster.host(1)];
@@ -378,7 +378,7 @@ test('a restarted heir replaces an owner at once if it died after the restart, a
   }
 });
 
-test('a rebalance right after a start brings addresses once the cold start is over', () => {
+test('a rebalance right after a start brings VIPs once the cold start is over', () => {
   const cluster = new Cluster({ hosts: 3 });
   const late = cluster.host(2);
   cluster.setMeta(late, { drained: true });
@@ -405,7 +405,7 @@ test('a restarted host takes everything at once when the two other hosts die tog
   assert.equal(standby.held.size, IPS.length);
 });
 
-test('a host that has just started takes nothing over before it knows which hosts may have it', () => {
+test('a host that has just started does no failover before it knows which hosts are eligible', () => {
   const cluster = settled(2);
   const standby = cluster.host(1);
   const own = restart(cluster, standby, false);
@@ -436,7 +436,7 @@ test('an owner that reports the loss of its subnet is replaced, and its claim is
   cluster.checkAgreement(IPS);
 });
 
-test('the owner releases an address that no Service wants, but only with a fresh view', () => {
+test('the owner releases a VIP that no Service wants, but only with a fresh view', () => {
   const cluster = settled(3);
   const [ip, ...rest] = IPS;
   assert.ok(ip !== undefined);
@@ -458,7 +458,7 @@ test('the owner releases an address that no Service wants, but only with a fresh
   assert.equal(cluster.serving(ip).length, 1);
 });
 
-test('a paused host takes nothing until a neighbour has confirmed its claims, and keeps what it holds', () => {
+test('a stalled host acquires nothing until a neighbour has confirmed its claims, and keeps what it holds', () => {
   const cluster = settled(3);
   const [host, dead] = [cluster.host(0), cluster.host(1)];
   const own = [...host.held];
@@ -475,7 +475,7 @@ test('a paused host takes nothing until a neighbour has confirmed its claims, an
   cluster.checkAgreement(IPS);
 });
 
-test('a member that claims an address it has lost is told the newer claim at once', () => {
+test('a member that gossips an outdated claim gets the newer claim at once', () => {
   const cluster = settled(3);
   const [ip] = IPS;
   assert.ok(ip !== undefined);
@@ -502,7 +502,7 @@ test('a member that claims an address it has lost is told the newer claim at onc
   assert.deepEqual(host.out, []);
 });
 
-test('a host gets the notice of a thousand addresses taken from it in packets that fit', () => {
+test('a host gets the notice of a thousand VIPs taken from it in packets that fit', () => {
   const ips = Array.from({ length: 1_000 }, (_, index) => address(index));
   const cluster = new Cluster({ hosts: 2 });
   const [host, former] = [cluster.host(0), cluster.host(1)];

@@ -211,7 +211,7 @@ test('a state with the maximum number of claims fits its limits', () => {
   assert.deepEqual(decoded.value.claims.at(-1), claims.at(-1));
 });
 
-test('a hand-over of 64 claims for IPv6 addresses fits a packet', () => {
+test('a hand-over of 64 claims for IPv6 VIPs fits a packet', () => {
   const claims = Array.from({ length: 64 }, (_, index): Claim => {
     const ip = `2001:db8:1:2:3:4:5:${(0x1000 + index).toString(16)}` as Ip;
     return { ip, owner: 'b'.repeat(63) as MemberName, epoch: 9_999 };

@@ -29,7 +29,7 @@ test('decodeTags() sets exactly one field for each released tag', () => {
   assert.equal(decodeTags([hashText('outage no-router')]).outage, 'no-router');
 });
 
-test('unreadyOf() decodes a list once, and leaves unknown tags in it', () => {
+test('tagsOf() decodes a list once, and leaves unknown tags in it', () => {
   const unready = Object.freeze([hashText('a tag of a future version')]);
   assert.equal(unreadyOf({ unready }), unreadyOf({ unready }));
   assert.equal(unreadyOf({ unready }).list, unready);

@@ -8,7 +8,7 @@ const LIFETIME_MS = 4_000;
 const T0 = instant(100_000);
 const TOLD = { endsAt: after(T0, LIFETIME_MS), at: T0 };
 
-test('lifetimeEndBy() counts the renewals that were due while the host was heard', () => {
+test('lifetimeEndBy() counts the renewals that were due until the host was last seen', () => {
   const endBy = (heardMs: number): number => lifetimeEndBy(after(T0, heardMs), TOLD, LIFETIME_MS) - T0;
   assert.equal(endBy(0), 4_000);
   assert.equal(endBy(999), 4_000);
@@ -23,12 +23,12 @@ test('lifetimeEndBy() ignores a renewal that was already overdue at the report, 
   assert.equal(lifetimeEndBy(after(T0, 2_000), late, LIFETIME_MS) - T0, 5_000);
 });
 
-test('lifetimeEndBy() does not change permanent leases, nor those of a host without a lifetime', () => {
+test('lifetimeEndBy() does not change permanent lifetimes, nor those of a host without VIPs', () => {
   assert.equal(lifetimeEndBy(T0, { endsAt: NEVER, at: T0 }, LIFETIME_MS), NEVER);
   assert.equal(lifetimeEndBy(after(T0, 9_000), TOLD, 0), TOLD.endsAt);
 });
 
-test('isAsAdvertised() is true while others know the end of the lease to 20 ms, also during a renewal', () => {
+test('isAsAdvertised() is true while peers know the expiry to 20 ms, also during a renewal', () => {
   const isKnown = (endMs: number, nowMs: number): boolean =>
     isAsAdvertised(after(T0, endMs), TOLD, LIFETIME_MS, after(T0, nowMs));
   assert.ok(isKnown(4_000, 500));

@@ -18,7 +18,7 @@ function states(able: number, unable: number): readonly (readonly [string, Addre
   return Array.from({ length: able + unable }, (_, index) => [`a${index}`, index < able ? 'able' : 'unable']);
 }
 
-test('advertisedStates() tells which addresses a host can take, whether it knows a few tables or 1,000', () => {
+test('advertisedStates() encodes which VIPs a host can acquire, with a few [[address]] tables or 1,000', () => {
   for (const [able, unable] of [
     [1, 1],
     [20, 900],
@@ -30,7 +30,7 @@ test('advertisedStates() tells which addresses a host can take, whether it knows
   }
 });
 
-test('advertisedStates() tells each state, whether it lists the able tables or the others', () => {
+test('advertisedStates() encodes each state, whether it lists the passing tables or the failing ones', () => {
   for (const others of [0, 970]) {
     const all = [
       ...states(others, 0),
@@ -41,7 +41,7 @@ test('advertisedStates() tells each state, whether it lists the able tables or t
   }
 });
 
-test('spreadTag() is what a host says of sharing, and first of all what serves Services there', () => {
+test("spreadTag() decodes a host's active-active state, and reports an eBPF proxy first", () => {
   const owner = 'h1' as MemberName;
   const wordOf = (spread: Partial<SpreadState>, settings = 'true') => {
     const well = {
@@ -75,7 +75,7 @@ test('spreadTag() is what a host says of sharing, and first of all what serves S
   for (const proxy of ['cilium', 'calico'] as const) assert.equal(wordOf({ proxy }, 'false'), proxy);
 });
 
-test('egressTag() is what a host says of pods that leave with the address of their Service', () => {
+test('egressTag() decodes what a host gossips about egress IPs', () => {
   const known = ['1024 h1', '10.0.0.200'];
   const wordOf = (refused: readonly string[], hasLeaving = true, tables = 0) =>
     egressTag({
@@ -109,12 +109,12 @@ test('egressTag() is what a host says of pods that leave with the address of the
   }
 });
 
-test('a host that says nothing of an address cannot take it', () => {
+test('a host without a tag for an [[address]] cannot acquire it', () => {
   assert.equal(stateOf(decodeTags(undefined), addressHashes('api')), 'unable');
   assert.equal(stateOf(decodeTags('all'), addressHashes('api')), 'unable');
 });
 
-test('advertisedUnready() says as long as it can for which addresses of Services a host is not ready', () => {
+test("advertisedUnready() lists a host's unready Service VIPs as long as they fit", () => {
   const ips = Array.from({ length: 60 }, (_, index) => `10.0.0.${index}` as Ip);
   const [first, other] = ['10.0.0.0', '10.0.1.0'].map(hashText) as [number, number];
   const told = decodeTags(advertisedUnready(ips, advertisedStates(states(2, 0))));

@@ -37,7 +37,7 @@ const NAMINGS: readonly ((index: number) => string)[] = [
   (index) => `${index}`,
 ];
 
-test('10,000 addresses spread over 100 equal hosts: no host has more than 1.35 times the mean', () => {
+test('10,000 VIPs spread over 100 equal hosts: no host has more than 1.35 times the mean', () => {
   for (const naming of NAMINGS) {
     const counts = shares(Array.from({ length: 100 }, (_, index) => naming(index)));
     const most = Math.max(...counts.values());
@@ -56,7 +56,7 @@ test('hosts of twice the weight get twice as many, within 10 %', () => {
   }
 });
 
-test('only the addresses of a host that leaves move, and they spread over all the others', () => {
+test('only the VIPs of a host that leaves move, and they spread over all the others', () => {
   const names = Array.from({ length: 20 }, (_, index) => `node-${index}`);
   const eligibility = new Eligibility();
   for (const [index, name] of names.entries())
@@ -73,7 +73,7 @@ test('only the addresses of a host that leaves move, and they spread over all th
   assert.equal(standbys.size, 19);
 });
 
-test('heir() returns the member of rank 0, and the ranks of all candidates are a permutation', () => {
+test('standby() returns the member of rank 0, and the ranks of all candidates are a permutation', () => {
   const eligibility = new Eligibility();
   const names = Array.from({ length: 12 }, (_, index) => `node-${index}` as MemberName);
   for (const [index, name] of names.entries()) {
@@ -110,7 +110,7 @@ test('winsTie() is a total order of any names', () => {
   );
 });
 
-test('hashes of similar addresses and names are independent', () => {
+test('hashes of similar VIPs and names are independent', () => {
   // On average, 16 of 32 bits differ; the mean over 10,000 pairs deviates by 0.03.
   const differing = (left: number, right: number): number => {
     let bits = 0;
@@ -129,7 +129,7 @@ test('hashes of similar addresses and names are independent', () => {
   assert.ok(Math.abs(byName / 10_000 - 16) < 0.2, `${byName / 10_000} bits by name`);
 });
 
-test('only members with a subnet that holds the address are candidates, v4 and v6', () => {
+test('only members with a subnet that holds the VIP are candidates, v4 and v6', () => {
   const eligibility = new Eligibility();
   const [first, second] = ['first', 'second'] as readonly string[] as readonly [MemberName, MemberName];
   const segment = (network: string, length: number, ip: string) => ({
@@ -179,7 +179,7 @@ test('drained members, excluded nodes and nodes without an endpoint are not cand
   );
 });
 
-test('a host that is no node may own an address whose endpoints are on other nodes, if hosts share its connections', () => {
+test('a host that is not a node may own an active-active VIP whose endpoints are on other nodes', () => {
   const eligibility = new Eligibility();
   const edge = 'edge' as MemberName;
   const state = {
