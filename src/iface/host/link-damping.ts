@@ -33,10 +33,7 @@ type LinkHistory = {
 export class LinkDamping {
   readonly #links = new Map<IfIndex, LinkHistory>();
 
-  /**
-   * Records that a link went up or down `transitions` times. Returns true if it bounced: it is up as before, so nothing else shows
-   * the outage.
-   */
+  /** Records a link's up and down transitions. Returns true if it bounced: it is up as before, so nothing else shows the outage. */
   recordTransitions(link: Link, transitions: number, now: Instant): boolean {
     const isUp = isLinkUp(link);
     const history = this.#links.get(link.index);

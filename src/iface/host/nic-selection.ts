@@ -243,10 +243,7 @@ function selectedBy(
   return { v4: selected, v6: selected };
 }
 
-/**
- * The NICs that first had the default route. If none of them still has a subnet, for example because `eth0` joined a bridge, the NICs
- * with the current default route.
- */
+/** The NICs that first had the default route, or its current NICs if those have no subnet any more, as when `eth0` joined a bridge. */
 function selectedByRoute(
   family: Family,
   nics: readonly Nic[],

@@ -273,10 +273,7 @@ export class ObservedState implements Observed {
     if (portId !== 0 && !this.#isOwnPort(portId)) this.#changedBy.set(subject, portId);
   }
 
-  /**
-   * Replaces the state with a full dump, and returns what differs. Any lifetime change counts, except a shorter one if
-   * `allowCountdown` is set.
-   */
+  /** Replaces the state with a full dump, and returns what differs. With `allowCountdown`, a shorter lifetime is not a difference. */
   replaceAll(dump: KernelDump, allowCountdown = false): ReadonlySet<ChangeSubject> {
     const differing = new Set<ChangeSubject>();
     const links = new Set(dump.links.map((link) => link.index));

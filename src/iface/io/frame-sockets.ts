@@ -135,10 +135,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     for (const socket of nic.sockets.values()) closeInBackground(socket);
   }
 
-  /**
-   * Sends whole Ethernet frames, in order. Frames that the NIC cannot accept at once are dropped and reported, because a late probe
-   * or announcement is useless.
-   */
+  /** Sends Ethernet frames in order. Frames that the NIC cannot accept at once are dropped and reported, because late ones are useless. */
   send(ifIndex: IfIndex, frames: readonly Uint8Array[]): SendResult {
     const nic = this.#nics.get(ifIndex);
     const unsent: number[] = [];
@@ -160,10 +157,7 @@ export class FrameSockets<Message extends { readonly ethernetSource: Mac }> {
     return { sent, unsent, error: nic?.failure ?? error ?? `interface ${ifIndex} is not watched` };
   }
 
-  /**
-   * Delivers all queued frames. The event loop reads only one batch per turn, and a queued reply must not be mistaken for silence
-   * (safety rule 3).
-   */
+  /** Delivers all queued frames, not just one batch per event loop turn, so that no reply is mistaken for silence (safety rule 3). */
   readBacklog(): void {
     for (const { sockets } of this.#nics.values())
       for (const [{ isLowPriority }, socket] of sockets)
@@ -356,10 +350,7 @@ export function icmpv6Filter(firstType: number, secondType: number): Uint8Array 
   ]);
 }
 
-/**
- * Closes a packet socket off the event loop, as close(2) blocks for about 10 ms (synchronize_net() in packet_release()). Errors are
- * ignored, because the descriptor is freed anyway.
- */
+/** Closes a packet socket off the event loop, because close(2) blocks for 10 ms (synchronize_net()). It frees the fd even on error. */
 function closeInBackground(socket: RawSocket): void {
   close(socket.release(), () => {});
 }

@@ -31,10 +31,7 @@ export async function moveToAnchor(options: MoveOptions): Promise<void> {
   if (moved > 0) options.logger.info({ addresses: moved }, 'address.moved');
 }
 
-/**
- * One migration attempt. `isLate` means that the process stalled after the dump. A VIP may have expired and failed over since (safety
- * rule 2), so a new dump is needed.
- */
+/** One migration attempt. `isLate`: the process stalled, so VIPs may have failed over, and a new dump is needed (safety rule 2). */
 async function moveOnce({
   ownership,
   logger,

@@ -217,10 +217,7 @@ export class RoutedDriver {
     }
   }
 
-  /**
-   * The netlink port of the program that made a repair necessary. The link comes first, because its removal takes addresses and
-   * routes with it.
-   */
+  /** The netlink port of the program that made a repair necessary. A removed link comes first, as it takes addresses and routes with it. */
   #authorOf({ link, example, routes }: Extract<RoutedReport, { kind: 'repaired' }>): number | undefined {
     return (
       (link ? this.#changedBy.get('link') : undefined) ??

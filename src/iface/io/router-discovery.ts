@@ -212,10 +212,7 @@ function hasMac(link: Link): link is EthernetLink {
   return link.mac !== undefined;
 }
 
-/**
- * The link-local address that the kernel connects to the router from, if the NIC has a valid one. Advertisements must use the same
- * source, because the router identifies its neighbour by it.
- */
+/** The NIC's link-local source for BGP, if valid. Advertisements must use it too, because the router identifies its neighbour by it. */
 function linkLocalSource({ link, neighbour }: DiscoveryNic): Ip | undefined {
   const source = sourceTowards(neighbour.router ?? V6_ALL_ROUTERS, link.index);
   return source !== undefined && prefixContains(LINK_LOCAL, source) ? source : undefined;

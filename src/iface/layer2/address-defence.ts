@@ -11,20 +11,14 @@ export const CONFLICT_ADVICE =
 export const DEFEND_INTERVAL_MS = 10_000;
 /** A conflicting machine is reported again if it returns after this much silence. */
 const CONFLICT_REPORT_AGAIN_MS = 60_000;
-/**
- * lbd probes a conflicting machine after this much silence. Silence alone proves nothing, because a host defends an address only when
- * challenged.
- */
+/** lbd probes a conflicting machine after this much silence, because a host that still has an address defends it only when challenged. */
 export const CONFLICT_RECHECK_MS = 20_000;
 /** The delay before an unanswered probe to a conflicting machine is repeated. */
 const CONFLICT_PROBE_TIMEOUT_MS = 1_000;
 /** After this many unanswered probes, a conflicting machine is assumed to have released the address. */
 const MAX_CONFLICT_PROBES = 3;
 
-/**
- * Another member's claim counts as ongoing for this long after its last frame. A single frame is normal during a hand-over or a
- * host's return.
- */
+/** A member's claim counts as ongoing for this long after its last frame. A single frame is normal in a hand-over or a host's return. */
 export const MEMBER_CLAIM_VALID_MS = 2_000;
 
 /** The interval for reporting a member that keeps claiming a held VIP, because the election's response may get lost. */

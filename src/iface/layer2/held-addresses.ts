@@ -206,10 +206,7 @@ export class HeldAddresses {
     });
   }
 
-  /**
-   * Starts holding `ip`, which lbd has just added (`taken`) or found in the kernel (`adopted`). `announceFrom` is set only for a VIP
-   * with no recent owner.
-   */
+  /** Starts holding a VIP that lbd has added (`taken`) or found in the kernel (`adopted`). `announceFrom` is set only for a new VIP. */
   begin(
     ip: Ip,
     target: Target,

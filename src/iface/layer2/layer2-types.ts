@@ -142,11 +142,11 @@ export type AddressReport = {
   readonly report: Report;
   /** The Services that use the VIP. */
   readonly services: readonly string[];
-  /** How this host acquired the VIP, if the election granted it. */
+  /** How this host acquired the VIP, if the election granted it. The field name is part of the log format. */
   readonly entry?: Acquisition | undefined;
 };
 
-/** What happened to a VIP, for the log, Service Events and metrics. */
+/** What happened to a VIP, for the log, Events and metrics. Kinds and fields are released names: each is logged as `address.<kind>`. */
 export type Report =
   | { readonly kind: 'held'; readonly ip: Ip; readonly ifIndex: IfIndex; readonly how: 'taken' | 'adopted' }
   | {

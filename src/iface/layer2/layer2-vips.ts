@@ -192,8 +192,7 @@ export class Layer2Vips {
   }
 
   /**
-   * Whether another machine uses `ip`, which this host is acquiring or has just allocated. A member counts only if the VIP had no
-   * recent owner, and never with `ignoreMembers`.
+   * Whether another machine uses a VIP that is being acquired or allocated. Members count only for new VIPs, and not with `ignoreMembers`.
    */
   isTakenByOther(ip: Ip, { ignoreMembers = false } = {}): boolean {
     const entry = this.#addressStates.get(ip);

@@ -62,10 +62,7 @@ export function nextRenewalAt(now: Instant, lifetimeMs: number): Instant {
   return lifetimeMs === 0 ? NEVER : after(now, lifetimeMs * RENEW_FRACTION);
 }
 
-/**
- * When to first renew a VIP adopted from an earlier process. Immediate only if half of its lifetime is over, so a restart usually
- * writes nothing.
- */
+/** When to first renew an adopted VIP. Immediate only if half of its lifetime is over, so that a restart usually writes nothing. */
 export function adoptedRenewalAt(now: Instant, validUntil: Instant, lifetimeMs: number): Instant {
   const remainingMs = validUntil - now;
   const isFresh = remainingMs >= lifetimeMs / 2 && validUntil !== NEVER;

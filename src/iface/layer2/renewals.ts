@@ -44,7 +44,7 @@ export class Renewals {
     return this.#nextAt;
   }
 
-  /** Schedules the next renewal no later than `at`. */
+  /** Moves the next renewal forward to the given time, unless it is already earlier. */
   scheduleBy(nextAt: Instant): void {
     this.#nextAt = earliest(this.#nextAt, nextAt);
   }

@@ -157,10 +157,7 @@ export function payload({ header, offset, length }: Field, register: number): At
   );
 }
 
-/**
- * Writes a field of the network header. `checksumAt` is the header checksum's offset, if any. `isAddress` also updates the TCP or UDP
- * checksum.
- */
+/** Writes an IP header field. `checksumAt` is the header checksum's offset, if any. `isAddress` also updates the TCP or UDP checksum. */
 export function setPayload(
   { offset, length }: Field,
   register: number,

@@ -204,10 +204,7 @@ export class NftTable {
     ]);
   }
 
-  /**
-   * The requests that add set elements, or delete them with `NFT_MSG_DELSETELEM`. Generated lazily, so that the event loop can run in
-   * between.
-   */
+  /** The requests that add set elements, or delete them with `NFT_MSG_DELSETELEM`. Lazy, so that the event loop can run in between. */
   *add(
     set: string,
     elements: Iterable<SetElement>,

@@ -122,10 +122,7 @@ function convertNic(register: number): Attribute {
   return bitwise(register, u32Host(~0), u32Host(NIC_INDEX_XOR));
 }
 
-/**
- * Loads a constant interface index. `immediate()` does not work: nft would print it as a name, and cannot parse its own output for a
- * converted one.
- */
+/** Loads a constant interface index. nft would print an `immediate()` as a NIC name, and cannot parse its print of a converted one. */
 export function nicIndex(ifIndex: IfIndex, register: number): readonly Attribute[] {
   return [
     meta(NFT_META_IIF, register),

@@ -1,10 +1,7 @@
 import type { ByteReader } from '../../lib/bytes.ts';
 import { NLA_TYPE_MASK } from './netlink-constants.ts';
 
-/**
- * Iterates over netlink attributes: call `next()`, then read the value. An attribute that overruns the buffer sets `malformed` and
- * ends the iteration.
- */
+/** Iterates over netlink attributes: call `next()`, then read the value. An overlong attribute sets `malformed` and ends the iteration. */
 export class NetlinkAttributes {
   readonly #reader: ByteReader;
   #nextAt: number;

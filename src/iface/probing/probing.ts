@@ -179,10 +179,7 @@ export class Probing {
     return this.#refuted.has(ip);
   }
 
-  /**
-   * When a reply to the confirmation probe should have arrived, or `now` if none was sent. Otherwise later than `now`, so that
-   * sockets are read first.
-   */
+  /** When to expect a reply to the confirmation probe: always after `now`, so that sockets are read first. `now` if none was sent. */
   confirmedAt(ip: Ip, now: Instant): Instant {
     const sentAt = this.#sentConfirmations.get(ip);
     return sentAt === undefined ? now : latest(after(now, 1), after(sentAt, TYPICAL_REPLY_MS));

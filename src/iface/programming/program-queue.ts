@@ -37,10 +37,7 @@ export class OperationQueue {
   }
 }
 
-/**
- * Returns the last batch if it has room, or else a new one. Requests with and without a deadline are not mixed, and the earliest
- * deadline applies.
- */
+/** Returns the last batch if it has room, or a new one. Requests with and without a deadline never mix; the earliest deadline applies. */
 function batchFor(batches: Batch[], deadline: Instant | undefined, limit: number): AddressOperation[] {
   const last = batches.at(-1);
   const isSameKind = last !== undefined && (last.deadline === undefined) === (deadline === undefined);

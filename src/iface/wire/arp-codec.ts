@@ -116,10 +116,7 @@ export function encodeArpRequest(mac: Mac, senderIp: Ip, targetIp: Ip, to = MAC_
   });
 }
 
-/**
- * Gratuitous ARP that `ip` is at `mac`. Both forms are in use (RFC 5227 3, RFC 5944 4.6): most stacks accept the request, some only
- * the reply.
- */
+/** Encodes gratuitous ARP. Both forms are in use (RFC 5227 3, RFC 5944 4.6): most stacks accept the request, some only the reply. */
 export function encodeArpAnnouncement(mac: Mac, ip: Ip, form: 'request' | 'reply'): Uint8Array {
   return encodeArp({
     kind: 'arp',

@@ -36,10 +36,7 @@ export function requestFrame(mac: Mac, source: Ip, ip: Ip, to?: Mac): Uint8Array
   return familyOf(ip) === 'v4' ? encodeArpRequest(mac, source, ip, to) : encodeNsRequest(mac, source, ip, to);
 }
 
-/**
- * Announces that `mac` has `ip`: a neighbour advertisement, or gratuitous ARP as a request, a reply or both, as hosts differ in which
- * they accept.
- */
+/** The frames that announce `ip`: a neighbour advertisement, or gratuitous ARP as a request, a reply or both, since clients differ. */
 export function announcementFrames(
   mac: Mac,
   ip: Ip,

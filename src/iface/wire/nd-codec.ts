@@ -170,10 +170,7 @@ function encodeSolicitation(
   });
 }
 
-/**
- * An unsolicited advertisement to all nodes that `ip` is at `mac`, with the Override flag (RFC 4861 7.2.6). The Router flag is clear,
- * because a VIP is never a default router.
- */
+/** Announces `ip` to all nodes with the Override flag (RFC 4861 7.2.6). No Router flag, because a VIP is never a default router. */
 export function encodeNaAnnouncement(mac: Mac, ip: Ip): Uint8Array {
   return encodeNd({
     ...NO_FLAGS,

@@ -104,10 +104,7 @@ export class RequestSocket {
     });
   }
 
-  /**
-   * Reads the responses without waiting for the event loop, which may run a reconciliation first. Works only once per event loop
-   * turn, or a chain of requests could starve the loop.
-   */
+  /** Reads responses now, ahead of any pending reconciliation. Only once per event loop turn, so that requests cannot starve the loop. */
   readNow(): void {
     if (this.#hasRead) return;
     this.#hasRead = true;
