@@ -57,7 +57,8 @@ const rtnetlink = new Rtnetlink({
 });
 const wire = new Wire({
   logger: SILENT_LOGGER,
-  onFrame: (ifIndex, message, at, hasWaited) => failover.claimHeard(ifIndex, claimOf(message), at, hasWaited),
+  onFrame: (ifIndex, message, at, hasWaited) =>
+    failover.claimReceived(ifIndex, claimOf(message), at, hasWaited),
 });
 const managedAddresses = new ManagedAddresses({ file: '/run/lab-addresses.json', logger: SILENT_LOGGER });
 const lifetimeMs = command === 'program' ? ADDED_LIFETIME_MS : LIFETIME_MS;
@@ -77,7 +78,7 @@ const failover = new FailoverDriver({
   },
   onChange: () => onAdvertised(),
   onReachability: () => {},
-  onSilence: () => onAdvertised(),
+  onAddressFree: () => onAdvertised(),
 });
 const localDriver = failover.local;
 const virtualDriver = new RoutedDriver({
@@ -188,7 +189,7 @@ function takeOver(): void {
 }
 
 function plan(desired: readonly DesiredAddress[], candidates: readonly Candidate[]): void {
-  const wanted = { addresses: new Map(), excludedNodes: new Set<string>(), fresh: true };
+  const wanted = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
   failover.dispatch({ kind: 'planned', wanted, desired, candidates });
 }
 
@@ -202,7 +203,7 @@ function planVirtual(): void {
     ip,
     services: ['default/bench'],
     route: { network: ip, length: bits },
-    standing: 'here' as const,
+    placement: 'here' as const,
     reason: undefined,
   }));
   if (desired.length > 0) virtualDriver.plan(desired, true);

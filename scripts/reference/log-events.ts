@@ -85,14 +85,14 @@ Words in italics are fields of the log line. *claim.ip* is the field \`ip\` insi
 /** docs/reference/log-events.md */
 export function logEventsPage(): string {
   const rows = Object.entries<LogEvent>(LOG_EVENTS).map(
-    ([name, { level, text, words, remedy = '' }]) =>
-      `| \`${name}\` | ${level} | ${inWords(text, words)} | ${remedy} |`,
+    ([name, { level, text, valueTexts, remedy = '' }]) =>
+      `| \`${name}\` | ${level} | ${inWords(text, valueTexts)} | ${remedy} |`,
   );
   return [INTRODUCTION, ...rows, ''].join('\n');
 }
 
 /** Prints `{field}` in italics or as lines without it have it, and removes the brackets around parts that not every line has. */
-function inWords(text: string, words: LogEvent['words'] = {}): string {
+function inWords(text: string, words: LogEvent['valueTexts'] = {}): string {
   return text.replaceAll(/[[\]]/g, '').replaceAll(/\{([^}]*)\}/g, (_, names: string) => {
     const [first = '', one, many] = names.split('|')[0]?.split(':') ?? [];
     if (one !== undefined) return `*${first}* ${many ?? `${one}s`}`;

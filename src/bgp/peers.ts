@@ -19,7 +19,7 @@ export type BgpHostView = {
   readonly addresses: readonly OwnAddress[];
   readonly subnets: readonly Prefix[];
   /** The IPv4 address of the NIC with the default route. */
-  readonly primary: Ip | undefined;
+  readonly primaryIp: Ip | undefined;
   /** The router on each NIC, by NIC name, as discovered from router advertisements. */
   readonly routers: ReadonlyMap<string, Ip>;
 };
@@ -197,7 +197,7 @@ function locationsOf(
     ipv6Gateways = [],
     nics,
     routers,
-  }: Omit<BgpHostView, 'name' | 'addresses' | 'subnets' | 'primary'>,
+  }: Omit<BgpHostView, 'name' | 'addresses' | 'subnets' | 'primaryIp'>,
 ): readonly PeerLocation[] {
   if (config.address !== undefined) return [{ address: config.address, nic: undefined }];
   if (config.interface !== undefined) {

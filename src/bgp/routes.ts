@@ -13,7 +13,7 @@ export type Aggregate = {
   /** All pools that have addresses in the aggregate. */
   readonly pools: readonly string[];
   /** Some peer gets host routes instead of the aggregate, so the host routes are listed too. */
-  readonly hasParts: boolean;
+  readonly needsHostRoutes: boolean;
 };
 
 /** A VIP, with the state that determines its BGP route. */
@@ -105,7 +105,7 @@ function singleVipRoutesOf(address: RoutedAddress): SingleVipRoutes {
   const cached = routeCache.get(address);
   if (cached !== undefined) return cached;
   const key = formatPrefix(address.route);
-  const hostRoute = address.aggregate?.hasParts === true ? hostRouteOf(address) : undefined;
+  const hostRoute = address.aggregate?.needsHostRoutes === true ? hostRouteOf(address) : undefined;
   const keys = hostRoute === undefined ? [key] : [hostRoute.key, key];
   const vipRoutes = { key, route: toRoute(address, [address]), hostRoute, keys };
   routeCache.set(address, vipRoutes);
@@ -114,10 +114,10 @@ function singleVipRoutesOf(address: RoutedAddress): SingleVipRoutes {
 
 function hostRouteOf(address: RoutedAddress): KeyedRoute {
   const { ip } = address;
-  const single = { ...address, route: { network: ip, length: FAMILY_BITS[familyOf(ip)] } };
+  const asHostRoute = { ...address, route: { network: ip, length: FAMILY_BITS[familyOf(ip)] } };
   return {
-    key: formatPrefix(single.route),
-    route: { ...toRoute(single, [single]), replacesAggregate: true },
+    key: formatPrefix(asHostRoute.route),
+    route: { ...toRoute(asHostRoute, [asHostRoute]), replacesAggregate: true },
   };
 }
 

@@ -17,10 +17,7 @@ import type { LargeCommunity, RouteAttributes } from './types.ts';
  */
 
 /** The properties of a route that the export rules match on. */
-export type RouteSubject = Pick<
-  AdvertisableRoute,
-  'prefix' | 'aggregate' | 'replacesAggregate' | 'labels'
-> & {
+export type RuleInput = Pick<AdvertisableRoute, 'prefix' | 'aggregate' | 'replacesAggregate' | 'labels'> & {
   /** If several pools share an aggregate, this is the pool of its first VIP. */
   readonly pool: string | undefined;
   readonly isLayer2: boolean;
@@ -85,7 +82,7 @@ export class PeerRules {
     return this.#ruleConfigs === rules && this.#labels === labels;
   }
 
-  decide(subject: RouteSubject): ExportDecision {
+  decide(subject: RuleInput): ExportDecision {
     const { isLayer2, endpoints } = subject;
     const formDecision = this.#aggregationDecision(subject);
     if (formDecision !== undefined) return formDecision;
@@ -101,7 +98,7 @@ export class PeerRules {
   }
 
   /** Whether this node withholds a route that a node with other labels may advertise. */
-  leavesToOtherNodes(subject: RouteSubject): boolean {
+  leavesToOtherNodes(subject: RuleInput): boolean {
     const decide = this.decide(subject);
     if (decide.kind !== 'withhold') return false;
     const decidingIndex = decide.rule ?? Number.POSITIVE_INFINITY;
@@ -115,7 +112,7 @@ export class PeerRules {
   }
 
   /** The selectors of the rule that applies or, if it has none, the first selector that made an earlier rule not match. */
-  selectorOf(subject: RouteSubject): SelectorResult | undefined {
+  selectorOf(subject: RuleInput): SelectorResult | undefined {
     const matched = this.#decidingRule(subject);
     if (matched === 'unknown' || this.#aggregationDecision(subject) !== undefined) return undefined;
     const { nodeSelector, serviceSelector } = matched?.rule ?? {};
@@ -137,16 +134,16 @@ export class PeerRules {
   }
 
   /** A peer gets either an aggregate or its host routes. Returns the decision for the form that it does not get, otherwise undefined. */
-  #aggregationDecision({ aggregate, replacesAggregate }: RouteSubject): ExportDecision | undefined {
+  #aggregationDecision({ aggregate, replacesAggregate }: RuleInput): ExportDecision | undefined {
     if (aggregate === undefined) return undefined;
     const splittingRule = this.#rules.find(({ rule }) => splitsAggregate(rule, aggregate.pools));
     if (splittingRule === undefined) return replacesAggregate ? COVERED : undefined;
     if (replacesAggregate) return undefined;
     // After a reload, the new rules arrive before the host routes that they need.
-    return aggregate.hasParts ? { kind: 'split', rule: splittingRule.index } : UNKNOWN;
+    return aggregate.needsHostRoutes ? { kind: 'split', rule: splittingRule.index } : UNKNOWN;
   }
 
-  #decidingRule(subject: RouteSubject): PreparedRule | 'unknown' | undefined {
+  #decidingRule(subject: RuleInput): PreparedRule | 'unknown' | undefined {
     const { labels, isLayer2 } = subject;
     if (labels === undefined || labels.length <= 1) return this.#firstMatch(subject, labels);
     const firstMatches = labels.map((each) => this.#firstMatch(subject, [each]));
@@ -156,7 +153,7 @@ export class PeerRules {
     return firstMatches.includes('unknown') ? 'unknown' : matchedRules[0];
   }
 
-  #firstMatch(subject: RouteSubject, labels: RouteSubject['labels']): PreparedRule | 'unknown' | undefined {
+  #firstMatch(subject: RuleInput, labels: RuleInput['labels']): PreparedRule | 'unknown' | undefined {
     for (const prepared of this.#rules) {
       const { rule, isForHost } = prepared;
       if (isForHost === false || !isForRoute(rule, subject)) continue;
@@ -186,10 +183,7 @@ type PreparedRule = {
   readonly attributes: RouteAttributes;
 };
 
-function isForRoute(
-  { local, pools, family }: BgpRuleConfig,
-  { isLayer2, pool, prefix }: RouteSubject,
-): boolean {
+function isForRoute({ local, pools, family }: BgpRuleConfig, { isLayer2, pool, prefix }: RuleInput): boolean {
   if (family !== undefined && family !== familyOf(prefix.network)) return false;
   return (!isLayer2 || local) && (pools.length === 0 || appliesTo(pools, pool ?? ''));
 }
@@ -197,7 +191,7 @@ function isForRoute(
 /** Returns undefined while the Services' labels are unknown. An `[[address]]` matches no selector. */
 function selectsService(
   { serviceSelector }: BgpRuleConfig,
-  labels: RouteSubject['labels'],
+  labels: RuleInput['labels'],
 ): boolean | undefined {
   return serviceSelector === undefined || labels?.some((each) => matchesAnySelector(serviceSelector, each));
 }

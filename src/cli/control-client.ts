@@ -29,7 +29,7 @@ const STATUS_HINT = 'see "systemctl status lbd"';
 
 /** Fetches the status document without checking its version, so that `--json` can print it unchanged. */
 export async function fetchStatus(socket: string, timeoutMs: number = TIMEOUT_MS): Promise<AnyVersionStatus> {
-  const body = await requestBody(socket, 'GET', '/v1/status', timeoutMs);
+  const body = await send(socket, 'GET', '/v1/status', timeoutMs);
   const response = parseJson(body);
   if (!isAnyVersionStatus(response)) {
     throw new LbdError('control.bad-answer', `the server on ${socket} is not lbd; ${STATUS_HINT}`, {
@@ -41,7 +41,7 @@ export async function fetchStatus(socket: string, timeoutMs: number = TIMEOUT_MS
 
 /** Fetches the running configuration. */
 export async function fetchConfig(socket: string, timeoutMs: number = TIMEOUT_MS): Promise<ConfigListing> {
-  const response = parseJson(await requestBody(socket, 'GET', '/v1/config', timeoutMs));
+  const response = parseJson(await send(socket, 'GET', '/v1/config', timeoutMs));
   if (isConfigListing(response)) return response;
   throw incompatibleServerError(socket);
 }
@@ -98,15 +98,15 @@ export async function fetchDrain(
   detail: 'with connections' | 'addresses only',
 ): Promise<DrainStatus> {
   const query = detail === 'with connections' ? '?connections' : '';
-  return asDrainStatus(socket, await requestBody(socket, 'GET', `/v1/drain${query}`, TIMEOUT_MS));
+  return asDrainStatus(socket, await send(socket, 'GET', `/v1/drain${query}`, TIMEOUT_MS));
 }
 
 /** Starts a drain, undrain or rebalance, and resolves once it has begun. Throws if gossip is off. */
-export async function startOwnershipCommand(
+export async function startCommand(
   socket: string,
   name: 'drain' | 'undrain' | 'rebalance',
 ): Promise<DrainStatus> {
-  return asDrainStatus(socket, await requestBody(socket, 'POST', `/v1/${name}`, TIMEOUT_MS));
+  return asDrainStatus(socket, await send(socket, 'POST', `/v1/${name}`, TIMEOUT_MS));
 }
 
 /** Makes the daemon forget a removed host. Throws if it refuses. */
@@ -135,7 +135,7 @@ async function requestDocument<Document>(
   path: string,
   hasContent: (response: Readonly<Record<string, unknown>>) => boolean,
 ): Promise<Document> {
-  const response = parseJson(await requestBody(socket, method, path, TIMEOUT_MS));
+  const response = parseJson(await send(socket, method, path, TIMEOUT_MS));
   if (isRecord(response) && response['version'] === STATUS_VERSION && hasContent(response))
     return response as Document;
   throw incompatibleServerError(socket);
@@ -194,7 +194,7 @@ function parseJson(body: string): unknown {
   }
 }
 
-async function requestBody(
+async function send(
   socket: string,
   method: 'GET' | 'POST',
   path: string,

@@ -17,9 +17,9 @@ import type { UninstallOptions } from './commands/uninstall.ts';
 import type { InviteOptions } from './invite/invite.ts';
 import {
   addCheckCommand,
-  CONFIG_MAP_FILE_OPTION,
   createProgram,
   exitWith,
+  FILE_OPTION,
   OTHER_COMMANDS,
   runProgram,
 } from './program.ts';
@@ -206,7 +206,7 @@ function addConfigCommands(program: CliCommand, io: CliIo, socket: () => string)
     )
     .example('lbctl config check lbd.toml')
     .argument('[file]', 'the configuration file', DEFAULT_CONFIG_FILE)
-    .option(...CONFIG_MAP_FILE_OPTION)
+    .option(...FILE_OPTION)
     .action(async (file: string, { file: proposed }: { file?: string }) => {
       const { checkFile } = await import('./check/check-file.ts');
       exitWith(await checkFile(file, proposed, io));
@@ -314,11 +314,10 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
     .withNamespace(NAMESPACE_HELP)
     .withJson()
     .action(
-      async (argument: string | undefined, { json, config, namespace }: ListOptions & { config: string }) => {
-        if (argument === undefined && namespace !== undefined)
+      async (input: string | undefined, { json, config, namespace }: ListOptions & { config: string }) => {
+        if (input === undefined && namespace !== undefined)
           throw new UsageError('--namespace needs the name of a Service');
-        const subject =
-          argument && (await import('./commands/namespace.ts')).qualifyService(namespace, argument);
+        const subject = input && (await import('./commands/namespace.ts')).qualifyService(namespace, input);
         const { doctor, traceAddress } = await import('./doctor/doctor.ts');
         exitWith(
           subject === undefined
@@ -335,8 +334,8 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
     .option('--from <client>', 'also show which host serves this client, such as 198.51.100.7:40000')
     .withNamespace(NAMESPACE_HELP)
     .withJson()
-    .action(async (argument: string, options: ListOptions & { from?: string }) => {
-      const subject = (await import('./commands/namespace.ts')).qualifyService(options.namespace, argument);
+    .action(async (input: string, options: ListOptions & { from?: string }) => {
+      const subject = (await import('./commands/namespace.ts')).qualifyService(options.namespace, input);
       await (await import('./commands/ownership.ts')).showExplanation(socket(), subject, options, io);
     });
   program
@@ -425,9 +424,9 @@ function addAllocationCommands(program: CliCommand, io: CliIo, socket: () => str
     .addOption(new Option('--finish', 'remove the old VIPs that --keep-old kept').conflicts('keepOld'))
     .withNamespace('the namespace of the named Services')
     .withJson()
-    .action(async (argument: readonly string[], options: ReassignOptions & ListOptions) => {
+    .action(async (input: readonly string[], options: ReassignOptions & ListOptions) => {
       const { qualifyService } = await import('./commands/namespace.ts');
-      const services = argument.map((name) => qualifyService(options.namespace, name));
+      const services = input.map((name) => qualifyService(options.namespace, name));
       const { reassignServices } = await import('./commands/reassign.ts');
       exitWith(await reassignServices(socket(), services, options, io));
     });

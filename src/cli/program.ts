@@ -59,12 +59,12 @@ export async function runProgram(program: Command, args: readonly string[], io: 
 
 /** Moves a leading `-n shop` or `-o json` to the end. kubectl accepts them before the subcommand, but commander does not. */
 function withKubectlOptionsLast(program: Command, args: readonly string[]): readonly string[] {
-  const optionIndex = args.findIndex((word) => /^(?:-[no]|--(?:namespace|output)(?:=|$))/.test(word));
-  if (optionIndex < 0 || program.parseOptions(args.slice(0, optionIndex)).operands.length > 0) return args;
-  const length = /^(?:-[no]|--namespace|--output)$/.test(args[optionIndex] ?? '') ? 2 : 1;
+  const index = args.findIndex((word) => /^(?:-[no]|--(?:namespace|output)(?:=|$))/.test(word));
+  if (index < 0 || program.parseOptions(args.slice(0, index)).operands.length > 0) return args;
+  const length = /^(?:-[no]|--namespace|--output)$/.test(args[index] ?? '') ? 2 : 1;
   return [
-    ...withKubectlOptionsLast(program, args.toSpliced(optionIndex, length)),
-    ...args.slice(optionIndex, optionIndex + length),
+    ...withKubectlOptionsLast(program, args.toSpliced(index, length)),
+    ...args.slice(index, index + length),
   ];
 }
 
@@ -72,10 +72,8 @@ function withKubectlOptionsLast(program: Command, args: readonly string[]): read
 function rejectUnknownCommand(program: Command, args: readonly string[]): void {
   let command = program;
   for (const word of program.parseOptions([...args]).operands) {
-    const names = command.commands.flatMap((subcommand) => [subcommand.name(), ...subcommand.aliases()]);
-    const next = command.commands.find(
-      (subcommand) => subcommand.name() === word || subcommand.aliases().includes(word),
-    );
+    const names = command.commands.flatMap((child) => [child.name(), ...child.aliases()]);
+    const next = command.commands.find((child) => child.name() === word || child.aliases().includes(word));
     if (names.length === 0 || (command === program && word === 'help')) return;
     if (next === undefined) {
       const suggestion = closestMatch(word, names);
@@ -88,7 +86,7 @@ function rejectUnknownCommand(program: Command, args: readonly string[]): void {
 /** Makes each command's usage errors point to its own `--help`, which lists its arguments and options. */
 function addHelpHints(command: Command, commandLine: string): void {
   command.showHelpAfterError(`(see ${commandLine} --help)`);
-  for (const subcommand of command.commands) addHelpHints(subcommand, `${commandLine} ${subcommand.name()}`);
+  for (const child of command.commands) addHelpHints(child, `${commandLine} ${child.name()}`);
 }
 
 /** Exits a command with `status` by throwing, because commander ignores the return value of an action. */
@@ -106,7 +104,7 @@ class ExitStatus extends Error {
 }
 
 /** The `--file` option, which validates a ConfigMap before `kubectl apply`. */
-export const CONFIG_MAP_FILE_OPTION = [
+export const FILE_OPTION = [
   '-f, --file <file>',
   'check this ConfigMap manifest, or just its lbd.toml, before you apply it; - for standard input',
 ] as const;
@@ -124,7 +122,7 @@ export function addCheckCommand(program: CliCommand, io: CliIo): void {
     .argument('[file]', 'the configuration file', DEFAULT_CONFIG_FILE)
     .option('--offline', 'do not contact the API server', false)
     .option('--services', 'show which Services would keep, get or lose a VIP', false)
-    .option(...CONFIG_MAP_FILE_OPTION)
+    .option(...FILE_OPTION)
     .action(async (file: string, options: { offline: boolean; services: boolean; file?: string }) => {
       const { check } = await import('./check/check.ts');
       exitWith(await check(file, options, io));

@@ -9,7 +9,7 @@ import {
   prefixRange,
   rangesOverlap,
 } from '../lib/ip.ts';
-import { field, type KeyLocations, type PoolProblem, parsedRanges } from './pools.ts';
+import { field, type Locations, type PoolProblem, parsedRanges } from './pools.ts';
 import { quote } from './problem.ts';
 
 /** The address range that a pool's aggregate routes cover in one IP family. Overlapping aggregates are merged. */
@@ -22,11 +22,11 @@ type AggregateRange = {
 };
 
 /** Warns about aggregates that are unused or overlap. Takes unvalidated `[[pool]]` tables and never enumerates a range. */
-export function aggregateProblems(pools: unknown, locations: KeyLocations): readonly PoolProblem[] {
+export function aggregateProblems(pools: unknown, locations: Locations): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   return [
     ...missingFamilies(pools),
-    ...sharedAggregates(pools).map((shared) => overlapWarning(shared, locations)),
+    ...sharedAggregates(pools).map((shared) => toWarning(shared, locations)),
   ];
 }
 
@@ -46,23 +46,23 @@ function missingFamilies(pools: readonly unknown[]): readonly PoolProblem[] {
 
 function aggregateRangesOf(pool: unknown, index: number): readonly AggregateRange[] {
   const name = field(pool, 'name');
-  const aggregates: AggregateRange[] = [];
+  const entries: AggregateRange[] = [];
   for (const range of rangesOf(pool).toSorted((left, right) => compareIps(left.first, right.first))) {
     const family = familyOf(range.first);
     const length = aggregateLengthOf(pool, family);
     if (length === undefined) continue;
     const { first } = prefixRange(prefixOf(range.first, length));
     const { last } = prefixRange(prefixOf(range.last, length));
-    const previous = aggregates.at(-1);
+    const previous = entries.at(-1);
     if (previous !== undefined && rangesOverlap(previous.range, { first, last })) {
       const end = compareIps(previous.range.last, last) > 0 ? previous.range.last : last;
-      aggregates[aggregates.length - 1] = { ...previous, range: { first: previous.range.first, last: end } };
+      entries[entries.length - 1] = { ...previous, range: { first: previous.range.first, last: end } };
     } else {
       const poolName = typeof name === 'string' ? name : String(index);
-      aggregates.push({ pool: index, name: poolName, family, length, range: { first, last } });
+      entries.push({ pool: index, name: poolName, family, length, range: { first, last } });
     }
   }
-  return aggregates;
+  return entries;
 }
 
 /** Two pools whose aggregates overlap. The first address of `inner` lies in both. */
@@ -75,23 +75,20 @@ export type SharedAggregate = {
 /** Finds pools whose aggregates overlap, and returns each pair once. `pools` may be unvalidated. */
 export function sharedAggregates(pools: unknown): readonly SharedAggregate[] {
   if (!Array.isArray(pools)) return [];
-  const aggregates = pools.flatMap((pool, index) => aggregateRangesOf(pool, index));
+  const entries = pools.flatMap((pool, index) => aggregateRangesOf(pool, index));
   const byPoolPair = new Map<string, SharedAggregate>();
   let furthest: AggregateRange | undefined;
-  for (const aggregate of aggregates.toSorted((left, right) =>
-    compareIps(left.range.first, right.range.first),
-  )) {
+  for (const entry of entries.toSorted((left, right) => compareIps(left.range.first, right.range.first))) {
     if (
       furthest !== undefined &&
-      furthest.pool !== aggregate.pool &&
-      rangesOverlap(furthest.range, aggregate.range)
+      furthest.pool !== entry.pool &&
+      rangesOverlap(furthest.range, entry.range)
     ) {
-      const [earlier, later] = furthest.pool < aggregate.pool ? [furthest, aggregate] : [aggregate, furthest];
+      const [earlier, later] = furthest.pool < entry.pool ? [furthest, entry] : [entry, furthest];
       const pair = `${earlier.pool} ${later.pool}`;
-      if (!byPoolPair.has(pair)) byPoolPair.set(pair, { earlier, later, inner: aggregate });
+      if (!byPoolPair.has(pair)) byPoolPair.set(pair, { earlier, later, inner: entry });
     }
-    if (furthest === undefined || compareIps(aggregate.range.last, furthest.range.last) > 0)
-      furthest = aggregate;
+    if (furthest === undefined || compareIps(entry.range.last, furthest.range.last) > 0) furthest = entry;
   }
   return [...byPoolPair.values()];
 }
@@ -102,17 +99,13 @@ export function poolsUnderAggregates(
 ): readonly (readonly string[])[] {
   const ranges = pools.map(rangesOf);
   return pools.map((pool, index) => {
-    const aggregates = aggregateRangesOf(pool, index);
-    const isCovered = (range: IpRange) =>
-      aggregates.some((aggregate) => rangesOverlap(aggregate.range, range));
+    const entries = aggregateRangesOf(pool, index);
+    const isCovered = (range: IpRange) => entries.some((entry) => rangesOverlap(entry.range, range));
     return pools.flatMap(({ name }, other) => (ranges[other]?.some(isCovered) ? name : []));
   });
 }
 
-function overlapWarning(
-  { earlier, later, inner }: SharedAggregate,
-  { locationOf }: KeyLocations,
-): PoolProblem {
+function toWarning({ earlier, later, inner }: SharedAggregate, { locationOf }: Locations): PoolProblem {
   const { family, length } = later;
   const [ownPrefix, otherPrefix] = [later, earlier].map((aggregate) =>
     formatPrefix(prefixOf(inner.range.first, aggregate.length)),

@@ -3,7 +3,7 @@ import { isPattern, nameMatcher } from '../lib/text/glob.ts';
 import { addressBeforePort } from '../lib/text/meant-address.ts';
 import { closestMatch } from '../lib/text/suggest.ts';
 import { poolsUnderAggregates, sharedAggregates } from './aggregates.ts';
-import type { KeyLocations } from './pools.ts';
+import type { Locations } from './pools.ts';
 import { type KeyPath, MAX_PROBLEMS, quote } from './problem.ts';
 import { BGP_PORT, type BgpDocument, MAX_PEERS, peerSchema } from './schema/bgp-schema.ts';
 import type { WarningContext } from './warnings/types.ts';
@@ -27,7 +27,7 @@ type HostFilter = {
 type Peer = PeerDocument & { readonly index: number; readonly filter: HostFilter };
 
 /** Finds conflicting peer settings. Takes the unvalidated table, so that all errors are reported together; skips invalid peers. */
-export function bgpErrors(bgpTable: unknown, locations: KeyLocations): readonly Problem[] {
+export function bgpErrors(bgpTable: unknown, locations: Locations): readonly Problem[] {
   const peers = validPeersOf(bgpTable);
   return [
     ...bothAddressAndInterface(peers),
@@ -52,7 +52,7 @@ function validPeersOf(bgpTable: unknown): readonly Peer[] {
 export function bgpWarnings(
   bgp: BgpDocument | undefined,
   pools: readonly PoolDocument[],
-  locations: KeyLocations & Pick<WarningContext, 'isPartial'>,
+  locations: Locations & Pick<WarningContext, 'isPartial'>,
 ): readonly Problem[] {
   if (bgp === undefined) return [];
   const { advertise: rules } = bgp;
@@ -96,7 +96,7 @@ function bothGatewayAndAddress(peers: readonly Peer[]): readonly Problem[] {
   });
 }
 
-function duplicateNames(peers: readonly Peer[], { locationOf }: KeyLocations): readonly Problem[] {
+function duplicateNames(peers: readonly Peer[], { locationOf }: Locations): readonly Problem[] {
   return peers.flatMap((peer) => {
     const { name, index } = peer;
     const first = peers.find(
@@ -116,7 +116,7 @@ function duplicateNames(peers: readonly Peer[], { locationOf }: KeyLocations): r
  * Finds peers with the same source and destination IP. A router identifies a session by that pair, so the sessions would reset each
  * other. A peer with a `node_selector` may precede another for the same session: on a node that matches both, the first applies.
  */
-function duplicateSessions(peers: readonly Peer[], { locationOf }: KeyLocations): readonly Problem[] {
+function duplicateSessions(peers: readonly Peer[], { locationOf }: Locations): readonly Problem[] {
   return peers.flatMap((peer) => {
     const first = peers.find(
       (other) =>
@@ -204,7 +204,7 @@ function localPrefOverEbgp(
   index: number,
   { asn, peer: peers }: BgpDocument,
   filters: readonly HostFilter[],
-  { locationOf }: KeyLocations,
+  { locationOf }: Locations,
 ): readonly Problem[] {
   if (rule.local_pref === undefined) return [];
   const matches = nameFilter(rule.peers);
@@ -223,7 +223,7 @@ function localPrefOverEbgp(
 function rulesWithinAggregates(
   rules: readonly RuleDocument[],
   pools: readonly PoolDocument[],
-  { locationOf }: KeyLocations,
+  { locationOf }: Locations,
 ): readonly Problem[] {
   const filters = rules.map((rule) => nameFilter(rule.pools));
   return sharedAggregates(pools).flatMap(({ earlier, later, inner }) => {
@@ -241,7 +241,7 @@ function rulesWithinAggregates(
 function splitAggregates(
   rules: readonly RuleDocument[],
   pools: readonly PoolDocument[],
-  { locationOf }: KeyLocations,
+  { locationOf }: Locations,
 ): readonly Problem[] {
   const filters = rules.map((rule) => rule.service_selector !== undefined && nameFilter(rule.pools));
   if (!filters.some(Boolean)) return [];

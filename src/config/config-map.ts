@@ -12,8 +12,7 @@ import type { TomlTable } from './toml/syntax.ts';
 
 export const CONFIG_MAP_TABLES = ['pool', 'address', 'local', 'virtual', 'egress', 'bgp'] as const;
 const ALLOWED_TABLES: ReadonlySet<string> = new Set(CONFIG_MAP_TABLES);
-const EXPECTED_TABLES =
-  'expected only [[pool]], [[address]], [local], [virtual], [egress] and [bgp] in a ConfigMap';
+const EXPECTED = 'expected only [[pool]], [[address]], [local], [virtual], [egress] and [bgp] in a ConfigMap';
 
 /** Matches keys whose value is a path on the host. */
 const FILE_KEY = /(?:^|_)(?:file|directory|path|socket|kubeconfig)$/;
@@ -28,14 +27,14 @@ export type KeyProblem = { readonly path: KeyPath; readonly message: string };
 /** Finds tables and keys that a ConfigMap must not contain. Skips unknown tables, which the schema reports as misspelt. */
 export function forbiddenKeys(
   document: TomlTable,
-  isKnownTable: (table: string) => boolean,
+  isKnown: (table: string) => boolean,
 ): readonly KeyProblem[] {
   if (hasNoValues(document))
     return [{ path: [], message: 'expected at least one table such as [[pool]], got none' }];
   return Object.entries(document).flatMap(([name, content]) => {
     if (ALLOWED_TABLES.has(name)) return fileKeys(content, [name]);
-    const message = `${EXPECTED_TABLES}, got ${name}; it belongs in the files of each host`;
-    return isKnownTable(name) ? [{ path: [name], message }] : [];
+    const message = `${EXPECTED}, got ${name}; it belongs in the files of each host`;
+    return isKnown(name) ? [{ path: [name], message }] : [];
   });
 }
 
@@ -74,13 +73,8 @@ function fileKeys(value: unknown, path: KeyPath): readonly KeyProblem[] {
 }
 
 /** Removes the tables that a ConfigMap must not contain, so that each is reported only once. */
-export function withoutForbiddenTables(
-  document: TomlTable,
-  isKnownTable: (table: string) => boolean,
-): TomlTable {
-  const allowed = Object.entries(document).filter(
-    ([name]) => ALLOWED_TABLES.has(name) || !isKnownTable(name),
-  );
+export function onlyAllowedTables(document: TomlTable, isKnown: (table: string) => boolean): TomlTable {
+  const allowed = Object.entries(document).filter(([name]) => ALLOWED_TABLES.has(name) || !isKnown(name));
   return Object.fromEntries(allowed);
 }
 
@@ -97,11 +91,11 @@ export function overriddenValues(
   merged: MergedDocument,
 ): readonly { readonly path: KeyPath; readonly line: number | undefined }[] {
   const overridden: { readonly path: KeyPath; readonly line: number | undefined }[] = [];
-  const visit = (table: object, mergedTable: unknown, path: KeyPath): void => {
+  const visit = (table: object, actual: unknown, path: KeyPath): void => {
     for (const [key, value] of Object.entries(table)) {
       const keyPath = [...path, key];
       const mergedValue =
-        typeof mergedTable === 'object' && mergedTable !== null ? Reflect.get(mergedTable, key) : undefined;
+        typeof actual === 'object' && actual !== null ? Reflect.get(actual, key) : undefined;
       const isTable = typeof value === 'object' && value !== null && !Array.isArray(value);
       if (isTable) visit(value, mergedValue, keyPath);
       else if (merged.originOf(keyPath).layer > 0 && JSON.stringify(value) !== JSON.stringify(mergedValue))

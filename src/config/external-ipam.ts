@@ -2,18 +2,14 @@ import { isLoopback } from '../lib/ip.ts';
 import { closestMatch } from '../lib/text/suggest.ts';
 import { usesDhcp } from './config.ts';
 import { DHCP } from './defaults.ts';
-import { field, type KeyLocations, type PoolProblem } from './pools.ts';
+import { field, type Locations, type PoolProblem } from './pools.ts';
 import { formatValue, quote } from './problem.ts';
 
 const NETBOX_ONLY_KEYS = ['vrf', 'tenant', 'tags'] as const;
 
 /** Finds conflicts within and between the unvalidated `[[ipam]]` and `[[pool]]` tables. */
-export function externalIpamProblems(
-  ipamTables: unknown,
-  pools: unknown,
-  locations: KeyLocations,
-): readonly PoolProblem[] {
-  const list: readonly unknown[] = Array.isArray(ipamTables) ? ipamTables : [];
+export function ipamProblems(tables: unknown, pools: unknown, locations: Locations): readonly PoolProblem[] {
+  const list: readonly unknown[] = Array.isArray(tables) ? tables : [];
   const names = list.map((table) => field(table, 'name'));
   return [
     ...list.flatMap((table, index) => [
@@ -29,7 +25,7 @@ export function externalIpamProblems(
 function duplicateName(
   names: readonly unknown[],
   index: number,
-  { key, locationOf }: KeyLocations,
+  { key, locationOf }: Locations,
 ): readonly PoolProblem[] {
   const name = names[index];
   const first = names.indexOf(name);

@@ -39,13 +39,13 @@ export function gossipProblems(gossip: unknown): readonly Problem[] {
 /** Checks each pair in `TIMER_ORDER` of which at least one timer is configured. The other may come from the profile. */
 function timerOrderErrors(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
   return TIMER_ORDER.flatMap(([shorter, longer, marginMs, reason, factor = 1]) => {
-    const blamedKey = longer in timing ? longer : shorter;
-    if (!(blamedKey in timing)) return [];
+    const setKey = longer in timing ? longer : shorter;
+    if (!(setKey in timing)) return [];
     const [shorterMs, longerMs] = [shorter, longer].map((key) => timingMs(timing, profile, key));
     if (shorterMs === undefined || longerMs === undefined || factor * shorterMs + marginMs <= longerMs)
       return [];
     const [bound, other] =
-      blamedKey === longer
+      setKey === longer
         ? [
             `at least ${formatFineDuration(factor * shorterMs + marginMs)}`,
             `${shorter} = "${formatFineDuration(shorterMs)}"`,
@@ -54,18 +54,18 @@ function timerOrderErrors(timing: Readonly<Record<string, unknown>>, profile: nu
             `at most ${formatFineDuration(Math.floor((longerMs - marginMs) / factor))}`,
             `${longer} = "${formatFineDuration(longerMs)}"`,
           ];
-    const message = `expected ${bound} with ${other}, ${reason}, got "${String(timing[blamedKey])}"`;
-    return [{ path: ['gossip', 'timing', blamedKey], message }];
+    const message = `expected ${bound} with ${other}, ${reason}, got "${String(timing[setKey])}"`;
+    return [{ path: ['gossip', 'timing', setKey], message }];
   });
 }
 
 /** A host starts isolation probes after `isolation` minus `inquiry` without packets. A slower heartbeat would trigger them constantly. */
 function tooSlowHeartbeat(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
   const keys = ['heartbeat', 'inquiry', 'isolation'] as const;
-  const blamedKey = keys.find((key) => key in timing);
+  const setKey = keys.find((key) => key in timing);
   const [heartbeatMs, inquiryMs, isolationMs] = keys.map((key) => timingMs(timing, profile, key));
   if (
-    blamedKey === undefined ||
+    setKey === undefined ||
     heartbeatMs === undefined ||
     inquiryMs === undefined ||
     isolationMs === undefined
@@ -76,7 +76,7 @@ function tooSlowHeartbeat(timing: Readonly<Record<string, unknown>>, profile: nu
     return `${key} = "${formatFineDuration([heartbeatMs, inquiryMs, isolationMs][index] ?? 0)}"`;
   });
   const message = `expected heartbeat + inquiry to be at least ${MIN_HEARTBEAT_SLACK_MS}ms less than isolation, so that connected hosts do not keep probing for isolation, got ${values.join(', ')}`;
-  return [{ path: ['gossip', 'timing', blamedKey], message }];
+  return [{ path: ['gossip', 'timing', setKey], message }];
 }
 
 function timingMs(
@@ -125,7 +125,7 @@ export function gossipWarnings(gossip: GossipDocument | undefined): readonly Pro
     warnings.push({ path: ['gossip'], message });
   }
   for (const [index, seed] of gossip.seeds.entries()) {
-    const endpoint = suggestEndpoint(seed, gossip.port);
+    const endpoint = splitSeed(seed, gossip.port);
     if (endpoint === undefined) continue;
     const message = `expected an address or a name, got ${quote(seed)}, an address whose last part looks like a port; for port ${endpoint.port} write "[${endpoint.host}]:${endpoint.port}"`;
     warnings.push({ path: ['gossip', 'seeds', index], message });
@@ -134,10 +134,7 @@ export function gossipWarnings(gossip: GossipDocument | undefined): readonly Pro
 }
 
 /** Splits a seed such as `2001:db8::1:7946` into the IP and port that the user probably meant. */
-function suggestEndpoint(
-  seed: string,
-  port: number,
-): { readonly host: Ip; readonly port: number } | undefined {
+function splitSeed(seed: string, port: number): { readonly host: Ip; readonly port: number } | undefined {
   const likelyPort = [port, DEFAULT_GOSSIP_PORT].find((each) => addressBeforePort(seed, each) !== undefined);
   const host = likelyPort === undefined ? undefined : addressBeforePort(seed, likelyPort);
   return likelyPort === undefined || host === undefined ? undefined : { host, port: likelyPort };

@@ -1,7 +1,7 @@
 import { isHostPart } from '../lib/host-part.ts';
 import { parseRange } from '../lib/ip.ts';
 import { HOST_KEYWORD } from './defaults.ts';
-import { field, type KeyLocations, type PoolProblem } from './pools.ts';
+import { field, type Locations, type PoolProblem } from './pools.ts';
 import { formatValue, quote } from './problem.ts';
 
 /** Pool keys that select, retain or announce VIPs. They make no sense for `addresses = ["host"]`, which uses the host's own IP. */
@@ -20,19 +20,17 @@ const KEYS_INVALID_IN_HOST_POOL = [
 ] as const;
 
 /** Pool keys whose features look a pool up by its literal addresses, so they cannot follow a changing IPv6 prefix. */
-const KEYS_INVALID_WITH_HOST_PARTS = ['interfaces', 'ipam', 'spread'] as const;
+const NOT_WITH_HOST_PARTS = ['interfaces', 'ipam', 'spread'] as const;
 
 /** Finds errors in unvalidated pools whose ranges give only IPv6 host bits, such as `::1:0/112`. */
 export function hostPartProblems(pools: unknown): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   return pools.flatMap((pool: unknown, index) => {
-    const hostPartRange = addressesOf(pool).find((text) => typeof text === 'string' && isHostPartRange(text));
+    const hostPart = addressesOf(pool).find((text) => typeof text === 'string' && isHostPartRange(text));
     const invalidKeys =
-      hostPartRange === undefined
-        ? []
-        : KEYS_INVALID_WITH_HOST_PARTS.filter((key) => field(pool, key) !== undefined);
+      hostPart === undefined ? [] : NOT_WITH_HOST_PARTS.filter((key) => field(pool, key) !== undefined);
     return invalidKeys.map((key): PoolProblem => {
-      const message = `expected no ${key} in a pool with ${quote(String(hostPartRange))}, whose prefix changes with the network`;
+      const message = `expected no ${key} in a pool with ${quote(String(hostPart))}, whose prefix changes with the network`;
       return { severity: 'error', path: ['pool', index, key], message };
     });
   });
@@ -44,7 +42,7 @@ function isHostPartRange(text: string): boolean {
 }
 
 /** Finds errors in unvalidated pools with `addresses = ["host"]`. */
-export function hostPoolProblems(pools: unknown, { key, locationOf }: KeyLocations): readonly PoolProblem[] {
+export function hostPoolProblems(pools: unknown, { key, locationOf }: Locations): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   const firstHostPool = pools.findIndex(isHostPool);
   return pools.flatMap((pool: unknown, index): readonly PoolProblem[] => {

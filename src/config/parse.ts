@@ -7,10 +7,10 @@ import {
   forbiddenKeys,
   hostSpecificKeys,
   identityOf,
+  onlyAllowedTables,
   overriddenValues,
-  withoutForbiddenTables,
 } from './config-map.ts';
-import { externalIpamProblems } from './external-ipam.ts';
+import { ipamProblems } from './external-ipam.ts';
 import { gossipProblems, MAX_MEMBER_NAME_LENGTH } from './gossip.ts';
 import { hostPartProblems, hostPoolProblems } from './host-pools.ts';
 import { ruleProblems } from './pool-rules.ts';
@@ -98,7 +98,7 @@ function isKnownTable(name: string): boolean {
 }
 
 function toConfigMapLayer(layer: Layer): Layer {
-  return { ...layer, document: withoutForbiddenTables(layer.document, isKnownTable), identityOf };
+  return { ...layer, document: onlyAllowedTables(layer.document, isKnownTable), identityOf };
 }
 
 function reportConfigMap(configMapLayer: Layer, merged: MergedDocument, report: Report): void {
@@ -200,7 +200,7 @@ function reportConflicts(document: TomlTable, report: Report): void {
     ruleProblems(pools),
     hostPoolProblems(pools, report),
     hostPartProblems(pools),
-    externalIpamProblems(document['ipam'], pools, report),
+    ipamProblems(document['ipam'], pools, report),
     staticAddressProblems(document['address'], report),
   ];
   for (const problem of poolChecks.flat()) {

@@ -22,7 +22,7 @@ export type PoolProblem = {
 };
 
 /** Formats the key and the file position of a value, for messages that cite the other side of a conflict. */
-export type KeyLocations = {
+export type Locations = {
   readonly key: (path: KeyPath) => string;
   readonly locationOf: (path: KeyPath) => string;
 };
@@ -39,12 +39,12 @@ type RangeEntry = {
  * Finds duplicate pool names, overlapping ranges and unusable addresses, without enumerating a range. Takes unvalidated tables, so
  * that all errors are reported together, and skips values of the wrong type.
  */
-export function poolProblems(pools: unknown, locations: KeyLocations): readonly PoolProblem[] {
+export function poolProblems(pools: unknown, locations: Locations): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   const entries = pools.flatMap((pool, index) => entriesOf(pool, index));
-  const validKeys = new Set(Object.keys(poolKeys()));
+  const keys = new Set(Object.keys(poolKeys()));
   return [
-    ...pools.flatMap((pool, index) => missingAddresses(pool, index, validKeys)),
+    ...pools.flatMap((pool, index) => missingAddresses(pool, index, keys)),
     ...duplicateNames(pools, locations),
     ...overlapErrors(entries, pools, locations),
     ...entries.flatMap(unusableAddresses),
@@ -67,13 +67,9 @@ export function parsedRanges(list: unknown): readonly { text: string; range: IpR
 }
 
 /** Reports a pool without addresses, unless it is empty (as in the packaged file) or has an unknown key, which may be a typo. */
-function missingAddresses(
-  pool: unknown,
-  index: number,
-  validKeys: ReadonlySet<string>,
-): readonly PoolProblem[] {
+function missingAddresses(pool: unknown, index: number, keys: ReadonlySet<string>): readonly PoolProblem[] {
   if (typeof pool !== 'object' || pool === null || isEmptyPool(pool)) return [];
-  if (Object.hasOwn(pool, 'addresses') || !Object.keys(pool).every((key) => validKeys.has(key))) return [];
+  if (Object.hasOwn(pool, 'addresses') || !Object.keys(pool).every((key) => keys.has(key))) return [];
   const message = 'expected addresses such as ["192.0.2.10-192.0.2.50"], got none';
   return [{ severity: 'error', path: ['pool', index, 'addresses'], message }];
 }
@@ -82,10 +78,7 @@ export function isEmptyPool(pool: unknown): boolean {
   return typeof pool === 'object' && pool !== null && Object.keys(pool).length === 0;
 }
 
-function duplicateNames(
-  pools: readonly unknown[],
-  { key, locationOf }: KeyLocations,
-): readonly PoolProblem[] {
+function duplicateNames(pools: readonly unknown[], { key, locationOf }: Locations): readonly PoolProblem[] {
   const firstIndexByName = new Map<string, number>();
   return pools.flatMap((pool, index) => {
     const name = nameOf(pool);
@@ -105,7 +98,7 @@ function duplicateNames(
 function overlapErrors(
   entries: readonly RangeEntry[],
   pools: readonly unknown[],
-  locations: KeyLocations,
+  locations: Locations,
 ): readonly PoolProblem[] {
   const problems: PoolProblem[] = [];
   let furthest: RangeEntry | undefined;
@@ -122,7 +115,7 @@ function overlapError(
   left: RangeEntry,
   right: RangeEntry,
   pools: readonly unknown[],
-  { key, locationOf }: KeyLocations,
+  { key, locationOf }: Locations,
 ): PoolProblem {
   const [earlier, later] = comparePaths(left, right) < 0 ? [left, right] : [right, left];
   const sharedRange = {
@@ -138,13 +131,13 @@ function overlapError(
   const other = `${quote(earlier.text)} of ${isSamePool ? 'the same pool' : name(earlier)} on ${locationOf(earlier.path)}`;
   const message = `${expected}, got ${quote(later.text)} of ${name(later)}, which shares ${formatRange(sharedRange)} with ${other}`;
   // Each address belongs to one pool, so a DHCP pool cannot list a whole subnet that contains another pool.
-  const dhcpEntry = isSamePool
+  const dhcp = isSamePool
     ? undefined
     : [later, earlier].find(({ pool }) => field(pools[pool], 'ipam') === DHCP);
   const remedy =
-    dhcpEntry === undefined
+    dhcp === undefined
       ? ''
-      : `; set the addresses of ${name(dhcpEntry)} to the range that the DHCP server leases, and keep ${name(dhcpEntry === later ? earlier : later)} outside that range or remove it`;
+      : `; set the addresses of ${name(dhcp)} to the range that the DHCP server leases, and keep ${name(dhcp === later ? earlier : later)} outside that range or remove it`;
   return { severity: 'error', path: later.path, message: `${message}${remedy}` };
 }
 

@@ -16,11 +16,11 @@ export function servingPools({ pools, formerRanges }: PoolsConfig): readonly Poo
   if (cached?.formerRanges === formerRanges) return cached.serving;
   const byPool = Map.groupBy(formerRanges, ({ pool }) => pool);
   const serving = pools.map((pool) => {
-    const removedRanges = pool.rules?.isOfHost ? undefined : byPool.get(pool.name);
-    if (removedRanges === undefined) return pool;
+    const former = pool.rules?.isOfHost ? undefined : byPool.get(pool.name);
+    if (former === undefined) return pool;
     return {
       ...pool,
-      ranges: [...pool.ranges, ...removedRanges.map(({ first, last }) => ({ first, last }))],
+      ranges: [...pool.ranges, ...former.map(({ first, last }) => ({ first, last }))],
     };
   });
   cache.set(pools, { formerRanges, serving });

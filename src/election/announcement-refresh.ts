@@ -10,30 +10,30 @@ import { WakeUps } from './ownership/wake-ups.ts';
 /** Announcement times after the stale owner is seen. It releases within 200 ms of resuming; later announcements cover lost frames. */
 const ANNOUNCE_AFTER_MS: readonly number[] = [10, 250, 1_000];
 /** Overflow: further VIPs rely on the ARP/NDP defence in `src/iface`. */
-const ADDRESS_LIMIT = 16_384;
+const MAX_VIPS = 16_384;
 
 export class AnnouncementRefresh {
-  readonly #stages = new Map<Ip, { readonly from: Instant; next: number }>();
+  readonly #rounds = new Map<Ip, { readonly from: Instant; next: number }>();
   readonly #wakeUps = new WakeUps();
 
   /** Another member claims `ip`, which this host owns, or its previous owner has returned. */
-  heard(ip: Ip, now: Instant): void {
+  schedule(ip: Ip, now: Instant): void {
     // One round at a time, so that a member that repeats its claim cannot flood the segment.
-    if (this.#stages.has(ip) || this.#stages.size >= ADDRESS_LIMIT) return;
-    this.#stages.set(ip, { from: now, next: 0 });
+    if (this.#rounds.has(ip) || this.#rounds.size >= MAX_VIPS) return;
+    this.#rounds.set(ip, { from: now, next: 0 });
     this.#wakeUps.set(ip, after(now, ANNOUNCE_AFTER_MS[0] ?? 0));
   }
 
   /** Returns the VIPs to announce now. */
-  take(now: Instant): readonly Ip[] {
-    const due = this.#wakeUps.take(now);
+  takeDue(now: Instant): readonly Ip[] {
+    const due = this.#wakeUps.takeDue(now);
     for (const ip of due) {
-      const stage = this.#stages.get(ip);
-      if (stage === undefined) continue;
-      stage.next += 1;
-      const afterMs = ANNOUNCE_AFTER_MS[stage.next];
-      if (afterMs === undefined) this.#stages.delete(ip);
-      else this.#wakeUps.set(ip, after(stage.from, afterMs));
+      const round = this.#rounds.get(ip);
+      if (round === undefined) continue;
+      round.next += 1;
+      const afterMs = ANNOUNCE_AFTER_MS[round.next];
+      if (afterMs === undefined) this.#rounds.delete(ip);
+      else this.#wakeUps.set(ip, after(round.from, afterMs));
     }
     return due;
   }

@@ -3,34 +3,34 @@ import type { Effect } from './effects.ts';
 import type { Endpoint, MemberName } from './types.ts';
 
 /** Neighbours whose claim tables differ for this long start a push/pull, because gossip has not repaired the difference. */
-const DIFFERENCE_MS = 300;
-const EXCHANGE_PAUSE_MS = 1_000;
+const MISMATCH_GRACE_MS = 300;
+const MIN_EXCHANGE_INTERVAL_MS = 1_000;
 
 /** Starts a push/pull with a neighbour whose claim table stays different, so that packet loss never loses a claim. */
 export class AntiEntropy {
   readonly #out: Effect[];
-  readonly #since = new Map<MemberName, { readonly since: Instant; exchangedAt: Instant | undefined }>();
+  readonly #mismatches = new Map<MemberName, { readonly since: Instant; exchangedAt: Instant | undefined }>();
 
   constructor(out: Effect[]) {
     this.#out = out;
   }
 
   /** A heartbeat showed that the member's claim table differs from ours. `to`: the member's address on that segment. */
-  found(name: MemberName, to: Endpoint, now: Instant): void {
-    const difference = this.#since.get(name);
-    if (difference === undefined) {
-      this.#since.set(name, { since: now, exchangedAt: undefined });
+  recordMismatch(name: MemberName, to: Endpoint, now: Instant): void {
+    const mismatch = this.#mismatches.get(name);
+    if (mismatch === undefined) {
+      this.#mismatches.set(name, { since: now, exchangedAt: undefined });
       return;
     }
-    const { since, exchangedAt } = difference;
-    if (now - since < DIFFERENCE_MS) return;
-    if (exchangedAt !== undefined && now - exchangedAt < EXCHANGE_PAUSE_MS) return;
-    difference.exchangedAt = now;
+    const { since, exchangedAt } = mismatch;
+    if (now - since < MISMATCH_GRACE_MS) return;
+    if (exchangedAt !== undefined && now - exchangedAt < MIN_EXCHANGE_INTERVAL_MS) return;
+    mismatch.exchangedAt = now;
     this.#out.push({ kind: 'exchange', with: to });
   }
 
   /** The claim tables match again, or the member is gone. */
-  over(name: MemberName): void {
-    if (this.#since.size > 0) this.#since.delete(name);
+  clearMismatch(name: MemberName): void {
+    if (this.#mismatches.size > 0) this.#mismatches.delete(name);
   }
 }

@@ -26,45 +26,46 @@ export class DuplicateOwners {
 
   /** After a failover to this host, remembers the VIP's previous owner, which may return. */
   localChanged(ip: Ip, state: LocalState, now: Instant): void {
-    const entry = state === 'held' ? this.#ownership.grants().get(ip)?.entry : undefined;
-    if (entry?.kind === 'take-over') this.#formerOwners.tookOver(ip, entry.predecessor.name, now);
+    const acquisition = state === 'held' ? this.#ownership.grants().get(ip)?.acquisition : undefined;
+    if (acquisition?.kind === 'take-over')
+      this.#formerOwners.recordFailover(ip, acquisition.predecessor.name, now);
   }
 
   /** A member that claims one of our VIPs, as after a partition, may have answered ARP for it. */
-  claimed(claims: readonly Claim[], from: MemberName, now: Instant): void {
-    const lost: Ip[] = [];
+  claimsReceived(claims: readonly Claim[], from: MemberName, now: Instant): void {
+    const leftOverVips: Ip[] = [];
     for (const { ip, owner } of claims) {
-      if (this.#ownership.isLeftOver(ip)) lost.push(ip);
-      if (owner === from && this.#isMine(ip)) this.#announcementRefresh.heard(ip, now);
+      if (this.#ownership.isLeftOver(ip)) leftOverVips.push(ip);
+      if (owner === from && this.#isMine(ip)) this.#announcementRefresh.schedule(ip, now);
     }
-    if (lost.length > 0) this.#out.push({ kind: 'withdraw', ips: lost });
+    if (leftOverVips.length > 0) this.#out.push({ kind: 'withdraw', ips: leftOverVips });
   }
 
   /**
    * `mac` answers ARP or NDP for one of our VIPs. A member gets the current claim, and releases the VIP if its own is older. An
    * unknown MAC may be a host that started while we were unreachable, so contact the seeds.
    */
-  heardOnWire(ip: Ip, mac: Mac, now: Instant): void {
+  conflictSeen(ip: Ip, mac: Mac, now: Instant): void {
     for (const { name, meta } of this.#swim.members().values()) {
       if (!meta.segments.some((segment) => segment.mac === mac)) continue;
-      this.#ownership.rivalHeard(ip, name, now);
-      this.#announcementRefresh.heard(ip, now);
+      this.#ownership.conflictSeen(ip, name, now);
+      this.#announcementRefresh.schedule(ip, now);
       return;
     }
-    this.#swim.askSeedsSoon(now);
+    this.#swim.contactSeedsSoon(now);
   }
 
-  isBack(name: MemberName, now: Instant): void {
-    for (const ip of this.#formerOwners.forget(name)) this.#announcementRefresh.heard(ip, now);
+  memberReturned(name: MemberName, now: Instant): void {
+    for (const ip of this.#formerOwners.forget(name)) this.#announcementRefresh.schedule(ip, now);
   }
 
   advance(now: Instant): void {
-    for (const { to, ips } of this.#formerOwners.take(now, (ip) => this.#isMine(ip))) {
+    for (const { to, ips } of this.#formerOwners.takeDue(now, (ip) => this.#isMine(ip))) {
       if (this.#swim.member(to) === undefined) this.#formerOwners.forget(to);
-      else for (const ip of ips) this.#ownership.rivalHeard(ip, to, now);
+      else for (const ip of ips) this.#ownership.conflictSeen(ip, to, now);
     }
-    const announced = this.#announcementRefresh.take(now).filter((ip) => this.#isMine(ip));
-    if (announced.length > 0) this.#out.push({ kind: 'announce', ips: announced });
+    const dueVips = this.#announcementRefresh.takeDue(now).filter((ip) => this.#isMine(ip));
+    if (dueVips.length > 0) this.#out.push({ kind: 'announce', ips: dueVips });
   }
 
   deadline(): Instant {

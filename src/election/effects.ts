@@ -1,7 +1,7 @@
 import type { Ip } from '../lib/ip.ts';
 import type { MoveReason } from '../lib/text/move-reasons.ts';
 import type { Instant } from '../lib/time.ts';
-import type { Claim, Endpoint, Member, MemberName, PulseKey, SegmentKey, Silence } from './types.ts';
+import type { Claim, Endpoint, Member, MemberFailure, MemberName, PulseKey, SegmentKey } from './types.ts';
 import type { Message } from './wire/message.ts';
 
 export type PulseNeighbour = {
@@ -45,7 +45,7 @@ export type Effect =
   /** The driver must read `grants()` again. */
   | { readonly kind: 'grants-changed' }
   /** The driver must call `mayRenew()` again. On `staleSegments` it must send ARP or NDP probes before it renews any VIP. */
-  | { readonly kind: 'renewals-changed'; readonly doubted: readonly SegmentKey[] }
+  | { readonly kind: 'renewals-changed'; readonly staleSegments: readonly SegmentKey[] }
   /** Remove these VIPs: an earlier process left them in the kernel, and another member now owns them. */
   | { readonly kind: 'withdraw'; readonly ips: readonly Ip[] }
   /** Announce these VIPs again, because clients may have cached another host's MAC for them. */
@@ -66,7 +66,7 @@ export type Report =
     }
   /** Two hosts use the same name. */
   | { readonly kind: 'name-conflict'; readonly name: MemberName; readonly endpoints: readonly Endpoint[] }
-  | { readonly kind: 'verdict'; readonly name: MemberName; readonly silence: Silence }
+  | { readonly kind: 'verdict'; readonly name: MemberName; readonly silence: MemberFailure }
   /** Only TCP packets of a neighbour arrive. */
   | { readonly kind: 'udp-lost'; readonly name: MemberName; readonly segment: SegmentKey }
   | { readonly kind: 'isolated' | 'reconnected'; readonly segment: SegmentKey }

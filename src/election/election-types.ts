@@ -2,17 +2,17 @@ import type { Ip } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Random } from '../lib/prng.ts';
 import type { Instant } from '../lib/time.ts';
-import type { PulseHeard, WatchEnd } from './failure-detector/watch-types.ts';
+import type { CloseReason, PulseUpdate } from './failure-detector/watch-types.ts';
 import type { ElectionSettings } from './settings.ts';
 import type {
   Endpoint,
+  KeyMismatch,
   LocalState,
   Member,
   MemberMeta,
   MemberName,
   PersistentState,
   PulseKey,
-  Refusal,
   SegmentKey,
   Wanted,
 } from './types.ts';
@@ -33,9 +33,9 @@ export type ElectionOptions = {
   /** How long this host's VIPs stay in the kernel if lbd stops now; undefined if they are permanent. */
   readonly lifetimeLeftMs: (now: Instant) => number | undefined;
   /** Detects a key mismatch with a member that seems dead but may be alive. Used only for messages. */
-  readonly refusal?: ((member: Member) => Refusal | undefined) | undefined;
+  readonly keyMismatchOf?: ((member: Member) => KeyMismatch | undefined) | undefined;
   /** Whether this host still forwards packets to a member. The election then remembers it, however long it has been dead. */
-  readonly isNeeded?: ((name: MemberName) => boolean) | undefined;
+  readonly isForwardedTo?: ((name: MemberName) => boolean) | undefined;
   /**
    * Whether this host still lacks nftables rules for the VIP and would reset its connections. It then declines hand-over offers, and
    * an owner that must release the VIP repeats them.
@@ -57,13 +57,13 @@ export type ElectionEvent =
       readonly arrivedAt?: Instant;
     }
   /** Updates from the native pulse code, delivered before any other event. `dueAt`: when this host's own next pulse packet is due. */
-  | { readonly kind: 'pulses'; readonly dueAt: Instant; readonly heard: readonly PulseHeard[] }
+  | { readonly kind: 'pulses'; readonly dueAt: Instant; readonly updates: readonly PulseUpdate[] }
   | { readonly kind: 'watch-opened'; readonly peer: MemberName; readonly segment: SegmentKey }
   | {
       readonly kind: 'watch-closed';
       readonly peer: MemberName;
       readonly segment: SegmentKey;
-      readonly how: WatchEnd;
+      readonly how: CloseReason;
     }
   /** An ARP or NDP packet came from a reference address, such as a gateway. `isReply`: it answers our probe. */
   | { readonly kind: 'reference-heard'; readonly segment: SegmentKey; readonly isReply: boolean }

@@ -4,9 +4,9 @@ import { AntiEntropy } from './anti-entropy.ts';
 import { DuplicateOwners } from './duplicate-owners.ts';
 import type { Effect } from './effects.ts';
 import type { ElectionEvent, ElectionOptions } from './election-types.ts';
-import { Watch } from './failure-detector/watch.ts';
-import type { WatchEvent } from './failure-detector/watch-types.ts';
-import { Verdicts } from './failure-reports.ts';
+import { FailureDetector } from './failure-detector/watch.ts';
+import type { DetectorEvent } from './failure-detector/watch-types.ts';
+import { FailureReports } from './failure-reports.ts';
 import { IsolationPolicy } from './isolation-policy.ts';
 import { addressOn } from './member-addresses.ts';
 import { Swim } from './membership/swim.ts';
@@ -24,12 +24,12 @@ import type {
   SegmentKey,
 } from './types.ts';
 import { removalLateMs } from './wire/lifetime.ts';
-import type { Farewell, Heartbeat, State } from './wire/message.ts';
+import type { Farewell, Heartbeat, StateMessage } from './wire/message.ts';
 
 /** How many member endpoints are saved, for a start when no seed is reachable. */
-const REMEMBERED_PEERS = 64;
+const MAX_SAVED_PEERS = 64;
 /** Events read from sockets. More packets may be queued behind them, so timeouts are not evaluated after these. */
-const FROM_SOCKETS: ReadonlySet<ElectionEvent['kind']> = new Set([
+const SOCKET_EVENTS: ReadonlySet<ElectionEvent['kind']> = new Set([
   'pulses',
   'message',
   'reference-heard',
@@ -46,21 +46,21 @@ export class Election {
   readonly #lifetimeLeftMs: ElectionOptions['lifetimeLeftMs'];
   readonly #out: Effect[] = [];
   readonly #swim: Swim;
-  readonly #watch: Watch;
+  readonly #detector: FailureDetector;
   readonly #ownership: Ownership;
   readonly #duplicateOwners: DuplicateOwners;
-  readonly #verdicts: Verdicts;
+  readonly #failureReports: FailureReports;
   /** Endpoints of members, restored from the state directory. */
-  readonly #remembered: readonly Endpoint[];
+  readonly #savedPeers: readonly Endpoint[];
   #meta: MemberMeta;
   readonly #isolationPolicy: IsolationPolicy;
   /** The earliest deadline of all components except the failure detector. */
-  #restAt: Instant;
+  #otherDeadline: Instant;
   /** The time of the current step, for callbacks within it. */
   #now: Instant;
   /** True if packets of members arrive outside all segments while a segment is isolated. */
-  #isHeardElsewhere = false;
-  readonly #differences = new AntiEntropy(this.#out);
+  #hasOtherNetwork = false;
+  readonly #antiEntropy = new AntiEntropy(this.#out);
 
   constructor(options: ElectionOptions) {
     const { name, meta, settings, random, restored, now } = options;
@@ -69,12 +69,12 @@ export class Election {
     this.#meta = meta;
     this.#lifetimeLeftMs = options.lifetimeLeftMs;
     this.#isolationPolicy = new IsolationPolicy(options.isolation, restored?.memberCount ?? 1);
-    this.#restAt = now;
+    this.#otherDeadline = now;
     const out = this.#out;
     const incarnation = restored?.incarnation ?? 1;
-    const heardAt = (member: MemberName) => this.#watch.lastHeard(member)?.lastHeardAt;
-    const { isNeeded } = options;
-    this.#swim = new Swim({ name, meta, incarnation, settings, random, out, now, heardAt, isNeeded });
+    const lastSeenAt = (member: MemberName) => this.#detector.lastSeen(member)?.lastSeenAt;
+    const { isForwardedTo } = options;
+    this.#swim = new Swim({ name, meta, incarnation, settings, random, out, now, lastSeenAt, isForwardedTo });
     this.#ownership = new Ownership({
       name,
       settings,
@@ -82,17 +82,17 @@ export class Election {
       out,
       meta,
       members: () => this.#swim.members(),
-      silence: (member) => this.#swim.silence(member),
-      refusal: options.refusal,
+      failureOf: (member) => this.#swim.failure(member),
+      keyMismatchOf: options.keyMismatchOf,
       lacksRules: options.lacksRules,
-      isHeard: (member) => heardAt(member) !== undefined,
+      wasSeenDirectly: (member) => lastSeenAt(member) !== undefined,
       broadcast: (update) => this.#swim.broadcast(update, this.#now),
-      restored: restored?.claims ?? [],
+      restoredClaims: restored?.claims ?? [],
       startedAt: now,
     });
     this.#duplicateOwners = new DuplicateOwners(name, this.#swim, this.#ownership, out);
     const claims = this.#ownership.claims();
-    this.#watch = new Watch({
+    this.#detector = new FailureDetector({
       name,
       settings,
       random,
@@ -105,52 +105,53 @@ export class Election {
       lifetimeLeftMs: options.lifetimeLeftMs,
       lifetimeMs: () => this.#swim.self.meta.lifetimeMs,
       incarnation: () => this.#swim.incarnation,
-      isTakingOver: () => this.#ownership.isTakingOver,
+      hasPendingFailover: () => this.#ownership.hasPendingFailover,
       pulseKey: options.pulseKey,
     });
-    this.#verdicts = new Verdicts(name, this.#swim, this.#watch, this.#ownership, out);
-    this.#watch.setReleases(this.#isolationPolicy.releases);
-    this.#watch.segmentsChanged(meta.segments, this.#swim.members(), now);
-    if (this.#isolationPolicy.hadCompany) for (const key of keysOf(meta)) this.#watch.expectPeers(key, now);
-    this.#trustChanged([], now);
-    this.#remembered = restored?.peers ?? [];
-    this.#swim.seeds(this.#remembered, now);
+    this.#failureReports = new FailureReports(name, this.#swim, this.#detector, this.#ownership, out);
+    this.#detector.setReleasesVips(this.#isolationPolicy.releasesVips);
+    this.#detector.segmentsChanged(meta.segments, this.#swim.members(), now);
+    if (this.#isolationPolicy.expectsMajority)
+      for (const key of segmentKeysOf(meta)) this.#detector.expectPeers(key, now);
+    this.#updateStaleSegments([], now);
+    this.#savedPeers = restored?.peers ?? [];
+    this.#swim.setSeeds(this.#savedPeers, now);
   }
 
   step(event: ElectionEvent, now: Instant): readonly Effect[] {
     this.#now = now;
-    if (event.kind === 'pulses') this.#watch.pulseDue(event.dueAt);
+    if (event.kind === 'pulses') this.#detector.setPulseDue(event.dueAt);
     // Check for a stall of this host first, so that its claims count as unconfirmed when the event is handled.
-    if (this.#watch.notice(now)) this.#onOverrun(now);
+    if (this.#detector.detectStall(now)) this.#onStall(now);
     this.#handle(event, now);
     // Fast path: heartbeats and pulse packets are 1,000 times more frequent than other events, and most only update a timestamp.
-    const isLife =
+    const isLiveness =
       event.kind === 'pulses' || (event.kind === 'message' && event.message.kind === 'heartbeat');
-    const isQuiet = isLife && this.#out.length === 0;
-    if (!this.#join(now) && isQuiet) return NOTHING;
+    const isQuiet = isLiveness && this.#out.length === 0;
+    if (!this.#propagateEvents(now) && isQuiet) return NO_EFFECTS;
     // More packets may be queued behind a socket event, so evaluate timeouts only after other events.
-    if (!FROM_SOCKETS.has(event.kind)) this.#listen(now);
+    if (!SOCKET_EVENTS.has(event.kind)) this.#advanceTimers(now);
     if (event.kind !== 'message' && now >= this.#ownership.deadline()) this.#ownership.advance(now);
     this.#duplicateOwners.advance(now);
-    this.#join(now);
-    this.#restAt = earliest(
+    this.#propagateEvents(now);
+    this.#otherDeadline = earliest(
       this.#swim.deadline(),
       this.#ownership.deadline(),
       this.#duplicateOwners.deadline(),
     );
     // A heartbeat would make the neighbours think that the announced restart is over.
     if (event.kind === 'farewell') return this.#out.splice(0).filter((effect) => !isHeartbeat(effect));
-    return this.#out.length === 0 ? NOTHING : this.#out.splice(0);
+    return this.#out.length === 0 ? NO_EFFECTS : this.#out.splice(0);
   }
 
-  #listen(now: Instant): void {
+  #advanceTimers(now: Instant): void {
     if (now >= this.#swim.deadline()) this.#swim.advance(now);
-    if (now >= this.#watch.deadline()) this.#watch.advance(now);
+    if (now >= this.#detector.deadline()) this.#detector.advance(now);
   }
 
   /** When `step()` needs the next `time-passed` event. */
   deadline(): Instant {
-    return earliest(this.#restAt, this.#watch.deadline());
+    return earliest(this.#otherDeadline, this.#detector.deadline());
   }
 
   /** The VIPs that this host should hold. The map is live: read it again after each `grants-changed`. */
@@ -160,11 +161,11 @@ export class Election {
 
   /** Whether this host may renew and add VIPs on the segment. Call again after each `renewals-changed`. */
   mayRenew(segment: SegmentKey): boolean {
-    return this.#watch.mayRenew(segment);
+    return this.#detector.mayRenew(segment);
   }
 
   /** The message that this host sends in a push/pull. */
-  state(wantsReply: boolean, now: Instant): State {
+  state(wantsReply: boolean, now: Instant): StateMessage {
     return {
       kind: 'state',
       from: this.#name,
@@ -178,15 +179,15 @@ export class Election {
    * Whether a member's lbd has exited while its kernel may still hold its VIPs. Missing heartbeats are not enough, and a third live
    * member must exist that would report a restart.
    */
-  hasEnded(name: MemberName, now: Instant): boolean {
+  hasExited(name: MemberName, now: Instant): boolean {
     const isWitness = (member: Member): boolean => member.name !== name && member.name !== this.#name;
     if (!Iterator.from(this.#swim.alive()).some(isWitness)) return false;
     const { state, meta } = this.#swim.member(name) ?? {};
-    const { why, lifetimeEndsAt = NEVER } = this.#swim.silence(name) ?? {};
+    const { why, lifetimeEndsAt = NEVER } = this.#swim.failure(name) ?? {};
     if (now > after(lifetimeEndsAt, removalLateMs(meta?.lifetimeMs ?? 0))) return false;
     // After a partition, unreachable members count as alive for many seconds, but cannot report a restart.
-    const neighbours = this.#watch.peers();
-    if (neighbours.length > 0 && !neighbours.some(({ armed, silence }) => armed && silence === undefined))
+    const neighbours = this.#detector.peers();
+    if (neighbours.length > 0 && !neighbours.some(({ armed, failure }) => armed && failure === undefined))
       return false;
     return why === 'process-gone' || why === 'restarting' || state === 'left';
   }
@@ -197,13 +198,13 @@ export class Election {
   }
 
   /** The state to save in the state directory. `claims` is evaluated lazily. */
-  persistent(): PersistentState {
+  persistentState(): PersistentState {
     const claims = this.#ownership.claims();
     const peers: Endpoint[] = [];
     for (const member of this.#swim.members().values()) {
       if (member.name === this.#name || member.state === 'left') continue;
       peers.push(member.meta.endpoint);
-      if (peers.length === REMEMBERED_PEERS) break;
+      if (peers.length === MAX_SAVED_PEERS) break;
     }
     return {
       incarnation: this.#swim.incarnation,
@@ -223,8 +224,8 @@ export class Election {
     return this.#swim;
   }
 
-  get watch(): Watch {
-    return this.#watch;
+  get detector(): FailureDetector {
+    return this.#detector;
   }
 
   get ownership(): Ownership {
@@ -236,14 +237,14 @@ export class Election {
       case 'message':
         return this.#onMessage(event, now);
       case 'pulses':
-        for (const pulse of event.heard) this.#watch.pulsed(pulse);
+        for (const pulse of event.updates) this.#detector.recordPulse(pulse);
         return;
       case 'watch-opened':
-        return this.#watch.watchOpened(event.peer, event.segment, now);
+        return this.#detector.watchOpened(event.peer, event.segment, now);
       case 'watch-closed':
-        return this.#watch.watchClosed(event.peer, event.segment, event.how, now);
+        return this.#detector.watchClosed(event.peer, event.segment, event.how, now);
       case 'reference-heard':
-        return this.#watch.referenceHeard(event.segment, event.isReply, now);
+        return this.#detector.recordGatewayPacket(event.segment, event.isReply, now);
       case 'wanted-changed':
         return this.#ownership.wantedChanged(event.wanted, now);
       case 'meta-changed':
@@ -251,12 +252,12 @@ export class Election {
       case 'local-changed':
         for (const [ip, state] of event.changes) this.#duplicateOwners.localChanged(ip, state, now);
         this.#ownership.localsChanged(event.changes, now);
-        if (event.changes.some(([, state]) => state === 'taking')) this.#watch.takingOver(now);
+        if (event.changes.some(([, state]) => state === 'taking')) this.#detector.failoverProbed(now);
         return;
       case 'rival-heard':
-        return this.#duplicateOwners.heardOnWire(event.ip, event.mac, now);
+        return this.#duplicateOwners.conflictSeen(event.ip, event.mac, now);
       case 'seeds':
-        return this.#swim.seeds([...event.endpoints, ...this.#remembered], now);
+        return this.#swim.setSeeds([...event.endpoints, ...this.#savedPeers], now);
       case 'command':
         return this.#onCommand(event.command, now);
       case 'port-block':
@@ -264,7 +265,7 @@ export class Election {
       case 'remove-member':
         this.#swim.declareLeft(event.name, now);
         // The other components must see the member leave: a record that just disappears does not lower the host count.
-        this.#join(now);
+        this.#propagateEvents(now);
         return this.#swim.forgetLeft(event.name);
       case 'farewell':
         return this.#onFarewell(event.why, now);
@@ -279,118 +280,119 @@ export class Election {
     const { message, from, segment, connection } = event;
     // This host may be one of its own seeds, so ignore its own packets.
     if (message.from === this.#name) return;
-    if (segment === undefined && !this.#isHeardElsewhere && this.#watch.isAnyIsolated) {
-      this.#isHeardElsewhere = true;
-      this.#swim.setMeta(this.#publicMeta(), now);
+    if (segment === undefined && !this.#hasOtherNetwork && this.#detector.isAnyIsolated) {
+      this.#hasOtherNetwork = true;
+      this.#swim.setMeta(this.#advertisedMeta(), now);
     }
     if (message.kind === 'heartbeat') return this.#onHeartbeat(message, event, now);
-    this.#watch.heard(message.from, segment, now);
+    this.#detector.heard(message.from, segment, now);
     switch (message.kind) {
       case 'ping':
       case 'ping-request':
       case 'nack':
       case 'gossip':
-        return this.#onClaims(this.#swim.heard(message, from, now), message.from, now);
+        return this.#onClaims(this.#swim.receive(message, from, now), message.from, now);
       case 'ack': {
-        const claims = this.#swim.heard(message, from, now);
-        this.#watch.acked(message.seq, now);
+        const claims = this.#swim.receive(message, from, now);
+        this.#detector.receiveAck(message.seq, now);
         return this.#onClaims(claims, message.from, now);
       }
       case 'verdict':
-        return this.#verdicts.hear(message, now);
+        return this.#failureReports.receive(message, now);
       case 'offer':
       case 'taken':
       case 'declined':
       case 'request':
       case 'released':
-        return this.#ownership.message(message, from, now, event.arrivedAt);
+        return this.#ownership.receiveHandOver(message, from, now, event.arrivedAt);
       case 'state':
         this.#swim.merge(message.members, now, message.from);
         this.#ownership.claimsExchanged(message.claims, now);
-        this.#duplicateOwners.claimed(message.claims, message.from, now);
+        this.#duplicateOwners.claimsReceived(message.claims, message.from, now);
         if (message.wantsReply && connection !== undefined)
           this.#out.push({ kind: 'reply', connection, message: this.state(false, now) });
         return;
       case 'hello':
-        return this.#swim.contact(message.from, message.incarnation, now, from);
+        return this.#swim.checkIncarnation(message.from, message.incarnation, now, from);
       case 'farewell':
-        return this.#watch.farewell(message, now);
+        return this.#detector.receiveFarewell(message, now);
       case 'pulse-key':
-        return this.#watch.pulseKey(message, segment);
+        return this.#detector.receivePulseKey(message, segment);
       default:
         message satisfies never;
     }
   }
 
-  #onHeartbeat(beat: Heartbeat, event: Extract<ElectionEvent, { kind: 'message' }>, now: Instant): void {
-    this.#watch.heartbeat(beat, event.from, event.segment, event.connection, now);
-    const member = this.#swim.member(beat.from);
-    const to = (member && addressOn(member, beat.segment)) ?? event.from;
-    if (member?.state !== 'alive' || member.incarnation !== beat.incarnation)
-      this.#swim.contact(beat.from, beat.incarnation, now, to);
-    if (beat.tableDigest === this.#ownership.claims().digest()) this.#differences.over(beat.from);
-    else if (member !== undefined) this.#differences.found(beat.from, to, now);
+  #onHeartbeat(heartbeat: Heartbeat, event: Extract<ElectionEvent, { kind: 'message' }>, now: Instant): void {
+    this.#detector.receiveHeartbeat(heartbeat, event.from, event.segment, event.connection, now);
+    const member = this.#swim.member(heartbeat.from);
+    const to = (member && addressOn(member, heartbeat.segment)) ?? event.from;
+    if (member?.state !== 'alive' || member.incarnation !== heartbeat.incarnation)
+      this.#swim.checkIncarnation(heartbeat.from, heartbeat.incarnation, now, to);
+    if (heartbeat.tableDigest === this.#ownership.claims().digest())
+      this.#antiEntropy.clearMismatch(heartbeat.from);
+    else if (member !== undefined) this.#antiEntropy.recordMismatch(heartbeat.from, to, now);
   }
 
   #onClaims(claims: readonly Claim[], from: MemberName, now: Instant): void {
-    this.#ownership.claimsHeard(claims, from, now);
-    this.#duplicateOwners.claimed(claims, from, now);
+    this.#ownership.claimsReceived(claims, from, now);
+    this.#duplicateOwners.claimsReceived(claims, from, now);
   }
 
   /** After a stall, peers must confirm this host's claims. With three hosts or more, it also waits for a first peer on each segment. */
-  #onOverrun(now: Instant): void {
-    const { hadCompany } = this.#isolationPolicy;
-    const segments = keysOf(this.#meta);
+  #onStall(now: Instant): void {
+    const { expectsMajority } = this.#isolationPolicy;
+    const segments = segmentKeysOf(this.#meta);
     for (const key of segments)
-      if (hadCompany && !this.#watch.hadPeers(key)) this.#watch.expectPeers(key, now);
+      if (expectsMajority && !this.#detector.hadPeers(key)) this.#detector.expectPeers(key, now);
     // This host's VIPs may have failed over meanwhile, even on segments where it knows no peer.
-    this.#trustChanged(segments, now);
-    if (hadCompany) this.#watch.findLonely(this.#swim.members());
-    this.#join(now);
+    this.#updateStaleSegments(segments, now);
+    if (expectsMajority) this.#detector.stopWaitingWhereAlone(this.#swim.members());
+    this.#propagateEvents(now);
   }
 
   /** The metadata to gossip. It omits isolated segments while another network works, so that standbys acquire our VIPs there. */
-  #publicMeta(): MemberMeta {
+  #advertisedMeta(): MemberMeta {
     const meta = this.#meta;
-    const isCutOff = ({ subnet }: Segment): boolean => this.#watch.isIsolated(segmentKey(subnet));
-    const cutOff = this.#isolationPolicy.releases ? meta.segments.filter(isCutOff) : [];
+    const isIsolated = ({ subnet }: Segment): boolean => this.#detector.isIsolated(segmentKey(subnet));
+    const cutOff = this.#isolationPolicy.releasesVips ? meta.segments.filter(isIsolated) : [];
     if (cutOff.length === 0) return meta;
     const segments = meta.segments.filter((segment) => !cutOff.includes(segment));
-    return segments.length === 0 && !this.#isHeardElsewhere ? meta : { ...meta, segments, cutOff };
+    return segments.length === 0 && !this.#hasOtherNetwork ? meta : { ...meta, segments, cutOff };
   }
 
   #onMeta(meta: MemberMeta, now: Instant): void {
-    const before = keysOf(this.#meta);
+    const previousKeys = segmentKeysOf(this.#meta);
     this.#meta = { ...meta, drained: this.#meta.drained };
-    this.#swim.setMeta(this.#publicMeta(), now);
-    this.#watch.segmentsChanged(meta.segments, this.#swim.members(), now);
-    const added = keysOf(meta).difference(before);
-    this.#begin(added, now);
-    this.#trustChanged(this.#isolationPolicy.hadCompany ? added : [], now);
-    this.#ownership.ownChanged(this.#meta, now);
+    this.#swim.setMeta(this.#advertisedMeta(), now);
+    this.#detector.segmentsChanged(meta.segments, this.#swim.members(), now);
+    const added = segmentKeysOf(meta).difference(previousKeys);
+    this.#onSegmentsAdded(added, now);
+    this.#updateStaleSegments(this.#isolationPolicy.expectsMajority ? added : [], now);
+    this.#ownership.ownMetaChanged(this.#meta, now);
   }
 
   /**
    * With three hosts or more, this host must receive from a peer on each added segment before it renews or acquires VIPs there. A
    * segment that was lost and is back counts as isolated already. Smaller clusters only wait `settleMs` on a new segment.
    */
-  #begin(added: ReadonlySet<SegmentKey>, now: Instant): void {
-    if (!this.#isolationPolicy.hadCompany) {
-      for (const key of added) this.#ownership.begun(key, now);
+  #onSegmentsAdded(added: ReadonlySet<SegmentKey>, now: Instant): void {
+    if (!this.#isolationPolicy.expectsMajority) {
+      for (const key of added) this.#ownership.segmentAdded(key, now);
       return;
     }
     for (const key of added) {
-      if (this.#watch.isIsolated(key)) continue;
-      this.#watch.expectPeers(key, now);
+      if (this.#detector.isIsolated(key)) continue;
+      this.#detector.expectPeers(key, now);
       this.#ownership.isolated(key, now);
     }
-    if (added.size > 0) this.#watch.findLonely(this.#swim.members());
+    if (added.size > 0) this.#detector.stopWaitingWhereAlone(this.#swim.members());
   }
 
   #onCommand(command: 'drain' | 'undrain' | 'rebalance', now: Instant): void {
     if (command !== 'rebalance') {
       this.#meta = { ...this.#meta, drained: command === 'drain' };
-      this.#swim.setMeta(this.#publicMeta(), now);
+      this.#swim.setMeta(this.#advertisedMeta(), now);
     }
     this.#ownership.command(command, now);
   }
@@ -403,7 +405,7 @@ export class Election {
       why,
       lifetimeLeftMs: why === 'restarting' ? this.#lifetimeLeftMs(now) : 0,
     };
-    for (const peer of this.#watch.peers()) {
+    for (const peer of this.#detector.peers()) {
       const { name, segment } = peer;
       this.#out.push({ kind: 'watch-send', peer: name, segment, message });
       const to = this.#swim.member(name)?.meta.endpoint;
@@ -414,79 +416,79 @@ export class Election {
   }
 
   /** Passes events between the components until none are left. Returns whether there were any. */
-  #join(now: Instant): boolean {
+  #propagateEvents(now: Instant): boolean {
     for (let rounds = 0; ; rounds++) {
-      if (this.#swim.takeBurial()) this.#watch.doubtAll(now);
-      const events = this.#watch.take();
-      const changed = this.#swim.take();
+      if (this.#swim.takeDeclaredDead()) this.#detector.startConfirmations(now);
+      const events = this.#detector.takeEvents();
+      const changed = this.#swim.takeChanged();
       if (events.length === 0 && changed.length === 0) return rounds > 0;
-      for (const event of events) this.#onWatch(event, now);
+      for (const event of events) this.#onDetectorEvent(event, now);
       if (changed.length > 0) this.#onMembers(changed, now);
     }
   }
 
   #onMembers(changed: readonly MemberName[], now: Instant): void {
     const members = this.#swim.members();
-    this.#watch.membersChanged(changed, members, now);
-    this.#verdicts.review(changed, now);
+    this.#detector.membersChanged(changed, members, now);
+    this.#failureReports.review(changed, now);
     this.#ownership.membersChanged(changed, now);
-    this.#watch.findLonely(members);
+    this.#detector.stopWaitingWhereAlone(members);
     this.#out.push({ kind: 'members-changed' });
     for (const name of changed) {
-      if (members.get(name)?.state === 'alive') this.#duplicateOwners.isBack(name, now);
-      else this.#differences.over(name);
+      if (members.get(name)?.state === 'alive') this.#duplicateOwners.memberReturned(name, now);
+      else this.#antiEntropy.clearMismatch(name);
     }
     if (!this.#isolationPolicy.membersChanged(members, changed)) return;
-    this.#watch.setReleases(this.#isolationPolicy.releases);
+    this.#detector.setReleasesVips(this.#isolationPolicy.releasesVips);
     this.#out.push({ kind: 'persist' });
   }
 
-  #onWatch(event: WatchEvent, now: Instant): void {
+  #onDetectorEvent(event: DetectorEvent, now: Instant): void {
     switch (event.kind) {
       case 'verdict':
-        return this.#verdicts.give(event, now);
+        return this.#failureReports.send(event, now);
       case 'revived':
       case 'vouched':
         return this.#swim.vouch(event.name, now);
       case 'isolated':
-        if (this.#isolationPolicy.releases) {
+        if (this.#isolationPolicy.releasesVips) {
           this.#ownership.isolated(event.segment, now);
-          this.#swim.setMeta(this.#publicMeta(), now);
-        } else this.#ownership.deafened(event.segment, now);
+          this.#swim.setMeta(this.#advertisedMeta(), now);
+        } else this.#ownership.isolatedHolding(event.segment, now);
         break;
       case 'found':
-        this.#ownership.returned(event.segment, Number.POSITIVE_INFINITY, now);
+        this.#ownership.reconnected(event.segment, Number.POSITIVE_INFINITY, now);
         break;
       case 'returned':
-        this.#isHeardElsewhere &&= this.#watch.isAnyIsolated;
+        this.#hasOtherNetwork &&= this.#detector.isAnyIsolated;
         // Send ARP and NDP probes only after a peer has replied: while our packets get lost, an unanswered probe proves nothing.
-        this.#trustChanged([event.segment], now);
-        this.#swim.setMeta(this.#publicMeta(), now);
-        this.#ownership.returned(event.segment, event.afterMs, now);
+        this.#updateStaleSegments([event.segment], now);
+        this.#swim.setMeta(this.#advertisedMeta(), now);
+        this.#ownership.reconnected(event.segment, event.afterMs, now);
         break;
       case 'unconfirmed':
-        if (event.forMs > 0) this.#swim.wasAway(event.forMs, now);
-        return this.#trustChanged([event.segment], now);
+        if (event.forMs > 0) this.#swim.catchUp(event.forMs, now);
+        return this.#updateStaleSegments([event.segment], now);
       case 'confirmed':
         break;
       default:
         event satisfies never;
     }
-    this.#trustChanged([], now);
+    this.#updateStaleSegments([], now);
   }
 
   /** On `staleSegments`, our VIPs may have failed over, even if the claims have been confirmed since. */
-  #trustChanged(doubted: Iterable<SegmentKey>, now: Instant): void {
-    this.#ownership.doubtsChanged(this.#watch.doubts(), now);
-    this.#out.push({ kind: 'renewals-changed', doubted: [...doubted] });
+  #updateStaleSegments(staleSegments: Iterable<SegmentKey>, now: Instant): void {
+    this.#ownership.staleSegmentsChanged(this.#detector.staleSegments(), now);
+    this.#out.push({ kind: 'renewals-changed', staleSegments: [...staleSegments] });
   }
 }
 
-function keysOf({ segments }: MemberMeta): ReadonlySet<SegmentKey> {
+function segmentKeysOf({ segments }: MemberMeta): ReadonlySet<SegmentKey> {
   return new Set(segments.map(({ subnet }) => segmentKey(subnet)));
 }
 
-const NOTHING: readonly Effect[] = [];
+const NO_EFFECTS: readonly Effect[] = [];
 
 function isHeartbeat(effect: Effect): boolean {
   return 'message' in effect && effect.message.kind === 'heartbeat';

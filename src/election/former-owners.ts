@@ -1,6 +1,6 @@
 import type { Ip } from '../lib/ip.ts';
 import { after, type Instant, NEVER } from '../lib/time.ts';
-import { MEMBER_LIMIT } from './membership/member-table.ts';
+import { MAX_MEMBERS } from './membership/member-table.ts';
 import type { MemberName } from './types.ts';
 
 /**
@@ -10,48 +10,48 @@ import type { MemberName } from './types.ts';
 
 const REMIND_EVERY_MS = 1_000;
 /** Reminders go round-robin, to this many members at a time. */
-const MEMBERS_AT_ONCE = 8;
-const ADDRESSES_AT_ONCE = 32;
+const MEMBERS_PER_ROUND = 8;
+const VIPS_PER_REMINDER = 32;
 /** Overflow: the member learns of further VIPs when it returns. */
-const ADDRESS_LIMIT = 16_384;
+const MAX_VIPS_PER_MEMBER = 16_384;
 
 export type Reminder = { readonly to: MemberName; readonly ips: readonly Ip[] };
 
 export class FormerOwners {
-  readonly #taken = new Map<MemberName, Set<Ip>>();
+  readonly #vipsByMember = new Map<MemberName, Set<Ip>>();
   #remindAt: Instant = NEVER;
 
-  tookOver(ip: Ip, from: MemberName, now: Instant): void {
-    const taken = this.#taken.get(from);
-    if (taken === undefined) {
-      if (this.#taken.size >= MEMBER_LIMIT) return;
-      this.#taken.set(from, new Set([ip]));
+  recordFailover(ip: Ip, from: MemberName, now: Instant): void {
+    const vips = this.#vipsByMember.get(from);
+    if (vips === undefined) {
+      if (this.#vipsByMember.size >= MAX_MEMBERS) return;
+      this.#vipsByMember.set(from, new Set([ip]));
       if (this.#remindAt === NEVER) this.#remindAt = after(now, REMIND_EVERY_MS);
-    } else if (taken.size < ADDRESS_LIMIT) taken.add(ip);
+    } else if (vips.size < MAX_VIPS_PER_MEMBER) vips.add(ip);
   }
 
   /** Stops the reminders to a member. Returns the VIPs that failed over from it. */
   forget(member: MemberName): Iterable<Ip> {
-    const taken = this.#taken.get(member);
-    this.#taken.delete(member);
-    if (this.#taken.size === 0) this.#remindAt = NEVER;
-    return taken ?? [];
+    const vips = this.#vipsByMember.get(member);
+    this.#vipsByMember.delete(member);
+    if (this.#vipsByMember.size === 0) this.#remindAt = NEVER;
+    return vips ?? [];
   }
 
   /** Returns the reminders that are due, and forgets VIPs that this host no longer owns. */
-  take(now: Instant, isMine: (ip: Ip) => boolean): readonly Reminder[] {
+  takeDue(now: Instant, isMine: (ip: Ip) => boolean): readonly Reminder[] {
     if (now < this.#remindAt) return [];
-    const reminders = first(this.#taken.keys(), MEMBERS_AT_ONCE).map((to) => {
-      const taken = this.#taken.get(to) ?? new Set();
-      this.#taken.delete(to);
-      const ips = first(taken, ADDRESSES_AT_ONCE);
-      for (const ip of ips) taken.delete(ip);
-      const mine = ips.filter(isMine);
-      for (const ip of mine) taken.add(ip);
-      if (taken.size > 0) this.#taken.set(to, taken);
-      return { to, ips: mine };
+    const reminders = firstOf(this.#vipsByMember.keys(), MEMBERS_PER_ROUND).map((to) => {
+      const vips = this.#vipsByMember.get(to) ?? new Set();
+      this.#vipsByMember.delete(to);
+      const ips = firstOf(vips, VIPS_PER_REMINDER);
+      for (const ip of ips) vips.delete(ip);
+      const ownVips = ips.filter(isMine);
+      for (const ip of ownVips) vips.add(ip);
+      if (vips.size > 0) this.#vipsByMember.set(to, vips);
+      return { to, ips: ownVips };
     });
-    this.#remindAt = this.#taken.size === 0 ? NEVER : after(now, REMIND_EVERY_MS);
+    this.#remindAt = this.#vipsByMember.size === 0 ? NEVER : after(now, REMIND_EVERY_MS);
     return reminders;
   }
 
@@ -60,6 +60,6 @@ export class FormerOwners {
   }
 }
 
-function first<Value>(values: Iterable<Value>, count: number): readonly Value[] {
+function firstOf<Value>(values: Iterable<Value>, count: number): readonly Value[] {
   return Iterator.from(values).take(count).toArray();
 }

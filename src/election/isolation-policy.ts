@@ -1,7 +1,7 @@
 import type { Member, MemberName } from './types.ts';
 
 /** With fewer hosts, a host cannot tell its own isolation from its peer's (docs/internals/failures.md, "Two hosts"). */
-const MAJORITY_FROM = 3;
+const MIN_HOSTS_FOR_MAJORITY = 3;
 
 /** Counts the cluster's hosts, and decides from the count whether an isolated host releases its VIPs. */
 export class IsolationPolicy {
@@ -17,13 +17,13 @@ export class IsolationPolicy {
     return this.#count;
   }
 
-  get releases(): boolean {
-    return this.#isolation === 'auto' ? this.#count >= MAJORITY_FROM : this.#isolation === 'release';
+  get releasesVips(): boolean {
+    return this.#isolation === 'auto' ? this.#count >= MIN_HOSTS_FOR_MAJORITY : this.#isolation === 'release';
   }
 
   /** True if a host that receives no packets should assume that it is isolated: the majority keeps serving, so it can release its VIPs. */
-  get hadCompany(): boolean {
-    return this.releases && this.#count >= MAJORITY_FROM;
+  get expectsMajority(): boolean {
+    return this.releasesVips && this.#count >= MIN_HOSTS_FOR_MAJORITY;
   }
 
   /**
@@ -31,15 +31,15 @@ export class IsolationPolicy {
    * they may only be unreachable. Returns whether the count changed.
    */
   membersChanged(members: ReadonlyMap<MemberName, Member>, changed: readonly MemberName[]): boolean {
-    const anyLeft = changed.some((name) => members.get(name)?.state === 'left');
-    if (!anyLeft && members.size <= this.#count) return false;
-    let living = 0;
-    let remaining = 0;
+    const hasAnyLeft = changed.some((name) => members.get(name)?.state === 'left');
+    if (!hasAnyLeft && members.size <= this.#count) return false;
+    let liveCount = 0;
+    let notLeftCount = 0;
     for (const { state } of members.values()) {
-      if (state === 'alive' || state === 'suspect') living += 1;
-      if (state !== 'left') remaining += 1;
+      if (state === 'alive' || state === 'suspect') liveCount += 1;
+      if (state !== 'left') notLeftCount += 1;
     }
-    const count = Math.max(living, anyLeft ? Math.min(this.#count, remaining) : this.#count);
+    const count = Math.max(liveCount, hasAnyLeft ? Math.min(this.#count, notLeftCount) : this.#count);
     if (count === this.#count) return false;
     this.#count = count;
     return true;

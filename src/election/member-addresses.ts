@@ -5,22 +5,22 @@ import type { Endpoint, Member, SegmentKey } from './types.ts';
 /** The addresses at which a member can be reached besides its gossip endpoint. */
 
 /** A member whose gossip endpoint is unreachable may reply on another NIC. This many are tried. */
-const OTHER_WAYS = 2;
+const MAX_FALLBACK_ENDPOINTS = 2;
 
 /** The member's endpoint on `segment`; undefined if it is not known to be there. */
 export function addressOn({ meta }: Member, segment: SegmentKey): Endpoint | undefined {
-  const there = segmentOf({ meta }, segment);
-  return there === undefined ? undefined : { ip: there.ip, port: meta.endpoint.port };
+  const found = segmentOf({ meta }, segment);
+  return found === undefined ? undefined : { ip: found.ip, port: meta.endpoint.port };
 }
 
 /** A member's other endpoints: first those on its isolated segments, where it may return first; last the secondary IPs of its NICs. */
-export function otherWays({ meta }: Member): readonly Endpoint[] {
+export function fallbackEndpoints({ meta }: Member): readonly Endpoint[] {
   const { endpoint, segments, cutOff = [], others = [] } = meta;
-  const known = [...cutOff, ...segments];
-  const further = others.filter(({ mac }) => known.some((segment) => segment.mac === mac));
-  const ways = new Set([...known, ...further].map(({ ip }) => ip));
-  ways.delete(endpoint.ip);
-  return [...ways].slice(0, OTHER_WAYS).map((ip) => ({ ip, port: endpoint.port }));
+  const allSegments = [...cutOff, ...segments];
+  const secondaries = others.filter(({ mac }) => allSegments.some((segment) => segment.mac === mac));
+  const ips = new Set([...allSegments, ...secondaries].map(({ ip }) => ip));
+  ips.delete(endpoint.ip);
+  return [...ips].slice(0, MAX_FALLBACK_ENDPOINTS).map((ip) => ({ ip, port: endpoint.port }));
 }
 
 /** All IPs that a member gossips as its own. */

@@ -1,16 +1,16 @@
 import type { Ip } from '../lib/ip.ts';
 import { segmentKey } from './segment-key.ts';
-import type { Member, Segment, SegmentKey, Silence } from './types.ts';
+import type { Member, MemberFailure, Segment, SegmentKey } from './types.ts';
 
 /** Queries on a member's liveness and segments, as known from gossip. */
 
 /** `ended`: the member's lbd announced its exit, or its kernel closed the TCP connection. */
-export type Life = 'runs' | 'ended' | 'silent';
+export type Liveness = 'runs' | 'ended' | 'silent';
 
-export function lifeOf({ state }: Member, silence: Silence | undefined): Life {
+export function livenessOf({ state }: Member, failure: MemberFailure | undefined): Liveness {
   if (state === 'left') return 'ended';
-  if (silence === undefined) return state === 'dead' ? 'silent' : 'runs';
-  return silence.why === 'process-gone' || silence.why === 'restarting' ? 'ended' : 'silent';
+  if (failure === undefined) return state === 'dead' ? 'silent' : 'runs';
+  return failure.why === 'process-gone' || failure.why === 'restarting' ? 'ended' : 'silent';
 }
 
 /** Includes the segments on which the member is isolated. */
@@ -23,6 +23,6 @@ export function segmentOf(member: Pick<Member, 'meta'> | undefined, key: Segment
 }
 
 /** Whether lbd runs on the member, and is not isolated on the segment of its address `ip`. */
-export function isHeardAt(member: Member, silence: Silence | undefined, ip: Ip): boolean {
-  return lifeOf(member, silence) === 'runs' && member.meta.segments.some((segment) => segment.ip === ip);
+export function isRunningAt(member: Member, failure: MemberFailure | undefined, ip: Ip): boolean {
+  return livenessOf(member, failure) === 'runs' && member.meta.segments.some((segment) => segment.ip === ip);
 }

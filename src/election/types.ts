@@ -82,7 +82,7 @@ export type Member = {
 };
 
 /** A detected failure: why a member no longer serves its VIPs, or seems not to. */
-export type Silence = {
+export type MemberFailure = {
   /**
    * `silent`: no host on its segment receives its packets. `process-gone`: lbd has exited, and the kernel answers ARP until the VIPs
    * expire. `restarting`: lbd announced a restart. `isolated`: lbd reports that it has released its VIPs.
@@ -95,7 +95,7 @@ export type Silence = {
 };
 
 /** A gossip key mismatch between live hosts. `refuses-key`: the member rejects our key. `refused`: we reject the member's. */
-export type Refusal = 'refuses-key' | 'refused';
+export type KeyMismatch = 'refuses-key' | 'refused';
 
 /** Says who owns a layer 2 VIP. The higher epoch wins; at equal epochs, the owner that ranks higher for the VIP. */
 export type Claim = {
@@ -107,7 +107,7 @@ export type Claim = {
 };
 
 /** A VIP of the desired state. The election handles those that are in any member's segment. */
-export type WantedAddress = {
+export type WantedVip = {
   readonly ip: Ip;
   /** For `externalTrafficPolicy: Local`, the nodes with a usable endpoint; undefined allows any node. */
   readonly nodes: ReadonlySet<string> | undefined;
@@ -140,11 +140,11 @@ export type NodeSelector = { readonly name: string; readonly anyOf: readonly Lab
 export type HostRule = {
   /** Whether the `hosts` list of the [[address]] includes this host name. */
   readonly allows: (host: string) => boolean;
-  readonly hashes: AddressHashes;
+  readonly hashes: CheckTags;
 };
 
 /** The gossip tags by which a host reports its health check state for an [[address]]. */
-export type AddressHashes = {
+export type CheckTags = {
   readonly able: number;
   readonly unable: number;
   /**
@@ -163,21 +163,21 @@ export type EbpfProxy = 'cilium' | 'calico';
  * A host's health check state for an [[address]]. `able`: passing, or there is no check. `keeps`: a response is overdue, so the host
  * keeps its VIPs but acquires none. `late`: timed out.
  */
-export type AddressState = 'able' | 'keeps' | 'unable' | 'late';
+export type AddressCheckState = 'able' | 'keeps' | 'unable' | 'late';
 
 /** The desired state that the election works from. Level-triggered: always complete. */
 export type Wanted = {
-  readonly addresses: ReadonlyMap<Ip, WantedAddress>;
+  readonly addresses: ReadonlyMap<Ip, WantedVip>;
   /** Nodes that must not own any VIP: they are labelled out of load balancing, or their network is unavailable. */
   readonly excludedNodes: ReadonlySet<string>;
   /** Unhealthy Nodes, each with a reason such as `was deleted`. Their hosts hand over every VIP that another host can serve. */
-  readonly yieldingNodes?: ReadonlyMap<string, string>;
+  readonly unhealthyNodes?: ReadonlyMap<string, string>;
   /** The labels of each Node; undefined until they are known. The same object until they change. */
   readonly labels?: LabelsByName | undefined;
   /** The node selectors that a new Service would get with this free address. */
   readonly poolChoiceOf?: ((ip: Ip) => NodeChoice | undefined) | undefined;
   /** False while the API server is unreachable. This host then trusts hand-over requests from members with a fresh view. */
-  readonly fresh: boolean;
+  readonly isFresh: boolean;
   /** VIPs that this host may not serve because its own health checks fail, each with the reason. */
   readonly unready?: ReadonlyMap<Ip, string>;
 };
@@ -210,7 +210,7 @@ export type PreviousOwner = {
 };
 
 /** Evidence that this host's packets reach others on a segment that has peers. */
-export type Answered = {
+export type ReplyEvidence = {
   /** When this host sent the last packet that is known to have got a reply. */
   readonly until: Instant;
   /** True with three hosts or more: without a reply, this host is the isolated one. Two hosts cannot tell. */
@@ -218,7 +218,7 @@ export type Answered = {
 };
 
 /** The election's decision that this host should hold a VIP. */
-export type Grant = { readonly ip: Ip; readonly epoch: number; readonly entry: Acquisition };
+export type Grant = { readonly ip: Ip; readonly epoch: number; readonly acquisition: Acquisition };
 
 /** The state of a layer 2 VIP on this host, reduced to what the election needs. */
 export type LocalState = 'absent' | 'taking' | 'held' | 'conflict' | 'failed';

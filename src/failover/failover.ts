@@ -1,10 +1,10 @@
 import { Election } from '../election/election.ts';
 import type { ElectionEvent } from '../election/election-types.ts';
-import { lifeOf } from '../election/member-segments.ts';
+import { livenessOf } from '../election/member-segments.ts';
 import { verifyIntervalMs } from '../election/ownership/silent-vips.ts';
-import type { Answered, MemberName, SegmentKey } from '../election/types.ts';
+import type { MemberName, ReplyEvidence, SegmentKey } from '../election/types.ts';
 import { MAX_CONFLICTS } from '../election/wire/member-tags.ts';
-import { type SilenceReport, VERIFIES_NOTHING } from '../election/wire/silence-tags.ts';
+import { type SilenceReport, VERIFICATION_OFF } from '../election/wire/silence-tags.ts';
 import type {
   AddressOperation,
   Frame,
@@ -28,8 +28,8 @@ import { GrantedVips } from './granted-vips.ts';
 import { memberMeta, type OwnMeta } from './own-meta.ts';
 import type { OwnSegment } from './own-segments.ts';
 import { SilenceHistory } from './silence-history.ts';
-import type { ClaimEvent, Effect, Event, JoinOptions, MemberEvent, Moment } from './types.ts';
-import { VERIFIER, VipVerifier } from './vip-verifier.ts';
+import type { ClaimEvent, Effect, Event, JoinOptions, MemberEvent, StepContext } from './types.ts';
+import { VERIFIER_USER, VipVerifier } from './vip-verifier.ts';
 
 /**
  * Joins the election and this host's layer 2 VIPs into one state machine, which both the daemon and the simulation run. Without an
@@ -46,13 +46,13 @@ import { VERIFIER, VipVerifier } from './vip-verifier.ts';
 /** Only `time-passed` moves the layer 2 machine past its deadline. For other events, its clock stops this much before it. */
 const BEFORE_DEADLINE_MS = 0.001;
 /** Rate-limits conflict tags: each change makes all hosts recheck our claims, and a migration ends thousands of conflicts at once. */
-const CONFLICTS_PAUSE_MS = 1_000;
+const CONFLICT_GOSSIP_INTERVAL_MS = 1_000;
 /** How many members `Reachability` may probe, besides the gateways, to check that our own link to a subnet works. */
 const MAX_WITNESSES = 4;
 const TIME_PASSED = { kind: 'time-passed' } as const;
-const NOTHING: readonly Effect[] = [];
+const NO_EFFECTS: readonly Effect[] = [];
 
-type Member = {
+type ElectionMember = {
   readonly election: Election;
   readonly verifier: VipVerifier;
   readonly history: SilenceHistory;
@@ -74,20 +74,20 @@ type Member = {
 export class Failover {
   readonly local: Layer2Vips;
   readonly reachability: Reachability;
-  #verifies: boolean;
+  #isVerifying: boolean;
   readonly #recentClaims = new RecentClaims();
   /** Undefined until this host joins an election. */
-  #member: Member | undefined;
-  readonly #entitlement = new GrantedVips(() => this.election?.grants() ?? new Map());
+  #member: ElectionMember | undefined;
+  readonly #grantedVips = new GrantedVips(() => this.election?.grants() ?? new Map());
   /** Events from the layer 2 VIPs that the election has yet to receive, in order. */
-  #news: ElectionEvent[] = [];
+  #electionInbox: ElectionEvent[] = [];
   readonly #programs = new OperationQueue();
   /** A batch of netlink requests is in flight. */
   #isProgramming = false;
   /** Failed outcomes for requests that had become invalid by the time their batch was sent. */
-  #refused: OperationResult[] = [];
+  #staleOutcomes: OperationResult[] = [];
   /** Segments on which VIP renewals are forbidden. The layer 2 machine is notified only of changes. */
-  readonly #forbidden = new Map<SegmentKey, OwnSegment>();
+  readonly #renewalBans = new Map<SegmentKey, OwnSegment>();
   #isStopped = false;
   /** VIPs that this host withholds because machines outside the cluster answer ARP or NDP for them, oldest first. */
   readonly #conflicts = new Set<Ip>();
@@ -103,24 +103,24 @@ export class Failover {
   /** Cached deadline of the election; undefined if it may have changed. */
   #electionDueAt: Instant | undefined;
   /** The deadline of the layer 2 machine. */
-  #localDueAt: Instant;
+  #layer2DueAt: Instant;
   /** The time of the current step; below, the layer 2 machine's clock. */
   #now = instant(0);
-  #localAt = instant(0);
+  #layer2At = instant(0);
   /** This host has stalled, and the election does not know that yet. */
-  #isLate = false;
+  #hasStalled = false;
   #frames: Frame[] = [];
   #effects: Effect[] = [];
-  #mustPlan = false;
+  #needsReconcile = false;
 
   constructor(settings: Layer2Settings) {
     this.local = new Layer2Vips(settings, {
-      connectivityOf: (ifIndex, ip) => this.#answeredAt(ifIndex, ip),
+      connectivityOf: (ifIndex, ip) => this.#replyEvidenceAt(ifIndex, ip),
       recentClaims: this.#recentClaims,
       memberOf: (mac) => this.#wireMember(mac),
     });
-    this.#localDueAt = this.local.deadline();
-    this.#verifies = settings.skipsVerification !== true;
+    this.#layer2DueAt = this.local.deadline();
+    this.#isVerifying = settings.skipsVerification !== true;
     this.reachability = new Reachability({
       rateLimiter: this.local.rateLimiter,
       host: () => this.local.host(),
@@ -168,9 +168,12 @@ export class Failover {
       hasLeft: false,
     };
     // An earlier process left these VIPs in the kernel. The first plan keeps only those that the election knows.
-    const held = [...this.local.entries()].filter(([, { status }]) => status === 'held');
-    if (held.length > 0)
-      this.#news.push({ kind: 'local-changed', changes: held.map(([ip]) => [ip, 'held'] as const) });
+    const heldVips = [...this.local.entries()].filter(([, { status }]) => status === 'held');
+    if (heldVips.length > 0)
+      this.#electionInbox.push({
+        kind: 'local-changed',
+        changes: heldVips.map(([ip]) => [ip, 'held'] as const),
+      });
     return election;
   }
 
@@ -179,28 +182,28 @@ export class Failover {
   }
 
   /** For status: other hosts' VIPs that do not answer our probes, and VIPs that were recently silent on this host. */
-  silence(): { readonly reports: readonly SilenceReport[]; readonly ownVips: readonly Ip[] } {
+  silentVipStatus(): { readonly reports: readonly SilenceReport[]; readonly ownVips: readonly Ip[] } {
     return { reports: this.#member?.verifier.reports() ?? [], ownVips: this.#member?.history.vips ?? [] };
   }
 
   /** When `step()` needs the next `time-passed` event. */
   deadline(): Instant {
     const member = this.#member;
-    if (member === undefined || member.hasLeft) return this.#localDueAt;
+    if (member === undefined || member.hasLeft) return this.#layer2DueAt;
     return earliest(
       this.#electionDeadline(),
       member.verifier.deadline(),
       this.reachability.deadline(),
-      this.#localDueAt,
+      this.#layer2DueAt,
     );
   }
 
   /** Records an ARP or NDP packet. Returns whether it is about one of our VIPs or a probed address, so `step()` needs it. Most are not. */
   isConcernedBy(claim: WireClaim, ifIndex: IfIndex, now: Instant): boolean {
-    const isNews = this.reachability.onClaim(claim, ifIndex, now);
+    const hasChanged = this.reachability.onClaim(claim, ifIndex, now);
     if (this.local.isInterestedIn(claim.ip, ifIndex)) return true;
     this.#recentClaims.record(claim, ifIndex, now);
-    return isNews;
+    return hasChanged;
   }
 
   /** The other member that has a NIC with this MAC. */
@@ -211,28 +214,28 @@ export class Failover {
     return undefined;
   }
 
-  step(event: Event, { now, arrivedAt = now, pulses }: Moment): readonly Effect[] {
+  step(event: Event, { now, arrivedAt = now, pulses }: StepContext): readonly Effect[] {
     this.#now = now;
     // Deliver the events that `join()` queued.
-    this.#reportNews();
+    this.#drainElectionInbox();
     const dueAt = this.#electionDeadline();
     const { overrunMs = 0, at = now } = this.#member ?? {};
-    this.#isLate = now - dueAt > overrunMs && now - at > overrunMs;
+    this.#hasStalled = now - dueAt > overrunMs && now - at > overrunMs;
     // The election must first learn whether this host stalled, and whose pulse packets arrived.
     if (pulses !== undefined)
-      this.#elect({ kind: 'pulses', dueAt: pulses.dueAt, heard: pulses.heard }, pulses.readAt);
+      this.#stepElection({ kind: 'pulses', dueAt: pulses.dueAt, updates: pulses.updates }, pulses.readAt);
     this.#handle(event, arrivedAt, dueAt);
     this.#advertiseConflicts();
-    this.#followReachability();
-    this.#reportNews();
+    this.#applyReachability();
+    this.#drainElectionInbox();
     this.#advertiseSilence();
-    this.#reportNews();
+    this.#drainElectionInbox();
     return this.#takeEffects();
   }
 
-  #reportNews(): void {
-    for (let next = this.#news.shift(); next !== undefined; next = this.#news.shift())
-      this.#elect(next, this.#now);
+  #drainElectionInbox(): void {
+    for (let next = this.#electionInbox.shift(); next !== undefined; next = this.#electionInbox.shift())
+      this.#stepElection(next, this.#now);
   }
 
   #electionDeadline(): Instant {
@@ -244,108 +247,113 @@ export class Failover {
   #handle(event: Event, arrivedAt: Instant, dueAt: Instant): void {
     switch (event.kind) {
       case 'message':
-        return this.#elect(event.message.kind === 'offer' ? { ...event, arrivedAt } : event, arrivedAt);
+        return this.#stepElection(
+          event.message.kind === 'offer' ? { ...event, arrivedAt } : event,
+          arrivedAt,
+        );
       case 'watch-opened':
       case 'watch-closed':
       case 'reference-heard':
       case 'seeds':
       case 'remove-member':
       case 'port-block':
-        return this.#elect(event satisfies MemberEvent, arrivedAt);
+        return this.#stepElection(event satisfies MemberEvent, arrivedAt);
       case 'command':
         if (event.command !== 'drain') this.#member?.history.clear();
         this.#silenceChanged();
         this.#advertiseSilence();
-        this.#reportNews();
-        return this.#elect(event, arrivedAt);
+        this.#drainElectionInbox();
+        return this.#stepElection(event, arrivedAt);
       case 'targets-changed':
         return this.reachability.watch(event.user, event.targets, this.#now);
       case 'settings-changed':
-        this.#verifies = event.settings.skipsVerification !== true;
+        this.#isVerifying = event.settings.skipsVerification !== true;
         this.#silenceChanged();
-        return this.#onAddressEvent(event);
+        return this.#onLayer2Event(event);
       case 'planned':
-        return this.#plan(event);
+        return this.#onPlan(event);
       case 'own-meta-changed':
         return this.#onOwnMeta(event.own);
       case 'farewell':
-        this.#elect(event, this.#now);
+        this.#stepElection(event, this.#now);
         if (this.#member !== undefined) this.#member.hasLeft = true;
         return;
       case 'time-passed':
         // The election goes first, because it may forbid the renewals that are due.
-        if (earliest(dueAt, this.#electionDeadline()) <= this.#now) this.#elect(TIME_PASSED, this.#now);
+        if (earliest(dueAt, this.#electionDeadline()) <= this.#now)
+          this.#stepElection(TIME_PASSED, this.#now);
         if (event.readSince === undefined) return;
-        if (this.#localDueAt <= event.readSince || this.local.hasEarlyWork(event.readSince))
-          this.#order(TIME_PASSED, latest(this.#localAt, event.readSince));
-        return this.#probe(event.readSince);
+        if (this.#layer2DueAt <= event.readSince || this.local.hasEarlyWork(event.readSince))
+          this.#stepLayer2(TIME_PASSED, latest(this.#layer2At, event.readSince));
+        return this.#advanceProbes(event.readSince);
       case 'stopped':
         this.#isStopped = true;
-        return this.#order(event);
+        return this.#stepLayer2(event);
       default:
-        return this.#onAddressEvent(event);
+        return this.#onLayer2Event(event);
     }
   }
 
-  #probe(readSince: Instant): void {
+  #advanceProbes(readSince: Instant): void {
     const member = this.#member;
     if (member === undefined || member.hasLeft) return;
     if (member.verifier.deadline() <= readSince) {
-      member.verifier.advance(this.#verifies, this.#now);
+      member.verifier.advance(this.#isVerifying, this.#now);
       this.#silenceChanged();
     }
     this.#frames.push(...this.reachability.advance(readSince, this.#now));
   }
 
-  #onAddressEvent(event: HostEvent | ClaimEvent): void {
+  #onLayer2Event(event: HostEvent | ClaimEvent): void {
     // The election must notice a stall before a VIP is renewed or added.
-    if (this.#isLate) this.#elect(TIME_PASSED, this.#now);
+    if (this.#hasStalled) this.#stepElection(TIME_PASSED, this.#now);
     if (event.kind === 'claim-heard')
-      return this.#order({ ...event, member: this.#wireMember(event.claim.mac) });
-    if (event.kind !== 'programmed') return this.#order(event);
+      return this.#stepLayer2({ ...event, member: this.#wireMember(event.claim.mac) });
+    if (event.kind !== 'programmed') return this.#stepLayer2(event);
     this.#isProgramming = false;
-    this.#order({ ...event, outcomes: [...event.outcomes, ...this.#refused.splice(0)] });
+    this.#stepLayer2({ ...event, outcomes: [...event.outcomes, ...this.#staleOutcomes.splice(0)] });
   }
 
-  #plan({ wanted, desired, candidates }: Extract<Event, { kind: 'planned' }>): void {
+  #onPlan({ wanted, desired, candidates }: Extract<Event, { kind: 'planned' }>): void {
     const member = this.#member;
     if (member === undefined) {
-      if (!this.#isStopped) this.#order({ kind: 'desired-changed', addresses: desired, candidates });
+      if (!this.#isStopped) this.#stepLayer2({ kind: 'desired-changed', addresses: desired, candidates });
       return;
     }
     const unready = new Set(wanted.unready?.keys());
-    const isNews = unready.symmetricDifference(member.unready).size > 0;
+    const hasChanged = unready.symmetricDifference(member.unready).size > 0;
     member.unready = unready;
     // Gossip the unready VIPs first, so that this host acquires none of them.
-    if (isNews) this.#announceSelf(member);
-    this.#entitlement.plan(desired, candidates);
-    this.#elect({ kind: 'wanted-changed', wanted }, this.#now);
-    if (!this.#isStopped) for (const order of this.#entitlement.planned()) this.#order(order);
+    if (hasChanged) this.#advertiseMeta(member);
+    this.#grantedVips.setPlan(desired, candidates);
+    this.#stepElection({ kind: 'wanted-changed', wanted }, this.#now);
+    if (!this.#isStopped)
+      for (const layer2Event of this.#grantedVips.pendingEvents()) this.#stepLayer2(layer2Event);
   }
 
   #onOwnMeta(own: OwnMeta): void {
     if (this.#member === undefined) return;
     this.#member.own = own;
     // Lift renewal bans for segments that this host has left.
-    for (const [key, segment] of this.#forbidden) {
+    for (const [key, segment] of this.#renewalBans) {
       if (own.segments.get(key)?.ifIndex === segment.ifIndex) continue;
-      this.#forbidden.delete(key);
+      this.#renewalBans.delete(key);
       this.#allowRenewals(true, segment);
     }
-    this.#announceSelf(this.#member);
+    this.#advertiseMeta(this.#member);
   }
 
-  #announceSelf(member: Member): void {
-    this.#elect(this.#metaChanged(member), this.#now);
+  #advertiseMeta(member: ElectionMember): void {
+    this.#stepElection(this.#metaChanged(member), this.#now);
   }
 
-  #metaChanged({ own, lifetimeMs, unready, silenceTags: tags }: Member): ElectionEvent {
+  #metaChanged({ own, lifetimeMs, unready, silenceTags: tags }: ElectionMember): ElectionEvent {
     const { ips, defended } = this.#advertisedConflicts;
     return { kind: 'meta-changed', meta: memberMeta(own, lifetimeMs, unready, ips, defended, tags) };
   }
 
   /** Steps the election and applies its effects on layer 2 VIPs at once. Its other effects wait until the end of the step. */
-  #elect(event: ElectionEvent, at: Instant): void {
+  #stepElection(event: ElectionEvent, at: Instant): void {
     const member = this.#member;
     if (member === undefined || member.hasLeft) return;
     if (at > member.at) member.at = at;
@@ -355,14 +363,15 @@ export class Failover {
     if (effects.length === 0) return;
     const renewals = effects.filter((effect) => effect.kind === 'renewals-changed');
     if (renewals.length > 0)
-      this.#forbidRenewals(member, new Set(renewals.flatMap(({ doubted }) => doubted)));
+      this.#forbidRenewals(member, new Set(renewals.flatMap(({ staleSegments }) => staleSegments)));
     if (effects.some(({ kind }) => kind === 'grants-changed')) {
-      this.#mustPlan = true;
-      if (!this.#isStopped) for (const order of this.#entitlement.grantsChanged()) this.#order(order);
+      this.#needsReconcile = true;
+      if (!this.#isStopped)
+        for (const layer2Event of this.#grantedVips.grantsChanged()) this.#stepLayer2(layer2Event);
     }
     if (renewals.length > 0)
       for (const [key, segment] of member.own.segments)
-        if (election.mayRenew(key) && this.#forbidden.delete(key)) this.#allowRenewals(true, segment);
+        if (election.mayRenew(key) && this.#renewalBans.delete(key)) this.#allowRenewals(true, segment);
     for (const effect of effects) {
       switch (effect.kind) {
         case 'grants-changed':
@@ -370,11 +379,11 @@ export class Failover {
           break;
         case 'announce':
         case 'released':
-          this.#order(effect);
+          this.#stepLayer2(effect);
           break;
         case 'withdraw':
           // Keep a VIP from an earlier process if the election has since granted it to this host.
-          this.#order({ kind: 'withdraw', ips: effect.ips.filter((ip) => !election.grants().has(ip)) });
+          this.#stepLayer2({ kind: 'withdraw', ips: effect.ips.filter((ip) => !election.grants().has(ip)) });
           break;
         default:
           this.#effects.push(effect);
@@ -383,24 +392,25 @@ export class Failover {
   }
 
   /** Runs before all other effects. Also covers segments that are confirmed again, which forces ARP or NDP probes before the next renewal. */
-  #forbidRenewals({ election, own }: Member, doubted: ReadonlySet<SegmentKey>): void {
+  #forbidRenewals({ election, own }: ElectionMember, staleSegments: ReadonlySet<SegmentKey>): void {
     for (const [key, segment] of own.segments) {
-      if (this.#forbidden.has(key) || (election.mayRenew(key) && !doubted.has(key))) continue;
-      this.#forbidden.set(key, segment);
+      if (this.#renewalBans.has(key) || (election.mayRenew(key) && !staleSegments.has(key))) continue;
+      this.#renewalBans.set(key, segment);
       this.#allowRenewals(false, segment);
     }
   }
 
   #allowRenewals(allowed: boolean, { ifIndex, segment: { subnet } }: OwnSegment): void {
-    this.#order({ kind: 'renewals', allowed, ifIndex, subnet });
+    this.#stepLayer2({ kind: 'renewals', allowed, ifIndex, subnet });
   }
 
   /** Evidence that our packets reach another host in the subnet of `ip` on that NIC; undefined if there is no other host. */
-  #answeredAt(ifIndex: IfIndex, ip: Ip): Answered | undefined {
+  #replyEvidenceAt(ifIndex: IfIndex, ip: Ip): ReplyEvidence | undefined {
     if (this.#member === undefined) return undefined;
     const { election, own } = this.#member;
-    for (const [key, { ifIndex: there, segment }] of own.segments)
-      if (there === ifIndex && prefixContains(segment.subnet, ip)) return election.watch.answered(key);
+    for (const [key, { ifIndex: segmentIfIndex, segment }] of own.segments)
+      if (segmentIfIndex === ifIndex && prefixContains(segment.subnet, ip))
+        return election.detector.replyEvidence(key);
     return undefined;
   }
 
@@ -410,7 +420,7 @@ export class Failover {
     const { election, name, references } = this.#member;
     const [first, ...others] = Iterator.from(election.swim.alive())
       .filter(
-        (member) => member.name !== name && lifeOf(member, election.swim.silence(member.name)) === 'runs',
+        (member) => member.name !== name && livenessOf(member, election.swim.failure(member.name)) === 'runs',
       )
       .flatMap(({ meta }) =>
         [...meta.segments, ...(meta.others ?? [])].filter(({ ip }) => prefixContains(subnet, ip)).slice(0, 1),
@@ -422,12 +432,12 @@ export class Failover {
 
   #wireMember(mac: Mac): MemberDaemonState | undefined {
     const name = this.memberWith(mac);
-    return name && (this.election?.hasEnded(name, this.#now) ? 'ended' : 'runs');
+    return name && (this.election?.hasExited(name, this.#now) ? 'ended' : 'runs');
   }
 
   /** Steps the layer 2 machine. Never calls the election: events for it go into `#electionInbox`. */
-  #order(event: LocalEvent, at = this.#timeBeforeDeadline()): void {
-    this.#localAt = at;
+  #stepLayer2(event: LocalEvent, at = this.#timeBeforeDeadline()): void {
+    this.#layer2At = at;
     // The election's deadline may change, because heartbeats carry the remaining VIP lifetime.
     this.#electionDueAt = undefined;
     const changes: (readonly [Ip, Extract<LocalEffect, { kind: 'state-changed' }>['state']])[] = [];
@@ -444,38 +454,38 @@ export class Failover {
           break;
         case 'evidence-changed':
           if (effect.isSilence) this.#effects.push({ kind: 'silence-found' });
-          else this.#mustPlan = true;
+          else this.#needsReconcile = true;
           break;
         case 'report': {
           const { report } = effect;
           const { services = [] } = this.local.desired(report.ip) ?? {};
-          const entry = this.election?.grants().get(report.ip)?.entry;
-          this.#effects.push({ kind: 'report-address', report, services, entry });
+          const acquisition = this.election?.grants().get(report.ip)?.acquisition;
+          this.#effects.push({ kind: 'report-address', report, services, entry: acquisition });
           if (report.kind === 'rival-heard')
-            this.#news.push({ kind: 'rival-heard', ip: report.ip, mac: report.mac });
+            this.#electionInbox.push({ kind: 'rival-heard', ip: report.ip, mac: report.mac });
           break;
         }
         default:
           effect satisfies never;
       }
     }
-    this.#localDueAt = this.local.deadline();
-    this.#noteLifetime();
+    this.#layer2DueAt = this.local.deadline();
+    this.#advertiseLifetime();
     if (changes.length === 0) return;
-    this.#news.push({ kind: 'local-changed', changes });
-    this.#noteConflicts(changes);
+    this.#electionInbox.push({ kind: 'local-changed', changes });
+    this.#recordConflicts(changes);
   }
 
   /** The kernel lifetime grows with the number of VIPs. Peers must learn it before the new claims: it says how long our VIPs outlive lbd. */
-  #noteLifetime(): void {
+  #advertiseLifetime(): void {
     const member = this.#member;
     const { lifetimeMs } = this.local.lifetimes;
     if (member === undefined || lifetimeMs === member.lifetimeMs) return;
     member.lifetimeMs = lifetimeMs;
-    this.#news.push(this.#metaChanged(member));
+    this.#electionInbox.push(this.#metaChanged(member));
   }
 
-  #noteConflicts(changes: readonly (readonly [Ip, unknown])[]): void {
+  #recordConflicts(changes: readonly (readonly [Ip, unknown])[]): void {
     for (const [ip] of changes) {
       const entry = this.local.entries().get(ip);
       if (entry?.status === 'conflict' && this.memberWith(entry.mac) === undefined) this.#conflicts.add(ip);
@@ -485,27 +495,27 @@ export class Failover {
 
   /** Gossips address conflicts, so that other hosts' status shows them too. Needs no timer, because heartbeats cause further steps. */
   #advertiseConflicts(): void {
-    const before = this.#advertisedConflicts;
+    const previous = this.#advertisedConflicts;
     const { defence } = this.local;
     const hasAny =
-      before.ips.length + before.defended.length + this.#conflicts.size > 0 || defence.hasConflicts;
+      previous.ips.length + previous.defended.length + this.#conflicts.size > 0 || defence.hasConflicts;
     if (this.#member === undefined || !hasAny) return;
-    if (this.#now < after(before.at, CONFLICTS_PAUSE_MS)) return;
+    if (this.#now < after(previous.at, CONFLICT_GOSSIP_INTERVAL_MS)) return;
     const ips = this.#conflicts.values().take(MAX_CONFLICTS).toArray();
     const defended = defence
       .defended()
       .take(MAX_CONFLICTS - ips.length)
       .toArray();
     this.#advertisedConflicts = { ips, defended, at: this.#now };
-    if (!isSameList(ips, before.ips) || !isSameList(defended, before.defended))
-      this.#news.push(this.#metaChanged(this.#member));
+    if (!isSameList(ips, previous.ips) || !isSameList(defended, previous.defended))
+      this.#electionInbox.push(this.#metaChanged(this.#member));
   }
 
-  #followReachability(): void {
+  #applyReachability(): void {
     const users = this.reachability.takeChanged();
-    if (users.some((user) => user !== VERIFIER)) this.#effects.push({ kind: 'reachability-changed' });
-    if (!users.includes(VERIFIER)) return;
-    this.#member?.verifier.review(this.#now);
+    if (users.some((user) => user !== VERIFIER_USER)) this.#effects.push({ kind: 'reachability-changed' });
+    if (!users.includes(VERIFIER_USER)) return;
+    this.#member?.verifier.updateReports(this.#now);
     this.#silenceChanged();
   }
 
@@ -520,25 +530,27 @@ export class Failover {
     if (member === undefined || revision === member.silenceRevision) return;
     member.silenceRevision = revision;
     member.history.update(this.#now);
-    if (!this.#verifies) member.history.clear();
-    const tags = this.#verifies ? [...member.verifier.tags(), ...member.history.tags()] : [VERIFIES_NOTHING];
+    if (!this.#isVerifying) member.history.clear();
+    const tags = this.#isVerifying
+      ? [...member.verifier.tags(), ...member.history.tags()]
+      : [VERIFICATION_OFF];
     if (isSameList(tags, member.silenceTags)) return;
     member.silenceTags = tags;
-    this.#news.push(this.#metaChanged(member));
+    this.#electionInbox.push(this.#metaChanged(member));
   }
 
   /** In a late event loop turn, ARP replies may still be queued in a socket, so other events must not time a probe out. */
   #timeBeforeDeadline(): Instant {
-    if (this.#now < this.#localDueAt) return this.#now;
-    return latest(this.#localAt, after(this.#localDueAt, -BEFORE_DEADLINE_MS));
+    if (this.#now < this.#layer2DueAt) return this.#now;
+    return latest(this.#layer2At, after(this.#layer2DueAt, -BEFORE_DEADLINE_MS));
   }
 
   #takeEffects(): readonly Effect[] {
-    if (this.#mustPlan) this.#effects.push({ kind: 'plan' });
-    this.#mustPlan = false;
+    if (this.#needsReconcile) this.#effects.push({ kind: 'plan' });
+    this.#needsReconcile = false;
     const program = this.#isProgramming ? undefined : this.#nextBatch();
     if (program === undefined && this.#frames.length === 0) {
-      if (this.#effects.length === 0) return NOTHING;
+      if (this.#effects.length === 0) return NO_EFFECTS;
       const effects = this.#effects;
       this.#effects = [];
       return effects;
@@ -555,15 +567,15 @@ export class Failover {
     const batch = this.#programs.take();
     if (batch === undefined) return undefined;
     this.#isProgramming = true;
-    return { kind: 'program', requests: this.#meant(batch.requests), deadline: batch.deadline };
+    return { kind: 'program', requests: this.#validRequests(batch.requests), deadline: batch.deadline };
   }
 
   /** Returns the requests that are still valid. The others fail with ETIME when the batch completes. */
-  #meant(requests: readonly AddressOperation[]): readonly AddressOperation[] {
+  #validRequests(requests: readonly AddressOperation[]): readonly AddressOperation[] {
     return requests.filter((request) => {
       if (this.local.isStillValid(request)) return true;
       const message = `${request.ip} may not be ${request.op === 'add' ? 'added' : 'renewed'} now`;
-      this.#refused.push({ ok: false, request, errno: 'ETIME', message });
+      this.#staleOutcomes.push({ ok: false, request, errno: 'ETIME', message });
       return false;
     });
   }

@@ -8,7 +8,7 @@ export class GrantedVips {
   readonly #grants: () => ReadonlyMap<Ip, Grant>;
   #desired: readonly DesiredAddress[] | undefined;
   #candidates: readonly Candidate[] = [];
-  #granted: ReadonlySet<Ip> = new Set();
+  #grantedIps: ReadonlySet<Ip> = new Set();
   /** Whether the plan has changed since events were last returned. */
   #isNewPlan = false;
 
@@ -17,14 +17,14 @@ export class GrantedVips {
   }
 
   /** Call before the election gets the plan, so that the first events after a new grant already include its VIP. */
-  plan(desired: readonly DesiredAddress[], candidates: readonly Candidate[]): void {
+  setPlan(desired: readonly DesiredAddress[], candidates: readonly Candidate[]): void {
     this.#desired = desired;
     this.#candidates = candidates;
     this.#isNewPlan = true;
   }
 
   /** The events for the new plan, unless `grantsChanged()` has returned them already. Call after the election has the plan. */
-  planned(): readonly Event[] {
+  pendingEvents(): readonly Event[] {
     return this.#isNewPlan ? this.grantsChanged() : [];
   }
 
@@ -32,16 +32,16 @@ export class GrantedVips {
   grantsChanged(): readonly Event[] {
     this.#isNewPlan = false;
     const grants = this.#grants();
-    const lost: Ip[] = [];
-    for (const ip of this.#granted) if (!grants.has(ip)) lost.push(ip);
-    this.#granted = new Set(grants.keys());
-    const events: Event[] = lost.length === 0 ? [] : [{ kind: 'withdraw', ips: lost }];
+    const lostVips: Ip[] = [];
+    for (const ip of this.#grantedIps) if (!grants.has(ip)) lostVips.push(ip);
+    this.#grantedIps = new Set(grants.keys());
+    const events: Event[] = lostVips.length === 0 ? [] : [{ kind: 'withdraw', ips: lostVips }];
     if (this.#desired === undefined) return events;
     const addresses: DesiredAddress[] = [];
     for (const { ip, services, isLeaseLost } of this.#desired) {
       const grant = grants.get(ip);
       if (grant !== undefined)
-        addresses.push({ ip, services, acquisition: grant.entry, ...(isLeaseLost && { isLeaseLost }) });
+        addresses.push({ ip, services, acquisition: grant.acquisition, ...(isLeaseLost && { isLeaseLost }) });
     }
     events.push({ kind: 'desired-changed', addresses, candidates: this.#candidates });
     return events;

@@ -13,23 +13,23 @@ export type OtherAddress = NonNullable<MemberMeta['others']>[number];
  * with a segment come first, led by the main IP of a family without a segment, which is a fallback gossip endpoint. Pure.
  */
 export function otherAddresses(host: HostView, segments: readonly OwnSegment[]): readonly OtherAddress[] {
-  const known = new Set(segments.map(({ segment }) => segment.ip));
+  const segmentIps = new Set(segments.map(({ segment }) => segment.ip));
   const macs = new Set(segments.map(({ segment }) => segment.mac));
-  const others = ownAddresses(host).filter(({ ip }) => !known.has(ip));
+  const others = ownAddresses(host).filter(({ ip }) => !segmentIps.has(ip));
   if (others.length === 0) return [];
-  const isOnlyWay = ({ ip, mac, isMain }: OwnAddress): boolean =>
+  const isOnlyFallback = ({ ip, mac, isMain }: OwnAddress): boolean =>
     isMain && !segments.some(({ segment }) => segment.mac === mac && familyOf(segment.ip) === familyOf(ip));
-  const near = others
+  const onSegmentNics = others
     .filter(({ mac }) => macs.has(mac))
-    .sort((left, right) => +isOnlyWay(right) - +isOnlyWay(left));
-  const far = others.filter(({ mac }) => !macs.has(mac));
+    .sort((left, right) => +isOnlyFallback(right) - +isOnlyFallback(left));
+  const onOtherNics = others.filter(({ mac }) => !macs.has(mac));
   // lbd 0.1.0 falls back to the first two addresses of this list, so begin with those that it would try without the list.
-  const ways = segments.map(({ segment }) => segment).slice(0, OLD_WAYS);
-  return [...ways, ...near, ...far].map(({ ip, mac }) => ({ ip, mac }));
+  const legacyFallbacks = segments.map(({ segment }) => segment).slice(0, LEGACY_FALLBACK_COUNT);
+  return [...legacyFallbacks, ...onSegmentNics, ...onOtherNics].map(({ ip, mac }) => ({ ip, mac }));
 }
 
 /** Two for lbd 0.1.0 to try, and one more because it skips the gossip endpoint. */
-const OLD_WAYS = 3;
+const LEGACY_FALLBACK_COUNT = 3;
 
 /** Adds as many of `others` as fit into the metadata. */
 export function withOthers(meta: MemberMeta, others: readonly OtherAddress[]): MemberMeta {

@@ -10,12 +10,12 @@ import { compareIps, familyOf, type Prefix, prefixContains } from '../lib/ip.ts'
 export type OwnSegment = { readonly segment: Segment; readonly ifIndex: IfIndex };
 
 /** A subnet that is not gossiped. `bind`: `gossip.bind` excludes it. `limit`: this host has more than MAX_SEGMENTS. */
-export type AbsentSegment = OwnSegment & { readonly why: 'bind' | 'limit' };
+export type OmittedSegment = OwnSegment & { readonly why: 'bind' | 'limit' };
 
 export type OwnSegments = {
   /** Sorted by subnet, and at most MAX_SEGMENTS. */
   readonly segments: ReadonlyMap<SegmentKey, OwnSegment>;
-  readonly absent: readonly AbsentSegment[];
+  readonly absent: readonly OmittedSegment[];
 };
 
 /**
@@ -34,18 +34,18 @@ export function chooseSegments(
     compareIps(left.segment.subnet.network, right.segment.subnet.network),
   );
   const v4 = all.filter(([, { segment }]) => familyOf(segment.ip) === 'v4');
-  const watched = new Set(v4.flatMap(([, own]) => (isBound(own) ? own.ifIndex : [])));
-  const needsV6 = usesV6 || all.some(([, own]) => isBound(own) && !watched.has(own.ifIndex));
-  const found = needsV6 ? all : v4;
-  const bound = found.filter(([, own]) => isBound(own));
-  const absent = (why: AbsentSegment['why'], those: typeof found): readonly AbsentSegment[] =>
-    those.map(([, own]) => ({ ...own, why }));
+  const monitoredNics = new Set(v4.flatMap(([, own]) => (isBound(own) ? own.ifIndex : [])));
+  const needsV6 = usesV6 || all.some(([, own]) => isBound(own) && !monitoredNics.has(own.ifIndex));
+  const candidates = needsV6 ? all : v4;
+  const bound = candidates.filter(([, own]) => isBound(own));
+  const absent = (why: OmittedSegment['why'], entries: typeof candidates): readonly OmittedSegment[] =>
+    entries.map(([, own]) => ({ ...own, why }));
   return {
     segments: new Map(bound.slice(0, MAX_SEGMENTS)),
     absent: [
       ...absent(
         'bind',
-        found.filter(([, own]) => !isBound(own)),
+        candidates.filter(([, own]) => !isBound(own)),
       ),
       ...absent('limit', bound.slice(MAX_SEGMENTS)),
     ],
@@ -53,17 +53,17 @@ export function chooseSegments(
 }
 
 function allSegments(host: HostView, nics: readonly Nic[]): ReadonlyMap<SegmentKey, OwnSegment> {
-  const found = new Map<SegmentKey, OwnSegment>();
+  const segments = new Map<SegmentKey, OwnSegment>();
   for (const nic of nics) {
     if (!nic.up) continue;
     for (const subnet of nic.subnets) {
       const ip = sourceAddressFor(host, nic, subnet.network);
       const key = segmentKey(subnet);
-      if (ip === undefined || !isSelected(host, nic, subnet) || found.has(key)) continue;
-      found.set(key, { segment: { subnet, ip, mac: nic.mac }, ifIndex: nic.ifIndex });
+      if (ip === undefined || !isSelected(host, nic, subnet) || segments.has(key)) continue;
+      segments.set(key, { segment: { subnet, ip, mac: nic.mac }, ifIndex: nic.ifIndex });
     }
   }
-  return found;
+  return segments;
 }
 
 /** Whether the configuration selects the NIC for layer 2 VIPs, globally or in a pool's `interfaces`. */

@@ -9,7 +9,7 @@ import { after, type Instant } from '../lib/time.ts';
  * that the fault lasts. All hosts rank it last for that VIP, or for the whole segment if none of its VIPs answered there.
  */
 
-export const REMEMBERED_MS = 3_600_000;
+export const HISTORY_RETENTION_MS = 3_600_000;
 /** Overflow: the host ranks last on the whole segments of its silent VIPs. */
 const MAX_VIP_TAGS = 8;
 
@@ -19,7 +19,7 @@ export class SilenceHistory {
   readonly #self: MemberName;
   readonly #ownership: Ownership;
   readonly #graceMs: number;
-  /** Bounded by the VIPs that this host has owned within REMEMBERED_MS. */
+  /** Bounded by the VIPs that this host has owned within HISTORY_RETENTION_MS. */
   readonly #entries = new Map<Ip, Entry>();
 
   /** `graceMs`: how long before a VIP moves its silence report may end. */
@@ -49,7 +49,8 @@ export class SilenceHistory {
       this.#entries.set(ip, { segments, seenAt: now, isHostsFault });
     }
     for (const [ip, entry] of this.#entries) {
-      if (now > after(entry.seenAt, owned.has(ip) ? this.#graceMs : REMEMBERED_MS)) this.#entries.delete(ip);
+      if (now > after(entry.seenAt, owned.has(ip) ? this.#graceMs : HISTORY_RETENTION_MS))
+        this.#entries.delete(ip);
       // A VIP that is also silent on its new owner says nothing about this host's other VIPs.
       else if (!owned.has(ip) && silentVips.get(ip) !== undefined) entry.isHostsFault = false;
     }

@@ -57,7 +57,7 @@ export type Event =
 /** The native pulse code's updates since they were last read. */
 export type Pulses = Omit<Extract<ElectionEvent, { kind: 'pulses' }>, 'kind'> & { readonly readAt: Instant };
 
-export type Moment = {
+export type StepContext = {
   readonly now: Instant;
   /** When a message reached the socket, if that was before `now`. */
   readonly arrivedAt?: Instant | undefined;

@@ -14,9 +14,9 @@ import type { OwnSegment } from './own-segments.ts';
  * reports.
  */
 
-export const VERIFIER = 'verification';
+export const VERIFIER_USER = 'verification';
 /** How many individual VIPs are reported per owner. Further ones are reported after these have moved. */
-export const MAX_REPORTED = 8;
+export const MAX_REPORTED_VIPS = 8;
 /** This many hosts check a report, besides the owner's neighbours, which may run a version that cannot. */
 const CHECKING_HOSTS = 3;
 
@@ -30,16 +30,16 @@ export type VipVerifierOptions = {
 };
 
 /** The verification state of one owner on one segment. */
-type Watched = SilenceReport & {
+type OwnerProbe = SilenceReport & {
   readonly own: OwnSegment;
   readonly ips: Set<Ip>;
   isAll: boolean;
   /** Iterates round-robin over the owner's VIPs. */
   cursor?: Iterator<Ip> | undefined;
   /** The VIP that is being probed. `others`: samples that are also probed once it is silent. */
-  inquiry?: { readonly ip: Ip; others?: readonly Ip[] } | undefined;
+  current?: { readonly ip: Ip; others?: readonly Ip[] } | undefined;
   /** The VIP that answered last. */
-  answered?: Ip;
+  lastAnswered?: Ip;
   /** Neither the last probed VIP nor any other machine replied, so other hosts must not wait for our report. */
   cannotVerify?: boolean | undefined;
 };
@@ -47,7 +47,7 @@ type Watched = SilenceReport & {
 export class VipVerifier {
   readonly #options: VipVerifierOptions;
   /** Bounded by the neighbours on each segment, and the reported owners. */
-  #watched: readonly Watched[] = [];
+  #ownerProbes: readonly OwnerProbe[] = [];
   #roundAt: Instant;
 
   constructor(options: VipVerifierOptions, now: Instant) {
@@ -56,149 +56,149 @@ export class VipVerifier {
   }
 
   deadline(): Instant {
-    const isIdle = this.#watched.length === 0 && this.#options.election.ownership.claims().size === 0;
+    const isIdle = this.#ownerProbes.length === 0 && this.#options.election.ownership.claims().size === 0;
     return isIdle ? NEVER : this.#roundAt;
   }
 
   /** Starts the next interval. Call at `deadline()`. */
   advance(isEnabled: boolean, now: Instant): void {
     this.#roundAt = after(now, this.#options.intervalMs);
-    this.#watched = isEnabled ? this.#owners() : [];
-    this.review(now);
-    for (const watched of this.#watched) {
-      if (watched.inquiry !== undefined) continue;
-      const ip = this.#inDoubt(watched, now) ?? this.#next(watched, now);
-      watched.inquiry = ip && { ip };
-      watched.isAll &&= ip !== undefined;
-      watched.cannotVerify &&= ip !== undefined;
+    this.#ownerProbes = isEnabled ? this.#ownersToProbe() : [];
+    this.updateReports(now);
+    for (const probe of this.#ownerProbes) {
+      if (probe.current !== undefined) continue;
+      const ip = this.#priorityVip(probe, now) ?? this.#nextVip(probe, now);
+      probe.current = ip && { ip };
+      probe.isAll &&= ip !== undefined;
+      probe.cannotVerify &&= ip !== undefined;
     }
-    this.#watch(now);
+    this.#updateTargets(now);
   }
 
   /** Updates the reports from the probe results so far. */
-  review(now: Instant): void {
+  updateReports(now: Instant): void {
     const { reachability } = this.#options;
-    for (const watched of this.#watched) {
-      for (const ip of watched.ips)
-        if (reachability.of(ip).answer !== 'no' || !this.#isDue(watched, ip, now)) watched.ips.delete(ip);
-      this.#conclude(watched, now);
+    for (const probe of this.#ownerProbes) {
+      for (const ip of probe.ips)
+        if (reachability.of(ip).answer !== 'no' || !this.#shouldAnswer(probe, ip, now)) probe.ips.delete(ip);
+      this.#evaluate(probe, now);
     }
-    this.#watch(now);
+    this.#updateTargets(now);
   }
 
   reports(): readonly SilenceReport[] {
-    return this.#watched.filter(hasReport);
+    return this.#ownerProbes.filter(hasReport);
   }
 
   /** The reports as tags for gossip. */
   tags(): readonly number[] {
-    const reports = this.#watched.filter((each) => hasReport(each) && this.#mayReport(each));
-    const unverifiable = this.#watched.flatMap(({ cannotVerify, segment }) =>
+    const reports = this.#ownerProbes.filter((each) => hasReport(each) && this.#mayReport(each));
+    const unverifiable = this.#ownerProbes.flatMap(({ cannotVerify, segment }) =>
       cannotVerify ? cannotVerifyTag(segment) : [],
     );
     return [...silenceTags(reports), ...unverifiable];
   }
 
-  #conclude(watched: Watched, now: Instant): void {
+  #evaluate(probe: OwnerProbe, now: Instant): void {
     const { reachability, intervalMs } = this.#options;
-    const { inquiry } = watched;
-    if (inquiry === undefined) return;
-    const { answer, silentMs, unansweredMs } = reachability.of(inquiry.ip);
-    const isDue = this.#isDue(watched, inquiry.ip, now);
+    const { current } = probe;
+    if (current === undefined) return;
+    const { answer, silentMs, unansweredMs } = reachability.of(current.ip);
+    const shouldAnswer = this.#shouldAnswer(probe, current.ip, now);
     // One lost frame may delay the check of our own link, so wait longer for `unknown` than for a report.
     const isPending =
       answer === 'no' ? silentMs < intervalMs : answer !== 'yes' && unansweredMs < 2 * intervalMs;
-    if (answer === 'no' && !watched.isAll) inquiry.others ??= this.#others(watched, inquiry.ip, now);
-    if (isDue && isPending) return;
-    watched.inquiry = undefined;
-    if (!isDue) return;
-    watched.cannotVerify = answer === 'unknown';
-    if (answer === 'yes') watched.answered = inquiry.ip;
+    if (answer === 'no' && !probe.isAll) current.others ??= this.#sampleOthers(probe, current.ip, now);
+    if (shouldAnswer && isPending) return;
+    probe.current = undefined;
+    if (!shouldAnswer) return;
+    probe.cannotVerify = answer === 'unknown';
+    if (answer === 'yes') probe.lastAnswered = current.ip;
     // Ignore VIPs that have moved meanwhile, or whose Service is gone.
-    const others = inquiry.others?.filter((ip) => this.#isDue(watched, ip, now)) ?? [];
+    const others = current.others?.filter((ip) => this.#shouldAnswer(probe, ip, now)) ?? [];
     const areOthersSilent = others.length > 0 && others.every((ip) => reachability.of(ip).answer === 'no');
-    watched.isAll = answer === 'no' && (watched.isAll || areOthersSilent);
-    if (watched.isAll) watched.ips.clear();
-    else if (answer === 'no' && watched.ips.size < MAX_REPORTED) watched.ips.add(inquiry.ip);
+    probe.isAll = answer === 'no' && (probe.isAll || areOthersSilent);
+    if (probe.isAll) probe.ips.clear();
+    else if (answer === 'no' && probe.ips.size < MAX_REPORTED_VIPS) probe.ips.add(current.ip);
   }
 
   /** If no other host can verify a report, it alone moves the VIP. Then a gateway must first prove that clients can reach this host. */
-  #mayReport(watched: Watched): boolean {
-    const references = this.#deciding(watched);
+  #mayReport(probe: OwnerProbe): boolean {
+    const references = this.#requiredGateways(probe);
     return (
       references.length === 0 || references.some((ip) => this.#options.reachability.of(ip).answer === 'yes')
     );
   }
 
-  #deciding({ owner, segment, own }: Watched): readonly Ip[] {
+  #requiredGateways({ owner, segment, own }: OwnerProbe): readonly Ip[] {
     const { election, references } = this.#options;
     const probers = election.ownership.silentVips.probers(owner, segment);
     return probers.some((name) => name !== election.swim.self.name) ? [] : references(own);
   }
 
-  #watch(now: Instant): void {
+  #updateTargets(now: Instant): void {
     const { election, reachability, intervalMs } = this.#options;
-    const targets = this.#watched.flatMap((watched): readonly Target[] => {
-      const { owner, segment, own, ips, inquiry } = watched;
+    const targets = this.#ownerProbes.flatMap((probe): readonly Target[] => {
+      const { owner, segment, own, ips, current } = probe;
       const { ifIndex } = own;
       const { mac } = segmentOf(election.swim.member(owner), segment) ?? {};
-      const probed = inquiry === undefined ? [] : [inquiry.ip, ...(inquiry.others ?? [])];
-      const references = hasReport(watched) || inquiry?.others ? this.#deciding(watched) : [];
+      const probed = current === undefined ? [] : [current.ip, ...(current.others ?? [])];
+      const references = hasReport(probe) || current?.others ? this.#requiredGateways(probe) : [];
       return [
         ...probed.map((ip) => ({ ip, mac, ifIndex, everyMs: intervalMs })),
         ...[...ips].map((ip) => ({ ip, mac, ifIndex, everyMs: intervalMs * ips.size })),
         ...references.map((ip) => ({ ip, ifIndex, everyMs: intervalMs })),
       ];
     });
-    reachability.watch(VERIFIER, targets, now);
+    reachability.watch(VERIFIER_USER, targets, now);
   }
 
-  #owners(): readonly Watched[] {
+  #ownersToProbe(): readonly OwnerProbe[] {
     const { election, segments } = this.#options;
     const { silentVips } = election.ownership;
     const self = election.swim.self.name;
     return [...segments()].flatMap(([segment, own]) => {
-      if (election.watch.isIsolated(segment)) return [];
+      if (election.detector.isIsolated(segment)) return [];
       const isChecking = (owner: MemberName) =>
         owner !== self &&
         silentVips.probers(owner, segment).filter((name) => name < self).length < CHECKING_HOSTS;
       const owners = new Set([
-        ...election.watch.neighbours(segment),
+        ...election.detector.neighbours(segment),
         ...silentVips.reportedOwners.filter(isChecking),
       ]);
       return [...owners].map((owner) => {
-        const isSame = (one: Watched) =>
+        const isSame = (one: OwnerProbe) =>
           one.owner === owner && one.segment === segment && one.own.ifIndex === own.ifIndex;
-        return this.#watched.find(isSame) ?? { owner, segment, own, ips: new Set<Ip>(), isAll: false };
+        return this.#ownerProbes.find(isSame) ?? { owner, segment, own, ips: new Set<Ip>(), isAll: false };
       });
     });
   }
 
-  #isDue({ owner, segment }: Watched, ip: Ip, now: Instant): boolean {
+  #shouldAnswer({ owner, segment }: OwnerProbe, ip: Ip, now: Instant): boolean {
     return this.#options.election.ownership.shouldAnswer(ip, owner, segment, now);
   }
 
   /** A VIP to probe first: another host has reported it, or it has moved because it was silent. */
-  #inDoubt(watched: Watched, now: Instant): Ip | undefined {
+  #priorityVip(probe: OwnerProbe, now: Instant): Ip | undefined {
     const { unconfirmed, unverified } = this.#options.election.ownership.silentVips;
     for (const waiting of [unconfirmed, unverified])
-      for (const ip of waiting) if (this.#isNew(watched, ip, now) && waiting.delete(ip)) return ip;
+      for (const ip of waiting) if (this.#isUnreported(probe, ip, now) && waiting.delete(ip)) return ip;
     return undefined;
   }
 
-  #isNew(watched: Watched, ip: Ip, now: Instant): boolean {
-    return !watched.ips.has(ip) && this.#isDue(watched, ip, now);
+  #isUnreported(probe: OwnerProbe, ip: Ip, now: Instant): boolean {
+    return !probe.ips.has(ip) && this.#shouldAnswer(probe, ip, now);
   }
 
   /** The owner's next VIP that should answer and is not reported yet. */
-  #next(watched: Watched, now: Instant): Ip | undefined {
-    const owned = this.#options.election.ownership.claims().ownedBy(watched.owner);
+  #nextVip(probe: OwnerProbe, now: Instant): Ip | undefined {
+    const owned = this.#options.election.ownership.claims().ownedBy(probe.owner);
     // One extra iteration, in which the cursor wraps around.
-    for (let left = owned.size + 1; left > 0; left--) {
-      watched.cursor ??= owned.values();
-      const { done, value: ip } = watched.cursor.next();
-      if (done) watched.cursor = undefined;
-      else if (this.#isNew(watched, ip, now)) return ip;
+    for (let remaining = owned.size + 1; remaining > 0; remaining--) {
+      probe.cursor ??= owned.values();
+      const { done, value: ip } = probe.cursor.next();
+      if (done) probe.cursor = undefined;
+      else if (this.#isUnreported(probe, ip, now)) return ip;
     }
     return undefined;
   }
@@ -206,15 +206,15 @@ export class VipVerifier {
   /**
    * Samples the VIP that answered last, and those a third and two thirds further on, because adjacent VIPs often share a pool and a fault.
    */
-  #others(watched: Watched, silent: Ip, now: Instant): readonly Ip[] {
-    const owned = [...this.#options.election.ownership.claims().ownedBy(watched.owner)];
+  #sampleOthers(probe: OwnerProbe, silentVip: Ip, now: Instant): readonly Ip[] {
+    const owned = [...this.#options.election.ownership.claims().ownedBy(probe.owner)];
     const samples = [1, 2].flatMap((thirds) => {
-      const start = (owned.indexOf(silent) + Math.round((owned.length * thirds) / 3)) % owned.length;
-      const inTurn = [...owned.slice(start), ...owned.slice(0, start)];
-      return inTurn.find((ip) => ip !== silent && this.#isNew(watched, ip, now)) ?? [];
+      const start = (owned.indexOf(silentVip) + Math.round((owned.length * thirds) / 3)) % owned.length;
+      const rotated = [...owned.slice(start), ...owned.slice(0, start)];
+      return rotated.find((ip) => ip !== silentVip && this.#isUnreported(probe, ip, now)) ?? [];
     });
-    return [...new Set([watched.answered ?? silent, ...samples])].filter(
-      (ip) => ip !== silent && this.#isNew(watched, ip, now),
+    return [...new Set([probe.lastAnswered ?? silentVip, ...samples])].filter(
+      (ip) => ip !== silentVip && this.#isUnreported(probe, ip, now),
     );
   }
 }

@@ -11,19 +11,19 @@ export type ServerCertificate = {
 
 const DAY_MS = 86_400_000;
 /** Warn this long before the certificate expires. kubeadm renews certificates only on upgrades. */
-const LATE_MS = 14 * DAY_MS;
+const EXPIRY_WARNING_MS = 14 * DAY_MS;
 
 /** The IPs that are not among the certificate's names. */
-export function lacking({ names }: ServerCertificate, ips: readonly Ip[]): readonly Ip[] {
-  const listed = names.split(', ').flatMap((name) => parseIp(name.replace(/^IP Address:/, '')) ?? []);
-  return ips.filter((ip) => !listed.includes(ip));
+export function missingIps({ names }: ServerCertificate, ips: readonly Ip[]): readonly Ip[] {
+  const certifiedIps = names.split(', ').flatMap((name) => parseIp(name.replace(/^IP Address:/, '')) ?? []);
+  return ips.filter((ip) => !certifiedIps.includes(ip));
 }
 
 /** A text such as `expires in 3 days`; undefined if the expiry is far away. */
-export function endText({ validUntilMs }: ServerCertificate, nowMs: number): string | undefined {
+export function expiryText({ validUntilMs }: ServerCertificate, nowMs: number): string | undefined {
   const leftMs = validUntilMs - nowMs;
   if (leftMs <= 0) return 'has expired';
-  if (leftMs > LATE_MS) return undefined;
+  if (leftMs > EXPIRY_WARNING_MS) return undefined;
   const days = Math.ceil(leftMs / DAY_MS);
   return `expires in ${days} ${days === 1 ? 'day' : 'days'}`;
 }

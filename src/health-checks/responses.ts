@@ -1,9 +1,9 @@
 import { errorText } from '../lib/errors.ts';
-import type { CheckAnswer } from './check-state.ts';
+import type { CheckResult } from './check-state.ts';
 
 /** Turns responses and errors into health check results. Each reason says what lbd sent and what it received. Pure. */
 
-export const GOOD: CheckAnswer = { verdict: 'good', reason: undefined };
+export const PASSED: CheckResult = { outcome: 'good', reason: undefined };
 
 export type CheckResponse = {
   /** Such as `GET /readyz at 127.0.0.1:6443`. */
@@ -19,13 +19,16 @@ const MAX_FAILED_CHECKS = 5;
 const SHUTDOWN = '[-]shutdown';
 
 /** Evaluates a response with any status except 401. An API server returns 403 in its first seconds. */
-export function judgeResponse({ request, status, body }: CheckResponse): CheckAnswer {
-  if (status >= 200 && status < 400) return GOOD;
-  const failed = body.match(FAILED_CHECK) ?? [];
-  const shown = failed.length > MAX_FAILED_CHECKS ? [...failed.slice(0, MAX_FAILED_CHECKS), '…'] : failed;
+export function resultOfResponse({ request, status, body }: CheckResponse): CheckResult {
+  if (status >= 200 && status < 400) return PASSED;
+  const failedChecks = body.match(FAILED_CHECK) ?? [];
+  const shownChecks =
+    failedChecks.length > MAX_FAILED_CHECKS
+      ? [...failedChecks.slice(0, MAX_FAILED_CHECKS), '…']
+      : failedChecks;
   return {
-    verdict: body.includes(SHUTDOWN) ? 'ending' : 'bad',
-    reason: `${request} returned ${status}${shown.length === 0 ? '' : ` with ${shown.join(', ')}`}`,
+    outcome: body.includes(SHUTDOWN) ? 'ending' : 'bad',
+    reason: `${request} returned ${status}${shownChecks.length === 0 ? '' : ` with ${shownChecks.join(', ')}`}`,
   };
 }
 
@@ -33,18 +36,18 @@ export function judgeResponse({ request, status, body }: CheckResponse): CheckAn
  * A final 401 passes, though it shows only that the server runs: k3s and RKE2 return it without credentials, and the VIP must exist
  * before lbd can get any. `cause`: why lbd could not authenticate.
  */
-export function judgeUnauthorized({ request }: CheckResponse, obstacle: string): CheckAnswer {
-  return { ...GOOD, weakness: `${request} returned 401, and ${obstacle}` };
+export function resultOfUnauthorized({ request }: CheckResponse, cause: string): CheckResult {
+  return { ...PASSED, weakness: `${request} returned 401, and ${cause}` };
 }
 
 /** `request` describes what lbd sent. A connection that was tried at several addresses has an error for each. */
-export function judgeError(request: string, error: unknown): CheckAnswer {
+export function resultOfError(request: string, error: unknown): CheckResult {
   const errors: readonly NodeJS.ErrnoException[] = error instanceof AggregateError ? error.errors : [error];
   const [first] = errors;
   if (first?.syscall !== 'connect')
-    return { verdict: 'bad', reason: `${request} failed: ${errorText(error)}` };
+    return { outcome: 'bad', reason: `${request} failed: ${errorText(error)}` };
   return {
-    verdict: first.code === 'ECONNREFUSED' ? 'ending' : 'bad',
+    outcome: first.code === 'ECONNREFUSED' ? 'ending' : 'bad',
     reason: errors.map(connectText).join(', '),
   };
 }

@@ -22,16 +22,16 @@ export const RECHECK_MS = 250;
 export const FALL_COUNT = 3;
 /** Consecutive passes that make a Service ready again after its first flap. Each further flap doubles the number. */
 export const RISE_COUNT = 2;
-export const RISE_COUNT_MAX = 32;
+export const MAX_RISE_COUNT = 32;
 /** A Service's flaps expire after it has been ready for this long. */
-export const FORGIVE_MS = 60_000;
-const DAMPING = { firstDelay: RISE_COUNT, factor: 2, maxDelay: RISE_COUNT_MAX, expiryMs: FORGIVE_MS };
+export const FLAP_EXPIRY_MS = 60_000;
+const DAMPING = { firstDelay: RISE_COUNT, factor: 2, maxDelay: MAX_RISE_COUNT, expiryMs: FLAP_EXPIRY_MS };
 /** The rate limit for all Services together. With 1,000 Services, each healthy one is checked every 10 s. */
 export const CHECKS_PER_SECOND = 100;
 /** Concurrent checks. Overflow: further checks wait. */
-export const UNDER_WAY_MAX = 16;
+export const MAX_IN_FLIGHT = 16;
 /** How many Services are checked, shared fairly between namespaces. Overflow: the others count as ready. */
-export const CHECKED_MAX = 4_096;
+export const MAX_CHECKED_SERVICES = 4_096;
 
 export type CheckTarget = {
   readonly service: ServiceKey;
@@ -41,7 +41,7 @@ export type CheckTarget = {
 };
 
 /** `reason`: why the check failed; undefined for HTTP 200. */
-export type CheckAnswer = {
+export type HealthResult = {
   readonly reason: string | undefined;
   /** Why there was no HTTP response. `closed`: the connection was refused. */
   readonly failure?: 'closed' | 'unanswered';
@@ -51,40 +51,40 @@ type Check = {
   readonly port: number;
   state: 'unknown' | 'ready' | 'unready';
   /** Consecutive results that contradict the state. */
-  contrary: number;
+  contraryCount: number;
   /** Its delay is a number of passed checks. */
   readonly damper: FlapDamper;
-  askAt: Instant;
-  isUnderWay: boolean;
+  checkAt: Instant;
+  isInFlight: boolean;
   reason: string;
 };
 
 export class HealthChecks {
   readonly #checks = new Map<ServiceKey, Check>();
-  #underWay = 0;
+  #inFlight = 0;
   /** The earliest time for the next check that CHECKS_PER_SECOND allows. */
-  #roomAt: Instant;
+  #nextSendAt: Instant;
 
   constructor(now: Instant) {
-    this.#roomAt = now;
+    this.#nextSendAt = now;
   }
 
   /** Sets the Services to check from now on. */
-  want(targets: Iterable<CheckTarget>, now: Instant): void {
+  setTargets(targets: Iterable<CheckTarget>, now: Instant): void {
     const wanted = new Set<ServiceKey>();
     for (const { service, port, isServed } of fairOrder(targets, (target) => namespaceOf(target.service))) {
-      if (wanted.size >= CHECKED_MAX) break;
+      if (wanted.size >= MAX_CHECKED_SERVICES) break;
       wanted.add(service);
-      const known = this.#checks.get(service);
-      if (known?.port === port) continue;
-      if (known !== undefined) this.#forget(service, known);
+      const existing = this.#checks.get(service);
+      if (existing?.port === port) continue;
+      if (existing !== undefined) this.#forget(service, existing);
       this.#checks.set(service, {
         port,
         state: isServed ? 'ready' : 'unknown',
-        contrary: 0,
+        contraryCount: 0,
         damper: new FlapDamper(DAMPING),
-        askAt: now,
-        isUnderWay: false,
+        checkAt: now,
+        isInFlight: false,
         reason: `port ${port} has not been checked yet`,
       });
     }
@@ -92,39 +92,40 @@ export class HealthChecks {
   }
 
   /** Returns the checks to send now. Call `recordResult()` for each. */
-  take(now: Instant): readonly { readonly service: ServiceKey; readonly port: number }[] {
-    if (now < this.#roomAt || this.#underWay >= UNDER_WAY_MAX) return [];
-    const due = [...this.#checks].filter(([, { askAt, isUnderWay }]) => !isUnderWay && askAt <= now);
+  takeDue(now: Instant): readonly { readonly service: ServiceKey; readonly port: number }[] {
+    if (now < this.#nextSendAt || this.#inFlight >= MAX_IN_FLIGHT) return [];
+    const due = [...this.#checks].filter(([, { checkAt, isInFlight }]) => !isInFlight && checkAt <= now);
     // Check Services whose state may be about to change first, so that lbd notices a stopped kube-proxy without checking all Services.
     due.sort(
-      ([, left], [, right]) => Number(isCalm(left)) - Number(isCalm(right)) || left.askAt - right.askAt,
+      ([, left], [, right]) =>
+        Number(isStable(left)) - Number(isStable(right)) || left.checkAt - right.checkAt,
     );
-    const taken = fairOrder(due, ([service]) => namespaceOf(service)).slice(
+    const batch = fairOrder(due, ([service]) => namespaceOf(service)).slice(
       0,
-      UNDER_WAY_MAX - this.#underWay,
+      MAX_IN_FLIGHT - this.#inFlight,
     );
-    for (const [, check] of taken) check.isUnderWay = true;
-    this.#underWay += taken.length;
-    this.#roomAt = after(now, (taken.length * 1_000) / CHECKS_PER_SECOND);
-    return taken.map(([service, { port }]) => ({ service, port }));
+    for (const [, check] of batch) check.isInFlight = true;
+    this.#inFlight += batch.length;
+    this.#nextSendAt = after(now, (batch.length * 1_000) / CHECKS_PER_SECOND);
+    return batch.map(([service, { port }]) => ({ service, port }));
   }
 
   /** Returns whether the Service changed between ready and not ready. */
-  answered(service: ServiceKey, port: number, { reason }: CheckAnswer, now: Instant): boolean {
+  recordResult(service: ServiceKey, port: number, { reason }: HealthResult, now: Instant): boolean {
     const check = this.#checks.get(service);
-    if (check?.port !== port || !check.isUnderWay) return false;
-    check.isUnderWay = false;
-    this.#underWay -= 1;
+    if (check?.port !== port || !check.isInFlight) return false;
+    check.isInFlight = false;
+    this.#inFlight -= 1;
     if (reason !== undefined) check.reason = reason;
     const isGood = reason === undefined;
     const isContrary = check.state === 'unknown' || isGood !== (check.state === 'ready');
-    check.contrary = isContrary ? check.contrary + 1 : 0;
-    const hasTurned = isContrary && check.contrary >= neededFor(check);
-    if (hasTurned) turn(check, isGood, now);
+    check.contraryCount = isContrary ? check.contraryCount + 1 : 0;
+    const hasChanged = isContrary && check.contraryCount >= thresholdOf(check);
+    if (hasChanged) changeState(check, isGood, now);
     check.damper.resetIfExpired(now);
-    const isWell = check.state === 'ready' && isCalm(check);
-    check.askAt = after(now, isWell ? this.#intervalMs() : RECHECK_MS);
-    return hasTurned;
+    const isSteady = check.state === 'ready' && isStable(check);
+    check.checkAt = after(now, isSteady ? this.#intervalMs() : RECHECK_MS);
+    return hasChanged;
   }
 
   /** Services for which this host's kube-proxy is not ready, or not checked yet, each with the reason. */
@@ -141,7 +142,7 @@ export class HealthChecks {
   }
 
   /** Services whose check has failed, each with the reason. */
-  refused(): ReadonlyMap<ServiceKey, string> {
+  failing(): ReadonlyMap<ServiceKey, string> {
     const found = [...this.#checks].filter(([, { state }]) => state === 'unready');
     return new Map(found.map(([service, { reason }]) => [service, reason]));
   }
@@ -150,7 +151,7 @@ export class HealthChecks {
   damperStatus(service: ServiceKey): DamperStatus | undefined {
     const check = this.#checks.get(service);
     if (check?.state !== 'unready' || check.damper.flaps === 0) return undefined;
-    const remainingPasses = neededFor(check) - check.contrary;
+    const remainingPasses = thresholdOf(check) - check.contraryCount;
     return {
       kind: 'kube-proxy',
       flaps: check.damper.flaps,
@@ -168,11 +169,11 @@ export class HealthChecks {
 
   /** When to call `takeDue()` next. It may become earlier after each result. */
   deadline(): Instant {
-    if (this.#underWay >= UNDER_WAY_MAX) return NEVER;
-    let first: Instant = NEVER;
-    for (const { askAt, isUnderWay } of this.#checks.values())
-      if (!isUnderWay) first = earliest(first, askAt);
-    return first === NEVER ? NEVER : (Math.max(first, this.#roomAt) as Instant);
+    if (this.#inFlight >= MAX_IN_FLIGHT) return NEVER;
+    let earliestAt: Instant = NEVER;
+    for (const { checkAt, isInFlight } of this.#checks.values())
+      if (!isInFlight) earliestAt = earliest(earliestAt, checkAt);
+    return earliestAt === NEVER ? NEVER : (Math.max(earliestAt, this.#nextSendAt) as Instant);
   }
 
   #intervalMs(): number {
@@ -180,25 +181,25 @@ export class HealthChecks {
   }
 
   #forget(service: ServiceKey, check: Check): void {
-    if (check.isUnderWay) this.#underWay -= 1;
+    if (check.isInFlight) this.#inFlight -= 1;
     this.#checks.delete(service);
   }
 }
 
-function isCalm({ contrary }: Check): boolean {
-  return contrary === 0;
+function isStable({ contraryCount }: Check): boolean {
+  return contraryCount === 0;
 }
 
 /** How many consecutive contrary results change the state. */
-function neededFor({ state, damper }: Check): number {
+function thresholdOf({ state, damper }: Check): number {
   if (state === 'unknown') return 1;
   if (state === 'ready') return FALL_COUNT;
   return Math.max(1, damper.delay);
 }
 
-function turn(check: Check, isGood: boolean, now: Instant): void {
+function changeState(check: Check, isGood: boolean, now: Instant): void {
   if (check.state === 'ready') check.damper.recordFlap();
   check.state = isGood ? 'ready' : 'unready';
-  check.contrary = 0;
+  check.contraryCount = 0;
   check.damper.stableSince = isGood ? now : NEVER;
 }

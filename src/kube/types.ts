@@ -106,7 +106,7 @@ export type ServiceChange = {
   readonly before: Service | undefined;
   readonly after: Service | undefined;
   /** Only lbd's conditions changed, so no reconciliation is needed. */
-  readonly isOfConditions?: boolean;
+  readonly isConditionsOnly?: boolean;
 };
 
 /** `endpoints`: only a Service's endpoints changed, so the last allocation is still valid. Undefined: anything may have changed. */

@@ -79,12 +79,12 @@ describe('a host that boots', () => {
       second.process?.command('drain');
       cluster.world.run(10_000);
       assert.deepEqual(ownedBy(cluster, second), before);
-      assert.equal(second.process?.election.ownership.drainDone(), false);
+      assert.equal(second.process?.election.ownership.isDrainDone(), false);
       booting.clear();
       first.process?.hostChanged();
       cluster.world.run(5_000);
       assert.equal(ownedBy(cluster, first).length, BEFORE);
-      assert.equal(second.process?.election.ownership.drainDone(), true);
+      assert.equal(second.process?.election.ownership.isDrainDone(), true);
       assert.equal(longest(cluster, cluster.ips, 'longestGapMs'), 0);
     });
   });

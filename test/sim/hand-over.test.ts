@@ -36,7 +36,7 @@ describe('a planned move', () => {
         // The hosts announce a thousand new addresses over some seconds.
         world.run(addresses > 100 ? 8_000 : 0);
         drained.process?.command('drain');
-        const isDone = () => drained.process?.election.ownership.drainDone() === true;
+        const isDone = () => drained.process?.election.ownership.isDrainDone() === true;
         durations.push(world.runUntil(isDone, 30_000));
         world.run(2_000);
         assert.deepEqual(ownedBy(cluster, drained), []);

@@ -109,8 +109,8 @@ function endpointsOn({ world, ips }: Cluster, ...hosts: number[]): void {
 /** Reports the Nodes of these hosts as not working, so that the hosts yield. */
 function yieldOn({ world }: Cluster, ...hosts: number[]): void {
   const plan = world.plan();
-  const yieldingNodes = new Map(hosts.map((index) => [`h${index}`, 'is not ready']));
-  for (const host of world.hosts) host.planned({ ...plan, wanted: { ...plan.wanted, yieldingNodes } });
+  const unhealthyNodes = new Map(hosts.map((index) => [`h${index}`, 'is not ready']));
+  for (const host of world.hosts) host.planned({ ...plan, wanted: { ...plan.wanted, unhealthyNodes } });
 }
 
 /** The reasons of the moves that hosts report from now on. */
@@ -130,8 +130,8 @@ function stateOf({ world }: Cluster, host: number) {
 
 /** Where the owner would move the first VIP with `preempt`. */
 function preferredTo(cluster: Cluster, owner: number): string | undefined {
-  const { name, items, eligibility } = stateOf(cluster, owner);
-  const place = items.get(cluster.first)?.place;
+  const { name, vipStates, eligibility } = stateOf(cluster, owner);
+  const place = vipStates.get(cluster.first)?.vip;
   assert.ok(place !== undefined);
   return eligibility.preferredTo(name, place, true);
 }
@@ -299,7 +299,7 @@ describe('node_selector', () => {
       cluster.world.host(0).stopProcess();
       assertOn(cluster, [0], 5_000);
       assert.deepEqual(
-        [1, 2].map((host) => stateOf(cluster, host).holdings.grants.size),
+        [1, 2].map((host) => stateOf(cluster, host).ownClaims.grants.size),
         [cluster.ips.length, 0],
       );
     },
@@ -595,7 +595,7 @@ describe('prefer_nodes', () => {
     world.run(MOVE_MS);
     world.label({ fast: [1] });
     assertOn(cluster, [1], LABEL_WAIT_MS + MOVE_MS);
-    assert.deepEqual([...stateOf(cluster, 1).holdings.claims.ownedBy(stateOf(cluster, 0).name)], used);
+    assert.deepEqual([...stateOf(cluster, 1).ownClaims.claims.ownedBy(stateOf(cluster, 0).name)], used);
     assertWithdrawn({ ...cluster, ips: used });
   });
 

@@ -117,7 +117,7 @@ test('a standby that is no neighbour of the owner takes a silent VIP by the repo
   forSeeds(seeds(50, 3), (seed) => {
     const { world, first } = settledCluster({ seed, hosts: 7, addresses: 1 });
     const owner = ownerOf(world, first);
-    const neighbours = owner.process?.election.watch.peers().map(({ name }): string => name) ?? [];
+    const neighbours = owner.process?.election.detector.peers().map(({ name }): string => name) ?? [];
     const standby = world.hosts.find((host) => host !== owner && !neighbours.includes(host.name));
     world.want([first], () => new Set([owner.name, standby?.name ?? '']));
     forbidOrphans(world, GOAL_MS);

@@ -116,7 +116,7 @@ class User {
     const { host } = this;
     const { ownership, swim } = process.election;
     const claims = ownership.claims();
-    if (!ownership.inspect().settling.isSettled) {
+    if (!ownership.inspect().holdDown.isStartupOver) {
       if (this.#isBooting) this.kernel = blockOwners(claims);
       return;
     }
@@ -205,7 +205,7 @@ function start(seed: number, hosts = HOSTS): { readonly world: World; readonly u
     host: {
       egress: ({ index }) => {
         const user = users?.all[index];
-        return user && { known: user.told, refused: [], hasLeaving: true };
+        return user && { ackedTexts: user.told, refused: [], hasEgressPods: true };
       },
     },
   });

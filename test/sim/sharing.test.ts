@@ -22,8 +22,8 @@ const SPREAD: SpreadState = {
   settings: [TERMS.settings],
   isNode: true,
   search: 'passes-on',
-  triedBy: [OWNER],
-  blockedBy: [],
+  verifiedOwners: [OWNER],
+  blockedOwners: [],
   ownsForNodes: false,
   silentNodes: [],
 };
@@ -43,9 +43,9 @@ function viewOf({ process, name }: SimHost, { now }: World): View | undefined {
   const near = new SubnetHosts(process.election, name as MemberName, () => false, instant(now));
   const hosts = near.inSubnet(SUBNETS.data);
   const obstacles = near.blockers(SUBNETS.data, OWNER, TERMS);
-  const { items, eligibility } = process.election.ownership.inspect();
-  const [{ place } = assert.fail()] = items.values();
-  const able = eligibility.spreadHosts(place, (other) => obstacles.get(other) !== 'no-node');
+  const { vipStates, eligibility } = process.election.ownership.inspect();
+  const [{ vip } = assert.fail()] = vipStates.values();
+  const able = eligibility.spreadHosts(vip, (other) => obstacles.get(other) !== 'no-node');
   const sharers = spreadHostsOf(able, obstacles, OWNER, true);
   const earlier = former.get(process) ?? new FormerSpreadHosts();
   former.set(process, earlier);

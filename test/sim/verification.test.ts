@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { reachabilityProblems } from '../../src/daemon/status/reachability-problems.ts';
 import type { MemberName } from '../../src/election/types.ts';
-import { REMEMBERED_MS } from '../../src/failover/silence-history.ts';
+import { HISTORY_RETENTION_MS } from '../../src/failover/silence-history.ts';
 import type { SimHost } from './support/host.ts';
 import {
   type Cluster,
@@ -53,7 +53,7 @@ test('no VIP moves when two hosts cannot reach each other, even if the third is 
     const { world, owner, third } = cluster;
     if (seed % 4 === 0) third.process?.command('drain');
     world.run(3_000);
-    const neighbour = owner.process?.election.watch.peers().find(({ name }) => name !== third.name)?.name;
+    const neighbour = owner.process?.election.detector.peers().find(({ name }) => name !== third.name)?.name;
     const other = world.hosts.find(({ name }) => name === neighbour) ?? assert.fail();
     const claims = countClaims(world);
     world.lan.setCut(owner.port, other.port, true);
@@ -134,7 +134,7 @@ test('a host that is no neighbour of the owner confirms a report if the second n
   forSeeds(seeds(50, 4, 2), (seed) => {
     const cluster = verified({ seed, hosts: 7, addresses: 14 });
     const { world, owner } = cluster;
-    const [neighbour] = owner.process?.election.watch.peers() ?? [];
+    const [neighbour] = owner.process?.election.detector.peers() ?? [];
     const transmit = world.transmit.bind(world);
     world.transmit = (from, frame) =>
       from.name === neighbour?.name && frame.isRoutine ? undefined : transmit(from, frame);
@@ -255,7 +255,7 @@ test('a fixed host gets VIPs again after a rebalance on it, or after an hour', (
     else {
       bad.pause();
       world.host(1 - bad.index).pause();
-      world.run(REMEMBERED_MS);
+      world.run(HISTORY_RETENTION_MS);
       for (const host of world.hosts) host.resume(true);
     }
     world.run(15_000);

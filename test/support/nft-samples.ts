@@ -67,21 +67,21 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
         { ip: here, ports: 'unlisted' },
       ],
     );
-    yield* replaceServerTable(family, [{ ip, port: 6_443, here, server: host }]);
+    yield* replaceServerTable(family, [{ ip, port: 6_443, localIp: here, server: host }]);
     yield* replaceNodePorts(family, [
-      { ip, protocol: IPPROTO_TCP, port: 80, here, node: host, nodePort: 30_080 },
+      { ip, protocol: IPPROTO_TCP, port: 80, localIp: here, node: host, nodePort: 30_080 },
     ]);
     const egress = {
-      own: [40_960, 50_176],
-      from: [40_960, 50_176],
+      ownBlocks: [40_960, 50_176],
+      activeBlocks: [40_960, 50_176],
       inside: [...ranges, prefix(family === 'v4' ? '224.0.0.0/3' : 'ff00::/8')],
       addresses: [{ ip, ifIndex }],
       hosts: [{ block: 1_024, ifIndex, host }],
       detours: [
-        { pod, block: 40_960, to: 50_176 },
-        { pod, block: 50_176, to: 40_960 },
+        { pod, block: 40_960, toBlock: 50_176 },
+        { pod, block: 50_176, toBlock: 40_960 },
       ],
-      leftOut: [{ ip, block: 39_936 }],
+      excluded: [{ ip, block: 39_936 }],
     };
     yield* replaceEgressTable(family, egress, [{ pod, address: ip, ifIndex }], TIMEOUT_MS);
   }
@@ -121,7 +121,13 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
       first: everyOther(other),
       next: everyOther(other),
     })),
-    addresses: all.map(({ vip: ip, other: lone }, order) => ({ ip, ifIndex, by: 'connection', order, lone })),
+    addresses: all.map(({ vip: ip, other: lone }, order) => ({
+      ip,
+      ifIndex,
+      by: 'connection',
+      order,
+      loneHost: lone,
+    })),
   });
   yield* replaceSpreadTable(
     {
@@ -140,7 +146,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
         { ip, protocol: IPPROTO_TCP, port: 80, by: 'connection', shares: 2 * at },
         { ip, protocol: IPPROTO_UDP, port: 53, by: 'client', shares: 2 * at + 1 },
       ]),
-      trials: all.map(({ vip: ip, other: host }) => ({ ip, ifIndex, port: 61_000, host })),
+      testPorts: all.map(({ vip: ip, other: host }) => ({ ip, ifIndex, port: 61_000, host })),
     },
     all.map(({ vip: ip }) => ({ ip, timeoutMs: TIMEOUT_MS })),
   );

@@ -1,6 +1,6 @@
 import type { PulseNeighbour } from '../../src/election/effects.ts';
-import { watchTiming } from '../../src/election/failure-detector/watch-timing.ts';
-import type { PulseHeard } from '../../src/election/failure-detector/watch-types.ts';
+import { detectorTiming } from '../../src/election/failure-detector/watch-timing.ts';
+import type { PulseUpdate } from '../../src/election/failure-detector/watch-types.ts';
 import type { ElectionSettings } from '../../src/election/settings.ts';
 import type { MemberName, PulseKey, SegmentKey } from '../../src/election/types.ts';
 import { after, earliest, type Instant, NEVER } from '../../src/lib/time.ts';
@@ -52,7 +52,7 @@ export class PulseModel {
     this.key = key;
     this.#options = options;
     this.#everyMs = settings.heartbeatMs;
-    this.#silentMs = watchTiming(settings).nudgeAfterMs;
+    this.#silentMs = detectorTiming(settings).directProbeAfterMs;
     this.#lateMs = settings.overrunMs;
     this.#answerBeats = 1 + Math.ceil(this.#silentMs / this.#everyMs);
     this.#awakeAt = clock();
@@ -120,9 +120,9 @@ export class PulseModel {
   }
 
   /** Returns the news; undefined when there is none and the process was not paused. */
-  take(): { readonly dueAt: Instant; readonly heard: readonly PulseHeard[] } | undefined {
+  take(): { readonly dueAt: Instant; readonly updates: readonly PulseUpdate[] } | undefined {
     const dueAt = this.#dueAt;
-    let heard: PulseHeard[] | undefined;
+    let heard: PulseUpdate[] | undefined;
     for (const peer of this.#peers) {
       if (!peer.isNews) continue;
       const { name, segment, heardAt: at, gapMs, isSilent: isLost } = peer;
@@ -136,7 +136,7 @@ export class PulseModel {
     this.#wakeUp(now);
     if (heard === undefined && dueAt === this.#toldDueAt && !isLate) return undefined;
     this.#toldDueAt = dueAt;
-    return { dueAt, heard: heard ?? [] };
+    return { dueAt, updates: heard ?? [] };
   }
 
   #isLate(now: Instant): boolean {

@@ -4,7 +4,7 @@ import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { GRACEFUL_SHUTDOWN } from '../constants.ts';
 import type { AdvertisableRoute } from '../routes.ts';
-import { type ExportDecision, type RouteSubject, UNKNOWN } from '../rules.ts';
+import { type ExportDecision, type RuleInput, UNKNOWN } from '../rules.ts';
 import type { Route, RouteAttributes } from '../types.ts';
 import type { Peer, PeerTable } from './peer-table.ts';
 
@@ -23,7 +23,7 @@ export class Advertiser {
   readonly #shutdownAttributeCache = new WeakMap<RouteAttributes, RouteAttributes>();
   #routes: ReadonlyMap<string, AdvertisableRoute> | undefined;
   #isLeaving = false;
-  #isEarly = false;
+  #keepsInherited = false;
 
   constructor(table: PeerTable, vipsInKernel: () => ReadonlySet<Ip>) {
     this.#table = table;
@@ -38,7 +38,7 @@ export class Advertiser {
   setRoutes(routes: ReadonlyMap<string, AdvertisableRoute>, isLeaving: boolean, isEarly: boolean): void {
     this.#routes = routes;
     this.#isLeaving = isLeaving;
-    this.#isEarly = isEarly;
+    this.#keepsInherited = isEarly;
     this.refresh();
   }
 
@@ -60,7 +60,7 @@ export class Advertiser {
     const now = bootTimeMs();
     let nextWithdrawalAt: Instant = NEVER;
     for (const peer of this.#table.peers.values()) {
-      if (this.#isEarly && peer.inheritedRoutes.length > 0) {
+      if (this.#keepsInherited && peer.inheritedRoutes.length > 0) {
         this.#keepAdvertised(peer);
         continue;
       }
@@ -173,7 +173,7 @@ export class Advertiser {
     return overLimit;
   }
 
-  subjectOf(route: AdvertisableRoute, key: string): RouteSubject {
+  subjectOf(route: AdvertisableRoute, key: string): RuleInput {
     const weight = this.#weights.get(key);
     return weight === undefined ? route : { ...route, endpoints: weight.endpoints };
   }
@@ -182,17 +182,17 @@ export class Advertiser {
     const isWeighted = this.#table.config?.rules.some(({ weight }) => weight !== undefined) ?? false;
     const now = bootTimeMs();
     let next: Instant = NEVER;
-    const present = new Set<string>();
+    const weightedKeys = new Set<string>();
     for (const [key, { endpoints, withholdReason }] of isWeighted ? routes : []) {
       if (endpoints === undefined || withholdReason !== undefined) continue;
-      present.add(key);
+      weightedKeys.add(key);
       const previous = this.#weights.get(key);
       if (previous?.endpoints === endpoints) continue;
       const dueAt = previous === undefined ? now : after(previous.at, MIN_WEIGHT_INTERVAL_MS);
       if (now >= dueAt) this.#weights.set(key, { endpoints, at: now });
       else next = earliest(next, dueAt);
     }
-    for (const key of this.#weights.keys()) if (!present.has(key)) this.#weights.delete(key);
+    for (const key of this.#weights.keys()) if (!weightedKeys.has(key)) this.#weights.delete(key);
     this.#weightTimer.set(next);
   }
 }

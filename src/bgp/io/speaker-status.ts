@@ -7,7 +7,7 @@ import type { SessionEnd, SessionState } from '../fsm.ts';
 import type { PeerOpen } from '../open.ts';
 import { type Retention, retentionOf } from '../retention.ts';
 import type { AdvertisableRoute } from '../routes.ts';
-import { type ExportDecision, type RouteSubject, type SelectorResult, UNKNOWN } from '../rules.ts';
+import { type ExportDecision, type RuleInput, type SelectorResult, UNKNOWN } from '../rules.ts';
 import type { PeerReach, UnsentReason } from '../types.ts';
 import type { Advertiser } from './advertiser.ts';
 import type { BfdSessions } from './bfd-thread.ts';
@@ -80,7 +80,7 @@ export class SpeakerStatus {
   }
 
   /** Which peers would receive this route. While the Node's labels are unknown, a peer counts if it currently has routes. */
-  reachOf(subject: RouteSubject): PeerReach {
+  reachOf(subject: RuleInput): PeerReach {
     const family = familyOf(subject.prefix.network);
     const allowed = this.#table.list().flatMap(({ target, rules, session, endsAt }) => {
       const { kind } = this.#table.isSelected(target) === true ? rules.decide(subject) : UNKNOWN;

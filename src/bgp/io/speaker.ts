@@ -183,7 +183,7 @@ export class Speaker {
       lastEstablishedAt(session, existing?.lastUpAt) ?? (isFormerGateway ? bootTimeMs() : undefined);
     const isEnding = this.#table.isSelected(target) === false;
     const endsAt = isEnding ? (existing?.endsAt ?? after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS)) : undefined;
-    const carriedState = {
+    const carried = {
       inheritedRoutes,
       bfd,
       lastUpAt,
@@ -197,7 +197,7 @@ export class Speaker {
       scopeId,
       overLimitRoutes: new Set(),
       isFormerGateway,
-      ...carriedState,
+      ...carried,
     });
     session.hostChanged();
     if (existing !== undefined && existing.isFormerGateway !== isFormerGateway) this.#options.onChange();
@@ -231,12 +231,10 @@ export class Speaker {
   #isTemporarilyMissing(target: PeerTarget, targets: readonly PeerTarget[]): boolean {
     const { config, nic, source } = target;
     const isConfigured = this.#table.isConfigured(config);
-    const hasReplacement = targets.some(
-      (other) => isDeepStrictEqual(other.config, config) && other.nic === nic,
-    );
+    const isReplaced = targets.some((other) => isDeepStrictEqual(other.config, config) && other.nic === nic);
     const mayReturn = nic === undefined ? source !== undefined : this.#table.scopeOf(nic) !== 0;
     const isUnwanted = this.#table.isSelected(target) === false || this.#conflictsWith(target, targets);
-    return isConfigured && !hasReplacement && mayReturn && !isUnwanted;
+    return isConfigured && !isReplaced && mayReturn && !isUnwanted;
   }
 
   /** Whether the router would confuse the session with one of `others`, so that they would close each other. */
@@ -382,7 +380,8 @@ export class Speaker {
   /** The default router ID. It stays the same across restarts, because a change would reset every session. */
   #defaultRouterId(): Ip {
     const savedRouterId = this.#options.restartState.peers[0]?.own.routerId;
-    this.#routerId ??= savedRouterId ?? this.#table.host?.primary ?? routerIdFromName(this.#options.hostName);
+    this.#routerId ??=
+      savedRouterId ?? this.#table.host?.primaryIp ?? routerIdFromName(this.#options.hostName);
     return this.#routerId;
   }
 

@@ -1,7 +1,7 @@
 import type { CheckConfig, Config, StaticAddressConfig } from '../../config/types.ts';
-import { endText, lacking, type ServerCertificate } from '../../health-checks/certificate.ts';
+import { expiryText, missingIps, type ServerCertificate } from '../../health-checks/certificate.ts';
 import type { Identify } from '../../health-checks/io/attempt.ts';
-import { askOnce } from '../../health-checks/io/prober.ts';
+import { checkOnce } from '../../health-checks/io/prober.ts';
 import { type HostView, selectNic } from '../../iface/host/nic-selection.ts';
 import { Credentials } from '../../kube/io/credentials/credentials.ts';
 import { readRenewedToken } from '../../kube/io/credentials/token-renewal.ts';
@@ -64,20 +64,20 @@ async function runHealthCheck(
 ): Promise<readonly Remark[]> {
   const { name, check, ips } = address;
   if (isOffline) return [unseen(`${name}: the health check ${check.text}.`)];
-  const { answer, certificate } = await askOnce(check, identify);
+  const { result, certificate } = await checkOnce(check, identify);
   const outcome =
-    answer.reason === undefined
+    result.reason === undefined
       ? note(`${name}: the health check ${check.text} passes.`)
       : warning(
-          `${name}: the health check ${check.text} fails: ${answer.reason}. This host is not eligible for the VIP.`,
+          `${name}: the health check ${check.text} fails: ${result.reason}. This host is not eligible for the VIP.`,
         );
   // Skip the listener test after a failed check: an API server with --bind-address is unreachable at 127.0.0.1 too.
-  const unboundIps = answer.verdict === 'bad' ? [] : ips.filter((ip) => !isListeningOn(ip, check.port));
+  const unboundIps = result.outcome === 'bad' ? [] : ips.filter((ip) => !isListeningOn(ip, check.port));
   return [
     outcome,
-    ...(answer.weakness === undefined
+    ...(result.weakness === undefined
       ? []
-      : [warning(`${name}: the health check cannot detect an unhealthy server: ${answer.weakness}.`)]),
+      : [warning(`${name}: the health check cannot detect an unhealthy server: ${result.weakness}.`)]),
     ...unboundIps.map((ip) =>
       warning(
         `${name}: the server does not listen on ${ip}: bind it to all addresses (for an API server, remove --bind-address).`,
@@ -102,8 +102,8 @@ function certificateRemarks(
   { name, ips, check }: StaticAddressConfig & { readonly check: CheckConfig },
   certificate: ServerCertificate,
 ): readonly Remark[] {
-  const expiry = endText(certificate, Date.now());
-  const uncoveredIps = lacking(certificate, ips);
+  const expiry = expiryText(certificate, Date.now());
+  const uncoveredIps = missingIps(certificate, ips);
   const remedy =
     'with kubeadm, add it to apiServer.certSANs and run "kubeadm init phase certs apiserver --config kubeadm.yaml" ' +
     '(see docs/control-plane.md)';

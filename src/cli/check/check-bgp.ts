@@ -44,19 +44,17 @@ export function checkBgp(
     },
     locationOf: (peer) => locationOf(loaded, peer),
   });
-  const uncheckedRemarks = neighbours.ok
-    ? []
-    : [unseen(`whether routers share a gateway: ${neighbours.error}.`)];
-  return { title, remarks: [...remarks, ...uncheckedRemarks, ...passwords] };
+  const skipped = neighbours.ok ? [] : [unseen(`whether routers share a gateway: ${neighbours.error}.`)];
+  return { title, remarks: [...remarks, ...skipped, ...passwords] };
 }
 
 /** Returns the distinct password files of the peers that apply to this host. */
 function passwordFiles({ peers }: BgpConfig, hostName: string, labels: OwnLabels): readonly string[] {
-  const hostPeers = peers.filter(
+  const applied = peers.filter(
     ({ hosts, nodeSelector }) => appliesTo(hosts, hostName) && selectsNode(nodeSelector, labels),
   );
   return [
-    ...new Set(hostPeers.flatMap(({ passwordFile }) => (passwordFile === undefined ? [] : [passwordFile]))),
+    ...new Set(applied.flatMap(({ passwordFile }) => (passwordFile === undefined ? [] : [passwordFile]))),
   ];
 }
 

@@ -172,10 +172,8 @@ function lowestV6Vip(config: Config, observed: Observed, nic: Nic): Ip | undefin
     .filter(({ first }) => isV6(first))
     .flatMap((range) => placeRange(range, host))
     .flatMap((part) => (part.kind === 'local' && part.nic.ifIndex === nic.ifIndex ? [part.range.first] : []));
-  const currentVips = v6AddressesOf(observed, nic).flatMap(({ ip }) =>
-    host.ownAddresses.has(ip) ? [] : [ip],
-  );
-  return [...configured, ...currentVips].sort(compareIps)[0];
+  const vips = v6AddressesOf(observed, nic).flatMap(({ ip }) => (host.ownAddresses.has(ip) ? [] : [ip]));
+  return [...configured, ...vips].sort(compareIps)[0];
 }
 
 /** Returns the NIC's IPv6 addresses within its subnets, which excludes link-local ones. */

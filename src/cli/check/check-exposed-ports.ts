@@ -7,7 +7,7 @@ import { note, type Section, warning } from './check-report.ts';
 
 const TITLE = 'Host ports on VIPs';
 const FILTER_KEY = '[firewall] service_ports_only';
-const WELL_KNOWN_PORTS: Readonly<Record<string, string>> = {
+const KNOWN_PORTS: Readonly<Record<string, string>> = {
   '22/tcp': 'SSH',
   '2379/tcp': 'etcd',
   '6443/tcp': 'API server',
@@ -24,9 +24,7 @@ export function checkExposedPorts(
   const hasV4 = vipPools.some(({ ranges }) => ranges.some(({ first }) => familyOf(first) === 'v4'));
   const ports = openPorts(sockets, hasV4);
   if (ports.length === 0) return { title: TITLE, remarks: [] };
-  const names = ports.map((port) =>
-    port in WELL_KNOWN_PORTS ? `${port} (${WELL_KNOWN_PORTS[port]})` : port,
-  );
+  const names = ports.map((port) => (port in KNOWN_PORTS ? `${port} (${KNOWN_PORTS[port]})` : port));
   const text =
     `These host ports are also reachable on the VIPs of Services, unless a firewall blocks them: ${names.join(', ')}. ` +
     `To close them there, set ${FILTER_KEY} = true on all hosts. Older versions of lbd refuse that key.`;

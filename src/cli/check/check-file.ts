@@ -4,8 +4,8 @@ import { DEFAULT_CONFIG_FILE } from '../../config/defaults.ts';
 import {
   type ConfigMapText,
   type LoadedFiles,
-  type LoadedWithTexts,
   loadConfig,
+  type ParsedFiles,
   revisionOf,
   withConfigMap,
 } from '../../config/io/load.ts';
@@ -92,9 +92,9 @@ function titleOf(text: ConfigMapText): string {
 
 function reportResult(
   subject: string,
-  loaded: Result<LoadedWithTexts, readonly ConfigProblem[]>,
+  loaded: Result<ParsedFiles, readonly ConfigProblem[]>,
   io: CliIo,
-): LoadedWithTexts | undefined {
+): ParsedFiles | undefined {
   const problems = loaded.ok ? loaded.value.warnings : loaded.error;
   for (const problem of problems) io.err(`${formatProblem(problem)}\n`);
   if (!loaded.ok) {

@@ -9,7 +9,7 @@ import { incomingRules, type UfwRule } from './ufw-rules.ts';
 
 export type FirewallSources = {
   /** Runs a program and returns its output; undefined if it is missing or fails. */
-  readonly runProgram: (program: string, args: readonly string[]) => string | undefined;
+  readonly run: (program: string, args: readonly string[]) => string | undefined;
   /** Reads a file; undefined if it is unreadable. */
   readonly readFile: (path: string) => string | undefined;
 };
@@ -39,7 +39,7 @@ const TIMEOUT_MS = 3_000;
 const UNKNOWN_NIC: Nic = { name: '', subnets: [] };
 
 const DEFAULT_SOURCES: FirewallSources = {
-  runProgram: (program, args) => {
+  run: (program, args) => {
     const { status, stdout } = spawnSync(program, args, { encoding: 'utf8', timeout: TIMEOUT_MS });
     return status === 0 ? stdout : undefined;
   },
@@ -101,12 +101,8 @@ function checkPort(port: RequiredPort, nics: readonly Nic[], sources: FirewallSo
   return [...firewalld(port, names, sources), ...ufw(port, nics.length > 0 ? nics : [UNKNOWN_NIC], sources)];
 }
 
-function firewalld(
-  port: RequiredPort,
-  nics: readonly string[],
-  { runProgram }: FirewallSources,
-): readonly Remark[] {
-  const query = (...args: readonly string[]): string | undefined => runProgram('firewall-cmd', args)?.trim();
+function firewalld(port: RequiredPort, nics: readonly string[], { run }: FirewallSources): readonly Remark[] {
+  const query = (...args: readonly string[]): string | undefined => run('firewall-cmd', args)?.trim();
   const zoneOf = (nic: string): string | undefined =>
     query(`--get-zone-of-interface=${nic}`) ?? query('--get-default-zone');
   const [first, ...others] = nics;

@@ -82,13 +82,11 @@ export async function checkHostPorts(
   const portmaps = competingPortmaps(proxyMode, run);
   if (!portmaps.ok) return unchecked(portmaps.error);
   if (portmaps.value.length === 0) return section();
-  const serviceList = await services();
-  if (!serviceList.ok) return unchecked(serviceList.error);
+  const list = await services();
+  if (!list.ok) return unchecked(list.error);
 
   const ranges = vipPools.flatMap((pool) => pool.ranges);
-  const ports = serviceList.value.flatMap((service) =>
-    portsOf(service, ranges, vipPools.length === pools.length),
-  );
+  const ports = list.value.flatMap((service) => portsOf(service, ranges, vipPools.length === pools.length));
   return section(
     ...portmaps.value.flatMap((portmap) => {
       const captures = ports.flatMap((port) => {

@@ -40,15 +40,13 @@ export function checkSavedFirewall(
   includeDirectory = INCLUDE_DIRECTORY,
   run = runSystemProgram,
 ): Section {
-  const versionOutput = run('nft', ['--version']);
-  const nftVersion = versionOutput?.ok
-    ? /^nftables v(\d+(?:\.\d+)+)/.exec(versionOutput.value)?.[1]
-    : undefined;
+  const output = run('nft', ['--version']);
+  const version = output?.ok ? /^nftables v(\d+(?:\.\d+)+)/.exec(output.value)?.[1] : undefined;
   const remarks: Remark[] = [];
-  if (compareToMinimum(nftVersion) < 0)
+  if (compareToMinimum(version) < 0)
     remarks.push(
       warning(
-        `nft ${nftVersion} is too old for lbd's tables: a firewall that is saved with "nft list ruleset" while lbd runs may not load, and the host ` +
+        `nft ${version} is too old for lbd's tables: a firewall that is saved with "nft list ruleset" while lbd runs may not load, and the host ` +
           `then boots without it. Upgrade nftables to ${MIN_NFT_VERSION} or later, or leave lbd's tables out when you save: ` +
           `nft list ruleset | sed '/^table .* lbd.*  {/,/^}/d'`,
       ),
@@ -58,13 +56,13 @@ export function checkSavedFirewall(
   let count = 0;
   for (const [file, directories] of files) {
     if (++count > MAX_FILES) {
-      remarks.push(unreadRemark(file, `lbd reads at most ${MAX_FILES} files`));
+      remarks.push(notChecked(file, `lbd reads at most ${MAX_FILES} files`));
       break;
     }
     const text = readRuleFile(file);
     if (typeof text !== 'string') remarks.push(text);
     else {
-      remarks.push(...remarksOn(file, copiesIn(text), nftVersion));
+      remarks.push(...remarksOn(file, copiesIn(text), version));
       for (const included of includesOf(text, directories)) files.set(included, directories);
     }
   }
@@ -72,9 +70,9 @@ export function checkSavedFirewall(
 }
 
 /** Compares an nft version with `MIN_NFT_VERSION`: negative if older, 0 if equal. An unknown version counts as newer. */
-function compareToMinimum(nftVersion: string | undefined): number {
-  if (nftVersion === undefined) return 1;
-  const parts = nftVersion.split('.').map(Number);
+function compareToMinimum(version: string | undefined): number {
+  if (version === undefined) return 1;
+  const parts = version.split('.').map(Number);
   const differences = MIN_NFT_VERSION.split('.').map((part, at) => (parts[at] ?? 0) - Number(part));
   return differences.find((difference) => difference !== 0) ?? 0;
 }
@@ -84,15 +82,14 @@ function readRuleFile(file: string): string | Remark {
   try {
     const stats = statSync(file, { throwIfNoEntry: false });
     if (stats?.isFile() !== true) return '';
-    if (stats.size > MAX_FILE_BYTES)
-      return unreadRemark(file, `it has more than ${MAX_FILE_BYTES >> 20} MiB`);
+    if (stats.size > MAX_FILE_BYTES) return notChecked(file, `it has more than ${MAX_FILE_BYTES >> 20} MiB`);
     return readFileSync(file, 'utf8');
   } catch (error) {
-    return unreadRemark(file, errorText(error));
+    return notChecked(file, errorText(error));
   }
 }
 
-function unreadRemark(file: string, reason: string): Remark {
+function notChecked(file: string, reason: string): Remark {
   return unseen(`whether ${file} has a copy of lbd's nftables rules: ${reason}`);
 }
 
@@ -120,7 +117,7 @@ function copiesIn(text: string): readonly SavedTable[] {
 function remarksOn(
   file: string,
   copies: readonly SavedTable[],
-  nftVersion: string | undefined,
+  version: string | undefined,
 ): readonly Remark[] {
   const outdated = copies.filter(({ text }) => !text.includes(MANAGED_BY_LBD));
   if (outdated.length > 0) {
@@ -133,24 +130,22 @@ function remarksOn(
       ),
     ];
   }
-  const versionOrder = compareToMinimum(nftVersion);
+  const versionOrder = compareToMinimum(version);
   if (copies.some(({ text }) => versionOrder < 0 || (versionOrder === 0 && UNTYPED_KEY.test(text))))
     return [
       warning(
-        `${file} has a copy of lbd's nftables rules that nft ${nftVersion} cannot load. The host then boots without its firewall. ${remedy(file, copies)}`,
+        `${file} has a copy of lbd's nftables rules that nft ${version} cannot load. The host then boots without its firewall. ${remedy(file, copies)}`,
       ),
     ];
-  const netdevTables = copies.filter(({ name }) => name.startsWith('netdev '));
+  const netdevs = copies.filter(({ name }) => name.startsWith('netdev '));
   const nics = new Set(
-    netdevTables.flatMap(({ text }) =>
-      [...text.matchAll(INGRESS_DEVICE)].map(({ groups }) => groups?.['name']),
-    ),
+    netdevs.flatMap(({ text }) => [...text.matchAll(INGRESS_DEVICE)].map(({ groups }) => groups?.['name'])),
   );
   if (nics.size === 0) return [];
   return [
     warning(
       `${file} has lbd's nftables rules for ${[...nics].join(', ')}. If such an interface is missing, as a bond or a VLAN at boot ` +
-        `or the bridge port of a stopped VM, nft may refuse the whole file, and the host then boots without its firewall. ${remedy(file, netdevTables)}`,
+        `or the bridge port of a stopped VM, nft may refuse the whole file, and the host then boots without its firewall. ${remedy(file, netdevs)}`,
     ),
   ];
 }

@@ -76,9 +76,8 @@ function filesOf({ tls, tokenFile }: LoadedKubeconfig): readonly string[] {
 /** Reports a kubeconfig exec plugin that this user's shell can find but lbd.service cannot. */
 function checkPlugin(plugin: ExecPlugin, hiddenDirectory: RegExp): Remark | undefined {
   if (tryOrUndefined(() => plugin.findCommand()) === undefined) return undefined;
-  const commandPath = tryOrUndefined(() => plugin.findCommand(SERVICE_PATH));
-  if (commandPath !== undefined && !hiddenDirectory.test(realPath(commandPath) ?? commandPath))
-    return undefined;
+  const command = tryOrUndefined(() => plugin.findCommand(SERVICE_PATH));
+  if (command !== undefined && !hiddenDirectory.test(realPath(command) ?? command)) return undefined;
   const remedy = 'install it and its dependencies in /usr/local/bin';
   return error(`lbd.service cannot find the kubeconfig's exec plugin: ${remedy}.`);
 }

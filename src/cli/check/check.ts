@@ -36,7 +36,7 @@ import { countRemarks, renderReport, type Section, unseen } from './check-report
 import { checkService } from './check-service.ts';
 import { checkSpread } from './check-spread.ts';
 import { describeAccess, describeNodes } from './describe-access.ts';
-import { describeProtectedAddresses } from './describe-host.ts';
+import { describeProtectedIps } from './describe-host.ts';
 import { describeAggregates } from './describe-routed.ts';
 import { type ObservedHost, observeHost } from './observe-host.ts';
 
@@ -58,9 +58,7 @@ export async function check(
   io: CliIo,
 ): Promise<number> {
   const request = { file, proposed: options.file, command: 'lbctl check' };
-  const loaded = await loadAndReport(request, io, (fileConfig) =>
-    currentConfigMap(fileConfig, options.offline, io),
-  );
+  const loaded = await loadAndReport(request, io, (base) => loadConfigMap(base, options.offline, io));
   if (loaded === undefined) return EXIT_FAILURE;
   const { config: configured } = loaded;
   const pendingAccess = checkAccess({
@@ -110,7 +108,7 @@ export async function check(
     ),
     await checkSpread(config, observed),
     await checkAddresses(config, typeof observed === 'string' ? undefined : observed.host, options.offline),
-    describeProtectedAddresses(config, protectedIps),
+    describeProtectedIps(config, protectedIps),
     checkHostPool(config, observed),
     ...(typeof observed === 'string' ? [] : [describeAggregates(config, observed.host, protectedNonVips)]),
     checkKeys(config.gossip),
@@ -134,7 +132,7 @@ function withOwnAddresses(config: Config, { host, seen, network }: ObservedHost)
 }
 
 /** Fetches the ConfigMap. If that fails, falls back to this host's saved copy, as the daemon does at startup. */
-async function currentConfigMap(
+async function loadConfigMap(
   config: Config,
   isOffline: boolean,
   io: CliIo,

@@ -174,20 +174,15 @@ function checkEntries(
   report: Report,
 ): { readonly text: string; readonly location: YamlLocation } | undefined {
   const [data, binary] = [childOf(object, 'data'), childOf(object, 'binaryData')];
-  const otherEntries = [
+  const extras = [
     ...keysOf(data).flatMap((key) => (key === CONFIG_KEY ? [] : [{ key, node: childOf(data, key) }])),
     ...keysOf(binary).map((key) => ({ key: `binaryData.${key}`, node: childOf(binary, key) })),
   ].slice(0, MAX_LISTED);
   if (!keysOf(data).includes(CONFIG_KEY)) {
-    report.add(
-      'error',
-      otherEntries[0]?.node ?? data,
-      '',
-      missingEntryText(otherEntries.map(({ key }) => key)),
-    );
+    report.add('error', extras[0]?.node ?? data, '', missingEntryText(extras.map(({ key }) => key)));
     return undefined;
   }
-  for (const { key, node } of otherEntries) report.add('warning', node, '', ignoredEntryText(key));
+  for (const { key, node } of extras) report.add('warning', node, '', ignoredEntryText(key));
   const entry = childOf(data, CONFIG_KEY);
   const { value: text, location } = entry;
   if (typeof text !== 'string') {

@@ -160,10 +160,10 @@ export function describeNodes(config: Config, { api }: AccessReport): Section {
 
 function describeApi(report: ApiReport, kubernetes: KubernetesConfig): readonly Remark[] {
   if (report.kind === 'failed') return [error(`Cannot use the API server: ${report.problem}.`)];
-  const { version, tookMs, asked, missing } = report;
+  const { version, tookMs, checkedCount, missing } = report;
   const server = version === undefined ? 'The API server' : `The API server (Kubernetes ${version})`;
   const responded = note(`${server} responded in ${Math.max(1, Math.round(tookMs))} ms.`);
-  if (missing.length === 0) return [responded, note(`lbd has all ${asked} required permissions.`)];
+  if (missing.length === 0) return [responded, note(`lbd has all ${checkedCount} required permissions.`)];
   const { basic = [], egress = [] } = Object.groupBy(missing, (permission) =>
     EGRESS_PERMISSIONS.includes(permission) ? 'egress' : 'basic',
   );

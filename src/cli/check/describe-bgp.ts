@@ -35,9 +35,7 @@ export function describeBgp(bgp: BgpConfig, context: BgpHostContext): readonly R
     ...shadowed.map(({ name, reason }) => warning(`${name} is not used on this node: ${reason}.`)),
     ...describeOtherHostsPeers(bgp, seen.name),
     ...describeSelectors(bgp, seen),
-    ...sessions.flatMap((session, index) =>
-      duplicateSessionErrors(session, sessions.slice(0, index), bgp, context),
-    ),
+    ...sessions.flatMap((session, index) => findDuplicate(session, sessions.slice(0, index), bgp, context)),
     ...sessions.flatMap(({ target }) => sharedGatewayWarnings(target, macOf(target))),
   ];
 }
@@ -85,16 +83,14 @@ function describeSelectors(bgp: BgpConfig, seen: BgpHostView): readonly Remark[]
 }
 
 function describeOtherHostsPeers({ peers }: BgpConfig, hostName: string): readonly Remark[] {
-  const otherPeers = peers.filter(({ hosts }) => !appliesTo(hosts, hostName));
-  if (otherPeers.length === 0) return [];
-  if (otherPeers.length < peers.length)
+  const others = peers.filter(({ hosts }) => !appliesTo(hosts, hostName));
+  if (others.length === 0) return [];
+  if (others.length < peers.length)
     return [
-      note(
-        `${plural(otherPeers.length, 'more peer')} ${otherPeers.length === 1 ? 'is' : 'are'} for other hosts.`,
-      ),
+      note(`${plural(others.length, 'more peer')} ${others.length === 1 ? 'is' : 'are'} for other hosts.`),
     ];
   const lower = hostName.toLowerCase();
-  const differsInCase = otherPeers.some(({ hosts }) =>
+  const differsInCase = others.some(({ hosts }) =>
     matchesAny(
       hosts.map((host) => host.toLowerCase()),
       lower,
@@ -105,7 +101,7 @@ function describeOtherHostsPeers({ peers }: BgpConfig, hostName: string): readon
 }
 
 /** Reports two peers that resolve to the same session on this host. Validation finds only those with identical settings. */
-function duplicateSessionErrors(
+function findDuplicate(
   { target, source }: Session,
   earlierSessions: readonly Session[],
   { peers }: BgpConfig,

@@ -168,11 +168,8 @@ function describeTable(config: Config, table: Table): readonly Row[] {
     return [(value === true && FEATURE_NAMES[key]) || `${key} = ${toToml(value)}`];
   });
   if (settings.length === 0) return rows;
-  const omittedCount = settings.length - MAX_KEYS_SHOWN;
-  const shown = [
-    ...settings.slice(0, MAX_KEYS_SHOWN),
-    ...(omittedCount > 0 ? [`and ${omittedCount} more`] : []),
-  ];
+  const excess = settings.length - MAX_KEYS_SHOWN;
+  const shown = [...settings.slice(0, MAX_KEYS_SHOWN), ...(excess > 0 ? [`and ${excess} more`] : [])];
   // A nested table is indented under its parent.
   const [label, text] = rows[0] ?? [table.name.replace(/^.*\./, '  '), ''];
   return [[label, `${text}${text && '; '}${shown.join(', ')}`], ...rows.slice(1)];
@@ -234,9 +231,8 @@ function vipText({ ips, check }: StaticAddressConfig): string {
 
 function routedText({ interface: name, type, routes }: RoutedConfig): string {
   const kind = type === 'auto' ? 'dummy, or bridge as a fallback' : type;
-  const routeSuffix =
-    routes === undefined ? '' : `, routes in table ${routes.table}, protocol ${routes.protocol}`;
-  return `on ${name} (${kind})${routeSuffix}`;
+  const suffix = routes === undefined ? '' : `, routes in table ${routes.table}, protocol ${routes.protocol}`;
+  return `on ${name} (${kind})${suffix}`;
 }
 
 function interfacesText(interfaces: readonly string[]): string {

@@ -68,7 +68,7 @@ export function describeNetwork(
       ...unmatched.map((rule) =>
         warning(`${rule} matches no usable NIC; available: ${joinWithAnd(nicNames) || 'none'}.`),
       ),
-      ...describeSourceRoutes(config, host, routes),
+      ...sourceRouteNotes(config, host, routes),
       note(`${prefixText(config.local.prefix, host)}, and ${lifetimeText(config.local.lifetimeMs)}`),
       ...checkListenAddresses(config, host),
     ],
@@ -93,11 +93,7 @@ function isAnyOrLoopback(ip: Ip): boolean {
   return ip === '::' || ip === '::1' || /^(?:0|127)\./.test(ip);
 }
 
-function describeSourceRoutes(
-  config: Config,
-  host: HostView,
-  routes: readonly KernelRoute[],
-): readonly Remark[] {
+function sourceRouteNotes(config: Config, host: HostView, routes: readonly KernelRoute[]): readonly Remark[] {
   return sourceRouting(sourceRoutingSettings(config), host, routes).map((state) => {
     if (state.gateway === undefined) return warning(`${unknownGatewayText(state)}.`);
     const sourceSubnets = joinWithAnd(state.subnets.map(formatPrefix));
@@ -181,7 +177,7 @@ export function describePools(config: Config, host: HostView, speaksBgp = config
 }
 
 /** Warns about protected addresses in pools: IPs that the cluster or its hosts depend on. */
-export function describeProtectedAddresses(
+export function describeProtectedIps(
   { pools }: Pick<Config, 'pools'>,
   protectedIps: ProtectedAddresses,
 ): Section {
@@ -190,12 +186,12 @@ export function describeProtectedAddresses(
   const poolUsages = new PoolOverlaps().withProtectedAddresses(usage, protectedIps, ledger);
   const remarks = poolUsages.flatMap(({ name, blocked }: Pick<PoolUsage, 'name' | 'blocked'>) => {
     const shown = blocked.slice(0, MAX_PROTECTED_SHOWN).map(({ reason }) => warning(`${name}: ${reason}.`));
-    const omittedCount = blocked.length - shown.length;
-    return omittedCount > 0
+    const excess = blocked.length - shown.length;
+    return excess > 0
       ? [
           ...shown,
           warning(
-            `${name}: ${omittedCount} more ${omittedCount === 1 ? 'address is' : 'addresses are'} used by the infrastructure.`,
+            `${name}: ${excess} more ${excess === 1 ? 'address is' : 'addresses are'} used by the infrastructure.`,
           ),
         ]
       : shown;
@@ -236,7 +232,7 @@ function describePool(pool: PoolConfig, host: HostView, routing: Routing): reado
   const shown = blocked
     .slice(0, MAX_BLOCKED_SHOWN)
     .map(({ reason }) => note(`${pool.name}: skipped, because ${reason}.`));
-  const omittedCount = blocked.length - shown.length;
+  const excess = blocked.length - shown.length;
   return [
     ...lines.map(({ severity, text }) => ({
       severity,
@@ -246,30 +242,26 @@ function describePool(pool: PoolConfig, host: HostView, routing: Routing): reado
       ? [warning(`${pool.name}: this host currently has no IPv6 prefix, so the pool has no IPv6 addresses.`)]
       : []),
     ...shown,
-    ...(omittedCount > 0
-      ? [
-          note(
-            `${pool.name}: ${omittedCount} more ${omittedCount === 1 ? 'address is' : 'addresses are'} skipped.`,
-          ),
-        ]
+    ...(excess > 0
+      ? [note(`${pool.name}: ${excess} more ${excess === 1 ? 'address is' : 'addresses are'} skipped.`)]
       : []),
   ];
 }
 
 function describeRange(text: string, parts: readonly RangePart[], routing: Routing): Remark {
-  const [onlyPart] = parts;
-  if (onlyPart !== undefined && parts.length === 1) {
-    const toRemark =
-      onlyPart.kind === 'local' || (onlyPart.kind === 'virtual' && routing !== 'none') ? note : warning;
-    return toRemark(`${text} (${sizeText(onlyPart)}) is ${describeMode(onlyPart, routing)}.`);
+  const [single] = parts;
+  if (single !== undefined && parts.length === 1) {
+    const remark =
+      single.kind === 'local' || (single.kind === 'virtual' && routing !== 'none') ? note : warning;
+    return remark(`${text} (${sizeText(single)}) is ${modeText(single, routing)}.`);
   }
   const pieces = parts.map(
-    (part) => `${formatRange(part.range)} (${sizeText(part)}) is ${describeMode(part, routing)}`,
+    (part) => `${formatRange(part.range)} (${sizeText(part)}) is ${modeText(part, routing)}`,
   );
   return warning(`${text} is split: ${pieces.join('; ')}.`);
 }
 
-function describeMode(part: RangePart, routing: Routing): string {
+function modeText(part: RangePart, routing: Routing): string {
   switch (part.kind) {
     case 'local':
       return `layer 2, in ${formatPrefix(part.subnet)} on ${part.nic.name}${part.nic.up ? '' : ', which is down'}`;
@@ -309,13 +301,13 @@ export function describeSysctls(
     const current = plan.findings.find((finding) => sysctlName(finding) === name)?.effective;
     return note(`lbd will set ${name} to ${value}${current === undefined ? '' : ` (currently ${current})`}.`);
   });
-  const alreadySet = plan.findings.filter(
+  const correct = plan.findings.filter(
     (finding) => isAsExpected(finding) && !writes.has(sysctlName(finding)),
   );
-  const alreadySetNotes = alreadySet.map((finding) =>
+  const okNotes = correct.map((finding) =>
     note(`${sysctlName(finding)} is ${finding.effective}, as required.`),
   );
-  return { title, remarks: [...problems, ...writeRemarks, ...alreadySetNotes] };
+  return { title, remarks: [...problems, ...writeRemarks, ...okNotes] };
 }
 
 function describeUnenforced(plan: SysctlPlan): readonly Remark[] {

@@ -103,7 +103,7 @@ export function describeAggregates(
   classifier.setPools(config.pools);
   classifier.update(host, [], 0 as Instant, protectedIps);
   /** Reasons why an aggregate is split: it covers an address in use, or addresses outside all pools. */
-  const splitByAddressInUse = new Set<string>();
+  const splitByIpInUse = new Set<string>();
   const splitByPoolGap = new Set<string>();
   const withExclusions = new Set<string>();
   const notableIps = [
@@ -117,14 +117,14 @@ export function describeAggregates(
       if (placement === undefined) continue;
       const { route, aggregateError, aggregate } = placement;
       if (aggregateError !== undefined)
-        (aggregateError.endsWith(IN_NO_POOL) ? splitByPoolGap : splitByAddressInUse).add(aggregateError);
+        (aggregateError.endsWith(IN_NO_POOL) ? splitByPoolGap : splitByIpInUse).add(aggregateError);
       else if (aggregate !== undefined && hasExcluded(route, config.pools))
         withExclusions.add(`${formatPrefix(route)} of pool "${pool.name}"`);
     }
   }
   const firstFew = (texts: ReadonlySet<string>) => [...texts].slice(0, MAX_AGGREGATES_SHOWN);
   const remarks = [
-    ...firstFew(splitByAddressInUse).map((reason) =>
+    ...firstFew(splitByIpInUse).map((reason) =>
       warning(`${SPLIT_INTRO} ${reason}. A longer aggregate prefix may avoid that.`),
     ),
     ...firstFew(splitByPoolGap).map((reason) => note(`${SPLIT_INTRO} ${reason}. ${ONE_ROUTE_HINT}`)),

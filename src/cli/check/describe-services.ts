@@ -140,19 +140,19 @@ function describeAllocation(
   host: HostView | undefined,
 ): Remark | 'kept' {
   const { key } = service;
-  const currentVips = service.ingress.flatMap(({ ip }) => (ip === undefined ? [] : (parseIp(ip) ?? [])));
+  const oldVips = service.ingress.flatMap(({ ip }) => (ip === undefined ? [] : (parseIp(ip) ?? [])));
   switch (allocation.kind) {
     case 'release':
       return note(`${key} ${allocation.explain}`);
     case 'refused': {
-      const lostVips = currentVips.filter((ip) => allocation.stale.includes(ip));
+      const lostVips = oldVips.filter((ip) => allocation.stale.includes(ip));
       const effect = lostVips.length === 0 ? 'get no VIP' : `lose ${lostVips.join(', ')}`;
       return warning(`${key} would ${effect}: ${allocation.reason}`);
     }
     case 'settled': {
       const { unmet, foreign, addresses } = allocation;
-      const keepsText = `${key} keeps ${addresses.join(', ')}`;
-      if (unmet !== undefined) return warning(`${keepsText}, but: ${unmet.reason}`);
+      const keeps = `${key} keeps ${addresses.join(', ')}`;
+      if (unmet !== undefined) return warning(`${keeps}, but: ${unmet.reason}`);
       const outsidePools = addresses.filter((ip) => foreign.includes(ip));
       if (outsidePools.length === 0) return 'kept';
       const text = `${key} keeps ${outsidePools.join(', ')}, which is no longer in a pool`;
@@ -160,15 +160,13 @@ function describeAllocation(
       return isUnreachable ? warning(`${text}: no NIC of this host is in its subnet`) : note(text);
     }
     default: {
-      const lostVips = currentVips.filter((ip) => !allocation.addresses.includes(ip));
+      const lostVips = oldVips.filter((ip) => !allocation.addresses.includes(ip));
       if (lostVips.length > 0)
         return warning(`${key} would lose ${lostVips.join(', ')} (${allocation.explain})`);
       const isLeasing = allocation.kind === 'probing' && allocation.lease !== undefined;
-      if (!isLeasing && allocation.addresses.every((ip) => currentVips.includes(ip))) return 'kept';
-      const vipText = `a VIP from pool "${allocation.pool}"`;
-      return note(
-        currentVips.length === 0 ? `${key} would get ${vipText}` : `${key} would also get ${vipText}`,
-      );
+      if (!isLeasing && allocation.addresses.every((ip) => oldVips.includes(ip))) return 'kept';
+      const vip = `a VIP from pool "${allocation.pool}"`;
+      return note(oldVips.length === 0 ? `${key} would get ${vip}` : `${key} would also get ${vip}`);
     }
   }
 }
@@ -183,19 +181,19 @@ function describePoolChange(
   const poolNamed = (name: string | undefined) => pools.find((pool) => pool.name === name);
   const remarks = addresses.flatMap((ip) => {
     const [oldPool, newPool] = [recordedSpanOf(service, ip)?.pool, poolNamed(ranges.spanOf(ip)?.pool)];
-    const keepsText = `${service.key} keeps ${ip}`;
+    const keeps = `${service.key} keeps ${ip}`;
     if (oldPool === undefined) return [];
     if (newPool === undefined)
       return warning(
-        `${keepsText}, but would lose the settings of pool "${oldPool}", which is removed, and may become unreachable: keep the pool until "lbctl reassign" has renumbered its Services`,
+        `${keeps}, but would lose the settings of pool "${oldPool}", which is removed, and may become unreachable: keep the pool until "lbctl reassign" has renumbered its Services`,
       );
     if (newPool.name !== oldPool && !ranges.isRenamed(oldPool, newPool.name))
       return warning(
-        `${keepsText}, but would lose the settings of pool "${oldPool}": it is in pool "${newPool.name}" now`,
+        `${keeps}, but would lose the settings of pool "${oldPool}": it is in pool "${newPool.name}" now`,
       );
     if (newPool.ranges.some((range) => rangeContains(range, ip))) return [];
     return note(
-      `${keepsText}, which is no longer in pool "${newPool.name}", and is served with that pool's settings`,
+      `${keeps}, which is no longer in pool "${newPool.name}", and is served with that pool's settings`,
     );
   });
   return remarks.find(({ severity }) => severity === 'warning') ?? remarks[0];
@@ -250,13 +248,13 @@ function describeSpread(
 
 function describeFinalizers({ key, service, foreignFinalizers }: ListedService): readonly Remark[] {
   const [namespace = '', name = ''] = key.split('/');
-  const message = finalizerMessage({
+  const text = finalizerMessage({
     namespace,
     name,
     deleting: service?.deleting === true,
     foreignFinalizers,
   });
-  return message === undefined ? [] : [warning(`${key}: ${inOneLine(message)}`)];
+  return text === undefined ? [] : [warning(`${key}: ${inOneLine(text)}`)];
 }
 
 function truncateRemarks(remarks: readonly Remark[]): readonly Remark[] {

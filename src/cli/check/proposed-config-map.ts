@@ -1,6 +1,6 @@
 import { readFileSync, statSync } from 'node:fs';
 import { CONFIG_MAP_TABLES } from '../../config/config-map.ts';
-import { type LoadedWithTexts, withConfigMap } from '../../config/io/load.ts';
+import { type ParsedFiles, withConfigMap } from '../../config/io/load.ts';
 import { sortProblems } from '../../config/problem.ts';
 import { configTables } from '../../config/schema/tables.ts';
 import { createLocator } from '../../config/toml/locate.ts';
@@ -20,7 +20,7 @@ import type { YamlLocation } from './yaml-locations.ts';
 const MAX_BYTES = 4 << 20;
 const NO_HOST_FILES = { digest: '', files: [], texts: [] };
 
-type LoadResult = Result<LoadedWithTexts, readonly ConfigProblem[]>;
+type LoadResult = Result<ParsedFiles, readonly ConfigProblem[]>;
 
 /**
  * Loads a YAML or JSON manifest, or a bare `lbd.toml`, merged with the `host` files if there are any. `command` is the user's
@@ -28,7 +28,7 @@ type LoadResult = Result<LoadedWithTexts, readonly ConfigProblem[]>;
  */
 export async function loadProposedConfigMap(
   path: string,
-  host: LoadedWithTexts | undefined,
+  host: ParsedFiles | undefined,
   command: string,
 ): Promise<LoadResult> {
   const text = await readInputText(path, MAX_BYTES, 'cli.bad-config-map');
@@ -74,7 +74,7 @@ function withProblems(
   return isValid ? ok({ ...loaded.value, warnings: problems }) : fail(problems);
 }
 
-function unusedConfigMapWarning(host: LoadedWithTexts | undefined, name: string): readonly ConfigProblem[] {
+function unusedConfigMapWarning(host: ParsedFiles | undefined, name: string): readonly ConfigProblem[] {
   const [file] = host?.files ?? [];
   if (file === undefined || host?.config.kubernetes.configMap !== undefined) return [];
   const message = `the ConfigMap has no effect on this host; set config_map = "${name}" in [kubernetes]`;
@@ -85,7 +85,7 @@ function unusedConfigMapWarning(host: LoadedWithTexts | undefined, name: string)
 function hostFileProblem(
   path: string,
   text: string,
-  host: LoadedWithTexts | undefined,
+  host: ParsedFiles | undefined,
   command: string,
 ): ConfigProblem | undefined {
   const problem = { severity: 'error', file: inputName(path), line: undefined, key: '' } as const;

@@ -54,12 +54,10 @@ function layoutOf(scalar: ScalarEvent, text: string, line: number): Pick<YamlLoc
   const source = text.slice(scalar.valueStart, scalar.valueEnd);
   // kubectl wraps a long string at spaces, and writes its line breaks as escapes.
   if (scalar.style === SCALAR_STYLE.DOUBLE_QUOTED && source.includes('\\n')) return {};
-  return countNonBlankLines(source) > countNonBlankLines(getScalarValue(text, scalar))
-    ? { isFolded: true }
-    : {};
+  return countLines(source) > countLines(getScalarValue(text, scalar)) ? { isFolded: true } : {};
 }
 
-function countNonBlankLines(text: string): number {
+function countLines(text: string): number {
   return text.split('\n').filter((line) => line.trim() !== '').length;
 }
 

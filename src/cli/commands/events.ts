@@ -38,13 +38,12 @@ const DUPLICATE_WINDOW_MS = 1_000;
 /** Implements `lbctl events`. With `--follow`, it runs until `signal` aborts or the process exits. */
 export async function showEvents(
   socket: string,
-  argument: string | undefined,
+  input: string | undefined,
   { json, since, follow = false, namespace }: EventsOptions,
   io: CliIo,
   signal?: AbortSignal,
 ): Promise<void> {
-  const scope: Scope =
-    argument === undefined ? { namespace } : { subject: qualifyService(namespace, argument) };
+  const scope: Scope = input === undefined ? { namespace } : { subject: qualifyService(namespace, input) };
   const sinceMs = since === undefined ? undefined : Date.now() - durationMs(since);
   const {
     events: allEvents,
@@ -124,42 +123,42 @@ async function readHistory(
   const inMemory = (document === undefined ? [] : toShownEvents(document)).filter(
     ({ atMs }) => atMs >= (sinceMs ?? 0),
   );
-  const memoryStartMs = nowMs - (document?.reachesMs ?? 0);
+  const startMs = nowMs - (document?.reachesMs ?? 0);
   const fromMs = sinceMs ?? nowMs - DEFAULT_JOURNAL_SPAN_MS;
   const isEnough = (sinceMs ?? subject ?? namespace) === undefined && inMemory.length >= SKIP_JOURNAL_EVENTS;
-  if (isEnough || fromMs >= memoryStartMs) {
+  if (isEnough || fromMs >= startMs) {
     return {
       events: inMemory,
-      completeSinceMs: Math.max(memoryStartMs, sinceMs ?? 0),
+      completeSinceMs: Math.max(startMs, sinceMs ?? 0),
       source: "lbd's memory",
       document,
       problem,
-      older: fromMs < memoryStartMs ? olderText(memoryStartMs, sinceMs) : undefined,
+      older: fromMs < startMs ? olderText(startMs, sinceMs) : undefined,
     };
   }
   try {
     const maxEntries = sinceMs === undefined ? DEFAULT_JOURNAL_LINES : MAX_JOURNAL_LINES;
-    const range = { fromMs, untilMs: memoryStartMs, maxEntries };
-    const { events: journal, completeSinceMs, truncation } = await journalEvents(range, io);
+    const range = { fromMs, untilMs: startMs, maxEntries };
+    const { events: journal, completeSinceMs, cut } = await journalEvents(range, io);
     const matching =
       subject === undefined
         ? journal
         : eventsAbout(await aliasesOf(journal, subject), journal, (event) => event);
-    const events = [...mergeSimilar(withoutDuplicates(matching, inMemory, memoryStartMs)), ...inMemory];
+    const events = [...mergeSimilar(withoutDuplicates(matching, inMemory, startMs)), ...inMemory];
     const olderHint = completeSinceMs === undefined ? undefined : olderText(completeSinceMs, sinceMs);
     const older =
-      truncation === undefined
+      cut === undefined
         ? olderHint
-        : `events are missing before ${timeText(memoryStartMs)}: reading the journal was stopped ${truncation}; try a shorter --since`;
+        : `events are missing before ${timeText(startMs)}: reading the journal was stopped ${cut}; try a shorter --since`;
     const source = document === undefined ? 'the journal' : "lbd's memory and the journal";
     return { events, completeSinceMs: completeSinceMs ?? fromMs, source, document, problem, older };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
     if (response instanceof LbdError) throw response;
-    const older = `for events before ${timeText(memoryStartMs)}, run as root: journalctl -u lbd`;
+    const older = `for events before ${timeText(startMs)}, run as root: journalctl -u lbd`;
     return {
       events: inMemory,
-      completeSinceMs: memoryStartMs,
+      completeSinceMs: startMs,
       source: "lbd's memory",
       document,
       problem,
@@ -192,21 +191,20 @@ async function aliasesOf(events: readonly ShownEvent[], subject: string): Promis
   return [...names];
 }
 
-/** Drops journal events that duplicate ones in the daemon's memory, which starts at `memoryStartMs`. */
+/** Drops journal events that duplicate ones in the daemon's memory, which starts at `startMs`. */
 function withoutDuplicates(
   older: readonly ShownEvent[],
   inMemory: readonly ShownEvent[],
-  memoryStartMs: number,
+  startMs: number,
 ): readonly ShownEvent[] {
   const keysOf = ({ event, text, addresses }: ShownEvent): readonly string[] =>
     addresses?.map((ip) => `${event} ${ip}`) ?? [text];
-  const earliestKeys = new Set(
-    inMemory.filter(({ atMs }) => atMs < memoryStartMs + DUPLICATE_WINDOW_MS).flatMap(keysOf),
+  const earlyKeys = new Set(
+    inMemory.filter(({ atMs }) => atMs < startMs + DUPLICATE_WINDOW_MS).flatMap(keysOf),
   );
   return older.filter(
     (event) =>
-      event.atMs < memoryStartMs - DUPLICATE_WINDOW_MS ||
-      !keysOf(event).every((key) => earliestKeys.has(key)),
+      event.atMs < startMs - DUPLICATE_WINDOW_MS || !keysOf(event).every((key) => earlyKeys.has(key)),
   );
 }
 

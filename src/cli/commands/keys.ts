@@ -64,12 +64,12 @@ export async function addKeys(file: string, from: string | undefined, io: CliIo)
 
 /** Moves a key to the top of the file, which makes it the encryption key. */
 export async function useKey(file: string, id: string, io: CliIo): Promise<void> {
-  const { lines, lineIndex } = await findKeyLine(file, id);
-  const line = lines[lineIndex] ?? '';
-  const otherLines = lines.toSpliced(lineIndex, 1);
+  const { lines, index } = await findKeyLine(file, id);
+  const line = lines[index] ?? '';
+  const otherLines = lines.toSpliced(index, 1);
   const firstKey = otherLines.findIndex((one) => keyIdOf(one) !== undefined);
   const [previous] = loadKeys(file);
-  await rewrite(file, otherLines.toSpliced(firstKey < 0 ? lineIndex : firstKey, 0, line).join('\n'));
+  await rewrite(file, otherLines.toSpliced(firstKey < 0 ? index : firstKey, 0, line).join('\n'));
   const nextStep =
     previous === undefined || previous.id === id ? undefined : `then "lbctl keys remove ${previous.id}"`;
   printResult(file, `key ${id} now encrypts`, nextStep, io);
@@ -77,13 +77,13 @@ export async function useKey(file: string, id: string, io: CliIo): Promise<void>
 
 /** Removes a key from the file. Refuses to remove the encryption key. */
 export async function removeKey(file: string, id: string, io: CliIo): Promise<void> {
-  const { lines, lineIndex } = await findKeyLine(file, id);
+  const { lines, index } = await findKeyLine(file, id);
   const [first] = loadKeys(file);
   if (first?.id === id) {
     const message = `${file}: cannot remove key ${id}, which is used for encryption; run "lbctl keys use" with another key first`;
     throw new LbdError('cli.key-in-use', message);
   }
-  await rewrite(file, lines.toSpliced(lineIndex, 1).join('\n'));
+  await rewrite(file, lines.toSpliced(index, 1).join('\n'));
   printResult(file, `key ${id} removed`, undefined, io);
 }
 
@@ -119,11 +119,11 @@ async function readKeysFrom(file: string): Promise<string> {
 async function findKeyLine(
   file: string,
   id: string,
-): Promise<{ readonly lines: string[]; readonly lineIndex: number }> {
+): Promise<{ readonly lines: string[]; readonly index: number }> {
   const keys = loadKeyFile(file);
   const lines = readKeyFile(file).split('\n');
-  const lineIndex = lines.findIndex((line) => keyIdOf(line) === id);
-  if (lineIndex >= 0) return { lines, lineIndex };
+  const index = lines.findIndex((line) => keyIdOf(line) === id);
+  if (index >= 0) return { lines, index };
   // The user may have typed the key instead of its ID, so print only what looks like an ID.
   const shownId = /^[0-9a-f]{1,8}$/i.test(id) ? id : 'something else';
   throw new LbdError('cli.key-unknown', `${file}: expected the id of a key (${idsOf(keys)}), got ${shownId}`);

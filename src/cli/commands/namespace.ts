@@ -7,7 +7,7 @@ import { UsageError } from '../cli-io.ts';
 
 /** Returns `shop/web` for `web`, `svc/web` or `shop/web`. Throws `UsageError` for an IP or a Service of another namespace. */
 export function qualifyService(namespace: string | undefined, subject: string): string {
-  if (namespace === undefined || isInNamespace(namespace, subject)) return subject;
+  if (namespace === undefined || belongsTo(namespace, subject)) return subject;
   const name = withoutKind(subject);
   const quoted = JSON.stringify(subject);
   if (name.includes('/'))
@@ -18,12 +18,10 @@ export function qualifyService(namespace: string | undefined, subject: string): 
 
 /** Filters a status to a namespace's Services and their VIPs. Keeps pools and problems, which concern the whole host. */
 export function filterStatus(namespace: string, { leftAlone, ...document }: StatusDocument): StatusDocument {
-  const isSelected = ({ name }: { readonly name: string }): boolean => isInNamespace(namespace, name);
+  const isSelected = ({ name }: { readonly name: string }): boolean => belongsTo(namespace, name);
   const { election } = document;
   const services = document.services.filter(isSelected);
-  const addresses = document.addresses.filter((vip) =>
-    vip.services.some((key) => isInNamespace(namespace, key)),
-  );
+  const addresses = document.addresses.filter((vip) => vip.services.some((key) => belongsTo(namespace, key)));
   const vips = new Set([
     ...services.flatMap((service) => service.addresses),
     ...addresses.map(({ ip }) => ip),
@@ -44,7 +42,7 @@ export function filterEvents<Event extends LogSubjects>(
   services: readonly Pick<ServiceStatus, 'name' | 'addresses'>[],
   events: readonly Event[],
 ): readonly Event[] {
-  const isSelected = (key: string): boolean => isInNamespace(namespace, key);
+  const isSelected = (key: string): boolean => belongsTo(namespace, key);
   const subjects = new Set([
     ...services.flatMap(({ name, addresses }) => (isSelected(name) ? addresses : [])),
     ...events.flatMap((event) => event.services?.filter(isSelected) ?? []),
@@ -55,6 +53,6 @@ export function filterEvents<Event extends LogSubjects>(
   return eventsAbout([...subjects], candidates, (event) => event);
 }
 
-function isInNamespace(namespace: string, key: string): boolean {
+function belongsTo(namespace: string, key: string): boolean {
   return key.startsWith(`${namespace}/`);
 }

@@ -3,7 +3,7 @@ import { parseDuration } from '../../config/duration.ts';
 import type { DrainStatus } from '../../daemon/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
-import { fetchDrain, fetchExplanation, fetchMembers, startOwnershipCommand } from '../control-client.ts';
+import { fetchDrain, fetchExplanation, fetchMembers, startCommand } from '../control-client.ts';
 import { renderExplanation } from '../render/render-explain.ts';
 import { renderMembers } from '../render/render-members.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
@@ -52,7 +52,7 @@ export async function drain(
   if (connections && wait === undefined)
     throw new LbdError('cli.no-wait', '--connections: expected --wait as well, such as --wait=1h');
   const limitMs = wait === undefined ? 0 : waitMs(wait);
-  let status = await startOwnershipCommand(socket, 'drain');
+  let status = await startCommand(socket, 'drain');
   const deadline = performance.now() + limitMs;
   let hasWarned = false;
   for (;;) {
@@ -86,7 +86,7 @@ export async function drain(
 }
 
 export async function undrain(socket: string, json: boolean, io: CliIo): Promise<void> {
-  const status = await startOwnershipCommand(socket, 'undrain');
+  const status = await startCommand(socket, 'undrain');
   const text =
     'this host can own VIPs again; layer 2 VIPs stay with their current owners ("lbctl rebalance" moves them)\n';
   io.out(json ? jsonText(status) : text);
@@ -94,7 +94,7 @@ export async function undrain(socket: string, json: boolean, io: CliIo): Promise
 }
 
 export async function rebalance(socket: string, json: boolean, io: CliIo): Promise<void> {
-  const status = await startOwnershipCommand(socket, 'rebalance');
+  const status = await startCommand(socket, 'rebalance');
   const text =
     'moving VIPs to their preferred hosts, a few at a time; to rebalance the whole cluster, run this on every host\n';
   io.out(json ? jsonText(status) : text);

@@ -25,10 +25,8 @@ export async function reassignServices(
   io: CliIo,
 ): Promise<number> {
   const { pool, poolless, keepOld, finish, dryRun, json } = options;
-  const selections = [services.length > 0, pool !== undefined, poolless === true].filter(
-    (isGiven) => isGiven,
-  );
-  if (selections.length !== 1)
+  const modes = [services.length > 0, pool !== undefined, poolless === true].filter((isGiven) => isGiven);
+  if (modes.length !== 1)
     throw new LbdError('cli.bad-selection', 'expected one of: names of Services, --pool, --poolless');
   if (services.length > MAX_SERVICES) {
     const message = `expected at most ${MAX_SERVICES} Services, got ${services.length}: use --pool, or reassign them in batches`;

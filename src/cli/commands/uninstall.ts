@@ -19,7 +19,7 @@ import { plural, printable } from '../render/text.ts';
 import { adminKubeconfig } from './kubeconfig.ts';
 
 /** The holder renews the allocator Lease every 4 s, and the other hosts read it at least every 9 s. */
-const LEASE_POLLING = { watchMs: 10_000, everyMs: 500 };
+const POLLING = { watchMs: 10_000, everyMs: 500 };
 const EVENT_DELETE_BATCH = 16;
 
 export type UninstallOptions = {
@@ -33,11 +33,7 @@ export type UninstallOptions = {
 type Removal = { readonly what: string; readonly run: () => Promise<void> };
 
 /** Implements `lbctl uninstall`. Throws if lbd still runs on any host or a request fails. Running it again finishes the job. */
-export async function uninstall(
-  options: UninstallOptions,
-  io: CliIo,
-  polling = LEASE_POLLING,
-): Promise<void> {
+export async function uninstall(options: UninstallOptions, io: CliIo, polling = POLLING): Promise<void> {
   const print = (text: string): void => io.out(`${printable(text)}\n`);
   const { adminContext: context, dryRun } = options;
   const reader = {
@@ -50,10 +46,10 @@ export async function uninstall(
   try {
     print(`cluster: ${credentials.server}, from ${reader.path}`);
     const client = new ApiClient(credentials, now);
-    const createdObjects = await findCreated(client);
-    const removals = removalsOf(createdObjects, client, options.keepVips);
+    const created = await findCreated(client);
+    const removals = removalsOf(created, client, options.keepVips);
     if (removals.length === 0) return print('nothing of lbd is left in this cluster');
-    for (const { key, ingress, ingressManager } of createdObjects.services)
+    for (const { key, ingress, ingressManager } of created.services)
       if (ingressManager !== undefined && ingress.length > 0)
         print(
           `keeping ${ingress.map(({ ip }) => ip).join(', ')} in the status of Service ${key}: ${ingressManager} wrote it, not lbd`,
@@ -64,7 +60,7 @@ export async function uninstall(
         'nothing was changed; to remove these, stop lbd on all hosts and run this without --dry-run',
       );
     }
-    for (const lease of createdObjects.leases) await refuseWhileRunning(reader, lease, print, polling);
+    for (const lease of created.leases) await refuseWhileRunning(reader, lease, print, polling);
     for (const { what, run } of removals) {
       await run().catch((cause: unknown) => {
         if (!(cause instanceof LbdError)) throw cause;
@@ -79,13 +75,9 @@ export async function uninstall(
   }
 }
 
-function removalsOf(
-  createdObjects: CreatedObjects,
-  client: ApiClient,
-  keepsVips: boolean,
-): readonly Removal[] {
-  const { services, events } = createdObjects;
-  const objects = createdObjects.objects.map((object) => ({
+function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boolean): readonly Removal[] {
+  const { services, events } = created;
+  const objects = created.objects.map((object) => ({
     what: objectText(object.kind, object),
     run: () => deleteObject(client, object),
   }));
@@ -110,7 +102,7 @@ async function refuseWhileRunning(
   reader: KubeconfigAccess,
   { namespace, record }: CreatedObjects['leases'][number],
   print: (text: string) => void,
-  polling: typeof LEASE_POLLING,
+  polling: typeof POLLING,
 ): Promise<void> {
   const watchMs = watchMsOf(record, polling);
   if (watchMs === 0) return;
@@ -124,10 +116,7 @@ async function refuseWhileRunning(
 }
 
 /** Returns how long to watch the Lease. Other hosts acquire it only after it expires, and the holder's clock may be wrong. */
-function watchMsOf(
-  { holder, renewTime = '', durationMs }: LeaseRecord,
-  { watchMs }: typeof LEASE_POLLING,
-): number {
+function watchMsOf({ holder, renewTime = '', durationMs }: LeaseRecord, { watchMs }: typeof POLLING): number {
   const ageMs = Math.abs(Date.now() - Date.parse(renewTime)) || 0;
   return Math.max(durationMs + watchMs - ageMs, holder === '' ? 0 : watchMs);
 }

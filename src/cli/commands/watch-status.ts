@@ -32,10 +32,10 @@ export async function watchStatus(
 ): Promise<void> {
   const { json, intervalMs, namespace, verbose = false } = options;
   const show = json
-    ? jsonPrinter(io)
+    ? jsonView(io)
     : io.terminal?.() === undefined
-      ? changePrinter(io, verbose)
-      : screenPrinter(io, options);
+      ? logView(io, verbose)
+      : ttyView(io, options);
   let lastResponseMs = Date.now();
   let hasResponded = false;
   while (signal?.aborted !== true) {
@@ -65,7 +65,7 @@ async function pollStatus(socket: string, namespace: string | undefined, sinceMs
   }
 }
 
-function jsonPrinter(io: CliIo): (poll: Poll) => void {
+function jsonView(io: CliIo): (poll: Poll) => void {
   let lastKey: string | undefined;
   return (poll) => {
     const text = poll.kind === 'silence' ? poll.error.code : keyOf(poll.status);
@@ -86,7 +86,7 @@ function keyOf(status: AnyVersionStatus): string {
   }
 }
 
-function changePrinter(io: CliIo, verbose: boolean): (poll: Poll) => void {
+function logView(io: CliIo, verbose: boolean): (poll: Poll) => void {
   let lastKey: string | undefined;
   return (poll) => {
     const text =
@@ -108,7 +108,7 @@ type View = ScreenSize & { readonly verbose: boolean };
 const MARK = '* ';
 const NO_MARK = '  ';
 
-function screenPrinter(io: CliIo, { all, verbose = false, intervalMs }: WatchOptions): (poll: Poll) => void {
+function ttyView(io: CliIo, { all, verbose = false, intervalMs }: WatchOptions): (poll: Poll) => void {
   const screen = new Screen();
   const changes = new LineChanges();
   const paint = io.colour ? colourPaint : plainPaint;
@@ -147,11 +147,9 @@ function liveFrame(
   // Compare the full status, so that a row that was merely off screen does not count as changed.
   const { rows: _, ...unlimited } = viewport;
   changes.update(linesOf(renderStatus(document, plainPaint, unlimited)), nowMs);
-  const plainLines = linesOf(renderStatus(document, plainPaint, viewport));
+  const plain = linesOf(renderStatus(document, plainPaint, viewport));
   return linesOf(renderStatus(document, paint, viewport)).map((line, index) =>
-    changes.isMarked(plainLines[index] ?? '', nowMs)
-      ? `${paint('yellow', MARK)}${line}`
-      : `${NO_MARK}${line}`,
+    changes.isMarked(plain[index] ?? '', nowMs) ? `${paint('yellow', MARK)}${line}` : `${NO_MARK}${line}`,
   );
 }
 

@@ -28,10 +28,11 @@ export function diagnoseApiServer(
   const sections = [describeAccess(config, reported, ownIps), describeNodes(config, reported)];
   const findings = findingsOf(sections);
   if (api?.kind !== 'answers') return { title, summary: 'not contacted', findings };
-  const { asked, version, tookMs, seen } = api;
+  const { checkedCount, version, tookMs, responseInfo } = api;
   const name = version === undefined ? 'the API server' : `Kubernetes ${version}`;
-  const summary = `${name} responds in ${Math.max(1, Math.round(tookMs))} ms, and lbd has all ${asked} required permissions`;
-  const serverFindings = seen === undefined ? [] : [...clockFindings(seen), ...certificateFindings(seen)];
+  const summary = `${name} responds in ${Math.max(1, Math.round(tookMs))} ms, and lbd has all ${checkedCount} required permissions`;
+  const serverFindings =
+    responseInfo === undefined ? [] : [...clockFindings(responseInfo), ...certificateFindings(responseInfo)];
   return { title, summary, findings: mostUrgentFirst([...findings, ...serverFindings]) };
 }
 

@@ -8,12 +8,12 @@ import { type Diagnosis, type Finding, finding, mostUrgentFirst, statusFindings 
 export type MemberProbe = {
   readonly name: string;
   /** Why the TCP connection failed; undefined if it succeeded. */
-  readonly tcp: string | undefined;
+  readonly tcpError: string | undefined;
   /**
    * Whether a ping as large as the largest gossip packet arrives unfragmented. `local`: this host's MTU is too small. `unknown`: the
    * member does not reply to ping, or this user may not send one.
    */
-  readonly packets: 'whole' | 'lost' | 'local' | 'unknown';
+  readonly largePing: 'whole' | 'lost' | 'local' | 'unknown';
 };
 
 export function diagnoseMembers(
@@ -50,7 +50,7 @@ export function diagnoseMembers(
 }
 
 /** Whether the member replies to ping but a firewall blocks its gossip port. A host without lbd would refuse the connection. */
-function isBlocked({ packets: largePing, tcp: tcpError }: MemberProbe): boolean {
+function isBlocked({ largePing, tcpError }: MemberProbe): boolean {
   return (
     (largePing === 'whole' || largePing === 'lost') &&
     tcpError !== undefined &&
@@ -61,14 +61,14 @@ function isBlocked({ packets: largePing, tcp: tcpError }: MemberProbe): boolean 
 function findingsOfProbe({ name, state, endpoint }: MemberStatus, probe: MemberProbe): readonly Finding[] {
   if (state !== 'alive') {
     if (!isBlocked(probe)) return [];
-    const text = `port ${endpoint.port} of ${name} is blocked: the host answers ping, but not on that port (${probe.tcp})`;
+    const text = `port ${endpoint.port} of ${name} is blocked: the host answers ping, but not on that port (${probe.tcpError})`;
     return [finding('error', text, 'nft list ruleset')];
   }
-  if (probe.tcp !== undefined)
-    return [finding('error', `TCP port ${endpoint.port} of ${name} cannot be reached: ${probe.tcp}`)];
-  if (probe.packets === 'local')
+  if (probe.tcpError !== undefined)
+    return [finding('error', `TCP port ${endpoint.port} of ${name} cannot be reached: ${probe.tcpError}`)];
+  if (probe.largePing === 'local')
     return [finding('error', `the MTU towards ${name} is too small for gossip`, 'ip link show')];
-  if (probe.packets !== 'lost') return [];
+  if (probe.largePing !== 'lost') return [];
   const text = `large packets are dropped between this host and ${name}: a switch or NIC has a smaller MTU`;
   return [finding('error', text, `tracepath ${endpoint.ip}`)];
 }

@@ -200,10 +200,10 @@ function hostsOf({ local, members }: AddressExplanation, host: string): string |
 export function diagnoseReplies(ip: Ip, probed: VipProbe | undefined): Diagnosis {
   const title = 'Wire';
   if (probed === undefined) return { title, summary: 'not probed: it is a routed VIP', findings: [] };
-  const { heard } = probed;
-  if (typeof heard === 'string')
-    return { title, summary: '', findings: [finding('unseen', `cannot probe ${ip}: ${heard}`)] };
-  return { title, summary: repliesText(heard), findings: replyFindings(heard) };
+  const { result } = probed;
+  if (typeof result === 'string')
+    return { title, summary: '', findings: [finding('unseen', `cannot probe ${ip}: ${result}`)] };
+  return { title, summary: repliesText(result), findings: replyFindings(result) };
 }
 
 function repliesText({ isHere, host, owner, answers, askFrom }: WireDocument): string {

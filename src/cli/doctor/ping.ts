@@ -35,7 +35,7 @@ const ECHO = {
 
 type Pinger = { readonly socket: RawSocket; readonly isRaw: boolean };
 
-export function pingLarge(ip: Ip): Promise<MemberProbe['packets']> {
+export function pingLarge(ip: Ip): Promise<MemberProbe['largePing']> {
   const family = familyOf(ip);
   const pinger = openPinger(ip, family);
   if (pinger === undefined) return Promise.resolve('unknown');
@@ -46,7 +46,7 @@ export function pingLarge(ip: Ip): Promise<MemberProbe['packets']> {
     let hasEnded = false;
     let round = 0;
     let timer: NodeJS.Timeout | undefined;
-    const finish = (result: MemberProbe['packets']): void => {
+    const finish = (result: MemberProbe['largePing']): void => {
       hasEnded = true;
       clearTimeout(timer);
       socket.close();

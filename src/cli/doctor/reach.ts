@@ -19,11 +19,11 @@ export function probeMembers(members: readonly MemberStatus[]): Promise<readonly
   );
   return Promise.all(
     liveFirst.slice(0, MAX_MEMBERS_PROBED).map(async ({ name, endpoint }): Promise<MemberProbe> => {
-      const [tcp, packets] = await Promise.all([
+      const [tcpError, largePing] = await Promise.all([
         connectOnce(endpoint.ip, endpoint.port),
         pingLarge(endpoint.ip),
       ]);
-      return { name, tcp, packets };
+      return { name, tcpError, largePing };
     }),
   );
 }

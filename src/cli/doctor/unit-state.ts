@@ -19,7 +19,7 @@ export type UnitState = {
   /** How often systemd has restarted lbd since the last manual start. */
   readonly restarts: number;
   /** The messages about lbd's unexpected exits in the last day, oldest first; undefined if this user may not read the journal. */
-  readonly ends: readonly string[] | undefined;
+  readonly exits: readonly string[] | undefined;
 };
 
 /** Runs a program, and resolves with its stdout and stderr or with the error message. Never rejects. */
@@ -63,7 +63,7 @@ export async function unitState(run: RunProgram): Promise<Result<UnitState, stri
     active: values.get('ActiveState') ?? 'unknown',
     result: values.get('Result') ?? 'unknown',
     restarts: Number(values.get('NRestarts') ?? 0),
-    ends: journal.ok ? exitMessagesIn(journal.value) : undefined,
+    exits: journal.ok ? exitMessagesIn(journal.value) : undefined,
   });
 }
 

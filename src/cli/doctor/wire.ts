@@ -11,7 +11,7 @@ import { type Diagnosis, type Finding, finding } from './findings.ts';
 const MAX_VIPS_PROBED = 8;
 
 /** The replies to the probe for one VIP, or why the daemon could not send it. */
-export type VipProbe = { readonly ip: Ip; readonly heard: WireDocument | string };
+export type VipProbe = { readonly ip: Ip; readonly result: WireDocument | string };
 
 /** The layer 2 VIPs to probe. Other hosts' VIPs come first, because this host cannot receive its own replies. */
 export function vipsToProbe({ addresses, election }: StatusDocument): readonly Ip[] {
@@ -31,15 +31,15 @@ async function probeVip(socket: string, ip: Ip): Promise<VipProbe> {
   try {
     const result = await fetchProbeReplies(socket, ip);
     const isOwnerSilent = !result.isHere && result.owner !== undefined && result.answers.length === 0;
-    return { ip, heard: isOwnerSilent ? await fetchProbeReplies(socket, ip) : result };
+    return { ip, result: isOwnerSilent ? await fetchProbeReplies(socket, ip) : result };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
-    return { ip, heard: errorText(error) };
+    return { ip, result: errorText(error) };
   }
 }
 
 export function diagnoseWire(probes: readonly VipProbe[]): Diagnosis {
-  const findings = probes.flatMap(({ ip, heard: result }) =>
+  const findings = probes.flatMap(({ ip, result }) =>
     typeof result === 'string' ? [finding('unseen', `cannot probe ${ip}: ${result}`)] : replyFindings(result),
   );
   const summary =

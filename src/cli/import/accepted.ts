@@ -27,7 +27,7 @@ export function acceptedTables(tables: Tables, warnings: ImportWarnings): Tables
     const errors = parsed.ok ? [] : parsed.error.filter(({ severity }) => severity === 'error');
     const next = withoutRejected(current, errors, warnings);
     if (next === undefined) {
-      if (parsed.ok) reportConfigWarnings(current, parsed.value.warnings, warnings);
+      if (parsed.ok) passOnWarnings(current, parsed.value.warnings, warnings);
       return current;
     }
     current = next;
@@ -35,13 +35,13 @@ export function acceptedTables(tables: Tables, warnings: ImportWarnings): Tables
 }
 
 /** Passes on the parser's warnings, for example that an aggregate will be replaced by host routes. */
-function reportConfigWarnings(
+function passOnWarnings(
   { pool, bgp }: Tables,
-  configWarnings: readonly ConfigProblem[],
+  problems: readonly ConfigProblem[],
   warnings: ImportWarnings,
 ): void {
   const lists = { pool, 'bgp.peer': bgp?.peer, 'bgp.advertise': bgp?.advertise };
-  for (const { key, message } of configWarnings) {
+  for (const { key, message } of problems) {
     const [, list, index, keyName] = /^(pool|bgp\.peer|bgp\.advertise)\[(\d+)\]\.?(.*)/.exec(key) ?? [];
     const table = lists[list as keyof typeof lists]?.[Number(index)];
     // Skip the warning that `prefer_nodes` needs `[gossip]`: that table is in the host's own file.

@@ -80,7 +80,7 @@ export function familiesOf(addresses: readonly string[]): readonly Family[] {
 }
 
 /** The shortest and longest prefix length that lbd accepts for an aggregate. A full-length prefix means host routes. */
-export const AGGREGATE_LENGTHS: Readonly<Record<Family, readonly [number, number]>> = {
+export const LENGTH_LIMITS: Readonly<Record<Family, readonly [number, number]>> = {
   v4: [8, 31],
   v6: [16, 127],
 };
@@ -89,7 +89,7 @@ export const AGGREGATE_LENGTHS: Readonly<Record<Family, readonly [number, number
 export function aggregateOf(addresses: readonly string[], lengths: Aggregate): Aggregate | undefined {
   const families = familiesOf(addresses);
   const [v4, v6] = (['v4', 'v6'] as const).map((family) => {
-    const [min, max] = AGGREGATE_LENGTHS[family];
+    const [min, max] = LENGTH_LIMITS[family];
     const length = lengths[family];
     return families.includes(family) && length !== undefined && length >= min && length <= max
       ? length

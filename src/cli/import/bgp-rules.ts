@@ -50,7 +50,7 @@ export function advertiseTables(
   inventory: Inventory,
   warnings: ImportWarnings,
 ): readonly AdvertiseTable[] {
-  const catchAll: Rule = {
+  const base: Rule = {
     ...inventory,
     nodes: EVERYTHING,
     services: EVERYTHING,
@@ -60,7 +60,7 @@ export function advertiseTables(
   const withheld = rules.filter(({ isWithheld }) => isWithheld);
   const sizeOf = (list: readonly Rule[]): number =>
     list.reduce((sum, { pools }) => sum + poolLists(pools, inventory).length, 0);
-  let list: readonly Rule[] = [catchAll];
+  let list: readonly Rule[] = [base];
   let oversizedCount = 0;
   for (const rule of rules.filter(({ isWithheld }) => !isWithheld)) {
     const next = oversizedCount < MAX_OVERSIZED ? addAdvertisement(list, rule) : undefined;
@@ -75,7 +75,7 @@ export function advertiseTables(
   }
   list = withoutRedundant(list).map((rule) => limitCommunities(rule, warnings));
   const withholdRules =
-    sizeOf([...withheld, ...list]) <= MAX_RULES ? withheld : [mergeWithholding(withheld, catchAll, warnings)];
+    sizeOf([...withheld, ...list]) <= MAX_RULES ? withheld : [mergeWithholding(withheld, base, warnings)];
   const tables = [...withholdRules, ...list].flatMap((rule) => tablesOf(rule, inventory));
   // The last rule matches everything. Drop it if it sets no attributes, since that is lbd's default.
   const { origin: _, ...last } = tables.at(-1) ?? WITHHOLD_REST;
@@ -174,16 +174,16 @@ function limitCommunities(rule: Rule, warnings: ImportWarnings): Rule {
 }
 
 /** Merges withholding rules into one that withholds at least the same routes. */
-function mergeWithholding(rules: readonly Rule[], catchAll: Rule, warnings: ImportWarnings): Rule {
-  const [pools = catchAll.pools, peers = catchAll.peers] = (['pools', 'peers'] as const).map(
+function mergeWithholding(rules: readonly Rule[], base: Rule, warnings: ImportWarnings): Rule {
+  const [pools = base.pools, peers = base.peers] = (['pools', 'peers'] as const).map(
     (key) => new Set(rules.flatMap((rule) => [...rule[key]])),
   );
   const origins = [...new Set(rules.flatMap((rule) => rule.origins))];
   const text = `lbd accepts at most ${MAX_RULES} rules, too few to withhold only its routes: whole pools are withheld`;
   for (const origin of origins) warnings.add(origin, '', text);
   return {
-    ...catchAll,
-    pools: pools.size > MAX_NAMES ? catchAll.pools : pools,
+    ...base,
+    pools: pools.size > MAX_NAMES ? base.pools : pools,
     peers,
     origins,
     isWithheld: true,

@@ -30,13 +30,13 @@ export function routerAddress(fields: Fields, key: string): string | undefined {
 }
 
 /** Derives a valid peer name that is not yet in `usedNames`, and adds it to that set. */
-export function uniquePeerName(text: string, usedNames: Set<string>): string {
+export function toPeerName(text: string, usedNames: Set<string>): string {
   const name = text.replaceAll(/[^-_.:A-Za-z0-9]/g, '-').slice(0, MAX_PEER_NAME_LENGTH) || 'peer';
-  let uniqueName = name;
-  for (let count = 2; usedNames.has(uniqueName); count++)
-    uniqueName = `${name.slice(0, MAX_PEER_NAME_LENGTH - 6)}-${count}`;
-  usedNames.add(uniqueName);
-  return uniqueName;
+  let unique = name;
+  for (let count = 2; usedNames.has(unique); count++)
+    unique = `${name.slice(0, MAX_PEER_NAME_LENGTH - 6)}-${count}`;
+  usedNames.add(unique);
+  return unique;
 }
 
 /** Returns the path for a session's password file, since the import never prints passwords. The session stays down until it exists. */

@@ -9,7 +9,7 @@ import {
   NO_LISTEN_WARNING,
   passwordFile,
   routerAddress,
-  uniquePeerName,
+  toPeerName,
 } from './bgp.ts';
 import { exclusiveNodes, labelsOnly, simplifyFor } from './cilium-selectors.ts';
 import { interfaceName } from './interfaces.ts';
@@ -80,7 +80,7 @@ export function ciliumRouters(
   const advertisements = [...offers].flatMap(([advert, peerOffers]) => {
     const byPeer = [...Map.groupBy(peerOffers, ({ peer }) => peer)];
     const peers = new Map(
-      byPeer.map(([peer, offersOfPeer]) => [peer, [...new Set(offersOfPeer.map(({ family }) => family))]]),
+      byPeer.map(([peer, list]) => [peer, [...new Set(list.map(({ family }) => family))]]),
     );
     return pools.flatMap((pool) => advertisementFor(advert, peers, pool, warnings));
   });
@@ -154,7 +154,7 @@ function clusterRouters(
       const config = peerConfigs.get(reference.text('name') ?? '');
       if (config === undefined && reference.has('name'))
         reference.warn('name', 'the CiliumBGPPeerConfig is not imported, so this peer gets no routes');
-      const name = uniquePeerName(peer.text('name') ?? '', peerNames);
+      const name = toPeerName(peer.text('name') ?? '', peerNames);
       const address = routerAddress(peer, 'peerAddress');
       const discovery = peer.table('autoDiscovery');
       const nic =
@@ -266,7 +266,7 @@ function policyRouters(
         fields.skip('peerAddress', 'without an address this peer is left out');
         return [];
       }
-      const name = uniquePeerName(address, peerNames);
+      const name = toPeerName(address, peerNames);
       const neighbour = {
         origin: `${spec.resource}, neighbour ${name}`,
         name,

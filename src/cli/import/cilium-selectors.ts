@@ -33,14 +33,11 @@ const ALWAYS_TRUE: Selector = [NAMESPACE_KEY, NAME_KEY].map((key) => ({
 
 /** Simplifies a selection for a pool's `audience`, by dropping the namespace and name requirements that the audience implies. */
 export function simplifyFor(audience: Selection, selection: Selection): Selection {
-  const guaranteed = audience.map((selector) => [
-    ...selector.filter((each) => !isLabel(each)),
-    ...ALWAYS_TRUE,
-  ]);
-  const satisfiable = selection.filter((selector) => intersection(guaranteed, [selector])?.length !== 0);
+  const implied = audience.map((selector) => [...selector.filter((each) => !isLabel(each)), ...ALWAYS_TRUE]);
+  const satisfiable = selection.filter((selector) => intersection(implied, [selector])?.length !== 0);
   return union(
     satisfiable.map((selector) =>
-      selector.filter((each) => isLabel(each) || !guaranteed.every((one) => implies(one, each))),
+      selector.filter((each) => isLabel(each) || !implied.every((one) => implies(one, each))),
     ),
   );
 }

@@ -69,10 +69,9 @@ function sourcePool(
     );
   const audience = selectorIn(spec, 'serviceSelector');
   const keysFor = (services: Selection): Partial<PoolTable> => {
-    const [firstSelector, secondSelector] = services;
+    const [first, second] = services;
     const selectsByName = services.flat().some(({ key }) => key === NAME_KEY);
-    const reserve =
-      firstSelector && !secondSelector && !isDisabled ? reservationOf(firstSelector, addresses) : undefined;
+    const reserve = first && !second && !isDisabled ? reservationOf(first, addresses) : undefined;
     const matchesNoService = isDisabled || (selectsByName && reserve === undefined);
     const { keys, isComplete } = audienceKeys(services);
     if (selectsByName && reserve === undefined) {

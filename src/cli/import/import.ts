@@ -78,8 +78,8 @@ export function renderWarnings(warnings: readonly ImportWarning[]): string {
   const lines = warnings.slice(0, MAX_WARNINGS).map(({ resource, field, text }) => {
     return printable([resource, ...(field === '' ? [] : [field]), text].join(': '));
   });
-  const omittedCount = warnings.length - lines.length;
-  return [...lines, ...(omittedCount > 0 ? [`${omittedCount} more are not shown`] : [])]
+  const excess = warnings.length - lines.length;
+  return [...lines, ...(excess > 0 ? [`${excess} more are not shown`] : [])]
     .map((line) => `${line}\n`)
     .join('');
 }

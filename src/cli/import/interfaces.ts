@@ -44,21 +44,19 @@ function sequenceToGlobs(sequence: Sequence, isBrief: boolean): Patterns | undef
         ),
     suffix === '' ? inner.length : inner.findLastIndex(({ repeats }) => !repeats) + 1,
   );
-  const exactChoices = atoms.map(({ characters, repeats }) =>
+  const exact = atoms.map(({ characters, repeats }) =>
     characters === 'any' ? [repeats ? '*' : '?'] : characters,
   );
   const canBeExact = atoms.every(({ characters, repeats }) => !repeats || characters === 'any');
   const isExact =
-    canBeExact &&
-    (!atoms.some(isWideClass) || (!isBrief && countCombinations(exactChoices) <= MAX_INTERFACES));
-  const bestChoices = isExact
-    ? exactChoices
+    canBeExact && (!atoms.some(isWideClass) || (!isBrief && countGlobs(exact) <= MAX_INTERFACES));
+  const best = isExact
+    ? exact
     : atoms.map((atom, index) => approximateAtom(atom, suffix === '' && index === atoms.length - 1));
   // Stop matching a third digit in a trailing number if that needs too many patterns.
-  const isShortened =
-    countCombinations(bestChoices) > MAX_INTERFACES && bestChoices.at(-1)?.includes('0?') === true;
-  const choices = isShortened ? bestChoices.with(-1, ['', '?']) : bestChoices;
-  if (countCombinations(choices) > MAX_INTERFACES) return undefined;
+  const isShortened = countGlobs(best) > MAX_INTERFACES && best.at(-1)?.includes('0?') === true;
+  const choices = isShortened ? best.with(-1, ['', '?']) : best;
+  if (countGlobs(choices) > MAX_INTERFACES) return undefined;
   const patterns = choices.reduce(
     (heads, tails) => heads.flatMap((head) => tails.map((tail) => head + tail)),
     [prefix],
@@ -66,7 +64,7 @@ function sequenceToGlobs(sequence: Sequence, isBrief: boolean): Patterns | undef
   return { patterns: patterns.flatMap((pattern) => fitToNameLength(pattern + suffix)), isExact };
 }
 
-function countCombinations(choices: readonly (readonly string[])[]): number {
+function countGlobs(choices: readonly (readonly string[])[]): number {
   return choices.reduce((count, { length }) => count * length, 1);
 }
 

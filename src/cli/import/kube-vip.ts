@@ -59,19 +59,16 @@ function poolTables(data: Fields, keys: readonly string[]): readonly PoolTable[]
       data.warn(key, 'in lbd, Services share a VIP when they have the same lbd.io/sharing-key');
   }
   // Namespaces with their own range or interface must not use the global pool. If `confine` cannot say so, add a selector.
-  const ownPoolNamespaces = keys.flatMap((key) => {
+  const exempt = keys.flatMap((key) => {
     const [, setting, name = GLOBAL] = /^(cidr|range|interface)-([-a-z0-9]+)$/.exec(key) ?? [];
     const isSameInterface = setting === 'interface' && data.text(key) === data.text(`interface-${GLOBAL}`);
     return name === GLOBAL || isSameInterface || (setting === 'range' && data.has(`cidr-${GLOBAL}`))
       ? []
       : [name];
   });
-  if (ownPoolNamespaces.every((name) => tables.some((table) => table.name === name && table.confine)))
-    return tables;
-  const globalSelector = `kubernetes.io/metadata.name notin (${[...new Set(ownPoolNamespaces)].join(',')})`;
-  return tables.map((table) =>
-    table.name === GLOBAL ? { ...table, namespace_selector: globalSelector } : table,
-  );
+  if (exempt.every((name) => tables.some((table) => table.name === name && table.confine))) return tables;
+  const selector = `kubernetes.io/metadata.name notin (${[...new Set(exempt)].join(',')})`;
+  return tables.map((table) => (table.name === GLOBAL ? { ...table, namespace_selector: selector } : table));
 }
 
 /** Imports a namespace's pool or the global one. kube-vip uses the first of `cidr-NS`, `cidr-global`, `range-NS`, `range-global`. */

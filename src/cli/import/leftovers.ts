@@ -198,14 +198,14 @@ export class Fields {
   isFullyParsed(): boolean {
     return (
       this.#isSkipped ||
-      (this.#hasOnlyKnownFields() && [...this.#children.values()].every((child) => child.isFullyParsed()))
+      (this.#isClean() && [...this.#children.values()].every((child) => child.isFullyParsed()))
     );
   }
 
   /** True if this mapping is fully parsed, and no enclosing mapping has an unknown or rejected field of its own. */
   isUnderstood(): boolean {
     for (let outer = this.#location.parent; outer !== undefined; outer = outer.#location.parent)
-      if (!outer.#hasOnlyKnownFields()) return false;
+      if (!outer.#isClean()) return false;
     return this.isFullyParsed();
   }
 
@@ -230,7 +230,7 @@ export class Fields {
     return unreadKeys.map((key) => this.#pathOf(key));
   }
 
-  #hasOnlyKnownFields(): boolean {
+  #isClean(): boolean {
     return !this.#hasRejectedField && this.unread().length === 0;
   }
 

@@ -10,7 +10,7 @@ import {
   passwordFile,
   ROUTER_ID_WARNING,
   routerAddress,
-  uniquePeerName,
+  toPeerName,
 } from './bgp.ts';
 import { MAX_RULES } from './bgp-rules.ts';
 import { interfaceName, interfaceNames } from './interfaces.ts';
@@ -53,7 +53,7 @@ type SourceObject = {
 /** A BGP peer, with the name that advertisements use for it and the address families of its session. */
 type Peer = { readonly name: string; readonly families: readonly Family[]; readonly neighbour: Neighbour };
 
-type L2Advertisement = Announcement & {
+type L2Advert = Announcement & {
   readonly pools: readonly string[];
   readonly hasServiceSelectors: boolean;
 };
@@ -73,17 +73,17 @@ function convert(input: readonly Resource[], warnings: ImportWarnings): Tables {
         const { name, labels } = resource;
         return { origin: titleOf(resource), name, labels, fields: warnings.specOf(resource) };
       });
-  const legacyConfigs = resources.flatMap((resource) => legacyConfigOf(resource, warnings));
-  const legacyPools = [
+  const oldConfigs = resources.flatMap((resource) => oldConfigOf(resource, warnings));
+  const oldPools = [
     ...objectsOf('AddressPool'),
-    ...legacyConfigs.flatMap((config) => legacyObjects(config, 'addressPools')),
+    ...oldConfigs.flatMap((config) => oldObjects(config, 'addressPools')),
   ];
-  const objects = [...objectsOf('IPAddressPool'), ...legacyPools];
+  const objects = [...objectsOf('IPAddressPool'), ...oldPools];
   const layer2 = [
-    ...objectsOf('L2Advertisement').map((object) =>
-      announcementOf(object, poolsOf(object.fields, objects, NOTHING)),
+    ...objectsOf('L2Advertisement').map((item) =>
+      announcementOf(item, poolsOf(item.fields, objects, NOTHING)),
     ),
-    ...legacyPools.flatMap(legacyAnnouncement),
+    ...oldPools.flatMap(oldAnnouncement),
   ];
   const pools = objects
     .map((pool) => ({ pool, priority: priorityOf(pool) }))
@@ -91,26 +91,26 @@ function convert(input: readonly Resource[], warnings: ImportWarnings): Tables {
     .flatMap(({ pool }) => sourcePool(pool, layer2));
   const profiles = bfdProfiles([
     ...objectsOf('BFDProfile'),
-    ...legacyConfigs.flatMap((config) => legacyObjects(config, 'bfdProfiles')),
+    ...oldConfigs.flatMap((config) => oldObjects(config, 'bfdProfiles')),
   ]);
   const peerNames = new Set<string>();
   const peers = [
     ...objectsOf('BGPPeer'),
-    ...legacyConfigs.flatMap((config) => legacyObjects(config, 'peers')),
-  ].flatMap((object) => peerOf(object, profiles, peerNames));
+    ...oldConfigs.flatMap((config) => oldObjects(config, 'peers')),
+  ].flatMap((item) => peerOf(item, profiles, peerNames));
   const aliases = new Map([
     ...objectsOf('Community').flatMap(({ fields }) =>
       fields.tables('communities').map((one) => [one.text('name') ?? '', one.text('value') ?? ''] as const),
     ),
-    ...legacyConfigs.flatMap((config) => Object.entries(config.labels('bgpCommunities'))),
+    ...oldConfigs.flatMap((config) => Object.entries(config.labels('bgpCommunities'))),
   ]);
   const adverts = [
-    ...objectsOf('BGPAdvertisement').map((object) => ({
-      ...object,
-      pools: poolsOf(object.fields, objects, EVERYTHING),
+    ...objectsOf('BGPAdvertisement').map((item) => ({
+      ...item,
+      pools: poolsOf(item.fields, objects, EVERYTHING),
     })),
-    ...legacyPools.flatMap(legacyAdverts),
-  ].map((object) => advertisementOf(object, aliases, peers));
+    ...oldPools.flatMap(oldAdverts),
+  ].map((item) => advertisementOf(item, aliases, peers));
   const tables = pools.map(({ table }) => table);
   const routing = routingOf(
     peers.map(({ neighbour }) => neighbour),
@@ -145,7 +145,7 @@ function inOwnNamespace(resources: readonly Resource[], warnings: ImportWarnings
 
 function sourcePool(
   { fields, name, origin }: SourceObject,
-  layer2: readonly L2Advertisement[],
+  layer2: readonly L2Advert[],
 ): readonly SourcePool[] {
   const addresses = entriesOf(fields, 'addresses', fields.texts('addresses'));
   if (!fields.has('addresses')) fields.warn('addresses', 'expected addresses, got none');
@@ -193,15 +193,14 @@ function priorityOf({ fields }: SourceObject): number {
 
 /** Returns the names of the pools that an L2Advertisement or BGPAdvertisement selects. */
 function poolsOf(fields: Fields, pools: readonly SourceObject[], fallback: Selection): readonly string[] {
-  const listedNames = fields.texts('ipAddressPools');
+  const names = fields.texts('ipAddressPools');
   const hasSelectors = fields.has('ipAddressPoolSelectors');
   const selection = selectorsIn(fields, 'ipAddressPoolSelectors', fallback);
   const selected = pools.filter(
     ({ name, labels }) =>
-      listedNames.includes(name) ||
-      ((hasSelectors || listedNames.length === 0) && matches(selection, labels)),
+      names.includes(name) || ((hasSelectors || names.length === 0) && matches(selection, labels)),
   );
-  reportMissing(fields, 'ipAddressPools', listedNames, pools);
+  reportMissing(fields, 'ipAddressPools', names, pools);
   if (hasSelectors && selected.length === 0)
     fields.warn('ipAddressPoolSelectors', 'selects no pool that is imported');
   return selected.map(({ name }) => name);
@@ -210,14 +209,14 @@ function poolsOf(fields: Fields, pools: readonly SourceObject[], fallback: Selec
 function reportMissing(
   fields: Fields,
   key: string,
-  listedNames: readonly string[],
+  names: readonly string[],
   imported: readonly { readonly name: string }[],
 ): void {
-  const missing = listedNames.filter((wanted) => !imported.some(({ name }) => name === wanted));
+  const missing = names.filter((wanted) => !imported.some(({ name }) => name === wanted));
   if (missing.length > 0) fields.warn(key, `refers to objects that are not imported: ${missing.join(', ')}`);
 }
 
-function announcementOf({ origin, fields }: SourceObject, pools: readonly string[]): L2Advertisement {
+function announcementOf({ origin, fields }: SourceObject, pools: readonly string[]): L2Advert {
   fields.ignore('enableL2Lease');
   const hasServiceSelectors = fields.has('serviceSelectors');
   if (hasServiceSelectors)
@@ -241,7 +240,7 @@ function announcementOf({ origin, fields }: SourceObject, pools: readonly string
   };
 }
 
-function legacyAnnouncement({ origin, name, fields }: SourceObject): readonly L2Advertisement[] {
+function oldAnnouncement({ origin, name, fields }: SourceObject): readonly L2Advert[] {
   if (fields.text('protocol') !== 'layer2') return [];
   const everywhere = { nodes: EVERYTHING, services: EVERYTHING, interfaces: undefined };
   return [{ origin, pools: [name], hasServiceSelectors: false, ...everywhere }];
@@ -250,7 +249,7 @@ function legacyAnnouncement({ origin, name, fields }: SourceObject): readonly L2
 type AdvertObject = Pick<SourceObject, 'origin' | 'fields'> & { readonly pools: readonly string[] };
 
 /** Returns the advertisements inside a legacy pool. A BGP pool without any gets one with default values. */
-function legacyAdverts({ origin, name, fields }: SourceObject): readonly AdvertObject[] {
+function oldAdverts({ origin, name, fields }: SourceObject): readonly AdvertObject[] {
   if (fields.text('protocol') !== 'bgp') return [];
   const listed = fields.tables('bgpAdvertisements');
   // `defaultAdvertisement` is not a real field, so this yields an empty mapping.
@@ -263,9 +262,9 @@ function advertisementOf(
   aliases: ReadonlyMap<string, string>,
   peers: readonly Peer[],
 ): Advertisement {
-  const listedNames = fields.texts('peers');
-  reportMissing(fields, 'peers', listedNames, peers);
-  const selectedPeers = peers.filter(({ name }) => listedNames.length === 0 || listedNames.includes(name));
+  const names = fields.texts('peers');
+  reportMissing(fields, 'peers', names, peers);
+  const selectedPeers = peers.filter(({ name }) => names.length === 0 || names.includes(name));
   const communities = fields.texts('communities').map((text) => aliases.get(text) ?? text);
   return {
     origin,
@@ -299,13 +298,8 @@ function conflictsOf(
   const conflicts: Advertisement[] = [];
   for (const [index, one] of adverts.entries()) {
     for (const other of adverts.slice(0, index).filter(({ localPref }) => localPref !== one.localPref)) {
-      const [listedNames = [], otherNames = []] = [one, other].map(({ source }) => source?.texts('peers'));
-      if (
-        listedNames.length > 0 &&
-        otherNames.length > 0 &&
-        !listedNames.some((name) => otherNames.includes(name))
-      )
-        continue;
+      const [names = [], others = []] = [one, other].map(({ source }) => source?.texts('peers'));
+      if (names.length > 0 && others.length > 0 && !names.some((name) => others.includes(name))) continue;
       const isSameLength = (family: Family): boolean => one.lengths?.[family] === other.lengths?.[family];
       const sharedPools = one.pools.filter(
         (name) => other.pools.includes(name) && families.get(name)?.some(isSameLength),
@@ -350,7 +344,7 @@ function peerOf(
   const localAsn = fields.number('localASN', 1, MAX_ASN);
   const address = routerAddress(fields, 'peerAddress');
   const nic = interfaceName(fields, 'interface');
-  const peer = uniquePeerName(name, peerNames);
+  const peer = toPeerName(name, peerNames);
   const isInternal = fields.text('dynamicASN') === 'internal';
   const neighbour = {
     origin,
@@ -405,7 +399,7 @@ function bfdProfiles(objects: readonly SourceObject[]): ReadonlyMap<string, stri
 // --- The legacy ConfigMap ---
 
 /** Parses the legacy ConfigMap, which has the same fields as the resources in kebab-case. */
-function legacyConfigOf(resource: Resource, warnings: ImportWarnings): readonly Fields[] {
+function oldConfigOf(resource: Resource, warnings: ImportWarnings): readonly Fields[] {
   const { type, name, body } = resource;
   const data = type === 'ConfigMap' && isMapping(body) ? body['data'] : undefined;
   const text = isMapping(data) ? data['config'] : undefined;
@@ -418,7 +412,7 @@ function legacyConfigOf(resource: Resource, warnings: ImportWarnings): readonly 
   return [];
 }
 
-function legacyObjects(config: Fields, key: string): readonly SourceObject[] {
+function oldObjects(config: Fields, key: string): readonly SourceObject[] {
   return config.tables(key).map((fields, index) => {
     const rawName = fields.text('name') ?? `peer${index + 1}`;
     const name = rawName.toLowerCase().replaceAll(/[^a-z0-9.-]+/g, '-');

@@ -57,7 +57,7 @@ function parseAlternatives(reader: Reader): readonly Sequence[] | undefined {
   do {
     let sequences: readonly Sequence[] | undefined = [[]];
     while (sequences !== undefined && reader.consume(/(?=[|)]|$)/y) === undefined)
-      sequences = concatAll(sequences, applyQuantifier(parseTerm(reader), reader));
+      sequences = product(sequences, quantify(parseTerm(reader), reader));
     if (sequences === undefined) return undefined;
     all.push(...sequences);
   } while (reader.consume(/\|/y));
@@ -76,31 +76,25 @@ function parseTerm(reader: Reader): readonly Sequence[] | undefined {
   return characters && [[{ characters, repeats: false }]];
 }
 
-function applyQuantifier(
-  operand: readonly Sequence[] | undefined,
-  reader: Reader,
-): readonly Sequence[] | undefined {
+function quantify(term: readonly Sequence[] | undefined, reader: Reader): readonly Sequence[] | undefined {
   const match = reader.consume(QUANTIFIER);
-  if (match === undefined || operand === undefined) return operand;
+  if (match === undefined || term === undefined) return term;
   const [[sign], from, comma, to] = match;
   const min = Number(from ?? (sign === '+' ? 1 : 0));
   const max =
     sign === '?' ? 1 : Number(to ?? (comma === undefined ? from : undefined) ?? Number.POSITIVE_INFINITY);
   const repeat = (count: number) =>
-    Array.from({ length: count }).reduce<readonly Sequence[] | undefined>(
-      (all) => concatAll(all, operand),
-      [[]],
-    );
+    Array.from({ length: count }).reduce<readonly Sequence[] | undefined>((all) => product(all, term), [[]]);
   if (Number.isFinite(max)) {
     const counts = Array.from({ length: max - min + 1 }, (_, extra) => repeat(min + extra));
     return max >= min && counts.every((each) => each !== undefined) ? counts.flat() : undefined;
   }
-  const [atom, ...others] = operand.flat();
+  const [atom, ...others] = term.flat();
   if (typeof atom !== 'object' || others.length > 0) return undefined;
-  return concatAll(repeat(min), [[{ ...atom, repeats: true }]]);
+  return product(repeat(min), [[{ ...atom, repeats: true }]]);
 }
 
-function concatAll(
+function product(
   heads: readonly Sequence[] | undefined,
   tails: readonly Sequence[] | undefined,
 ): readonly Sequence[] | undefined {

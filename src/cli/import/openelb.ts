@@ -8,7 +8,7 @@ import {
   passwordFile,
   ROUTER_ID_WARNING,
   routerAddress,
-  uniquePeerName,
+  toPeerName,
 } from './bgp.ts';
 import { interfaceName } from './interfaces.ts';
 import { type Fields, type ImportWarnings, titleOf } from './leftovers.ts';
@@ -153,7 +153,7 @@ function peerOf(
   timers.warnIfSet('connectRetry', 'minimumAdvertisementInterval');
   if (transport.has('passiveMode')) transport.warn('passiveMode', NO_LISTEN_WARNING);
   const address = routerAddress(conf, 'neighborAddress');
-  const name = uniquePeerName(resource.name, peerNames);
+  const name = toPeerName(resource.name, peerNames);
   const ownAsn = conf.number('localAs', 1, MAX_ASN) ?? configuration?.asn;
   const neighbour = {
     origin: titleOf(resource),

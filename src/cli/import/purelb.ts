@@ -8,7 +8,7 @@ import {
   passwordFile,
   ROUTER_ID_WARNING,
   routerAddress,
-  uniquePeerName,
+  toPeerName,
 } from './bgp.ts';
 import { interfaceName, interfaceNames, interfacePatterns } from './interfaces.ts';
 import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD } from './leftovers.ts';
@@ -146,8 +146,8 @@ function poolTable(group: ServiceGroup, groups: readonly ServiceGroup[]): readon
       multi: isMulti && hasSeveralRanges && addresses.length <= MAX_MULTI ? true : undefined,
       order: settings.flag('balancePools') && hasSeveralRanges ? 'balanced' : undefined,
       aggregate: aggregateOf(addresses, {
-        v4: prefixLengthOf('v4', ranges, isRemote),
-        v6: prefixLengthOf('v6', ranges, isRemote),
+        v4: lengthOf('v4', ranges, isRemote),
+        v6: lengthOf('v6', ranges, isRemote),
       }),
     },
   ];
@@ -173,11 +173,7 @@ function rangesOf(settings: Fields): readonly Fields[] {
  * Returns the prefix length of a group's routes: the longest among its ranges. For a remote group, `default` means the subnet's
  * length. Layer 2 VIPs have no routes, so in v1, which does not distinguish the two kinds, only an explicit length counts.
  */
-function prefixLengthOf(
-  family: 'v4' | 'v6',
-  ranges: readonly Fields[],
-  isRemote: boolean,
-): number | undefined {
+function lengthOf(family: 'v4' | 'v6', ranges: readonly Fields[], isRemote: boolean): number | undefined {
   const lengths = ranges.flatMap((range) => {
     const subnet = range.text('subnet') ?? '';
     const aggregation = range.text('aggregation') ?? 'default';
@@ -253,14 +249,14 @@ function agentOf(spec: Fields): readonly Agent[] {
     local.reject('addressGuard', 'this filter is not imported: see "service_ports_only" in [firewall]');
   const dummy = interfaceName(local, 'dummyInterface') ?? interfaceName(local, 'extlbint') ?? DEFAULT_DUMMY;
   const key = local.has('localInterface') ? 'localInterface' : 'localint';
-  const localInterface = local.text(key) ?? 'default';
-  const extraNics = interfaceNames(local, 'interfaces') ?? [];
-  if (localInterface === 'default' && extraNics.length > 0)
+  const nicPattern = local.text(key) ?? 'default';
+  const nics = interfaceNames(local, 'interfaces') ?? [];
+  if (nicPattern === 'default' && nics.length > 0)
     local.warn('interfaces', 'set "interfaces" in [local] to these and the one with the default route');
   const interfaces =
-    localInterface === 'default'
+    nicPattern === 'default'
       ? undefined
-      : [...new Set([...interfacePatterns(local, key, [localInterface]), ...extraNics])];
+      : [...new Set([...interfacePatterns(local, key, [nicPattern]), ...nics])];
   return [{ spec, nodes: selectorIn(spec, 'nodeSelector', EVERYTHING), interfaces, dummy }];
 }
 
@@ -300,7 +296,7 @@ function peersOf(spec: Fields, dummy: string, peerNames: Set<string>): readonly 
     config.rejectIfSet('peerGroup', 'vrf');
     transport.rejectIfSet('bindInterface');
     if (transport.has('passiveMode')) transport.warn('passiveMode', NO_LISTEN_WARNING);
-    const name = uniquePeerName(address ?? nic ?? '', peerNames);
+    const name = toPeerName(address ?? nic ?? '', peerNames);
     const neighbour = {
       origin: `${spec.resource}, neighbour ${name}`,
       name,

@@ -37,9 +37,8 @@ export function separateJsonDocuments(text: string): string {
 function hintFor(text: string): string {
   if (/\{\{.*\}\}/.test(text)) return '; is this a template? Use the output of "helm template"';
   if (/^\s*```/m.test(text)) return '; delete the lines with "```", which are not YAML';
-  const noBreakLine = text.split('\n').findIndex((line) => /^ *(?:- +)?(?:[\w./-]+:)?\u00a0/.test(line));
-  if (noBreakLine >= 0)
-    return `; line ${noBreakLine + 1} has a no-break space (U+00A0): replace it with a space`;
+  const nbspAt = text.split('\n').findIndex((line) => /^ *(?:- +)?(?:[\w./-]+:)?\u00a0/.test(line));
+  if (nbspAt >= 0) return `; line ${nbspAt + 1} has a no-break space (U+00A0): replace it with a space`;
   const [objects, separators] = [/^apiVersion:/gm, /^---/gm].map((line) => text.match(line)?.length ?? 0);
   return (objects ?? 0) > (separators ?? 0) + 1 ? '; separate documents by a line "---"' : '';
 }

@@ -1,7 +1,7 @@
 import { MAX_PEERS } from '../../config/schema/bgp-schema.ts';
 import { DNS_SUBDOMAIN } from '../../config/schema/schema-text.ts';
 import { FAMILY_NAMES, type Family } from '../../lib/ip.ts';
-import { AGGREGATE_LENGTHS, aggregateOf, familiesOf } from './addresses.ts';
+import { aggregateOf, familiesOf, LENGTH_LIMITS } from './addresses.ts';
 import { advertiseTables, consequenceFor, type Rule, withholdingRulesFor } from './bgp-rules.ts';
 import { type Fields, type ImportWarnings, NOT_UNDERSTOOD } from './leftovers.ts';
 import { nodeKeys, remedyFor } from './selector-fields.ts';
@@ -193,9 +193,9 @@ function rulesFor(
 ): readonly Rule[] {
   const { origin, peers, lengths, source: _, isExpressible = true, hasCommunities, ...rest } = advertisement;
   const families = familiesOf(pool.addresses);
-  const sharedFamilyCount = (name: string): number =>
+  const familyCount = (name: string): number =>
     families.filter((one) => peers.get(name)?.includes(one)).length;
-  const targetPeers = neighbours.map(({ name }) => name).filter((name) => sharedFamilyCount(name) > 0);
+  const targetPeers = neighbours.map(({ name }) => name).filter((name) => familyCount(name) > 0);
   const ruleFor = (names: readonly string[]): Rule => {
     return { ...rest, origins: [origin], pools: new Set([pool.name]), peers: new Set(names) };
   };
@@ -216,7 +216,7 @@ function rulesFor(
   if (
     families.some(
       (family) =>
-        ownAggregate?.[family] === undefined && (lengths?.[family] ?? 128) < AGGREGATE_LENGTHS[family][0],
+        ownAggregate?.[family] === undefined && (lengths?.[family] ?? 128) < LENGTH_LIMITS[family][0],
     )
   )
     warnings.add(origin, '', 'lbd has no aggregate that short, and advertises each VIP instead');

@@ -88,8 +88,6 @@ export function nodeKeys(selection: Selection, nodes: readonly Resource[]): Node
 }
 
 /** Returns the advice for re-enabling a table whose `node_selector` was set to match no node. */
-export function remedyFor(intended: NodeKeys['node_selector']): string {
-  return intended === undefined
-    ? 'delete "node_selector"'
-    : `set node_selector = ${JSON.stringify(intended)}`;
+export function remedyFor(value: NodeKeys['node_selector']): string {
+  return value === undefined ? 'delete "node_selector"' : `set node_selector = ${JSON.stringify(value)}`;
 }

@@ -47,19 +47,16 @@ function setOf(values: readonly string[]): ReadonlySet<string> {
 }
 
 /** An invalid label value that stands for every value that no requirement lists. */
-const UNLISTED_VALUE = ' ';
+const UNLISTED = ' ';
 
 /** True if some value of the label `key`, or its absence, meets all of the selector's requirements for that label. */
 function isSatisfiable(selector: Selector, key: string): boolean {
-  const requirements = selector.filter((each) => each.key === key);
-  const candidates = requirements.find(({ operator }) => operator === 'In')?.values ?? [
-    undefined,
-    UNLISTED_VALUE,
-  ];
-  return candidates.some((value) => requirements.every((each) => allows(each, value)));
+  const ofKey = selector.filter((each) => each.key === key);
+  const candidates = ofKey.find(({ operator }) => operator === 'In')?.values ?? [undefined, UNLISTED];
+  return candidates.some((value) => ofKey.every((each) => allows(each, value)));
 }
 
-const NEGATED_OPERATORS = {
+const NEGATIONS = {
   In: 'NotIn',
   NotIn: 'In',
   Exists: 'DoesNotExist',
@@ -67,7 +64,7 @@ const NEGATED_OPERATORS = {
 } as const;
 
 function negate(requirement: Requirement): Requirement {
-  return { ...requirement, operator: NEGATED_OPERATORS[requirement.operator] };
+  return { ...requirement, operator: NEGATIONS[requirement.operator] };
 }
 
 /** True if every label set that matches the selector also meets the requirement. */

@@ -64,7 +64,7 @@ export type SourcePool = {
 
 /** The maximum number of announcements tried as the seed of a pool's combined scope. */
 const MAX_SEEDS = 16;
-const MAX_SERVICES_SHOWN = 5;
+const MAX_SHOWN = 5;
 
 /** Applies announcements and BGP routing to an imported pool. Call it after all source fields have been read. */
 export function servedPool(
@@ -76,7 +76,7 @@ export function servedPool(
   const { name, origin } = pool.table;
   const table = { ...pool.table, aggregate: routed.get(name) };
   const announcements = effectiveAnnouncements(pool, warnings);
-  const scope = combinedScopeOf(announcements, pool.audience ?? EVERYTHING);
+  const scope = scopeOf(announcements, pool.audience ?? EVERYTHING);
   const disable = (base: PoolTable, reason: string) => disablePool(base, reason, warnings);
   if (scope === undefined) {
     if (!pool.source.isUnderstood()) return disable(table, NOT_UNDERSTOOD);
@@ -140,22 +140,19 @@ function effectiveAnnouncements(
 }
 
 /** Finds one scope within the union of the announcements. Prefers one that covers all the pool's Services, then the most announcements. */
-function combinedScopeOf(
-  announcements: readonly Announcement[],
-  audience: Selection,
-): Layer2Scope | undefined {
+function scopeOf(announcements: readonly Announcement[], audience: Selection): Layer2Scope | undefined {
   const coversAll = ({ services }: Layer2Scope): number => Number(covers(services, audience));
   const seeds = announcements
     .toSorted((left, right) => coversAll(right) - coversAll(left))
     .slice(0, MAX_SEEDS);
-  const candidates: { readonly scope: Layer2Scope; readonly size: number }[] = [];
+  const scopes: { readonly scope: Layer2Scope; readonly size: number }[] = [];
   for (const seed of seeds) {
-    if (candidates.some(({ scope }) => contains(scope, seed))) continue;
+    if (scopes.some(({ scope }) => contains(scope, seed))) continue;
     // Make two passes, because the first may widen the scope enough for the second to merge more.
     const scope = [...announcements, ...announcements].reduce<Layer2Scope>(widenScope, seed);
-    candidates.push({ scope, size: announcements.filter((each) => contains(scope, each)).length });
+    scopes.push({ scope, size: announcements.filter((each) => contains(scope, each)).length });
   }
-  return candidates.sort(
+  return scopes.sort(
     (left, right) => coversAll(right.scope) - coversAll(left.scope) || right.size - left.size,
   )[0]?.scope;
 }
@@ -235,10 +232,7 @@ function exposureRiskOf(
     .filter((service) => !isAnnounced(service, scope.services))
     .map(({ namespace, name }) => `${namespace}/${name}`);
   if (names.length === 0) return undefined;
-  const shown = [
-    ...names.slice(0, MAX_SERVICES_SHOWN),
-    ...(names.length > MAX_SERVICES_SHOWN ? ['…'] : []),
-  ].join(', ');
+  const shown = [...names.slice(0, MAX_SHOWN), ...(names.length > MAX_SHOWN ? ['…'] : [])].join(', ');
   return `lbd would also announce ${plural(names.length, 'other Service')} with a VIP from it (${shown})`;
 }
 

@@ -76,9 +76,9 @@ function replacementOf(
   // Replace only the inviting host's IPs, as others may be meant for a third host. A router ID must always be unique.
   const isInviterIp = !isAnyOrLoopback(ip) && (hosts.inviterNics === undefined || ip in hosts.inviterNics);
   if (key !== 'bgp.router_id' && !isInviterIp) return undefined;
-  if (key === 'bgp.peer.source' && !appliesTo(siblingValues(entry, 'hosts', values), hosts.ownName))
+  if (key === 'bgp.peer.source' && !appliesTo(siblings(entry, 'hosts', values), hosts.ownName))
     return undefined;
-  const choice = counterpartOf(ip, hosts) ?? guessReplacement(key, ip, hosts);
+  const choice = counterpartOf(ip, hosts) ?? guessIp(key, ip, hosts);
   if (choice === undefined) return undefined;
   // Skip the value if the configuration already lists this host's IP, as it may list every host's.
   if (alternativesTo(entry, values).some(({ value }) => singleAddress(value) === choice.ip)) return undefined;
@@ -98,11 +98,7 @@ function counterpartOf(ip: Ip, { inviterNics, ownAddresses }: HostPair): Replace
   return onNic && { ip: onNic.ip, reason: `this host's address on ${onNic.nic}`, isGuess: false };
 }
 
-function guessReplacement(
-  key: string,
-  ip: Ip,
-  { ownAddresses, ownName }: HostPair,
-): ReplacementIp | undefined {
+function guessIp(key: string, ip: Ip, { ownAddresses, ownName }: HostPair): ReplacementIp | undefined {
   const guessed = (value: string): ReplacementIp => ({
     ip: value as Ip,
     reason: 'this host has no address in that subnet, so check the value',
@@ -110,11 +106,11 @@ function guessReplacement(
   });
   // The metrics port has no authentication, so do not expose it on a network that the operator did not choose.
   if (key === 'metrics.listen') return guessed(familyOf(ip) === 'v4' ? '127.0.0.1' : '::1');
-  const mainAddress = ownAddresses.find((each) => each.isMain && familyOf(each.ip) === familyOf(ip));
-  if (key !== 'bgp.router_id') return mainAddress && guessed(mainAddress.ip);
+  const main = ownAddresses.find((each) => each.isMain && familyOf(each.ip) === familyOf(ip));
+  if (key !== 'bgp.router_id') return main && guessed(main.ip);
   const hashedId = BigInt(createHash('sha256').update(ownName).digest().readUInt32BE(0) || 1);
   return {
-    ip: mainAddress?.ip ?? ipFromNumber('v4', hashedId),
+    ip: main?.ip ?? ipFromNumber('v4', hashedId),
     reason: 'each host needs its own',
     isGuess: false,
   };
@@ -123,7 +119,7 @@ function guessReplacement(
 /** Returns all values of the same key: the entries of `bind`, or the `source` of each peer for the same router. */
 function alternativesTo(entry: StringValue, values: readonly StringValue[]): readonly StringValue[] {
   const peerOf = (value: StringValue): string =>
-    ['address', 'interface', 'gateway'].map((key) => siblingValues(value, key, values)).join(' ');
+    ['address', 'interface', 'gateway'].map((key) => siblings(value, key, values)).join(' ');
   const key = keyOf(entry.path);
   return values.filter(
     (other) => keyOf(other.path) === key && (key !== 'bgp.peer.source' || peerOf(other) === peerOf(entry)),
@@ -131,11 +127,7 @@ function alternativesTo(entry: StringValue, values: readonly StringValue[]): rea
 }
 
 /** Returns the string values of another key in the same table. */
-function siblingValues(
-  { path }: StringValue,
-  key: string,
-  values: readonly StringValue[],
-): readonly string[] {
+function siblings({ path }: StringValue, key: string, values: readonly StringValue[]): readonly string[] {
   const siblingPath = [...path.slice(0, -1), key];
   return values
     .filter((other) => siblingPath.every((part, index) => other.path[index] === part))

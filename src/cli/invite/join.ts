@@ -6,7 +6,7 @@ import { LbdError } from '../../lib/errors.ts';
 import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { fetchMembers } from '../control-client.ts';
 import { printable } from '../render/text.ts';
-import { readExistingConfig } from '../setup/configuration.ts';
+import { readConfig } from '../setup/configuration.ts';
 import { checkStep, planService, requireRoot } from '../setup/service.ts';
 import { runSteps } from '../setup/steps.ts';
 import { parseCode } from './code.ts';
@@ -24,14 +24,14 @@ const CONTINUE_HINT = 'run "lbctl setup" to continue';
 /** Implements `lbctl setup --join`: receives the files from `lbctl invite` and starts lbd. Never overwrites an existing configuration. */
 export async function join(target: string, io: CliIo): Promise<number> {
   requireRoot();
-  const existing = readExistingConfig(DEFAULT_CONFIG_FILE, io);
+  const existing = readConfig(DEFAULT_CONFIG_FILE, io);
   if (existing === undefined) return EXIT_FAILURE;
   const ownName = existing.config.host.name;
   const apply = (text: string) => installBundle(parseJoinBundle(text), existing.config, io);
   const isChanged = await (target === STANDARD_INPUT
     ? apply(await readPiped(io))
     : joinOverNetwork(target, ownName, apply, io));
-  const joinedConfig = readExistingConfig(DEFAULT_CONFIG_FILE, io, CONTINUE_HINT);
+  const joinedConfig = readConfig(DEFAULT_CONFIG_FILE, io, CONTINUE_HINT);
   if (joinedConfig === undefined) return EXIT_FAILURE;
   const service = await planService(joinedConfig, isChanged);
   if (!(await runSteps([checkStep(io, CONTINUE_HINT), ...service.steps], io))) return EXIT_FAILURE;

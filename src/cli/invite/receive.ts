@@ -49,15 +49,14 @@ type ComparedFile = BundledFile & {
 
 /** Adapts a received file to this host, keeping the local `[host]` table, and compares it with the existing file. */
 function compare({ path, text: receivedText }: BundledFile, hosts: HostPair): ComparedFile {
-  const existingText = existsSync(path) ? readFileSync(path, 'utf8') : undefined;
-  const copy = isConfigPath(path) ? `${receivedText}${hostTable(existingText ?? '')}` : receivedText;
+  const oldText = existsSync(path) ? readFileSync(path, 'utf8') : undefined;
+  const copy = isConfigPath(path) ? `${receivedText}${hostTable(oldText ?? '')}` : receivedText;
   const file = { path, ...(isConfigPath(path) ? withOwnValues(copy, hosts) : { text: copy, changes: [] }) };
-  if (existingText === undefined) return { ...file, state: 'new' };
-  if (existingText === file.text) return { ...file, state: 'same' };
+  if (oldText === undefined) return { ...file, state: 'new' };
+  if (oldText === file.text) return { ...file, state: 'same' };
   // An unadapted copy is safe to replace: it was made by hand, or by an older version's join.
   const isReplaceable =
-    existingText === copy ||
-    (isConfigPath(path) ? isDefaultConfig(existingText) : existingText.startsWith(MADE_BY_LBCTL));
+    oldText === copy || (isConfigPath(path) ? isDefaultConfig(oldText) : oldText.startsWith(MADE_BY_LBCTL));
   return { ...file, state: isReplaceable ? 'new' : 'conflict' };
 }
 

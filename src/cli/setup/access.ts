@@ -65,17 +65,17 @@ export async function planAccess(
       {
         command: ['lbctl', 'kubeconfig', ...args, ...outputArgs].map(shellQuote).join(' '),
         run: async () => {
-          const configMapOption = configMap === undefined ? {} : { configMap };
-          const baseOptions = {
+          const extra = configMap === undefined ? {} : { configMap };
+          const base = {
             adminKubeconfig: admin.path,
             server,
             leaseNamespace,
             output,
             egress,
-            ...configMapOption,
+            ...extra,
           };
           const quietIo = { ...io, out: () => {} };
-          await makeKubeconfig({ ...baseOptions, tokenLifetime: TOKEN_LIFETIME, verify: true }, quietIo);
+          await makeKubeconfig({ ...base, tokenLifetime: TOKEN_LIFETIME, verify: true }, quietIo);
           return `wrote ${output} for ${server}`;
         },
       },

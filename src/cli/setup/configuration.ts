@@ -27,11 +27,7 @@ export type ExistingConfig = {
 };
 
 /** Loads the existing configuration. On errors, prints them with the advice `nextStep` and returns undefined. */
-export function readExistingConfig(
-  file: string,
-  io: CliIo,
-  nextStep = RETRY_HINT,
-): ExistingConfig | undefined {
+export function readConfig(file: string, io: CliIo, nextStep = RETRY_HINT): ExistingConfig | undefined {
   if (!existsSync(file)) {
     const parsed = parse(file, '', []);
     return parsed.ok

@@ -14,7 +14,7 @@ import { printable } from '../render/text.ts';
  */
 
 /** The holder renews the Lease every 4 s. */
-const LEASE_POLLING = { watchMs: 6_000, everyMs: 500 };
+const POLLING = { watchMs: 6_000, everyMs: 500 };
 
 export type SetupInputs = {
   readonly config: Config;
@@ -27,11 +27,7 @@ export type SetupInputs = {
  * Throws if setup would generate a new gossip key while lbd runs on another host. Only warns if the operator has prepared this host
  * with a key, which may be the cluster's, or with a working configuration without gossip.
  */
-export async function refuseSecondCluster(
-  inputs: SetupInputs,
-  io: CliIo,
-  polling = LEASE_POLLING,
-): Promise<void> {
+export async function refuseSecondCluster(inputs: SetupInputs, io: CliIo, polling = POLLING): Promise<void> {
   const { config, adminKubeconfig, createsKey } = inputs;
   if (config.gossip !== undefined && !createsKey) return;
   const allocator = await otherAllocator(inputs, io, polling);
@@ -54,7 +50,7 @@ export async function refuseSecondCluster(
 async function otherAllocator(
   { config, adminKubeconfig }: SetupInputs,
   io: CliIo,
-  polling: typeof LEASE_POLLING,
+  polling: typeof POLLING,
 ): Promise<Result<string | undefined, string>> {
   const { kubeconfig, context, leaseNamespace } = config.kubernetes;
   const reader =

@@ -43,10 +43,9 @@ export function planKeys({ gossip }: Config, { ownAddresses }: HostView, io: Cli
   // Never generate a key if other hosts are configured: this host could not gossip with them, and would claim their VIPs.
   const otherSeeds = gossip?.seeds.filter(({ host }) => !ownAddresses.has(host as Ip));
   if (otherSeeds !== undefined && (otherSeeds.length > 0 || gossip?.seeds.length === 0)) {
-    const keySource =
-      otherSeeds[0] === undefined ? 'another host' : `${otherSeeds[0].host}, a seed in [gossip]`;
+    const origin = otherSeeds[0] === undefined ? 'another host' : `${otherSeeds[0].host}, a seed in [gossip]`;
     const keygenHint = `if no host has one yet, run "lbctl keygen --out ${shellQuote(file)}"`;
-    throw new LbdError('setup.no-key', `${file} is missing: copy it from ${keySource}; ${keygenHint}`);
+    throw new LbdError('setup.no-key', `${file} is missing: copy it from ${origin}; ${keygenHint}`);
   }
   const run = async () => {
     await generateKey(file, { ...io, out: () => {} });

@@ -62,7 +62,7 @@ export class Questions {
       const message = `expected an answer to "${text}", but ${reason}; use ${flag}${defaultHint}`;
       throw new LbdError('setup.unanswered', message);
     }
-    return this.#promptUntilValid(question, this.#io.prompt);
+    return this.#prompt(question, this.#io.prompt);
   }
 
   /** Asks for confirmation. Without a terminal, this requires `--yes`. */
@@ -76,10 +76,7 @@ export class Questions {
     });
   }
 
-  async #promptUntilValid<Value>(
-    question: Question<Value>,
-    ask: NonNullable<CliIo['prompt']>,
-  ): Promise<Value> {
+  async #prompt<Value>(question: Question<Value>, ask: NonNullable<CliIo['prompt']>): Promise<Value> {
     let { defaultAnswer } = question;
     for (let attempt = 0; attempt < MAX_INVALID_ANSWERS; attempt++) {
       const label = defaultAnswer === undefined ? question.text : `${question.text} [${defaultAnswer}]`;

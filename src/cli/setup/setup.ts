@@ -8,7 +8,7 @@ import { type CliIo, EXIT_FAILURE, EXIT_OK } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
 import { type AccessOptions, planAccess, promptAdminKubeconfig } from './access.ts';
 import { promptPool } from './addresses.ts';
-import { appendStep, type ExistingConfig, RETRY_HINT, readExistingConfig } from './configuration.ts';
+import { appendStep, type ExistingConfig, RETRY_HINT, readConfig } from './configuration.ts';
 import { refuseSecondCluster } from './existing-cluster.ts';
 import { promptFirewall } from './firewall.ts';
 import { primarySubnet } from './free-addresses.ts';
@@ -31,15 +31,14 @@ export type SetupOptions = AccessOptions & {
  */
 export async function setUp(options: SetupOptions, io: CliIo): Promise<number> {
   requireRoot();
-  const present = readExistingConfig(DEFAULT_CONFIG_FILE, io);
-  if (present === undefined) return EXIT_FAILURE;
-  const host = await readHostView(present.config);
+  const existing = readConfig(DEFAULT_CONFIG_FILE, io);
+  if (existing === undefined) return EXIT_FAILURE;
+  const host = await readHostView(existing.config);
   const questions = new Questions(io, options.yes);
-  const plans = await planSetup(present, host, options, questions, io);
+  const plans = await planSetup(existing, host, options, questions, io);
   const changes = plans.flatMap(({ steps }) => steps);
-  const service = await planService(present, changes.length > 0);
-  for (const keptNotes of [...plans, service].flatMap((each) => each.existing))
-    io.out(`${printable(keptNotes)}\n`);
+  const service = await planService(existing, changes.length > 0);
+  for (const note of [...plans, service].flatMap((each) => each.existing)) io.out(`${printable(note)}\n`);
   const steps = [...changes, checkStep(io, RETRY_HINT), ...service.steps];
   if (steps.length > 1 || options.dryRun) {
     io.out('\nThese commands are equivalent to the remaining steps:\n\n');
@@ -64,13 +63,13 @@ export async function readHostView(config: Config): Promise<HostView> {
 
 /** Runs all prompts, and returns the steps that they lead to. */
 async function planSetup(
-  present: ExistingConfig,
+  existing: ExistingConfig,
   host: HostView,
   options: SetupOptions,
   questions: Questions,
   io: CliIo,
 ): Promise<readonly PlannedSteps[]> {
-  const { config, file } = present;
+  const { config, file } = existing;
   const primary = primarySubnet(host);
   const ownIp = primary && sourceAddressFor(host, primary.nic, primary.subnet.network);
   if (ownIp === undefined) {
@@ -98,6 +97,6 @@ async function planSetup(
     const firewall = await promptFirewall(options.servicePortsOnly, questions);
     if (firewall !== undefined) tables.push(firewall);
   }
-  const steps = tables.length === 0 ? [] : [appendStep(present, tables.join('\n'), io)];
+  const steps = tables.length === 0 ? [] : [appendStep(existing, tables.join('\n'), io)];
   return [access, keys, { existing: keptNotes, steps }];
 }

@@ -6,7 +6,7 @@ import { LbdError } from '../../lib/errors.ts';
 export type Output = {
   readonly text: string;
   /** Set if the output is truncated: the limit that was hit, such as "after 5 s". */
-  readonly cut?: string | undefined;
+  readonly truncation?: string | undefined;
 };
 
 export type Limits = { readonly timeoutMs: number; readonly maxBytes: number };
@@ -25,12 +25,10 @@ export function runBounded(
   const chunks: Buffer[] = [];
   let size = 0;
   let errorOutput = '';
-  const finish = (status: number | null, truncation?: string): void => {
+  const finish = (status: number | null, cut?: string): void => {
     clearTimeout(timer);
     try {
-      resolve(
-        outputOf(program, { status, bytes: Buffer.concat(chunks), complaint: errorOutput, cut: truncation }),
-      );
+      resolve(outputOf(program, { status, bytes: Buffer.concat(chunks), complaint: errorOutput, cut }));
     } catch (error) {
       reject(error);
     }
@@ -76,19 +74,19 @@ export function runBoundedSync(
     killSignal: 'SIGKILL',
   });
   const code = (error as NodeJS.ErrnoException | undefined)?.code;
-  const truncation =
+  const cut =
     code === 'ETIMEDOUT'
       ? `after ${timeoutMs / 1_000} s`
       : code === 'ENOBUFS'
         ? `at ${maxBytes} bytes`
         : undefined;
-  if (error !== undefined && truncation === undefined) throw spawnError(program, error);
+  if (error !== undefined && cut === undefined) throw spawnError(program, error);
   const errorOutput = stderr.toString('utf8', 0, MAX_STDERR_LENGTH);
   return outputOf(program, {
     status,
     bytes: stdout.subarray(0, maxBytes),
     complaint: errorOutput,
-    cut: truncation,
+    cut,
   });
 }
 
@@ -99,17 +97,11 @@ type ProgramResult = {
   readonly cut: string | undefined;
 };
 
-function outputOf(
-  program: string,
-  { status, bytes, complaint: errorOutput, cut: truncation }: ProgramResult,
-): Output {
+function outputOf(program: string, { status, bytes, complaint: errorOutput, cut }: ProgramResult): Output {
   const fullText = bytes.toString('utf8');
-  const text = truncation === undefined ? fullText : wholeLines(fullText);
-  if (text !== '' || (status === 0 && errorOutput === '')) return { text, cut: truncation };
-  const reason =
-    truncation === undefined
-      ? `exited with status ${status}`
-      : `printed nothing and was killed ${truncation}`;
+  const text = cut === undefined ? fullText : wholeLines(fullText);
+  if (text !== '' || (status === 0 && errorOutput === '')) return { text, truncation: cut };
+  const reason = cut === undefined ? `exited with status ${status}` : `printed nothing and was killed ${cut}`;
   throw new LbdError('bundle.program', `${program}: ${errorOutput.trim() || reason}`);
 }
 

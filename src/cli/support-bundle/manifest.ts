@@ -10,7 +10,7 @@ export type ManifestEntry = {
   /** The number of secrets that were redacted from the file. */
   readonly redactedCount: number;
   /** Set if the file is truncated: the limit that was hit. */
-  readonly truncation: string | undefined;
+  readonly cut: string | undefined;
 };
 
 export type MissingFile = { readonly file: string; readonly reason: string };
@@ -26,12 +26,12 @@ export type Manifest = {
 export function renderManifest({ title, entries, missing, unknownSecrets }: Manifest): string {
   const blocks = [
     [title],
-    renderSection('In this bundle:', entries, ({ file, origin, bytes, redactedCount, truncation }) => [
+    renderSection('In this bundle:', entries, ({ file, origin, bytes, redactedCount, cut }) => [
       file,
       plural(bytes, 'byte'),
       origin,
       [
-        ...(truncation === undefined ? [] : [`cut ${truncation}`]),
+        ...(cut === undefined ? [] : [`cut ${cut}`]),
         ...(redactedCount === 0 ? [] : [`${plural(redactedCount, 'secret')} removed`]),
       ].join(', '),
     ]),

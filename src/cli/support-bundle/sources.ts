@@ -37,7 +37,7 @@ export type SourceContext = {
 };
 
 const MIB = 1 << 20;
-const DEFAULT_LIMITS: Limits = { timeoutMs: 5_000, maxBytes: 4 * MIB };
+const LIMITS: Limits = { timeoutMs: 5_000, maxBytes: 4 * MIB };
 /** The status of 10,000 Services has about 5 MB. */
 const JSON_LIMITS: Limits = { timeoutMs: 5_000, maxBytes: 16 * MIB };
 const JOURNAL_LIMITS: Limits = { timeoutMs: 6_000, maxBytes: 20_000_000 };
@@ -60,7 +60,7 @@ export const DAEMON_SOURCES: readonly Source[] = [
   {
     file: 'metrics.txt',
     origin: 'GET /metrics',
-    limits: DEFAULT_LIMITS,
+    limits: LIMITS,
     read: async (context, limits) => readMetrics(await listingOf(context), limits),
   },
 ];
@@ -80,7 +80,7 @@ export const HOST_SOURCES: readonly Source[] = [
   {
     file: 'config-on-disk.toml',
     origin: 'lbctl config show --file',
-    limits: DEFAULT_LIMITS,
+    limits: LIMITS,
     read: async (context) => {
       const { out, err } = await runCommand(context, ['config', 'show', '--file', await context.configFile]);
       // Put the file's errors and warnings first, as TOML comments.
@@ -104,7 +104,7 @@ export const HOST_SOURCES: readonly Source[] = [
   {
     file: 'versions.txt',
     origin: 'lbctl version, and the system',
-    limits: DEFAULT_LIMITS,
+    limits: LIMITS,
     read: readVersions,
   },
   fromProgram('links.txt', 'ip', ['-details', '-statistics', 'link', 'show']),
@@ -117,7 +117,7 @@ export const HOST_SOURCES: readonly Source[] = [
   {
     file: 'sysctls.txt',
     origin: '/proc/sys/net',
-    limits: DEFAULT_LIMITS,
+    limits: LIMITS,
     read: async () => ({ text: listSysctls() }),
   },
 ];
@@ -128,7 +128,7 @@ function fromCommand(file: string, args: readonly string[], limits: Limits): Sou
   return { file, origin: `lbctl ${args.join(' ')}`, limits, read };
 }
 
-function fromDaemon(file: string, args: readonly string[], limits = DEFAULT_LIMITS): Source {
+function fromDaemon(file: string, args: readonly string[], limits = LIMITS): Source {
   const source = fromCommand(file, args, limits);
   return {
     ...source,
@@ -151,7 +151,7 @@ function fromProgram(file: string, program: string, args: readonly string[]): So
   return {
     file,
     origin: [program, ...args.filter((word) => !word.startsWith('--property'))].join(' '),
-    limits: DEFAULT_LIMITS,
+    limits: LIMITS,
     read: ({ env }, limits) => runBounded(program, args, limits, env),
   };
 }
@@ -187,7 +187,7 @@ async function readJournal({ env, sinceMs, now }: SourceContext, limits: Limits)
   const since = `--since=@${Math.floor((now - sinceMs) / 1_000)}`;
   const units = ['--unit=lbd.service', '--unit=lbd-cleanup.service'];
   const formatArgs = ['--reverse', '--utc', '--output=short-iso-precise', '--no-pager', '--quiet'];
-  const { text, cut: truncation } = await runBounded(
+  const { text, truncation: cut } = await runBounded(
     'journalctl',
     [...units, since, ...formatArgs],
     limits,
@@ -200,8 +200,8 @@ async function readJournal({ env, sinceMs, now }: SourceContext, limits: Limits)
   }
   // Continuation lines of a journal entry are indented.
   const entries = text.replace(/\n$/, '').split(/\n(?=\S)/);
-  if (truncation !== undefined && entries.length > 1) entries.pop();
-  return { text: `${entries.reverse().join('\n')}\n`, cut: truncation };
+  if (cut !== undefined && entries.length > 1) entries.pop();
+  return { text: `${entries.reverse().join('\n')}\n`, truncation: cut };
 }
 
 async function readVersions(context: SourceContext): Promise<Output> {

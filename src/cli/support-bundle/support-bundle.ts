@@ -26,11 +26,11 @@ export type BundleOptions = {
   readonly config?: string;
 };
 
-type CollectedFile = {
+type Collected = {
   readonly file: string;
   readonly origin: string;
   readonly text: string;
-  readonly cut: string | undefined;
+  readonly truncation: string | undefined;
 };
 
 /** The timeout of the first request to the daemon. If it expires, the other daemon sources are skipped. */
@@ -144,8 +144,8 @@ function asLbdError(error: unknown): LbdError {
 async function queryDaemon(
   context: SourceContext,
   timeoutFactor: number,
-): Promise<readonly (CollectedFile | MissingFile)[]> {
-  const results: (CollectedFile | MissingFile)[] = [];
+): Promise<readonly (Collected | MissingFile)[]> {
+  const results: (Collected | MissingFile)[] = [];
   const deadline = performance.now() + QUERY_DEADLINE_MS * timeoutFactor;
   for (const source of DAEMON_SOURCES) {
     const isLate = performance.now() > deadline;
@@ -163,20 +163,20 @@ async function readSource(
   source: Source,
   context: SourceContext,
   timeoutFactor: number,
-): Promise<CollectedFile | MissingFile> {
+): Promise<Collected | MissingFile> {
   const { file, origin } = source;
   const limits = { ...source.limits, timeoutMs: source.limits.timeoutMs * timeoutFactor };
   const timeout = Promise.withResolvers<never>();
   const timeoutError = new LbdError('bundle.late', `no response within ${limits.timeoutMs / 1_000} s`);
   const timer = setTimeout(() => timeout.reject(timeoutError), limits.timeoutMs + GRACE_MS);
   try {
-    const { text, cut: truncation } = await Promise.race([source.read(context, limits), timeout.promise]);
-    if (text.length <= limits.maxBytes) return { file, origin, text, cut: truncation };
+    const { text, truncation: cut } = await Promise.race([source.read(context, limits), timeout.promise]);
+    if (text.length <= limits.maxBytes) return { file, origin, text, truncation: cut };
     return {
       file,
       origin,
       text: wholeLines(text.slice(0, limits.maxBytes)),
-      cut: `at ${limits.maxBytes} bytes`,
+      truncation: `at ${limits.maxBytes} bytes`,
     };
   } catch (error) {
     return { file, reason: errorText(error) };
@@ -186,14 +186,14 @@ async function readSource(
 }
 
 function redactFile(
-  { file, origin, text: original, cut: truncation }: CollectedFile,
+  { file, origin, text: original, truncation: cut }: Collected,
   filter: SecretFilter,
 ): { readonly name: string; readonly text: string; readonly entry: ManifestEntry } {
   const { text, removed } = filter.apply(original);
   return {
     name: file,
     text,
-    entry: { file, origin, bytes: Buffer.byteLength(text), redactedCount: removed, truncation },
+    entry: { file, origin, bytes: Buffer.byteLength(text), redactedCount: removed, cut },
   };
 }
 

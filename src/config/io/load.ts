@@ -31,7 +31,7 @@ export type LoadedFiles = LoadedConfig & {
 };
 
 /** A loaded configuration that keeps the file contents, so that it can be parsed again with a ConfigMap. */
-export type LoadedWithTexts = LoadedFiles & { readonly texts: readonly ConfigText[] };
+export type ParsedFiles = LoadedFiles & { readonly texts: readonly ConfigText[] };
 
 /** The TOML text of the ConfigMap `name` (`namespace/name`). */
 export type ConfigMapText = {
@@ -54,7 +54,7 @@ export function dropInDirectory(file: string): string {
 }
 
 /** Reads and validates a configuration file and its drop-ins. Never throws: every failure is returned as a problem. */
-export function loadConfig(file: string): Result<LoadedWithTexts, readonly ConfigProblem[]> {
+export function loadConfig(file: string): Result<ParsedFiles, readonly ConfigProblem[]> {
   const dropIns = listDropIns(dropInDirectory(file));
   const files = [file, ...(dropIns.ok ? dropIns.value : [])];
   const results = files.map((name) => ({ file: name, content: readText(name) }));
@@ -72,14 +72,11 @@ export function loadConfig(file: string): Result<LoadedWithTexts, readonly Confi
 
 /** Parses the files again with a ConfigMap as their base layer. */
 export function withConfigMap(
-  { digest, files, texts }: Pick<LoadedWithTexts, 'digest' | 'files' | 'texts'>,
+  { digest, files, texts }: Pick<ParsedFiles, 'digest' | 'files' | 'texts'>,
   configMap: ConfigMapText,
-): Result<LoadedWithTexts, readonly ConfigProblem[]> {
-  const combinedDigest = createHash('sha256')
-    .update(`${digest}\0${configMap.text}`)
-    .digest('hex')
-    .slice(0, 12);
-  return parseLoaded({ digest: combinedDigest, filesDigest: digest, files, texts, configMap });
+): Result<ParsedFiles, readonly ConfigProblem[]> {
+  const sum = createHash('sha256').update(`${digest}\0${configMap.text}`).digest('hex').slice(0, 12);
+  return parseLoaded({ digest: sum, filesDigest: digest, files, texts, configMap });
 }
 
 /** Returns the digest of the files alone, which a change to the ConfigMap does not affect. */
@@ -93,22 +90,19 @@ function toConfigText({ name, text, source }: ConfigMapText): ConfigText {
 }
 
 function parseLoaded(
-  sources: Omit<LoadedWithTexts, keyof LoadedConfig>,
-): Result<LoadedWithTexts, readonly ConfigProblem[]> {
+  sources: Omit<ParsedFiles, keyof LoadedConfig>,
+): Result<ParsedFiles, readonly ConfigProblem[]> {
   const { texts, configMap } = sources;
   const configMapTexts = configMap === undefined ? [] : [toConfigText(configMap)];
   const parsed = parseConfigFiles([...configMapTexts, ...texts], { hostName: hostname() });
   if (!parsed.ok) return parsed;
-  const [mainFile] = sources.files;
-  const warnings = [
-    ...parsed.value.warnings,
-    ...(mainFile === undefined ? [] : ignoredDropInWarnings(mainFile)),
-  ];
+  const [main] = sources.files;
+  const warnings = [...parsed.value.warnings, ...(main === undefined ? [] : ignoredDropIns(main))];
   return ok({ ...parsed.value, ...sources, warnings });
 }
 
 /** Warns about files that look like drop-ins but are not read because of their name or directory. */
-function ignoredDropInWarnings(file: string): readonly ConfigProblem[] {
+function ignoredDropIns(file: string): readonly ConfigProblem[] {
   const directory = dropInDirectory(file);
   const misnamed = namesIn(directory).flatMap((name) => {
     if (isDropIn(name)) return [];
@@ -179,8 +173,8 @@ function listDropIns(directory: string): Result<readonly string[], string> {
 
 type FileContent = ConfigText & { readonly bytes: Uint8Array };
 
-function digestOf([mainFile, ...dropIns]: readonly FileContent[]): string {
-  const hash = createHash('sha256').update(mainFile?.bytes ?? '');
+function digestOf([main, ...dropIns]: readonly FileContent[]): string {
+  const hash = createHash('sha256').update(main?.bytes ?? '');
   for (const { file, bytes } of dropIns) {
     hash.update(`\0${basename(file)}\0${bytes.length}\0`).update(bytes);
   }

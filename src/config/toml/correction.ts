@@ -102,7 +102,7 @@ const BOOLEAN_WORDS: Readonly<Record<string, boolean>> = {
   ...{ false: false, no: false, off: false, 0: false },
 };
 
-const UNIT_SPELLINGS: readonly (readonly [RegExp, string])[] = [
+const UNITS: readonly (readonly [RegExp, string])[] = [
   [/(?<=\d)(?:milliseconds?|msecs?|millis)/g, 'ms'],
   [/(?<=\d)(?:seconds?|secs?)/g, 's'],
   [/(?<=\d)(?:minutes?|mins?)/g, 'm'],
@@ -115,12 +115,7 @@ function guessDurations(lower: string): readonly string[] {
   if (days !== undefined) return [`${Number(days) * 24}h`];
   if (/^\d+$/.test(lower)) return [`${lower}ms`, `${lower}s`];
   if (!/^\d/.test(lower)) return [];
-  return [
-    UNIT_SPELLINGS.reduce(
-      (text, [pattern, unit]) => text.replaceAll(pattern, unit),
-      lower.replaceAll(' ', ''),
-    ),
-  ];
+  return [UNITS.reduce((text, [pattern, unit]) => text.replaceAll(pattern, unit), lower.replaceAll(' ', ''))];
 }
 
 /** For a value of the wrong type, such as 7472 for "127.0.0.1:7472", returns the schema's message about the expected string. */
@@ -135,14 +130,12 @@ export function expectedText(path: KeyPath, value: unknown): string | undefined 
 export function splitValues(text: string, path: KeyPath = []): readonly string[] | undefined {
   if (isSelector(path)) return undefined;
   const parts = text.split(/[\s,;]+/).filter((part) => part !== '');
-  return parts.length < 2 || parts.length > MAX_SPLIT_VALUES || !parts.every(isPlainValue)
-    ? undefined
-    : parts;
+  return parts.length < 2 || parts.length > MAX_PARTS || !parts.every(isValue) ? undefined : parts;
 }
 
-const MAX_SPLIT_VALUES = 8;
+const MAX_PARTS = 8;
 
 /** True if a word can be a value of its own, unlike the `-` or "to" in a range written with spaces. */
-function isPlainValue(part: string): boolean {
+function isValue(part: string): boolean {
   return /^[\w.:*?/[\]-]+$/.test(part) && !/^-|-$|^to$/.test(part);
 }

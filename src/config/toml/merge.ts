@@ -34,7 +34,7 @@ export type Origin = {
 };
 
 /** Nested tables are merged down to this depth, far deeper than the schema goes. Deeper ones are replaced as a whole. */
-const MAX_MERGE_DEPTH = 8;
+const MAX_DEPTH = 8;
 
 /** Merges the layers in order, without modifying them. `layers` must contain at least the main file. */
 export function mergeLayers(layers: readonly Layer[]): MergedDocument {
@@ -42,8 +42,7 @@ export function mergeLayers(layers: readonly Layer[]): MergedDocument {
   if (first === undefined) return { document: {}, originOf: () => UNKNOWN_ORIGIN };
   let root: Merged = { value: first.document, source: { kind: 'whole', layer: 0, path: [] } };
   for (const [layer, { document }] of layers.entries()) {
-    if (layer > 0)
-      root = mergeTable(root, document, { layer, path: [] }, { depth: MAX_MERGE_DEPTH, ...first });
+    if (layer > 0) root = mergeTable(root, document, { layer, path: [] }, { depth: MAX_DEPTH, ...first });
   }
   const { value, source } = root;
   return { document: value as TomlTable, originOf: (path) => originOf(path, source, layers) };
@@ -72,9 +71,9 @@ function mergeTable(base: Merged, overlay: TomlTable, location: LayerPath, optio
   for (const key of Object.keys(value)) keys.set(key, childSourceOf(base.source, key));
   for (const [key, incoming] of Object.entries(overlay)) {
     const baseSource = keys.get(key);
-    const valueLocation = { layer: location.layer, path: [...location.path, key] };
+    const target = { layer: location.layer, path: [...location.path, key] };
     const existing: Merged | undefined = baseSource && { value: value[key], source: baseSource };
-    const merged = mergeValue(existing, incoming, valueLocation, { ...options, depth: options.depth - 1 });
+    const merged = mergeValue(existing, incoming, target, { ...options, depth: options.depth - 1 });
     value[key] = merged.value;
     keys.set(key, merged.source);
   }
@@ -85,47 +84,42 @@ function mergeTable(base: Merged, overlay: TomlTable, location: LayerPath, optio
 function mergeValue(
   existing: Merged | undefined,
   incoming: unknown,
-  valueLocation: LayerPath,
+  target: LayerPath,
   options: MergeOptions,
 ): Merged {
   if (existing !== undefined && options.depth > 0) {
-    if (isTable(existing.value) && isTable(incoming))
-      return mergeTable(existing, incoming, valueLocation, options);
+    if (isTable(existing.value) && isTable(incoming)) return mergeTable(existing, incoming, target, options);
     if (isArrayOfTables(existing.value) && isArrayOfTables(incoming)) {
-      return append(existing, existing.value, incoming, valueLocation, options);
+      return append(existing, existing.value, incoming, target, options);
     }
   }
-  return { value: incoming, source: { kind: 'whole', ...valueLocation } };
+  return { value: incoming, source: { kind: 'whole', ...target } };
 }
 
 function append(
   { source }: Merged,
   existing: readonly TomlTable[],
   incoming: readonly TomlTable[],
-  valueLocation: LayerPath,
+  target: LayerPath,
   { identityOf }: MergeOptions,
 ): Merged {
-  const existingSources = existing.map((_, index) => childSourceOf(source, index));
+  const sources = existing.map((_, index) => childSourceOf(source, index));
   // `identityOf` is slow, so compare only elements whose names can be equal. A missing name may equal the default.
   const names = new Set(incoming.map((value) => value['name']));
   const mayRepeat = ({ name }: TomlTable) => name === undefined || names.has(name) || names.has(undefined);
-  const candidates = existing.filter(
-    (table, index) => existingSources[index]?.layer === 0 && mayRepeat(table),
-  );
-  const existingIdentities =
-    identityOf && new Set(candidates.map((table) => identityOf(valueLocation.path, table)));
+  const candidates = existing.filter((table, index) => sources[index]?.layer === 0 && mayRepeat(table));
+  const identities = identityOf && new Set(candidates.map((table) => identityOf(target.path, table)));
   const added = incoming.flatMap((value, index) => {
-    if (identityOf && candidates.length > 0 && existingIdentities?.has(identityOf(valueLocation.path, value)))
-      return [];
-    const addedSource: Source = {
+    if (identityOf && candidates.length > 0 && identities?.has(identityOf(target.path, value))) return [];
+    const origin: Source = {
       kind: 'whole',
-      layer: valueLocation.layer,
-      path: [...valueLocation.path, index],
+      layer: target.layer,
+      path: [...target.path, index],
     };
-    return [{ value, addedSource }];
+    return [{ value, origin }];
   });
   const { layer, path } = source;
-  const items = [...existingSources, ...added.map(({ addedSource }) => addedSource)];
+  const items = [...sources, ...added.map(({ origin }) => origin)];
   return {
     value: [...existing, ...added.map(({ value }) => value)],
     source: { kind: 'array', layer, path, items },

@@ -62,11 +62,9 @@ function describeFailure(text: string, thrown: unknown): SyntaxProblem {
   const { offset } = error.location.start;
   const expected = describeExpectations(error.expected, text, offset);
   // Look for typographic lookalikes in the whole line: the parser notices a wrong closing quote only at the end of the line.
-  const codePoint = text.codePointAt(offset);
+  const code = text.codePointAt(offset);
   const linePrefix = text.slice(text.lastIndexOf('\n', offset - 1) + 1, offset);
-  const lookalike = lookalikeIn(
-    `${codePoint === undefined ? '' : String.fromCodePoint(codePoint)}${linePrefix}`,
-  );
+  const lookalike = lookalikeIn(`${code === undefined ? '' : String.fromCodePoint(code)}${linePrefix}`);
   const hint = lookalike === undefined ? '' : `; ${lookalike.replace(/^it/, 'the line')}`;
   return {
     ...lineAndColumn(text, offset),

@@ -66,13 +66,13 @@ export function unknownKeys(path: KeyPath, keys: readonly string[], context: Key
 function adviceFor(
   path: KeyPath,
   key: string,
-  allUnknown: readonly string[],
+  allKeys: readonly string[],
   { knownTables, isTable }: KeyContext,
 ): string | undefined {
   if (path.length === 0 && !isTable([key])) return undefined;
   const shareOneTable =
-    allUnknown.length > 1 &&
-    knownTables.values().some(({ keys }) => allUnknown.every((each) => keys.includes(each)));
+    allKeys.length > 1 &&
+    knownTables.values().some(({ keys }) => allKeys.every((each) => keys.includes(each)));
   return shareOneTable ? undefined : adviceForKey(tableName(path), key);
 }
 
@@ -80,7 +80,7 @@ function adviceFor(
 function properTableOf(
   path: KeyPath,
   key: string,
-  allUnknown: readonly string[],
+  allKeys: readonly string[],
   context: KeyContext,
 ): string | undefined {
   const { knownTables, isTable } = context;
@@ -89,7 +89,7 @@ function properTableOf(
   if (isTopLevelTable || (path.length > 0 && closestMatch(key, siblings) !== undefined)) return undefined;
   const candidates = [...knownTables].filter(([name, { keys }]) => name !== '' && keys.includes(key));
   // Prefer tables that have all the unknown keys: only [[pool]] has both `name` and `addresses`.
-  const withAllKeys = candidates.filter(([, { keys }]) => allUnknown.every((each) => keys.includes(each)));
+  const withAllKeys = candidates.filter(([, { keys }]) => allKeys.every((each) => keys.includes(each)));
   const headers = (withAllKeys.length > 0 ? withAllKeys : candidates).map(([, { header }]) => header);
   const sorted = headers.toSorted((left, right) => Number(isList(left)) - Number(isList(right)));
   return sorted.length === 0 ? undefined : sorted.join(' or ');

@@ -1,10 +1,10 @@
-import type { KeyLocations } from '../pools.ts';
+import type { Locations } from '../pools.ts';
 import type { KeyPath } from '../problem.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 
 export type Warning = { readonly path: KeyPath; readonly message: string };
 
-export type WarningContext = KeyLocations & {
+export type WarningContext = Locations & {
   /** `host.name`, or the system's host name. */
   readonly hostName: string;
   /** A ConfigMap that was not read yet may add tables, and may refer to those that are here. */

@@ -1,8 +1,8 @@
 import type { CheckConfig, Config, StaticAddressConfig } from '../../config/types.ts';
 import type { Move } from '../../election/effects.ts';
-import type { AddressState } from '../../election/types.ts';
-import { endText, lacking, type ServerCertificate } from '../../health-checks/certificate.ts';
-import { askEveryMs, CheckState } from '../../health-checks/check-state.ts';
+import type { AddressCheckState } from '../../election/types.ts';
+import { expiryText, missingIps, type ServerCertificate } from '../../health-checks/certificate.ts';
+import { CheckState, checkIntervalMs } from '../../health-checks/check-state.ts';
 import type { Identify } from '../../health-checks/io/attempt.ts';
 import { Prober } from '../../health-checks/io/prober.ts';
 import type { DamperStatus } from '../../lib/flap-damper.ts';
@@ -42,7 +42,7 @@ type Checked = {
   /** The last logged result was a failure. */
   hasFailed: boolean;
   /** The state that was last advertised in gossip. */
-  advertised: AddressState;
+  advertised: AddressCheckState;
 };
 
 /** Runs the health checks of `[[address]]` entries on this host. */
@@ -51,7 +51,7 @@ export class AddressCheckController implements Controller {
   readonly #options: CheckServiceOptions;
   #config: CheckServiceOptions['config'];
   readonly #checks = new Map<string, Checked>();
-  #advertised: ReadonlyMap<string, AddressState> = new Map();
+  #advertised: ReadonlyMap<string, AddressCheckState> = new Map();
 
   constructor(options: CheckServiceOptions) {
     this.#options = options;
@@ -85,7 +85,7 @@ export class AddressCheckController implements Controller {
   }
 
   /** The state to advertise in gossip for each `[[address]]` that this host may serve. */
-  advertised(): ReadonlyMap<string, AddressState> {
+  advertised(): ReadonlyMap<string, AddressCheckState> {
     return this.#advertised;
   }
 
@@ -117,8 +117,8 @@ export class AddressCheckController implements Controller {
     return [...this.#checks.values()].flatMap(({ address: { name, ips, check }, certificate }) => {
       if (certificate === undefined) return [];
       const what = `${name}: the certificate at ${check.text} on this host`;
-      const end = endText(certificate, Date.now());
-      const missing = lacking(certificate, ips);
+      const end = expiryText(certificate, Date.now());
+      const missing = missingIps(certificate, ips);
       return [
         ...(end === undefined ? [] : [`${what} ${end}`]),
         ...(missing.length === 0 ? [] : [`${what} is not valid for ${missing.join(' and ')}`]),
@@ -143,7 +143,7 @@ export class AddressCheckController implements Controller {
     for (const { ip, why } of moves) {
       if (why !== 'check-late') continue;
       const checked = this.#checks.values().find(({ address }) => address.ips.includes(ip));
-      checked?.state.lostLate(bootTimeMs());
+      checked?.state.recordTimeoutMove(bootTimeMs());
     }
   }
 
@@ -167,17 +167,17 @@ export class AddressCheckController implements Controller {
     if (before !== undefined) this.#end(name, before);
     const isPassing = before?.state.isPassing ?? this.#heldOf(address) > 0;
     const state = new CheckState(timeoutMs, isPassing, bootTimeMs());
-    state.holds(this.#heldOf(address), bootTimeMs());
+    state.setHeldCount(this.#heldOf(address), bootTimeMs());
     const prober = new Prober({
       check,
-      everyMs: () => askEveryMs(checked.address.timeoutMs),
-      delayMs: share * askEveryMs(timeoutMs),
+      everyMs: () => checkIntervalMs(checked.address.timeoutMs),
+      delayMs: share * checkIntervalMs(timeoutMs),
       identify: this.#options.identify,
-      onAnswer: (answer) => {
+      onResult: (answer) => {
         const now = bootTimeMs();
         this.#noteHeld(checked, now);
-        state.answered(answer, now);
-        if (answer.verdict === 'good') this.#noteWeakness(checked, answer.weakness);
+        state.recordResult(answer, now);
+        if (answer.outcome === 'good') this.#noteWeakness(checked, answer.weakness);
         this.#settle(checked);
       },
       onCertificate: (certificate) => {
@@ -239,9 +239,9 @@ export class AddressCheckController implements Controller {
   }
 
   #noteHeld({ address, state }: Checked, now: Instant): void {
-    const hasLost = state.holds(this.#heldOf(address), now);
+    const hasLost = state.setHeldCount(this.#heldOf(address), now);
     // Losing a routed VIP causes no move in the election, so count it here for flap damping.
-    if (hasLost && address.ips.some((ip) => this.#options.isRouted(ip))) state.lostLate(now);
+    if (hasLost && address.ips.some((ip) => this.#options.isRouted(ip))) state.recordTimeoutMove(now);
   }
 
   #heldOf({ ips }: Checked['address']): number {
@@ -258,7 +258,7 @@ export class AddressCheckController implements Controller {
 
   #advertise(): void {
     const { addresses = [], host } = this.#config;
-    const states = new Map<string, AddressState>();
+    const states = new Map<string, AddressCheckState>();
     for (const { name, hosts } of addresses)
       if (appliesTo(hosts, host.name)) states.set(name, this.#checks.get(name)?.advertised ?? 'able');
     const isSame =

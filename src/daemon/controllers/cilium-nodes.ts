@@ -1,4 +1,4 @@
-import { unreadyOf } from '../../election/wire/member-tags.ts';
+import { tagsOf } from '../../election/wire/member-tags.ts';
 import type { Context } from './context.ts';
 
 /**
@@ -11,7 +11,7 @@ export function followCiliumNodes(context: Context, isHere: () => boolean): () =
   const find = (): ReadonlySet<string> => {
     const members = election()?.swim.members().values() ?? [];
     const tagged = Iterator.from(members).filter(
-      ({ meta }) => meta.node !== own && unreadyOf(meta).hasCiliumProxy,
+      ({ meta }) => meta.node !== own && tagsOf(meta).hasCiliumProxy,
     );
     return new Set([...(isHere() ? [own] : []), ...tagged.map(({ meta }) => meta.node)]);
   };

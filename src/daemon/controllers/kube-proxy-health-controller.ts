@@ -62,7 +62,7 @@ export class KubeProxyHealthController {
     if (own !== undefined) this.#ip = own.internalIps[0] ?? LOOPBACK;
     const isNew = [...users.keys()].some((service) => !this.#known.has(service));
     const held = new Set(isNew ? heldOf(this.#options.addresses()) : []);
-    this.#checks.want(targetsOf(users, services, held), bootTimeMs());
+    this.#checks.setTargets(targetsOf(users, services, held), bootTimeMs());
     this.#known = new Set(users.keys());
     const vips = [...this.#checks.unready()].flatMap(([service, reason]) =>
       (users.get(service) ?? []).map((ip) => ({ ip, service, reason })),
@@ -80,7 +80,7 @@ export class KubeProxyHealthController {
 
   /** The Services for which kube-proxy is not ready here, with its responses. */
   codedProblems(): readonly Problem[] {
-    return problemList([...this.#checks.refused()], ([service, reason]) =>
+    return problemList([...this.#checks.failing()], ([service, reason]) =>
       problem('kube-proxy', refusalText(service, reason), { service }),
     );
   }
@@ -105,7 +105,7 @@ export class KubeProxyHealthController {
 
   #ask(): void {
     if (this.#isClosed) return;
-    for (const { service, port } of this.#checks.take(bootTimeMs())) void this.#askOne(service, port);
+    for (const { service, port } of this.#checks.takeDue(bootTimeMs())) void this.#askOne(service, port);
     clearTimeout(this.#timer);
     const deadline = this.#checks.deadline();
     if (deadline === NEVER) return;
@@ -115,7 +115,7 @@ export class KubeProxyHealthController {
 
   async #askOne(service: ServiceKey, port: number): Promise<void> {
     const answer = await probeHealthPort(this.#ip, port);
-    if (this.#checks.answered(service, port, answer, bootTimeMs())) {
+    if (this.#checks.recordResult(service, port, answer, bootTimeMs())) {
       const { reason } = answer;
       const isReady = reason === undefined;
       this.#options.logger[isReady ? 'info' : 'warn'](

@@ -55,7 +55,7 @@ export class Layer2Controller implements Controller {
     const { failover } = this.#options;
     const election = this.#options.election();
     const facts = {
-      ...failover.silence(),
+      ...failover.silentVipStatus(),
       silent: failover.reachability.silent(),
       nics: failover.local.host().nics,
     };

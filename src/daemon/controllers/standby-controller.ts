@@ -1,14 +1,14 @@
 import { setTimeout as sleep } from 'node:timers/promises';
 import type { Election } from '../../election/election.ts';
-import { type HostState, reluctanceOf, TIER } from '../../election/ownership/ineligibility.ts';
+import { type HostState, hostTierOf, TIER } from '../../election/ownership/ineligibility.ts';
 import { hasPreferences } from '../../election/ownership/node-choice.ts';
 import type { MemberName } from '../../election/types.ts';
 import {
+  type ExitWaits,
   familyScope,
   HAS_PEERS,
   reachTag,
   STARTING,
-  type Waits,
   waitTags,
 } from '../../election/wire/route-tags.ts';
 import type { HostProbes } from '../../failover/io/failover-driver.ts';
@@ -24,7 +24,7 @@ import type { Controller } from './part.ts';
 
 /** Standbys wait this fraction of the time that routers retain a failed host's routes, so that their own arrive in time. */
 const WAIT_SHARE = 0.8;
-const NO_WAITS: Waits = { restart: 0, crash: 0, silence: 0 };
+const NO_WAITS: ExitWaits = { restart: 0, crash: 0, silence: 0 };
 const ALL_DOWN = [reachTag(familyScope('v4'), 'down'), reachTag(familyScope('v6'), 'down')];
 /** For at most this long after startup, lbd gossips that it is starting while its BGP sessions are down. */
 const STARTING_MS = 12_000;
@@ -75,10 +75,10 @@ export class StandbyController implements Controller {
     const { election, reachability, bgp, now } = this.#options;
     const elected = election();
     if (elected === undefined) return members;
-    const { swim, watch } = elected;
-    const isHealthy = swim.healthScore === 0 && !watch.isAnyIsolated && swim.sampleAlive(1).length > 0;
+    const { swim, detector } = elected;
+    const isHealthy = swim.healthScore === 0 && !detector.isAnyIsolated && swim.sampleAlive(1).length > 0;
     const evidence = {
-      silenceOf: (name: string) => swim.silence(name as MemberName),
+      silenceOf: (name: string) => swim.failure(name as MemberName),
       probeResultOf: (name: string) => {
         const target = this.#targetOf(name);
         return target === undefined ? 'unknown' : reachability.of(target.ip).answer;
@@ -124,7 +124,10 @@ export class StandbyController implements Controller {
     this.#updateTags();
     const routed = () => (this.#plan === undefined ? [] : virtualOf(this.#plan));
     const hasOtherHosts = this.#plan?.hosts.snapshot.others?.some(({ isUsable }) => isUsable) === true;
-    if (!hasOtherHosts || !routed().some(({ standing, others }) => standing === 'here' && others !== 'serve'))
+    if (
+      !hasOtherHosts ||
+      !routed().some(({ placement, others }) => placement === 'here' && others !== 'serve')
+    )
       return;
     if (drain !== undefined) {
       drain();
@@ -159,7 +162,7 @@ export class StandbyController implements Controller {
     if (!isSameList(before, this.#tags)) onTags();
   }
 
-  #waits(): Waits {
+  #waits(): ExitWaits {
     if (this.#isStopping) return NO_WAITS;
     const { restart, crash, silence } = this.#options.bgp.retention();
     return { restart: restart * WAIT_SHARE, crash: crash * WAIT_SHARE, silence: silence * WAIT_SHARE };
@@ -188,5 +191,5 @@ function standsBy(plan: VipPlan): boolean {
   const { self, rules } = plan.hosts.snapshot;
   const routed = virtualOf(plan);
   const isPreferring = ({ ip }: PlannedAddress) => hasPreferences(plan.wanted.addresses.get(ip)?.choice);
-  return routed.length > 0 && (reluctanceOf(self, rules) !== TIER.normal || routed.some(isPreferring));
+  return routed.length > 0 && (hostTierOf(self, rules) !== TIER.normal || routed.some(isPreferring));
 }

@@ -1,12 +1,12 @@
-import type { Refusal } from '../../election/types.ts';
-import { SILENCE_WORDS } from '../../election/wire/silence.ts';
+import type { KeyMismatch } from '../../election/types.ts';
+import { FAILURE_TEXTS } from '../../election/wire/silence.ts';
 
 /** The member rejects this host's gossip key. */
-export const REFUSES_KEY = 'refuses-key' satisfies Refusal;
+export const REFUSES_KEY = 'refuses-key' satisfies KeyMismatch;
 /** This host rejects the member's packets, for one of the reasons in `REJECTION_TEXTS`. */
-export const REFUSED = 'refused' satisfies Refusal;
+export const REFUSED = 'refused' satisfies KeyMismatch;
 
-const TEXT_BY_CODE: Readonly<Record<string, string>> = SILENCE_WORDS;
+const TEXT_BY_CODE: Readonly<Record<string, string>> = FAILURE_TEXTS;
 
 /** Converts the code for why a member is down to a message; undefined if the reason is unknown. */
 export function silenceText(silence: string | undefined): string | undefined {

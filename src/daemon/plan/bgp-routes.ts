@@ -144,7 +144,7 @@ export class RoutedAddresses {
     const known = this.#aggregates.get(key);
     if (known !== undefined) return known;
     const pools = poolsUnder(route, policy.pools);
-    const aggregate = { pools, hasParts: policy.rules.some((rule) => splitsAggregate(rule, pools)) };
+    const aggregate = { pools, needsHostRoutes: policy.rules.some((rule) => splitsAggregate(rule, pools)) };
     this.#aggregates.set(key, aggregate);
     return aggregate;
   }
@@ -221,8 +221,8 @@ function routedAddress(address: PlannedAddress, facts: RoutingFacts, leastRank: 
 
 /** Why this host should not hold the VIP. Undefined if it should, or if that is not known yet. */
 function absenceOf(address: PlannedAddress, { isLeaving, isHeld }: RoutingFacts): string | undefined {
-  const { standing, reason, isDrained } = address;
+  const { placement, reason, isDrained } = address;
   if (isDrained === true && isLeaving) return undefined;
-  if (standing === 'elsewhere' || standing === 'nowhere') return reason ?? 'another host owns it';
+  if (placement === 'elsewhere' || placement === 'nowhere') return reason ?? 'another host owns it';
   return address.kind === 'local' && !isHeld(address) ? 'this host does not own it' : undefined;
 }

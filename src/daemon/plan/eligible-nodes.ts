@@ -1,7 +1,7 @@
 /** Finds the Nodes that may serve each VIP, from endpoints, node selectors and Node health. Pure. */
 
 import { allowsSome, excludingSelector } from '../../election/ownership/node-choice.ts';
-import type { NodeChoice, Wanted, WantedAddress } from '../../election/types.ts';
+import type { NodeChoice, Wanted, WantedVip } from '../../election/types.ts';
 import type { EndpointSlice, Node, NodeName, RememberedNode, Service, ServiceKey } from '../../kube/types.ts';
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
@@ -81,7 +81,7 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
   }
   const excluded = excludedNodes(input);
   const yielding = yieldingNodes(input);
-  const addresses = new Map<Ip, WantedAddress>();
+  const addresses = new Map<Ip, WantedVip>();
   const unserved: UnservedService[] = [];
   const { labels, poolOf } = input;
   const endpointsOf = (key: ServiceKey, ip: Ip): UsableNodes | undefined => {
@@ -129,11 +129,11 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
     addresses,
     excludedNodes: excluded,
     // Do not demote labelled Nodes before the endpoints are listed: such a Node may have the only endpoint.
-    yieldingNodes: input.endpointsSynced ? yielding : input.yieldingNodes,
+    unhealthyNodes: input.endpointsSynced ? yielding : input.yieldingNodes,
     yieldingForRouted: yielding,
     ...(labels && { labels }),
     ...(poolOf && { poolChoiceOf: (ip: Ip) => nodeChoice(poolOf(ip)) }),
-    fresh: input.fresh,
+    isFresh: input.fresh,
     unserved,
   };
 }
@@ -177,10 +177,10 @@ function hadNoNetwork({ state, networkUnavailable }: KnownNode): boolean {
 /** The Nodes that get no share of an active-active VIP while another host can serve it, each with the reason. */
 export function yieldingSpreadHosts({
   excludedNodes: excluded,
-  yieldingNodes,
+  unhealthyNodes,
 }: Wanted): ReadonlyMap<string, string> {
   const reasons = [...excluded].map((node) => [node, 'is excluded from load balancing'] as const);
-  return new Map([...reasons, ...(yieldingNodes ?? [])]);
+  return new Map([...reasons, ...(unhealthyNodes ?? [])]);
 }
 
 type Place = Pick<SharedPlace, 'nodes' | 'isLastResort'>;
@@ -190,7 +190,7 @@ function wantedAddress(
   place: Place | undefined,
   choice: NodeChoice | undefined,
   isSpread: boolean,
-): WantedAddress {
+): WantedVip {
   return {
     ip,
     nodes: place?.nodes,

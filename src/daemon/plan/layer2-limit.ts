@@ -1,4 +1,4 @@
-import { WANTED_LIMIT } from '../../election/ownership/claims.ts';
+import { MAX_WANTED_VIPS } from '../../election/ownership/claims.ts';
 import type { Wanted } from '../../election/types.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import type { Service, ServiceKey } from '../../kube/types.ts';
@@ -14,7 +14,7 @@ export function limitShared(
   local: readonly DesiredAddress[],
   wanted: Wanted,
   services: ReadonlyMap<ServiceKey, Pick<Service, 'createdAt'>>,
-  limit: number = WANTED_LIMIT,
+  limit: number = MAX_WANTED_VIPS,
 ): {
   readonly local: readonly DesiredAddress[];
   readonly wanted: Wanted;

@@ -35,7 +35,7 @@ type Facts = {
 };
 
 /** The reach to advertise for a VIP that this host declines to add, for a reason that other hosts cannot see. */
-const HESITATIONS: Partial<Record<DesiredRoutedVip['standing'], Reach>> = { unknown: 'down', kept: 'none' };
+const HESITATIONS: Partial<Record<DesiredRoutedVip['placement'], Reach>> = { unknown: 'down', kept: 'none' };
 
 export function* ownRoutes(
   routed: readonly DesiredRoutedVip[],
@@ -47,15 +47,15 @@ export function* ownRoutes(
   /** One entry per route class, plus one for each VIP that this host declines to add. */
   const reaches = new Map<RouteClass | Ip, ScopedReach>();
   const blocked = new Set<RouteClass>();
-  yield* eachInSteps(routed, ({ ip, standing }) => {
+  yield* eachInSteps(routed, ({ ip, placement }) => {
     const { choice, rule } = wanted.addresses.get(ip) ?? {};
     // An `[[address]]` with a failing health check is reported by separate tags.
-    const hesitation = rule !== undefined && standing === 'kept' ? undefined : HESITATIONS[standing];
+    const hesitation = rule !== undefined && placement === 'kept' ? undefined : HESITATIONS[placement];
     const stays = hesitation !== undefined && isHeld?.(ip) === true;
     const known = classes?.get(ip);
     // Prefer the live session state: `fault` is polled, so it may still be `down` after a session has recovered.
     const isUp = known?.isUp ?? fault !== 'down';
-    const isWanted = standing === 'here' || stays;
+    const isWanted = placement === 'here' || stays;
     const state = isWanted && isUp ? 'served' : isWanted || hesitation ? 'lacking' : 'left';
     if (choice !== undefined) choices.set(choice, (choices.get(choice) ?? new Set()).add(state));
     if (known === undefined) return;
@@ -82,8 +82,8 @@ export function* ownRoutes(
     routeTags: [
       ...reachTags(all),
       ...blocked.values().map(({ scopes }) => blockedTag(scopes)),
-      ...(self.unready.isRetired ? [RETIRED] : []),
-      ...(self.unready.hasExternalRouting ? [EXTERNAL_ROUTING] : []),
+      ...(self.tags.isRetired ? [RETIRED] : []),
+      ...(self.tags.hasExternalRouting ? [EXTERNAL_ROUTING] : []),
     ],
     isAnyDown: all.some(({ reach }) => reach === 'down'),
   };

@@ -1,4 +1,4 @@
-import type { RouteSubject } from '../../bgp/rules.ts';
+import type { RuleInput } from '../../bgp/rules.ts';
 import { matchesAnySelector } from '../../bgp/selectors.ts';
 import type { PeerReach } from '../../bgp/types.ts';
 import type { BgpRuleConfig } from '../../config/types.ts';
@@ -18,7 +18,7 @@ export type ClassSources = {
   readonly rules: readonly Pick<BgpRuleConfig, 'serviceSelector'>[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly poolOf: (ip: Ip) => string | undefined;
-  readonly reachOf: (subject: RouteSubject) => PeerReach;
+  readonly reachOf: (subject: RuleInput) => PeerReach;
 };
 
 const NO_LABELS: Labels = {};

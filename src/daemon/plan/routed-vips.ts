@@ -2,21 +2,21 @@
 
 import type { MemberView } from '../../election/explain.ts';
 import {
-  type AddressFacts,
   failsCheck,
   type HostState,
-  hesitationOf,
+  holdReasonOf,
   type Ineligibility,
+  type VipConstraints,
 } from '../../election/ownership/ineligibility.ts';
 import {
-  nobodySelectedWords,
-  nobodyWords,
-  OUTAGE_WORDS,
-  obstacleWords,
-  preferenceWords,
-  reluctanceWords,
+  ineligibilityText,
+  lastResortText,
+  noHostText,
+  noSelectedHostText,
+  OUTAGE_TEXTS,
+  preferenceText,
 } from '../../election/ownership/ineligibility-messages.ts';
-import type { MemberName, Wanted, WantedAddress } from '../../election/types.ts';
+import type { MemberName, Wanted, WantedVip } from '../../election/types.ts';
 import { outageOf } from '../../election/wire/member-tags.ts';
 import { hashText } from '../../election/wire/rank.ts';
 import type { DesiredRoutedVip } from '../../iface/routed/routed-types.ts';
@@ -33,7 +33,7 @@ export type VirtualFacts = {
   /** Whether gossip is on. Without it, the Nodes stand in for the other hosts, and this host takes every layer 2 VIP it can. */
   readonly gossips: boolean;
   /** Which nodes may serve each VIP. */
-  readonly wanted: ReadonlyMap<Ip, WantedAddress>;
+  readonly wanted: ReadonlyMap<Ip, WantedVip>;
   /** VIPs for which this host's kube-proxy is not ready, each with the reason. */
   readonly unready: ReadonlyMap<Ip, string> | undefined;
   readonly services: ReadonlyMap<ServiceKey, Service>;
@@ -72,60 +72,60 @@ export function decideVirtual(
   const deciding = isHeld ? { ...facts, hosts: facts.hosts.withoutAbsent } : facts;
   const obstacle = deciding.hosts.ineligibilityHere(target);
   if (!isKnown)
-    return { ...common, standing: 'unknown', reason: 'it is not known yet which hosts have endpoints' };
+    return { ...common, placement: 'unknown', reason: 'it is not known yet which hosts have endpoints' };
   if (obstacle === 'not-selected' && facts.hosts.snapshot.rules.labels === undefined)
-    return { ...common, standing: 'unknown', reason: whyNotHere(obstacle, target, facts) };
+    return { ...common, placement: 'unknown', reason: whyNotHere(obstacle, target, facts) };
   const until = keptUntil(target, obstacle, deciding);
   if (until !== undefined && obstacle !== undefined) {
     const reason = `${whyNotHere(obstacle, target, facts)}; it stays ${until}`;
-    return { ...common, standing: 'here', reason, others: othersOf(target, facts), isLeaving: true };
+    return { ...common, placement: 'here', reason, others: othersOf(target, facts), isLeaving: true };
   }
   const unsure = facts.whyNotReady[familyOf(ip)];
   if (obstacle !== undefined) {
     const others = othersOf(target, facts);
     if (others === 'none')
-      return { ...common, standing: 'nowhere', reason: whyNowhere(target, facts.hosts), others };
+      return { ...common, placement: 'nowhere', reason: whyNowhere(target, facts.hosts), others };
     const why = whyNotHere(obstacle, target, facts);
     const reason = others === 'unknown' && unsure !== undefined ? `${why}; ${unsure}` : why;
     const isDrained = obstacle === 'drained' && { isDrained: true as const };
-    return { ...common, standing: 'elsewhere', reason, others, ...isDrained };
+    return { ...common, placement: 'elsewhere', reason, others, ...isDrained };
   }
   const { self, rules } = facts.hosts.snapshot;
-  const reluctance = reluctanceWords(self, target, rules);
+  const reluctance = lastResortText(self, target, rules);
   const others = othersOf(target, facts);
   const leaving = facts.hosts.awaitsRoute(target) && { isLeaving: true as const };
   if (target.rule !== undefined) {
     const reason = reluctance && `this host: ${reluctance}`;
     // A drained host that has just started may not have discovered the other hosts yet.
     if (self.isDrained && !isHeld && unsure !== undefined)
-      return { ...common, standing: 'unknown', reason: unsure };
+      return { ...common, placement: 'unknown', reason: unsure };
     // While no host passes the health check, the hosts that hold the VIP keep it.
     return failsCheck(target, self)
-      ? { ...common, standing: 'kept', reason }
-      : { ...common, standing: 'here', reason, others, ...leaving };
+      ? { ...common, placement: 'kept', reason }
+      : { ...common, placement: 'here', reason, others, ...leaving };
   }
   const need = facts.needHere?.(ip);
   const known = {
     isPooled: place.isInPool,
-    isNeededHere: need !== undefined,
+    isProtectedHere: need !== undefined,
     knowsSubnets: unsure === undefined,
   };
-  const hesitation = hesitationOf(known);
+  const hesitation = holdReasonOf(known);
   if (hesitation === 'no-pool')
-    return { ...common, standing: 'kept', reason: 'it is not in any pool or host subnet' };
+    return { ...common, placement: 'kept', reason: 'it is not in any pool or host subnet' };
   if (hesitation === 'needed-here')
-    return { ...common, standing: 'kept', reason: `this host needs it: ${need}`, others };
-  if (hesitation === 'too-early') return { ...common, standing: 'unknown', reason: unsure };
+    return { ...common, placement: 'kept', reason: `this host needs it: ${need}`, others };
+  if (hesitation === 'too-early') return { ...common, placement: 'unknown', reason: unsure };
   if (rules.labels === undefined && !isHeld && facts.hosts.isServedByPreferred(target))
-    return { ...common, standing: 'elsewhere', reason: PREFERRED_SERVES, others };
+    return { ...common, placement: 'elsewhere', reason: PREFERRED_SERVES, others };
   const remark = isBound ? undefined : place.reason;
   const reason = reluctance === undefined ? remark : `this host: ${reluctance}`;
-  return { ...common, standing: 'here', reason, others, ...leaving };
+  return { ...common, placement: 'here', reason, others, ...leaving };
 }
 
 /** Describes how long this ineligible host keeps serving a VIP with node selectors. Undefined if it withdraws now. */
 function keptUntil(
-  target: AddressFacts,
+  target: VipConstraints,
   obstacle: Ineligibility | undefined,
   facts: VirtualFacts,
 ): string | undefined {
@@ -148,7 +148,7 @@ function keptUntil(
 
 /** Whether other hosts serve the routed VIP. */
 function othersOf(
-  target: AddressFacts,
+  target: VipConstraints,
   { hosts, gossips, whyNotReady }: VirtualFacts,
 ): NonNullable<DesiredRoutedVip['others']> {
   const isServed = hosts.isServedByOthers(target);
@@ -165,7 +165,7 @@ function othersOf(
 /** Explains why this host does not serve a VIP, with details such as the endpoints' nodes or kube-proxy's response. */
 export function whyNotHere(
   obstacle: Ineligibility,
-  target: AddressFacts,
+  target: VipConstraints,
   { hosts, unready }: Pick<VirtualFacts, 'hosts' | 'unready'>,
 ): string {
   const { ip, nodes } = target;
@@ -174,7 +174,7 @@ export function whyNotHere(
   return answer ?? `this host: ${wordsOf(obstacle, hosts.snapshot.self, target, hosts)}`;
 }
 
-export function targetOf(ip: Ip, wanted: ReadonlyMap<Ip, WantedAddress>): AddressFacts {
+export function targetOf(ip: Ip, wanted: ReadonlyMap<Ip, WantedVip>): VipConstraints {
   const { nodes, rule, choice } = wanted.get(ip) ?? {};
   return { ip, nodes, rule, choice, hash: nodes === undefined ? 0 : hashText(ip) };
 }
@@ -201,11 +201,11 @@ export function membersOfVirtual(
   const { self, rules } = plan.hosts.snapshot;
   const here = plan.addresses.find((address) => address.ip === ip);
   // For `unknown` and `kept`, this host does not add the VIP but keeps serving it if present. Other hosts cannot see why.
-  const hesitates = here?.standing === 'unknown' || here?.standing === 'kept';
+  const hesitates = here?.placement === 'unknown' || here?.placement === 'kept';
   const keeps = hesitates && isHeld;
   const waits = hesitates && !keeps ? here.reason : failure;
   const views = plan.hosts.ineligibilities(target).map(([host, obstacle]): MemberView => {
-    if (host === self && obstacle !== undefined && here?.standing === 'here')
+    if (host === self && obstacle !== undefined && here?.placement === 'here')
       return {
         name: host.name as MemberName,
         role: 'owner',
@@ -222,11 +222,11 @@ export function membersOfVirtual(
     const reluctance =
       keeps && host === self && !failing
         ? `it keeps the VIP, but would not add it now (${here.reason})`
-        : reluctanceWords(host, target, rules);
+        : lastResortText(host, target, rules);
     // Only the host itself knows whether it held the VIP when its health check began to fail.
     const serves =
       failing && host !== self ? 'it serves the VIP only if it already had it' : 'it serves the VIP';
-    const remark = reluctance ?? preferenceWords(host, target, rules);
+    const remark = reluctance ?? preferenceText(host, target, rules);
     return {
       name,
       role: 'owner',
@@ -240,40 +240,40 @@ export function membersOfVirtual(
 }
 
 /** Explains why no host serves a VIP. */
-function whyNowhere(target: AddressFacts, hosts: EligibleHosts): string {
+function whyNowhere(target: VipConstraints, hosts: EligibleHosts): string {
   return sharedText(target, hosts, 'nowhere', () => {
     const { nodes } = target;
     const named = hosts.ineligibilities(target, true).flatMap(([host, obstacle]) => {
-      return obstacle === undefined ? [] : [{ ...host, words: wordsOf(obstacle, host, target, hosts) }];
+      return obstacle === undefined ? [] : [{ ...host, text: wordsOf(obstacle, host, target, hosts) }];
     });
     const why = [
       nodes && noEligibleHostText(nodes),
-      nobodySelectedWords(named, target, hosts.snapshot.rules),
+      noSelectedHostText(named, target, hosts.snapshot.rules),
     ].filter((text) => text !== undefined);
     return ['no host is eligible now', ...why].join(': ');
   });
 }
 
 /** Explains why no traffic reaches the hosts that serve a VIP. */
-function whyOut(target: AddressFacts, hosts: EligibleHosts): string {
+function whyOut(target: VipConstraints, hosts: EligibleHosts): string {
   return sharedText(target, hosts, `out ${hosts.snapshot.classes?.get(target.ip)?.key}`, () => {
     const named = hosts.ineligibilities(target, true).flatMap(([host, obstacle]) => {
       const words = obstacle === undefined ? outageWords(host, target, hosts) : undefined;
       return words === undefined ? [] : [[host.name, words] as const];
     });
-    return `no eligible host can serve it: ${nobodyWords(named)}`;
+    return `no eligible host can serve it: ${noHostText(named)}`;
   });
 }
 
-function outageWords(host: HostState, target: AddressFacts, hosts: EligibleHosts): string | undefined {
-  const outage = outageOf(host.unready, familyOf(target.ip));
-  if (outage !== undefined) return OUTAGE_WORDS[outage];
+function outageWords(host: HostState, target: VipConstraints, hosts: EligibleHosts): string | undefined {
+  const outage = outageOf(host.tags, familyOf(target.ip));
+  if (outage !== undefined) return OUTAGE_TEXTS[outage];
   return hosts.advertisesToNoPeer(host, target) ? 'it advertises the route to no BGP peer' : undefined;
 }
 
 /** Caches a message per node set, selector or `[[address]]`, because thousands of VIPs can share it. */
 function sharedText(
-  { nodes, rule, choice }: AddressFacts,
+  { nodes, rule, choice }: VipConstraints,
   hosts: EligibleHosts,
   topic: string,
   make: () => string,
@@ -290,14 +290,14 @@ function sharedText(
 
 const texts = new WeakMap<
   EligibleHosts,
-  Map<AddressFacts['rule' | 'nodes' | 'choice'], Record<string, string>>
+  Map<VipConstraints['rule' | 'nodes' | 'choice'], Record<string, string>>
 >();
 
 function wordsOf(
   obstacle: Ineligibility,
   host: HostState,
-  address: AddressFacts,
+  address: VipConstraints,
   hosts: EligibleHosts,
 ): string {
-  return obstacleWords(obstacle, { host, address, rules: hosts.snapshot.rules, whyGone: host.whyGone });
+  return ineligibilityText(obstacle, { host, address, rules: hosts.snapshot.rules, whyGone: host.whyGone });
 }

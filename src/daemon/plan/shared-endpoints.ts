@@ -1,5 +1,5 @@
 import type { Member } from '../../election/types.ts';
-import { isUnready, unreadyOf } from '../../election/wire/member-tags.ts';
+import { isUnready, tagsOf } from '../../election/wire/member-tags.ts';
 import { hashText } from '../../election/wire/rank.ts';
 import { type Ip, prefixContains } from '../../lib/ip.ts';
 import {
@@ -69,7 +69,7 @@ export function nodesWithHost(
 ): ReadonlySet<string> | undefined {
   const members = [...living];
   const near = members.filter(({ meta }) => meta.segments.some(({ subnet }) => prefixContains(subnet, ip)));
-  if (isSpread && near.some(({ meta }) => unreadyOf(meta).ownsForNodes)) return undefined;
+  if (isSpread && near.some(({ meta }) => tagsOf(meta).ownsForNodes)) return undefined;
   return new Set((near.length > 0 ? near : members).map(({ meta }) => meta.node));
 }
 
@@ -78,6 +78,6 @@ export function refusingHosts(living: () => Iterable<Member>): (node: string, ip
   let byNode: ReadonlyMap<string, readonly Member[]> | undefined;
   return (node, ip) => {
     byNode ??= Map.groupBy(living(), ({ meta }) => meta.node);
-    return byNode.get(node)?.some(({ meta }) => isUnready(unreadyOf(meta), hashText(ip))) === true;
+    return byNode.get(node)?.some(({ meta }) => isUnready(tagsOf(meta), hashText(ip))) === true;
   };
 }

@@ -1,6 +1,6 @@
 import type { StaticAddressConfig } from '../../config/types.ts';
 import type { HostRule } from '../../election/types.ts';
-import { addressHashes } from '../../election/wire/member-tags.ts';
+import { checkTagsOf } from '../../election/wire/member-tags.ts';
 import type { DesiredAddress } from '../../iface/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { nameMatcher } from '../../lib/text/glob.ts';
@@ -24,7 +24,7 @@ export function staticAddresses(configured: readonly StaticAddressConfig[] | und
 
 function entriesOf({ name, ips, hosts }: StaticAddressConfig): readonly (readonly [Ip, StaticAddress])[] {
   const allows = hosts.length === 0 ? () => true : nameMatcher(hosts);
-  const rule = { allows, hashes: addressHashes(name) };
+  const rule = { allows, hashes: checkTagsOf(name) };
   return ips.map((ip) => [ip, { name, rule }] as const);
 }
 

@@ -1,6 +1,6 @@
 import type { Election } from '../../election/election.ts';
 import type { HostState } from '../../election/ownership/ineligibility.ts';
-import type { AddressState, Outage, Wanted, WantedAddress } from '../../election/types.ts';
+import type { AddressCheckState, Outage, Wanted, WantedVip } from '../../election/types.ts';
 import { advertisedOutage, advertisedStates, decodeTags } from '../../election/wire/member-tags.ts';
 import { hashText } from '../../election/wire/rank.ts';
 import { EXTERNAL_ROUTING, RETIRED } from '../../election/wire/route-tags.ts';
@@ -35,7 +35,7 @@ export type PlannedAddress = DesiredRoutedVip & {
 const PLANNED: Comparison<PlannedAddress> = {
   ip: isSame,
   kind: isSame,
-  standing: isSame,
+  placement: isSame,
   reason: isSame,
   isDrained: isSame,
   isLeaving: isSame,
@@ -46,7 +46,7 @@ const PLANNED: Comparison<PlannedAddress> = {
   services: isSameList,
 };
 
-const WANTED: Comparison<WantedAddress> = {
+const WANTED: Comparison<WantedVip> = {
   ip: isSame,
   isLastResort: isSame,
   isSpread: isSame,
@@ -113,12 +113,12 @@ export type VipPlanInput = Pick<
     /** This host has just booted and cannot forward traffic yet. */
     readonly isBooting: boolean;
     /** This host's health check state for each `[[address]]` that it may serve. */
-    readonly states?: ReadonlyMap<string, AddressState> | undefined;
+    readonly states?: ReadonlyMap<string, AddressCheckState> | undefined;
     /** Why no traffic to routed VIPs reaches this host. */
     readonly outage?: Outage | undefined;
     readonly fault?: RoutingFault | undefined;
     /** Unhealthy Nodes with reasons. Default: those of `wanted`. */
-    readonly yieldingNodes?: ReadonlyMap<string, string> | undefined;
+    readonly unhealthyNodes?: ReadonlyMap<string, string> | undefined;
     /** The other hosts; undefined until lbd knows them. */
     readonly others: readonly HostState[] | undefined;
     readonly stopped?: HostsSnapshot['stopped'];
@@ -165,7 +165,7 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
     ...shared.local.map(toLocal),
     ...shared.unserved.map((address) => ({
       ...toLocal(address),
-      standing: 'nowhere' as const,
+      placement: 'nowhere' as const,
       reason: address.reason,
     })),
   ];
@@ -185,8 +185,8 @@ export function* planVips(input: VipPlanInput): Steps<VipPlan> {
 }
 
 function isUnadvertised(address: DesiredRoutedVip, hosts: EligibleHosts, input: VipPlanInput): boolean {
-  const { ip, standing, outage } = address;
-  const isServed = (standing === 'here' || standing === 'elsewhere') && outage === undefined;
+  const { ip, placement, outage } = address;
+  const isServed = (placement === 'here' || placement === 'elsewhere') && outage === undefined;
   if (!isServed || input.hasExternalRouting === true || input.whyNotReady[familyOf(ip)] !== undefined)
     return false;
   if (input.gossips) return hosts.isUnadvertised(targetOf(ip, input.wanted.addresses));
@@ -232,8 +232,8 @@ function* withoutVirtual(wanted: Wanted, virtual: readonly PlannedAddress[]): St
   return { ...wanted, addresses };
 }
 
-function yieldingOf({ yieldingNodes, wanted }: VipPlanInput): ReadonlyMap<string, string> {
-  return yieldingNodes ?? wanted.yieldingNodes ?? new Map();
+function yieldingOf({ unhealthyNodes, wanted }: VipPlanInput): ReadonlyMap<string, string> {
+  return unhealthyNodes ?? wanted.unhealthyNodes ?? new Map();
 }
 
 function hostsOf(
@@ -257,20 +257,20 @@ function hostsOf(
     isDrained,
     isStopping,
     isBooting,
-    unready: tags,
+    tags,
   };
-  const rules = { excludedNodes, yieldingNodes: yieldingOf(input), labels };
+  const rules = { excludedNodes, unhealthyNodes: yieldingOf(input), labels };
   return new EligibleHosts({ self, others, rules, stopped: input.stopped, classes });
 }
 
 function toLocal({ ip, services }: DesiredAddress): PlannedAddress {
   const route = { network: ip, length: FAMILY_BITS[familyOf(ip)] };
-  return { ip, services, kind: 'local', route, standing: 'here', reason: undefined };
+  return { ip, services, kind: 'local', route, placement: 'here', reason: undefined };
 }
 
 /** The layer 2 VIPs that this host may serve. */
 export function localHere({ addresses }: VipPlan): readonly DesiredAddress[] {
-  return addresses.filter(({ kind, standing }) => kind === 'local' && standing === 'here');
+  return addresses.filter(({ kind, placement }) => kind === 'local' && placement === 'here');
 }
 
 /** Converts the plan to the input of `Failover`. The allocator probes all free candidates, another host those it would own. */

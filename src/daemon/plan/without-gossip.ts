@@ -1,8 +1,8 @@
 import {
-  type AddressFacts,
   contenderOf,
   type Ineligibility,
-  lastingObstacle,
+  ownIneligibilityOf,
+  type VipConstraints,
 } from '../../election/ownership/ineligibility.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
 import { unservedStatus } from '../messages/unserved-status.ts';
@@ -18,7 +18,7 @@ export function splitLone(
 ): { readonly local: readonly DesiredAddress[]; readonly unserved: readonly AddressStatus[] } {
   const { self, rules } = facts.hosts.snapshot;
   const here = { ...contenderOf(self, rules), isExcluded: false };
-  const keeps = (target: AddressFacts, obstacle: Ineligibility | undefined): boolean =>
+  const keeps = (target: VipConstraints, obstacle: Ineligibility | undefined): boolean =>
     target.choice !== undefined &&
     facts.keeps?.(target.ip, {
       ineligibility: obstacle === 'not-selected' ? obstacle : undefined,
@@ -30,7 +30,7 @@ export function splitLone(
   const unserved: AddressStatus[] = [];
   for (const address of desired) {
     const target = targetOf(address.ip, facts.wanted);
-    const obstacle = lastingObstacle(target, here);
+    const obstacle = ownIneligibilityOf(target, here);
     if (keeps(target, obstacle) || obstacle === undefined) local.push(address);
     else unserved.push(unservedStatus(address, whyNotHere(obstacle, target, facts)));
   }

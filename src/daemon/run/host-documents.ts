@@ -298,8 +298,8 @@ export class HostDocuments {
     const isPlanFinal = vipPlan?.isDrained === true && !vipPlan.hosts.isAnotherBooting;
     const planned = isPlanFinal ? vipPlan.addresses : [];
     const staying = new Set(
-      planned.flatMap(({ ip, kind, standing, isLeaving }) =>
-        kind === 'virtual' && standing !== 'elsewhere' && !isLeaving && present.has(ip) ? [ip] : [],
+      planned.flatMap(({ ip, kind, placement, isLeaving }) =>
+        kind === 'virtual' && placement !== 'elsewhere' && !isLeaving && present.has(ip) ? [ip] : [],
       ),
     );
     const routedRemaining = virtual
@@ -361,7 +361,7 @@ export class HostDocuments {
     const where = this.#locationInputs(statusByIp, election && { get: ownerOf });
     const rolesOf = (ip: Ip) => {
       // Without gossip, the candidates are all Nodes, which may not run lbd. Only their ineligibility is then certain.
-      const isCertain = election !== undefined || where.planned?.get(ip)?.standing === 'nowhere';
+      const isCertain = election !== undefined || where.planned?.get(ip)?.placement === 'nowhere';
       const ownStatus = statusByIp.get(ip);
       if (ownStatus?.kind === 'virtual') {
         const planned = where.planned?.get(ip);

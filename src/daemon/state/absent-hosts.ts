@@ -1,7 +1,7 @@
 import type { HostState } from '../../election/ownership/ineligibility.ts';
-import type { Silence } from '../../election/types.ts';
-import type { Unready } from '../../election/wire/member-tags.ts';
-import { type End, type Waits, waitOf } from '../../election/wire/route-tags.ts';
+import type { MemberFailure } from '../../election/types.ts';
+import type { MemberTags } from '../../election/wire/member-tags.ts';
+import { type ExitKind, type ExitWaits, waitOf } from '../../election/wire/route-tags.ts';
 import type { PathState } from '../../iface/probing/path-check.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 
@@ -32,18 +32,18 @@ const ISOLATION_RECHECK_MS = 250;
 type ProbeResult = PathState['answer'];
 
 export type LivenessEvidence = {
-  readonly silenceOf: (name: string) => Pick<Silence, 'why' | 'lastHeardAt'> | undefined;
+  readonly silenceOf: (name: string) => Pick<MemberFailure, 'why' | 'lastHeardAt'> | undefined;
   /** Whether the host replies to ARP or NDP probes. */
   readonly probeResultOf: (name: string) => ProbeResult;
   /** Whether this host's own network has worked since `at`. If not, this host may be the isolated one. */
   readonly hasReceivedSince: (at: Instant) => boolean;
-  readonly ownWaits: Waits;
+  readonly ownWaits: ExitWaits;
 };
 
-type Absence = { end: End; since: Instant; readonly noticedAt: Instant; isExpired: boolean };
+type Absence = { end: ExitKind; since: Instant; readonly noticedAt: Instant; isExpired: boolean };
 
 /** `unready` holds the gossip tags that the host had when it was last present. */
-type TrackedHost = { readonly unready: Unready; readonly absence?: Absence };
+type TrackedHost = { readonly unready: MemberTags; readonly absence?: Absence };
 
 export class AbsentHosts {
   /** By host name. Bounded by the number of members. */
@@ -58,7 +58,7 @@ export class AbsentHosts {
       const tracked = this.#track(host, evidence, now);
       if (tracked !== undefined) trackedHosts.set(host.name, tracked);
       if (tracked?.absence === undefined || tracked.absence.isExpired) return host;
-      return { ...host, isUsable: true, isAbsent: true, unready: tracked.unready };
+      return { ...host, isUsable: true, isAbsent: true, tags: tracked.unready };
     });
     this.#hosts = trackedHosts;
     return hosts;
@@ -76,10 +76,10 @@ export class AbsentHosts {
 
   #track(host: HostState, evidence: LivenessEvidence, now: Instant): TrackedHost | undefined {
     const { name, isUsable } = host;
-    if (isUsable && !host.unready.isStarting) return { unready: host.unready };
+    if (isUsable && !host.tags.isStarting) return { unready: host.tags };
     const silence = isUsable ? undefined : evidence.silenceOf(name);
     // A host that has just started learns of an absence from other members.
-    const previous = this.#hosts.get(name) ?? (silence && { unready: host.unready, absence: undefined });
+    const previous = this.#hosts.get(name) ?? (silence && { unready: host.tags, absence: undefined });
     if (previous === undefined) return undefined;
     const since = silence?.lastHeardAt ?? now;
     const absence = previous.absence ?? { end: 'silence', since, noticedAt: now, isExpired: false };

@@ -75,7 +75,7 @@ export function bgpHostViewOf({
       return link === undefined ? [] : [{ ip: address.ip, nic: link.name }];
     }),
     subnets: subnetsOf(ownAddresses, kernelState.routes, links),
-    primary: primaryIpOf(sourceAddresses, defaults),
+    primaryIp: primaryIpOf(sourceAddresses, defaults),
     routers,
   };
 }

@@ -2,7 +2,7 @@ import type { Election } from '../../election/election.ts';
 import { whyGone } from '../../election/explain.ts';
 import { isUsable } from '../../election/ownership/eligibility.ts';
 import type { HostState } from '../../election/ownership/ineligibility.ts';
-import { isStopping, UNHEARD, type Unready, unreadyOf } from '../../election/wire/member-tags.ts';
+import { isStopping, type MemberTags, tagsOf, UNKNOWN_HOST_TAGS } from '../../election/wire/member-tags.ts';
 import type { Node, NodeName } from '../../kube/types.ts';
 import { networkOf } from '../../lib/host-part.ts';
 import { familyOf, type Prefix } from '../../lib/ip.ts';
@@ -18,7 +18,7 @@ export function otherMembers(election: Election, self: string): readonly HostSta
     .filter(({ name, state }) => name !== self && state !== 'left');
   return [
     ...others.map((member) => {
-      const isUp = isUsable(member, swim.silence(member.name) !== undefined);
+      const isUp = isUsable(member, swim.failure(member.name) !== undefined);
       return {
         name: member.name,
         node: member.meta.node,
@@ -27,15 +27,15 @@ export function otherMembers(election: Election, self: string): readonly HostSta
         isDrained: member.meta.drained,
         ...(isStopping(member.meta) && { isStopping: true }),
         isBooting: member.meta.isBooting === true,
-        unready: unreadyOf(member.meta),
+        tags: tagsOf(member.meta),
       };
     }),
   ];
 }
 
 /** The last gossip tags of the members whose lbd was stopped. */
-export function stoppedMembers({ swim }: Election): readonly Unready[] {
-  return [...swim.members().values()].flatMap(({ state, meta }) => (state === 'left' ? unreadyOf(meta) : []));
+export function stoppedMembers({ swim }: Election): readonly MemberTags[] {
+  return [...swim.members().values()].flatMap(({ state, meta }) => (state === 'left' ? tagsOf(meta) : []));
 }
 
 /**
@@ -48,15 +48,15 @@ export function possiblyServingNodes(
   self: string,
   nodes: ReadonlyMap<string, Pick<Node, 'ready'>>,
 ): ReadonlySet<string> {
-  const { refusal } = ownership.inspect();
+  const { keyMismatchOf } = ownership.inspect();
   const others = [...swim.members().values()].filter(({ name, state }) => name !== self && state !== 'left');
-  const downMembers = others.filter((member) => !isUsable(member, swim.silence(member.name) !== undefined));
+  const downMembers = others.filter((member) => !isUsable(member, swim.failure(member.name) !== undefined));
   const isIsolated = downMembers.length > 1 && downMembers.length === others.length;
   const possiblyServing = downMembers.filter(
     (member) =>
-      (member.state === 'suspect' && swim.silence(member.name)?.why === 'restarting') ||
-      refusal(member) !== undefined ||
-      (isIsolated && (swim.silence(member.name)?.why ?? 'silent') === 'silent'),
+      (member.state === 'suspect' && swim.failure(member.name)?.why === 'restarting') ||
+      keyMismatchOf(member) !== undefined ||
+      (isIsolated && (swim.failure(member.name)?.why ?? 'silent') === 'silent'),
   );
   return new Set(
     possiblyServing.map(({ meta }) => meta.node).filter((node) => nodes.get(node)?.ready !== false),
@@ -71,7 +71,7 @@ export function networksOfOthers(
   election: Election | undefined,
   self: string,
 ): readonly OtherNetwork[] | undefined {
-  if (election?.ownership.inspect().settling.isSettled !== true) return undefined;
+  if (election?.ownership.inspect().holdDown.isStartupOver !== true) return undefined;
   const others = election.swim.members().values();
   return others
     .filter(({ name, state }) => name !== self && (state === 'alive' || state === 'suspect'))
@@ -90,7 +90,7 @@ export function otherNodes(
 ): readonly HostState[] | undefined {
   if (nodes.size === 0) return undefined;
   const others = nodes.values().filter(({ name }) => name !== self);
-  const common = { isUsable: true, isDrained: false, isBooting: false, unready: UNHEARD };
+  const common = { isUsable: true, isDrained: false, isBooting: false, tags: UNKNOWN_HOST_TAGS };
   return [...others.map(({ name }) => ({ ...common, name, node: name }))];
 }
 

@@ -33,7 +33,7 @@ export class DelayedWithdrawals {
   ): boolean {
     const wasReleased = this.#released.get(ip) ?? this.#previouslyReleased.get(ip) ?? false;
     this.#released.set(ip, ineligibility === 'not-preferred' && !isHeld);
-    if (wasReleased && ineligibility === undefined && hasPreferredHost) this.#failback.failed(ip, now);
+    if (wasReleased && ineligibility === undefined && hasPreferredHost) this.#failback.recordFailure(ip, now);
     if (ineligibility === undefined || ineligibility === 'reluctant' || !isHeld || awaitsSuccessor) {
       this.#failback.reset(ip);
       return ineligibility !== undefined && isHeld && awaitsSuccessor;

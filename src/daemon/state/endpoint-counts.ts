@@ -7,7 +7,7 @@ export type EndpointCount = {
   readonly here: number;
   readonly anywhere: number;
   /** No endpoint is ready, but the pods use the VIP as their egress IP and need the replies to become ready. */
-  readonly awaitsAnswers?: true;
+  readonly awaitsEgressReplies?: true;
 };
 
 /**
@@ -31,7 +31,7 @@ export function hasEndpoints(
   const serviceKeys = (keys as readonly ServiceKey[]).filter((key) => services.has(key));
   if (endpointsOf === undefined || serviceKeys.length === 0) return undefined;
   return serviceKeys.some((key) => {
-    const { anywhere = 0, awaitsAnswers: awaitsEgressReplies } = endpointsOf(key, familyOf(ip)) ?? {};
+    const { anywhere = 0, awaitsEgressReplies } = endpointsOf(key, familyOf(ip)) ?? {};
     return anywhere > 0 || awaitsEgressReplies === true;
   });
 }
@@ -45,7 +45,7 @@ type SliceCount = {
 };
 
 const NO_ENDPOINTS: EndpointCount = { here: 0, anywhere: 0 };
-const AWAITS_EGRESS_REPLIES: EndpointCount = { ...NO_ENDPOINTS, awaitsAnswers: true };
+const AWAITS_EGRESS_REPLIES: EndpointCount = { ...NO_ENDPOINTS, awaitsEgressReplies: true };
 const FAMILY_OF: Readonly<Record<string, Family>> = { IPv4: 'v4', IPv6: 'v6' };
 
 export class EndpointCounts {

@@ -1,5 +1,5 @@
 import type { Report } from '../../election/effects.ts';
-import type { Acquisition, Refusal, Silence } from '../../election/types.ts';
+import type { Acquisition, KeyMismatch, MemberFailure } from '../../election/types.ts';
 import { MOVE_REASONS } from '../../lib/text/move-reasons.ts';
 import { after, type Instant } from '../../lib/time.ts';
 import type { ElectionStatus } from '../types.ts';
@@ -21,7 +21,7 @@ export class GossipStatistics {
     refuted: 0,
   };
   /** Failures of neighbours that this host has detected, by cause. */
-  readonly failureReports: Record<Silence['why'] | Refusal, number> = {
+  readonly failureReports: Record<MemberFailure['why'] | KeyMismatch, number> = {
     silent: 0,
     'process-gone': 0,
     restarting: 0,
@@ -54,7 +54,7 @@ export class GossipStatistics {
     | undefined;
 
   /** Counts a report. For a failure report, `refusal` says why gossip between this host and the failed one is rejected. */
-  count(report: Report, now: Instant, refusal?: Refusal): void {
+  count(report: Report, now: Instant, refusal?: KeyMismatch): void {
     switch (report.kind) {
       case 'joined':
       case 'suspected':

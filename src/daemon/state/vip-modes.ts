@@ -252,7 +252,7 @@ export class VipModes {
   }
 
   #restoreFromElection(election: Election, now: Instant): void {
-    const { memberCount, claims } = election.persistent();
+    const { memberCount, claims } = election.persistentState();
     this.#memberCount = memberCount;
     const owned = claims.filter(({ owner }) => owner !== undefined);
     this.#classifier.restoreClaimed(
@@ -267,7 +267,7 @@ export class VipModes {
     const state = {
       host: this.#options.host(),
       // With gossip, the hold-down is not over until the election exists.
-      isHoldDownOver: election?.ownership.inspect().settling.isSettled ?? !hasGossip,
+      isHoldDownOver: election?.ownership.inspect().holdDown.isStartupOver ?? !hasGossip,
       memberCount: this.#memberCount ?? 1,
       hasLiveMember: election !== undefined && this.#hasLiveMember(election),
     };
@@ -301,7 +301,7 @@ export class VipModes {
     if (this.#membersCache?.version === version) return this.#membersCache.text;
     const subnets = new Set(otherSubnets(election).map(formatPrefix));
     const others = otherMembers(election, this.#options.config.host.name);
-    const hosts = others.map(({ unready, ...state }) => JSON.stringify({ ...state, unready: unready.list }));
+    const hosts = others.map(({ tags, ...state }) => JSON.stringify({ ...state, unready: tags.list }));
     const text = JSON.stringify([[...subnets].sort(), hosts.sort()]);
     // Do not cache while a member is down: the reason can change without a new version.
     if (others.every(({ isUsable }) => isUsable)) this.#membersCache = { version, text };

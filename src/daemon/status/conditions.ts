@@ -61,7 +61,7 @@ export function wantedConditions(
   const locations = addresses.map((ip) => {
     const where = whereOf(ip, service);
     // Without gossip, the allocator never learns whether other hosts serve the VIP. Assume so, or scripts would wait forever.
-    return { ip, where: 'isLeftToOthers' in where ? { place: BY_ROUTING } : where };
+    return { ip, where: 'isLeftToOthers' in where ? { location: BY_ROUTING } : where };
   });
   const adoptedOrigin = isTakenOver(service, allocation) ? TAKEN_OVER : undefined;
   const origin = originOf(service, addresses) ?? adoptedOrigin;
@@ -75,14 +75,14 @@ export function wantedConditions(
 type VipLocations = readonly { readonly ip: Ip; readonly where: VipLocation }[];
 
 function announcedCondition(locations: VipLocations, current: Condition | undefined): ConditionChanges {
-  const unplaced = locations.filter(({ where }) => where.place === undefined);
+  const unplaced = locations.filter(({ where }) => where.location === undefined);
   if (unplaced.length === 0) {
-    const message = locations.map(({ ip, where }) => `${ip} ${where.place}`).join(', ');
+    const message = locations.map(({ ip, where }) => `${ip} ${where.location}`).join(', ');
     return { [ANNOUNCED]: condition('True', 'Announced', message) };
   }
   // A missing nodeName is permanent, unlike a pod that is starting, so write False even before the first True.
   const withoutNodeName = unplaced.find(({ where }) => 'lacksNodeName' in where);
-  if (withoutNodeName !== undefined && withoutNodeName.where.place === undefined)
+  if (withoutNodeName !== undefined && withoutNodeName.where.location === undefined)
     return {
       [ANNOUNCED]: condition(
         'False',
@@ -130,7 +130,7 @@ export class WantedConditions {
     const addresses = allocation?.kind === 'settled' ? allocation.addresses : [];
     const locations = addresses.map((ip) => {
       const where = whereOf(ip, service);
-      return where.place ?? Object.keys(where).join();
+      return where.location ?? Object.keys(where).join();
     });
     if (egress !== null) locations.push(egress.message);
     const cached = this.#cache.get(service);

@@ -2,18 +2,18 @@ import type { Election } from '../../election/election.ts';
 import {
   type AddressView,
   explainAddress,
-  explainNobody,
+  explainNoEligibleHost,
   type MemberView,
   viewAddress,
 } from '../../election/explain.ts';
 import type { PeerView } from '../../election/failure-detector/watch-types.ts';
 import { addressesOf } from '../../election/member-addresses.ts';
-import { type AddressPlacement, isUsable } from '../../election/ownership/eligibility.ts';
+import { isUsable, type VipPlacement } from '../../election/ownership/eligibility.ts';
 import type { OwnershipState } from '../../election/ownership/ownership-state.ts';
 import { countBlocks } from '../../election/ownership/port-blocks.ts';
 import { segmentKey } from '../../election/segment-key.ts';
-import type { Member, MemberMeta, MemberName, Refusal } from '../../election/types.ts';
-import { defends, hasConflict, isStopping } from '../../election/wire/member-tags.ts';
+import type { KeyMismatch, Member, MemberMeta, MemberName } from '../../election/types.ts';
+import { hasConflict, isDefending, isStopping } from '../../election/wire/member-tags.ts';
 import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import { noEligibleHostText } from '../messages/endpoint-messages.ts';
@@ -49,7 +49,7 @@ export type ElectionInputs = {
 
 /** The election's members and segments, for the status document. Pure. */
 export function electionOverview(election: Election, inputs: ElectionInputs): ElectionOverview {
-  const neighbours = Map.groupBy(election.watch.peers(), ({ name }) => name);
+  const neighbours = Map.groupBy(election.detector.peers(), ({ name }) => name);
   const refusals = refusalsOf(election, inputs);
   const members = [...election.swim.members().values()].map((member) => {
     const peers = neighbours.get(member.name) ?? [];
@@ -62,7 +62,7 @@ export function electionOverview(election: Election, inputs: ElectionInputs): El
     name: inputs.name,
     incarnation: election.swim.incarnation,
     drained: inputs.draining,
-    drainDone: inputs.draining && election.ownership.drainDone(),
+    drainDone: inputs.draining && election.ownership.isDrainDone(),
     drainProblem: inputs.drainProblem,
     encrypted: inputs.encrypted,
     keyProblem: inputs.keyProblem,
@@ -73,11 +73,11 @@ export function electionOverview(election: Election, inputs: ElectionInputs): El
       return {
         subnet: key,
         ip,
-        isolated: election.watch.isIsolated(key),
-        neverHeard: election.watch.isNeverHeard(key),
+        isolated: election.detector.isIsolated(key),
+        neverHeard: election.detector.isAwaitingFirstPeer(key),
         mayRenew: election.mayRenew(key),
-        confirmed: election.watch.isConfirmed(key),
-        neighbours: election.watch.neighbours(key),
+        confirmed: election.detector.isConfirmed(key),
+        neighbours: election.detector.neighbours(key),
       };
     }),
     absent: inputs.absent?.length === 0 ? undefined : inputs.absent,
@@ -95,7 +95,7 @@ export function liveMembers({ swim }: Election): IteratorObject<Member> {
   return swim
     .members()
     .values()
-    .filter((member) => isUsable(member, swim.silence(member.name) !== undefined));
+    .filter((member) => isUsable(member, swim.failure(member.name) !== undefined));
 }
 
 /** The subnets in which this host may not own VIPs now, because it is isolated there or its NIC is down. */
@@ -107,7 +107,7 @@ export function unusableSubnets(election: Election): readonly string[] {
     .values()
     .filter(({ state }) => state !== 'left')
     .flatMap(({ meta }) => meta.segments.map(({ subnet }) => segmentKey(subnet)));
-  const lostSubnets = new Set(election.watch.lost()).intersection(new Set(memberSubnets));
+  const lostSubnets = new Set(election.detector.lostSegments()).intersection(new Set(memberSubnets));
   return [...ownSubnets.filter((key) => !election.mayRenew(key)), ...lostSubnets];
 }
 
@@ -123,7 +123,7 @@ export function ownerStatuses(
   const state = election.ownership.inspect();
   const maxDetailed = Math.floor(standbyBudget / Math.max(1, state.members().size));
   const whyUnplaced = unplacedReasons(state);
-  return [...state.items].flatMap(([ip, { place: placement }], index): readonly OwnerStatus[] => {
+  return [...state.vipStates].flatMap(([ip, { vip: placement }], index): readonly OwnerStatus[] => {
     if (placement.groups.length === 0) return [];
     if (index >= maxDetailed) return [withoutHeir(state, placement, now)];
     const view = viewAddress(state, ip);
@@ -135,7 +135,7 @@ export function ownerStatuses(
 export function ownerLookup(election: Election, now: Instant) {
   const state = election.ownership.inspect();
   const get = (ip: Ip): OwnerStatus | undefined => {
-    const placement = state.items.get(ip)?.place;
+    const placement = state.vipStates.get(ip)?.vip;
     return placement && withoutHeir(state, placement, now);
   };
   return { get };
@@ -143,10 +143,10 @@ export function ownerLookup(election: Election, now: Instant) {
 
 const NOT_EXPLAINED = 'too many VIPs to explain each one here: run "lbctl explain" for this one';
 
-function withoutHeir(state: OwnershipState, placement: AddressPlacement, now: Instant): OwnerStatus {
+function withoutHeir(state: OwnershipState, placement: VipPlacement, now: Instant): OwnerStatus {
   const { ip } = placement;
-  const claim = state.holdings.claims.get(ip);
-  const since = state.holdings.claims.since(ip);
+  const claim = state.ownClaims.claims.get(ip);
+  const since = state.ownClaims.claims.since(ip);
   const owner = claim?.owner;
   const common = {
     ip,
@@ -157,15 +157,15 @@ function withoutHeir(state: OwnershipState, placement: AddressPlacement, now: In
   };
   if (owner === undefined) return { ...common, state: 'free', reason: NOT_EXPLAINED };
   if (owner === state.name) {
-    const isHeld = state.holdings.local(ip) === 'held' && state.outgoing.moveOf(ip) === undefined;
+    const isHeld = state.ownClaims.local(ip) === 'held' && state.outgoing.moveOf(ip) === undefined;
     return withObservedFaults(state, {
       ...common,
       state: 'mine',
       reason: isHeld ? undefined : NOT_EXPLAINED,
     });
   }
-  const { member, isGone } = state.standings.of(owner);
-  const serves = member !== undefined && !isGone && state.eligibility.reaches(owner, placement);
+  const { member, isGone } = state.ownerHealth.of(owner);
+  const serves = member !== undefined && !isGone && state.eligibility.isInSubnet(owner, placement);
   return serves
     ? withObservedFaults(state, { ...common, state: 'theirs', reason: undefined })
     : { ...common, state: 'orphaned', reason: NOT_EXPLAINED };
@@ -176,10 +176,10 @@ const UNOWNED = { state: 'nobody', owner: undefined, epoch: 0, sinceMs: undefine
 /** The VIPs that have no eligible host. Only VIPs without a live owner are examined in detail. */
 export function unplacedLayer2Vips(election: Election, now: Instant): readonly OwnerStatus[] {
   const state = election.ownership.inspect();
-  if (!state.settling.isSettled) return [];
-  const unowned = [...state.items.keys()].filter((ip) => {
-    const owner = state.holdings.claims.get(ip)?.owner;
-    return owner === undefined || (owner !== state.name && state.standings.of(owner).isGone);
+  if (!state.holdDown.isStartupOver) return [];
+  const unowned = [...state.vipStates.keys()].filter((ip) => {
+    const owner = state.ownClaims.claims.get(ip)?.owner;
+    return owner === undefined || (owner !== state.name && state.ownerHealth.of(owner).isGone);
   });
   const whyUnplaced = unplacedReasons(state);
   return unowned.flatMap((ip) => {
@@ -217,16 +217,16 @@ export function membersOf(election: Election, ip: Ip): readonly MemberView[] {
 function unplacedReasons(state: OwnershipState): (ip: Ip) => string | undefined {
   const cache = new Map<string, string | undefined>();
   return (ip) => {
-    const placement = state.items.get(ip)?.place;
+    const placement = state.vipStates.get(ip)?.vip;
     if (placement === undefined) return undefined;
     if (placement.nodes !== undefined) {
-      const hosts = explainNobody(state, placement);
+      const hosts = explainNoEligibleHost(state, placement);
       return hosts === undefined
         ? noEligibleHostText(placement.nodes)
         : `${noEligibleHostText(placement.nodes)}: ${hosts}`;
     }
-    const key = `${state.eligibility.keysOf(placement)} ${placement.choice?.key}`;
-    if (!cache.has(key)) cache.set(key, explainNobody(state, placement));
+    const key = `${state.eligibility.segmentKeysOf(placement)} ${placement.choice?.key}`;
+    if (!cache.has(key)) cache.set(key, explainNoEligibleHost(state, placement));
     return cache.get(key);
   };
 }
@@ -249,9 +249,9 @@ function toOwnerStatus(
 }
 
 /** Whether the member's lbd is restarting. Its kernel keeps the VIPs meanwhile; if lbd does not return, the member is declared dead. */
-function isRestarting({ standings }: OwnershipState, name: MemberName | undefined): boolean {
-  const health = name && standings.of(name);
-  return health?.member?.state === 'suspect' && health.silence?.why === 'restarting';
+function isRestarting({ ownerHealth }: OwnershipState, name: MemberName | undefined): boolean {
+  const health = name && ownerHealth.of(name);
+  return health?.member?.state === 'suspect' && health.failure?.why === 'restarting';
 }
 
 /** Adds what probes and gossip show: the VIP does not answer, or its owner reports a conflict with another machine. */
@@ -275,7 +275,7 @@ function withObservedFaults(state: OwnershipState, status: OwnerStatus): OwnerSt
       reason: `another machine answers for it, so ${owner} does not; ${hint}`,
       isInConflict: true,
     };
-  if (!defends(meta, ip)) return status;
+  if (!isDefending(meta, ip)) return status;
   const reason = `another machine claims it too; ${owner} keeps it and defends it; ${hint}`;
   return { ...status, reason, isDefended: true };
 }
@@ -289,7 +289,7 @@ function memberStatus(
   const { name, state, incarnation, since, meta } = member;
   const isSelf = name === inputs.name;
   const hasSameConfig = meta.configDigest === election.swim.member(inputs.name)?.meta.configDigest;
-  const agesMs = peers.map((peer) => inputs.now - peer.lastHeardAt);
+  const agesMs = peers.map((peer) => inputs.now - peer.lastSeenAt);
   const rtts = peers.flatMap(({ rttMs }) => rttMs ?? []);
   const claimed = election.ownership.claims().ownedBy(name);
   return {
@@ -350,7 +350,7 @@ export function refusalOf(
   member: Pick<Member, 'meta'>,
   keyRejectedBy: ReadonlySet<Ip>,
   refusedLately: readonly RefusedSender[],
-): Refusal | undefined {
+): KeyMismatch | undefined {
   const ips: readonly string[] = addressesOf(member);
   if (ips.some((ip) => keyRejectedBy.has(ip as Ip))) return REFUSES_KEY;
   return refusedLately.some(({ why, from }) => why in REJECTION_TEXTS && ips.includes(from))
@@ -379,7 +379,7 @@ function silenceOf(
   peers: readonly PeerView[],
 ): string | undefined {
   const { name, state } = member;
-  const silence = swim.silence(name) ?? peers.find((peer) => peer.silence !== undefined)?.silence;
+  const silence = swim.failure(name) ?? peers.find((peer) => peer.failure !== undefined)?.failure;
   if (silence === undefined && state !== 'dead' && state !== 'suspect') return undefined;
-  return ownership.inspect().refusal(member) ?? silence?.why;
+  return ownership.inspect().keyMismatchOf(member) ?? silence?.why;
 }

@@ -18,7 +18,7 @@ const EFFECT_BY_FEATURE: Readonly<Record<string, string>> = {
   'nodes without lbd': 'it gets no connections to active-active VIPs',
 };
 
-export type ReachabilityState = ReturnType<Failover['silence']> & {
+export type ReachabilityState = ReturnType<Failover['silentVipStatus']> & {
   readonly silent: readonly SilentPath[];
   readonly nics: readonly Pick<Nic, 'ifIndex' | 'name'>[];
 };

@@ -1,7 +1,7 @@
 import type { StaticAddressConfig } from '../../config/types.ts';
 import type { Election } from '../../election/election.ts';
 import type { MemberView } from '../../election/explain.ts';
-import { addressHashes, stateOf, unreadyOf } from '../../election/wire/member-tags.ts';
+import { checkStateOf, checkTagsOf, tagsOf } from '../../election/wire/member-tags.ts';
 import type { PoolUsage } from '../../ipam/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -27,7 +27,9 @@ export function staticStatuses(
     const failure = failureOf(name);
     const localFailure = check && failure && localFailureText(check.text, failure);
     const locations = addresses.map((ip) => whereIs(ip, name as ServiceKey, where));
-    const reasons = locations.map((location) => (location.place === undefined ? location.reason : undefined));
+    const reasons = locations.map((location) =>
+      location.location === undefined ? location.reason : undefined,
+    );
     const servedCount = reasons.filter((reason) => reason === undefined).length;
     const state = servedCount === addresses.length ? 'announced' : servedCount > 0 ? 'partial' : 'allocated';
     const texts = reasons.map((reason) => reason && joinReasons([reason, localFailure]));
@@ -51,10 +53,10 @@ function checkStatus(
 ): CheckStatus | undefined {
   if (check === undefined) return undefined;
   const failure = failureOf(name);
-  const hashes = addressHashes(name);
+  const hashes = checkTagsOf(name);
   const results = new Map<string, boolean>();
   for (const member of election === undefined ? [] : liveMembers(election)) {
-    const state = stateOf(unreadyOf(member.meta), hashes);
+    const state = checkStateOf(tagsOf(member.meta), hashes);
     results.set(member.name, state === 'able' || state === 'keeps');
   }
   results.set(host, failure === undefined);
@@ -81,7 +83,7 @@ export function checkProblems(
     const text = check && checkFailure(check, where.host);
     if (check === undefined || text === undefined) return [];
     const locations = ips.map((ip) => whereIs(ip, name as ServiceKey, where));
-    if (locations.every((location) => location.place === undefined && location.problem !== undefined))
+    if (locations.every((location) => location.location === undefined && location.problem !== undefined))
       return [];
     // Without gossip, the check may pass on a host that this host does not know.
     return check.passingOn.length === 0 && !areLeftToOthers(locations)

@@ -98,7 +98,9 @@ function serviceStatus(
     };
   }
   const locations = vips.map((ip) => whereIs(ip, service.key, where));
-  const reasons = locations.map((location) => (location.place === undefined ? location.reason : undefined));
+  const reasons = locations.map((location) =>
+    location.location === undefined ? location.reason : undefined,
+  );
   const served = reasons.filter((reason) => reason === undefined);
   if (isSettled && served.length === vips.length && served.length > 0) {
     const finalizer = service.deleting ? finalizerMessage(service) : undefined;
@@ -125,7 +127,7 @@ function serviceStatus(
   const state = served.length > 0 ? 'partial' : 'allocated';
   const texts = isWritten ? reasons : reasons.map((reason) => reason && writeStatus);
   const reason = isWritten ? joinReasons(reasons) : writeStatus;
-  const unserved = locations.filter((location) => location.place === undefined);
+  const unserved = locations.filter((location) => location.location === undefined);
   const isIdle = isWritten && unserved.length > 0 && unserved.every((location) => location.isIdle === true);
   return {
     name,

@@ -1,11 +1,11 @@
 import type { Election } from '../../election/election.ts';
-import { lifeOf } from '../../election/member-segments.ts';
+import { livenessOf } from '../../election/member-segments.ts';
 import type { EndpointSlice, ServiceKey } from '../../kube/types.ts';
 import type { ServiceTraffic } from '../types.ts';
 
 /** Finds the endpoints that Kubernetes reports as ready although gossip cannot reach their node. Pure. */
 
-type Members = Pick<Election['swim'], 'members' | 'silence'>;
+type Members = Pick<Election['swim'], 'members' | 'failure'>;
 
 export function unreachableEndpoints(
   service: ServiceKey,
@@ -27,7 +27,7 @@ export function unreachableEndpoints(
 function unreachableNodes(swim: Members): ReadonlySet<string> {
   const [silent, alive] = [new Set<string>(), new Set<string>()];
   for (const member of swim.members().values()) {
-    const liveness = lifeOf(member, swim.silence(member.name));
+    const liveness = livenessOf(member, swim.failure(member.name));
     if (liveness === 'runs') alive.add(member.meta.node);
     if (liveness === 'silent') silent.add(member.meta.node);
   }

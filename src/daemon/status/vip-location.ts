@@ -13,9 +13,9 @@ import type { OwnerStatus } from '../types.ts';
  * `doctor` all use this. Events and the metric count the same VIPs, using `unplacedVips()` and the election's state `nobody`.
  */
 export type VipLocation =
-  | { readonly place: string }
+  | { readonly location: string }
   | {
-      readonly place?: undefined;
+      readonly location?: undefined;
       readonly reason: string;
       /** This host does not know yet whether another host serves the VIP. */
       readonly isUnknown?: true;
@@ -93,7 +93,7 @@ export function whereIs(ip: Ip, service: ServiceKey, sources: LocationSources): 
   if (ofHost !== undefined) return ofHost;
   const result = whereIsAddress(ip, sources);
   const isUnowned =
-    result.place === undefined &&
+    result.location === undefined &&
     (result.problem === 'address-unowned' || result.problem === 'address-moving');
   return isUnowned && sources.mayHaveHiddenOwner?.(ip) === true ? { ...result, isUnknown: true } : result;
 }
@@ -104,7 +104,7 @@ export type UnservedVip = { readonly ip: Ip; readonly reason: string; readonly p
 export function unservedVips(ips: readonly Ip[], sources: LocationSources): readonly UnservedVip[] {
   return ips.flatMap((ip) => {
     const result = whereIsAddress(ip, sources);
-    if (result.place !== undefined || result.problem === undefined) return [];
+    if (result.location !== undefined || result.problem === undefined) return [];
     const cause = sources.unserved.find((one) => one.ip === ip && one.lacksNodeName);
     const reason = (result.problem === 'address-unowned' && cause?.reason) || result.reason;
     return [{ ip, reason, problem: result.problem }];
@@ -121,10 +121,10 @@ function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
   if (planned?.kind === 'virtual') return whereIsRouted(planned, problem, sources);
   if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };
   if (owner?.isSilent) return { reason: owner.reason ?? '', problem: 'address-silent' };
-  if (owner?.state === 'theirs') return { place: `on ${owner.owner}` };
+  if (owner?.state === 'theirs') return { location: `on ${owner.owner}` };
   // This host also answers for a VIP that it defends against another machine.
   if (localStatus?.state === 'held' || localStatus?.heldSinceMs !== undefined)
-    return { place: `on ${sources.host}` };
+    return { location: `on ${sources.host}` };
   if (localStatus !== undefined)
     return { reason: localStatus.reason ?? owner?.reason ?? `${ip} is ${localStatus.state}`, problem };
   if (sources.planned === undefined)
@@ -139,14 +139,14 @@ function whereIsRouted(
   problem: UnservedCode | undefined,
   sources: LocationSources,
 ): VipLocation {
-  const { ip, standing, others, outage } = planned;
+  const { ip, placement, others, outage } = planned;
   const localStatus = sources.addresses.get(ip);
   const isHere = localStatus?.state === 'held';
   const reason = localStatus?.reason ?? planned.reason ?? `${ip} is ${localStatus?.state ?? 'adding'}`;
   if (!isHere) {
     if (others === 'none') return { reason, problem };
     // Whatever keeps the VIP off this host, such as another program's link, may affect the other hosts as well.
-    const isUnknown = others === undefined || standing === 'here';
+    const isUnknown = others === undefined || placement === 'here';
     if (isUnknown && outage === undefined) return { reason, isUnknown, problem };
   }
   const idleReason = whyIdle(planned, sources);
@@ -156,7 +156,7 @@ function whereIsRouted(
   // Gossip reports which IP families other hosts can advertise (`outage`), but not their prefix limits.
   if (unsent !== undefined && (unsent.isOverLimit || sources.owners === undefined))
     return { reason: unsent.reason, isUnsent: true, ...(others !== 'none' && { isUnknown: true }) };
-  if (isHere || others === 'serve') return { place: BY_ROUTING };
+  if (isHere || others === 'serve') return { location: BY_ROUTING };
   // With gossip, this is temporary: this host has not seen the other hosts yet.
   if (sources.owners !== undefined) return { reason: `${reason}; ${NO_OTHER_KNOWN}`, isUnknown: true };
   return { reason: `${reason}; ${LEFT_TO_NODES}`, isUnknown: true, isLeftToOthers: true };
@@ -164,7 +164,7 @@ function whereIsRouted(
 
 /** Whether the only reason that these VIPs do not count as announced is that this host cannot see what other hosts do. */
 export function areLeftToOthers(locations: readonly VipLocation[]): boolean {
-  const unserved = locations.filter((result) => result.place === undefined);
+  const unserved = locations.filter((result) => result.location === undefined);
   return unserved.length > 0 && unserved.every((result) => result.isLeftToOthers === true);
 }
 
@@ -187,8 +187,8 @@ function problemOf(
 }
 
 /** Whether a routed VIP has no eligible host. */
-function isUnplaced({ standing, others }: PlannedAddress): boolean {
-  return others === 'none' && standing !== 'here';
+function isUnplaced({ placement, others }: PlannedAddress): boolean {
+  return others === 'none' && placement !== 'here';
 }
 
 /** The VIPs that no host can serve now, except those in the election. Used for Events and the metric. */
@@ -199,7 +199,7 @@ export function unplacedVips(
 ): readonly Pick<AddressStatus, 'ip' | 'reason'>[] {
   if (plan === undefined) return [];
   // This host goes on serving a `kept` VIP that it already has. Such VIPs are rare.
-  const stays = ({ ip, standing }: PlannedAddress) => standing === 'kept' && virtual.present().has(ip);
+  const stays = ({ ip, placement }: PlannedAddress) => placement === 'kept' && virtual.present().has(ip);
   const isInOutage = (address: PlannedAddress) =>
     address.outage !== undefined && whyIdle(address, { bgp }) === undefined;
   const unplaced = plan.addresses

@@ -1,5 +1,5 @@
 import { after, type Instant, NEVER } from '../../lib/time.ts';
-import type { WatchTiming } from './watch-timing.ts';
+import type { DetectorTiming } from './watch-timing.ts';
 
 /**
  * After a stall or isolation, this host's VIPs may have failed over. It renews none until a peer acknowledges a new heartbeat and
@@ -10,60 +10,60 @@ import type { WatchTiming } from './watch-timing.ts';
  */
 
 /** Minimum interval between push/pulls while the claims differ. */
-const EXCHANGE_PAUSE_MS = 100;
+const MIN_EXCHANGE_INTERVAL_MS = 100;
 
 export class Confirmation {
-  readonly #timing: WatchTiming;
-  #asking = false;
+  readonly #timing: DetectorTiming;
+  #isPending = false;
   #startedAt: Instant = NEVER;
   /** The first heartbeat whose acknowledgement counts. */
-  #seq = 0;
-  #askAt: Instant = NEVER;
+  #firstSeq = 0;
+  #probeAt: Instant = NEVER;
   #exchangeAt: Instant = NEVER;
 
-  constructor(timing: WatchTiming) {
+  constructor(timing: DetectorTiming) {
     this.#timing = timing;
   }
 
-  get asking(): boolean {
-    return this.#asking;
+  get isPending(): boolean {
+    return this.#isPending;
   }
 
   /** `seq` is the next heartbeat's number: acknowledgements of earlier ones prove nothing. */
   start(seq: number, now: Instant): void {
-    this.#asking = true;
+    this.#isPending = true;
     this.#startedAt = now;
-    this.#seq = seq;
-    this.#askAt = now;
+    this.#firstSeq = seq;
+    this.#probeAt = now;
     this.#exchangeAt = now;
   }
 
   end(): void {
-    this.#asking = false;
-    this.#askAt = NEVER;
+    this.#isPending = false;
+    this.#probeAt = NEVER;
   }
 
   /** Whether heartbeat `seq` was sent since the last `start()`. */
   covers(seq: number): boolean {
-    return seq >= this.#seq;
+    return seq >= this.#firstSeq;
   }
 
   /** Rate-limits the push/pulls that differing claims cause. */
   mayExchange(now: Instant): boolean {
     if (now < this.#exchangeAt) return false;
-    this.#exchangeAt = after(now, EXCHANGE_PAUSE_MS);
+    this.#exchangeAt = after(now, MIN_EXCHANGE_INTERVAL_MS);
     return true;
   }
 
   /** Returns whether to probe the peers now: often at first, then at the heartbeat interval. */
   advance(now: Instant): boolean {
-    if (!this.#asking || now < this.#askAt) return false;
-    const fresh = now - this.#startedAt < this.#timing.isolationMs;
-    this.#askAt = after(now, fresh ? this.#timing.everyMs : this.#timing.heartbeatMs);
+    if (!this.#isPending || now < this.#probeAt) return false;
+    const isRecent = now - this.#startedAt < this.#timing.isolationMs;
+    this.#probeAt = after(now, isRecent ? this.#timing.probeEveryMs : this.#timing.heartbeatMs);
     return true;
   }
 
   deadline(): Instant {
-    return this.#askAt;
+    return this.#probeAt;
   }
 }

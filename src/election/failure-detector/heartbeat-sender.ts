@@ -3,29 +3,29 @@ import type { Effect } from '../effects.ts';
 import type { Endpoint, MemberName, PulseKey, SegmentKey } from '../types.ts';
 import { type AdvertisedLifetime, isAsAdvertised } from '../wire/lifetime.ts';
 import type { Heartbeat, PingRequest } from '../wire/message.ts';
-import type { Digests, WatchOptions } from './watch-types.ts';
+import type { DetectorOptions, Digests } from './watch-types.ts';
 
 /** The failure detector numbers its ping-requests from here, so they never collide with SWIM's, which start at 1. */
-export const WATCH_PING_SEQ = 2 ** 40;
+export const FIRST_PING_SEQ = 2 ** 40;
 
 /** Builds and sends this host's heartbeats, with one sequence number space for all segments. */
 export class HeartbeatSender {
   readonly name: MemberName;
   readonly #out: Effect[];
   readonly #digests: Digests;
-  readonly #lifetimeLeftMs: WatchOptions['lifetimeLeftMs'];
+  readonly #lifetimeLeftMs: DetectorOptions['lifetimeLeftMs'];
   readonly #lifetimeMs: () => number;
   readonly #incarnation: () => number;
   readonly #pulseKey: PulseKey | undefined;
   /** Starts at random, so that a reply to an earlier process is not mistaken for a reply to this one. */
   #seq: number;
-  #pingSeq = WATCH_PING_SEQ;
+  #pingSeq = FIRST_PING_SEQ;
   /** The incarnation and VIP lifetime in the last heartbeat, and the first heartbeat that carried both. No lifetime means no VIPs. */
   #advertisedIncarnation = 0;
   #advertisedLifetime: AdvertisedLifetime | undefined;
-  #advertisedFrom = 0;
+  #advertisedSinceSeq = 0;
 
-  constructor(options: WatchOptions) {
+  constructor(options: DetectorOptions) {
     this.name = options.name;
     this.#out = options.out;
     this.#digests = options.digests;
@@ -48,22 +48,22 @@ export class HeartbeatSender {
 
   /** Whether `seq` belongs to one of the failure detector's ping-requests, pending or not. */
   isPing(seq: number): boolean {
-    return seq > WATCH_PING_SEQ && seq <= this.#pingSeq;
+    return seq > FIRST_PING_SEQ && seq <= this.#pingSeq;
   }
 
   /** The sequence number for a new ping-request. */
-  nextPing(): number {
+  nextPingSeq(): number {
     this.#pingSeq += 1;
     return this.#pingSeq;
   }
 
   /** Whether a peer that has acknowledged heartbeat `seq` knows this host's current incarnation and lifetime. */
   hasAdvertised(seq: number, now: Instant): boolean {
-    this.#checkNews(now);
-    return seq >= this.#advertisedFrom;
+    this.#detectChanges(now);
+    return seq >= this.#advertisedSinceSeq;
   }
 
-  #checkNews(now: Instant): void {
+  #detectChanges(now: Instant): void {
     const isLifetimeKnown = isAsAdvertised(
       this.#lifetimeEndsAt(now),
       this.#advertisedLifetime,
@@ -71,7 +71,7 @@ export class HeartbeatSender {
       now,
     );
     if (this.#incarnation() !== this.#advertisedIncarnation || !isLifetimeKnown)
-      this.#advertisedFrom = this.#seq + 1;
+      this.#advertisedSinceSeq = this.#seq + 1;
   }
 
   #lifetimeEndsAt(now: Instant): Instant | undefined {
@@ -80,7 +80,7 @@ export class HeartbeatSender {
   }
 
   /** Builds the next heartbeat to `peer`. `peerSeq`, `gapMs` and `theirDigest` describe the last heartbeat received from it. */
-  make(
+  build(
     segment: SegmentKey,
     peer: MemberName,
     peerSeq: number,
@@ -90,7 +90,7 @@ export class HeartbeatSender {
     isolated: boolean,
     now: Instant,
   ): Heartbeat {
-    this.#checkNews(now);
+    this.#detectChanges(now);
     const endsAt = this.#lifetimeEndsAt(now);
     this.#advertisedIncarnation = this.#incarnation();
     this.#advertisedLifetime = endsAt && { endsAt, at: now };
@@ -117,13 +117,13 @@ export class HeartbeatSender {
   }
 
   /** Sends the key that signs our pulse packets, if there is one. `wantsReply` requests the peer's key. */
-  sendPulseKey(to: Endpoint, segment: SegmentKey, asks: boolean): void {
+  sendPulseKey(to: Endpoint, segment: SegmentKey, wantsReply: boolean): void {
     if (this.#pulseKey === undefined) return;
-    const message = { kind: 'pulse-key', from: this.name, key: this.#pulseKey, asks } as const;
+    const message = { kind: 'pulse-key', from: this.name, key: this.#pulseKey, wantsReply } as const;
     this.#out.push({ kind: 'send', to, message, segment });
   }
 
-  push(effect: Effect): void {
+  emit(effect: Effect): void {
     this.#out.push(effect);
   }
 }

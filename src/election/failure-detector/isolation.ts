@@ -1,5 +1,5 @@
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { MIN_SEGMENT_SLOTS, type WatchTiming } from './watch-timing.ts';
+import { type DetectorTiming, MIN_ISOLATION_ROUNDS } from './watch-timing.ts';
 
 /**
  * Detects that this host receives nothing on a segment, from any peer or reference address (such as a gateway).
@@ -13,36 +13,36 @@ import { MIN_SEGMENT_SLOTS, type WatchTiming } from './watch-timing.ts';
  */
 
 /** How often a host that has not seen any peer yet probes its gateways. */
-const GREET_EVERY_MS = 200;
+const GATEWAY_PROBE_INTERVAL_MS = 200;
 
 export class Isolation {
-  readonly #timing: WatchTiming;
-  #heardAt: Instant;
+  readonly #timing: DetectorTiming;
+  #lastSeenAt: Instant;
   /** When the silence began, including this host's own stalls; undefined if it predates this object. */
   #silentSince: Instant | undefined;
   #hadPeers = false;
-  #isolated = false;
+  #isIsolated = false;
   /** Since when this host has waited for its first peer. Kept if that wait ends in isolation. */
   #expectedSince: Instant | undefined;
-  #greetAt: Instant = NEVER;
-  #askAt: Instant = NEVER;
-  #slots = 0;
+  #gatewayProbeAt: Instant = NEVER;
+  #probeAt: Instant = NEVER;
+  #probeRounds = 0;
   /** Whether the decision for isolation has been postponed, which happens once per silence. */
-  #hasWaited = false;
+  #wasPostponed = false;
   #seekAt: Instant = NEVER;
 
-  constructor(timing: WatchTiming, now: Instant) {
+  constructor(timing: DetectorTiming, now: Instant) {
     this.#timing = timing;
-    this.#heardAt = now;
+    this.#lastSeenAt = now;
     this.#silentSince = now;
   }
 
-  get isolated(): boolean {
-    return this.#isolated;
+  get isIsolated(): boolean {
+    return this.#isIsolated;
   }
 
   /** Whether peers are expected, but no packet has arrived yet. */
-  get isNeverHeard(): boolean {
+  get isAwaitingFirstPeer(): boolean {
     return this.#expectedSince !== undefined;
   }
 
@@ -50,48 +50,48 @@ export class Isolation {
     return this.#hadPeers;
   }
 
-  get heardAt(): Instant {
-    return this.#heardAt;
+  get lastSeenAt(): Instant {
+    return this.#lastSeenAt;
   }
 
   /** Records a packet. If it ends an isolation, returns the length of the silence in ms; infinite if that is unknown. */
-  heard(peer: boolean, now: Instant): number | undefined {
+  recordPacket(isFromPeer: boolean, now: Instant): number | undefined {
     const silentMs = this.#silentSince === undefined ? Number.POSITIVE_INFINITY : now - this.#silentSince;
-    this.#heardAt = now;
+    this.#lastSeenAt = now;
     this.#silentSince = now;
     this.#expectedSince = undefined;
-    if (peer) this.#hadPeers = true;
-    if (this.#slots > 0) this.#askNobody();
-    if (!this.#isolated) return undefined;
-    this.#isolated = false;
+    if (isFromPeer) this.#hadPeers = true;
+    if (this.#probeRounds > 0) this.#stopProbing();
+    if (!this.#isIsolated) return undefined;
+    this.#isIsolated = false;
     return silentMs;
   }
 
   /** Enters the isolated state at once, as when the NIC had no carrier. */
-  begin(): void {
+  enterIsolation(): void {
     this.#hadPeers = true;
-    this.#isolated = true;
+    this.#isIsolated = true;
     this.#silentSince = undefined;
   }
 
   /** Makes `advance()` return `greet` until the first packet arrives. */
   expectPeers(now: Instant): void {
     this.#expectedSince = now;
-    this.#greetAt = now;
+    this.#gatewayProbeAt = now;
   }
 
   /** This host stalled, so restart the silence timer. */
-  woke(now: Instant): void {
-    if (this.#isolated) return;
-    this.#heardAt = now;
-    this.#askNobody();
+  resumed(now: Instant): void {
+    if (this.#isIsolated) return;
+    this.#lastSeenAt = now;
+    this.#stopProbing();
   }
 
   /** The last peer has left, so silence is normal from now on. */
-  leftAlone(): void {
+  lastPeerLeft(): void {
     this.#expectedSince = undefined;
     this.#hadPeers = false;
-    this.#isolated = false;
+    this.#isIsolated = false;
   }
 
   /** Makes `advance()` return `seek` once at that time, if this host is still isolated. */
@@ -104,56 +104,58 @@ export class Isolation {
    * probe the gateways.
    */
   advance(now: Instant): 'ask' | 'isolated' | 'seek' | 'greet' | undefined {
-    if (this.#isolated) {
+    if (this.#isIsolated) {
       if (now < this.#seekAt) return undefined;
       this.#seekAt = NEVER;
       return 'seek';
     }
     if (this.#expectedSince !== undefined) {
-      if (now < this.#greetAt) return undefined;
-      this.#greetAt = after(now, GREET_EVERY_MS);
-      if (now - this.#expectedSince < this.#timing.patienceMs) return 'greet';
-      this.begin();
+      if (now < this.#gatewayProbeAt) return undefined;
+      this.#gatewayProbeAt = after(now, GATEWAY_PROBE_INTERVAL_MS);
+      if (now - this.#expectedSince < this.#timing.firstPeerTimeoutMs) return 'greet';
+      this.enterIsolation();
       return 'isolated';
     }
     if (!this.#hadPeers) return undefined;
-    if (now < after(this.#heardAt, this.#timing.isolationAskMs)) return undefined;
+    if (now < after(this.#lastSeenAt, this.#timing.isolationProbeAfterMs)) return undefined;
     // If this timer is late, a reply may be queued in a socket. Wait one more round, before which the sockets are read.
-    const isLate = now >= after(this.#askAt, this.#timing.everyMs);
-    const isOver = now >= this.#endsAt && this.#slots >= MIN_SEGMENT_SLOTS;
-    if (isOver && (this.#hasWaited || !isLate)) {
-      this.#isolated = true;
-      this.#askNobody();
+    const isLate = now >= after(this.#probeAt, this.#timing.probeEveryMs);
+    const isTimedOut = now >= this.#isolatedAt && this.#probeRounds >= MIN_ISOLATION_ROUNDS;
+    if (isTimedOut && (this.#wasPostponed || !isLate)) {
+      this.#isIsolated = true;
+      this.#stopProbing();
       return 'isolated';
     }
-    if (isOver) this.#hasWaited = true;
-    if (this.#slots > 0 && now < this.#askAt) return undefined;
-    this.#slots += 1;
-    this.#askAt = after(now, this.#timing.everyMs);
+    if (isTimedOut) this.#wasPostponed = true;
+    if (this.#probeRounds > 0 && now < this.#probeAt) return undefined;
+    this.#probeRounds += 1;
+    this.#probeAt = after(now, this.#timing.probeEveryMs);
     return 'ask';
   }
 
   /** The deadline while this host is probing; NEVER otherwise. */
-  get askedAt(): Instant {
-    return this.#slots === 0 && this.#expectedSince === undefined ? NEVER : this.deadline();
+  get probingDeadline(): Instant {
+    return this.#probeRounds === 0 && this.#expectedSince === undefined ? NEVER : this.deadline();
   }
 
   deadline(): Instant {
-    if (this.#isolated) return this.#seekAt;
-    if (this.#expectedSince !== undefined) return this.#greetAt;
+    if (this.#isIsolated) return this.#seekAt;
+    if (this.#expectedSince !== undefined) return this.#gatewayProbeAt;
     if (!this.#hadPeers) return NEVER;
-    if (this.#slots === 0) return after(this.#heardAt, this.#timing.isolationAskMs);
-    return this.#slots >= MIN_SEGMENT_SLOTS ? earliest(this.#endsAt, this.#askAt) : this.#askAt;
+    if (this.#probeRounds === 0) return after(this.#lastSeenAt, this.#timing.isolationProbeAfterMs);
+    return this.#probeRounds >= MIN_ISOLATION_ROUNDS
+      ? earliest(this.#isolatedAt, this.#probeAt)
+      : this.#probeAt;
   }
 
   /** When the silence counts as isolation, provided that MIN_ISOLATION_ROUNDS rounds of probes were sent. */
-  get #endsAt(): Instant {
-    return this.#hasWaited ? this.#askAt : after(this.#heardAt, this.#timing.isolationMs);
+  get #isolatedAt(): Instant {
+    return this.#wasPostponed ? this.#probeAt : after(this.#lastSeenAt, this.#timing.isolationMs);
   }
 
-  #askNobody(): void {
-    this.#slots = 0;
-    this.#askAt = NEVER;
-    this.#hasWaited = false;
+  #stopProbing(): void {
+    this.#probeRounds = 0;
+    this.#probeAt = NEVER;
+    this.#wasPostponed = false;
   }
 }

@@ -6,14 +6,14 @@ import type { HeartbeatSender } from './heartbeat-sender.ts';
 import type { Isolation } from './isolation.ts';
 import type { NeighbourSession } from './neighbour-session.ts';
 import type { Ring } from './ring.ts';
-import { ASKS_PER_SLOT, SEGMENT_ASKS } from './watch-timing.ts';
+import { PROBES_PER_ROUND, SEGMENT_PROBES } from './watch-timing.ts';
 
 /** How many dead members this host probes during and after an isolation. Overflow: the oldest is dropped. */
-const FORMER_LIMIT = 16;
+const MAX_LOST_MEMBERS = 16;
 /** How often to request the pulse key of a neighbour whose pulse packets do not arrive. It may be new, or send none. */
-const KEY_PAUSE_MS = 1_000;
+const KEY_REQUEST_INTERVAL_MS = 1_000;
 /** Minimum interval between gateway probes while isolated: switches count ARP frames, and may disable a busy port. */
-const ISOLATED_REFERENCE_MS = 250;
+const ISOLATED_GATEWAY_PROBE_MS = 250;
 
 export type ProbeEscalationOptions = {
   readonly key: SegmentKey;
@@ -21,9 +21,9 @@ export type ProbeEscalationOptions = {
   readonly ring: Ring;
   readonly isolation: Isolation;
   /** How many members relay a ping to an unresponsive neighbour, as in SWIM. */
-  readonly indirect: number;
+  readonly relayCount: number;
   readonly random: Random;
-  readonly releases: () => boolean;
+  readonly releasesVips: () => boolean;
 };
 
 /** Sends this host's heartbeats, replies and probes on one segment. The longer the silence, the more paths it tries. */
@@ -32,42 +32,49 @@ export class ProbeEscalation {
   readonly #heartbeatSender: HeartbeatSender;
   readonly #ring: Ring;
   readonly #isolation: Isolation;
-  readonly #indirect: number;
+  readonly #relayCount: number;
   readonly #random: Random;
-  readonly #releases: () => boolean;
+  readonly #releasesVips: () => boolean;
   /** When an isolated host next probes its gateways. */
-  #referenceAt: Instant = instant(0);
-  readonly #former: { readonly name: MemberName; readonly to: Endpoint }[] = [];
+  #gatewayProbeAt: Instant = instant(0);
+  readonly #lostMembers: { readonly name: MemberName; readonly to: Endpoint }[] = [];
 
   constructor(options: ProbeEscalationOptions) {
     this.#key = options.key;
     this.#heartbeatSender = options.heartbeatSender;
     this.#ring = options.ring;
     this.#isolation = options.isolation;
-    this.#indirect = options.indirect;
+    this.#relayCount = options.relayCount;
     this.#random = options.random;
-    this.#releases = options.releases;
+    this.#releasesVips = options.releasesVips;
   }
 
   /** Sends a heartbeat. `urgent` requests an immediate reply. */
   send(session: NeighbourSession, urgent: boolean, now: Instant): void {
     const { member } = session;
-    const message = this.#make(member.name, session.peerSeq, session.gapMs, session.theirDigest, urgent, now);
-    session.sent(message.seq, now);
+    const message = this.#buildHeartbeat(
+      member.name,
+      session.peerSeq,
+      session.gapMs,
+      session.theirDigest,
+      urgent,
+      now,
+    );
+    session.recordSent(message.seq, now);
     if (urgent) {
       session.urgentSeq = message.seq;
       session.urgentAt = now;
     }
     this.#heartbeatSender.send(member.to, this.#key, message);
-    if (!session.isPulsing && now >= session.askKeyAt) {
-      session.askKeyAt = after(now, KEY_PAUSE_MS);
+    if (!session.isPulsing && now >= session.requestKeyAt) {
+      session.requestKeyAt = after(now, KEY_REQUEST_INTERVAL_MS);
       this.#heartbeatSender.sendPulseKey(member.to, this.#key, true);
     }
     // Request TCP only while the neighbour's UDP packets are lost. Otherwise two hosts would keep each other on TCP for ever.
-    const asksForTcp = urgent && session.udpLost;
-    if ((now >= session.tcpUntil && !asksForTcp) || session.connection !== 'open') return;
-    const copy = urgent && !asksForTcp ? { ...message, urgent: false } : message;
-    this.#heartbeatSender.push({ kind: 'watch-send', peer: member.name, segment: this.#key, message: copy });
+    const requestsTcp = urgent && session.udpLost;
+    if ((now >= session.tcpUntil && !requestsTcp) || session.connection !== 'open') return;
+    const copy = urgent && !requestsTcp ? { ...message, urgent: false } : message;
+    this.#heartbeatSender.emit({ kind: 'watch-send', peer: member.name, segment: this.#key, message: copy });
   }
 
   sendAll(sessions: readonly NeighbourSession[], urgent: boolean, now: Instant): void {
@@ -75,9 +82,9 @@ export class ProbeEscalation {
   }
 
   /** Replies to a neighbour's heartbeat on the transport on which it arrived. */
-  answer(session: NeighbourSession, connection: number | undefined, now: Instant): void {
+  reply(session: NeighbourSession, connection: number | undefined, now: Instant): void {
     if (connection === undefined) return this.send(session, false, now);
-    const message = this.#make(
+    const message = this.#buildHeartbeat(
       session.member.name,
       session.peerSeq,
       session.gapMs,
@@ -85,29 +92,41 @@ export class ProbeEscalation {
       false,
       now,
     );
-    session.sent(message.seq, now);
-    this.#heartbeatSender.push({ kind: 'reply', connection, message });
+    session.recordSent(message.seq, now);
+    this.#heartbeatSender.emit({ kind: 'reply', connection, message });
   }
 
-  answerStranger(beat: Heartbeat, from: Endpoint, connection: number | undefined, now: Instant): void {
-    const message = this.#make(beat.from, beat.seq, 0, beat.ownDigest, false, now);
+  replyToNonNeighbour(
+    heartbeat: Heartbeat,
+    from: Endpoint,
+    connection: number | undefined,
+    now: Instant,
+  ): void {
+    const message = this.#buildHeartbeat(heartbeat.from, heartbeat.seq, 0, heartbeat.ownDigest, false, now);
     if (connection === undefined) this.#heartbeatSender.send(from, this.#key, message);
-    else this.#heartbeatSender.push({ kind: 'reply', connection, message });
+    else this.#heartbeatSender.emit({ kind: 'reply', connection, message });
   }
 
-  nudge(session: NeighbourSession, now: Instant): void {
-    for (let asks = 0; asks < ASKS_PER_SLOT; asks++) this.send(session, true, now);
+  probeDirectly(session: NeighbourSession, now: Instant): void {
+    for (let sent = 0; sent < PROBES_PER_ROUND; sent++) this.send(session, true, now);
   }
 
   /** Probes a neighbour directly, over TCP, and through other members. */
-  inquire(session: NeighbourSession, now: Instant): void {
-    this.nudge(session, now);
+  probeIndirectly(session: NeighbourSession, now: Instant): void {
+    this.probeDirectly(session, now);
     const { name, to } = session.member;
     if (session.connection === 'open') {
-      const message = this.#make(name, session.peerSeq, session.gapMs, session.theirDigest, true, now);
-      this.#heartbeatSender.push({ kind: 'watch-send', peer: name, segment: this.#key, message });
+      const message = this.#buildHeartbeat(
+        name,
+        session.peerSeq,
+        session.gapMs,
+        session.theirDigest,
+        true,
+        now,
+      );
+      this.#heartbeatSender.emit({ kind: 'watch-send', peer: name, segment: this.#key, message });
     }
-    for (const relay of this.#ring.relays(name, this.#indirect, this.#random)) {
+    for (const relay of this.#ring.relays(name, this.#relayCount, this.#random)) {
       this.#heartbeatSender.send(relay.to, this.#key, {
         kind: 'ping-request',
         from: this.#heartbeatSender.name,
@@ -120,79 +139,79 @@ export class ProbeEscalation {
   }
 
   /** Probes hosts other than the unresponsive neighbour. A reply proves that this host can send and receive. */
-  witnesses(
+  probeWitnesses(
     session: NeighbourSession | undefined,
     sessions: readonly NeighbourSession[],
     now: Instant,
   ): void {
     for (const other of sessions) if (other !== session) this.send(other, true, now);
-    this.strangers(1, sessions, now);
-    this.#reference();
+    this.probeRandomMembers(1, sessions, now);
+    this.#probeGateways();
   }
 
   /** Probes everything that might reply: neighbours, other members on the segment, and the gateways. */
-  anybody(sessions: readonly NeighbourSession[], now: Instant): void {
+  probeAll(sessions: readonly NeighbourSession[], now: Instant): void {
     for (const session of sessions)
       if (session.phase === 'quiet' || session.phase === 'failed') this.send(session, true, now);
-    if (this.#ring.size > sessions.length) this.strangers(SEGMENT_ASKS, sessions, now);
+    if (this.#ring.size > sessions.length) this.probeRandomMembers(SEGMENT_PROBES, sessions, now);
     else {
-      for (let asks = 0; asks < SEGMENT_ASKS; asks++) {
-        const session = sessions[asks % sessions.length];
+      for (let sent = 0; sent < SEGMENT_PROBES; sent++) {
+        const session = sessions[sent % sessions.length];
         if (session !== undefined) this.send(session, true, now);
       }
     }
-    this.#reference();
+    this.#probeGateways();
   }
 
   /** Runs at each tick while isolated: probes the gateways, a random member, and a member that seems dead. */
-  farAndWide(sessions: readonly NeighbourSession[], now: Instant): void {
-    if (now >= this.#referenceAt) {
-      this.#referenceAt = after(now, ISOLATED_REFERENCE_MS);
-      this.#reference();
+  probeWhileIsolated(sessions: readonly NeighbourSession[], now: Instant): void {
+    if (now >= this.#gatewayProbeAt) {
+      this.#gatewayProbeAt = after(now, ISOLATED_GATEWAY_PROBE_MS);
+      this.#probeGateways();
     }
-    this.strangers(1, sessions, now);
-    const former = this.#former[Math.floor(this.#random() * this.#former.length)];
-    if (former !== undefined) this.#urge(former, now);
+    this.probeRandomMembers(1, sessions, now);
+    const lostMember = this.#lostMembers[Math.floor(this.#random() * this.#lostMembers.length)];
+    if (lostMember !== undefined) this.#sendUrgent(lostMember, now);
   }
 
   /** Sends an urgent heartbeat to each member that died or became isolated. */
-  allFormer(now: Instant): void {
-    for (const former of this.#former) this.#urge(former, now);
+  probeLostMembers(now: Instant): void {
+    for (const lostMember of this.#lostMembers) this.#sendUrgent(lostMember, now);
   }
 
   /** Probes between two ticks while this host is isolated. */
-  seek(sessions: readonly NeighbourSession[], now: Instant): void {
+  probeBetweenTicks(sessions: readonly NeighbourSession[], now: Instant): void {
     this.sendAll(sessions, true, now);
-    this.farAndWide(sessions, now);
+    this.probeWhileIsolated(sessions, now);
   }
 
   /** Sends an urgent heartbeat to up to `count` random members, if the segment has more than the neighbours. */
-  strangers(count: number, sessions: readonly NeighbourSession[], now: Instant): void {
+  probeRandomMembers(count: number, sessions: readonly NeighbourSession[], now: Instant): void {
     if (this.#ring.size <= sessions.length) return;
-    for (let asked = 0; asked < count; asked++) {
-      const other = this.#ring.any(this.#random);
+    for (let sent = 0; sent < count; sent++) {
+      const other = this.#ring.randomMember(this.#random);
       if (other === undefined) return;
       const session = sessions.find(({ member }) => member === other);
-      if (session === undefined) this.#urge(other, now);
+      if (session === undefined) this.#sendUrgent(other, now);
       else this.send(session, true, now);
     }
   }
 
   /** Remembers a dead or isolated member, which may be the first to return after our own isolation. */
-  remember(name: MemberName, to: Endpoint | undefined): void {
-    if (to === undefined || this.#former.some((one) => one.name === name && one.to.ip === to.ip)) return;
-    if (this.#former.push({ name, to }) > FORMER_LIMIT) this.#former.shift();
+  rememberLost(name: MemberName, to: Endpoint | undefined): void {
+    if (to === undefined || this.#lostMembers.some((one) => one.name === name && one.to.ip === to.ip)) return;
+    if (this.#lostMembers.push({ name, to }) > MAX_LOST_MEMBERS) this.#lostMembers.shift();
   }
 
-  #urge({ name, to }: { readonly name: MemberName; readonly to: Endpoint }, now: Instant): void {
-    this.#heartbeatSender.send(to, this.#key, this.#make(name, 0, 0, undefined, true, now));
+  #sendUrgent({ name, to }: { readonly name: MemberName; readonly to: Endpoint }, now: Instant): void {
+    this.#heartbeatSender.send(to, this.#key, this.#buildHeartbeat(name, 0, 0, undefined, true, now));
   }
 
-  #reference(): void {
-    this.#heartbeatSender.push({ kind: 'ask-reference', segment: this.#key });
+  #probeGateways(): void {
+    this.#heartbeatSender.emit({ kind: 'ask-reference', segment: this.#key });
   }
 
-  #make(
+  #buildHeartbeat(
     peer: MemberName,
     peerSeq: number,
     gapMs: number,
@@ -200,7 +219,7 @@ export class ProbeEscalation {
     urgent: boolean,
     now: Instant,
   ): Heartbeat {
-    const isolated = this.#isolation.isolated && this.#releases();
-    return this.#heartbeatSender.make(this.#key, peer, peerSeq, gapMs, theirDigest, urgent, isolated, now);
+    const isolated = this.#isolation.isIsolated && this.#releasesVips();
+    return this.#heartbeatSender.build(this.#key, peer, peerSeq, gapMs, theirDigest, urgent, isolated, now);
   }
 }

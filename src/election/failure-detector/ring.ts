@@ -8,41 +8,41 @@ import type { Endpoint, MemberName, SegmentKey } from '../types.ts';
  */
 
 /** What the ring needs from a member's SWIM record. */
-export type RingNews = {
+export type RingUpdate = {
   readonly name: MemberName;
   /** The member's endpoint on this segment. */
   readonly to: Endpoint;
   /** The member's endpoint for all other gossip. */
-  readonly gossip: Endpoint;
+  readonly gossipEndpoint: Endpoint;
   readonly incarnation: number;
   /** The member is alive and not suspect. */
-  readonly alive: boolean;
+  readonly isAlive: boolean;
   /** Kernel lifetime of the member's VIPs; 0 is permanent. */
   readonly lifetimeMs: number;
 };
 
-export type RingMember = RingNews & {
-  readonly place: number;
+export type RingMember = RingUpdate & {
+  readonly position: number;
   /** This host has declared the member failed. Stays true when it is no longer a neighbour. */
-  silent: boolean;
+  hasFailed: boolean;
   /** When the member was last seen on this segment, directly or through a relay. */
-  heardAt: Instant | undefined;
+  lastSeenAt: Instant | undefined;
 };
 
 /** How many suspect or failed neighbours are still monitored on each side. */
-const PASSED_LIMIT = 2;
-export const NEIGHBOUR_LIMIT = 2 * (PASSED_LIMIT + 1);
+const MAX_SKIPPED = 2;
+export const MAX_NEIGHBOURS = 2 * (MAX_SKIPPED + 1);
 
 export class Ring {
   readonly #segment: SegmentKey;
-  readonly #self: { readonly name: MemberName; readonly place: number };
+  readonly #self: { readonly name: MemberName; readonly position: number };
   readonly #members = new Map<MemberName, RingMember>();
   /** All members except this host, in ring order. */
   readonly #order: RingMember[] = [];
 
   constructor(segment: SegmentKey, self: MemberName) {
     this.#segment = segment;
-    this.#self = { name: self, place: placeOf(segment, self) };
+    this.#self = { name: self, position: positionOf(segment, self) };
   }
 
   get size(): number {
@@ -54,20 +54,20 @@ export class Ring {
   }
 
   /** Adds or updates a member; one with a new address counts as new. Returns whether the neighbours may have changed. */
-  put(news: RingNews): boolean {
-    const { name, to, alive } = news;
-    const known = this.#members.get(name);
-    if (known?.to.ip === to.ip && known.to.port === to.port) {
-      const changed = known.alive !== alive;
-      Object.assign(known, news);
+  put(update: RingUpdate): boolean {
+    const { name, to, isAlive } = update;
+    const existing = this.#members.get(name);
+    if (existing?.to.ip === to.ip && existing.to.port === to.port) {
+      const changed = existing.isAlive !== isAlive;
+      Object.assign(existing, update);
       return changed;
     }
     this.remove(name);
     const member: RingMember = {
-      ...news,
-      place: placeOf(this.#segment, name),
-      silent: false,
-      heardAt: undefined,
+      ...update,
+      position: positionOf(this.#segment, name),
+      hasFailed: false,
+      lastSeenAt: undefined,
     };
     this.#members.set(name, member);
     this.#order.splice(this.#indexOf(member), 0, member);
@@ -101,14 +101,14 @@ export class Ring {
       for (const step of [1, length - 1]) addRelay(found, this.#order[(at + step) % length], target, count);
     }
     const start = Math.floor(random() * length);
-    for (let step = 0; step < length && found.length < count && step < RELAY_STEPS; step++) {
+    for (let step = 0; step < length && found.length < count && step < MAX_RELAY_CANDIDATES; step++) {
       addRelay(found, this.#order[(start + step) % length], target, count);
     }
     return found;
   }
 
   /** A random member other than this host, if there is one. */
-  any(random: Random): RingMember | undefined {
+  randomMember(random: Random): RingMember | undefined {
     return this.#order[Math.floor(random() * this.#order.length)];
   }
 
@@ -117,14 +117,14 @@ export class Ring {
     for (let walked = 0; walked < length; walked++) {
       const member = this.#order[(((start + walked * step) % length) + length) % length];
       if (member === undefined) return;
-      const present = member.alive && !member.silent;
-      if ((walked < PASSED_LIMIT || present) && !found.includes(member)) found.push(member);
-      if (present) return;
+      const isHealthy = member.isAlive && !member.hasFailed;
+      if ((walked < MAX_SKIPPED || isHealthy) && !found.includes(member)) found.push(member);
+      if (isHealthy) return;
     }
   }
 
   /** The index of the first member that does not come before `member`. */
-  #indexOf(member: { readonly name: MemberName; readonly place: number }): number {
+  #indexOf(member: { readonly name: MemberName; readonly position: number }): number {
     let low = 0;
     let high = this.#order.length;
     while (low < high) {
@@ -138,21 +138,21 @@ export class Ring {
 }
 
 /** How many members to consider as a relay, including skipped suspect and failed ones. */
-const RELAY_STEPS = 16;
+const MAX_RELAY_CANDIDATES = 16;
 
 function addRelay(found: RingMember[], member: RingMember | undefined, target: MemberName, count: number) {
   if (member === undefined || found.length >= count || member.name === target) return;
-  if (member.alive && !member.silent && !found.includes(member)) found.push(member);
+  if (member.isAlive && !member.hasFailed && !found.includes(member)) found.push(member);
 }
 
-type RingPosition = { readonly name: MemberName; readonly place: number };
+type RingPosition = { readonly name: MemberName; readonly position: number };
 
 function comesBefore(left: RingPosition, right: RingPosition): boolean {
-  return left.place === right.place ? left.name < right.name : left.place < right.place;
+  return left.position === right.position ? left.name < right.name : left.position < right.position;
 }
 
 /** FNV-1a over UTF-16 units, then mixed, because FNV keeps names that differ in the last letter close together. */
-function placeOf(segment: SegmentKey, name: MemberName): number {
+function positionOf(segment: SegmentKey, name: MemberName): number {
   let hash = 0x811c9dc5;
   for (const text of [segment, ' ', name]) {
     for (let at = 0; at < text.length; at++) hash = Math.imul(hash ^ text.charCodeAt(at), 0x01000193);

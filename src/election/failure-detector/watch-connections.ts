@@ -3,7 +3,7 @@ import { after, type Instant, NEVER } from '../../lib/time.ts';
 import type { SegmentKey } from '../types.ts';
 import type { HeartbeatSender } from './heartbeat-sender.ts';
 import type { NeighbourSession } from './neighbour-session.ts';
-import type { WatchEnd } from './watch-types.ts';
+import type { CloseReason } from './watch-types.ts';
 
 /**
  * Keeps a TCP connection to each responsive neighbour on one segment, because the kernel closes it when the neighbour's lbd exits.
@@ -12,7 +12,7 @@ import type { WatchEnd } from './watch-types.ts';
 
 const OPEN_RETRY_MS = 1_000;
 /** How long a neighbour has to reply after its TCP connection closed. */
-const VERIFY_MS = 20;
+const VERIFY_TIMEOUT_MS = 20;
 
 export class WatchConnections {
   readonly #key: SegmentKey;
@@ -43,10 +43,10 @@ export class WatchConnections {
    * `verify` to probe the neighbour now, and `gone` if it refused the new connection. `isTrusted` is false while this host is
    * isolated.
    */
-  ended(
+  closedByPeer(
     session: NeighbourSession,
-    how: WatchEnd,
-    isHeeded: boolean,
+    how: CloseReason,
+    isTrusted: boolean,
     now: Instant,
   ): 'verify' | 'gone' | undefined {
     if (session.connection === 'closed') return undefined;
@@ -55,21 +55,21 @@ export class WatchConnections {
       session.verifyUntil = now;
       return 'gone';
     }
-    const isEnd = session.connection === 'open' && how !== 'timeout';
+    const wasClosedByPeer = session.connection === 'open' && how !== 'timeout';
     session.openAt = after(now, OPEN_RETRY_MS * (0.5 + this.#random()));
-    if (!isEnd || !isHeeded || session.excusedUntil !== undefined || session.phase === 'failed') {
+    if (!wasClosedByPeer || !isTrusted || session.restartUntil !== undefined || session.phase === 'failed') {
       session.connection = 'closed';
       return undefined;
     }
     session.connection = 'verifying';
-    session.verifyUntil = after(now, VERIFY_MS);
+    session.verifyUntil = after(now, VERIFY_TIMEOUT_MS);
     session.verifySeq = this.#heartbeatSender.seq + 1;
     this.#connect(session);
     return 'verify';
   }
 
   /** verifying → closed, until the next connection attempt. */
-  closeForNow(session: NeighbourSession, now: Instant): void {
+  closeUntilRetry(session: NeighbourSession, now: Instant): void {
     this.close(session, after(now, OPEN_RETRY_MS));
   }
 
@@ -79,10 +79,10 @@ export class WatchConnections {
     session.openAt = openAt;
     if (session.connection === 'closed') return;
     session.connection = 'closed';
-    this.#heartbeatSender.push({ kind: 'watch-close', peer: session.member.name, segment: this.#key });
+    this.#heartbeatSender.emit({ kind: 'watch-close', peer: session.member.name, segment: this.#key });
   }
 
   #connect({ member: { name, to } }: NeighbourSession): void {
-    this.#heartbeatSender.push({ kind: 'watch-open', peer: name, to, segment: this.#key });
+    this.#heartbeatSender.emit({ kind: 'watch-open', peer: name, to, segment: this.#key });
   }
 }

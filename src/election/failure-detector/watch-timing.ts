@@ -19,32 +19,32 @@ import type { ElectionSettings } from '../settings.ts';
  *
  * This ignores TCP and the gateways. `watch-odds.test.ts` checks the formulas. A longer burst of loss is an outage: ARP or NDP then decides.
  */
-export type WatchTiming = {
+export type DetectorTiming = {
   readonly heartbeatMs: number;
-  readonly everyMs: number;
-  readonly nudgeAfterMs: number;
-  readonly inquireAfterMs: number;
+  readonly probeEveryMs: number;
+  readonly directProbeAfterMs: number;
+  readonly indirectProbeAfterMs: number;
   readonly inquiryMs: number;
-  readonly verdictMs: number;
+  readonly detectionMs: number;
   /** Minimum number of indirect probe rounds, however late the timer is, so that our own stall cannot fail a neighbour. */
-  readonly inquirySlots: number;
+  readonly minIndirectRounds: number;
   readonly isolationMs: number;
-  readonly isolationAskMs: number;
+  readonly isolationProbeAfterMs: number;
   /** A host that waits this long for its first expected peer counts as isolated. */
-  readonly patienceMs: number;
+  readonly firstPeerTimeoutMs: number;
   /** How long a neighbour must report isolation before it counts as failed, because our reply may be about to reach it. */
-  readonly letGoMs: number;
+  readonly isolatedGraceMs: number;
   readonly overrunMs: number;
   readonly indirect: number;
 };
 
-export const ASKS_PER_SLOT = 2;
-export const SEGMENT_ASKS = 3;
+export const PROBES_PER_ROUND = 2;
+export const SEGMENT_PROBES = 3;
 /** Minimum number of probe rounds before a host counts as isolated, even if timers are late. */
-export const MIN_SEGMENT_SLOTS = 2;
+export const MIN_ISOLATION_ROUNDS = 2;
 
 /** The time from a member's last packet until its neighbours declare it failed. */
-export function verdictMs(settings: ElectionSettings): number {
+export function detectionMs(settings: ElectionSettings): number {
   const { heartbeatMs, missedHeartbeats, heartbeatSlackMs, inquiryMs } = settings;
   return heartbeatMs * missedHeartbeats + heartbeatSlackMs + inquiryMs;
 }
@@ -56,25 +56,25 @@ export type PulseTiming = { readonly everyMs: number; readonly silentMs: number;
 
 export function pulseTiming(settings: ElectionSettings): PulseTiming | undefined {
   const { heartbeatMs, overrunMs } = settings;
-  const silentMs = watchTiming(settings).nudgeAfterMs;
+  const silentMs = detectorTiming(settings).directProbeAfterMs;
   // Without this margin, a neighbour would always be probed before its next pulse packet is due, so send none.
   return silentMs > heartbeatMs ? { everyMs: heartbeatMs, silentMs, lateMs: overrunMs } : undefined;
 }
 
-export function watchTiming(settings: ElectionSettings): WatchTiming {
+export function detectorTiming(settings: ElectionSettings): DetectorTiming {
   const { heartbeatMs, missedHeartbeats, heartbeatSlackMs, inquiryMs, inquiryEveryMs } = settings;
   return {
     heartbeatMs,
-    everyMs: inquiryEveryMs,
-    nudgeAfterMs: heartbeatMs * (missedHeartbeats - 1) + heartbeatSlackMs,
-    inquireAfterMs: heartbeatMs * missedHeartbeats + heartbeatSlackMs,
+    probeEveryMs: inquiryEveryMs,
+    directProbeAfterMs: heartbeatMs * (missedHeartbeats - 1) + heartbeatSlackMs,
+    indirectProbeAfterMs: heartbeatMs * missedHeartbeats + heartbeatSlackMs,
     inquiryMs,
-    verdictMs: verdictMs(settings),
-    inquirySlots: Math.max(1, Math.ceil(inquiryMs / inquiryEveryMs) - 1),
+    detectionMs: detectionMs(settings),
+    minIndirectRounds: Math.max(1, Math.ceil(inquiryMs / inquiryEveryMs) - 1),
     isolationMs: settings.isolationMs,
-    isolationAskMs: settings.isolationMs - Math.min(inquiryMs, settings.isolationMs),
-    patienceMs: Math.max(settings.settleMs, verdictMs(settings)),
-    letGoMs: 2 * heartbeatMs,
+    isolationProbeAfterMs: settings.isolationMs - Math.min(inquiryMs, settings.isolationMs),
+    firstPeerTimeoutMs: Math.max(settings.settleMs, detectionMs(settings)),
+    isolatedGraceMs: 2 * heartbeatMs,
     overrunMs: settings.overrunMs,
     indirect: settings.indirect,
   };

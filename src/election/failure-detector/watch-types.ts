@@ -2,7 +2,7 @@ import type { Random } from '../../lib/prng.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
 import type { ElectionSettings } from '../settings.ts';
-import type { MemberName, PulseKey, SegmentKey, Silence } from '../types.ts';
+import type { MemberFailure, MemberName, PulseKey, SegmentKey } from '../types.ts';
 
 /** The options, events and views of the failure detector. */
 
@@ -16,7 +16,7 @@ export type Digests = {
   readonly of: (member: MemberName) => number;
 };
 
-export type WatchOptions = {
+export type DetectorOptions = {
   readonly name: MemberName;
   readonly settings: ElectionSettings;
   readonly random: Random;
@@ -29,7 +29,7 @@ export type WatchOptions = {
   readonly lifetimeMs: () => number;
   readonly incarnation: () => number;
   /** Whether a failover to this host is pending. */
-  readonly isTakingOver: () => boolean;
+  readonly hasPendingFailover: () => boolean;
   /** Signs this process's pulse packets; undefined if it sends only heartbeats. */
   readonly pulseKey?: PulseKey | undefined;
 };
@@ -46,19 +46,19 @@ export type WatchOptions = {
  * A host that turns out to be alone becomes `trusted`. `ownership/hold-down.ts` may delay acquiring further. (1) A host that is set
  * to hold its VIPs renews them, and acquires those that no unreachable member can still have.
  */
-export type SegmentState = 'trusted' | Doubt | 'isolated';
+export type SegmentState = 'trusted' | StaleReason | 'isolated';
 /** Why this host's view of a segment may be stale: it has seen no peer there yet, or it stalled or was isolated. */
-export type Doubt = 'unheard' | 'paused';
+export type StaleReason = 'unheard' | 'paused';
 
 /** What the failure detector reports to the election, in order. */
-export type WatchEvent =
+export type DetectorEvent =
   /** A failure report: a neighbour no longer serves its VIPs on the segment. Valid until `revived`. */
   | {
       readonly kind: 'verdict';
       readonly name: MemberName;
       readonly incarnation: number;
       readonly segment: SegmentKey;
-      readonly silence: Silence;
+      readonly failure: MemberFailure;
     }
   /** A failed neighbour's packets arrive again, and it has not released its VIPs. */
   | {
@@ -81,7 +81,7 @@ export type WatchEvent =
   | { readonly kind: 'confirmed'; readonly segment: SegmentKey };
 
 /** The native pulse code's update on one neighbour. */
-export type PulseHeard = {
+export type PulseUpdate = {
   readonly name: MemberName;
   readonly segment: SegmentKey;
   /** When the last pulse packet arrived; undefined if none has from this process and address. */
@@ -95,13 +95,13 @@ export type PulseHeard = {
 /** When a member was last seen, directly or through a relay. */
 export type SignOfLife = {
   readonly segment: SegmentKey;
-  readonly lastHeardAt: Instant;
+  readonly lastSeenAt: Instant;
   /** When the member's VIPs expire, from its heartbeats; undefined unless it is a neighbour. */
   readonly lifetimeEndsAt: Instant | undefined;
 };
 
 /** How a neighbour's TCP connection closed: by the peer, refused or reset, or timed out. */
-export type WatchEnd = 'fin' | 'rst' | 'timeout';
+export type CloseReason = 'fin' | 'rst' | 'timeout';
 
 /** One neighbour for `lbctl members`. */
 export type PeerView = {
@@ -109,7 +109,7 @@ export type PeerView = {
   readonly segment: SegmentKey;
   /** Smoothed round-trip time of urgent heartbeats; undefined before the first reply. */
   readonly rttMs: number | undefined;
-  readonly lastHeardAt: Instant;
+  readonly lastSeenAt: Instant;
   /** Whether the neighbour has sent a heartbeat since it became a neighbour. */
   readonly armed: boolean;
   readonly connected: boolean;
@@ -117,5 +117,5 @@ export type PeerView = {
   readonly udpLost: boolean;
   /** Whether the neighbour has announced a restart or stop since its last heartbeat. */
   readonly isExcused: boolean;
-  readonly silence: Silence | undefined;
+  readonly failure: MemberFailure | undefined;
 };

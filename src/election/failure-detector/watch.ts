@@ -2,27 +2,27 @@ import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type {
-  Answered,
   Endpoint,
   Member,
+  MemberFailure,
   MemberMeta,
   MemberName,
+  ReplyEvidence,
   Segment,
   SegmentKey,
-  Silence,
 } from '../types.ts';
 import type { Farewell, Heartbeat, PulseKeyNotice } from '../wire/message.ts';
 import { HeartbeatSender } from './heartbeat-sender.ts';
-import { type SegmentContext, SegmentWatch } from './segment-watch.ts';
-import { watchTiming } from './watch-timing.ts';
+import { type SegmentContext, SegmentDetector } from './segment-watch.ts';
+import { detectorTiming } from './watch-timing.ts';
 import type {
-  Doubt,
+  CloseReason,
+  DetectorEvent,
+  DetectorOptions,
   PeerView,
-  PulseHeard,
+  PulseUpdate,
   SignOfLife,
-  WatchEnd,
-  WatchEvent,
-  WatchOptions,
+  StaleReason,
 } from './watch-types.ts';
 
 /**
@@ -39,16 +39,16 @@ import type {
  *
  * All segments share one tick, whose phase is random on each host. Mutable; time and randomness are arguments.
  */
-export class Watch {
+export class FailureDetector {
   readonly #settings: ElectionSettings;
   readonly #context: SegmentContext;
-  readonly #segments = new Map<SegmentKey, SegmentWatch>();
+  readonly #segments = new Map<SegmentKey, SegmentDetector>();
   /** The segments as an array, with this host's own address on each, for fast iteration at every tick. */
-  #list: readonly { readonly own: Segment; readonly watch: SegmentWatch }[] = [];
+  #segmentList: readonly { readonly own: Segment; readonly detector: SegmentDetector }[] = [];
   /** Segments that this host lost while it had peers there. True if it was still waiting for the first one. */
-  readonly #left = new Map<SegmentKey, boolean>();
-  #events: WatchEvent[] = [];
-  #releases: boolean;
+  readonly #lostSegments = new Map<SegmentKey, boolean>();
+  #events: DetectorEvent[] = [];
+  #releasesVips: boolean;
   /** When the last heartbeats were sent or due; NEVER without a segment. */
   #tickedAt: Instant = NEVER;
   #measuredAt: Instant = instant(0);
@@ -57,48 +57,49 @@ export class Watch {
   /** The time of the last event. */
   #now: Instant = instant(0);
 
-  constructor(options: WatchOptions) {
+  constructor(options: DetectorOptions) {
     this.#settings = options.settings;
-    this.#releases = options.settings.isolation === 'release';
+    this.#releasesVips = options.settings.isolation === 'release';
     this.#context = {
       heartbeatSender: new HeartbeatSender(options),
-      timing: watchTiming(options.settings),
+      timing: detectorTiming(options.settings),
       takeoverFloorMs: options.settings.takeoverFloorMs,
       random: options.random,
       events: this.#events,
-      releases: () => this.#releases,
-      isTakingOver: options.isTakingOver,
+      releasesVips: () => this.#releasesVips,
+      hasPendingFailover: options.hasPendingFailover,
     };
   }
 
   /** Sets whether this host releases its VIPs while isolated. Its heartbeats and `mayRenew()` depend on it. */
-  setReleases(releases: boolean): void {
-    this.#releases = releases;
+  setReleasesVips(releasesVips: boolean): void {
+    this.#releasesVips = releasesVips;
   }
 
   /** `own`: this host's current segments. `members`: all known members, with or without this host. */
   segmentsChanged(own: readonly Segment[], members: ReadonlyMap<MemberName, Member>, now: Instant): void {
-    const before = this.#list;
+    const previous = this.#segmentList;
     const list = own.map((segment) => {
       const key = segmentKey(segment.subnet);
-      const known = this.#segments.get(key);
-      if (known !== undefined) return { own: segment, watch: known };
-      const watch = new SegmentWatch(key, this.#context, now);
-      const isNeverHeard = this.#left.get(key);
-      if (isNeverHeard !== undefined) watch.beginIsolated(isNeverHeard, now);
-      this.#left.delete(key);
-      this.#segments.set(key, watch);
-      return { own: segment, watch };
+      const existing = this.#segments.get(key);
+      if (existing !== undefined) return { own: segment, detector: existing };
+      const detector = new SegmentDetector(key, this.#context, now);
+      const isAwaitingFirstPeer = this.#lostSegments.get(key);
+      if (isAwaitingFirstPeer !== undefined) detector.beginIsolated(isAwaitingFirstPeer, now);
+      this.#lostSegments.delete(key);
+      this.#segments.set(key, detector);
+      return { own: segment, detector };
     });
-    this.#list = list;
-    for (const { watch } of before) {
-      if (list.some((other) => other.watch === watch)) continue;
-      watch.closeAll();
-      this.#segments.delete(watch.key);
-      if (!watch.hadPeers) continue;
+    this.#segmentList = list;
+    for (const { detector } of previous) {
+      if (list.some((other) => other.detector === detector)) continue;
+      detector.closeAll();
+      this.#segments.delete(detector.key);
+      if (!detector.hadPeers) continue;
       // A NIC without carrier counts as isolated until it is back up and receives a packet.
-      if (this.#left.size < SEGMENTS_REMEMBERED) this.#left.set(watch.key, watch.isNeverHeard);
-      if (!watch.isolated) this.#events.push({ kind: 'isolated', segment: watch.key });
+      if (this.#lostSegments.size < MAX_LOST_SEGMENTS)
+        this.#lostSegments.set(detector.key, detector.isAwaitingFirstPeer);
+      if (!detector.isIsolated) this.#events.push({ kind: 'isolated', segment: detector.key });
     }
     if (list.length === 0) this.#tickedAt = NEVER;
     else if (this.#tickedAt === NEVER)
@@ -109,17 +110,18 @@ export class Watch {
 
   /** `names`: the members that may have changed. One that is missing from `members` is forgotten. */
   membersChanged(names: Iterable<MemberName>, members: ReadonlyMap<MemberName, Member>, now: Instant): void {
-    const touched = new Set<SegmentWatch>();
+    const touched = new Set<SegmentDetector>();
     for (const name of names) {
       if (name === this.#context.heartbeatSender.name) continue;
       const member = members.get(name);
-      for (const { own, watch } of this.#list) if (place(watch, own, name, member)) touched.add(watch);
+      for (const { own, detector } of this.#segmentList)
+        if (updateRing(detector, own, name, member)) touched.add(detector);
     }
-    for (const watch of touched) watch.relink(now);
+    for (const detector of touched) detector.syncSessions(now);
   }
 
   /** Handles a heartbeat sent to our address on `segment`. `connection` is undefined for UDP. */
-  heartbeat(
+  receiveHeartbeat(
     beat: Heartbeat,
     from: Endpoint,
     segment: SegmentKey | undefined,
@@ -127,61 +129,61 @@ export class Watch {
     now: Instant,
   ): void {
     if (segment !== beat.segment) return;
-    const watch = this.#segments.get(segment);
-    if (watch === undefined) return;
-    this.notice(now);
-    watch.heartbeat(beat, from, connection, now);
+    const detector = this.#segments.get(segment);
+    if (detector === undefined) return;
+    this.detectStall(now);
+    detector.receiveHeartbeat(beat, from, connection, now);
   }
 
-  pulseKey(notice: PulseKeyNotice, segment: SegmentKey | undefined): void {
-    if (segment !== undefined) this.#segments.get(segment)?.pulseKey(notice);
+  receivePulseKey(detectStall: PulseKeyNotice, segment: SegmentKey | undefined): void {
+    if (segment !== undefined) this.#segments.get(segment)?.receivePulseKey(detectStall);
   }
 
   /** Records any other authenticated packet. It proves liveness only on the segment where it arrived. */
   heard(name: MemberName, segment: SegmentKey | undefined, now: Instant): void {
     if (segment === undefined) return;
-    const watch = this.#segments.get(segment);
-    if (watch === undefined) return;
-    this.notice(now);
-    watch.heard(name, now);
+    const detector = this.#segments.get(segment);
+    if (detector === undefined) return;
+    this.detectStall(now);
+    detector.recordPacket(name, now);
   }
 
   /** Applies an update from the native pulse code, which reports lost pulse packets at once and so replaces a timer. */
-  pulsed(pulse: PulseHeard): void {
-    this.#segments.get(pulse.segment)?.pulsed(pulse);
+  recordPulse(pulse: PulseUpdate): void {
+    this.#segments.get(pulse.segment)?.recordPulse(pulse);
   }
 
   /** Records when our next pulse packet is due. A late one shows that this host stalled. */
-  pulseDue(at: Instant): void {
+  setPulseDue(at: Instant): void {
     this.#pulseDueAt = at;
   }
 
   /** Handles an ack. Returns whether it belongs to one of the failure detector's ping-requests. */
-  acked(seq: number, now: Instant): boolean {
+  receiveAck(seq: number, now: Instant): boolean {
     if (!this.#context.heartbeatSender.isPing(seq)) return false;
-    this.notice(now);
-    for (const { watch } of this.#list) watch.acked(seq, now);
+    this.detectStall(now);
+    for (const { detector } of this.#segmentList) detector.receiveAck(seq, now);
     return true;
   }
 
-  referenceHeard(segment: SegmentKey, isReply: boolean, now: Instant): void {
-    this.notice(now);
-    this.#segments.get(segment)?.referenceHeard(isReply, now);
+  recordGatewayPacket(segment: SegmentKey, isReply: boolean, now: Instant): void {
+    this.detectStall(now);
+    this.#segments.get(segment)?.recordGatewayPacket(isReply, now);
   }
 
   watchOpened(peer: MemberName, segment: SegmentKey, now: Instant): void {
-    this.notice(now);
+    this.detectStall(now);
     this.#segments.get(segment)?.watchOpened(peer);
   }
 
-  watchClosed(peer: MemberName, segment: SegmentKey, how: WatchEnd, now: Instant): void {
-    this.notice(now);
+  watchClosed(peer: MemberName, segment: SegmentKey, how: CloseReason, now: Instant): void {
+    this.detectStall(now);
     this.#segments.get(segment)?.watchClosed(peer, how, now);
   }
 
   /** Starts a confirmation of this host's claims on every segment. */
-  doubtAll(now: Instant): void {
-    for (const { watch } of this.#list) watch.doubt(now);
+  startConfirmations(now: Instant): void {
+    for (const { detector } of this.#segmentList) detector.startConfirmation(now);
   }
 
   /** Peers are expected on the segment, so it is trusted only after a packet has arrived. */
@@ -190,104 +192,105 @@ export class Watch {
   }
 
   /** Stops waiting for peers on silent segments that no other member has. */
-  findLonely(members: ReadonlyMap<MemberName, Member>): void {
-    const silent = this.#list.filter(({ watch }) => watch.isSilent);
+  stopWaitingWhereAlone(members: ReadonlyMap<MemberName, Member>): void {
+    const silent = this.#segmentList.filter(({ detector }) => detector.isSilent);
     if (silent.length === 0) return;
     // With 1,000 members this runs for each change, so stop at the first match.
     const { name: self } = this.#context.heartbeatSender;
-    const has = (isSought: (member: Member) => boolean): boolean =>
-      members.values().some((member) => member.name !== self && isSought(member));
-    if (!has(({ state }) => state === 'alive')) return;
-    for (const { own, watch } of silent) {
-      const isHere = (segment: Segment): boolean => isSameSubnet(segment, own);
-      const hasPart = ({ segments, cutOff }: MemberMeta): boolean =>
-        segments.some(isHere) || cutOff?.some(isHere) === true;
-      if (!has(({ state, meta }) => state !== 'left' && hasPart(meta))) watch.leftAlone();
+    const hasMember = (matches: (member: Member) => boolean): boolean =>
+      members.values().some((member) => member.name !== self && matches(member));
+    if (!hasMember(({ state }) => state === 'alive')) return;
+    for (const { own, detector } of silent) {
+      const isThisSubnet = (segment: Segment): boolean => isSameSubnet(segment, own);
+      const isOnSegment = ({ segments, cutOff }: MemberMeta): boolean =>
+        segments.some(isThisSubnet) || cutOff?.some(isThisSubnet) === true;
+      if (!hasMember(({ state, meta }) => state !== 'left' && isOnSegment(meta))) detector.lastPeerLeft();
     }
   }
 
   /** Call after the ARP or NDP probes for a failover: checks that our packets arrive. */
-  takingOver(now: Instant): void {
-    if (this.#context.isTakingOver()) for (const { watch } of this.#list) watch.askWhoHears(now);
+  failoverProbed(now: Instant): void {
+    if (this.#context.hasPendingFailover())
+      for (const { detector } of this.#segmentList) detector.checkTwoWay(now);
   }
 
-  farewell(message: Farewell, now: Instant): void {
-    this.notice(now);
-    for (const { watch } of this.#list) watch.farewell(message, now);
+  receiveFarewell(message: Farewell, now: Instant): void {
+    this.detectStall(now);
+    for (const { detector } of this.#segmentList) detector.receiveFarewell(message, now);
   }
 
   advance(now: Instant): void {
-    this.notice(now);
+    this.detectStall(now);
     if (now >= this.#tickAt()) this.#tick(now);
-    for (const { watch } of this.#list) watch.advance(now);
+    for (const { detector } of this.#segmentList) detector.advance(now);
   }
 
   #tick(now: Instant): void {
     const { heartbeatMs } = this.#settings;
-    const measures = now >= after(this.#measuredAt, MEASURE_BEATS * heartbeatMs);
-    if (measures) this.#measuredAt = now;
-    for (const { watch } of this.#list) watch.tick(measures, now);
+    const measuresRtt = now >= after(this.#measuredAt, RTT_INTERVALS * heartbeatMs);
+    if (measuresRtt) this.#measuredAt = now;
+    for (const { detector } of this.#segmentList) detector.tick(measuresRtt, now);
     const due = after(this.#tickedAt, heartbeatMs);
     this.#tickedAt = after(due, heartbeatMs) > now ? due : now;
   }
 
   /** When the next heartbeats are due: every interval, or every IDLE_INTERVALS intervals while `isIdle`. */
   #tickAt(): Instant {
-    const beats = this.isCalm ? CALM_BEATS : 1;
-    return after(this.#tickedAt, beats * this.#settings.heartbeatMs);
+    const intervals = this.isIdle ? IDLE_INTERVALS : 1;
+    return after(this.#tickedAt, intervals * this.#settings.heartbeatMs);
   }
 
   deadline(): Instant {
-    let first = this.#tickAt();
-    for (const { watch } of this.#list) {
-      const at = watch.deadline();
-      if (at < first) first = at;
+    let earliestAt = this.#tickAt();
+    for (const { detector } of this.#segmentList) {
+      const at = detector.deadline();
+      if (at < earliestAt) earliestAt = at;
     }
-    return first;
+    return earliestAt;
   }
 
   /**
    * Returns whether this host stalled: a heartbeat or pulse packet is over `overrunMs` late. Every event checks this, because queued
    * packets are read before the timer fires.
    */
-  notice(now: Instant): boolean {
+  detectStall(now: Instant): boolean {
     this.#now = now;
     const lateMs = now - (this.#pulseDueAt ?? this.#tickAt());
     if (lateMs <= this.#settings.overrunMs) return false;
     if (this.#pulseDueAt !== undefined) this.#pulseDueAt = now;
     this.#tickedAt = after(now, -this.#settings.heartbeatMs);
-    if (this.#list.some(({ watch }) => watch.hadPeers)) {
-      this.#context.heartbeatSender.push({ kind: 'report', report: { kind: 'paused', forMs: lateMs } });
+    if (this.#segmentList.some(({ detector }) => detector.hadPeers)) {
+      this.#context.heartbeatSender.emit({ kind: 'report', report: { kind: 'paused', forMs: lateMs } });
     }
-    for (const { watch } of this.#list) watch.woke(lateMs, now);
+    for (const { detector } of this.#segmentList) detector.resumed(lateMs, now);
     return true;
   }
 
   /** Returns and clears the pending events. */
-  take(): readonly WatchEvent[] {
-    return this.#events.length === 0 ? NONE : this.#events.splice(0);
+  takeEvents(): readonly DetectorEvent[] {
+    return this.#events.length === 0 ? NO_EVENTS : this.#events.splice(0);
   }
 
   /** Whether this host may renew VIPs on the segment. */
   mayRenew(segment: SegmentKey): boolean {
     const state = this.#segments.get(segment)?.state;
-    return state === 'trusted' || (state === 'isolated' && !this.#releases);
+    return state === 'trusted' || (state === 'isolated' && !this.#releasesVips);
   }
 
   /** The segments on which this host's view may be stale, and why. */
-  doubts(): ReadonlyMap<SegmentKey, Doubt> {
-    const doubts = new Map<SegmentKey, Doubt>();
-    for (const { watch } of this.#list) {
-      const { key, state } = watch;
-      if (state === 'unheard' || state === 'paused') doubts.set(key, state);
+  staleSegments(): ReadonlyMap<SegmentKey, StaleReason> {
+    const staleSegments = new Map<SegmentKey, StaleReason>();
+    for (const { detector } of this.#segmentList) {
+      const { key, state } = detector;
+      if (state === 'unheard' || state === 'paused') staleSegments.set(key, state);
     }
-    return doubts;
+    return staleSegments;
   }
 
   /** Whether heartbeats can slow down on every segment, because pulse packets suffice. */
-  get isCalm(): boolean {
+  get isIdle(): boolean {
     if (this.#pulseDueAt === undefined) return false;
-    for (const { watch } of this.#list) if (!watch.isCalm(this.#now)) return false;
+    for (const { detector } of this.#segmentList) if (!detector.isIdle(this.#now)) return false;
     return true;
   }
 
@@ -297,32 +300,32 @@ export class Watch {
 
   /** Also true for a segment that this host lost while it had peers there. */
   isIsolated(segment: SegmentKey): boolean {
-    return this.#segments.get(segment)?.isolated ?? this.#left.has(segment);
+    return this.#segments.get(segment)?.isIsolated ?? this.#lostSegments.has(segment);
   }
 
   get isAnyIsolated(): boolean {
-    return this.#left.size > 0 || this.#list.some(({ watch }) => watch.isolated);
+    return this.#lostSegments.size > 0 || this.#segmentList.some(({ detector }) => detector.isIsolated);
   }
 
   /** Segments on which this host had peers, and now has no NIC that is up. */
-  lost(): IteratorObject<SegmentKey> {
-    return this.#left.keys();
+  lostSegments(): IteratorObject<SegmentKey> {
+    return this.#lostSegments.keys();
   }
 
   /** Whether peers are expected on the segment, but no packet has arrived yet. */
-  isNeverHeard(segment: SegmentKey): boolean {
-    return this.#segments.get(segment)?.isNeverHeard === true;
+  isAwaitingFirstPeer(segment: SegmentKey): boolean {
+    return this.#segments.get(segment)?.isAwaitingFirstPeer === true;
   }
 
   /** Evidence that our packets arrive on the segment; undefined if this host is alone there. */
-  answered(segment: SegmentKey): Answered | undefined {
-    const until = this.#segments.get(segment)?.answeredUntil;
-    return until === undefined ? undefined : { until, isExpected: this.#releases };
+  replyEvidence(segment: SegmentKey): ReplyEvidence | undefined {
+    const until = this.#segments.get(segment)?.repliedUntil;
+    return until === undefined ? undefined : { until, isExpected: this.#releasesVips };
   }
 
   /** Whether this host receives packets on the segment, and its claims are confirmed. */
   isConfirmed(segment: SegmentKey): boolean {
-    return this.#segments.get(segment)?.confirmed === true;
+    return this.#segments.get(segment)?.isConfirmed === true;
   }
 
   neighbours(segment: SegmentKey): readonly MemberName[] {
@@ -330,54 +333,66 @@ export class Watch {
   }
 
   /** The member's last sign of life that this host observed itself, ignoring gossip. */
-  lastHeard(name: MemberName): SignOfLife | undefined {
+  lastSeen(name: MemberName): SignOfLife | undefined {
     let last: SignOfLife | undefined;
-    for (const { watch } of this.#list) {
-      const heard = watch.lastHeard(name);
-      if (heard !== undefined && (last === undefined || heard.lastHeardAt > last.lastHeardAt)) last = heard;
+    for (const { detector } of this.#segmentList) {
+      const heard = detector.lastSeen(name);
+      if (heard !== undefined && (last === undefined || heard.lastSeenAt > last.lastSeenAt)) last = heard;
     }
     return last;
   }
 
   /** This host's current failure report about a neighbour. */
-  silence(name: MemberName, segment: SegmentKey): Silence | undefined {
-    return this.#segments.get(segment)?.silence(name);
+  failure(name: MemberName, segment: SegmentKey): MemberFailure | undefined {
+    return this.#segments.get(segment)?.failure(name);
   }
 
   peers(): readonly PeerView[] {
-    return this.#list.flatMap(({ watch }) => watch.views());
+    return this.#segmentList.flatMap(({ detector }) => detector.views());
   }
 
   checkInvariants(): void {
-    for (const { watch } of this.#list) watch.checkInvariants();
+    for (const { detector } of this.#segmentList) detector.checkInvariants();
   }
 }
 
-const NONE: readonly WatchEvent[] = [];
+const NO_EVENTS: readonly DetectorEvent[] = [];
 /** Every this many heartbeat intervals, a heartbeat requests an immediate reply to measure the round trip. */
-const MEASURE_BEATS = 64;
+const RTT_INTERVALS = 64;
 /** Heartbeat intervals between two heartbeats while `isIdle`. */
-const CALM_BEATS = 200;
+const IDLE_INTERVALS = 200;
 /** Bounds the lost segments of a host whose subnets keep changing. */
-const SEGMENTS_REMEMBERED = 64;
+const MAX_LOST_SEGMENTS = 64;
 
 /** Adds, updates or removes a member in a segment's ring. Returns whether the neighbours may have changed. */
-function place(watch: SegmentWatch, own: Segment, name: MemberName, member: Member | undefined): boolean {
-  const there =
+function updateRing(
+  detector: SegmentDetector,
+  own: Segment,
+  name: MemberName,
+  member: Member | undefined,
+): boolean {
+  const memberSegment =
     member !== undefined && (member.state === 'alive' || member.state === 'suspect')
       ? member.meta.segments.find((segment) => isSameSubnet(segment, own))
       : undefined;
-  if (member !== undefined && there !== undefined) {
+  if (member !== undefined && memberSegment !== undefined) {
     const { incarnation, state } = member;
     const { endpoint: gossip, lifetimeMs } = member.meta;
-    const to = there.ip === gossip.ip ? gossip : { ip: there.ip, port: gossip.port };
-    return watch.ring.put({ name, to, gossip, incarnation, alive: state === 'alive', lifetimeMs });
+    const to = memberSegment.ip === gossip.ip ? gossip : { ip: memberSegment.ip, port: gossip.port };
+    return detector.ring.put({
+      name,
+      to,
+      gossipEndpoint: gossip,
+      incarnation,
+      isAlive: state === 'alive',
+      lifetimeMs,
+    });
   }
   // A live member that no longer lists this segment has left it gracefully, unless it is isolated there.
   const cutOff = member?.meta.cutOff?.find((segment) => isSameSubnet(segment, own));
   const hasLeft = member?.state === 'left' || (member?.state === 'alive' && cutOff === undefined);
   const port = member?.meta.endpoint.port;
-  return watch.remove(name, hasLeft, cutOff && port ? { ip: cutOff.ip, port } : undefined);
+  return detector.remove(name, hasLeft, cutOff && port ? { ip: cutOff.ip, port } : undefined);
 }
 
 function isSameSubnet(left: Segment, right: Segment): boolean {

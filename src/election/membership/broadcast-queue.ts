@@ -1,28 +1,28 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
-import type { MemberName, Silence } from '../types.ts';
+import type { MemberFailure, MemberName } from '../types.ts';
 import { updateBytes } from '../wire/codec-updates.ts';
 import type { ClaimUpdate, MemberUpdate, Update } from '../wire/message.ts';
-import { toSilenceUpdate } from '../wire/silence.ts';
+import { toFailureUpdate } from '../wire/silence.ts';
 
 /** Overflow: the most retransmitted update is dropped. Members that missed it get it by push/pull. */
-export const QUEUED_MEMBERS_LIMIT = 4_096;
-export const QUEUED_CLAIMS_LIMIT = 16_384;
+export const MAX_QUEUED_MEMBERS = 4_096;
+export const MAX_QUEUED_CLAIMS = 16_384;
 /** Member updates get this share of a packet first, so that the thousands of claims after a failure cannot delay them. */
 const MEMBERS_SHARE = 0.6;
 /** The codec stores a packet's update count in one byte. */
-const UPDATES_LIMIT = 255;
+const MAX_UPDATES_PER_PACKET = 255;
 /** A packet counts as full after this many updates did not fit. */
-const MISFITS_LIMIT = 8;
+const MAX_MISFITS = 8;
 
-const NOTHING: readonly Update[] = [];
+const NO_UPDATES: readonly Update[] = [];
 
 type Item<K, U> = {
   readonly key: K;
   readonly update: U;
-  readonly silence: Silence | undefined;
+  readonly failure: MemberFailure | undefined;
   readonly bytes: number;
-  sent: number;
+  transmits: number;
 };
 
 type Batch = { readonly updates: Update[]; bytesLeft: number };
@@ -31,16 +31,16 @@ type Batch = { readonly updates: Update[]; bytesLeft: number };
  * The gossip queue. Each update is retransmitted a limited number of times, the least sent first. A newer one for the same key replaces it.
  */
 export class BroadcastQueue {
-  readonly #members = new Lane<MemberName, MemberUpdate>(QUEUED_MEMBERS_LIMIT);
-  readonly #claims = new Lane<Ip, ClaimUpdate>(QUEUED_CLAIMS_LIMIT);
+  readonly #members = new UpdateQueue<MemberName, MemberUpdate>(MAX_QUEUED_MEMBERS);
+  readonly #claims = new UpdateQueue<Ip, ClaimUpdate>(MAX_QUEUED_CLAIMS);
 
   get size(): number {
     return this.#members.size + this.#claims.size;
   }
 
-  /** `silence` overrides the update's own, so that its ages are computed at send time. */
-  putMember(update: MemberUpdate, silence: Silence | undefined): void {
-    this.#members.put(update.name, update, silence);
+  /** `failure` overrides the update's own, so that its ages are computed at send time. */
+  putMember(update: MemberUpdate, failure: MemberFailure | undefined): void {
+    this.#members.put(update.name, update, failure);
   }
 
   putClaim(update: ClaimUpdate): void {
@@ -58,7 +58,7 @@ export class BroadcastQueue {
 
   /** Returns up to `maxBytes` of updates for a packet that goes to `copies` members. An update is dequeued after `limit` transmissions. */
   take(maxBytes: number, copies: number, limit: number, now: Instant): readonly Update[] {
-    if (this.size === 0) return NOTHING;
+    if (this.size === 0) return NO_UPDATES;
     const batch: Batch = { updates: [], bytesLeft: maxBytes };
     const reserved = this.#claims.size === 0 ? 0 : maxBytes * (1 - MEMBERS_SHARE);
     batch.bytesLeft -= reserved;
@@ -70,7 +70,7 @@ export class BroadcastQueue {
 }
 
 /** A queue with one bucket per transmission count, each ordered oldest first. */
-class Lane<K, U extends Update> {
+class UpdateQueue<K, U extends Update> {
   readonly #items = new Map<K, Item<K, U>>();
   readonly #buckets: Set<Item<K, U>>[] = [];
   readonly #limit: number;
@@ -83,10 +83,10 @@ class Lane<K, U extends Update> {
     return this.#items.size;
   }
 
-  put(key: K, update: U, silence: Silence | undefined): void {
+  put(key: K, update: U, failure: MemberFailure | undefined): void {
     this.drop(key);
     if (this.#items.size >= this.#limit) this.#dropMostSent();
-    const item: Item<K, U> = { key, update, silence, bytes: updateBytes(update), sent: 0 };
+    const item: Item<K, U> = { key, update, failure, bytes: updateBytes(update), transmits: 0 };
     this.#items.set(key, item);
     this.#bucket(0).add(item);
   }
@@ -107,47 +107,47 @@ class Lane<K, U extends Update> {
       for (const item of bucket) {
         if (item.bytes > batch.bytesLeft) {
           misfits += 1;
-          if (misfits >= MISFITS_LIMIT) break;
+          if (misfits >= MAX_MISFITS) break;
           continue;
         }
-        if (batch.updates.length >= UPDATES_LIMIT) break;
+        if (batch.updates.length >= MAX_UPDATES_PER_PACKET) break;
         batch.bytesLeft -= item.bytes;
         batch.updates.push(toSend(item, now));
         taken.push(item);
       }
-      if (misfits >= MISFITS_LIMIT || batch.updates.length >= UPDATES_LIMIT) break;
+      if (misfits >= MAX_MISFITS || batch.updates.length >= MAX_UPDATES_PER_PACKET) break;
     }
-    for (const item of taken) this.#travelled(item, copies, limit);
+    for (const item of taken) this.#countTransmits(item, copies, limit);
   }
 
-  #travelled(item: Item<K, U>, copies: number, limit: number): void {
-    this.#bucket(item.sent).delete(item);
-    item.sent += copies;
-    if (item.sent >= limit) this.#items.delete(item.key);
-    else this.#bucket(item.sent).add(item);
+  #countTransmits(item: Item<K, U>, copies: number, limit: number): void {
+    this.#bucket(item.transmits).delete(item);
+    item.transmits += copies;
+    if (item.transmits >= limit) this.#items.delete(item.key);
+    else this.#bucket(item.transmits).add(item);
   }
 
   #remove(item: Item<K, U>): void {
     this.#items.delete(item.key);
-    this.#bucket(item.sent).delete(item);
+    this.#bucket(item.transmits).delete(item);
   }
 
   #dropMostSent(): void {
-    for (let sent = this.#buckets.length - 1; sent >= 0; sent--) {
-      const oldest = this.#buckets[sent]?.values().next();
+    for (let transmits = this.#buckets.length - 1; transmits >= 0; transmits--) {
+      const oldest = this.#buckets[transmits]?.values().next();
       if (oldest === undefined || oldest.done === true) continue;
       this.#remove(oldest.value);
       return;
     }
   }
 
-  #bucket(sent: number): Set<Item<K, U>> {
-    while (this.#buckets.length <= sent) this.#buckets.push(new Set());
-    return this.#buckets[sent] ?? new Set();
+  #bucket(transmits: number): Set<Item<K, U>> {
+    while (this.#buckets.length <= transmits) this.#buckets.push(new Set());
+    return this.#buckets[transmits] ?? new Set();
   }
 }
 
-function toSend<K, U extends Update>({ update, silence }: Item<K, U>, now: Instant): Update {
-  if (silence === undefined || update.kind === 'claim') return update;
-  return { ...update, silence: toSilenceUpdate(silence, now) };
+function toSend<K, U extends Update>({ update, failure }: Item<K, U>, now: Instant): Update {
+  if (failure === undefined || update.kind === 'claim') return update;
+  return { ...update, failure: toFailureUpdate(failure, now) };
 }

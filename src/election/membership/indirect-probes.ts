@@ -2,7 +2,7 @@ import { after, type Instant, NEVER } from '../../lib/time.ts';
 import type { Endpoint } from '../types.ts';
 
 /** Overflow: further ping-requests are ignored. Their senders use other relays too. */
-export const RELAY_LIMIT = 256;
+export const MAX_RELAYED_PINGS = 256;
 
 export type Requester = { readonly to: Endpoint; readonly seq: number };
 
@@ -12,20 +12,20 @@ type Relay = Requester & { readonly dueAt: Instant };
 export class IndirectProbes {
   /** Ordered by `dueAt`, because entries are only appended. */
   readonly #waiting = new Map<number, Relay>();
-  readonly #late = new Map<number, Relay>();
+  readonly #nacked = new Map<number, Relay>();
 
   /** Returns false if the table is full. Without an ack by `nackAt`, the requester gets a nack. */
   add(ownSeq: number, requester: Requester, nackAt: Instant): boolean {
-    if (this.#waiting.size >= RELAY_LIMIT) return false;
+    if (this.#waiting.size >= MAX_RELAYED_PINGS) return false;
     this.#waiting.set(ownSeq, { ...requester, dueAt: nackAt });
     return true;
   }
 
   /** Returns the requester that waits for this ack. */
   acked(ownSeq: number): Requester | undefined {
-    const relay = this.#waiting.get(ownSeq) ?? this.#late.get(ownSeq);
+    const relay = this.#waiting.get(ownSeq) ?? this.#nacked.get(ownSeq);
     this.#waiting.delete(ownSeq);
-    this.#late.delete(ownSeq);
+    this.#nacked.delete(ownSeq);
     return relay;
   }
 
@@ -36,15 +36,15 @@ export class IndirectProbes {
 
   /** Returns the next requester to nack; call until undefined. A late ack is still forwarded for `keepMs`. */
   takeOverdue(now: Instant, keepMs: number): Requester | undefined {
-    for (const [seq, relay] of this.#late) {
+    for (const [seq, relay] of this.#nacked) {
       if (relay.dueAt > now) break;
-      this.#late.delete(seq);
+      this.#nacked.delete(seq);
     }
     const first = this.#waiting.entries().next();
     if (first.done === true || first.value[1].dueAt > now) return undefined;
     const [seq, relay] = first.value;
     this.#waiting.delete(seq);
-    if (this.#late.size < RELAY_LIMIT) this.#late.set(seq, { ...relay, dueAt: after(now, keepMs) });
+    if (this.#nacked.size < MAX_RELAYED_PINGS) this.#nacked.set(seq, { ...relay, dueAt: after(now, keepMs) });
     return relay;
   }
 }

@@ -11,16 +11,16 @@ export class LocalHealth {
     return this.#score;
   }
 
-  worse(by = 1): void {
+  worsen(by = 1): void {
     this.#score = Math.min(MAX_HEALTH_SCORE, this.#score + by);
   }
 
-  better(): void {
+  improve(): void {
     this.#score = Math.max(0, this.#score - 1);
   }
 
   /** Scales a timeout or interval by the score. */
-  stretch(ms: number): number {
+  scale(ms: number): number {
     return ms * (this.#score + 1);
   }
 }

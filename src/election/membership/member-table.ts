@@ -1,13 +1,13 @@
 import type { Random } from '../../lib/prng.ts';
 import { after, type Instant } from '../../lib/time.ts';
-import type { Member, MemberMeta, MemberName, MemberState, Silence } from '../types.ts';
+import type { Member, MemberFailure, MemberMeta, MemberName, MemberState } from '../types.ts';
 import type { MemberUpdate } from '../wire/message.ts';
 import { ProbeSchedule } from './probe-schedule.ts';
 
 /** Overflow: a long-dead member that is not in use is evicted. If there is none, the new member is rejected. */
-export const MEMBER_LIMIT = 4_096;
+export const MAX_MEMBERS = 4_096;
 /** How long a dead member is kept and pinged, unless this host still forwards packets to it. */
-const DEAD_KEPT_MS = 24 * 3_600_000;
+const DEAD_RETENTION_MS = 24 * 3_600_000;
 /** How many dead members are sampled to choose one to evict. */
 const EVICTION_SAMPLE = 16;
 
@@ -17,9 +17,9 @@ export const STATE_RANK: Readonly<Record<MemberState, number>> = { alive: 0, sus
 /**
  * `position` (in the probe schedule) and `rttMicros` carry over to a member's next record. `update` caches a live member's push/pull entry.
  */
-type Row = Member & { place: number; rttMicros: number; update: MemberUpdate | undefined };
+type Row = Member & { position: number; rttMicros: number; update: MemberUpdate | undefined };
 
-export function isHere(state: MemberState): boolean {
+export function isLive(state: MemberState): boolean {
   return state === 'alive' || state === 'suspect';
 }
 
@@ -28,23 +28,23 @@ export class MemberTable {
   readonly #rows = new Map<MemberName, Row>();
   readonly #self: MemberName;
   readonly #onForget: (name: MemberName) => void;
-  readonly #isNeeded: (name: MemberName) => boolean;
-  readonly #here: ProbeSchedule<Row>;
-  readonly #gone: ProbeSchedule<Row>;
-  readonly #silences = new Map<MemberName, Silence>();
+  readonly #isForwardedTo: (name: MemberName) => boolean;
+  readonly #live: ProbeSchedule<Row>;
+  readonly #dead: ProbeSchedule<Row>;
+  readonly #failures = new Map<MemberName, MemberFailure>();
 
   /** `onForget` is called for each record that is removed. */
   constructor(
     self: MemberName,
     random: Random,
     onForget: (name: MemberName) => void,
-    isNeeded: (name: MemberName) => boolean,
+    isForwardedTo: (name: MemberName) => boolean,
   ) {
     this.#self = self;
     this.#onForget = onForget;
-    this.#isNeeded = isNeeded;
-    this.#here = new ProbeSchedule(random);
-    this.#gone = new ProbeSchedule(random);
+    this.#isForwardedTo = isForwardedTo;
+    this.#live = new ProbeSchedule(random);
+    this.#dead = new ProbeSchedule(random);
   }
 
   get all(): ReadonlyMap<MemberName, Member> {
@@ -52,19 +52,19 @@ export class MemberTable {
   }
 
   /** The number of other members that are alive or suspect. */
-  get hereCount(): number {
-    return this.#here.size;
+  get liveCount(): number {
+    return this.#live.size;
   }
 
-  get goneCount(): number {
-    return this.#gone.size;
+  get deadCount(): number {
+    return this.#dead.size;
   }
 
   /** All members as updates for a push/pull, converted by `toUpdate`. Those of live members are cached. */
-  updates(record: (member: Member) => MemberUpdate): MemberUpdate[] {
+  updates(toUpdate: (member: Member) => MemberUpdate): MemberUpdate[] {
     const updates: MemberUpdate[] = [];
     for (const row of this.#rows.values()) {
-      const update = row.update ?? record(row);
+      const update = row.update ?? toUpdate(row);
       if (row.state === 'alive') row.update = update;
       updates.push(update);
     }
@@ -83,14 +83,14 @@ export class MemberTable {
     meta: MemberMeta,
     now: Instant,
   ): Member | undefined {
-    const before = this.#rows.get(name);
-    if (before === undefined && this.#rows.size >= MEMBER_LIMIT && !this.#evict()) return undefined;
-    const since = before?.state === state ? before.since : now;
-    const place = before?.place ?? -1;
-    const rttMicros = before?.rttMicros ?? 0;
-    const row: Row = { name, incarnation, state, meta, since, place, rttMicros, update: undefined };
+    const previous = this.#rows.get(name);
+    if (previous === undefined && this.#rows.size >= MAX_MEMBERS && !this.#evict()) return undefined;
+    const since = previous?.state === state ? previous.since : now;
+    const position = previous?.position ?? -1;
+    const rttMicros = previous?.rttMicros ?? 0;
+    const row: Row = { name, incarnation, state, meta, since, position, rttMicros, update: undefined };
     this.#rows.set(name, row);
-    if (name !== this.#self) this.#place(row, before);
+    if (name !== this.#self) this.#reschedule(row, previous);
     return row;
   }
 
@@ -98,60 +98,64 @@ export class MemberTable {
     const row = this.#rows.get(name);
     if (row === undefined || name === this.#self) return;
     this.#rows.delete(name);
-    this.#silences.delete(name);
+    this.#failures.delete(name);
     this.#schedule(row.state).remove(row);
     this.#onForget(name);
   }
 
   /** Forgets a member that has left, unless this host still forwards packets to it. */
   forgetLeft(name: MemberName): void {
-    if (this.#rows.get(name)?.state === 'left' && !this.#isNeeded(name)) this.forget(name);
+    if (this.#rows.get(name)?.state === 'left' && !this.#isForwardedTo(name)) this.forget(name);
   }
 
-  silence(name: MemberName): Silence | undefined {
-    return this.#silences.get(name);
+  failure(name: MemberName): MemberFailure | undefined {
+    return this.#failures.get(name);
   }
 
-  setSilence(name: MemberName, silence: Silence): void {
-    this.#silences.set(name, silence);
+  setFailure(name: MemberName, failure: MemberFailure): void {
+    this.#failures.set(name, failure);
   }
 
-  endSilence(name: MemberName): void {
-    this.#silences.delete(name);
+  clearFailure(name: MemberName): void {
+    this.#failures.delete(name);
   }
 
   nextToProbe(): Member | undefined {
-    return this.#here.next();
+    return this.#live.next();
   }
 
   /** The current round of probes, from 0. Each member is probed once per round. */
   get probeRound(): number {
-    return this.#here.round;
+    return this.#live.round;
   }
 
   /** The next dead member to ping. Forgets those that have been dead for too long. */
-  nextGone(now: Instant): Member | undefined {
+  nextDead(now: Instant): Member | undefined {
     for (;;) {
-      const row = this.#gone.next();
-      if (row === undefined || now < after(row.since, DEAD_KEPT_MS) || this.#isNeeded(row.name)) return row;
+      const row = this.#dead.next();
+      if (row === undefined || now < after(row.since, DEAD_RETENTION_MS) || this.#isForwardedTo(row.name))
+        return row;
       this.forget(row.name);
     }
   }
 
   /** Random other members that are alive or suspect. */
-  sampleHere(count: number, except: MemberName | undefined): readonly Member[] {
-    return this.#here.sample(count, (row) => row.name !== except);
+  sampleLive(count: number, except: MemberName | undefined): readonly Member[] {
+    return this.#live.sample(count, (row) => row.name !== except);
   }
 
   sampleAlive(
     count: number,
     except: MemberName | undefined,
-    isFit: (name: MemberName) => boolean = () => true,
+    accepts: (name: MemberName) => boolean = () => true,
   ): readonly Member[] {
-    return this.#here.sample(count, ({ state, name }) => state === 'alive' && name !== except && isFit(name));
+    return this.#live.sample(
+      count,
+      ({ state, name }) => state === 'alive' && name !== except && accepts(name),
+    );
   }
 
-  measured(name: MemberName, rttMs: number): void {
+  recordRtt(name: MemberName, rttMs: number): void {
     const row = this.#rows.get(name);
     if (row !== undefined) row.rttMicros = Math.round(rttMs * 1000);
   }
@@ -162,22 +166,22 @@ export class MemberTable {
     return micros === 0 ? undefined : micros / 1000;
   }
 
-  #place(row: Row, before: Row | undefined): void {
+  #reschedule(row: Row, previous: Row | undefined): void {
     const schedule = this.#schedule(row.state);
-    if (before === undefined) return schedule.add(row);
-    const old = this.#schedule(before.state);
-    if (old === schedule) return schedule.replace(row);
-    old.remove(before);
+    if (previous === undefined) return schedule.add(row);
+    const oldSchedule = this.#schedule(previous.state);
+    if (oldSchedule === schedule) return schedule.replace(row);
+    oldSchedule.remove(previous);
     schedule.add(row);
   }
 
   #schedule(state: MemberState): ProbeSchedule<Row> {
-    return isHere(state) ? this.#here : this.#gone;
+    return isLive(state) ? this.#live : this.#dead;
   }
 
   #evict(): boolean {
     let oldest: Row | undefined;
-    for (const row of this.#gone.sample(EVICTION_SAMPLE, ({ name }) => !this.#isNeeded(name))) {
+    for (const row of this.#dead.sample(EVICTION_SAMPLE, ({ name }) => !this.#isForwardedTo(name))) {
       if (oldest === undefined || row.since < oldest.since) oldest = row;
     }
     if (oldest !== undefined) this.forget(oldest.name);

@@ -3,15 +3,15 @@ import { after, type Instant } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
 import type { ElectionOptions } from '../election-types.ts';
 import type { ElectionSettings } from '../settings.ts';
-import type { Endpoint, Member, MemberMeta, MemberName, Silence } from '../types.ts';
-import { isWrittenAlike } from '../wire/codec-updates.ts';
+import type { Endpoint, Member, MemberFailure, MemberMeta, MemberName } from '../types.ts';
+import { hasSameEncoding } from '../wire/codec-updates.ts';
 import type { MemberUpdate } from '../wire/message.ts';
-import { fromSilenceUpdate, joinSilences, sameSilence, toSilenceUpdate } from '../wire/silence.ts';
+import { fromFailureUpdate, isSameFailure, mergeFailures, toFailureUpdate } from '../wire/silence.ts';
 import { BroadcastQueue } from './broadcast-queue.ts';
 import { KeyedRateLimit } from './keyed-rate-limit.ts';
 import type { LocalHealth } from './local-health.ts';
-import { isHere, MemberTable, STATE_RANK } from './member-table.ts';
-import { MOVED_BACK_MS, NameConflicts, sameEndpoint } from './name-conflicts.ts';
+import { isLive, MemberTable, STATE_RANK } from './member-table.ts';
+import { CONFLICT_WINDOW_MS, NameConflicts, sameEndpoint } from './name-conflicts.ts';
 import { Suspicion } from './suspicion.ts';
 import { SuspicionTimers } from './suspicion-timers.ts';
 
@@ -24,15 +24,15 @@ import { SuspicionTimers } from './suspicion-timers.ts';
 export const MAX_INCARNATION_JUMP = 2 ** 20;
 const MAX_INCARNATION = Number.MAX_SAFE_INTEGER - 2 * MAX_INCARNATION_JUMP;
 /** How often a host raises its incarnation against another host that uses its name. */
-const OUTBID_PAUSE_MS = 5_000;
+const OUTBID_INTERVAL_MS = 5_000;
 /** For this long after joining, updates may describe the past: this host's earlier process, and members that are gone. */
-const EARLIER_LIFE_MS = 10_000;
+const JOIN_WINDOW_MS = 10_000;
 
 /**
  * `outdated`: the sender thinks that a member is alive in an incarnation that is suspect or gone here, which only that member can
  * refute. Or the sender thinks that this host is suspect or gone, in an earlier incarnation.
  */
-export type Outcome = 'nothing' | 'news' | 'outdated';
+export type UpdateOutcome = 'nothing' | 'news' | 'outdated';
 
 export type SwimOptions = {
   readonly name: MemberName;
@@ -44,8 +44,8 @@ export type SwimOptions = {
   readonly out: Effect[];
   readonly now: Instant;
   /** When the failure detector last saw a member, directly or through a relay; undefined if never. */
-  readonly heardAt?: (name: MemberName) => Instant | undefined;
-  readonly isNeeded?: ElectionOptions['isNeeded'];
+  readonly lastSeenAt?: (name: MemberName) => Instant | undefined;
+  readonly isForwardedTo?: ElectionOptions['isForwardedTo'];
 };
 
 export class Membership {
@@ -59,23 +59,23 @@ export class Membership {
   readonly #out: Effect[];
   readonly #health: LocalHealth;
   readonly #conflicts = new NameConflicts();
-  readonly #outbids = new KeyedRateLimit<MemberName>(OUTBID_PAUSE_MS, 1);
+  readonly #outbids = new KeyedRateLimit<MemberName>(OUTBID_INTERVAL_MS, 1);
   /** When this host first learned of another member. */
-  #metAt: Instant | undefined;
+  #joinedAt: Instant | undefined;
   #outbidAt: Instant | undefined;
   #conflictAt: Instant | undefined;
   readonly #changed = new Set<MemberName>();
-  #wasBuried = false;
+  #wasDeclaredDead = false;
   #self: Member;
-  #leaving = false;
+  #isLeaving = false;
 
   constructor(options: SwimOptions, health: LocalHealth) {
-    const { name, meta, incarnation, settings, random, out, now, isNeeded = () => false } = options;
+    const { name, meta, incarnation, settings, random, out, now, isForwardedTo = () => false } = options;
     this.#health = health;
     this.#name = name;
     this.#settings = settings;
     this.#out = out;
-    this.table = new MemberTable(name, random, (forgotten) => this.#note(forgotten), isNeeded);
+    this.table = new MemberTable(name, random, (forgotten) => this.#markChanged(forgotten), isForwardedTo);
     this.#self = { name, incarnation, state: 'alive', meta, since: now };
     this.#setSelf(incarnation, meta, now);
   }
@@ -84,8 +84,8 @@ export class Membership {
     return this.#self;
   }
 
-  get leaving(): boolean {
-    return this.#leaving;
+  get isLeaving(): boolean {
+    return this.#isLeaving;
   }
 
   /** Returns and clears the members whose record or failure report changed. */
@@ -97,39 +97,39 @@ export class Membership {
   }
 
   /** Whether a member has declared this host dead since the last call. */
-  takeBurial(): boolean {
-    const was = this.#wasBuried;
-    this.#wasBuried = false;
-    return was;
+  takeDeclaredDead(): boolean {
+    const wasDeclaredDead = this.#wasDeclaredDead;
+    this.#wasDeclaredDead = false;
+    return wasDeclaredDead;
   }
 
   /** Sets this host's metadata, and gossips it if its encoding changed. */
   setMeta(meta: MemberMeta, now: Instant): void {
-    if (this.#leaving || isWrittenAlike(meta, this.#self.meta)) return;
+    if (this.#isLeaving || hasSameEncoding(meta, this.#self.meta)) return;
     this.#setSelf(this.#self.incarnation + 1, meta, now);
     this.#out.push({ kind: 'persist' });
   }
 
   leave(now: Instant): void {
-    this.#leaving = true;
+    this.#isLeaving = true;
     this.suspicions.clear();
     const { incarnation, meta } = this.#self;
     this.#self = this.table.put(this.#name, incarnation, 'left', meta, now) ?? this.#self;
-    this.#note(this.#name);
-    this.queue.putMember(this.record(this.#self, now), undefined);
+    this.#markChanged(this.#name);
+    this.queue.putMember(this.toUpdate(this.#self, now), undefined);
   }
 
-  record(member: Member, now: Instant): MemberUpdate {
+  toUpdate(member: Member, now: Instant): MemberUpdate {
     const { name, incarnation, state } = member;
-    const silence = state === 'alive' ? undefined : this.table.silence(name);
+    const failure = state === 'alive' ? undefined : this.table.failure(name);
     return {
       kind: 'member',
       name,
       incarnation,
       state,
       meta: member.meta,
-      by: state === 'suspect' ? this.suspicions.get(name)?.firstBy : undefined,
-      silence: silence === undefined ? undefined : toSilenceUpdate(silence, now),
+      by: state === 'suspect' ? this.suspicions.get(name)?.firstAccuser : undefined,
+      failure: failure === undefined ? undefined : toFailureUpdate(failure, now),
     };
   }
 
@@ -139,26 +139,26 @@ export class Membership {
    */
   apply(
     update: MemberUpdate,
-    how: { readonly bulk: boolean; readonly spread: boolean },
+    options: { readonly isPushPull: boolean; readonly rebroadcast: boolean },
     now: Instant,
-  ): Outcome {
+  ): UpdateOutcome {
     if (update.incarnation > MAX_INCARNATION) return 'nothing';
-    if (update.name === this.#name) return this.#aboutSelf(update, now);
-    const known = this.table.get(update.name);
-    if (known === undefined) return this.#introduce(update, how.spread, now);
-    const ahead = update.incarnation - known.incarnation;
-    if (ahead < 0 || ahead > MAX_INCARNATION_JUMP) return 'nothing';
+    if (update.name === this.#name) return this.#applyAboutSelf(update, now);
+    const current = this.table.get(update.name);
+    if (current === undefined) return this.#addMember(update, options.rebroadcast, now);
+    const incarnationLead = update.incarnation - current.incarnation;
+    if (incarnationLead < 0 || incarnationLead > MAX_INCARNATION_JUMP) return 'nothing';
     switch (update.state) {
       case 'alive':
-        if (ahead > 0) return this.#revive(known, update, how.spread, now);
-        return known.state === 'alive' ? 'nothing' : 'outdated';
+        if (incarnationLead > 0) return this.#applyAlive(current, update, options.rebroadcast, now);
+        return current.state === 'alive' ? 'nothing' : 'outdated';
       case 'suspect':
-        return this.#accuse(known, update, now);
+        return this.#applySuspect(current, update, now);
       case 'dead':
-        if (how.bulk && isHere(known.state)) return this.#accuse(known, update, now);
-        return this.#bury(known, update, how.spread, now);
+        if (options.isPushPull && isLive(current.state)) return this.#applySuspect(current, update, now);
+        return this.#applyDeadOrLeft(current, update, options.rebroadcast, now);
       case 'left':
-        return this.#bury(known, update, how.spread, now);
+        return this.#applyDeadOrLeft(current, update, options.rebroadcast, now);
     }
   }
 
@@ -167,38 +167,44 @@ export class Membership {
     name: MemberName,
     incarnation: number,
     by: MemberName,
-    silence: Silence | undefined,
+    failure: MemberFailure | undefined,
     now: Instant,
   ): boolean {
-    const known = this.table.get(name);
-    if (known === undefined || name === this.#name || this.#leaving) return false;
-    if (incarnation < known.incarnation || incarnation - known.incarnation > MAX_INCARNATION_JUMP)
+    const current = this.table.get(name);
+    if (current === undefined || name === this.#name || this.#isLeaving) return false;
+    if (incarnation < current.incarnation || incarnation - current.incarnation > MAX_INCARNATION_JUMP)
       return false;
-    return this.#suspect(known, incarnation, by, silence, now);
+    return this.#suspect(current, incarnation, by, failure, now);
   }
 
   /** Declares a member dead after its suspicion has timed out. */
   declareDead(name: MemberName, now: Instant): void {
-    const known = this.table.get(name);
-    if (known === undefined) return;
-    const update = { ...this.record(known, now), state: 'dead', meta: undefined, by: this.#name } as const;
-    this.#bury(known, update, true, now);
+    const current = this.table.get(name);
+    if (current === undefined) return;
+    const update = {
+      ...this.toUpdate(current, now),
+      state: 'dead',
+      meta: undefined,
+      by: this.#name,
+    } as const;
+    this.#applyDeadOrLeft(current, update, true, now);
   }
 
   /** Retracts a suspicion that only this host had, without gossiping the retraction. */
-  withdraw(name: MemberName, now: Instant): void {
-    const known = this.table.get(name);
-    if (known?.state !== 'suspect') return;
+  retractSuspicion(name: MemberName, now: Instant): void {
+    const current = this.table.get(name);
+    if (current?.state !== 'suspect') return;
     this.suspicions.delete(name);
-    this.table.endSilence(name);
+    this.table.clearFailure(name);
     this.queue.dropMember(name);
-    this.#stand(name, known.incarnation, 'alive', known.meta, now);
+    this.#store(name, current.incarnation, 'alive', current.meta, now);
   }
 
   /** Gossips that a dead member has left, which all lbd versions accept. If it is alive after all, it refutes that as usual. */
   declareLeft(name: MemberName, now: Instant): void {
-    const known = this.table.get(name);
-    if (known?.state === 'dead') this.#bury(known, { ...this.record(known, now), state: 'left' }, true, now);
+    const current = this.table.get(name);
+    if (current?.state === 'dead')
+      this.#applyDeadOrLeft(current, { ...this.toUpdate(current, now), state: 'left' }, true, now);
   }
 
   /** Forgets a member whose real incarnation is implausibly far from the recorded one. */
@@ -206,7 +212,7 @@ export class Membership {
     this.suspicions.delete(name);
     this.queue.dropMember(name);
     this.table.forget(name);
-    this.#note(name);
+    this.#markChanged(name);
   }
 
   /** Resets the timer of a suspicion that has changed. */
@@ -214,146 +220,154 @@ export class Membership {
     this.suspicions.set(name, suspicion, this.#settings.probeTimeoutMs);
   }
 
-  #introduce(update: MemberUpdate, spread: boolean, now: Instant): Outcome {
+  #addMember(update: MemberUpdate, rebroadcast: boolean, now: Instant): UpdateOutcome {
     // A member without metadata cannot be reached.
     if (update.meta === undefined) return 'nothing';
     // Hosts forget a dead member at different times, and would otherwise keep reintroducing it to each other.
-    if (!isHere(update.state) && this.#hasKnownOthers(now)) return 'nothing';
+    if (!isLive(update.state) && this.#isPastJoinWindow(now)) return 'nothing';
     const state = update.state === 'suspect' ? 'alive' : update.state;
     const member = this.table.put(update.name, update.incarnation, state, update.meta, now);
     if (member === undefined) return 'nothing';
-    this.#metAt ??= now;
-    this.#note(update.name);
-    if (update.state === 'suspect') this.#accuse(member, update, now);
-    if (isHere(update.state)) this.#report('joined', member);
-    if (spread && update.state === 'alive') this.queue.putMember(update, undefined);
+    this.#joinedAt ??= now;
+    this.#markChanged(update.name);
+    if (update.state === 'suspect') this.#applySuspect(member, update, now);
+    if (isLive(update.state)) this.#report('joined', member);
+    if (rebroadcast && update.state === 'alive') this.queue.putMember(update, undefined);
     return 'news';
   }
 
-  #revive(known: Member, update: MemberUpdate, spread: boolean, now: Instant): Outcome {
+  #applyAlive(current: Member, update: MemberUpdate, rebroadcast: boolean, now: Instant): UpdateOutcome {
     const { name, incarnation } = update;
-    const meta = update.meta ?? known.meta;
-    if (isHere(known.state) && !sameEndpoint(meta.endpoint, known.meta.endpoint)) {
-      const endpoints = this.#conflicts.moved(name, known.meta.endpoint, meta.endpoint, now);
-      if (endpoints !== undefined) this.#conflict(name, endpoints);
+    const meta = update.meta ?? current.meta;
+    if (isLive(current.state) && !sameEndpoint(meta.endpoint, current.meta.endpoint)) {
+      const endpoints = this.#conflicts.recordMove(name, current.meta.endpoint, meta.endpoint, now);
+      if (endpoints !== undefined) this.#reportConflict(name, endpoints);
     }
     this.suspicions.delete(name);
-    this.table.endSilence(name);
-    const member = this.#stand(name, incarnation, 'alive', meta, now);
-    if (spread) this.queue.putMember(update.meta === undefined ? { ...update, meta } : update, undefined);
+    this.table.clearFailure(name);
+    const member = this.#store(name, incarnation, 'alive', meta, now);
+    if (rebroadcast)
+      this.queue.putMember(update.meta === undefined ? { ...update, meta } : update, undefined);
     else this.queue.dropMember(name);
-    if (member !== undefined && known.state !== 'alive') {
-      this.#report(known.state === 'suspect' ? 'refuted' : 'returned', member);
+    if (member !== undefined && current.state !== 'alive') {
+      this.#report(current.state === 'suspect' ? 'refuted' : 'returned', member);
     }
     return 'news';
   }
 
-  #accuse(known: Member, update: MemberUpdate, now: Instant): Outcome {
+  #applySuspect(current: Member, update: MemberUpdate, now: Instant): UpdateOutcome {
     const { name, incarnation, by } = update;
     // The update names this host as the accuser, but this host has retracted that suspicion.
     if (by === this.#name && this.suspicions.get(name) === undefined) return 'outdated';
-    const silence = update.silence === undefined ? undefined : fromSilenceUpdate(update.silence, now);
-    return this.#suspect(known, incarnation, by, silence, now) ? 'news' : 'nothing';
+    const failure = update.failure === undefined ? undefined : fromFailureUpdate(update.failure, now);
+    return this.#suspect(current, incarnation, by, failure, now) ? 'news' : 'nothing';
   }
 
   #suspect(
-    known: Member,
+    current: Member,
     incarnation: number,
     by: MemberName | undefined,
-    silence: Silence | undefined,
+    failure: MemberFailure | undefined,
     now: Instant,
   ): boolean {
-    const { name } = known;
-    if (incarnation === known.incarnation && !isHere(known.state))
-      return this.#hush(known, incarnation, silence, now);
-    const running = this.suspicions.get(name);
-    const firstSilence = this.#hush(known, incarnation, silence, now);
-    if (running?.incarnation === incarnation) {
-      const confirmed = running.confirm(by);
-      const hastened = silence !== undefined && running.hasten(this.#judgedMs(silence), now);
-      if (confirmed || hastened) this.reschedule(name, running);
-      if (!confirmed && !firstSilence) return false;
+    const { name } = current;
+    if (incarnation === current.incarnation && !isLive(current.state))
+      return this.#recordFailure(current, incarnation, failure, now);
+    const suspicion = this.suspicions.get(name);
+    const isFirstReport = this.#recordFailure(current, incarnation, failure, now);
+    if (suspicion?.incarnation === incarnation) {
+      const isConfirmed = suspicion.confirm(by);
+      const isShortened =
+        failure !== undefined && suspicion.shorten(this.#timeoutAfterReportMs(failure), now);
+      if (isConfirmed || isShortened) this.reschedule(name, suspicion);
+      if (!isConfirmed && !isFirstReport) return false;
     } else {
-      this.reschedule(name, this.#newSuspicion(incarnation, by, silence, now));
-      const member = this.#stand(name, incarnation, 'suspect', known.meta, now);
+      this.reschedule(name, this.#newSuspicion(incarnation, by, failure, now));
+      const member = this.#store(name, incarnation, 'suspect', current.meta, now);
       if (member !== undefined) this.#report('suspected', member);
     }
     const update = { kind: 'member', name, incarnation, state: 'suspect', meta: undefined, by } as const;
-    this.queue.putMember({ ...update, silence: undefined }, this.table.silence(name));
+    this.queue.putMember({ ...update, failure: undefined }, this.table.failure(name));
     return true;
   }
 
-  #bury(known: Member, update: MemberUpdate, spread: boolean, now: Instant): Outcome {
+  #applyDeadOrLeft(current: Member, update: MemberUpdate, rebroadcast: boolean, now: Instant): UpdateOutcome {
     const { name, incarnation, state } = update;
-    const silence = update.silence === undefined ? undefined : fromSilenceUpdate(update.silence, now);
-    if (incarnation === known.incarnation && STATE_RANK[state] <= STATE_RANK[known.state]) {
-      return this.#hush(known, incarnation, silence, now) ? 'news' : 'nothing';
+    const failure = update.failure === undefined ? undefined : fromFailureUpdate(update.failure, now);
+    if (incarnation === current.incarnation && STATE_RANK[state] <= STATE_RANK[current.state]) {
+      return this.#recordFailure(current, incarnation, failure, now) ? 'news' : 'nothing';
     }
     this.suspicions.delete(name);
-    this.#hush(known, incarnation, silence, now);
-    const member = this.#stand(name, incarnation, state, update.meta ?? known.meta, now);
+    this.#recordFailure(current, incarnation, failure, now);
+    const member = this.#store(name, incarnation, state, update.meta ?? current.meta, now);
     if (member === undefined) return 'nothing';
-    if (spread) this.queue.putMember(withoutMeta(update), this.table.silence(name));
+    if (rebroadcast) this.queue.putMember(withoutMeta(update), this.table.failure(name));
     else this.queue.dropMember(name);
-    if (isHere(known.state)) this.#report(state === 'left' ? 'left' : 'died', member);
+    if (isLive(current.state)) this.#report(state === 'left' ? 'left' : 'died', member);
     return 'news';
   }
 
   /**
    * Records a failure report about a suspect or dead member, and returns whether it is the first. Later ones still matter to the standbys.
    */
-  #hush(member: Member, incarnation: number, silence: Silence | undefined, now: Instant): boolean {
+  #recordFailure(
+    member: Member,
+    incarnation: number,
+    failure: MemberFailure | undefined,
+    now: Instant,
+  ): boolean {
     const { name } = member;
     // A new incarnation means that the member has been alive since the last failure report.
-    if (incarnation !== member.incarnation) this.table.endSilence(name);
-    if (silence === undefined) return false;
-    const before = this.table.silence(name);
-    const joined = joinSilences(before, silence, now);
-    this.table.setSilence(name, joined);
-    if (before?.why === joined.why && sameSilence(before, joined)) return false;
-    this.#note(name);
-    return before === undefined;
+    if (incarnation !== member.incarnation) this.table.clearFailure(name);
+    if (failure === undefined) return false;
+    const previous = this.table.failure(name);
+    const merged = mergeFailures(previous, failure, now);
+    this.table.setFailure(name, merged);
+    if (previous?.why === merged.why && isSameFailure(previous, merged)) return false;
+    this.#markChanged(name);
+    return previous === undefined;
   }
 
   #newSuspicion(
     incarnation: number,
     by: MemberName | undefined,
-    silence: Silence | undefined,
+    failure: MemberFailure | undefined,
     now: Instant,
   ): Suspicion {
     const { suspicionMinMs, suspicionMaxMs } = this.#settings;
-    const here = this.table.hereCount;
-    const scale = Math.max(1, Math.log10(here + 1));
-    const judged = silence === undefined ? undefined : this.#judgedMs(silence);
+    const liveCount = this.table.liveCount;
+    const scale = Math.max(1, Math.log10(liveCount + 1));
+    const reportedTimeoutMs = failure === undefined ? undefined : this.#timeoutAfterReportMs(failure);
     return new Suspicion({
       incarnation,
       by,
-      others: judged === undefined ? here - 1 : 0,
-      minMs: judged ?? suspicionMinMs * scale,
+      others: reportedTimeoutMs === undefined ? liveCount - 1 : 0,
+      minMs: reportedTimeoutMs ?? suspicionMinMs * scale,
       maxMs: suspicionMaxMs * scale,
       now,
     });
   }
 
   /** The suspicion timeout after a failure report: long enough for a refutation, or for an announced restart. */
-  #judgedMs(silence: Silence): number {
+  #timeoutAfterReportMs(failure: MemberFailure): number {
     const { suspicionMinMs, suspicionMaxMs } = this.#settings;
-    return silence.why === 'restarting' ? suspicionMaxMs : suspicionMinMs;
+    return failure.why === 'restarting' ? suspicionMaxMs : suspicionMinMs;
   }
 
-  #aboutSelf(update: MemberUpdate, now: Instant): Outcome {
+  #applyAboutSelf(update: MemberUpdate, now: Instant): UpdateOutcome {
     const { incarnation, meta } = this.#self;
-    const ahead = update.incarnation - incarnation;
-    if (this.#leaving || ahead > MAX_INCARNATION_JUMP) return 'nothing';
-    if (ahead < 0) return update.state === 'alive' ? 'nothing' : 'outdated';
+    const incarnationLead = update.incarnation - incarnation;
+    if (this.#isLeaving || incarnationLead > MAX_INCARNATION_JUMP) return 'nothing';
+    if (incarnationLead < 0) return update.state === 'alive' ? 'nothing' : 'outdated';
     if (update.state === 'alive') {
-      if (update.meta === undefined || (ahead === 0 && isWrittenAlike(update.meta, meta))) return 'nothing';
+      if (update.meta === undefined || (incarnationLead === 0 && hasSameEncoding(update.meta, meta)))
+        return 'nothing';
       if (!sameEndpoint(update.meta.endpoint, meta.endpoint) && !this.#outbid(update.meta.endpoint, now)) {
         return 'nothing';
       }
     } else if (update.state !== 'left') {
-      this.#health.worse();
-      this.#wasBuried ||= update.state === 'dead';
+      this.#health.worsen();
+      this.#wasDeclaredDead ||= update.state === 'dead';
     }
     this.#setSelf(update.incarnation + 1, meta, now);
     this.#out.push({ kind: 'persist' });
@@ -366,40 +380,40 @@ export class Membership {
    */
   #outbid(endpoint: Endpoint, now: Instant): boolean {
     if (!this.#outbids.allows(this.#name, now)) return false;
-    const own = this.#self.meta.endpoint;
-    const late = this.#hasKnownOthers(now);
-    const again = this.#outbidAt !== undefined && now < after(this.#outbidAt, MOVED_BACK_MS);
-    const quiet = this.#conflictAt !== undefined && now < after(this.#conflictAt, MOVED_BACK_MS);
+    const ownEndpoint = this.#self.meta.endpoint;
+    const isAfterJoin = this.#isPastJoinWindow(now);
+    const isRepeated = this.#outbidAt !== undefined && now < after(this.#outbidAt, CONFLICT_WINDOW_MS);
+    const wasReported = this.#conflictAt !== undefined && now < after(this.#conflictAt, CONFLICT_WINDOW_MS);
     this.#outbidAt = now;
-    if (!(late || again) || quiet) return true;
+    if (!(isAfterJoin || isRepeated) || wasReported) return true;
     this.#conflictAt = now;
-    this.#conflict(this.#name, [own, endpoint]);
+    this.#reportConflict(this.#name, [ownEndpoint, endpoint]);
     return true;
   }
 
   /** Whether this host joined long enough ago to have received all updates about the past. */
-  #hasKnownOthers(now: Instant): boolean {
-    return this.#metAt !== undefined && now > after(this.#metAt, EARLIER_LIFE_MS);
+  #isPastJoinWindow(now: Instant): boolean {
+    return this.#joinedAt !== undefined && now > after(this.#joinedAt, JOIN_WINDOW_MS);
   }
 
   #setSelf(incarnation: number, meta: MemberMeta, now: Instant): void {
     this.#self = this.table.put(this.#name, incarnation, 'alive', meta, now) ?? this.#self;
-    this.#note(this.#name);
-    this.queue.putMember(this.record(this.#self, now), undefined);
+    this.#markChanged(this.#name);
+    this.queue.putMember(this.toUpdate(this.#self, now), undefined);
   }
 
-  #stand(
+  #store(
     name: MemberName,
     incarnation: number,
     state: Member['state'],
     meta: MemberMeta,
     now: Instant,
   ): Member | undefined {
-    this.#note(name);
+    this.#markChanged(name);
     return this.table.put(name, incarnation, state, meta, now);
   }
 
-  #note(name: MemberName): void {
+  #markChanged(name: MemberName): void {
     this.version += 1;
     this.#changed.add(name);
   }
@@ -408,7 +422,7 @@ export class Membership {
     this.#out.push({ kind: 'report', report: { kind, member } });
   }
 
-  #conflict(name: MemberName, endpoints: readonly Endpoint[]): void {
+  #reportConflict(name: MemberName, endpoints: readonly Endpoint[]): void {
     this.#out.push({ kind: 'report', report: { kind: 'name-conflict', name, endpoints } });
   }
 }

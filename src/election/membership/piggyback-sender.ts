@@ -1,6 +1,6 @@
 import { after, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
-import { otherWays } from '../member-addresses.ts';
+import { fallbackEndpoints } from '../member-addresses.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Endpoint, Member, MemberName } from '../types.ts';
 import { updateBytes } from '../wire/codec-updates.ts';
@@ -11,11 +11,11 @@ import type { Membership } from './membership.ts';
 /** Maximum gossip packets per target and tick, while the queue does not fit into one. */
 const PACKETS_PER_TICK = 8;
 /** Minimum retransmission factor: even among three members, one lost packet must not lose an update. */
-const LEAST_ROUNDS = 2;
+const MIN_ROUNDS = 2;
 /** After this many probe intervals without receiving a packet, this host stops gossiping queued updates. */
-const DEAF_PROBE_INTERVALS = 4;
+const ISOLATED_PROBE_INTERVALS = 4;
 /** Rate limit, per member and in total, for sending a member its own record so that it can refute it. */
-const NOTIFY_PAUSE_MS = 100;
+const NOTIFY_INTERVAL_MS = 100;
 const NOTIFICATIONS_PER_S = 512;
 
 /** A ping-request also names the target and its endpoint, which leaves less room for updates. */
@@ -29,10 +29,10 @@ export class PiggybackSender {
   readonly #settings: ElectionSettings;
   readonly #membership: Membership;
   readonly #out: Effect[];
-  readonly #notifications = new KeyedRateLimit<MemberName>(NOTIFY_PAUSE_MS, NOTIFICATIONS_PER_S);
+  readonly #notifications = new KeyedRateLimit<MemberName>(NOTIFY_INTERVAL_MS, NOTIFICATIONS_PER_S);
   #gossipAt: Instant = NEVER;
   #gossipedAt: Instant = instant(Number.NEGATIVE_INFINITY);
-  #heardAt: Instant;
+  #receivedAt: Instant;
 
   constructor(
     name: MemberName,
@@ -45,29 +45,29 @@ export class PiggybackSender {
     this.#settings = settings;
     this.#membership = membership;
     this.#out = out;
-    this.#heardAt = now;
+    this.#receivedAt = now;
   }
 
   /**
    * Records a received packet. Suspicions from a period of isolation are unreliable, so they are not gossiped and their timers are extended.
    */
-  hears(now: Instant): void {
-    if (this.#isDeaf(now)) {
+  recordPacket(now: Instant): void {
+    if (this.#isIsolated(now)) {
       this.#membership.queue.dropAccusations(this.#name);
-      this.#membership.suspicions.shift(this.#settings.suspicionMinMs);
+      this.#membership.suspicions.postpone(this.#settings.suspicionMinMs);
     }
-    this.#heardAt = now;
+    this.#receivedAt = now;
   }
 
   /** This host stalled, so the time without packets does not count as isolation. */
-  overrun(now: Instant): void {
-    this.#heardAt = now;
+  resumed(now: Instant): void {
+    this.#receivedAt = now;
   }
 
   /** Starts the timer if updates are queued. After an idle period the first tick is immediate, so that updates spread without delay. */
-  wake(now: Instant): void {
+  startTimer(now: Instant): void {
     const { queue, table } = this.#membership;
-    if (queue.size === 0 || this.#gossipAt !== NEVER || table.hereCount === 0) return;
+    if (queue.size === 0 || this.#gossipAt !== NEVER || table.liveCount === 0) return;
     this.#gossipAt = latest(now, after(this.#gossipedAt, this.#settings.gossipIntervalMs));
   }
 
@@ -80,22 +80,22 @@ export class PiggybackSender {
     const { queue } = this.#membership;
     this.#gossipedAt = now;
     this.#gossipAt = NEVER;
-    let waiting = this.#isDeaf(now) ? 0 : queue.size;
-    for (let packets = PACKETS_PER_TICK; packets > 0 && waiting > 0; packets--) {
-      const sent = this.spread(this.#settings.gossipFanout, now);
+    let queuedCount = this.#isIsolated(now) ? 0 : queue.size;
+    for (let packets = PACKETS_PER_TICK; packets > 0 && queuedCount > 0; packets--) {
+      const sent = this.gossip(this.#settings.gossipFanout, now);
       if (sent === 0) break;
-      waiting -= sent;
+      queuedCount -= sent;
     }
-    if (queue.size > 0 && this.#membership.table.hereCount > 0) {
+    if (queue.size > 0 && this.#membership.table.liveCount > 0) {
       this.#gossipAt = after(now, this.#settings.gossipIntervalMs);
     }
   }
 
   /** Sends one packet of updates to `fanout` random members. Returns the number of updates in it. */
-  spread(fanout: number, now: Instant): number {
-    const targets = this.#membership.table.sampleHere(fanout, undefined);
+  gossip(fanout: number, now: Instant): number {
+    const targets = this.#membership.table.sampleLive(fanout, undefined);
     if (targets.length === 0) return 0;
-    const updates = this.#take(MAX_UPDATES_BYTES, targets.length, now);
+    const updates = this.#takeQueued(MAX_UPDATES_BYTES, targets.length, now);
     if (updates.length === 0) return 0;
     const message: Message = { kind: 'gossip', from: this.#name, updates };
     for (const target of targets) this.send(target.meta.endpoint, message);
@@ -112,11 +112,12 @@ export class PiggybackSender {
     const member = this.#membership.table.get(name);
     if (member === undefined) return;
     this.sendRecord(member, member.meta.endpoint, now);
-    if (member.state !== 'alive') for (const to of otherWays(member)) this.sendRecord(member, to, now);
+    if (member.state !== 'alive')
+      for (const to of fallbackEndpoints(member)) this.sendRecord(member, to, now);
   }
 
   sendRecord(member: Member, to: Endpoint, now: Instant): void {
-    this.send(to, { kind: 'gossip', from: this.#name, updates: [this.#membership.record(member, now)] });
+    this.send(to, { kind: 'gossip', from: this.#name, updates: [this.#membership.toUpdate(member, now)] });
   }
 
   ping(target: MemberName, to: Endpoint, seq: number, now: Instant): void {
@@ -124,15 +125,15 @@ export class PiggybackSender {
   }
 
   /** Pings a member at all its known addresses. */
-  pingEveryWay(target: Member, seq: number, now: Instant): void {
+  pingAllEndpoints(target: Member, seq: number, now: Instant): void {
     this.ping(target.name, target.meta.endpoint, seq, now);
-    for (const to of otherWays(target)) this.ping(target.name, to, seq, now);
+    for (const to of fallbackEndpoints(target)) this.ping(target.name, to, seq, now);
   }
 
-  pingRequest(helper: Member, target: Member, seq: number, now: Instant): void {
-    const updates = this.#updatesFor(helper.name, now, REQUEST_UPDATES_BYTES);
+  pingRequest(relay: Member, target: Member, seq: number, now: Instant): void {
+    const updates = this.#updatesFor(relay.name, now, REQUEST_UPDATES_BYTES);
     const request = { seq, target: target.name, targetEndpoint: target.meta.endpoint, updates };
-    this.send(helper.meta.endpoint, { kind: 'ping-request', from: this.#name, ...request });
+    this.send(relay.meta.endpoint, { kind: 'ping-request', from: this.#name, ...request });
   }
 
   ack(receiver: MemberName | undefined, to: Endpoint, seq: number, now: Instant): void {
@@ -150,23 +151,23 @@ export class PiggybackSender {
     maxBytes = MAX_UPDATES_BYTES,
   ): readonly Update[] {
     const member = receiver === undefined ? undefined : this.#membership.table.get(receiver);
-    const deaf = this.#isDeaf(now);
+    const isIsolated = this.#isIsolated(now);
     if (member === undefined || member.state === 'alive') {
-      return deaf ? NO_UPDATES : this.#take(maxBytes, 1, now);
+      return isIsolated ? NO_UPDATES : this.#takeQueued(maxBytes, 1, now);
     }
-    const record = this.#membership.record(member, now);
-    if (deaf) return [record];
-    return [record, ...this.#take(maxBytes - updateBytes(record), 1, now)];
+    const record = this.#membership.toUpdate(member, now);
+    if (isIsolated) return [record];
+    return [record, ...this.#takeQueued(maxBytes - updateBytes(record), 1, now)];
   }
 
-  #take(maxBytes: number, copies: number, now: Instant): readonly Update[] {
+  #takeQueued(maxBytes: number, copies: number, now: Instant): readonly Update[] {
     const { queue, table } = this.#membership;
     if (queue.size === 0) return NO_UPDATES;
-    const rounds = Math.max(LEAST_ROUNDS, Math.ceil(Math.log10(table.hereCount + 2)));
+    const rounds = Math.max(MIN_ROUNDS, Math.ceil(Math.log10(table.liveCount + 2)));
     return queue.take(maxBytes, copies, this.#settings.retransmitMult * rounds, now);
   }
 
-  #isDeaf(now: Instant): boolean {
-    return now > after(this.#heardAt, DEAF_PROBE_INTERVALS * this.#settings.probeIntervalMs);
+  #isIsolated(now: Instant): boolean {
+    return now > after(this.#receivedAt, ISOLATED_PROBE_INTERVALS * this.#settings.probeIntervalMs);
   }
 }

@@ -1,13 +1,13 @@
 import type { Random } from '../../lib/prng.ts';
 
 /** An item's index in its schedule, which keeps it current so that removal needs no search. */
-export type Placed = { place: number };
+export type Positioned = { position: number };
 
 /**
  * The probe order (SWIM 4.3): round-robin over a list that is reshuffled each round. A new member gets a random position among those
  * still to come, so each member is probed within two rounds. `#items[0 .. #next)` have been probed in this round.
  */
-export class ProbeSchedule<T extends Placed> {
+export class ProbeSchedule<T extends Positioned> {
   readonly #items: T[] = [];
   readonly #random: Random;
   #next = 0;
@@ -28,19 +28,19 @@ export class ProbeSchedule<T extends Placed> {
 
   add(item: T): void {
     const last = this.#items.length;
-    const place = this.#next + this.#below(last - this.#next + 1);
-    const displaced = this.#items[place];
+    const position = this.#next + this.#randomBelow(last - this.#next + 1);
+    const displaced = this.#items[position];
     if (displaced !== undefined) this.#put(displaced, last);
-    this.#put(item, place);
+    this.#put(item, position);
   }
 
   /** Replaces the entry at `item.position`. */
   replace(item: T): void {
-    this.#items[item.place] = item;
+    this.#items[item.position] = item;
   }
 
   remove(item: T): void {
-    let hole = item.place;
+    let hole = item.position;
     if (hole < this.#next) {
       this.#next -= 1;
       const moved = this.#items[this.#next];
@@ -64,7 +64,7 @@ export class ProbeSchedule<T extends Placed> {
     const size = this.#items.length;
     if (size <= 2 * count) {
       // Walk a short list from a random index.
-      const start = this.#below(size);
+      const start = this.#randomBelow(size);
       for (let step = 0; step < size && found.length < count; step++) {
         const item = this.#items[(start + step) % size];
         if (item !== undefined && accepts(item)) found.push(item);
@@ -72,7 +72,7 @@ export class ProbeSchedule<T extends Placed> {
       return found;
     }
     for (let tries = 4 * count + 8; tries > 0 && found.length < count; tries--) {
-      const item = this.#items[this.#below(size)];
+      const item = this.#items[this.#randomBelow(size)];
       if (item !== undefined && !found.includes(item) && accepts(item)) found.push(item);
     }
     return found;
@@ -80,23 +80,23 @@ export class ProbeSchedule<T extends Placed> {
 
   #shuffle(): void {
     for (let index = this.#items.length - 1; index > 0; index--) {
-      const other = this.#below(index + 1);
-      const here = this.#items[index];
-      const there = this.#items[other];
-      if (here === undefined || there === undefined) continue;
-      this.#put(there, index);
-      this.#put(here, other);
+      const other = this.#randomBelow(index + 1);
+      const current = this.#items[index];
+      const swapped = this.#items[other];
+      if (current === undefined || swapped === undefined) continue;
+      this.#put(swapped, index);
+      this.#put(current, other);
     }
     this.#next = 0;
     this.#round += 1;
   }
 
-  #put(item: T, place: number): void {
-    this.#items[place] = item;
-    item.place = place;
+  #put(item: T, position: number): void {
+    this.#items[position] = item;
+    item.position = position;
   }
 
-  #below(bound: number): number {
+  #randomBelow(bound: number): number {
     return Math.floor(this.#random() * bound);
   }
 }

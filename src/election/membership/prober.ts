@@ -22,13 +22,13 @@ export type ProbeStep =
       readonly kind: 'ask-others';
       readonly target: Member;
       readonly seq: number;
-      readonly helpers: readonly Member[];
+      readonly relays: readonly Member[];
     }
   | { readonly kind: 'connect'; readonly target: Member }
   | { readonly kind: 'failed'; readonly target: MemberName; readonly incarnation: number };
 
 /** A member whose heartbeats arrive is probed only once in this many rounds, to measure the round trip and test its gossip endpoint. */
-const HEARD_ROUNDS = 4;
+const SEEN_MEMBER_ROUNDS = 4;
 
 type Probe = {
   readonly target: MemberName;
@@ -38,7 +38,7 @@ type Probe = {
   stage: 'direct' | 'indirect' | 'tcp';
   stageEndsAt: Instant;
   readonly endsAt: Instant;
-  helpers: readonly Member[];
+  relays: readonly Member[];
   nacks: number;
 };
 
@@ -48,7 +48,7 @@ export type ProberOptions = {
   readonly health: LocalHealth;
   readonly nextSeq: () => number;
   /** When the failure detector last saw a member; undefined if never. */
-  readonly heardAt: (name: MemberName) => Instant | undefined;
+  readonly lastSeenAt: (name: MemberName) => Instant | undefined;
 };
 
 export class Prober {
@@ -56,16 +56,16 @@ export class Prober {
   readonly #table: MemberTable;
   readonly #health: LocalHealth;
   readonly #nextSeq: () => number;
-  readonly #heardAt: ProberOptions['heardAt'];
+  readonly #lastSeenAt: ProberOptions['lastSeenAt'];
   #probe: Probe | undefined;
   #nextAt: Instant = NEVER;
 
-  constructor({ settings, table, health, nextSeq, heardAt }: ProberOptions) {
+  constructor({ settings, table, health, nextSeq, lastSeenAt }: ProberOptions) {
     this.#settings = settings;
     this.#table = table;
     this.#health = health;
     this.#nextSeq = nextSeq;
-    this.#heardAt = heardAt;
+    this.#lastSeenAt = lastSeenAt;
   }
 
   /** Starts probing at `firstAt`, unless it has started already. */
@@ -91,7 +91,7 @@ export class Prober {
       if (now >= probe.stageEndsAt) return this.#nextStage(probe);
       return undefined;
     }
-    return now >= this.#nextAt ? this.#begin(now) : undefined;
+    return now >= this.#nextAt ? this.#startProbe(now) : undefined;
   }
 
   /** Handles an ack from the target or a relay. Returns whether it belongs to the current probe. */
@@ -99,9 +99,9 @@ export class Prober {
     const probe = this.#probe;
     if (probe === undefined || probe.seq !== seq) return false;
     if (from === probe.target && probe.stage === 'direct') {
-      this.#table.measured(from, now - probe.startedAt);
+      this.#table.recordRtt(from, now - probe.startedAt);
     }
-    this.#health.better();
+    this.#health.improve();
     this.#probe = undefined;
     return true;
   }
@@ -121,27 +121,27 @@ export class Prober {
     if (this.#nextAt !== NEVER) this.#nextAt = after(now, this.#settings.probeTimeoutMs);
   }
 
-  #begin(now: Instant): ProbeStep | undefined {
+  #startProbe(now: Instant): ProbeStep | undefined {
     const target = this.#table.nextToProbe();
     if (target === undefined) {
       this.#nextAt = NEVER;
       return undefined;
     }
-    if (this.#isSpared(target.name, now)) {
+    if (this.#canSkip(target.name, now)) {
       this.#nextAt = after(now, this.#settings.probeIntervalMs);
       return { kind: 'spared' };
     }
     const seq = this.#nextSeq();
-    const endsAt = after(now, this.#health.stretch(this.#settings.probeIntervalMs));
+    const endsAt = after(now, this.#health.scale(this.#settings.probeIntervalMs));
     this.#probe = {
       target: target.name,
       incarnation: target.incarnation,
       seq,
       startedAt: now,
       stage: 'direct',
-      stageEndsAt: after(now, this.#health.stretch(this.#settings.probeTimeoutMs)),
+      stageEndsAt: after(now, this.#health.scale(this.#settings.probeTimeoutMs)),
       endsAt,
-      helpers: [],
+      relays: [],
       nacks: 0,
     };
     this.#nextAt = endsAt;
@@ -149,10 +149,10 @@ export class Prober {
   }
 
   /** Whether to skip the probe of a member that was just seen. An unhealthy host skips none, because only acks improve its score. */
-  #isSpared(name: MemberName, now: Instant): boolean {
-    if (this.#health.score > 0 || this.#table.probeRound % HEARD_ROUNDS === 0) return false;
-    const heardAt = this.#heardAt(name);
-    return heardAt !== undefined && now <= after(heardAt, this.#settings.probeTimeoutMs);
+  #canSkip(name: MemberName, now: Instant): boolean {
+    if (this.#health.score > 0 || this.#table.probeRound % SEEN_MEMBER_ROUNDS === 0) return false;
+    const lastSeenAt = this.#lastSeenAt(name);
+    return lastSeenAt !== undefined && now <= after(lastSeenAt, this.#settings.probeTimeoutMs);
   }
 
   #nextStage(probe: Probe): ProbeStep | undefined {
@@ -168,19 +168,19 @@ export class Prober {
       return { kind: 'connect', target };
     }
     probe.stage = 'indirect';
-    probe.helpers = this.#table.sampleAlive(indirect, probe.target);
+    probe.relays = this.#table.sampleAlive(indirect, probe.target);
     probe.stageEndsAt = instant(
-      Math.min(probe.endsAt, probe.stageEndsAt + this.#health.stretch(probeTimeoutMs)),
+      Math.min(probe.endsAt, probe.stageEndsAt + this.#health.scale(probeTimeoutMs)),
     );
-    return { kind: 'ask-others', target, seq: probe.seq, helpers: probe.helpers };
+    return { kind: 'ask-others', target, seq: probe.seq, relays: probe.relays };
   }
 
   /** Ends an unanswered probe. A relay that sent neither ack nor nack suggests local packet loss, and worsens our health (Lifeguard). */
   #fail(probe: Probe): ProbeStep {
     this.#probe = undefined;
-    const missing = probe.helpers.length - probe.nacks;
-    if (probe.helpers.length === 0) this.#health.worse();
-    else if (missing > 0) this.#health.worse(missing);
+    const silentRelays = probe.relays.length - probe.nacks;
+    if (probe.relays.length === 0) this.#health.worsen();
+    else if (silentRelays > 0) this.#health.worsen(silentRelays);
     return { kind: 'failed', target: probe.target, incarnation: probe.incarnation };
   }
 }

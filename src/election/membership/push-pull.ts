@@ -13,7 +13,7 @@ const EAGER_PUSH_PULL_MS = 1_000;
 /** Up to this many members, the push/pull interval is `pushPullMs`. Each doubling adds another `pushPullMs`. */
 const PUSH_PULL_SCALE_FROM = 32;
 /** Rate limit, per member and in total, for push/pulls that an event triggers. */
-const EXCHANGE_PAUSE_MS = 1_000;
+const MIN_EXCHANGE_INTERVAL_MS = 1_000;
 const EXCHANGES_PER_S = 4;
 
 /** Schedules full state exchanges (push/pull): with the seeds, periodically with a random member, and on demand after missed updates. */
@@ -23,10 +23,10 @@ export class PushPull {
   readonly #random: Random;
   readonly #out: Effect[];
   readonly #seeds: Seeds;
-  readonly #keyedRateLimit = new KeyedRateLimit<string>(EXCHANGE_PAUSE_MS, EXCHANGES_PER_S);
+  readonly #keyedRateLimit = new KeyedRateLimit<string>(MIN_EXCHANGE_INTERVAL_MS, EXCHANGES_PER_S);
   #nextAt: Instant = NEVER;
   #eagerUntil: Instant = instant(Number.NEGATIVE_INFINITY);
-  #stopped = false;
+  #isStopped = false;
 
   constructor(settings: ElectionSettings, table: MemberTable, random: Random, out: Effect[]) {
     this.#settings = settings;
@@ -36,26 +36,27 @@ export class PushPull {
     this.#seeds = new Seeds(random);
   }
 
-  seeds(endpoints: readonly Endpoint[], now: Instant): void {
-    if (!this.#stopped) this.#seeds.replace(endpoints, now);
+  setSeeds(endpoints: readonly Endpoint[], now: Instant): void {
+    if (!this.#isStopped) this.#seeds.replace(endpoints, now);
   }
 
-  askSeedsSoon(now: Instant): void {
-    this.#seeds.askSoon(now);
+  contactSeedsSoon(now: Instant): void {
+    this.#seeds.contactSoon(now);
   }
 
   stop(): void {
-    this.#stopped = true;
+    this.#isStopped = true;
     this.#seeds.stop();
     this.#nextAt = NEVER;
   }
 
   /** Starts a push/pull now, subject to the rate limit. */
-  ask(endpoint: Endpoint, now: Instant): void {
-    if (!this.#stopped && this.#keyedRateLimit.allows(endpointKey(endpoint), now)) this.with(endpoint);
+  request(endpoint: Endpoint, now: Instant): void {
+    if (!this.#isStopped && this.#keyedRateLimit.allows(endpointKey(endpoint), now))
+      this.exchangeWith(endpoint);
   }
 
-  with(endpoint: Endpoint): void {
+  exchangeWith(endpoint: Endpoint): void {
     this.#out.push({ kind: 'exchange', with: endpoint });
   }
 
@@ -63,15 +64,15 @@ export class PushPull {
     return now < this.#eagerUntil;
   }
 
-  beEager(now: Instant): void {
+  startEagerPhase(now: Instant): void {
     this.#eagerUntil = after(now, EAGER_MS);
-    if (!this.#stopped) this.#nextAt = earliest(this.#nextAt, after(now, this.#pauseMs(now)));
+    if (!this.#isStopped) this.#nextAt = earliest(this.#nextAt, after(now, this.#intervalMs(now)));
   }
 
   /** Starts the timer if there is another member. */
-  wake(now: Instant): void {
-    if (this.#nextAt === NEVER && this.#table.hereCount > 0 && !this.#stopped) {
-      this.#nextAt = after(now, this.#pauseMs(now));
+  startTimer(now: Instant): void {
+    if (this.#nextAt === NEVER && this.#table.liveCount > 0 && !this.#isStopped) {
+      this.#nextAt = after(now, this.#intervalMs(now));
     }
   }
 
@@ -80,28 +81,28 @@ export class PushPull {
   }
 
   advance(now: Instant): void {
-    if (now >= this.#seeds.deadline()) this.#askSeeds(now);
+    if (now >= this.#seeds.deadline()) this.#contactSeeds(now);
     if (now < this.#nextAt) return;
     this.#nextAt = NEVER;
     const [target] = this.#table.sampleAlive(1, undefined);
-    if (target !== undefined) this.with(target.meta.endpoint);
-    this.wake(now);
+    if (target !== undefined) this.exchangeWith(target.meta.endpoint);
+    this.startTimer(now);
   }
 
-  #askSeeds(now: Instant): void {
+  #contactSeeds(now: Instant): void {
     const members = new Set<string>();
     for (const { state, meta } of this.#table.all.values()) {
       if (state === 'alive') members.add(endpointKey(meta.endpoint));
     }
-    const alone = members.size <= 1;
-    for (const endpoint of this.#seeds.take(now, alone, (seed) => members.has(endpointKey(seed)))) {
-      this.with(endpoint);
+    const isAlone = members.size <= 1;
+    for (const endpoint of this.#seeds.takeDue(now, isAlone, (seed) => members.has(endpointKey(seed)))) {
+      this.exchangeWith(endpoint);
     }
   }
 
-  #pauseMs(now: Instant): number {
+  #intervalMs(now: Instant): number {
     if (this.isEager(now)) return EAGER_PUSH_PULL_MS * (0.5 + this.#random());
-    const scale = Math.max(1, 1 + Math.ceil(Math.log2(this.#table.hereCount / PUSH_PULL_SCALE_FROM)));
+    const scale = Math.max(1, 1 + Math.ceil(Math.log2(this.#table.liveCount / PUSH_PULL_SCALE_FROM)));
     return this.#settings.pushPullMs * scale * (0.75 + this.#random() / 2);
   }
 }

@@ -3,15 +3,15 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
 import type { Endpoint } from '../types.ts';
 
 /** Overflow: further seeds are ignored. */
-const SEED_LIMIT = 4_096;
+const MAX_SEEDS = 4_096;
 /** How many seeds this host contacts at a time while it is alone. */
 const SEEDS_AT_ONCE = 3;
 /** First retry delay while alone. Short enough to try a dozen seeds during the startup hold-down, because half may be unreachable. */
 const ALONE_RETRY_MS = 250;
 /** Maximum retry delay while alone, so that 1,000 hosts that start before the network do not flood it. */
-const ALONE_RETRY_MAX_MS = 8_000;
+const MAX_ALONE_RETRY_MS = 8_000;
 /** Retry interval for seeds that are not members. They may be in another partition that has never seen this one. */
-const ABSENT_RETRY_MS = 10_000;
+const NON_MEMBER_RETRY_MS = 10_000;
 
 /** Schedules push/pulls with the seeds indefinitely: often while this host is alone, and occasionally with seeds that are not members. */
 export class Seeds {
@@ -19,17 +19,17 @@ export class Seeds {
   /** In the order in which they are contacted. */
   #endpoints: readonly Endpoint[] = [];
   #nextAt: Instant = NEVER;
-  #askedAt: Instant | undefined;
-  #aloneMs = ALONE_RETRY_MS;
+  #contactedAt: Instant | undefined;
+  #backoffMs = ALONE_RETRY_MS;
 
   constructor(random: Random) {
     this.#random = random;
   }
 
   replace(endpoints: readonly Endpoint[], now: Instant): void {
-    const order = new Map(endpoints.slice(0, SEED_LIMIT).map((endpoint) => [endpoint, this.#random()]));
+    const order = new Map(endpoints.slice(0, MAX_SEEDS).map((endpoint) => [endpoint, this.#random()]));
     this.#endpoints = [...order.keys()].sort((one, other) => (order.get(one) ?? 0) - (order.get(other) ?? 0));
-    this.#aloneMs = ALONE_RETRY_MS;
+    this.#backoffMs = ALONE_RETRY_MS;
     this.#nextAt = this.#endpoints.length === 0 ? NEVER : now;
   }
 
@@ -38,10 +38,11 @@ export class Seeds {
   }
 
   /** An unknown host appeared and may be a seed. Restarts the backoff, but keeps the first delay since the last attempt. */
-  askSoon(now: Instant): void {
+  contactSoon(now: Instant): void {
     if (this.#nextAt === NEVER) return;
-    this.#aloneMs = ALONE_RETRY_MS;
-    const from = this.#askedAt === undefined ? now : latest(now, after(this.#askedAt, ALONE_RETRY_MS));
+    this.#backoffMs = ALONE_RETRY_MS;
+    const from =
+      this.#contactedAt === undefined ? now : latest(now, after(this.#contactedAt, ALONE_RETRY_MS));
     this.#nextAt = earliest(this.#nextAt, from);
   }
 
@@ -50,13 +51,13 @@ export class Seeds {
   }
 
   /** Returns the seeds to contact now. `isMember` holds for the endpoints of live members, including this host. */
-  take(now: Instant, alone: boolean, isMember: (endpoint: Endpoint) => boolean): readonly Endpoint[] {
+  takeDue(now: Instant, isAlone: boolean, isMember: (endpoint: Endpoint) => boolean): readonly Endpoint[] {
     if (now < this.#nextAt) return [];
-    this.#askedAt = now;
-    const pause = alone ? this.#aloneMs : ABSENT_RETRY_MS;
-    this.#aloneMs = alone ? Math.min(2 * this.#aloneMs, ALONE_RETRY_MAX_MS) : ALONE_RETRY_MS;
-    this.#nextAt = after(now, pause * (0.5 + this.#random()));
-    const count = alone ? SEEDS_AT_ONCE : 1;
+    this.#contactedAt = now;
+    const delayMs = isAlone ? this.#backoffMs : NON_MEMBER_RETRY_MS;
+    this.#backoffMs = isAlone ? Math.min(2 * this.#backoffMs, MAX_ALONE_RETRY_MS) : ALONE_RETRY_MS;
+    this.#nextAt = after(now, delayMs * (0.5 + this.#random()));
+    const count = isAlone ? SEEDS_AT_ONCE : 1;
     const chosen = this.#endpoints.filter((endpoint) => !isMember(endpoint)).slice(0, count);
     // Move the chosen seeds to the end of the list.
     this.#endpoints = [...this.#endpoints.filter((endpoint) => !chosen.includes(endpoint)), ...chosen];

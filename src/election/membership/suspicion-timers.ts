@@ -17,38 +17,39 @@ export type SuspicionStep =
  *   waiting ──endsAt - chanceMs──► last-chance ping, again after half of it ──endsAt, at least chanceMs later──► over
  */
 export class SuspicionTimers {
-  readonly #all = new Map<MemberName, Suspicion>();
+  readonly #suspicions = new Map<MemberName, Suspicion>();
   /** The next deadline of each suspicion. */
   readonly #due = new Alarms<MemberName>();
 
   get(name: MemberName): Suspicion | undefined {
-    return this.#all.get(name);
+    return this.#suspicions.get(name);
   }
 
   /** The suspect whose last-chance ping has this sequence number. */
-  askedWith(seq: number): { readonly name: MemberName; readonly suspicion: Suspicion } | undefined {
-    for (const [name, suspicion] of this.#all) if (suspicion.askedSeq === seq) return { name, suspicion };
+  suspectOfPing(seq: number): { readonly name: MemberName; readonly suspicion: Suspicion } | undefined {
+    for (const [name, suspicion] of this.#suspicions)
+      if (suspicion.pingSeq === seq) return { name, suspicion };
     return undefined;
   }
 
   /** Starts the suspicion of `name`, or resets its timer. */
   set(name: MemberName, suspicion: Suspicion, chanceMs: number): void {
-    this.#all.set(name, suspicion);
-    if (suspicion.asked === 0) this.#due.set(name, after(suspicion.endsAt(), -chanceMs));
+    this.#suspicions.set(name, suspicion);
+    if (suspicion.pingCount === 0) this.#due.set(name, after(suspicion.endsAt(), -chanceMs));
   }
 
   delete(name: MemberName): void {
-    this.#all.delete(name);
+    this.#suspicions.delete(name);
     this.#due.cancel(name);
   }
 
   clear(): void {
-    for (const name of [...this.#all.keys()]) this.delete(name);
+    for (const name of [...this.#suspicions.keys()]) this.delete(name);
   }
 
-  shift(ms: number): void {
-    for (const [name, suspicion] of this.#all) {
-      suspicion.shift(ms);
+  postpone(ms: number): void {
+    for (const [name, suspicion] of this.#suspicions) {
+      suspicion.postpone(ms);
       this.#due.set(name, after(this.#due.get(name), ms));
     }
   }
@@ -61,15 +62,15 @@ export class SuspicionTimers {
   step(now: Instant, chanceMs: number): SuspicionStep | undefined {
     const name = this.#due.peekDue(now);
     if (name === undefined) return undefined;
-    const suspicion = this.#all.get(name);
+    const suspicion = this.#suspicions.get(name);
     assert(suspicion !== undefined, `${name} has a timer and no suspicion`);
-    if (suspicion.asked >= LAST_CHANCE_PINGS) {
+    if (suspicion.pingCount >= LAST_CHANCE_PINGS) {
       this.delete(name);
       return { kind: 'over', name, suspicion };
     }
-    suspicion.asked += 1;
-    const pauseMs = chanceMs / LAST_CHANCE_PINGS;
-    this.#due.set(name, after(now, pauseMs));
+    suspicion.pingCount += 1;
+    const delayMs = chanceMs / LAST_CHANCE_PINGS;
+    this.#due.set(name, after(now, delayMs));
     return { kind: 'last-chance', name, suspicion };
   }
 }

@@ -13,15 +13,15 @@ export function suspicionMs(confirmations: number, needed: number, minMs: number
 /** The suspicion of a member, until it is refuted or times out. */
 export class Suspicion {
   readonly incarnation: number;
-  readonly #by: (MemberName | undefined)[];
-  readonly #needed: number;
+  readonly #accusers: (MemberName | undefined)[];
+  readonly #requiredConfirmations: number;
   #confirmations = 0;
   #startedAt: Instant;
   #minMs: number;
   readonly #maxMs: number;
   /** How many last-chance pings were sent; below, their sequence number. */
-  asked = 0;
-  askedSeq: number | undefined;
+  pingCount = 0;
+  pingSeq: number | undefined;
 
   /** `others`: how many members, besides the suspect and this host, could confirm the suspicion. */
   constructor(options: {
@@ -33,56 +33,60 @@ export class Suspicion {
     readonly now: Instant;
   }) {
     this.incarnation = options.incarnation;
-    this.#by = [options.by];
-    this.#needed = Math.min(SUSPICION_CONFIRMATIONS, options.others);
+    this.#accusers = [options.by];
+    this.#requiredConfirmations = Math.min(SUSPICION_CONFIRMATIONS, options.others);
     this.#startedAt = options.now;
     this.#minMs = options.minMs;
     this.#maxMs = Math.max(options.minMs, options.maxMs);
   }
 
-  get firstBy(): MemberName | undefined {
-    return this.#by[0];
+  get firstAccuser(): MemberName | undefined {
+    return this.#accusers[0];
   }
 
-  isBy(name: MemberName): boolean {
-    return this.#by.includes(name);
+  hasAccuser(name: MemberName): boolean {
+    return this.#accusers.includes(name);
   }
 
   /** Whether `by` is the only accuser. */
-  isOnlyOf(by: MemberName): boolean {
-    return this.#by.length === 1 && this.#by[0] === by;
+  isOnlyAccuser(by: MemberName): boolean {
+    return this.#accusers.length === 1 && this.#accusers[0] === by;
   }
 
   /** Counts a confirmation from `by`. Returns whether it is independent and shortens the timeout. */
   confirm(by: MemberName | undefined): boolean {
-    if (this.#confirmations >= this.#needed || by === undefined || this.#by.includes(by)) return false;
-    this.#by.push(by);
+    if (this.#confirmations >= this.#requiredConfirmations || by === undefined || this.#accusers.includes(by))
+      return false;
+    this.#accusers.push(by);
     this.#confirmations += 1;
     return true;
   }
 
   /** After a failure report, times out at most `minMs` from now. Returns whether that is sooner than before. */
-  hasten(minMs: number, now: Instant): boolean {
+  shorten(minMs: number, now: Instant): boolean {
     if (after(now, minMs) >= this.endsAt()) return false;
     this.#startedAt = now;
     this.#minMs = minMs;
-    this.#confirmations = this.#needed;
+    this.#confirmations = this.#requiredConfirmations;
     return true;
   }
 
   /** Restarts the timeout, after the suspect acked a ping without refuting the suspicion. */
   restart(now: Instant): void {
     this.#startedAt = now;
-    this.asked = 0;
-    this.askedSeq = undefined;
+    this.pingCount = 0;
+    this.pingSeq = undefined;
   }
 
   /** Extends the timeout by a stall of this host, which must not count against the suspect. */
-  shift(ms: number): void {
+  postpone(ms: number): void {
     this.#startedAt = after(this.#startedAt, ms);
   }
 
   endsAt(): Instant {
-    return after(this.#startedAt, suspicionMs(this.#confirmations, this.#needed, this.#minMs, this.#maxMs));
+    return after(
+      this.#startedAt,
+      suspicionMs(this.#confirmations, this.#requiredConfirmations, this.#minMs, this.#maxMs),
+    );
   }
 }

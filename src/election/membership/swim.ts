@@ -1,6 +1,6 @@
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { ElectionSettings } from '../settings.ts';
-import type { Endpoint, Member, MemberMeta, MemberName, Silence } from '../types.ts';
+import type { Endpoint, Member, MemberFailure, MemberMeta, MemberName } from '../types.ts';
 import type {
   Ack,
   ClaimUpdate,
@@ -13,7 +13,7 @@ import type {
 } from '../wire/message.ts';
 import { IndirectProbes } from './indirect-probes.ts';
 import { LocalHealth } from './local-health.ts';
-import { isHere } from './member-table.ts';
+import { isLive } from './member-table.ts';
 import { MAX_INCARNATION_JUMP, Membership, type SwimOptions } from './membership.ts';
 import { PiggybackSender } from './piggyback-sender.ts';
 import { Prober, type ProbeStep } from './prober.ts';
@@ -29,9 +29,9 @@ import type { Suspicion } from './suspicion.ts';
  */
 
 /** At most this many updates from one push/pull are rebroadcast, because the other hosts do push/pulls too. */
-const BULK_NEWS = 32;
+const MAX_REBROADCASTS = 32;
 /** How many dead members are pinged at a time; below, the interval while `PushPull` is eager. */
-const RETRIES = 4;
+const DEAD_PINGS_PER_ROUND = 4;
 const EAGER_RETRY_MS = 100;
 /** A leaving host notifies this many times the usual fanout directly. */
 const LEAVE_FANOUT = 4;
@@ -65,7 +65,7 @@ export class Swim {
       table: this.#membership.table,
       health: this.#health,
       nextSeq: () => this.#nextSeq(),
-      heardAt: options.heardAt ?? (() => undefined),
+      lastSeenAt: options.lastSeenAt ?? (() => undefined),
     });
     this.#pushPull = new PushPull(settings, this.#membership.table, random, out);
     this.#seq = Math.floor(random() * 0x4000_0000);
@@ -104,8 +104,8 @@ export class Swim {
   }
 
   /** The number of other members that are alive or suspect. */
-  get othersHere(): number {
-    return this.#membership.table.hereCount;
+  get otherLiveCount(): number {
+    return this.#membership.table.liveCount;
   }
 
   /** Up to `count` random other members that are alive. */
@@ -114,8 +114,8 @@ export class Swim {
   }
 
   /** The failure report about a suspect or dead member, if there is one. */
-  silence(name: MemberName): Silence | undefined {
-    return this.#membership.table.silence(name);
+  failure(name: MemberName): MemberFailure | undefined {
+    return this.#membership.table.failure(name);
   }
 
   /** Round-trip time of the last probe of `name` that got a direct ack. */
@@ -124,23 +124,23 @@ export class Swim {
   }
 
   /** Members that changed since the last call. */
-  take(): readonly MemberName[] {
+  takeChanged(): readonly MemberName[] {
     return this.#membership.takeChanged();
   }
 
   /** Whether a member has declared this host dead since the last call. Its VIPs may have failed over. */
-  takeBurial(): boolean {
-    return this.#membership.takeBurial();
+  takeDeclaredDead(): boolean {
+    return this.#membership.takeDeclaredDead();
   }
 
   /** All members as updates for a push/pull. */
   state(now: Instant): MemberUpdate[] {
-    return this.#membership.table.updates((member) => this.#membership.record(member, now));
+    return this.#membership.table.updates((member) => this.#membership.toUpdate(member, now));
   }
 
   /** Handles one packet. Returns its claims, which SWIM only transports. */
-  heard(message: SwimMessage, from: Endpoint, now: Instant): readonly ClaimUpdate[] {
-    this.#piggybackSender.hears(now);
+  receive(message: SwimMessage, from: Endpoint, now: Instant): readonly ClaimUpdate[] {
+    this.#piggybackSender.recordPacket(now);
     if (message.from === this.#name) return NO_CLAIMS;
     const claims =
       message.kind === 'nack' ? NO_CLAIMS : this.#applyAll(message.updates, message.from, from, now);
@@ -163,75 +163,85 @@ export class Swim {
         message satisfies never;
     }
     this.#checkSender(message.from, from, now);
-    this.#wake(now);
+    this.#startTimers(now);
     return claims;
   }
 
   /** Merges the members of a push/pull. The TCP exchange counts as an ack from the sender `from`, if it is known. */
   merge(members: readonly MemberUpdate[], now: Instant, from?: MemberName): void {
-    this.#piggybackSender.hears(now);
+    this.#piggybackSender.recordPacket(now);
     if (from !== undefined) {
       this.#prober.reached(from);
       this.vouch(from, now);
     }
-    let news = 0;
+    let changeCount = 0;
     for (const update of members) {
-      const outcome = this.#membership.apply(update, { bulk: true, spread: news < BULK_NEWS }, now);
-      if (outcome === 'news') news += 1;
+      const outcome = this.#membership.apply(
+        update,
+        { isPushPull: true, rebroadcast: changeCount < MAX_REBROADCASTS },
+        now,
+      );
+      if (outcome === 'news') changeCount += 1;
       if (outcome === 'outdated' && update.name !== this.#name)
         this.#piggybackSender.notify(update.name, now);
     }
-    if (news >= BULK_NEWS) this.#beEager(now);
-    this.#wake(now);
+    if (changeCount >= MAX_REBROADCASTS) this.#startEagerPhase(now);
+    this.#startTimers(now);
   }
 
   /** Applies a failure report from `by`, which may be this host. The member is suspect at once, with just enough time to refute. */
-  judge(name: MemberName, incarnation: number, silence: Silence, by: MemberName, now: Instant): void {
-    if (this.#membership.suspect(name, incarnation, by, silence, now))
+  applyFailureReport(
+    name: MemberName,
+    incarnation: number,
+    failure: MemberFailure,
+    by: MemberName,
+    now: Instant,
+  ): void {
+    if (this.#membership.suspect(name, incarnation, by, failure, now))
       this.#piggybackSender.notify(name, now);
-    this.#wake(now);
+    this.#startTimers(now);
   }
 
   /** The failure detector or a push/pull shows that the member is alive. */
   vouch(name: MemberName, now: Instant): void {
-    this.#piggybackSender.hears(now);
+    this.#piggybackSender.recordPacket(now);
     const member = this.#membership.table.get(name);
     if (member === undefined || member.state === 'alive' || name === this.#name) return;
     // Notify the member before retracting: the suspicion may have spread, and only the member's refutation ends it everywhere.
     this.#piggybackSender.notifyNow(name, now);
-    if (this.#membership.suspicions.get(name)?.isOnlyOf(this.#name) === true) {
-      this.#membership.withdraw(name, now);
+    if (this.#membership.suspicions.get(name)?.isOnlyAccuser(this.#name) === true) {
+      this.#membership.retractSuspicion(name, now);
     }
-    this.#wake(now);
+    this.#startTimers(now);
   }
 
   /**
    * Compares the incarnation in a member's packet with our record. On a mismatch, notifies the member so that it can refute, or
    * starts a push/pull. `from` is where to reach an unknown member.
    */
-  contact(name: MemberName, incarnation: number, now: Instant, from?: Endpoint): void {
-    this.#piggybackSender.hears(now);
+  checkIncarnation(name: MemberName, incarnation: number, now: Instant, from?: Endpoint): void {
+    this.#piggybackSender.recordPacket(now);
     const member = this.#membership.table.get(name);
     if (name === this.#name || (member?.incarnation === incarnation && member.state === 'alive')) return;
     if (member === undefined) {
-      if (from !== undefined) this.#pushPull.ask(from, now);
+      if (from !== undefined) this.#pushPull.request(from, now);
     } else if (incarnation > member.incarnation) {
-      this.#pushPull.ask(from ?? member.meta.endpoint, now);
+      this.#pushPull.request(from ?? member.meta.endpoint, now);
     } else if (member.incarnation - incarnation > MAX_INCARNATION_JUMP) {
       // The member could never refute the recorded incarnation, so that cannot be its own. Forget the record.
       this.#membership.forget(name);
-      this.#pushPull.ask(member.meta.endpoint, now);
+      this.#pushPull.request(member.meta.endpoint, now);
     } else {
       this.#piggybackSender.notify(name, now);
-      if (!isHere(member.state)) this.#pushPull.ask(from ?? member.meta.endpoint, now);
+      if (!isLive(member.state)) this.#pushPull.request(from ?? member.meta.endpoint, now);
     }
-    this.#wake(now);
+    this.#startTimers(now);
   }
 
   /** See `Membership.declareLeft()`. */
   declareLeft(name: MemberName, now: Instant): void {
     this.#membership.declareLeft(name, now);
-    this.#wake(now);
+    this.#startTimers(now);
   }
 
   /** See `MemberTable.forgetLeft()`. */
@@ -240,50 +250,50 @@ export class Swim {
   }
 
   /** Sets the endpoints at which to look for members, which may include our own. They are contacted at once, and then periodically. */
-  seeds(endpoints: readonly Endpoint[], now: Instant): void {
-    this.#pushPull.seeds(endpoints, now);
+  setSeeds(endpoints: readonly Endpoint[], now: Instant): void {
+    this.#pushPull.setSeeds(endpoints, now);
   }
 
   /** Call when an unknown host appears, which may be a seed. */
-  askSeedsSoon(now: Instant): void {
-    this.#pushPull.askSeedsSoon(now);
+  contactSeedsSoon(now: Instant): void {
+    this.#pushPull.contactSeedsSoon(now);
   }
 
   setMeta(meta: MemberMeta, now: Instant): void {
     this.#membership.setMeta(meta, now);
-    this.#wake(now);
+    this.#startTimers(now);
   }
 
   /** Queues a claim for gossip. A newer claim for the same VIP replaces it. */
   broadcast(update: ClaimUpdate, now: Instant): void {
     this.#membership.queue.putClaim(update);
-    this.#wake(now);
+    this.#startTimers(now);
   }
 
   /** Announces that this host leaves. It still replies and gossips until the process exits, but suspects no member. */
   leave(now: Instant): void {
-    if (this.#membership.leaving) return;
+    if (this.#membership.isLeaving) return;
     this.#membership.leave(now);
     this.#prober.stop();
     this.#pushPull.stop();
     this.#retryAt = NEVER;
-    this.#piggybackSender.spread(LEAVE_FANOUT * this.#settings.gossipFanout, now);
-    this.#wake(now);
+    this.#piggybackSender.gossip(LEAVE_FANOUT * this.#settings.gossipFanout, now);
+    this.#startTimers(now);
   }
 
   /** This host received nothing for `forMs`, so it fetches the missed updates from a random member. */
-  wasAway(forMs: number, now: Instant): void {
+  catchUp(forMs: number, now: Instant): void {
     if (forMs < this.#settings.gossipIntervalMs) return;
     const [member] = this.#membership.table.sampleAlive(1, undefined);
-    if (member !== undefined) this.#pushPull.ask(member.meta.endpoint, now);
+    if (member !== undefined) this.#pushPull.request(member.meta.endpoint, now);
   }
 
   /** This host stalled for `lateMs`. That counts against its own health, not against other members. */
-  overrun(lateMs: number, now: Instant): void {
-    this.#health.worse();
+  resumed(lateMs: number, now: Instant): void {
+    this.#health.worsen();
     this.#prober.abandon(now);
-    this.#membership.suspicions.shift(lateMs);
-    this.#piggybackSender.overrun(now);
+    this.#membership.suspicions.postpone(lateMs);
+    this.#piggybackSender.resumed(now);
   }
 
   deadline(): Instant {
@@ -300,26 +310,26 @@ export class Swim {
   advance(now: Instant): void {
     const lateMs = now - this.deadline();
     if (lateMs < 0) return;
-    if (lateMs > this.#settings.overrunMs) this.overrun(lateMs, now);
+    if (lateMs > this.#settings.overrunMs) this.resumed(lateMs, now);
     this.#probe(now);
-    this.#relay(now);
-    this.#endSuspicions(now);
+    this.#sendNacks(now);
+    this.#advanceSuspicions(now);
     this.#pushPull.advance(now);
-    if (now >= this.#retryAt) this.#retryGone(now);
-    this.#wake(now);
+    if (now >= this.#retryAt) this.#pingDeadMembers(now);
+    this.#startTimers(now);
     this.#piggybackSender.advance(now);
   }
 
   /** Starts the timers that have work to do. */
-  #wake(now: Instant): void {
-    const { table, leaving } = this.#membership;
-    this.#piggybackSender.wake(now);
-    if (leaving) return;
-    if (table.hereCount > 0 && this.#prober.deadline() === NEVER) {
+  #startTimers(now: Instant): void {
+    const { table, isLeaving } = this.#membership;
+    this.#piggybackSender.startTimer(now);
+    if (isLeaving) return;
+    if (table.liveCount > 0 && this.#prober.deadline() === NEVER) {
       this.#prober.start(after(now, this.#random() * this.#settings.probeIntervalMs));
     }
-    this.#pushPull.wake(now);
-    if (table.goneCount > 0 && this.#retryAt === NEVER) this.#retryAt = after(now, this.#retryPauseMs(now));
+    this.#pushPull.startTimer(now);
+    if (table.deadCount > 0 && this.#retryAt === NEVER) this.#retryAt = after(now, this.#retryDelayMs(now));
   }
 
   #onPing(ping: Ping, from: Endpoint, now: Instant): void {
@@ -330,8 +340,8 @@ export class Swim {
   /** Starts a push/pull with an unknown sender. A sender that is dead in our table is notified, so that it can refute. */
   #checkSender(name: MemberName, from: Endpoint, now: Instant): void {
     const sender = this.#membership.table.get(name);
-    if (sender === undefined) this.#pushPull.ask(from, now);
-    else if (!isHere(sender.state)) this.#piggybackSender.notify(name, now);
+    if (sender === undefined) this.#pushPull.request(from, now);
+    else if (!isLive(sender.state)) this.#piggybackSender.notify(name, now);
   }
 
   #onPingRequest(request: PingRequest, from: Endpoint, now: Instant): void {
@@ -350,36 +360,36 @@ export class Swim {
       this.#piggybackSender.ack(undefined, requester.to, requester.seq, now);
       return;
     }
-    const suspect = this.#membership.suspicions.askedWith(ack.seq);
+    const suspect = this.#membership.suspicions.suspectOfPing(ack.seq);
     if (suspect === undefined) return;
     // The suspect is alive, but did not refute the suspicion that came with the ping. Restart its timeout.
     suspect.suspicion.restart(now);
     this.#membership.reschedule(suspect.name, suspect.suspicion);
     const relay = ack.from === suspect.name ? undefined : this.#membership.table.get(ack.from);
     // This host has missed the refutation, which the relay may have.
-    if (relay !== undefined) this.#pushPull.ask(relay.meta.endpoint, now);
+    if (relay !== undefined) this.#pushPull.request(relay.meta.endpoint, now);
   }
 
   #probe(now: Instant): void {
     for (let step = this.#prober.step(now); step !== undefined; step = this.#prober.step(now)) {
-      this.#carryOut(step, now);
+      this.#performProbeStep(step, now);
     }
   }
 
-  #carryOut(step: ProbeStep, now: Instant): void {
+  #performProbeStep(step: ProbeStep, now: Instant): void {
     switch (step.kind) {
       case 'spared':
-        return this.#piggybackSender.hears(now);
+        return this.#piggybackSender.recordPacket(now);
       case 'ask':
         return this.#piggybackSender.ping(step.target.name, step.target.meta.endpoint, step.seq, now);
       case 'ask-others': {
-        const { target, seq, helpers } = step;
-        this.#piggybackSender.pingEveryWay(target, seq, now);
-        for (const helper of helpers) this.#piggybackSender.pingRequest(helper, target, seq, now);
+        const { target, seq, relays } = step;
+        this.#piggybackSender.pingAllEndpoints(target, seq, now);
+        for (const relay of relays) this.#piggybackSender.pingRequest(relay, target, seq, now);
         return;
       }
       case 'connect':
-        this.#pushPull.with(step.target.meta.endpoint);
+        this.#pushPull.exchangeWith(step.target.meta.endpoint);
         return;
       case 'failed':
         if (this.#membership.suspect(step.target, step.incarnation, this.#name, undefined, now)) {
@@ -391,7 +401,7 @@ export class Swim {
     }
   }
 
-  #relay(now: Instant): void {
+  #sendNacks(now: Instant): void {
     const keepMs = this.#settings.probeIntervalMs;
     for (;;) {
       const requester = this.#indirectProbes.takeOverdue(now, keepMs);
@@ -400,9 +410,9 @@ export class Swim {
     }
   }
 
-  #endSuspicions(now: Instant): void {
+  #advanceSuspicions(now: Instant): void {
     const { suspicions } = this.#membership;
-    const chanceMs = this.#health.stretch(this.#settings.probeTimeoutMs);
+    const chanceMs = this.#health.scale(this.#settings.probeTimeoutMs);
     for (;;) {
       const step = suspicions.step(now, chanceMs);
       if (step === undefined) return;
@@ -411,29 +421,29 @@ export class Swim {
       if (step.kind === 'over') {
         this.#membership.declareDead(step.name, now);
       } else {
-        const seq = step.suspicion.askedSeq ?? this.#nextSeq();
-        step.suspicion.askedSeq = seq;
-        this.#piggybackSender.pingEveryWay(member, seq, now);
-        for (const helper of this.#helpers(step.name, step.suspicion))
-          this.#piggybackSender.pingRequest(helper, member, seq, now);
+        const seq = step.suspicion.pingSeq ?? this.#nextSeq();
+        step.suspicion.pingSeq = seq;
+        this.#piggybackSender.pingAllEndpoints(member, seq, now);
+        for (const relay of this.#relaysFor(step.name, step.suspicion))
+          this.#piggybackSender.pingRequest(relay, member, seq, now);
       }
     }
   }
 
   /** Chooses relays that do not suspect the member, because its accusers cannot reach it. The last ping uses more relays. */
-  #helpers(suspect: MemberName, suspicion: Suspicion): readonly Member[] {
+  #relaysFor(suspect: MemberName, suspicion: Suspicion): readonly Member[] {
     const { table } = this.#membership;
-    const count = this.#settings.indirect * suspicion.asked;
-    return table.sampleAlive(count, suspect, (name) => !suspicion.isBy(name));
+    const count = this.#settings.indirect * suspicion.pingCount;
+    return table.sampleAlive(count, suspect, (name) => !suspicion.hasAccuser(name));
   }
 
   /** Pings some of the dead members. The ping carries this host's record of the member, so that it can refute. */
-  #retryGone(now: Instant): void {
+  #pingDeadMembers(now: Instant): void {
     this.#retryAt = NEVER;
-    for (let count = Math.min(RETRIES, this.#membership.table.goneCount); count > 0; count--) {
-      const member = this.#membership.table.nextGone(now);
+    for (let count = Math.min(DEAD_PINGS_PER_ROUND, this.#membership.table.deadCount); count > 0; count--) {
+      const member = this.#membership.table.nextDead(now);
       if (member === undefined) return;
-      this.#piggybackSender.pingEveryWay(member, this.#nextSeq(), now);
+      this.#piggybackSender.pingAllEndpoints(member, this.#nextSeq(), now);
     }
   }
 
@@ -450,8 +460,8 @@ export class Swim {
         else claims.push(update);
         continue;
       }
-      const before = this.#membership.table.get(update.name);
-      const outcome = this.#membership.apply(update, { bulk: false, spread: true }, now);
+      const previous = this.#membership.table.get(update.name);
+      const outcome = this.#membership.apply(update, { isPushPull: false, rebroadcast: true }, now);
       if (update.name === this.#name) {
         // The sender has an outdated record of this host, so send it the current one.
         if (outcome === 'outdated') this.#piggybackSender.sendRecord(this.self, endpoint, now);
@@ -459,26 +469,26 @@ export class Swim {
       }
       if (update.name !== from) continue;
       if (outcome === 'outdated') this.#piggybackSender.notify(from, now);
-      else if (outcome === 'news') this.#onDirectNews(before, update, now);
+      else if (outcome === 'news') this.#onSelfUpdate(previous, update, now);
     }
     return claims ?? NO_CLAIMS;
   }
 
   /** Handles a member's update about itself. If it was dead in our table, a partition may have healed, and it knows other such members. */
-  #onDirectNews(before: Member | undefined, update: MemberUpdate, now: Instant): void {
-    if (before === undefined || isHere(before.state) || update.state !== 'alive') return;
-    this.#pushPull.ask(before.meta.endpoint, now);
-    if (this.#membership.table.goneCount > 0) this.#beEager(now);
+  #onSelfUpdate(previous: Member | undefined, update: MemberUpdate, now: Instant): void {
+    if (previous === undefined || isLive(previous.state) || update.state !== 'alive') return;
+    this.#pushPull.request(previous.meta.endpoint, now);
+    if (this.#membership.table.deadCount > 0) this.#startEagerPhase(now);
   }
 
-  #retryPauseMs(now: Instant): number {
+  #retryDelayMs(now: Instant): number {
     if (this.#pushPull.isEager(now)) return EAGER_RETRY_MS;
     return this.#settings.deadRetryMs * (0.75 + this.#random() / 2);
   }
 
-  #beEager(now: Instant): void {
-    this.#pushPull.beEager(now);
-    if (!this.#membership.leaving) this.#retryAt = earliest(this.#retryAt, after(now, EAGER_RETRY_MS));
+  #startEagerPhase(now: Instant): void {
+    this.#pushPull.startEagerPhase(now);
+    if (!this.#membership.isLeaving) this.#retryAt = earliest(this.#retryAt, after(now, EAGER_RETRY_MS));
   }
 
   #nextSeq(): number {

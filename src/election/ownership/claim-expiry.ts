@@ -12,11 +12,11 @@ import type { OwnClaims } from './own-claims.ts';
  */
 
 /** Only claims of at least this age expire. */
-export const AGED_MS = 24 * 3_600_000;
+export const CLAIM_EXPIRY_MS = 24 * 3_600_000;
 export const CHECK_EVERY_MS = 3_600_000;
 
 export type ClaimExpiryHost = {
-  readonly holdings: OwnClaims;
+  readonly ownClaims: OwnClaims;
   /** Returns undefined while this host's view of the Services is stale. */
   readonly isWanted: () => ((ip: Ip) => boolean) | undefined;
   readonly isGone: (owner: MemberName) => boolean;
@@ -31,8 +31,8 @@ export class ClaimExpiry {
   }
 
   /** Starts the timer if there are claims. */
-  wake(now: Instant): void {
-    if (this.#checkAt === NEVER && this.#host.holdings.claims.size > 0)
+  startTimer(now: Instant): void {
+    if (this.#checkAt === NEVER && this.#host.ownClaims.claims.size > 0)
       this.#checkAt = after(now, CHECK_EVERY_MS);
   }
 
@@ -45,12 +45,12 @@ export class ClaimExpiry {
     this.#checkAt = NEVER;
     const isWanted = this.#host.isWanted();
     if (isWanted === undefined) return;
-    const { holdings, isGone } = this.#host;
-    const aged = after(now, -AGED_MS);
-    for (const { ip, owner } of holdings.claims.until(aged)) {
+    const { ownClaims, isGone } = this.#host;
+    const cutoff = after(now, -CLAIM_EXPIRY_MS);
+    for (const { ip, owner } of ownClaims.claims.unchangedSince(cutoff)) {
       if (isWanted(ip)) continue;
-      if (owner === undefined) holdings.claims.forget(ip);
-      else if (isGone(owner)) holdings.release(ip, now);
+      if (owner === undefined) ownClaims.claims.forget(ip);
+      else if (isGone(owner)) ownClaims.release(ip, now);
     }
   }
 }

@@ -1,7 +1,7 @@
 import type { Random } from '../../lib/prng.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { Effect } from '../effects.ts';
-import { otherWays } from '../member-addresses.ts';
+import { fallbackEndpoints } from '../member-addresses.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { Claim, Member, MemberName, SegmentKey } from '../types.ts';
 import { updateBytes } from '../wire/codec-updates.ts';
@@ -10,7 +10,7 @@ import { type ClaimUpdate, MAX_HANDOVER_CLAIMS, MAX_UPDATES_BYTES } from '../wir
 /** Sends claims directly, ahead of gossip, to a previous or ineligible owner. Batched per receiver: 1,000 VIPs take a few packets. */
 
 /** Claims within this time are sent together. */
-const NOTIFY_AFTER_MS = 2;
+const BATCH_DELAY_MS = 2;
 /** How many members this host starts a push/pull with after an isolation. */
 const CATCH_UP_MEMBERS = 3;
 
@@ -20,7 +20,7 @@ export class ClaimNotices {
   readonly #members: () => ReadonlyMap<MemberName, Member>;
   readonly #out: Effect[];
   readonly #notices = new Map<MemberName, ClaimUpdate[]>();
-  readonly #asked = new Map<MemberName, Claim[]>();
+  readonly #requests = new Map<MemberName, Claim[]>();
   #sendAt: Instant = NEVER;
 
   constructor(
@@ -39,13 +39,13 @@ export class ClaimNotices {
   notify(to: MemberName, claim: Claim, now: Instant): void {
     if (to === this.#self) return;
     append(this.#notices, to, { kind: 'claim', ...claim });
-    this.#sendAt = earliest(this.#sendAt, after(now, NOTIFY_AFTER_MS));
+    this.#sendAt = earliest(this.#sendAt, after(now, BATCH_DELAY_MS));
   }
 
   /** Queues a hand-over request to `owner`. */
-  ask(owner: MemberName, claim: Claim, now: Instant): void {
-    append(this.#asked, owner, claim);
-    this.#sendAt = earliest(this.#sendAt, after(now, NOTIFY_AFTER_MS));
+  requestHandOver(owner: MemberName, claim: Claim, now: Instant): void {
+    append(this.#requests, owner, claim);
+    this.#sendAt = earliest(this.#sendAt, after(now, BATCH_DELAY_MS));
   }
 
   /** Starts a push/pull with a few random members of a segment. */
@@ -67,9 +67,9 @@ export class ClaimNotices {
     if (now < this.#sendAt) return;
     this.#sendAt = NEVER;
     for (const [name, updates] of this.#notices) this.#sendNotices(name, updates);
-    for (const [owner, claims] of this.#asked) this.#sendAsked(owner, claims);
+    for (const [owner, claims] of this.#requests) this.#sendRequests(owner, claims);
     this.#notices.clear();
-    this.#asked.clear();
+    this.#requests.clear();
   }
 
   deadline(): Instant {
@@ -80,27 +80,27 @@ export class ClaimNotices {
     const member = this.#members().get(name);
     if (member === undefined) return;
     // Send to all the member's addresses: it may answer ARP on a working network while its gossip endpoint is on a broken one.
-    const ways = [member.meta.endpoint, ...otherWays(member)];
+    const endpoints = [member.meta.endpoint, ...fallbackEndpoints(member)];
     let packet: ClaimUpdate[] = [];
     let bytes = 0;
     const send = (): void => {
       const message = { kind: 'gossip', from: this.#self, updates: packet } as const;
-      for (const to of ways) this.#out.push({ kind: 'send', to, message, segment: undefined });
+      for (const to of endpoints) this.#out.push({ kind: 'send', to, message, segment: undefined });
     };
     for (const update of updates) {
-      const added = updateBytes(update);
-      if (bytes + added > MAX_UPDATES_BYTES) {
+      const size = updateBytes(update);
+      if (bytes + size > MAX_UPDATES_BYTES) {
         send();
         packet = [];
         bytes = 0;
       }
       packet.push(update);
-      bytes += added;
+      bytes += size;
     }
     send();
   }
 
-  #sendAsked(owner: MemberName, claims: readonly Claim[]): void {
+  #sendRequests(owner: MemberName, claims: readonly Claim[]): void {
     const to = this.#members().get(owner)?.meta.endpoint;
     if (to === undefined) return;
     for (let from = 0; from < claims.length; from += MAX_HANDOVER_CLAIMS) {

@@ -13,9 +13,9 @@ import { hashText, mix, winsTie } from '../wire/rank.ts';
  */
 
 /** Overflow: the oldest sixteenth is evicted, unwanted claims first. This host's own claims are never evicted. */
-export const CLAIM_LIMIT = 65_536;
+export const MAX_CLAIMS = 65_536;
 /** The plan enforces this limit, so no wanted claim is evicted, which would allow two owners. The rest of the table holds unwanted claims. */
-export const WANTED_LIMIT = 50_000;
+export const MAX_WANTED_VIPS = 50_000;
 /** Epochs grow by one per move. A larger epoch is the sender's bug, and would leave no room above it. */
 export const MAX_EPOCH = 2 ** 40;
 /** Limits the first epoch received for a VIP, to leave room for as many moves again. */
@@ -23,14 +23,14 @@ const MAX_FIRST_EPOCH = 2 ** 39;
 /** More moves than any host could have missed. */
 const MAX_EPOCH_JUMP = 2 ** 20;
 
-export type Merge = 'newer' | 'same' | 'older';
+export type MergeResult = 'newer' | 'same' | 'older';
 
 type Entry = {
   readonly claim: Claim;
   readonly since: Instant;
   readonly digest: number;
   /** The last owner of a released VIP. */
-  readonly former: MemberName | undefined;
+  readonly lastOwner: MemberName | undefined;
 };
 
 export class Claims {
@@ -41,7 +41,7 @@ export class Claims {
   readonly #ownerHashes = new Map<MemberName, number>();
   readonly #ownerDigests = new Map<MemberName, number>();
   #digest = 0;
-  #floor = 0;
+  #baseEpoch = 0;
   #list: readonly Claim[] | undefined;
 
   /** `isWanted` says which claims to keep when the table is full. */
@@ -66,12 +66,12 @@ export class Claims {
   /** The VIP's owner, or the member that released it. */
   lastOwner(ip: Ip): MemberName | undefined {
     const entry = this.#entries.get(ip);
-    return entry?.claim.owner ?? entry?.former;
+    return entry?.claim.owner ?? entry?.lastOwner;
   }
 
   /** A member's VIPs, wanted or not. Do not keep the set across a `merge()`. */
   ownedBy(name: MemberName): ReadonlySet<Ip> {
-    return this.#ownedBy.get(name) ?? NOTHING;
+    return this.#ownedBy.get(name) ?? NO_VIPS;
   }
 
   /** All claims, oldest first. Cached until one changes, because each push/pull needs them. */
@@ -81,12 +81,12 @@ export class Claims {
   }
 
   /** The highest epoch of any known release or evicted claim. A VIP's first claim starts above it. */
-  get floor(): number {
-    return this.#floor;
+  get baseEpoch(): number {
+    return this.#baseEpoch;
   }
 
   /** A copy of the claims that have not changed since `at`. */
-  until(at: Instant): readonly Claim[] {
+  unchangedSince(at: Instant): readonly Claim[] {
     const claims: Claim[] = [];
     for (const { claim, since } of this.#entries.values()) {
       if (since > at) break;
@@ -98,7 +98,8 @@ export class Claims {
   /** Forgets a released claim, unless other hosts learn `baseEpoch` from it. */
   forget(ip: Ip): void {
     const entry = this.#entries.get(ip);
-    if (entry === undefined || entry.claim.owner !== undefined || entry.claim.epoch >= this.#floor) return;
+    if (entry === undefined || entry.claim.owner !== undefined || entry.claim.epoch >= this.#baseEpoch)
+      return;
     this.#entries.delete(ip);
     this.#list = undefined;
   }
@@ -114,30 +115,30 @@ export class Claims {
   }
 
   /** Compares `claim` with the VIP's current claim, and stores it if it is newer. */
-  merge(claim: Claim, now: Instant): Merge {
-    const before = this.#entries.get(claim.ip);
+  merge(claim: Claim, now: Instant): MergeResult {
+    const previous = this.#entries.get(claim.ip);
     // Ignore a release at or below `baseEpoch`: this host may have forgotten it, and any later claim is above that epoch.
-    const isReleased = before === undefined && claim.owner === undefined;
-    if (isReleased && claim.epoch <= this.#floor && !this.#isWanted(claim.ip)) return 'same';
-    const limit = before === undefined ? MAX_FIRST_EPOCH : before.claim.epoch + MAX_EPOCH_JUMP;
-    if (!(claim.epoch >= 1 && claim.epoch <= Math.min(limit, MAX_EPOCH))) return 'older';
-    const verdict = before === undefined ? 'newer' : compare(claim, before.claim);
-    if (verdict !== 'newer') return verdict;
+    const isReleased = previous === undefined && claim.owner === undefined;
+    if (isReleased && claim.epoch <= this.#baseEpoch && !this.#isWanted(claim.ip)) return 'same';
+    const maxEpoch = previous === undefined ? MAX_FIRST_EPOCH : previous.claim.epoch + MAX_EPOCH_JUMP;
+    if (!(claim.epoch >= 1 && claim.epoch <= Math.min(maxEpoch, MAX_EPOCH))) return 'older';
+    const result = previous === undefined ? 'newer' : compare(claim, previous.claim);
+    if (result !== 'newer') return result;
     this.#list = undefined;
-    if (before !== undefined) this.#remove(before);
-    this.#insert(claim, now, before?.claim.owner ?? before?.former);
-    if (this.#entries.size > CLAIM_LIMIT) this.#evict();
+    if (previous !== undefined) this.#remove(previous);
+    this.#insert(claim, now, previous?.claim.owner ?? previous?.lastOwner);
+    if (this.#entries.size > MAX_CLAIMS) this.#evict();
     return 'newer';
   }
 
-  #insert({ ip, owner, epoch }: Claim, now: Instant, before: MemberName | undefined): void {
+  #insert({ ip, owner, epoch }: Claim, now: Instant, previous: MemberName | undefined): void {
     const digest = mix(mix(hashText(ip) + this.#hashOf(owner)) ^ mix(epoch) ^ Math.floor(epoch / 2 ** 32));
     // Delete and insert, to keep the map ordered by age.
     this.#entries.delete(ip);
-    const former = owner === undefined ? before : undefined;
-    this.#entries.set(ip, { claim: { ip, owner, epoch }, since: now, digest, former });
+    const lastOwner = owner === undefined ? previous : undefined;
+    this.#entries.set(ip, { claim: { ip, owner, epoch }, since: now, digest, lastOwner });
     if (owner === undefined) {
-      this.#raiseFloor(epoch);
+      this.#raiseBaseEpoch(epoch);
       return;
     }
     this.#digest = (this.#digest ^ digest) >>> 0;
@@ -161,21 +162,21 @@ export class Claims {
     this.#ownerHashes.delete(owner);
   }
 
-  #raiseFloor(epoch: number): void {
-    this.#floor = Math.max(this.#floor, Math.min(epoch, MAX_FIRST_EPOCH - 1));
+  #raiseBaseEpoch(epoch: number): void {
+    this.#baseEpoch = Math.max(this.#baseEpoch, Math.min(epoch, MAX_FIRST_EPOCH - 1));
   }
 
   #hashOf(owner: MemberName | undefined): number {
     if (owner === undefined) return 0;
-    const known = this.#ownerHashes.get(owner);
-    if (known !== undefined) return known;
+    const cachedHash = this.#ownerHashes.get(owner);
+    if (cachedHash !== undefined) return cachedHash;
     const hash = hashText(owner);
     this.#ownerHashes.set(owner, hash);
     return hash;
   }
 
   #evict(): void {
-    let surplus = this.#entries.size - CLAIM_LIMIT + CLAIM_LIMIT / 16;
+    let surplus = this.#entries.size - MAX_CLAIMS + MAX_CLAIMS / 16;
     for (const isKept of [(ip: Ip) => this.#isWanted(ip), () => false]) {
       for (const entry of this.#entries.values()) {
         if (surplus <= 0) return;
@@ -184,19 +185,19 @@ export class Claims {
         this.#remove(entry);
         this.#entries.delete(ip);
         // A new claim for this VIP must start above the epoch that other hosts may still know.
-        this.#raiseFloor(entry.claim.epoch);
+        this.#raiseBaseEpoch(entry.claim.epoch);
         surplus -= 1;
       }
     }
   }
 }
 
-function compare(claim: Claim, standing: Claim): Merge {
-  if (claim.epoch !== standing.epoch) return claim.epoch > standing.epoch ? 'newer' : 'older';
-  if (claim.owner === standing.owner) return 'same';
+function compare(claim: Claim, current: Claim): MergeResult {
+  if (claim.epoch !== current.epoch) return claim.epoch > current.epoch ? 'newer' : 'older';
+  if (claim.owner === current.owner) return 'same';
   if (claim.owner === undefined) return 'older';
-  if (standing.owner === undefined) return 'newer';
-  return winsTie(claim.ip, claim.owner, standing.owner) ? 'newer' : 'older';
+  if (current.owner === undefined) return 'newer';
+  return winsTie(claim.ip, claim.owner, current.owner) ? 'newer' : 'older';
 }
 
-const NOTHING: ReadonlySet<Ip> = new Set();
+const NO_VIPS: ReadonlySet<Ip> = new Set();

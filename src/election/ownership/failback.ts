@@ -8,11 +8,11 @@ import { after, type Instant } from '../../lib/time.ts';
 export const LABEL_WAIT_MS = 5_000;
 /** The failback delay after the first failure of a preferred host. */
 export const FAILBACK_WAIT_MS = 10_000;
-export const LONGEST_FAILBACK_WAIT_MS = 3_600_000;
+export const MAX_FAILBACK_WAIT_MS = 3_600_000;
 const DAMPING = {
   firstDelay: FAILBACK_WAIT_MS,
   factor: 3,
-  maxDelay: LONGEST_FAILBACK_WAIT_MS,
+  maxDelay: MAX_FAILBACK_WAIT_MS,
   expiryMs: 3_600_000,
 };
 
@@ -27,7 +27,7 @@ export class Failback {
   readonly #waits = new Map<Ip, { readonly host: string | undefined; readonly since: Instant }>();
 
   /** Records that a failure cost `host` the VIP. `isSilent`: the host is alive and may lose the VIP again at once. */
-  failed(ip: Ip, now: Instant, isSilent = false, host = ANY_HOST): void {
+  recordFailure(ip: Ip, now: Instant, isSilent = false, host = ANY_HOST): void {
     const damper = this.#damperOf(ip, host, now) ?? new FlapDamper(DAMPING);
     damper.recordFlap(isSilent);
     damper.stableSince = after(now, damper.delay);

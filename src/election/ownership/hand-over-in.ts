@@ -6,7 +6,7 @@ import type { HandOver } from '../wire/message.ts';
 
 /**
  * The receiving side of a planned hand-over. An accepted VIP is granted at once. When it has been added and announced, this host
- * repeats `taken` until the previous owner replies `released`.
+ * repeats `taken` until the previous owner replies `receiveReleased`.
  *
  *   accepted ──held──► taken ──"released", or TAKEN_TRIES──► (nothing)
  *      └──timeout, conflict or kernel error──► declined
@@ -19,11 +19,11 @@ import type { HandOver } from '../wire/message.ts';
 const TAKEN_TRIES = 20;
 const TAKEN_RETRY_MS = 15;
 /** How long to collect the VIPs of a batch for one `taken`; most are added within this time of each other. */
-const TAKEN_GATHER_MS = 2;
+const TAKEN_BATCH_DELAY_MS = 2;
 /** Overflow: further offers are declined, and the owner repeats them later. */
-const INCOMING_LIMIT = 4_096;
+const MAX_PENDING_VIPS = 4_096;
 /** How many declined offers are remembered. Each owner has at most two open offers to this host. */
-const DECLINED_LIMIT = 256;
+const MAX_DECLINED_OFFERS = 256;
 
 type Batch = {
   readonly seq: number;
@@ -62,75 +62,75 @@ export class IncomingHandOvers {
   }
 
   /** The deadline for adding an accepted VIP. */
-  patientUntil(ip: Ip): Instant | undefined {
+  deadlineOf(ip: Ip): Instant | undefined {
     return this.#pending.get(ip)?.expiresAt;
   }
 
   /** Returns the VIPs of an offer to grant. Repeats `taken` for those already owned, and declines the rest. Idempotent within a batch. */
-  offered(
+  receiveOffer(
     offer: HandOver,
     endpoint: Endpoint,
     now: Instant,
-    judge: (claim: Claim) => 'accept' | 'decline' | Claim,
+    decide: (claim: Claim) => 'accept' | 'decline' | Claim,
     arrivedAt = now,
   ): readonly Ip[] {
     const key = keyOf(offer);
-    const known = this.#batches.get(key);
-    const batch = known ?? this.#newBatch(offer, endpoint, arrivedAt);
+    const existing = this.#batches.get(key);
+    const batch = existing ?? this.#newBatch(offer, endpoint, arrivedAt);
     const accepted: Ip[] = [];
     const declined: Claim[] = [];
     for (const claim of offer.claims) {
       if (batch.pending.has(claim.ip) || batch.taken.has(claim.ip)) continue;
-      const verdict = this.#pending.size >= INCOMING_LIMIT ? 'decline' : judge(claim);
-      const isOver = now >= batch.expiresAt || this.#declined.get(key)?.has(claim.ip) === true;
-      if (verdict === 'decline' || (verdict === 'accept' && isOver)) declined.push(claim);
-      else if (verdict === 'accept') {
+      const decision = this.#pending.size >= MAX_PENDING_VIPS ? 'decline' : decide(claim);
+      const isClosed = now >= batch.expiresAt || this.#declined.get(key)?.has(claim.ip) === true;
+      if (decision === 'decline' || (decision === 'accept' && isClosed)) declined.push(claim);
+      else if (decision === 'accept') {
         this.#pending.get(claim.ip)?.pending.delete(claim.ip);
         batch.pending.add(claim.ip);
         this.#pending.set(claim.ip, batch);
         accepted.push(claim.ip);
       } else {
-        batch.taken.set(claim.ip, verdict);
+        batch.taken.set(claim.ip, decision);
         batch.resendAt = now;
       }
     }
     if (declined.length > 0) this.#sendDeclined(batch, declined);
-    if (batch.taken.size > 0 && known !== undefined) batch.resendAt = now;
+    if (batch.taken.size > 0 && existing !== undefined) batch.resendAt = now;
     if (batch.pending.size + batch.taken.size > 0) this.#batches.set(key, batch);
     return accepted;
   }
 
   /** The VIPs in a repeated offer whose `taken` did not reach the owner. */
-  missed(offer: HandOver): readonly Ip[] {
+  unacknowledgedVips(offer: HandOver): readonly Ip[] {
     const batch = this.#batches.get(keyOf(offer));
     if (batch === undefined || batch.tries === 0) return [];
     return offer.claims.map(({ ip }) => ip).filter((ip) => batch.taken.has(ip));
   }
 
   /** This host has added and claimed the VIP: schedules `taken`. */
-  held(claim: Claim, now: Instant): void {
+  confirmHeld(claim: Claim, now: Instant): void {
     const batch = this.#pending.get(claim.ip);
     if (batch === undefined) return;
     this.#pending.delete(claim.ip);
     batch.pending.delete(claim.ip);
     batch.taken.set(claim.ip, claim);
     batch.tries = 0;
-    const soon = batch.pending.size === 0 ? now : after(now, TAKEN_GATHER_MS);
-    if (soon < batch.resendAt) batch.resendAt = soon;
+    const sendAt = batch.pending.size === 0 ? now : after(now, TAKEN_BATCH_DELAY_MS);
+    if (sendAt < batch.resendAt) batch.resendAt = sendAt;
   }
 
   /** Declines an accepted VIP after all. The owner's claim stands, and it tries the next standby. */
-  decline(ip: Ip, standing: Claim | undefined): void {
+  decline(ip: Ip, currentClaim: Claim | undefined): void {
     const batch = this.#pending.get(ip);
     this.forget(ip);
-    if (batch === undefined || standing === undefined) return;
-    this.#sendDeclined(batch, [standing]);
+    if (batch === undefined || currentClaim === undefined) return;
+    this.#sendDeclined(batch, [currentClaim]);
   }
 
   #sendDeclined(batch: Batch, claims: readonly Claim[]): void {
     const key = keyOf(batch);
     this.#declined.set(key, new Set([...(this.#declined.get(key) ?? []), ...claims.map(({ ip }) => ip)]));
-    const [oldest] = this.#declined.size > DECLINED_LIMIT ? this.#declined.keys() : [];
+    const [oldest] = this.#declined.size > MAX_DECLINED_OFFERS ? this.#declined.keys() : [];
     if (oldest !== undefined) this.#declined.delete(oldest);
     this.#send(batch.endpoint, this.#message('declined', batch.seq, claims));
   }
@@ -145,7 +145,7 @@ export class IncomingHandOvers {
   }
 
   /** The previous owner has removed the VIPs of this batch. Returns them. */
-  released(from: MemberName, seq: number): readonly Ip[] {
+  receiveReleased(from: MemberName, seq: number): readonly Ip[] {
     const batch = this.#batches.get(keyOf({ from, seq }));
     if (batch === undefined) return [];
     const taken = [...batch.taken.keys()];
@@ -157,21 +157,21 @@ export class IncomingHandOvers {
 
   /** Returns the accepted VIPs that timed out: the owner is about to try another standby. */
   advance(now: Instant): readonly Ip[] {
-    const late: Ip[] = [];
+    const expired: Ip[] = [];
     for (const batch of [...this.#batches.values()]) {
-      if (now >= batch.expiresAt) late.push(...batch.pending);
+      if (now >= batch.expiresAt) expired.push(...batch.pending);
       if (now >= batch.resendAt) this.#sendTaken(batch, now);
     }
-    return late;
+    return expired;
   }
 
   deadline(): Instant {
-    let first: Instant = NEVER;
+    let earliestAt: Instant = NEVER;
     for (const { resendAt, expiresAt, pending } of this.#batches.values()) {
-      if (resendAt < first) first = resendAt;
-      if (pending.size > 0 && expiresAt < first) first = expiresAt;
+      if (resendAt < earliestAt) earliestAt = resendAt;
+      if (pending.size > 0 && expiresAt < earliestAt) earliestAt = expiresAt;
     }
-    return first;
+    return earliestAt;
   }
 
   #sendTaken(batch: Batch, now: Instant): void {

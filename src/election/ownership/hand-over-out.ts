@@ -20,7 +20,7 @@ import { MAX_HANDOVER_CLAIMS } from '../wire/message.ts';
 export type HandOverKind = 'leave' | 'rebalance' | 'request';
 
 /** Concurrent urgent hand-overs. */
-export const LEAVING_LIMIT = 512;
+export const MAX_URGENT_HAND_OVERS = 512;
 /** Concurrent hand-overs that are not urgent. */
 export const REBALANCE_BATCH = 16;
 /**
@@ -29,7 +29,7 @@ export const REBALANCE_BATCH = 16;
 const OFFER_RETRY_MS = 15;
 
 export type OutgoingHost = {
-  readonly standbyOf: (ip: Ip, tried: ReadonlySet<MemberName>) => MemberName | undefined;
+  readonly standbyOf: (ip: Ip, triedMembers: ReadonlySet<MemberName>) => MemberName | undefined;
   /** Whether this host has become ineligible for the VIP. If so, it tries one standby after another. */
   readonly mustLeave: (ip: Ip) => boolean;
   readonly endpointOf: (name: MemberName) => Endpoint | undefined;
@@ -43,7 +43,7 @@ type PendingMove = {
   readonly reason: HandOverKind;
   readonly why: MoveReason;
   readonly lane: Lane;
-  readonly tried: Set<MemberName>;
+  readonly triedMembers: Set<MemberName>;
   to: MemberName;
   offer: Offer | undefined;
 };
@@ -62,17 +62,17 @@ type Offer = {
 type Lane = {
   readonly limit: number;
   readonly queues: Map<MemberName, Set<PendingMove>>;
-  readonly open: Set<MemberName>;
-  underWay: number;
+  readonly openOffers: Set<MemberName>;
+  inFlight: number;
 };
 
 type Overlap = { readonly at: Instant; readonly seq: number; readonly endpoint: Endpoint };
 
 export type OutgoingRound = {
   /** VIPs whose overlap has ended. The caller withdraws them. */
-  readonly over: readonly Ip[];
+  readonly overlapEnded: readonly Ip[];
   /** VIPs that no standby accepted. The caller requests their hand-over again later, if they still have to move. */
-  readonly givenUp: readonly Ip[];
+  readonly abandoned: readonly Ip[];
 };
 
 export class OutgoingHandOvers {
@@ -82,11 +82,11 @@ export class OutgoingHandOvers {
   readonly #moves = new Map<Ip, PendingMove>();
   readonly #offers = new Map<number, Offer>();
   readonly #overlaps = new Map<Ip, Overlap>();
-  readonly #leaving: Lane = newLane(LEAVING_LIMIT);
-  readonly #ordering: Lane = newLane(REBALANCE_BATCH);
+  readonly #urgentLane: Lane = newLane(MAX_URGENT_HAND_OVERS);
+  readonly #normalLane: Lane = newLane(REBALANCE_BATCH);
   #seq: number;
   #hasRoom = false;
-  #givenUp: Ip[] = [];
+  #abandoned: Ip[] = [];
 
   constructor(self: MemberName, settings: ElectionSettings, firstSeq: number, host: OutgoingHost) {
     this.#self = self;
@@ -121,23 +121,31 @@ export class OutgoingHandOvers {
 
   /** Queues a hand-over of `ip`. An urgent one replaces a queued one that is not. */
   request(ip: Ip, reason: HandOverKind, to: MemberName, why: MoveReason): void {
-    const known = this.#moves.get(ip);
+    const existing = this.#moves.get(ip);
     if (
-      known !== undefined &&
-      (known.offer !== undefined || known.reason === 'leave' || reason !== 'leave')
+      existing !== undefined &&
+      (existing.offer !== undefined || existing.reason === 'leave' || reason !== 'leave')
     ) {
       return;
     }
-    if (known !== undefined) this.#dequeue(known);
-    const lane = reason === 'leave' ? this.#leaving : this.#ordering;
+    if (existing !== undefined) this.#dequeue(existing);
+    const lane = reason === 'leave' ? this.#urgentLane : this.#normalLane;
     // A drained host is still a candidate, but must not offer the VIP to itself when the others decline.
-    const move: PendingMove = { ip, reason, why, lane, tried: new Set([this.#self]), to, offer: undefined };
+    const move: PendingMove = {
+      ip,
+      reason,
+      why,
+      lane,
+      triedMembers: new Set([this.#self]),
+      to,
+      offer: undefined,
+    };
     this.#moves.set(ip, move);
     this.#enqueue(move);
   }
 
   /** Cancels a queued `leave`. A hand-over that has been offered continues, because the standby may already have the VIP. */
-  stay(ip: Ip): void {
+  cancelLeave(ip: Ip): void {
     const move = this.#moves.get(ip);
     if (move?.reason === 'leave' && move.offer === undefined) this.forget(ip);
   }
@@ -148,13 +156,13 @@ export class OutgoingHandOvers {
     if (move === undefined) return;
     this.#moves.delete(ip);
     if (move.offer === undefined) this.#dequeue(move);
-    else this.#leaveOffer(move, move.offer);
+    else this.#removeFromOffer(move, move.offer);
   }
 
   /** Moves the VIPs queued for this member to the next standby. Open offers stay, because the member may have accepted them. */
   memberGone(name: MemberName): void {
-    for (const { queues } of [this.#leaving, this.#ordering]) {
-      for (const move of [...(queues.get(name) ?? [])]) this.#next(move);
+    for (const { queues } of [this.#urgentLane, this.#normalLane]) {
+      for (const move of [...(queues.get(name) ?? [])]) this.#tryNextStandby(move);
     }
   }
 
@@ -172,96 +180,102 @@ export class OutgoingHandOvers {
     return now - offer.startedAt;
   }
 
-  /** Call after merging the claims of a `taken`. Sends `released` if this host no longer answers for any of its VIPs. */
-  taken(message: HandOver, from: Endpoint): void {
+  /** Call after merging the claims of a `receiveTaken`. Sends `released` if this host no longer answers for any of its VIPs. */
+  receiveTaken(message: HandOver, from: Endpoint): void {
     if (message.claims.some(({ ip }) => this.#overlaps.has(ip) || this.#host.ownClaim(ip) !== undefined))
       return;
-    this.#released(message.seq, from);
+    this.#sendReleased(message.seq, from);
   }
 
-  declined(message: HandOver): void {
+  receiveDeclined(message: HandOver): void {
     const offer = this.#offers.get(message.seq);
     if (offer === undefined || offer.to !== message.from) return;
     for (const { ip } of message.claims) {
       const move = offer.moves.get(ip);
-      if (move !== undefined) this.#next(move);
+      if (move !== undefined) this.#tryNextStandby(move);
     }
   }
 
   advance(now: Instant): OutgoingRound {
     for (const offer of [...this.#offers.values()]) {
-      if (now >= offer.deadline) for (const move of [...offer.moves.values()]) this.#next(move);
+      if (now >= offer.deadline) for (const move of [...offer.moves.values()]) this.#tryNextStandby(move);
       else if (now >= offer.resendAt) this.#send(offer, now);
     }
-    const over = this.#endOverlaps(now);
+    const overlapEnded = this.#endOverlaps(now);
     if (this.#hasRoom) {
       this.#hasRoom = false;
-      this.#fill(this.#leaving, now);
-      this.#fill(this.#ordering, now);
+      this.#openOffers(this.#urgentLane, now);
+      this.#openOffers(this.#normalLane, now);
     }
-    const givenUp = this.#givenUp;
-    this.#givenUp = [];
-    return { over, givenUp };
+    const abandoned = this.#abandoned;
+    this.#abandoned = [];
+    return { overlapEnded, abandoned };
   }
 
   deadline(): Instant {
-    if (this.#hasRoom || this.#givenUp.length > 0) return instant(0);
-    let first: Instant = NEVER;
+    if (this.#hasRoom || this.#abandoned.length > 0) return instant(0);
+    let earliestAt: Instant = NEVER;
     for (const { resendAt, deadline } of this.#offers.values()) {
-      if (resendAt < first) first = resendAt;
-      if (deadline < first) first = deadline;
+      if (resendAt < earliestAt) earliestAt = resendAt;
+      if (deadline < earliestAt) earliestAt = deadline;
     }
-    for (const { at } of this.#overlaps.values()) if (at < first) first = at;
-    return first;
+    for (const { at } of this.#overlaps.values()) if (at < earliestAt) earliestAt = at;
+    return earliestAt;
   }
 
   #endOverlaps(now: Instant): readonly Ip[] {
     if (this.#overlaps.size === 0) return [];
-    const over: Ip[] = [];
+    const overlapEnded: Ip[] = [];
     const released = new Map<number, Endpoint>();
     for (const [ip, { at, seq, endpoint }] of this.#overlaps) {
       if (at > now) continue;
-      over.push(ip);
+      overlapEnded.push(ip);
       released.set(seq, endpoint);
     }
-    for (const ip of over) this.#overlaps.delete(ip);
+    for (const ip of overlapEnded) this.#overlaps.delete(ip);
     for (const { seq } of this.#overlaps.values()) released.delete(seq);
-    for (const [seq, endpoint] of released) if (!this.#offers.has(seq)) this.#released(seq, endpoint);
-    return over;
+    for (const [seq, endpoint] of released) if (!this.#offers.has(seq)) this.#sendReleased(seq, endpoint);
+    return overlapEnded;
   }
 
-  #released(seq: number, to: Endpoint): void {
+  #sendReleased(seq: number, to: Endpoint): void {
     this.#host.send(to, { kind: 'released', from: this.#self, seq });
   }
 
   /** Opens one offer per standby, so that a slow standby delays no other. */
-  #fill(lane: Lane, now: Instant): void {
+  #openOffers(lane: Lane, now: Instant): void {
     for (const [to, queue] of lane.queues) {
-      if (lane.underWay >= lane.limit) return;
-      if (lane.open.has(to)) continue;
+      if (lane.inFlight >= lane.limit) return;
+      if (lane.openOffers.has(to)) continue;
       const endpoint = this.#host.endpointOf(to);
       if (endpoint === undefined) {
-        for (const move of [...queue]) this.#next(move);
+        for (const move of [...queue]) this.#tryNextStandby(move);
         continue;
       }
-      this.#open(lane, to, endpoint, queue, now);
+      this.#openOffer(lane, to, endpoint, queue, now);
     }
   }
 
-  #open(lane: Lane, to: MemberName, endpoint: Endpoint, queue: ReadonlySet<PendingMove>, now: Instant): void {
+  #openOffer(
+    lane: Lane,
+    to: MemberName,
+    endpoint: Endpoint,
+    queue: ReadonlySet<PendingMove>,
+    now: Instant,
+  ): void {
     const deadline = after(now, this.#settings.handOverTimeoutMs);
     const seq = this.#nextSeq();
     const moves = new Map<Ip, PendingMove>();
     const offer: Offer = { seq, to, endpoint, lane, moves, startedAt: now, deadline, resendAt: now };
     for (const move of [...queue]) {
-      if (moves.size >= MAX_HANDOVER_CLAIMS || lane.underWay >= lane.limit) break;
+      if (moves.size >= MAX_HANDOVER_CLAIMS || lane.inFlight >= lane.limit) break;
       this.#dequeue(move);
       move.offer = offer;
       moves.set(move.ip, move);
-      lane.underWay += 1;
+      lane.inFlight += 1;
     }
     if (moves.size === 0) return;
-    lane.open.add(to);
+    lane.openOffers.add(to);
     this.#offers.set(seq, offer);
     this.#send(offer, now);
   }
@@ -277,13 +291,13 @@ export class OutgoingHandOvers {
   }
 
   /** Queues the VIP for the next standby, or abandons the hand-over if there is none or its kind allows no other. */
-  #next(move: PendingMove): void {
+  #tryNextStandby(move: PendingMove): void {
     this.forget(move.ip);
-    move.tried.add(move.to);
+    move.triedMembers.add(move.to);
     const mayMove = move.reason === 'leave' && this.#host.mustLeave(move.ip);
-    const standby = mayMove ? this.#host.standbyOf(move.ip, move.tried) : undefined;
+    const standby = mayMove ? this.#host.standbyOf(move.ip, move.triedMembers) : undefined;
     if (standby === undefined) {
-      this.#givenUp.push(move.ip);
+      this.#abandoned.push(move.ip);
       return;
     }
     move.to = standby;
@@ -291,14 +305,14 @@ export class OutgoingHandOvers {
     this.#enqueue(move);
   }
 
-  #leaveOffer(move: PendingMove, offer: Offer): void {
+  #removeFromOffer(move: PendingMove, offer: Offer): void {
     move.offer = undefined;
     offer.moves.delete(move.ip);
-    offer.lane.underWay -= 1;
+    offer.lane.inFlight -= 1;
     this.#hasRoom = true;
     if (offer.moves.size > 0) return;
     this.#offers.delete(offer.seq);
-    offer.lane.open.delete(offer.to);
+    offer.lane.openOffers.delete(offer.to);
   }
 
   #enqueue(move: PendingMove): void {
@@ -322,5 +336,5 @@ export class OutgoingHandOvers {
 }
 
 function newLane(limit: number): Lane {
-  return { limit, queues: new Map(), open: new Set(), underWay: 0 };
+  return { limit, queues: new Map(), openOffers: new Set(), inFlight: 0 };
 }

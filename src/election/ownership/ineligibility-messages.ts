@@ -1,30 +1,30 @@
 import type { Outage } from '../types.ts';
 import {
-  type AddressFacts,
   contenderOf,
   type HostState,
   type Ineligibility,
   type NodeRules,
-  reluctanceFor,
   TIER,
+  tierFor,
+  type VipConstraints,
 } from './ineligibility.ts';
 import { allowsSome, excludingSelector, preferenceRank } from './node-choice.ts';
 
 /** The text for each ineligibility, used in status, `explain`, Events and problems. In these texts, "it" is the host. */
 
 /** The host and VIP that a text is about. */
-export type ObstacleContext = {
+export type IneligibilityContext = {
   readonly host: Pick<HostState, 'node' | 'isStopping'>;
-  readonly address: Pick<AddressFacts, 'ip' | 'nodes' | 'choice'>;
-  readonly rules: Pick<NodeRules, 'yieldingNodes' | 'labels'>;
+  readonly address: Pick<VipConstraints, 'ip' | 'nodes' | 'choice'>;
+  readonly rules: Pick<NodeRules, 'unhealthyNodes' | 'labels'>;
   /** For the reason `gone`: what happened to the host. */
   readonly whyGone: string | undefined;
 };
 
-export function obstacleWords(obstacle: Ineligibility, context: ObstacleContext): string {
+export function ineligibilityText(ineligibility: Ineligibility, context: IneligibilityContext): string {
   const { host, address, rules, whyGone = 'it is dead' } = context;
   const node = `its node ${host.node}`;
-  switch (obstacle) {
+  switch (ineligibility) {
     case 'gone':
       return whyGone;
     case 'no-subnet':
@@ -41,34 +41,34 @@ export function obstacleWords(obstacle: Ineligibility, context: ObstacleContext)
       return `${labels === undefined ? 'it is not a node, so it' : node} does not match ${selector}`;
     }
     case 'not-preferred':
-      return `a preferred host serves it; ${preferenceWords(host, address, rules)}`;
+      return `a preferred host serves it; ${preferenceText(host, address, rules)}`;
     case 'no-endpoint':
       return `${node} has no ready endpoint (externalTrafficPolicy: Local)`;
     case 'not-ready':
       return `kube-proxy of ${node} is not ready for the Service (healthCheckNodePort)`;
     case 'drained':
-      return drainWords(host);
+      return drainText(host);
     case 'booting':
       return 'it has booted and cannot forward traffic yet, and another host is eligible';
     case 'yields':
-      return `${node} ${rules.yieldingNodes.get(host.node)}, and another host is eligible`;
+      return `${node} ${rules.unhealthyNodes.get(host.node)}, and another host is eligible`;
     case 'check-fails':
       return 'its health check fails, or its lbd does not have this [[address]]';
     default:
-      return obstacle satisfies never;
+      return ineligibility satisfies never;
   }
 }
 
-export const WAS_SILENT_WORDS = 'VIPs did not answer there recently';
+export const WAS_SILENT_TEXT = 'VIPs did not answer there recently';
 
-function drainWords({ isStopping }: Pick<HostState, 'isStopping'>): string {
+function drainText({ isStopping }: Pick<HostState, 'isStopping'>): string {
   return isStopping === true ? 'its lbd is stopping' : 'it is drained';
 }
 
 /** Names the preferred selector that the host matches, or else the first one; undefined if the VIP has none. */
-export function preferenceWords(
-  { node }: ObstacleContext['host'],
-  { choice }: Pick<AddressFacts, 'choice'>,
+export function preferenceText(
+  { node }: IneligibilityContext['host'],
+  { choice }: Pick<VipConstraints, 'choice'>,
   { labels }: Pick<NodeRules, 'labels'>,
 ): string | undefined {
   const [first] = choice?.preferred ?? [];
@@ -78,51 +78,51 @@ export function preferenceWords(
 }
 
 /** Why a host serves a VIP only as a last resort; undefined if it is in the normal priority tier. */
-export function reluctanceWords(
+export function lastResortText(
   host: Omit<HostState, 'isUsable'>,
-  address: Pick<AddressFacts, 'rule'>,
+  address: Pick<VipConstraints, 'rule'>,
   rules: NodeRules,
 ): string | undefined {
-  const alone = 'but no better host is available';
-  switch (reluctanceFor(address, contenderOf(host, rules))) {
+  const suffix = 'but no better host is available';
+  switch (tierFor(address, contenderOf(host, rules))) {
     case TIER.normal:
       return undefined;
     case TIER.unhealthyNode:
-      return `its node ${host.node} ${rules.yieldingNodes.get(host.node)}, ${alone}`;
+      return `its node ${host.node} ${rules.unhealthyNodes.get(host.node)}, ${suffix}`;
     case TIER.unproven:
-      return `${host.isBooting ? 'it has booted and cannot forward traffic yet' : WAS_SILENT_WORDS}, ${alone}`;
+      return `${host.isBooting ? 'it has booted and cannot forward traffic yet' : WAS_SILENT_TEXT}, ${suffix}`;
     case TIER.drained:
     case TIER.unprovenAndDrained:
-      return `${drainWords(host)}, ${alone}`;
+      return `${drainText(host)}, ${suffix}`;
     case TIER.checkFailing:
-      return `its health check fails, ${alone}`;
+      return `its health check fails, ${suffix}`;
   }
 }
 
-export const OUTAGE_WORDS: Readonly<Record<Outage, string>> = {
+export const OUTAGE_TEXTS: Readonly<Record<Outage, string>> = {
   'no-ipv6': 'IPv6 is disabled there',
   'no-link': 'it cannot create its interface for routed VIPs',
   'no-router': 'none of its BGP sessions is up',
 };
 
 /** `noHostText()` for a VIP that may have selectors. Unselected hosts are named only if there are no others and some node matches. */
-export function nobodySelectedWords(
-  hosts: readonly { readonly name: string; readonly node: string; readonly words: string }[],
-  { choice }: Pick<AddressFacts, 'choice'>,
+export function noSelectedHostText(
+  hosts: readonly { readonly name: string; readonly node: string; readonly text: string }[],
+  { choice }: Pick<VipConstraints, 'choice'>,
   { labels }: Pick<NodeRules, 'labels'>,
 ): string | undefined {
   if (labels !== undefined && !allowsSome(choice, labels))
     return `no node matches ${choice?.required.map(({ name }) => name).join(' and ')}`;
   const selected = hosts.filter(({ node }) => excludingSelector(choice, labels?.get(node)) === undefined);
-  return nobodyWords((selected.length > 0 ? selected : hosts).map(({ name, words }) => [name, words]));
+  return noHostText((selected.length > 0 ? selected : hosts).map(({ name, text }) => [name, text]));
 }
 
-const HOSTS_NAMED = 3;
+const MAX_NAMED_HOSTS = 3;
 
 /** Why no host may serve a VIP, naming the first few hosts; undefined if `hosts` is empty. */
-export function nobodyWords(hosts: Iterable<readonly [name: string, words: string]>): string | undefined {
-  const found = Array.from(hosts, ([name, words]) => `${name}: ${words}`).sort();
-  if (found.length === 0) return undefined;
-  const more = found.length - HOSTS_NAMED;
-  return `${found.slice(0, HOSTS_NAMED).join('; ')}${more > 0 ? `; and ${more} more` : ''}`;
+export function noHostText(hosts: Iterable<readonly [name: string, words: string]>): string | undefined {
+  const lines = Array.from(hosts, ([name, text]) => `${name}: ${text}`).sort();
+  if (lines.length === 0) return undefined;
+  const omitted = lines.length - MAX_NAMED_HOSTS;
+  return `${lines.slice(0, MAX_NAMED_HOSTS).join('; ')}${omitted > 0 ? `; and ${omitted} more` : ''}`;
 }

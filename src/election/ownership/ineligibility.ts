@@ -1,7 +1,7 @@
 import type { Ip } from '../../lib/ip.ts';
 import type { Labels, LabelsByName } from '../../lib/label-selector.ts';
 import type { HostRule, NodeChoice } from '../types.ts';
-import { isUnready, stateOf, type Unready } from '../wire/member-tags.ts';
+import { checkStateOf, isUnready, type MemberTags } from '../wire/member-tags.ts';
 import { type SilenceSubject, wasSilent } from '../wire/silence-tags.ts';
 import { excludingSelector } from './node-choice.ts';
 
@@ -67,10 +67,10 @@ export type HostState = {
   /** The host is drained only because its lbd is stopping. */
   readonly isStopping?: boolean;
   readonly isBooting: boolean;
-  readonly unready: Unready;
+  readonly tags: MemberTags;
 };
 
-export type AddressFacts = {
+export type VipConstraints = {
   readonly ip: Ip;
   readonly hash: number;
   /** The nodes with a usable endpoint; undefined allows any node. */
@@ -83,17 +83,17 @@ export type AddressFacts = {
 };
 
 /** A live host, with what is needed to rank it. `tier` applies to VIPs of Services. */
-export type Contender = Pick<HostState, 'name' | 'node' | 'isDrained' | 'unready'> & {
+export type Contender = Pick<HostState, 'name' | 'node' | 'isDrained' | 'tags'> & {
   readonly isExcluded: boolean;
   /** Undefined if the host has no Node, or the Nodes are not known yet. */
   readonly labels: Labels | undefined;
-  readonly reluctance: PriorityTier;
+  readonly tier: PriorityTier;
 };
 
 export type NodeRules = {
   readonly excludedNodes: ReadonlySet<string>;
   /** Unhealthy Nodes, whose hosts own VIPs only as a last resort, each with the reason. */
-  readonly yieldingNodes: ReadonlyMap<string, string>;
+  readonly unhealthyNodes: ReadonlyMap<string, string>;
   /** The labels of each Node; undefined until they are known. */
   readonly labels?: LabelsByName | undefined;
 };
@@ -101,23 +101,23 @@ export type NodeRules = {
 /** `isInSubnet`: always true for a routed VIP. `hasBetter`: whether a host in a better priority tier is eligible. */
 export function ineligibilityOf(
   host: HostState,
-  address: AddressFacts,
+  vip: VipConstraints,
   rules: NodeRules,
-  isNear: boolean,
+  isInSubnet: boolean,
   hasBetter: (than: PriorityTier) => boolean,
 ): Ineligibility | undefined {
   if (!host.isUsable) return 'gone';
-  if (!isNear) return 'no-subnet';
+  if (!isInSubnet) return 'no-subnet';
   const contender = contenderOf(host, rules);
-  const obstacle = lastingObstacle(address, contender);
-  if (obstacle !== undefined) return obstacle;
-  const reluctance = reluctanceFor(address, contender);
-  if (reluctance === TIER.normal || !hasBetter(reluctance)) return undefined;
-  return TIER_REASONS[reluctance];
+  const ineligibility = ownIneligibilityOf(vip, contender);
+  if (ineligibility !== undefined) return ineligibility;
+  const tier = tierFor(vip, contender);
+  if (tier === TIER.normal || !hasBetter(tier)) return undefined;
+  return TIER_REASONS[tier];
 }
 
 /** Why an eligible host neither adds nor removes a routed VIP. Only that host knows the reason. Layer 2 VIPs are probed instead. */
-export type Hesitation =
+export type HoldReason =
   /** The VIP is in no pool. Otherwise any client that can write a status could make all hosts blackhole any address. */
   | 'no-pool'
   /** This host depends on a machine at that address, such as its router, which the allocator does not know. */
@@ -125,71 +125,68 @@ export type Hesitation =
   /** This host cannot tell yet whether the VIP is in another host's subnet, and so a layer 2 VIP. */
   | 'too-early';
 
-export function hesitationOf(known: {
+export function holdReasonOf(inputs: {
   readonly isPooled: boolean;
-  readonly isNeededHere: boolean;
+  readonly isProtectedHere: boolean;
   readonly knowsSubnets: boolean;
-}): Hesitation | undefined {
-  if (!known.isPooled) return 'no-pool';
-  if (known.isNeededHere) return 'needed-here';
-  return known.knowsSubnets ? undefined : 'too-early';
+}): HoldReason | undefined {
+  if (!inputs.isPooled) return 'no-pool';
+  if (inputs.isProtectedHere) return 'needed-here';
+  return inputs.knowsSubnets ? undefined : 'too-early';
 }
 
 export function contenderOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules): Contender {
-  const { name, node, isDrained, unready } = host;
+  const { name, node, isDrained, tags } = host;
   const isExcluded = rules.excludedNodes.has(node);
   const labels = rules.labels?.get(node);
-  return { name, node, isDrained, unready, isExcluded, labels, reluctance: reluctanceOf(host, rules) };
+  return { name, node, isDrained, tags, isExcluded, labels, tier: hostTierOf(host, rules) };
 }
 
 /** A host's priority tier for VIPs of Services. */
-export function reluctanceOf(
+export function hostTierOf(
   { isDrained, isBooting, node }: Pick<HostState, 'isDrained' | 'isBooting' | 'node'>,
-  { yieldingNodes }: Pick<NodeRules, 'yieldingNodes'>,
+  { unhealthyNodes }: Pick<NodeRules, 'unhealthyNodes'>,
 ): PriorityTier {
   if (isBooting) return isDrained ? TIER.unprovenAndDrained : TIER.unproven;
   if (isDrained) return TIER.drained;
-  return yieldingNodes.has(node) ? TIER.unhealthyNode : TIER.normal;
+  return unhealthyNodes.has(node) ? TIER.unhealthyNode : TIER.normal;
 }
 
 /** A host's priority tier for one VIP. An [[address]] needs neither a Node nor kube-proxy. */
-export function reluctanceFor(
-  address: Pick<AddressFacts, 'rule'> & SilenceSubject,
-  host: Contender,
-): PriorityTier {
-  if (failsCheck(address, host)) return TIER.checkFailing;
-  if (wasSilent(host.unready, address)) return host.isDrained ? TIER.unprovenAndDrained : TIER.unproven;
-  if (address.rule === undefined) return host.reluctance;
+export function tierFor(vip: Pick<VipConstraints, 'rule'> & SilenceSubject, host: Contender): PriorityTier {
+  if (failsCheck(vip, host)) return TIER.checkFailing;
+  if (wasSilent(host.tags, vip)) return host.isDrained ? TIER.unprovenAndDrained : TIER.unproven;
+  if (vip.rule === undefined) return host.tier;
   return host.isDrained ? TIER.drained : TIER.normal;
 }
 
 /** Whether the VIP belongs to an [[address]] whose health check fails on the host. */
-export function failsCheck({ rule }: Pick<AddressFacts, 'rule'>, host: Pick<HostState, 'unready'>): boolean {
-  const state = rule && stateOf(host.unready, rule.hashes);
+export function failsCheck({ rule }: Pick<VipConstraints, 'rule'>, host: Pick<HostState, 'tags'>): boolean {
+  const state = rule && checkStateOf(host.tags, rule.hashes);
   return state === 'unable' || state === 'late';
 }
 
 /** Whether a live host may acquire the VIP, and is in a better priority tier than `than`. */
-export function mayTake(
-  address: Omit<AddressFacts, 'ip'>,
+export function mayAcquire(
+  vip: Omit<VipConstraints, 'ip'>,
   host: Contender,
   than: PriorityTier = TIER.checkFailing,
 ): boolean {
-  const { rule } = address;
-  if (lastingObstacle(address, host) !== undefined || reluctanceFor(address, host) >= than) return false;
-  return rule === undefined || stateOf(host.unready, rule.hashes) === 'able';
+  const { rule } = vip;
+  if (ownIneligibilityOf(vip, host) !== undefined || tierFor(vip, host) >= than) return false;
+  return rule === undefined || checkStateOf(host.tags, rule.hashes) === 'able';
 }
 
 /** Why a live host is ineligible regardless of the other hosts. The election calls this for each candidate. */
-export function lastingObstacle(
-  { nodes, hash, rule, isSpread, choice }: Omit<AddressFacts, 'ip'>,
-  { name, node, unready, isExcluded, labels }: Contender,
+export function ownIneligibilityOf(
+  { nodes, hash, rule, isSpread, choice }: Omit<VipConstraints, 'ip'>,
+  { name, node, tags, isExcluded, labels }: Contender,
 ): 'not-listed' | 'excluded' | 'not-selected' | 'no-endpoint' | 'not-ready' | undefined {
   if (rule !== undefined) return rule.allows(name) ? undefined : 'not-listed';
   if (isExcluded) return 'excluded';
-  if (isSpread && nodes?.size !== 0 && unready.ownsForNodes) return undefined;
+  if (isSpread && nodes?.size !== 0 && tags.ownsForNodes) return undefined;
   if (excludingSelector(choice, labels) !== undefined) return 'not-selected';
   if (nodes === undefined) return undefined;
   if (!nodes.has(node)) return 'no-endpoint';
-  return isUnready(unready, hash) ? 'not-ready' : undefined;
+  return isUnready(tags, hash) ? 'not-ready' : undefined;
 }

@@ -1,9 +1,9 @@
 import type { MoveReason } from '../../lib/text/move-reasons.ts';
 import { after } from '../../lib/time.ts';
 import type { Move } from '../effects.ts';
-import type { Member, MemberMeta, MemberName, Refusal } from '../types.ts';
+import type { KeyMismatch, Member, MemberMeta, MemberName } from '../types.ts';
 import { isStopping } from '../wire/member-tags.ts';
-import type { AddressPlacement, Eligibility } from './eligibility.ts';
+import type { Eligibility, VipPlacement } from './eligibility.ts';
 import type { Ineligibility } from './ineligibility.ts';
 import type { OwnerHealth } from './owner-health.ts';
 import type { SelfState } from './self-state.ts';
@@ -21,19 +21,19 @@ import type { SilentVips } from './silent-vips.ts';
 const CATCH_UP_MS = 1_000;
 
 /** A move whose reason is not known yet. */
-export type SeenMove = Omit<Move, 'why'> & {
+export type ObservedMove = Omit<Move, 'why'> & {
   /** `direct`: the new claim has the next epoch. `released`: the VIP had no owner in between. `gap`: this host missed a claim. */
   readonly path: 'direct' | 'released' | 'gap';
   /** Why this host released the VIP, if it is the previous owner. */
-  readonly decided: MoveReason | undefined;
+  readonly ownReason: MoveReason | undefined;
 };
 
 type Sources = {
   readonly host: SelfState;
   readonly eligibility: Eligibility;
   readonly ownerHealth: OwnerHealth;
-  readonly silentVips: Pick<SilentVips, 'hasLeft'>;
-  readonly refusal: (member: Member) => Refusal | undefined;
+  readonly silentVips: Pick<SilentVips, 'hasMovedFrom'>;
+  readonly keyMismatchOf: (member: Member) => KeyMismatch | undefined;
 };
 
 export class MoveReasons {
@@ -44,63 +44,63 @@ export class MoveReasons {
   }
 
   /** The reason, if no later update would change it. `vip` is undefined for a VIP that this host does not know. */
-  certain(move: SeenMove, place: AddressPlacement | undefined): MoveReason | undefined {
-    const { ip, from, decided } = move;
-    if (this.#sources.silentVips.hasLeft(ip, from)) return 'no-answer';
+  certainReason(move: ObservedMove, vip: VipPlacement | undefined): MoveReason | undefined {
+    const { ip, from, ownReason } = move;
+    if (this.#sources.silentVips.hasMovedFrom(ip, from)) return 'no-answer';
     // A host that requests a VIP may know its reason before the owner does.
-    if (decided !== undefined && decided !== 'requested') return decided;
-    return this.observed(from, place);
+    if (ownReason !== undefined && ownReason !== 'requested') return ownReason;
+    return this.observedReason(from, vip);
   }
 
   /** The likely reason for a move from an owner that is still eligible. */
-  inferred(move: SeenMove, place: AddressPlacement | undefined): MoveReason {
+  inferredReason(move: ObservedMove, vip: VipPlacement | undefined): MoveReason {
     const { host, eligibility } = this.#sources;
-    const { from, to, path, decided } = move;
+    const { from, to, path, ownReason } = move;
     if (path === 'released') return 'released';
-    if (from === host.name && decided === undefined) return 'superseded';
-    const isPlanned = decided !== undefined || (path === 'direct' && this.#sawBothHosts(move));
-    if (place !== undefined && eligibility.preferredTo(from, place) === to) return 'not-preferred';
-    if (place !== undefined && isPlanned && host.isViewFresh(place) && eligibility.standby(place) === to)
+    if (from === host.name && ownReason === undefined) return 'superseded';
+    const isPlanned = ownReason !== undefined || (path === 'direct' && this.#sawBothHosts(move));
+    if (vip !== undefined && eligibility.preferredTo(from, vip) === to) return 'not-preferred';
+    if (vip !== undefined && isPlanned && host.isViewFresh(vip) && eligibility.standby(vip) === to)
       return 'rebalance';
-    return decided ?? 'unknown';
+    return ownReason ?? 'unknown';
   }
 
   /** Why a host should not own the VIP now, as a move reason. */
-  observed(name: MemberName, place: AddressPlacement | undefined): MoveReason | undefined {
+  observedReason(name: MemberName, vip: VipPlacement | undefined): MoveReason | undefined {
     const { eligibility } = this.#sources;
-    const obstacle = place && eligibility.obstacle(name, place);
-    const failure = place && eligibility.failure(name, place);
+    const ineligibility = vip && eligibility.ineligibility(name, vip);
+    const checkFailure = vip && eligibility.checkFailure(name, vip);
     // This host may not know the better host to which a drained owner handed the VIP over.
-    const drain = this.isDrained(name) ? this.#drainOf(name) : undefined;
-    if (obstacle === undefined) return failure ?? this.absenceOf(name) ?? drain;
-    return this.absenceOf(name) ?? this.of(obstacle, name, place);
+    const drainReason = this.isDrained(name) ? this.#drainReasonOf(name) : undefined;
+    if (ineligibility === undefined) return checkFailure ?? this.goneReasonOf(name) ?? drainReason;
+    return this.goneReasonOf(name) ?? this.reasonFor(ineligibility, name, vip);
   }
 
   /** Maps a host's ineligibility to a move reason. */
-  of(obstacle: Ineligibility, name: MemberName, place: AddressPlacement | undefined): MoveReason {
-    switch (obstacle) {
+  reasonFor(ineligibility: Ineligibility, name: MemberName, vip: VipPlacement | undefined): MoveReason {
+    switch (ineligibility) {
       case 'gone':
         // A host that is no longer in the member table died long ago.
         return 'died';
       case 'drained':
-        return this.#drainOf(name);
+        return this.#drainReasonOf(name);
       case 'booting':
         return 'rebalance';
       case 'yields':
         return 'yielding';
       case 'check-fails':
-        return (place && this.#sources.eligibility.failure(name, place)) ?? obstacle;
+        return (vip && this.#sources.eligibility.checkFailure(name, vip)) ?? ineligibility;
       default:
-        return obstacle;
+        return ineligibility;
     }
   }
 
   /** Why a member counts as gone; undefined if it is live. */
-  absenceOf(name: MemberName): MoveReason | undefined {
-    const { member, silence } = this.#sources.ownerHealth.of(name);
+  goneReasonOf(name: MemberName): MoveReason | undefined {
+    const { member, failure } = this.#sources.ownerHealth.of(name);
     if (member?.state === 'left') return 'left';
-    if (silence === undefined && member?.state !== 'dead') return undefined;
-    return (member && this.#sources.refusal(member)) ?? silence?.why ?? 'died';
+    if (failure === undefined && member?.state !== 'dead') return undefined;
+    return (member && this.#sources.keyMismatchOf(member)) ?? failure?.why ?? 'died';
   }
 
   isDrained(name: MemberName): boolean {
@@ -108,14 +108,14 @@ export class MoveReasons {
   }
 
   /** A stop is a drain followed by a farewell message. Report the same reason before and after the farewell. */
-  #drainOf(name: MemberName): MoveReason {
+  #drainReasonOf(name: MemberName): MoveReason {
     return isStopping(this.#metaOf(name)) ? 'left' : 'drained';
   }
 
-  #sawBothHosts({ from, to, at }: SeenMove): boolean {
+  #sawBothHosts({ from, to, at }: ObservedMove): boolean {
     const { host, ownerHealth } = this.#sources;
     return [from, to].every(
-      (name) => name === host.name || after(ownerHealth.of(name).backAt, CATCH_UP_MS) <= at,
+      (name) => name === host.name || after(ownerHealth.of(name).returnedAt, CATCH_UP_MS) <= at,
     );
   }
 

@@ -4,10 +4,10 @@ import type { Effect, Report } from '../effects.ts';
 import type { Acquisition, Claim, Grant, LocalState, MemberName } from '../types.ts';
 import type { ClaimUpdate } from '../wire/message.ts';
 import { Claims } from './claims.ts';
-import type { SeenMove } from './move-reasons.ts';
+import type { ObservedMove } from './move-reasons.ts';
 
 /** `isOwn`: this host has just made the claim. `releasedAt`: when the previous owner lost the VIP. */
-type OnMove = (move: Omit<SeenMove, 'decided'>, isOwn: boolean, releasedAt: Instant) => void;
+type OnMove = (move: Omit<ObservedMove, 'ownReason'>, isOwn: boolean, releasedAt: Instant) => void;
 
 /**
  * Holds the claim table, this host's grants and the kernel state of its VIPs, and publishes each change. `ownership.ts` makes the decisions.
@@ -20,13 +20,13 @@ export class OwnClaims {
   readonly #onMove: OnMove;
   readonly #grants = new Map<Ip, Grant>();
   /** VIPs that are failing over to this host and have not been added yet. */
-  readonly #takeOvers = new Set<Ip>();
+  readonly #pendingFailovers = new Set<Ip>();
   /** Granted VIPs that have not been added yet. */
-  readonly #untaken = new Set<Ip>();
+  readonly #notYetHeld = new Set<Ip>();
   /** The state of each VIP on this host, unless it is `absent`. */
-  readonly #local = new Map<Ip, LocalState>();
+  readonly #localStates = new Map<Ip, LocalState>();
   /** VIPs that other owners have released since the last `flush()`. */
-  #released: Ip[] = [];
+  #releasedVips: Ip[] = [];
   #grantsChanged = false;
   #claimsChanged = false;
 
@@ -51,54 +51,54 @@ export class OwnClaims {
   }
 
   /** Returns a copy, because callers change claims while they iterate. */
-  ownAddresses(): readonly Ip[] {
+  ownVips(): readonly Ip[] {
     return [...this.claims.ownedBy(this.#self)];
   }
 
   /** Merges a claim; returns whether it was newer. */
-  learn(claim: Claim, now: Instant, isOwn = false): boolean {
-    const { owner: before, epoch: epochBefore = 0 } = this.claims.get(claim.ip) ?? {};
-    const last = this.claims.lastOwner(claim.ip);
-    const releasedAt = before === undefined ? (this.claims.since(claim.ip) ?? now) : now;
+  mergeClaim(claim: Claim, now: Instant, isOwn = false): boolean {
+    const { owner: previousOwner, epoch: previousEpoch = 0 } = this.claims.get(claim.ip) ?? {};
+    const lastOwner = this.claims.lastOwner(claim.ip);
+    const releasedAt = previousOwner === undefined ? (this.claims.since(claim.ip) ?? now) : now;
     if (this.claims.merge(claim, now) !== 'newer') return false;
-    if (last !== undefined && claim.owner !== undefined && last !== claim.owner) {
+    if (lastOwner !== undefined && claim.owner !== undefined && lastOwner !== claim.owner) {
       const { ip, owner: to, epoch } = claim;
-      const path = before === undefined ? 'released' : epoch === epochBefore + 1 ? 'direct' : 'gap';
-      this.#onMove({ ip, from: last, to, epoch, at: now, path }, isOwn, releasedAt);
+      const path = previousOwner === undefined ? 'released' : epoch === previousEpoch + 1 ? 'direct' : 'gap';
+      this.#onMove({ ip, from: lastOwner, to, epoch, at: now, path }, isOwn, releasedAt);
     }
-    if (claim.owner === undefined && before !== undefined && before !== this.#self)
-      this.#released.push(claim.ip);
+    if (claim.owner === undefined && previousOwner !== undefined && previousOwner !== this.#self)
+      this.#releasedVips.push(claim.ip);
     this.#claimsChanged = true;
     return true;
   }
 
-  passOn(claim: Claim): void {
+  broadcast(claim: Claim): void {
     this.#broadcast({ kind: 'claim', ...claim });
   }
 
   /** Claims the VIP for this host, with the next epoch. */
   claim(ip: Ip, now: Instant): Claim {
-    const claim = this.#raise(ip, this.#self, now);
+    const claim = this.#raiseEpoch(ip, this.#self, now);
     this.report({ kind: 'claimed', claim });
     return claim;
   }
 
   /** Releases the VIP. Returns false at MAX_EPOCH, where no claim can replace the current one. */
   release(ip: Ip, now: Instant): boolean {
-    const claim = this.#raise(ip, undefined, now);
+    const claim = this.#raiseEpoch(ip, undefined, now);
     this.report({ kind: 'released', claim });
     return this.claims.get(ip)?.epoch === claim.epoch;
   }
 
   /** Claims or releases a port block for this host, without the report that a VIP would cause. */
-  setBlock(ip: Ip, isOwn: boolean, now: Instant): void {
-    this.#raise(ip, isOwn ? this.#self : undefined, now);
+  setPortBlock(ip: Ip, isOwn: boolean, now: Instant): void {
+    this.#raiseEpoch(ip, isOwn ? this.#self : undefined, now);
   }
 
-  #raise(ip: Ip, owner: MemberName | undefined, now: Instant): Claim {
-    const claim: Claim = { ip, owner, epoch: (this.claims.get(ip)?.epoch ?? this.claims.floor) + 1 };
-    this.learn(claim, now, true);
-    this.passOn(claim);
+  #raiseEpoch(ip: Ip, owner: MemberName | undefined, now: Instant): Claim {
+    const claim: Claim = { ip, owner, epoch: (this.claims.get(ip)?.epoch ?? this.claims.baseEpoch) + 1 };
+    this.mergeClaim(claim, now, true);
+    this.broadcast(claim);
     return claim;
   }
 
@@ -107,43 +107,43 @@ export class OwnClaims {
   }
 
   /** Whether a failover to this host is pending. */
-  get isTakingOver(): boolean {
-    return this.#takeOvers.size > 0;
+  get hasPendingFailover(): boolean {
+    return this.#pendingFailovers.size > 0;
   }
 
   /** Whether this host has held the VIP since it was granted. */
   isServed(ip: Ip): boolean {
-    return this.local(ip) === 'held' || (this.#grants.has(ip) && !this.#untaken.has(ip));
+    return this.local(ip) === 'held' || (this.#grants.has(ip) && !this.#notYetHeld.has(ip));
   }
 
-  grant(ip: Ip, epoch: number, entry: Acquisition): void {
-    this.#grants.set(ip, { ip, epoch, entry });
-    if (this.local(ip) !== 'held') this.#untaken.add(ip);
-    if (entry.kind === 'take-over') this.#takeOvers.add(ip);
-    else this.#takeOvers.delete(ip);
+  grant(ip: Ip, epoch: number, acquisition: Acquisition): void {
+    this.#grants.set(ip, { ip, epoch, acquisition });
+    if (this.local(ip) !== 'held') this.#notYetHeld.add(ip);
+    if (acquisition.kind === 'take-over') this.#pendingFailovers.add(ip);
+    else this.#pendingFailovers.delete(ip);
     this.#grantsChanged = true;
   }
 
   /** This host holds and owns the VIP, so it would reacquire it as `return`. Emits no `grants-changed`: the driver has nothing to do. */
-  settled({ ip, epoch }: Claim): void {
-    this.#grants.set(ip, { ip, epoch, entry: RETURN });
-    this.#takeOvers.delete(ip);
+  markOwned({ ip, epoch }: Claim): void {
+    this.#grants.set(ip, { ip, epoch, acquisition: REACQUIRE });
+    this.#pendingFailovers.delete(ip);
   }
 
   withdraw(ip: Ip): void {
-    this.#takeOvers.delete(ip);
-    this.#untaken.delete(ip);
+    this.#pendingFailovers.delete(ip);
+    this.#notYetHeld.delete(ip);
     if (this.#grants.delete(ip)) this.#grantsChanged = true;
   }
 
   setLocal(ip: Ip, state: LocalState): void {
-    if (state === 'absent') this.#local.delete(ip);
-    else this.#local.set(ip, state);
-    if (state === 'held') this.#untaken.delete(ip);
+    if (state === 'absent') this.#localStates.delete(ip);
+    else this.#localStates.set(ip, state);
+    if (state === 'held') this.#notYetHeld.delete(ip);
   }
 
   local(ip: Ip): LocalState {
-    return this.#local.get(ip) ?? 'absent';
+    return this.#localStates.get(ip) ?? 'absent';
   }
 
   /** Announces these VIPs again, because a machine may have missed the first announcement. */
@@ -159,11 +159,11 @@ export class OwnClaims {
   flush(): void {
     if (this.#claimsChanged) this.#out.push({ kind: 'persist' });
     if (this.#grantsChanged) this.#out.push({ kind: 'grants-changed' });
-    if (this.#released.length > 0) this.#out.push({ kind: 'released', ips: this.#released });
-    this.#released = [];
+    if (this.#releasedVips.length > 0) this.#out.push({ kind: 'released', ips: this.#releasedVips });
+    this.#releasedVips = [];
     this.#claimsChanged = false;
     this.#grantsChanged = false;
   }
 }
 
-export const RETURN: Acquisition = { kind: 'return' };
+export const REACQUIRE: Acquisition = { kind: 'return' };

@@ -9,9 +9,9 @@ import { NODE_PORTS, PORTS_PER_BLOCK } from '../../lib/port-ranges.ts';
  */
 
 const LAST_PORT = 65_535;
-const DISCARDED = parseIp('100::');
-assert(DISCARDED !== undefined, 'the prefix of RFC 6666');
-const FIRST_CLAIM = ipToNumber(DISCARDED);
+const DISCARD_PREFIX = parseIp('100::');
+assert(DISCARD_PREFIX !== undefined, 'the prefix of RFC 6666');
+const DISCARD_BASE = ipToNumber(DISCARD_PREFIX);
 
 /** The claimable blocks, ascending. Excludes ports below 1,024 and NodePorts, which clients use at every address of a node, VIPs included. */
 export const PORT_BLOCKS: readonly number[] = Array.from(
@@ -19,23 +19,23 @@ export const PORT_BLOCKS: readonly number[] = Array.from(
   (_, index) => index * PORTS_PER_BLOCK,
 ).filter((block) => block > 0 && (block + PORTS_PER_BLOCK <= NODE_PORTS.first || block > NODE_PORTS.last));
 
-const CLAIMS: ReadonlyMap<number, Ip> = new Map(
-  PORT_BLOCKS.map((block) => [block, ipFromNumber('v6', FIRST_CLAIM + BigInt(block))]),
+const CLAIM_IP_BY_BLOCK: ReadonlyMap<number, Ip> = new Map(
+  PORT_BLOCKS.map((block) => [block, ipFromNumber('v6', DISCARD_BASE + BigInt(block))]),
 );
-const NAMES: ReadonlySet<Ip> = new Set(CLAIMS.values());
+const CLAIM_IPS: ReadonlySet<Ip> = new Set(CLAIM_IP_BY_BLOCK.values());
 
 /** The address that stands for the block in the claim table. */
-export function claimedAs(block: number): Ip {
-  const ip = CLAIMS.get(block);
+export function claimIpOf(block: number): Ip {
+  const ip = CLAIM_IP_BY_BLOCK.get(block);
   assert(ip !== undefined, `no block begins with port ${block}`);
   return ip;
 }
 
 export function isPortBlock(ip: Ip): boolean {
-  return NAMES.has(ip);
+  return CLAIM_IPS.has(ip);
 }
 
 /** How many of these claimed addresses are port blocks. */
 export function countBlocks(claimed: ReadonlySet<Ip>): number {
-  return claimed.size === 0 ? 0 : NAMES.intersection(claimed).size;
+  return claimed.size === 0 ? 0 : CLAIM_IPS.intersection(claimed).size;
 }

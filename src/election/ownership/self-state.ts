@@ -1,6 +1,6 @@
 import { segmentKey } from '../segment-key.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
-import type { AddressPlacement } from './eligibility.ts';
+import type { VipPlacement } from './eligibility.ts';
 
 /** This host's metadata, its isolation on each segment, and whether its view of the cluster is fresh. */
 export class SelfState {
@@ -10,7 +10,7 @@ export class SelfState {
   /** Whether the API server has responded since lbd started. */
   isClusterKnown = false;
   readonly #isolated = new Set<SegmentKey>();
-  readonly #deaf = new Set<SegmentKey>();
+  readonly #isolatedHolding = new Set<SegmentKey>();
   #segments: ReadonlySet<SegmentKey> = new Set();
   #meta: MemberMeta;
 
@@ -38,42 +38,41 @@ export class SelfState {
   }
 
   /** Marks a segment on which this host is isolated but keeps its VIPs. Returns whether the state changed. */
-  setDeaf(segment: SegmentKey, isDeaf: boolean): boolean {
-    if (this.#deaf.has(segment) === isDeaf) return false;
-    if (isDeaf) this.#deaf.add(segment);
-    else this.#deaf.delete(segment);
+  setIsolatedHolding(segment: SegmentKey, isIsolated: boolean): boolean {
+    if (this.#isolatedHolding.has(segment) === isIsolated) return false;
+    if (isIsolated) this.#isolatedHolding.add(segment);
+    else this.#isolatedHolding.delete(segment);
     return true;
   }
 
   /** Whether this host's data on the VIP's eligible hosts is current. An [[address]] needs only gossip. */
-  isViewFresh({ rule }: AddressPlacement): boolean {
+  isViewFresh({ rule }: VipPlacement): boolean {
     return this.isClusterFresh || rule !== undefined;
   }
 
   /** Whether this host has known the VIP's eligible hosts at any time since lbd started. */
-  hasView({ rule }: AddressPlacement): boolean {
+  hasView({ rule }: VipPlacement): boolean {
     return this.isClusterKnown || rule !== undefined;
   }
 
   /** Whether this host is isolated, but keeps its VIPs, in all its subnets that contain the VIP. */
-  isDeafTo(place: AddressPlacement): boolean {
-    return this.segmentsOf(place).every((key) => this.#deaf.has(key));
+  isIsolatedFrom(vip: VipPlacement): boolean {
+    return this.segmentsOf(vip).every((key) => this.#isolatedHolding.has(key));
   }
 
-  heard(): readonly SegmentKey[] {
+  connectedSegments(): readonly SegmentKey[] {
     return [...this.#segments].filter((key) => !this.#isolated.has(key));
   }
 
   /** This host's segments that contain the VIP and are not isolated. */
-  segmentsOf(place: AddressPlacement): readonly SegmentKey[] {
+  segmentsOf(vip: VipPlacement): readonly SegmentKey[] {
     const keys: SegmentKey[] = [];
-    for (const { key } of place.groups)
-      if (this.#segments.has(key) && !this.#isolated.has(key)) keys.push(key);
+    for (const { key } of vip.groups) if (this.#segments.has(key) && !this.#isolated.has(key)) keys.push(key);
     return keys;
   }
 
   /** Whether this host has a working, connected NIC in the VIP's subnet. */
-  reaches(place: AddressPlacement): boolean {
-    return this.segmentsOf(place).length > 0;
+  reaches(vip: VipPlacement): boolean {
+    return this.segmentsOf(vip).length > 0;
   }
 }

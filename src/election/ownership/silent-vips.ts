@@ -2,11 +2,11 @@ import { type DamperPolicy, type DamperStatus, FlapDamper } from '../../lib/flap
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
 import { isBefore030 } from '../../lib/version.ts';
-import { verdictMs } from '../failure-detector/watch-timing.ts';
+import { detectionMs } from '../failure-detector/watch-timing.ts';
 import { segmentOf } from '../member-segments.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';
-import { unreadyOf } from '../wire/member-tags.ts';
+import { tagsOf } from '../wire/member-tags.ts';
 import { canVerify, reportsOwner, reportsVip } from '../wire/silence-tags.ts';
 
 /**
@@ -19,14 +19,14 @@ import { canVerify, reportsOwner, reportsVip } from '../wire/silence-tags.ts';
 
 const DAMPING = { firstDelay: 60_000, factor: 2, maxDelay: 3_600_000, isExpiryExclusive: true };
 /** A report against the new owner within this many verification intervals means that the move did not help. */
-const REMEMBERED_INTERVALS = 8;
+const EXPIRY_INTERVALS = 8;
 /** Moved VIPs are verified one after another, so each one extends the expiry, up to a limit. */
 const INTERVALS_PER_VIP = 2;
-const MOST_REMEMBERED_INTERVALS = 40;
+const MAX_EXPIRY_INTERVALS = 40;
 
 /** How often a host probes one VIP of each neighbour. Grows with the failure detection time. */
 export function verifyIntervalMs(settings: ElectionSettings): number {
-  return Math.max(1_500, 2 * verdictMs(settings));
+  return Math.max(1_500, 2 * detectionMs(settings));
 }
 
 export type SilentVip = {
@@ -34,7 +34,7 @@ export type SilentVip = {
   /** Consecutive moves after which the VIP stayed silent. */
   readonly moves: number;
   /** When the first standby may acquire the VIP. */
-  readonly actAt: Instant;
+  readonly moveAt: Instant;
 };
 
 /** `damper.stableSince`: when the report ended or the VIP moved; NEVER while the VIP is silent. */
@@ -74,8 +74,8 @@ export class SilentVips {
     this.#damping = {
       ...DAMPING,
       get expiryMs() {
-        const intervals = REMEMBERED_INTERVALS + INTERVALS_PER_VIP * (entries.size - 1);
-        return Math.min(intervals, MOST_REMEMBERED_INTERVALS) * verifyIntervalMs(options.settings);
+        const intervals = EXPIRY_INTERVALS + INTERVALS_PER_VIP * (entries.size - 1);
+        return Math.min(intervals, MAX_EXPIRY_INTERVALS) * verifyIntervalMs(options.settings);
       },
     };
   }
@@ -87,8 +87,8 @@ export class SilentVips {
 
   /** Undefined unless the VIP is silent and its next move is delayed. */
   damperStatus(ip: Ip, now: Instant): DamperStatus | undefined {
-    const { moves: flaps = 0, actAt = now } = this.get(ip) ?? {};
-    return actAt > now ? { kind: 'silent-vip', flaps, remainingMs: actAt - now } : undefined;
+    const { moves: flaps = 0, moveAt = now } = this.get(ip) ?? {};
+    return moveAt > now ? { kind: 'silent-vip', flaps, remainingMs: moveAt - now } : undefined;
   }
 
   count(): number {
@@ -96,7 +96,7 @@ export class SilentVips {
   }
 
   /** Whether the VIP has just moved away from `owner` because it was silent there. */
-  hasLeft(ip: Ip, owner: MemberName): boolean {
+  hasMovedFrom(ip: Ip, owner: MemberName): boolean {
     const entry = this.#entries.get(ip);
     return entry?.hasMoved === true && entry.owner === owner && this.unverified.has(ip);
   }
@@ -110,23 +110,23 @@ export class SilentVips {
     const canProbe = (meta: MemberMeta) =>
       segmentOf({ meta }, segment) !== undefined &&
       !isBefore030(meta.version) &&
-      canVerify(unreadyOf(meta), segment);
+      canVerify(tagsOf(meta), segment);
     return [...this.#members].flatMap(([name, meta]) => (name !== owner && canProbe(meta) ? name : []));
   }
 
   /** `meta` is undefined for a member that is gone, whose reports may be outdated. */
   memberChanged(name: MemberName, meta: MemberMeta | undefined): void {
     // Every member matters: an owner's tags can exempt its VIPs, and any host may be needed for a second report.
-    this.changed();
+    this.invalidate();
     if (meta === undefined) this.#members.delete(name);
     else this.#members.set(name, meta);
-    if (meta !== undefined && unreadyOf(meta).hasSilenceReports) this.#reporters.set(name, meta);
+    if (meta !== undefined && tagsOf(meta).hasSilenceReports) this.#reporters.set(name, meta);
     else this.#reporters.delete(name);
-    this.changed();
+    this.invalidate();
   }
 
   /** Call when claims or wanted VIPs change. */
-  changed(): void {
+  invalidate(): void {
     this.#isOutdated ||= this.#reporters.size > 0;
   }
 
@@ -145,7 +145,7 @@ export class SilentVips {
   update(now: Instant): { readonly begun: readonly Ip[]; readonly ended: readonly Ip[] } | undefined {
     if (!this.#isOutdated) return undefined;
     this.#isOutdated = false;
-    const reported = this.#reported();
+    const reported = this.#confirmedReports();
     const [begun, ended]: [Ip[], Ip[]] = [[], []];
     for (const [ip, entry] of this.#entries) {
       if (entry.damper.hasExpired(now)) this.#forget(ip);
@@ -164,30 +164,30 @@ export class SilentVips {
   }
 
   /** The VIPs with enough reports, and their owners. Records the other reported VIPs as unconfirmed. */
-  #reported(): ReadonlyMap<Ip, MemberName> {
+  #confirmedReports(): ReadonlyMap<Ip, MemberName> {
     const { self, ownedBy, expectedOn } = this.#options;
-    const isOff = unreadyOf(this.#members.get(self) ?? {}).isVerificationOff;
-    const reporters = isOff ? [] : [...this.#reporters];
-    const against = (owner: MemberName) =>
-      reporters.filter(([, meta]) => reportsOwner(unreadyOf(meta), owner));
-    this.reportedOwners = [...this.#members.keys()].filter((owner) => against(owner).length > 0);
-    const [reported, once] = [new Map<Ip, MemberName>(), new Set<Ip>()];
+    const isVerificationOff = tagsOf(this.#members.get(self) ?? {}).isVerificationOff;
+    const reporters = isVerificationOff ? [] : [...this.#reporters];
+    const reportersOf = (owner: MemberName) =>
+      reporters.filter(([, meta]) => reportsOwner(tagsOf(meta), owner));
+    this.reportedOwners = [...this.#members.keys()].filter((owner) => reportersOf(owner).length > 0);
+    const [reported, reportedOnce] = [new Map<Ip, MemberName>(), new Set<Ip>()];
     for (const owner of this.reportedOwners) {
-      const [witnesses, probers] = [against(owner), new Map<SegmentKey, readonly MemberName[]>()];
+      const [witnesses, probers] = [reportersOf(owner), new Map<SegmentKey, readonly MemberName[]>()];
       for (const ip of ownedBy(owner))
         for (const key of expectedOn(ip, owner)) {
           const isReporting = reportsVip(owner, key, ip);
-          const [first, second] = witnesses.filter(([, meta]) => isReporting(unreadyOf(meta)));
+          const [first, second] = witnesses.filter(([, meta]) => isReporting(tagsOf(meta)));
           if (first === undefined) continue;
           if (!probers.has(key)) probers.set(key, this.probers(owner, key));
           if (second !== undefined || probers.get(key)?.every((name) => name === first[0]))
             reported.set(ip, owner);
-          else once.add(ip);
+          else reportedOnce.add(ip);
         }
     }
-    for (const ip of this.#reportedOnce.difference(once)) this.unconfirmed.delete(ip);
-    for (const ip of once.difference(this.#reportedOnce)) this.unconfirmed.add(ip);
-    this.#reportedOnce = once;
+    for (const ip of this.#reportedOnce.difference(reportedOnce)) this.unconfirmed.delete(ip);
+    for (const ip of reportedOnce.difference(this.#reportedOnce)) this.unconfirmed.add(ip);
+    this.#reportedOnce = reportedOnce;
     return reported;
   }
 
@@ -204,11 +204,11 @@ function nextEntry(
   now: Instant,
 ): Entry {
   // A report that ends and comes back does not end the back-off.
-  const isDamped = previous?.hasMoved === true || (previous?.owner === owner && previous.actAt > now);
-  if (!isDamped) return { owner, moves: 0, actAt: now, damper: new FlapDamper(policy), hasMoved: false };
+  const isDamped = previous?.hasMoved === true || (previous?.owner === owner && previous.moveAt > now);
+  if (!isDamped) return { owner, moves: 0, moveAt: now, damper: new FlapDamper(policy), hasMoved: false };
   const { damper } = previous;
   damper.stableSince = NEVER;
   if (!previous.hasMoved) return previous;
   damper.recordFlap();
-  return { owner, moves: damper.flaps, actAt: after(now, damper.delay), damper, hasMoved: false };
+  return { owner, moves: damper.flaps, moveAt: after(now, damper.delay), damper, hasMoved: false };
 }

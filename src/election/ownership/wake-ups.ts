@@ -3,34 +3,34 @@ import { type Instant, NEVER } from '../../lib/time.ts';
 
 /** A timer for each VIP. Many VIPs share a deadline, so a linear scan is cheap enough. */
 export class WakeUps {
-  readonly #at = new Map<Ip, Instant>();
+  readonly #deadlines = new Map<Ip, Instant>();
   /** The earliest deadline. After a delete it may be too early, which costs one spurious wake-up. */
-  #first: Instant = NEVER;
+  #earliest: Instant = NEVER;
 
   set(ip: Ip, at: Instant): void {
-    this.#at.set(ip, at);
-    if (at < this.#first) this.#first = at;
+    this.#deadlines.set(ip, at);
+    if (at < this.#earliest) this.#earliest = at;
   }
 
   delete(ip: Ip): void {
-    this.#at.delete(ip);
-    if (this.#at.size === 0) this.#first = NEVER;
+    this.#deadlines.delete(ip);
+    if (this.#deadlines.size === 0) this.#earliest = NEVER;
   }
 
   deadline(): Instant {
-    return this.#first;
+    return this.#earliest;
   }
 
   /** Removes and returns the VIPs that are due. */
-  take(now: Instant): readonly Ip[] {
-    if (this.#first > now) return [];
+  takeDue(now: Instant): readonly Ip[] {
+    if (this.#earliest > now) return [];
     const due: Ip[] = [];
-    this.#first = NEVER;
-    for (const [ip, at] of this.#at) {
+    this.#earliest = NEVER;
+    for (const [ip, at] of this.#deadlines) {
       if (at <= now) due.push(ip);
-      else if (at < this.#first) this.#first = at;
+      else if (at < this.#earliest) this.#earliest = at;
     }
-    for (const ip of due) this.#at.delete(ip);
+    for (const ip of due) this.#deadlines.delete(ip);
     return due;
   }
 }

@@ -32,12 +32,12 @@ export function writeExtensions(out: ByteWriter, extensions: readonly MetaExtens
 export function readExtensions(reader: FieldReader): readonly MetaExtension[] {
   const count = reader.u8();
   if (count < 1 || count > MAX_EXTENSIONS)
-    reader.refuse('limit', `${count} extension fields, expected 1 to ${MAX_EXTENSIONS}`);
+    reader.reject('limit', `${count} extension fields, expected 1 to ${MAX_EXTENSIONS}`);
   const extensions: MetaExtension[] = [];
   for (let index = 0; index < count && reader.malformed === undefined; index++) {
     const type = reader.u8();
     if (type <= (extensions.at(-1)?.type ?? -1))
-      reader.refuse('value', `extension field ${type} repeated or out of order`);
+      reader.reject('value', `extension field ${type} repeated or out of order`);
     const length = reader.varint(MAX_META_BYTES, 'length of an extension field');
     extensions.push({ type, value: reader.bytes(length) });
   }

@@ -23,18 +23,18 @@ const U32_MAX = 0xffff_ffff;
 export const MAX_COUNTER = 2 ** 48 - 1;
 const MAC_BYTES = 6;
 /** In the prefix length byte, IPv6 lengths follow the 33 IPv4 lengths. */
-const V6_LENGTHS_FROM = 33;
+const V6_LENGTH_OFFSET = 33;
 
 /**
  * Reads fields and records the first malformed one. Later reads return empty values, so a decoder checks `malformed` only in loops
  * and at the end.
  */
 export class FieldReader {
-  readonly #in: ByteReader;
+  readonly #reader: ByteReader;
   #malformed: Malformed | undefined;
 
   constructor(bytes: Uint8Array) {
-    this.#in = new ByteReader(bytes);
+    this.#reader = new ByteReader(bytes);
   }
 
   get malformed(): Malformed | undefined {
@@ -42,31 +42,31 @@ export class FieldReader {
   }
 
   get remaining(): number {
-    return this.#in.remaining;
+    return this.#reader.remaining;
   }
 
   get offset(): number {
-    return this.#in.offset;
+    return this.#reader.offset;
   }
 
-  refuse(code: Malformed['code'], detail: string): void {
-    this.#malformed ??= { code, offset: this.#in.offset, detail };
+  reject(code: Malformed['code'], detail: string): void {
+    this.#malformed ??= { code, offset: this.#reader.offset, detail };
   }
 
   u8(): number {
-    return this.#checked(this.#in.u8());
+    return this.#checked(this.#reader.u8());
   }
 
   u16(): number {
-    return this.#checked(this.#in.u16());
+    return this.#checked(this.#reader.u16());
   }
 
   u32(): number {
-    return this.#checked(this.#in.u32());
+    return this.#checked(this.#reader.u32());
   }
 
   /** Reads a varint up to `max`. Rejects overlong forms, so that every value has one encoding. */
-  varint(max: number, what: string): number {
+  varint(max: number, fieldName: string): number {
     let value = 0;
     let scale = 1;
     for (let count = 1; count <= MAX_VARINT_BYTES; count++) {
@@ -75,18 +75,18 @@ export class FieldReader {
       value += (byte & 0x7f) * scale;
       scale *= 128;
       if (byte >= 0x80) continue;
-      if (byte === 0 && count > 1) this.refuse('value', `${what} in a longer form than needed`);
-      else if (value > max) this.refuse('limit', `${what} ${value}, at most ${max}`);
+      if (byte === 0 && count > 1) this.reject('value', `${fieldName} in a longer form than needed`);
+      else if (value > max) this.reject('limit', `${fieldName} ${value}, at most ${max}`);
       return this.#malformed === undefined ? value : 0;
     }
-    this.refuse('value', `${what} in more than ${MAX_VARINT_BYTES} bytes`);
+    this.reject('value', `${fieldName} in more than ${MAX_VARINT_BYTES} bytes`);
     return 0;
   }
 
   /** Reads a required duration. Rejects U32_MAX, which means none. */
-  ms(what: string): number {
+  ms(fieldName: string): number {
     const value = this.u32();
-    if (value === U32_MAX) this.refuse('value', `${what} beyond every limit`);
+    if (value === U32_MAX) this.reject('value', `${fieldName} beyond every limit`);
     return value;
   }
 
@@ -97,19 +97,19 @@ export class FieldReader {
   }
 
   /** Reads length-prefixed visible ASCII of `min` to `max` bytes. */
-  text(min: number, max: number, what: string): string {
+  text(min: number, max: number, fieldName: string): string {
     const length = this.u8();
     if (this.#malformed !== undefined) return '';
     if (length < min || length > max) {
-      this.refuse('limit', `${what} of ${length} bytes, expected ${min} to ${max}`);
+      this.reject('limit', `${fieldName} of ${length} bytes, expected ${min} to ${max}`);
       return '';
     }
-    const bytes = this.#in.bytes(length);
+    const bytes = this.#reader.bytes(length);
     this.#checked(0);
     let text = '';
     for (const byte of bytes) {
       if (byte < 0x21 || byte > 0x7e) {
-        this.refuse('value', `${what} with byte ${byte}, expected visible ASCII`);
+        this.reject('value', `${fieldName} with byte ${byte}, expected visible ASCII`);
         return '';
       }
       text += String.fromCharCode(byte);
@@ -119,55 +119,55 @@ export class FieldReader {
 
   /** Returns a copy: a view would keep the whole message in memory, and change when its buffer is reused. */
   bytes(length: number): Uint8Array {
-    const given = this.#in.bytes(length);
+    const raw = this.#reader.bytes(length);
     this.#checked(0);
-    return new Uint8Array(given);
+    return new Uint8Array(raw);
   }
 
-  name(what: string): MemberName {
-    return this.text(1, MAX_NAME_BYTES, what) as MemberName;
+  name(fieldName: string): MemberName {
+    return this.text(1, MAX_NAME_BYTES, fieldName) as MemberName;
   }
 
-  ip(v6: boolean): Ip {
-    const bytes = this.#in.bytes(v6 ? 16 : 4);
+  ip(isIpv6: boolean): Ip {
+    const bytes = this.#reader.bytes(isIpv6 ? 16 : 4);
     this.#checked(0);
     return this.#malformed === undefined ? (ipFromBytes(bytes) ?? EMPTY_IP) : EMPTY_IP;
   }
 
   endpoint(): Endpoint {
     const family = this.u8();
-    if (family !== 4 && family !== 6) this.refuse('value', `address family ${family}, expected 4 or 6`);
+    if (family !== 4 && family !== 6) this.reject('value', `address family ${family}, expected 4 or 6`);
     const ip = this.ip(family === 6);
     const port = this.u16();
-    if (port === 0) this.refuse('value', 'port 0');
+    if (port === 0) this.reject('value', 'port 0');
     return { ip, port };
   }
 
   /** Reads a prefix, which has only as many bytes as its length needs. Its host bits must be zero. */
   prefix(): Prefix {
     const start = this.u8();
-    const v6 = start >= V6_LENGTHS_FROM;
-    const length = v6 ? start - V6_LENGTHS_FROM : start;
-    if (length > 128) this.refuse('value', `prefix length byte ${start}`);
+    const isIpv6 = start >= V6_LENGTH_OFFSET;
+    const length = isIpv6 ? start - V6_LENGTH_OFFSET : start;
+    if (length > 128) this.reject('value', `prefix length byte ${start}`);
     if (this.#malformed !== undefined) return EMPTY_PREFIX;
-    const given = this.#in.bytes((length + 7) >> 3);
+    const raw = this.#reader.bytes((length + 7) >> 3);
     this.#checked(0);
-    const spare = length & 7;
-    if (spare !== 0 && ((given.at(-1) ?? 0) & (0xff >> spare)) !== 0) {
-      this.refuse('value', `prefix with bits set after its length ${length}`);
+    const partialBits = length & 7;
+    if (partialBits !== 0 && ((raw.at(-1) ?? 0) & (0xff >> partialBits)) !== 0) {
+      this.reject('value', `prefix with bits set after its length ${length}`);
     }
     if (this.#malformed !== undefined) return EMPTY_PREFIX;
-    const whole = new Uint8Array(v6 ? 16 : 4);
-    whole.set(given);
-    return { network: ipFromBytes(whole) ?? EMPTY_IP, length };
+    const full = new Uint8Array(isIpv6 ? 16 : 4);
+    full.set(raw);
+    return { network: ipFromBytes(full) ?? EMPTY_IP, length };
   }
 
   /** Reads bytes as lower-case hex, joined by `separator`. */
   hex(bytes: number, separator: '' | ':'): string {
-    const given = this.#in.bytes(bytes);
+    const raw = this.#reader.bytes(bytes);
     this.#checked(0);
     let text = '';
-    for (const byte of given) text += (text === '' ? '' : separator) + HEX_BYTES[byte];
+    for (const byte of raw) text += (text === '' ? '' : separator) + HEX_BYTES[byte];
     return text;
   }
 
@@ -176,8 +176,8 @@ export class FieldReader {
   }
 
   #checked(value: number): number {
-    if (!this.#in.overrun) return value;
-    this.refuse('truncated', 'the message ends in the middle of a field');
+    if (!this.#reader.overrun) return value;
+    this.reject('truncated', 'the message ends in the middle of a field');
     return 0;
   }
 }
@@ -208,8 +208,8 @@ export function varintBytes(value: number): number {
 
 /** Writes a duration as whole milliseconds, clamped to 32 bits. */
 export function writeMs(out: ByteWriter, ms: number, round: 'up' | 'down'): void {
-  const whole = round === 'up' ? Math.ceil(ms) : Math.floor(ms);
-  out.u32(Math.min(Math.max(whole, 0), U32_MAX - 1));
+  const full = round === 'up' ? Math.ceil(ms) : Math.floor(ms);
+  out.u32(Math.min(Math.max(full, 0), U32_MAX - 1));
 }
 
 export function writeOptionalMs(out: ByteWriter, ms: number | undefined): void {
@@ -259,9 +259,9 @@ export function endpointBytes({ ip }: Endpoint): number {
 }
 
 export function writePrefix(out: ByteWriter, { network, length }: Prefix): void {
-  const v6 = isV6(network);
-  assert(length >= 0 && length <= (v6 ? 128 : 32), `prefix length ${length} of ${network}`);
-  out.u8(length + (v6 ? V6_LENGTHS_FROM : 0));
+  const isIpv6 = isV6(network);
+  assert(length >= 0 && length <= (isIpv6 ? 128 : 32), `prefix length ${length} of ${network}`);
+  out.u8(length + (isIpv6 ? V6_LENGTH_OFFSET : 0));
   out.bytes(ipToBytes(network).subarray(0, (length + 7) >> 3));
 }
 

@@ -1,7 +1,7 @@
 import { assert } from '../../lib/assert.ts';
 import { ByteWriter } from '../../lib/bytes.ts';
 import { FAMILY_BITS, familyOf, type Ip, type Prefix } from '../../lib/ip.ts';
-import type { Claim, MemberMeta, MemberName, MemberState, Segment, Silence } from '../types.ts';
+import type { Claim, MemberFailure, MemberMeta, MemberName, MemberState, Segment } from '../types.ts';
 import { extensionsBytes, readExtensions, writeExtensions } from './codec-extensions.ts';
 import {
   endpointBytes,
@@ -27,11 +27,11 @@ import {
 } from './codec-fields.ts';
 import {
   type ClaimUpdate,
+  type FailureUpdate,
   MAX_META_BYTES,
   MAX_SEGMENTS,
   MAX_UNREADY,
   type MemberUpdate,
-  type SilenceUpdate,
   type Update,
 } from './message.ts';
 
@@ -59,12 +59,12 @@ const TAG_OWNER = 0x02;
 const TAG_STATE = 0x03;
 const TAG_META = 0x04;
 const TAG_BY = 0x08;
-const TAG_SILENCE = 0x10;
+const TAG_FAILURE = 0x10;
 const MEMBER_TAG_BITS = 0x1f;
 const CLAIM_TAG_BITS = 0x83;
 
 const STATES: readonly MemberState[] = ['alive', 'suspect', 'dead', 'left'];
-const WHYS: readonly Silence['why'][] = ['silent', 'process-gone', 'restarting', 'isolated'];
+const FAILURE_REASONS: readonly MemberFailure['why'][] = ['silent', 'process-gone', 'restarting', 'isolated'];
 const META_DRAINED = 0x01;
 const META_UNREADY_ALL = 0x02;
 /** Flag: a count and that many hashes follow the lifetime. */
@@ -74,7 +74,7 @@ const META_UNREADY_BITS = META_UNREADY_ALL | META_UNREADY;
 const META_EXTENSIONS = 0x08;
 const META_FLAGS = META_DRAINED | META_UNREADY_BITS | META_EXTENSIONS;
 /** A failure report has a reason, an age, and the remaining VIP lifetime. */
-const SILENCE_BYTES = 1 + 4 + 4;
+const FAILURE_BYTES = 1 + 4 + 4;
 const DIGEST_BYTES = 4;
 const DIGEST_DIGITS = 2 * DIGEST_BYTES;
 const VERSION_WITH_DIGEST = /^(.*?)(?:@([0-9a-f]{8}))?(?:=([a-z0-9.,-]+))?#([0-9a-f]{8})$/;
@@ -99,29 +99,29 @@ export function updateBytes(update: Update): number {
     const { ip, epoch, owner } = update;
     return 1 + ipBytes(ip) + varintBytes(epoch) + (owner === undefined ? 0 : textBytes(owner));
   }
-  const { name, incarnation, meta, by, silence } = update;
+  const { name, incarnation, meta, by, failure } = update;
   return (
     1 +
     textBytes(name) +
     varintBytes(incarnation) +
     (meta === undefined ? 0 : metaBytes(meta)) +
     (by === undefined ? 0 : textBytes(by)) +
-    (silence === undefined ? 0 : SILENCE_BYTES)
+    (failure === undefined ? 0 : FAILURE_BYTES)
   );
 }
 
 export function writeMember(out: ByteWriter, update: MemberUpdate): void {
-  const { name, incarnation, state, meta, by, silence } = update;
+  const { name, incarnation, state, meta, by, failure } = update;
   let tag = STATES.indexOf(state);
   if (meta !== undefined) tag |= TAG_META;
   if (by !== undefined) tag |= TAG_BY;
-  if (silence !== undefined) tag |= TAG_SILENCE;
+  if (failure !== undefined) tag |= TAG_FAILURE;
   out.u8(tag);
   writeName(out, name);
   writeVarint(out, incarnation);
   if (meta !== undefined) writeMeta(out, meta);
   if (by !== undefined) writeName(out, by);
-  if (silence !== undefined) writeSilence(out, silence);
+  if (failure !== undefined) writeFailure(out, failure);
 }
 
 export function readMember(reader: FieldReader): MemberUpdate {
@@ -129,7 +129,7 @@ export function readMember(reader: FieldReader): MemberUpdate {
 }
 
 function readMemberAfter(tag: number, reader: FieldReader): MemberUpdate {
-  if ((tag & ~MEMBER_TAG_BITS) !== 0) reader.refuse('value', `update tag ${tag}`);
+  if ((tag & ~MEMBER_TAG_BITS) !== 0) reader.reject('value', `update tag ${tag}`);
   return {
     kind: 'member',
     name: reader.name('name of a member'),
@@ -137,16 +137,16 @@ function readMemberAfter(tag: number, reader: FieldReader): MemberUpdate {
     state: STATES[tag & TAG_STATE] ?? 'alive',
     meta: (tag & TAG_META) === 0 ? undefined : readMeta(reader),
     by: (tag & TAG_BY) === 0 ? undefined : reader.name('name of a suspecter'),
-    silence: (tag & TAG_SILENCE) === 0 ? undefined : readSilence(reader),
+    failure: (tag & TAG_FAILURE) === 0 ? undefined : readFailure(reader),
   };
 }
 
 /** Whether both have the same encoding, and so look the same to other members. */
-export function isWrittenAlike(one: MemberMeta, other: MemberMeta): boolean {
-  return one === other || Buffer.compare(writtenMeta(one), writtenMeta(other)) === 0;
+export function hasSameEncoding(one: MemberMeta, other: MemberMeta): boolean {
+  return one === other || Buffer.compare(encodeMeta(one), encodeMeta(other)) === 0;
 }
 
-function writtenMeta(meta: MemberMeta): Uint8Array {
+function encodeMeta(meta: MemberMeta): Uint8Array {
   const out = new ByteWriter(MAX_META_BYTES);
   writeMeta(out, meta);
   return out.finish();
@@ -155,13 +155,13 @@ function writtenMeta(meta: MemberMeta): Uint8Array {
 /** The encoded size of a member's metadata, which must be at most MAX_META_BYTES. */
 export function metaBytes(meta: MemberMeta): number {
   let bytes = endpointBytes(meta.endpoint) + textBytes(meta.node) + textBytes(versionText(meta)) + 2;
-  for (const segments of [meta.segments, withSingles(meta)])
+  for (const segments of [meta.segments, withHostPrefixes(meta)])
     for (const { subnet, ip } of segments) bytes += prefixBytes(subnet) + ipBytes(ip) + 6;
-  const unready = advertisedUnready(meta);
-  const listed = unready === 'all' || unready.length === 0 ? 0 : 1 + 4 * unready.length;
+  const unready = unreadyOnWire(meta);
+  const listBytes = unready === 'all' || unready.length === 0 ? 0 : 1 + 4 * unready.length;
   const { extensions = [] } = meta;
   if (extensions.length > 0) bytes += extensionsBytes(extensions);
-  return bytes + 1 + 2 + DIGEST_BYTES + 4 + listed;
+  return bytes + 1 + 2 + DIGEST_BYTES + 4 + listBytes;
 }
 
 function writeMeta(out: ByteWriter, meta: MemberMeta): void {
@@ -170,9 +170,9 @@ function writeMeta(out: ByteWriter, meta: MemberMeta): void {
   writeText(out, meta.node, 0, MAX_NODE_BYTES);
   writeText(out, versionText(meta), 0, MAX_VERSION_BYTES);
   writeSegments(out, meta.segments);
-  writeSegments(out, withSingles(meta));
+  writeSegments(out, withHostPrefixes(meta));
   assert(meta.weight >= 1 && meta.weight <= MAX_WEIGHT, `weight ${meta.weight}`);
-  const unready = advertisedUnready(meta);
+  const unready = unreadyOnWire(meta);
   const unreadyFlag = unready === 'all' ? META_UNREADY_ALL : unready.length > 0 ? META_UNREADY : 0;
   const { extensions = [] } = meta;
   out
@@ -186,7 +186,7 @@ function writeMeta(out: ByteWriter, meta: MemberMeta): void {
 }
 
 /** The `unready` list as it is sent, with the real weight of a booting member in front. */
-function advertisedUnready({ unready = [], isBooting, weight }: MemberMeta): readonly number[] | 'all' {
+function unreadyOnWire({ unready = [], isBooting, weight }: MemberMeta): readonly number[] | 'all' {
   if (isBooting !== true) return unready;
   if (unready === 'all' || unready.length === MAX_UNREADY) return [ALL_WHILE_BOOTING, weight];
   // The list is ascending, so only greater numbers can follow the weight. Hardly any hash is that small.
@@ -194,7 +194,7 @@ function advertisedUnready({ unready = [], isBooting, weight }: MemberMeta): rea
 }
 
 /** Decodes the `unready` list of a booting member; undefined for any other list. */
-function bootingOf(hashes: readonly number[]): Pick<MemberMeta, 'weight' | 'unready'> | undefined {
+function decodeBooting(hashes: readonly number[]): Pick<MemberMeta, 'weight' | 'unready'> | undefined {
   const [first = 0, second = MAX_WEIGHT + 1] = hashes;
   if (first === ALL_WHILE_BOOTING)
     return second <= MAX_WEIGHT && hashes.length === 2 ? { weight: second, unready: 'all' } : undefined;
@@ -202,20 +202,24 @@ function bootingOf(hashes: readonly number[]): Pick<MemberMeta, 'weight' | 'unre
 }
 
 /** The member's isolated segments, followed by its protected addresses and other IPs, each encoded as a segment. */
-function withSingles({
+function withHostPrefixes({
   segments,
   cutOff = [],
   needed = [],
   others = [],
 }: Pick<MemberMeta, 'segments' | 'cutOff' | 'needed' | 'others'>): readonly Segment[] {
-  const ofNeeded = needed.flatMap((ip) => {
-    const own = [...segments, ...cutOff].find((each) => isV6(each.ip) === isV6(ip) && each.ip !== ip);
-    return own === undefined ? [] : [{ ...own, subnet: hostPrefix(ip) }];
+  const protectedSegments = needed.flatMap((ip) => {
+    const ownSegment = [...segments, ...cutOff].find((each) => isV6(each.ip) === isV6(ip) && each.ip !== ip);
+    return ownSegment === undefined ? [] : [{ ...ownSegment, subnet: hostPrefix(ip) }];
   });
-  return [...cutOff, ...ofNeeded, ...others.map(({ ip, mac }) => ({ subnet: hostPrefix(ip), ip, mac }))];
+  return [
+    ...cutOff,
+    ...protectedSegments,
+    ...others.map(({ ip, mac }) => ({ subnet: hostPrefix(ip), ip, mac })),
+  ];
 }
 
-function isSame(one: Segment, other: Segment | undefined): boolean {
+function isSameSegment(one: Segment, other: Segment | undefined): boolean {
   if (one === other) return true;
   return one.ip === other?.ip && one.mac === other.mac && one.subnet.network === other.subnet.network;
 }
@@ -237,8 +241,8 @@ function versionText({ version, configDigest, configMap, pools = [] }: MemberMet
   const room = MAX_VERSION_BYTES - version.length - revision.length - digest.length;
   let names = '';
   for (const pool of pools) {
-    const longer = names === '' ? `=${pool}` : `${names},${pool}`;
-    if (longer.length <= room) names = longer;
+    const withPool = names === '' ? `=${pool}` : `${names},${pool}`;
+    if (withPool.length <= room) names = withPool;
   }
   const text = `${version}${revision}${names}${digest}`;
   assert(VERSION_WITH_DIGEST.test(text), `digest ${configDigest} of a configuration`);
@@ -254,11 +258,11 @@ function writeUnready(out: ByteWriter, hashes: readonly number[]): void {
 function readUnready(reader: FieldReader): readonly number[] {
   const count = reader.u8();
   if (count < 1 || count > MAX_UNREADY)
-    reader.refuse('limit', `${count} addresses that are unready, expected 1 to ${MAX_UNREADY}`);
+    reader.reject('limit', `${count} addresses that are unready, expected 1 to ${MAX_UNREADY}`);
   const hashes: number[] = [];
   for (let index = 0; index < count && reader.malformed === undefined; index++) {
     const hash = reader.u32();
-    if (hash <= (hashes.at(-1) ?? -1)) reader.refuse('value', 'unready addresses out of order');
+    if (hash <= (hashes.at(-1) ?? -1)) reader.reject('value', 'unready addresses out of order');
     hashes.push(hash);
   }
   return hashes;
@@ -282,32 +286,32 @@ function readMeta(reader: FieldReader): MemberMeta {
   const text = reader.text(0, MAX_VERSION_BYTES, 'version');
   const [, version = text, configMap, names, restOfDigest = ''] = VERSION_WITH_DIGEST.exec(text) ?? [];
   const segments = readSegments(reader);
-  const listed = readSegments(reader);
-  const cutOff = listed.filter((segment) => originOf(segment) === 'cut-off');
-  const ofNeeded = listed.filter((segment) => originOf(segment) === 'needed');
-  const ofOthers = listed.filter((segment) => originOf(segment) === 'other');
-  const needed = ofNeeded.map(({ subnet }) => subnet.network);
-  const others = ofOthers.map(({ ip, mac }) => ({ ip, mac }));
-  const expected = withSingles({ segments, cutOff, needed, others });
-  if (listed.some((segment, index) => !isSame(segment, expected[index])))
-    reader.refuse('value', 'single addresses in another order or form');
+  const extraSegments = readSegments(reader);
+  const cutOff = extraSegments.filter((segment) => originOf(segment) === 'cut-off');
+  const protectedSegments = extraSegments.filter((segment) => originOf(segment) === 'needed');
+  const otherSegments = extraSegments.filter((segment) => originOf(segment) === 'other');
+  const needed = protectedSegments.map(({ subnet }) => subnet.network);
+  const others = otherSegments.map(({ ip, mac }) => ({ ip, mac }));
+  const expected = withHostPrefixes({ segments, cutOff, needed, others });
+  if (extraSegments.some((segment, index) => !isSameSegment(segment, expected[index])))
+    reader.reject('value', 'single addresses in another order or form');
   const flags = reader.u8();
   if (flags > META_FLAGS || (flags & META_UNREADY_BITS) === META_UNREADY_BITS)
-    reader.refuse('value', `flags ${flags} of a member`);
+    reader.reject('value', `flags ${flags} of a member`);
   const advertisedWeight = reader.u16();
   if (advertisedWeight < 1 || advertisedWeight > MAX_WEIGHT)
-    reader.refuse('value', `weight ${advertisedWeight}, expected 1 to ${MAX_WEIGHT}`);
+    reader.reject('value', `weight ${advertisedWeight}, expected 1 to ${MAX_WEIGHT}`);
   const configDigest = reader.hex(DIGEST_BYTES, '') + restOfDigest;
   const lifetimeMs = reader.ms('lifetime');
   const hashes = (flags & META_UNREADY) === 0 ? [] : readUnready(reader);
-  const booting = advertisedWeight === BOOTING_WEIGHT ? bootingOf(hashes) : undefined;
+  const booting = advertisedWeight === BOOTING_WEIGHT ? decodeBooting(hashes) : undefined;
   const { weight, unready = [] } = booting ?? {
     weight: advertisedWeight,
     unready: (flags & META_UNREADY_ALL) === 0 ? hashes : ('all' as const),
   };
   const extensions = (flags & META_EXTENSIONS) === 0 ? undefined : readExtensions(reader);
   const bytes = reader.offset - start;
-  if (bytes > MAX_META_BYTES) reader.refuse('limit', `meta of ${bytes} bytes, at most ${MAX_META_BYTES}`);
+  if (bytes > MAX_META_BYTES) reader.reject('limit', `meta of ${bytes} bytes, at most ${MAX_META_BYTES}`);
   const drained = (flags & META_DRAINED) !== 0;
   const meta = { endpoint, node, version, segments, drained, weight, configDigest, lifetimeMs };
   return {
@@ -325,7 +329,7 @@ function readMeta(reader: FieldReader): MemberMeta {
 
 function readSegments(reader: FieldReader): readonly Segment[] {
   const count = reader.u8();
-  if (count > MAX_SEGMENTS) reader.refuse('limit', `${count} segments, at most ${MAX_SEGMENTS}`);
+  if (count > MAX_SEGMENTS) reader.reject('limit', `${count} segments, at most ${MAX_SEGMENTS}`);
   const segments: Segment[] = [];
   for (let index = 0; index < count && reader.malformed === undefined; index++) {
     const subnet = reader.prefix();
@@ -335,17 +339,17 @@ function readSegments(reader: FieldReader): readonly Segment[] {
   return segments;
 }
 
-export function writeSilence(out: ByteWriter, { why, silentMs, lifetimeLeftMs }: SilenceUpdate): void {
-  out.u8(WHYS.indexOf(why));
+export function writeFailure(out: ByteWriter, { why, silentMs, lifetimeLeftMs }: FailureUpdate): void {
+  out.u8(FAILURE_REASONS.indexOf(why));
   // Round so that the receiver waits longer.
   writeMs(out, silentMs, 'down');
   writeOptionalMs(out, lifetimeLeftMs);
 }
 
-export function readSilence(reader: FieldReader): SilenceUpdate {
+export function readFailure(reader: FieldReader): FailureUpdate {
   const code = reader.u8();
-  const why = WHYS[code];
-  if (why === undefined) reader.refuse('value', `kind of silence ${code}`);
+  const why = FAILURE_REASONS[code];
+  if (why === undefined) reader.reject('value', `kind of silence ${code}`);
   const silentMs = reader.ms('silence');
   return { why: why ?? 'silent', silentMs, lifetimeLeftMs: reader.optionalMs() };
 }
@@ -359,7 +363,7 @@ function writeClaimUpdate(out: ByteWriter, { ip, epoch, owner }: ClaimUpdate): v
 }
 
 function readClaimAfter(tag: number, reader: FieldReader): ClaimUpdate {
-  if ((tag & ~CLAIM_TAG_BITS) !== 0) reader.refuse('value', `update tag ${tag}`);
+  if ((tag & ~CLAIM_TAG_BITS) !== 0) reader.reject('value', `update tag ${tag}`);
   const ip = reader.ip((tag & TAG_V6) !== 0);
   const epoch = readEpoch(reader);
   const owner = (tag & TAG_OWNER) === 0 ? undefined : reader.name('name of an owner');
@@ -368,7 +372,7 @@ function readClaimAfter(tag: number, reader: FieldReader): ClaimUpdate {
 
 function readEpoch(reader: FieldReader): number {
   const epoch = reader.varint(MAX_COUNTER, 'epoch');
-  if (epoch === 0) reader.refuse('value', 'epoch 0');
+  if (epoch === 0) reader.reject('value', 'epoch 0');
   return epoch;
 }
 
@@ -392,19 +396,20 @@ export function readClaims(reader: FieldReader, max: number): readonly Claim[] {
   for (let index = 0; index < ownerCount && reader.malformed === undefined; index++) {
     owners.push(reader.name('name of an owner'));
   }
-  if (new Set(owners).size !== owners.length) reader.refuse('value', 'an owner is named twice');
+  if (new Set(owners).size !== owners.length) reader.reject('value', 'an owner is named twice');
   const claims: Claim[] = [];
   const count = reader.varint(max, 'number of claims');
-  let used = 0;
+  let highestOwner = 0;
   for (let index = 0; index < count && reader.malformed === undefined; index++) {
     const code = reader.varint((owners.length + 1) * 2, 'number of an owner');
     const number = Math.floor(code / 2);
-    if (number > Math.min(used + 1, owners.length)) reader.refuse('value', `owner ${number} out of order`);
-    used = Math.max(used, number);
+    if (number > Math.min(highestOwner + 1, owners.length))
+      reader.reject('value', `owner ${number} out of order`);
+    highestOwner = Math.max(highestOwner, number);
     const ip = reader.ip(code % 2 === 1);
     claims.push({ ip, owner: owners[number - 1], epoch: readEpoch(reader) });
   }
-  if (used !== owners.length) reader.refuse('value', 'an owner that owns nothing');
+  if (highestOwner !== owners.length) reader.reject('value', 'an owner that owns nothing');
   return claims;
 }
 
@@ -418,6 +423,6 @@ function ownersOf(claims: readonly Claim[]): ReadonlyMap<MemberName, number> {
 
 export function readBoolean(reader: FieldReader, what: string): boolean {
   const value = reader.u8();
-  if (value > 1) reader.refuse('value', `${what} ${value}, expected 0 or 1`);
+  if (value > 1) reader.reject('value', `${what} ${value}, expected 0 or 1`);
   return value === 1;
 }

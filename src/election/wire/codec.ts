@@ -18,24 +18,24 @@ import {
 import {
   readBoolean,
   readClaims,
+  readFailure,
   readMember,
-  readSilence,
   readUpdate,
   writeClaims,
+  writeFailure,
   writeMember,
-  writeSilence,
   writeUpdate,
 } from './codec-updates.ts';
 import {
+  type FailureReportMessage,
   type Farewell,
   type Heartbeat,
   MAX_HANDOVER_CLAIMS,
   MAX_STATE_BYTES,
   type MemberUpdate,
   type Message,
-  type State,
+  type StateMessage,
   type Update,
-  type VerdictMessage,
 } from './message.ts';
 
 /**
@@ -70,19 +70,19 @@ const KINDS = [
   'farewell',
   'pulse-key',
 ] as const satisfies readonly Message['kind'][];
-const CODES: ReadonlyMap<Message['kind'], number> = new Map(KINDS.map((kind, code) => [kind, code]));
+const KIND_CODES: ReadonlyMap<Message['kind'], number> = new Map(KINDS.map((kind, code) => [kind, code]));
 
 const FLAG_URGENT = 0x01;
 const FLAG_ISOLATED = 0x02;
 const FLAG_CLAIMS_MATCH = 0x04;
 const HEARTBEAT_FLAGS = 0x07;
 const PULSE_KEY_BYTES = 16;
-const FAREWELLS: readonly Farewell['why'][] = ['restarting', 'leaving'];
+const FAREWELL_REASONS: readonly Farewell['why'][] = ['restarting', 'leaving'];
 
 /** Asserts that the message is within its limits, as every message that lbd builds is. */
 export function encodeMessage(message: Message): Uint8Array {
   const out = new ByteWriter(message.kind === 'heartbeat' ? 128 : 1_400);
-  out.u8(CODEC_VERSION).u8(CODES.get(message.kind) ?? KINDS.length);
+  out.u8(CODEC_VERSION).u8(KIND_CODES.get(message.kind) ?? KINDS.length);
   writeName(out, message.from);
   writeBody(out, message);
   assert(out.length <= MAX_STATE_BYTES, `a message of ${out.length} bytes`);
@@ -106,7 +106,7 @@ export function decodeMessage(bytes: Uint8Array): Result<Message, Malformed> {
   }
   const message = readBody(reader, kind ?? 'nack');
   if (reader.malformed === undefined && reader.remaining > 0) {
-    reader.refuse('trailing', `${reader.remaining} bytes after the message`);
+    reader.reject('trailing', `${reader.remaining} bytes after the message`);
   }
   return reader.malformed === undefined ? ok(message) : fail(reader.malformed);
 }
@@ -135,7 +135,7 @@ function writeBody(out: ByteWriter, message: Message): void {
     case 'gossip':
       return writeUpdates(out, message.updates);
     case 'verdict':
-      return writeVerdict(out, message);
+      return writeFailureReport(out, message);
     case 'offer':
     case 'taken':
     case 'declined':
@@ -149,11 +149,11 @@ function writeBody(out: ByteWriter, message: Message): void {
       return writeVarint(out, message.incarnation);
     case 'farewell':
       writeVarint(out, message.incarnation);
-      out.u8(FAREWELLS.indexOf(message.why));
+      out.u8(FAREWELL_REASONS.indexOf(message.why));
       return writeOptionalMs(out, message.lifetimeLeftMs);
     case 'pulse-key':
       writeHex(out, message.key, PULSE_KEY_BYTES);
-      out.u8(message.asks ? 1 : 0);
+      out.u8(message.wantsReply ? 1 : 0);
       return;
     default:
       message satisfies never;
@@ -181,7 +181,7 @@ function readBody(reader: FieldReader, kind: Message['kind']): Message {
     case 'gossip':
       return { kind, from, updates: readUpdates(reader) };
     case 'verdict':
-      return readVerdict(reader, from);
+      return readFailureReport(reader, from);
     case 'offer':
     case 'taken':
     case 'declined':
@@ -195,7 +195,7 @@ function readBody(reader: FieldReader, kind: Message['kind']): Message {
       return readFarewell(reader, from);
     case 'pulse-key': {
       const key = reader.hex(PULSE_KEY_BYTES, '') as PulseKey;
-      return { kind, from, key, asks: readBoolean(reader, 'wish for a key') };
+      return { kind, from, key, wantsReply: readBoolean(reader, 'wish for a key') };
     }
   }
 }
@@ -222,7 +222,7 @@ function readHeartbeat(reader: FieldReader, from: Heartbeat['from']): Heartbeat 
   const ackSeq = readSeq(reader);
   const gapMs = reader.ms('gap');
   const flags = reader.u8();
-  if ((flags & ~HEARTBEAT_FLAGS) !== 0) reader.refuse('value', `heartbeat flags ${flags}`);
+  if ((flags & ~HEARTBEAT_FLAGS) !== 0) reader.reject('value', `heartbeat flags ${flags}`);
   return {
     kind: 'heartbeat',
     from,
@@ -240,29 +240,32 @@ function readHeartbeat(reader: FieldReader, from: Heartbeat['from']): Heartbeat 
   };
 }
 
-function writeVerdict(out: ByteWriter, { target, incarnation, segment, silence }: VerdictMessage): void {
+function writeFailureReport(
+  out: ByteWriter,
+  { target, incarnation, segment, failure }: FailureReportMessage,
+): void {
   writeName(out, target);
   writeVarint(out, incarnation);
   writePrefix(out, segmentSubnet(segment));
-  writeSilence(out, silence);
+  writeFailure(out, failure);
 }
 
-function readVerdict(reader: FieldReader, from: VerdictMessage['from']): VerdictMessage {
+function readFailureReport(reader: FieldReader, from: FailureReportMessage['from']): FailureReportMessage {
   const target = readTarget(reader);
   const incarnation = readIncarnation(reader);
   const segment = readSegment(reader);
-  return { kind: 'verdict', from, target, incarnation, segment, silence: readSilence(reader) };
+  return { kind: 'verdict', from, target, incarnation, segment, failure: readFailure(reader) };
 }
 
 function readFarewell(reader: FieldReader, from: Farewell['from']): Farewell {
   const incarnation = readIncarnation(reader);
   const code = reader.u8();
-  const why = FAREWELLS[code];
-  if (why === undefined) reader.refuse('value', `kind of farewell ${code}`);
+  const why = FAREWELL_REASONS[code];
+  if (why === undefined) reader.reject('value', `kind of farewell ${code}`);
   return { kind: 'farewell', from, incarnation, why: why ?? 'leaving', lifetimeLeftMs: reader.optionalMs() };
 }
 
-function writeState(out: ByteWriter, { wantsReply, members, claims }: State): void {
+function writeState(out: ByteWriter, { wantsReply, members, claims }: StateMessage): void {
   assert(members.length <= MAX_STATE_MEMBERS, `a state of ${members.length} members`);
   assert(claims.length <= MAX_STATE_CLAIMS, `a state of ${claims.length} claims`);
   out.u8(wantsReply ? 1 : 0);
@@ -271,7 +274,7 @@ function writeState(out: ByteWriter, { wantsReply, members, claims }: State): vo
   writeClaims(out, claims);
 }
 
-function readState(reader: FieldReader, from: State['from']): State {
+function readState(reader: FieldReader, from: StateMessage['from']): StateMessage {
   const wantsReply = readBoolean(reader, 'wish for a reply');
   const members: MemberUpdate[] = [];
   const count = reader.varint(MAX_STATE_MEMBERS, 'number of members');
@@ -304,7 +307,7 @@ function readIncarnation(reader: FieldReader): number {
   return reader.varint(MAX_COUNTER, 'incarnation');
 }
 
-function readTarget(reader: FieldReader): VerdictMessage['target'] {
+function readTarget(reader: FieldReader): FailureReportMessage['target'] {
   return reader.name('name of the target');
 }
 

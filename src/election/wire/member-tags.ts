@@ -1,10 +1,10 @@
 import type { Family, Ip } from '../../lib/ip.ts';
-import type { AddressHashes, AddressState, MemberMeta, Outage } from '../types.ts';
+import type { AddressCheckState, CheckTags, MemberMeta, Outage } from '../types.ts';
 import { forgetTag, HAS_FORGET } from './forget-tags.ts';
 import { MAX_UNREADY } from './message.ts';
 import { hashText } from './rank.ts';
 import { EXTERNAL_ROUTING, HAS_PEERS, RETIRED, STARTING } from './route-tags.ts';
-import { HAS_SILENCE, VERIFIES_NOTHING } from './silence-tags.ts';
+import { HAS_SILENCE_REPORTS, VERIFICATION_OFF } from './silence-tags.ts';
 
 /**
  * Codec of `MemberMeta.unready`. It lists the hashes of the VIPs for which the member's kube-proxy is not ready, and tags: hashes of
@@ -12,15 +12,15 @@ import { HAS_SILENCE, VERIFIES_NOTHING } from './silence-tags.ts';
  * feature's `tags.ts` search the list.
  */
 
-/** A member's decoded tags. A hash cannot be inverted, so tags that name a VIP or a host are looked up by functions such as `stateOf()`. */
-export type Unready = Readonly<ReturnType<typeof decodeTags>>;
+/** A member's decoded tags. A hash cannot be inverted, so tags that name a VIP or a host are looked up by functions such as `checkStateOf()`. */
+export type MemberTags = Readonly<ReturnType<typeof decodeTags>>;
 
 export function decodeTags(list: MemberMeta['unready']) {
   const hashes: ReadonlySet<number> = new Set(list === 'all' ? [] : list);
   return {
     list,
     hashes,
-    isUnreadyForAll: list === 'all' || hashes.has(ALL_ADDRESSES),
+    isUnreadyForAll: list === 'all' || hashes.has(ALL_VIPS),
     isStopping: hashes.has(STOPPING),
     isStarting: hashes.has(STARTING),
     isRetired: hashes.has(RETIRED),
@@ -28,17 +28,17 @@ export function decodeTags(list: MemberMeta['unready']) {
     hasExternalRouting: hashes.has(EXTERNAL_ROUTING),
     hasCiliumProxy: hashes.has(CILIUM_PROXY),
     hasForgetRequests: hashes.has(HAS_FORGET),
-    hasSilenceReports: hashes.has(HAS_SILENCE),
-    isVerificationOff: hashes.has(VERIFIES_NOTHING),
+    hasSilenceReports: hashes.has(HAS_SILENCE_REPORTS),
+    isVerificationOff: hashes.has(VERIFICATION_OFF),
     ownsForNodes: hashes.has(OWNS_FOR_NODES),
     outage: OUTAGES.find(([, hash]) => hashes.has(hash))?.[0],
   };
 }
 
 /** Lists are immutable, so each is decoded once. */
-const decodedLists = new WeakMap<readonly number[], Unready>();
+const decodedLists = new WeakMap<readonly number[], MemberTags>();
 
-export function unreadyOf({ unready: list }: Pick<MemberMeta, 'unready'>): Unready {
+export function tagsOf({ unready: list }: Pick<MemberMeta, 'unready'>): MemberTags {
   if (list === undefined) return NO_TAGS;
   if (list === 'all') return UNREADY_FOR_ALL;
   let tags = decodedLists.get(list);
@@ -50,24 +50,24 @@ export function unreadyOf({ unready: list }: Pick<MemberMeta, 'unready'>): Unrea
 }
 
 /** The union of several members' tags. */
-export function mergeTags(members: readonly Unready[]): Unready {
+export function mergeTags(members: readonly MemberTags[]): MemberTags {
   return decodeTags(members.flatMap(({ hashes }) => [...hashes]));
 }
 
 /** Whether the member's kube-proxy is not ready for the VIP with this hash. */
-export function isUnready({ isUnreadyForAll, hashes }: Unready, hash: number): boolean {
+export function isUnready({ isUnreadyForAll, hashes }: MemberTags, hash: number): boolean {
   return isUnreadyForAll || hashes.has(hash);
 }
 
 /** The member's check state for an [[address]]. A member that does not know the [[address]] is `unable`. */
-export function stateOf({ hashes }: Unready, { able, unable, late }: AddressHashes): AddressState {
-  const isAble = hashes.has(able) || (hashes.has(ALL_OTHERS) && !hashes.has(unable));
+export function checkStateOf({ hashes }: MemberTags, { able, unable, late }: CheckTags): AddressCheckState {
+  const isAble = hashes.has(able) || (hashes.has(ABLE_BY_DEFAULT) && !hashes.has(unable));
   if (hashes.has(late)) return isAble ? 'keeps' : 'late';
   return isAble ? 'able' : 'unable';
 }
 
 /** Whether the member relays `lbctl forget` for this member name, Node name or IP. */
-export function requestsForget({ hashes }: Unready, subject: string): boolean {
+export function requestsForget({ hashes }: MemberTags, subject: string): boolean {
   return hashes.has(forgetTag(subject));
 }
 
@@ -78,7 +78,7 @@ export function sameUnready(one: MemberMeta['unready'], other: MemberMeta['unrea
 }
 
 /** The tags for the health check states of the [[address]] with this name. */
-export function addressHashes(name: string): AddressHashes {
+export function checkTagsOf(name: string): CheckTags {
   return {
     able: hashText(`able ${name}`),
     unable: hashText(`unable ${name}`),
@@ -87,17 +87,17 @@ export function addressHashes(name: string): AddressHashes {
 }
 
 /** Replaces the hashes of unready Service VIPs when they do not fit. */
-const ALL_ADDRESSES = hashText('all addresses');
+const ALL_VIPS = hashText('all addresses');
 /** Tag: the host is `able` for every [[address]] that it does not list. */
-const ALL_OTHERS = hashText('all others');
-const MAX_STATES = MAX_UNREADY / 2;
+const ABLE_BY_DEFAULT = hashText('all others');
+const MAX_STATE_TAGS = MAX_UNREADY / 2;
 
 /** An active-active tag that the election reads too: the member is not a node, and may own spread VIPs without a local endpoint. */
 export const OWNS_FOR_NODES = hashText('spread owns for nodes');
 
 /** For the codec of a feature (`tags.ts`), whose tags the election does not know. */
 export function hasTag(meta: Pick<MemberMeta, 'unready'>, hash: number): boolean {
-  return unreadyOf(meta).hashes.has(hash);
+  return tagsOf(meta).hashes.has(hash);
 }
 
 /** Tag: the member is drained only because its lbd is stopping. It affects only messages. */
@@ -105,7 +105,7 @@ export const STOPPING = hashText('stopping');
 
 /** Whether the member hands its VIPs over because its lbd is stopping, and not because an operator drained it. */
 export function isStopping(meta: Pick<MemberMeta, 'drained' | 'unready'> | undefined): boolean {
-  return meta?.drained === true && unreadyOf(meta).isStopping;
+  return meta?.drained === true && tagsOf(meta).isStopping;
 }
 
 /** Tag: Cilium replaces kube-proxy on the member, so endpoints without a `nodeName` count as local there. */
@@ -125,24 +125,25 @@ export type EgressTags = {
  * ones look `able`, and the host declines them. Egress and spread tags come first, as released versions expect in a full list.
  */
 export function advertisedStates(
-  states: Iterable<readonly [name: string, state: AddressState]>,
+  states: Iterable<readonly [name: string, state: AddressCheckState]>,
   spread: readonly number[] = [],
   egress?: EgressTags,
 ): readonly number[] {
   const [able, unable, late]: [number[], number[], number[]] = [[], [], []];
   for (const [name, state] of states) {
-    const hashes = addressHashes(name);
+    const hashes = checkTagsOf(name);
     if (state === 'able' || state === 'keeps') able.push(hashes.able);
     else unable.push(hashes.unable);
     if (state === 'late' || state === 'keeps') late.push(hashes.late);
   }
-  const others = [...(egress?.always ?? []), ...spread];
-  const room = MAX_STATES - others.length - (egress === undefined ? 0 : 1);
-  const listed = able.length + late.length <= room ? able : [ALL_OTHERS, ...unable];
-  const advertised = [...others, ...[...listed, ...late].slice(0, Math.max(0, room))];
-  const isFull = egress !== undefined && egress.refused.length > Math.max(1, MAX_STATES - advertised.length);
+  const featureTags = [...(egress?.always ?? []), ...spread];
+  const room = MAX_STATE_TAGS - featureTags.length - (egress === undefined ? 0 : 1);
+  const listedTags = able.length + late.length <= room ? able : [ABLE_BY_DEFAULT, ...unable];
+  const advertised = [...featureTags, ...[...listedTags, ...late].slice(0, Math.max(0, room))];
+  const isFull =
+    egress !== undefined && egress.refused.length > Math.max(1, MAX_STATE_TAGS - advertised.length);
   const refused = isFull ? [egress.overflow] : (egress?.refused ?? []);
-  return [...refused, ...advertised].slice(0, MAX_STATES);
+  return [...refused, ...advertised].slice(0, MAX_STATE_TAGS);
 }
 
 /** Encodes unready VIPs and check state tags as `MemberMeta.unready`. With more than `room`, the host is unready for all Service VIPs. */
@@ -155,22 +156,22 @@ export function advertisedUnready(
   for (const ip of ips) hashes.add(hashText(ip));
   const isFull = hashes.size + states.length > room;
   if (isFull && states.length === 0) return 'all';
-  const advertised = new Set([...states, ...(isFull ? [ALL_ADDRESSES] : hashes)]);
+  const advertised = new Set([...states, ...(isFull ? [ALL_VIPS] : hashes)]);
   return advertised.size === 0 ? undefined : [...advertised].sort((left, right) => left - right);
 }
 
-const outageHash = (outage: Outage): number => hashText(`outage ${outage}`);
+const outageTag = (outage: Outage): number => hashText(`outage ${outage}`);
 const OUTAGES = (['no-link', 'no-router', 'no-ipv6'] as const).map(
-  (outage) => [outage, outageHash(outage)] as const,
+  (outage) => [outage, outageTag(outage)] as const,
 );
 
 const NO_TAGS = decodeTags(undefined);
 const UNREADY_FOR_ALL = decodeTags('all');
 /** The assumed tags of a host that is not known through gossip: it may serve any VIP. */
-export const UNHEARD = decodeTags([ALL_OTHERS]);
+export const UNKNOWN_HOST_TAGS = decodeTags([ABLE_BY_DEFAULT]);
 
 export function advertisedOutage(outage: Outage | undefined): readonly number[] {
-  return outage === undefined ? [] : [outageHash(outage)];
+  return outage === undefined ? [] : [outageTag(outage)];
 }
 
 /** Adds the member's outage tag, if it fits. */
@@ -190,14 +191,14 @@ export function withTags(unready: MemberMeta['unready'], tags: readonly number[]
 }
 
 /** The member's outage, if it affects routed VIPs of that family. */
-export function outageOf({ outage }: Unready, family: Family): Outage | undefined {
+export function outageOf({ outage }: MemberTags, family: Family): Outage | undefined {
   return outage === 'no-ipv6' && family === 'v4' ? undefined : outage;
 }
 
 /** Marks a member that has conflict tags, so that readers need not hash each VIP of other members. */
 const HAS_CONFLICTS = hashText('conflicts');
-const conflictHash = (ip: Ip): number => hashText(`conflict ${ip}`);
-const defenceHash = (ip: Ip): number => hashText(`defends ${ip}`);
+const conflictTag = (ip: Ip): number => hashText(`conflict ${ip}`);
+const defenceTag = (ip: Ip): number => hashText(`defends ${ip}`);
 /** Overflow: other hosts show the remaining VIPs as announced. */
 export const MAX_CONFLICTS = 16;
 
@@ -211,17 +212,17 @@ export function withConflicts(
   // Reserve one entry for HAS_CONFLICTS, and one for the weight of a booting member.
   const room = Math.min(MAX_CONFLICTS, MAX_UNREADY - 2 - (unready?.length ?? 0));
   if (room <= 0 || ips.length + defended.length === 0) return unready;
-  const tags = [...ips.map(conflictHash), ...defended.map(defenceHash)];
+  const tags = [...ips.map(conflictTag), ...defended.map(defenceTag)];
   const advertised = new Set([...(unready ?? []), HAS_CONFLICTS, ...tags.slice(0, room)]);
   return [...advertised].sort((left, right) => left - right);
 }
 
 /** Whether the member withholds the VIP because a machine outside the cluster answers ARP or NDP for it. */
 export function hasConflict(meta: Pick<MemberMeta, 'unready'>, ip: Ip): boolean {
-  return hasTag(meta, HAS_CONFLICTS) && hasTag(meta, conflictHash(ip));
+  return hasTag(meta, HAS_CONFLICTS) && hasTag(meta, conflictTag(ip));
 }
 
 /** Whether the member holds the VIP and defends it against a machine outside the cluster. */
-export function defends(meta: Pick<MemberMeta, 'unready'>, ip: Ip): boolean {
-  return hasTag(meta, HAS_CONFLICTS) && hasTag(meta, defenceHash(ip));
+export function isDefending(meta: Pick<MemberMeta, 'unready'>, ip: Ip): boolean {
+  return hasTag(meta, HAS_CONFLICTS) && hasTag(meta, defenceTag(ip));
 }

@@ -1,12 +1,12 @@
 import type {
   Claim,
   Endpoint,
+  MemberFailure,
   MemberMeta,
   MemberName,
   MemberState,
   PulseKey,
   SegmentKey,
-  Silence,
 } from '../types.ts';
 
 /** The gossip messages. `io/` authenticates them, and `codec.ts` decodes them. They carry durations, because hosts do not share a clock. */
@@ -21,12 +21,12 @@ export type MemberUpdate = {
   /** The accuser. Independent accusers shorten the suspicion timeout. */
   readonly by: MemberName | undefined;
   /** The failure report about a suspect or dead member, if there is one. */
-  readonly silence: SilenceUpdate | undefined;
+  readonly failure: FailureUpdate | undefined;
 };
 
 /** A failure report on the wire, with times relative to the moment of sending. */
-export type SilenceUpdate = {
-  readonly why: Silence['why'];
+export type FailureUpdate = {
+  readonly why: MemberFailure['why'];
   readonly silentMs: number;
   /** How long until the member's VIPs expire; undefined if they are permanent. */
   readonly lifetimeLeftMs: number | undefined;
@@ -72,7 +72,7 @@ export type PulseKeyNotice = {
   readonly from: MemberName;
   readonly key: PulseKey;
   /** Requests the recipient's key in return. */
-  readonly asks: boolean;
+  readonly wantsReply: boolean;
 };
 
 /** SWIM's probe. */
@@ -111,13 +111,13 @@ export type Gossip = {
 };
 
 /** A neighbour's report that `target` has failed, sent directly to the members that may have to act. */
-export type VerdictMessage = {
+export type FailureReportMessage = {
   readonly kind: 'verdict';
   readonly from: MemberName;
   readonly target: MemberName;
   readonly incarnation: number;
   readonly segment: SegmentKey;
-  readonly silence: SilenceUpdate;
+  readonly failure: FailureUpdate;
 };
 
 /** The owner sends `offer`. The standby adds and announces the VIP, and sends `taken`. The owner then removes the VIP. */
@@ -133,7 +133,7 @@ export type HandOver = {
 export type HandOverDone = { readonly kind: 'released'; readonly from: MemberName; readonly seq: number };
 
 /** Either direction of a push/pull. TCP only, up to MAX_STATE_BYTES. */
-export type State = {
+export type StateMessage = {
   readonly kind: 'state';
   readonly from: MemberName;
   /** Whether the recipient should reply with its own state. */
@@ -161,10 +161,10 @@ export type Message =
   | Ack
   | Nack
   | Gossip
-  | VerdictMessage
+  | FailureReportMessage
   | HandOver
   | HandOverDone
-  | State
+  | StateMessage
   | Hello
   | Farewell
   | PulseKeyNotice;

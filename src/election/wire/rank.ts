@@ -25,8 +25,8 @@ export function mix(value: number): number {
 }
 
 /** A member's 32-bit rendezvous hash for a VIP. Both arguments come from `hashText()`. */
-export function draw(addressHash: number, nameHash: number): number {
-  return mix(Math.imul(addressHash, 0x9e3779b1) + mix(nameHash ^ addressHash));
+export function draw(vipHash: number, nameHash: number): number {
+  return mix(Math.imul(vipHash, 0x9e3779b1) + mix(nameHash ^ vipHash));
 }
 
 /** The weighted score of a draw: negative, and higher is better. A member with twice the weight wins twice as many VIPs. */
@@ -34,20 +34,25 @@ function score(draw: number, weight: number): number {
   return Math.log((draw + 0.5) / 4_294_967_296) / weight;
 }
 
-type Ticket = { readonly name: MemberName; readonly weight: number };
+type WeightedMember = { readonly name: MemberName; readonly weight: number };
 
 /** Whether `left` outranks `right`. Equal weights need no logarithm. Names break ties, which happen once in 2^32. */
-export function ranksBefore(left: Ticket, leftDraw: number, right: Ticket, rightDraw: number): boolean {
-  const lead =
+export function ranksBefore(
+  left: WeightedMember,
+  leftDraw: number,
+  right: WeightedMember,
+  rightDraw: number,
+): boolean {
+  const difference =
     left.weight === right.weight
       ? leftDraw - rightDraw
       : score(leftDraw, left.weight) - score(rightDraw, right.weight);
-  return lead > 0 || (lead === 0 && left.name < right.name);
+  return difference > 0 || (difference === 0 && left.name < right.name);
 }
 
 /** Whether the claim of `left` beats that of `right` at equal epochs. Ignores weights, which hosts may briefly see differently. */
 export function winsTie(ip: string, left: MemberName, right: MemberName): boolean {
-  const address = hashText(ip);
-  const lead = draw(address, hashText(left)) - draw(address, hashText(right));
-  return lead > 0 || (lead === 0 && left < right);
+  const vipHash = hashText(ip);
+  const difference = draw(vipHash, hashText(left)) - draw(vipHash, hashText(right));
+  return difference > 0 || (difference === 0 && left < right);
 }

@@ -39,61 +39,63 @@ export const MAX_BLOCKED_TAGS = 4;
 export const familyScope = (family: Family): number => hashText(`routes ${family}`);
 export const vipScope = (ip: Ip): number => hashText(`route ${ip}`);
 
-const LISTED = ['down', 'none', 'some'] as const;
+const TAGGED_REACHES = ['down', 'none', 'some'] as const;
 
 export function reachTag(scope: number, reach: Reach): number {
   return mix(scope + REACHES.indexOf(reach));
 }
 
 /** Whether the tags include a reach tag for the scope. */
-export function mentions({ hashes }: TagSet, scope: number): boolean {
-  return LISTED.some((reach) => hashes.has(reachTag(scope, reach)));
+export function hasReachTag({ hashes }: TagSet, scope: number): boolean {
+  return TAGGED_REACHES.some((reach) => hashes.has(reachTag(scope, reach)));
 }
 
 export function reachOf({ hashes }: TagSet, scopes: Scopes): Reach {
-  return LISTED.find((reach) => scopes.some((scope) => hashes.has(reachTag(scope, reach)))) ?? 'all';
+  return TAGGED_REACHES.find((reach) => scopes.some((scope) => hashes.has(reachTag(scope, reach)))) ?? 'all';
 }
 
 export type ScopedReach = { readonly scopes: Scopes; readonly reach: Reach };
 
 /** Returns one tag for each widest group whose VIPs have the same reach. `all` needs no tag. */
 export function reachTags(routes: readonly ScopedReach[]): readonly number[] {
-  let depth = routes.reduce((most, { scopes }) => Math.max(most, scopes.length), 0);
-  let tags = tagsOf(routes, 0, depth);
-  while (tags.length > MAX_REACH_TAGS) tags = tagsOf(routes, 0, --depth);
+  let depth = routes.reduce((deepest, { scopes }) => Math.max(deepest, scopes.length), 0);
+  let tags = reachTagsAt(routes, 0, depth);
+  while (tags.length > MAX_REACH_TAGS) tags = reachTagsAt(routes, 0, --depth);
   return tags;
 }
 
-function tagsOf(routes: readonly ScopedReach[], level: number, depth: number): readonly number[] {
+function reachTagsAt(routes: readonly ScopedReach[], level: number, depth: number): readonly number[] {
   return [...Map.groupBy(routes, ({ scopes }) => scopes[level])].flatMap(([scope, group]) => {
-    const found = REACHES.filter((reach) => group.some((route) => route.reach === reach));
-    const [worst = 'all'] = found;
+    const reaches = REACHES.filter((reach) => group.some((route) => route.reach === reach));
+    const [worst = 'all'] = reaches;
     if (scope === undefined || worst === 'all') return [];
-    return found.length > 1 && level + 1 < depth ? tagsOf(group, level + 1, depth) : reachTag(scope, worst);
+    return reaches.length > 1 && level + 1 < depth
+      ? reachTagsAt(group, level + 1, depth)
+      : reachTag(scope, worst);
   });
 }
 
 /** How lbd can disappear: by a planned restart, by a crash, or silently, when it hangs or its host fails. */
-const ENDS = ['restart', 'crash', 'silence'] as const;
-export type End = (typeof ENDS)[number];
+const EXIT_KINDS = ['restart', 'crash', 'silence'] as const;
+export type ExitKind = (typeof EXIT_KINDS)[number];
 
 /** For each kind of exit, how many ms other hosts may wait for this host's lbd to return. */
-export type Waits = Readonly<Record<End, number>>;
+export type ExitWaits = Readonly<Record<ExitKind, number>>;
 
 /** Tags are hashes, so a wait is rounded down to one of these values. The longest covers systemd's watchdog and the restart. */
 const WAITS_MS = [12_000, 7_000, 4_000, 2_000, 1_000, 700, 400, 200, 100, 0];
 
-const waitTag = (end: End, waitMs: number): number => mix(hashText(end) + waitMs);
+const waitTag = (exit: ExitKind, waitMs: number): number => mix(hashText(exit) + waitMs);
 
 function roundedWait(waitMs: number): number {
   return WAITS_MS.find((step) => step <= waitMs) ?? 0;
 }
 
-export function waitTags(waits: Waits): readonly number[] {
-  return ENDS.map((end) => waitTag(end, roundedWait(waits[end])));
+export function waitTags(waits: ExitWaits): readonly number[] {
+  return EXIT_KINDS.map((exit) => waitTag(exit, roundedWait(waits[exit])));
 }
 
 /** The wait in ms that a host advertises for this kind of exit, if it advertises one. */
-export function waitOf({ hashes }: TagSet, end: End): number | undefined {
-  return WAITS_MS.find((waitMs) => hashes.has(waitTag(end, waitMs)));
+export function waitOf({ hashes }: TagSet, exit: ExitKind): number | undefined {
+  return WAITS_MS.find((waitMs) => hashes.has(waitTag(exit, waitMs)));
 }

@@ -14,7 +14,7 @@ export type SilenceReport = {
 };
 
 /** Marks a member that reports silent VIPs, so that readers need not hash anything for other members. */
-export const HAS_SILENCE = hashText('silence');
+export const HAS_SILENCE_REPORTS = hashText('silence');
 /** Names an owner with silent VIPs, so that readers hash only that owner's VIPs. */
 export const ownerTag = (owner: MemberName): number => hashText(`silence of ${owner}`);
 export const segmentTag = (owner: MemberName, key: SegmentKey): number =>
@@ -22,7 +22,7 @@ export const segmentTag = (owner: MemberName, key: SegmentKey): number =>
 export const vipTag = (owner: MemberName, ip: Ip): number => hashText(`silence of ${owner} at ${ip}`);
 
 /** Tag: the member has `verify_vips = false`. */
-export const VERIFIES_NOTHING = hashText('verifies nothing');
+export const VERIFICATION_OFF = hashText('verifies nothing');
 /** Tag: the member's ARP or NDP probes on the segment get no reply, not even from a gateway or another member. */
 export const cannotVerifyTag = (key: SegmentKey): number => hashText(`cannot verify ${key}`);
 
@@ -52,23 +52,29 @@ export function reportsVip(owner: MemberName, key: SegmentKey, ip: Ip): (tags: T
 
 /** Whether the member can probe VIPs on the segment. With the list `all` it has no room for reports. */
 export function canVerify({ list, hashes }: TagSet & { readonly list: unknown }, key: SegmentKey): boolean {
-  return list !== 'all' && !hashes.has(VERIFIES_NOTHING) && !hashes.has(cannotVerifyTag(key));
+  return list !== 'all' && !hashes.has(VERIFICATION_OFF) && !hashes.has(cannotVerifyTag(key));
 }
 
 /** Encodes reports as tags, the most important first. */
 export function silenceTags(reports: readonly SilenceReport[]): readonly number[] {
   if (reports.length === 0) return [];
-  const whole = reports.filter(({ isAll }) => isAll);
-  const single = reports.filter(({ isAll }) => !isAll);
+  const segmentReports = reports.filter(({ isAll }) => isAll);
+  const vipReports = reports.filter(({ isAll }) => !isAll);
   return [
-    HAS_SILENCE,
-    ...whole.flatMap(({ owner, segment }) => [ownerTag(owner), segmentTag(owner, segment)]),
-    ...single.flatMap(({ owner, ips }) => [ownerTag(owner), ...ips.values().map((ip) => vipTag(owner, ip))]),
+    HAS_SILENCE_REPORTS,
+    ...segmentReports.flatMap(({ owner, segment }) => [ownerTag(owner), segmentTag(owner, segment)]),
+    ...vipReports.flatMap(({ owner, ips }) => [
+      ownerTag(owner),
+      ...ips.values().map((ip) => vipTag(owner, ip)),
+    ]),
   ];
 }
 
 /** Adds as many of the tags as fit into the free room. */
-export function withSilence(unready: MemberMeta['unready'], tags: readonly number[]): MemberMeta['unready'] {
+export function withSilenceTags(
+  unready: MemberMeta['unready'],
+  tags: readonly number[],
+): MemberMeta['unready'] {
   if (unready === 'all') return unready;
   // Reserve one entry for the weight of a booting member.
   const fitting = tags.slice(0, Math.max(0, MAX_UNREADY - 1 - (unready?.length ?? 0)));

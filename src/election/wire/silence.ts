@@ -1,9 +1,9 @@
 import { after, type Instant, NEVER } from '../../lib/time.ts';
-import type { Refusal, Silence } from '../types.ts';
-import type { SilenceUpdate } from './message.ts';
+import type { KeyMismatch, MemberFailure } from '../types.ts';
+import type { FailureUpdate } from './message.ts';
 
 /** The text for each reason why a member counts as gone. */
-export const SILENCE_WORDS: Readonly<Record<Silence['why'] | Refusal, string>> = {
+export const FAILURE_TEXTS: Readonly<Record<MemberFailure['why'] | KeyMismatch, string>> = {
   silent: 'it sends no heartbeats',
   'process-gone': 'its lbd exited',
   restarting: 'its lbd is restarting',
@@ -13,24 +13,24 @@ export const SILENCE_WORDS: Readonly<Record<Silence['why'] | Refusal, string>> =
 };
 
 /** Converts a failure report for sending: instants become ages, because the receiver has another clock. */
-export function toSilenceUpdate(silence: Silence, now: Instant): SilenceUpdate {
-  const { why, lastHeardAt, lifetimeEndsAt } = silence;
+export function toFailureUpdate(failure: MemberFailure, now: Instant): FailureUpdate {
+  const { why, lastHeardAt: lastSeenAt, lifetimeEndsAt } = failure;
   return {
     why,
-    silentMs: Math.max(0, now - lastHeardAt),
+    silentMs: Math.max(0, now - lastSeenAt),
     lifetimeLeftMs: lifetimeEndsAt === NEVER ? undefined : Math.max(0, lifetimeEndsAt - now),
   };
 }
 
 /** Converts a received failure report. Network delay makes the silence look shorter, never longer. */
-export function fromSilenceUpdate(update: SilenceUpdate, now: Instant): Silence {
+export function fromFailureUpdate(update: FailureUpdate, now: Instant): MemberFailure {
   const { why, silentMs, lifetimeLeftMs } = update;
   const lifetimeEndsAt = lifetimeLeftMs === undefined ? NEVER : after(now, lifetimeLeftMs);
   return { why, lastHeardAt: after(now, -silentMs), lifetimeEndsAt };
 }
 
 /** The better informed reason wins: what a host announced itself, then what its TCP connection showed. */
-const REASON_RANK: Readonly<Record<Silence['why'], number>> = {
+const REASON_RANK: Readonly<Record<MemberFailure['why'], number>> = {
   silent: 0,
   'process-gone': 1,
   isolated: 2,
@@ -38,25 +38,32 @@ const REASON_RANK: Readonly<Record<Silence['why'], number>> = {
 };
 
 /** Two neighbours measure the same failure slightly differently. A difference up to this does not change grants. */
-export const SILENCE_TOLERANCE_MS = 20;
+export const FAILURE_TOLERANCE_MS = 20;
 
-export function sameSilence(left: Silence | undefined, right: Silence | undefined): boolean {
+export function isSameFailure(left: MemberFailure | undefined, right: MemberFailure | undefined): boolean {
   if (left === right) return true;
   if (left === undefined || right === undefined) return false;
-  return near(left.lastHeardAt, right.lastHeardAt) && near(left.lifetimeEndsAt, right.lifetimeEndsAt);
+  return (
+    isWithinTolerance(left.lastHeardAt, right.lastHeardAt) &&
+    isWithinTolerance(left.lifetimeEndsAt, right.lifetimeEndsAt)
+  );
 }
 
-function near(left: Instant, right: Instant): boolean {
-  return left === right || Math.abs(left - right) <= SILENCE_TOLERANCE_MS;
+function isWithinTolerance(left: Instant, right: Instant): boolean {
+  return left === right || Math.abs(left - right) <= FAILURE_TOLERANCE_MS;
 }
 
 /** Merges two reports of one failure, in any order. The later times win, because a host saw the member then. */
-export function joinSilences(known: Silence | undefined, advertised: Silence, now: Instant): Silence {
-  if (known === undefined) return advertised;
-  const why = REASON_RANK[known.why] >= REASON_RANK[advertised.why] ? known.why : advertised.why;
-  const lastHeardAt = known.lastHeardAt > advertised.lastHeardAt ? known.lastHeardAt : advertised.lastHeardAt;
+export function mergeFailures(
+  current: MemberFailure | undefined,
+  received: MemberFailure,
+  now: Instant,
+): MemberFailure {
+  if (current === undefined) return received;
+  const why = REASON_RANK[current.why] >= REASON_RANK[received.why] ? current.why : received.why;
+  const lastSeenAt = current.lastHeardAt > received.lastHeardAt ? current.lastHeardAt : received.lastHeardAt;
   // A report of an expired lifetime does not say when it expired.
-  const isLater = advertised.lifetimeEndsAt > now && advertised.lifetimeEndsAt > known.lifetimeEndsAt;
-  const lifetimeEndsAt = isLater ? advertised.lifetimeEndsAt : known.lifetimeEndsAt;
-  return { why, lastHeardAt, lifetimeEndsAt };
+  const isLater = received.lifetimeEndsAt > now && received.lifetimeEndsAt > current.lifetimeEndsAt;
+  const lifetimeEndsAt = isLater ? received.lifetimeEndsAt : current.lifetimeEndsAt;
+  return { why, lastHeardAt: lastSeenAt, lifetimeEndsAt };
 }

@@ -13,18 +13,18 @@ import { Failover } from '../failover.ts';
 import type { Effect, Event, JoinOptions, MemberEffect, Pulses } from '../types.ts';
 
 /** The network and disk I/O that the election needs. */
-export type MemberShell = {
+export type ElectionIo = {
   readonly takePulses: () => Pulses | undefined;
   readonly perform: (effect: MemberEffect) => void;
   readonly report: (report: ElectionReport) => void;
   /** Called for every fresh ARP or NDP packet, whatever its address, because it proves that the NIC receives. */
-  readonly claimHeard: (ifIndex: IfIndex, claim: WireClaim) => void;
+  readonly claimReceived: (ifIndex: IfIndex, claim: WireClaim) => void;
 };
 
 export type FailoverDriverOptions = Omit<Layer2DriverOptions, 'machine' | 'dispatch'> & {
   readonly settings: Layer2Settings;
   /** Called when the probes for a free address got no reply. */
-  readonly onSilence: () => void;
+  readonly onAddressFree: () => void;
   /** Called when a target of `reachability.watch()` stops or resumes replying. */
   readonly onReachability: () => void;
   readonly onReport: (report: NamedReport) => void;
@@ -37,26 +37,26 @@ export type HostProbes = Pick<Reachability, 'of' | 'silent'> & {
 };
 
 /** One `dispatch()` handles at most this many events that its own steps caused. The rest wait for the next event loop turn. */
-export const CAUSED_LIMIT = 64;
+export const MAX_CAUSED_EVENTS = 64;
 
-type Waiting = { readonly event: Event; readonly arrivedAt: Instant | undefined };
+type QueuedEvent = { readonly event: Event; readonly arrivedAt: Instant | undefined };
 
 /** Runs `Failover` with the real clock, kernel, ARP/NDP sockets and, after `join()`, gossip. Owns its timer. */
 export class FailoverDriver {
   readonly local: Layer2Driver;
   readonly reachability: HostProbes;
   /** The callers that have probe targets. */
-  readonly #watching = new Set<string>();
+  readonly #probeUsers = new Set<string>();
   readonly #options: FailoverDriverOptions;
   readonly #failover: Failover;
-  #shell: MemberShell | undefined;
-  readonly #inbox: Waiting[] = [];
+  #electionIo: ElectionIo | undefined;
+  readonly #inbox: QueuedEvent[] = [];
   #isStepping = false;
   readonly #timer = new DeadlineTimer((readSince) => {
     this.#options.wire.readBacklog();
     this.dispatch({ kind: 'time-passed', readSince });
   });
-  #closed = false;
+  #isClosed = false;
 
   constructor(options: FailoverDriverOptions) {
     this.#options = options;
@@ -71,31 +71,35 @@ export class FailoverDriver {
       of: (ip) => reachability.of(ip),
       silent: () => reachability.silent(),
       watch: (user, targets) => {
-        if (targets.length > 0) this.#watching.add(user);
-        else if (!this.#watching.delete(user)) return;
+        if (targets.length > 0) this.#probeUsers.add(user);
+        else if (!this.#probeUsers.delete(user)) return;
         this.dispatch({ kind: 'targets-changed', user, targets });
       },
     };
   }
 
   /** Joins the election from the next event on. */
-  join(options: JoinOptions, shell: MemberShell): Election {
-    this.#shell = shell;
+  join(options: JoinOptions, electionIo: ElectionIo): Election {
+    this.#electionIo = electionIo;
     return this.#failover.join(options, bootTimeMs());
   }
 
   /** Handles an event and performs its effects, after any running step. `arrivedAt`: when a message reached the socket. */
   dispatch(event: Event, arrivedAt?: Instant): void {
-    if (this.#closed) return;
+    if (this.#isClosed) return;
     this.#inbox.push({ event, arrivedAt });
     if (this.#isStepping) return;
     this.#isStepping = true;
     try {
       // On a CPU-starved host each step can notice a stall and cause more events, so yield to the event loop eventually.
-      for (let left = this.#inbox.length + CAUSED_LIMIT; left > 0; left--) {
+      for (let budget = this.#inbox.length + MAX_CAUSED_EVENTS; budget > 0; budget--) {
         const next = this.#inbox.shift();
         if (next === undefined) break;
-        const moment = { now: bootTimeMs(), arrivedAt: next.arrivedAt, pulses: this.#shell?.takePulses() };
+        const moment = {
+          now: bootTimeMs(),
+          arrivedAt: next.arrivedAt,
+          pulses: this.#electionIo?.takePulses(),
+        };
         this.#perform(this.#failover.step(next.event, moment));
       }
     } catch (error) {
@@ -110,21 +114,21 @@ export class FailoverDriver {
   }
 
   /** Handles an ARP or NDP packet in which a machine claims an address. Most are not about our VIPs. */
-  claimHeard(ifIndex: IfIndex, claim: WireClaim, at: Instant, hasWaited: boolean): void {
+  claimReceived(ifIndex: IfIndex, claim: WireClaim, at: Instant, wasQueued: boolean): void {
     // A queued frame does not prove that the NIC still receives, and would delay the release after an isolation (safety rule 1).
-    if (!hasWaited) this.#shell?.claimHeard(ifIndex, claim);
+    if (!wasQueued) this.#electionIo?.claimReceived(ifIndex, claim);
     this.local.recordSender(claim);
     if (this.#failover.isConcernedBy(claim, ifIndex, at))
       this.dispatch({ kind: 'claim-heard', ifIndex, claim });
   }
 
   /** A reply that the layer 2 machine must ignore may still answer a probe of `reachability`. */
-  replyHeard(ifIndex: IfIndex, claim: WireClaim, at: Instant): void {
+  replyReceived(ifIndex: IfIndex, claim: WireClaim, at: Instant): void {
     if (this.#failover.reachability.onClaim(claim, ifIndex, at)) this.dispatch({ kind: 'time-passed' });
   }
 
-  silence(): ReturnType<Failover['silence']> {
-    return this.#failover.silence();
+  silentVipStatus(): ReturnType<Failover['silentVipStatus']> {
+    return this.#failover.silentVipStatus();
   }
 
   /** The other member that has a NIC with this MAC. */
@@ -134,7 +138,7 @@ export class FailoverDriver {
 
   /** Stops renewing VIPs. They stay in the kernel until they expire. */
   close(): void {
-    this.#closed = true;
+    this.#isClosed = true;
     this.#timer.close();
     this.local.close();
   }
@@ -153,7 +157,7 @@ export class FailoverDriver {
           this.#options.onReport(this.local.withNames(effect, names));
           break;
         case 'report':
-          this.#shell?.report(effect.report);
+          this.#electionIo?.report(effect.report);
           break;
         case 'plan':
           this.#options.onChange();
@@ -162,10 +166,10 @@ export class FailoverDriver {
           this.#options.onReachability();
           break;
         case 'silence-found':
-          this.#options.onSilence();
+          this.#options.onAddressFree();
           break;
         default:
-          this.#shell?.perform(effect);
+          this.#electionIo?.perform(effect);
       }
     }
   }

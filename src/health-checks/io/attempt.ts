@@ -5,18 +5,18 @@ import { TLSSocket } from 'node:tls';
 import type { CheckConfig } from '../../config/types.ts';
 import { errorText } from '../../lib/errors.ts';
 import { fail, type Result } from '../../lib/result.ts';
-import type { CheckAnswer } from '../check-state.ts';
+import type { CheckResult } from '../check-state.ts';
 import {
   type CheckResponse,
   endpointText,
-  GOOD,
-  judgeError,
-  judgeResponse,
-  judgeUnauthorized,
+  PASSED,
+  resultOfError,
+  resultOfResponse,
+  resultOfUnauthorized,
 } from '../responses.ts';
 
 /** A kubeconfig exec plugin may hang. */
-const CREDENTIALS_WAIT_MS = 1_000;
+const CREDENTIALS_TIMEOUT_MS = 1_000;
 const MAX_BODY_BYTES = 64 * 1_024;
 const HEADERS = { accept: '*/*', 'user-agent': 'lbd' };
 
@@ -39,9 +39,9 @@ export type AttemptOptions = {
 /** One run of a health check, from connecting to the end of the body. It has one result, and one deadline that no socket event extends. */
 export class Attempt {
   readonly #options: AttemptOptions;
-  readonly #verdict = Promise.withResolvers<CheckAnswer>();
+  readonly #result = Promise.withResolvers<CheckResult>();
   readonly #timer: NodeJS.Timeout;
-  #isOver = false;
+  #isFinished = false;
   /** The request or connection in progress. */
   #pending: { destroy(): void } | undefined;
   #socket: Socket | undefined;
@@ -54,14 +54,14 @@ export class Attempt {
     const { check, deadlineMs } = options;
     this.#timer = setTimeout(() => this.#abort(`within ${deadlineMs / 1_000} s`), deadlineMs);
     (check.scheme === 'tcp' ? this.#connect() : this.#exchange()).then(
-      (answer) => this.#end(answer),
-      (error: unknown) => this.#end(judgeError(this.#request, error)),
+      (result) => this.#finish(result),
+      (error: unknown) => this.#finish(resultOfError(this.#request, error)),
     );
   }
 
   /** Never rejects. */
-  get verdict(): Promise<CheckAnswer> {
-    return this.#verdict.promise;
+  get result(): Promise<CheckResult> {
+    return this.#result.promise;
   }
 
   cancel(): void {
@@ -69,14 +69,14 @@ export class Attempt {
   }
 
   #abort(when: string): void {
-    this.#end({ verdict: 'bad', reason: `${this.#request} ${this.#progress} ${when}` });
+    this.#finish({ outcome: 'bad', reason: `${this.#request} ${this.#progress} ${when}` });
   }
 
   /** Only the first call sets the result. */
-  #end(answer: CheckAnswer): void {
-    this.#isOver = true;
+  #finish(result: CheckResult): void {
+    this.#isFinished = true;
     clearTimeout(this.#timer);
-    this.#verdict.resolve(answer);
+    this.#result.resolve(result);
     this.#pending?.destroy();
     this.#pending = undefined;
   }
@@ -91,10 +91,10 @@ export class Attempt {
 
   get #target() {
     const { host = 'localhost', port } = this.#options.check;
-    return { host, port, lookup: loopback };
+    return { host, port, lookup: lookupLoopback };
   }
 
-  #connect(): Promise<CheckAnswer> {
+  #connect(): Promise<CheckResult> {
     return new Promise((resolve, reject) => {
       const socket = connect(this.#target);
       this.#pending = socket;
@@ -102,39 +102,39 @@ export class Attempt {
         this.#pending = undefined;
         // Discard what the server sends.
         this.#options.onResponding(socket.resume());
-        resolve(GOOD);
+        resolve(PASSED);
       });
     });
   }
 
-  async #exchange(): Promise<CheckAnswer> {
+  async #exchange(): Promise<CheckResult> {
     const { check, agent } = this.#options;
     const anonymous = await this.#get(agent, {});
-    if (anonymous.status !== 401) return judgeResponse(anonymous);
+    if (anonymous.status !== 401) return resultOfResponse(anonymous);
     if (check.scheme !== 'https')
-      return judgeUnauthorized(anonymous, 'lbd sends credentials only over HTTPS');
+      return resultOfUnauthorized(anonymous, 'lbd sends credentials only over HTTPS');
     this.#progress = 'returned 401, and lbd got no credentials';
     const identity = await this.#identity();
     if (!identity.ok)
-      return judgeUnauthorized(anonymous, `lbd has no credentials to send: ${identity.error}`);
-    if (this.#isOver) return this.verdict;
+      return resultOfUnauthorized(anonymous, `lbd has no credentials to send: ${identity.error}`);
+    if (this.#isFinished) return this.result;
     this.#hasCredentials = true;
     try {
       const response = await this.#get(identity.value.agent, identity.value.headers);
-      if (response.status !== 401) return judgeResponse(response);
-      return judgeUnauthorized(anonymous, "did so again with lbd's credentials");
+      if (response.status !== 401) return resultOfResponse(response);
+      return resultOfUnauthorized(anonymous, "did so again with lbd's credentials");
     } catch (error) {
       if (!(this.#socket instanceof TLSSocket && this.#socket.authorizationError)) throw error;
-      const obstacle = `lbd sent no credentials, because the server's certificate failed verification: ${errorText(error)}`;
-      return judgeUnauthorized(anonymous, obstacle);
+      const cause = `lbd sent no credentials, because the server's certificate failed verification: ${errorText(error)}`;
+      return resultOfUnauthorized(anonymous, cause);
     }
   }
 
   async #identity(): ReturnType<Identify> {
-    const late = Promise.withResolvers<Result<Identity, string>>();
-    const reason = `the kubeconfig provided none within ${CREDENTIALS_WAIT_MS / 1_000} s`;
-    const timer = setTimeout(() => late.resolve(fail(reason)), CREDENTIALS_WAIT_MS).unref();
-    return await Promise.race([this.#options.identify(), late.promise]).finally(() => clearTimeout(timer));
+    const timeout = Promise.withResolvers<Result<Identity, string>>();
+    const reason = `the kubeconfig provided none within ${CREDENTIALS_TIMEOUT_MS / 1_000} s`;
+    const timer = setTimeout(() => timeout.resolve(fail(reason)), CREDENTIALS_TIMEOUT_MS).unref();
+    return await Promise.race([this.#options.identify(), timeout.promise]).finally(() => clearTimeout(timer));
   }
 
   async #get(agent: Agent | undefined, headers: Identity['headers']): Promise<CheckResponse> {
@@ -165,7 +165,7 @@ export class Attempt {
         this.#progress = `returned ${statusCode}, but no final response`;
       });
       request.on('upgrade', ({ statusCode }, socket) => {
-        this.#end({ verdict: 'bad', reason: `${this.#request} returned ${statusCode}` });
+        this.#finish({ outcome: 'bad', reason: `${this.#request} returned ${statusCode}` });
         socket.destroy();
       });
       request.on('response', resolve).on('error', reject).end();
@@ -183,11 +183,11 @@ async function bodyOf(response: IncomingMessage): Promise<string> {
 }
 
 /** Resolves to both loopback addresses, whatever /etc/hosts says. */
-const loopback: LookupFunction = (_host, { all }, found) => {
+const lookupLoopback: LookupFunction = (_host, { all }, callback) => {
   if (all === true)
-    found(null, [
+    callback(null, [
       { address: '127.0.0.1', family: 4 },
       { address: '::1', family: 6 },
     ]);
-  else found(null, '127.0.0.1', 4);
+  else callback(null, '127.0.0.1', 4);
 };

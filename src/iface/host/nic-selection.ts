@@ -46,7 +46,7 @@ export type Nic = {
   readonly up: boolean;
   readonly subnets: readonly Prefix[];
   /** The IPv4 subnets in which the host's own address is secondary, and so has no route, because another address was added first. */
-  readonly displaced?: readonly Prefix[];
+  readonly displacedSubnets?: readonly Prefix[];
 };
 
 /** The host's network state that decides which NIC each VIP goes on. Views with the same `signature` give the same decisions. */
@@ -156,7 +156,7 @@ export function buildHostView(
       mac: link.mac,
       up,
       subnets: subnets.of(link.index),
-      ...(displacedSubnets.length === 0 ? {} : { displaced: displacedSubnets }),
+      ...(displacedSubnets.length === 0 ? {} : { displacedSubnets }),
       ...(formerName === undefined || formerName === link.name ? {} : { formerName }),
     });
   }

@@ -86,7 +86,7 @@ export type ObservedChanges = {
   /**
    * The netlink port of the other program behind each change to a link, an address, or routes on lbd's dummy link, if the kernel reports it.
    */
-  readonly askedBy?: ReadonlyMap<ChangeSubject, number>;
+  readonly changedBy?: ReadonlyMap<ChangeSubject, number>;
 };
 
 /** A complete dump of the kernel's state, which replaces the cached state. */
@@ -368,7 +368,7 @@ export class ObservedState implements Observed {
     this.#hasLostLocalRoute = false;
     return {
       ...changes,
-      ...(changedBy.size === 0 ? {} : { askedBy: changedBy }),
+      ...(changedBy.size === 0 ? {} : { changedBy }),
       ...(linkTransitions.size === 0 ? {} : { linkTransitions }),
     };
   }

@@ -134,7 +134,7 @@ export class Layer2Driver {
     const mayHostDiffer = linksChanged || changes.routesChanged || hostChanged;
     if (mayHostDiffer && this.#dampedLinks.mayUpdate()) this.#updateHostView();
     this.#reportBounces(bounced);
-    this.#recordAuthors([...present, ...gone], changes.askedBy);
+    this.#recordAuthors([...present, ...gone], changes.changedBy);
     // An address that is no longer lbd's counts as removed.
     const layer2Addresses = present.filter((address) => this.#isLayer2(address));
     const lost = [...gone, ...foreign].filter((address) => this.#isLayer2(address));
@@ -152,7 +152,7 @@ export class Layer2Driver {
     this.#dispatch({ kind: 'addresses-changed', present, gone, hostV6Count });
   }
 
-  #recordAuthors(addresses: readonly KernelAddress[], askedBy: ObservedChanges['askedBy']): void {
+  #recordAuthors(addresses: readonly KernelAddress[], askedBy: ObservedChanges['changedBy']): void {
     for (const address of addresses) {
       const port = askedBy?.get(addressKey(address));
       if (port === undefined || this.#machine.state(address.ip) !== 'held')

@@ -50,12 +50,12 @@ export function allowPromotions(
   const subnetRemovals = requests.filter(
     ({ op, ip, prefixLength }) => op === 'remove' && familyOf(ip) === 'v4' && prefixLength < 32,
   );
-  for (const { ifIndex, name, displaced = [] } of nics) {
+  for (const { ifIndex, name, displacedSubnets = [] } of nics) {
     const nicRemovals = subnetRemovals.filter((request) => request.ifIndex === ifIndex);
     if (nicRemovals.length === 0) continue;
     const promotion = allowPromotion(name, root);
     if (promotion.ok) restores.push(promotion.restore);
-    else if (nicRemovals.some(({ ip }) => displaced.some((subnet) => prefixContains(subnet, ip)))) {
+    else if (nicRemovals.some(({ ip }) => displacedSubnets.some((subnet) => prefixContains(subnet, ip)))) {
       restore();
       return promotion;
     }

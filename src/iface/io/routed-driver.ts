@@ -86,15 +86,15 @@ export class RoutedDriver {
     this.#reconcile();
   }
 
-  kernelChanged({ links, addresses, routesChanged, askedBy }: ObservedChanges): void {
+  kernelChanged({ links, addresses, routesChanged, changedBy }: ObservedChanges): void {
     const allLinks = this.#options.rtnetlink.observed().links;
     const routedAddresses = [...addresses.present, ...addresses.gone].filter(({ ifIndex }) => {
       const link = allLinks.get(ifIndex);
       return link !== undefined && isRoutedLink(link);
     });
     const changedLinks = [...links.present, ...links.gone];
-    if (askedBy !== undefined)
-      this.#recordAuthors(changedLinks.filter(isRoutedLink), routedAddresses, askedBy);
+    if (changedBy !== undefined)
+      this.#recordAuthors(changedLinks.filter(isRoutedLink), routedAddresses, changedBy);
     // Another reconciliation follows anyway when the pending requests complete.
     if (this.#running !== undefined) return;
     if (routedAddresses.length > 0 || routesChanged || changedLinks.length > 0) this.#reconcile();
@@ -103,7 +103,7 @@ export class RoutedDriver {
   #recordAuthors(
     links: readonly Link[],
     addresses: readonly KernelAddress[],
-    askedBy: NonNullable<ObservedChanges['askedBy']>,
+    askedBy: NonNullable<ObservedChanges['changedBy']>,
   ): void {
     const record = (subject: 'link' | 'routes' | Ip, port: number | undefined) => {
       if (port !== undefined) this.#changedBy.set(subject, port);

@@ -63,7 +63,7 @@ export class NicAssignment {
     // A /32 VIP needs a link-local anchor address, which Cilium would pick as its SNAT source (ADR 11).
     const usesSubnetPrefix =
       prefix === 'subnet' || (this.#host.isCiliumNode === true && familyOf(ip) === 'v4');
-    if (usesSubnetPrefix && selection.nic.displaced?.includes(selection.subnet) === true) {
+    if (usesSubnetPrefix && selection.nic.displacedSubnets?.includes(selection.subnet) === true) {
       const { nic, subnet } = selection;
       return {
         kind: 'none',

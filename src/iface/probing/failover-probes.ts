@@ -1,4 +1,4 @@
-import type { Answered, MemberName, PreviousOwner } from '../../election/types.ts';
+import type { MemberName, PreviousOwner, ReplyEvidence } from '../../election/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { Mac } from '../../lib/mac.ts';
 import { after, earliest, type Instant, instant, latest, NEVER } from '../../lib/time.ts';
@@ -94,7 +94,7 @@ export type FailoverState = {
 };
 
 /** Returns this host's connectivity on the segment of `ip`. Undefined if the segment has no peer, so silent probes alone decide. */
-export type ConnectivityOf = (ifIndex: IfIndex, ip: Ip) => Answered | undefined;
+export type ConnectivityOf = (ifIndex: IfIndex, ip: Ip) => ReplyEvidence | undefined;
 
 /** Information about the network that does not come from this host's own probes. */
 export type SegmentView = {
@@ -300,7 +300,7 @@ export class FailoverProbes {
       lastReplyAt !== undefined && startedAt !== undefined && lastReplyAt >= startedAt;
   }
 
-  #connectivityIn({ ifIndex, samples }: Group): Answered | undefined {
+  #connectivityIn({ ifIndex, samples }: Group): ReplyEvidence | undefined {
     const [ip] = samples;
     return ip === undefined ? undefined : this.#segmentView.connectivityOf?.(ifIndex, ip);
   }

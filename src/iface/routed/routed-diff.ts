@@ -90,7 +90,7 @@ export function diffRoutedVips(input: RoutedInput): RoutedDiff {
   );
   if (link.kind === 'ready') return diffAddresses(link.link, input, requests);
   if (link.kind === 'outdated') requests.push({ kind: 'delete-link', ifIndex: link.link.index });
-  const isNeeded = input.desired.values().some(({ standing }) => standing === 'here');
+  const isNeeded = input.desired.values().some(({ placement }) => placement === 'here');
   if (link.kind !== 'obstructed' && isNeeded) {
     const { interface: name, routes } = input.settings;
     requests.push({ kind: 'create-link', name, type: input.type, mac: routedLinkMac(routes) });
@@ -157,7 +157,11 @@ type AddressChanges = {
   readonly unrouted: VipRoute[];
 };
 
-function diffAddresses(link: Link, input: RoutedInput, earlierRequests: readonly KernelRequest[]): RoutedDiff {
+function diffAddresses(
+  link: Link,
+  input: RoutedInput,
+  earlierRequests: readonly KernelRequest[],
+): RoutedDiff {
   const { desired } = input;
   const changes = compareAddresses(link, input);
   const { removals, prefixChanges, repairs, present } = changes;
@@ -166,7 +170,7 @@ function diffAddresses(link: Link, input: RoutedInput, earlierRequests: readonly
   const handledIps = new Set([...present, ...[...prefixChanges, ...repairs].map(({ ip }) => ip)]);
   const additions: AddressRequest[] = [];
   for (const wanted of desired.values()) {
-    if (wanted.standing !== 'here' || handledIps.has(wanted.ip)) continue;
+    if (wanted.placement !== 'here' || handledIps.has(wanted.ip)) continue;
     additions.push(addressRequest('add', link.index, wanted, input.settings));
   }
   const { requests: routes, present: ownRoutes } = diffRoutes(link, input, changes);
@@ -222,7 +226,7 @@ function compareAddresses(link: Link, input: RoutedInput): AddressChanges {
     if (!isMisplaced && isAsConfigured(address, input)) {
       changes.present.add(address.ip);
       recordRoute(changes, key, address, input);
-    } else if (wanted.standing !== 'here') {
+    } else if (wanted.placement !== 'here') {
       // Until lbd knows that this host should serve the VIP, leave it as it is, even under a different aggregate.
       if (!isOurs) continue;
       changes.present.add(address.ip);
@@ -253,8 +257,8 @@ function recordRoute(
 }
 
 /** Whether a VIP that is already on the dummy link may stay there. */
-export function mayStay({ standing }: DesiredRoutedVip): boolean {
-  return standing === 'here' || standing === 'unknown' || standing === 'kept';
+export function mayStay({ placement }: DesiredRoutedVip): boolean {
+  return placement === 'here' || placement === 'unknown' || placement === 'kept';
 }
 
 /** Whether all properties of the address, except its prefix length, are as lbd sets them. */
@@ -407,8 +411,8 @@ function diffRoutes(link: Link, input: RoutedInput, changes: AddressChanges): Ro
     return { requests: restoreConnectedRoutes(link, input, changes), present: new Set() };
   const { kept } = changes;
   const wanted = new Map<string, Prefix>();
-  for (const { ip, route, standing } of desired.values()) {
-    if (standing === 'here' || changes.present.has(ip)) wanted.set(formatPrefix(route), route);
+  for (const { ip, route, placement } of desired.values()) {
+    if (placement === 'here' || changes.present.has(ip)) wanted.set(formatPrefix(route), route);
   }
   const { table, protocol } = settings.routes;
   const common = { ifIndex: link.index, table, protocol } as const;

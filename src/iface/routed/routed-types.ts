@@ -23,7 +23,7 @@ export type DesiredRoutedVip = {
    * Which hosts serve the VIP: this one (`here`), only others (`elsewhere`), or none (`nowhere`). With `unknown` (eligibility cannot
    * be determined now) and `kept`, lbd neither adds nor removes the VIP.
    */
-  readonly standing: 'here' | 'unknown' | 'elsewhere' | 'nowhere' | 'kept';
+  readonly placement: 'here' | 'unknown' | 'elsewhere' | 'nowhere' | 'kept';
   /** Why this host does not serve the VIP, or does not use the pool's aggregate for it. */
   readonly reason: string | undefined;
   /** Whether other hosts serve the VIP, for messages. Absent if it is `unknown`, or `kept` for a reason that applies to them too. */

@@ -257,10 +257,10 @@ export class RoutedVips {
     if (diff.link.kind !== 'missing' || !diff.requests.some(({ kind }) => kind === 'create-link'))
       this.#linkError = linkError;
     const missing: Ip[] = [];
-    for (const { ip, standing } of this.#desired?.values() ?? []) {
+    for (const { ip, placement } of this.#desired?.values() ?? []) {
       if (diff.present.has(ip)) {
         if (!this.#heldSince.has(ip)) this.#heldSince.set(ip, now);
-      } else if (this.#heldSince.delete(ip) && standing === 'here') missing.push(ip);
+      } else if (this.#heldSince.delete(ip) && placement === 'here') missing.push(ip);
     }
     const hasLostLink = this.#detectLostLink(diff);
     const lostRoutes = this.#detectLostRoutes(diff, areRoutesKnown);
@@ -346,7 +346,7 @@ export class RoutedVips {
   }
 
   #status(wanted: DesiredRoutedVip, diff: RoutedDiff, now: Instant): AddressStatus {
-    const { ip, services, standing, reason } = wanted;
+    const { ip, services, placement, reason } = wanted;
     const { settings } = this.#options;
     const isPresent = diff.present.has(ip);
     const prefixLength = prefixLengthOf(wanted, settings);
@@ -365,9 +365,9 @@ export class RoutedVips {
       reason,
     };
     if (isPresent) return { ...common, state: 'held' };
-    const isServedByOthers = standing === 'kept' && wanted.others !== undefined && wanted.others !== 'none';
-    if (standing === 'elsewhere' || isServedByOthers) return { ...common, state: 'elsewhere' };
-    if (standing !== 'here') return { ...common, state: 'unserved' };
+    const isServedByOthers = placement === 'kept' && wanted.others !== undefined && wanted.others !== 'none';
+    if (placement === 'elsewhere' || isServedByOthers) return { ...common, state: 'elsewhere' };
+    if (placement !== 'here') return { ...common, state: 'unserved' };
     const linkError = diff.link.kind === 'obstructed' ? diff.link.reason : this.#linkError;
     if (diff.link.kind !== 'ready' && linkError !== undefined)
       return { ...common, state: 'no-interface', reason: linkError };
@@ -386,7 +386,7 @@ function isLinkSetup({ kind }: KernelRequest): boolean {
 }
 
 function isSameRequest(wanted: DesiredRoutedVip, previous: DesiredRoutedVip | undefined): boolean {
-  if (previous === undefined || wanted.standing !== previous.standing) return false;
+  if (previous === undefined || wanted.placement !== previous.placement) return false;
   const [route, previousRoute] = [wanted.route, previous.route];
   return route.length === previousRoute.length && route.network === previousRoute.network;
 }

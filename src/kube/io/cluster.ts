@@ -200,7 +200,7 @@ export class KubeCluster {
           // Do not rewrite the cache file for conditions alone. The next list supplies them.
           if (!onlyConditions) this.#cache.changed();
         }
-        this.#notify(change && { ...change, isOfConditions: onlyConditions });
+        this.#notify(change && { ...change, isConditionsOnly: onlyConditions });
       },
     });
     this.#endpointSlices = new ReflectorDriver({

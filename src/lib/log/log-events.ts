@@ -15,7 +15,7 @@ export type LogEvent = {
   readonly level: LogLevel | 'warn or info';
   readonly text: string;
   /** Display texts for the values of enumerated fields. The key `''` applies to lines without the field. */
-  readonly words?: Readonly<Record<string, Readonly<Record<string, string>>>>;
+  readonly valueTexts?: Readonly<Record<string, Readonly<Record<string, string>>>>;
   readonly remedy?: string;
   /** The warnings that this event resolves (see `repeats.ts`). `X.recovered` resolves `X.failed` implicitly. */
   readonly ends?: readonly string[];
@@ -32,10 +32,10 @@ const FIND_MACHINE = 'find the machine with that MAC address and remove the IP f
 const CHECK_STATE_DISK = 'check free space and permissions in `/var/lib/lbd`';
 const STATE_IGNORED = 'none: lbd recreates the file';
 /** A template suffix that names the hosts that keep the VIPs which a returning host used to own. */
-const KEPT_VIPS_SUFFIX = '[; {address} stays on {owners}][; {addresses} VIPs stay on {owners}]';
+const KEPT_VIPS = '[; {address} stays on {owners}][; {addresses} VIPs stay on {owners}]';
 const CHECK_HOST =
   'run `systemctl status lbd` on that host; if gossip is rejected, compare `lbctl keys list` on both hosts';
-const MEMBER_DOWN_EVENTS = ['gossip.suspected', 'gossip.verdict', 'gossip.died'];
+const DOWN_EVENTS = ['gossip.suspected', 'gossip.verdict', 'gossip.died'];
 const RUN_EXPLAIN = 'run `lbctl explain` for the VIP';
 
 export const LOG_EVENTS = {
@@ -44,7 +44,7 @@ export const LOG_EVENTS = {
   'daemon.stopped': {
     level: 'info',
     text: 'lbd stopped; its VIPs were {addresses}',
-    words: { addresses: { leave: 'kept', remove: 'removed' } },
+    valueTexts: { addresses: { leave: 'kept', remove: 'removed' } },
   },
   'daemon.start-failed': {
     level: 'error',
@@ -202,12 +202,12 @@ export const LOG_EVENTS = {
       'address.lost',
     ],
     text: '{ip} is announced[ on {interface}] ({how})',
-    words: { how: { taken: 'added', adopted: 'kept from before a restart' } },
+    valueTexts: { how: { taken: 'added', adopted: 'kept from before a restart' } },
   },
   'address.dropped': {
     level: 'info',
     text: '{ip} {wasHeld}',
-    words: {
+    valueTexts: {
       wasHeld: {
         '': 'is no longer assigned to this host',
         true: 'is no longer assigned to this host',
@@ -374,13 +374,13 @@ export const LOG_EVENTS = {
   // --- other hosts --------------------------------------------------------------------------------------------------
   'gossip.joined': {
     level: 'info',
-    ends: MEMBER_DOWN_EVENTS,
-    text: `{member} has joined${KEPT_VIPS_SUFFIX}`,
+    ends: DOWN_EVENTS,
+    text: `{member} has joined${KEPT_VIPS}`,
   },
-  'gossip.returned': { level: 'info', ends: MEMBER_DOWN_EVENTS, text: `{member} is back${KEPT_VIPS_SUFFIX}` },
+  'gossip.returned': { level: 'info', ends: DOWN_EVENTS, text: `{member} is back${KEPT_VIPS}` },
   'gossip.removed': {
     level: 'info',
-    ends: MEMBER_DOWN_EVENTS,
+    ends: DOWN_EVENTS,
     text: '{member} is no longer a member: {reason}',
   },
   'gossip.left': { level: 'info', text: 'lbd has stopped on {member}' },
@@ -388,19 +388,21 @@ export const LOG_EVENTS = {
     level: 'warn or info',
     mayFollowPause: true,
     text: '{member} {cause}',
-    words: { cause: { '': 'is not responding', restarting: 'is not responding while lbd restarts there' } },
+    valueTexts: {
+      cause: { '': 'is not responding', restarting: 'is not responding while lbd restarts there' },
+    },
     remedy: 'check that host and the network path to it',
   },
   'gossip.refuted': {
     level: 'info',
-    ends: MEMBER_DOWN_EVENTS,
-    text: `{member} is responding again${KEPT_VIPS_SUFFIX}`,
+    ends: DOWN_EVENTS,
+    text: `{member} is responding again${KEPT_VIPS}`,
   },
   'gossip.died': {
     level: 'warn',
     mayFollowPause: true,
     text: '{member} is {cause}',
-    words: {
+    valueTexts: {
       cause: {
         '': 'dead: no host can reach it',
         'refuses-key': "rejecting this host's gossip key",
@@ -413,7 +415,7 @@ export const LOG_EVENTS = {
     level: 'warn or info',
     mayFollowPause: true,
     text: '{name} is {silence.why}: last seen {silence.silentMs} ms ago',
-    words: {
+    valueTexts: {
       'silence.why': {
         silent: 'unreachable',
         'process-gone': 'not running lbd',
@@ -552,7 +554,7 @@ export const LOG_EVENTS = {
   'gossip.moved': {
     level: 'info',
     text: '{addresses}[ and {more} more] moved from {from} to {to}[, epoch {epoch}][: {from} {why}]',
-    words: { why: MOVE_REASONS },
+    valueTexts: { why: MOVE_REASONS },
   },
   'gossip.handed-over': {
     level: 'info',

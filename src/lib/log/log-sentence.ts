@@ -12,13 +12,13 @@ const MAX_LIST_ITEMS = 10;
 /** Longer values are truncated in the sentence. The log line's field has the full value. */
 const MAX_VALUE_LENGTH = 500;
 
-const NO_VALUE_TEXTS: NonNullable<LogEvent['words']> = {};
+const NO_VALUE_TEXTS: NonNullable<LogEvent['valueTexts']> = {};
 const templateCache = new Map<string, readonly TemplatePart[]>();
 
 /** Formats an event as one sentence from its log fields. For an unknown event, from another lbd version, returns the event name. */
 export function sentenceOf(event: string, fields: Fields): string {
   if (!isEventName(event)) return event;
-  const { text, words: valueTexts = NO_VALUE_TEXTS }: LogEvent = LOG_EVENTS[event];
+  const { text, valueTexts = NO_VALUE_TEXTS }: LogEvent = LOG_EVENTS[event];
   let parts = templateCache.get(text);
   if (parts === undefined) {
     parts = compile(text);
@@ -54,7 +54,7 @@ function compile(text: string): readonly TemplatePart[] {
 function partText(
   { pieces, isOptional }: TemplatePart,
   fields: Fields,
-  valueTexts: NonNullable<LogEvent['words']>,
+  valueTexts: NonNullable<LogEvent['valueTexts']>,
 ): string {
   let isComplete = true;
   const text = pieces.reduce((textSoFar: string, piece) => {
@@ -70,7 +70,7 @@ function partText(
 function firstValue(
   names: readonly string[],
   fields: Fields,
-  valueTexts: NonNullable<LogEvent['words']>,
+  valueTexts: NonNullable<LogEvent['valueTexts']>,
 ): string {
   for (const fieldSpec of names) {
     const [name = '', singular, plural] = fieldSpec.split(':');

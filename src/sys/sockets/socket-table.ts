@@ -114,16 +114,14 @@ function encodeRequest(
 /** Builds a bytecode filter that accepts a socket if its source or destination (by `code`) is any of `ips`, on any port. */
 function anyAddressFilter(code: number, ips: readonly Ip[]): Uint8Array {
   const conditions = ips.map((ip) => condition(code, ip));
-  let remainingBytes = conditions.reduce((sum, { length }) => sum + length + JUMP_BYTES, -JUMP_BYTES);
-  const out = new ByteWriter()
-    .u16Host(ATTRIBUTE_HEADER_BYTES + remainingBytes)
-    .u16Host(INET_DIAG_REQ_BYTECODE);
+  let bytesLeft = conditions.reduce((sum, { length }) => sum + length + JUMP_BYTES, -JUMP_BYTES);
+  const out = new ByteWriter().u16Host(ATTRIBUTE_HEADER_BYTES + bytesLeft).u16Host(INET_DIAG_REQ_BYTECODE);
   for (const each of conditions) {
     out.bytes(each);
-    remainingBytes -= each.length;
+    bytesLeft -= each.length;
     // After a match, jump to the end of the program, which accepts the socket.
-    if (remainingBytes > 0) out.u8(INET_DIAG_BC_JMP).u8(JUMP_BYTES).u16Host(remainingBytes);
-    remainingBytes -= JUMP_BYTES;
+    if (bytesLeft > 0) out.u8(INET_DIAG_BC_JMP).u8(JUMP_BYTES).u16Host(bytesLeft);
+    bytesLeft -= JUMP_BYTES;
   }
   return out.finish();
 }

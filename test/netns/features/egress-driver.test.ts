@@ -33,8 +33,8 @@ function prefix(text: string): Prefix {
 }
 
 const RULES: EgressRules = {
-  own: [40_960, 50_176],
-  from: [40_960, 50_176],
+  ownBlocks: [40_960, 50_176],
+  activeBlocks: [40_960, 50_176],
   inside: ['10.0.0.1/32', '10.244.0.0/24', '10.244.1.0/25', '224.0.0.0/3', 'fd24::/16', 'ff00::/8'].map(
     prefix,
   ),
@@ -43,7 +43,7 @@ const RULES: EgressRules = {
     { block: 1_024, ifIndex: LO, host: '10.0.0.2' as Ip },
     { block: 1_024, ifIndex: LO, host: 'fd00::2' as Ip },
   ],
-  leftOut: [{ ip: ADDRESS, block: 39_936 }],
+  excluded: [{ ip: ADDRESS, block: 39_936 }],
 };
 const PODS = [
   { pod: '10.244.1.2' as Ip, address: ADDRESS, ifIndex: LO },
@@ -76,7 +76,7 @@ test('the tables match the desired state, are readable by nft, and vanish with t
   assert.equal(await driver.update({ ...RULES, inside: [] }, PODS.slice(1), 30_000), undefined);
   assert.deepEqual((await driver.readInherited()).pods, PODS.slice(1));
   assert.doesNotMatch(list('table ip lbd-egress'), /10\.244/);
-  assert.equal(await driver.update({ ...RULES, own: [], from: [] }, [], 30_000), undefined);
+  assert.equal(await driver.update({ ...RULES, ownBlocks: [], activeBlocks: [] }, [], 30_000), undefined);
   assert.doesNotMatch(list('table ip lbd-egress'), /snat/);
   await driver.close();
   assert.equal(run('nft', 'list', 'tables'), '');
@@ -125,7 +125,7 @@ test('late replies are dropped on the node that had the connection, and do not l
   assert.equal(packetsOf('answers'), Math.floor(MAX_FORWARDED_TTL / 2));
   assert.equal(packetsOf('strays'), 0);
   // A port of this host, and no connection has it.
-  send(RULES.own[1] ?? 0);
+  send(RULES.ownBlocks[1] ?? 0);
   await waitFor(() => packetsOf('strays') === 1, { describe: 'a dropped answer' });
   await driver.close();
 });
@@ -151,7 +151,7 @@ test('a port of a Service reaches the Service, in a block of another host and in
     ...RULES,
     addresses: addresses.map((ip) => ({ ip, ifIndex })),
     hosts: (['10.2.0.2', 'fd02::2'] as Ip[]).map((host) => ({ block: other, ifIndex, host })),
-    leftOut: addresses.flatMap((ip) => [other, own].map((block) => ({ ip, block }))),
+    excluded: addresses.flatMap((ip) => [other, own].map((block) => ({ ip, block }))),
   };
   assert.equal(await driver.update(rules, [], 30_000), undefined);
   for (const address of addresses)
@@ -178,7 +178,7 @@ test('a pod with a detour skips that block, and other pods still use it', { skip
   for (const each of [first, second]) ip(`address add ${each}/24 dev eth3`);
   ip('link set eth3 up');
   const pods = [first, second].map((pod) => ({ pod, address, ifIndex: indexOf('eth3') }));
-  const [low = 0, high = 0] = RULES.own;
+  const [low = 0, high = 0] = RULES.ownBlocks;
   const driver = new EgressDriver(NO_STORE);
   t.after(() => driver.close());
   let port = 20_000;
@@ -189,13 +189,13 @@ test('a pod with a detour skips that block, and other pods still use it', { skip
       await new Promise((resolve) => socket.send('x', 9, '10.3.0.2', resolve));
       socket.close();
     }
-    const use = await countEgressFlows([address], new Set(RULES.own));
-    assert.equal(await resetEgressFlows([address], new Set(RULES.own)), 2);
+    const use = await countEgressFlows([address], new Set(RULES.ownBlocks));
+    assert.equal(await resetEgressFlows([address], new Set(RULES.ownBlocks)), 2);
     return [...(use?.addresses.get(address)?.blocks.keys() ?? [])].sort();
   };
   const detours = [
-    { pod: first, block: low, to: high },
-    { pod: second, block: high, to: low },
+    { pod: first, block: low, toBlock: high },
+    { pod: second, block: high, toBlock: low },
   ];
   assert.equal(await driver.update({ ...RULES, detours }, pods, 30_000), undefined);
   assert.deepEqual([await blocksOf(first), await blocksOf(second)], [[high], [low]]);

@@ -10,7 +10,7 @@ import {
   SpreadPlanner,
 } from '../../../src/daemon/features/spread/spread-plan.ts';
 import { spreadPorts } from '../../../src/daemon/features/spread/spread-ports.ts';
-import type { AddressPlacement } from '../../../src/election/ownership/eligibility.ts';
+import type { VipPlacement } from '../../../src/election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../src/election/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
@@ -59,7 +59,7 @@ test('the kernel accepts the tables when one namespace exceeds all limits of spr
       ports: own,
       // As on a host that is not a node, which also has the rules for the VIPs of other owners.
       owner: `h${index % 4}` as MemberName,
-      placement: { nodes: names as ReadonlySet<string> } as AddressPlacement,
+      placement: { nodes: names as ReadonlySet<string> } as VipPlacement,
       unhealthyNodes: new Map(),
       nic,
       subnet: 'fd77::/64' as SegmentKey,

@@ -73,7 +73,7 @@ describe('the firewall decides about an [[address]] with spread as it does witho
     const at = (last: number) => `${prefix}${last}` as Ip;
     const serveBy = async (last: number) =>
       assert.equal(
-        await driver.updateServers([{ ip: at(VIP), port: PORT, here: at(HERE), server: at(last) }]),
+        await driver.updateServers([{ ip: at(VIP), port: PORT, localIp: at(HERE), server: at(last) }]),
         undefined,
       );
     const outcomes = async () => [

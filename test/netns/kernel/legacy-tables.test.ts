@@ -99,14 +99,17 @@ test('an upgrade renews the VIPs in the older table of spread, and leaves no old
   await driver.renew([{ ip: VIP, timeoutMs: 600_000 }]);
   assert.match(run('nft', 'list set netdev lbd addresses-v4'), /10\.0\.0\.200 timeout 10m/);
 
-  const rules = { seed: 1, nics: [], macs: [], shares: [], ports: [], trials: [] };
+  const rules = { seed: 1, nics: [], macs: [], shares: [], ports: [], testPorts: [] };
   assert.equal(await driver.update(rules, { orders: [], addresses: [] }, []), undefined);
   assert.deepEqual(
     [await driver.updateServers([]), await driver.updateNodePorts([])],
     [undefined, undefined],
   );
   assert.deepEqual(tables(), ['table ip lbd-spread', 'table netdev lbd '], 'the first is not of this socket');
-  assert.equal(await driver.updateServers([{ ip: VIP, port: 6_443, here: HOST, server: HOST }]), undefined);
+  assert.equal(
+    await driver.updateServers([{ ip: VIP, port: 6_443, localIp: HOST, server: HOST }]),
+    undefined,
+  );
   await driver.remove();
   assert.deepEqual(tables(), ['table ip lbd-spread']);
 });

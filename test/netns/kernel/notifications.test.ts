@@ -179,7 +179,7 @@ test('a change names the process that made it, if that process still runs', OPTI
   const { rtnetlink, changes } = await open(t);
   await rtnetlink.apply([addition(nic)]);
   const key = addressKey({ ifIndex: nic, ip: X, prefixLength: 32 });
-  const asker = () => changes.map(({ askedBy }) => askedBy?.get(key)).find((port) => port !== undefined);
+  const asker = () => changes.map(({ changedBy }) => changedBy?.get(key)).find((port) => port !== undefined);
   await waitFor(() => changes.length > 0, { describe: 'the addition to be told' });
   assert.equal(asker(), undefined, 'lbd itself');
   changes.length = 0;

@@ -1,4 +1,4 @@
-import type { CheckAnswer } from '../../../src/health-checks/check-state.ts';
+import type { CheckResult } from '../../../src/health-checks/check-state.ts';
 import type { Random } from '../../../src/lib/prng.ts';
 
 /**
@@ -12,9 +12,9 @@ import type { Random } from '../../../src/lib/prng.ts';
 export type ApiServerState = 'good' | 'slow' | 'failing' | 'hanging' | 'ending' | 'down';
 
 /** An answer and when it comes; undefined: none comes. */
-export type ApiAnswer = { readonly answer: CheckAnswer; readonly afterMs: number } | undefined;
+export type ApiAnswer = { readonly answer: CheckResult; readonly afterMs: number } | undefined;
 
-const GOOD: CheckAnswer = { verdict: 'good', reason: undefined };
+const GOOD: CheckResult = { outcome: 'good', reason: undefined };
 
 /** What the check of a host asks: answers as measured with kube-apiserver, in a random order. */
 export class ApiServer {
@@ -48,15 +48,15 @@ export class ApiServer {
         return { answer: GOOD, afterMs };
       case 'slow':
         if (this.#random() < this.#share) return { answer: GOOD, afterMs: 3_000 * this.#random() };
-        return { answer: { verdict: 'bad', reason: 'it answers 500' }, afterMs: 2_000 };
+        return { answer: { outcome: 'bad', reason: 'it answers 500' }, afterMs: 2_000 };
       case 'failing':
-        return { answer: { verdict: 'bad', reason: 'it answers 500' }, afterMs };
+        return { answer: { outcome: 'bad', reason: 'it answers 500' }, afterMs };
       case 'hanging':
         return undefined;
       case 'ending':
-        return { answer: { verdict: 'ending', reason: 'it is about to end' }, afterMs };
+        return { answer: { outcome: 'ending', reason: 'it is about to end' }, afterMs };
       case 'down':
-        return { answer: { verdict: 'ending', reason: 'nothing listens' }, afterMs: 0.1 };
+        return { answer: { outcome: 'ending', reason: 'nothing listens' }, afterMs: 0.1 };
       default:
         return this.#state satisfies never;
     }

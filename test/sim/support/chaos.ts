@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { LABEL_WAIT_MS } from '../../../src/election/ownership/failback.ts';
 import { excludingSelector } from '../../../src/election/ownership/node-choice.ts';
 import type { MemberName } from '../../../src/election/types.ts';
-import { SILENCE_TOLERANCE_MS } from '../../../src/election/wire/silence.ts';
+import { FAILURE_TOLERANCE_MS } from '../../../src/election/wire/silence.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
 import type { CheckOptions } from './check.ts';
@@ -100,7 +100,7 @@ export class Chaos {
     this.world = new World(options);
     this.#ips = vips(1 + this.#upTo(3 * options.hosts));
     // A lost packet may be a neighbour's report that it heard the owner later.
-    const unheardMs = options.lan?.loss === 0 ? SILENCE_TOLERANCE_MS + STRICT.unheardMs : 100;
+    const unheardMs = options.lan?.loss === 0 ? FAILURE_TOLERANCE_MS + STRICT.unheardMs : 100;
     this.world.invariants.limits = { ...STRICT, unheardMs };
     this.world.invariants.doubleLimit = (ip, hosts) => this.#doubleLimit(ip, hosts);
     if (extra.hasSelectors === true) {

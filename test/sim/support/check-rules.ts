@@ -1,5 +1,5 @@
 import type { Claim } from '../../../src/election/types.ts';
-import { FORGIVE_MS } from '../../../src/health-checks/check-state.ts';
+import { FLAP_EXPIRY_MS } from '../../../src/health-checks/check-state.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import type { SimHost } from './host.ts';
 import type { World } from './world.ts';
@@ -83,7 +83,7 @@ export class CheckRules {
     const { now, hosts, queue } = this.#world;
     const lateAt = this.moves.findLast(({ isLate }) => isLate)?.at ?? 0;
     for (const host of hosts)
-      if (now - Math.max(lateAt, host.process?.check?.badAt ?? now) > FORGIVE_MS * DRIFT)
+      if (now - Math.max(lateAt, host.process?.check?.badAt ?? now) > FLAP_EXPIRY_MS * DRIFT)
         this.#forgivenAt.set(host, now);
     const isWished = hosts.some(isAble);
     for (const [ip, owner] of this.#owners) {

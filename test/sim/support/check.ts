@@ -1,20 +1,20 @@
 import type { Move } from '../../../src/election/effects.ts';
-import type { AddressState, HostRule } from '../../../src/election/types.ts';
-import { addressHashes } from '../../../src/election/wire/member-tags.ts';
-import { askEveryMs, type CheckAnswer, CheckState } from '../../../src/health-checks/check-state.ts';
+import type { AddressCheckState, HostRule } from '../../../src/election/types.ts';
+import { checkTagsOf } from '../../../src/election/wire/member-tags.ts';
+import { type CheckResult, CheckState, checkIntervalMs } from '../../../src/health-checks/check-state.ts';
 import { type Instant, NEVER } from '../../../src/lib/time.ts';
 import type { ApiServer } from './api-server.ts';
 import type { SimHost } from './host.ts';
 
 /** All addresses of the world are in one [[address]] with this check. */
 const NAME = 'control-plane';
-export const RULE: HostRule = { allows: () => true, hashes: addressHashes(NAME) };
+export const RULE: HostRule = { allows: () => true, hashes: checkTagsOf(NAME) };
 
 /** As `src/health-checks/io/prober.ts` asks. */
 const LONGEST_ANSWER_MS = 10_000;
 /** How long an API server takes to close its connections after it was killed. */
 const CLOSES_AFTER_MS = 30;
-const NO_ANSWER: CheckAnswer = { verdict: 'bad', reason: 'no answer within 10 s' };
+const NO_ANSWER: CheckResult = { outcome: 'bad', reason: 'no answer within 10 s' };
 
 export type CheckOptions = {
   readonly timeoutMs: number;
@@ -45,13 +45,13 @@ export class SimCheck {
   ) {
     this.#host = host;
     this.#server = server(host.index);
-    this.#everyMs = askEveryMs(timeoutMs);
+    this.#everyMs = checkIntervalMs(timeoutMs);
     this.#onChange = onChange;
     this.#isOver = isOver;
     this.#lastGoodAt = host.world.now;
     this.badAt = host.world.now;
     this.state = new CheckState(timeoutMs, this.#held > 0, host.clock());
-    this.state.holds(this.#held, host.clock());
+    this.state.setHeldCount(this.#held, host.clock());
     this.#server.onClose = () => this.#later(CLOSES_AFTER_MS, () => this.#ask());
     this.#told = this.#text();
     this.#later(0, () => this.#ask());
@@ -59,12 +59,12 @@ export class SimCheck {
   }
 
   /** As `OwnMeta` has them. */
-  told(): ReadonlyMap<string, AddressState> {
+  told(): ReadonlyMap<string, AddressCheckState> {
     return new Map([[NAME, this.state.advertised]]);
   }
 
   moved(moves: readonly Move[]): void {
-    for (const { why } of moves) if (why === 'check-late') this.state.lostLate(this.#host.clock());
+    for (const { why } of moves) if (why === 'check-late') this.state.recordTimeoutMove(this.#host.clock());
   }
 
   get #held(): number {
@@ -78,10 +78,10 @@ export class SimCheck {
     const { answer, afterMs } = this.#server.ask() ?? { answer: NO_ANSWER, afterMs: LONGEST_ANSWER_MS };
     this.#later(afterMs, () => {
       if (this.#request !== request) return;
-      if (answer.verdict === 'good') this.#lastGoodAt = this.#host.world.now;
+      if (answer.outcome === 'good') this.#lastGoodAt = this.#host.world.now;
       else this.badAt = this.#host.world.now;
-      this.state.holds(this.#held, this.#host.clock());
-      this.state.answered(answer, this.#host.clock());
+      this.state.setHeldCount(this.#held, this.#host.clock());
+      this.state.recordResult(answer, this.#host.clock());
       this.#settle();
       this.#later(Math.max(0, askedAt + this.#everyMs - this.#host.world.now), () => {
         if (this.#request === request) this.#ask();
@@ -109,7 +109,7 @@ export class SimCheck {
     this.#later(Math.max(0, this.#host.simTime(deadline) - this.#host.world.now) + 1, () => {
       if (this.#timerAt !== deadline) return;
       this.#timerAt = NEVER;
-      this.state.holds(this.#held, this.#host.clock());
+      this.state.setHeldCount(this.#held, this.#host.clock());
       this.state.checkDeadline(this.#host.clock());
       this.#settle();
     });

@@ -1,4 +1,4 @@
-import type { WatchEnd } from '../../../src/election/failure-detector/watch-types.ts';
+import type { CloseReason } from '../../../src/election/failure-detector/watch-types.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
 import type { SimHost } from './host.ts';
 import type { Power, StreamOptions } from './lan.ts';
@@ -13,7 +13,7 @@ type Connection = {
   readonly link: Link;
   /** Callbacks of the host that opened the connection. */
   readonly onMessage: (message: Message) => void;
-  readonly onClosed: (how: WatchEnd) => void;
+  readonly onClosed: (how: CloseReason) => void;
   isOpen: boolean;
 };
 
@@ -39,7 +39,7 @@ export class Connections {
     const id = this.#nextId++;
     const connection: Connection = { from, to, link, ...handlers, isOpen: true };
     this.#open.set(id, connection);
-    const refused = (how: WatchEnd): void => from.toProcess(() => this.#end(id, how));
+    const refused = (how: CloseReason): void => from.toProcess(() => this.#end(id, how));
     const arrived = (): void => {
       if (!to.isUp) return this.#world.queue.in(CONNECT_TIMEOUT_MS, () => refused('timeout'));
       if (to.process === undefined) return this.#stream(to, from, link, () => refused('rst'));
@@ -101,7 +101,7 @@ export class Connections {
     }
   }
 
-  #end(id: number, how: WatchEnd): void {
+  #end(id: number, how: CloseReason): void {
     const connection = this.#open.get(id);
     if (connection === undefined) return;
     this.close(id);

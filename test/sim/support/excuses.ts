@@ -15,7 +15,7 @@ import { SEGMENTS } from './lan-plan.ts';
  */
 export function isLeftOver(host: SimHost, ip: Ip, other: SimHost): boolean {
   const election = host.process?.election;
-  const entry = election?.grants().get(ip)?.entry;
+  const entry = election?.grants().get(ip)?.acquisition;
   if (other.isRunning || election === undefined || entry?.kind === 'first') return false;
   // The grant existed when lbd sent the request to the kernel, and was withdrawn since.
   if (entry === undefined) return (election.ownership.claims().get(ip)?.owner ?? other.name) !== other.name;
@@ -29,7 +29,7 @@ export function isLeftOver(host: SimHost, ip: Ip, other: SimHost): boolean {
 export function isBackUntold(host: SimHost, other: SimHost): boolean {
   const { world, process } = host;
   const isNew = world.now - (other.process?.startedAt ?? Number.NEGATIVE_INFINITY) < TOLD_BACK_WITHIN_MS;
-  return isNew && process?.election.hasEnded(other.name as MemberName, host.clock()) === true;
+  return isNew && process?.election.hasExited(other.name as MemberName, host.clock()) === true;
 }
 
 /** Whether `other`, as far as `host` knows, last reported that it is not on the segment that carries the addresses. */

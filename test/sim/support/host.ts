@@ -260,11 +260,11 @@ export class SimHost {
   /** What lbd on this host knows of the cluster. */
   view(): Plan {
     const { wanted } = this.plan;
-    const fresh = wanted.fresh && this.#hasApi;
+    const isFresh = wanted.isFresh && this.#hasApi;
     if (this.#options.ignoresSelectors?.(this.index) !== true)
-      return { ...this.plan, wanted: { ...wanted, fresh, labels: this.#labels.labels } };
+      return { ...this.plan, wanted: { ...wanted, isFresh, labels: this.#labels.labels } };
     const addresses = new Map([...wanted.addresses].map(([ip, one]) => [ip, { ...one, choice: undefined }]));
-    return { ...this.plan, wanted: { ...wanted, fresh, addresses } };
+    return { ...this.plan, wanted: { ...wanted, isFresh, addresses } };
   }
 
   #viewChanged(): void {

@@ -1,5 +1,5 @@
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
-import { verdictMs } from '../../../src/election/failure-detector/watch-timing.ts';
+import { detectionMs } from '../../../src/election/failure-detector/watch-timing.ts';
 import type { ElectionSettings } from '../../../src/election/settings.ts';
 import type { Acquisition, MemberName, PreviousOwner } from '../../../src/election/types.ts';
 import type { AddressOperation, Report as LocalReport } from '../../../src/iface/layer2/layer2-types.ts';
@@ -257,17 +257,17 @@ export class Invariants {
         this.#breach(host, ip, `${op} without a grant`);
       }
       if (op === 'renew') continue;
-      const { kind } = grant.entry;
+      const { kind } = grant.acquisition;
       const isBack = kind === 'return' && this.#ears[host.index]?.lost.has(ip) === true;
       if (process.check?.state.isPassing === false && !isBack)
         this.#breach(host, ip, `${kind} while its check fails`);
       if (kind === 'hand-over') this.#handedOver.add(request);
       if (kind !== 'first' && kind !== 'take-over') continue;
       this.#count('settling');
-      this.#mayTake(host, ip, grant.entry);
-      if (grant.entry.kind !== 'take-over') continue;
-      this.#hearsSomebody(host, ip, grant.entry.predecessor);
-      this.#isOverFloor(host, ip, grant.entry.predecessor.name);
+      this.#mayTake(host, ip, grant.acquisition);
+      if (grant.acquisition.kind !== 'take-over') continue;
+      this.#hearsSomebody(host, ip, grant.acquisition.predecessor);
+      this.#isOverFloor(host, ip, grant.acquisition.predecessor.name);
     }
   }
 
@@ -486,7 +486,7 @@ export class Invariants {
       dropping?.delete(ip);
       if (!host.kernel.has(ip)) return;
       const owner = process.election.ownership.claims().get(ip)?.owner;
-      const entry = process.election.grants().get(ip)?.entry;
+      const entry = process.election.grants().get(ip)?.acquisition;
       if (owner !== host.name && entry?.kind !== 'hand-over')
         this.#breach(host, ip, `still held ${ms} ms after it learnt that ${owner ?? 'nobody'} owns it`);
     });
@@ -511,7 +511,7 @@ const EXCUSED_LOOK_MS = 10;
 
 /** How long a host must not take addresses over after a silence of this length. */
 function settleAfter(silentMs: number, settings: ElectionSettings): number {
-  return silentMs < verdictMs(settings) + TOLERANCE_MS ? silentMs : settings.returnSettleMs;
+  return silentMs < detectionMs(settings) + TOLERANCE_MS ? silentMs : settings.returnSettleMs;
 }
 
 /** A neighbour's next heartbeat tells a host that it was paused, or the one after when a packet is lost. */

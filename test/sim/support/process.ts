@@ -187,8 +187,8 @@ export class SimProcess {
       this.#step({ kind: 'targets-changed', user, targets }),
   };
 
-  silence(): ReturnType<Failover['silence']> {
-    return this.#failover.silence();
+  silence(): ReturnType<Failover['silentVipStatus']> {
+    return this.#failover.silentVipStatus();
   }
 
   get hostView(): HostView {
@@ -315,7 +315,7 @@ export class SimProcess {
         return;
       case 'persist':
         this.news += 1;
-        host.save(this.election.persistent());
+        host.save(this.election.persistentState());
         return invariants.claimsChanged(host);
       case 'members-changed':
         this.news += 1;

@@ -120,12 +120,12 @@ export function disagreement({ world, ips }: Cluster): string | undefined {
   let digest: number | undefined;
   for (const { process, name, kernel } of world.hosts) {
     if (process === undefined) continue;
-    const { holdings } = process.election.ownership.inspect();
+    const { ownClaims } = process.election.ownership.inspect();
     const claims = process.election.ownership.claims();
     digest ??= claims.digest();
     if (claims.digest() !== digest) return `${name} knows other claims`;
     for (const ip of ips) {
-      const local = holdings.local(ip);
+      const local = ownClaims.local(ip);
       if ((local === 'held') !== kernel.has(ip))
         return `${name}: its election believes that ${ip} is ${local}`;
       const holder = world.client.judge.holder(ip);

@@ -84,7 +84,7 @@ export class World {
   /** The label selectors of each address. The next `want()` applies them. */
   choiceOf: (ip: Ip) => NodeChoice | undefined = () => undefined;
   #labels = NO_LABELS;
-  #wanted: Wanted = { addresses: new Map(), excludedNodes: new Set(), fresh: true };
+  #wanted: Wanted = { addresses: new Map(), excludedNodes: new Set(), isFresh: true };
   #desired: readonly DesiredAddress[] = [];
   #version = 0;
 
@@ -169,7 +169,7 @@ export class World {
       addresses: wanted,
       excludedNodes,
       poolChoiceOf: this.choiceOf,
-      fresh: this.#rule === undefined,
+      isFresh: this.#rule === undefined,
     };
     this.#desired = addresses.map((ip) => ({ ip, services: [] }));
     this.#version += 1;

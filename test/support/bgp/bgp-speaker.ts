@@ -58,7 +58,7 @@ const host: BgpHostView = {
   nics: ['eth0'],
   addresses: own.map((ip) => ({ ip, nic: 'eth0' })),
   subnets: ['10.77.0.0/24', 'fd77::/64'].map(toPrefix),
-  primary: own.find((ip) => familyOf(ip) === 'v4'),
+  primaryIp: own.find((ip) => familyOf(ip) === 'v4'),
   routers: new Map(),
 };
 

@@ -122,12 +122,12 @@ export class GossipFuzz {
 
   /** Reports random neighbours as heard or lost. If all were always heard, the election would have little to do. */
   #pulse(): void {
-    const heard = NAMES.map((name) => {
+    const updates = NAMES.map((name) => {
       const isLost = this.#random() < 0.1;
       const at = this.#random() < 0.9 ? this.#now : undefined;
       return { name, segment: SUBNETS[0] as SegmentKey, at, gapMs: this.#below(200), isLost };
     });
-    this.#step({ kind: 'pulses', dueAt: this.#now, heard });
+    this.#step({ kind: 'pulses', dueAt: this.#now, updates });
   }
 
   #step(event: ElectionEvent): void {
@@ -157,7 +157,7 @@ export class GossipFuzz {
     const segment = SUBNETS[this.#below(SUBNETS.length)] ?? ('10.0.0.0/24' as SegmentKey);
     const updates = Array.from({ length: this.#below(8) }, () => this.#update());
     const claims = Array.from({ length: this.#below(16) }, () => this.#claim());
-    const silence = {
+    const failure = {
       why: 'silent',
       silentMs: this.#below(1_000),
       lifetimeLeftMs: this.#below(30_000),
@@ -191,7 +191,7 @@ export class GossipFuzz {
       case 'gossip':
         return { kind, from, updates };
       case 'verdict':
-        return { kind, from, target, incarnation, segment, silence };
+        return { kind, from, target, incarnation, segment, failure };
       case 'state':
         return {
           kind,
@@ -211,7 +211,7 @@ export class GossipFuzz {
           lifetimeLeftMs: 9,
         };
       case 'pulse-key':
-        return { kind, from, key: PULSE_KEY, asks: this.#random() < 0.5 };
+        return { kind, from, key: PULSE_KEY, wantsReply: this.#random() < 0.5 };
       default:
         return { kind, from, seq, claims };
     }
@@ -228,7 +228,7 @@ export class GossipFuzz {
       state,
       meta: this.#random() < 0.7 ? metaOf(index) : undefined,
       by: state === 'suspect' ? this.#name() : undefined,
-      silence: undefined,
+      failure: undefined,
     };
   }
 
@@ -271,6 +271,6 @@ function wanted(): Wanted {
   return {
     addresses: new Map(ips.map((ip) => [ip, { ip, nodes: undefined }])),
     excludedNodes: new Set(),
-    fresh: true,
+    isFresh: true,
   };
 }

@@ -31,7 +31,7 @@ const HOST: BgpHostView = {
   gateways: [{ ip: '10.0.0.1' as Ip, nic: 'eth0' }],
   nics: ['eth0', 'eth1', 'ib0'],
   subnets: [],
-  primary: undefined,
+  primaryIp: undefined,
   routers: new Map([['eth0', 'fe80::1' as Ip]]),
   addresses: [
     { ip: '10.0.0.12' as Ip, nic: 'eth0' },

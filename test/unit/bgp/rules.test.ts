@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { PeerRules, type RouteSubject } from '../../../src/bgp/rules.ts';
+import { PeerRules, type RuleInput } from '../../../src/bgp/rules.ts';
 import type { BgpRuleConfig } from '../../../src/config/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 
@@ -16,16 +16,16 @@ const RULE: BgpRuleConfig = {
   local: false,
   withhold: false,
 };
-const VIRTUAL: RouteSubject = {
+const VIRTUAL: RuleInput = {
   prefix: { network: '192.0.2.1' as Ip, length: 32 },
   pool: 'public',
   isLayer2: false,
   endpoints: undefined,
 };
-const LOCAL: RouteSubject = { ...VIRTUAL, isLayer2: true };
+const LOCAL: RuleInput = { ...VIRTUAL, isLayer2: true };
 
 /** What host rack1-a announces to peer `tor` by the rules: the MED, or the position of the rule that withholds the route. */
-function answer(subject: RouteSubject, ...rules: readonly Partial<BgpRuleConfig>[]): string {
+function answer(subject: RuleInput, ...rules: readonly Partial<BgpRuleConfig>[]): string {
   const peer = new PeerRules(
     rules.map((rule) => ({ ...RULE, ...rule })),
     'rack1-a',

@@ -56,8 +56,8 @@ const TAGS = spreadTags({
   settings: [spreadTerms(CONFIG).services.settings],
   isNode: true,
   search: 'passes-on',
-  triedBy: NAMES,
-  blockedBy: [],
+  verifiedOwners: NAMES,
+  blockedOwners: [],
   ownsForNodes: false,
   silentNodes: [],
 });
@@ -85,7 +85,7 @@ export async function decisionsFor(namespace: string, { services: list, slices }
   const view = { addresses: plan.addresses, services, slices };
   const dead = new Set([DEAD_NODE]);
   const { redirects } = runAllSteps(planRedirects(runAllSteps(findCandidates(view, dead)).candidates, dead));
-  const trials = Map.groupBy(spread.trials, ({ ip }) => ip);
+  const trials = Map.groupBy(spread.testPorts, ({ ip }) => ip);
   return {
     addresses,
     wanted: own([...plan.wanted.addresses.values()]),

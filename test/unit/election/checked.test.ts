@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { HostRule } from '../../../src/election/types.ts';
-import { addressHashes } from '../../../src/election/wire/member-tags.ts';
+import { checkTagsOf } from '../../../src/election/wire/member-tags.ts';
 import { address, Cluster, SETTINGS } from './ownership-cluster.ts';
 
 /** Addresses of [[address]], whose check fails on some hosts. */
 
 const IP = address(0);
-const HASHES = addressHashes('control-plane');
+const HASHES = checkTagsOf('control-plane');
 const ABLE = { unready: [HASHES.able] };
 const RULE: HostRule = { allows: () => true, hashes: HASHES };
 
@@ -16,7 +16,7 @@ function started(hosts = 3): Cluster {
   const cluster = new Cluster({ hosts });
   for (const host of cluster.hosts.slice(0, 3)) cluster.setMeta(host, ABLE);
   const addresses = new Map([[IP, { ip: IP, nodes: undefined, rule: RULE }]]);
-  cluster.want({ addresses, excludedNodes: new Set(), fresh: false });
+  cluster.want({ addresses, excludedNodes: new Set(), isFresh: false });
   return cluster;
 }
 
@@ -25,7 +25,7 @@ test('every host reports that a health check timeout moved a VIP, even if the cl
   cluster.run(SETTINGS.settleMs + 1_000);
   const owner = cluster.hostNamed(cluster.serving(IP)[0]);
   owner.meta = { ...owner.meta, unready: [HASHES.unable, HASHES.late] };
-  cluster.do(owner, () => owner.ownership.ownChanged(owner.meta, cluster.now));
+  cluster.do(owner, () => owner.ownership.ownMetaChanged(owner.meta, cluster.now));
   cluster.run(500);
   assert.notDeepEqual(cluster.serving(IP), [owner.name]);
   cluster.tellAll(owner, { meta: owner.meta });

@@ -8,11 +8,11 @@ import type {
 } from '../../../src/election/types.ts';
 import type {
   ClaimUpdate,
+  FailureUpdate,
   Farewell,
   HandOver,
   MemberUpdate,
   Message,
-  SilenceUpdate,
   Update,
 } from '../../../src/election/wire/message.ts';
 import {
@@ -124,7 +124,7 @@ export const meta: fc.Arbitrary<MemberMeta> = fc
     return parts.cutOff.length === 0 ? whole : { ...whole, ...parts };
   });
 
-const silence: fc.Arbitrary<SilenceUpdate> = fc.record({
+const silence: fc.Arbitrary<FailureUpdate> = fc.record({
   why: fc.constantFrom('silent', 'process-gone', 'restarting', 'isolated'),
   silentMs: ms,
   lifetimeLeftMs: lease,
@@ -137,7 +137,7 @@ const member: fc.Arbitrary<MemberUpdate> = fc.record({
   state: fc.constantFrom('alive', 'suspect', 'dead', 'left'),
   meta: fc.option(meta, { nil: undefined }),
   by: fc.option(name, { nil: undefined }),
-  silence: fc.option(silence, { nil: undefined }),
+  failure: fc.option(silence, { nil: undefined }),
 });
 
 const epoch = counter.map((value) => Math.max(1, value));
@@ -204,7 +204,7 @@ export const message: fc.Arbitrary<Message> = fc.oneof(
     target: name,
     incarnation: counter,
     segment: segmentKey,
-    silence,
+    failure: silence,
   }),
   handOver,
   fc.record({
@@ -215,6 +215,6 @@ export const message: fc.Arbitrary<Message> = fc.oneof(
     claims,
   }),
   fc.record({ kind: fc.constant('hello' as const), from: name, incarnation: counter }),
-  fc.record({ kind: fc.constant('pulse-key' as const), from: name, key: pulseKey, asks: fc.boolean() }),
+  fc.record({ kind: fc.constant('pulse-key' as const), from: name, key: pulseKey, wantsReply: fc.boolean() }),
   farewell,
 );

@@ -7,7 +7,7 @@ import { Failback } from '../../../src/election/ownership/failback.ts';
 import { SilentVips } from '../../../src/election/ownership/silent-vips.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { MemberName, SegmentKey } from '../../../src/election/types.ts';
-import { HAS_SILENCE, ownerTag, vipTag } from '../../../src/election/wire/silence-tags.ts';
+import { HAS_SILENCE_REPORTS, ownerTag, vipTag } from '../../../src/election/wire/silence-tags.ts';
 import { CheckState } from '../../../src/health-checks/check-state.ts';
 import { HealthChecks } from '../../../src/kube/health-checks.ts';
 import type { ServiceKey } from '../../../src/kube/types.ts';
@@ -34,14 +34,14 @@ test('explain shows how long a VIP that stayed silent waits for its next move', 
     ownedBy: (name) => (name === owner ? [VIP] : []),
     expectedOn: () => ['192.0.2.0/24' as SegmentKey],
   });
-  const reportOf = (name: MemberName) => [HAS_SILENCE, ownerTag(name), vipTag(name, VIP)];
+  const reportOf = (name: MemberName) => [HAS_SILENCE_REPORTS, ownerTag(name), vipTag(name, VIP)];
   vips.memberChanged(first, { ...metaOf(0), unready: reportOf(second) });
   vips.memberChanged(second, { ...metaOf(1), unready: reportOf(first) });
   vips.update(instant(0));
   assert.equal(vips.damperStatus(VIP, instant(0)), undefined);
   owner = second;
   vips.moved(VIP, first, instant(0), second);
-  vips.changed();
+  vips.invalidate();
   vips.update(instant(0));
   assert.equal(
     rowOf(vips.damperStatus(VIP, instant(15_000))),
@@ -53,12 +53,12 @@ test('explain shows how long a VIP that stayed silent waits for its next move', 
 test('explain shows the checks that kube-proxy must still pass, and their time', () => {
   const service = 'default/web' as ServiceKey;
   const checks = new HealthChecks(instant(0));
-  checks.want([{ service, port: 30_123, isServed: true }], instant(0));
+  checks.setTargets([{ service, port: 30_123, isServed: true }], instant(0));
   const respond = (...results: readonly boolean[]) => {
     for (const isGood of results) {
       const now = checks.deadline();
-      checks.take(now);
-      checks.answered(service, 30_123, { reason: isGood ? undefined : 'returns 503' }, now);
+      checks.takeDue(now);
+      checks.recordResult(service, 30_123, { reason: isGood ? undefined : 'returns 503' }, now);
     }
   };
   respond(false, false, false, true, true, false, false, false, true);
@@ -74,8 +74,8 @@ test('explain shows the checks that kube-proxy must still pass, and their time',
 
 test('explain shows the rest of the doubled timeout of an [[address]], and the passes of a recovering host', () => {
   const state = new CheckState(10_000, true, instant(0));
-  state.lostLate(instant(0));
-  state.holds(1, instant(0));
+  state.recordTimeoutMove(instant(0));
+  state.setHeldCount(1, instant(0));
   assert.equal(state.damperStatus(instant(0)), undefined);
   state.checkDeadline(state.deadline());
   assert.equal(
@@ -83,7 +83,7 @@ test('explain shows the rest of the doubled timeout of an [[address]], and the p
     '8s left: the health check failed on this host; the VIP stays until then; 1 recent flap',
   );
   const recovering = new CheckState(10_000, false, instant(0));
-  recovering.answered({ verdict: 'good', reason: undefined }, instant(0));
+  recovering.recordResult({ outcome: 'good', reason: undefined }, instant(0));
   assert.equal(
     rowOf(recovering.damperStatus(instant(0))),
     '2s left: the health check failed on this host; 2 more checks must pass in a row',
@@ -92,7 +92,7 @@ test('explain shows the rest of the doubled timeout of an [[address]], and the p
 
 test('explain shows the remaining failback delay, but not the wait of a host that is no longer selected', () => {
   const failback = new Failback();
-  for (const ms of [0, 1_000]) failback.failed(VIP, instant(ms), false, 'a');
+  for (const ms of [0, 1_000]) failback.recordFailure(VIP, instant(ms), false, 'a');
   assert.equal(failback.damperStatus(VIP, instant(2_000)), undefined);
   failback.returnAt(VIP, 'a', instant(2_000));
   assert.equal(

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { KNOBS } from '../../../src/config/schema/gossip-schema.ts';
-import { verdictMs } from '../../../src/election/failure-detector/watch-timing.ts';
+import { detectionMs } from '../../../src/election/failure-detector/watch-timing.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import { FAILOVER_PROBING_MS } from '../../../src/iface/probing/failover-probe-group.ts';
 
@@ -22,8 +22,11 @@ test('docs/reference/timers.md explains for every setting what a higher and a lo
 
 test('docs/reference/timers.md lists the times of the profiles that the formulas give', () => {
   const formulas: readonly (readonly [string, (settings: ElectionSettings) => number])[] = [
-    ['detection', verdictMs],
-    ['failover', (settings) => Math.max(verdictMs(settings) + FAILOVER_PROBING_MS, settings.takeoverFloorMs)],
+    ['detection', detectionMs],
+    [
+      'failover',
+      (settings) => Math.max(detectionMs(settings) + FAILOVER_PROBING_MS, settings.takeoverFloorMs),
+    ],
     ['pause detected', ({ heartbeatMs, overrunMs }) => heartbeatMs + overrunMs],
   ];
   for (const [name, formula] of formulas) {

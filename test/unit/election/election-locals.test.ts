@@ -16,7 +16,7 @@ test('results for many VIPs are one step: one write of the state file and one re
   const ips = Array.from({ length: 200 }, (_, index) => address(index));
   election.step({ kind: 'wanted-changed', wanted: wantedOf(ips) }, NOW);
   const peer = { kind: 'member', name: PEER, incarnation: 1, state: 'alive', meta: metaOf(1) } as const;
-  const members = [{ ...peer, by: undefined, silence: undefined }];
+  const members = [{ ...peer, by: undefined, failure: undefined }];
   const message = { kind: 'state', from: PEER, wantsReply: false, members, claims: [] } as const;
   const from = metaOf(1).endpoint;
   election.step({ kind: 'message', message, from, segment: undefined, connection: undefined }, NOW);
@@ -39,24 +39,24 @@ test('a host is not isolated when its gateway answered while the kernel was busy
   assert.ok(segment !== undefined);
   const election = oneElection({ meta, isolation: 'hold', now: NOW });
   const peer = { kind: 'member', name: PEER, incarnation: 1, state: 'alive', meta: metaOf(1) } as const;
-  const members = [{ ...peer, by: undefined, silence: undefined }];
+  const members = [{ ...peer, by: undefined, failure: undefined }];
   const message = { kind: 'state', from: PEER, wantsReply: false, members, claims: [] } as const;
   const from = metaOf(1).endpoint;
   // The peer falls silent at once, so only the gateway can answer.
   election.step({ kind: 'message', message, from, segment, connection: undefined }, NOW);
   const { isolationMs } = PROFILES.lan;
   for (let ms = 1; ms < isolationMs; ms++) election.step({ kind: 'time-passed' }, after(NOW, ms));
-  assert.equal(election.watch.isIsolated(segment), false);
+  assert.equal(election.detector.isIsolated(segment), false);
 
   // Both events wait in their sockets in this turn, in any order.
   const late = after(NOW, isolationMs + 20);
   election.step({ kind: 'local-changed', changes: [] }, late);
   election.step({ kind: 'rival-heard', ip: address(1), mac: '02:00:00:00:00:99' as Mac }, late);
-  assert.equal(election.watch.isIsolated(segment), false);
+  assert.equal(election.detector.isIsolated(segment), false);
   election.step({ kind: 'reference-heard', segment, isReply: true }, late);
   election.step({ kind: 'time-passed' }, late);
-  assert.equal(election.watch.isIsolated(segment), false);
+  assert.equal(election.detector.isIsolated(segment), false);
   // A host without an answer is still isolated.
   for (let ms = 1; ms <= isolationMs; ms++) election.step({ kind: 'time-passed' }, after(late, ms));
-  assert.equal(election.watch.isIsolated(segment), true);
+  assert.equal(election.detector.isIsolated(segment), true);
 });

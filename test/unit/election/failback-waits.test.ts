@@ -16,7 +16,7 @@ test('each failure triples the wait, up to an hour', () => {
   const failback = new Failback();
   const waits = Array.from({ length: 9 }, () => {
     const wait = waitS(failback, 'a', 0);
-    failback.failed(IP, instant(0), false, 'a');
+    failback.recordFailure(IP, instant(0), false, 'a');
     return wait;
   });
   assert.deepEqual(waits, [5, 10, 30, 90, 270, 810, 2_430, HOUR_S, HOUR_S]);
@@ -24,8 +24,8 @@ test('each failure triples the wait, up to an hour', () => {
 
 test('each host has its own failures, which are forgotten an hour after their wait', () => {
   const failback = new Failback();
-  failback.failed(IP, instant(0), true, 'silent');
-  failback.failed(IP, instant(0), false, 'dead');
+  failback.recordFailure(IP, instant(0), true, 'silent');
+  failback.recordFailure(IP, instant(0), false, 'dead');
   const waitsAt = (atS: number) => ['silent', 'dead', 'healthy'].map((host) => waitS(failback, host, atS));
   assert.deepEqual(waitsAt(HOUR_S + 9), [HOUR_S, 10, 5]);
   assert.deepEqual(waitsAt(HOUR_S + 10), [HOUR_S, 5, 5]);
@@ -34,7 +34,7 @@ test('each host has its own failures, which are forgotten an hour after their wa
 
 test('forget() ends the wait and drops the failures', () => {
   const failback = new Failback();
-  failback.failed(IP, instant(0), false, 'a');
+  failback.recordFailure(IP, instant(0), false, 'a');
   assert.equal(failback.returnAt(IP, 'a', instant(0)), 10_000);
   failback.forget(IP);
   assert.equal(failback.returnAt(IP, 'a', instant(1_000)), 6_000);

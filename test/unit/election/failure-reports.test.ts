@@ -4,7 +4,7 @@ import type { Effect } from '../../../src/election/effects.ts';
 import { segmentKey } from '../../../src/election/segment-key.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { Acquisition, MemberName } from '../../../src/election/types.ts';
-import type { Heartbeat, Message, VerdictMessage } from '../../../src/election/wire/message.ts';
+import type { FailureReportMessage, Heartbeat, Message } from '../../../src/election/wire/message.ts';
 import { after, type Instant, instant } from '../../../src/lib/time.ts';
 import { oneElection } from '../../support/one-election.ts';
 import { address, metaOf, wantedOf } from './ownership-cluster.ts';
@@ -33,7 +33,7 @@ class Neighbour {
       incarnation: 1,
       state: 'alive',
       by: undefined,
-      silence: undefined,
+      failure: undefined,
     } as const;
     const members = [
       { ...rest, name: OWNER, meta: metaOf(1) },
@@ -63,7 +63,7 @@ class Neighbour {
   }
 
   get entry(): Acquisition | undefined {
-    return this.election.grants().get(IP)?.entry;
+    return this.election.grants().get(IP)?.acquisition;
   }
 
   #sent(effects: readonly Effect[]): readonly Message[] {
@@ -83,10 +83,10 @@ function beat(from: MemberName, seq: number, ackSeq: number): Heartbeat {
   return { kind: 'heartbeat', from, incarnation: 1, segment: SEGMENT, seq, ackSeq, ...digests, ...rest };
 }
 
-function verdict(silentMs: number): VerdictMessage {
+function verdict(silentMs: number): FailureReportMessage {
   assert.ok(SEGMENT !== undefined);
-  const silence = { why: 'silent', silentMs, lifetimeLeftMs: 9_000 } as const;
-  return { kind: 'verdict', from: WATCHER, target: OWNER, incarnation: 1, segment: SEGMENT, silence };
+  const failure = { why: 'silent', silentMs, lifetimeLeftMs: 9_000 } as const;
+  return { kind: 'verdict', from: WATCHER, target: OWNER, incarnation: 1, segment: SEGMENT, failure };
 }
 
 test('a standby acquires a VIP only after all neighbours have missed the owner for long enough, whichever reports it', () => {
@@ -95,7 +95,7 @@ test('a standby acquires a VIP only after all neighbours have missed the owner f
   standby.now = after(heardAt, 40);
   const said = standby.hear(verdict(200)).filter(({ kind }) => kind === 'verdict');
   assert.deepEqual(
-    said.map((message) => message.kind === 'verdict' && message.silence.silentMs),
+    said.map((message) => message.kind === 'verdict' && message.failure.silentMs),
     [40],
     'the others learn that this host heard the owner later',
   );
@@ -126,7 +126,7 @@ test('a host corrects a failure report when it saw the owner later, as others ma
   const corrected = (silentMs: number, incarnation = 1): unknown[] =>
     standby
       .hear({ ...verdict(silentMs), incarnation })
-      .flatMap((message) => (message.kind === 'verdict' ? [message.silence.silentMs] : []));
+      .flatMap((message) => (message.kind === 'verdict' ? [message.failure.silentMs] : []));
   assert.deepEqual(corrected(200, 0), [], 'of an earlier life');
   assert.deepEqual(corrected(35), []);
   assert.deepEqual(corrected(200), [40]);
@@ -166,7 +166,7 @@ test('a previous owner gets the new claims repeatedly until it returns, as it ma
   assert.ok(told(standby.live(5_000, WATCHER)) >= 4);
   assert.deepEqual(standby.orders, []);
   const member = { kind: 'member', name: OWNER, incarnation: 2, state: 'alive', meta: metaOf(1) } as const;
-  const updates = [{ ...member, by: undefined, silence: undefined }];
+  const updates = [{ ...member, by: undefined, failure: undefined }];
   standby.hear({ kind: 'gossip', from: OWNER, updates });
   standby.live(1_000, WATCHER, OWNER);
   assert.equal(told(standby.live(5_000, WATCHER, OWNER)), 0);
@@ -203,18 +203,18 @@ test('a host that learns that it was declared dead renews nothing before a membe
   const host = new Neighbour();
   assert.ok(SEGMENT !== undefined);
   host.live(1_000, OWNER, WATCHER);
-  assert.ok(host.election.watch.mayRenew(SEGMENT));
+  assert.ok(host.election.detector.mayRenew(SEGMENT));
   const hear = (state: 'suspect' | 'dead'): void => {
     const { name, incarnation } = host.election.swim.self;
     const self = { kind: 'member', name, incarnation, state, meta: undefined } as const;
-    host.hear({ kind: 'gossip', from: WATCHER, updates: [{ ...self, by: undefined, silence: undefined }] });
+    host.hear({ kind: 'gossip', from: WATCHER, updates: [{ ...self, by: undefined, failure: undefined }] });
   };
   hear('suspect');
-  assert.ok(host.election.watch.mayRenew(SEGMENT), 'a suspected host may still renew its addresses');
+  assert.ok(host.election.detector.mayRenew(SEGMENT), 'a suspected host may still renew its addresses');
   hear('dead');
-  assert.ok(!host.election.watch.mayRenew(SEGMENT));
+  assert.ok(!host.election.detector.mayRenew(SEGMENT));
   host.live(100, WATCHER);
-  assert.ok(host.election.watch.mayRenew(SEGMENT));
+  assert.ok(host.election.detector.mayRenew(SEGMENT));
 });
 
 test('a suspected owner that has just claimed a VIP gets time to refute', () => {

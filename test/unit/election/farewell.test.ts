@@ -15,7 +15,7 @@ test('no heartbeat follows a farewell, even if one is due: it would cancel the a
     const election = oneElection({ meta: metaOf(0), now: NOW });
     const meta = metaOf(1);
     const peer = { kind: 'member', name: PEER, state: 'alive', incarnation: 1, meta } as const;
-    const updates = [{ ...peer, by: undefined, silence: undefined }];
+    const updates = [{ ...peer, by: undefined, failure: undefined }];
     const message = { kind: 'gossip', from: PEER, updates } as const;
     election.step(
       { kind: 'message', message, from: meta.endpoint, segment: SEGMENT, connection: undefined },

@@ -12,11 +12,11 @@ const [A, B] = ['node-a', 'node-b'] as MemberName[] as [MemberName, MemberName];
 test('FormerOwners reminds each previous owner every second of the VIPs it lost, until it is back', () => {
   const owners = new FormerOwners();
   assert.equal(owners.deadline(), NEVER);
-  owners.tookOver(X, A, T0);
-  owners.tookOver(Y, B, T0);
+  owners.recordFailover(X, A, T0);
+  owners.recordFailover(Y, B, T0);
   for (let second = 1; second <= 3; second++) {
     assert.equal(owners.deadline(), after(T0, second * 1_000));
-    const reminders = owners.take(owners.deadline(), () => true);
+    const reminders = owners.takeDue(owners.deadline(), () => true);
     assert.deepEqual(
       reminders.toSorted((left, right) => (left.to < right.to ? -1 : 1)),
       [
@@ -25,7 +25,7 @@ test('FormerOwners reminds each previous owner every second of the VIPs it lost,
       ],
     );
     assert.deepEqual(
-      owners.take(after(T0, second * 1_000 + 500), () => true),
+      owners.takeDue(after(T0, second * 1_000 + 500), () => true),
       [],
     );
   }
@@ -36,13 +36,13 @@ test('FormerOwners reminds each previous owner every second of the VIPs it lost,
 
 test('FormerOwners forgets a VIP that this host has handed over', () => {
   const owners = new FormerOwners();
-  owners.tookOver(X, A, T0);
-  owners.tookOver(Y, A, T0);
+  owners.recordFailover(X, A, T0);
+  owners.recordFailover(Y, A, T0);
   assert.deepEqual(
-    owners.take(owners.deadline(), (ip) => ip === Y),
+    owners.takeDue(owners.deadline(), (ip) => ip === Y),
     [{ to: A, ips: [Y] }],
   );
-  owners.take(owners.deadline(), () => false);
+  owners.takeDue(owners.deadline(), () => false);
   assert.equal(owners.deadline(), NEVER);
   assert.deepEqual([...owners.forget(A)], []);
 });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Effect } from '../../../src/election/effects.ts';
-import { LEAVING_LIMIT, REBALANCE_BATCH } from '../../../src/election/ownership/hand-over-out.ts';
+import { MAX_URGENT_HAND_OVERS, REBALANCE_BATCH } from '../../../src/election/ownership/hand-over-out.ts';
 import type { MemberName, Wanted } from '../../../src/election/types.ts';
 import { advertisedUnready } from '../../../src/election/wire/member-tags.ts';
 import { MAX_HANDOVER_CLAIMS } from '../../../src/election/wire/message.ts';
@@ -28,7 +28,7 @@ function drain(cluster: Cluster, host: Host): void {
 /** How long the drain of the host took. */
 function untilDrained(cluster: Cluster, host: Host, limitMs: number): number {
   for (let ms = 0; ms < limitMs; ms += 10) {
-    if (host.ownership.drainDone()) return ms;
+    if (host.ownership.isDrainDone()) return ms;
     cluster.run(10);
   }
   return assert.fail(`${host.ownership.grants().size} addresses are left after ${limitMs} ms`);
@@ -94,7 +94,7 @@ test('a drain with 1,000 VIPs takes a few seconds, in bounded batches', () => {
   assert.equal(cluster.longestGapMs, 0);
   assert.ok(cluster.longestDoubleMs <= OVERLAP_LIMIT_MS, `overlap of ${cluster.longestDoubleMs} ms`);
   for (const offer of offers(host.effects)) assert.ok(offer.length <= MAX_HANDOVER_CLAIMS);
-  assert.ok(MAX_HANDOVER_CLAIMS <= LEAVING_LIMIT);
+  assert.ok(MAX_HANDOVER_CLAIMS <= MAX_URGENT_HAND_OVERS);
 });
 
 test('a drain completes without a gap when the network loses a third of the packets', () => {
@@ -116,7 +116,7 @@ test('a drained host keeps its VIPs and its drain stays open when no other host 
   const host = cluster.host(0);
   drain(cluster, host);
   cluster.run(2_000);
-  assert.equal(host.ownership.drainDone(), false);
+  assert.equal(host.ownership.isDrainDone(), false);
   assert.equal(host.held.size, IPS.length);
   cluster.do(host, () => host.ownership.command('undrain', cluster.now));
   cluster.setMeta(host, { drained: false });
@@ -170,7 +170,7 @@ test("a standby may add a VIP for most of the owner's timeout, and no longer", (
     const startedAt = cluster.now;
     drain(cluster, owner);
     while (standby.grant(ip) === undefined) cluster.run(0.1);
-    const entry = standby.grant(ip)?.entry;
+    const entry = standby.grant(ip)?.acquisition;
     assert.ok(entry?.kind === 'hand-over');
     const forMs = entry.until - startedAt;
     assert.ok(forMs > 0.7 * handOverTimeoutMs && forMs < handOverTimeoutMs, `${forMs} ms`);
@@ -245,7 +245,7 @@ test('a member with a fresh view requests a VIP from an owner with a stale one, 
   const owner = cluster.hostNamed(cluster.serving(ip)[0] as MemberName);
   const others = cluster.hosts.filter((host) => host !== owner);
   const nodes = new Map([[ip, others.map(({ meta }) => meta.node)]]);
-  cluster.want(wantedOf(IPS, { fresh: false }), [owner]);
+  cluster.want(wantedOf(IPS, { isFresh: false }), [owner]);
   cluster.want(withNodes(IPS, nodes), others);
   cluster.run(250);
   assert.deepEqual(cluster.serving(ip), [owner.name], 'a fresh owner would have done it by itself');

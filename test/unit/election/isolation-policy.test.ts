@@ -38,15 +38,15 @@ const FIVE = { h0: 'alive', h1: 'alive', h2: 'alive', h3: 'alive', h4: 'suspect'
 
 test('IsolationPolicy counts the most members seen alive at one time, and keeps the count over a restart', () => {
   const table = new Table('auto', 1);
-  assert.equal(table.company.releases, false);
+  assert.equal(table.company.releasesVips, false);
   assert.equal(table.set({ h0: 'alive', h1: 'dead', h2: 'dead' }), false);
   assert.equal(table.set({ h1: 'alive' }), true);
-  assert.equal(table.company.releases, false);
+  assert.equal(table.company.releasesVips, false);
   assert.equal(table.set(FIVE), true);
   assert.equal(table.company.count, 5);
   const restarted = new Table('auto', table.company.count);
   assert.equal(restarted.set({ h0: 'alive' }), false);
-  assert.equal(restarted.company.hadCompany, true);
+  assert.equal(restarted.company.expectsMajority, true);
 });
 
 test('IsolationPolicy still counts dead members when another leaves, as they may only be isolated', () => {
@@ -55,7 +55,7 @@ test('IsolationPolicy still counts dead members when another leaves, as they may
   assert.equal(table.set({ h3: 'dead', h4: 'dead' }), false);
   assert.equal(table.set({ h2: 'left' }), true);
   assert.equal(table.company.count, 4);
-  assert.equal(table.company.releases, true);
+  assert.equal(table.company.releasesVips, true);
 });
 
 test('IsolationPolicy reduces its count to two when the third member leaves, and keeps it when the second dies', () => {
@@ -63,8 +63,8 @@ test('IsolationPolicy reduces its count to two when the third member leaves, and
   table.set({ h0: 'alive', h1: 'alive', h2: 'alive' });
   assert.equal(table.set({ h2: 'left' }), true);
   assert.equal(table.company.count, 2);
-  assert.equal(table.company.releases, false);
-  assert.equal(table.company.hadCompany, false);
+  assert.equal(table.company.releasesVips, false);
+  assert.equal(table.company.expectsMajority, false);
   assert.equal(table.set({ h1: 'dead' }), false);
   assert.equal(table.company.count, 2);
 });
@@ -78,8 +78,8 @@ test('IsolationPolicy counts a dead machine and its replacement once, as it uses
 });
 
 test('IsolationPolicy releases or holds as configured, whatever the count', () => {
-  assert.equal(new Table('release', 1).company.releases, true);
-  assert.equal(new Table('release', 2).company.hadCompany, false);
-  assert.equal(new Table('hold', 9).company.releases, false);
-  assert.equal(new Table('hold', 9).company.hadCompany, false);
+  assert.equal(new Table('release', 1).company.releasesVips, true);
+  assert.equal(new Table('release', 2).company.expectsMajority, false);
+  assert.equal(new Table('hold', 9).company.releasesVips, false);
+  assert.equal(new Table('hold', 9).company.expectsMajority, false);
 });

@@ -32,7 +32,7 @@ test('a host that gets its IP long after startup waits for the others before it 
   assert.deepEqual([...election.grants()], []);
 
   const peer = { kind: 'member', name: PEER, incarnation: 1, state: 'alive', meta: metaOf(1) } as const;
-  const members = [{ ...peer, by: undefined, silence: undefined }];
+  const members = [{ ...peer, by: undefined, failure: undefined }];
   const claims = [{ ip: IP, owner: PEER, epoch: 1 }];
   const message = { kind: 'state', from: PEER, wantsReply: false, members, claims } as const;
   const from = metaOf(1).endpoint;

@@ -20,7 +20,7 @@ const [NEARBY] = META.segments.map(({ ip }) => ({ ip, port: ENDPOINT.port }));
 
 function knowing(peer: Pick<MemberUpdate, 'state' | 'meta'>): Election {
   const election = oneElection({ meta: metaOf(0), now: NOW });
-  const rest = { kind: 'member', name: PEER, incarnation: 1, by: undefined, silence: undefined } as const;
+  const rest = { kind: 'member', name: PEER, incarnation: 1, by: undefined, failure: undefined } as const;
   const message = { kind: 'gossip', from: 'h2' as MemberName, updates: [{ ...rest, ...peer }] } as const;
   election.step({ kind: 'message', message, from: ENDPOINT, segment: undefined, connection: undefined }, NOW);
   return election;
@@ -86,7 +86,7 @@ test('an lbd counts as exited while its kernel may still have its VIPs and anoth
   for (const state of ['alive', 'dead'] as const) {
     const election = knowing({ state: 'alive', meta: META });
     const from = 'h2' as MemberName;
-    const rest = { kind: 'member', name: from, incarnation: 1, by: undefined, silence: undefined } as const;
+    const rest = { kind: 'member', name: from, incarnation: 1, by: undefined, failure: undefined } as const;
     const updates = [{ ...rest, state, meta: metaOf(2) }];
     const hear = (message: Message): unknown =>
       election.step(
@@ -94,16 +94,16 @@ test('an lbd counts as exited while its kernel may still have its VIPs and anoth
         NOW,
       );
     hear({ kind: 'gossip', from, updates });
-    assert.equal(election.hasEnded(PEER, NOW), false);
-    hear({ kind: 'verdict', from, target: PEER, incarnation: 1, segment, silence: ended });
-    assert.equal(election.hasEnded(PEER, NOW), false, 'the other member is not heard');
+    assert.equal(election.hasExited(PEER, NOW), false);
+    hear({ kind: 'verdict', from, target: PEER, incarnation: 1, segment, failure: ended });
+    assert.equal(election.hasExited(PEER, NOW), false, 'the other member is not heard');
     if (state === 'alive') exchangesAfter(election, 1, NOW, from);
-    assert.equal(election.hasEnded(PEER, NOW), state === 'alive');
+    assert.equal(election.hasExited(PEER, NOW), state === 'alive');
     assert.equal(
-      election.hasEnded(PEER, after(NOW, 11_500)),
+      election.hasExited(PEER, after(NOW, 11_500)),
       state === 'alive',
       'of 10 s the kernel is late by up to a second and an eighth',
     );
-    assert.equal(election.hasEnded(PEER, after(NOW, 12_000)), false);
+    assert.equal(election.hasExited(PEER, after(NOW, 12_000)), false);
   }
 });

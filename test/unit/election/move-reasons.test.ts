@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { REASON_WITHIN_MS } from '../../../src/election/ownership/move-reports.ts';
+import { REASON_TIMEOUT_MS } from '../../../src/election/ownership/move-reports.ts';
 import type { Wanted } from '../../../src/election/types.ts';
 import type { MoveReason } from '../../../src/lib/text/move-reasons.ts';
 import { address, Cluster, type Host, SEGMENT, SETTINGS, wantedOf } from './ownership-cluster.ts';
@@ -58,7 +58,7 @@ const CAUSES: readonly (readonly [string, (scene: Scene) => void, own: MoveReaso
     'its pod moves, which the other hosts learn later',
     ({ cluster, owner, others }) => {
       cluster.want(local(others), [owner]);
-      cluster.run(REASON_WITHIN_MS / 2);
+      cluster.run(REASON_TIMEOUT_MS / 2);
       cluster.want(local(others), others);
     },
     'no-endpoint',
@@ -66,7 +66,7 @@ const CAUSES: readonly (readonly [string, (scene: Scene) => void, own: MoveReaso
   [
     'its pod moves, which the other hosts never learn',
     ({ cluster, owner, others }) => {
-      cluster.want(local(cluster.hosts, { fresh: false }), others);
+      cluster.want(local(cluster.hosts, { isFresh: false }), others);
       cluster.want(local(others), [owner]);
     },
     'no-endpoint',
@@ -85,14 +85,14 @@ const CAUSES: readonly (readonly [string, (scene: Scene) => void, own: MoveReaso
   [
     'its Node is deleted',
     ({ cluster, owner }) =>
-      cluster.want(local(cluster.hosts, { yieldingNodes: new Map([[owner.meta.node, 'was deleted']]) })),
+      cluster.want(local(cluster.hosts, { unhealthyNodes: new Map([[owner.meta.node, 'was deleted']]) })),
     'yielding',
   ],
   [
     'it is drained, which the other hosts learn after the hand-over',
     ({ cluster, owner }) => {
       cluster.do(owner, () => owner.ownership.command('drain', cluster.now));
-      cluster.run(REASON_WITHIN_MS / 2);
+      cluster.run(REASON_TIMEOUT_MS / 2);
       cluster.setMeta(owner, { drained: true });
     },
     'drained',
@@ -135,7 +135,7 @@ test('a move that a host learns of together with the return of a member is not t
   cluster.tell(bystander, best, { state: 'alive' });
   const claim = { ip: IP, owner: best.name, epoch: (owner.ownership.claims().get(IP)?.epoch ?? 0) + 1 };
   cluster.do(bystander, () => bystander.ownership.claimsExchanged([claim], cluster.now));
-  cluster.run(REASON_WITHIN_MS);
+  cluster.run(REASON_TIMEOUT_MS);
   assert.deepEqual(reasonsOf(bystander), ['unknown']);
 });
 
@@ -147,11 +147,11 @@ for (const [wasIsolated, why] of [
     const { cluster, owner, others } = settled();
     if (wasIsolated) {
       cluster.do(owner, () => owner.ownership.isolated(SEGMENT, cluster.now));
-      cluster.do(owner, () => owner.ownership.returned(SEGMENT, 5_000, cluster.now));
+      cluster.do(owner, () => owner.ownership.reconnected(SEGMENT, 5_000, cluster.now));
     }
     const claim = { ip: IP, owner: others[0]?.name, epoch: 2 };
     cluster.do(owner, () => owner.ownership.claimsExchanged([claim], cluster.now));
-    cluster.run(REASON_WITHIN_MS);
+    cluster.run(REASON_TIMEOUT_MS);
     assert.deepEqual(reasonsOf(owner), [why]);
   });
 }
@@ -160,12 +160,12 @@ test('an isolation after which the owner held the VIP again explains no later mo
   const { cluster, owner, others } = settled();
   cluster.do(owner, () => owner.ownership.isolated(SEGMENT, cluster.now));
   cluster.run(10);
-  cluster.do(owner, () => owner.ownership.returned(SEGMENT, 10, cluster.now));
+  cluster.do(owner, () => owner.ownership.reconnected(SEGMENT, 10, cluster.now));
   cluster.run(5_000);
   assert.deepEqual(cluster.serving(IP), [owner.name]);
   const claim = { ip: IP, owner: others[0]?.name, epoch: 2 };
   cluster.do(owner, () => owner.ownership.claimsExchanged([claim], cluster.now));
-  cluster.run(REASON_WITHIN_MS);
+  cluster.run(REASON_TIMEOUT_MS);
   assert.deepEqual(reasonsOf(owner), ['superseded']);
 });
 
@@ -182,9 +182,9 @@ test('a VIP that another Service gets after a pause has not moved', () => {
 test('lastMove() is pending until the reason is known, and ends with the claim that the move made', () => {
   const { cluster, owner, best } = misplaced();
   cluster.do(owner, () => owner.ownership.command('rebalance', cluster.now));
-  cluster.run(REASON_WITHIN_MS / 2);
+  cluster.run(REASON_TIMEOUT_MS / 2);
   assert.equal(best.ownership.lastMove(IP), 'pending');
-  cluster.run(REASON_WITHIN_MS);
+  cluster.run(REASON_TIMEOUT_MS);
   assert.partialDeepStrictEqual(best.ownership.lastMove(IP), { from: owner.name, why: 'rebalance' });
   cluster.want(local([]));
   assert.equal(best.ownership.lastMove(IP), undefined);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Move } from '../../../src/election/effects.ts';
-import { REASON_WITHIN_MS } from '../../../src/election/ownership/move-reports.ts';
+import { REASON_TIMEOUT_MS } from '../../../src/election/ownership/move-reports.ts';
 import type { MemberName } from '../../../src/election/types.ts';
 import { address, Cluster, Host, nameOf, SETTINGS, wantedOf } from './ownership-cluster.ts';
 
@@ -75,12 +75,12 @@ test('a VIP has moved when another host claims it soon after its release', () =>
     const host = cluster.host(2);
     const ip = address(500);
     const hear = (owner: MemberName | undefined, epoch: number): void =>
-      cluster.do(host, () => host.ownership.claimsHeard([{ ip, owner, epoch }], undefined, cluster.now));
+      cluster.do(host, () => host.ownership.claimsReceived([{ ip, owner, epoch }], undefined, cluster.now));
     hear(nameOf(0), 1);
     hear(undefined, 2);
     cluster.run(afterMs);
     hear(nameOf(1), 3);
-    cluster.run(REASON_WITHIN_MS);
+    cluster.run(REASON_TIMEOUT_MS);
     assert.equal(movesOf(host).length, count, `after ${afterMs} ms`);
   }
 });

@@ -7,10 +7,10 @@ import type {
   Endpoint,
   Grant,
   Member,
+  MemberFailure,
   MemberMeta,
   MemberName,
   SegmentKey,
-  Silence,
   Wanted,
 } from '../../../src/election/types.ts';
 import type { ClaimUpdate, HandOver, HandOverDone, Message } from '../../../src/election/wire/message.ts';
@@ -29,7 +29,7 @@ export const SEGMENT = '10.0.0.0/16' as SegmentKey;
 export const SETTINGS: ElectionSettings = PROFILES.lan;
 export const START = instant(1_000);
 /** Time until a kernel has an address, by the way it is added. */
-const TAKING_MS: Readonly<Record<Grant['entry']['kind'], number>> = {
+const TAKING_MS: Readonly<Record<Grant['acquisition']['kind'], number>> = {
   first: 200,
   return: 60,
   'hand-over': 4,
@@ -65,14 +65,14 @@ export function macOf(index: number): Mac {
 
 export function wantedOf(ips: Iterable<Ip>, changes: Partial<Wanted> = {}): Wanted {
   const addresses = new Map([...ips].map((ip) => [ip, { ip, nodes: undefined }] as const));
-  return { addresses, excludedNodes: new Set(), fresh: true, ...changes };
+  return { addresses, excludedNodes: new Set(), isFresh: true, ...changes };
 }
 
 export class Host {
   readonly index: number;
   readonly name: MemberName;
   readonly members = new Map<MemberName, Member>();
-  readonly silences = new Map<MemberName, Silence>();
+  readonly silences = new Map<MemberName, MemberFailure>();
   readonly reports: Report[] = [];
   readonly effects: Effect[] = [];
   readonly out: Effect[] = [];
@@ -94,7 +94,7 @@ export class Host {
   }
 
   /** A machine that starts now, with the claims from before its restart. */
-  static machine(cluster: Cluster, host: Host, restored: readonly Claim[]): Ownership {
+  static machine(cluster: Cluster, host: Host, restoredClaims: readonly Claim[]): Ownership {
     const startedAt = cluster.now;
     return new Ownership({
       name: host.name,
@@ -102,11 +102,11 @@ export class Host {
       random: cluster.random,
       out: host.out,
       members: () => host.members,
-      silence: (name) => host.silences.get(name),
-      isHeard: (name) => cluster.hostNamed(name).diedAt >= startedAt,
+      failureOf: (name) => host.silences.get(name),
+      wasSeenDirectly: (name) => cluster.hostNamed(name).diedAt >= startedAt,
       broadcast: (update) => cluster.gossip(host, update),
       meta: host.meta,
-      restored,
+      restoredClaims,
       startedAt,
     });
   }
@@ -203,7 +203,8 @@ export class Cluster {
       else if (effect.kind === 'announce') this.#announce(host, effect.ips);
       else if (effect.kind === 'grants-changed') this.settleIface(host);
     }
-    for (const [ip, grant] of host.taking) if (grant.entry.kind === 'take-over') this.#tryTakeOver(host, ip);
+    for (const [ip, grant] of host.taking)
+      if (grant.acquisition.kind === 'take-over') this.#tryTakeOver(host, ip);
   }
 
   gossip(from: Host, update: ClaimUpdate): void {
@@ -211,7 +212,7 @@ export class Cluster {
       if (to === from) continue;
       this.later(1 + this.random() * this.#gossipMs, () => {
         if (!to.lives || this.#isBlocked(from, to)) return;
-        this.do(to, () => to.ownership.claimsHeard([update], from.name, this.now));
+        this.do(to, () => to.ownership.claimsReceived([update], from.name, this.now));
       });
     }
   }
@@ -238,7 +239,7 @@ export class Cluster {
   }
 
   /** Tells `to` the state of `about`. */
-  tell(to: Host, about: Host, news: Partial<Member>, silence?: Silence): void {
+  tell(to: Host, about: Host, news: Partial<Member>, silence?: MemberFailure): void {
     const known = to.members.get(about.name);
     const before = known ?? {
       name: about.name,
@@ -253,13 +254,13 @@ export class Cluster {
     if (to.lives) this.do(to, () => to.ownership.membersChanged([about.name], this.now));
   }
 
-  tellAll(about: Host, news: Partial<Member>, silence?: Silence): void {
+  tellAll(about: Host, news: Partial<Member>, silence?: MemberFailure): void {
     for (const to of this.hosts) if (to !== about) this.tell(to, about, news, silence);
   }
 
   setMeta(host: Host, changes: Partial<MemberMeta>): void {
     host.meta = { ...host.meta, ...changes };
-    this.do(host, () => host.ownership.ownChanged(host.meta, this.now));
+    this.do(host, () => host.ownership.ownMetaChanged(host.meta, this.now));
     this.tellAll(host, { meta: host.meta });
   }
 
@@ -269,7 +270,11 @@ export class Cluster {
     host.lives = false;
     host.diedAt = diedAt;
     for (const ip of host.held) this.#serves(host, ip, false);
-    const silence: Silence = { why: 'silent', lastHeardAt: diedAt, lifetimeEndsAt: after(diedAt, 10_000) };
+    const silence: MemberFailure = {
+      why: 'silent',
+      lastHeardAt: diedAt,
+      lifetimeEndsAt: after(diedAt, 10_000),
+    };
     for (const to of this.hosts) {
       if (to === host) continue;
       this.later(detectedMs + this.random() * spreadMs, () => {
@@ -347,24 +352,26 @@ export class Cluster {
       const before = host.taking.get(ip);
       host.taking.set(ip, grant);
       // Another entry for the same address: iface starts again, and so does this model.
-      if (before?.entry === grant.entry) continue;
+      if (before?.acquisition === grant.acquisition) continue;
       const from =
-        grant.entry.kind === 'take-over' ? Math.max(0, grant.entry.predecessor.notBefore - this.now) : 0;
-      const ms = Math.max(from, TAKING_MS[grant.entry.kind] * (0.8 + 0.4 * this.random()));
+        grant.acquisition.kind === 'take-over'
+          ? Math.max(0, grant.acquisition.predecessor.notBefore - this.now)
+          : 0;
+      const ms = Math.max(from, TAKING_MS[grant.acquisition.kind] * (0.8 + 0.4 * this.random()));
       this.later(ms, () => this.#taken(host, ip, grant));
     }
   }
 
   #taken(host: Host, ip: Ip, grant: Grant): void {
     const current = host.taking.get(ip);
-    if (!host.lives || current?.entry !== grant.entry) return;
+    if (!host.lives || current?.acquisition !== grant.acquisition) return;
     if (this.refuses?.(host, ip) === true) {
       host.taking.delete(ip);
       return this.do(host, () => host.ownership.localsChanged([[ip, 'failed']], this.now));
     }
-    const isShared = grant.entry.kind === 'hand-over';
+    const isShared = grant.acquisition.kind === 'hand-over';
     if (!isShared && this.serving(ip).some((name) => name !== host.name)) {
-      if (grant.entry.kind !== 'take-over') this.later(20, () => this.#taken(host, ip, grant));
+      if (grant.acquisition.kind !== 'take-over') this.later(20, () => this.#taken(host, ip, grant));
       return;
     }
     host.taking.delete(ip);
@@ -414,7 +421,7 @@ export class Cluster {
   #announce(from: Host, ips: readonly Ip[]): void {
     const hear = (to: Host): void => {
       if (this.unplugged.has(from) || this.unplugged.has(to)) return;
-      for (const ip of ips) this.do(to, () => to.ownership.rivalHeard(ip, from.name, this.now));
+      for (const ip of ips) this.do(to, () => to.ownership.conflictSeen(ip, from.name, this.now));
     };
     for (const to of this.hosts) if (to !== from) this.later(1, () => hear(to));
   }
@@ -422,8 +429,8 @@ export class Cluster {
   #receive(to: Host, from: Host, message: Message): void {
     if (message.kind === 'gossip') {
       const claims = message.updates.filter((update) => update.kind === 'claim');
-      to.ownership.claimsHeard(claims, message.from, this.now);
-    } else to.ownership.message(message as HandOver | HandOverDone, from.meta.endpoint, this.now);
+      to.ownership.claimsReceived(claims, message.from, this.now);
+    } else to.ownership.receiveHandOver(message as HandOver | HandOverDone, from.meta.endpoint, this.now);
   }
 
   #exchange(host: Host, endpoint: Endpoint): void {

@@ -20,14 +20,16 @@ test("a host's claims on a segment are unconfirmed after a stall even when it kn
       restored: { incarnation: 1, memberCount, peers: [], claims: [] },
       now: NOW,
     });
-    const of = { kind: 'member', name: PEER, state: 'alive', by: undefined, silence: undefined } as const;
+    const of = { kind: 'member', name: PEER, state: 'alive', by: undefined, failure: undefined } as const;
     hear(election, { ...of, incarnation: 1, meta: META });
     hear(election, { ...of, incarnation: 2, meta: { ...META, segments: [] } });
     for (let ms = 10; ms <= 100; ms += 10) election.step({ kind: 'time-passed' }, after(NOW, ms));
     assert.equal(election.mayRenew(SEGMENT), true);
 
     const effects = election.step({ kind: 'time-passed' }, after(NOW, 400));
-    const doubted = effects.flatMap((effect) => (effect.kind === 'renewals-changed' ? effect.doubted : []));
+    const doubted = effects.flatMap((effect) =>
+      effect.kind === 'renewals-changed' ? effect.staleSegments : [],
+    );
     assert.deepEqual(new Set(doubted), new Set([SEGMENT]));
     assert.equal(election.mayRenew(SEGMENT), true, `nobody can confirm anything to one of ${memberCount}`);
   }

@@ -9,9 +9,13 @@ const HOUR_MS = 3_600_000;
 
 test('a host forgets a member that has been dead for a day, unless it still forwards packets to it', () => {
   const needed = new Set<string>(['h1']);
-  const election = oneElection({ meta: metaOf(0), now: instant(0), isNeeded: (name) => needed.has(name) });
+  const election = oneElection({
+    meta: metaOf(0),
+    now: instant(0),
+    isForwardedTo: (name) => needed.has(name),
+  });
   const members = [1, 2].map((index) => {
-    const rest = { incarnation: 1, state: 'dead', by: undefined, silence: undefined } as const;
+    const rest = { incarnation: 1, state: 'dead', by: undefined, failure: undefined } as const;
     return { kind: 'member', name: `h${index}` as MemberName, meta: metaOf(index), ...rest } as const;
   });
   const message = {

@@ -30,29 +30,29 @@ test('a host probes its gateways until it sees a peer, and renews only when no p
   const election = loneHost();
   const effects = election.step({ kind: 'time-passed' }, NOW);
   assert.ok(effects.some(({ kind }) => kind === 'ask-reference'));
-  assert.deepEqual([...election.watch.doubts()], [[SEGMENT, 'unheard']]);
+  assert.deepEqual([...election.detector.staleSegments()], [[SEGMENT, 'unheard']]);
 
   election.step(REPLY, after(NOW, 10));
-  assert.deepEqual([...election.watch.doubts()], [[SEGMENT, 'paused']]);
+  assert.deepEqual([...election.detector.staleSegments()], [[SEGMENT, 'paused']]);
   assert.equal(election.mayRenew(SEGMENT), false);
   pass(election, 20, 400, REPLY);
-  assert.deepEqual([...election.watch.doubts()], []);
+  assert.deepEqual([...election.detector.staleSegments()], []);
   assert.equal(election.mayRenew(SEGMENT), true);
 });
 
 test('a host that sees no peer in time is isolated, and still awaits its first peer after its NIC was down', () => {
   const election = loneHost();
   pass(election, 0, settleMs - 10);
-  assert.equal(election.watch.isIsolated(SEGMENT), false);
+  assert.equal(election.detector.isIsolated(SEGMENT), false);
   pass(election, settleMs, 200);
   const at = after(NOW, settleMs + 210);
   for (const segments of [metaOf(0).segments, [], metaOf(0).segments]) {
     election.step({ kind: 'meta-changed', meta: { ...metaOf(0), segments } }, at);
-    assert.equal(election.watch.isIsolated(SEGMENT), true);
+    assert.equal(election.detector.isIsolated(SEGMENT), true);
   }
-  assert.equal(election.watch.isNeverHeard(SEGMENT), true);
+  assert.equal(election.detector.isAwaitingFirstPeer(SEGMENT), true);
   assert.equal(election.mayRenew(SEGMENT), false);
   election.step(REPLY, at);
-  assert.equal(election.watch.isNeverHeard(SEGMENT), false);
-  assert.deepEqual([...election.watch.doubts()], [[SEGMENT, 'paused']]);
+  assert.equal(election.detector.isAwaitingFirstPeer(SEGMENT), false);
+  assert.deepEqual([...election.detector.staleSegments()], [[SEGMENT, 'paused']]);
 });

@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { SilentVips } from '../../../src/election/ownership/silent-vips.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../../../src/election/types.ts';
-import { HAS_SILENCE, ownerTag, vipTag } from '../../../src/election/wire/silence-tags.ts';
+import { HAS_SILENCE_REPORTS, ownerTag, vipTag } from '../../../src/election/wire/silence-tags.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { instant } from '../../../src/lib/time.ts';
 import { metaOf } from './ownership-cluster.ts';
@@ -19,18 +19,18 @@ test('a VIP that returns to the host where it was silent does not move again at 
     ownedBy: (name) => (name === owner ? [ip] : []),
     expectedOn: () => ['192.0.2.0/24' as SegmentKey],
   });
-  const unready: MemberMeta['unready'] = [HAS_SILENCE, ownerTag(silent), vipTag(silent, ip)].sort(
+  const unready: MemberMeta['unready'] = [HAS_SILENCE_REPORTS, ownerTag(silent), vipTag(silent, ip)].sort(
     (left, right) => left - right,
   );
   vips.memberChanged(silent, metaOf(0));
   vips.memberChanged(standby, { ...metaOf(1), unready });
   vips.update(now);
-  assert.equal(vips.get(ip)?.actAt, now);
+  assert.equal(vips.get(ip)?.moveAt, now);
   for (const to of [standby, silent]) {
     vips.moved(ip, owner, now, to);
     owner = to;
-    vips.changed();
+    vips.invalidate();
     vips.update(now);
   }
-  assert.equal(vips.get(ip)?.actAt, 60_000);
+  assert.equal(vips.get(ip)?.moveAt, 60_000);
 });

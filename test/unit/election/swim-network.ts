@@ -1,7 +1,13 @@
 import type { Effect, Report } from '../../../src/election/effects.ts';
 import { Swim } from '../../../src/election/membership/swim.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
-import type { Endpoint, MemberMeta, MemberName, MemberState, Silence } from '../../../src/election/types.ts';
+import type {
+  Endpoint,
+  MemberFailure,
+  MemberMeta,
+  MemberName,
+  MemberState,
+} from '../../../src/election/types.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { type Random, seededRandom } from '../../../src/lib/prng.ts';
@@ -132,7 +138,7 @@ export class SwimNetwork {
     return this.hosts.reduce((sum, host) => sum + host.reports.filter((r) => r.kind === kind).length, 0);
   }
 
-  silence(lastHeardAt: Instant): Silence {
+  silence(lastHeardAt: Instant): MemberFailure {
     return { why: 'silent', lastHeardAt, lifetimeEndsAt: after(this.now, 10_000) };
   }
 
@@ -183,7 +189,7 @@ export class SwimNetwork {
         case 'ack':
         case 'nack':
         case 'gossip':
-          target.swim.heard(received, from.endpoint, this.now);
+          target.swim.receive(received, from.endpoint, this.now);
           break;
         default:
       }

@@ -17,8 +17,8 @@ function started(hosts = 3): Cluster {
   return cluster;
 }
 
-function yieldingOf(...hosts: readonly Host[]): { readonly yieldingNodes: ReadonlyMap<string, string> } {
-  return { yieldingNodes: new Map(hosts.map(({ meta }) => [meta.node, 'was deleted'])) };
+function yieldingOf(...hosts: readonly Host[]): { readonly unhealthyNodes: ReadonlyMap<string, string> } {
+  return { unhealthyNodes: new Map(hosts.map(({ meta }) => [meta.node, 'was deleted'])) };
 }
 
 function ownersAre(cluster: Cluster, hosts: readonly Host[]): void {
@@ -92,7 +92,7 @@ test('a drained host that was alone hands over as soon as another host joins', (
 test('the standby requests the VIPs of an owner that does not know that its Node is unhealthy', () => {
   const cluster = started();
   const [first, ...others] = cluster.hosts as [Host, Host, Host];
-  cluster.want(wantedOf(IPS, { fresh: false }), [first]);
+  cluster.want(wantedOf(IPS, { isFresh: false }), [first]);
   cluster.want(wantedOf(IPS, yieldingOf(first)), others);
   cluster.run(LONG_MS);
   ownersAre(cluster, others);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { Effect, Report } from '../../../src/election/effects.ts';
-import { Watch } from '../../../src/election/failure-detector/watch.ts';
-import type { WatchEnd, WatchEvent } from '../../../src/election/failure-detector/watch-types.ts';
+import { FailureDetector } from '../../../src/election/failure-detector/watch.ts';
+import type { CloseReason, DetectorEvent } from '../../../src/election/failure-detector/watch-types.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import type {
   Endpoint,
@@ -43,7 +43,7 @@ export function isLeaseEnd(endsAt: number, lastHeardAt: number): boolean {
 /** Allowed number of timer runs at one instant. More means a deadline that does not move. */
 const STILL_LIMIT = 1_000;
 
-export type Logged = { readonly at: number; readonly host: MemberName } & WatchEvent;
+export type Logged = { readonly at: number; readonly host: MemberName } & DetectorEvent;
 export type LoggedReport = { readonly at: number; readonly host: MemberName } & Report;
 
 /** How the network treats a packet from one host to another; `tcp` means a watch connection. */
@@ -68,7 +68,7 @@ type Carried =
 export type Host = {
   readonly name: MemberName;
   readonly index: number;
-  watch: Watch;
+  watch: FailureDetector;
   out: Effect[];
   life: number;
   state: 'running' | 'paused' | 'process-gone' | 'off';
@@ -191,7 +191,7 @@ export class Network {
   }
 
   /** The process ends, and the kernel of the host closes its connections. */
-  killProcess(host: Host, how: WatchEnd = 'fin'): void {
+  killProcess(host: Host, how: CloseReason = 'fin'): void {
     host.state = 'process-gone';
     host.life += 1;
     for (const other of this.hosts) this.#end(other, host, how);
@@ -199,7 +199,7 @@ export class Network {
   }
 
   /** Only a connection from `from` to `to` ends. */
-  cutConnection(from: Host, to: Host, how: WatchEnd = 'rst'): void {
+  cutConnection(from: Host, to: Host, how: CloseReason = 'rst'): void {
     this.#end(from, to, how);
   }
 
@@ -248,7 +248,7 @@ export class Network {
     const host: Host = {
       name,
       index,
-      watch: undefined as unknown as Watch,
+      watch: undefined as unknown as FailureDetector,
       out,
       life: 0,
       state: 'off',
@@ -273,7 +273,7 @@ export class Network {
     host.timerAt = Number.POSITIVE_INFINITY;
     const isPulsing = this.#pulses === 'all' || (this.#pulses === 'even' && host.index % 2 === 0);
     host.pulse = isPulsing ? this.#newPulse(host) : undefined;
-    host.watch = new Watch({
+    host.watch = new FailureDetector({
       name: host.name,
       settings: this.settings,
       random: seededRandom(Math.floor(this.random() * 2 ** 32)),
@@ -282,7 +282,7 @@ export class Network {
       lifetimeLeftMs: (now) => leaseEnd(now) - now,
       lifetimeMs: () => LEASE_MS,
       incarnation: () => host.incarnation,
-      isTakingOver: () => host.isTakingOver,
+      hasPendingFailover: () => host.isTakingOver,
       pulseKey: host.pulse?.key,
     });
     const own = this.member(host, 'alive').meta.segments;
@@ -331,9 +331,9 @@ export class Network {
   #hearPulses(host: Host): void {
     const pulses = host.pulse?.take();
     if (pulses === undefined) return;
-    host.watch.pulseDue(pulses.dueAt);
-    host.watch.notice(this.clock(host));
-    for (const heard of pulses.heard) host.watch.pulsed(heard);
+    host.watch.setPulseDue(pulses.dueAt);
+    host.watch.detectStall(this.clock(host));
+    for (const heard of pulses.updates) host.watch.recordPulse(heard);
   }
 
   /** Carries out the effects that the host asks for, and sets its timer. */
@@ -341,7 +341,7 @@ export class Network {
     const { watch, out } = host;
     for (const effect of out) this.#carry(host, effect);
     out.length = 0;
-    for (const event of watch.take()) this.events.push({ at: this.now, host: host.name, ...event });
+    for (const event of watch.takeEvents()) this.events.push({ at: this.now, host: host.name, ...event });
     // Adding and subtracting the hidden time causes rounding errors.
     const deadline = watch.deadline() + host.hiddenMs + (host.hiddenMs > 0 ? 1e-6 : 0);
     if (deadline >= host.timerAt) return;
@@ -387,7 +387,7 @@ export class Network {
         if (!this.reference || !this.referencePasses(host.name, effect.segment)) return;
         if (this.random() < this.loss || this.random() < this.loss) return;
         this.#deliver(host, this.#latency() * 2, () =>
-          host.watch.referenceHeard(effect.segment, true, this.clock(host)),
+          host.watch.recordGatewayPacket(effect.segment, true, this.clock(host)),
         );
         return;
       }
@@ -417,7 +417,13 @@ export class Network {
   #receive(from: Host, to: Host, segment: SegmentKey, message: Carried): void {
     const now = this.clock(to);
     if (message.kind === 'heartbeat') {
-      to.watch.heartbeat(message, { ip: ipOf(from.index, segment), port: PORT }, segment, undefined, now);
+      to.watch.receiveHeartbeat(
+        message,
+        { ip: ipOf(from.index, segment), port: PORT },
+        segment,
+        undefined,
+        now,
+      );
       return;
     }
     to.watch.heard(from.name, segment, now);
@@ -437,11 +443,11 @@ export class Network {
           updates: [],
         });
       case 'ack':
-        assert.equal(to.watch.acked(message.seq, now), true);
+        assert.equal(to.watch.receiveAck(message.seq, now), true);
         return;
       case 'pulse-key':
         // An lbd without support for pulses refuses it.
-        return to.pulse === undefined ? undefined : to.watch.pulseKey(message, segment);
+        return to.pulse === undefined ? undefined : to.watch.receivePulseKey(message, segment);
     }
   }
 
@@ -452,7 +458,7 @@ export class Network {
     const retransmissionMs = this.random() < this.loss ? 200 : 0;
     this.#deliver(to, this.#latency() + retransmissionMs + this.keepsBack(path), () => {
       const endpoint = { ip: ipOf(from.index, segment), port: PORT };
-      to.watch.heartbeat(message, endpoint, segment, connection, this.clock(to));
+      to.watch.receiveHeartbeat(message, endpoint, segment, connection, this.clock(to));
     });
   }
 
@@ -477,7 +483,7 @@ export class Network {
     });
   }
 
-  #end(from: Host, to: Host, how: WatchEnd): void {
+  #end(from: Host, to: Host, how: CloseReason): void {
     for (const segment of this.#segments) {
       if (!from.connections.delete(connectionKey(to, segment))) continue;
       if (!this.passes({ from: to.name, to: from.name, segment, tcp: true })) continue;

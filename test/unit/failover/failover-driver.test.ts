@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { mock, type TestContext, test } from 'node:test';
 import type { Acquisition, MemberName } from '../../../src/election/types.ts';
 import { Failover } from '../../../src/failover/failover.ts';
-import { CAUSED_LIMIT, FailoverDriver } from '../../../src/failover/io/failover-driver.ts';
+import { FailoverDriver, MAX_CAUSED_EVENTS } from '../../../src/failover/io/failover-driver.ts';
 import type { JoinOptions } from '../../../src/failover/types.ts';
 import { type AddressKey, addressKey, type Observed } from '../../../src/iface/host/observed.ts';
 import type { Layer2Driver, NamedReport } from '../../../src/iface/io/layer2-driver.ts';
@@ -93,7 +93,7 @@ class OldKernel {
       onReport: (report) => void this.reports.push(report),
       onChange: () => {},
       onReachability: () => {},
-      onSilence: () => {},
+      onAddressFree: () => {},
     });
   }
 
@@ -117,7 +117,7 @@ class OldKernel {
   }
 
   plan(desired: readonly DesiredAddress[], candidates: readonly Candidate[] = []): void {
-    const wanted = { addresses: new Map(), excludedNodes: new Set<string>(), fresh: true };
+    const wanted = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
     this.failover.dispatch({ kind: 'planned', wanted, desired, candidates });
   }
 
@@ -186,7 +186,7 @@ test('a VIP is not added while the reply to its probe is queued in a full socket
   const kernel = new OldKernel(t);
   const answer = { ip: X, mac: '02:00:00:00:00:99' as Mac, kind: 'has', isReply: true } as const;
   kernel.readBacklog = () => {
-    if (kernel.frames.splice(0).length > 0) kernel.failover.claimHeard(ETH0, answer, bootTimeMs(), false);
+    if (kernel.frames.splice(0).length > 0) kernel.failover.claimReceived(ETH0, answer, bootTimeMs(), false);
   };
   kernel.driver.start();
   kernel.grant({ kind: 'return' }, X);
@@ -339,7 +339,7 @@ test('a VIP that another host claimed just before the failover is probed by itse
   const kernel = new OldKernel(t);
   kernel.driver.start();
   const others = Array.from({ length: 10 }, (_, index) => `192.0.2.${20 + index}` as Ip);
-  kernel.failover.claimHeard(ETH0, { ip: X, mac: OTHERS, kind: 'has' }, bootTimeMs(), false);
+  kernel.failover.claimReceived(ETH0, { ip: X, mac: OTHERS, kind: 'has' }, bootTimeMs(), false);
   const now = bootTimeMs();
   const previousOwner = {
     name: 'dead' as MemberName,
@@ -421,13 +421,13 @@ test('an exception in a step ends the process, even when the caller catches it',
 
 test('events that cause each other endlessly do not block the event loop', async (t) => {
   const { failover } = new OldKernel(t);
-  const [events, steps] = [3 * CAUSED_LIMIT, t.mock.method(Failover.prototype, 'step', () => [])];
+  const [events, steps] = [3 * MAX_CAUSED_EVENTS, t.mock.method(Failover.prototype, 'step', () => [])];
   steps.mock.mockImplementation(() => {
     if (steps.mock.callCount() < events) failover.dispatch({ kind: 'time-passed' });
     return [];
   });
   failover.dispatch({ kind: 'time-passed' });
-  assert.equal(steps.mock.callCount(), 1 + CAUSED_LIMIT);
+  assert.equal(steps.mock.callCount(), 1 + MAX_CAUSED_EVENTS);
   await waitFor(() => steps.mock.callCount() > events, { describe: 'the remaining events' });
 });
 
@@ -439,10 +439,10 @@ test('a frame that was queued in its socket does not prove to the election that 
     takePulses: () => undefined,
     perform: () => {},
     report: () => {},
-    claimHeard: (_, { ip }) => void heard.push(ip),
+    claimReceived: (_, { ip }) => void heard.push(ip),
   });
   const claim = { mac: '02:00:00:00:00:09' as Mac, kind: 'has', isSenderAddress: true } as const;
-  failover.claimHeard(ETH0, { ...claim, ip: X }, bootTimeMs(), true);
-  failover.claimHeard(ETH0, { ...claim, ip: Y }, bootTimeMs(), false);
+  failover.claimReceived(ETH0, { ...claim, ip: X }, bootTimeMs(), true);
+  failover.claimReceived(ETH0, { ...claim, ip: Y }, bootTimeMs(), false);
   assert.deepEqual(heard, [Y]);
 });

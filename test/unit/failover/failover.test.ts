@@ -5,10 +5,10 @@ import type { ElectionEvent } from '../../../src/election/election-types.ts';
 import { segmentKey } from '../../../src/election/segment-key.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
 import type { MemberName, SegmentKey, Wanted } from '../../../src/election/types.ts';
-import { defends, hasConflict } from '../../../src/election/wire/member-tags.ts';
+import { hasConflict, isDefending } from '../../../src/election/wire/member-tags.ts';
 import { Failover } from '../../../src/failover/failover.ts';
 import type { OwnMeta } from '../../../src/failover/own-meta.ts';
-import type { Effect, Event, Moment } from '../../../src/failover/types.ts';
+import type { Effect, Event, StepContext } from '../../../src/failover/types.ts';
 import { buildHostView } from '../../../src/iface/host/nic-selection.ts';
 import type { AddressOperation, Event as LocalEvent } from '../../../src/iface/layer2/layer2-types.ts';
 import { PROBE_COUNT } from '../../../src/iface/probing/probing.ts';
@@ -77,7 +77,7 @@ class Host {
     };
   }
 
-  tell(event: Event, moment: Partial<Moment> = {}): readonly Effect[] {
+  tell(event: Event, moment: Partial<StepContext> = {}): readonly Effect[] {
     const effects = this.failover.step(event, { now: this.now, ...moment });
     for (const effect of effects) {
       if (effect.kind === 'program') this.#program(effect.requests);
@@ -90,7 +90,7 @@ class Host {
     const wanted: Wanted = {
       addresses: new Map(ips.map((ip) => [ip, { ip, nodes: undefined }])),
       excludedNodes: new Set(),
-      fresh: true,
+      isFresh: true,
     };
     const desired = ips.map((ip) => ({ ip, services: [`default/${ip}`] }));
     return this.tell({ kind: 'planned', wanted, desired, candidates: [] });
@@ -230,7 +230,7 @@ test('a report has the Services and the grant of the moment in which it was made
     [['held', [`default/${X}`], { kind: 'first' }]],
   );
   // Now that it is held, the grant is another.
-  assert.equal(election.grants().get(X)?.entry.kind, 'return');
+  assert.equal(election.grants().get(X)?.acquisition.kind, 'return');
 });
 
 test('the election learns of a longer lifetime before the VIPs that caused it', () => {
@@ -260,7 +260,7 @@ test("a plan gossips this host's unready VIPs before the election learns the wan
   const wanted: Wanted = {
     addresses: new Map([[X, { ip: X, nodes: new Set(['h0']) }]]),
     excludedNodes: new Set(),
-    fresh: true,
+    isFresh: true,
     unready: new Map([[X, 'kube-proxy is not ready']]),
   };
   host.tell({ kind: 'planned', wanted, desired: [], candidates: [] });
@@ -348,7 +348,7 @@ test('the election dates a message by its arrival, and its time never goes back'
 test('pulses come before the event that they were read with', () => {
   const { host, election } = alone(X);
   const heard = listen(election);
-  const pulses = { readAt: host.now, dueAt: after(host.now, 50), heard: [] };
+  const pulses = { readAt: host.now, dueAt: after(host.now, 50), updates: [] };
   host.tell({ kind: 'seeds', endpoints: [] }, { pulses });
   assert.deepEqual(
     heard.map(({ event }) => event.kind),
@@ -415,7 +415,7 @@ test('the other hosts learn that this one defends a VIP, until the other machine
   const { host, election } = alone(X, Y);
   const told = () => {
     const { meta } = election.swim.member('h0' as MemberName) ?? assert.fail();
-    return [defends(meta, X), defends(meta, Y), hasConflict(meta, X)];
+    return [isDefending(meta, X), isDefending(meta, Y), hasConflict(meta, X)];
   };
   // The second claim comes too soon for another report.
   for (let round = 0; round < 2; round++) {

@@ -3,14 +3,14 @@ import { test } from 'node:test';
 import fc from 'fast-check';
 import { type EgressState, egressTags } from '../../../src/daemon/features/egress/tags.ts';
 import { type SpreadState, spreadTags } from '../../../src/daemon/features/spread/tags.ts';
-import type { AddressState, MemberName } from '../../../src/election/types.ts';
+import type { AddressCheckState, MemberName } from '../../../src/election/types.ts';
 import { advertisedStates } from '../../../src/election/wire/member-tags.ts';
 import { MAX_UNREADY } from '../../../src/election/wire/message.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { NO_RELEASED, OLDER_RELEASES } from '../../support/released.ts';
 import { loadReleased } from '../released/releases.ts';
 
-type States = readonly (readonly [string, AddressState])[];
+type States = readonly (readonly [string, AddressCheckState])[];
 type Encode = (states: States, spread?: SpreadState, egress?: EgressState) => readonly number[];
 
 const upTo = <Item>(max: number, item: (index: number) => Item) =>
@@ -18,23 +18,26 @@ const upTo = <Item>(max: number, item: (index: number) => Item) =>
 const hosts = upTo(10, (index) => `h${index}` as MemberName);
 
 const states = fc
-  .array(fc.constantFrom<AddressState>('able', 'keeps', 'unable', 'late'), { maxLength: 40, size: 'max' })
+  .array(fc.constantFrom<AddressCheckState>('able', 'keeps', 'unable', 'late'), {
+    maxLength: 40,
+    size: 'max',
+  })
   .map((all): States => all.map((state, index) => [`a${index}`, state]));
 const spread: fc.Arbitrary<SpreadState> = fc.record({
   settings: upTo(2, String),
   isNode: fc.boolean(),
   proxy: fc.constantFrom(undefined, 'cilium', 'calico'),
   search: fc.constantFrom('passes-on', 'leaving', 'ended', 'never'),
-  triedBy: hosts,
-  blockedBy: hosts,
+  verifiedOwners: hosts,
+  blockedOwners: hosts,
   ownsForNodes: fc.boolean(),
   silentNodes: upTo(10, (index) => `192.0.2.${index}` as Ip),
 });
 const egress: fc.Arbitrary<EgressState> = fc.record({
-  known: upTo(20, (index) => `${1024 * index} h1`),
+  ackedTexts: upTo(20, (index) => `${1024 * index} h1`),
   // A namespace each: otherwise a host adds tags for whole namespaces, which released versions ignore.
   refused: upTo(18, (index) => `n${index}/s`),
-  hasLeaving: fc.boolean(),
+  hasEgressPods: fc.boolean(),
 });
 
 test('a host advertises the same tags as the release 4329bb10, also when they do not all fit', {

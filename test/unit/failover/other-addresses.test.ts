@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { otherWays } from '../../../src/election/member-addresses.ts';
+import { fallbackEndpoints } from '../../../src/election/member-addresses.ts';
 import type { MemberMeta, MemberName } from '../../../src/election/types.ts';
 import { decodeMessage, encodeMessage, metaBytes } from '../../../src/election/wire/codec.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS } from '../../../src/election/wire/message.ts';
@@ -86,7 +86,7 @@ test('withOthers() adds as many addresses as fit into a message, and keeps all o
     const message = {
       kind: 'gossip',
       from: update.name,
-      updates: [{ ...update, by: undefined, silence: undefined }],
+      updates: [{ ...update, by: undefined, failure: undefined }],
     } as const;
     const decoded = decodeMessage(encodeMessage(message));
     assert.ok(decoded.ok);
@@ -102,10 +102,10 @@ test('an lbd 0.1.0 tries the same path to a member first, with or without its ot
   // lbd 0.1.0 reads the other addresses as `cutOff` segments.
   const cutOff = others.map(({ ip, mac: address }) => ({ subnet: prefix(`${ip}/32`), ip, mac: address }));
   const member = { name: 'h1' as MemberName, incarnation: 1, state: 'alive', since: instant(0) } as const;
-  const first = (ways: ReturnType<typeof otherWays>) => ways[0];
+  const first = (ways: ReturnType<typeof fallbackEndpoints>) => ways[0];
   assert.deepEqual(
-    first(otherWays({ ...member, meta: { ...meta, cutOff } })),
-    first(otherWays({ ...member, meta })),
+    first(fallbackEndpoints({ ...member, meta: { ...meta, cutOff } })),
+    first(fallbackEndpoints({ ...member, meta })),
   );
 });
 
@@ -123,7 +123,7 @@ test('a member whose endpoint does not answer is tried at the other addresses of
     since: instant(0),
     meta,
   } as const;
-  assert.deepEqual(otherWays(member), [
+  assert.deepEqual(fallbackEndpoints(member), [
     { ip: 'fd00::11', port: 7946 },
     { ip: '10.0.0.99', port: 7946 },
   ]);

@@ -7,7 +7,7 @@ import {
   isStopping,
   MAX_CONFLICTS,
   outageOf,
-  unreadyOf,
+  tagsOf,
 } from '../../../src/election/wire/member-tags.ts';
 import { MAX_META_BYTES, MAX_SEGMENTS, MAX_UNREADY } from '../../../src/election/wire/message.ts';
 import { memberMeta, type OwnMeta } from '../../../src/failover/own-meta.ts';
@@ -71,15 +71,15 @@ test('memberMeta() adds an outage tag if there is room, and displaces nothing', 
   for (let count = 0; count <= MAX_UNREADY + 1; count++) {
     const ips = Array.from({ length: count }, (_, index) => `10.1.${index >> 8}.${index & 255}` as Ip);
     const conflicts = ['10.2.0.1' as Ip];
-    const without = unreadyOf(memberMeta(OWN, 30_000, ips, conflicts));
+    const without = tagsOf(memberMeta(OWN, 30_000, ips, conflicts));
     const meta = memberMeta({ ...OWN, outage: 'no-router' }, 30_000, ips, conflicts);
-    const { hashes } = unreadyOf(meta);
+    const { hashes } = tagsOf(meta);
     assert.ok(
       without.list === 'all' ? meta.unready === 'all' : without.hashes.isSubsetOf(hashes),
       `${count}`,
     );
     assert.ok(metaBytes(meta) <= MAX_META_BYTES && hashes.size <= MAX_UNREADY);
-    told.add(outageOf(unreadyOf(meta), 'v4'));
+    told.add(outageOf(tagsOf(meta), 'v4'));
   }
   assert.deepEqual([...told], ['no-router', undefined]);
 });
@@ -88,7 +88,7 @@ test('memberMeta() sends the tags of served VIPs whole or not at all', () => {
   const serving = [1, 2, 3];
   const sent = (count: number) => {
     const unready = Array.from({ length: count }, (_, index) => `10.1.0.${index}` as Ip);
-    const { hashes } = unreadyOf(memberMeta({ ...OWN, serving }, 30_000, unready));
+    const { hashes } = tagsOf(memberMeta({ ...OWN, serving }, 30_000, unready));
     return serving.filter((tag) => hashes.has(tag));
   };
   assert.deepEqual([0, MAX_UNREADY - 4, MAX_UNREADY - 3].map(sent), [serving, serving, []]);

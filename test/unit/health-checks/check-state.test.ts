@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { CheckState, type CheckVerdict, FORGIVE_MS } from '../../../src/health-checks/check-state.ts';
+import { type CheckOutcome, CheckState, FLAP_EXPIRY_MS } from '../../../src/health-checks/check-state.ts';
 import { after, type Instant, instant } from '../../../src/lib/time.ts';
 
 const START = instant(1_000_000);
@@ -11,14 +11,14 @@ class Checked {
 
   constructor(isHeld = false, timeoutMs = 5_000) {
     this.state = new CheckState(timeoutMs, isHeld, START);
-    this.state.holds(isHeld ? 1 : 0, START);
+    this.state.setHeldCount(isHeld ? 1 : 0, START);
   }
 
   /** One answer each second. */
-  answers(...verdicts: readonly CheckVerdict[]): this {
-    for (const verdict of verdicts) {
+  answers(...verdicts: readonly CheckOutcome[]): this {
+    for (const outcome of verdicts) {
       this.now = after(this.now, 1_000);
-      this.state.answered({ verdict, reason: verdict === 'good' ? undefined : verdict }, this.now);
+      this.state.recordResult({ outcome, reason: outcome === 'good' ? undefined : outcome }, this.now);
     }
     return this;
   }
@@ -60,7 +60,7 @@ describe('a check', () => {
 
   test('restarts its timeout when this host acquires the VIP', () => {
     const checked = new Checked().answers('good', 'good', 'good').wait(3_600);
-    checked.state.holds(1, checked.now);
+    checked.state.setHeldCount(1, checked.now);
     assert.equal(checked.wait(100).state.advertised, 'keeps', 'it takes no others');
     assert.equal(checked.wait(4_899).state.isPassing, true);
     assert.equal(checked.wait(1).state.isPassing, false);
@@ -72,7 +72,7 @@ describe('a check', () => {
     assert.equal(checked.answers('good', 'good').state.advertised, 'keeps');
     assert.equal(checked.answers('good').state.advertised, 'able');
     assert.equal(checked.wait(4_000).state.advertised, 'keeps');
-    checked.state.holds(0, checked.now);
+    checked.state.setHeldCount(0, checked.now);
     assert.equal(checked.state.advertised, 'late');
   });
 
@@ -85,17 +85,17 @@ describe('a check', () => {
   test('doubles its timeout after each move that a timeout caused, up to 5 min, until it has passed for ten minutes', () => {
     const checked = new Checked(true);
     const patience = [0, 1, 2, 3, 4, 5, 6, 7].map(() => {
-      const { patienceMs } = checked.state;
+      const { failAfterMs } = checked.state;
       // Its IPv4 address and its IPv6 address.
-      checked.wait(5_000).state.lostLate(checked.now);
-      checked.wait(20).state.lostLate(checked.now);
-      return patienceMs / 1_000;
+      checked.wait(5_000).state.recordTimeoutMove(checked.now);
+      checked.wait(20).state.recordTimeoutMove(checked.now);
+      return failAfterMs / 1_000;
     });
     assert.deepEqual(patience, [5, 10, 20, 40, 80, 160, 300, 300]);
-    const minutes = FORGIVE_MS / 60_000;
+    const minutes = FLAP_EXPIRY_MS / 60_000;
     for (let second = 0; second < minutes * 60; second++) checked.answers('good');
-    assert.equal(checked.state.patienceMs, 300_000);
-    assert.equal(checked.answers('good').state.patienceMs, 5_000);
+    assert.equal(checked.state.failAfterMs, 300_000);
+    assert.equal(checked.answers('good').state.failAfterMs, 5_000);
   });
 
   test('fails sooner on a host without the VIP, so that no host acquires it when all fail together', () => {

@@ -7,7 +7,7 @@ import { type AddressInfo, createServer as createTcpServer, type Socket } from '
 import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
 import { parseCheckUrl } from '../../../src/config/check-url.ts';
-import type { CheckAnswer } from '../../../src/health-checks/check-state.ts';
+import type { CheckResult } from '../../../src/health-checks/check-state.ts';
 import { Prober, type ProberOptions } from '../../../src/health-checks/io/prober.ts';
 import { Credentials } from '../../../src/kube/io/credentials/credentials.ts';
 import { SILENT_LOGGER } from '../../../src/lib/log/logger.ts';
@@ -19,16 +19,16 @@ import { temporaryDirectory } from '../cli/support/fake-daemon.ts';
 
 /** Answers in their order; `next()` waits for one. */
 class Answers {
-  readonly #all: { readonly answer: CheckAnswer; readonly at: number }[] = [];
+  readonly #all: { readonly answer: CheckResult; readonly at: number }[] = [];
   #wake = Promise.withResolvers<void>();
   #read = 0;
 
-  add(answer: CheckAnswer): void {
+  add(answer: CheckResult): void {
     this.#all.push({ answer, at: performance.now() });
     this.#wake.resolve();
   }
 
-  async next(): Promise<CheckAnswer & { readonly at: number }> {
+  async next(): Promise<CheckResult & { readonly at: number }> {
     while (this.#all[this.#read] === undefined) {
       this.#wake = Promise.withResolvers();
       await this.#wake.promise;
@@ -48,8 +48,8 @@ function probe(t: TestContext, url: string, options: Partial<ProberOptions> = {}
   const check = parseCheckUrl(url);
   assert.ok(check.ok);
   const answers = new Answers();
-  const onAnswer = (answer: CheckAnswer) => answers.add(answer);
-  const prober = new Prober({ check: check.value, onAnswer, identify: noCredentials, ...options });
+  const onResult = (answer: CheckResult) => answers.add(answer);
+  const prober = new Prober({ check: check.value, onResult, identify: noCredentials, ...options });
   t.after(() => prober.close());
   return answers;
 }
@@ -77,7 +77,7 @@ describe('Prober', () => {
     test(`treats ${status} ${JSON.stringify(body)} as ${verdict}`, async (t) => {
       const { port } = await serving(t, (_request, response) => response.writeHead(status).end(body));
       const answer = await probe(t, `http://:${port}/readyz`).next();
-      assert.equal(answer.verdict, verdict);
+      assert.equal(answer.outcome, verdict);
       assert.equal(answer.reason, returned && `GET /readyz at 127.0.0.1:${port} returned ${returned}`);
       assert.equal(answer.weakness !== undefined, status === 401);
     });
@@ -86,11 +86,11 @@ describe('Prober', () => {
   test('learns at once that a server has exited, by its closed connection', WAITS, async (t) => {
     const { server, port } = await serving(t, (_request, response) => response.end('ok'));
     const answers = probe(t, `http://:${port}/`, NO_INTERVAL);
-    assert.equal((await answers.next()).verdict, 'good');
+    assert.equal((await answers.next()).outcome, 'good');
     server.close();
     server.closeAllConnections();
-    const { verdict, reason } = await answers.next();
-    assert.equal(verdict, 'ending');
+    const { outcome, reason } = await answers.next();
+    assert.equal(outcome, 'ending');
     assert.ok(
       reason?.startsWith(`connection to 127.0.0.1:${port} was refused, connection to [::1]:${port} `),
       String(reason),
@@ -127,10 +127,10 @@ describe('Prober', () => {
     const server = createTcpServer((socket) => sockets.push(socket)).listen(0, '127.0.0.1');
     await once(server, 'listening');
     const answers = probe(t, `tcp://:${(server.address() as AddressInfo).port}`, NO_INTERVAL);
-    assert.equal((await answers.next()).verdict, 'good');
+    assert.equal((await answers.next()).outcome, 'good');
     server.close();
     for (const socket of sockets) socket.destroy();
-    assert.equal((await answers.next()).verdict, 'ending');
+    assert.equal((await answers.next()).outcome, 'ending');
   });
 });
 
@@ -150,7 +150,7 @@ test('Prober reports the certificate of each server that responds, once', async 
     check: check.value,
     everyMs: () => 10,
     identify: noCredentials,
-    onAnswer: (answer) => answers.add(answer),
+    onResult: (answer) => answers.add(answer),
     onCertificate: (certificate) => names.push(certificate.names),
   });
   t.after(() => {
@@ -215,10 +215,10 @@ describe('Prober returns one result for an odd response, and continues', { concu
       const { port } = server.address() as AddressInfo;
       const answers = probe(t, `http://127.0.0.1:${port}/`, { deadlineMs: 3_000, everyMs: () => 10 });
       const first = await answers.next();
-      assert.equal(first.verdict, 'bad');
+      assert.equal(first.outcome, 'bad');
       assert.ok(first.reason?.startsWith(`GET / at 127.0.0.1:${port} `), String(first.reason));
       assert.match(first.reason ?? '', reason);
-      assert.equal((await answers.next()).verdict, 'good');
+      assert.equal((await answers.next()).outcome, 'good');
     });
 });
 
@@ -279,8 +279,8 @@ describe('Prober after a 401', () => {
     ],
   ] as const)
     test(`sends credentials to ${what}`, WAITS, async (t) => {
-      const { verdict, reason = '' } = await ask(t, situation);
-      assert.equal(verdict, 'bad');
+      const { outcome, reason = '' } = await ask(t, situation);
+      assert.equal(outcome, 'bad');
       assert.match(reason, /with lbd's credentials returned 500 with \[-\]etcd$/);
     });
 
@@ -304,16 +304,16 @@ describe('Prober after a 401', () => {
     ],
   ] as const)
     test(`sends no credentials with ${what}, and says that the check is weak`, WAITS, async (t) => {
-      const { verdict, weakness = '', hasToken } = await ask(t, situation);
-      assert.deepEqual([verdict, hasToken], ['good', false]);
+      const { outcome, weakness = '', hasToken } = await ask(t, situation);
+      assert.deepEqual([outcome, hasToken], ['good', false]);
       assert.match(weakness, why);
     });
 
   test('says that the check is weak when the server refuses the credentials', WAITS, async (t) => {
-    const { verdict, weakness = '' } = await ask(t, {
+    const { outcome, weakness = '' } = await ask(t, {
       withToken: (_, response) => response.writeHead(401).end(),
     });
-    assert.equal(verdict, 'good');
+    assert.equal(outcome, 'good');
     assert.match(weakness, /returned 401, and did so again with lbd's credentials$/);
   });
 
@@ -322,6 +322,6 @@ describe('Prober after a 401', () => {
     ['never ends', (_, response) => response.write('.')],
   ] satisfies [string, RequestListener][])
     test(`fails when the second response ${what}`, WAITS, async (t) => {
-      assert.equal((await ask(t, { withToken, options: { deadlineMs: 2_000 } })).verdict, 'bad');
+      assert.equal((await ask(t, { withToken, options: { deadlineMs: 2_000 } })).outcome, 'bad');
     });
 });

@@ -211,7 +211,7 @@ const A = {
   ip: '203.0.113.1' as Ip,
   services: ['default/web'],
   route: prefix('203.0.113.0/24'),
-  standing: 'here',
+  placement: 'here',
   reason: undefined,
 } as const;
 const B = { ...A, ip: '203.0.113.2' as Ip };

@@ -2,14 +2,14 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   CHECK_EVERY_MS,
-  CHECKED_MAX,
   CHECKS_PER_SECOND,
   FALL_COUNT,
-  FORGIVE_MS,
+  FLAP_EXPIRY_MS,
   HealthChecks,
+  MAX_CHECKED_SERVICES,
+  MAX_IN_FLIGHT,
+  MAX_RISE_COUNT,
   RECHECK_MS,
-  RISE_COUNT_MAX,
-  UNDER_WAY_MAX,
 } from '../../../src/kube/health-checks.ts';
 import type { ServiceKey } from '../../../src/kube/types.ts';
 import { after, type Instant, instant } from '../../../src/lib/time.ts';
@@ -31,7 +31,7 @@ class Bench {
       const service = (count === 1 ? WEB : `default/s${index}`) as ServiceKey;
       return { service, port: PORT, isServed };
     });
-    this.checks.want(targets, this.now);
+    this.checks.setTargets(targets, this.now);
     return this;
   }
 
@@ -41,9 +41,9 @@ class Bench {
       const due = this.checks.deadline();
       if (due > until) break;
       if (due > this.now) this.now = due;
-      for (const { service, port } of this.checks.take(this.now)) {
+      for (const { service, port } of this.checks.takeDue(this.now)) {
         this.asked.push({ at: this.now, service });
-        this.checks.answered(service, port, { reason: this.answer(service) }, this.now);
+        this.checks.recordResult(service, port, { reason: this.answer(service) }, this.now);
       }
     }
     this.now = until;
@@ -94,8 +94,8 @@ test('a Service that flaps needs good responses for longer each time, until it w
     goods = bench.asked.length - goods;
     outages.push(goods);
   }
-  assert.deepEqual(outages, [2, 4, 8, 16, 32, 32, 32, RISE_COUNT_MAX]);
-  bench.run(FORGIVE_MS + CHECK_EVERY_MS);
+  assert.deepEqual(outages, [2, 4, 8, 16, 32, 32, 32, MAX_RISE_COUNT]);
+  bench.run(FLAP_EXPIRY_MS + CHECK_EVERY_MS);
   bench.answer = () => BAD;
   while (bench.isReady) bench.run(1);
   bench.answer = () => undefined;
@@ -126,43 +126,43 @@ test('a stopped kube-proxy is detected within three seconds, even with 1,000 Ser
 
 test('only a few checks run at the same time, and Services no longer wanted are forgotten', () => {
   const bench = new Bench().want(100);
-  const taken = bench.checks.take(bench.now);
-  assert.equal(taken.length, UNDER_WAY_MAX);
+  const taken = bench.checks.takeDue(bench.now);
+  assert.equal(taken.length, MAX_IN_FLIGHT);
   bench.now = after(bench.now, 60_000);
-  assert.deepEqual(bench.checks.take(bench.now), []);
+  assert.deepEqual(bench.checks.takeDue(bench.now), []);
   assert.equal(bench.checks.deadline(), Number.POSITIVE_INFINITY);
-  bench.checks.want([], bench.now);
+  bench.checks.setTargets([], bench.now);
   assert.deepEqual([...bench.checks.unready()], []);
   const [first] = taken;
   assert.ok(first !== undefined);
-  assert.equal(bench.checks.answered(first.service, PORT, { reason: undefined }, bench.now), false);
+  assert.equal(bench.checks.recordResult(first.service, PORT, { reason: undefined }, bench.now), false);
   bench.want(1);
-  assert.equal(bench.checks.take(bench.now).length, 1);
+  assert.equal(bench.checks.takeDue(bench.now).length, 1);
 });
 
 test('a changed port is checked again, and an answer from the old one is ignored', () => {
   const bench = new Bench().want(1).run(0);
   assert.ok(bench.isReady);
-  bench.checks.want([{ service: WEB, port: PORT + 1, isServed: false }], bench.now);
+  bench.checks.setTargets([{ service: WEB, port: PORT + 1, isServed: false }], bench.now);
   assert.equal(bench.isReady, false);
-  assert.equal(bench.checks.answered(WEB, PORT, { reason: undefined }, bench.now), false);
+  assert.equal(bench.checks.recordResult(WEB, PORT, { reason: undefined }, bench.now), false);
 });
 
 test('Services over the limit are not checked, and count as ready', () => {
-  const bench = new Bench().want(CHECKED_MAX + 10);
-  assert.equal(bench.checks.unready().size, CHECKED_MAX);
+  const bench = new Bench().want(MAX_CHECKED_SERVICES + 10);
+  assert.equal(bench.checks.unready().size, MAX_CHECKED_SERVICES);
 });
 
 test('a namespace with very many Services neither displaces nor delays the check of another', () => {
   const { checks, now } = new Bench();
-  const many = Array.from({ length: CHECKED_MAX }, (_, index) => `greedy/s${index}` as ServiceKey);
+  const many = Array.from({ length: MAX_CHECKED_SERVICES }, (_, index) => `greedy/s${index}` as ServiceKey);
   const targets = (services: readonly ServiceKey[]) =>
     services.map((service) => ({ service, port: PORT, isServed: false }));
-  checks.want(targets(many), now);
+  checks.setTargets(targets(many), now);
   const later = after(now, 1);
-  checks.want(targets([...many, WEB]), later);
-  assert.equal(checks.unready().size, CHECKED_MAX);
-  assert.ok(checks.take(later).some(({ service }) => service === WEB));
-  checks.answered(WEB, PORT, { reason: undefined }, later);
+  checks.setTargets(targets([...many, WEB]), later);
+  assert.equal(checks.unready().size, MAX_CHECKED_SERVICES);
+  assert.ok(checks.takeDue(later).some(({ service }) => service === WEB));
+  checks.recordResult(WEB, PORT, { reason: undefined }, later);
   assert.deepEqual(checks.ready(), [WEB]);
 });

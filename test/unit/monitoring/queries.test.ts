@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { collectMetrics } from '../../../src/daemon/status/metrics.ts';
-import { SILENCE_WORDS } from '../../../src/election/wire/silence.ts';
+import { FAILURE_TEXTS } from '../../../src/election/wire/silence.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
 import { metricSources } from '../daemon/support/metric-sources.ts';
 import { checkQueries, SKIP } from './promtool.ts';
@@ -53,7 +53,7 @@ test('the dashboard shows words where a label has a code', () => {
       overrides.map(({ matcher, properties }) => [matcher.options, properties[0]?.value]),
     );
   };
-  assert.deepEqual(Object.keys(namesIn('Failover causes')), Object.keys(SILENCE_WORDS));
+  assert.deepEqual(Object.keys(namesIn('Failover causes')), Object.keys(FAILURE_TEXTS));
   assert.deepEqual(Object.keys(namesIn('Failovers and hand-overs')), [
     'first',
     'return',

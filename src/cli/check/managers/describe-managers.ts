@@ -78,13 +78,13 @@ function describeNetworkd(
   ];
 }
 
-function describeCause(saidBy: string | undefined, keeps: KeptAddresses, lifetimeMs: number): string {
-  if (saidBy === undefined) return 'which has no KeepConfiguration=';
+function describeCause(setting: string | undefined, keeps: KeptAddresses, lifetimeMs: number): string {
+  if (setting === undefined) return 'which has no KeepConfiguration=';
   if (keeps === 'static')
-    return `whose ${saidBy} keeps only addresses without a lifetime, but VIPs have a lifetime of ${formatDuration(lifetimeMs)}`;
+    return `whose ${setting} keeps only addresses without a lifetime, but VIPs have a lifetime of ${formatDuration(lifetimeMs)}`;
   if (keeps === 'dynamic')
-    return `whose ${saidBy} keeps only addresses with a lifetime, but VIPs have none ([local] lifetime = 0)`;
-  return `whose ${saidBy} keeps only the addresses that it configured`;
+    return `whose ${setting} keeps only addresses with a lifetime, but VIPs have none ([local] lifetime = 0)`;
+  return `whose ${setting} keeps only the addresses that it configured`;
 }
 
 /**

@@ -38,23 +38,22 @@ type Assignment = {
 
 /** Merges a .network file and its drop-ins, given in networkd's read order. The last value of a setting wins. */
 export function networkSettings(files: readonly NetworkFile[]): NetworkSettings {
-  let keepConfiguration: Pick<NetworkSettings, 'keeps' | 'setting'> | undefined;
-  let criticalConnection: typeof keepConfiguration;
+  let keepKey: Pick<NetworkSettings, 'keeps' | 'setting'> | undefined;
+  let legacyKey: typeof keepKey;
   let hasDhcp = false;
   for (const { path, text } of files) {
     for (const { section, key, value, line } of parseAssignments(text)) {
       const name = `${section}.${key}`;
       const setting = `${key}=${value} (${path}:${line})`;
       if (name === 'Network.DHCP') hasDhcp = TRUE_WORDS.has(value.toLowerCase()) || DHCP_VALUES.has(value);
-      if (name === 'Network.KeepConfiguration')
-        keepConfiguration = withKeeps(keepsOf(value), setting) ?? keepConfiguration;
+      if (name === 'Network.KeepConfiguration') keepKey = withKeeps(keepsOf(value), setting) ?? keepKey;
       // This was the setting's name until systemd 243. It still applies if KeepConfiguration= is missing.
       if (name === 'DHCP.CriticalConnection')
-        criticalConnection = withKeeps(keepsByBoolean(value), setting) ?? criticalConnection;
+        legacyKey = withKeeps(keepsByBoolean(value), setting) ?? legacyKey;
     }
   }
   return {
-    ...(keepConfiguration ?? criticalConnection ?? { keeps: 'nothing', setting: undefined }),
+    ...(keepKey ?? legacyKey ?? { keeps: 'nothing', setting: undefined }),
     hasDhcp,
   };
 }

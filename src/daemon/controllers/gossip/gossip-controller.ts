@@ -84,9 +84,9 @@ export class GossipController {
   readonly #moves: MoveLog;
   readonly #sieve = new ReportSieve({
     isUdpLost: (name, segment) =>
-      this.election.watch
+      this.election.detector
         .peers()
-        .some((peer) => peer.name === name && peer.segment === segment && peer.udpLost && !peer.silence),
+        .some((peer) => peer.name === name && peer.segment === segment && peer.udpLost && !peer.failure),
     log: (report) => this.#log(report),
     now: bootTimeMs,
   });
@@ -115,7 +115,7 @@ export class GossipController {
     const configured = gossipOptions(host, config);
     this.#state = gossipStateFile({
       directory: state.directory,
-      state: () => this.#gossip.election.persistent(),
+      state: () => this.#gossip.election.persistentState(),
       logger,
     });
     this.#gossip = new Gossip({
@@ -224,7 +224,7 @@ export class GossipController {
   }
 
   get isDrained(): boolean {
-    return this.#options.drain.isDraining && this.#gossip.election.ownership.drainDone();
+    return this.#options.drain.isDraining && this.#gossip.election.ownership.isDrainDone();
   }
 
   /**
@@ -308,7 +308,7 @@ export class GossipController {
     const homeless = this.homeless().map(({ ip }) => ip);
     const { swim, ownership } = this.election;
     // Just after its start, a host may not have met the others yet.
-    const isLastHost = swim.othersHere === 0 && ownership.inspect().settling.isSettled;
+    const isLastHost = swim.otherLiveCount === 0 && ownership.inspect().holdDown.isStartupOver;
     return {
       ...(isLastHost && { isLastHost, goneHosts: swim.members().size - 1 }),
       done: this.isDrained,

@@ -13,10 +13,10 @@ import type {
   Segment,
   SegmentKey,
 } from '../../../election/types.ts';
-import type { FailoverDriver, MemberShell } from '../../../failover/io/failover-driver.ts';
+import type { ElectionIo, FailoverDriver } from '../../../failover/io/failover-driver.ts';
 import { type OtherAddress, otherAddresses } from '../../../failover/other-addresses.ts';
 import type { OwnMeta } from '../../../failover/own-meta.ts';
-import { type AbsentSegment, chooseSegments, type OwnSegment } from '../../../failover/own-segments.ts';
+import { chooseSegments, type OmittedSegment, type OwnSegment } from '../../../failover/own-segments.ts';
 import type { MemberEffect } from '../../../failover/types.ts';
 import { LINK_LOCAL } from '../../../iface/host/host-subnets.ts';
 import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
@@ -49,7 +49,7 @@ export type GossipOptions = {
     OwnMeta,
     'states' | 'spread' | 'egress' | 'outage' | 'serving' | 'forget' | 'isStopping' | 'hasCiliumProxy'
   >;
-  readonly isNeeded?: ElectionOptions['isNeeded'];
+  readonly isNeeded?: ElectionOptions['isForwardedTo'];
   readonly lacksRules?: ElectionOptions['lacksRules'];
   readonly settings: ElectionOptions['settings'];
   readonly isolation: ElectionOptions['isolation'];
@@ -97,7 +97,7 @@ export class Gossip {
   /** The addresses to listen on; empty without `bind`. */
   #listenOn: readonly Ip[];
   /** Subnets of this host in which it takes no address. */
-  #absent: readonly AbsentSegment[] = [];
+  #absent: readonly OmittedSegment[] = [];
   /** Those that the log has named already. */
   readonly #loggedAbsent = new Set<SegmentKey>();
   #shared: SharedConfig;
@@ -131,11 +131,11 @@ export class Gossip {
       onWatchOpened: (peer, segment) => failover.dispatch({ kind: 'watch-opened', peer, segment }),
       onWatchClosed: (peer, segment, how) => failover.dispatch({ kind: 'watch-closed', peer, segment, how }),
     });
-    const shell: MemberShell = {
+    const shell: ElectionIo = {
       takePulses: () => this.#transport.pollPulses(),
       perform: (effect) => this.#perform(effect),
       report: options.onReport,
-      claimHeard: (ifIndex, claim) => this.#claimHeard(ifIndex, claim),
+      claimReceived: (ifIndex, claim) => this.#claimHeard(ifIndex, claim),
     };
     this.election = failover.join(
       {
@@ -147,8 +147,8 @@ export class Gossip {
         restored,
         pulseKey,
         references: (ifIndex, subnet) => this.#references({ ifIndex, segment: { subnet } }),
-        refusal: (member) => refusalOf(member, this.refusing(), this.refusals()),
-        isNeeded: options.isNeeded,
+        keyMismatchOf: (member) => refusalOf(member, this.refusing(), this.refusals()),
+        isForwardedTo: options.isNeeded,
         lacksRules: options.lacksRules,
       },
       shell,

@@ -1,8 +1,8 @@
 import type { HostConfig } from '../../../config/types.ts';
-import { isHere, MEMBER_LIMIT } from '../../../election/membership/member-table.ts';
+import { isLive, MAX_MEMBERS } from '../../../election/membership/member-table.ts';
 import type { Member, MemberName } from '../../../election/types.ts';
 import { forgetTag, HAS_FORGET, MAX_FORGET_TAGS } from '../../../election/wire/forget-tags.ts';
-import { requestsForget, unreadyOf } from '../../../election/wire/member-tags.ts';
+import { requestsForget, tagsOf } from '../../../election/wire/member-tags.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant } from '../../../lib/time.ts';
@@ -95,14 +95,12 @@ export class HostRemoval {
     const { host, addresses, isDeleted, onChange } = this.#options;
     this.#expire();
     const members = [...(this.#options.members()?.values() ?? [])];
-    const running = members.filter(({ state }) => isHere(state));
-    const senders = running.filter(
-      ({ name, meta }) => name !== host.name && unreadyOf(meta).hasForgetRequests,
-    );
+    const running = members.filter(({ state }) => isLive(state));
+    const senders = running.filter(({ name, meta }) => name !== host.name && tagsOf(meta).hasForgetRequests);
     const isRequested = (subject: string): boolean =>
-      this.#requests.has(subject) || senders.some(({ meta }) => requestsForget(unreadyOf(meta), subject));
+      this.#requests.has(subject) || senders.some(({ meta }) => requestsForget(tagsOf(meta), subject));
     for (const member of members) {
-      if (isHere(member.state) || member.name === host.name) continue;
+      if (isLive(member.state) || member.name === host.name) continue;
       if (isRequested(member.name)) this.#remove(member, 'an operator ran lbctl forget');
       // When all Nodes are deleted, as in a rebuild of the cluster, a deletion says nothing about one host.
       else if (isDeleted(member.meta.node) && !isDeleted(host.node))
@@ -130,7 +128,7 @@ export class HostRemoval {
   #expire(): void {
     const now = this.#options.now();
     for (const [name, until] of this.#removed) {
-      if (now < until && this.#removed.size <= MEMBER_LIMIT) break;
+      if (now < until && this.#removed.size <= MAX_MEMBERS) break;
       this.#removed.delete(name);
     }
     if (this.#requests.size === 0) return;
@@ -145,7 +143,7 @@ export class HostRemoval {
     const others = Array.from(members()?.values() ?? [], ({ name, state, meta }) => ({
       name,
       node: meta.node,
-      isRunning: isHere(state),
+      isRunning: isLive(state),
     }));
     return {
       members: [{ name: host.name, node: host.node, isRunning: true }, ...others],
@@ -158,8 +156,8 @@ export class HostRemoval {
     const members = this.#options.members();
     const own = members?.get(this.#options.host.name as MemberName)?.meta;
     if (members === undefined || own === undefined) return 'all';
-    if (!subjects.every((subject) => requestsForget(unreadyOf(own), subject))) return 'all';
-    const older = members.values().filter(({ state, meta }) => isHere(state) && isBefore030(meta.version));
+    if (!subjects.every((subject) => requestsForget(tagsOf(own), subject))) return 'all';
+    const older = members.values().filter(({ state, meta }) => isLive(state) && isBefore030(meta.version));
     return Array.from(older, ({ name }) => name);
   }
 }

@@ -1,9 +1,9 @@
 import type { Report } from '../../../election/effects.ts';
 import type { Election } from '../../../election/election.ts';
-import type { MemberName, Refusal } from '../../../election/types.ts';
+import type { KeyMismatch, MemberName } from '../../../election/types.ts';
 import type { Instant } from '../../../lib/time.ts';
 
-type ElectionParts = Pick<Election, 'swim' | 'ownership' | 'watch'>;
+type ElectionParts = Pick<Election, 'swim' | 'ownership' | 'detector'>;
 
 /**
  * The fields of the log line about a report. It has only the name of a member; `lbctl members` shows the whole record. A host
@@ -17,7 +17,7 @@ export function reportFields(
   const { kind, ...fields } = report;
   if ('member' in report) {
     const { member } = report;
-    const refusal = kind === 'died' ? election.ownership.inspect().refusal(member) : undefined;
+    const refusal = kind === 'died' ? election.ownership.inspect().keyMismatchOf(member) : undefined;
     const cause = isOfRestart(report, election) ? 'restarting' : refusal;
     return { member: member.name, incarnation: member.incarnation, ...(cause && { cause }) };
   }
@@ -44,19 +44,19 @@ export function reportLevel(report: Report, election: ElectionParts): 'warn' | '
   return WARNINGS.has(report.kind) && !isOfRestart(report, election) ? 'warn' : 'info';
 }
 
-function isOfRestart(report: Report, { swim, watch }: ElectionParts): boolean {
+function isOfRestart(report: Report, { swim, detector }: ElectionParts): boolean {
   if (report.kind === 'verdict') return report.silence.why === 'restarting';
   if (report.kind !== 'suspected') return false;
   const { name } = report.member;
   // A routine probe may miss the member before any verdict.
   return (
-    swim.silence(name)?.why === 'restarting' ||
-    watch.peers().some((peer) => peer.name === name && peer.isExcused)
+    swim.failure(name)?.why === 'restarting' ||
+    detector.peers().some((peer) => peer.name === name && peer.isExcused)
   );
 }
 
 /** Why this host and a member do not understand each other; undefined when they do. */
-export function refusalBy(name: MemberName, { swim, ownership }: ElectionParts): Refusal | undefined {
+export function refusalBy(name: MemberName, { swim, ownership }: ElectionParts): KeyMismatch | undefined {
   const member = swim.member(name);
-  return member && ownership.inspect().refusal(member);
+  return member && ownership.inspect().keyMismatchOf(member);
 }

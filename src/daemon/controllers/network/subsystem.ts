@@ -28,8 +28,8 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
   const wire: Wire = new Wire({
     logger,
     onFrame: (ifIndex, message, at, hasWaited) => {
-      if (questions.heard(message)) failover.replyHeard(ifIndex, claimOf(message), at);
-      else failover.claimHeard(ifIndex, claimOf(message), at, hasWaited);
+      if (questions.heard(message)) failover.replyReceived(ifIndex, claimOf(message), at);
+      else failover.claimReceived(ifIndex, claimOf(message), at, hasWaited);
     },
   });
   const lifetimeMs = () => failover.local.lifetimeMs();
@@ -43,7 +43,7 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     logger,
     onReport: changes.emitter('vip-report'),
     onRemoving: changes.emitter('vips-leaving'),
-    onSilence: changes.emitter('address-free'),
+    onAddressFree: changes.emitter('address-free'),
     onReachability: changes.emitter('host-answers'),
     onChange: changes.emitter('layer2-vips'),
   });

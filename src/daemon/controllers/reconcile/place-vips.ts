@@ -163,7 +163,7 @@ function findEligibleNodes(
   const { cluster, vipModes, features, poolHistory, podMoves, now } = deps;
   const members = election?.swim.members().values();
   const hosts = new Set(members?.map(({ meta }) => meta.node) ?? [host.node]);
-  const knowsHosts = election?.ownership.inspect().settling.isSettled !== false;
+  const knowsHosts = election?.ownership.inspect().holdDown.isStartupOver !== false;
   const remembered = cluster.rememberedNodes(knowsHosts ? hosts : undefined);
   const unhealthyNodes = deps.nodeWatch.update({
     nodes,
@@ -235,7 +235,7 @@ function hostInputs(
     wanted: neverPassed
       ? { ...checked, unready: new Map([...(checked.unready ?? []), ...neverPassed]) }
       : checked,
-    yieldingNodes: eligibility.yieldingForRouted,
+    unhealthyNodes: eligibility.yieldingForRouted,
     states: addressChecks.advertised(),
     outage: outages.outage,
     fault: outages.fault,

@@ -95,7 +95,7 @@ export class ReportStage {
     const isReady = cluster.isAllocator() && cluster.areNodesListedOrDenied() && cluster.endpointsSynced();
     // Conditions store the former pool ranges. Writing them before the ranges are read would erase those.
     if (!isReady || vipPlan?.isAllocator !== true || !allocation.hasPoolHistory) return undefined;
-    if (election?.ownership.inspect().settling.isSettled === false) return undefined;
+    if (election?.ownership.inspect().holdDown.isStartupOver === false) return undefined;
     const { host, hasExternalRouting } = config();
     const services = cluster.services();
     const routedIps = routed.present();

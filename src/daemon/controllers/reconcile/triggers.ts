@@ -45,7 +45,7 @@ export class ReconcileTriggers {
     const { scheduler } = this.#deps;
     if (change === 'endpoints') return scheduler.isFlooded ? scheduler.later() : scheduler.soonForEndpoints();
     const key = change?.after?.key;
-    if (change?.isOfConditions && key !== undefined && !this.#statusWrites.isBusyWith(key))
+    if (change?.isConditionsOnly && key !== undefined && !this.#statusWrites.isBusyWith(key))
       return this.#conditions.schedule();
     if (change !== undefined) scheduler.serviceChanged();
     if (scheduler.isFlooded) this.addressesChanged();
@@ -99,7 +99,7 @@ export class ReconcileTriggers {
   #isUrgent(change: ServiceChange): boolean {
     const { config, cluster, election, vipModes } = this.#deps;
     const { loadBalancerClass, compat } = config().kubernetes;
-    const mayTake = (ip: Ip) => election()?.ownership.mayTake(ip) !== false;
+    const mayTake = (ip: Ip) => election()?.ownership.mayAcquire(ip) !== false;
     const mayProbe = (ip: Ip) => !vipModes.isRouted(ip) && mayTake(ip);
     return isWaitedFor(change, {
       isAllocator: cluster.isAllocator(),

@@ -1,5 +1,5 @@
 import type { Election } from '../../../election/election.ts';
-import { isHeardAt, segmentsOf } from '../../../election/member-segments.ts';
+import { isRunningAt, segmentsOf } from '../../../election/member-segments.ts';
 import { FREEZE_MS } from '../../../iface/probing/path-check.ts';
 import type { Target } from '../../../iface/probing/reachability.ts';
 import type { Ip } from '../../../lib/ip.ts';
@@ -47,7 +47,7 @@ export class PeerHosts {
 function indexMembersByIp(swim: Election['swim'] | undefined) {
   const entries = [...(swim?.members().values() ?? [])].flatMap((member) =>
     segmentsOf(member).map(
-      ({ ip, mac }) => [ip, { mac, isHeard: isHeardAt(member, swim?.silence(member.name), ip) }] as const,
+      ({ ip, mac }) => [ip, { mac, isHeard: isRunningAt(member, swim?.failure(member.name), ip) }] as const,
     ),
   );
   // A renamed host is a member twice. Sort so that the reachable entry wins.

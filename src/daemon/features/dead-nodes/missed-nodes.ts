@@ -1,5 +1,5 @@
 import type { Election } from '../../../election/election.ts';
-import { lifeOf, segmentsOf } from '../../../election/member-segments.ts';
+import { livenessOf, segmentsOf } from '../../../election/member-segments.ts';
 import { type HostView, longestMatch } from '../../../iface/host/nic-selection.ts';
 import type { Machine } from '../../../iface/probing/reachability.ts';
 import type { Node, NodeName } from '../../../kube/types.ts';
@@ -15,7 +15,7 @@ export type SuspectNode = {
 
 /** The nodes whose lbd is silent or has exited, and `dead` ones still booting. Omits a node whose InternalIP cannot be probed. */
 export function findSuspectNodes(
-  swim: Pick<Election['swim'], 'members' | 'silence'>,
+  swim: Pick<Election['swim'], 'members' | 'failure'>,
   host: HostView,
   nodes: ReadonlyMap<NodeName, SuspectNode['node']>,
   dead: ReadonlySet<NodeName>,
@@ -28,7 +28,7 @@ export function findSuspectNodes(
   for (const member of swim.members().values()) {
     const name = member.meta.node as NodeName;
     const isBooting = member.meta.isBooting === true;
-    if (lifeOf(member, swim.silence(member.name)) === 'runs' && !(isBooting && dead.has(name))) {
+    if (livenessOf(member, swim.failure(member.name)) === 'runs' && !(isBooting && dead.has(name))) {
       running.push(name);
       continue;
     }

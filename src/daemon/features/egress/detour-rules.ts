@@ -11,7 +11,7 @@ import { type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
  */
 
 /** When the kernel picks `block` for a new connection of `pod`, it uses a port of `toBlock` instead. This host owns both. */
-export type Detour = { readonly pod: Ip; readonly block: number; readonly to: number };
+export type Detour = { readonly pod: Ip; readonly block: number; readonly toBlock: number };
 
 /** Above the IDs of the table's other sets. */
 const FIRST_SET_ID = 100;
@@ -51,6 +51,6 @@ export function* detourElements(
   for (const [block, ofBlock] of Map.groupBy(ofFamily, (detour) => detour.block))
     yield* table.add(
       detourMap(block),
-      ofBlock.map(({ pod, to: toBlock }) => ({ key: ipToBytes(pod), value: snatChain(toBlock) })),
+      ofBlock.map(({ pod, toBlock }) => ({ key: ipToBytes(pod), value: snatChain(toBlock) })),
     );
 }

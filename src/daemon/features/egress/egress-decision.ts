@@ -37,7 +37,7 @@ export type EgressInputs = {
   readonly blocks: Pick<PortBlocks, 'openBlocks' | 'isAcked' | 'unackedBy'>;
   /** Whether pods used this VIP before lbd restarted, and so may continue before other hosts have acknowledged the block. */
   readonly isContinuing: (ip: Ip) => boolean;
-  readonly leftOut: EgressRules['leftOut'];
+  readonly leftOut: EgressRules['excluded'];
   /** Why replies to the VIP are not known to reach this host, or undefined if they are. */
   readonly pathRefusal: (address: PlannedAddress) => EgressRefusal | undefined;
 };
@@ -120,7 +120,7 @@ export function detoursOf(
     const usable = blocksWithRoom(blocks.get(ip) ?? [], use.get(ip));
     return activeBlocks
       .filter((block) => !usable.includes(block))
-      .map((block, index) => ({ pod, block, to: usable[index % usable.length] ?? block }));
+      .map((block, index) => ({ pod, block, toBlock: usable[index % usable.length] ?? block }));
   });
 }
 

@@ -174,7 +174,7 @@ export function hostsOfBlocks(
 export function blocksOfServices(
   addresses: readonly Pick<PlannedAddress, 'ip' | 'services'>[],
   services: ReadonlyMap<ServiceKey, Service>,
-): EgressRules['leftOut'] {
+): EgressRules['excluded'] {
   return addresses.flatMap(({ ip, services: keys }) => {
     const ports = keys.flatMap((key) => services.get(key as ServiceKey)?.ports ?? []);
     const blocks = new Set(ports.map(({ port }) => port - (port % PORTS_PER_BLOCK)));

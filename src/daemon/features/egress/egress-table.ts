@@ -93,9 +93,9 @@ import { type Detour, detourChains, detourElements, detourMap, viaChain } from '
 
 export type EgressRules = {
   /** The port blocks that this host owns. */
-  readonly own: readonly number[];
+  readonly ownBlocks: readonly number[];
   /** The owned blocks that new connections may use. */
-  readonly from: readonly number[];
+  readonly activeBlocks: readonly number[];
   /** The pods that must skip some of the active blocks. */
   readonly detours?: readonly Detour[];
   /** The cluster's networks, which get no SNAT. They must not overlap. */
@@ -105,7 +105,7 @@ export type EgressRules = {
   /** The next hop for each port block of another host, per NIC. */
   readonly hosts: readonly { readonly block: number; readonly ifIndex: IfIndex; readonly host: Ip }[];
   /** Blocks that a VIP cannot use for egress, because they contain a port of its Service. */
-  readonly leftOut: readonly { readonly ip: Ip; readonly block: number }[];
+  readonly excluded: readonly { readonly ip: Ip; readonly block: number }[];
 };
 
 /** A pod and its egress IP, which applies only to connections that leave through `ifIndex`. */
@@ -152,18 +152,26 @@ export function* replaceEgressTable(
   yield table.set('left-out', { id: 5, key: [type, TYPE.port], keyBytes: bytes + 4 });
   yield table.set('own', { id: 6, key: [TYPE.mark], keyBytes: 4 });
   yield table.set('from', { id: 7, key: [TYPE.mark], keyBytes: 4, value: 'verdict' });
-  for (const block of rules.own) yield table.chain(chainOf(block));
-  yield* detourChains(table, family, rules.own, chainOf);
+  for (const block of rules.ownBlocks) yield table.chain(chainOf(block));
+  yield* detourChains(table, family, rules.ownBlocks, chainOf);
   yield* elementsOf(family, rules);
   yield* podElements(family, pods, timeoutMs);
-  yield* outRules(family, rules.own);
+  yield* outRules(family, rules.ownBlocks);
   yield* backRules(family);
   yield* strayRules(family);
 }
 
 /** Replaces all elements except the pods. The batch is atomic, so no connection sees empty sets. */
 export function* changeEgressRules(family: Family, rules: EgressRules): Iterable<NetfilterRequest> {
-  for (const set of ['inside', 'addresses', 'hosts', 'left-out', 'own', 'from', ...rules.own.map(detourMap)])
+  for (const set of [
+    'inside',
+    'addresses',
+    'hosts',
+    'left-out',
+    'own',
+    'from',
+    ...rules.ownBlocks.map(detourMap),
+  ])
     yield TABLES[family].empty(set);
   yield* elementsOf(family, rules);
 }
@@ -256,7 +264,7 @@ function* podElements(
 }
 
 function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequest> {
-  const { inside, addresses, hosts, leftOut: excluded, own: ownBlocks, from: activeBlocks } = rules;
+  const { inside, addresses, hosts, excluded, ownBlocks, activeBlocks } = rules;
   const table = TABLES[family];
   const hasFamily = ({ ip }: { readonly ip: Ip }): boolean => familyOf(ip) === family;
   yield* table.add('inside', intervalsOf(inside.filter(({ network: ip }) => hasFamily({ ip }))));

@@ -1,5 +1,5 @@
 import type { Claims } from '../../../election/ownership/claims.ts';
-import { claimedAs, PORT_BLOCKS } from '../../../election/ownership/port-blocks.ts';
+import { claimIpOf, PORT_BLOCKS } from '../../../election/ownership/port-blocks.ts';
 import type { Claim, MemberName } from '../../../election/types.ts';
 import { draw, hashText } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
@@ -120,7 +120,7 @@ export class PortBlocks {
 
   #syncOwnBlocks({ claims }: BlocksView): void {
     for (const block of PORT_BLOCKS) {
-      const claim = claims.get(claimedAs(block));
+      const claim = claims.get(claimIpOf(block));
       if (claim?.owner !== this.#self) this.#ownBlocks.delete(block);
       else if (claim.epoch !== this.#ownBlocks.get(block)?.claim.epoch)
         this.#ownBlocks.set(block, { claim, unackedBy: new Map(), closedAt: undefined });
@@ -201,14 +201,14 @@ export class PortBlocks {
     const self = hashText(this.#self);
     const releasedBefore = after(now, -QUARANTINE_MS);
     const isFree = (block: number): boolean => {
-      const ip = claimedAs(block);
+      const ip = claimIpOf(block);
       const claim = claims.get(ip);
       return (
         claim === undefined || (claim.owner === undefined && (claims.since(ip) ?? now) <= releasedBefore)
       );
     };
     const isAbandoned = (block: number): boolean => {
-      const owner = claims.get(claimedAs(block))?.owner;
+      const owner = claims.get(claimIpOf(block))?.owner;
       return owner !== undefined && this.#isGoneFor(owner, isFirst ? QUARANTINE_MS : RECLAIM_AFTER_MS, now);
     };
     const order = PORT_BLOCKS.toSorted(
@@ -251,7 +251,7 @@ const EPHEMERAL_START = 32_768;
 export function blockOwners(claims: Pick<Claims, 'get'>): ReadonlyMap<number, MemberName> {
   const owners = new Map<number, MemberName>();
   for (const block of PORT_BLOCKS) {
-    const owner = claims.get(claimedAs(block))?.owner;
+    const owner = claims.get(claimIpOf(block))?.owner;
     if (owner !== undefined) owners.set(block, owner);
   }
   return owners;

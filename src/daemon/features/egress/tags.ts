@@ -9,11 +9,11 @@ import { abridged } from './namespaces.ts';
 /** What a host advertises about its egress state. */
 export type EgressState = {
   /** Texts that acknowledge the port blocks and VIPs whose replies the host's kernel forwards. */
-  readonly known: readonly string[];
+  readonly ackedTexts: readonly string[];
   /** The Services, as `namespace/name`, whose pods on the host do not use their egress IP. */
   readonly refused: readonly string[];
   /** Whether any pod on the host uses an egress IP. */
-  readonly hasLeaving: boolean;
+  readonly hasEgressPods: boolean;
 };
 
 /** A host names at most this many refused Services. Beyond that it names the namespaces with the most, or only says "all" or "some". */
@@ -30,7 +30,7 @@ const namespaceTag = (namespace: string): number => hashText(`egress not for som
 
 export function egressTags(egress: EgressState | undefined): EgressTags | undefined {
   if (egress === undefined) return undefined;
-  const { known: ackedTexts, refused, hasLeaving: hasEgressPods } = egress;
+  const { ackedTexts, refused, hasEgressPods } = egress;
   const overflow = hasEgressPods ? SOME_REFUSED : ALL_REFUSED;
   return {
     always: [EGRESS, ...ackedTexts.map(ackTag)],

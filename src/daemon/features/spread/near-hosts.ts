@@ -1,5 +1,5 @@
 import type { Election } from '../../../election/election.ts';
-import { isHeardAt, lifeOf, segmentsOf } from '../../../election/member-segments.ts';
+import { isRunningAt, livenessOf, segmentsOf } from '../../../election/member-segments.ts';
 import { segmentKey } from '../../../election/segment-key.ts';
 import type { Member, MemberName, SegmentKey } from '../../../election/types.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
@@ -98,9 +98,9 @@ export class SubnetHosts {
       if (segment === undefined) continue;
       const { name, meta } = member;
       const isSelf = name === this.#self;
-      const silence = this.#election.swim.silence(name);
-      const life = isSelf ? 'runs' : lifeOf(member, silence);
-      if (!isSelf && !isHeardAt(member, silence, segment.ip) && !this.#isReachable(segment.ip)) continue;
+      const silence = this.#election.swim.failure(name);
+      const life = isSelf ? 'runs' : livenessOf(member, silence);
+      if (!isSelf && !isRunningAt(member, silence, segment.ip) && !this.#isReachable(segment.ip)) continue;
       const restartsUntil = life === 'ended' ? this.#restartsUntil(member) : undefined;
       hosts.push({
         name,
@@ -128,7 +128,7 @@ export class SubnetHosts {
   }
 
   #restartsUntil({ name, state, meta }: Member): Instant | undefined {
-    const silence = this.#election.swim.silence(name);
+    const silence = this.#election.swim.failure(name);
     if (state === 'left' || silence === undefined) return undefined;
     const until = after(silence.lastHeardAt, Math.min(meta.lifetimeMs || MAX_RESTART_MS, MAX_RESTART_MS));
     return until > this.#now ? until : undefined;

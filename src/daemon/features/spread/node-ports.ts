@@ -19,7 +19,7 @@ export function nodePortsOf(
     const node = nodes.sort()[hashText(`${self} ${ip}`) % nodes.length];
     if (localIp === undefined || node === undefined) return [];
     return address.ports.flatMap(({ protocol, port, nodePort }) =>
-      nodePort === undefined ? [] : [{ ip, protocol, port, here: localIp, node, nodePort }],
+      nodePort === undefined ? [] : [{ ip, protocol, port, localIp, node, nodePort }],
     );
   });
 }

@@ -42,7 +42,7 @@ export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeInputs
     const ips = known.map(({ ip }) => ip).sort(compareIps);
     const isIn = (hosts: ReadonlySet<string>): boolean => [name, ...ips].some((each) => hosts.has(each));
     if (isIn(running) || isDeleted(name)) return [];
-    const isLastResort = isIn(stopped) || rules.yieldingNodes.has(name);
+    const isLastResort = isIn(stopped) || rules.unhealthyNodes.has(name);
     return [{ name, ips, isExcluded: isExcluded(name), isLastResort }];
   });
 }

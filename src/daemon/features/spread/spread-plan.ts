@@ -1,4 +1,4 @@
-import type { AddressPlacement } from '../../../election/ownership/eligibility.ts';
+import type { VipPlacement } from '../../../election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../election/types.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import type { IfIndex } from '../../../iface/types.ts';
@@ -41,7 +41,7 @@ export type SpreadAddress = {
   readonly ports: readonly SpreadPort[];
   readonly owner: MemberName;
   /** Where the VIP may be. If `nodes` is set, only hosts with an endpoint serve it, so its hosts may differ from other VIPs'. */
-  readonly placement: AddressPlacement;
+  readonly placement: VipPlacement;
   /** Unhealthy Nodes that the election does not know yet, from the saved record, each with the reason. */
   readonly unhealthyNodes: ReadonlyMap<string, string>;
   /** Whether `limitSets()` has reduced the VIP to a single host. */
@@ -207,7 +207,7 @@ const SEARCH_SEED = 0;
 export class SpreadPlanner {
   /** Interned, because few VIPs have their own set of hosts. */
   readonly shares: Interned<HostShares>;
-  readonly orders: Interned<Omit<SearchOrder, 'seed'> & { readonly areMany: boolean }>;
+  readonly orders: Interned<Omit<SearchOrder, 'seed'> & { readonly hasManyHosts: boolean }>;
   readonly #ports: SpreadPortEntry[] = [];
   readonly #searched: SearchedAddress[] = [];
   readonly #nics = new Map<IfIndex, string>();
@@ -229,10 +229,10 @@ export class SpreadPlanner {
       const hasManyHosts = hosts.length > MAX_VISITED_HOSTS;
       const order = this.orders.indexOf(keyOf(searched), () => ({
         family,
-        areMany: hasManyHosts,
+        hasManyHosts,
         ...searchHopsOf(searched),
       }));
-      this.#searched.push({ ip, ifIndex: nic.ifIndex, by, order, lone: loneHostOf(address) });
+      this.#searched.push({ ip, ifIndex: nic.ifIndex, by, order, loneHost: loneHostOf(address) });
     }
     for (const { ip: other, mac } of hosts) if (other !== undefined) this.#macs.add(mac);
     if (!address.isHere) return;
@@ -258,10 +258,10 @@ export class SpreadPlanner {
         macs: [...this.#macs].sort(),
         shares: this.shares.values,
         ports: this.#ports,
-        trials: testVips.flatMap(testPortsOf),
+        testPorts: testVips.flatMap(testPortsOf),
       },
       search: {
-        orders: this.orders.values.map(({ areMany: hasManyHosts, ...order }) => ({
+        orders: this.orders.values.map(({ hasManyHosts, ...order }) => ({
           ...order,
           seed: hasManyHosts ? seed : SEARCH_SEED,
         })),

@@ -1,5 +1,5 @@
 import type { StaticAddressConfig } from '../../../config/types.ts';
-import type { AddressState, MemberName } from '../../../election/types.ts';
+import type { AddressCheckState, MemberName } from '../../../election/types.ts';
 import { hashText } from '../../../election/wire/rank.ts';
 import { type HostView, selectNic } from '../../../iface/host/nic-selection.ts';
 import { sourceAddressFor } from '../../../iface/host/own-address.ts';
@@ -11,7 +11,7 @@ import { spreadStatics } from './spread-ports.ts';
 /** Chooses the server to which this host sends the connections of each active-active `[[address]]`. */
 
 type StaticsConfig = { readonly addresses?: readonly StaticAddressConfig[] };
-type CheckStates = ReadonlyMap<string, AddressState>;
+type CheckStates = ReadonlyMap<string, AddressCheckState>;
 
 /** Connections go to this host's own server or, while its health check fails, to a healthy host's. */
 export function serversOf(
@@ -31,9 +31,7 @@ export function serversOf(
         each.ip !== undefined && eligible.has(each.name) ? [each.ip] : [],
       );
       const other = others.sort()[hashText(self) % others.length];
-      return [
-        { ip, port, here: localIp, server: states.get(name) === 'able' ? localIp : (other ?? localIp) },
-      ];
+      return [{ ip, port, localIp, server: states.get(name) === 'able' ? localIp : (other ?? localIp) }];
     }),
   );
 }

@@ -1,5 +1,5 @@
 import type { Config } from '../../../config/types.ts';
-import { preferenceWords } from '../../../election/ownership/ineligibility-messages.ts';
+import { preferenceText } from '../../../election/ownership/ineligibility-messages.ts';
 import { excludingSelector } from '../../../election/ownership/node-choice.ts';
 import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
@@ -59,7 +59,7 @@ export function spreadStatus(inputs: SpreadInputs): SpreadStatus {
         const node = address.nodes.find((each) => each.name === name);
         if (address.outranked?.has(name)) {
           // Only for nodes without lbd: the election already reports each member's preference.
-          const preference = node && preferenceWords({ node: name }, address.placement, inputs);
+          const preference = node && preferenceText({ node: name }, address.placement, inputs);
           return { name, share, reason: preference ? `${OUTRANKED_TEXT}; ${preference}` : OUTRANKED_TEXT };
         }
         const refusal = address.blockers.get(name);

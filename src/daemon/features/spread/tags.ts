@@ -21,9 +21,9 @@ export type SpreadState = {
   readonly settings: readonly string[];
   readonly search: SearchRole;
   /** The owners with whose VIPs this host's connectivity test passed. */
-  readonly triedBy: readonly MemberName[];
+  readonly verifiedOwners: readonly MemberName[];
   /** The owners with whose VIPs this host's replies do not reach clients. */
-  readonly blockedBy: readonly MemberName[];
+  readonly blockedOwners: readonly MemberName[];
   /** The host is not a node, and may own active-active VIPs whose endpoints are elsewhere, because no older lbd is in its subnets. */
   readonly ownsForNodes: boolean;
   /** The IPs of nodes without lbd that this host cannot reach. */
@@ -67,16 +67,8 @@ const PROXIES = (['cilium', 'calico'] as const).map((proxy) => [proxy, proxyTag(
 /** Returns the most important tags first, because a full list is truncated. */
 export function spreadTags(spread: SpreadState | undefined): readonly number[] {
   if (spread === undefined) return [];
-  const {
-    settings,
-    isNode,
-    proxy,
-    search,
-    triedBy: verifiedOwners,
-    blockedBy: blockedOwners,
-    ownsForNodes,
-    silentNodes,
-  } = spread;
+  const { settings, isNode, proxy, search, verifiedOwners, blockedOwners, ownsForNodes, silentNodes } =
+    spread;
   return [
     ...settings.map(settingsTag),
     ...(isNode ? [] : [NO_NODE]),

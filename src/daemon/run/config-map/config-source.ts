@@ -2,8 +2,8 @@ import { configMapTitle } from '../../../config/config-map.ts';
 import {
   type ConfigMapText,
   type LoadedFiles,
-  type LoadedWithTexts,
   loadConfig,
+  type ParsedFiles,
   revisionOf,
   withConfigMap,
 } from '../../../config/io/load.ts';
@@ -24,7 +24,7 @@ import { missingEntryText } from './entries.ts';
 /** How long the first start waits for the ConfigMap. Later starts use the saved text. */
 const FIRST_READ_TIMEOUT_MS = 3_000;
 
-type LoadResult = Result<LoadedWithTexts, readonly ConfigProblem[]>;
+type LoadResult = Result<ParsedFiles, readonly ConfigProblem[]>;
 
 export type Refusal = {
   /** Undefined if the ConfigMap has no `lbd.toml` entry. */
@@ -69,14 +69,14 @@ export class ConfigSource {
   /** The ConfigMap state that the previous run saved to disk. */
   readonly saved: SavedState;
   readonly #file: string;
-  #files: LoadedWithTexts;
-  #loaded: LoadedWithTexts;
+  #files: ParsedFiles;
+  #loaded: ParsedFiles;
   /** The configuration before the latest revision, cached so that `preview()` need not parse it again. */
-  #previous: LoadedWithTexts | undefined;
+  #previous: ParsedFiles | undefined;
   #refusal: Refusal | undefined;
 
   /** `files` is the parsed content of `file` and its drop-ins. */
-  constructor(file: string, files: LoadedWithTexts, saved: SavedState = {}) {
+  constructor(file: string, files: ParsedFiles, saved: SavedState = {}) {
     this.saved = saved;
     this.#file = file;
     this.#files = files;
@@ -142,7 +142,7 @@ export class ConfigSource {
     return { severity: 'error', file, line: undefined, key: '', message: missingEntryText(ignored) };
   }
 
-  #merge(files: LoadedWithTexts, text: string | undefined): LoadResult {
+  #merge(files: ParsedFiles, text: string | undefined): LoadResult {
     if (this.configMap === undefined || text === undefined) return ok(files);
     return withConfigMap(files, { name: this.configMap, text });
   }

@@ -1,14 +1,14 @@
 import type { StaticAddressConfig } from '../../../config/types.ts';
 import type { Election } from '../../../election/election.ts';
-import type { AddressState } from '../../../election/types.ts';
-import { addressHashes, stateOf, unreadyOf } from '../../../election/wire/member-tags.ts';
+import type { AddressCheckState } from '../../../election/types.ts';
+import { checkStateOf, checkTagsOf, tagsOf } from '../../../election/wire/member-tags.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { liveMembers } from '../../status/election-status.ts';
 
 export type VipView = {
   readonly election: Election | undefined;
   /** The results of this host's `[[address]]` health checks, by name. */
-  readonly states: ReadonlyMap<string, AddressState>;
+  readonly states: ReadonlyMap<string, AddressCheckState>;
   readonly isHeld: (ip: Ip) => boolean;
   readonly isRouted: (ip: Ip) => boolean;
 };
@@ -21,9 +21,9 @@ export function healthyRevisions(
 ): readonly (string | undefined)[] {
   // Without gossip, this host sees only its own check. If another host has the VIP, API responses through the VIP are the only evidence.
   if (election === undefined) return states.get(name) === 'able' || !ips.some(isHeld) ? [ownRevision] : [];
-  const hashes = addressHashes(name);
+  const hashes = checkTagsOf(name);
   return liveMembers(election)
-    .filter(({ meta }) => stateOf(unreadyOf(meta), hashes) === 'able')
+    .filter(({ meta }) => checkStateOf(tagsOf(meta), hashes) === 'able')
     .map(({ meta }) => meta.configMap)
     .toArray();
 }

@@ -35,7 +35,7 @@ export class MemberDependencies {
     if (election === undefined) return this.#addresses;
     const { swim, ownership } = election;
     const members = swim.members();
-    if (members.size < 2 && !ownership.inspect().settling.isSettled) return undefined;
+    if (members.size < 2 && !ownership.inspect().holdDown.isStartupOver) return undefined;
     if (swim.version === this.#version && now < this.#validUntil) return this.#addresses;
     this.#version = swim.version;
     const advertised = new Map<Ip, GossipedAddress>();

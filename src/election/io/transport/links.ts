@@ -4,7 +4,7 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import type { Instant } from '../../../lib/time.ts';
 import type { Endpoint, MemberName, SegmentKey } from '../../types.ts';
 import { decodeMessage, encodeMessage } from '../../wire/codec.ts';
-import type { Hello, Message, State } from '../../wire/message.ts';
+import type { Hello, Message, StateMessage } from '../../wire/message.ts';
 import type { Envelope } from '../crypto/envelope.ts';
 import type { StreamFailure } from '../crypto/sealed-stream.ts';
 import { Link, type LinkEnd } from './link.ts';
@@ -32,7 +32,7 @@ export type LinksOptions = {
   readonly logger: Logger;
   readonly nowMs: () => Instant;
   /** `state` returns the first message of a push/pull, and `hello` the first message of a watch connection. */
-  readonly state: () => State;
+  readonly state: () => StateMessage;
   readonly hello: () => Hello;
   readonly onMessage: (message: Message, link: Link) => void;
   /** Called when this host has rejected and closed a connection. */

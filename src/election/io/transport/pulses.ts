@@ -6,7 +6,7 @@ import { MAX_PULSE_PEERS, PULSE_KEY_BYTES, Pulse, type PulsePeer } from '../../.
 import type { RawSocket } from '../../../sys/sockets/socket.ts';
 import type { PulseNeighbour } from '../../effects.ts';
 import type { PulseTiming } from '../../failure-detector/watch-timing.ts';
-import type { PulseHeard } from '../../failure-detector/watch-types.ts';
+import type { PulseUpdate } from '../../failure-detector/watch-types.ts';
 import type { Endpoint, PulseKey, SegmentKey } from '../../types.ts';
 
 /** Generates the key that signs this process's pulse packets for as long as it runs. */
@@ -26,7 +26,7 @@ export type PulsesOptions = PulseTiming & {
   readonly onChange: () => void;
 };
 
-type MonitoredNeighbour = Pick<PulseHeard, 'name' | 'segment'> & {
+type MonitoredNeighbour = Pick<PulseUpdate, 'name' | 'segment'> & {
   heardAt: Instant | undefined;
   isLost: boolean;
 };
@@ -99,11 +99,11 @@ export class Pulses {
    * `dueAt` well before `readAt` means that this process stalled. Each stall is reported only once.
    */
   poll():
-    | { readonly readAt: Instant; readonly dueAt: Instant; readonly heard: readonly PulseHeard[] }
+    | { readonly readAt: Instant; readonly dueAt: Instant; readonly updates: readonly PulseUpdate[] }
     | undefined {
     this.#pulse.read();
     const readAt = bootTimeMs();
-    const heard: PulseHeard[] = this.#unmonitored.map(({ name, segment }) => {
+    const updates: PulseUpdate[] = this.#unmonitored.map(({ name, segment }) => {
       return { name, segment, at: undefined, gapMs: 0, isLost: true };
     });
     this.#unmonitored = [];
@@ -114,13 +114,19 @@ export class Pulses {
       if (heardAt === monitored.heardAt && isSilent === monitored.isLost) continue;
       monitored.heardAt = heardAt;
       monitored.isLost = isSilent;
-      heard.push({ name: monitored.name, segment: monitored.segment, at: heardAt, gapMs, isLost: isSilent });
+      updates.push({
+        name: monitored.name,
+        segment: monitored.segment,
+        at: heardAt,
+        gapMs,
+        isLost: isSilent,
+      });
     }
     const { dueAt } = this.#pulse;
     const isLate = readAt - dueAt > this.#options.lateMs;
-    if (heard.length === 0 && dueAt === this.#reportedDueAt && !isLate) return undefined;
+    if (updates.length === 0 && dueAt === this.#reportedDueAt && !isLate) return undefined;
     this.#reportedDueAt = dueAt;
-    return { readAt, dueAt, heard };
+    return { readAt, dueAt, updates };
   }
 
   /** The packet counters as of the last `poll()`. */

@@ -8,7 +8,7 @@ import type { PulseTiming } from '../../failure-detector/watch-timing.ts';
 import { segmentKey } from '../../segment-key.ts';
 import type { Endpoint, MemberName, Segment, SegmentKey } from '../../types.ts';
 import { decodeMessage, encodeMessage } from '../../wire/codec.ts';
-import { type Hello, MAX_PACKET_BYTES, type Message, type State } from '../../wire/message.ts';
+import { type Hello, MAX_PACKET_BYTES, type Message, type StateMessage } from '../../wire/message.ts';
 import { Envelope } from '../crypto/envelope.ts';
 import type { GossipKey } from '../crypto/key-ring.ts';
 import type { StreamFailure } from '../crypto/sealed-stream.ts';
@@ -37,7 +37,7 @@ export type TransportOptions = {
   readonly allow: readonly Prefix[];
   readonly logger: Logger;
   /** Returns this host's state, as the request of a push/pull. */
-  readonly state: () => State;
+  readonly state: () => StateMessage;
   readonly hello: () => Hello;
   /** Returns all IPs of the member that has this IP. */
   readonly addressesWith?: (ip: Ip) => readonly Ip[];

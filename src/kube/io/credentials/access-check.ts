@@ -103,9 +103,9 @@ export type ApiReport =
       /** The Kubernetes version, such as `v1.36.0`, if the server reports it. */
       readonly version: string | undefined;
       readonly tookMs: number;
-      readonly seen?: ResponseInfo;
+      readonly responseInfo?: ResponseInfo;
       /** The number of permissions that were checked. */
-      readonly asked: number;
+      readonly checkedCount: number;
       readonly missing: readonly Permission[];
       /** All Nodes, if none of them has this host's Node name. Otherwise undefined. */
       readonly otherNodes?: readonly Node[] | undefined;
@@ -253,8 +253,8 @@ async function queryApi(
       kind: 'answers',
       version,
       tookMs,
-      ...(responseInfo && { seen: responseInfo }),
-      asked: checkedCount,
+      ...(responseInfo && { responseInfo }),
+      checkedCount,
       missing,
       nodes,
       otherNodes,

@@ -28,7 +28,7 @@ export type AgentOptions = {
   /** The name or IP that the server's certificate must have. Default: the host in the server's URL. */
   readonly serverName: string | undefined;
   /** A DNS name that the certificate may have instead of `serverName`. Ignored with a proxy. */
-  readonly otherName?: string | undefined;
+  readonly alternativeName?: string | undefined;
 };
 
 /** Throws an LbdError `kube.credentials` if OpenSSL rejects the client certificate or key, or the proxy URL is invalid. */
@@ -42,7 +42,7 @@ export async function makeAgent(options: AgentOptions): Promise<HttpAgent> {
     maxFreeSockets: MAX_IDLE_SOCKETS,
   };
   if (secureContext === undefined) return new HttpAgent(pool);
-  const { skipsVerification, serverName, otherName: alternativeName } = options;
+  const { skipsVerification, serverName, alternativeName } = options;
   return new HttpsAgent({
     ...pool,
     // Share one context, or Node would parse the system's 200 KB of CAs for each connection.

@@ -169,7 +169,7 @@ export class Credentials {
       const serverName = options.serverName ?? new URL(options.server).hostname.replace(/^\[|\]$/g, '');
       // Accept the in-cluster name only from the cluster's own CA, not from the system's CAs.
       const alternativeName = options.tls.ca === undefined ? undefined : IN_CLUSTER_NAME;
-      const wanted = { ...options, proxyUrl: undefined, serverName, otherName: alternativeName };
+      const wanted = { ...options, proxyUrl: undefined, serverName, alternativeName };
       const digest = JSON.stringify(wanted);
       if (this.#localAgent?.digest !== digest) {
         this.#localAgent?.agent.destroy();

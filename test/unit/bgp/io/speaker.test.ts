@@ -21,7 +21,7 @@ const HOST: BgpHostView = {
   nics: ['lo'],
   addresses: [{ ip: LOOPBACK, nic: 'lo' }],
   subnets: [],
-  primary: LOOPBACK,
+  primaryIp: LOOPBACK,
   routers: new Map(),
 };
 

@@ -30,7 +30,7 @@ function firewalld(zone: string): FirewallSources {
     '--zone=public --list-all': zone,
   };
   return {
-    runProgram: (program, args) => (program === 'firewall-cmd' ? answers[args.join(' ')] : undefined),
+    run: (program, args) => (program === 'firewall-cmd' ? answers[args.join(' ')] : undefined),
     readFile: () => undefined,
   };
 }
@@ -44,7 +44,7 @@ function ufw(...tuples: readonly string[]): FirewallSources {
       .map((tuple) => `### tuple ### ${tuple}\n-A ufw-user-input -j ACCEPT\n`)
       .join('\n'),
   };
-  return { runProgram: () => undefined, readFile: (path) => files[path] };
+  return { run: () => undefined, readFile: (path) => files[path] };
 }
 
 function told(sources: FirewallSources, port = 7946, nics = [ETH0]): readonly string[] {
@@ -133,7 +133,7 @@ describe('checkFirewall()', () => {
       [text('ufw')],
     );
     const state = (_: string, args: readonly string[]) => (args[0] === '--state' ? 'running\n' : undefined);
-    assert.deepEqual(told({ runProgram: state, readFile: () => undefined }), [text('firewalld')]);
+    assert.deepEqual(told({ run: state, readFile: () => undefined }), [text('firewalld')]);
   });
 
   it('names the command that opens the port of lbctl invite for as long as it waits', () => {
@@ -153,7 +153,7 @@ describe('checkFirewall()', () => {
   });
 
   it('says nothing without a firewall, and without [gossip]', () => {
-    assert.deepEqual(told({ runProgram: () => undefined, readFile: () => undefined }), []);
+    assert.deepEqual(told({ run: () => undefined, readFile: () => undefined }), []);
     assert.deepEqual(checkFirewall(undefined, [ETH0], firewalld(ROCKY)).remarks, []);
   });
 });

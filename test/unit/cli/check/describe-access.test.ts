@@ -30,7 +30,7 @@ function lines(report: AccessReport, text = ''): readonly string[] {
 }
 
 function answers(fields: Partial<Extract<ApiReport, { kind: 'answers' }>> = {}): ApiReport {
-  return { kind: 'answers', version: 'v1.36.0', tookMs: 12.4, asked: 13, missing: [], ...fields };
+  return { kind: 'answers', version: 'v1.36.0', tookMs: 12.4, checkedCount: 13, missing: [], ...fields };
 }
 
 test('describeAccess() lists the classes and annotations of other load balancers that lbd honours', () => {

@@ -12,7 +12,7 @@ const HOST: BgpHostView = {
   nics: ['eth0', 'eth1'],
   addresses: [{ ip: '10.0.0.12' as Ip, nic: 'eth0' }],
   subnets: [],
-  primary: '10.0.0.12' as Ip,
+  primaryIp: '10.0.0.12' as Ip,
   routers: new Map([['eth0', 'fe80::1' as Ip]]),
 };
 

@@ -177,7 +177,7 @@ test('tracePath() traces an [[address]] to its health check, and says nothing of
 
 test('diagnoseWire() accepts a reply only from the owner', () => {
   const asked = (fields: Partial<WireDocument>) =>
-    said([diagnoseWire([{ ip: IP, heard: { ...HEARD, ...fields } }])]);
+    said([diagnoseWire([{ ip: IP, result: { ...HEARD, ...fields } }])]);
   assert.match(asked({}), /^ok ARP\/NDP 1 VIP probed/);
   assert.match(
     asked({ answers: [] }),
@@ -189,7 +189,7 @@ test('diagnoseWire() accepts a reply only from the owner', () => {
   );
   assert.match(asked({ isHere: true, answers: [] }), /^ok /);
   assert.match(asked({ isHere: true }), /^ERROR ARP\/NDP edge-3/);
-  assert.match(said([diagnoseWire([{ ip: IP, heard: 'nobody to ask' }])]), /^unknown ARP\/NDP cannot probe/);
+  assert.match(said([diagnoseWire([{ ip: IP, result: 'nobody to ask' }])]), /^unknown ARP\/NDP cannot probe/);
   assert.match(said([diagnoseWire([])]), /^ok ARP\/NDP no layer 2 VIP/);
 });
 

@@ -28,7 +28,7 @@ import { statusDocument } from '../support/status-document.ts';
 /** Each section of `lbctl doctor` by itself, from facts. The lab stages the same faults in test/netns/cli/doctor.test.ts. */
 
 const BUILD = { version: '0.1.0', commit: 'abc1234' };
-const QUIET = ok({ active: 'active', result: 'success', restarts: 0, ends: [] });
+const QUIET = ok({ active: 'active', result: 'success', restarts: 0, exits: [] });
 const RUNS = { kind: 'runs', status: statusDocument() } as const;
 
 function said(diagnosis: Diagnosis | undefined): string {
@@ -71,8 +71,8 @@ test('diagnoseService() says since when lbd runs, why it exited, and which versi
     said(diagnoseService(young, QUIET, BUILD, undefined)),
     /active for 2h, no crash in the last day$/,
   );
-  const ends = ['Main process exited, code=killed, status=9/KILL'];
-  const ended = ok({ active: 'failed', result: 'signal', restarts: 1, ends });
+  const exits = ['Main process exited, code=killed, status=9/KILL'];
+  const ended = ok({ active: 'failed', result: 'signal', restarts: 1, exits });
   assert.match(
     said(diagnoseService(RUNS, ended, BUILD, undefined)),
     /^WARNING Service lbd exited unexpectedly once in the last day: Main process exited, code=killed/,
@@ -86,7 +86,7 @@ test('diagnoseService() says since when lbd runs, why it exited, and which versi
     said(diagnoseService(dead, ended, BUILD, undefined)),
     /^ERROR Service lbd is not running: Main process exited/,
   );
-  const stopped = ok({ active: 'inactive', result: 'success', restarts: 0, ends: [] });
+  const stopped = ok({ active: 'inactive', result: 'success', restarts: 0, exits: [] });
   assert.match(
     said(diagnoseService(dead, stopped, BUILD, undefined)),
     /it was stopped\n systemctl start lbd$/,
@@ -115,10 +115,10 @@ test('unitState() reads what systemctl and journalctl say', async () => {
   const state = { active: 'active', result: 'success', restarts: 2 };
   assert.deepEqual(
     await unitState(answers({ stdout, stderr: '' })),
-    ok({ ...state, ends: ['Main process exited, code=exited, status=1/FAILURE'] }),
+    ok({ ...state, exits: ['Main process exited, code=exited, status=1/FAILURE'] }),
   );
   const stderr = 'Hint: You are currently not seeing messages from other users and the system.\n';
-  assert.deepEqual(await unitState(answers({ stdout: '', stderr })), ok({ ...state, ends: undefined }));
+  assert.deepEqual(await unitState(answers({ stdout: '', stderr })), ok({ ...state, exits: undefined }));
   assert.deepEqual(await unitState(() => Promise.resolve(fail('no bus'))), fail('no bus'));
   const missing: RunProgram = () => Promise.resolve(ok({ stdout: 'LoadState=not-found\n', stderr: '' }));
   assert.deepEqual(await unitState(missing), fail('systemd has no unit lbd.service'));
@@ -290,7 +290,14 @@ test('diagnoseApiServer() names what is wrong once: token, clock, certificates, 
     error: undefined,
   };
   const kubeconfig = { kind: 'usable', server: 'https://10.0.0.1:6443', token } as const;
-  const api = { kind: 'answers', version: 'v1.36.0', tookMs: 12, asked: 13, missing: [], nodes: [] } as const;
+  const api = {
+    kind: 'answers',
+    version: 'v1.36.0',
+    tookMs: 12,
+    checkedCount: 13,
+    missing: [],
+    nodes: [],
+  } as const;
   const failed = { kind: 'failed', problem: '401 Unauthorized' } as const;
   const diagnosed = (report: AccessReport, cutOff?: string) =>
     said(diagnoseApiServer(config(POOL), report, undefined, cutOff));
@@ -304,7 +311,7 @@ test('diagnoseApiServer() names what is wrong once: token, clock, certificates, 
   );
   const seen = { clockAheadMs: 0, serverCertificateMs: undefined };
   const withSeen = (fields: Partial<typeof seen> | object) =>
-    diagnosed({ kubeconfig, api: { ...api, seen: { ...seen, ...fields } } });
+    diagnosed({ kubeconfig, api: { ...api, responseInfo: { ...seen, ...fields } } });
   assert.match(withSeen({ clockAheadMs: 10_000 }), /^ok /);
   assert.match(
     withSeen({ clockAheadMs: 11_000 }),
@@ -325,32 +332,38 @@ test('diagnoseApiServer() names what is wrong once: token, clock, certificates, 
 test('diagnoseMembers() includes the status problems, and reports what blocks traffic between two hosts', () => {
   const other = member('edge-2');
   const self = member('edge-1', { isSelf: true });
-  const reach = { name: 'edge-2', tcp: undefined, packets: 'whole' } as const;
+  const reach = { name: 'edge-2', tcpError: undefined, largePing: 'whole' } as const;
   const diagnosed = (reached: Parameters<typeof diagnoseMembers>[2], seen = other, told: Problem[] = []) =>
     said(diagnoseMembers(electionStatus({ members: [self, seen] }), told, reached));
   assert.equal(diagnosed([reach]), 'ok Members 1 other host, all reachable over UDP and TCP');
   assert.match(diagnosed([]), /^ok Members 1 other host, 0 of them probed and reachable/);
   assert.match(
-    diagnosed([{ ...reach, tcp: 'refused' }]),
+    diagnosed([{ ...reach, tcpError: 'refused' }]),
     /TCP port 7946 of edge-2 cannot be reached: refused/,
   );
   assert.match(
-    diagnosed([{ ...reach, packets: 'lost' }]),
+    diagnosed([{ ...reach, largePing: 'lost' }]),
     /large packets are dropped between this host and edge-2/,
   );
-  assert.match(diagnosed([{ ...reach, packets: 'local' }]), /the MTU towards edge-2 is too small/);
-  assert.match(diagnosed([{ ...reach, packets: 'unknown' }]), /^ok /);
+  assert.match(diagnosed([{ ...reach, largePing: 'local' }]), /the MTU towards edge-2 is too small/);
+  assert.match(diagnosed([{ ...reach, largePing: 'unknown' }]), /^ok /);
   const dead = member('edge-2', { state: 'dead', silence: undefined });
   const told = [problem('member-dead', 'lost edge-2', { host: 'edge-2' })];
   const asTold = 'WARNING Members lost edge-2\n ssh edge-2 systemctl status lbd';
   assert.equal(diagnosed([reach], dead, told), asTold);
-  assert.equal(diagnosed([{ ...reach, tcp: 'connect ECONNREFUSED 192.0.2.2:7946' }], dead, told), asTold);
   assert.equal(
-    diagnosed([{ ...reach, tcp: 'no answer within 1.5 s' }], dead, told),
+    diagnosed([{ ...reach, tcpError: 'connect ECONNREFUSED 192.0.2.2:7946' }], dead, told),
+    asTold,
+  );
+  assert.equal(
+    diagnosed([{ ...reach, tcpError: 'no answer within 1.5 s' }], dead, told),
     `ERROR Members port 7946 of edge-2 is blocked: the host answers ping, but not on that port (no answer within 1.5 s)\n nft list ruleset`,
   );
   const ofOlderDaemon = told.map(({ subjects: _, ...rest }) => rest);
-  assert.match(diagnosed([{ ...reach, tcp: 'timeout' }], dead, ofOlderDaemon), /is blocked.*lost edge-2/s);
+  assert.match(
+    diagnosed([{ ...reach, tcpError: 'timeout' }], dead, ofOlderDaemon),
+    /is blocked.*lost edge-2/s,
+  );
   const apart = member('edge-2', { segments: ['198.51.100.0/24'] });
   assert.match(diagnosed([reach], apart), /no other host has a NIC in 192\.0\.2\.0\/24/);
   assert.match(said(diagnoseMembers(undefined, [], [])), /^ok Members none/);

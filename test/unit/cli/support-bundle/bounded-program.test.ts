@@ -9,15 +9,15 @@ for (const runProgram of [runBounded, runBoundedSync]) {
     runProgram('/bin/sh', ['-c', script], { timeoutMs, maxBytes }, { PATH: '/bin', SECRET: 'x' });
 
   test(`${name}() kills a program at the size limit, and keeps whole lines`, async () => {
-    const { text, cut } = await run('while :; do echo 123456789; done');
+    const { text, truncation } = await run('while :; do echo 123456789; done');
     assert.equal(text, '123456789\n'.repeat(100));
-    assert.equal(cut, 'at 1000 bytes');
+    assert.equal(truncation, 'at 1000 bytes');
   });
 
   test(`${name}() kills a program at the time limit, and keeps its output`, async () => {
     // The child keeps the pipe open after its parent was ended. The limit gives a busy machine time to start the shell.
-    const { text, cut } = await run('echo first; printf half; sleep 10 & wait', { timeoutMs: 4_000 });
-    assert.deepEqual({ text, cut }, { text: 'first\n', cut: 'after 4 s' });
+    const { text, truncation } = await run('echo first; printf half; sleep 10 & wait', { timeoutMs: 4_000 });
+    assert.deepEqual({ text, cut: truncation }, { text: 'first\n', cut: 'after 4 s' });
     await assert.rejects(
       run('exec sleep 600', { timeoutMs: 100 }),
       /^LbdError: \/bin\/sh: printed nothing and was killed after 0\.1 s$/,
@@ -31,7 +31,7 @@ for (const runProgram of [runBounded, runBoundedSync]) {
       async () => runProgram('no-such-program', [], { timeoutMs: 60_000, maxBytes: 1 }, {}),
       /is not installed$/,
     );
-    assert.deepEqual(await run('true'), { text: '', cut: undefined });
+    assert.deepEqual(await run('true'), { text: '', truncation: undefined });
   });
 
   test(`${name}() does not pass on the environment`, async () => {

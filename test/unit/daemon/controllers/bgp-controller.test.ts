@@ -45,10 +45,10 @@ function configOf(...ports: readonly number[]): BgpConfig {
 function planned(ip: Ip, change: Partial<PlannedAddress> = {}): PlannedAddress {
   const route = { network: ip, length: FAMILY_BITS[familyOf(ip)] };
   const services = ['default/web'];
-  return { ip, services, kind: 'virtual', route, standing: 'here', reason: undefined, ...change };
+  return { ip, services, kind: 'virtual', route, placement: 'here', reason: undefined, ...change };
 }
 
-const NOTHING_WANTED = { addresses: new Map(), excludedNodes: new Set<string>(), fresh: true };
+const NOTHING_WANTED = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
 
 function planOf(addresses: readonly PlannedAddress[], change: Partial<VipPlan> = {}): VipPlan {
   return {
@@ -91,7 +91,7 @@ function setUp(
       nics: ['lo'],
       addresses: [LOOPBACK, '::1' as Ip].map((ip) => ({ ip, nic: 'lo' })),
       subnets: [prefix('127.0.0.0/8')],
-      primary: undefined,
+      primaryIp: undefined,
       routers: new Map(),
     }),
     labels: () => undefined,
@@ -363,7 +363,7 @@ test('a drained host stops serving, also when its time ends during an update, an
   await router.has(['203.0.113.8/32', '203.0.113.9/32']);
   const communities = () => router.routes().get('203.0.113.8/32')?.attributes.get(COMMUNITIES);
   assert.equal(communities(), undefined);
-  const leaving = planned(IP, { standing: 'elsewhere', isDrained: true });
+  const leaving = planned(IP, { placement: 'elsewhere', isDrained: true });
   const drained = planOf([leaving, planned(staying)], { isDrained: true });
   bgp.plan(drained);
   clock.advance(LEAVING_MS - 100);

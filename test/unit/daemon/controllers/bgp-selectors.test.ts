@@ -90,7 +90,7 @@ class Node {
         nics: ['lo'],
         addresses: [{ ip: LOOPBACK, nic: 'lo' }],
         subnets: [],
-        primary: LOOPBACK,
+        primaryIp: LOOPBACK,
         routers: new Map(),
       }),
       labels: () => this.#labels,
@@ -123,7 +123,7 @@ class Node {
         services: services.map((one) => (typeof one === 'string' ? one : one.key)),
         kind: 'virtual',
         route: prefix(isAggregated ? AGGREGATE : route(last)),
-        standing: 'here',
+        placement: 'here',
         reason: undefined,
       }),
     );

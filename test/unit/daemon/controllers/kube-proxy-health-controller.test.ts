@@ -68,7 +68,7 @@ class Bench {
     const wanted: WantedForServices = {
       addresses: new Map([[IP, { ip: IP, nodes: bound, isLastResort }]]),
       excludedNodes: new Set(),
-      fresh: true,
+      isFresh: true,
       unserved,
     };
     const services = new Map([[web.key as ServiceKey, web]]);
@@ -142,7 +142,7 @@ test('while kube-proxy is ready for one namespace, the unready VIPs of another f
     services: [key],
   }));
   const addresses = new Map(desired.map(({ ip }) => [ip, { ip, nodes: new Set(['n1']) }]));
-  const wanted = { addresses, excludedNodes: new Set<string>(), fresh: true, unserved: [] };
+  const wanted = { addresses, excludedNodes: new Set<string>(), isFresh: true, unserved: [] };
   const { unready } = bench.checks.checked(
     wanted,
     desired,

@@ -64,7 +64,7 @@ test('changes of Services count towards a flood, but not those of endpoints or o
   const web = service('web', { status: ['192.0.2.1'] });
   host.reconciler.triggers.clusterChanged(undefined);
   host.reconciler.triggers.clusterChanged('endpoints');
-  host.reconciler.triggers.clusterChanged({ before: web, after: web, isOfConditions: true });
+  host.reconciler.triggers.clusterChanged({ before: web, after: web, isConditionsOnly: true });
   assert.equal(host.flood.changes, 0);
   host.reconciler.triggers.clusterChanged({ before: undefined, after: web });
   assert.equal(host.flood.changes, 1);

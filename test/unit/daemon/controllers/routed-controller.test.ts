@@ -120,7 +120,7 @@ function setUp(
       planVips({
         desired: [{ ip, services: ['default/web'] }],
         withheld: [],
-        wanted: { addresses: new Map(), excludedNodes: new Set<string>(), fresh: true },
+        wanted: { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true },
         host: 'h1',
         node: 'n1',
         others: undefined,

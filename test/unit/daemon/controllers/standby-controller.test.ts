@@ -3,7 +3,7 @@ import { type TestContext, test } from 'node:test';
 import { retentionOf } from '../../../../src/bgp/retention.ts';
 import { StandbyController } from '../../../../src/daemon/controllers/standby-controller.ts';
 import type { VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
-import type { Unready } from '../../../../src/election/wire/member-tags.ts';
+import type { MemberTags } from '../../../../src/election/wire/member-tags.ts';
 import { familyScope, reachOf } from '../../../../src/election/wire/route-tags.ts';
 import { UNKNOWN } from '../../../../src/iface/probing/path-check.ts';
 import { instant } from '../../../../src/lib/time.ts';
@@ -22,7 +22,8 @@ function standby(context: TestContext) {
   const plan = (fields: Partial<VipPlan>) =>
     service.plan({ addresses: [], hosts: { snapshot: {} }, ...fields } as VipPlan);
   /** What other hosts read from its tags. */
-  const reach = () => reachOf({ hashes: new Set(service.tags) } as unknown as Unready, [familyScope('v4')]);
+  const reach = () =>
+    reachOf({ hashes: new Set(service.tags) } as unknown as MemberTags, [familyScope('v4')]);
   return { service, plan, reach };
 }
 

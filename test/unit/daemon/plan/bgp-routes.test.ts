@@ -27,7 +27,7 @@ function told(
     services: [web.key],
     kind: 'virtual',
     route: prefix('203.0.113.9/32'),
-    standing: 'here',
+    placement: 'here',
     reason: undefined,
     ...address,
   };
@@ -54,16 +54,16 @@ test('routers get a route for an address that the kernel has and an endpoint ser
   assert.equal(told({}, {}, 'Local'), '203.0.113.9/32 of public, 2 endpoints here');
   assert.equal(told({}, { isHeld: () => false }), 'it is not on this host yet');
   assert.equal(told({}, { endpointsOf: () => ({ here: 0, anywhere: 0 }) }), 'no endpoint is ready');
-  assert.equal(told({ standing: 'elsewhere', reason: 'no endpoint is here' }), 'no endpoint is here');
+  assert.equal(told({ placement: 'elsewhere', reason: 'no endpoint is here' }), 'no endpoint is here');
 });
 
 test('an address keeps its route while its endpoints are unknown', () => {
-  const unknown = { standing: 'unknown', reason: 'it is not known yet which hosts have endpoints' } as const;
+  const unknown = { placement: 'unknown', reason: 'it is not known yet which hosts have endpoints' } as const;
   assert.match(told(unknown, { endpointsOf: undefined }), /^203\.0\.113\.9\/32/);
 });
 
 test('a drained host keeps its routes for a while', () => {
-  const drained = { standing: 'elsewhere', reason: 'this host is drained', isDrained: true } as const;
+  const drained = { placement: 'elsewhere', reason: 'this host is drained', isDrained: true } as const;
   assert.match(told(drained, { isLeaving: true }), /^203\.0\.113\.9\/32/);
   assert.equal(told(drained), 'this host is drained');
 });
@@ -79,7 +79,7 @@ test('RoutedAddresses keeps the objects of what has not changed, and finds every
   const [web, other] = [service('web', { externalTrafficPolicy: 'Local' }), service('other')];
   const addressOf = ({ key }: Service, ip: Ip, change: Partial<PlannedAddress> = {}): PlannedAddress => {
     const route = { network: ip, length: 32 };
-    return { ip, services: [key], kind: 'virtual', route, standing: 'here', reason: undefined, ...change };
+    return { ip, services: [key], kind: 'virtual', route, placement: 'here', reason: undefined, ...change };
   };
   const second = addressOf(other, '203.0.113.10' as Ip);
   const endpoints = { here: 2, anywhere: 5 };
@@ -106,7 +106,7 @@ test('RoutedAddresses keeps the objects of what has not changed, and finds every
     { endpointsOf: undefined },
     { isHeld: ({ ip }) => ip !== IP },
     { poolOf: (ip) => (ip === IP ? 'other' : 'public') },
-    { addresses: [addressOf(web, IP, { standing: 'elsewhere' }), second] },
+    { addresses: [addressOf(web, IP, { placement: 'elsewhere' }), second] },
     { addresses: [addressOf(web, IP, { services: [web.key, other.key] }), second] },
     { addresses: [second] },
   ];
@@ -120,7 +120,7 @@ test('RoutedAddresses keeps the objects of what has not changed, and finds every
   ] satisfies Partial<RoutingFacts>[]) {
     const drained = {
       ...before,
-      addresses: [addressOf(web, IP, { standing: 'elsewhere', isDrained: true }), second],
+      addresses: [addressOf(web, IP, { placement: 'elsewhere', isDrained: true }), second],
     };
     const routed = new RoutedAddresses();
     const reading = runAllSteps(routed.read(drained));
@@ -154,7 +154,7 @@ test('for max_prefixes, an [[address]] ranks first, and a route that an old Serv
           services: [user],
           kind: 'virtual',
           route: prefixOf(ip, length),
-          standing: 'here',
+          placement: 'here',
           reason: undefined,
         };
       }),

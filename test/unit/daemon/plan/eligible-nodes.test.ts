@@ -229,7 +229,7 @@ describe('wantedAddresses()', () => {
     );
     assert.deepEqual([...last.excludedNodes], []);
     assert.deepEqual(
-      [...(last.yieldingNodes ?? [])],
+      [...(last.unhealthyNodes ?? [])],
       [
         ['n1', 'has the label node.kubernetes.io/exclude-from-external-load-balancers'],
         ['n2', 'is not ready'],
@@ -245,7 +245,7 @@ describe('wantedAddresses()', () => {
     ];
     assert.deepEqual([...runAllSteps(wantedAddresses(input({ remembered }))).excludedNodes], ['n1', 'n2']);
     const last = runAllSteps(wantedAddresses(input({ remembered, excludeLabelled: 'last' })));
-    assert.deepEqual([...(last.yieldingNodes?.keys() ?? [])], ['n1']);
+    assert.deepEqual([...(last.unhealthyNodes?.keys() ?? [])], ['n1']);
   });
 
   test('without the API server, hosts that had the label or no network leave routed VIPs to others', () => {
@@ -263,7 +263,7 @@ describe('wantedAddresses()', () => {
   test('knows no labels before the API server has listed the endpoints: a labelled Node may be the only one with an endpoint', () => {
     const nodes = new Map([node('n1', { isExcluded: true })]);
     const yielding = (endpointsSynced: boolean) =>
-      runAllSteps(wantedAddresses(input({ excludeLabelled: 'last', endpointsSynced, nodes }))).yieldingNodes
+      runAllSteps(wantedAddresses(input({ excludeLabelled: 'last', endpointsSynced, nodes }))).unhealthyNodes
         ?.size;
     assert.equal(yielding(false), 0);
     assert.equal(yielding(true), 1);

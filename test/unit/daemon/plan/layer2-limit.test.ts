@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { limitShared } from '../../../../src/daemon/plan/layer2-limit.ts';
-import { CLAIM_LIMIT, WANTED_LIMIT } from '../../../../src/election/ownership/claims.ts';
+import { MAX_CLAIMS, MAX_WANTED_VIPS } from '../../../../src/election/ownership/claims.ts';
 import type { Wanted } from '../../../../src/election/types.ts';
 import type { DesiredAddress } from '../../../../src/iface/types.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
@@ -21,7 +21,7 @@ function cluster(madeAt: readonly number[]) {
     services: [`a/${index}`],
   }));
   const addresses = new Map(local.map(({ ip }) => [ip, { ip, nodes: undefined }]));
-  const wanted: Wanted = { addresses, excludedNodes: new Set(), fresh: true };
+  const wanted: Wanted = { addresses, excludedNodes: new Set(), isFresh: true };
   return { services, local, wanted };
 }
 
@@ -71,8 +71,8 @@ test('limitShared() dates a shared address by its oldest Service, and drops addr
   );
 });
 
-test('WANTED_LIMIT leaves room in the claim table for addresses that no Service has any more', () => {
-  assert.ok(WANTED_LIMIT <= 0.8 * CLAIM_LIMIT);
+test('MAX_WANTED_VIPS leaves room in the claim table for addresses that no Service has any more', () => {
+  assert.ok(MAX_WANTED_VIPS <= 0.8 * MAX_CLAIMS);
 });
 
 test('limitShared() does not let the older Services of one namespace displace those of another', () => {

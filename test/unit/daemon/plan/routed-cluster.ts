@@ -1,5 +1,5 @@
 import assert from 'node:assert/strict';
-import type { RouteSubject } from '../../../../src/bgp/rules.ts';
+import type { RuleInput } from '../../../../src/bgp/rules.ts';
 import type { PeerReach } from '../../../../src/bgp/types.ts';
 import { wantedAddresses } from '../../../../src/daemon/plan/eligible-nodes.ts';
 import type { ChoosingPool } from '../../../../src/daemon/plan/node-choices.ts';
@@ -9,7 +9,7 @@ import { DelayedWithdrawals } from '../../../../src/daemon/state/delayed-withdra
 import type { RoutingFault } from '../../../../src/daemon/state/hosts/outage-watch.ts';
 import { LABEL_WAIT_MS } from '../../../../src/election/ownership/failback.ts';
 import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
-import { decodeTags, UNHEARD } from '../../../../src/election/wire/member-tags.ts';
+import { decodeTags, UNKNOWN_HOST_TAGS } from '../../../../src/election/wire/member-tags.ts';
 import { HAS_PEERS } from '../../../../src/election/wire/route-tags.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -39,7 +39,7 @@ type Host = {
   isNeeded: boolean;
   isHeld: boolean;
   /** Which peers would get each route. Undefined: a released lbd, which does not say. */
-  reach: ((subject: RouteSubject) => PeerReach) | undefined;
+  reach: ((subject: RuleInput) => PeerReach) | undefined;
   /** Its lbd is gone, and the others wait for it. */
   isAbsent: boolean;
   /** It has just started. */
@@ -177,14 +177,14 @@ export class Cluster {
     });
     host.plan = runAllSteps(planning);
     host.deadline = host.departures.finish();
-    const standing = host.plan.addresses[0]?.standing;
+    const standing = host.plan.addresses[0]?.placement;
     host.isHeld = standing === 'here' || (standing === 'unknown' && host.isHeld);
   }
 
   #heard({ name, isUp, isDrained, isBooting, isAbsent, reach, plan }: Host): HostState {
     const named = { name, node: name };
     if (!this.gossips)
-      return { ...named, isUsable: true, isDrained: false, isBooting: false, unready: UNHEARD };
+      return { ...named, isUsable: true, isDrained: false, isBooting: false, tags: UNKNOWN_HOST_TAGS };
     const hasPeers = plan?.hosts.snapshot.classes?.values().some(({ peers }) => peers !== 'none');
     const list = [
       ...(plan?.serving ?? []),
@@ -197,7 +197,7 @@ export class Cluster {
       isAbsent,
       isDrained,
       isBooting,
-      unready: decodeTags(list),
+      tags: decodeTags(list),
     };
   }
 }

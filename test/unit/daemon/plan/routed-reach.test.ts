@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { RouteSubject } from '../../../../src/bgp/rules.ts';
+import type { RuleInput } from '../../../../src/bgp/rules.ts';
 import type { PeerReach } from '../../../../src/bgp/types.ts';
 import type { ChoosingPool } from '../../../../src/daemon/plan/node-choices.ts';
 import { DELETED } from '../../../../src/daemon/state/unhealthy-nodes.ts';
@@ -9,7 +9,7 @@ import { Cluster, FAST, labelled } from './routed-cluster.ts';
 
 /** Hosts leave routed VIPs only to hosts that advertise them. */
 
-type Reach = ((subject: RouteSubject) => PeerReach) | undefined;
+type Reach = ((subject: RuleInput) => PeerReach) | undefined;
 
 const ALL: Reach = () => ({ peers: 'all', isUp: true });
 const SOME: Reach = () => ({ peers: 'some', isUp: true });
@@ -77,7 +77,7 @@ test('a drained host keeps only the VIPs that the rules of the others withhold',
   cluster.settle();
   cluster.a.isDrained = true;
   assert.equal(cluster.settle(), 'bc');
-  assert.equal(cluster.a.plan?.addresses.filter(({ standing }) => standing === 'here').length, 100);
+  assert.equal(cluster.a.plan?.addresses.filter(({ placement }) => placement === 'here').length, 100);
 });
 
 test('a drained host keeps a VIP that the only other host with a peer will not add', () => {
@@ -87,7 +87,7 @@ test('a drained host keeps a VIP that the only other host with a peer will not a
   cluster.settle();
   cluster.a.isDrained = true;
   assert.equal(cluster.settle(), 'ac');
-  assert.equal(cluster.a.plan?.addresses[1]?.standing, 'elsewhere');
+  assert.equal(cluster.a.plan?.addresses[1]?.placement, 'elsewhere');
 });
 
 test('standbys advertise unless the preferred node does', () => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { FAILBACK_WAIT_MS, LABEL_WAIT_MS } from '../../../../src/election/ownership/failback.ts';
-import { MOST_SERVING_TAGS } from '../../../../src/election/wire/serving-tags.ts';
+import { MAX_SERVING_TAGS } from '../../../../src/election/wire/serving-tags.ts';
 import { formatPrefix } from '../../../../src/lib/ip.ts';
 import { NEVER } from '../../../../src/lib/time.ts';
 import { service } from '../../ipam/fixtures.ts';
@@ -48,8 +48,8 @@ test('a VIP is withdrawn when no node matches, but not between two label command
   assert.deepEqual(cluster.run(20_000), ['ab', 'b']);
   cluster.relabel(labelled('dmz'));
   assert.deepEqual(cluster.run(20_000), ['b', '']);
-  const { standing, reason = '' } = cluster.b.plan?.addresses[0] ?? {};
-  assert.equal(standing, 'nowhere');
+  const { placement, reason = '' } = cluster.b.plan?.addresses[0] ?? {};
+  assert.equal(placement, 'nowhere');
   assert.match(reason, /^no host is eligible now: no node matches "dmz" \(node_selector of pool dmz\)/);
 });
 
@@ -75,7 +75,7 @@ test('a selected host without a BGP peer takes the VIP, as another program may a
 
 test('annotations of other Services do not displace the confirmation for a pool', () => {
   const cluster = new Cluster(DMZ, labelled('dmz', 'a'));
-  cluster.others = Array.from({ length: MOST_SERVING_TAGS + 1 }, (_, index) =>
+  cluster.others = Array.from({ length: MAX_SERVING_TAGS + 1 }, (_, index) =>
     service(`s${index}`, { annotations: { 'lbd.io/prefer-nodes': `l${index}` } }),
   );
   cluster.settle();

@@ -11,8 +11,8 @@ import {
 import { otherNodes } from '../../../../src/daemon/state/cluster-hosts.ts';
 import { unplacedVips, whereIs } from '../../../../src/daemon/status/vip-location.ts';
 import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
-import type { AddressState, Wanted } from '../../../../src/election/types.ts';
-import { addressHashes, advertisedStates, decodeTags } from '../../../../src/election/wire/member-tags.ts';
+import type { AddressCheckState, Wanted } from '../../../../src/election/types.ts';
+import { advertisedStates, checkTagsOf, decodeTags } from '../../../../src/election/wire/member-tags.ts';
 import type { NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
 import { formatPrefix, type Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
@@ -26,7 +26,7 @@ function hosts(...nodes: readonly string[]): readonly HostState[] {
     isUsable: true,
     isDrained: false,
     isBooting: false,
-    unready: decodeTags(undefined),
+    tags: decodeTags(undefined),
   };
   return nodes.map((node) => ({ ...common, name: node.replace('n', 'h'), node }));
 }
@@ -39,7 +39,7 @@ function input(
   {
     on: addresses = new Map(),
     excludedNodes = new Set(),
-    yieldingNodes = new Map(),
+    unhealthyNodes = new Map(),
     unready,
     ...change
   }: Change = {},
@@ -57,7 +57,7 @@ function input(
       isAllocator: true,
       isComplete: true,
       gossips: true,
-      wanted: { addresses, excludedNodes, yieldingNodes, fresh: true, ...(unready && { unready }) },
+      wanted: { addresses, excludedNodes, unhealthyNodes, isFresh: true, ...(unready && { unready }) },
       others: hosts('n2'),
       host: 'h1',
       node: 'n1',
@@ -83,8 +83,8 @@ function input(
 function shown(split: VipPlan): string {
   const [address, ...others] = virtualOf(split);
   assert.ok(address !== undefined && others.length === 0);
-  const { standing, route, reason } = address;
-  return `${standing} ${formatPrefix(route)}${reason === undefined ? '' : `: ${reason}`}`;
+  const { placement, route, reason } = address;
+  return `${placement} ${formatPrefix(route)}${reason === undefined ? '' : `: ${reason}`}`;
 }
 
 function on(...nodes: readonly string[]): Wanted['addresses'] {
@@ -176,13 +176,13 @@ test('planVips() leaves an address to hosts that can forward already while this 
 });
 
 test('planVips() takes a routed [[address]] off a host whose check fails only when it may pass elsewhere', () => {
-  const rule = { allows: () => true, hashes: addressHashes('dns') };
+  const rule = { allows: () => true, hashes: checkTagsOf('dns') };
   const onAny = new Map([[IP, { ip: IP, nodes: undefined, rule }]]);
-  const standing = (own: AddressState, others: VipPlanInput['others']) =>
+  const standing = (own: AddressCheckState, others: VipPlanInput['others']) =>
     shown(input({ on: onAny, states: new Map([['dns', own]]), others })).split(' ')[0];
-  const saying = (state: AddressState) => {
-    const unready = decodeTags(advertisedStates([['dns', state]]));
-    return hosts('n2').map((host) => ({ ...host, unready }));
+  const saying = (state: AddressCheckState) => {
+    const tags = decodeTags(advertisedStates([['dns', state]]));
+    return hosts('n2').map((host) => ({ ...host, tags }));
   };
   assert.equal(standing('able', saying('able')), 'here');
   assert.equal(standing('keeps', saying('able')), 'here');
@@ -200,7 +200,7 @@ test('planVips() takes a routed [[address]] off a host whose check fails only wh
 
 test('planVips() says why no host may serve an address', () => {
   const reasons = (...given: Parameters<typeof input>) =>
-    virtualOf(input(...given)).flatMap(({ standing, reason }) => (standing === 'nowhere' ? [reason] : []));
+    virtualOf(input(...given)).flatMap(({ placement, reason }) => (placement === 'nowhere' ? [reason] : []));
   const excludedNodes = new Set(['n1', 'n2']);
   assert.match(
     reasons({ excludedNodes })[0] ?? '',
@@ -221,20 +221,20 @@ test('planVips() says why no host may serve an address', () => {
 });
 
 test('planVips() leaves an address to other hosts when this host’s Node yields and another host can serve it', () => {
-  const yieldingNodes = new Map([['n1', 'was deleted']]);
+  const unhealthyNodes = new Map([['n1', 'was deleted']]);
   assert.equal(
-    shown(input({ yieldingNodes })),
+    shown(input({ unhealthyNodes })),
     'elsewhere 203.0.113.0/24: this host: its node n1 was deleted, and another host is eligible',
   );
-  const all = new Map([...yieldingNodes, ['n2', 'was deleted']]);
+  const all = new Map([...unhealthyNodes, ['n2', 'was deleted']]);
   for (const more of [
-    { yieldingNodes: all },
-    { yieldingNodes, others: undefined },
-    { yieldingNodes, others: [] },
-    { yieldingNodes, excludedNodes: new Set(['n2']) },
+    { unhealthyNodes: all },
+    { unhealthyNodes, others: undefined },
+    { unhealthyNodes, others: [] },
+    { unhealthyNodes, excludedNodes: new Set(['n2']) },
   ])
     assert.match(shown(input(more)), /^here /);
-  assert.match(shown(input({ yieldingNodes, on: on('n1') }, 'Local')), /^here /);
+  assert.match(shown(input({ unhealthyNodes, on: on('n1') }, 'Local')), /^here /);
 });
 
 test('planVips() adds no address while the subnets of other hosts are unknown', () => {
@@ -285,10 +285,10 @@ test('an address that its only host needs is homeless, unless the host has it al
 
 function placeOf(plan: ReturnType<typeof input>, key: ServiceKey): string | undefined {
   const planned = new Map(plan.addresses.map((address) => [address.ip, address]));
-  const held = plan.addresses.filter(({ standing }) => standing === 'here');
+  const held = plan.addresses.filter(({ placement }) => placement === 'here');
   const addresses = new Map(held.map(({ ip }) => [ip, { state: 'held', reason: undefined } as const]));
   const facts = { host: 'h1', planned, addresses, owners: new Map(), unserved: [] };
-  return whereIs(IP, key, facts).place;
+  return whereIs(IP, key, facts).location;
 }
 
 test('a virtual address that no host serves is nowhere in the condition, the problems and the explanation', () => {
@@ -312,7 +312,7 @@ test('a virtual address is not announced while this host does not serve it and k
   for (const plan of [input({ ...unknown, isDrained: true }), input({ ...unknown, on: on('n2') }, 'Local')]) {
     assert.equal(placeOf(plan, service('web').key), undefined);
     assert.deepEqual(
-      virtualOf(plan).map(({ standing, others }) => [standing, others]),
+      virtualOf(plan).map(({ placement, others }) => [placement, others]),
       [['elsewhere', 'unknown']],
     );
   }

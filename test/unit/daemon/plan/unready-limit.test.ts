@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { limitUnready } from '../../../../src/daemon/plan/unready-limit.ts';
-import { advertisedUnready, isUnready, unreadyOf } from '../../../../src/election/wire/member-tags.ts';
+import { advertisedUnready, isUnready, tagsOf } from '../../../../src/election/wire/member-tags.ts';
 import { hashText } from '../../../../src/election/wire/rank.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { metaOf } from '../../election/ownership-cluster.ts';
@@ -22,7 +22,7 @@ function isRefused(ip: Ip, ...facts: Parameters<typeof limitUnready>): boolean {
     limitUnready(...facts).map((vip) => vip.ip),
     tags,
   );
-  return isUnready(unreadyOf(metaOf(0, { unready })), hashText(ip));
+  return isUnready(tagsOf(metaOf(0, { unready })), hashText(ip));
 }
 
 test('the unready VIPs of one namespace change nothing for another', () => {

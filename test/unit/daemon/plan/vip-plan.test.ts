@@ -16,7 +16,7 @@ function planOf(input: Partial<VipPlanInput>) {
     planVips({
       desired: [LOCAL, VIRTUAL].map((ip) => ({ ip, services: ['default/web'] })),
       withheld: [],
-      wanted: { addresses: new Map(), excludedNodes: new Set(), fresh: true },
+      wanted: { addresses: new Map(), excludedNodes: new Set(), isFresh: true },
       node: 'n1',
       services: new Map(),
       endpointsSynced: true,
@@ -40,11 +40,11 @@ function planOf(input: Partial<VipPlanInput>) {
 
 function wantedOn(node: string): VipPlanInput['wanted'] {
   const addresses = new Map([LOCAL, VIRTUAL].map((ip) => [ip, { ip, nodes: new Set([node]) }]));
-  return { addresses, excludedNodes: new Set(), fresh: true };
+  return { addresses, excludedNodes: new Set(), isFresh: true };
 }
 
 function told(plan: ReturnType<typeof planOf>): readonly string[] {
-  return plan.addresses.map(({ ip, kind, standing }) => `${ip} ${kind} ${standing}`);
+  return plan.addresses.map(({ ip, kind, placement }) => `${ip} ${kind} ${placement}`);
 }
 
 test('planVips() lists every address once, with its kind and where it stands', () => {

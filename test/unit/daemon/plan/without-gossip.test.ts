@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import { staticAddresses } from '../../../../src/daemon/plan/static-addresses.ts';
 import { splitLone } from '../../../../src/daemon/plan/without-gossip.ts';
 import { EligibleHosts } from '../../../../src/daemon/state/eligible-hosts.ts';
-import type { WantedAddress } from '../../../../src/election/types.ts';
+import type { WantedVip } from '../../../../src/election/types.ts';
 import { decodeTags } from '../../../../src/election/wire/member-tags.ts';
 import { hashText } from '../../../../src/election/wire/rank.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -12,26 +12,22 @@ const IP = '10.0.0.9' as Ip;
 const DESIRED = [{ ip: IP, services: ['default/web'] }];
 
 /** What h1 decides, whose Node is n1 and excluded from load balancing. */
-function splitOn(
-  name: string,
-  wanted: readonly WantedAddress[],
-  unready: ReadonlyMap<Ip, string> = new Map(),
-) {
+function splitOn(name: string, wanted: readonly WantedVip[], unready: ReadonlyMap<Ip, string> = new Map()) {
   const self = {
     name,
     node: 'n1',
     isUsable: true,
     isDrained: false,
     isBooting: false,
-    unready: decodeTags([...unready.keys().map(hashText)]),
+    tags: decodeTags([...unready.keys().map(hashText)]),
   };
-  const rules = { excludedNodes: new Set(['n1']), yieldingNodes: new Map<string, string>() };
+  const rules = { excludedNodes: new Set(['n1']), unhealthyNodes: new Map<string, string>() };
   const hosts = new EligibleHosts({ self, others: undefined, rules });
   return splitLone(DESIRED, { hosts, wanted: new Map(wanted.map((each) => [each.ip, each])), unready });
 }
 
 function split(nodes: readonly string[] | undefined, unready?: ReadonlyMap<Ip, string>): string {
-  const wanted: WantedAddress = { ip: IP, nodes: nodes === undefined ? undefined : new Set(nodes) };
+  const wanted: WantedVip = { ip: IP, nodes: nodes === undefined ? undefined : new Set(nodes) };
   const { local, unserved } = splitOn('h1', [wanted], unready);
   assert.equal(local.length + unserved.length, 1);
   const [away] = unserved;

@@ -8,21 +8,21 @@ import {
   UNTAGGED_WAIT_MS,
 } from '../../../../src/daemon/state/absent-hosts.ts';
 import type { HostState } from '../../../../src/election/ownership/ineligibility.ts';
-import type { Silence } from '../../../../src/election/types.ts';
+import type { MemberFailure } from '../../../../src/election/types.ts';
 import { decodeTags } from '../../../../src/election/wire/member-tags.ts';
-import { STARTING, type Waits, waitTags } from '../../../../src/election/wire/route-tags.ts';
+import { type ExitWaits, STARTING, waitTags } from '../../../../src/election/wire/route-tags.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
-const WAITS: Waits = { restart: 7_000, crash: 2_000, silence: 4_000 };
+const WAITS: ExitWaits = { restart: 7_000, crash: 2_000, silence: 4_000 };
 const STEP_MS = 100;
 
 function host(isUsable: boolean, list: readonly number[]): HostState {
-  const unready = decodeTags(list);
-  return { name: 'h1', node: 'h1', isUsable, isDrained: false, isBooting: false, unready };
+  const tags = decodeTags(list);
+  return { name: 'h1', node: 'h1', isUsable, isDrained: false, isBooting: false, tags };
 }
 
 type Fault = {
-  readonly why?: Silence['why'];
+  readonly why?: MemberFailure['why'];
   readonly kernel?: (atMs: number) => ReturnType<LivenessEvidence['probeResultOf']>;
   readonly tags?: readonly number[];
   readonly isHeard?: (atMs: number) => boolean;
@@ -50,7 +50,7 @@ function waitedMs({ why, kernel, tags = waitTags(WAITS), isHeard, seen, isNew }:
   for (let atMs = 200; ; atMs += STEP_MS) {
     const found = look(seen?.(atMs) ?? host(false, tags), atMs);
     if (found?.isAbsent !== true) return atMs;
-    assert.deepEqual([found.isUsable, found.unready.list], [true, tags]);
+    assert.deepEqual([found.isUsable, found.tags.list], [true, tags]);
     assert.ok(absent.deadline() > atMs && absent.deadline() <= atMs + WAITS.restart);
   }
 }

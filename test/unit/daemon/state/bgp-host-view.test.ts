@@ -180,9 +180,9 @@ test('lists the subnets of the host, and the other end of a point-to-point link'
 });
 
 test('returns the IPv4 address of the NIC with the default route', () => {
-  assert.equal(seen({ routes: [defaultVia('10.1.0.1', 3)] }).primary, '10.1.0.12');
-  assert.equal(seen({ routes: [defaultVia('fe80::1', 2, 0, 'v6')] }).primary, '10.0.0.12');
-  assert.equal(seen().primary, undefined);
+  assert.equal(seen({ routes: [defaultVia('10.1.0.1', 3)] }).primaryIp, '10.1.0.12');
+  assert.equal(seen({ routes: [defaultVia('fe80::1', 2, 0, 'v6')] }).primaryIp, '10.0.0.12');
+  assert.equal(seen().primaryIp, undefined);
 });
 
 test('does not depend on the order of its input', () => {

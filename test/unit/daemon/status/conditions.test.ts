@@ -46,7 +46,7 @@ class Bench {
       const allocationOf = (key: ServiceKey) => this.refusals.get(key) ?? byKey.get(key);
       const whereOf = (ip: Ip) => {
         const host = this.hosts.get(ip);
-        return host === undefined ? { reason: 'nobody has it' } : { place: `on ${host}` };
+        return host === undefined ? { reason: 'nobody has it' } : { location: `on ${host}` };
       };
       const wanted = (each: Service) => this.#wanted.of(each, allocationOf(each.key), whereOf);
       return this.isAllocator ? { services: this.store, wanted } : undefined;

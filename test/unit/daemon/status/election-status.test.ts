@@ -13,7 +13,7 @@ import { NO_SUBNET } from '../../../../src/daemon/status/vip-location.ts';
 import type { Report } from '../../../../src/election/effects.ts';
 import type { Election } from '../../../../src/election/election.ts';
 import type { ElectionOptions } from '../../../../src/election/election-types.ts';
-import type { MemberMeta, MemberName, SegmentKey, WantedAddress } from '../../../../src/election/types.ts';
+import type { MemberMeta, MemberName, SegmentKey, WantedVip } from '../../../../src/election/types.ts';
 import type { MemberUpdate } from '../../../../src/election/wire/message.ts';
 import { type Ip, parsePrefix } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
@@ -53,17 +53,17 @@ function update(host: number, fields: Partial<MemberMeta> = {}): MemberUpdate {
     state: 'alive',
     meta: meta(host, fields),
     by: undefined,
-    silence: undefined,
+    failure: undefined,
   };
 }
 
-function wanted(ip: Ip, nodes?: readonly string[]): readonly [Ip, WantedAddress] {
+function wanted(ip: Ip, nodes?: readonly string[]): readonly [Ip, WantedVip] {
   return [ip, { ip, nodes: nodes && new Set(nodes) }];
 }
 
 /** The election of h0, which knows h1 and h2 and the owner of each address. */
-function election(refusal?: ElectionOptions['refusal']): Election {
-  const one = oneElection({ meta: meta(0), now: NOW, refusal });
+function election(keyMismatchOf?: ElectionOptions['keyMismatchOf']): Election {
+  const one = oneElection({ meta: meta(0), now: NOW, keyMismatchOf });
   const addresses = new Map([
     wanted(MINE),
     wanted(THEIRS),
@@ -71,7 +71,7 @@ function election(refusal?: ElectionOptions['refusal']): Election {
     wanted(NOBODYS, []),
     wanted(VIRTUAL),
   ]);
-  one.step({ kind: 'wanted-changed', wanted: { addresses, excludedNodes: new Set(), fresh: true } }, NOW);
+  one.step({ kind: 'wanted-changed', wanted: { addresses, excludedNodes: new Set(), isFresh: true } }, NOW);
   const claims = [
     { ip: MINE, owner: 'h0' as MemberName, epoch: 3 },
     { ip: THEIRS, owner: 'h1' as MemberName, epoch: 4 },
@@ -279,7 +279,7 @@ test('unplacedLayer2Vips() gives the reason for each host when all are excluded 
   const one = election();
   const addresses = new Map([wanted(FREE), wanted(NOBODYS, ['n1'])]);
   const excludedNodes = new Set(['n0', 'n1', 'n2']);
-  one.step({ kind: 'wanted-changed', wanted: { addresses, excludedNodes, fresh: true } }, LATER);
+  one.step({ kind: 'wanted-changed', wanted: { addresses, excludedNodes, isFresh: true } }, LATER);
   const excluded = (host: number) => `h${host}: its node n${host} is excluded from load balancing`;
   assert.deepEqual(
     unplacedLayer2Vips(one, LATER).map(({ reason }) => reason),

@@ -25,12 +25,12 @@ import type {
 } from '../../../../src/daemon/types.ts';
 import type { Election } from '../../../../src/election/election.ts';
 import type {
-  AddressState,
+  AddressCheckState,
+  MemberFailure,
   MemberMeta,
   MemberName,
   Outage,
   SegmentKey,
-  Silence,
 } from '../../../../src/election/types.ts';
 import {
   advertisedOutage,
@@ -89,7 +89,7 @@ export type Situation = {
   readonly notReady?: readonly string[];
   readonly drained?: readonly string[];
   /** Hosts that are silent, and why. */
-  readonly silent?: Readonly<Record<string, Silence['why']>>;
+  readonly silent?: Readonly<Record<string, MemberFailure['why']>>;
   /** Hosts that are suspected, because their lbd restarts. */
   readonly restarting?: readonly string[];
   /** Hosts that refuse the gossip key of h1. */
@@ -400,7 +400,7 @@ class ToldHost {
     const election = oneElection({
       name: 'h1' as MemberName,
       meta: hasSubnet ? meta : { ...meta, segments: [] },
-      refusal: ({ name }) => (refusing.includes(name) ? 'refuses-key' : undefined),
+      keyMismatchOf: ({ name }) => (refusing.includes(name) ? 'refuses-key' : undefined),
       now,
     });
     for (let ago = STARTED_AGO_MS; ago > 0; ago -= 10) {
@@ -416,7 +416,7 @@ class ToldHost {
     for (const name of restarting) silent[name] = 'restarting';
     const members = OTHERS.map((name): MemberUpdate => {
       const why = silent[name];
-      const silence = why && { why, silentMs: 3_000, lifetimeLeftMs: 20_000 };
+      const failure = why && { why, silentMs: 3_000, lifetimeLeftMs: 20_000 };
       const gone = restarting.includes(name) ? 'suspect' : 'dead';
       const state = why === undefined ? 'alive' : gone;
       const by = state === 'alive' ? undefined : ('h2' as MemberName);
@@ -431,7 +431,7 @@ class ToldHost {
           ...saidBy(name, this.#situation),
         },
         by,
-        silence,
+        failure,
       };
     });
     const claims = Object.entries(owners).map(([ip, owner]) => ({
@@ -466,7 +466,7 @@ class ToldHost {
     );
     if (this.#situation.hadVirtual)
       this.#addVirtual(
-        virtualOf(plan).map((each) => ({ ...each, standing: 'here' })),
+        virtualOf(plan).map((each) => ({ ...each, placement: 'here' })),
         true,
       );
     this.#addVirtual(virtualOf(plan), plan.isComplete);
@@ -534,7 +534,10 @@ function metaOf(name: string, drained: readonly string[]): MemberMeta {
 }
 
 /** What a host says of the only [[address]], `api`. */
-function statesOf(name: string, { toml = '', failing = [] }: Situation): ReadonlyMap<string, AddressState> {
+function statesOf(
+  name: string,
+  { toml = '', failing = [] }: Situation,
+): ReadonlyMap<string, AddressCheckState> {
   return new Map(toml.includes('[[address]]') ? [['api', failing.includes(name) ? 'unable' : 'able']] : []);
 }
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { Ring, type RingNews } from '../../../../src/election/failure-detector/ring.ts';
+import { Ring, type RingUpdate } from '../../../../src/election/failure-detector/ring.ts';
 import type { Endpoint, MemberName, SegmentKey } from '../../../../src/election/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
@@ -15,9 +15,9 @@ function endpointOf(index: number): Endpoint {
   return { ip: `10.0.${index >> 8}.${index & 255}` as Ip, port: 7946 };
 }
 
-function news(index: number, incarnation: number, alive: boolean, at = index): RingNews {
+function news(index: number, incarnation: number, isAlive: boolean, at = index): RingUpdate {
   const to = endpointOf(at);
-  return { name: nameOf(index), to, gossip: to, incarnation, alive, lifetimeMs: 4_000 };
+  return { name: nameOf(index), to, gossipEndpoint: to, incarnation, isAlive, lifetimeMs: 4_000 };
 }
 
 function ringOf(self: number, count: number, alive: (index: number) => boolean = () => true): Ring {
@@ -63,7 +63,7 @@ test('neighbours() also returns the next member beyond one that is suspected or 
   assert.ok(after && before && found.includes(after) && found.includes(before));
   const silent = ring.get(before);
   assert.ok(silent);
-  silent.silent = true;
+  silent.hasFailed = true;
   assert.equal(neighboursOf(ring).length, 4);
   assert.equal(neighboursOf(ringOf(0, 30, (index) => index === 17)).length, 5);
   assert.deepEqual(new Set(neighboursOf(ringOf(0, 3, () => false))), new Set([nameOf(1), nameOf(2)]));
@@ -114,10 +114,10 @@ test('randomMember() returns each of the other members, and undefined for a host
   const ring = ringOf(0, 6);
   const seen = new Set<MemberName>();
   for (let round = 0; round < 200; round++) {
-    const member = ring.any(random);
+    const member = ring.randomMember(random);
     assert.ok(member);
     seen.add(member.name);
   }
   assert.equal(seen.size, 5);
-  assert.equal(ringOf(0, 1).any(random), undefined);
+  assert.equal(ringOf(0, 1).randomMember(random), undefined);
 });

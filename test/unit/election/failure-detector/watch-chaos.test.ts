@@ -115,7 +115,7 @@ test('the failure detector converges after faults of every kind, and an isolated
       assert.ok(watch.mayRenew(DATA) && watch.mayRenew(STORAGE));
       for (const peer of watch.peers()) {
         assert.ok(
-          peer.armed && peer.connected && !peer.udpLost && peer.silence === undefined,
+          peer.armed && peer.connected && !peer.udpLost && peer.failure === undefined,
           `seed ${seed}`,
         );
       }

@@ -22,7 +22,10 @@ function farewell(
   const { name: from, incarnation } = host;
   for (const other of network.hosts) {
     if (other === host) continue;
-    other.watch.farewell({ kind: 'farewell', from, incarnation, why, lifetimeLeftMs }, network.clock(other));
+    other.watch.receiveFarewell(
+      { kind: 'farewell', from, incarnation, why, lifetimeLeftMs },
+      network.clock(other),
+    );
   }
 }
 
@@ -47,8 +50,8 @@ test('the failure detector reports an exited process within 25 ms of its connect
       network.run(2_000);
       const verdicts = network.of('verdict');
       assert.deepEqual(verdicts.map(({ host }) => host).sort(), watchers);
-      for (const { at, silence } of verdicts) {
-        assert.equal(silence.why, 'process-gone');
+      for (const { at, failure } of verdicts) {
+        assert.equal(failure.why, 'process-gone');
         assert.ok(at - endedAt <= 25, `${at - endedAt}`);
       }
     }
@@ -72,7 +75,7 @@ test('the failure detector connects again to a neighbour that ended just before 
   const network = settled({ hosts: 2 });
   const [host, other] = [network.host(0), network.host(1)];
   network.killProcess(other);
-  host.watch.doubtAll(network.clock(host));
+  host.watch.startConfirmations(network.clock(host));
   network.run(280);
   assert.ok(host.watch.isIsolated(DATA));
   network.restart(other);
@@ -130,9 +133,9 @@ test('the failure detector reports a host that does not return from an announced
   network.run(4_000);
   const verdicts = network.of('verdict');
   assert.equal(verdicts.length, 2);
-  for (const { at, silence } of verdicts) {
-    assert.equal(silence.why, 'restarting');
-    assert.equal(silence.lifetimeEndsAt, saidAt + 3_000);
+  for (const { at, failure } of verdicts) {
+    assert.equal(failure.why, 'restarting');
+    assert.equal(failure.lifetimeEndsAt, saidAt + 3_000);
     assert.ok(at - saidAt > 300 && at - saidAt < 700, `${at - saidAt}`);
   }
 });
@@ -145,7 +148,7 @@ test('the failure detector accepts the announcement of a restart that it reads a
   farewell(network, host, 'restarting', 3_000);
   network.run(4_000);
   assert.deepEqual(
-    network.of('verdict').map(({ silence }) => silence.why),
+    network.of('verdict').map(({ failure }) => failure.why),
     ['restarting', 'restarting'],
   );
 });
@@ -196,7 +199,7 @@ test('the failure detector accepts a host that restarts after the failure report
       [incarnation, incarnation],
     );
     assert.equal(network.of('verdict').length, 2);
-    for (const other of network.hosts) assert.equal(other.watch.silence(host.name, DATA), undefined);
+    for (const other of network.hosts) assert.equal(other.watch.failure(host.name, DATA), undefined);
   }
 });
 
@@ -274,7 +277,7 @@ test('the failure detector closes the ring around a dead host: the hosts on eith
   network.run(500);
   network.kill(right);
   network.run(300);
-  assert.notEqual(left.watch.silence(right.name, DATA), undefined);
+  assert.notEqual(left.watch.failure(right.name, DATA), undefined);
   network.tell(victim, 'dead');
   network.tell(right, 'dead');
   network.run(300);
@@ -306,7 +309,7 @@ test('the failure detector reports a host on the segment whose NIC failed, and n
 test('the failure detector ignores a heartbeat that arrives over another segment than its own', () => {
   const network = settled({ hosts: 2, segments: [DATA, STORAGE] });
   const [one, other] = [network.host(0), network.host(1)];
-  const before = one.watch.peers().find(({ segment }) => segment === DATA)?.lastHeardAt;
+  const before = one.watch.peers().find(({ segment }) => segment === DATA)?.lastSeenAt;
   const beat = {
     kind: 'heartbeat',
     from: other.name,
@@ -323,9 +326,9 @@ test('the failure detector ignores a heartbeat that arrives over another segment
     lifetimeLeftMs: 0,
   } as const;
   const from = network.member(other, 'alive').meta.endpoint;
-  one.watch.heartbeat(beat, from, STORAGE, undefined, network.clock(one));
-  one.watch.heartbeat(beat, from, undefined, undefined, network.clock(one));
-  assert.equal(one.watch.peers().find(({ segment }) => segment === DATA)?.lastHeardAt, before);
+  one.watch.receiveHeartbeat(beat, from, STORAGE, undefined, network.clock(one));
+  one.watch.receiveHeartbeat(beat, from, undefined, undefined, network.clock(one));
+  assert.equal(one.watch.peers().find(({ segment }) => segment === DATA)?.lastSeenAt, before);
   assert.equal(one.out.length, 0);
 });
 

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Effect } from '../../../../src/election/effects.ts';
-import { Watch } from '../../../../src/election/failure-detector/watch.ts';
+import { FailureDetector } from '../../../../src/election/failure-detector/watch.ts';
 import {
-  ASKS_PER_SLOT,
-  SEGMENT_ASKS,
-  watchTiming,
+  detectorTiming,
+  PROBES_PER_ROUND,
+  SEGMENT_PROBES,
 } from '../../../../src/election/failure-detector/watch-timing.ts';
 import { type ElectionSettings, PROFILES } from '../../../../src/election/settings.ts';
 import type { Member, MemberName, SegmentKey } from '../../../../src/election/types.ts';
@@ -39,7 +39,7 @@ function memberOf(name: MemberName, index: number): Member {
 }
 
 class Lone {
-  readonly watch: Watch;
+  readonly watch: FailureDetector;
   readonly out: Effect[] = [];
   readonly peers: readonly MemberName[];
   readonly #members: ReadonlyMap<MemberName, Member>;
@@ -49,7 +49,7 @@ class Lone {
 
   constructor(settings: ElectionSettings, peers: number, now: Instant) {
     this.peers = Array.from({ length: peers }, (_, index) => `peer-${index}` as MemberName);
-    this.watch = new Watch({
+    this.watch = new FailureDetector({
       name: SELF,
       settings,
       random: seededRandom(7),
@@ -58,7 +58,7 @@ class Lone {
       lifetimeLeftMs: () => undefined,
       lifetimeMs: () => 0,
       incarnation: () => 1,
-      isTakingOver: () => false,
+      hasPendingFailover: () => false,
     });
     const names = [SELF, ...this.peers];
     this.#members = new Map(names.map((name, index) => [name, memberOf(name, index + 1)]));
@@ -84,7 +84,7 @@ class Lone {
       tableDigest: 0,
       lifetimeLeftMs: undefined,
     };
-    this.watch.heartbeat(
+    this.watch.receiveHeartbeat(
       beat,
       this.#members.get(from)?.meta.endpoint ?? assert.fail(),
       SEGMENT,
@@ -118,8 +118,8 @@ function frequency({ settings, peers, loss, only }: Trial, windows: number): num
   const random = seededRandom(Math.round(loss * 1_000) + peers);
   const lost = (packets: number) => random() >= (1 - loss) ** packets;
   let errors = 0;
-  const timing = watchTiming(settings);
-  const windowMs = only ? timing.inquireAfterMs + timing.inquiryMs : timing.isolationMs;
+  const timing = detectorTiming(settings);
+  const windowMs = only ? timing.indirectProbeAfterMs + timing.inquiryMs : timing.isolationMs;
   let at = 1_000;
   let lone = new Lone(settings, peers, instant(at));
   for (let round = 0; round < windows; round++) {
@@ -154,7 +154,7 @@ function frequency({ settings, peers, loss, only }: Trial, windows: number): num
         if (message.kind === 'ping-request' && !lost(4)) heard = true;
       }
     }
-    const wrong = lone.watch.take().some(({ kind }) => kind === 'verdict' || kind === 'isolated');
+    const wrong = lone.watch.takeEvents().some(({ kind }) => kind === 'verdict' || kind === 'isolated');
     assert.ok(!(wrong && heard) || at === start + windowMs, 'judged although heard');
     if (wrong) errors += 1;
     at = Math.max(at, start) + 1;
@@ -164,19 +164,19 @@ function frequency({ settings, peers, loss, only }: Trial, windows: number): num
 }
 
 function verdictOdds(p: number, k: number, settings = LAN): number {
-  const timing = watchTiming(settings);
-  const s = (timing.inquireAfterMs - timing.nudgeAfterMs) / timing.everyMs;
-  const i = timing.inquiryMs / timing.everyMs;
+  const timing = detectorTiming(settings);
+  const s = (timing.indirectProbeAfterMs - timing.directProbeAfterMs) / timing.probeEveryMs;
+  const i = timing.inquiryMs / timing.probeEveryMs;
   const a = 1 - (1 - p) ** 2;
   const b = 1 - (1 - p) ** 4;
-  return p ** 3 * a ** (ASKS_PER_SLOT * s) * (a ** ASKS_PER_SLOT * b ** k) ** i;
+  return p ** 3 * a ** (PROBES_PER_ROUND * s) * (a ** PROBES_PER_ROUND * b ** k) ** i;
 }
 
 function isolationOdds(p: number, n: number, settings = LAN): number {
-  const timing = watchTiming(settings);
-  const s = (timing.isolationMs - timing.isolationAskMs) / timing.everyMs;
+  const timing = detectorTiming(settings);
+  const s = (timing.isolationMs - timing.isolationProbeAfterMs) / timing.probeEveryMs;
   const a = 1 - (1 - p) ** 2;
-  return p ** (2 * n) * a ** ((SEGMENT_ASKS + ASKS_PER_SLOT * n) * s);
+  return p ** (2 * n) * a ** ((SEGMENT_PROBES + PROBES_PER_ROUND * n) * s);
 }
 
 function assertNear(measured: number, expected: number, what: string): void {
@@ -238,7 +238,7 @@ test('the failure detector sends as many probes before a failure report when its
       )
         asks++;
     }
-    const verdict = lone.watch.take().find(({ kind }) => kind === 'verdict');
+    const verdict = lone.watch.takeEvents().find(({ kind }) => kind === 'verdict');
     if (verdict === undefined) continue;
     assert.ok(now >= 200 && now <= 400, `${now}`);
     assert.ok(asks >= 10, `${asks} asks`);
@@ -252,12 +252,12 @@ test('the failure detector does not count silence while this host stalls', () =>
   for (const name of lone.peers) lone.hear(name, 0, instant(0));
   lone.watch.advance(instant(LAN.heartbeatMs + LAN.overrunMs + 500));
   assert.deepEqual(
-    lone.watch.take().map(({ kind }) => kind),
+    lone.watch.takeEvents().map(({ kind }) => kind),
     ['unconfirmed'],
   );
   assert.equal(lone.watch.mayRenew(SEGMENT), false);
   for (let now = 600; now < 740; now += 10) {
     lone.watch.advance(instant(now));
-    assert.deepEqual(lone.watch.take(), []);
+    assert.deepEqual(lone.watch.takeEvents(), []);
   }
 });

@@ -9,7 +9,7 @@ function settled(options: ConstructorParameters<typeof Network>[0]): Network {
   const network = new Network({ pulses: 'all', ...options });
   network.run(2_000);
   assert.deepEqual(network.events, []);
-  assert.ok(network.hosts.every(({ watch }) => watch.isCalm));
+  assert.ok(network.hosts.every(({ watch }) => watch.isIdle));
   return network;
 }
 
@@ -45,7 +45,7 @@ test('the failure detector opens a connection that has ended within 1.5 s, also 
 test('the failure detector sends heartbeats at the normal rate when there are no pulses', () => {
   const network = new Network({ hosts: 3, seed: 3 });
   network.run(2_000);
-  assert.ok(network.hosts.every(({ watch }) => !watch.isCalm));
+  assert.ok(network.hosts.every(({ watch }) => !watch.isIdle));
   assert.ok(sentIn(network, 1_000) >= 3 * 2 * 19);
 });
 
@@ -78,15 +78,15 @@ test('the failure detector reports a dead host as soon after its last pulse as a
     network.run(1_000);
     const verdicts = network.of('verdict');
     assert.equal(verdicts.length, 2);
-    for (const { at, name, silence } of verdicts) {
+    for (const { at, name, failure } of verdicts) {
       assert.equal(name, victim.name);
-      const lastMs = from - silence.lastHeardAt;
+      const lastMs = from - failure.lastHeardAt;
       assert.ok(lastMs >= -1 && lastMs <= 52, `last heard ${lastMs} ms before it died`);
       // No host reports a renewal, yet all know of it.
-      assert.ok(isLeaseEnd(silence.lifetimeEndsAt, silence.lastHeardAt), `${silence.lifetimeEndsAt}`);
+      assert.ok(isLeaseEnd(failure.lifetimeEndsAt, failure.lastHeardAt), `${failure.lifetimeEndsAt}`);
       assert.ok(
-        at - silence.lastHeardAt >= 200 && at - silence.lastHeardAt <= 212,
-        `${at - silence.lastHeardAt}`,
+        at - failure.lastHeardAt >= 200 && at - failure.lastHeardAt <= 212,
+        `${at - failure.lastHeardAt}`,
       );
     }
   }
@@ -97,7 +97,7 @@ test('the failure detector sends changes to its neighbours until each has acknow
   const [host, other] = [network.host(0), network.host(1)];
   for (let round = 0; round < 20; round++) {
     host.incarnation += 1;
-    assert.equal(host.watch.isCalm, false);
+    assert.equal(host.watch.isIdle, false);
     network.loss = 0.3;
     // Any event makes it send heartbeats again.
     network.tell(other, 'alive', [host]);
@@ -105,7 +105,7 @@ test('the failure detector sends changes to its neighbours until each has acknow
     network.loss = 0;
     // A host that lost some of them may have asked for more over TCP, which continues for 5 s.
     network.run(5_500);
-    assert.equal(host.watch.isCalm, true, `round ${round}`);
+    assert.equal(host.watch.isIdle, true, `round ${round}`);
   }
   assert.deepEqual(network.of('verdict'), []);
 });
@@ -122,7 +122,7 @@ test('the failure detector learns from its neighbours of a stall that its clock 
     const [found] = network.of('unconfirmed').filter(({ host: name }) => name === host.name);
     assert.ok(found !== undefined && found.at - wokenAt <= 110, `${found && found.at - wokenAt} ms`);
     network.run(QUIET_MS);
-    assert.ok(network.hosts.every(({ watch }) => watch.isCalm));
+    assert.ok(network.hosts.every(({ watch }) => watch.isIdle));
   }
 });
 
@@ -132,14 +132,14 @@ test('the failure detector keeps sending heartbeats while it probes a neighbour 
   network.passes = ({ from, to, segment }) => segment !== STORAGE || (from !== cut && to !== cut);
   network.run(160);
   const watchers = [cut, ...network.host(0).watch.neighbours(STORAGE)];
-  for (const { name, watch } of network.hosts) assert.equal(watch.isCalm, !watchers.includes(name), name);
+  for (const { name, watch } of network.hosts) assert.equal(watch.isIdle, !watchers.includes(name), name);
   network.passes = () => true;
   // A neighbour that asked over TCP gets heartbeats for 5 s more.
   network.run(5_200);
-  assert.ok(network.hosts.every(({ watch }) => watch.isCalm));
+  assert.ok(network.hosts.every(({ watch }) => watch.isIdle));
   const host = network.host(1);
-  host.watch.doubtAll(network.clock(host));
-  assert.equal(host.watch.isCalm, false);
+  host.watch.startConfirmations(network.clock(host));
+  assert.equal(host.watch.isIdle, false);
 });
 
 test('the failure detector does not mistake lost pulse packets for a stall of the sender', () => {

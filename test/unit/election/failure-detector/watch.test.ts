@@ -66,15 +66,15 @@ test('both neighbours of a dead host declare it failed 150 to 210 ms after its l
       network.run(3_000);
       const verdicts = network.of('verdict');
       assert.deepEqual(verdicts.map(({ host }) => host).sort(), watchers);
-      for (const { at, name, silence, incarnation } of verdicts) {
+      for (const { at, name, failure, incarnation } of verdicts) {
         assert.equal(name, victim.name);
         assert.equal(incarnation, 1);
-        assert.equal(silence.why, 'silent');
-        assert.ok(silence.lastHeardAt <= diedAt + 1 && silence.lastHeardAt > diedAt - 55);
-        assert.ok(isLeaseEnd(silence.lifetimeEndsAt, silence.lastHeardAt), `${silence.lifetimeEndsAt}`);
+        assert.equal(failure.why, 'silent');
+        assert.ok(failure.lastHeardAt <= diedAt + 1 && failure.lastHeardAt > diedAt - 55);
+        assert.ok(isLeaseEnd(failure.lifetimeEndsAt, failure.lastHeardAt), `${failure.lifetimeEndsAt}`);
         assert.ok(
-          at - silence.lastHeardAt >= 150 && at - silence.lastHeardAt <= 210,
-          `${at - silence.lastHeardAt}`,
+          at - failure.lastHeardAt >= 150 && at - failure.lastHeardAt <= 210,
+          `${at - failure.lastHeardAt}`,
         );
       }
       assert.equal(network.of('isolated').length, 0);
@@ -121,7 +121,7 @@ test('during a failover, a host knows whether its packets arrived within the las
   const network = settled({ hosts: 5, reference: true });
   const standby = network.host(2);
   const unansweredMs = (): number =>
-    network.clock(standby) - (standby.watch.answered(DATA)?.until ?? Number.NaN);
+    network.clock(standby) - (standby.watch.replyEvidence(DATA)?.until ?? Number.NaN);
   standby.isTakingOver = true;
   network.run(PROFILES.lan.heartbeatMs + 5);
   for (let look = 0; look < 50; look++) {
@@ -146,7 +146,7 @@ test('a host that cannot receive is isolated, reports no failure, and announces 
     [deaf.name],
   );
   const verdicts = network.of('verdict');
-  assert.deepEqual(verdicts.map(({ host, silence }) => `${host} ${silence.why}`).sort(), [
+  assert.deepEqual(verdicts.map(({ host, failure }) => `${host} ${failure.why}`).sort(), [
     `${watchers[0]} isolated`,
     `${watchers[1]} isolated`,
   ]);
@@ -266,7 +266,7 @@ test('a host is isolated 150 ms after the last packet received, never later, and
     for (const seed of SEEDS) {
       const network = settled({ hosts: 2 + (seed % 9), seed, reference });
       const victim = network.host(0);
-      const heard = Math.max(...victim.watch.peers().map(({ lastHeardAt }) => lastHeardAt));
+      const heard = Math.max(...victim.watch.peers().map(({ lastSeenAt }) => lastSeenAt));
       cut(network, victim);
       const cutAt = network.now;
       network.run(2_000);
@@ -319,7 +319,7 @@ test('a host that holds its VIPs while isolated reports neither a release nor a 
   assert.equal(deaf.watch.isIsolated(DATA), true);
   assert.equal(deaf.watch.mayRenew(DATA), true);
   assert.deepEqual(network.of('verdict'), []);
-  deaf.watch.setReleases(true);
+  deaf.watch.setReleasesVips(true);
   network.run(500);
   assert.equal(deaf.watch.mayRenew(DATA), false);
   assert.equal(network.of('verdict').length, 2);
@@ -466,9 +466,9 @@ test("the failure detector meets each profile's limits: no event at its latency 
     const cutAt = network.now;
     cut(network, victim);
     network.run(judgeMs * 3);
-    for (const { host, at, silence } of network.of('verdict')) {
+    for (const { host, at, failure } of network.of('verdict')) {
       assert.ok(
-        host !== victim.name && Math.abs(at - silence.lastHeardAt - judgeMs) <= settings.inquiryEveryMs,
+        host !== victim.name && Math.abs(at - failure.lastHeardAt - judgeMs) <= settings.inquiryEveryMs,
       );
     }
     assert.equal(network.of('verdict').length, 2);

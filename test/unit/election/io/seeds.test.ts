@@ -28,7 +28,7 @@ for (const { alone, pauseMs } of [
 ]) {
   test(`Seeds are contacted again after 0.5 to 1.5 times ${pauseMs} ms, at a different time on each host`, () => {
     const pauses = hosts().map((seeds) => {
-      seeds.take(START, alone, isNobody);
+      seeds.takeDue(START, alone, isNobody);
       return (seeds.deadline() - START) / pauseMs;
     });
     const [least, most] = [Math.min(...pauses), Math.max(...pauses)];
@@ -39,32 +39,32 @@ for (const { alone, pauseMs } of [
 }
 
 test('Seeds are contacted in a different order by each host', () => {
-  const first = hosts().map((seeds) => seeds.take(START, false, isNobody)[0]?.ip);
+  const first = hosts().map((seeds) => seeds.takeDue(START, false, isNobody)[0]?.ip);
   for (const { ip } of ENDPOINTS) assert.ok(first.filter((one) => one === ip).length < 50, ip);
 });
 
 test('Seeds are contacted sooner when an unknown host appears, but not repeatedly', () => {
   const seeds = new Seeds(seededRandom(1));
-  seeds.askSoon(START);
+  seeds.contactSoon(START);
   assert.equal(seeds.deadline(), NEVER, 'there are no seeds');
   seeds.replace(ENDPOINTS, START);
-  seeds.take(START, false, isNobody);
+  seeds.takeDue(START, false, isNobody);
   const later = after(START, 2_000);
-  seeds.askSoon(later);
+  seeds.contactSoon(later);
   assert.equal(seeds.deadline(), later);
-  seeds.take(later, false, isNobody);
-  seeds.askSoon(after(later, 1));
+  seeds.takeDue(later, false, isNobody);
+  seeds.contactSoon(after(later, 1));
   assert.equal(seeds.deadline(), after(later, 250));
 });
 
 test('A host that was alone for a long time contacts all its seeds within seconds when another host appears', () => {
   const seeds = new Seeds(seededRandom(1));
   seeds.replace(ENDPOINTS, START);
-  while (seeds.deadline() < after(START, 60_000)) seeds.take(seeds.deadline(), true, isNobody);
+  while (seeds.deadline() < after(START, 60_000)) seeds.takeDue(seeds.deadline(), true, isNobody);
   const shownAt = after(START, 60_000);
-  seeds.askSoon(shownAt);
+  seeds.contactSoon(shownAt);
   const asked = new Set<Endpoint>();
   while (seeds.deadline() < after(shownAt, 3_000))
-    for (const seed of seeds.take(seeds.deadline(), true, isNobody)) asked.add(seed);
+    for (const seed of seeds.takeDue(seeds.deadline(), true, isNobody)) asked.add(seed);
   assert.equal(asked.size, ENDPOINTS.length);
 });

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   BroadcastQueue,
-  QUEUED_CLAIMS_LIMIT,
-  QUEUED_MEMBERS_LIMIT,
+  MAX_QUEUED_CLAIMS,
+  MAX_QUEUED_MEMBERS,
 } from '../../../../src/election/membership/broadcast-queue.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
 import { updateBytes } from '../../../../src/election/wire/codec-updates.ts';
@@ -19,7 +19,7 @@ function member(name: string, incarnation = 1, by?: string): MemberUpdate {
   const state = by === undefined ? 'alive' : 'suspect';
   const meta = by === undefined ? metaAt(ENDPOINT) : undefined;
   const names = { name: name as MemberName, by: by as MemberName | undefined };
-  return { kind: 'member', incarnation, state, meta, silence: undefined, ...names };
+  return { kind: 'member', incarnation, state, meta, failure: undefined, ...names };
 }
 
 function claim(number: number): ClaimUpdate {
@@ -88,11 +88,11 @@ test('the queue is bounded, and drops the updates sent most often first', () => 
   const queue = new BroadcastQueue();
   queue.putMember(member('travelled'), undefined);
   queue.take(1_200, 1, 8, T0);
-  for (let index = 0; index < QUEUED_MEMBERS_LIMIT; index++) queue.putMember(member(`m${index}`), undefined);
-  for (let index = 0; index < QUEUED_CLAIMS_LIMIT + 10; index++) queue.putClaim(claim(index));
-  assert.equal(queue.size, QUEUED_MEMBERS_LIMIT + QUEUED_CLAIMS_LIMIT);
+  for (let index = 0; index < MAX_QUEUED_MEMBERS; index++) queue.putMember(member(`m${index}`), undefined);
+  for (let index = 0; index < MAX_QUEUED_CLAIMS + 10; index++) queue.putClaim(claim(index));
+  assert.equal(queue.size, MAX_QUEUED_MEMBERS + MAX_QUEUED_CLAIMS);
   queue.dropMember('travelled' as MemberName);
-  assert.equal(queue.size, QUEUED_MEMBERS_LIMIT + QUEUED_CLAIMS_LIMIT, 'it was gone');
+  assert.equal(queue.size, MAX_QUEUED_MEMBERS + MAX_QUEUED_CLAIMS, 'it was gone');
 });
 
 test('take() computes the ages in a failure report at the time of sending', () => {
@@ -101,7 +101,7 @@ test('take() computes the ages in a failure report at the time of sending', () =
   queue.putMember(member('a', 1, 'b'), silence);
   const ages = (now: number) => {
     const [update] = queue.take(1_200, 1, 8, instant(now));
-    return update?.kind === 'member' ? update.silence : undefined;
+    return update?.kind === 'member' ? update.failure : undefined;
   };
   assert.deepEqual(ages(5_000), { why: 'silent', silentMs: 200, lifetimeLeftMs: 4_000 });
   assert.deepEqual(ages(9_500), { why: 'silent', silentMs: 4_700, lifetimeLeftMs: 0 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { IndirectProbes, RELAY_LIMIT } from '../../../../src/election/membership/indirect-probes.ts';
+import { IndirectProbes, MAX_RELAYED_PINGS } from '../../../../src/election/membership/indirect-probes.ts';
 import { KeyedRateLimit } from '../../../../src/election/membership/keyed-rate-limit.ts';
 import { Seeds } from '../../../../src/election/membership/seeds.ts';
 import type { Endpoint } from '../../../../src/election/types.ts';
@@ -21,13 +21,13 @@ test('KeyedRateLimit allows each key once per interval, and limits all keys toge
 test('IndirectProbes rejects requests over its limit, and forwards late acks for a while', () => {
   const indirectProbes = new IndirectProbes();
   const requester = { to: { ip: '10.0.0.1' as Ip, port: 7946 }, seq: 1 };
-  for (let seq = 0; seq < RELAY_LIMIT; seq++)
+  for (let seq = 0; seq < MAX_RELAYED_PINGS; seq++)
     assert.equal(indirectProbes.add(seq, requester, instant(100)), true);
-  assert.equal(indirectProbes.add(RELAY_LIMIT, requester, instant(100)), false);
+  assert.equal(indirectProbes.add(MAX_RELAYED_PINGS, requester, instant(100)), false);
   assert.equal(indirectProbes.deadline(), 100);
   let nacks = 0;
   while (indirectProbes.takeOverdue(instant(100), 500) !== undefined) nacks += 1;
-  assert.equal(nacks, RELAY_LIMIT);
+  assert.equal(nacks, MAX_RELAYED_PINGS);
   assert.equal(indirectProbes.deadline(), NEVER);
   assert.equal(indirectProbes.acked(3)?.seq, 1, 'a late answer is still passed on');
   assert.equal(indirectProbes.takeOverdue(instant(700), 500), undefined);
@@ -43,13 +43,13 @@ test('Seeds are contacted a few at a time, with backoff while this host is alone
   const pauses: number[] = [];
   let askedAllAt: Instant | undefined;
   for (let now = seeds.deadline(), count = 0; count < 30; count++) {
-    const chosen = seeds.take(now, true, ({ ip }) => ip === '10.0.0.6');
+    const chosen = seeds.takeDue(now, true, ({ ip }) => ip === '10.0.0.6');
     assert.equal(new Set(chosen).size, 3);
     for (const endpoint of chosen) asked.add(endpoint);
     if (asked.size === 5) askedAllAt ??= now;
     pauses.push(seeds.deadline() - now);
     assert.deepEqual(
-      seeds.take(after(now, 1), true, () => false),
+      seeds.takeDue(after(now, 1), true, () => false),
       [],
     );
     now = seeds.deadline();
@@ -60,5 +60,5 @@ test('Seeds are contacted a few at a time, with backoff while this host is alone
     'each seed is asked once before any is asked again',
   );
   assert.ok((pauses[0] ?? 0) < 400 && Math.max(...pauses) <= 12_000);
-  assert.equal(seeds.take(seeds.deadline(), false, () => false).length, 1);
+  assert.equal(seeds.takeDue(seeds.deadline(), false, () => false).length, 1);
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { MEMBER_LIMIT, MemberTable } from '../../../../src/election/membership/member-table.ts';
+import { MAX_MEMBERS, MemberTable } from '../../../../src/election/membership/member-table.ts';
 import type { MemberName, MemberState } from '../../../../src/election/types.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 import { instant } from '../../../../src/lib/time.ts';
@@ -19,7 +19,7 @@ test('a full table evicts the member that has been dead longest, but none that t
   put('needed', 'dead', 1);
   put('old', 'dead', 2);
   put('recent', 'dead', 3);
-  for (let count = table.all.size; count < MEMBER_LIMIT; count++) put(`h${count}`, 'alive', 4);
+  for (let count = table.all.size; count < MAX_MEMBERS; count++) put(`h${count}`, 'alive', 4);
   assert.ok(put('first', 'alive', 5));
   assert.ok(put('second', 'alive', 5));
   assert.deepEqual(forgotten, ['old', 'recent']);

@@ -3,11 +3,11 @@ import { test } from 'node:test';
 import { ProbeSchedule } from '../../../../src/election/membership/probe-schedule.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 
-type Item = { readonly id: number; place: number };
+type Item = { readonly id: number; position: number };
 
 function filled(count: number, seed = 1): { schedule: ProbeSchedule<Item>; items: Item[] } {
   const schedule = new ProbeSchedule<Item>(seededRandom(seed));
-  const items = Array.from({ length: count }, (_, id) => ({ id, place: -1 }));
+  const items = Array.from({ length: count }, (_, id) => ({ id, position: -1 }));
   for (const item of items) schedule.add(item);
   return { schedule, items };
 }
@@ -45,7 +45,7 @@ test('no member waits longer than two rounds, whichever others join and leave', 
       present.delete(gone.id);
     }
     if (random() < 0.3 && present.size < 60) {
-      const fresh = { id: 1_000 + turn, place: -1 };
+      const fresh = { id: 1_000 + turn, position: -1 };
       schedule.add(fresh);
       present.set(fresh.id, fresh);
       lastTurn.set(fresh.id, turn);

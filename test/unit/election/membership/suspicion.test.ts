@@ -44,21 +44,21 @@ test('fewer confirmations are enough when fewer members can confirm', () => {
 
 test('shorten() only shortens the wait', () => {
   const suspect = suspicion();
-  assert.equal(suspect.hasten(1_200, instant(500)), true);
+  assert.equal(suspect.shorten(1_200, instant(500)), true);
   assert.equal(suspect.endsAt(), 1_700);
-  assert.equal(suspect.hasten(1_200, instant(600)), false);
+  assert.equal(suspect.shorten(1_200, instant(600)), false);
   assert.equal(suspect.endsAt(), 1_700);
-  assert.equal(suspect.isOnlyOf(A), true);
+  assert.equal(suspect.isOnlyAccuser(A), true);
 });
 
 test('postpone() extends the wait of a suspect, and restart() starts it again', () => {
   const suspect = suspicion(0);
-  suspect.asked = 2;
-  suspect.shift(300);
+  suspect.pingCount = 2;
+  suspect.postpone(300);
   assert.equal(suspect.endsAt(), 1_300);
   suspect.restart(instant(1_250));
   assert.equal(suspect.endsAt(), 2_250);
-  assert.equal(suspect.asked, 0);
+  assert.equal(suspect.pingCount, 0);
 });
 
 test('SuspicionTimers ends the earliest suspicion first, after two last-chance pings, and postpone() delays all', () => {
@@ -66,7 +66,7 @@ test('SuspicionTimers ends the earliest suspicion first, after two last-chance p
   timers.set(A, suspicion(), 500);
   timers.set(B, suspicion(0), 500);
   assert.equal(timers.deadline(), 500);
-  timers.shift(200);
+  timers.postpone(200);
   assert.equal(timers.deadline(), 700);
   assert.equal(timers.step(instant(699), 500), undefined);
   const steps = [];

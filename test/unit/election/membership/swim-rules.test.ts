@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Effect, Report } from '../../../../src/election/effects.ts';
-import { MEMBER_LIMIT } from '../../../../src/election/membership/member-table.ts';
+import { MAX_MEMBERS } from '../../../../src/election/membership/member-table.ts';
 import { MAX_INCARNATION_JUMP } from '../../../../src/election/membership/membership.ts';
 import { Swim } from '../../../../src/election/membership/swim.ts';
 import { PROFILES } from '../../../../src/election/settings.ts';
@@ -30,12 +30,12 @@ const SELF = name(0);
 
 function alive(number: number, incarnation = 1): MemberUpdate {
   const meta = metaAt(endpoint(number));
-  const rest = { meta, by: undefined, silence: undefined };
+  const rest = { meta, by: undefined, failure: undefined };
   return { kind: 'member', name: name(number), incarnation, state: 'alive', ...rest };
 }
 
 function said(of: number, state: MemberUpdate['state'], incarnation: number, by?: number): MemberUpdate {
-  const rest = { meta: undefined, by: by === undefined ? undefined : name(by), silence: undefined };
+  const rest = { meta: undefined, by: by === undefined ? undefined : name(by), failure: undefined };
   return { kind: 'member', name: name(of), incarnation, state, ...rest };
 }
 
@@ -62,7 +62,7 @@ class Bench {
       random: seededRandom(1),
       out: this.out,
       now: T0,
-      heardAt: (member) => (this.watched.some((number) => name(number) === member) ? this.now : undefined),
+      lastSeenAt: (member) => (this.watched.some((number) => name(number) === member) ? this.now : undefined),
     });
     const members = Array.from({ length: others }, (_, index) => alive(index + 1));
     if (others > 0) this.swim.merge(members, T0);
@@ -70,7 +70,7 @@ class Bench {
   }
 
   hear(from: number, ...updates: readonly Update[]): void {
-    this.swim.heard(gossip(from, ...updates), endpoint(from), this.now);
+    this.swim.receive(gossip(from, ...updates), endpoint(from), this.now);
   }
 
   /** Moves the clock on by `ms`, one timer at a time. */
@@ -92,7 +92,7 @@ class Bench {
       if (effect?.kind !== 'send' || effect.message.kind !== 'ping') continue;
       const { target, seq } = effect.message;
       if (!this.answering(Number(target.slice(1)))) continue;
-      this.swim.heard({ kind: 'ack', from: target, seq, updates: [] }, effect.to, this.now);
+      this.swim.receive({ kind: 'ack', from: target, seq, updates: [] }, effect.to, this.now);
     }
   }
 
@@ -131,9 +131,9 @@ class Bench {
 test('receive() answers a ping for this host and ignores a ping for any other', () => {
   const bench = new Bench(1);
   const ping = { kind: 'ping', from: name(1), seq: 7, updates: [] } as const;
-  bench.swim.heard({ ...ping, target: name(9) }, endpoint(1), T0);
+  bench.swim.receive({ ...ping, target: name(9) }, endpoint(1), T0);
   assert.deepEqual(bench.sent(), []);
-  bench.swim.heard({ ...ping, target: SELF }, endpoint(1), T0);
+  bench.swim.receive({ ...ping, target: SELF }, endpoint(1), T0);
   assert.deepEqual(
     bench.sent().map((message) => [message.kind, 'seq' in message ? message.seq : 0]),
     [['ack', 7]],
@@ -143,7 +143,7 @@ test('receive() answers a ping for this host and ignores a ping for any other', 
 test('receive() returns the claims of a packet and applies its members', () => {
   const bench = new Bench(1);
   const claim = { kind: 'claim', ip: '192.0.2.1' as Ip, owner: name(1), epoch: 3 } as const;
-  const claims = bench.swim.heard(gossip(1, claim, alive(2)), endpoint(1), T0);
+  const claims = bench.swim.receive(gossip(1, claim, alive(2)), endpoint(1), T0);
   assert.deepEqual(claims, [claim]);
   assert.equal(bench.stateOf(2), 'alive');
 });
@@ -152,15 +152,15 @@ test('receive() relays a ping for another host, and forwards the ack, or sends a
   const bench = new Bench(2);
   bench.answering = (number) => number !== 2;
   const request = { kind: 'ping-request', from: name(1), target: name(2), updates: [] } as const;
-  bench.swim.heard({ ...request, seq: 70, targetEndpoint: endpoint(2) }, endpoint(1), T0);
+  bench.swim.receive({ ...request, seq: 70, targetEndpoint: endpoint(2) }, endpoint(1), T0);
   const ping = bench.sent(2).find((message) => message.kind === 'ping');
   assert.ok(ping?.kind === 'ping');
   bench.clear();
   bench.live(LAN.probeTimeoutMs);
   assert.ok(bench.sent(1).some((message) => message.kind === 'nack' && message.seq === 70));
   const ack = { kind: 'ack', from: name(2), seq: ping.seq, updates: [] } as const;
-  bench.swim.heard(ack, endpoint(2), bench.now);
-  bench.swim.heard(ack, endpoint(2), bench.now);
+  bench.swim.receive(ack, endpoint(2), bench.now);
+  bench.swim.receive(ack, endpoint(2), bench.now);
   const passedOn = bench.sent(1).filter((message) => message.kind === 'ack' && message.seq === 70);
   assert.equal(passedOn.length, 1, 'late, but once');
 });
@@ -203,7 +203,7 @@ for (const [profile, settings] of Object.entries(PROFILES)) {
     // A helper waits for one probe timeout from when it receives the request.
     bench.live(settings.probeTimeoutMs + 2 * ONE_WAY_MS);
     for (const { seq } of asked)
-      bench.swim.heard({ kind: 'nack', from: name(1), seq }, endpoint(1), bench.now);
+      bench.swim.receive({ kind: 'nack', from: name(1), seq }, endpoint(1), bench.now);
     bench.live(settings.probeIntervalMs);
     assert.ok(pings().length > 1, 'the probe is over');
     assert.equal(bench.swim.healthScore, 0);
@@ -337,7 +337,7 @@ test('a member with a lower incarnation than an absurdly high record of it is ac
   const bench = new Bench(1);
   bench.swim.merge([alive(7, 2 ** 40)], T0);
   assert.equal(bench.swim.member(name(7))?.incarnation, 2 ** 40);
-  bench.swim.contact(name(7), 3, T0, endpoint(7));
+  bench.swim.checkIncarnation(name(7), 3, T0, endpoint(7));
   assert.equal(bench.stateOf(7), undefined);
   assert.equal(bench.exchanges(), 1);
   bench.swim.merge([alive(7, 3)], T0);
@@ -383,7 +383,7 @@ test('a suspect gets two direct pings with the suspicion before it is declared d
   const bench = new Bench(20);
   bench.answering = (number) => number !== 1;
   const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
-  bench.swim.judge(name(1), 1, silence, name(2), T0);
+  bench.swim.applyFailureReport(name(1), 1, silence, name(2), T0);
   bench.clear();
   bench.live(LAN.suspicionMinMs - 10);
   const pings = bench.sent(1).filter((message) => message.kind === 'ping');
@@ -391,7 +391,7 @@ test('a suspect gets two direct pings with the suspicion before it is declared d
   const last = pings.at(-1);
   assert.ok(last?.kind === 'ping');
   assert.ok(last.updates.some((update) => update.kind === 'member' && update.state === 'suspect'));
-  bench.swim.heard({ kind: 'ack', from: name(1), seq: last.seq, updates: [] }, endpoint(1), bench.now);
+  bench.swim.receive({ kind: 'ack', from: name(1), seq: last.seq, updates: [] }, endpoint(1), bench.now);
   bench.live(LAN.suspicionMinMs - 20);
   assert.equal(bench.stateOf(1), 'suspect');
   bench.live(LAN.suspicionMinMs);
@@ -402,7 +402,7 @@ test('a suspect that another member reaches is not declared dead, and this host 
   const bench = new Bench(5);
   bench.answering = (number) => number !== 1;
   const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
-  bench.swim.judge(name(1), 1, silence, name(2), T0);
+  bench.swim.applyFailureReport(name(1), 1, silence, name(2), T0);
   bench.live(LAN.suspicionMinMs - LAN.probeTimeoutMs - 5);
   bench.clear();
   bench.live(10);
@@ -414,7 +414,7 @@ test('a suspect that another member reaches is not declared dead, and this host 
   // The second member reported the suspicion, so it is not asked to help.
   assert.deepEqual(helpers, [3, 4, 5]);
   const before = bench.exchanges();
-  bench.swim.heard({ kind: 'ack', from: name(3), seq: ping.seq, updates: [] }, endpoint(3), bench.now);
+  bench.swim.receive({ kind: 'ack', from: name(3), seq: ping.seq, updates: [] }, endpoint(3), bench.now);
   assert.equal(bench.exchanges(), before + 1);
   bench.live(LAN.suspicionMinMs - 20);
   assert.equal(bench.stateOf(1), 'suspect');
@@ -430,19 +430,19 @@ test('applyFailureReport() makes a member suspect with the reported times, and g
     lastHeardAt: after(T0, -150),
     lifetimeEndsAt: after(T0, 9_000),
   } as const;
-  bench.swim.judge(name(1), 1, silence, SELF, T0);
+  bench.swim.applyFailureReport(name(1), 1, silence, SELF, T0);
   assert.equal(bench.stateOf(1), 'suspect');
-  assert.deepEqual(bench.swim.silence(name(1)), silence);
-  bench.swim.take();
+  assert.deepEqual(bench.swim.failure(name(1)), silence);
+  bench.swim.takeChanged();
   bench.now = after(T0, 20);
   bench.swim.advance(bench.now);
   const [told] = bench.updatesTo(2).filter((update) => update.name === name(1));
-  assert.deepEqual(told?.silence, { why: 'process-gone', silentMs: 170, lifetimeLeftMs: 8_980 });
+  assert.deepEqual(told?.failure, { why: 'process-gone', silentMs: 170, lifetimeLeftMs: 8_980 });
   bench.live(LAN.suspicionMinMs + 4 * LAN.probeTimeoutMs);
   assert.equal(bench.stateOf(1), 'dead');
-  assert.equal(bench.swim.silence(name(1))?.why, 'process-gone');
+  assert.equal(bench.swim.failure(name(1))?.why, 'process-gone');
   bench.hear(1, alive(1, 2));
-  assert.equal(bench.swim.silence(name(1)), undefined);
+  assert.equal(bench.swim.failure(name(1)), undefined);
 });
 
 test('the failure report about an earlier incarnation of a member does not apply to a later one', () => {
@@ -450,13 +450,13 @@ test('the failure report about an earlier incarnation of a member does not apply
     const bench = new Bench(3);
     const ended = { why: 'process-gone', silentMs: 0, lifetimeLeftMs: 5_000 } as const;
     const silent = { why: 'silent', silentMs: 200, lifetimeLeftMs: 4_000 } as const;
-    bench.hear(2, { ...said(1, 'dead', 1, 2), silence: ended });
-    assert.equal(bench.swim.silence(name(1))?.why, 'process-gone');
+    bench.hear(2, { ...said(1, 'dead', 1, 2), failure: ended });
+    assert.equal(bench.swim.failure(name(1))?.why, 'process-gone');
     bench.now = after(T0, 1_000);
     // This host did not hear that the member had returned.
-    bench.hear(2, { ...said(1, state, 2, 2), silence: silent });
+    bench.hear(2, { ...said(1, state, 2, 2), failure: silent });
     const expected = { why: 'silent', lastHeardAt: after(T0, 800), lifetimeEndsAt: after(T0, 5_000) };
-    assert.deepEqual(bench.swim.silence(name(1)), expected);
+    assert.deepEqual(bench.swim.failure(name(1)), expected);
   }
 });
 
@@ -465,13 +465,13 @@ test('the end of an expired VIP lifetime does not change when members report it 
   const tell = (lifetimeLeftMs: number): void =>
     bench.hear(2, {
       ...said(1, 'dead', 1, 2),
-      silence: { why: 'silent', silentMs: bench.now - T0, lifetimeLeftMs },
+      failure: { why: 'silent', silentMs: bench.now - T0, lifetimeLeftMs },
     });
   tell(5_000);
   bench.now = after(T0, 9_000);
   const { version } = bench.swim;
   tell(0);
-  assert.equal(bench.swim.silence(name(1))?.lifetimeEndsAt, after(T0, 5_000));
+  assert.equal(bench.swim.failure(name(1))?.lifetimeEndsAt, after(T0, 5_000));
   assert.equal(bench.swim.version, version, 'the repeated report changes nothing');
 });
 
@@ -479,7 +479,13 @@ test('applyFailureReport() of an outdated incarnation changes nothing', () => {
   const bench = new Bench(3);
   bench.hear(1, alive(1, 4));
   const { version } = bench.swim;
-  bench.swim.judge(name(1), 3, { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER }, name(2), T0);
+  bench.swim.applyFailureReport(
+    name(1),
+    3,
+    { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER },
+    name(2),
+    T0,
+  );
   assert.equal(bench.stateOf(1), 'alive');
   assert.equal(bench.swim.version, version);
 });
@@ -487,10 +493,10 @@ test('applyFailureReport() of an outdated incarnation changes nothing', () => {
 test('vouch() retracts a suspicion that only this host raised, and notifies the suspect of any other so that it refutes', () => {
   const bench = new Bench(5);
   const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
-  bench.swim.judge(name(1), 1, silence, SELF, T0);
+  bench.swim.applyFailureReport(name(1), 1, silence, SELF, T0);
   bench.swim.vouch(name(1), T0);
   assert.equal(bench.stateOf(1), 'alive');
-  assert.equal(bench.swim.silence(name(1)), undefined);
+  assert.equal(bench.swim.failure(name(1)), undefined);
   bench.hear(2, said(1, 'suspect', 1, 0));
   assert.equal(bench.stateOf(1), 'alive', 'our own word comes back to us');
 
@@ -507,7 +513,7 @@ test('vouch() retracts a suspicion that only this host raised, and notifies the 
 test('vouch() notifies a suspect at once, even shortly after the last notification, which it may have missed', () => {
   const bench = new Bench(3);
   const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
-  bench.swim.judge(name(1), 1, silence, name(2), T0);
+  bench.swim.applyFailureReport(name(1), 1, silence, name(2), T0);
   bench.clear();
   bench.swim.vouch(name(1), after(T0, 10));
   assert.deepEqual(
@@ -520,14 +526,15 @@ test('checkIncarnation() notifies a member that seems dead, and does a push/pull
   const bench = new Bench(3);
   bench.hear(2, said(1, 'dead', 1));
   bench.clear();
-  for (let count = 0; count < 20; count++) bench.swim.contact(name(1), 1, after(T0, count), endpoint(1));
+  for (let count = 0; count < 20; count++)
+    bench.swim.checkIncarnation(name(1), 1, after(T0, count), endpoint(1));
   assert.equal(bench.updatesTo(1).length, 1);
   assert.equal(bench.exchanges(), 1);
   bench.clear();
-  bench.swim.contact(name(2), 9, after(T0, 2_000));
+  bench.swim.checkIncarnation(name(2), 9, after(T0, 2_000));
   assert.equal(bench.exchanges(), 1);
   bench.clear();
-  bench.swim.contact(name(3), 1, T0);
+  bench.swim.checkIncarnation(name(3), 1, T0);
   assert.deepEqual(bench.out, []);
 });
 
@@ -569,13 +576,13 @@ test('a host that has forgotten a dead member is not reminded of it, and one tha
 
 test('a flood of members that do not exist stays within the table limit, and new members replace dead ones', () => {
   const bench = new Bench(3);
-  for (let count = 1; count <= 3 * MEMBER_LIMIT; count++) bench.hear(1, alive(1_000 + count));
-  assert.equal(bench.swim.members().size, MEMBER_LIMIT);
+  for (let count = 1; count <= 3 * MAX_MEMBERS; count++) bench.hear(1, alive(1_000 + count));
+  assert.equal(bench.swim.members().size, MAX_MEMBERS);
   bench.hear(1, said(1_001, 'dead', 1));
   bench.hear(1, alive(900));
   assert.equal(bench.stateOf(900), 'alive');
   assert.equal(bench.stateOf(1_001), undefined);
-  assert.equal(bench.swim.members().size, MEMBER_LIMIT);
+  assert.equal(bench.swim.members().size, MAX_MEMBERS);
   assert.equal(bench.swim.member(SELF)?.state, 'alive');
 });
 
@@ -643,8 +650,8 @@ test('a host that leaves does not refute its own leave message when others repea
 
 test('takeChanged() names each changed member once', () => {
   const bench = new Bench(2);
-  assert.deepEqual([...bench.swim.take()].sort(), [SELF, name(1), name(2)]);
+  assert.deepEqual([...bench.swim.takeChanged()].sort(), [SELF, name(1), name(2)]);
   bench.hear(1, alive(1, 2), alive(1, 3));
-  assert.deepEqual(bench.swim.take(), [name(1)]);
-  assert.deepEqual(bench.swim.take(), []);
+  assert.deepEqual(bench.swim.takeChanged(), [name(1)]);
+  assert.deepEqual(bench.swim.takeChanged(), []);
 });

@@ -13,7 +13,7 @@ test('ten hosts that know one seed know each other within a second', (t) => {
   for (let index = 0; index < 10; index++) network.add(`host-${index}`);
   const [seed] = network.hosts;
   assert.ok(seed !== undefined);
-  for (const host of network.hosts) network.act(host, () => host.swim.seeds([seed.endpoint], network.now));
+  for (const host of network.hosts) network.act(host, () => host.swim.setSeeds([seed.endpoint], network.now));
   const tookMs = network.runUntil(() => network.converged(), 1_000, 5);
   t.diagnostic(`${tookMs} ms, ${network.exchanges} exchanges, ${network.packets} packets`);
   assert.ok(tookMs <= 1_000);
@@ -24,9 +24,9 @@ test('a host that is alone contacts its seeds until one replies', () => {
   const early = network.add('early');
   const late = network.add('late');
   late.up = false;
-  network.act(early, () => early.swim.seeds([early.endpoint, late.endpoint], network.now));
+  network.act(early, () => early.swim.setSeeds([early.endpoint, late.endpoint], network.now));
   network.run(120_000);
-  assert.equal(early.swim.othersHere, 0);
+  assert.equal(early.swim.otherLiveCount, 0);
   late.up = true;
   const tookMs = network.runUntil(() => network.converged(), 20_000, 10);
   assert.ok(tookMs <= 13_000, `${tookMs}`);
@@ -38,9 +38,10 @@ test('two separate clusters join through a seed that one has of the other', () =
   const [a, , , b] = hosts;
   assert.ok(a !== undefined && b !== undefined);
   network.passes = (from, to) => hosts.indexOf(from) < 3 === hosts.indexOf(to) < 3;
-  for (const host of hosts) network.act(host, () => host.swim.seeds([a.endpoint, b.endpoint], network.now));
+  for (const host of hosts)
+    network.act(host, () => host.swim.setSeeds([a.endpoint, b.endpoint], network.now));
   network.run(30_000);
-  assert.equal(a.swim.othersHere, 2);
+  assert.equal(a.swim.otherLiveCount, 2);
   network.passes = () => true;
   const tookMs = network.runUntil(() => network.converged(), 30_000, 50);
   assert.ok(tookMs <= 16_000, `${tookMs}`);
@@ -87,7 +88,7 @@ if (IS_TEST_ALL)
       const silence = network.silence(diedAt);
       const { swim, name } = watcher;
       network.act(watcher, () =>
-        swim.judge(victim.name, victim.swim.incarnation, silence, name, network.now),
+        swim.applyFailureReport(victim.name, victim.swim.incarnation, silence, name, network.now),
       );
     }
     const tookMs = 210 + network.runUntil(() => network.allHold(victim, 'dead'), 5_000, 10);
@@ -102,7 +103,7 @@ test('a wrong failure report is refuted before any host is declared dead', () =>
   assert.ok(judge !== undefined && victim !== undefined);
   network.run(3_000);
   const silence = network.silence(network.now);
-  network.act(judge, () => judge.swim.judge(victim.name, 1, silence, judge.name, network.now));
+  network.act(judge, () => judge.swim.applyFailureReport(victim.name, 1, silence, judge.name, network.now));
   assert.equal(judge.swim.member(victim.name)?.state, 'suspect');
   const tookMs = network.runUntil(() => network.allHold(victim, 'alive'), 1_000, 5);
   assert.ok(tookMs <= 300, `${tookMs}`);
@@ -110,7 +111,7 @@ test('a wrong failure report is refuted before any host is declared dead', () =>
   assert.equal(network.reported('died'), 0);
   assert.equal(victim.swim.incarnation, 2);
   assert.ok(hosts.every((host) => host.swim.member(victim.name)?.incarnation === 2));
-  assert.equal(judge.swim.silence(victim.name), undefined);
+  assert.equal(judge.swim.failure(victim.name), undefined);
 });
 
 test('two halves that were separated for 60 s join again on their own within 10 s', (t) => {
@@ -239,7 +240,7 @@ test('a host that lost its incarnation learns it from others and rejoins', (t) =
     network.run(15_000);
     assert.ok(network.allHold(victim, 'dead'));
     network.restart(victim, 1);
-    network.act(victim, () => victim.swim.seeds([seed.endpoint], network.now));
+    network.act(victim, () => victim.swim.setSeeds([seed.endpoint], network.now));
     const tookMs = network.runUntil(() => network.converged(), 5_000, 5);
     t.diagnostic(`${tookMs} ms`);
     assert.ok(tookMs <= 1_000);
@@ -253,7 +254,7 @@ test('two hosts with the same name are reported, and do not keep raising their i
   assert.ok(seed !== undefined && original !== undefined);
   network.run(3_000);
   const twin = network.add(original.name, { ip: '10.9.9.9' });
-  network.act(twin, () => twin.swim.seeds([seed.endpoint], network.now));
+  network.act(twin, () => twin.swim.setSeeds([seed.endpoint], network.now));
   network.run(60_000);
   for (const host of hosts) {
     const conflicts = host.reports.filter((report) => report.kind === 'name-conflict');
@@ -291,7 +292,7 @@ test('every packet of a cluster with faults fits the MTU with the longest names,
   const [seed] = hosts;
   assert.ok(seed !== undefined);
   network.loss = 0.2;
-  for (const host of hosts) network.act(host, () => host.swim.seeds([seed.endpoint], network.now));
+  for (const host of hosts) network.act(host, () => host.swim.setSeeds([seed.endpoint], network.now));
   network.run(5_000);
   network.passes = (from, to) => hosts.indexOf(from) < 20 === hosts.indexOf(to) < 20;
   network.run(30_000);

@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { AGED_MS, CHECK_EVERY_MS, ClaimExpiry } from '../../../../src/election/ownership/claim-expiry.ts';
+import {
+  CHECK_EVERY_MS,
+  CLAIM_EXPIRY_MS,
+  ClaimExpiry,
+} from '../../../../src/election/ownership/claim-expiry.ts';
 import { OwnClaims } from '../../../../src/election/ownership/own-claims.ts';
 import type { MemberName } from '../../../../src/election/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -28,7 +32,7 @@ class Host {
       () => {},
     );
     this.ageing = new ClaimExpiry({
-      holdings: this.holdings,
+      ownClaims: this.holdings,
       isWanted: () => (this.isFresh ? isWanted : undefined),
       isGone: (owner) => this.gone.has(owner),
     });
@@ -39,21 +43,21 @@ class Host {
   }
 
   learn(ip: Ip, owner: MemberName | undefined, epoch: number, at = T0): this {
-    this.holdings.learn({ ip, owner, epoch }, at);
+    this.holdings.mergeClaim({ ip, owner, epoch }, at);
     return this;
   }
 
   /** Moves the clock on by `ms` without other events. */
   live(ms: number): void {
     for (let now = T0; now <= T0 + ms; now = after(now, CHECK_EVERY_MS)) {
-      this.ageing.wake(now);
+      this.ageing.startTimer(now);
       this.ageing.advance(now);
     }
   }
 
   /** Merges the whole table of another host, as in a push/pull. */
   hear(other: Host): this {
-    for (const claim of other.claims.list()) this.holdings.learn(claim, after(T0, 2 * AGED_MS));
+    for (const claim of other.claims.list()) this.holdings.mergeClaim(claim, after(T0, 2 * CLAIM_EXPIRY_MS));
     return this;
   }
 }
@@ -61,9 +65,9 @@ class Host {
 test('a claim of a missing member to an unused VIP is released after a day, and forgotten after another day', () => {
   const host = new Host(A).learn(address(0), B, 4).learn(address(1), undefined, 9);
   host.gone.add(B);
-  host.live(AGED_MS + 2 * CHECK_EVERY_MS);
+  host.live(CLAIM_EXPIRY_MS + 2 * CHECK_EVERY_MS);
   assert.deepEqual(host.claims.get(address(0)), { ip: address(0), owner: undefined, epoch: 5 });
-  host.live(2 * AGED_MS + 4 * CHECK_EVERY_MS);
+  host.live(2 * CLAIM_EXPIRY_MS + 4 * CHECK_EVERY_MS);
   assert.equal(host.claims.get(address(0)), undefined);
   assert.equal(host.claims.size, 1, 'the highest release stays');
 });
@@ -73,21 +77,21 @@ test('a claim stays while its VIP is wanted, its owner may still have it, or the
   host.learn(address(9), undefined, 9);
   host.gone.add(B);
   host.wanted.add(address(0)).add(address(2));
-  host.live(3 * AGED_MS);
+  host.live(3 * CLAIM_EXPIRY_MS);
   assert.equal(host.claims.size, 4);
   host.wanted.clear();
   host.isFresh = false;
-  host.live(6 * AGED_MS);
+  host.live(6 * CLAIM_EXPIRY_MS);
   assert.equal(host.claims.size, 4);
 });
 
 test('a new claim always wins over an old one, also on hosts that forgot the VIP or never knew it', () => {
   const ip = address(0);
   const forgot = new Host(A).learn(ip, undefined, 7).learn(address(1), undefined, 8);
-  forgot.live(2 * AGED_MS);
+  forgot.live(2 * CLAIM_EXPIRY_MS);
   assert.equal(forgot.claims.get(ip), undefined);
   const joined = new Host(C).hear(forgot);
-  const later = after(T0, 3 * AGED_MS);
+  const later = after(T0, 3 * CLAIM_EXPIRY_MS);
   for (const host of [forgot, joined]) {
     host.wanted.add(ip);
     const claim = host.holdings.claim(ip, later);
@@ -101,7 +105,7 @@ test('a new claim always wins over an old one, also on hosts that forgot the VIP
 test('hosts that forgot a claim do not learn it again from hosts that still have it', () => {
   const [early, late] = [new Host(A), new Host(B)];
   for (const host of [early, late]) host.learn(address(0), undefined, 7).learn(address(1), undefined, 8);
-  early.live(2 * AGED_MS);
+  early.live(2 * CLAIM_EXPIRY_MS);
   assert.equal(early.claims.size, 1);
   early.hear(late);
   assert.equal(early.claims.size, 1);

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { CLAIM_LIMIT, Claims, MAX_EPOCH, WANTED_LIMIT } from '../../../../src/election/ownership/claims.ts';
+import { Claims, MAX_CLAIMS, MAX_EPOCH, MAX_WANTED_VIPS } from '../../../../src/election/ownership/claims.ts';
 import type { Claim, MemberName } from '../../../../src/election/types.ts';
 import { winsTie } from '../../../../src/election/wire/rank.ts';
 import { instant } from '../../../../src/lib/time.ts';
@@ -101,45 +101,45 @@ test('a table over MAX_CLAIMS drops unwanted claims first, the oldest first, and
   claims.merge(claim(0, B, 1), NOW);
   claims.merge(claim(2, A, 1), NOW);
   claims.merge(claim(3, B, 1), NOW);
-  for (let index = 4; index <= CLAIM_LIMIT + 1; index++) claims.merge(claim(index, B, 1), NOW);
-  assert.ok(claims.size <= CLAIM_LIMIT && claims.size >= CLAIM_LIMIT * 0.9);
+  for (let index = 4; index <= MAX_CLAIMS + 1; index++) claims.merge(claim(index, B, 1), NOW);
+  assert.ok(claims.size <= MAX_CLAIMS && claims.size >= MAX_CLAIMS * 0.9);
   assert.notEqual(claims.get(address(0)), undefined, 'wanted');
   assert.notEqual(claims.get(address(2)), undefined, 'own');
   assert.equal(claims.get(address(3)), undefined, 'the oldest of the others');
-  assert.notEqual(claims.get(address(CLAIM_LIMIT + 1)), undefined, 'the newest');
+  assert.notEqual(claims.get(address(MAX_CLAIMS + 1)), undefined, 'the newest');
   assert.equal(claims.ownedBy(B).size, claims.size - 1);
 });
 
 test('wanted claims up to MAX_WANTED_VIPS stay, and are the same on all hosts, whatever other claims arrive', () => {
-  const wanted = new Set(Array.from({ length: WANTED_LIMIT }, (_, index) => address(index)));
+  const wanted = new Set(Array.from({ length: MAX_WANTED_VIPS }, (_, index) => address(index)));
   const left = table(A, (ip) => wanted.has(ip as never));
   const right = table(B, (ip) => wanted.has(ip as never));
   const stray = (claims: Claims, from: number) => {
-    for (let index = 0; index < CLAIM_LIMIT; index++) claims.merge(claim(from + index, C, 1), NOW);
+    for (let index = 0; index < MAX_CLAIMS; index++) claims.merge(claim(from + index, C, 1), NOW);
   };
-  stray(left, WANTED_LIMIT);
+  stray(left, MAX_WANTED_VIPS);
   for (const claims of [left, right])
-    for (let index = 0; index < WANTED_LIMIT; index++)
+    for (let index = 0; index < MAX_WANTED_VIPS; index++)
       claims.merge(claim(index, [A, B, C][index % 3], 1 + (index % 5)), NOW);
-  stray(right, 2 * CLAIM_LIMIT);
+  stray(right, 2 * MAX_CLAIMS);
   for (const ip of wanted) {
     assert.notEqual(left.get(ip), undefined);
     assert.deepEqual(left.get(ip), right.get(ip));
   }
-  assert.ok(left.size <= CLAIM_LIMIT && right.size <= CLAIM_LIMIT);
+  assert.ok(left.size <= MAX_CLAIMS && right.size <= MAX_CLAIMS);
 });
 
 test('a new claim to a dropped VIP gets a higher epoch than others may still know', () => {
   const claims = table(A, () => false);
   claims.merge(claim(0, B, 7), NOW);
-  assert.equal(claims.floor, 0);
-  for (let index = 1; index <= CLAIM_LIMIT; index++) claims.merge(claim(index, B, 1), NOW);
+  assert.equal(claims.baseEpoch, 0);
+  for (let index = 1; index <= MAX_CLAIMS; index++) claims.merge(claim(index, B, 1), NOW);
   assert.equal(claims.get(address(0)), undefined);
-  assert.equal(claims.floor, 7);
+  assert.equal(claims.baseEpoch, 7);
 });
 
 test('MAX_CLAIMS also holds when all claims are wanted', () => {
   const claims = table(A);
-  for (let index = 0; index < CLAIM_LIMIT + 100; index++) claims.merge(claim(index, B, 1), NOW);
-  assert.ok(claims.size <= CLAIM_LIMIT);
+  for (let index = 0; index < MAX_CLAIMS + 100; index++) claims.merge(claim(index, B, 1), NOW);
+  assert.ok(claims.size <= MAX_CLAIMS);
 });

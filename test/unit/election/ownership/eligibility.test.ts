@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { Eligibility } from '../../../../src/election/ownership/eligibility.ts';
-import type { MemberMeta, WantedAddress } from '../../../../src/election/types.ts';
+import type { MemberMeta, WantedVip } from '../../../../src/election/types.ts';
 import { advertisedUnready } from '../../../../src/election/wire/member-tags.ts';
 import { address, metaOf, nameOf } from '../ownership-cluster.ts';
 
@@ -17,12 +17,12 @@ function sharersOf(
     eligibility.memberChanged(nameOf(index), metaOf(index, changes[index]), true);
   eligibility.nodesChanged({
     excludedNodes: new Set(excluded),
-    yieldingNodes: new Map(yielding.map((node) => [node, 'does not work'])),
+    unhealthyNodes: new Map(yielding.map((node) => [node, 'does not work'])),
   });
-  return [...eligibility.spreadHosts(eligibility.addPlace({ ip: IP, nodes: undefined, ...wanted }))].sort();
+  return [...eligibility.spreadHosts(eligibility.addVip({ ip: IP, nodes: undefined, ...wanted }))].sort();
 }
 
-type Rules = Partial<WantedAddress> & {
+type Rules = Partial<WantedVip> & {
   readonly yielding?: readonly string[];
   readonly excluded?: readonly string[];
 };
@@ -52,6 +52,6 @@ test('spreadHosts() has no host without an endpoint or with a kube-proxy that is
 test('spreadHosts() leaves out hosts that cannot serve connections themselves', () => {
   const eligibility = new Eligibility();
   for (const index of [0, 1]) eligibility.memberChanged(nameOf(index), metaOf(index), true);
-  const place = eligibility.addPlace({ ip: IP, nodes: undefined });
+  const place = eligibility.addVip({ ip: IP, nodes: undefined });
   assert.deepEqual([...eligibility.spreadHosts(place, (name) => name !== nameOf(0))], [nameOf(1)]);
 });

@@ -23,16 +23,16 @@ function standby() {
 test('a declined offer stays declined when it is repeated, and a new offer is evaluated again', () => {
   const { incoming, sent } = standby();
   assert.deepEqual(
-    incoming.offered(OFFER, OWNER, instant(0), () => 'decline'),
+    incoming.receiveOffer(OFFER, OWNER, instant(0), () => 'decline'),
     [],
   );
   assert.deepEqual(
-    incoming.offered(OFFER, OWNER, instant(15), () => 'accept'),
+    incoming.receiveOffer(OFFER, OWNER, instant(15), () => 'accept'),
     [],
   );
   assert.deepEqual(sent, ['declined', 'declined']);
   assert.deepEqual(
-    incoming.offered({ ...OFFER, seq: 2 }, OWNER, instant(30), () => 'accept'),
+    incoming.receiveOffer({ ...OFFER, seq: 2 }, OWNER, instant(30), () => 'accept'),
     [VIP],
   );
 });
@@ -40,12 +40,12 @@ test('a declined offer stays declined when it is repeated, and a new offer is ev
 test('the time limit of an offer runs while it waits in the socket', () => {
   const { incoming } = standby();
   assert.deepEqual(
-    incoming.offered(OFFER, OWNER, instant(450), () => 'accept', instant(0)),
+    incoming.receiveOffer(OFFER, OWNER, instant(450), () => 'accept', instant(0)),
     [],
   );
   assert.deepEqual(
-    incoming.offered({ ...OFFER, seq: 2 }, OWNER, instant(450), () => 'accept', instant(200)),
+    incoming.receiveOffer({ ...OFFER, seq: 2 }, OWNER, instant(450), () => 'accept', instant(200)),
     [VIP],
   );
-  assert.equal(incoming.patientUntil(VIP), 600);
+  assert.equal(incoming.deadlineOf(VIP), 600);
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { verdictMs } from '../../../../src/election/failure-detector/watch-timing.ts';
+import { detectionMs } from '../../../../src/election/failure-detector/watch-timing.ts';
 import { HoldDown } from '../../../../src/election/ownership/hold-down.ts';
 import { PROFILES } from '../../../../src/election/settings.ts';
 import type { MemberName, SegmentKey } from '../../../../src/election/types.ts';
@@ -16,7 +16,7 @@ function returned(afterMs: number, isBack = true): { readonly settling: HoldDown
   holdDown.advance(instant(10_000));
   holdDown.isolated(SEGMENT, [OTHER], instant(20_000));
   const at = instant(20_000 + afterMs - SETTINGS.isolationMs);
-  holdDown.returned(SEGMENT, () => !isBack, afterMs, at);
+  holdDown.reconnected(SEGMENT, () => !isBack, afterMs, at);
   return { settling: holdDown, at };
 }
 
@@ -24,7 +24,7 @@ function returned(afterMs: number, isBack = true): { readonly settling: HoldDown
 function openAfterMs(settling: HoldDown, from: Instant): number {
   for (let ms = 0; ms <= 20_000; ms++) {
     settling.advance(instant(from + ms));
-    if (settling.mayTake([SEGMENT])) return ms;
+    if (settling.mayAcquire([SEGMENT])) return ms;
   }
   return Number.POSITIVE_INFINITY;
 }
@@ -37,7 +37,7 @@ test('HoldDown waits after an isolation, and longer for members that are still u
 });
 
 test('HoldDown waits no longer than an isolation lasted if that was shorter than the detection time, whichever members are missing', () => {
-  const judgedMs = verdictMs(SETTINGS);
+  const judgedMs = detectionMs(SETTINGS);
   for (const isBack of [true, false]) {
     const { settling, at } = returned(judgedMs - 1, isBack);
     assert.equal(openAfterMs(settling, at), judgedMs - 1);
@@ -51,7 +51,7 @@ test('HoldDown continues a wait that a short isolation interrupts', () => {
     const { settling, at } = returned(30_000);
     const again = instant(at + 500);
     settling.isolated(SEGMENT, living, again);
-    settling.returned(SEGMENT, () => true, 160, instant(again + 10));
+    settling.reconnected(SEGMENT, () => true, 160, instant(again + 10));
     assert.ok(openAfterMs(settling, at) >= SETTINGS.returnSettleMs);
   }
 });

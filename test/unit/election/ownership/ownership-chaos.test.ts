@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { Doubt } from '../../../../src/election/failure-detector/watch-types.ts';
-import type { Claim, SegmentKey, Silence, Wanted } from '../../../../src/election/types.ts';
+import type { StaleReason } from '../../../../src/election/failure-detector/watch-types.ts';
+import type { Claim, MemberFailure, SegmentKey, Wanted } from '../../../../src/election/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';
 import { after } from '../../../../src/lib/time.ts';
@@ -50,7 +50,7 @@ class Chaos {
     for (const host of [...cluster.unplugged]) this.#return(host);
     for (const host of cluster.hosts) if (!host.lives) this.#restart(host);
     for (const host of cluster.hosts) {
-      cluster.do(host, () => host.ownership.doubtsChanged(new Map(), cluster.now));
+      cluster.do(host, () => host.ownership.staleSegmentsChanged(new Map(), cluster.now));
       this.#drain(host, false);
     }
     this.#wanted = wantedOf(IPS);
@@ -92,15 +92,15 @@ class Chaos {
   }
 
   #confirm(host: Host, isConfirmed: boolean): void {
-    const doubts = new Map<SegmentKey, Doubt>(isConfirmed ? [] : [[SEGMENT, 'paused']]);
-    this.cluster.do(host, () => host.ownership.doubtsChanged(doubts, this.cluster.now));
+    const doubts = new Map<SegmentKey, StaleReason>(isConfirmed ? [] : [[SEGMENT, 'paused']]);
+    this.cluster.do(host, () => host.ownership.staleSegmentsChanged(doubts, this.cluster.now));
   }
 
   /** One member believes for a while that a living host is gone. */
   #falseVerdict(about: Host): void {
     const { cluster } = this;
     const { now } = cluster;
-    const silence: Silence = { why: 'silent', lastHeardAt: now, lifetimeEndsAt: after(now, 10_000) };
+    const silence: MemberFailure = { why: 'silent', lastHeardAt: now, lifetimeEndsAt: after(now, 10_000) };
     const believer = this.#pick(cluster.hosts);
     if (!about.lives || believer === about) return;
     cluster.tell(believer, about, { state: 'suspect' }, silence);
@@ -111,7 +111,7 @@ class Chaos {
     const { cluster } = this;
     if (!host.lives) return;
     cluster.unplug(host);
-    const silence: Silence = {
+    const silence: MemberFailure = {
       why: 'silent',
       lastHeardAt: cluster.now,
       lifetimeEndsAt: after(cluster.now, 10_000),
@@ -127,7 +127,7 @@ class Chaos {
   #return(host: Host): void {
     const { cluster } = this;
     cluster.plug(host);
-    cluster.do(host, () => host.ownership.returned(SEGMENT, Number.POSITIVE_INFINITY, cluster.now));
+    cluster.do(host, () => host.ownership.reconnected(SEGMENT, Number.POSITIVE_INFINITY, cluster.now));
     cluster.later(this.#random() * 100, () => host.lives && cluster.tellAll(host, { state: 'alive' }));
   }
 
@@ -144,7 +144,11 @@ class Chaos {
     host.lives = false;
     const claims = host.ownership.claims().list();
     const { now } = cluster;
-    const silence: Silence = { why: 'restarting', lastHeardAt: now, lifetimeEndsAt: after(now, 10_000) };
+    const silence: MemberFailure = {
+      why: 'restarting',
+      lastHeardAt: now,
+      lifetimeEndsAt: after(now, 10_000),
+    };
     cluster.tellAll(host, { state: 'suspect' }, silence);
     cluster.later(200 + this.#random() * 3_000, () => {
       if (host.lives) return;
@@ -186,7 +190,7 @@ class Chaos {
       addresses.set(ip, { ip, nodes: this.#random() < 0.5 ? undefined : new Set(nodes) });
     }
     const excluded = cluster.hosts.filter(() => this.#random() < 0.1).map(({ meta }) => meta.node);
-    const wanted: Wanted = { addresses, excludedNodes: new Set(excluded), fresh: true };
+    const wanted: Wanted = { addresses, excludedNodes: new Set(excluded), isFresh: true };
     this.#wanted = wanted;
     for (const host of cluster.hosts) {
       cluster.later(this.#random() * 1_000, () => {

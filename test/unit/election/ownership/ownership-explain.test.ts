@@ -72,7 +72,9 @@ test('viewAddress() says what a VIP waits for', () => {
       'this host was paused or isolated, and is waiting for a neighbour to confirm which VIPs it owns',
     ],
   ] as const) {
-    deaf.do(deaf.host(0), () => deaf.host(0).ownership.doubtsChanged(new Map([[SEGMENT, doubt]]), deaf.now));
+    deaf.do(deaf.host(0), () =>
+      deaf.host(0).ownership.staleSegmentsChanged(new Map([[SEGMENT, doubt]]), deaf.now),
+    );
     deaf.run(SETTINGS.settleMs);
     assert.equal(view(deaf.host(0)).reason, reason);
   }
@@ -130,14 +132,14 @@ test('explainAddress() says for each host why it is not the owner', () => {
   cluster.setMeta(first, { drained: false });
   const nodes = new Set([owner.meta.node, third.meta.node]);
   const addresses = new Map([[IP, { ip: IP, nodes }]]);
-  cluster.want({ addresses, excludedNodes: new Set([third.meta.node]), fresh: true }, [owner]);
+  cluster.want({ addresses, excludedNodes: new Set([third.meta.node]), isFresh: true }, [owner]);
   assert.equal(
     reasons(owner)[first.name],
     `ineligible: its node ${first.meta.node} has no ready endpoint (externalTrafficPolicy: Local)`,
   );
   cluster.setMeta(second, { segments: owner.meta.segments, unready: 'all' });
   const everywhere = new Map([[IP, { ip: IP, nodes: new Set(cluster.hosts.map(({ meta }) => meta.node)) }]]);
-  cluster.want({ addresses: everywhere, excludedNodes: new Set([third.meta.node]), fresh: true }, [owner]);
+  cluster.want({ addresses: everywhere, excludedNodes: new Set([third.meta.node]), isFresh: true }, [owner]);
   assert.equal(
     reasons(owner)[second.name],
     `ineligible: kube-proxy of its node ${second.meta.node} is not ready for the Service (healthCheckNodePort)`,

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PACKET_OVERHEAD_BYTES } from '../../../../src/election/io/crypto/sealer.ts';
-import { claimedAs, PORT_BLOCKS } from '../../../../src/election/ownership/port-blocks.ts';
+import { claimIpOf, PORT_BLOCKS } from '../../../../src/election/ownership/port-blocks.ts';
 import { encodeMessage } from '../../../../src/election/wire/codec.ts';
 import { MAX_PACKET_BYTES } from '../../../../src/election/wire/message.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -83,8 +83,8 @@ test('a failover names the previous owner with its MAC and IP address, and the e
   const standbys = cluster.hosts.filter((host) => host !== victim);
   const granted = standbys.flatMap((host) => ips.flatMap((ip) => host.grant(ip) ?? []));
   assert.equal(granted.length, ips.length);
-  for (const { entry } of granted) {
-    assert.deepEqual(entry, {
+  for (const { acquisition } of granted) {
+    assert.deepEqual(acquisition, {
       kind: 'take-over',
       predecessor: {
         name: victim.name,
@@ -132,10 +132,10 @@ test('a host releases only its own port blocks', () => {
   const [first, second] = hosts;
   assert.ok(first && second);
   const [block = 0] = PORT_BLOCKS;
-  const ip = claimedAs(block);
+  const ip = claimIpOf(block);
   first.ownership.portBlock('claim', block, now);
   const epoch = (first.ownership.claims().get(ip)?.epoch ?? 0) + 1;
-  first.ownership.claimsHeard([{ ip, owner: second.name, epoch }], second.name, now);
+  first.ownership.claimsReceived([{ ip, owner: second.name, epoch }], second.name, now);
   first.ownership.portBlock('release', block, now);
   assert.equal(first.ownership.claims().get(ip)?.owner, second.name);
 });
@@ -147,7 +147,7 @@ test('a claim with a higher epoch ends the grant in the same step', () => {
   assert.ok(ip !== undefined);
   const epoch = (owner.ownership.claims().get(ip)?.epoch ?? 0) + 1;
   const other = cluster.host((owner.index + 1) % 3);
-  owner.ownership.claimsHeard([{ ip, owner: other.name, epoch }], other.name, cluster.now);
+  owner.ownership.claimsReceived([{ ip, owner: other.name, epoch }], other.name, cluster.now);
   assert.equal(owner.grant(ip), undefined);
   assert.ok(owner.out.some((effect) => effect.kind === 'grants-changed'));
   assert.ok(owner.out.some((effect) => effect.kind === 'report' && effect.report.kind === 'superseded'));
@@ -197,10 +197,10 @@ test('isolation ends the grants on that segment, and a returning host first take
   cluster.do(host, () => host.ownership.isolated(SEGMENT, cluster.now));
   assert.equal(host.ownership.grants().size, 0);
   cluster.run(5_000);
-  cluster.do(host, () => host.ownership.returned(SEGMENT, Number.POSITIVE_INFINITY, cluster.now));
+  cluster.do(host, () => host.ownership.reconnected(SEGMENT, Number.POSITIVE_INFINITY, cluster.now));
   assert.deepEqual(new Set(host.ownership.grants().keys()), own);
   for (const grant of host.ownership.grants().values()) {
-    assert.equal(grant.entry.kind, 'return');
+    assert.equal(grant.acquisition.kind, 'return');
     assert.equal(grant.epoch, epochs.get(grant.ip));
   }
   assert.ok(host.effects.some((effect) => effect.kind === 'exchange'));
@@ -230,9 +230,11 @@ test('a returning host leaves what others took while it was isolated, and acquir
   cluster.blocked = undefined;
   cluster.tell(third, host, { state: 'alive' });
   const returnedAt = cluster.now;
-  cluster.do(host, () => host.ownership.returned(SEGMENT, Number.POSITIVE_INFINITY, cluster.now));
+  cluster.do(host, () => host.ownership.reconnected(SEGMENT, Number.POSITIVE_INFINITY, cluster.now));
   cluster.run(SETTINGS.returnSettleMs - 1);
-  assert.ok([...host.ownership.grants().values()].every(({ entry }) => entry.kind !== 'take-over'));
+  assert.ok(
+    [...host.ownership.grants().values()].every(({ acquisition }) => acquisition.kind !== 'take-over'),
+  );
   cluster.run(10_000);
   cluster.checkAgreement(IPS);
   assert.ok(cluster.now > returnedAt);
@@ -241,10 +243,10 @@ test('a returning host leaves what others took while it was isolated, and acquir
 test('the hold-down of a returning host ends a moment after the last awaited member is back', () => {
   const cluster = settled(2);
   const [host, other] = [cluster.host(0), cluster.host(1)];
-  const mayTake = () => host.ownership.inspect().settling.mayTake([SEGMENT]);
+  const mayTake = () => host.ownership.inspect().holdDown.mayAcquire([SEGMENT]);
   cluster.do(host, () => host.ownership.isolated(SEGMENT, cluster.now));
   cluster.tell(host, other, { state: 'dead' });
-  cluster.do(host, () => host.ownership.returned(SEGMENT, Number.POSITIVE_INFINITY, cluster.now));
+  cluster.do(host, () => host.ownership.reconnected(SEGMENT, Number.POSITIVE_INFINITY, cluster.now));
   cluster.run(1_000);
   cluster.tell(host, other, { state: 'alive' });
   cluster.run(SETTINGS.returnSettleMs - 1);
@@ -267,7 +269,7 @@ function rebootSwitch(cluster: Cluster, downMs: number, overMs: number): void {
       if (!host.lives) return;
       const there = cluster.hosts.filter((other) => other !== host && !cluster.unplugged.has(other));
       cluster.plug(host);
-      cluster.do(host, () => host.ownership.returned(SEGMENT, Number.POSITIVE_INFINITY, cluster.now));
+      cluster.do(host, () => host.ownership.reconnected(SEGMENT, Number.POSITIVE_INFINITY, cluster.now));
       cluster.later(50, () => {
         for (const other of there) {
           cluster.introduce(host, other);
@@ -316,8 +318,8 @@ test('the next standby acquires a VIP after its rank delay when the first standb
   const [, , ignorant] = cluster.hosts;
   assert.ok(ignorant !== undefined);
   const rank = (index: number) => {
-    const { eligibility, items } = cluster.host(index).ownership.inspect();
-    const place = items.get(ip)?.place;
+    const { eligibility, vipStates } = cluster.host(index).ownership.inspect();
+    const place = vipStates.get(ip)?.vip;
     return place && eligibility.rankOf(cluster.host(index).name, place);
   };
   cluster.want(wantedOf([...IPS, ip]), cluster.hosts.slice(0, 2));
@@ -339,11 +341,11 @@ test('the next host gets a VIP when the kernel of the first refuses it', () => {
 });
 
 /** Restarts lbd on the host with the claims from before. Returns the addresses in its kernel. */
-function restart(cluster: Cluster, host: Host, fresh = true): readonly Ip[] {
+function restart(cluster: Cluster, host: Host, isFresh = true): readonly Ip[] {
   const own = [...host.held];
   host.ownership = Host.machine(cluster, host, host.ownership.claims().list());
   cluster.do(host, () => {
-    host.ownership.wantedChanged(wantedOf(IPS, { fresh }), cluster.now);
+    host.ownership.wantedChanged(wantedOf(IPS, { isFresh }), cluster.now);
     host.ownership.localsChanged(
       own.map((ip) => [ip, 'held'] as const),
       cluster.now,
@@ -426,10 +428,10 @@ test('an owner that reports the loss of its subnet is replaced, and its claim is
   assert.equal(host.held.size, 0);
   const [standby] = cluster.hosts.filter((other) => other.taking.size > 0);
   assert.ok(standby !== undefined);
-  for (const [, { entry }] of standby.taking) {
-    assert.equal(entry.kind, 'take-over');
-    if (entry.kind === 'take-over')
-      assert.equal(entry.predecessor.lifetimeEndsAt, after(cluster.now, 10_000));
+  for (const [, { acquisition }] of standby.taking) {
+    assert.equal(acquisition.kind, 'take-over');
+    if (acquisition.kind === 'take-over')
+      assert.equal(acquisition.predecessor.lifetimeEndsAt, after(cluster.now, 10_000));
   }
   cluster.run(1_000);
   for (const ip of own) assert.equal(cluster.serving(ip).length, 1);
@@ -440,7 +442,7 @@ test('the owner releases a VIP that no Service wants, but only with a fresh view
   const cluster = settled(3);
   const [ip, ...rest] = IPS;
   assert.ok(ip !== undefined);
-  cluster.want(wantedOf(rest, { fresh: false }));
+  cluster.want(wantedOf(rest, { isFresh: false }));
   cluster.run(500);
   assert.deepEqual(cluster.serving(ip), []);
   assert.notEqual(cluster.host(0).ownership.claims().get(ip)?.owner, undefined);
@@ -462,14 +464,16 @@ test('a stalled host acquires nothing until a neighbour has confirmed its claims
   const cluster = settled(3);
   const [host, dead] = [cluster.host(0), cluster.host(1)];
   const own = [...host.held];
-  cluster.do(host, () => host.ownership.doubtsChanged(new Map([[SEGMENT, 'paused']]), cluster.now));
+  cluster.do(host, () => host.ownership.staleSegmentsChanged(new Map([[SEGMENT, 'paused']]), cluster.now));
   cluster.kill(dead);
   cluster.run(1_000);
   assert.deepEqual([...host.held], own);
-  assert.ok([...host.ownership.grants().values()].every(({ entry }) => entry.kind !== 'take-over'));
+  assert.ok(
+    [...host.ownership.grants().values()].every(({ acquisition }) => acquisition.kind !== 'take-over'),
+  );
   const unserved = IPS.filter((ip) => cluster.serving(ip).length === 0);
   assert.ok(unserved.length > 0, 'it is the heir of some');
-  cluster.do(host, () => host.ownership.doubtsChanged(new Map(), cluster.now));
+  cluster.do(host, () => host.ownership.staleSegmentsChanged(new Map(), cluster.now));
   cluster.run(500);
   for (const ip of unserved) assert.deepEqual(cluster.serving(ip), [host.name]);
   cluster.checkAgreement(IPS);
@@ -482,9 +486,9 @@ test('a member that gossips an outdated claim gets the newer claim at once', () 
   const [host, former] = [cluster.host(0), cluster.host(1)];
   const newer = { ip, owner: host.name, epoch: 9 };
   const old = { ip, owner: former.name, epoch: 8 };
-  host.ownership.claimsHeard([newer], undefined, cluster.now);
+  host.ownership.claimsReceived([newer], undefined, cluster.now);
   host.out.length = 0;
-  host.ownership.claimsHeard([old], former.name, cluster.now);
+  host.ownership.claimsReceived([old], former.name, cluster.now);
   host.ownership.advance(host.ownership.deadline());
   const told = host.out.flatMap((effect) => (effect.kind === 'send' ? [effect] : []));
   assert.deepEqual(told, [
@@ -497,7 +501,7 @@ test('a member that gossips an outdated claim gets the newer claim at once', () 
   ]);
   // A member that only relays an old claim is not corrected: gossip does that.
   host.out.length = 0;
-  host.ownership.claimsHeard([old], cluster.host(2).name, cluster.now);
+  host.ownership.claimsReceived([old], cluster.host(2).name, cluster.now);
   host.ownership.advance(after(cluster.now, 10));
   assert.deepEqual(host.out, []);
 });

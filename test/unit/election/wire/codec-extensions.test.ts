@@ -41,7 +41,7 @@ function alive(meta: MemberMeta): MemberUpdate {
     state: 'alive',
     meta,
     by: undefined,
-    silence: undefined,
+    failure: undefined,
   };
 }
 
@@ -134,13 +134,13 @@ test('decodeMessage() accepts extension fields up to the limits, and refuses oth
 test('the largest update with extension fields fits the largest kind of packet', () => {
   const meta = { ...PLAIN, extensions: [{ type: 7, value: new Uint8Array(LONGEST_VALUE) }] };
   assert.equal(metaBytes(meta), MAX_META_BYTES);
-  const silence = { why: 'silent', silentMs: 1, lifetimeLeftMs: 1 } as const;
+  const failure = { why: 'silent', silentMs: 1, lifetimeLeftMs: 1 } as const;
   const update: MemberUpdate = {
     ...alive(meta),
     incarnation: MAX_COUNTER,
     state: 'suspect',
     by: NAME,
-    silence,
+    failure,
   };
   assert.ok(updateBytes(update) <= MAX_UPDATES_BYTES);
   const request = { from: NAME, seq: MAX_COUNTER, target: NAME, targetEndpoint: PLAIN.endpoint };

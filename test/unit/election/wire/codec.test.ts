@@ -116,7 +116,7 @@ function memberUpdate(one: MemberMeta): Update {
     state: 'alive',
     meta: one,
     by: undefined,
-    silence: undefined,
+    failure: undefined,
   };
 }
 
@@ -127,11 +127,11 @@ test('durations are rounded towards the longer wait', () => {
     target: BOB,
     incarnation: 1,
     segment: '10.0.0.0/24' as SegmentKey,
-    silence: { why: 'silent', silentMs: 150.7, lifetimeLeftMs: -3.2 },
+    failure: { why: 'silent', silentMs: 150.7, lifetimeLeftMs: -3.2 },
   };
   const decoded = decodeMessage(encodeMessage(verdict));
   assert.ok(decoded.ok && decoded.value.kind === 'verdict');
-  assert.deepEqual(decoded.value.silence, { why: 'silent', silentMs: 150, lifetimeLeftMs: 0 });
+  assert.deepEqual(decoded.value.failure, { why: 'silent', silentMs: 150, lifetimeLeftMs: 0 });
   const heartbeat = decodeMessage(encodeMessage({ ...HEARTBEAT, gapMs: 0.1, lifetimeLeftMs: 28_999.5 }));
   assert.ok(heartbeat.ok && heartbeat.value.kind === 'heartbeat');
   assert.equal(heartbeat.value.gapMs, 1);

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { globSync, readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { decodeTags, unreadyOf } from '../../../../src/election/wire/member-tags.ts';
+import { decodeTags, tagsOf } from '../../../../src/election/wire/member-tags.ts';
 import { hashText } from '../../../../src/election/wire/rank.ts';
 
 const RELEASED_TEXTS = {
@@ -31,8 +31,8 @@ test('decodeTags() sets exactly one field for each released tag', () => {
 
 test('tagsOf() decodes a list once, and leaves unknown tags in it', () => {
   const unready = Object.freeze([hashText('a tag of a future version')]);
-  assert.equal(unreadyOf({ unready }), unreadyOf({ unready }));
-  assert.equal(unreadyOf({ unready }).list, unready);
+  assert.equal(tagsOf({ unready }), tagsOf({ unready }));
+  assert.equal(tagsOf({ unready }).list, unready);
 });
 
 test('only the tag codecs search the list of tags', () => {

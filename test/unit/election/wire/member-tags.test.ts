@@ -2,19 +2,19 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { egressTag, egressTags } from '../../../../src/daemon/features/egress/tags.ts';
 import { type SpreadState, spreadTag, spreadTags } from '../../../../src/daemon/features/spread/tags.ts';
-import type { AddressState, MemberName } from '../../../../src/election/types.ts';
+import type { AddressCheckState, MemberName } from '../../../../src/election/types.ts';
 import {
-  addressHashes,
   advertisedStates,
   advertisedUnready,
+  checkStateOf,
+  checkTagsOf,
   decodeTags,
   isUnready,
-  stateOf,
 } from '../../../../src/election/wire/member-tags.ts';
 import { hashText } from '../../../../src/election/wire/rank.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 
-function states(able: number, unable: number): readonly (readonly [string, AddressState])[] {
+function states(able: number, unable: number): readonly (readonly [string, AddressCheckState])[] {
   return Array.from({ length: able + unable }, (_, index) => [`a${index}`, index < able ? 'able' : 'unable']);
 }
 
@@ -25,7 +25,7 @@ test('advertisedStates() encodes which VIPs a host can acquire, with a few [[add
     [970, 30],
   ] as const) {
     const told = decodeTags(advertisedUnready([], advertisedStates(states(able, unable))));
-    const found = states(able, unable).filter(([name]) => stateOf(told, addressHashes(name)) === 'able');
+    const found = states(able, unable).filter(([name]) => checkStateOf(told, checkTagsOf(name)) === 'able');
     assert.equal(found.length, able);
   }
 });
@@ -37,7 +37,7 @@ test('advertisedStates() encodes each state, whether it lists the passing tables
       ...(['able', 'keeps', 'unable', 'late'] as const).map((state) => [state, state] as const),
     ];
     const told = decodeTags(advertisedUnready([], advertisedStates(all)));
-    for (const [name, state] of all) assert.equal(stateOf(told, addressHashes(name)), state);
+    for (const [name, state] of all) assert.equal(checkStateOf(told, checkTagsOf(name)), state);
   }
 });
 
@@ -48,8 +48,8 @@ test("spreadTag() decodes a host's active-active state, and reports an eBPF prox
       settings: ['true', 'statics'],
       isNode: true,
       search: 'passes-on' as const,
-      triedBy: [owner],
-      blockedBy: [],
+      verifiedOwners: [owner],
+      blockedOwners: [],
       ownsForNodes: false,
       silentNodes: [],
     };
@@ -62,26 +62,34 @@ test("spreadTag() decodes a host's active-active state, and reports an eBPF prox
   };
   assert.equal(wordOf({}), 'able');
   assert.equal(wordOf({}, 'statics'), 'able');
-  assert.equal(wordOf({ triedBy: [] }), 'untried');
+  assert.equal(wordOf({ verifiedOwners: [] }), 'untried');
   const others = Array.from({ length: 9 }, (_, index) => `h${index + 2}` as MemberName);
-  assert.equal(wordOf({ triedBy: others.slice(1) }), 'untried', 'the way to another owner proves nothing');
-  assert.equal(wordOf({ triedBy: others }), 'able', 'they are too many to name');
+  assert.equal(
+    wordOf({ verifiedOwners: others.slice(1) }),
+    'untried',
+    'the way to another owner proves nothing',
+  );
+  assert.equal(wordOf({ verifiedOwners: others }), 'able', 'they are too many to name');
   assert.equal(wordOf({ search: 'leaving' }), 'untried', 'it could not pass older connections on');
   assert.equal(wordOf({ isNode: false }), 'no-node');
   assert.equal(wordOf({ isNode: false }, 'statics'), 'able');
-  assert.equal(wordOf({ triedBy: [], blockedBy: [owner] }), 'blocked');
-  assert.equal(wordOf({ blockedBy: [owner] }), 'blocked');
+  assert.equal(wordOf({ verifiedOwners: [], blockedOwners: [owner] }), 'blocked');
+  assert.equal(wordOf({ blockedOwners: [owner] }), 'blocked');
   assert.equal(wordOf({}, 'false'), 'other-settings');
   for (const proxy of ['cilium', 'calico'] as const) assert.equal(wordOf({ proxy }, 'false'), proxy);
 });
 
 test('egressTag() decodes what a host gossips about egress IPs', () => {
-  const known = ['1024 h1', '10.0.0.200'];
-  const wordOf = (refused: readonly string[], hasLeaving = true, tables = 0) =>
+  const ackedTexts = ['1024 h1', '10.0.0.200'];
+  const wordOf = (refused: readonly string[], hasEgressPods = true, tables = 0) =>
     egressTag({
       unready: advertisedUnready(
         [],
-        advertisedStates(states(tables, tables), undefined, egressTags({ known, refused, hasLeaving })),
+        advertisedStates(
+          states(tables, tables),
+          undefined,
+          egressTags({ ackedTexts, refused, hasEgressPods }),
+        ),
       ),
     });
   assert.equal(egressTag({ unready: advertisedUnready([], advertisedStates([])) }), undefined);
@@ -110,8 +118,8 @@ test('egressTag() decodes what a host gossips about egress IPs', () => {
 });
 
 test('a host without a tag for an [[address]] cannot acquire it', () => {
-  assert.equal(stateOf(decodeTags(undefined), addressHashes('api')), 'unable');
-  assert.equal(stateOf(decodeTags('all'), addressHashes('api')), 'unable');
+  assert.equal(checkStateOf(decodeTags(undefined), checkTagsOf('api')), 'unable');
+  assert.equal(checkStateOf(decodeTags('all'), checkTagsOf('api')), 'unable');
 });
 
 test("advertisedUnready() lists a host's unready Service VIPs as long as they fit", () => {
@@ -121,5 +129,5 @@ test("advertisedUnready() lists a host's unready Service VIPs as long as they fi
   assert.deepEqual([isUnready(told, first), isUnready(told, other)], [true, false]);
   const full = decodeTags(advertisedUnready(ips, advertisedStates(states(8, 0))));
   assert.deepEqual([isUnready(full, first), isUnready(full, other)], [true, true]);
-  assert.equal(stateOf(full, addressHashes('a7')), 'able');
+  assert.equal(checkStateOf(full, checkTagsOf('a7')), 'able');
 });

@@ -23,7 +23,7 @@ function shares(
   const counts = new Map(names.map((name) => [name, 0]));
   for (const ip of ADDRESSES) {
     const toBe = eligibility.firstOwnerOf(ip);
-    const standby = eligibility.standby(eligibility.addPlace({ ip, nodes: undefined })) ?? '';
+    const standby = eligibility.standby(eligibility.addVip({ ip, nodes: undefined })) ?? '';
     assert.equal(toBe, standby);
     counts.set(standby, (counts.get(standby) ?? 0) + 1);
   }
@@ -61,7 +61,7 @@ test('only the VIPs of a host that leaves move, and they spread over all the oth
   const eligibility = new Eligibility();
   for (const [index, name] of names.entries())
     eligibility.memberChanged(name as MemberName, metaOf(index), true);
-  const places = ADDRESSES.map((ip) => eligibility.addPlace({ ip, nodes: undefined }));
+  const places = ADDRESSES.map((ip) => eligibility.addVip({ ip, nodes: undefined }));
   const before = places.map((place) => eligibility.standby(place));
   eligibility.memberChanged('node-3' as MemberName, metaOf(3), false);
   const standbys = new Set<string | undefined>();
@@ -80,7 +80,7 @@ test('standby() returns the member of rank 0, and the ranks of all candidates ar
     eligibility.memberChanged(name, metaOf(index, { weight: 50 + 25 * (index % 4) }), true);
   }
   for (const ip of ADDRESSES.slice(0, 200)) {
-    const place = eligibility.addPlace({ ip, nodes: undefined });
+    const place = eligibility.addVip({ ip, nodes: undefined });
     const ranks = names.map((name) => eligibility.rankOf(name, place) ?? -1);
     assert.deepEqual(
       [...ranks].sort((a, b) => a - b),
@@ -138,20 +138,20 @@ test('only members with a subnet that holds the VIP are candidates, v4 and v6', 
     mac: metaOf(1).segments[0]?.mac ?? assert.fail(),
   });
   const both = [segment('192.0.2.0', 24, '192.0.2.1'), segment('2001:db8::', 64, '2001:db8::1')];
-  const v4 = eligibility.addPlace({ ip: '192.0.2.200' as Ip, nodes: undefined });
-  const v6 = eligibility.addPlace({ ip: '2001:db8::200' as Ip, nodes: undefined });
-  const elsewhere = eligibility.addPlace({ ip: '198.51.100.1' as Ip, nodes: undefined });
+  const v4 = eligibility.addVip({ ip: '192.0.2.200' as Ip, nodes: undefined });
+  const v6 = eligibility.addVip({ ip: '2001:db8::200' as Ip, nodes: undefined });
+  const elsewhere = eligibility.addVip({ ip: '198.51.100.1' as Ip, nodes: undefined });
   assert.equal(eligibility.standby(v4), undefined);
   assert.equal(eligibility.memberChanged(first, metaOf(1, { segments: both }), true), true);
   assert.equal(eligibility.memberChanged(second, metaOf(2, { segments: both.slice(0, 1) }), true), true);
   assert.equal(eligibility.rankOf(second, v6), undefined);
   assert.equal(eligibility.standby(v6), first);
   assert.equal(eligibility.standby(elsewhere), undefined);
-  assert.deepEqual([...eligibility.placesIn('2001:db8::/64' as never)], [v6]);
+  assert.deepEqual([...eligibility.vipsIn('2001:db8::/64' as never)], [v6]);
   // The first member loses IPv6 and keeps IPv4.
   assert.equal(eligibility.memberChanged(first, metaOf(1, { segments: both.slice(0, 1) }), true), true);
   assert.equal(eligibility.standby(v6), undefined);
-  assert.equal(eligibility.reaches(first, v4), true);
+  assert.equal(eligibility.isInSubnet(first, v4), true);
   assert.equal(eligibility.memberChanged(second, undefined, false), true);
   assert.equal(eligibility.standby(v4), first);
 });
@@ -160,13 +160,13 @@ test('drained members, excluded nodes and nodes without an endpoint are not cand
   const eligibility = new Eligibility();
   const names = ['a', 'b', 'c', 'd'] as readonly string[] as readonly MemberName[];
   for (const [index, name] of names.entries()) eligibility.memberChanged(name, metaOf(index), true);
-  const place = eligibility.addPlace({ ip: address(0), nodes: new Set(['node-1', 'node-2', 'node-3']) });
+  const place = eligibility.addVip({ ip: address(0), nodes: new Set(['node-1', 'node-2', 'node-3']) });
   const candidates = (): readonly string[] => names.filter((name) => eligibility.isCandidate(name, place));
   assert.deepEqual(candidates(), ['b', 'c', 'd']);
   eligibility.memberChanged('b' as MemberName, metaOf(1, { drained: true }), true);
   assert.deepEqual(candidates(), ['c', 'd']);
   assert.equal(
-    eligibility.nodesChanged({ excludedNodes: new Set(['node-3']), yieldingNodes: new Map() }),
+    eligibility.nodesChanged({ excludedNodes: new Set(['node-3']), unhealthyNodes: new Map() }),
     true,
   );
   assert.deepEqual(candidates(), ['c']);
@@ -174,7 +174,7 @@ test('drained members, excluded nodes and nodes without an endpoint are not cand
   // Nothing relevant changed.
   assert.equal(eligibility.memberChanged('c' as MemberName, metaOf(2, { version: '2.0.0' }), true), false);
   assert.equal(
-    eligibility.nodesChanged({ excludedNodes: new Set(['node-3', 'node-9']), yieldingNodes: new Map() }),
+    eligibility.nodesChanged({ excludedNodes: new Set(['node-3', 'node-9']), unhealthyNodes: new Map() }),
     false,
   );
 });
@@ -185,8 +185,8 @@ test('a host that is not a node may own an active-active VIP whose endpoints are
   const state = {
     settings: ['true'],
     search: 'passes-on',
-    triedBy: [],
-    blockedBy: [],
+    verifiedOwners: [],
+    blockedOwners: [],
     silentNodes: [],
   } as const;
   const tell = (ownsForNodes: boolean) => {
@@ -195,7 +195,7 @@ test('a host that is not a node may own an active-active VIP whose endpoints are
   };
   tell(true);
   const ownerOf = (isSpread: boolean, ...nodes: readonly string[]) =>
-    eligibility.standby(eligibility.addPlace({ ip: address(0), nodes: new Set(nodes), isSpread }));
+    eligibility.standby(eligibility.addVip({ ip: address(0), nodes: new Set(nodes), isSpread }));
   assert.equal(ownerOf(true, 'node-7'), edge);
   assert.equal(ownerOf(true), undefined, 'nobody could serve it');
   assert.equal(ownerOf(false, 'node-7'), undefined);

@@ -263,14 +263,14 @@ test('connected routes over the link of lbd are kept apart, and are undefined wh
   assert.deepEqual([state.routesStale, state.connectedRoutes], [true, undefined]);
   assert.equal(state.hasLostRoute, true);
   state.apply(addressMessage('new', address('192.0.2.7')));
-  assert.deepEqual([...(state.takeChanges()?.askedBy ?? [])], [['routes', 77]]);
+  assert.deepEqual([...(state.takeChanges()?.changedBy ?? [])], [['routes', 77]]);
   state.beginRouteDump();
   assert.equal(state.hasLostRoute, false);
   assert.equal(state.connectedRoutes, undefined, 'also unknown while they are being read');
   state.replaceRoutes([alone, foreign]);
   assert.deepEqual(state.connectedRoutes, []);
   const changes = state.takeChanges();
-  assert.deepEqual([changes?.routesChanged, changes?.askedBy?.get('routes')], [true, 77]);
+  assert.deepEqual([changes?.routesChanged, changes?.changedBy?.get('routes')], [true, 77]);
 
   state.beginRouteDump();
   state.apply(routeMessage(route('198.18.7.0/24')));
@@ -309,7 +309,7 @@ test('the host route of an IPv6 address follows notifications, and is reported o
   heard('del', [alone], 77);
   assert.deepEqual(known(), []);
   const changes = state.takeChanges();
-  assert.deepEqual([changes?.routesChanged, changes?.askedBy?.get('routes')], [true, 77]);
+  assert.deepEqual([changes?.routesChanged, changes?.changedBy?.get('routes')], [true, 77]);
   assert.equal(state.routesStale, false, 'nothing has to be read for that');
 
   heard('new');
@@ -346,7 +346,7 @@ test('a change by lbd itself names no author, and does not hide an earlier autho
   told('new', '192.0.2.1', 9);
   told('new', '192.0.2.2', 77);
   told('del', '192.0.2.2', 9);
-  assert.deepEqual([...(state.takeChanges()?.askedBy ?? [])], [['1 192.0.2.2/32', 77]]);
+  assert.deepEqual([...(state.takeChanges()?.changedBy ?? [])], [['1 192.0.2.2/32', 77]]);
 });
 
 test('a renewal by lbd itself is no change to report, unless it also adds or repairs the address', () => {
@@ -467,7 +467,7 @@ test('an address of lbd is marked when another program deletes its local route, 
     changes?.addresses.present.map(({ ip }) => ip),
     ['203.0.113.1'],
   );
-  assert.deepEqual([...(changes?.askedBy?.values() ?? [])], [77]);
+  assert.deepEqual([...(changes?.changedBy?.values() ?? [])], [77]);
   state.apply(addressMessage('new', { ...ours, validSeconds: 30 }));
   assert.deepEqual(has(), [true, false, false], 'a renewal brings no route');
   state.apply(addressMessage('del', ours));

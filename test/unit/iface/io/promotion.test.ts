@@ -61,8 +61,8 @@ test("allowPromotions() fails only where the host's own address is displaced whe
   const best = allowPromotions(requests, NICS, root);
   assert.ok(best.ok);
   best.restore();
-  const displaced = [{ network: '198.51.100.0' as Ip, length: 24 }];
-  const second = NICS.map((nic) => (nic.name === 'eth1' ? { ...nic, displaced } : nic));
+  const displacedSubnets = [{ network: '198.51.100.0' as Ip, length: 24 }];
+  const second = NICS.map((nic) => (nic.name === 'eth1' ? { ...nic, displacedSubnets } : nic));
   const refused = allowPromotions(requests, second, root);
   assert.match(refused.ok ? '' : refused.error, /eth1\/promote_secondaries/);
   assert.deepEqual(values(), ['eth0=0']);

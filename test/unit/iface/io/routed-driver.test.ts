@@ -56,7 +56,7 @@ class Host {
         ip: ip as Ip,
         services: [],
         route: prefix(ip.includes(':') ? '2001:db8::/64' : '203.0.113.0/24'),
-        standing: 'here',
+        placement: 'here',
         reason: undefined,
       }),
     );
@@ -100,7 +100,7 @@ test('a change by another program during a batch is repaired after the batch, an
   host.want('203.0.113.1', '203.0.113.2', '203.0.113.3');
   const gone = host.remove('203.0.113.2');
   const addresses = { present: [], gone: [gone] };
-  host.told({ addresses, askedBy: new Map([[addressKey(gone), PORT]]) });
+  host.told({ addresses, changedBy: new Map([[addressKey(gone), PORT]]) });
   assert.equal(host.repairs.length, 0, 'not before the batch is answered');
   await host.settled();
   assert.deepEqual(
@@ -126,7 +126,7 @@ test('a repair names the program that made the change it repairs', async (t) => 
   host.told({
     links,
     routesChanged: true,
-    askedBy: new Map<ReturnType<typeof linkSubject>, number>([
+    changedBy: new Map<ReturnType<typeof linkSubject>, number>([
       [linkSubject(link), OTHER_PORT],
       ['routes', PORT],
     ]),

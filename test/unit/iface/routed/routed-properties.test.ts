@@ -54,7 +54,7 @@ const wanted: fc.Arbitrary<readonly DesiredRoutedVip[]> = fc
     chosen.map(({ ip, aggregate, standing }) => {
       const bits = FAMILY_BITS[familyOf(ip)];
       const length = aggregate === undefined ? bits : familyOf(ip) === 'v4' ? aggregate : aggregate + 40;
-      return { ip, services: ['a/b'], route: prefixOf(ip, length), standing, reason: undefined };
+      return { ip, services: ['a/b'], route: prefixOf(ip, length), placement: standing, reason: undefined };
     }),
   );
 
@@ -215,7 +215,7 @@ class World {
     const own = [...this.kernel.links.values()].filter(isRoutedLink);
     const isOwn = link !== undefined && isRoutedLink(link);
     assert.ok(own.length <= 1 && own.every(({ name }) => name === this.settings.interface));
-    const here = this.wanted.filter(({ standing }) => standing === 'here');
+    const here = this.wanted.filter(({ placement }) => placement === 'here');
     if (here.length > 0) assert.ok(isOwn && (link.flags & IFF_UP) !== 0);
     if (!isOwn) return;
     const shown = this.kernel.on(link.index);
@@ -228,11 +228,11 @@ class World {
         ip,
       );
     }
-    const may = new Set(this.wanted.filter(({ standing }) => standing !== 'elsewhere').map(({ ip }) => ip));
+    const may = new Set(this.wanted.filter(({ placement }) => placement !== 'elsewhere').map(({ ip }) => ip));
     for (const { ip } of shown) assert.ok(may.has(ip), `${ip} is not wanted here`);
     const routes = this.settings.routes === undefined ? this.kernel.connected(link.index) : this.#ownRoutes();
     for (const { route } of here) assert.ok(routes.includes(formatPrefix(route)), formatPrefix(route));
-    if (this.wanted.every(({ standing }) => standing !== 'unknown'))
+    if (this.wanted.every(({ placement }) => placement !== 'unknown'))
       assert.deepEqual(routes, [...new Set(here.map(({ route }) => formatPrefix(route)))].sort());
   }
 
@@ -263,9 +263,9 @@ test('property: lbd itself never causes a gap for an address that stays wanted',
       let before: readonly DesiredRoutedVip[] = [];
       for (const wish of wishes) {
         world.do({ kind: 'want', wanted: wish });
-        const stays = wish.filter(({ ip, standing, route }) => {
+        const stays = wish.filter(({ ip, placement, route }) => {
           const was = before.find((other) => other.ip === ip);
-          const isKept = was?.standing === 'here' && standing === 'here';
+          const isKept = was?.placement === 'here' && placement === 'here';
           return isKept && (familyOf(ip) === 'v4' || was.route.length === route.length);
         });
         const requests = world.machine.requests(world.kernel, world.nowMs as Instant);

@@ -87,16 +87,16 @@ function here(route: string, ip = route.split('/')[0] ?? ''): DesiredRoutedVip {
     ip: ip as Ip,
     services: ['default/web'],
     route: prefix(route),
-    standing: 'here',
+    placement: 'here',
     reason: undefined,
   };
 }
 
 function away(
   wanted: DesiredRoutedVip,
-  standing: DesiredRoutedVip['standing'] = 'elsewhere',
+  placement: DesiredRoutedVip['placement'] = 'elsewhere',
 ): DesiredRoutedVip {
-  return { ...wanted, standing, reason: 'no endpoint is here' };
+  return { ...wanted, placement, reason: 'no endpoint is here' };
 }
 
 const A = here('203.0.113.0/24', '203.0.113.1');

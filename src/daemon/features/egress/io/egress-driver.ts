@@ -52,7 +52,7 @@ export class EgressDriver {
 
   /** Resolves with the reason if the kernel rejects the change. Calls must not overlap. */
   async update(rules: EgressRules, pods: readonly SnatPod[], timeoutMs: number): Promise<string | undefined> {
-    const wanted = { own: rules.own.join(), rules: JSON.stringify(rules) };
+    const wanted = { own: rules.ownBlocks.join(), rules: JSON.stringify(rules) };
     const programmed = this.#programmed;
     this.#programmed = undefined;
     const changes = FAMILIES.flatMap((family): readonly Iterable<NetfilterRequest>[] => {

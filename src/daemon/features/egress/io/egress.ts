@@ -187,7 +187,7 @@ export class Egress implements Controller {
     const refused = [...this.#refused].flatMap(([service, { why }]) =>
       why === 'no-selector' ? [] : [service],
     );
-    return { known: this.#ackTexts, refused: refused.sort(), hasLeaving: this.podCount > 0 };
+    return { ackedTexts: this.#ackTexts, refused: refused.sort(), hasEgressPods: this.podCount > 0 };
   }
 
   /** Why the local pods of a Service do not use its egress IP. */
@@ -331,7 +331,7 @@ export class Egress implements Controller {
     const election = electionOf();
     // Keep the previous process's rules until gossip has started.
     if (election === undefined) return;
-    if (!election.ownership.inspect().settling.isSettled) {
+    if (!election.ownership.inspect().holdDown.isStartupOver) {
       // After a boot there are no rules, and this host may acquire a VIP as soon as the hold-down ends.
       if (!driver.hasEarlierRules && this.#ackTexts.length === 0)
         await this.#forwardRepliesOnly(election, plan, requesting);
@@ -352,7 +352,11 @@ export class Egress implements Controller {
     if (this.#addresses.size === 0) return;
     const neighbours = this.#neighbours(election);
     const rules = this.#replyRules(election, neighbours, this.#pathsOf(neighbours));
-    const failure = await driver.update({ own: [], from: [], inside: [], ...rules }, [], POD_TIMEOUT_MS);
+    const failure = await driver.update(
+      { ownBlocks: [], activeBlocks: [], inside: [], ...rules },
+      [],
+      POD_TIMEOUT_MS,
+    );
     if (failure === undefined) this.#hasRules = true;
     else this.#recordFailure(failure);
   }
@@ -374,11 +378,11 @@ export class Egress implements Controller {
     election: Election,
     neighbours: readonly EgressNeighbour[],
     paths: ReadonlyMap<Ip, EgressPath>,
-  ): Pick<EgressRules, 'addresses' | 'hosts' | 'leftOut'> {
+  ): Pick<EgressRules, 'addresses' | 'hosts' | 'excluded'> {
     return {
       addresses: [...paths].flatMap(([ip, { replyNics }]) => replyNics.map((ifIndex) => ({ ip, ifIndex }))),
       hosts: hostsOfBlocks(blockOwners(election.ownership.claims()), neighbours),
-      leftOut: blocksOfServices(this.#addresses.all, this.#options.services()),
+      excluded: blocksOfServices(this.#addresses.all, this.#options.services()),
     };
   }
 
@@ -396,23 +400,23 @@ export class Egress implements Controller {
     const candidates = this.#findPods(plan, requesting, networks, neighbours);
     const paths = this.#pathsOf(neighbours);
     const replyRules = this.#replyRules(election, neighbours, paths);
-    const { leftOut } = replyRules;
-    this.#updateBlocks(election, egressIps, neighbours, candidates, { paths, leftOut });
+    const { excluded } = replyRules;
+    this.#updateBlocks(election, egressIps, neighbours, candidates, { paths, leftOut: excluded });
     const ownerOf = (ip: Ip): MemberName | undefined => {
       const owner = claims.get(ip)?.owner;
       return owner === this.#self ? undefined : owner;
     };
     const toTest = ownersToTest(
       candidates,
-      { paths, blocks: this.#blocks, leftOut },
+      { paths, blocks: this.#blocks, leftOut: excluded },
       ownerOf,
       neighbours,
       host(),
     );
     this.#tests.update(toTest);
-    const { holdings } = election.ownership.inspect();
+    const { ownClaims } = election.ownership.inspect();
     const ownVips = addresses.filter((ip) => claims.get(ip)?.owner === this.#self);
-    const conflicted = new Set(ownVips.filter((ip) => holdings.local(ip) === 'conflict'));
+    const conflicted = new Set(ownVips.filter((ip) => ownClaims.local(ip) === 'conflict'));
     const ownerReportsConflict = (address: PlannedAddress): boolean => {
       const tag = neighbours.find(({ name }) => name === ownerOf(address.ip))?.tag;
       return tag !== undefined && hasReportedConflict(address, tag.hasAcked);
@@ -422,7 +426,7 @@ export class Egress implements Controller {
       proxy: proxy(),
       blocks: this.#blocks,
       isContinuing: (ip) => now() < this.#graceEndsAt && this.#podVips.values().some((each) => each === ip),
-      leftOut,
+      leftOut: excluded,
       pathRefusal: (address) => {
         if (conflicted.has(address.ip) || ownerReportsConflict(address)) return { why: 'taken' };
         if (isUnowned(address, election)) return this.#addresses.unownedRefusal(address.ip, now());
@@ -439,7 +443,7 @@ export class Egress implements Controller {
     const conflictedVips = [...conflicted].flatMap((ip) => this.#addresses.get(ip) ?? []);
     const ackedTexts = [...ackTexts(claims, addresses, egressIps.groups), ...conflictTexts(conflictedVips)];
     const detours = detoursOf(decision, this.#portUse.addresses);
-    const rules = { own: this.#blocks.own, from: activeBlocks, detours, inside: networks, ...replyRules };
+    const rules = { ownBlocks: this.#blocks.own, activeBlocks, detours, inside: networks, ...replyRules };
     const snatPods = snatPodsOf(pods, paths);
     // The previous process's entries may have expired since startup.
     if (this.#renewedAt === NEVER && snatPods.length > 0)
@@ -611,7 +615,7 @@ export class Egress implements Controller {
     const { election: electionOf, order, countLeaving } = this.#options;
     if (this.#config.gossip === undefined) return false;
     const election = electionOf();
-    if (election === undefined || !election.ownership.inspect().settling.isSettled) return true;
+    if (election === undefined || !election.ownership.inspect().holdDown.isStartupOver) return true;
     const owners = blockOwners(election.ownership.claims());
     const own = [...owners].flatMap(([block, owner]) => (owner === this.#self ? [block] : []));
     // Until the plan is complete, connections may use a VIP that lbd does not know.
@@ -630,8 +634,8 @@ export class Egress implements Controller {
 }
 
 /** Whether no host has the VIP. A dead owner's VIP counts as owned while it has a standby. */
-function isUnowned({ ip, kind, standing }: PlannedAddress, { ownership }: Election): boolean {
-  if (kind === 'virtual') return standing === 'nowhere';
+function isUnowned({ ip, kind, placement }: PlannedAddress, { ownership }: Election): boolean {
+  if (kind === 'virtual') return placement === 'nowhere';
   if (ownership.claims().get(ip)?.owner === undefined) return true;
   return viewAddress(ownership.inspect(), ip)?.state === 'nobody';
 }

@@ -2,10 +2,10 @@ import { setImmediate as nextTurn, setTimeout as sleep } from 'node:timers/promi
 import type { Config } from '../../../../config/types.ts';
 import type { Election } from '../../../../election/election.ts';
 import { segmentsOf } from '../../../../election/member-segments.ts';
-import type { AddressPlacement } from '../../../../election/ownership/eligibility.ts';
+import type { VipPlacement } from '../../../../election/ownership/eligibility.ts';
 import { excludingSelector, preferenceRank } from '../../../../election/ownership/node-choice.ts';
 import { segmentKey } from '../../../../election/segment-key.ts';
-import type { AddressState, EbpfProxy, MemberName } from '../../../../election/types.ts';
+import type { AddressCheckState, EbpfProxy, MemberName } from '../../../../election/types.ts';
 import { type HostView, selectNic } from '../../../../iface/host/nic-selection.ts';
 import type { Observed, ObservedChanges } from '../../../../iface/host/observed.ts';
 import { sourceAddressFor } from '../../../../iface/host/own-address.ts';
@@ -108,7 +108,7 @@ export type SpreadingOptions = {
   /** Called when `advertised` changes, to gossip the new state. */
   readonly announce: () => void;
   /** The result of each `[[address]]`'s health check on this host. */
-  readonly states: () => ReadonlyMap<string, AddressState>;
+  readonly states: () => ReadonlyMap<string, AddressCheckState>;
   readonly tryConnection: ConnectivityTestsOptions['run'];
   readonly peers: Pick<Peers, 'watchHosts' | 'isReachable' | 'mayForward'>;
   readonly nodes: Pick<PlainNodes, 'update' | 'all' | 'isSettled' | 'unreachableIps' | 'inSubnet' | 'close'>;
@@ -199,8 +199,8 @@ export class Spreading implements Controller {
       isNode: this.#options.isNode(),
       proxy: this.#proxy,
       search,
-      triedBy: verifiedOwners,
-      blockedBy: blockedOwners,
+      verifiedOwners,
+      blockedOwners,
       // Assume the previous state after a restart, which is no reason to hand VIPs over.
       ownsForNodes: this.#ownsForNodes ?? (this.#hasEarlierRules && !this.#options.isNode()),
       silentNodes: this.#options.nodes.unreachableIps,
@@ -338,7 +338,8 @@ export class Spreading implements Controller {
     if (election === undefined || this.#plan === undefined) return;
     // The first rules of other hosts depend on whether this one is a node.
     this.#advertise();
-    if (!election.ownership.inspect().settling.isSettled) return this.#timer.set(after(now(), RECHECK_MS));
+    if (!election.ownership.inspect().holdDown.isStartupOver)
+      return this.#timer.set(after(now(), RECHECK_MS));
     this.#ports = spreadPorts(this.#plan.addresses, services(), this.#config);
     const vips = testVipsOf(this.#plan.addresses, services(), this.#config);
     this.#proxy = this.#options.proxy();
@@ -554,8 +555,8 @@ export class Spreading implements Controller {
     { isUnlisted, unhealthyNodes }: Pick<SpreadAddress, 'unhealthyNodes'> & { readonly isUnlisted: boolean },
   ): SpreadAddress | undefined {
     const selection = selectNic(ip, this.#options.host());
-    const { items, eligibility } = election.ownership.inspect();
-    const elected = items.get(ip)?.place;
+    const { vipStates, eligibility } = election.ownership.inspect();
+    const elected = vipStates.get(ip)?.vip;
     if (selection.kind !== 'nic' || elected === undefined) return undefined;
     const savedNodes = this.#options.endpoints.lastKnown?.endpoints;
     const placement = isUnlisted ? { ...elected, nodes: savedNodes?.get(ip) } : elected;
@@ -635,7 +636,7 @@ export class Spreading implements Controller {
 
   /** The nodes without lbd that may serve a VIP. The owner decides which are reachable, because it has to forward to them. */
   #nodesFor(
-    place: AddressPlacement,
+    place: VipPlacement,
     subnet: Prefix,
     owner: MemberName,
     hosts: readonly Neighbour[],

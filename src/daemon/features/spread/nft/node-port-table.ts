@@ -29,7 +29,7 @@ export type NodePort = {
   readonly protocol: number;
   readonly port: number;
   /** This host's own IP, used as the source. On the owner, the default source would be the VIP, which may move. */
-  readonly here: Ip;
+  readonly localIp: Ip;
   readonly node: Ip;
   readonly nodePort: number;
 };
@@ -92,7 +92,7 @@ function* addNodePorts(family: Family, ports: readonly NodePort[]): Iterable<Net
   );
   yield* TABLES[family].add(
     OWN_ADDRESS,
-    new Map(ports.map(({ ip, here: localIp }) => [ip, localIp]))
+    new Map(ports.map(({ ip, localIp }) => [ip, localIp]))
       .entries()
       .map(([ip, localIp]) => ({ key: ipToBytes(ip), value: ipToBytes(localIp) })),
   );

@@ -56,7 +56,7 @@ export type SearchedAddress = {
   /** An index into `SearchRules.orders`. */
   readonly order: number;
   /** The host that last served the VIP alone, if any. It is searched before the bucket's order. */
-  readonly lone: Ip | undefined;
+  readonly loneHost: Ip | undefined;
 };
 
 export type SearchRules = {
@@ -136,7 +136,9 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
   yield* table.add(
     'lone-hosts',
     Iterator.from(addresses).flatMap((address) =>
-      address.lone === undefined ? [] : [{ key: addressOnNic(address), value: ipToBytes(address.lone) }],
+      address.loneHost === undefined
+        ? []
+        : [{ key: addressOnNic(address), value: ipToBytes(address.loneHost) }],
     ),
   );
 }

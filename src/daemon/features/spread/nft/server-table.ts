@@ -54,7 +54,7 @@ export type ServedAddress = {
   readonly ip: Ip;
   readonly port: number;
   /** This host's own IP in the VIP's subnet. */
-  readonly here: Ip;
+  readonly localIp: Ip;
   /** The DNAT target: this host's IP, or that of a host whose server is healthy. */
   readonly server: Ip;
 };

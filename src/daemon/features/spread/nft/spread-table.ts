@@ -111,7 +111,7 @@ export type SpreadRules = {
   readonly macs: readonly Mac[];
   readonly shares: readonly HostShares[];
   readonly ports: readonly SpreadPortEntry[];
-  readonly trials: readonly TestPort[];
+  readonly testPorts: readonly TestPort[];
 };
 
 const TABLE = new NftTable(NFPROTO_NETDEV, 'lbd');
@@ -154,7 +154,7 @@ export function* replaceSpreadTable(
   rules: SpreadRules,
   addresses: readonly SpreadAddressEntry[],
 ): Iterable<NetfilterRequest> {
-  const { macs, nics, shares, ports, trials: testPorts, seed } = rules;
+  const { macs, nics, shares, ports, testPorts, seed } = rules;
   yield* TABLE.replace();
   let id = 1;
   yield TABLE.set('hosts', { id: id++, key: [TYPE.mac], keyBytes: MAC_BYTES });

@@ -109,7 +109,7 @@ test('Services follow the host to another address, whatever lbd remembers', () =
   assert.deepEqual(bench.pool.whereIs(OLD, 'default/web' as never), {
     reason: 'it was a host IP, and no host has it any longer',
   });
-  assert.deepEqual(bench.pool.whereIs(NEW, 'default/new' as never), { place: 'on h1' });
+  assert.deepEqual(bench.pool.whereIs(NEW, 'default/new' as never), { location: 'on h1' });
   assert.equal(bench.pool.whereIs('192.0.2.1' as Ip, 'default/others' as never), undefined);
   bench.addresses = [];
   bench.ranges();

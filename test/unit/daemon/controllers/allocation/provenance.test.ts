@@ -93,7 +93,7 @@ test('a Service whose address another controller overwrote gets the one of lbd b
 test('the condition of a Service says that lbd has taken its address over, while a pool has the address and afterwards', () => {
   const migrated = service('web', { status: ['192.0.2.3'], ingressManager: 'controller' });
   const reason = (one: Service, pools = POOLS) =>
-    wantedConditions(one, allocationOf(run(pools, [one]), 'web'), () => ({ place: 'on h1' }))?.[ALLOCATED]
+    wantedConditions(one, allocationOf(run(pools, [one]), 'web'), () => ({ location: 'on h1' }))?.[ALLOCATED]
       ?.reason;
   assert.equal(reason(migrated), TAKEN_OVER);
   assert.equal(reason({ ...migrated, isIngressOwn: true }), 'Allocated');

@@ -5,7 +5,7 @@ import type { Election } from '../../../../../src/election/election.ts';
 import { segmentKey } from '../../../../../src/election/segment-key.ts';
 import { PROFILES } from '../../../../../src/election/settings.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
-import type { FailoverDriver, MemberShell } from '../../../../../src/failover/io/failover-driver.ts';
+import type { ElectionIo, FailoverDriver } from '../../../../../src/failover/io/failover-driver.ts';
 import type { Event } from '../../../../../src/failover/types.ts';
 import type { HostView, Nic } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
@@ -33,11 +33,11 @@ afterEach(() => {
 /** Gossip whose `FailoverDriver` only notes what it is told. */
 function gossipOn(nics: () => readonly Nic[]): {
   readonly gossip: Gossip;
-  readonly shell: MemberShell;
+  readonly shell: ElectionIo;
   readonly told: Event[];
 } {
   const told: Event[] = [];
-  let shell: MemberShell | undefined;
+  let shell: ElectionIo | undefined;
   const host = (): HostView => ({
     nics: nics(),
     selected: { v4: new Set([ETH0.ifIndex]), v6: new Set([ETH0.ifIndex]) },
@@ -52,7 +52,7 @@ function gossipOn(nics: () => readonly Nic[]): {
   const failover = {
     local: { host, nics, gateways: () => [GATEWAY] },
     dispatch: (event: Event) => void told.push(event),
-    join: (_: unknown, given: MemberShell) => {
+    join: (_: unknown, given: ElectionIo) => {
       shell = given;
       return {} as Election;
     },
@@ -86,11 +86,11 @@ function gossipOn(nics: () => readonly Nic[]): {
 test('a claim of the gateway proves that the NIC receives, and one in reply to this host that it sends', () => {
   const { shell, told } = gossipOn(() => [ETH0]);
   const mac = '02:00:00:00:00:99' as Mac;
-  shell.claimHeard(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'has' });
-  shell.claimHeard(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'has', isReply: true });
-  shell.claimHeard(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'wants' });
-  shell.claimHeard(ETH0.ifIndex, { ip: '10.0.0.9' as Ip, mac, kind: 'has' });
-  shell.claimHeard(3 as IfIndex, { ip: GATEWAY, mac, kind: 'has' });
+  shell.claimReceived(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'has' });
+  shell.claimReceived(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'has', isReply: true });
+  shell.claimReceived(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'wants' });
+  shell.claimReceived(ETH0.ifIndex, { ip: '10.0.0.9' as Ip, mac, kind: 'has' });
+  shell.claimReceived(3 as IfIndex, { ip: GATEWAY, mac, kind: 'has' });
   const segment = segmentKey(SUBNET);
   assert.deepEqual(told, [
     { kind: 'reference-heard', segment, isReply: false },

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { reportFields, reportLevel } from '../../../../../src/daemon/controllers/gossip/report-fields.ts';
-import type { MemberMeta, MemberName, Refusal } from '../../../../../src/election/types.ts';
+import type { KeyMismatch, MemberMeta, MemberName } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { sentenceOf } from '../../../../../src/lib/log/log-sentence.ts';
 import { instant } from '../../../../../src/lib/time.ts';
@@ -20,10 +20,10 @@ const META: MemberMeta = {
 };
 
 /** What the log says of h2 when it is silent, and when it counts as dead. */
-function sentences(refusal: Refusal | undefined): readonly string[] {
-  const election = oneElection({ meta: META, now: NOW, refusal: () => refusal });
+function sentences(refusal: KeyMismatch | undefined): readonly string[] {
+  const election = oneElection({ meta: META, now: NOW, keyMismatchOf: () => refusal });
   const h2 = { name: 'h2' as MemberName, incarnation: 1, state: 'alive', meta: META } as const;
-  const members = [{ kind: 'member', ...h2, by: undefined, silence: undefined }] as const;
+  const members = [{ kind: 'member', ...h2, by: undefined, failure: undefined }] as const;
   const message = { kind: 'gossip', from: h2.name, updates: members } as const;
   election.step(
     { kind: 'message', message, from: META.endpoint, segment: undefined, connection: undefined },
@@ -55,8 +55,8 @@ test('the silence of a member that restarts is no warning until it counts as dea
   const levels = (why: 'restarting' | 'silent') => {
     const election = oneElection({ meta: META, now: NOW });
     const h2 = { name: 'h2' as MemberName, incarnation: 1, state: 'suspect', meta: META } as const;
-    const silence = { why, silentMs: 200, lifetimeLeftMs: 9_000 };
-    const updates = [{ kind: 'member', ...h2, by: 'h3' as MemberName, silence }] as const;
+    const failure = { why, silentMs: 200, lifetimeLeftMs: 9_000 };
+    const updates = [{ kind: 'member', ...h2, by: 'h3' as MemberName, failure }] as const;
     const message = { kind: 'gossip', from: 'h3' as MemberName, updates } as const;
     election.step(
       { kind: 'message', message, from: META.endpoint, segment: undefined, connection: undefined },

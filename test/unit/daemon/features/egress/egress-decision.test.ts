@@ -114,7 +114,7 @@ test('pods use all port blocks of their host that are usable with their egress I
     return [decision.activeBlocks, [...decision.pods.values()].sort(), detoursOf(decision, new Map())];
   };
   assert.deepEqual(decide({}), [THREE, [ADDRESS, SECOND], []]);
-  const detour = { pod: OTHER_POD, block: BLOCK, to: THREE[1] };
+  const detour = { pod: OTHER_POD, block: BLOCK, toBlock: THREE[1] };
   assert.deepEqual(decide({ leftOut: [{ ip: SECOND, block: BLOCK }] }), [THREE, [ADDRESS, SECOND], [detour]]);
   // Other hosts do not know the last block yet.
   const isKnown = (_ip: Ip, block: number) => block < BLOCK + 2_048;
@@ -134,7 +134,7 @@ test('a block that is nearly full for one server gets no more connections from t
       portUseOf(new Map([[SECOND, new Map([['198.51.100.1 80 6', counts]])]])).addresses,
     );
   };
-  assert.deepEqual(detours(960, 959), [{ pod: OTHER_POD, block: BLOCK, to: THREE[1] }]);
+  assert.deepEqual(detours(960, 959), [{ pod: OTHER_POD, block: BLOCK, toBlock: THREE[1] }]);
   assert.deepEqual(detours(1_000, 960, 960), []);
 });
 

@@ -45,7 +45,7 @@ function member(name: string, ip: string, egress = true): Member {
   const told = advertisedStates(
     [],
     undefined,
-    egressTags(egress ? { known: [], refused: [], hasLeaving: false } : undefined),
+    egressTags(egress ? { ackedTexts: [], refused: [], hasEgressPods: false } : undefined),
   );
   const meta = { unready: advertisedUnready([], told), endpoint: { ip, port: 7946 }, segments: [{ ip }] };
   return { name, state: 'alive', meta } as unknown as Member;

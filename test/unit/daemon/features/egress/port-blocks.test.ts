@@ -9,7 +9,7 @@ import {
   shareOf,
 } from '../../../../../src/daemon/features/egress/port-blocks.ts';
 import { Claims } from '../../../../../src/election/ownership/claims.ts';
-import { claimedAs, PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
+import { claimIpOf, PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { after, instant } from '../../../../../src/lib/time.ts';
@@ -35,7 +35,7 @@ class Bench {
   connections: Readonly<Record<number, number>> | undefined = {};
 
   claim(block: number, owner: MemberName | undefined): void {
-    const ip = claimedAs(block);
+    const ip = claimIpOf(block);
     this.claims.merge({ ip, owner, epoch: (this.claims.get(ip)?.epoch ?? 0) + 1 }, this.now);
   }
 
@@ -239,7 +239,7 @@ test('a block that was idle before it was closed is released only if it is still
   const bench = new Bench();
   bench.share();
   for (const [index, block] of PORT_BLOCKS.entries())
-    if (!bench.blocks.own.includes(block) && bench.claims.get(claimedAs(block)) === undefined)
+    if (!bench.blocks.own.includes(block) && bench.claims.get(claimIpOf(block)) === undefined)
       bench.claim(block, `other-${index}` as MemberName);
   assert.deepEqual(bench.look(), [], 'a connection may have begun since lbd counted');
   assert.equal(bench.blocks.openBlocks.length, 1);

@@ -23,8 +23,13 @@ const ADDRESS = '10.0.0.200' as Ip;
 const HERE = { node: 'node-h1', isEnabled: true, known: [ADDRESS] };
 
 /** A host that has its own reason, or says that it has one. */
-function member(name: string, refused: readonly string[] | undefined, known: readonly string[] = [ADDRESS]) {
-  const told = refused && advertisedStates([], undefined, egressTags({ known, refused, hasLeaving: true }));
+function member(
+  name: string,
+  refused: readonly string[] | undefined,
+  ackedTexts: readonly string[] = [ADDRESS],
+) {
+  const told =
+    refused && advertisedStates([], undefined, egressTags({ ackedTexts, refused, hasEgressPods: true }));
   return { name, meta: { node: `node-${name}`, unready: advertisedUnready([], told) } };
 }
 
@@ -129,7 +134,7 @@ test('many refused Services of one namespace leave the conditions of others alon
   const status = (...refused: readonly string[]) =>
     told(undefined, member('h1', []), member('h2', [...many, ...refused])).condition?.status;
   assert.deepEqual([status(), status(WEB.key)], ['True', 'False']);
-  const tags = egressTags({ known: [], refused: many, hasLeaving: true });
+  const tags = egressTags({ ackedTexts: [], refused: many, hasEgressPods: true });
   assert.ok(tags?.refused.includes(tags.overflow));
 });
 

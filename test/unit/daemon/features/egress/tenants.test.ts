@@ -9,7 +9,7 @@ import { Egress, type EgressOptions } from '../../../../../src/daemon/features/e
 import type { BlockOrder } from '../../../../../src/daemon/features/egress/port-blocks.ts';
 import { egressTag, egressTags } from '../../../../../src/daemon/features/egress/tags.ts';
 import type { VipPlan } from '../../../../../src/daemon/plan/vip-plan.ts';
-import { claimedAs, PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
+import { claimIpOf, PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
 import type { Claim, MemberName } from '../../../../../src/election/types.ts';
 import { advertisedStates, advertisedUnready } from '../../../../../src/election/wire/member-tags.ts';
 import { endpointSliceItem, serviceItem } from '../../../../../src/kube/objects.ts';
@@ -101,7 +101,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     services: [key],
   }));
   const claims = new Map<Ip, Claim>(
-    [...addresses.map(({ ip }) => ip), ...OWN.map(claimedAs)].map((ip) => [
+    [...addresses.map(({ ip }) => ip), ...OWN.map(claimIpOf)].map((ip) => [
       ip,
       { ip, owner: 'h1' as MemberName, epoch: 1 },
     ]),
@@ -163,7 +163,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
       inside: rules.inside.some((network) => prefixContains(network, SERVER)),
       detours: rules.detours?.filter((each) => PODS.includes(each.pod)),
       addresses: rules.addresses.filter(({ ip }) => VIPS.includes(ip)),
-      leftOut: rules.leftOut.filter(({ ip }) => VIPS.includes(ip)),
+      excluded: rules.excluded.filter(({ ip }) => VIPS.includes(ip)),
     },
     orders,
     reset: reset.filter((ip) => PODS.includes(ip)),
@@ -182,7 +182,7 @@ for (const mayListPods of [true, false])
       alone.pods.map(({ address }) => address),
       VIPS,
     );
-    assert.deepEqual(alone.rules.detours, [{ pod: PODS[1], block: OWN[2], to: OWN[0] }]);
+    assert.deepEqual(alone.rules.detours, [{ pod: PODS[1], block: OWN[2], toBlock: OWN[0] }]);
     for (let seed = 0; seed < SEEDS; seed++) {
       const tenant = tenantObjects(seededRandom(seed), mayListPods);
       assert.deepEqual({ seed, ...(await outcomeForShop([tenant, SHOP], mayListPods)) }, { seed, ...alone });

@@ -10,7 +10,7 @@ import { metaOf, nameOf, SUBNET } from '../../../election/ownership-cluster.ts';
 
 const TERMS = { settings: 'true', needsNode: true };
 const [FORMER, STANDBY, OTHER] = [0, 1, 2].map(nameOf) as [MemberName, MemberName, MemberName];
-const TRIED = { triedBy: [FORMER] };
+const TRIED = { verifiedOwners: [FORMER] };
 
 /** Why hosts get no share from the new owner, given the test results that it and the other host gossip. */
 function obstacles(
@@ -18,13 +18,13 @@ function obstacles(
   other: Partial<SpreadState>,
   former: Member['state'] = 'alive',
 ) {
-  const members = [{ triedBy: [STANDBY] }, standby, other].map((told, index): [MemberName, Member] => {
+  const members = [{ verifiedOwners: [STANDBY] }, standby, other].map((told, index): [MemberName, Member] => {
     const spread: SpreadState = {
       settings: [TERMS.settings],
       isNode: true,
       search: 'passes-on',
-      triedBy: [],
-      blockedBy: [],
+      verifiedOwners: [],
+      blockedOwners: [],
       ownsForNodes: false,
       silentNodes: [],
       ...told,
@@ -49,5 +49,5 @@ test('a new owner gives shares at once to the same hosts as the previous owner, 
 test("a test with the previous owner counts only if the new owner's passed too, and until a test with the new owner fails", () => {
   assert.deepEqual(obstacles({}, TRIED), { [OTHER]: 'untried' });
   assert.deepEqual(obstacles(TRIED, {}), { [OTHER]: 'untried' });
-  assert.deepEqual(obstacles(TRIED, { ...TRIED, blockedBy: [STANDBY] }), { [OTHER]: 'blocked' });
+  assert.deepEqual(obstacles(TRIED, { ...TRIED, blockedOwners: [STANDBY] }), { [OTHER]: 'blocked' });
 });

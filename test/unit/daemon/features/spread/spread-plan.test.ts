@@ -14,7 +14,7 @@ import {
 } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import type { SearchRole } from '../../../../../src/daemon/features/spread/tags.ts';
 import { nodeChoice } from '../../../../../src/daemon/plan/node-choices.ts';
-import type { AddressPlacement } from '../../../../../src/election/ownership/eligibility.ts';
+import type { VipPlacement } from '../../../../../src/election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
@@ -34,7 +34,7 @@ function address(subnet: number, last: number, more: Partial<SpreadAddress> = {}
     ip: `10.0.${subnet}.${last}` as Ip,
     tenant: 'shop',
     owner: 'h1' as MemberName,
-    placement: { nodes: undefined } as AddressPlacement,
+    placement: { nodes: undefined } as VipPlacement,
     unhealthyNodes: new Map(),
     ports: [{ protocol: IPPROTO_TCP, port: 80, by: 'connection' }],
     nic: { ifIndex: 2 as IfIndex, name: 'eth0' },
@@ -62,14 +62,14 @@ test('the owner forwards the test ports that no Service uses, even at a VIP that
   const { spread } = new SpreadPlanner().finish(7, [{ ip, nic, hosts, servicePorts: [61_008, 61_015] }]);
   assert.deepEqual(spread.nics, [nic]);
   assert.deepEqual(
-    spread.trials.map((trial) => `${trial.ip}:${trial.port} to ${trial.host}`),
+    spread.testPorts.map((trial) => `${trial.ip}:${trial.port} to ${trial.host}`),
     [9, 10, 11, 12, 13, 14].map((port) => `10.0.1.20:${61_000 + port} to 10.0.1.2`),
   );
 });
 
 test('a VIP that one host serves alone is searched for connections, but not distributed', () => {
   const { spread, search } = planOf(address(1, 20, { isHere: false, spreadHosts: new Set() }));
-  assert.deepEqual([spread.ports, spread.shares, spread.trials], [[], [], []]);
+  assert.deepEqual([spread.ports, spread.shares, spread.testPorts], [[], [], []]);
   assert.equal(search.addresses.length, 1);
 });
 
@@ -93,7 +93,7 @@ test('a search begins at the host that served the VIP alone, if that host forwar
       loneHost: third.name,
       owner: owner as MemberName,
     });
-    return planOf(shared).search.addresses[0]?.lone;
+    return planOf(shared).search.addresses[0]?.loneHost;
   };
   assert.deepEqual(
     [
@@ -151,7 +151,7 @@ test("limitSets() keeps the hosts of each owner's lowest VIPs, and reduces the o
   const of = (last: number, owner: string, spreadHosts: readonly number[], obstacle?: SpreadBlocker) =>
     address(1, last, {
       owner: owner as MemberName,
-      placement: { nodes: new Set() as ReadonlySet<string> } as AddressPlacement,
+      placement: { nodes: new Set() as ReadonlySet<string> } as VipPlacement,
       spreadHosts: new Set(spreadHosts.flatMap((index) => hosts[index] ?? [])),
       blockers: new Map(obstacle === undefined ? [] : [[owner as MemberName, obstacle]]),
     });
@@ -175,7 +175,7 @@ function crowded(more: Partial<SpreadAddress> = {}): readonly SpreadAddress[] {
   return others.map((host, index) =>
     address(1, 10 + index, {
       tenant: index < 100 ? 'greedy' : 'shop',
-      placement: { nodes: new Set() as ReadonlySet<string> } as AddressPlacement,
+      placement: { nodes: new Set() as ReadonlySet<string> } as VipPlacement,
       hosts: [self, ...others],
       searched: [self, host],
       spreadHosts: new Set([self.name, host.name]),
@@ -202,7 +202,7 @@ test('VIPs with node selectors count against the limit of sets', () => {
   const choice = nodeChoice({ name: 'dmz', rules: { nodeSelector: ['dmz'] } });
   const all = [2, 3].map((other) =>
     address(1, other, {
-      placement: { nodes: undefined, choice } as AddressPlacement,
+      placement: { nodes: undefined, choice } as VipPlacement,
       spreadHosts: new Set(['h1', `h${other}`] as MemberName[]),
     }),
   );

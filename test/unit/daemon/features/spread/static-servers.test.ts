@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import type { CheckConfig, StaticAddressConfig } from '../../../../../src/config/types.ts';
 import type { SubnetHost } from '../../../../../src/daemon/features/spread/spread-plan.ts';
 import { serversOf } from '../../../../../src/daemon/features/spread/static-servers.ts';
-import type { AddressState, MemberName } from '../../../../../src/election/types.ts';
+import type { AddressCheckState, MemberName } from '../../../../../src/election/types.ts';
 import { EMPTY_HOST, type HostView, type Nic } from '../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
@@ -35,7 +35,7 @@ function config(...ips: readonly Ip[]): { readonly addresses: readonly StaticAdd
   return { addresses: [{ name: NAME, ips, hosts: [], check, timeoutMs: 5_000, spread: true }] };
 }
 
-function states(state: AddressState): ReadonlyMap<string, AddressState> {
+function states(state: AddressCheckState): ReadonlyMap<string, AddressCheckState> {
   return new Map([[NAME, state]]);
 }
 
@@ -44,10 +44,10 @@ test('connections go to the local server while it is healthy, else to a healthy 
     (name, index) =>
       ({ name, ip: index === 0 ? undefined : `10.0.0.1${index + 1}` }) as unknown as SubnetHost,
   );
-  const serverOf = (state: AddressState, able: readonly string[]) => {
+  const serverOf = (state: AddressCheckState, able: readonly string[]) => {
     const shared = new Map([[IP, { hosts, eligible: new Set(able as MemberName[]) }]]);
     const [served] = serversOf(config(IP), SELF, HOST, states(state), shared);
-    assert.equal(served?.here, OWN);
+    assert.equal(served?.localIp, OWN);
     return served?.server;
   };
   assert.equal(serverOf('able', ['h1', 'h2', 'h3']), OWN);

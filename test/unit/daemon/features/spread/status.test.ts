@@ -13,7 +13,7 @@ import {
 } from '../../../../../src/daemon/features/spread/status.ts';
 import { singleOwnerClientStatus } from '../../../../../src/daemon/status/explain.ts';
 import type { OwnerStatus } from '../../../../../src/daemon/types.ts';
-import type { AddressPlacement } from '../../../../../src/election/ownership/eligibility.ts';
+import type { VipPlacement } from '../../../../../src/election/ownership/eligibility.ts';
 import type { MemberName, SegmentKey } from '../../../../../src/election/types.ts';
 import type { IfIndex } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
@@ -38,7 +38,7 @@ function facts({
   const address: SpreadAddress = {
     ip: '192.0.2.10' as Ip,
     owner: 'h1' as MemberName,
-    placement: { nodes: undefined } as AddressPlacement,
+    placement: { nodes: undefined } as VipPlacement,
     tenant: 'default',
     unhealthyNodes: new Map(),
     ports: [
@@ -155,7 +155,7 @@ test('spreadStatus() says why an owner that is not a node does not use a node wi
     isLastResort: false,
   }));
   const { address, ...more } = facts({ spreadHosts: ['h2'], obstacles: [['h1', 'no-node']] });
-  const placement = { nodes: new Set(['n1', 'n3']) as ReadonlySet<string> } as AddressPlacement;
+  const placement = { nodes: new Set(['n1', 'n3']) as ReadonlySet<string> } as VipPlacement;
   const edge = { ...more, address: { ...address, placement } };
   assert.deepEqual(spreadStatus({ ...edge, nodes: known }).hosts.slice(-3), [
     { name: 'n1', share: 0, reason: 'it is excluded from load balancing' },

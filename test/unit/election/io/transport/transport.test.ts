@@ -5,7 +5,7 @@ import { existsSync } from 'node:fs';
 import { connect, createServer, type Socket } from 'node:net';
 import { afterEach, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import type { PulseHeard } from '../../../../../src/election/failure-detector/watch-types.ts';
+import type { PulseUpdate } from '../../../../../src/election/failure-detector/watch-types.ts';
 import { Envelope } from '../../../../../src/election/io/crypto/envelope.ts';
 import { type GossipKey, newKey } from '../../../../../src/election/io/crypto/key-ring.ts';
 import { SealedStream } from '../../../../../src/election/io/crypto/sealed-stream.ts';
@@ -25,7 +25,7 @@ import type {
   SegmentKey,
 } from '../../../../../src/election/types.ts';
 import { encodeMessage } from '../../../../../src/election/wire/codec.ts';
-import type { Hello, Message, State } from '../../../../../src/election/wire/message.ts';
+import type { Hello, Message, StateMessage } from '../../../../../src/election/wire/message.ts';
 import { type Ip, parsePrefix } from '../../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import type { Mac } from '../../../../../src/lib/mac.ts';
@@ -128,7 +128,7 @@ class Host {
   }
 }
 
-function stateOf(from: MemberName, wantsReply: boolean): State {
+function stateOf(from: MemberName, wantsReply: boolean): StateMessage {
   return { kind: 'state', from, wantsReply, members: [], claims: [] };
 }
 
@@ -229,8 +229,8 @@ function hear(host: Host, { name, endpoint: to }: Host, key: PulseKey | undefine
 }
 
 /** Waits for a change in the other host's pulse, and returns it. */
-function pulse(host: Host): Promise<PulseHeard> {
-  return waitFor(() => host.transport.pollPulses()?.heard[0], { describe: `a pulse at ${host.name}` });
+function pulse(host: Host): Promise<PulseUpdate> {
+  return waitFor(() => host.transport.pollPulses()?.updates[0], { describe: `a pulse at ${host.name}` });
 }
 
 test("neighbours receive each other's pulse packets", async () => {
@@ -292,7 +292,7 @@ test('a host refuses pulses under another key, and sends none to a neighbour tha
   hear(alice, bob, newPulseKey());
   await waitFor(
     () => {
-      assert.deepEqual(alice.transport.pollPulses()?.heard ?? [], []);
+      assert.deepEqual(alice.transport.pollPulses()?.updates ?? [], []);
       return alice.transport.counters().refused['pulse'];
     },
     { describe: 'a pulse refused' },
@@ -711,7 +711,7 @@ test('a peer that does not read is disconnected before it uses more memory than 
     owner: bob.name,
     epoch: 1,
   }));
-  const large: State = { ...stateOf(bob.name, false), claims };
+  const large: StateMessage = { ...stateOf(bob.name, false), claims };
   const connection = arrival.connection ?? 0;
   for (let count = 0; count < 24; count++) {
     bob.transport.perform({ kind: 'reply', connection, message: large });

@@ -89,14 +89,14 @@ describe('checkAccess()', () => {
     });
     assert.deepEqual(missing(report), []);
     assert.ok(report.api?.kind === 'answers');
-    assert.equal(report.api.asked, ASKED);
+    assert.equal(report.api.checkedCount, ASKED);
     assert.match(report.api.version ?? '', /^v1\./);
   });
 
   it('reports the clock skew and the validity of certificates', async () => {
     const { api } = await checked(harness.kubeconfig());
     assert.ok(api?.kind === 'answers');
-    const { clockAheadMs, serverCertificateMs } = api.seen ?? {};
+    const { clockAheadMs, serverCertificateMs } = api.responseInfo ?? {};
     // Both have the clock of this machine. The answer may wait for its turn.
     assert.ok(
       clockAheadMs !== undefined && clockAheadMs > -1_000 && clockAheadMs < 60_000,

@@ -10,7 +10,7 @@ import { egressProblems } from '../../../../../../src/daemon/features/egress/sta
 import { egressTags } from '../../../../../../src/daemon/features/egress/tags.ts';
 import type { VipPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
-import { claimedAs, PORT_BLOCKS } from '../../../../../../src/election/ownership/port-blocks.ts';
+import { claimIpOf, PORT_BLOCKS } from '../../../../../../src/election/ownership/port-blocks.ts';
 import type { Claim, Member, MemberName } from '../../../../../../src/election/types.ts';
 import { advertisedStates, advertisedUnready } from '../../../../../../src/election/wire/member-tags.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
@@ -168,7 +168,7 @@ class Host {
   }
 
   claim(block: number, owner = SELF): void {
-    const ip = claimedAs(block);
+    const ip = claimIpOf(block);
     this.claims.set(ip, { ip, owner, epoch: 1 });
   }
 
@@ -259,7 +259,7 @@ test('after a failure, lbd renews the pod entries before they expire', async (t)
   t.mock.timers.tick(50);
   await host.called();
   assert.equal(host.egress.podCount, 0);
-  assert.deepEqual(host.egress.advertised, { known: [], refused: [WEB.key], hasLeaving: false });
+  assert.deepEqual(host.egress.advertised, { ackedTexts: [], refused: [WEB.key], hasEgressPods: false });
   host.failure = undefined;
   host.forget();
   t.mock.timers.tick(10_100);
@@ -267,7 +267,7 @@ test('after a failure, lbd renews the pod entries before they expire', async (t)
   assert.deepEqual(host.calls, ['update']);
   assert.deepEqual(host.pods, [{ pod: POD, address: ADDRESS, ifIndex: NIC }]);
   assert.equal(host.egress.podCount, 1);
-  assert.equal(host.egress.advertised?.hasLeaving, true);
+  assert.equal(host.egress.advertised?.hasEgressPods, true);
 });
 
 test('a host does not gossip refusals for Services without a selector', async (t) => {
@@ -444,9 +444,9 @@ test('pods use an egress IP only if the test in its own subnet passed, even if t
     [],
     undefined,
     egressTags({
-      known: [`1024 ${SELF}`, ADDRESS, second],
+      ackedTexts: [`1024 ${SELF}`, ADDRESS, second],
       refused: [],
-      hasLeaving: true,
+      hasEgressPods: true,
     }),
   );
   const members = [2, 3].map((index) => {
@@ -594,12 +594,12 @@ test('when other hosts need blocks, some are closed to new connections, and the 
   await host.egress.start();
   host.plan();
   await host.called();
-  assert.deepEqual(host.rules?.from, own);
-  await until(() => host.rules?.from.length === 4);
-  assert.equal(host.rules?.from[0], own[0]);
-  assert.deepEqual(host.rules?.own, own, 'answers to connections that began before still arrive');
+  assert.deepEqual(host.rules?.activeBlocks, own);
+  await until(() => host.rules?.activeBlocks.length === 4);
+  assert.equal(host.rules?.activeBlocks[0], own[0]);
+  assert.deepEqual(host.rules?.ownBlocks, own, 'answers to connections that began before still arrive');
   assert.equal(host.egress.portCount, 4_096);
-  const given = own.filter((block) => !host.rules?.from.includes(block));
+  const given = own.filter((block) => !host.rules?.activeBlocks.includes(block));
   await until(() => given.every((block) => host.calls.includes(`release ${block}`)));
   assert.deepEqual(
     host.calls.filter((call) => call.startsWith('release') && !given.includes(Number(call.split(' ')[1]))),

@@ -17,8 +17,8 @@ import { spreadTerms } from '../../../../../../src/daemon/features/spread/spread
 import { type SpreadState, spreadTags } from '../../../../../../src/daemon/features/spread/tags.ts';
 import type { VipPlan } from '../../../../../../src/daemon/plan/vip-plan.ts';
 import type { Election } from '../../../../../../src/election/election.ts';
-import type { AddressPlacement } from '../../../../../../src/election/ownership/eligibility.ts';
-import type { Member, MemberName, Silence } from '../../../../../../src/election/types.ts';
+import type { VipPlacement } from '../../../../../../src/election/ownership/eligibility.ts';
+import type { Member, MemberFailure, MemberName } from '../../../../../../src/election/types.ts';
 import { advertisedStates, advertisedUnready } from '../../../../../../src/election/wire/member-tags.ts';
 import { EMPTY_HOST, type HostView } from '../../../../../../src/iface/host/nic-selection.ts';
 import type { IfIndex } from '../../../../../../src/iface/types.ts';
@@ -81,9 +81,9 @@ test('a host gossips the same state after a restart, even if only annotations en
     return spreading.advertised;
   });
   assert.equal(booted, undefined);
-  const { search, settings, triedBy } = restarted ?? assert.fail();
+  const { search, settings, verifiedOwners } = restarted ?? assert.fail();
   assert.deepEqual(
-    [search, settings, triedBy],
+    [search, settings, verifiedOwners],
     ['passes-on', [spreadTerms(config).services.settings], [nameOf(1)]],
   );
 });
@@ -114,7 +114,7 @@ type Work = {
 /** What host 0 does while host 1 has the address. Both are no nodes. Host 2 is one. */
 async function workOfStandby(
   { isNode = false, ...owner }: Partial<Member> & { readonly isNode?: boolean },
-  silence?: Silence,
+  silence?: MemberFailure,
   more: Partial<SpreadingOptions> = {},
   endpointsSynced = true,
 ): Promise<Work> {
@@ -130,8 +130,8 @@ async function workOfStandby(
     isNode: false,
     proxy: undefined,
     search: 'passes-on',
-    triedBy: [],
-    blockedBy: [],
+    verifiedOwners: [],
+    blockedOwners: [],
     ownsForNodes: true,
     silentNodes: [],
   };
@@ -150,7 +150,7 @@ async function workOfStandby(
     items: new Map([[IP, { place: {} }]]),
     eligibility: {
       rules: {},
-      spreadHosts: ({ nodes }: Pick<AddressPlacement, 'nodes'>, serves: (name: MemberName) => boolean) =>
+      spreadHosts: ({ nodes }: Pick<VipPlacement, 'nodes'>, serves: (name: MemberName) => boolean) =>
         new Set([...(nodes ?? [])].filter((name) => serves(name as MemberName))),
     },
   };
@@ -223,7 +223,7 @@ test('a host that is not a node has the rules for a VIP before it takes over fro
     why: 'silent',
     lastHeardAt: instant(0),
     lifetimeEndsAt: instant(0),
-  } as unknown as Silence;
+  } as unknown as MemberFailure;
   for (const work of [workOfStandby({}), workOfStandby({}, silence), workOfStandby({ state: 'dead' })]) {
     const { rules } = await work;
     assert.deepEqual(
@@ -235,7 +235,7 @@ test('a host that is not a node has the rules for a VIP before it takes over fro
 
 test('a host gossips that it is not a node before it knows its peers, and lacks rules until it has programmed them', async () => {
   const told = Promise.withResolvers<void>();
-  const unsettled = { ownership: { inspect: () => ({ settling: { isSettled: false } }) } } as Election;
+  const unsettled = { ownership: { inspect: () => ({ holdDown: { isStartupOver: false } }) } } as Election;
   const done = async () => undefined;
   const starting = new Spreading({
     config: {
