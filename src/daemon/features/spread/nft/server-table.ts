@@ -164,10 +164,10 @@ export function removeServerTables(families: readonly Family[]): readonly Netfil
 
 function* addServers(family: Family, served: readonly ServedAddress[]): Iterable<NetfilterRequest> {
   const table = TABLES[family];
-  const elements = (value: 'server' | 'here') =>
+  const elements = (value: 'server' | 'localIp') =>
     served.map((entry) => ({ key: addressAndPort(entry), value: ipToBytes(entry[value]) }));
   yield* table.add('servers', elements('server'));
-  yield* table.add('own-address', elements('here'));
+  yield* table.add('own-address', elements('localIp'));
   yield* table.add(
     'ports',
     served.map((entry) => ({ key: addressAndPort(entry) })),
