@@ -5,25 +5,25 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 
 /**
- * Keeps lbd's way to an API server on this host open. With `addresses = ["host"]`, kube-proxy takes the API server's port for a Service that
- * adds it, and lbd needs that very port to take the address away (safety rule 14). So lbd bypasses kube-proxy (`api-path-table.ts`):
+ * Keeps an API server on this host reachable for lbd. With the host pool, a Service that adds the API server's port makes kube-proxy
+ * capture it, and lbd needs that port to revoke the VIP (safety rule 14). So lbd bypasses conntrack and kube-proxy:
  *
  *   tracked ──the API server is unreachable, but this host listens on its port──► bypassing
- *      ▲──────it has answered for KEEP_MS, or a connection fails even so─────────────┘
+ *      ▲──────reachable for BYPASS_MS, or untracked connections fail too─────────────┘
  *
- * Not all the time, because a firewall may drop untracked packets.
+ * The bypass is temporary, because a firewall may drop untracked packets.
  */
 
-/** Enough to write the status, and for kube-proxy to follow. If not, the bypass starts again. */
+/** Long enough to write the status and for kube-proxy to react. If not, the bypass starts again. */
 export const KEEP_MS = 60_000;
-/** The pause after a bypass that did not help. */
+/** The delay before retrying a bypass that did not help. */
 export const RETRY_MS = 5_000;
 
 export type ApiPathOptions = {
-  /** Whether Services may have the host's own address. */
+  /** Whether a pool has `addresses = ["host"]`, so that Services may get the host's own IP. */
   readonly hasHostPool: () => boolean;
   readonly contact: () => Pick<ApiContact, 'server' | 'proxyUrl'>;
-  /** The last request to the API server got no answer. */
+  /** Whether the last request to the API server got no response. */
   readonly isAway: () => boolean;
   readonly listensOn: (port: number) => boolean;
   readonly accepts: (host: string, port: number) => Promise<boolean>;
@@ -36,10 +36,10 @@ type Server = { readonly host: string; readonly port: number };
 
 export class ApiPath {
   readonly #options: ApiPathOptions;
-  /** Undefined while connections are tracked. */
+  /** The active bypass; undefined while connections are tracked normally. */
   #bypass: { readonly port: number; readonly until: Instant } | undefined;
   #retryAt: Instant | undefined;
-  /** The last failure in the log. */
+  /** The last logged error, so that it is not repeated. */
   #failure: string | undefined;
   #running: Promise<void> | undefined;
 
@@ -55,7 +55,7 @@ export class ApiPath {
     return this.#running;
   }
 
-  /** The kernel removes the table with its socket. */
+  /** Closes the netlink socket, which makes the kernel remove the bypass table. */
   async close(): Promise<void> {
     await this.#running;
     await this.#options.socket.close();
@@ -85,13 +85,13 @@ export class ApiPath {
     await this.#end();
   }
 
-  /** The API server, if a Service may be in its way. */
+  /** Returns the API server's host and port if a Service might be capturing that port. */
   #blockedServer(): Server | undefined {
     const { hasHostPool, isAway, contact, listensOn } = this.#options;
     if (!hasHostPool() || !isAway()) return undefined;
     const { server, proxyUrl } = contact();
     const url = proxyUrl === undefined ? URL.parse(server) : null;
-    // No Service has a loopback address.
+    // No Service can capture a loopback address.
     if (url === null || /^(?:localhost|127\.[\d.]+|\[::1\])$/.test(url.hostname)) return undefined;
     const port = Number(url.port || (url.protocol === 'https:' ? 443 : 80));
     return listensOn(port) ? { host: url.hostname.replace(/^\[|\]$/g, ''), port } : undefined;

@@ -16,7 +16,7 @@ import { RegisterLoop } from './external-ipam-sync.ts';
 
 /** What the allocation needs to know about DHCP leases. */
 export type Leases = {
-  /** The addresses that a DHCP server granted for the Service. */
+  /** The IPs that a DHCP server granted to the Service. */
   grantedIpsOf(service: ServiceKey): readonly Ip[];
   renumberings(): Renumberings;
   /** Why the Service has no lease yet. */
@@ -28,30 +28,30 @@ export type RegisterServiceOptions = {
   readonly config: Config;
   readonly cluster: Pick<KubeCluster, 'services' | 'hasUnconfirmedDeletions' | 'allocatorUid'>;
   readonly allocations: () => readonly Allocation[];
-  /** What this host knows of an address, without the registers. */
+  /** The availability of an IP as far as this host can tell without an external IPAM. */
   readonly verdict: (ip: Ip) => AddressAvailability;
-  /** The register of pools with `ipam = "dhcp"`. */
+  /** The DHCP client, which acts as the IPAM for pools with `ipam = "dhcp"`. */
   readonly leases?: Leases;
   readonly onChange: () => void;
   readonly logger: Logger;
-  /** For tests. */
+  /** Overrides the first retry delay, for tests. */
   readonly retryFirstMs?: number;
 };
 
 const REFUSALS_LISTED = 5;
 
-/** The outside registers of the pools. Only the allocator reads and writes them. */
+/** Connects pools to their external IPAMs, such as NetBox. Only the allocator reads and writes them. */
 export class ExternalIpamController implements Controller, ExternalIpamLookup {
   readonly problemCode = 'register';
   readonly #options: RegisterServiceOptions;
   #config: Pick<Config, 'pools' | 'registers'>;
   #loops: ReadonlyMap<string, RegisterLoop> = new Map();
-  /** The Lease for which the loops were made. */
+  /** The UID of the allocator's Lease for which the sync loops were created. */
   #leaseUid: string | undefined;
-  /** The last result of `pools()`, and what it was made of. */
+  /** The cached result of `pools()`. */
   #pools: readonly PoolConfig[] = [];
   #populated: ReadonlyMap<string, readonly IpRange[]> = new Map();
-  /** The last result of `taken()`, and what it was made of. */
+  /** The cached result of `takenAddresses()`, with its inputs. */
   #taken: { readonly of: readonly unknown[]; readonly all: PoolUsage['blocked'] } = { of: [], all: [] };
 
   constructor(options: RegisterServiceOptions) {
@@ -59,7 +59,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     this.#config = options.config;
   }
 
-  /** The pools without the ranges that a register has as a whole. The same array while that does not change. */
+  /** The pools without the ranges that an external IPAM marks as fully used. Returns the same array while that is unchanged. */
   pools(): readonly PoolConfig[] {
     const loops = [...this.#loops];
     if (loops.every(([, { populated }]) => populated.length === 0)) return this.#config.pools;
@@ -76,7 +76,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     return this.#pools;
   }
 
-  /** `unknown` until the address is recorded, for a pool with a register. */
+  /** The availability of an IP. In a pool with an external IPAM, it is `unknown` until the IPAM has recorded it. */
   verdict(ip: Ip): AddressAvailability {
     const known = this.#options.verdict(ip);
     if (known.kind !== 'usable' || this.#config.registers === undefined) return known;
@@ -98,15 +98,12 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     return [...leased, ...[...this.#loops.values()].flatMap(({ view }) => view?.recordedFor(service) ?? [])];
   }
 
-  /** Services that get other addresses because a DHCP server gives them only these. */
+  /** Services that must change their VIPs, because their DHCP server granted different ones. */
   renumberings(): Renumberings | undefined {
     return this.#options.leases?.renumberings();
   }
 
-  /**
-   * Addresses that the registers have for others. For each address, only the register of its pool counts. There may be thousands, so the
-   * result is kept until a register is read again.
-   */
+  /** The IPs that each pool's external IPAM has assigned to others. Cached until the next read, as there may be thousands. */
   taken(): PoolUsage['blocked'] {
     const of = [this.#config.pools, ...[...this.#loops.values()].map(({ view }) => view)];
     if (of.length !== this.#taken.of.length || of.some((each, index) => each !== this.#taken.of[index])) {
@@ -118,7 +115,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     return this.#taken.all;
   }
 
-  /** How long ago this host read the register; undefined when it has not. */
+  /** How long ago this host read the external IPAM; undefined if it never did. */
   readAgoMs(register: string): number | undefined {
     const readAt = this.#loops.get(register)?.readAt;
     return readAt === undefined ? undefined : Math.round(bootTimeMs() - readAt);
@@ -155,10 +152,10 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     ]);
   }
 
-  /** Warnings on Services that wait because their register fails or takes no record for them, or for want of a lease. */
+  /** Warning Events for Services that wait for a DHCP lease, or for an external IPAM that fails or rejects their record. */
   waiting(): readonly EventNote[] {
     const hasProblems = this.problems().length > 0;
-    // Most plans end here: to look at thousands of allocations takes long.
+    // Return early in the usual case, because scanning thousands of allocations is slow.
     if (!hasProblems && (this.#options.leases?.codedProblems().length ?? 0) === 0) return [];
     const services = this.#options.cluster.services();
     return this.#options.allocations().flatMap((allocation): readonly EventNote[] => {
@@ -195,7 +192,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     return why && `The Service is waiting for the external IPAM to record its VIP: ${why}`;
   }
 
-  /** Why the register of the address has no record of it for the Service yet. */
+  /** Why the IP's external IPAM has not yet recorded it for the Service. */
   #obstacle(ip: Ip, service: ServiceKey): string | undefined {
     const register = this.#registerOf(ip);
     const loop = this.#loops.get(register ?? '');
@@ -223,7 +220,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
           pools: this.#config.pools,
           allocations: allocations(),
           services: cluster.services(),
-          // Addresses that were chosen before the first answer may be those of others.
+          // An IP that was chosen before the first read of the IPAM may belong to another machine.
           isFree: (ip) => this.#loops.get(name)?.view !== undefined && verdict(ip).kind === 'usable',
         }),
       exists: (service) => cluster.services().has(service),

@@ -22,28 +22,28 @@ import { after, exponentialBackoffMs, type Instant } from '../../../lib/time.ts'
 import { runInSlices } from '../../../sys/in-turns.ts';
 
 /**
- * Keeps one register equal to the Services:
+ * Keeps the records of one external IPAM in sync with the Services:
  *
  *   waiting ──a minute, or a Service that needs a record──► reading ──► writing what differs ──► reading …
  *      ▲                                                       ├──nothing differs──► waiting
- *      └───────────────────pause, longer each time─────────────┴──failed
+ *      └───────────────────exponential backoff─────────────────┴──failed
  *
- * Allocation relies only on what was read. So a record counts once the register lists it.
+ * The allocation trusts only what was read back, so a record counts once the IPAM lists it.
  */
 
 const EVERY_MS = 60_000;
-/** Services get the addresses of these records while the next ones are made. */
+/** Records created per cycle. Their Services get their VIPs while the next batch is created. */
 export const MADE_AT_ONCE = 250;
-/** Records changed, and deleted, before lbd looks again for Services that need one: these take a request or two each. */
+/** Records updated, and records deleted, per cycle. Each takes a request or two, and new Services wait meanwhile. */
 export const CHANGED_AT_ONCE = 50;
 const RETRY_FIRST_MS = 1_000;
 const RETRY_LAST_MS = 60_000;
-/** How long an address is left out after the register refused a record of it, and a record stays that it did not delete. */
+/** After the IPAM rejects a change, skip that IP or deletion for this long. */
 const REFUSED_MS = 10 * 60_000;
-/** A Service waits for its record. So lbd asks again at each regular comparison. */
+/** After the IPAM rejects a Service's record, retry at the next regular sync, because the Service is waiting. */
 const SERVICE_REFUSED_MS = EVERY_MS - 10_000;
 
-/** Answers by HTTP that are about the token or the load of the register. Any other failure may be of one record, as in a validator. */
+/** HTTP statuses that concern the token or the IPAM's load. Any other failure may be specific to one record. */
 const ABOUT_ALL: readonly unknown[] = [401, 403, 429, 503];
 
 export type RegisterLoopOptions = {
@@ -54,19 +54,19 @@ export type RegisterLoopOptions = {
   readonly exists: (service: ServiceKey) => boolean;
   readonly keepMs: (ip: Ip) => number | undefined;
   readonly quotaOf?: ReconcileInput['quotaOf'];
-  /** This host is still the allocator. */
+  /** Whether this host is still the allocator. */
   readonly mayWrite: () => boolean;
-  /** Whether the list of Services is doubted. */
+  /** Whether the list of Services has unconfirmed deletions. No record is deleted then. */
   readonly isDoubted: () => boolean;
-  /** Allocation may give another result now. */
+  /** Called when the allocation may give a different result. */
   readonly onChange: () => void;
   readonly logger: Logger;
   readonly now: () => Instant;
-  /** For tests. */
+  /** Overrides the first retry delay, for tests. */
   readonly retryFirstMs?: number;
 };
 
-/** What a register refused to write. It concerns one address, one Service or one record; all others go on. */
+/** A write that the IPAM rejected. It blocks one IP, Service or record, while all others proceed. */
 type Refused = { readonly reason: string; readonly until: Instant };
 
 const refusedAddress = (ip: Ip) => `refuses a record of ${ip}`;
@@ -78,10 +78,10 @@ export class RegisterLoop {
   #view: IpamView | undefined;
   #populated: IpamContent['populated'] = [];
   #readAt: Instant | undefined;
-  /** By what the register refused. Bounded by what lbd asked for within `REFUSED_MS`. */
+  /** Rejections, keyed by a description of the write. Bounded by the writes within `REJECTION_TTL_MS`. */
   readonly #refused = new Map<string, Refused>();
   #leftSince: ReadonlyMap<string, Instant> = new Map();
-  /** What the last cycle wrote: the register must list it by now. */
+  /** The changes of the last cycle. If one is still needed in the next, the IPAM did not store it. */
   #written: ReadonlySet<string> = new Set();
   #failures = 0;
   #error: string | undefined;
@@ -97,40 +97,40 @@ export class RegisterLoop {
     return this.#view;
   }
 
-  /** When lbd last read the register; undefined: never. */
+  /** When lbd last read the IPAM; undefined if never. */
   get readAt(): Instant | undefined {
     return this.#readAt;
   }
 
-  /** Ranges that the register has as a whole. The same array while that does not change. */
+  /** Ranges that the IPAM marks as fully used. The same array while they are unchanged. */
   get populated(): IpamContent['populated'] {
     return this.#populated;
   }
 
-  /** Whether lbd reads or writes the register now. */
+  /** Whether a sync is in progress. */
   get isRunning(): boolean {
     return this.#isRunning;
   }
 
-  /** Why the last attempt failed. */
+  /** Why the last sync failed. */
   get error(): string | undefined {
     return this.#error;
   }
 
-  /** What the register refused lately: "takes no record of 192.0.2.1: …". */
+  /** The IPAM's recent rejections as text, such as "refuses a record of 192.0.2.1: …". */
   refused(): readonly string[] {
     return [...this.#refused].map(([what, { reason }]) => `${what}: ${reason}`);
   }
 
-  /** Why the register takes no record for a Service, whichever address it has. */
+  /** Why the IPAM rejects any record for the Service, whatever the IP. */
   refusalFor(service: ServiceKey): string | undefined {
     return this.#refused.get(refusedService(service))?.reason;
   }
 
-  /** Looks at once if a Service waits for a record. After a failure, the pause goes on. */
+  /** Syncs now if a Service is waiting for a record. Does not cut a backoff short. */
   schedule(): void {
     if (this.#isRunning || this.#isClosed || this.#failures > 0) return;
-    // Begin only for a record that a cycle can write. Cycles would never end while a Service waits for something else.
+    // Start only for a record that can be written, or a Service that waits for something else would cause endless cycles.
     const needsRecord = (request: WantedRecord) =>
       !request.isInUse &&
       request.isReady &&
@@ -175,7 +175,7 @@ export class RegisterLoop {
     onChange();
   }
 
-  /** Reads the register and writes what differs. Returns whether anything differed. */
+  /** Reads the IPAM and writes the differences. Returns whether there were any. */
   async #cycle(): Promise<boolean> {
     const { client, pools, mayWrite, onChange, now } = this.#options;
     const content = await client.read(pools());
@@ -198,8 +198,8 @@ export class RegisterLoop {
   }
 
   /**
-   * Takes what the register has, and finds what to change there. Undefined: Services got other addresses meanwhile, so that a record
-   * which would be changed may be in use.
+   * Updates the view of the IPAM, and returns the changes to make. Returns undefined if Services changed their VIPs meanwhile,
+   * because a record that would be changed may now be in use.
    */
   *#compare(content: IpamContent): Generator<undefined, IpamChanges | undefined> {
     const { config, wanted, exists, keepMs, quotaOf, isDoubted, now } = this.#options;
@@ -218,7 +218,7 @@ export class RegisterLoop {
       quotaOf,
       exists,
     });
-    // Namespaces take turns, so that one with many changes does not delay the others.
+    // Serve namespaces round-robin, so that one with many changes does not delay the others.
     const changes = {
       ...all,
       create: fairOrder(all.create, ({ service }) => namespaceOf(service)).slice(0, MADE_AT_ONCE),
@@ -259,7 +259,7 @@ export class RegisterLoop {
   }
 }
 
-/** Why the register did not change one record, also if it failed at that: the same may happen each time. */
+/** Returns why the IPAM did not change a record. An HTTP error for that record counts too, because it may recur every time. */
 async function refusalOf(change: Promise<string | undefined>): Promise<string | undefined> {
   try {
     return await change;

@@ -25,26 +25,26 @@ export type HostPoolOptions = {
   readonly host: string;
   readonly view: () => HostView;
   readonly facts: () => Parameters<typeof bgpHostViewOf>[0]['kernelState'];
-  /** The names of the other hosts of the cluster; undefined while this host does not know. */
+  /** The names of the cluster's other hosts; undefined until they are known. */
   readonly others: () => readonly string[] | undefined;
-  /** The host that has the address on a NIC now. */
+  /** The name of the host that has the IP on a NIC. */
   readonly hostWith: (ip: Ip) => string | undefined;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   readonly ports: Pick<HostPorts, 'refresh' | 'inUse' | 'judge'>;
   readonly now: () => Instant;
-  /** The host may have other addresses now. */
+  /** Called when the host's IPs may have changed. */
   readonly onChange: () => void;
 };
 
 /**
- * Where lbd looks for a pod with a `hostPort` that a Service has already. At the host's address, kube-proxy would answer with the Service
- * itself. A `hostPort` is on all local addresses, and programs that listen only for the host itself use 127.0.0.1.
+ * The IP at which lbd probes for a pod's `hostPort` once a Service has the same port. At the host's IP, kube-proxy would route the
+ * probe to the Service. A `hostPort` listens on all of the host's IPs, while host-only programs use 127.0.0.1.
  */
 const OTHER_LOCAL = '127.0.0.2' as Ip;
 
 /**
- * How long an address of the host may be gone before Services get another one. A network manager removes the address and adds it
- * again, or adds the next one a moment later. Services would stay on whatever the host has in between.
+ * How long a host IP may be missing before Services move to another. Network managers remove and re-add IPs, and Services would
+ * otherwise stay on whichever IP the host has in between.
  */
 const SETTLE_MS = 2_000;
 
@@ -52,38 +52,37 @@ const NO_HOSTS: readonly string[] = [];
 const NO_ADDRESSES: readonly Ip[] = [];
 
 /**
- * The pool with `addresses = ["host"]`, for a cluster of one host. Services share the host's own address: lbd writes it into their status
- * and does nothing else with it. kube-proxy takes the packets for their ports.
+ * The pool with `addresses = ["host"]`, for a single-host cluster. Services share the host's own IP: lbd only writes it to their
+ * status, and kube-proxy captures their ports.
  *
- * The condition of a Service says that its address is one of a host (`HOST_ADDRESS`). So lbd knows that also when the host has another
- * address by now, when the pool is gone, and on other hosts.
+ * A Service's condition marks such a VIP (`HOST_ADDRESS`), so lbd recognizes it on other hosts, and after the IP or pool is gone.
  */
 export class HostPool implements HostAddressLookup {
   readonly #options: HostPoolOptions;
-  /** One address of each family; none without such a pool. */
+  /** The host IPs that the pool offers: one per family, or none without a host pool. */
   #own: readonly Ip[] = NO_ADDRESSES;
-  /** All that the host has and keeps. */
+  /** All stable IPs of the host. */
   #present: readonly Ip[] = NO_ADDRESSES;
-  /** Addresses that the host has just lost. Each stays in `#own` and `#present` until its time here. */
+  /** IPs that the host has just lost. Each stays in `#poolIps` and `#hostIps` until its deadline. */
   #settling: ReadonlyMap<Ip, Instant> = new Map();
   #others: readonly string[] | undefined = NO_HOSTS;
-  /** The last result of `pools()`, and what it was made of. */
+  /** The cached result of `pools()`, with its input. */
   #made: { readonly of: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] } = {
     of: [],
     pools: [],
   };
-  /** The ports with which each Service got the address. */
+  /** The ports that each Service had when it got the host's IP. */
   readonly #ports = new Map<ServiceKey, readonly ServicePort[]>();
-  /** Some Service waits for a port of the host, or has one that the host may take back. */
+  /** A Service is waiting for a port of the host, or has one that the host may take back. */
   #isPortInUse = false;
-  /** Why new Services get no address beside Cilium, as of the last plan. */
+  /** Why Cilium's presence keeps new Services out of the pool, as of the last reconciliation. */
   #ciliumObjection: string | undefined;
 
   constructor(options: HostPoolOptions) {
     this.#options = options;
   }
 
-  /** Call this before each plan. Returns the pools with the present addresses of the host, the same array while nothing changes. */
+  /** Returns the pools with the host's current IPs, as the same array while unchanged. Call once per reconciliation. */
   pools(pools: readonly PoolConfig[]): readonly PoolConfig[] {
     const pool = hostPoolOf(pools);
     const before = this.#own;
@@ -132,14 +131,14 @@ export class HostPool implements HostAddressLookup {
     return this.#made.pools;
   }
 
-  /** What is wrong with the pool, for status. */
+  /** Problems with the host pool, for status. */
   problems(): readonly string[] {
     const pool = hostPoolOf(this.#made.of);
     const reason = pool && ciliumHostPoolError(pool, this.#options.facts().links);
     return reason === undefined ? [] : [reason];
   }
 
-  /** After this time the host's addresses have settled, or a port may be free that a Service waits for. */
+  /** How long the allocation stays valid: until a lost IP expires, or a port that a Service waits for may be free. */
   get validForMs(): number {
     if (this.#settling.size > 0)
       return Math.max(0, Math.min(...this.#settling.values()) - this.#options.now());
@@ -149,12 +148,12 @@ export class HostPool implements HostAddressLookup {
   isHostVip = (service: Service, ip: Ip): boolean => {
     if (this.#own.includes(ip)) return true;
     if (!hasHostAddress(service)) return false;
-    // The condition is older than an address of another pool that lbd is just writing.
+    // Check the stored status: the condition does not cover a VIP from another pool that lbd is just writing.
     const stored = this.#options.services().get(service.key);
     return stored !== undefined && statusAddresses(stored).includes(ip);
   };
 
-  /** Whether all the addresses are those of hosts. */
+  /** Whether all of the Service's `ips` are host IPs. */
   areGiven = (service: Service, ips: readonly Ip[]): boolean =>
     ips.every((ip) => this.isHostVip(service, ip));
 
@@ -165,24 +164,24 @@ export class HostPool implements HostAddressLookup {
       return { kind: 'blocked', reason };
     }
     if (this.#others === undefined || this.#settling.has(ip)) return { kind: 'unknown' };
-    // Its ports are in use, by itself.
+    // Skip the port checks for a Service that has a host IP already: it occupies those ports itself.
     if (statusAddresses(service).some((each) => this.isHostVip(service, each))) return { kind: 'usable' };
     if (this.#ciliumObjection !== undefined) return { kind: 'blocked', reason: this.#ciliumObjection };
     const verdicts = service.ports.map((port) => this.#judgePort(port, ip, service.namespace));
     const obstacle =
       verdicts.find(({ kind }) => kind === 'blocked') ?? verdicts.find(({ kind }) => kind === 'unknown');
-    // Now, because the Service may change before a plan sees it with the address.
+    // Record the ports now, because the Service may change before a reconciliation sees it with the VIP.
     if (obstacle === undefined) this.#ports.set(service.key, service.ports);
     return obstacle ?? { kind: 'usable' };
   };
 
   /**
-   * Why the Service cannot keep the address of a host: it got a port that the host needs. A program of the host that comes later takes no
-   * address away, except on the port of SSH. After a start, the grant in the status tells which ports are new.
+   * Why the Service must give up a host IP: it gained a port that the host needs. A program that starts listening later takes nothing
+   * away, except on the SSH port. After a restart, the grant in the Service's condition shows which ports are new.
    */
   lost(service: Service, ip: Ip): string | undefined {
     if (!this.isHostVip(service, ip)) {
-      // Another controller emptied its status, and the host has another address since.
+      // Another controller cleared the Service's status, and the host's IP has changed since.
       return hasHostAddress(service) && !this.#isOfPool(ip) ? `${ip}: ${NO_HOST_HAS_IT}` : undefined;
     }
     if (!statusAddresses(service).includes(ip)) return undefined;
@@ -201,7 +200,7 @@ export class HostPool implements HostAddressLookup {
       const reason = isNew(port) ? ports.inUse(port, ip) : reservedPort(port);
       if (reason !== undefined) return this.#refusal(port, ip, reason);
     }
-    // IPv6 has no such address. With both families the Service loses both addresses, because one would bring it the other back.
+    // The `hostPort` probe needs IPv4. A dual-stack Service loses both VIPs, because keeping one would restore the other.
     const hasV4 = statusAddresses(service).some((each) => familyOf(each) === 'v4');
     let isKnown = true;
     for (const port of hasV4 ? service.ports.filter(isNew) : []) {
@@ -213,7 +212,7 @@ export class HostPool implements HostAddressLookup {
     return undefined;
   }
 
-  /** Services whose host has another address by now. */
+  /** Services that must change their VIP, because the host's IP has changed. */
   renumberings(): Renumberings {
     if (this.#own.length === 0 || this.#others?.length !== 0) return new Map();
     const families = new Set(this.#own.map(familyOf));
@@ -231,7 +230,7 @@ export class HostPool implements HostAddressLookup {
     return new Map(found);
   }
 
-  /** The host whose own address the Service has; undefined for an address of the Service's own. */
+  /** The host whose IP the Service uses as its VIP; undefined for an ordinary VIP. */
   hostOf(ip: Ip, key: ServiceKey): AddressExplanation['ofHost'] {
     const service = this.#options.services().get(key);
     if (service === undefined || !this.isHostVip(service, ip)) return undefined;
@@ -239,7 +238,7 @@ export class HostPool implements HostAddressLookup {
     return name === undefined ? {} : { name };
   }
 
-  /** Where the address of a host answers for a Service; undefined for an address of the Service's own. */
+  /** Where a VIP from the host pool is served; undefined for an ordinary VIP. */
   whereIs = (ip: Ip, key: ServiceKey): VipLocation | undefined => {
     const host = this.hostOf(ip, key);
     if (host === undefined) return undefined;
@@ -262,7 +261,7 @@ export class HostPool implements HostAddressLookup {
     return portRefusal(port, ip, reason);
   }
 
-  /** The lasting addresses of the host, without those that are about to go. */
+  /** The host's stable IPs, without deprecated ones. */
   #seen(): BgpHostView {
     const { ownAddresses } = this.#options.view();
     const facts = this.#options.facts();

@@ -7,39 +7,39 @@ import type { isLocalPortOpen } from '../../../sys/sockets/answers-at.ts';
 import type { socketsOf } from '../../../sys/sockets/socket-queries.ts';
 
 /**
- * The ports of the host's own address that the host needs itself. kube-proxy takes packets for a Service before any program of the host
- * gets them: with port 22, nobody could log in any more.
+ * Finds the ports that the host needs on its own IP. kube-proxy captures a Service's port before any program sees the packets, so a
+ * Service on port 22 would lock out SSH.
  */
 
-/** They stay with the host, whether something listens there now or not. */
+/** Ports that are always reserved for the host, even if nothing listens on them. */
 const OF_HOST: ReadonlyMap<string, string> = new Map([
   ['TCP/6443', 'is reserved for the API server'],
   ['TCP/10250', 'is reserved for kubelet'],
 ]);
 const SSH_PORT = 22;
 /**
- * Port 22 is free once lbd has seen no listener there for this long, and the host has been up as long. lbd looks only while a Service asks
- * for the port. One that first asks during a restart of sshd gets it, and loses it when sshd is back.
+ * Port 22 is free once lbd has seen no listener for this long, and the host has been up as long. lbd checks only while a Service
+ * requests the port. A Service that first requests it during an sshd restart gets it, until sshd is back.
  */
 export const SSH_GONE_MS = 60_000;
-/** How long the answer of a port counts. That something has the port counts until lbd knows better. */
+/** How long a probe result is valid. A result of "taken" is used until a new probe replaces it. */
 export const ANSWER_COUNTS_MS = 10_000;
-/** No Service asks for the port any more. */
+/** Drop a "taken" result this long after it expired, because no Service requests the port any more. */
 const FORGET_MS = 60_000;
 
-/** Why no Service can have the port, whatever runs on the host. */
+/** Why no Service may have the port, whatever runs on the host. */
 export function reservedPort({ protocol, port }: ServicePort): string | undefined {
   if (port >= NODE_PORTS.first && port <= NODE_PORTS.last)
     return `is in the NodePort range, ${NODE_PORTS.first} to ${NODE_PORTS.last}`;
   return OF_HOST.get(`${protocol}/${port}`);
 }
 
-/** Whether the host takes the port back from a Service when one of its programs listens there. */
+/** SSH is the only port that the host takes back from a Service when a program starts listening. */
 export function isSshPort({ protocol, port }: ServicePort): boolean {
   return protocol === 'TCP' && port === SSH_PORT;
 }
 
-/** `reason`: what this file says of the port. */
+/** The message for a refused port. `reason` is a predicate, such as "is reserved for SSH". */
 export function portRefusal({ protocol, port }: ServicePort, ip: Ip, reason: string): string {
   return `${ip} is the host's own address, and its port ${port} (${protocol}) ${reason}`;
 }
@@ -48,26 +48,26 @@ type Answer = { readonly isTaken: boolean; readonly until: Instant };
 
 type Questions = {
   readonly open: Map<string, () => Promise<boolean>>;
-  /** An answer differed from the one before. */
+  /** A probe result differed from the previous one. */
   isNew: boolean;
 };
 
 export type HostPortsOptions = {
   readonly sockets: typeof socketsOf;
   readonly answersAt: typeof isLocalPortOpen;
-  /** Since the host booted. */
+  /** The time since the host booted. */
   readonly now: () => Instant;
-  /** Another verdict than before holds for a port. */
+  /** Called when a port's availability has changed. */
   readonly onChange: () => void;
 };
 
 export class HostPorts {
   readonly #options: HostPortsOptions;
-  /** The addresses on which the host listens, by protocol and port; undefined until somebody asks. */
+  /** The IPs on which the host listens, by protocol and port. Read lazily. */
   #listening: ReadonlyMap<string, ReadonlySet<Ip>> | undefined;
-  /** What answered lately, by address, protocol and port. Bounded by the ports that Services wait for. */
+  /** Recent probe results by IP, protocol and port. Bounded by the ports that Services wait for. */
   readonly #answers = new Map<string, Answer>();
-  /** The ports to ask, by the namespace that waits for them, and with the keys of `#answers`. */
+  /** Pending probes, grouped by the namespace that waits for them. */
   readonly #toAsk = new Map<string, Questions>();
   #sshSeenAt = instant(0);
   #isAsking = false;
@@ -76,7 +76,7 @@ export class HostPorts {
     this.#options = options;
   }
 
-  /** Call this before each plan: programs of the host may have come and gone. */
+  /** Drops cached state, because programs may have started or stopped. Call once per reconciliation. */
   refresh(): void {
     this.#listening = undefined;
     const now = this.#options.now();
@@ -84,7 +84,7 @@ export class HostPorts {
       if (now >= (isTaken ? after(until, FORGET_MS) : until)) this.#answers.delete(key);
   }
 
-  /** Why no Service should get the port now, as far as lbd knows without asking there. */
+  /** Why no Service may get the port now, judging by reservations and listening sockets, without a probe. */
   inUse(asked: ServicePort, ip: Ip): string | undefined {
     const { protocol, port } = asked;
     const reason = reservedPort(asked);
@@ -98,7 +98,7 @@ export class HostPorts {
     return 'is reserved for SSH';
   }
 
-  /** Whether a Service can get the port. lbd also asks there, because the pods with a `hostPort` are in no list of the host. */
+  /** Whether a Service can get the port. Also probes it, because a pod's `hostPort` has no listening socket on the host. */
   judge(asked: ServicePort, ip: Ip, namespace: string): AddressAvailability {
     const reason = this.inUse(asked, ip);
     if (reason !== undefined) return { kind: 'blocked', reason };
@@ -126,7 +126,7 @@ export class HostPorts {
     for (const protocol of ['tcp', 'udp'] as const)
       for (const family of ['v4', 'v6'] as const)
         for (const { local, remote } of this.#options.sockets({ protocol, family, port: 'any' })) {
-          // A UDP socket with another end is a client's.
+          // A connected UDP socket is a client, not a listener.
           if (remote.port !== 0) continue;
           const key = `${protocol.toUpperCase()}/${local.port}`;
           const known = found.get(key);
@@ -137,7 +137,7 @@ export class HostPorts {
     return found;
   }
 
-  /** One port after the other: most answer within a fraction of a millisecond. Namespaces take turns, as one may wait for thousands. */
+  /** Probes one port at a time; most reply within a millisecond. Namespaces go round-robin, as one may wait for thousands. */
   async #ask(): Promise<void> {
     if (this.#isAsking) return;
     this.#isAsking = true;
@@ -148,7 +148,7 @@ export class HostPorts {
         this.#answers.set(key, { isTaken, until: after(this.#options.now(), ANSWER_COUNTS_MS) });
         questions.open.delete(key);
       }
-      // To the end of the map, where this loop meets it again.
+      // Move the namespace to the end of the map, where this loop visits it again.
       this.#toAsk.delete(namespace);
       if (questions.open.size > 0) this.#toAsk.set(namespace, questions);
       else if (questions.isNew) this.#options.onChange();

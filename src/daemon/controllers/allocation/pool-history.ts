@@ -10,7 +10,7 @@ import { ipSchema, validItems } from '../../../lib/state-schemas.ts';
 import { DeadlineTimer } from '../../../sys/deadline-timer.ts';
 import { recordText, StateRecord } from '../../../sys/files/state-record.ts';
 
-/** More than a configuration can have. */
+/** More ranges than any configuration can have. */
 const MAX_SAVED_RANGES = 100_000;
 const MAX_FILE_BYTES = 16 * 1_024 * 1_024;
 
@@ -19,15 +19,15 @@ const SPAN = z.object({ pool: z.string(), first: ipSchema, last: ipSchema });
 export type PoolHistoryOptions = {
   readonly config: Pick<Config, 'pools' | 'state'>;
   readonly logger: Logger;
-  /** `observe()` changed the former ranges. */
+  /** Called when `observe()` changed the former ranges. */
   readonly onChange: () => void;
-  /** `observe()` is due. */
+  /** Called when `observe()` must run again. */
   readonly onDue: () => void;
 };
 
 /**
- * Runs `FormerRanges`, and keeps them in `pool-ranges.json`. A restarted lbd needs them before it knows any Service: it adopts VIPs, and
- * tells other hosts which NICs it uses.
+ * Remembers ranges that were removed from the pools while Services still use them, in `pool-ranges.json`. After a restart lbd needs
+ * them before it knows any Service, to adopt VIPs and to gossip which NICs it uses.
  */
 export class PoolHistory {
   readonly #ranges: FormerRanges;
@@ -94,7 +94,7 @@ function spansIn(stored: unknown): readonly NamedRange[] {
   );
 }
 
-/** The VIPs that Services have outside of `pools`. */
+/** The VIPs of Services that lie outside all `pools`. */
 export function outlivedVips(
   allocations: readonly Allocation[],
   services: ReadonlyMap<ServiceKey, Service>,

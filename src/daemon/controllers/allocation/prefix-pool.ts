@@ -21,43 +21,42 @@ import { preferredNetworks } from '../../plan/present-network.ts';
 import type { OtherNetwork } from '../../state/cluster-hosts.ts';
 
 export type PrefixPoolOptions = {
-  /** The pools until the first plan. */
+  /** The pools to use until the first reconciliation. */
   readonly config: Pick<Config, 'pools'>;
   readonly view: () => HostView;
   readonly addresses: () => Iterable<KernelAddress>;
-  /** The IPv6 networks of the other living hosts; undefined while this host does not know them yet. */
+  /** The IPv6 prefixes of the other live hosts; undefined until they are known. */
   readonly others: () => readonly OtherNetwork[] | undefined;
-  /** The host may be in another network now. */
+  /** Called when the host's prefix may have changed. */
   readonly onChange: () => void;
 };
 
-/** How often a host that starts looks whether it knows the others. */
+/** How often a starting host checks whether it knows the other hosts yet. */
 const RECHECK_MS = 500;
-/** Overflow: an address with an older prefix that is in no status yet will not follow the prefix. */
+/** How many recent prefixes to remember. A VIP with an older one that is in no status yet will not follow the prefix. */
 const USED_MAX = 64;
 
 /**
- * Pools with host parts, such as `::1:0/112`, in a network whose prefix changes. With a new prefix, each of their Services has the new address
- * at once, because every host finds it out by itself: the API server may be away. The allocator then writes it into the status, before the old
- * one. `followed-prefix.ts` has the rules.
+ * Pools of IPv6 host parts, such as `::1:0/112`, in a network whose prefix changes. Every host computes the new VIPs itself, so they
+ * work at once even without the API server. The allocator then writes each before the old VIP (`followed-prefix.ts`).
  *
- * The condition of a Service says that its address came from a host part (`HOST_PART`), so that an address from elsewhere never changes.
+ * A Service's condition marks a VIP from a host part (`HOST_PART`), so that no other VIP is ever rewritten.
  */
 export class PrefixPool {
   readonly #options: PrefixPoolOptions;
-  /** The network of the pools. */
+  /** The prefix that the pools currently use, as text. */
   #present: string | undefined;
-  /** Undefined while this host has no network, or does not know the other hosts. */
+  /** Undefined while this host has no prefix, or does not know the other hosts. */
   #networks: Networks | undefined;
   #foreign: readonly OtherNetwork[] = [];
-  /** The networks that the pools have had lately. */
+  /** The prefixes that the pools used recently. */
   readonly #used = new RecentSet<string>(USED_MAX);
-  /** Networks in which other hosts are. While none lives: those of the last ones, which may come back. */
+  /** The prefixes of the other hosts. While none is alive, those of the last ones seen, which may return. */
   #shared: ReadonlySet<string> = new Set();
   #recheckTimer: NodeJS.Timeout | undefined;
-  /** The last result of `pools()`, and what it was made of. */
+  /** The cached result of `pools()`, with its input. */
   #made: { readonly of: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] };
-  /** The results of `followed()` while the networks stay the same. */
+  /** Caches `withCurrentPrefix()` while the prefixes are unchanged. */
   #followed = new WeakMap<Service, Service>();
 
   constructor(options: PrefixPoolOptions) {
@@ -66,7 +65,7 @@ export class PrefixPool {
     this.#made = { of: pools, pools: withNetwork(pools, undefined) };
   }
 
-  /** Call this before each plan. Returns the pools with present addresses, the same array while nothing changes. */
+  /** Returns the pools with the current prefix, as the same array while unchanged. Call once per reconciliation. */
   pools(pools: readonly PoolConfig[]): readonly PoolConfig[] {
     const isNew = this.#made.of !== pools;
     if (!pools.some(hasHostParts)) {
@@ -118,17 +117,17 @@ export class PrefixPool {
     if ([...present, ...gone].some(isOwn)) this.#options.onChange();
   }
 
-  /** Whether `followed()` may change a Service. */
+  /** Whether `withCurrentPrefix()` may change a Service. */
   get isFollowing(): boolean {
     return this.#networks !== undefined;
   }
 
-  /** Networks of other hosts whose addresses do not follow the prefix of this host. */
+  /** The prefixes of other hosts whose VIPs do not follow this host's prefix. */
   get foreign(): readonly OtherNetwork[] {
     return this.#foreign;
   }
 
-  /** The Service with the addresses that it has by now; the same object if these are the ones in its status. */
+  /** Returns the Service with its VIPs moved to the current prefix, or the same object if its status is up to date. */
   followed = (service: Service): Service => {
     if (this.#networks === undefined || !hasHostPart(service)) return service;
     const known = this.#followed.get(service);
@@ -142,7 +141,7 @@ export class PrefixPool {
     return result;
   };
 
-  /** Whether the IPv6 addresses of the Service come from host parts. */
+  /** Whether all of the Service's IPv6 VIPs come from host parts. */
   areOfHostParts(service: Service, ips: readonly Ip[]): boolean {
     const v6 = ips.filter((ip) => familyOf(ip) === 'v6');
     return v6.length > 0 && v6.every((ip) => this.#isOfHostPart(ip, service));
@@ -155,7 +154,7 @@ export class PrefixPool {
     return network !== undefined && isSamePrefix(networkOf(ip), network);
   }
 
-  /** The prefix may change between the choice of an address and the write of the status, as while the API server is unreachable. */
+  /** Checks recent prefixes too: the prefix may change before the status is written, as during an API server outage. */
   #wasInPool(ip: Ip): boolean {
     if (!this.#used.has(formatPrefix(networkOf(ip)))) return false;
     const hostPart = hostPartOf(ip);

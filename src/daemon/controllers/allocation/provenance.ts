@@ -3,29 +3,24 @@ import { ALLOCATED, hasHostAddress, hasHostPart, type Service, TAKEN_OVER } from
 import type { Ip } from '../../../lib/ip.ts';
 
 /**
- * Tells whether lbd gave a Service an address that is in none of its pools. A pool may have been removed since, and then the
- * Service keeps the address (safety rule 6). Or another controller serves the Service, and lbd leaves it alone (rule 5).
+ * Decides who gave a Service a VIP that is outside all pools. If lbd did and the pool was removed, the Service keeps the VIP (safety
+ * rule 6). If another controller did, lbd leaves the Service alone (rule 5).
  *
- * The Service itself says it: lbd wrote its status, or the condition `lbd.io/Allocated` has the reason `TakenOver`. The allocator
- * writes that reason while an address that another program wrote is in a pool, as after a migration.
- *
- * Versions of lbd before that reason also recorded addresses of other controllers as their own. So a record alone counts until
- * another machine answers for the address.
+ * A VIP is lbd's if lbd wrote the status, or if `lbd.io/Allocated` has the reason `TakenOver`. The allocator sets that reason while a
+ * VIP written by another program is in a pool, as after a migration. Older versions also recorded other controllers' VIPs as their
+ * own, so a local record alone counts only until another machine answers ARP or NDP for the VIP.
  */
 export class Provenance {
   readonly #former: () => Pick<FormerAddresses, 'of' | 'disown'>;
   readonly #isAnswered: (ip: Ip) => boolean;
 
-  /** `isAnswered`: another machine has the address, which this host may take. Other hosts find that out in turn, when each tries to take it. */
+  /** `isUsedElsewhere`: another machine answers probes for the IP. Each host finds that out when it tries to take the VIP. */
   constructor(former: () => Pick<FormerAddresses, 'of' | 'disown'>, isAnswered: (ip: Ip) => boolean) {
     this.#former = former;
     this.#isAnswered = isAnswered;
   }
 
-  /**
-   * Whether another controller gave the Service the address, which is in its status and in none of lbd's pools. Without an address:
-   * whether it wrote the status, which has only host names.
-   */
+  /** Whether another controller assigned `ip`. Without `ip`: whether another controller wrote a status with only hostnames. */
   isOthers(service: Service, ip?: Ip): boolean {
     if (isOfLbd(service)) return false;
     if (ip === undefined) return service.ingressManager !== undefined;
@@ -37,7 +32,7 @@ export class Provenance {
   }
 }
 
-/** Whether the Service itself says that its addresses are of lbd, whatever the pools have. */
+/** Whether the Service's status or conditions show that lbd assigned its VIPs. */
 function isOfLbd(service: Service): boolean {
   const { isIngressOwn, conditions } = service;
   return (

@@ -6,7 +6,7 @@ import { findService } from '../../status/explain.ts';
 import type { ReassignRequest } from './reassign-targets.ts';
 
 /**
- * Reads `POST /v1/reassign?service=…&service=…`, or `?pool=…`, or `?poolless`, with `&keep-old`, `&finish` and `&dry-run`. Throws
+ * Parses `POST /v1/reassign?service=…&service=…`, or `?pool=…`, or `?poolless`, with `&keep-old`, `&finish` and `&dry-run`. Throws
  * `ControlRefusal` for an unknown Service or pool.
  */
 export function readReassignRequest(
@@ -39,7 +39,7 @@ function oldAddresses(pool: string | undefined, isPoolless: boolean): VipFilter 
   return isPoolless ? { kind: 'poolless' } : undefined;
 }
 
-/** `holder`: the host that allocates; undefined when none does, or this one not yet. */
+/** The error for a host that is not the allocator. `holder` is the allocator, if another host is. */
 export function notAllocating(holder: string | undefined): ControlRefusal {
   const message =
     holder === undefined

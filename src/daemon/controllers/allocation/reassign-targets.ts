@@ -6,28 +6,28 @@ import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import type { ReassignedService } from '../../types.ts';
 
-/** What `lbctl reassign` asks for. */
+/** A request of `lbctl reassign`. */
 export type ReassignRequest = {
-  /** Empty: every Service with such an address. */
+  /** The Services to reassign. If empty, every Service with a VIP that matches `old`. */
   readonly services: readonly Service[];
   readonly old: VipFilter;
   readonly keepsOld: boolean;
-  /** End an earlier renumbering: the old addresses go. */
+  /** `--finish`: completes an earlier `--keep-old` reassignment by releasing the old VIPs. */
   readonly isEnd: boolean;
 };
 
-/** One Service that gets other addresses, or keeps those that it has. */
+/** One Service that a reassignment applies to. */
 export type Target = {
   readonly service: Service;
   readonly before: readonly Ip[];
-  /** The addresses to replace. Empty: it keeps all, see `note`. */
+  /** The VIPs to replace. If empty, the Service keeps all, and `note` says why. */
   readonly old: ReadonlySet<Ip>;
   readonly keepsOld: boolean;
-  /** Why it keeps addresses that the operator wanted to replace. */
+  /** Why the Service keeps VIPs that the operator wanted to replace. */
   readonly note: string | undefined;
 };
 
-/** The Services that the request concerns, in the order of their names. Pure. */
+/** The Services that the request applies to. Pure. */
 export function targetsOf(
   { services, old: wanted, keepsOld, isEnd }: ReassignRequest,
   known: ReadonlyMap<ServiceKey, Service>,
@@ -62,13 +62,13 @@ export function targetsOf(
   });
 }
 
-/** What `allocate()` has to know about the targets. */
+/** Converts the targets to the input of `allocate()`. */
 export function renumberingsOf(targets: readonly Target[]): Renumberings {
   const changing = targets.filter(({ old }) => old.size > 0);
   return new Map(changing.map(({ service, old, keepsOld }) => [service.key, { old, keepsOld }]));
 }
 
-/** What each Service would get, by allocations that were made with `renumberingsOf(targets)`. */
+/** The result of a dry run, from allocations that were computed with `renumberingsOf(targets)`. */
 export function plannedChanges(
   targets: readonly Target[],
   { allocations }: { readonly allocations: readonly Allocation[] },
@@ -85,7 +85,7 @@ export function plannedChanges(
   });
 }
 
-/** Undefined while it is under way. */
+/** The result of one Service's reassignment; undefined while it is in progress. */
 export function outcomeOf(
   target: Target,
   service: Service | undefined,
@@ -101,7 +101,7 @@ export function outcomeOf(
   return refusal === undefined ? undefined : row(target, 'refused', now, refusal);
 }
 
-/** Why the Service gets no new address; undefined when it does. */
+/** Why the Service gets no new VIP; undefined if it gets one. */
 function refusalOf({ old, before }: Target, allocation: Allocation | undefined): string | undefined {
   if (old.size === 0) return undefined;
   if (allocation?.kind === 'refused') return allocation.reason;

@@ -26,25 +26,22 @@ export type ReassignmentOptions = {
   /** The name of this host. */
   readonly host: string;
   readonly cluster: Pick<KubeCluster, 'services' | 'status' | 'mayAllocate'>;
-  /** Make a new plan. */
+  /** Triggers a reconciliation. */
   readonly onChange: () => void;
   readonly logger: Logger;
 };
 
-/** Drops what is not done by then, such as for a pool whose register is away: nobody expects new addresses hours later. */
+/** Abandon a reassignment after this long, as during an IPAM outage. An operator does not expect new VIPs hours later. */
 export const REASSIGN_LIMIT_MS = 60_000;
-/** lbctl waits for at most 5 s. */
+/** Respond within this time, because lbctl waits for at most 5 s. */
 const ANSWER_MS = 3_000;
 
 type Entry = { readonly target: Target; readonly finish: (outcome: ReassignedService) => void };
 
-/**
- * The Services that get other addresses now. An address has to be probed and may have to be recorded before a Service gets it, so
- * that takes several plans.
- */
+/** Tracks `lbctl reassign` requests. They span several reconciliations, because a new VIP must first be probed and recorded. */
 export class Reassignments {
   readonly #options: ReassignmentOptions;
-  /** Bounded by the Services. */
+  /** Reassignments in progress. Bounded by the number of Services. */
   readonly #entries = new Map<ServiceKey, Entry>();
   #renumberings: Renumberings | undefined;
   #last: { readonly input: AllocationInput; readonly ledger: ReadonlyLedger } | undefined;
@@ -53,7 +50,7 @@ export class Reassignments {
     this.#options = options;
   }
 
-  /** `allocateInSteps()`, which also gives Services the other addresses that an operator asked for. These go before those of `input`. */
+  /** Runs `allocateInSteps()` with the pending reassignments added. They override the renumberings in `input`. */
   *allocate(input: AllocationInput): Steps<AllocationRun> {
     const renumberings = new Map([...(input.renumberings ?? []), ...(this.#renumberings ?? [])]);
     const result = yield* allocateInSteps({ ...input, renumberings });
@@ -62,7 +59,7 @@ export class Reassignments {
     return result;
   }
 
-  /** Answers `POST /v1/reassign`. Rejects with `ControlRefusal` when this host does not allocate. */
+  /** Handles `POST /v1/reassign`. Rejects with `ControlRefusal` if this host is not the allocator. */
   async answer(query: URLSearchParams): Promise<ReassignDocument> {
     const { cluster, host, logger } = this.#options;
     const { holder, self } = cluster.status().allocator;
@@ -81,7 +78,7 @@ export class Reassignments {
     return { version: STATUS_VERSION, host, isDryRun, services };
   }
 
-  /** Resolves when all are done, or within 3 s; what is still under way then goes on. */
+  /** Resolves when all reassignments are done, or after `RESPONSE_MS`. Unfinished ones continue. */
   async #start(targets: readonly Target[]): Promise<readonly ReassignedService[]> {
     const outcomes = new Map<Target, ReassignedService>();
     const changing = targets.filter(({ old }) => old.size > 0);

@@ -6,9 +6,9 @@ import type { Ip } from '../../../lib/ip.ts';
 
 export type SourceLookups = {
   readonly spanOf: (ip: Ip) => NamedRange | undefined;
-  /** What a DHCP server has confirmed to this host. */
+  /** The lease that a DHCP server has confirmed to this host. */
   readonly leaseOf: (service: ServiceKey) => RecordedLease | undefined;
-  /** Another object whenever the results of `spanOf()` may differ. */
+  /** A cache key: returns a new object whenever the results of `spanOf()` may have changed. */
   readonly version: () => unknown;
 };
 
@@ -18,7 +18,7 @@ type Known = {
   readonly result: ConditionChanges;
 };
 
-/** Adds to the conditions of a Service where its VIPs came from. Gives the same object while that stays the same. */
+/** Records in a Service's conditions the pool range or DHCP lease of its VIPs. Returns the same object while unchanged. */
 export class SourceRecords {
   readonly #lookups: SourceLookups;
   readonly #known = new WeakMap<ConditionChanges, Known>();
@@ -33,7 +33,7 @@ export class SourceRecords {
     const [version, confirmed] = [this.#lookups.version(), leaseOf(service.key)];
     const known = this.#known.get(conditions);
     if (known !== undefined && known.version === version && known.lease === confirmed) return known.result;
-    // A new allocator keeps the record of a lease that no server has confirmed to it yet.
+    // A new allocator keeps the recorded lease until a DHCP server confirms one to it.
     const lease = [confirmed, recordedSource(service).lease].find(
       (each) => each && addresses.includes(each.ip),
     );

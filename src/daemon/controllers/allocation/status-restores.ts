@@ -2,23 +2,23 @@ import type { Service, ServiceKey } from '../../../kube/types.ts';
 import { exponentialBackoffMs } from '../../../lib/time.ts';
 
 /**
- * Decides when the allocator writes back a status that another controller emptied or overwrote: the first time at once, then
- * after pauses that double, so that two controllers never overwrite each other at full speed. States of a Service:
+ * Rate limits restoring a status that another controller overwrote, so that two controllers never fight at full speed. The first
+ * restore is immediate, and later ones back off exponentially. States of a Service:
  *
- *   (none) ──write──► pausing ──pause over──► watched ──QUIET_MS without another write──► (none)
- *                        ▲──────────write────────┘
+ *   (none) ──write──► backoff ──timer──► watched ──QUIET_MS without another write──► (none)
+ *                        ▲───────write──────┘
  *
- * A Service whose status lbd took from another controller starts as `watched`, with no restore so far.
+ * A Service whose status lbd took over from another controller starts as `watched`, with no restores.
  */
 
 const PAUSE_FIRST_MS = 1_000;
 const PAUSE_LAST_MS = 600_000;
-/** If no other controller changed the status for this long after the pause, the next restore is immediate again. */
+/** After this long without another overwrite, the backoff resets. */
 const QUIET_MS = 600_000;
 
 type Restored = {
   readonly uid: string;
-  /** The number of restores in a row. */
+  /** The number of consecutive restores. */
   readonly count: number;
   readonly isPausing: boolean;
   readonly timer: NodeJS.Timeout;
@@ -26,10 +26,10 @@ type Restored = {
 
 export class StatusRestores {
   readonly #onDue: () => void;
-  /** Bounded by the Services: the entry of a deleted one goes when its timer ends. */
+  /** Bounded by the number of Services: a deleted Service's entry expires with its timer. */
   readonly #restored = new Map<ServiceKey, Restored>();
 
-  /** lbd calls `onDue` when a pause is over. */
+  /** `onDue` is called when a backoff ends. */
   constructor(onDue: () => void) {
     this.#onDue = onDue;
   }
@@ -62,12 +62,12 @@ export class StatusRestores {
     this.#watch(key, { uid, count: 0 });
   }
 
-  /** Whether lbd replaced or restored the status lately. */
+  /** Whether lbd recently replaced or restored the Service's status. */
   isContested({ key, uid }: Service): boolean {
     return this.#restored.get(key)?.uid === uid;
   }
 
-  /** Services whose status another controller changed lately. */
+  /** Services whose status another controller recently overwrote. */
   services(): readonly ServiceKey[] {
     return [...this.#restored].flatMap(([key, { count }]) => (count > 0 ? [key] : []));
   }

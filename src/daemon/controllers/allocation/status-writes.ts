@@ -7,38 +7,35 @@ import type { StatusWrite } from '../../plan/allocation-plan.ts';
 import { StatusRestores } from './status-restores.ts';
 
 /**
- * Carries out the allocator's decisions: writes the statuses of Services, one write per Service at a time, and reports the
- * outcome.
+ * Writes the allocator's decisions to the statuses of Services, one write per Service at a time, with retries and Events.
  *
- *   (none) ──write──► writing ──written, or stale, or Service gone──► answered, until the object changes
- *                        ├──failed──► waiting ──pause over, or the API server answers again──► due ──write──► writing
- *                        └──failed, and the API server said when to try again──► told ──then──► due
+ *   (none) ──write──► writing ──written, stale, or Service deleted──► completed, until the Service changes
+ *                        ├──failed──► backoff ──timer, or the API server recovers──► due ──write──► writing
+ *                        └──failed with Retry-After──► throttled ──timer──► due
  *
- * An attempt belongs to one version of one Service. While lbd knows no newer version, the addresses that the attempt gives
- * are reserved (`reserve()`), and those that it takes away are not free yet: the API server may have accepted the write even
- * if its answer got lost or the watch has not brought it. A newer version shows the outcome, because each write requires the
- * version for which it was decided. `StatusRestores` sets the pace at which lbd writes back a status that another controller
- * changed.
+ * An attempt belongs to one `resourceVersion`, which is the write's precondition, so any newer version shows the outcome. Until then,
+ * the VIPs that it adds are reserved and those that it removes are not free: the API server may have accepted the write even if the
+ * response was lost. `StatusRestores` rate limits restoring an overwritten status.
  */
 
 const RETRY_FIRST_MS = 500;
 const RETRY_LAST_MS = 30_000;
 const FAILURES_BEFORE_EVENT = 2;
-/** Ignore a longer `Retry-After` of the API server. */
+/** The cap on the API server's `Retry-After`. */
 const RETRY_AFTER_MAX_MS = 300_000;
-/** After `stale` or `gone`, the watch normally brings the newer version much sooner. If not, write again after this time. */
+/** Retry delay after a write found the Service changed or deleted. The watch normally delivers that much sooner. */
 const RECHECK_MS = 5_000;
 
-/** A machine that answers for an address this soon after the status was written keeps it, and the Service gets another one. */
+/** If another machine answers ARP or NDP for a VIP this soon after the status write, the Service gets a different VIP. */
 const NEW_MS = 250;
-/** Plans may replace such an address up to and including the first plan after this time. Then the Service keeps it. */
+/** A new VIP with a conflict may be replaced until the first reconciliation after this time. Then the Service keeps it. */
 const REPLACE_MS = 5_000;
 
 export type WriteOutcome =
   | { readonly kind: 'written' }
   | { readonly kind: 'stale' }
   | { readonly kind: 'gone' }
-  /** `retryAfterMs`: the `Retry-After` of the API server, if it sent one. */
+  /** `retryAfterMs`: the API server's `Retry-After`, if it sent one. */
   | { readonly kind: 'failed'; readonly message: string; readonly retryAfterMs: number | undefined };
 
 type Failed = Extract<WriteOutcome, { kind: 'failed' }>;
@@ -48,9 +45,9 @@ export type AllocatorOptions = {
   readonly event: (note: EventNote) => void;
   readonly logger: Logger;
   readonly now: () => Instant;
-  /** Services get these addresses by a write that is on its way. */
+  /** Called with the newly allocated VIPs when their writes are sent. */
   readonly onGiven: (ips: readonly Ip[]) => void;
-  /** A write failed or can be tried again: make a new plan. */
+  /** Called when a write has failed or can be retried, to trigger a reconciliation. */
   readonly onChange: () => void;
 };
 
@@ -64,14 +61,14 @@ type Attempt = {
 };
 
 /**
- * New addresses of a Service. A machine that answers for one of them keeps it until `until`, and as long as lbd knows no newer
- * version of the Service than the one to which it gave them.
+ * A Service's newly allocated VIPs. They can still be replaced after a conflict: until `until`, and for as long as lbd has seen no
+ * newer version of the Service.
  */
 type Gift = {
   readonly uid: string;
   readonly addresses: readonly Ip[];
   readonly until: Instant;
-  /** Those for which a machine answered before `until`, while the next plan had to wait. */
+  /** The VIPs for which a conflict was found in time, while the next reconciliation was delayed. */
   readonly taken?: { readonly ips: readonly Ip[]; readonly until: Instant };
 };
 
@@ -79,15 +76,15 @@ type Reservation = { readonly base: Service; readonly write: StatusWrite; readon
 
 export class StatusWrites {
   readonly #options: AllocatorOptions;
-  /** Bounded by the Services: an attempt goes when its Service goes. */
+  /** The current write of each Service. An entry is dropped when its Service is deleted. */
   readonly #attempts = new Map<ServiceKey, Attempt>();
-  /** Services whose version changed while a write was under way. After its answer, one more plan has to end the attempt. */
+  /** Services that changed during a write. After the response, one more reconciliation must clear the attempt. */
   readonly #overtaken = new Set<ServiceKey>();
-  /** Services whose pause ended early because the API server answered again: once until a write succeeds. */
+  /** Services whose backoff was cut short because the API server recovered. That happens once until a write succeeds. */
   readonly #hurried = new Set<ServiceKey>();
   readonly #reservations = new Map<ServiceKey, Reservation>();
   readonly #restores: StatusRestores;
-  /** Bounded by the Services. */
+  /** Bounded by the number of Services. */
   readonly #gifts = new Map<ServiceKey, Gift>();
 
   constructor(options: AllocatorOptions) {
@@ -95,17 +92,17 @@ export class StatusWrites {
     this.#restores = new StatusRestores(options.onChange);
   }
 
-  /** The Services as they will be when the writes under way succeed. Returns the same objects as long as nothing changes. */
+  /** Returns the Services as they will be once the pending writes succeed. Unchanged Services keep their identity. */
   reserve(services: ReadonlyMap<ServiceKey, Service>): Iterable<Service> {
     return this.#attempts.size === 0 ? services.values() : this.#withReservations(services);
   }
 
-  /** Whether lbd has written a status for this version of the Service, or may have. */
+  /** Whether lbd has written, or may have written, a status for this version of the Service. */
   isReserved(service: Service): boolean {
     return this.#attemptOn(service) !== undefined;
   }
 
-  /** Whether this host gave the address to the Service a moment ago, so that hardly anybody knows it yet. */
+  /** Whether this host allocated the VIP to the Service so recently that it can still be replaced. */
   isNew(service: Service, ip: Ip): boolean {
     const gift = this.#gifts.get(service.key);
     if (gift?.uid !== service.uid || !gift.addresses.includes(ip)) return false;
@@ -114,7 +111,7 @@ export class StatusWrites {
     );
   }
 
-  /** Notes which new addresses are taken: they stay new for at least REPLACE_MS. Returns whether it found another one. */
+  /** Keeps new VIPs with a conflict replaceable for `REPLACE_MS`. Returns whether it found a new conflict. */
   noteTaken(isTaken: (ip: Ip) => boolean): boolean {
     const now = this.#options.now();
     let isNews = false;
@@ -128,7 +125,7 @@ export class StatusWrites {
     return isNews;
   }
 
-  /** Whether a write for the Service is under way or waits: it needs the newest version of the Service. */
+  /** Whether a write for the Service is pending or awaits a retry, and so needs its latest version. */
   isBusyWith(key: ServiceKey): boolean {
     return this.#attempts.has(key);
   }
@@ -141,8 +138,8 @@ export class StatusWrites {
   }
 
   /**
-   * Starts new writes, retries those whose pause is over, and forgets attempts for Services that are gone. A host that may
-   * not allocate forgets all attempts, because another host decides now. Returns whether requests are about to leave.
+   * Starts new writes, retries the due ones, and drops attempts for deleted Services. A host that is no longer the allocator drops
+   * all attempts. Returns whether any request is being sent.
    */
   carryOut(
     writes: readonly StatusWrite[],
@@ -164,13 +161,13 @@ export class StatusWrites {
     for (const [key, attempt] of this.#attempts) {
       const service = services.get(key);
       if (attempt.state === 'writing') {
-        // If the watch shows no further change after the answer, nothing else asks for a plan.
+        // If the watch delivers no further change after the response, nothing else would trigger a reconciliation.
         if (service?.resourceVersion !== attempt.write.service.resourceVersion) this.#overtaken.add(key);
         continue;
       }
       if (!mayAllocate || service?.uid !== attempt.write.service.uid) this.#forget(key);
       else if (this.#attemptOn(service) !== undefined) {
-        // The reservation makes the plan see this write as done. So the plan lists it only if it decided otherwise since.
+        // The reservation makes the allocation treat this write as done, so `writes` has an entry only if it changed its mind.
         if (attempt.state === 'due') write(wanted.get(key) ?? attempt.write, attempt.failures);
       } else if (attempt.state === 'answered' || !wanted.has(key)) this.#forget(key);
     }
@@ -188,25 +185,25 @@ export class StatusWrites {
     return isWriting;
   }
 
-  /** Another controller may write its status back before any plan has seen lbd's, so that no host remembers the addresses. */
+  /** Counts a repeated replacement as a restore. The other controller may overwrite lbd's status before any host has seen it. */
   #asRestore(write: StatusWrite): StatusWrite {
     return isReplacement(write) && this.#restores.isContested(write.service)
       ? { ...write, isRestored: true }
       : write;
   }
 
-  /** The addresses that the Service gets by this write and did not have before. */
+  /** Records and returns the VIPs that this write adds to the Service. */
   #give({ service, addresses, isRestored }: StatusWrite): readonly Ip[] {
     if (isRestored) return [];
     const added = addresses.filter((ip) => service.ingress.every((entry) => entry.ip !== ip));
     if (added.length === 0) return added;
-    // An address that this write replaces stays new: the Service must not go back to it if a machine has answered for it.
+    // A replaced VIP stays marked as new, so that the Service does not return to it after a conflict.
     const replaced = this.#gifts.get(service.key)?.addresses.filter((ip) => !addresses.includes(ip)) ?? [];
     this.#gifts.set(service.key, { uid: service.uid, addresses: [...replaced, ...added], until: NEVER });
     return added;
   }
 
-  /** The API server answers again: ends the first pause after failures, unless it asked for that pause. */
+  /** The API server is reachable again: cuts short the first backoff of each Service, unless the server requested it. */
   serverRecovered(): void {
     const waiting = [...this.#attempts].filter(
       ([key, { state }]) => state === 'waiting' && !this.#hurried.has(key),
@@ -219,7 +216,7 @@ export class StatusWrites {
     if (waiting.length > 0) this.#options.onChange();
   }
 
-  /** Statuses that lbd could not write and tries again. */
+  /** The status writes that failed and will be retried. */
   failures(): readonly UnwrittenStatus[] {
     return [...this.#attempts].flatMap(([service, { error }]) => {
       return error === undefined ? [] : [{ service, error }];
@@ -231,7 +228,7 @@ export class StatusWrites {
     return new Map(this.failures().map(({ service, error }) => [service, error]));
   }
 
-  /** Services whose status another controller changed lately. */
+  /** Services whose status another controller recently overwrote. */
   overwritten(): readonly ServiceKey[] {
     return this.#restores.services();
   }
@@ -250,7 +247,7 @@ export class StatusWrites {
   #reserved(base: Service, write: StatusWrite): Service {
     const known = this.#reservations.get(base.key);
     if (known?.base === base && known.write === write) return known.service;
-    // Addresses that this write removes are not free until the API server confirms it.
+    // VIPs that this write removes are not free until the API server confirms it.
     const written = write.addresses.map((ip) => ({ ip, hostname: undefined, ipMode: 'VIP' }));
     const ingress = [...written, ...base.ingress.filter(({ ip }) => !write.addresses.includes(ip as Ip))];
     const service = { ...base, ingress };
@@ -264,7 +261,7 @@ export class StatusWrites {
     this.#attempts.set(service.key, { state: 'writing', write, failures, timer: undefined, error });
     const outcome = await this.#options.writeStatus(write);
     const gift = this.#gifts.get(service.key);
-    // A write that failed may be in the status all the same, and others may know the address long before this host does.
+    // A failed write may still have been stored, and other hosts may already serve the VIP. So it is not replaceable.
     const newMs = outcome.kind === 'written' ? NEW_MS : 0;
     if (gift !== undefined)
       this.#gifts.set(service.key, { ...gift, until: after(this.#options.now(), newMs) });
@@ -273,7 +270,7 @@ export class StatusWrites {
     else this.#answered(write, outcome);
     if (outcome.kind === 'written') this.#hurried.delete(service.key);
     if (outcome.kind === 'written' && isReplacement(write)) this.#restores.replaced(service);
-    // After a successful write the store has the new status and reports the change itself.
+    // A successful write needs no trigger: it updates the Service cache, which reports the change.
     const wasOvertaken = this.#overtaken.delete(service.key);
     if (outcome.kind === 'written') this.#reportWrite(write);
     if (outcome.kind !== 'written' || wasOvertaken) this.#options.onChange();
@@ -355,7 +352,7 @@ export class StatusWrites {
   }
 }
 
-/** Whether the write gives other addresses than all that another controller wrote. */
+/** Whether the write replaces all VIPs that another controller wrote. */
 function isReplacement({ service, addresses, kind }: StatusWrite): boolean {
   const isKept = service.ingress.some(({ ip }) => addresses.includes(ip as Ip));
   return kind === 'assign' && service.ingressManager !== undefined && !isKept;

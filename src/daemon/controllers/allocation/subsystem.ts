@@ -30,7 +30,7 @@ type Sources = {
   readonly dhcp: Leases & { servers(): Iterable<Ip> };
 };
 
-/** What the allocation consults: external IPAM, the host's own address, addresses that hosts need, and `lbctl reassign`. */
+/** Builds what the allocation consults: external IPAM, the host pool, protected addresses, and `lbctl reassign`. */
 export function buildAllocation(context: Context, sources: Sources) {
   const { config, logger, changes, onChange } = context;
   const cluster = sources.cluster.client;
@@ -76,7 +76,7 @@ function buildApiPath({ currentConfig, logger, now }: Context, { cluster: { clie
     listensOn: (port) =>
       (['v4', 'v6'] as const).some((family) => socketsOf({ protocol: 'tcp', family, port }).length > 0),
     accepts: async (host, port) => (await tryConnect(host, port)) === 'accepted',
-    // The table is for this process only, so systemd does not keep its socket.
+    // The bypass table must not outlive this process, so its socket is not stored with systemd.
     socket: new TableSocket({ descriptor: undefined, keep: () => {}, drop: () => {} }),
     logger,
     now,
@@ -124,7 +124,7 @@ function buildNeeds(
     clusterIpsAnswered: () => client.areClusterIpsKnown(),
     routers: () => {
       const { nextHops = [] } = network.observed();
-      // Other nodes are the next hops to their pods. No Service gets the address of a host anyway.
+      // Skip next hops that are nodes, as in routes to their pods. No Service gets a host's IP anyway.
       const others = [...nextHops].filter((ip) => hosts.addresses.availabilityOf(ip) === undefined);
       return { gateways: network.host().gateways, others };
     },

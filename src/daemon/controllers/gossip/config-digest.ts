@@ -6,42 +6,40 @@ import { divide, multiply } from '../../../lib/galois.ts';
 import { formatRange } from '../../../lib/ip.ts';
 
 /**
- * A digest of the settings that all hosts of a cluster must share, in eight bytes that each member gossips. It shows that two
- * hosts differ, and also names the differences if there are only one or two.
+ * An 8-byte digest of the settings that all hosts must share, which each member gossips. It shows that two hosts differ, and names
+ * the settings if at most two do.
  *
- * An item, such as a pool, has a locator x from its name and a value c from its content. Both are numbers of GF(2^16) and not
- * 0. The digest is the sums Σ c, Σ x·c, Σ x²·c and Σ x³·c over all items: the syndromes of a Reed-Solomon code. Equal items
- * cancel out in the difference between two hosts' sums, and this difference gives the locators of up to two items. More
- * differences are detected but not named: the odds that they look like two are one to 65,536 for each item.
- *
- * Older versions of lbd send only the first two sums, which name one difference.
+ * Each item, such as a pool, has a locator x from its name and a value c from its content, both non-zero in GF(2^16). The digest is Σ
+ * c, Σ x·c, Σ x²·c and Σ x³·c over all items: the syndromes of a Reed-Solomon code. Equal items cancel out between two digests, and
+ * the remainder gives the locators of up to two items. More differences are detected but not named; they look like two with odds of 1
+ * in 65,536 per item. Older versions send only the first two sums, which name one difference.
  */
 
 type Item = { readonly name: string; readonly locator: number; readonly value: number };
 
-/** A difference in one item: the sum of its values on both hosts. If only one host has the item, that is its value. */
+/** One item that differs. `value` is the XOR of its values on both hosts, or its value if only one host has it. */
 type Difference = { readonly locator: number; readonly value: number };
 
 const SUMS = 4;
-/** The digest has only a hash of the name. Gossip brings the name itself, unless it is too long or that host has an older lbd. */
+/** Used when the pool's name is unknown. Gossip carries the names, unless they are too long or the host has an older version. */
 const ONLY_THERE = 'it has a pool that is missing here (run "lbctl pools" there to see it)';
 const SEVERAL = 'several settings differ';
 
-/** What a member announces of its configuration. */
+/** What a member gossips about its configuration. */
 export type SharedConfig = Pick<MemberMeta, 'configDigest' | 'configMap' | 'pools'>;
 
-/** `configMap`: the revision of the ConfigMap in use. */
+/** `configMap` is the revision of the ConfigMap in use. */
 export function sharedConfig(config: Config, configMap: string | undefined): SharedConfig {
   const pools = config.pools.map(({ name }) => name);
   return { configDigest: sharedDigest(config), pools, ...(configMap === undefined ? {} : { configMap }) };
 }
 
-/** Sixteen hex digits, equal on hosts that share all these settings. */
+/** Returns 16 hex digits, which are equal on hosts whose shared settings match. */
 export function sharedDigest(config: Config): string {
   return sumsOf(sharedItems(config)).map(hex16).join('');
 }
 
-/** How a host with `other` differs from one with `config`, in words; undefined when it does not. */
+/** Describes how another host's shared settings differ from `config`; undefined if they match. */
 export function describeDrift(config: Config, other: SharedConfig): string | undefined {
   const items = sharedItems(config);
   const theirs = (other.configDigest.match(/.{4}/g) ?? []).map((digits) => Number.parseInt(digits, 16));
@@ -58,8 +56,8 @@ export function describeDrift(config: Config, other: SharedConfig): string | und
 }
 
 /**
- * Whether more hosts share another digest than have `own`. `living` has the digests of all living hosts, this one among them.
- * Older versions of lbd send only the first half.
+ * Whether another digest is more common than `own` among `liveDigests`, which includes this host. Compares only the first half, which
+ * is all that older versions send.
  */
 export function isOutvoted(own: string, living: Iterable<string>): boolean {
   const counts = new Map<string, number>();
@@ -73,7 +71,7 @@ export function isOutvoted(own: string, living: Iterable<string>): boolean {
 
 const SHORTEST_DIGEST = 8;
 
-/** The only difference, if the sums are those of one. */
+/** Decodes the syndromes as a single difference, if they fit one. */
 function findOne(sums: readonly number[]): Difference | undefined {
   const [value = 0, located = 0] = sums;
   if (value === 0 || located === 0) return undefined;
@@ -82,7 +80,7 @@ function findOne(sums: readonly number[]): Difference | undefined {
   return isOne ? { locator, value } : undefined;
 }
 
-/** Two differences, of which at least one is in an item of this host: their locators are the roots of x² + ax + b. */
+/** Decodes two differences, at least one in an item of this host. Their locators are the roots of x² + ax + b. */
 function findTwo(sums: readonly number[], items: readonly Item[]): readonly Difference[] | undefined {
   const [s0 = 0, s1 = 0, s2 = 0, s3 = 0] = sums;
   const determinant = multiply(s1, s1) ^ multiply(s0, s2);
@@ -100,7 +98,7 @@ function findTwo(sums: readonly number[], items: readonly Item[]): readonly Diff
   ];
 }
 
-/** `theirPools`: the names that the other host told. */
+/** Formats the differences for an operator. `theirPools` are the pool names that the other host gossiped. */
 function inWords(
   differences: readonly Difference[],
   items: readonly Item[],
@@ -150,23 +148,23 @@ function sharedItems(config: Config): readonly Item[] {
     newerItem('firewall.service_ports_only', config.servicePortsOnly === true ? 'true' : ''),
     newerItem('egress.namespaces', egress?.namespaces?.join() ?? ''),
     item('kubernetes.lease_namespace', kubernetes.leaseNamespace),
-    // All hosts use the same routing daemon configuration, which names the link and the table.
+    // These must match, because all hosts use one routing daemon configuration, which names the interface and the table.
     item('virtual.interface', virtual.interface),
     item('virtual.type', virtual.type),
     item('virtual.table or protocol', JSON.stringify([virtual.routes?.table, virtual.routes?.protocol])),
-    // Each host has its own files for the token and the certificates.
+    // Token and certificate files are left out, because each host has its own.
     newerItem('ipam', registers === undefined ? '' : JSON.stringify(registers.map(sharedRegister))),
     newerItem('address', config.addresses === undefined ? '' : JSON.stringify(config.addresses)),
     ...pools.map((pool) => item(poolTitle(pool.name), JSON.stringify(sharedPool(pool)))),
   ];
   if (gossip === undefined) return items;
   const { excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady } = gossip;
-  // Older versions of lbd have `true` where later ones have "last", which is the default of both.
+  // The default is "last" now and `true` in older versions. Hash both alike.
   const exclusions = [excludeLabelledNodes !== false, excludeNetworkUnavailable];
   return [
     ...items,
     item('gossip.timing', JSON.stringify({ ...PROFILES[gossip.profile], ...gossip.timing })),
-    // Older versions of lbd do not have this setting. Leave it out while it is off, so that the digests are equal.
+    // Older versions lack `exclude_not_ready`. Omit it while it is off, so that the digests match.
     item(
       'which Nodes gossip excludes',
       JSON.stringify(excludeNotReady ? [...exclusions, excludeNotReady] : exclusions),
@@ -191,7 +189,7 @@ function sharedRegister({
   return [name, type, url, owner, vrf, tenant, tags];
 }
 
-/** Older versions of lbd know no rules. Leave them out while a pool has none, so that the digests are equal. */
+/** Older versions lack pool rules. Omit them while a pool has none, so that the digests match. */
 function sharedPool({ ranges, autoAssign, aggregate, rules }: PoolConfig): readonly unknown[] {
   const known = [ranges.map(formatRange).sort(), autoAssign, aggregate.v4, aggregate.v6];
   return rules === undefined ? known : [...known, rules];
@@ -201,12 +199,12 @@ function item(name: string, content: string): Item {
   return { name, locator: hash16(name), value: hash16(content) };
 }
 
-/** For a setting that older versions of lbd do not have. Unset, it adds nothing to the sums, so that the digests are equal. */
+/** An item for a setting that older versions lack. While unset it adds nothing to the sums, so that the digests match. */
 function newerItem(name: string, content: string): Item {
   return content === '' ? { ...item(name, content), value: 0 } : item(name, content);
 }
 
-/** Never 0, which would make an item invisible. */
+/** Never returns 0, which would make an item invisible. */
 function hash16(text: string): number {
   return createHash('sha256').update(text).digest().readUInt16BE(0) || 1;
 }
@@ -215,7 +213,7 @@ function hex16(value: number): string {
   return value.toString(16).padStart(4, '0');
 }
 
-/** The sum of the values, each times its locator to the power of 0, 1, 2 and 3. */
+/** The four syndromes: the sums of value · locator^n for n = 0 to 3. */
 function sumsOf(items: readonly Item[]): readonly number[] {
   const sums = Array.from({ length: SUMS }, () => 0);
   for (const { locator, value } of items) {

@@ -9,18 +9,15 @@ import { replaceStateFile } from '../../../sys/files/state-file.ts';
 const FILE_NAME = 'drained';
 const TEXT = 'lbd takes no address on this host until "lbctl undrain".\n';
 
-/**
- * Keeps an operator's drain of this host: the file `drained` in the state directory exists while the host is drained. So the
- * host stays drained over a restart, an upgrade and a reboot.
- */
+/** Persists an operator's drain across restarts and reboots: the file `drained` exists while the host is drained. */
 export class DrainFile {
   readonly #directory: string;
   readonly #path: string;
   readonly #logger: Logger;
-  /** What the file says, as far as known; undefined after a failure. */
+  /** Whether the file exists; undefined after an I/O error. */
   #written: boolean | undefined;
   #problem: string | undefined;
-  /** Changes run one after the other, so that the last one wins. */
+  /** Serializes the changes, so that the last one wins. */
   #changing: Promise<void> = Promise.resolve();
 
   constructor(directory: string, logger: Logger) {
@@ -30,17 +27,17 @@ export class DrainFile {
     this.#written = this.#read();
   }
 
-  /** Whether the file says that the host is drained; false when lbd cannot read it, which is logged. */
+  /** Whether the drain file exists. False if it cannot be read, which is logged. */
   get isSet(): boolean {
     return this.#written === true;
   }
 
-  /** Why the next start would not find the state that was last set; undefined when it would. */
+  /** Why the drain state would not survive a restart; undefined if it would. */
   get problem(): string | undefined {
     return this.#problem;
   }
 
-  /** Resolves when the change is on disk, or when it failed: then `problem` says why. Never rejects. */
+  /** Resolves when the change is on disk or has failed, in which case `problem` says why. Never rejects. */
   set(isDrained: boolean): Promise<void> {
     this.#changing = this.#changing.then(() => this.#change(isDrained));
     return this.#changing;
@@ -77,7 +74,7 @@ export class DrainFile {
 
   async #remove(): Promise<void> {
     await rm(this.#path, { force: true });
-    // Sync the directory, or a power cut could bring the file back. Without a directory there is no file.
+    // Sync the directory, if it exists, or a power cut could bring the file back.
     const isThere = statSync(this.#directory, { throwIfNoEntry: false }) !== undefined;
     const directory = isThere ? await open(this.#directory, 'r') : undefined;
     await directory?.sync().finally(() => directory.close());

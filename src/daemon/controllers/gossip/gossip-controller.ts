@@ -37,44 +37,44 @@ import { ReportSieve } from './report-filter.ts';
 /** How often a draining host checks whether it is done. This affects only how long a stop takes. */
 const DRAIN_POLL_MS = 20;
 const POLLS_PER_STANDBY_SEARCH = 10;
-/** After a change of claims, wait this long before looking for addresses that no host may have. */
+/** After a change of claims, wait this long before looking for VIPs without an eligible host. */
 const HOMELESS_CHECK_MS = 100;
-/** How long a stop waits for hand-overs that are under way. */
+/** How long a stop waits for hand-overs in progress. */
 const HAND_OVER_LIMIT_MS = 1_000;
-/** How long a stop waits for the others to take this host's addresses, with `drain_on_stop`. */
+/** With `drain_on_stop`, how long a stop waits for other hosts to take over this host's VIPs. */
 const DRAIN_ON_STOP_MS = 10_000;
-/** The answer to a drain names at most this many of the addresses that no host may have. */
+/** The response to a drain lists at most this many VIPs without an eligible host. */
 export const SHOWN_HOMELESS = 10;
 
 export type GossipServiceOptions = {
-  /** The whole configuration; `config` is its table `[gossip]`. */
+  /** The whole configuration. `config` is its `[gossip]` table. */
   readonly daemon: Config;
   readonly config: GossipConfig;
-  /** What other hosts learn of the configuration. */
+  /** What this host gossips about its configuration. */
   readonly shared: SharedConfig;
-  /** How a member's settings differ from this host's, by the digest that the member announces. */
+  /** Describes how a member's shared settings differ from this host's. */
   readonly drift: ElectionInputs['drift'];
   readonly failover: FailoverDriver;
   readonly drain: HostDrain;
-  /** Whether this host cannot forward traffic yet since its boot. */
+  /** Whether this host has just booted and cannot forward traffic yet. */
   readonly isBooting: () => boolean;
   /** The Nodes of the cluster, as far as known. */
   readonly nodes: () => Iterable<Pick<Node, 'internalIps'>>;
-  /** Addresses on which this host lives, the most important first. Call `announce()` when they change. */
+  /** The IPs that this host depends on, most important first. Call `announce()` when they change. */
   readonly needed: () => readonly Ip[];
   readonly tags: GossipOptions['tags'];
-  /** The members that this host has removed lately. */
+  /** The members that this host recently removed. */
   readonly removed: () => readonly string[];
   readonly isNeeded: GossipOptions['isNeeded'];
   readonly lacksRules: GossipOptions['lacksRules'];
   readonly logger: Logger;
   readonly servicesOf: MoveLogOptions['servicesOf'];
   readonly onChange: () => void;
-  /** Gets `claims`, `moves`, `members` and `member-missed`. */
+  /** Receives the events `claims`, `moves`, `members` and `member-missed`. */
   readonly changes: Context['changes'];
 };
 
-/** Everything of gossip that a host with a table `[gossip]` runs: the election, its state file, its seeds and its keys. */
+/** Runs gossip on a host with `[gossip]`: the election, its state file, its seeds and its keys. */
 export class GossipController {
   readonly #options: GossipServiceOptions;
   readonly #gossip: Gossip;
@@ -92,16 +92,16 @@ export class GossipController {
   });
   #configured: readonly Endpoint[] = [];
   #discovered: readonly Endpoint[] = [];
-  /** The addresses that no host may have, as text, when lbd last asked for a plan because of them. */
+  /** The VIPs without an eligible host at the last check, as text for comparison. */
   #lastHomeless = '';
   #homelessTimer: NodeJS.Timeout | undefined;
-  /** The seeds that the election has, as text. */
+  /** The seeds last passed to the election, as text for comparison. */
   #lastSeeds = '';
   #keyProblem: string | undefined;
   #seed = 0;
   readonly #startedAt = bootTimeMs();
 
-  /** Throws LbdError `gossip.bad-keys` when the keys cannot be used. */
+  /** Throws `gossip.bad-keys` if the key file is unusable. */
   constructor(options: GossipServiceOptions) {
     this.#options = options;
     const { config, logger, failover, servicesOf } = options;
@@ -152,15 +152,15 @@ export class GossipController {
     });
   }
 
-  /** Rejects with an LbdError when lbd cannot listen on the port. */
+  /** Rejects with an `LbdError` if lbd cannot listen on the gossip port. */
   async start(): Promise<void> {
     await this.#gossip.start();
     this.#seeds.start();
   }
 
   /**
-   * Waits for hand-overs that are under way, tells the other members, writes the state file, and ends. If lbd ended after the
-   * new owner took an address and before this host removed it, both would answer until the lifetime ends.
+   * Waits for hand-overs in progress, notifies the members and saves the state. Exiting in the middle of a hand-over would leave two
+   * hosts answering ARP until the VIP's lifetime expires.
    */
   async close(why: 'restarting' | 'leaving'): Promise<void> {
     this.#seeds.close();
@@ -181,7 +181,7 @@ export class GossipController {
     this.#gossip.hostChanged();
   }
 
-  /** Call it before the election learns of the plan. With `discover = "kubernetes"`, the InternalIPs of Nodes are seeds. */
+  /** Updates the IP families in use and, with `discover = "kubernetes"`, the seeds. Must run before the election gets the plan. */
   plan({ addresses }: VipPlan): void {
     this.#gossip.useFor(addresses.map(({ ip }) => ip));
     const { discover, port } = this.#options.config;
@@ -191,7 +191,7 @@ export class GossipController {
     this.#updateSeeds();
   }
 
-  /** Reads the key file again; the old keys stay when it cannot be used. */
+  /** Reads the key file again. Keeps the old keys if it is unusable. */
   reloadKeys(): void {
     this.#keyProblem = undefined;
     try {
@@ -203,7 +203,7 @@ export class GossipController {
     }
   }
 
-  /** Why the keys that were last read are not in use; undefined when they are. */
+  /** Why the key file was rejected at the last reload, if it was. */
   get keyProblem(): string | undefined {
     return this.#keyProblem;
   }
@@ -212,13 +212,13 @@ export class GossipController {
     this.#dispatch({ kind: 'command', command: 'rebalance' });
   }
 
-  /** Tells the election whether this host is drained now. */
+  /** Passes the drain state to the election. */
   drainChanged(): void {
     const command = this.#options.drain.isDraining ? 'drain' : 'undrain';
     this.#dispatch({ kind: 'command', command });
   }
 
-  /** Tells the others what has changed on this host, such as that it can forward traffic now. */
+  /** Gossips this host's current metadata. */
   announce(): void {
     this.#gossip.announce();
   }
@@ -228,9 +228,8 @@ export class GossipController {
   }
 
   /**
-   * With `drain_on_stop`, gives all addresses to other hosts first. Before a restart it does not, because addresses stay
-   * where they are. Resolves with what to tell the other members: `leaving` if this host gave everything away and does not
-   * start again.
+   * With `drain_on_stop`, hands all VIPs over first, except before a restart, which keeps them in place. Resolves with the message
+   * for the other members: `leaving` if this host is fully drained and is not restarting.
    */
   async beforeStop(isRestart: boolean): Promise<'restarting' | 'leaving'> {
     const { drainOnStop } = this.#options.config;
@@ -240,13 +239,10 @@ export class GossipController {
     return this.isDrained ? 'leaving' : 'restarting';
   }
 
-  /**
-   * Gives all addresses to other hosts. The drain ends with this process. Resolves when no address is left that another host
-   * may have, or after `limitMs`; true when none is left at all. Resolves at once when no other host can take any.
-   */
+  /** Hands all VIPs over, for this process only. Resolves when no movable VIP is left or after `limitMs`; true if none at all is left. */
   async #drain(limitMs: number): Promise<boolean> {
     const deadline = bootTimeMs() + limitMs;
-    // Look for possible new owners only now and then: with thousands of addresses that takes long.
+    // Look for standbys only every few polls, because that is slow with thousands of VIPs.
     for (let polls = 0; !this.isDrained && bootTimeMs() < deadline; polls++) {
       if (polls % POLLS_PER_STANDBY_SEARCH === 0 && !this.#hasStandbys()) break;
       if (polls === 0) this.drainForStop();
@@ -258,7 +254,7 @@ export class GossipController {
   /** Drains this host until this process exits. */
   drainForStop(): void {
     this.#options.drain.setForStop();
-    // The tag goes first, so that no member sees the drain without it.
+    // Gossip the stopping tag first, so that no member sees the drain without it.
     this.announce();
     this.drainChanged();
     this.#options.onChange();
@@ -278,7 +274,7 @@ export class GossipController {
     return { ...this.overview(), owners: ownerStatuses(this.election, bootTimeMs()) };
   }
 
-  /** Status without the owners, which take long to find where there are thousands of addresses. */
+  /** The status without the owners, which are slow to compute with thousands of VIPs. */
   overview(): ElectionOverview {
     const now = bootTimeMs();
     const removed = this.#options.removed();
@@ -307,7 +303,7 @@ export class GossipController {
   > {
     const homeless = this.homeless().map(({ ip }) => ip);
     const { swim, ownership } = this.election;
-    // Just after its start, a host may not have met the others yet.
+    // Wait for the hold-down: a host that has just started may not have discovered the others yet.
     const isLastHost = swim.otherLiveCount === 0 && ownership.inspect().holdDown.isStartupOver;
     return {
       ...(isLastHost && { isLastHost, goneHosts: swim.members().size - 1 }),
@@ -318,22 +314,19 @@ export class GossipController {
     };
   }
 
-  /** Whether more living members share another configuration than have that of this host. */
+  /** Whether more live members share a different configuration than share this host's. */
   isOutvoted(): boolean {
     const own = this.election.swim.member(this.#options.daemon.host.name as MemberName);
     const digests = liveMembers(this.election).map(({ meta }) => meta.configDigest);
     return own !== undefined && isOutvoted(own.meta.configDigest, digests);
   }
 
-  /** Addresses that no host may have now. */
+  /** The layer 2 VIPs that have no eligible host. */
   homeless(): readonly OwnerStatus[] {
     return unplacedLayer2Vips(this.election, bootTimeMs());
   }
 
-  /**
-   * For metrics. Cheap, however many addresses there are. `unelected`: how many addresses no host may have, of those that the
-   * election does not share out.
-   */
+  /** Values for metrics; cheap for any number of VIPs. `unelected` counts the unplaced VIPs outside the election. */
   figures(unelected: number): GossipSources {
     const claims = this.election.ownership.claims();
     const own = claims.ownedBy(this.#options.daemon.host.name as MemberName);
@@ -348,7 +341,7 @@ export class GossipController {
     };
   }
 
-  /** A number that all hosts with the same keys share, and nobody else can guess. */
+  /** A secret number that all hosts with the same gossip key share. */
   get seed(): number {
     return this.#seed;
   }
@@ -373,8 +366,8 @@ export class GossipController {
   }
 
   /**
-   * Asks for a new plan when other addresses than before have no possible host, so that the allocator updates its Events. An
-   * owner releases such an address only after the plan that says so.
+   * Triggers a reconciliation when the set of VIPs without an eligible host changes, so that the allocator updates its Events. An
+   * owner releases such a VIP only after the reconciliation that made it ineligible.
    */
   #scheduleHomelessCheck(): void {
     this.#homelessTimer ??= setTimeout(() => {
@@ -397,7 +390,7 @@ export class GossipController {
   }
 
   #report(report: Report): void {
-    // A neighbour reports the gap since the last heartbeat of the previous process, too.
+    // Ignore a stall longer than this process's uptime: a neighbour measured it from the previous process's last heartbeat.
     if (report.kind === 'paused' && report.forMs > bootTimeMs() - this.#startedAt) return;
     const { changes } = this.#options;
     const refusal = report.kind === 'verdict' ? refusalBy(report.name, this.election) : undefined;
@@ -407,7 +400,7 @@ export class GossipController {
       return this.#moves.add(report.moves);
     }
     const { kind } = report;
-    // A change of a member can change which hosts may have an address.
+    // A change to a member can change which hosts are eligible for a VIP.
     if ('member' in report) this.#options.onChange();
     if (kind === 'verdict') changes.emit('member-missed', report.name);
     if (kind === 'left' || kind === 'died') changes.emit('member-missed', report.member.name);
@@ -430,7 +423,7 @@ export class GossipController {
 
 const NOT_BACK: ReturnType<MoveLog['staying']> = { fields: {} };
 
-/** One address of each range. */
+/** One IP from each pool range. */
 function addressesOf(pools: readonly PoolConfig[]): readonly Ip[] {
   return pools.flatMap(({ ranges }) => ranges.map(({ first }) => first));
 }

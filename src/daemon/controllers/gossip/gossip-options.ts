@@ -9,7 +9,7 @@ export type ConfiguredGossip = Pick<
   'name' | 'settings' | 'isolation' | 'reference' | 'bind'
 > & {
   readonly meta: Pick<GossipOptions['meta'], 'port' | 'node' | 'weight'>;
-  /** The keys are in a separate file. */
+  /** Without the keys, which are in a separate file. */
   readonly transport: Omit<GossipOptions['transport'], 'keys'>;
 };
 
@@ -27,7 +27,7 @@ export function gossipOptions(host: HostConfig, gossip: GossipConfig): Configure
   };
 }
 
-/** Which Nodes own no addresses, or only those that no other may. Without `[gossip]` its defaults apply. */
+/** Which Nodes serve no VIPs, or only as a last resort. The defaults apply without `[gossip]`, too. */
 export function nodeExclusions(
   gossip: GossipConfig | undefined,
 ): Pick<WantedInput, 'excludeLabelled' | 'excludeNetworkUnavailable'> {

@@ -31,20 +31,20 @@ import type { AbsentSubnet } from '../../types.ts';
 import type { SharedConfig } from './config-digest.ts';
 import { referencesOf } from './references.ts';
 
-/** The endpoint of a host that has no address yet. It announces another one as soon as it has one. */
+/** The placeholder endpoint of a host that has no IP yet. */
 const LOOPBACK = '127.0.0.1' as Ip;
 
 export type GossipOptions = {
   readonly name: MemberName;
-  /** What this host announces about itself, without its segments. */
+  /** What this host gossips about itself, apart from its subnets. */
   readonly meta: Pick<MemberMeta, 'node' | 'version' | 'weight'> & SharedConfig & { readonly port: number };
   /** Whether this host is drained when lbd starts. */
   readonly drained: boolean;
-  /** Whether this host cannot forward traffic yet since its boot. Call `announce()` when that changes. */
+  /** Whether this host has just booted and cannot forward traffic yet. Call `announce()` when that changes. */
   readonly isBooting: () => boolean;
-  /** Addresses on which this host lives, the most important first. Call `announce()` when they change. */
+  /** The IPs that this host depends on, most important first. Call `announce()` when they change. */
   readonly needed: () => readonly Ip[];
-  /** What this host advertises of [[address]], features, outages, removed hosts and its stop. Call `announce()` when that changes. */
+  /** The rest of this host's metadata, from other subsystems. Call `announce()` when it changes. */
   readonly tags: () => Pick<
     OwnMeta,
     'states' | 'spread' | 'egress' | 'outage' | 'serving' | 'forget' | 'isStopping' | 'hasCiliumProxy'
@@ -54,30 +54,27 @@ export type GossipOptions = {
   readonly settings: ElectionOptions['settings'];
   readonly isolation: ElectionOptions['isolation'];
   readonly random: ElectionOptions['random'];
-  /** Addresses to probe when this host hears no other one. Undefined: the gateways. */
+  /** IPs to probe when no other host responds, to detect isolation. Default: the gateways. */
   readonly reference: readonly Ip[] | undefined;
   readonly restored: PersistentState | undefined;
   readonly transport: Pick<TransportOptions, 'port' | 'label' | 'keys' | 'allow'>;
-  /** Gossip uses this host's addresses in these subnets; empty: all of them. */
+  /** Gossip uses only this host's IPs in these subnets; all of them if empty. */
   readonly bind: readonly Prefix[];
-  /** Addresses as `useFor()` takes them, as far as known at the start. */
+  /** The VIPs and pool IPs known at startup, which decide whether IPv6 subnets are gossiped. */
   readonly addresses: Iterable<Ip>;
   readonly failover: FailoverDriver;
   readonly logger: Logger;
   readonly onReport: (report: Report) => void;
-  /** `persistent()` changed. */
+  /** Called when the election's persistent state changed. */
   readonly onPersist: () => void;
-  /** Members came, went or say something else of themselves. */
+  /** Called when members joined, left or changed their metadata. */
   readonly onMembers: () => void;
 };
 
-/** How long status shows a rejected sender. One that still fails tries again within seconds. */
+/** How long status shows a rejected sender. One that is still failing retries within seconds. */
 const REFUSAL_SHOWN_MS = 60_000;
 
-/**
- * The network side of the election: the transport, and what this host says of its own subnets and addresses. The election
- * itself runs in `FailoverDriver`, which `Gossip` joins.
- */
+/** The network side of the election: the transport, and this host's subnets and IPs. The election itself runs in `FailoverDriver`. */
 export class Gossip {
   readonly election: Election;
   readonly #options: GossipOptions;
@@ -87,18 +84,18 @@ export class Gossip {
   #host: ReturnType<Layer2Driver['host']> | undefined;
   #nics: ReturnType<Layer2Driver['nics']> | undefined;
   /**
-   * Whether this host announces its IPv6 subnets: Services have IPv6 addresses or can get them, or a NIC had no IPv4 subnet.
-   * Stays true until lbd ends, because a Service keeps its address when its pool is removed.
+   * Whether this host gossips its IPv6 subnets: Services can have IPv6 VIPs, or a NIC had no IPv4 subnet. Never reset, because a
+   * Service keeps its VIP when its pool is removed.
    */
   #usesV6: boolean;
   #segments: ReadonlyMap<SegmentKey, OwnSegment> = new Map();
-  /** This host's further addresses, as it announces them to the other members. */
+  /** This host's IPs outside its segments, as gossiped. */
   #others: readonly OtherAddress[] = [];
-  /** The addresses to listen on; empty without `bind`. */
+  /** The IPs to listen on; empty without `bind`. */
   #listenOn: readonly Ip[];
-  /** Subnets of this host in which it takes no address. */
+  /** Subnets of this host in which it takes no VIPs. */
   #absent: readonly OmittedSegment[] = [];
-  /** Those that the log has named already. */
+  /** The unused subnets that were already logged. */
   readonly #loggedAbsent = new Set<SegmentKey>();
   #shared: SharedConfig;
 
@@ -155,7 +152,7 @@ export class Gossip {
     );
   }
 
-  /** Rejects with an LbdError when lbd cannot listen on the port. */
+  /** Rejects with an `LbdError` if lbd cannot listen on the gossip port. */
   async start(): Promise<void> {
     const { bind, transport } = this.#options;
     if (bind.length > 0 && this.#listenOn.length === 0) {
@@ -168,16 +165,16 @@ export class Gossip {
     this.#options.failover.dispatch({ kind: 'time-passed' });
   }
 
-  /** Tells the other members `restarting` or `leaving`, then ends the gossip. */
+  /** Notifies the other members that this host is restarting or leaving, and closes the transport. */
   close(why: 'restarting' | 'leaving'): void {
     this.#options.failover.dispatch({ kind: 'farewell', why });
     this.#transport.close();
   }
 
-  /** A frame from a reference address proves that this NIC receives. A reply to this host proves that the NIC sends, too. */
+  /** An ARP or NDP packet from a reference IP proves that the NIC receives. A reply proves that it also sends. */
   #claimHeard(ifIndex: IfIndex, claim: WireClaim): void {
     if (claim.kind !== 'has') return;
-    // Most frames are of other stations.
+    // Return early, because most packets are from other machines.
     if (!(this.#options.reference ?? this.#local.gateways(ifIndex)).includes(claim.ip)) return;
     for (const [key, own] of this.#segments) {
       if (own.ifIndex !== ifIndex || familyOf(own.segment.ip) !== familyOf(claim.ip)) continue;
@@ -187,7 +184,7 @@ export class Gossip {
     }
   }
 
-  /** Looks whether the host's own NICs or addresses changed. Most calls come from renewals, which change neither. */
+  /** Gossips changes to the host's NICs or IPs. Most calls come from VIP renewals, which change neither. */
   hostChanged(): void {
     const [host, nics] = [this.#local.host(), this.#local.nics()];
     if (host === this.#host && nics === this.#nics) return;
@@ -206,7 +203,7 @@ export class Gossip {
     this.announce();
   }
 
-  /** Services have these addresses, or can get them. */
+  /** Starts gossiping the IPv6 subnets if one of these VIPs or pool IPs is IPv6. */
   useFor(addresses: Iterable<Ip>): void {
     if (this.#usesV6 || !hasV6(addresses)) return;
     this.#usesV6 = true;
@@ -214,7 +211,7 @@ export class Gossip {
     this.hostChanged();
   }
 
-  /** Announces the digest of a new configuration. The new configuration may also select other NICs. */
+  /** Gossips the digest of a new configuration, which may also select other NICs. */
   reconfigure(shared: SharedConfig): void {
     this.hostChanged();
     const before = this.#shared;
@@ -223,17 +220,17 @@ export class Gossip {
     if (isNews) this.announce();
   }
 
-  /** The subnets in which this host takes no address, its own address there, and why. */
+  /** The subnets in which this host takes no VIPs, with its IP there and the reason. */
   absent(): readonly AbsentSubnet[] {
     return this.#absent.map(({ segment: { subnet, ip }, why }) => ({ subnet: segmentKey(subnet), ip, why }));
   }
 
-  /** The senders that this host refused lately, and why. */
+  /** The senders whose packets this host recently rejected, with the reason. */
   refusals(): ReturnType<Transport['refusals']> {
     return this.#transport.refusals(REFUSAL_SHOWN_MS);
   }
 
-  /** The hosts that refuse this host's key. */
+  /** The hosts that reject this host's key. */
   refusing(): ReadonlySet<Ip> {
     return this.#transport.keyRejecters;
   }
@@ -266,7 +263,7 @@ export class Gossip {
     return referencesOf(segment.subnet, this.#options.reference, this.#local.gateways(ifIndex));
   }
 
-  /** The address at which other hosts reach this one: the first that `bind` selects, else one in a segment, else any. */
+  /** This host's gossip IP: the first that `bind` selects, else one in a segment, else any. */
   #ownAddress(segments: readonly Segment[]): Ip {
     return this.#listenOn[0] ?? segments[0]?.ip ?? this.#reachable()[0] ?? LOOPBACK;
   }
@@ -277,7 +274,7 @@ export class Gossip {
     return this.#options.bind.flatMap((prefix) => reachable.filter((ip) => prefixContains(prefix, ip)));
   }
 
-  /** The host's own addresses without loopback and link-local ones, which no other host can reach. */
+  /** The host's IPs, except loopback and link-local ones, which other hosts cannot reach. */
   #reachable(): readonly Ip[] {
     return [...this.#local.host().ownAddresses.keys()].filter(
       (ip) => ip !== '::1' && !ip.startsWith('127.') && !prefixContains(LINK_LOCAL, ip),

@@ -1,7 +1,7 @@
 import type { Logger } from '../../../lib/log/logger.ts';
 import { DrainFile } from './drain-file.ts';
 
-/** Whether this host is drained: by an operator, also before a restart, or only until this process ends. */
+/** Whether this host is drained: persistently by an operator, or temporarily because lbd is stopping. */
 export class HostDrain {
   readonly #mark: DrainFile;
   #isDraining: boolean;
@@ -22,24 +22,24 @@ export class HostDrain {
     return this.#isForStop;
   }
 
-  /** Why a restart would not keep this state; undefined when it would. */
+  /** Why the drain state would not survive a restart; undefined if it would. */
   get problem(): string | undefined {
     return this.#mark.problem;
   }
 
-  /** An operator's command. Applies until this process exits, unless `save()` follows. */
+  /** Applies `lbctl drain` or `undrain`. Lasts until this process exits, unless `save()` follows. */
   set(isDraining: boolean): void {
     this.#isDraining = isDraining;
     this.#isForStop = false;
   }
 
-  /** Drains the host until this process exits. An operator's drain remains one. */
+  /** Drains the host until this process exits. Does not affect an operator's drain. */
   setForStop(): void {
     this.#isForStop ||= !this.#isDraining;
     this.#isDraining = true;
   }
 
-  /** Resolves when a restart would keep this state, or when `problem` says why not. */
+  /** Persists the drain state. If that fails, `problem` says why. */
   save(): Promise<void> {
     return this.#mark.set(this.#isDraining);
   }

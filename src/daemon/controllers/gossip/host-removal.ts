@@ -12,43 +12,43 @@ import { isBack, type KnownHosts, namesToForget } from '../../plan/forgotten-hos
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import { type ForgetStatus, STATUS_VERSION } from '../../types.ts';
 
-/** How long gossip repeats a request, so that hosts that are rebooting get it too. */
+/** How long a forget request stays in gossip, so that hosts that are rebooting receive it too. */
 export const REPEAT_MS = 3_600_000;
-/** How long metrics name a removed member: as long as the alert for dead hosts remembers a scrape target. */
+/** How long metrics list a removed member. Matches how long the dead-host alert remembers a scrape target. */
 const REPORT_MS = 24 * 3_600_000;
 
 export type HostRemovalOptions = {
   readonly host: Pick<HostConfig, 'name' | 'node'>;
-  /** Includes this host. Undefined without gossip. */
+  /** The gossip members, including this host. Undefined without gossip. */
   readonly members: () => ReadonlyMap<MemberName, Member> | undefined;
   readonly removeMember: (name: MemberName) => void;
   readonly addresses: Pick<HostAddressWatch, 'knownAddresses' | 'forget' | 'whyInUse'>;
-  /** What else keeps an IP from Services, such as "a seed in [gossip]". */
+  /** Why the IP is a protected address, such as "a seed in [gossip]". */
   readonly needOf: (ip: Ip) => string | undefined;
   /** Whether the API server has confirmed that this Node was deleted. */
   readonly isDeleted: (node: string) => boolean;
   readonly now: () => Instant;
   readonly logger: Logger;
-  /** `tags` changed, or IPs were released. */
+  /** Called when `tags` changed or IPs were released. */
   readonly onChange: () => void;
 };
 
 /**
- * Removes hosts that will not return. A member that no longer runs leaves the member list when its Node is deleted, or when an operator
- * runs `lbctl forget` on any host. Only the command also releases the host's IPs, because a machine without a Node may still use them.
+ * Removes hosts that will not return. A stopped member is removed when its Node is deleted, or when an operator runs `lbctl forget`
+ * on any host. Only the command also releases the host's IPs, because a machine without a Node may still use them.
  */
 export class HostRemoval {
   readonly #options: HostRemovalOptions;
-  /** The names and IPs that an operator gave on this host, the oldest first, and until when gossip repeats each. */
+  /** The names and IPs passed to `lbctl forget` on this host, oldest first, each with its expiry. */
   readonly #requests = new Map<string, Instant>();
-  /** The members that were removed, the oldest first, and until when metrics name each. */
+  /** The removed members, oldest first, each with the time until which metrics list it. */
   readonly #removed = new Map<string, Instant>();
 
   constructor(options: HostRemovalOptions) {
     this.#options = options;
   }
 
-  /** For this host's gossip metadata, the most important first. */
+  /** The forget requests as gossip tags, newest first. */
   get tags(): readonly number[] {
     return this.#requests.size === 0
       ? []
@@ -60,7 +60,7 @@ export class HostRemoval {
     return [...this.#removed.keys()];
   }
 
-  /** `lbctl forget`. `subject` is a name or an IP. Throws `ControlRefusal` while a host has it, and for an unknown name. */
+  /** Handles `lbctl forget` for a name or an IP. Throws `ControlRefusal` if it is still in use or the name is unknown. */
   forget(subject: string): ForgetStatus {
     const { addresses, now, onChange } = this.#options;
     const ip = parseIp(subject);
@@ -90,7 +90,7 @@ export class HostRemoval {
     };
   }
 
-  /** Applies the requests of all hosts, and the deletions of Nodes. Call it about once a second. */
+  /** Applies all hosts' forget requests, and Node deletions. Call this about once a second. */
   update(): void {
     const { host, addresses, isDeleted, onChange } = this.#options;
     this.#expire();
@@ -102,12 +102,12 @@ export class HostRemoval {
     for (const member of members) {
       if (isLive(member.state) || member.name === host.name) continue;
       if (isRequested(member.name)) this.#remove(member, 'an operator ran lbctl forget');
-      // When all Nodes are deleted, as in a rebuild of the cluster, a deletion says nothing about one host.
+      // Ignore deletions while this host's own Node is deleted too, as during a rebuild of the cluster.
       else if (isDeleted(member.meta.node) && !isDeleted(host.node))
         this.#remove(member, 'its Node was deleted');
     }
     if (this.#requests.size + senders.length === 0) return;
-    // The sender may be unable to reach a host that this one still hears.
+    // Keep the IPs of a host that is running as seen from here. The requester may just be unable to reach it.
     const isGone = (name: string) => isRequested(name) && !running.some((member) => member.name === name);
     if (addresses.forget(({ ip, name }) => isRequested(ip) || isGone(name))) onChange();
   }
@@ -151,7 +151,7 @@ export class HostRemoval {
     };
   }
 
-  /** The hosts that gossip does not bring the request to. */
+  /** The hosts that gossip cannot deliver the request to. */
   #unreached(subjects: readonly string[]): readonly string[] | 'all' {
     const members = this.#options.members();
     const own = members?.get(this.#options.host.name as MemberName)?.meta;

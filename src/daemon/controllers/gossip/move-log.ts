@@ -5,20 +5,17 @@ import type { LogSubjects } from '../../../lib/log/log-subjects.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Instant } from '../../../lib/time.ts';
 
-/**
- * Logs which addresses moved from which host to which. When a host dies with a thousand addresses, that is one event, not a
- * thousand: moves between the same hosts for the same reason are collected for a moment.
- */
+/** Logs VIP moves. Moves between the same hosts for the same reason are batched, so that a failover of 1,000 VIPs is one event. */
 const TOGETHER_MS = 1_000;
-/** journald takes at most 1,024 fields of an entry, and each address and each Service is one. More moves are more events. */
+/** journald accepts at most 1,024 fields per entry, and each VIP and each Service takes one. */
 export const MOVES_PER_EVENT = 500;
-/** How many events may wait at a time; beyond, the oldest is logged at once. Enough for all addresses that hosts share out. */
+/** Beyond this many pending batches, the oldest is logged at once. Enough for all VIPs in the election. */
 export const WAITING_MAX = 128;
-/** The pause between two events that waited. It leaves time for heartbeats and renewals. */
+/** The gap between two pending batches, which leaves time for heartbeats and renewals. */
 const APART_MS = 10;
-/** The line names this many addresses. Every one of them finds it. */
+/** The log line lists this many VIPs, but can be found by any VIP in the batch. */
 const SHOWN_MAX = 10;
-/** How many addresses lbd remembers as moved, to say where they are when their former owner is back. */
+/** How many moves to remember, to report where a returning host's former VIPs are. */
 const REMEMBERED_MAX = 10_000;
 
 export type MoveLogOptions = {
@@ -28,7 +25,7 @@ export type MoveLogOptions = {
   readonly now: () => Instant;
 };
 
-/** Moves between two hosts for one reason, which `key` names. */
+/** Pending moves with the same source, destination and reason, which make up `key`. */
 type Waiting = {
   readonly key: string;
   readonly timer: NodeJS.Timeout;
@@ -37,11 +34,11 @@ type Waiting = {
 
 export class MoveLog {
   readonly #options: MoveLogOptions;
-  /** The oldest first. */
+  /** All pending batches, oldest first. */
   readonly #waiting = new Set<Waiting>();
-  /** Those that have room for more moves. */
+  /** The batches that have room for more moves. */
   readonly #open = new Map<string, Waiting>();
-  /** The last move of each address. */
+  /** The last move of each VIP. */
   readonly #moved = new Map<Ip, Move>();
 
   constructor(options: MoveLogOptions) {
@@ -61,14 +58,14 @@ export class MoveLog {
     }
   }
 
-  /** For the log line about a host that is back: where its former addresses are now. */
+  /** Log fields for a returning host: where its former VIPs are now. */
   staying(member: MemberName): {
     readonly fields: Readonly<Record<string, unknown>>;
     readonly about?: LogSubjects;
   } {
     const left = [...this.#moved.values()].filter(({ from }) => from === member);
     for (const { ip } of left) this.#moved.delete(ip);
-    // Since it moved, an address may have lost its Service.
+    // Skip VIPs that have moved again or lost their Service since.
     const moves = left.filter(({ ip, to }) => this.#options.ownerOf(ip) === to);
     if (moves.length === 0) return { fields: {} };
     const owners = [...new Set(moves.map(({ to }) => to))].slice(0, SHOWN_MAX);
@@ -79,7 +76,7 @@ export class MoveLog {
     };
   }
 
-  /** Logs what still waits. */
+  /** Logs the pending batches. */
   close(): void {
     for (const waiting of [...this.#waiting]) this.#write(waiting);
   }

@@ -2,8 +2,8 @@ import { LINK_LOCAL } from '../../../iface/host/host-subnets.ts';
 import { familyOf, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 
 /**
- * The addresses whose answer on a subnet proves that this host is not cut off there: those of `gossip.reference` in that
- * subnet, or without that key its gateways. An IPv6 gateway counts in each IPv6 subnet, because its address is link-local.
+ * The IPs whose ARP or NDP reply proves that this host is not isolated in a subnet: `gossip.reference`, or else the gateways. A
+ * link-local IPv6 gateway counts for every IPv6 subnet.
  */
 export function referencesOf(
   subnet: Prefix,

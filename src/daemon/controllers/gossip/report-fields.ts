@@ -5,10 +5,7 @@ import type { Instant } from '../../../lib/time.ts';
 
 type ElectionParts = Pick<Election, 'swim' | 'ownership' | 'detector'>;
 
-/**
- * The fields of the log line about a report. It has only the name of a member; `lbctl members` shows the whole record. A host
- * with another gossip key seems dead or without lbd, and is neither.
- */
+/** The log fields for a report of the election. Names a key mismatch as the cause, because such a host would otherwise look dead. */
 export function reportFields(
   report: Exclude<Report, { kind: 'moved' }>,
   election: ElectionParts,
@@ -39,7 +36,7 @@ const WARNINGS: ReadonlySet<Report['kind']> = new Set([
   'superseded',
 ]);
 
-/** The silence of a member that has announced its restart is normal. If it does not come back, `died` is the warning. */
+/** Silence after an announced restart is logged as `info`. If the member does not return, `died` is the warning. */
 export function reportLevel(report: Report, election: ElectionParts): 'warn' | 'info' {
   return WARNINGS.has(report.kind) && !isOfRestart(report, election) ? 'warn' : 'info';
 }
@@ -48,14 +45,14 @@ function isOfRestart(report: Report, { swim, detector }: ElectionParts): boolean
   if (report.kind === 'verdict') return report.silence.why === 'restarting';
   if (report.kind !== 'suspected') return false;
   const { name } = report.member;
-  // A routine probe may miss the member before any verdict.
+  // A routine SWIM probe may suspect the member before a neighbour reports its failure.
   return (
     swim.failure(name)?.why === 'restarting' ||
     detector.peers().some((peer) => peer.name === name && peer.isExcused)
   );
 }
 
-/** Why this host and a member do not understand each other; undefined when they do. */
+/** Why this host and a member reject each other's packets; undefined if they do not. */
 export function refusalBy(name: MemberName, { swim, ownership }: ElectionParts): KeyMismatch | undefined {
   const member = swim.member(name);
   return member && ownership.inspect().keyMismatchOf(member);

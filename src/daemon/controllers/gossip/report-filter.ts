@@ -2,23 +2,23 @@ import type { Report } from '../../../election/effects.ts';
 import type { MemberName, SegmentKey } from '../../../election/types.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 
-/** The watches of all segments judge a member within this time. */
+/** Failure reports for one member within this time are duplicates from different subnets. */
 export const SAME_VERDICT_MS = 100;
-/** A member that wakes from a pause may be heard over TCP first. Only a loss of UDP that lasts points to a firewall. */
+/** Log a loss of UDP only if it lasts this long. A member that resumes after a stall may respond over TCP first. */
 export const UDP_LOST_MS = 3_000;
 
 export type ReportSieveOptions = {
-  /** Whether the member is heard over TCP, and still not over UDP. */
+  /** Whether the member is still reachable only over TCP. */
   readonly isUdpLost: (name: MemberName, segment: SegmentKey) => boolean;
   readonly log: (report: Exclude<Report, { kind: 'moved' }>) => void;
   readonly now: () => Instant;
 };
 
-/** Keeps reports of the election out of the log that repeat the one before, or that turn out to be wrong. */
+/** Keeps duplicate and transient reports of the election out of the log. */
 export class ReportSieve {
   readonly #options: ReportSieveOptions;
   #verdict: { readonly text: string; readonly at: Instant } | undefined;
-  /** Bounded by the neighbours on each segment. */
+  /** Pending `udp-lost` reports. Bounded by the neighbours in each subnet. */
   readonly #timers = new Map<string, NodeJS.Timeout>();
 
   constructor(options: ReportSieveOptions) {

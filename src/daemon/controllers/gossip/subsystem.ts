@@ -18,7 +18,7 @@ import { HostRemoval } from './host-removal.ts';
 export type GossipSubsystem = {
   /** Undefined before `start()`, and on a host without `[gossip]`. Such a host takes every layer 2 VIP that it can. */
   readonly service: () => GossipController | undefined;
-  /** Must get each plan before the election does. */
+  /** Must receive each `VipPlan` before the election does. */
   readonly part: Controller;
   readonly start: () => Promise<void>;
   readonly removal: HostRemoval;
@@ -38,7 +38,7 @@ type Sources = {
   readonly configuration: { readonly revision: string | undefined };
 };
 
-/** The election among hosts. It joins at `start()`, because its first message has the NICs and the state of all other subsystems. */
+/** Builds gossip. The host joins at `start()`, because its first message carries its NICs and the state of all other subsystems. */
 export function buildGossip(context: Context, sources: Sources): GossipSubsystem {
   let service: GossipController | undefined;
   const { cluster, network, hosts, allocation } = sources;

@@ -1,4 +1,4 @@
-/** Where lbd remembers its addresses on kernels without the tag. */
+/** The file that lists lbd's VIPs, for kernels that cannot tag addresses with `IFA_PROTO`. */
 export function addressRecord(stateDirectory: string): string {
   return `${stateDirectory}/addresses.json`;
 }

@@ -18,23 +18,23 @@ export type AggregateBypassOptions = {
   readonly config: () => Config;
   readonly host: () => HostView;
   readonly rtnetlink: Pick<Rtnetlink, 'observed' | 'trackAggregates'>;
-  /** Whether the address is one of a host. A routing daemon may have routes to pods on other nodes, which are no routers. */
+  /** Whether the IP belongs to a host. A next hop to another node's pods is not a router. */
   readonly isOfHost: (ip: Ip) => boolean;
-  /** Brings the kernel's rules to `wanted()`. Resolves when that is done; returns undefined when nothing is to do. */
+  /** Syncs the kernel's rules with `wanted()`. Returns a promise for that, or undefined if they already match. */
   readonly settle: () => Promise<void> | undefined;
-  /** Aggregates for which the kernel refused rules. */
+  /** Aggregates whose rules the kernel rejected. */
   readonly refused: () => readonly Prefix[];
 };
 
-/** Knows the aggregates of this host, and which rules and routes they need so that other machines in them can be reached. */
+/** Computes the routing rules that keep other machines inside an aggregate prefix reachable, although it is routed to `kube-lb0`. */
 export class AggregateBypass {
   readonly #options: AggregateBypassOptions;
-  /** Undefined before the first plan: what an earlier run left stays until then. */
+  /** The planned aggregates. Undefined before the first plan, so that the previous run's rules stay until then. */
   #planned: readonly Prefix[] | undefined;
   #link = '';
-  /** Set while the routes around the aggregates are being read. */
+  /** Pending while the routes that cover the aggregates are being read. */
   #reading: Promise<void> | undefined;
-  /** Aggregates beyond the limit. */
+  /** Aggregates beyond `MAX_BYPASSES`. */
   #beyond: readonly Prefix[] = [];
 
   constructor(options: AggregateBypassOptions) {
@@ -42,9 +42,8 @@ export class AggregateBypass {
   }
 
   /**
-   * Takes the aggregates of all addresses that this host may have, and the name of lbd's link. Returns undefined when the
-   * kernel has what they need; otherwise resolves when it has, or has refused it. Until then, no address should bring the route of
-   * a new aggregate.
+   * Sets the aggregates of this host's VIPs, and the dummy interface's name. Returns undefined if their rules are in place, or else a
+   * promise for the kernel's response. Until then, no VIP may add the route of a new aggregate.
    */
   plan(aggregates: readonly Prefix[], link: string): Promise<void> | undefined {
     const { rtnetlink, settle } = this.#options;
@@ -61,11 +60,11 @@ export class AggregateBypass {
       });
     }
     const settling = settle();
-    // Without aggregates, no address has to wait for the removal of old rules.
+    // Without aggregates, no VIP has to wait for the removal of old rules.
     return all.length === 0 ? undefined : settling;
   }
 
-  /** Undefined while lbd does not know. */
+  /** The desired rules and routes; undefined until the aggregates and their covering routes are known. */
   wanted(): Bypass | undefined {
     if (this.#planned === undefined || this.#reading !== undefined) return undefined;
     const { config, host, isOfHost, rtnetlink } = this.#options;
@@ -86,19 +85,19 @@ export class AggregateBypass {
     });
   }
 
-  /** The aggregates that have no rules. Their route would cut this host off from other machines there. */
+  /** The aggregates without bypass rules. Routing them would make other machines inside them unreachable. */
   get lacking(): readonly Prefix[] {
     return [...this.#beyond, ...this.#options.refused()];
   }
 
-  /** What this host cannot do, for status. */
+  /** What this host cannot do because it has too many aggregates, for status. */
   get inability(): string | undefined {
     const { length } = this.#beyond;
     if (length === 0) return undefined;
     return `use ${length} of its aggregates, because it has more than ${MAX_BYPASSES}: set shorter prefixes in [pool.aggregate]`;
   }
 
-  /** An aggregate counts as long as the kernel has its route. */
+  /** The planned aggregates, plus those whose route is still in the kernel. */
   #aggregates(): readonly Prefix[] {
     const all = [...(this.#planned ?? []), ...routedAggregates(this.#options.rtnetlink.observed())];
     return [...new Map(all.map((prefix) => [formatPrefix(prefix), prefix])).values()];

@@ -6,7 +6,7 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant, NEVER } from '../../../lib/time.ts';
 import { replaceStateFileSync } from '../../../sys/files/state-file.ts';
 
-/** An lbd that exits without Cilium's link after running this long assumes that Cilium was uninstalled. */
+/** If lbd exits after running this long and Cilium's interface is absent, it assumes that Cilium was uninstalled. */
 export const FORGET_AFTER_MS = 600_000;
 
 type Links = Iterable<Pick<Link, 'name'>>;
@@ -19,8 +19,8 @@ export type CiliumRecordOptions = {
 };
 
 /**
- * Remembers Cilium across boots, as an empty file in the state directory. After a boot, lbd may add VIPs before the agent has
- * created its link, and the agent reads the NIC's addresses before it does that.
+ * Remembers across boots that this host runs Cilium. lbd may add VIPs before the agent has created its interface, and the agent reads
+ * the NIC's addresses even earlier.
  */
 export class CiliumRecord {
   readonly #options: CiliumRecordOptions;
@@ -31,7 +31,7 @@ export class CiliumRecord {
     this.#options = options;
   }
 
-  /** Returns whether this host has or had Cilium. Call it when the links are known. */
+  /** Returns whether this host has or had Cilium. Call this once the links are known. */
   start(): boolean {
     const { directory, links, now } = this.#options;
     this.#isRecorded = isCiliumRecorded(directory);

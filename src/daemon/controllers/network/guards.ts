@@ -9,7 +9,7 @@ import { loadSysctlsBefore, saveSysctlsBefore } from './sysctl-record.ts';
 
 export type GuardsSubsystem = ReturnType<typeof buildGuards>;
 
-/** Keeps the host fit for VIPs: enforces ARP sysctls and source routing, and watches NICs and neighbour tables. */
+/** Builds the controllers that enforce ARP sysctls and source routing, and that monitor NICs and neighbour tables. */
 export function buildGuards(
   { config, logger, now }: Context,
   { network, routed }: { readonly network: NetworkSubsystem; readonly routed: RoutedSubsystem },
@@ -40,7 +40,7 @@ export function buildGuards(
     },
     kernelChanged: ({ links }) => {
       followNics();
-      // A NIC that came back under the same name has the kernel's defaults again.
+      // A NIC that was recreated under the same name has the default sysctls again.
       if (links.present.length > 0) sysctls.checkSoon();
     },
   };

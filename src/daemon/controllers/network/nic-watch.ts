@@ -19,19 +19,19 @@ export type NicWatchOptions = {
     readonly routes: readonly Pick<KernelRoute, 'family' | 'destination' | 'gateway' | 'ifIndex'>[];
   };
   readonly now: () => Instant;
-  /** Names of the NICs that carried addresses in an earlier run. */
+  /** The names of the NICs that held VIPs in an earlier run. */
   readonly usedBefore: ReadonlySet<string>;
 };
 
-/** Finds the NICs that this host needs and that do not work, and lost default routes. Other problems may follow from that. */
+/** Reports broken NICs that this host needs, and lost default routes. These are often the root cause of other problems. */
 export class NicWatch implements Controller {
   readonly #options: NicWatchOptions;
   readonly #health: NicHealth;
   readonly #defaultRoutes = new DefaultRouteMemory();
   #pools: Config['pools'];
-  /** The same array until a reload. */
+  /** The configured pools, compared by identity to detect a reload. */
   #configured: Config['pools'];
-  /** The host as `#health` knows it. */
+  /** The host view last passed to `#health`. */
   #seen: HostView | undefined;
 
   constructor(options: NicWatchOptions) {
@@ -41,7 +41,7 @@ export class NicWatch implements Controller {
     this.#health = new NicHealth(options.usedBefore);
   }
 
-  /** After a reload, forgets which NICs and routes were needed: an operator may have taken one out of use. */
+  /** After a reload, forgets which NICs and routes were needed, because an operator may have retired one. */
   reconfigure(config: PoolsConfig): void {
     this.#pools = servingPools(config);
     this.#seen = undefined;
@@ -55,12 +55,12 @@ export class NicWatch implements Controller {
     this.#learn();
   }
 
-  /** They are no `problems()` of this part, because they are errors and come before all others. */
+  /** The NIC and route errors. Separate from `problems()`, because status lists them before all others. */
   troubles(): readonly Problem[] {
     const host = this.#learn();
     const { links } = this.#options.observed();
     const troubles = this.#health.faults(host);
-    // The kernel drops the routes of a NIC with its last address.
+    // Omit lost routes that a NIC fault explains: the kernel drops a NIC's routes with its last address.
     const lostRoutes = this.#defaultRoutes
       .lost(this.#options.now())
       .filter(
@@ -93,10 +93,7 @@ export class NicWatch implements Controller {
     return host;
   }
 
-  /**
-   * Whether the NIC has a default route; undefined when the host has none. The kernel removes the route with its NIC, so then
-   * lbd cannot tell whether the host needs one.
-   */
+  /** Whether the NIC has a default route. Undefined if the host has none, since the kernel may have removed it with its NIC. */
   #hasDefaultRoute({ ifIndex }: Nic): boolean | undefined {
     const defaults = this.#options.observed().routes.filter(({ destination }) => destination.length === 0);
     return defaults.length === 0 ? undefined : defaults.some((route) => route.ifIndex === ifIndex);

@@ -17,32 +17,32 @@ import { ownerStatus } from '../../status/election-status.ts';
 import { STATUS_VERSION, type WireDocument } from '../../types.ts';
 
 /**
- * Answers `GET /v1/wire`: asks the segment of a local address who has it, as any client does before it sends a packet there.
- * Such a question moves no address: it claims nothing, and the election does not hear the answers to it.
+ * Handles `GET /v1/wire`: sends an ordinary ARP or NDP request for a layer 2 VIP and collects the replies. This never moves a VIP,
+ * because the request claims nothing and the election does not see the replies.
  */
 
-/** Of all callers together. A switch with ARP inspection shuts a port that sends more than 15 (Cisco's default). */
+/** The rate limit for all callers together. With ARP inspection, a Cisco switch shuts down a port that exceeds 15 per second. */
 export const QUESTIONS_PER_SECOND = 5;
-/** Questions that wait for their turn; more are refused. So the last one is answered before lbctl gives up. */
+/** Further probes are rejected, so that the last queued one completes before lbctl times out. */
 export const QUESTIONS_WAITING_MAX = 16;
-/** Stations answer within a millisecond, and virtual machines that sleep within some hundred. */
+/** Machines reply within a millisecond, and sleeping VMs within a few hundred. */
 const ANSWER_WITHIN_MS = 400;
-/** Forged answers must not fill the memory. */
+/** A limit, so that forged replies cannot fill the memory. */
 const ANSWERS_MAX = 16;
 
-/** Where to ask for an address, and from which of the host's own addresses. */
+/** The NIC and source IP from which to probe a VIP. */
 export type QuestionPlace = {
   readonly nic: Nic;
   readonly source: Ip;
   readonly subnet: string;
-  /** Whether this host has the address. */
+  /** Whether this host holds the VIP. */
   readonly isHere: boolean;
 };
 
 export type WireQuestionsOptions = {
-  /** Called when the question is sent. Throws `ControlRefusal` when there is nobody to ask. */
+  /** Selects the NIC for a probe. Throws `ControlRefusal` if the IP cannot be probed. */
   readonly placeOf: (ip: Ip) => QuestionPlace;
-  /** Returns why the frame did not leave; undefined when it did. */
+  /** Returns an error message if the frame could not be sent. */
   readonly send: (nic: Nic, frame: Uint8Array) => string | undefined;
   readonly describe: (ip: Ip, place: QuestionPlace, macs: readonly Mac[]) => WireDocument;
   readonly now: () => Instant;
@@ -55,7 +55,7 @@ export class WireQuestions {
   readonly #options: WireQuestionsOptions;
   readonly #open = new Set<Question>();
   #waiting = 0;
-  /** Resolves when the previous question has been sent. */
+  /** Resolves when the previous probe has been sent. */
   #turn: Promise<void> = Promise.resolve();
   #nextAt: Instant = instant(0);
 
@@ -63,7 +63,7 @@ export class WireQuestions {
     this.#options = options;
   }
 
-  /** Rejects with `ControlRefusal` when the address cannot be asked for, and when too many questions wait. */
+  /** Probes the IP. Rejects with `ControlRefusal` if that is impossible or too many probes are queued. */
   async ask(ip: Ip): Promise<WireDocument> {
     const { placeOf, send, describe, wait } = this.#options;
     placeOf(ip);
@@ -74,7 +74,7 @@ export class WireQuestions {
     this.#turn = turn;
     await turn;
     this.#waiting -= 1;
-    // The host may have changed meanwhile.
+    // Select the NIC again, because the host may have changed while the probe was queued.
     const place = placeOf(ip);
     const question: Question = { ip, place, macs: new Set() };
     this.#open.add(question);
@@ -90,8 +90,8 @@ export class WireQuestions {
   }
 
   /**
-   * Takes the answer to a question. Returns whether it must stay hidden from the rest of lbd, which would defend an address of
-   * this host against it. Answers to lbd's own probes for IPv6 addresses look the same, but never concern those addresses.
+   * Records a reply to a pending probe. Returns true if it must be hidden from the rest of lbd, which would defend a held VIP against
+   * it. NDP replies to lbd's regular probes look the same, but never concern a held VIP.
    */
   heard(message: ArpMessage | NdMessage): boolean {
     if (this.#open.size === 0) return false;
@@ -106,7 +106,7 @@ export class WireQuestions {
     return isOnlyOurs;
   }
 
-  /** Waits until the next question may leave. */
+  /** Waits until the rate limit allows the next probe. */
   async #pause(): Promise<void> {
     const { now, wait } = this.#options;
     while (now() < this.#nextAt) await wait(Math.max(1, this.#nextAt - now()));
@@ -114,7 +114,7 @@ export class WireQuestions {
   }
 }
 
-/** What a station answers to a request from `to`. */
+/** Extracts an ARP reply or a solicited neighbour advertisement. `to` is the requester's IP. */
 function answerIn(
   message: ArpMessage | NdMessage,
 ): { readonly ip: Ip; readonly to: Ip; readonly mac: Mac } | undefined {
@@ -127,14 +127,14 @@ function answerIn(
   return { ip: message.target, to: message.destinationIp, mac };
 }
 
-/** The questions of a daemon made of these parts. */
+/** Wires `ProbeRequests` to the daemon. */
 export function wireQuestions(
   host: string,
   wire: Pick<Wire, 'send'>,
   failover: Pick<FailoverDriver, 'local' | 'memberWith'>,
   known: {
     readonly services: () => ReadonlyMap<ServiceKey, Service>;
-    /** Whether the address is in [[address]]. */
+    /** Whether the IP is in `[[address]]`. */
     readonly isStatic: (ip: Ip) => boolean;
     readonly election: () => Election | undefined;
   },
@@ -181,9 +181,9 @@ export function wireQuestions(
     },
     now: bootTimeMs,
     wait: async (ms) => {
-      // Don't keep the process alive for a question.
+      // Do not keep the process alive for a probe.
       await sleep(ms, undefined, { ref: false });
-      // On a busy host, answers may have come and not been read yet.
+      // Poll once more: on a busy host, replies may have arrived but not been read yet.
       await setImmediate();
     },
   });

@@ -16,7 +16,7 @@ import { type WireQuestions, wireQuestions } from './probe-requests.ts';
 
 export type NetworkSubsystem = ReturnType<typeof buildNetwork>;
 
-/** The kernel's links, addresses and routes, ARP and NDP, and the state machine of layer 2 VIPs. */
+/** Builds the view of the kernel's links, addresses and routes, the ARP and NDP sockets, and the layer 2 state machine. */
 export function buildNetwork(context: Context, { cluster }: { readonly cluster: ClusterSubsystem }) {
   const { config, logger, changes } = context;
   const ownership = new ManagedAddresses({ file: addressRecord(config.state.directory), logger });
@@ -70,9 +70,9 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     reachability: failover.reachability,
     host: () => local.host(),
     observed: () => rtnetlink.observed(),
-    /** Whether this host has the layer 2 VIP. */
+    /** Whether this host holds the layer 2 VIP. */
     isHeld: (ip: Ip) => local.state(ip) === 'held',
-    /** Reads the kernel's state and adopts the VIPs that the previous lbd left. */
+    /** Reads the kernel's state, and adopts the VIPs that the previous lbd process left. */
     async start(): Promise<void> {
       await moveToAnchor({ ownership, logger });
       await rtnetlink.start();

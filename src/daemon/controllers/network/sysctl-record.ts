@@ -2,7 +2,7 @@ import { errorText } from '../../../lib/errors.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { readStateFile, replaceStateFileSync } from '../../../sys/files/state-file.ts';
 
-/** The value of each sysctl before lbd first changed it. The state directory keeps it for `lbctl status` after a restart. */
+/** Persists each sysctl's value from before lbd first changed it, so that `lbctl status` can show it after a restart. */
 
 const FILE_BYTES_MAX = 1 << 20;
 
