@@ -24,9 +24,9 @@ const LONGEST_HOLD_MS = 65_535_000;
 const SHORTEST_BFD_MS = 50;
 const LONGEST_BFD_MS = 10_000;
 const BFD_EXPECTED = 'expected a duration from "50ms" to "10s", such as "300ms"';
-/** Without commas, which separate peers in the output of lbctl, and without wildcards. */
+/** Peer names have no wildcards, and no commas, which separate peers in lbctl's output. */
 const PEER_NAME = /^[-_.:A-Za-z0-9]{1,63}$/;
-/** Names that the kernel accepts (dev_valid_name), but without characters that separate or follow names in the output of `ip`. */
+/** Interface names that the kernel accepts (dev_valid_name), minus the separators in the output of `ip`. */
 const INTERFACE = /^[^\s/:,;@]{1,15}$/;
 
 function bgpKeys() {
@@ -219,9 +219,9 @@ function ipProblem(value: string): string | undefined {
   return parseIp(value) === undefined ? 'expected an address such as 192.0.2.1' : undefined;
 }
 
-/** With a zone as in `fe80::1%eth0`, or without. */
+/** Matches a link-local IPv6 address, with or without a zone as in `fe80::1%eth0`. */
 const LINK_LOCAL = /^fe[89ab][0-9a-f]:/i;
-/** `192.0.2.1:179` or `[2001:db8::1]:179`. */
+/** Matches an IP with a port: `192.0.2.1:179` or `[2001:db8::1]:179`. */
 const WITH_PORT = /^(?:[\d.]+|\[[^\]]+\]):(\d{1,5})$/;
 
 function routerProblem(value: string): string | undefined {

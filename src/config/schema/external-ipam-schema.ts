@@ -6,9 +6,9 @@ import { absolutePath, checkText, DNS_SUBDOMAIN, text, wholeNumber } from './sch
 export const MAX_REGISTERS = 10;
 const MAX_TAGS = 20;
 const MAX_ID = 2_147_483_647;
-/** Short enough that a record has room for the longest name of a Service: NetBox takes descriptions of 200 characters. */
+/** At most 40 characters, so that the owner and the longest Service name fit NetBox's 200-character description. */
 const OWNER = /^[A-Za-z0-9](?:[-_.A-Za-z0-9]{0,38}[A-Za-z0-9])?$/;
-/** As NetBox checks slugs. */
+/** NetBox's rule for slugs. */
 const SLUG = /^[-a-zA-Z0-9_]{1,100}$/;
 
 export function registerKeys() {
@@ -63,7 +63,7 @@ export function registerKeys() {
   };
 }
 
-/** The URL may have a path, but nothing that a log should not show. */
+/** The URL is logged, so it may have a path, but no credentials, query or fragment. */
 function urlProblem(value: string): string | undefined {
   const url = URL.canParse(value) ? new URL(value) : undefined;
   const isWeb = url?.protocol === 'https:' || url?.protocol === 'http:';

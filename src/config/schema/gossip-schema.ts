@@ -10,7 +10,7 @@ import { absolutePath, checkText, prefixProblem, text, wholeNumber } from './sch
 export const DEFAULT_GOSSIP_PORT = 7946;
 const MAX_SEEDS = 100;
 const MAX_ADDRESSES = 100;
-/** The usual notation for "every address". Here, an empty list means that. */
+/** Wildcard IPs are rejected in `bind`, where an empty list means all IPs. */
 const EVERY_ADDRESS: readonly string[] = ['0.0.0.0', '::'];
 const LABEL = /^[\x21-\x7e]{1,63}$/;
 
@@ -109,13 +109,13 @@ export function gossipKeys() {
   };
 }
 
-/** The type, limits and meaning of one knob. Knobs of type `ms` are written as durations. */
+/** One key of [gossip.timing]: its type, limits and description. `ms` values are written as durations. */
 type Knob = {
   readonly name: string;
   readonly unit: 'ms' | 'count';
   readonly min: number;
   readonly max: number;
-  /** Defaults of the profiles lan, fast and wan, the same as in the election. */
+  /** The defaults in the profiles lan, fast and wan. They must match the election's `PROFILES`. */
   readonly values: readonly [number, number, number];
   readonly description: string;
 };
@@ -123,7 +123,7 @@ type Knob = {
 const SECOND = 1_000;
 const MINUTE = 60 * SECOND;
 
-/** By key of [gossip.timing]; `name` is the name of the setting in the election. */
+/** The keys of [gossip.timing]. `name` is the election's name for the setting. */
 export const KNOBS = {
   heartbeat: ms(
     'heartbeatMs',

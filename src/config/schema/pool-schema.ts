@@ -21,7 +21,7 @@ const MAX_NAMESPACES = 1000;
 const LONGEST_KEEP_MS = 720 * 3_600_000;
 const MOST_PER_NAMESPACE = 1_000_000;
 const MOST_LEASES = 1_000;
-/** As many addresses as lbd reads from the status of one Service. */
+/** Matches the number of VIPs that lbd reads from one Service's status. */
 export const MOST_ADDRESSES_OF_SERVICE = 16;
 
 /** The name of a namespace (RFC 1123 label), also with `*` and `?`. */
@@ -30,7 +30,7 @@ const NAMESPACE_PATTERN = /^(?=.{1,63}$)[a-z0-9*?](?:[-a-z0-9*?]*[a-z0-9*?])?$/;
 const SERVICE_KEY =
   /^(?=[^/]{1,63}\/.{1,63}$)[a-z0-9](?:[-a-z0-9]*[a-z0-9])?\/[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$/;
 
-/** Names of namespaces, or patterns. */
+/** The schema of a list of namespace names or patterns. */
 export function namespaceList() {
   return z
     .array(text(NAMESPACE_PATTERN, 'expected the name of a namespace, or a pattern such as "shop-*"'))

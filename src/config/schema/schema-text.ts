@@ -2,7 +2,7 @@ import * as z from 'zod/mini';
 import { parseIp, parsePrefix } from '../../lib/ip.ts';
 import { parseLabelSelector } from '../../lib/label-selector.ts';
 
-/** Checks for the schema's texts and numbers, with messages that say what was expected. */
+/** Building blocks of the schema, with error messages that say what was expected. */
 
 const ABSOLUTE_PATH = /^\/[^\0\r\n]*$/;
 /** RFC 1123 label and subdomain, as Kubernetes checks names (apimachinery validation). */
@@ -24,7 +24,7 @@ export function absolutePath() {
   return text(ABSOLUTE_PATH, 'expected an absolute path');
 }
 
-/** Makes a zod check. `problem` returns what was expected, or undefined when the text is right. */
+/** Makes a zod check from `problem`, which returns an error message, or undefined for a valid string. */
 export function checkText(problem: (value: string) => string | undefined) {
   return z.check<string>((payload) => {
     const expected = problem(payload.value);
@@ -47,7 +47,7 @@ export function interfaceRules() {
     .check(z.maxLength(MAX_INTERFACES, `expected at most ${MAX_INTERFACES} names`));
 }
 
-/** A list of names or patterns. */
+/** The schema of a list of names or glob patterns, empty by default. */
 export function patterns(description: string) {
   return z
     ._default(

@@ -35,7 +35,7 @@ const SOCKET_PATH = /^(?=.{1,107}$)\/[\x21-\x7e]*[\x21-\x2e\x30-\x7e]$/;
 const LOAD_BALANCER_CLASS =
   /^(?:(?=[^/]{1,253}\/)[a-z0-9](?:[-.a-z0-9]*[a-z0-9])?\/)?(?=[^/]{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?$/;
 
-/** Valid names of hosts in lbd. The system's host name is checked as well. */
+/** Valid values of `host.name`. The system's hostname must match too, if it is the default. */
 export const HOST_NAME = /^[A-Za-z0-9](?:[-_.A-Za-z0-9]{0,251}[A-Za-z0-9])?$/;
 export const HOST_NAME_EXPECTED = 'expected letters, digits, "-", "_" and "."';
 
@@ -52,7 +52,7 @@ export function configSchema(): ReturnType<typeof createConfigSchema> {
 }
 
 function createConfigSchema() {
-  // zod's compiled validators are faster only after thousands of objects; here there is only one.
+  // Skip zod's JIT, which pays off only after thousands of objects.
   z.config({ jitless: true });
   return z.strictObject({
     host: section('The names of this host.', hostKeys()),
@@ -437,7 +437,7 @@ function listenProblem(value: string): string | undefined {
     : undefined;
 }
 
-/** `192.0.2.1:7472` or `[2001:db8::1]:7472`; undefined for anything else. */
+/** Parses `192.0.2.1:7472` or `[2001:db8::1]:7472`. Returns undefined for anything else. */
 export function parseListen(value: string): { readonly ip: Ip; readonly port: number } | undefined {
   const seed = parseSeed(value, 0);
   const ip = seed === undefined ? undefined : parseIp(seed.host);

@@ -46,7 +46,7 @@ export function shapeProblems(
     const shown = shownValue(issue, path, value);
     const plain = `${expectation(issue, path, value)}, got ${shown}`;
     const message = withTableHint(path, value, plain, surroundings.knownTables);
-    // Only this many problems are shown, and guesses take time.
+    // Skip the slow "did you mean" search for problems that are explained already, secret, or beyond the display limit.
     const isExplained =
       message !== plain || shown === REDACTED_VALUE || namesSecret(path) || index >= MAX_PROBLEMS;
     const hint =
@@ -58,12 +58,12 @@ export function shapeProblems(
 function shownValue(issue: core.$ZodIssue, path: KeyPath, value: unknown): string {
   if (issue.code === 'too_big' && Array.isArray(value)) return String(value.length);
   const mayBeSecret = namesSecret(path) && typeof value !== 'object';
-  // In a URL, also one without its scheme: `user:password@host`, `?token=…`.
+  // Hide credentials in a URL, even without a scheme: `user:password@host` or `?token=…`.
   const hasPassword = typeof value === 'string' && /:.*@|[?&][\w-]+=/.test(value);
   return mayBeSecret || hasPassword ? REDACTED_VALUE : formatValue(value);
 }
 
-/** Whether the key names the file of a secret. */
+/** Whether the key is the path of a secret file. Its value may be the secret itself, pasted by mistake. */
 function namesSecret(path: KeyPath): boolean {
   return SECRET_FILE_KEYS.some((key) => path.includes(key));
 }
@@ -72,11 +72,11 @@ function correctionHint(issue: core.$ZodIssue, path: KeyPath, value: unknown, me
   const choices = issue.code === 'invalid_value' ? issue.values.map(String) : [];
   const meant = correctionOf(path, value, choices);
   if (meant === undefined) return '';
-  // The message may say it already: "expected no host bits, as in 192.0.2.0/24".
+  // Skip the hint if the message has it already: "expected no host bits, as in 192.0.2.0/24".
   return message.includes(`as in ${meant.replaceAll('"', '')},`) ? '' : `; did you mean ${meant}?`;
 }
 
-/** A hint about a mistake that is hard to see in a refused value. */
+/** A hint about a mistake that is hard to see in an invalid value. */
 function hintFor(path: KeyPath, value: unknown, surroundings: KeyContext): string {
   const lookalike = typeof value === 'string' ? lookalikeIn(value) : undefined;
   if (lookalike !== undefined) return `; ${lookalike}`;
@@ -95,12 +95,12 @@ function hintFor(path: KeyPath, value: unknown, surroundings: KeyContext): strin
   if (home !== undefined) return `; does it belong in ${home}?`;
   const several =
     typeof value === 'string' && typeof table.at(-1) === 'number' ? splitValues(value, path) : undefined;
-  // White space alone does not separate: a name may have been written with a space in it.
+  // Require a comma or semicolon, because a single name may contain a space.
   const isForEach = several !== undefined && /[,;]/.test(String(value)) && !isAccepted(path, several);
   return isForEach ? `; write one ${header} for each` : '';
 }
 
-/** A hint for several values in one text that should be separate elements. `path`: of the text, if its list is checked. */
+/** A hint for one string that holds several list elements. With `path`, each element must be valid there. */
 export function separatorHint(value: string, path?: KeyPath): string {
   const parts = splitValues(value, path);
   if (parts === undefined || (path !== undefined && !parts.every((part) => isAccepted(path, part))))
@@ -122,7 +122,7 @@ function expectation(issue: core.$ZodIssue, path: KeyPath, value: unknown): stri
     const choices = issue.values.map(String).map(quote);
     return `expected ${[choices.slice(0, -1).join(', '), choices.at(-1)].filter(Boolean).join(' or ')}`;
   }
-  // A union has an issue for each of its types. Take the one for texts, because the value is a text.
+  // A union has one issue per alternative. The value is a string, so use the issue of the string alternative.
   if (issue.code === 'invalid_union' && typeof value === 'string') {
     return (
       issue.errors.flat().find((nested) => nested.message.startsWith('expected'))?.message ?? issue.message

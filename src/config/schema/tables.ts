@@ -4,13 +4,13 @@ import { configSchema } from './schema.ts';
 
 /** One table of lbd.toml. */
 export type ConfigTable = {
-  /** `['gossip', 'timing']` of [gossip.timing]. */
+  /** The table's name in parts: `['gossip', 'timing']` for [gossip.timing]. */
   readonly path: readonly string[];
-  /** Written as [[pool]], any number of times. */
+  /** Whether this is an array of tables, such as [[pool]]. */
   readonly isList: boolean;
-  /** Its keys without nested tables, which are listed separately. */
+  /** The table's keys, without nested tables, which are listed separately. */
   readonly keys: readonly string[];
-  /** Its keys are names that the user chooses, as in [pool.reserve]. `keys` is empty. */
+  /** Whether the user chooses the keys, as in [pool.reserve]. `keys` is then empty. */
   readonly isOpen: boolean;
 };
 
@@ -50,20 +50,20 @@ export function schemaAt(path: KeyPath): core.$ZodType | undefined {
   return schema;
 }
 
-/** The definition of a list, also where a single value is allowed in its place. */
+/** The array definition of a key, even if it also accepts a single value. */
 function listIn(def: Bare['def']): Bare['def'] | undefined {
   if (def.type === 'union') return def.options?.map((option) => unwrapped(option).def).find(listIn);
   return def.type === 'array' ? def : undefined;
 }
 
-/** The part of zod's definitions about nesting. */
+/** The fields of a zod definition that describe nesting. */
 type Bare = {
   readonly def: {
     readonly type: string;
     readonly element: core.$ZodType;
     readonly valueType: core.$ZodType;
     readonly shape?: Readonly<Record<string, core.$ZodType>>;
-    /** Of a union. */
+    /** The alternatives of a union. */
     readonly options?: readonly core.$ZodType[];
   };
 };

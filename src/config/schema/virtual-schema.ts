@@ -9,7 +9,7 @@ export const DEFAULT_VIRTUAL_INTERFACE = 'kube-lb0';
  * (dev_valid_name).
  */
 const INTERFACE_NAME = /^(?!\.{1,2}$|all$|default$)[^\s/:%*?]{1,15}$/;
-/** The kernel's table for the host's own addresses (linux/rtnetlink.h). */
+/** The kernel's `local` routing table (linux/rtnetlink.h). */
 const RT_TABLE_LOCAL = 255;
 
 export function virtualKeys() {

@@ -7,7 +7,7 @@ import type { BgpDocument } from '../schema/bgp-schema.ts';
 import type { ConfigDocument } from '../schema/schema.ts';
 import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
 
-/** Rules of [[bgp.advertise]], and keys of rules and peers, that change no route. `src/bgp/rules.ts` applies the rules. */
+/** Warnings about [[bgp.advertise]] rules and peer keys that have no effect. `src/bgp/rules.ts` applies the rules. */
 
 export const BGP_RULE_CHECKS: readonly WarningCheck[] = [
   attributesOfWithheld,
@@ -42,9 +42,8 @@ function attributesOfWithheld({ bgp }: ConfigDocument): readonly Warning[] {
 }
 
 /**
- * Finds rules whose routes all match one earlier rule. A rule that withholds may be a temporary override, as `lbctl import` writes
- * it for an advertisement that it cannot convert. So it counts only where it looks like a misplaced closing rule: the later rule
- * advertises, and the list does not end with a rule for all routes.
+ * Finds rules that an earlier rule shadows completely. An earlier `withhold` rule may be a deliberate override, as `lbctl import`
+ * writes. It is reported only if it looks like a misplaced final rule: the later rule advertises, and there is no catch-all.
  */
 function shadowedRules({ bgp }: ConfigDocument, { locationOf }: WarningContext): readonly Warning[] {
   const rules = bgp?.advertise ?? [];
@@ -62,7 +61,7 @@ function shadowedRules({ bgp }: ConfigDocument, { locationOf }: WarningContext):
   });
 }
 
-/** Tells whether `earlier` certainly matches all that another rule matches. */
+/** Returns a test for whether `earlier` certainly matches every route that a later rule matches. */
 function covererOf(earlier: Rule): (later: Rule) => boolean {
   const lists = (['pools', 'peers', 'hosts'] as const).map((key) => {
     const own = earlier[key];
@@ -81,7 +80,7 @@ function covererOf(earlier: Rule): (later: Rule) => boolean {
     [...lists, ...selectors].every((covers) => covers(later));
 }
 
-/** A last rule without attributes reads like "only these", as in MetalLB, but does what lbd does anyway. */
+/** A final rule without attributes looks like an allowlist, as in MetalLB, but lbd advertises the other VIPs too. */
 function plainLastRule({ bgp }: ConfigDocument): readonly Warning[] {
   const rules = bgp?.advertise ?? [];
   const rule = rules.at(-1);
@@ -122,7 +121,7 @@ function internalPrepend({ bgp }: ConfigDocument, { isPartial }: WarningContext)
     const matches = nameMatcher(names);
     const peers = bgp.peer.filter((peer) => {
       const name = peerName(peer);
-      // The name of a peer without an address is known only on the host.
+      // A peer without a name or address gets its name at run time, so assume that it matches.
       return names.length === 0 || name === undefined || isPattern(name) || matches(name);
     });
     const isInternal = peers.every(({ asn, local_asn = bgp.asn }) => asn === local_asn);

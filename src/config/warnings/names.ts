@@ -6,7 +6,7 @@ import type { ConfigDocument } from '../schema/schema.ts';
 import { separatorHint } from '../schema/shape.ts';
 import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
 
-/** Names that are valid but probably refer to nothing. */
+/** Warnings about names that are valid but probably match nothing. */
 
 export const NAME_CHECKS: readonly WarningCheck[] = [
   interfaceNames,
@@ -40,7 +40,7 @@ function interfaceNames(document: ConfigDocument): readonly Warning[] {
 function interfaceHint(name: string): string {
   const several = separatorHint(name);
   if (several !== '') return several;
-  // "ip address" shows a part such as `@if5` after the name.
+  // `ip address` shows a suffix such as `@if5`, which is not part of the name.
   const [own = name] = name.split('@');
   if (own !== name) return `; write ${quote(own)}`;
   if (parseIp(name) !== undefined)
@@ -58,7 +58,7 @@ function hostNames({ host, address, bgp }: ConfigDocument, { hostName }: Warning
       (bgp?.[key] ?? []).map(({ hosts }, index) => ({ hosts, table: ['bgp', key, index] })),
     ),
   ];
-  // Some clusters name their nodes after their addresses.
+  // Some clusters use IPs as node names.
   const isNamedByAddress = parseIp(hostName) !== undefined;
   return lists.flatMap(({ hosts, table }) => {
     const isListed = appliesTo(hosts, hostName);
@@ -78,12 +78,12 @@ function hostNames({ host, address, bgp }: ConfigDocument, { hostName }: Warning
   });
 }
 
-/** Also a range, and a pattern such as `10.0.0.*`. */
+/** Whether the name looks like an IP, a range, or a pattern such as `10.0.0.*`. */
 function looksLikeAddress(name: string): boolean {
   return parseRange(name).ok || /^\d+\.\d+\.[\d.*?]+$/.test(name);
 }
 
-/** The same name in another case, or with the domain on one side only. */
+/** Whether the names differ only in case, or in that one has a domain. */
 function isOtherSpelling(name: string, hostName: string): boolean {
   const [written, own] = [name.toLowerCase(), hostName.toLowerCase()];
   return appliesTo([written], own) || own.startsWith(`${written}.`) || written.startsWith(`${own}.`);

@@ -8,7 +8,7 @@ import { parseSeed } from '../seed.ts';
 import { isWritten } from '../values.ts';
 import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
 
-/** Settings that do nothing, given the rest of the configuration. */
+/** Warnings about settings that have no effect, given the rest of the configuration. */
 
 export const NO_EFFECT_CHECKS: readonly WarningCheck[] = [
   withoutPrerequisite,
@@ -26,7 +26,7 @@ function needs(isMissing: boolean, path: KeyPath, prerequisite: string): readonl
   return warnIf(isMissing, path, `has no effect without ${prerequisite}`);
 }
 
-/** Keys that need another key of their table. */
+/** Finds keys that have no effect without another key of their table. */
 function withoutPrerequisite({
   metrics,
   egress,
@@ -98,7 +98,7 @@ function withoutGossip(
 function poolKeysWithoutEffect({ pool: pools, ipam }: ConfigDocument): readonly Warning[] {
   const ipams = ipam.map(({ name }) => name);
   return pools.flatMap((pool, index) => {
-    // With ["host"], most of these keys are errors.
+    // Skip the host pool, for which most of these keys are errors.
     if (pool.addresses === undefined || pool.addresses.includes(HOST_KEYWORD)) return [];
     const { v4 = [], v6 = [] } = Object.groupBy(pool.addresses, (text) => (text.includes(':') ? 'v6' : 'v4'));
     const hasChoice = v4.length > 1 || v6.length > 1;
@@ -127,7 +127,7 @@ function poolKeysWithoutEffect({ pool: pools, ipam }: ConfigDocument): readonly 
   });
 }
 
-/** `families`: the entries of `addresses` for each address family that the limit applies to. */
+/** Warns about a limit above the pool's size. `families` has the pool's ranges for each IP family that the limit covers. */
 function unreachableLimit(
   limit: number | undefined,
   families: readonly (readonly string[])[],
@@ -139,7 +139,7 @@ function unreachableLimit(
   return warnIf(limit > size, path, `has no effect, because ${limit} exceeds the size of the pool, ${size}`);
 }
 
-/** No Service gets the VIP of an [[address]], not even one for which it is reserved. */
+/** Finds reservations of an [[address]] VIP, which no Service can get. */
 function reservedStaticAddresses(
   { pool, address }: ConfigDocument,
   { locationOf }: WarningContext,
@@ -203,7 +203,7 @@ function unreachableSeeds({ gossip }: ConfigDocument): readonly Warning[] {
   });
 }
 
-/** `hosts = []` reads like "no host". Not in a table with all its defaults spelt out, as `lbctl config show` prints it. */
+/** Warns that `hosts = []` matches all hosts, not none. Skips tables that spell out all defaults, as `lbctl config show` does. */
 function emptyFilters(
   { pool, address, bgp }: ConfigDocument,
   { written }: WarningContext,
@@ -229,7 +229,7 @@ function emptyFilters(
   );
 }
 
-/** Lists in which a repeated entry is an error. */
+/** Lists in which a duplicate is already an error, so it needs no warning. */
 const UNIQUE_LISTS: ReadonlySet<unknown> = new Set(['addresses', 'interfaces', 'gateways']);
 
 function repeatedEntries(value: unknown, path: KeyPath): readonly Warning[] {

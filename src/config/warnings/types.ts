@@ -7,15 +7,15 @@ export type Warning = { readonly path: KeyPath; readonly message: string };
 export type WarningContext = Locations & {
   /** `host.name`, or the system's host name. */
   readonly hostName: string;
-  /** A ConfigMap that was not read yet may add tables, and may refer to those that are here. */
+  /** A ConfigMap has not been read yet. It may add tables, or refer to those in this document. */
   readonly isPartial: boolean;
   /** False when a ConfigMap is checked alone. Some tables, such as [gossip], are only in a host's files. */
   readonly hasHostFile: boolean;
-  /** The document without its defaults. */
+  /** The document as the user wrote it, without defaults. */
   readonly written: unknown;
 };
 
-/** One check of a document whose values all have the right form. */
+/** Finds one kind of warning in a document that has passed validation. */
 export type WarningCheck = (document: ConfigDocument, context: WarningContext) => readonly Warning[];
 
 export function warnIf(isDue: boolean, path: KeyPath, message: string): readonly Warning[] {

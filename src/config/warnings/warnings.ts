@@ -8,8 +8,8 @@ import { NO_EFFECT_CHECKS } from './no-effect.ts';
 import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
 
 /**
- * Finds settings that lbd accepts but that are probably mistakes. They stay warnings, because released versions accept them. A
- * default that `lbctl config show` spells out never causes one.
+ * Finds settings that are valid but probably mistakes. They cannot become errors, because released versions accept them. A default
+ * value never causes a warning, so the output of `lbctl config show` is clean.
  */
 export function warningsOf(document: ConfigDocument, context: WarningContext): readonly Warning[] {
   return CHECKS.flatMap((check) => check(document, context));

@@ -190,13 +190,13 @@ export class BgpController implements Controller {
           });
   }
 
-  /** Continues the sessions of the previous lbd and opens the others. */
+  /** Resumes the sessions of the previous lbd process, and opens the others. */
   start(): void {
     const { descriptors, drop } = this.#options.store;
     this.#updateSpeaker();
-    // Remove the descriptors from the store: one that stays there would keep its connection open after this process dies.
+    // Remove the sockets from systemd's store, or they would keep their sessions open after this process crashes.
     for (const name of descriptors.keys()) drop(name);
-    // Without [bgp] no speaker took them.
+    // Close the sockets that no speaker adopted, as when `[bgp]` is gone.
     for (const fd of this.#descriptors.values()) closeSync(fd);
     this.#descriptors = new Map();
   }
@@ -207,7 +207,7 @@ export class BgpController implements Controller {
     this.#hostText = '';
     this.#readings = new WeakMap();
     this.#updateSpeaker();
-    // Thousands of addresses may have another pool now.
+    // Recompute in time slices, because thousands of VIPs may be in another pool now.
     const plan = this.#plan;
     if (plan === undefined) this.#schedule();
     else void runInSlices(this.prepare(plan)).then(() => this.#schedule());
@@ -215,7 +215,7 @@ export class BgpController implements Controller {
 
   *prepare(plan: VipPlan): Steps<void> {
     if (this.#speaker === undefined) return;
-    // A reload replaces the map, which discards a reading that began before it.
+    // Capture the cache now: a reload replaces it, which discards a result that was started before.
     const readings = this.#readings;
     const reading = yield* this.#routedAddresses.read(
       this.#factsOf(plan, this.#isLeavingWith(plan), this.#options.held()),
@@ -232,11 +232,11 @@ export class BgpController implements Controller {
       links.present.length + links.gone.length > 0 ||
       [addresses.present, addresses.gone].some((changed) => changed.some((address) => !isOurs(address)));
     if (hasHostChanged || addresses.gone.length > 0) this.#schedule();
-    // Routers wait for new addresses. Ignore renewals: they are most of what the kernel reports, and they change nothing here.
+    // Advertise newly added VIPs. Ignore lifetime renewals, which are most of the kernel's notifications.
     else if (addresses.present.some(({ ip }) => !this.#held.has(ip))) this.#updateInTurn();
   }
 
-  /** With thousands of addresses an update takes long, and the kernel reports them in many parts: leave time between updates. */
+  /** Updates the routes, with a backoff if that is slow. With thousands of VIPs, the kernel's notifications come in many batches. */
   #updateInTurn(): void {
     const { tookMs, at } = this.#last;
     const isShort = tookMs < SHORT_UPDATE_MS && (this.#plan?.addresses.length ?? 0) < MANY_ADDRESSES;
@@ -266,16 +266,16 @@ export class BgpController implements Controller {
   plan(plan: VipPlan): void {
     this.#plan = plan;
     this.#update();
-    // After the routes: new labels of the node must not expose a Service by labels that it no longer has.
+    // Apply new Node labels after the routes, so that they cannot expose a Service by labels that it no longer has.
     if (this.#speaker !== undefined && this.#options.labels() !== this.#labels) this.#updateSpeaker();
   }
 
-  /** Whether routers should no longer send traffic for `ip` here, by what this host told them. */
+  /** Whether the VIP may be removed, because no router should be sending its traffic here any more. */
   mayRemove(ip: Ip): boolean {
     return !this.#isResuming && !this.#isSilent && !this.#carried.has(ip) && !this.#leaving.has(ip);
   }
 
-  /** Undefined without `[bgp]`. `placeOf` gives the file and line of a rule. */
+  /** The response to `GET /v1/bgp`; undefined without `[bgp]`. `locationOf` gives a rule's file and line. */
   *document(
     placeOf: (rule: number) => string,
     placeOfSetting: SettingLocator,

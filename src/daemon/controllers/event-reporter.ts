@@ -187,7 +187,7 @@ class LastingEvents {
   skipped = 0;
   /** The last text for each key. Bounded by the states that currently hold. */
   #known = new Map<string, string>();
-  /** At most MAX_QUEUED_EVENTS. After a start there may be thousands, and the queue would drop all but the last. */
+  /** Events not yet emitted, capped at the queue size. After a start there may be thousands, and the queue keeps only the last. */
   #unwritten: KeyedNote[] = [];
 
   /** Takes all current states, and emits one Event per step. If the caller stops early, the next call continues. */
