@@ -2,8 +2,16 @@ import * as z from 'zod/mini';
 import { familyOf, parseIp, unusableReason } from '../../lib/ip.ts';
 import { parseCheckUrl } from '../check-url.ts';
 import { DEFAULT_CHECK_TIMEOUT } from '../defaults.ts';
-import { DURATION_PATTERN, parseDuration } from '../duration.ts';
-import { checkText, DNS_SUBDOMAIN, patterns, text } from './schema-text.ts';
+import { parseDuration } from '../duration.ts';
+import {
+  checkedText,
+  DNS_SUBDOMAIN,
+  durationText,
+  optional,
+  patterns,
+  text,
+  withDefault,
+} from './schema-text.ts';
 
 /** The keys of [[address]]. */
 
@@ -16,45 +24,31 @@ export function addressKeys() {
     name: text(DNS_SUBDOMAIN, 'expected a name of lower-case letters, digits, "-" and "."').check(
       z.describe("The name of the VIP. Status and logs show it in place of a Service's namespace and name."),
     ),
-    v4: z
-      .optional(z.string().check(checkText((value) => addressProblem(value, 'v4'))))
-      .check(z.describe('The IPv4 address.')),
-    v6: z
-      .optional(z.string().check(checkText((value) => addressProblem(value, 'v6'))))
-      .check(z.describe('The IPv6 address. Set v4, v6 or both.')),
-    check: z
-      .optional(
-        z.string().check(
-          checkText((value) => {
-            const check = parseCheckUrl(value);
-            return check.ok ? undefined : check.error;
-          }),
-        ),
-      )
-      .check(
-        z.describe(
-          'A health check that lbd runs against this host every second: a URL without a host name, such as "https://:6443/readyz" or "tcp://:53". Only hosts that pass it are eligible for the VIP. Default: no health check.',
-        ),
-      ),
-    timeout: z
-      ._default(
-        z
-          .string()
-          .check(z.regex(DURATION_PATTERN, { error: timeoutError, abort: true }), checkText(timeoutProblem)),
-        DEFAULT_CHECK_TIMEOUT,
-      )
-      .check(
-        z.describe(
-          'The VIP fails over when the health check has not passed for this long, 1s to 5m. Below 5s, lbd checks five times within the timeout. If nothing listens on the port, the VIP fails over immediately.',
-        ),
-      ),
-    spread: z
-      ._default(z.boolean(), false)
-      .check(
-        z.describe(
-          'Make the VIP active-active for TCP connections to the port of the health check: all healthy hosts serve them and reply directly to the clients. An unhealthy host gets no connections and hands the VIP over, because the owner serves all other ports. Set it on every host.',
-        ),
-      ),
+    v4: optional(
+      checkedText((value) => addressProblem(value, 'v4')),
+      'The IPv4 address.',
+    ),
+    v6: optional(
+      checkedText((value) => addressProblem(value, 'v6')),
+      'The IPv6 address. Set v4, v6 or both.',
+    ),
+    check: optional(
+      checkedText((value) => {
+        const check = parseCheckUrl(value);
+        return check.ok ? undefined : check.error;
+      }),
+      'A health check that lbd runs against this host every second: a URL without a host name, such as "https://:6443/readyz" or "tcp://:53". Only hosts that pass it are eligible for the VIP. Default: no health check.',
+    ),
+    timeout: withDefault(
+      durationText(timeoutProblem),
+      DEFAULT_CHECK_TIMEOUT,
+      'The VIP fails over when the health check has not passed for this long, 1s to 5m. Below 5s, lbd checks five times within the timeout. If nothing listens on the port, the VIP fails over immediately.',
+    ),
+    spread: withDefault(
+      z.boolean(),
+      false,
+      'Make the VIP active-active for TCP connections to the port of the health check: all healthy hosts serve them and reply directly to the clients. An unhealthy host gets no connections and hands the VIP over, because the owner serves all other ports. Set it on every host.',
+    ),
     hosts: patterns(
       'Restrict the VIP to these hosts: values of host.name, or patterns with * and ?. If empty, all hosts.',
     ),
@@ -69,10 +63,6 @@ function addressProblem(value: string, family: 'v4' | 'v6'): string | undefined 
   }
   const reason = unusableReason(ip);
   return reason === undefined ? undefined : `${expected} that is usable as a VIP; this one is ${reason}`;
-}
-
-function timeoutError(issue: { readonly input?: unknown }): string {
-  return timeoutProblem(String(issue.input)) ?? '';
 }
 
 function timeoutProblem(value: string): string | undefined {

@@ -2,7 +2,17 @@ import * as z from 'zod/mini';
 import { familyOf, parseIp, parsePrefix } from '../../lib/ip.ts';
 import { communityProblem } from '../community.ts';
 import { parseFineDuration } from '../duration.ts';
-import { absolutePath, checkText, patterns, selector, text, wholeNumber } from './schema-text.ts';
+import {
+  absolutePath,
+  checkedText,
+  listOf,
+  optional,
+  patterns,
+  selector,
+  text,
+  wholeNumber,
+  withDefault,
+} from './schema-text.ts';
 
 /** The keys of [bgp], [[bgp.peer]] and [[bgp.advertise]]. */
 
@@ -32,26 +42,20 @@ const INTERFACE = /^[^\s/:,;@]{1,15}$/;
 function bgpKeys() {
   return {
     asn: asn().check(z.describe('The autonomous system number of this host, 1 to 4294967294.')),
-    router_id: z
-      .optional(z.string().check(checkText(routerIdProblem)))
-      .check(
-        z.describe(
-          'The router ID, written as an IPv4 address and unique within the AS. Default: the IPv4 address of the interface with the default route, or else a number derived from host.name.',
-        ),
-      ),
-    peer: z
-      ._default(z.array(peerSchema()).check(z.maxLength(MAX_PEERS, tooMany(MAX_PEERS, 'peers'))), [])
-      .check(z.describe('The routers to advertise VIPs to. Write one [[bgp.peer]] for each router.')),
-    advertise: z
-      ._default(
-        z.array(z.strictObject(advertiseKeys())).check(z.maxLength(MAX_RULES, tooMany(MAX_RULES, 'rules'))),
-        [],
-      )
-      .check(
-        z.describe(
-          'Rules that control what lbd advertises. For each route and peer, the first matching [[bgp.advertise]] applies. If none matches, lbd advertises routed VIPs without attributes, and does not advertise layer 2 VIPs.',
-        ),
-      ),
+    router_id: optional(
+      checkedText(routerIdProblem),
+      'The router ID, written as an IPv4 address and unique within the AS. Default: the IPv4 address of the interface with the default route, or else a number derived from host.name.',
+    ),
+    peer: withDefault(
+      listOf(peerSchema(), MAX_PEERS, 'peers'),
+      [],
+      'The routers to advertise VIPs to. Write one [[bgp.peer]] for each router.',
+    ),
+    advertise: withDefault(
+      listOf(z.strictObject(advertiseKeys()), MAX_RULES, 'rules'),
+      [],
+      'Rules that control what lbd advertises. For each route and peer, the first matching [[bgp.advertise]] applies. If none matches, lbd advertises routed VIPs without attributes, and does not advertise layer 2 VIPs.',
+    ),
   };
 }
 
@@ -62,83 +66,58 @@ export function peerSchema() {
 
 function peerKeys() {
   return {
-    name: z
-      .optional(text(PEER_NAME, 'expected 1 to 63 letters, digits, "-", "_", "." and ":"'))
-      .check(z.describe('The name of the peer in rules, messages and metrics. Default: its address.')),
-    address: z
-      .optional(z.string().check(checkText(routerProblem)))
-      .check(
-        z.describe(
-          'The address of the router. Default: the default gateway of the host, unless interface is set.',
-        ),
-      ),
-    interface: z
-      .optional(z.string().check(checkText(interfaceProblem)))
-      .check(
-        z.describe(
-          'For unnumbered BGP, instead of address: peer with the router on each matching network interface, which lbd discovers from IPv6 router advertisements.',
-        ),
-      ),
-    gateway: z
-      .optional(z.enum(['v4', 'v6']))
-      .check(
-        z.describe(
-          'Which default gateway to peer with if neither address nor interface is set: "v4" or "v6". Default: the IPv4 gateway, or the IPv6 gateway if there is none.',
-        ),
-      ),
-    port: z._default(wholeNumber(1, 65_535), BGP_PORT).check(z.describe('The TCP port of the router.')),
-    asn: z.optional(asn()).check(z.describe('The expected ASN of the router. Default: any.')),
-    local_asn: z
-      .optional(asn())
-      .check(z.describe('The ASN of this host in this session. Default: asn of [bgp].')),
-    source: z
-      .optional(z.string().check(checkText(sourceProblem)))
-      .check(
-        z.describe(
-          'The source address of the session, or a CIDR prefix that contains it. Default: chosen by the kernel.',
-        ),
-      ),
-    password_file: z
-      .optional(absolutePath())
-      .check(
-        z.describe(
-          'The file with the session password (TCP MD5, RFC 2385). Give it owner root, group lbd and mode 0640; lbd refuses a world-readable file.',
-        ),
-      ),
-    hold_time: z
-      ._default(z.string().check(checkText(holdTimeProblem)), '9s')
-      .check(
-        z.describe(
-          'The BGP hold time, in whole seconds and at least 3s. The session uses the lower of the values that lbd and the router propose.',
-        ),
-      ),
-    bfd: z
-      .optional(z.union([z.string().check(checkText(bfdProblem)), z.boolean()], BFD_EXPECTED))
-      .check(
-        z.describe(
-          'The BFD interval, 50ms to 10s; true means 300ms. The session goes down after three missed packets. Default: BFD is disabled.',
-        ),
-      ),
-    ttl_security: z
-      ._default(z.boolean(), false)
-      .check(z.describe('Reject packets from more than one hop away (GTSM, RFC 5082).')),
-    max_prefixes: z
-      .optional(wholeNumber(1, 1_000_000))
-      .check(
-        z.describe(
-          "The router's prefix limit per address family. Above it, lbd does not advertise the routes of the newest Services. Default: no limit.",
-        ),
-      ),
+    name: optional(
+      text(PEER_NAME, 'expected 1 to 63 letters, digits, "-", "_", "." and ":"'),
+      'The name of the peer in rules, messages and metrics. Default: its address.',
+    ),
+    address: optional(
+      checkedText(routerProblem),
+      'The address of the router. Default: the default gateway of the host, unless interface is set.',
+    ),
+    interface: optional(
+      checkedText(interfaceProblem),
+      'For unnumbered BGP, instead of address: peer with the router on each matching network interface, which lbd discovers from IPv6 router advertisements.',
+    ),
+    gateway: optional(
+      z.enum(['v4', 'v6']),
+      'Which default gateway to peer with if neither address nor interface is set: "v4" or "v6". Default: the IPv4 gateway, or the IPv6 gateway if there is none.',
+    ),
+    port: withDefault(wholeNumber(1, 65_535), BGP_PORT, 'The TCP port of the router.'),
+    asn: optional(asn(), 'The expected ASN of the router. Default: any.'),
+    local_asn: optional(asn(), 'The ASN of this host in this session. Default: asn of [bgp].'),
+    source: optional(
+      checkedText(sourceProblem),
+      'The source address of the session, or a CIDR prefix that contains it. Default: chosen by the kernel.',
+    ),
+    password_file: optional(
+      absolutePath(),
+      'The file with the session password (TCP MD5, RFC 2385). Give it owner root, group lbd and mode 0640; lbd refuses a world-readable file.',
+    ),
+    hold_time: withDefault(
+      checkedText(holdTimeProblem),
+      '9s',
+      'The BGP hold time, in whole seconds and at least 3s. The session uses the lower of the values that lbd and the router propose.',
+    ),
+    bfd: optional(
+      z.union([checkedText(bfdProblem), z.boolean()], BFD_EXPECTED),
+      'The BFD interval, 50ms to 10s; true means 300ms. The session goes down after three missed packets. Default: BFD is disabled.',
+    ),
+    ttl_security: withDefault(
+      z.boolean(),
+      false,
+      'Reject packets from more than one hop away (GTSM, RFC 5082).',
+    ),
+    max_prefixes: optional(
+      wholeNumber(1, 1_000_000),
+      "The router's prefix limit per address family. Above it, lbd does not advertise the routes of the newest Services. Default: no limit.",
+    ),
     hosts: patterns(
       'Restrict the peer to these hosts: values of host.name, or patterns with * and ?. If empty, all hosts.',
     ),
-    node_selector: z
-      .optional(selector())
-      .check(
-        z.describe(
-          'Restrict the peer to nodes with these labels, in the syntax of "kubectl get -l". In a list, any entry may match. If hosts is also set, both must match. Default: all hosts.',
-        ),
-      ),
+    node_selector: optional(
+      selector(),
+      'Restrict the peer to nodes with these labels, in the syntax of "kubectl get -l". In a list, any entry may match. If hosts is also set, both must match. Default: all hosts.',
+    ),
   };
 }
 
@@ -148,71 +127,54 @@ function advertiseKeys() {
       'Apply the rule to the VIPs of these pools: names, or patterns with * and ?. If empty, all VIPs.',
     ),
     peers: patterns('Apply the rule to these peers: names, or patterns with * and ?. If empty, all peers.'),
-    family: z
-      .optional(z.enum(['v4', 'v6']))
-      .check(z.describe('Apply the rule to this address family: "v4" or "v6". Default: both.')),
+    family: optional(
+      z.enum(['v4', 'v6']),
+      'Apply the rule to this address family: "v4" or "v6". Default: both.',
+    ),
     hosts: patterns(
       'Apply the rule on these hosts: values of host.name, or patterns with * and ?. If empty, all hosts.',
     ),
-    node_selector: z
-      .optional(selector())
-      .check(
-        z.describe(
-          'Apply the rule on nodes with these labels, in the syntax of "kubectl get -l". In a list, any entry may match. If hosts is also set, both must match. Default: all hosts.',
-        ),
-      ),
-    service_selector: z
-      .optional(selector())
-      .check(
-        z.describe(
-          'Apply the rule to Services with these labels, in the syntax of "kubectl get -l". In a list, any entry may match. Default: all routes.',
-        ),
-      ),
-    communities: z
-      ._default(
-        z
-          .array(z.string().check(checkText(communityProblem)))
-          .check(z.maxLength(MAX_COMMUNITIES, tooMany(MAX_COMMUNITIES, 'communities'))),
-        [],
-      )
-      .check(
-        z.describe(
-          'Communities to attach: standard ones such as "64512:100", large ones such as "64512:1:2", or well-known ones such as "no-export", "no-peer", "blackhole" and "graceful-shutdown".',
-        ),
-      ),
-    med: z
-      .optional(wholeNumber(0, MAX_U32))
-      .check(z.describe('MULTI_EXIT_DISC. Routers prefer the path into this AS with the lowest value.')),
-    local_pref: z
-      .optional(wholeNumber(0, MAX_U32))
-      .check(z.describe('LOCAL_PREF, for iBGP peers only. Routers prefer the highest value.')),
-    prepend: z
-      ._default(wholeNumber(0, 10), 0)
-      .check(
-        z.describe(
-          "How many extra times to prepend this host's ASN to the AS path, for eBGP peers only. Routers prefer shorter paths.",
-        ),
-      ),
-    weight: z
-      .optional(z.enum(['endpoints']))
-      .check(
-        z.describe(
-          'With "endpoints", lbd advertises the number of ready endpoints on this host as link bandwidth, so that routers can use weighted ECMP. Applies to Services with externalTrafficPolicy Local.',
-        ),
-      ),
-    local: z
-      ._default(z.boolean(), false)
-      .check(z.describe('Also apply the rule to layer 2 VIPs. Only the owner of such a VIP advertises it.')),
-    withhold: z._default(z.boolean(), false).check(z.describe('Do not advertise the matching routes.')),
+    node_selector: optional(
+      selector(),
+      'Apply the rule on nodes with these labels, in the syntax of "kubectl get -l". In a list, any entry may match. If hosts is also set, both must match. Default: all hosts.',
+    ),
+    service_selector: optional(
+      selector(),
+      'Apply the rule to Services with these labels, in the syntax of "kubectl get -l". In a list, any entry may match. Default: all routes.',
+    ),
+    communities: withDefault(
+      listOf(checkedText(communityProblem), MAX_COMMUNITIES, 'communities'),
+      [],
+      'Communities to attach: standard ones such as "64512:100", large ones such as "64512:1:2", or well-known ones such as "no-export", "no-peer", "blackhole" and "graceful-shutdown".',
+    ),
+    med: optional(
+      wholeNumber(0, MAX_U32),
+      'MULTI_EXIT_DISC. Routers prefer the path into this AS with the lowest value.',
+    ),
+    local_pref: optional(
+      wholeNumber(0, MAX_U32),
+      'LOCAL_PREF, for iBGP peers only. Routers prefer the highest value.',
+    ),
+    prepend: withDefault(
+      wholeNumber(0, 10),
+      0,
+      "How many extra times to prepend this host's ASN to the AS path, for eBGP peers only. Routers prefer shorter paths.",
+    ),
+    weight: optional(
+      z.enum(['endpoints']),
+      'With "endpoints", lbd advertises the number of ready endpoints on this host as link bandwidth, so that routers can use weighted ECMP. Applies to Services with externalTrafficPolicy Local.',
+    ),
+    local: withDefault(
+      z.boolean(),
+      false,
+      'Also apply the rule to layer 2 VIPs. Only the owner of such a VIP advertises it.',
+    ),
+    withhold: withDefault(z.boolean(), false, 'Do not advertise the matching routes.'),
   };
 }
 
 function asn() {
   return wholeNumber(1, LAST_ASN);
-}
-
-function tooMany(max: number, what: string): string {
-  return `expected at most ${max} ${what}`;
 }
 
 function ipProblem(value: string): string | undefined {

@@ -1,5 +1,14 @@
 import * as z from 'zod/mini';
-import { absolutePath, checkText, DNS_SUBDOMAIN, text, wholeNumber } from './schema-text.ts';
+import {
+  absolutePath,
+  checkText,
+  DNS_SUBDOMAIN,
+  listOf,
+  optional,
+  text,
+  wholeNumber,
+  withDefault,
+} from './schema-text.ts';
 
 /** The keys of [[ipam]]. */
 
@@ -29,37 +38,30 @@ export function registerKeys() {
         checkText(urlProblem),
         z.describe('The base URL of the server, such as "https://netbox.example.com".'),
       ),
-    token_file: z
-      .optional(absolutePath())
-      .check(
-        z.describe(
-          'The file with the API token, which NetBox requires. Give it owner root, group lbd and mode 0640; lbd refuses a world-readable file.',
-        ),
-      ),
+    token_file: optional(
+      absolutePath(),
+      'The file with the API token, which NetBox requires. Give it owner root, group lbd and mode 0640; lbd refuses a world-readable file.',
+    ),
     owner: text(OWNER, 'expected 1 to 40 letters, digits, "-", "_" and "."').check(
       z.describe('Identifies the records of this cluster. Use a different owner for each cluster.'),
     ),
-    ca_file: z
-      .optional(absolutePath())
-      .check(
-        z.describe(
-          "The file with the CA certificates (PEM) that verify the server's certificate. Default: the public CAs.",
-        ),
-      ),
-    vrf: z
-      .optional(wholeNumber(1, MAX_ID))
-      .check(z.describe('The ID of the NetBox VRF that contains the addresses. Default: the global table.')),
-    tenant: z
-      .optional(text(SLUG, 'expected the slug of a tenant'))
-      .check(z.describe('The slug of the NetBox tenant for new records.')),
-    tags: z
-      ._default(
-        z
-          .array(text(SLUG, 'expected the slug of a tag'))
-          .check(z.maxLength(MAX_TAGS, `expected at most ${MAX_TAGS} tags`)),
-        [],
-      )
-      .check(z.describe('The slugs of the NetBox tags for new records.')),
+    ca_file: optional(
+      absolutePath(),
+      "The file with the CA certificates (PEM) that verify the server's certificate. Default: the public CAs.",
+    ),
+    vrf: optional(
+      wholeNumber(1, MAX_ID),
+      'The ID of the NetBox VRF that contains the addresses. Default: the global table.',
+    ),
+    tenant: optional(
+      text(SLUG, 'expected the slug of a tenant'),
+      'The slug of the NetBox tenant for new records.',
+    ),
+    tags: withDefault(
+      listOf(text(SLUG, 'expected the slug of a tag'), MAX_TAGS, 'tags'),
+      [],
+      'The slugs of the NetBox tags for new records.',
+    ),
   };
 }
 

@@ -3,7 +3,17 @@ import { parseIp } from '../../lib/ip.ts';
 import { DEFAULT_KEY_FILE } from '../defaults.ts';
 import { FINE_DURATION_PATTERN, formatFineDuration, parseFineDuration } from '../duration.ts';
 import { parseSeed } from '../seed.ts';
-import { absolutePath, checkText, prefixProblem, text, wholeNumber } from './schema-text.ts';
+import {
+  absolutePath,
+  checkedText,
+  checkText,
+  listOf,
+  optional,
+  prefixProblem,
+  text,
+  wholeNumber,
+  withDefault,
+} from './schema-text.ts';
 
 /** The keys of [gossip] and [gossip.timing]. */
 
@@ -16,89 +26,90 @@ const LABEL = /^[\x21-\x7e]{1,63}$/;
 
 export function gossipKeys() {
   return {
-    seeds: z
-      ._default(listOf(z.string().check(checkText(seedProblem)), MAX_SEEDS, 'seeds'), [])
-      .check(
-        z.describe(
-          'Hosts to contact in order to join the cluster: IP addresses or DNS names, optionally with a port. lbd keeps retrying, so they need not be up.',
-        ),
-      ),
-    discover: z
-      ._default(z.enum(['none', 'kubernetes']), 'none')
-      .check(
-        z.describe(
-          'Additional discovery: "kubernetes" also contacts the InternalIP of every Node, "none" uses only the seeds.',
-        ),
-      ),
-    port: z
-      ._default(wholeNumber(1, 65_535), DEFAULT_GOSSIP_PORT)
-      .check(z.describe('The UDP and TCP port for gossip, the same on all hosts.')),
-    bind: z
-      ._default(listOf(z.string().check(checkText(bindProblem)), MAX_ADDRESSES, 'addresses'), [])
-      .check(
-        z.describe(
-          'The addresses of this host to listen on, as IP addresses or CIDR prefixes. If empty, all. The host owns no VIPs in a subnet where it does not listen.',
-        ),
-      ),
-    label: z
-      ._default(text(LABEL, 'expected 1 to 63 ASCII characters, without spaces'), 'default')
-      .check(z.describe('The name of the cluster. Hosts with different labels ignore each other.')),
-    key_file: z
-      ._default(absolutePath(), DEFAULT_KEY_FILE)
-      .check(z.describe('The file with the gossip keys of the cluster, see "lbctl keygen". Keep it secret.')),
-    insecure: z
-      ._default(z.boolean(), false)
-      .check(z.describe('Run gossip without keys. Anyone who can reach the port can then take over VIPs.')),
-    allow: z
-      ._default(listOf(z.string().check(checkText(prefixProblem)), MAX_ADDRESSES, 'prefixes'), [])
-      .check(z.describe('Accept gossip packets only from these CIDR prefixes. If empty, from any address.')),
-    profile: z
-      ._default(z.enum(['lan', 'fast', 'wan']), 'lan')
-      .check(
-        z.describe(
-          'The timer profile: "lan" for one switched network, "fast" for a lightly loaded one, "wan" for hosts that are tens of milliseconds apart.',
-        ),
-      ),
-    weight: z
-      ._default(wholeNumber(1, 1_000), 100)
-      .check(z.describe("This host's share of the VIPs, relative to the weights of the other hosts.")),
-    isolation: z
-      ._default(z.enum(['auto', 'release', 'hold']), 'auto')
-      .check(
-        z.describe(
-          'What an isolated host does with its VIPs: "release" or "hold" them. "auto" releases them if the cluster has ever had three or more hosts.',
-        ),
-      ),
-    reference: z
-      .optional(listOf(ipText(), MAX_ADDRESSES, 'addresses'))
-      .check(
-        z.describe(
-          'Addresses to probe with ARP or NDP when no other host is reachable. A reply shows that this host is not isolated. [] disables these probes. Default: the gateway of each subnet.',
-        ),
-      ),
-    drain_on_stop: z
-      ._default(z.boolean(), true)
-      .check(z.describe('Hand the VIPs over to other hosts before lbd stops. A restart does not move them.')),
-    preempt: z
-      ._default(z.boolean(), false)
-      .check(z.describe('Run "lbctl rebalance" automatically, for example when a host rejoins.')),
-    exclude_labelled_nodes: z
-      ._default(z.union([z.boolean(), z.literal('last')], 'expected true, false or "last"'), 'last')
-      .check(
-        z.describe(
-          'How to treat a Node with the label node.kubernetes.io/exclude-from-external-load-balancers. With "last", it owns only VIPs for which no other host is eligible. With true, it owns none. With false, the label is ignored.',
-        ),
-      ),
-    exclude_network_unavailable: z
-      ._default(z.boolean(), true)
-      .check(z.describe('Keep VIPs off Nodes with the condition NetworkUnavailable.')),
-    exclude_not_ready: z
-      ._default(z.boolean(), false)
-      .check(
-        z.describe(
-          'Move VIPs off a host when its Node has been NotReady for 30 s, or has the taint node.kubernetes.io/out-of-service. See docs/high-availability.md.',
-        ),
-      ),
+    seeds: withDefault(
+      listOf(checkedText(seedProblem), MAX_SEEDS, 'seeds'),
+      [],
+      'Hosts to contact in order to join the cluster: IP addresses or DNS names, optionally with a port. lbd keeps retrying, so they need not be up.',
+    ),
+    discover: withDefault(
+      z.enum(['none', 'kubernetes']),
+      'none',
+      'Additional discovery: "kubernetes" also contacts the InternalIP of every Node, "none" uses only the seeds.',
+    ),
+    port: withDefault(
+      wholeNumber(1, 65_535),
+      DEFAULT_GOSSIP_PORT,
+      'The UDP and TCP port for gossip, the same on all hosts.',
+    ),
+    bind: withDefault(
+      listOf(checkedText(bindProblem), MAX_ADDRESSES, 'addresses'),
+      [],
+      'The addresses of this host to listen on, as IP addresses or CIDR prefixes. If empty, all. The host owns no VIPs in a subnet where it does not listen.',
+    ),
+    label: withDefault(
+      text(LABEL, 'expected 1 to 63 ASCII characters, without spaces'),
+      'default',
+      'The name of the cluster. Hosts with different labels ignore each other.',
+    ),
+    key_file: withDefault(
+      absolutePath(),
+      DEFAULT_KEY_FILE,
+      'The file with the gossip keys of the cluster, see "lbctl keygen". Keep it secret.',
+    ),
+    insecure: withDefault(
+      z.boolean(),
+      false,
+      'Run gossip without keys. Anyone who can reach the port can then take over VIPs.',
+    ),
+    allow: withDefault(
+      listOf(checkedText(prefixProblem), MAX_ADDRESSES, 'prefixes'),
+      [],
+      'Accept gossip packets only from these CIDR prefixes. If empty, from any address.',
+    ),
+    profile: withDefault(
+      z.enum(['lan', 'fast', 'wan']),
+      'lan',
+      'The timer profile: "lan" for one switched network, "fast" for a lightly loaded one, "wan" for hosts that are tens of milliseconds apart.',
+    ),
+    weight: withDefault(
+      wholeNumber(1, 1_000),
+      100,
+      "This host's share of the VIPs, relative to the weights of the other hosts.",
+    ),
+    isolation: withDefault(
+      z.enum(['auto', 'release', 'hold']),
+      'auto',
+      'What an isolated host does with its VIPs: "release" or "hold" them. "auto" releases them if the cluster has ever had three or more hosts.',
+    ),
+    reference: optional(
+      listOf(ipText(), MAX_ADDRESSES, 'addresses'),
+      'Addresses to probe with ARP or NDP when no other host is reachable. A reply shows that this host is not isolated. [] disables these probes. Default: the gateway of each subnet.',
+    ),
+    drain_on_stop: withDefault(
+      z.boolean(),
+      true,
+      'Hand the VIPs over to other hosts before lbd stops. A restart does not move them.',
+    ),
+    preempt: withDefault(
+      z.boolean(),
+      false,
+      'Run "lbctl rebalance" automatically, for example when a host rejoins.',
+    ),
+    exclude_labelled_nodes: withDefault(
+      z.union([z.boolean(), z.literal('last')], 'expected true, false or "last"'),
+      'last',
+      'How to treat a Node with the label node.kubernetes.io/exclude-from-external-load-balancers. With "last", it owns only VIPs for which no other host is eligible. With true, it owns none. With false, the label is ignored.',
+    ),
+    exclude_network_unavailable: withDefault(
+      z.boolean(),
+      true,
+      'Keep VIPs off Nodes with the condition NetworkUnavailable.',
+    ),
+    exclude_not_ready: withDefault(
+      z.boolean(),
+      false,
+      'Move VIPs off a host when its Node has been NotReady for 30 s, or has the taint node.kubernetes.io/out-of-service. See docs/high-availability.md.',
+    ),
     timing: z
       .prefault(z.strictObject(timingKeys()), {})
       .check(
@@ -339,18 +350,10 @@ function fineDuration({ min, max }: Knob) {
   );
 }
 
-function listOf<Element extends z.ZodMiniType>(element: Element, max: number, what: string) {
-  return z.array(element).check(z.maxLength(max, `expected at most ${max} ${what}`));
-}
-
 function ipText() {
-  return z
-    .string()
-    .check(
-      checkText((value) =>
-        parseIp(value) === undefined ? 'expected an address such as 192.0.2.1' : undefined,
-      ),
-    );
+  return checkedText((value) =>
+    parseIp(value) === undefined ? 'expected an address such as 192.0.2.1' : undefined,
+  );
 }
 
 function bindProblem(value: string): string | undefined {

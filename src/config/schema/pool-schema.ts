@@ -2,15 +2,19 @@ import * as z from 'zod/mini';
 import { parseRange } from '../../lib/ip.ts';
 import { MAX_PREFERENCES } from '../../lib/label-selector.ts';
 import { DEFAULT_MAX_LEASES, DEFAULT_POOL, HOST_KEYWORD } from '../defaults.ts';
-import { DURATION_PATTERN, parseDuration } from '../duration.ts';
+import { parseDuration } from '../duration.ts';
 import {
-  checkText,
+  checkedText,
   DNS_SUBDOMAIN,
+  durationText,
   interfaceRules,
   ipProblem,
+  listOf,
+  optional,
   selector,
   text,
   wholeNumber,
+  withDefault,
 } from './schema-text.ts';
 
 /** The keys of [[pool]]. */
@@ -32,195 +36,119 @@ const SERVICE_KEY =
 
 /** The schema of a list of namespace names or patterns. */
 export function namespaceList() {
-  return z
-    .array(text(NAMESPACE_PATTERN, 'expected the name of a namespace, or a pattern such as "shop-*"'))
-    .check(z.maxLength(MAX_NAMESPACES, `expected at most ${MAX_NAMESPACES} names`));
+  return listOf(
+    text(NAMESPACE_PATTERN, 'expected the name of a namespace, or a pattern such as "shop-*"'),
+    MAX_NAMESPACES,
+    'names',
+  );
 }
 
 export function poolKeys() {
   return {
-    name: z
-      ._default(
-        text(DNS_SUBDOMAIN, 'expected a name of lower-case letters, digits, "-" and "."'),
-        DEFAULT_POOL,
-      )
-      .check(z.describe('The name of the pool. A Service requests it with the annotation lbd.io/pool.')),
-    addresses: z
-      .optional(
-        addressList(poolAddressProblem).check(z.minLength(1, 'expected at least one prefix or range')),
-      )
-      .check(
-        z.describe(
-          'IPv4 and IPv6 addresses: CIDR prefixes, ranges "first-last" or single addresses. Pools must not overlap. An entry such as "::1:0/112" follows the network\'s current IPv6 prefix. With ["host"], Services share the host\'s own address in a single-node cluster.',
-        ),
-      ),
-    exclude: z
-      ._default(addressList(), [])
-      .check(
-        z.describe(
-          'Addresses of the pool that lbd does not allocate, as prefixes, ranges or single addresses. A Service that already has one keeps it.',
-        ),
-      ),
-    avoid_buggy_ips: z
-      ._default(z.boolean(), false)
-      .check(
-        z.describe(
-          'Do not allocate IPv4 addresses that end in .0 or .255, which some old network devices block.',
-        ),
-      ),
-    auto_assign: z
-      ._default(z.boolean(), true)
-      .check(z.describe('Use this pool for Services that do not request a pool.')),
-    namespaces: z
-      ._default(namespaceList(), [])
-      .check(
-        z.describe(
-          'Restrict the pool to Services in these namespaces: names, or patterns with * and ?. If empty, all namespaces.',
-        ),
-      ),
-    namespace_selector: z
-      .optional(selector())
-      .check(
-        z.describe(
-          'Restrict the pool to namespaces with these labels, in the syntax of "kubectl get -l". In a list, any entry may match. If namespaces is also set, matching either key is enough.',
-        ),
-      ),
-    service_selector: z
-      .optional(selector())
-      .check(
-        z.describe(
-          'Restrict the pool to Services with these labels, in the syntax of "kubectl get -l". In a list, any entry may match.',
-        ),
-      ),
-    confine: z
-      ._default(z.boolean(), false)
-      .check(
-        z.describe(
-          'Prevent the namespaces that this pool selects, with namespaces or namespace_selector, from using pools that are open to all namespaces.',
-        ),
-      ),
-    max_per_namespace: z
-      .optional(wholeNumber(1, MOST_PER_NAMESPACE))
-      .check(
-        z.describe(
-          'The maximum number of VIPs per address family that one namespace can get from this pool. Default: no limit.',
-        ),
-      ),
-    share: z
-      ._default(z.enum(['all', 'namespace', 'none']), 'all')
-      .check(
-        z.describe(
-          'Which Services with the same lbd.io/sharing-key may share a VIP: "all", only those in the same "namespace", or "none".',
-        ),
-      ),
-    keep_released: z
-      ._default(
-        z.union(
-          [
-            z
-              .string()
-              .check(z.regex(DURATION_PATTERN, { error: keepError, abort: true }), checkText(keepProblem)),
-            z.literal(0),
-          ],
-          'expected a duration such as "1h", or 0',
-        ),
-        0,
-      )
-      .check(
-        z.describe(
-          'How long a released VIP stays reserved for a new Service with the same namespace and name, at most 720h. With 0, it is free immediately.',
-        ),
-      ),
-    spread: z
-      .optional(z.boolean())
-      .check(
-        z.describe(
-          'Make the layer 2 VIPs of this pool active-active. Default: the value of spread in [local].',
-        ),
-      ),
-    multi: z
-      ._default(z.boolean(), false)
-      .check(
-        z.describe(
-          'Allocate one VIP from each prefix or range of the pool to every Service, for hosts in several subnets. This allows at most 16 entries. The annotation lbd.io/multi sets it for one Service.',
-        ),
-      ),
-    order: z
-      ._default(z.enum(['lowest', 'balanced']), 'lowest')
-      .check(
-        z.describe(
-          'The allocation order: "lowest" picks the lowest free address of the pool, "balanced" picks from the least used prefix or range.',
-        ),
-      ),
-    ipam: z
-      .optional(text(DNS_SUBDOMAIN, 'expected "dhcp" or the name of an [[ipam]]'))
-      .check(
-        z.describe(
-          'The name of the [[ipam]] in which lbd records the VIPs of this pool. lbd skips addresses that are in use there. With "dhcp", lbd leases each VIP from a DHCP server and accepts only leases within the pool. Default: none.',
-        ),
-      ),
-    max_leases: z
-      .optional(wholeNumber(1, MOST_LEASES))
-      .check(
-        z.describe(
-          `With ipam = "dhcp": the maximum number of leases for this pool, 1 to 1000. Default: ${DEFAULT_MAX_LEASES}.`,
-        ),
-      ),
-    cilium_lb_ipam: z
-      .optional(z.enum(['none']))
-      .check(
-        z.describe(
-          'With addresses = ["host"] on Cilium: "none" confirms that Cilium runs with defaultLBServiceIPAM=none. Until it is set, new Services get no VIP from the pool. Default: not confirmed.',
-        ),
-      ),
-    interfaces: z
-      ._default(interfaceRules(), [])
-      .check(
-        z.describe(
-          'The network interfaces for the VIPs of this pool, in the same format as in [local]. If empty, those of [local] apply.',
-        ),
-      ),
-    node_selector: z
-      .optional(selector())
-      .check(
-        z.describe(
-          'Serve the VIPs of the pool only from nodes with these labels, in the syntax of "kubectl get -l". In a list, any entry may match. Default: all hosts.',
-        ),
-      ),
-    prefer_nodes: z
-      .optional(selector(MAX_PREFERENCES))
-      .check(
-        z.describe(
-          'Up to 16 label selectors, in order of preference. Matching nodes serve the VIPs of the pool while they are available; otherwise any eligible node does. Requires [gossip]. Default: no preference.',
-        ),
-      ),
-    aggregate: z
-      .optional(z.strictObject(aggregateKeys()))
-      .check(
-        z.describe(
-          'Advertise aggregate prefixes instead of one host route per routed VIP. Routers then send the traffic for the whole prefix to the lbd hosts.',
-        ),
-      ),
-    reserve: z
-      .optional(reservations())
-      .check(
-        z.describe(
-          'Addresses of the pool that are reserved for specific Services, which need not exist yet. Other Services cannot get them.',
-        ),
-      ),
+    name: withDefault(
+      text(DNS_SUBDOMAIN, 'expected a name of lower-case letters, digits, "-" and "."'),
+      DEFAULT_POOL,
+      'The name of the pool. A Service requests it with the annotation lbd.io/pool.',
+    ),
+    addresses: optional(
+      addressList(poolAddressProblem).check(z.minLength(1, 'expected at least one prefix or range')),
+      'IPv4 and IPv6 addresses: CIDR prefixes, ranges "first-last" or single addresses. Pools must not overlap. An entry such as "::1:0/112" follows the network\'s current IPv6 prefix. With ["host"], Services share the host\'s own address in a single-node cluster.',
+    ),
+    exclude: withDefault(
+      addressList(),
+      [],
+      'Addresses of the pool that lbd does not allocate, as prefixes, ranges or single addresses. A Service that already has one keeps it.',
+    ),
+    avoid_buggy_ips: withDefault(
+      z.boolean(),
+      false,
+      'Do not allocate IPv4 addresses that end in .0 or .255, which some old network devices block.',
+    ),
+    auto_assign: withDefault(z.boolean(), true, 'Use this pool for Services that do not request a pool.'),
+    namespaces: withDefault(
+      namespaceList(),
+      [],
+      'Restrict the pool to Services in these namespaces: names, or patterns with * and ?. If empty, all namespaces.',
+    ),
+    namespace_selector: optional(
+      selector(),
+      'Restrict the pool to namespaces with these labels, in the syntax of "kubectl get -l". In a list, any entry may match. If namespaces is also set, matching either key is enough.',
+    ),
+    service_selector: optional(
+      selector(),
+      'Restrict the pool to Services with these labels, in the syntax of "kubectl get -l". In a list, any entry may match.',
+    ),
+    confine: withDefault(
+      z.boolean(),
+      false,
+      'Prevent the namespaces that this pool selects, with namespaces or namespace_selector, from using pools that are open to all namespaces.',
+    ),
+    max_per_namespace: optional(
+      wholeNumber(1, MOST_PER_NAMESPACE),
+      'The maximum number of VIPs per address family that one namespace can get from this pool. Default: no limit.',
+    ),
+    share: withDefault(
+      z.enum(['all', 'namespace', 'none']),
+      'all',
+      'Which Services with the same lbd.io/sharing-key may share a VIP: "all", only those in the same "namespace", or "none".',
+    ),
+    keep_released: withDefault(
+      z.union([durationText(keepProblem), z.literal(0)], 'expected a duration such as "1h", or 0'),
+      0,
+      'How long a released VIP stays reserved for a new Service with the same namespace and name, at most 720h. With 0, it is free immediately.',
+    ),
+    spread: optional(
+      z.boolean(),
+      'Make the layer 2 VIPs of this pool active-active. Default: the value of spread in [local].',
+    ),
+    multi: withDefault(
+      z.boolean(),
+      false,
+      'Allocate one VIP from each prefix or range of the pool to every Service, for hosts in several subnets. This allows at most 16 entries. The annotation lbd.io/multi sets it for one Service.',
+    ),
+    order: withDefault(
+      z.enum(['lowest', 'balanced']),
+      'lowest',
+      'The allocation order: "lowest" picks the lowest free address of the pool, "balanced" picks from the least used prefix or range.',
+    ),
+    ipam: optional(
+      text(DNS_SUBDOMAIN, 'expected "dhcp" or the name of an [[ipam]]'),
+      'The name of the [[ipam]] in which lbd records the VIPs of this pool. lbd skips addresses that are in use there. With "dhcp", lbd leases each VIP from a DHCP server and accepts only leases within the pool. Default: none.',
+    ),
+    max_leases: optional(
+      wholeNumber(1, MOST_LEASES),
+      `With ipam = "dhcp": the maximum number of leases for this pool, 1 to 1000. Default: ${DEFAULT_MAX_LEASES}.`,
+    ),
+    cilium_lb_ipam: optional(
+      z.enum(['none']),
+      'With addresses = ["host"] on Cilium: "none" confirms that Cilium runs with defaultLBServiceIPAM=none. Until it is set, new Services get no VIP from the pool. Default: not confirmed.',
+    ),
+    interfaces: withDefault(
+      interfaceRules(),
+      [],
+      'The network interfaces for the VIPs of this pool, in the same format as in [local]. If empty, those of [local] apply.',
+    ),
+    node_selector: optional(
+      selector(),
+      'Serve the VIPs of the pool only from nodes with these labels, in the syntax of "kubectl get -l". In a list, any entry may match. Default: all hosts.',
+    ),
+    prefer_nodes: optional(
+      selector(MAX_PREFERENCES),
+      'Up to 16 label selectors, in order of preference. Matching nodes serve the VIPs of the pool while they are available; otherwise any eligible node does. Requires [gossip]. Default: no preference.',
+    ),
+    aggregate: optional(
+      z.strictObject(aggregateKeys()),
+      'Advertise aggregate prefixes instead of one host route per routed VIP. Routers then send the traffic for the whole prefix to the lbd hosts.',
+    ),
+    reserve: optional(
+      reservations(),
+      'Addresses of the pool that are reserved for specific Services, which need not exist yet. Other Services cannot get them.',
+    ),
   };
 }
 
 function addressList(problemOf = addressesProblem) {
-  return z
-    .array(z.string().check(checkText(problemOf)))
-    .check(
-      z.maxLength(MAX_ADDRESSES_PER_POOL, `expected at most ${MAX_ADDRESSES_PER_POOL} prefixes and ranges`),
-    );
-}
-
-function keepError(issue: { readonly input?: unknown }): string {
-  return keepProblem(String(issue.input)) ?? '';
+  return listOf(checkedText(problemOf), MAX_ADDRESSES_PER_POOL, 'prefixes and ranges');
 }
 
 function keepProblem(value: string): string | undefined {
@@ -234,7 +162,7 @@ function reservations() {
     .record(
       text(SERVICE_KEY, 'expected the namespace and name of a Service such as "shop/web"'),
       z
-        .array(z.string().check(checkText(ipProblem)))
+        .array(checkedText(ipProblem))
         .check(
           z.minLength(1, 'expected at least one address'),
           z.maxLength(MOST_ADDRESSES_OF_SERVICE, `expected at most ${MOST_ADDRESSES_OF_SERVICE} addresses`),
@@ -253,12 +181,11 @@ function reservations() {
 
 function aggregateKeys() {
   return {
-    v4: z
-      .optional(wholeNumber(8, 32))
-      .check(z.describe('The length of the IPv4 prefixes, 8 to 32. Default: one route per VIP.')),
-    v6: z
-      .optional(wholeNumber(16, 128))
-      .check(z.describe('The length of the IPv6 prefixes, 16 to 128. Default: one route per VIP.')),
+    v4: optional(wholeNumber(8, 32), 'The length of the IPv4 prefixes, 8 to 32. Default: one route per VIP.'),
+    v6: optional(
+      wholeNumber(16, 128),
+      'The length of the IPv6 prefixes, 16 to 128. Default: one route per VIP.',
+    ),
   };
 }
 

@@ -1,6 +1,7 @@
 import * as z from 'zod/mini';
 import { parseIp, parsePrefix } from '../../lib/ip.ts';
 import { parseLabelSelector } from '../../lib/label-selector.ts';
+import { DURATION_PATTERN } from '../duration.ts';
 
 /** Building blocks of the schema, with error messages that say what was expected. */
 
@@ -34,6 +35,35 @@ export function checkText(problem: (value: string) => string | undefined) {
   });
 }
 
+/** A string that `problem` validates. */
+export function checkedText(problem: (value: string) => string | undefined) {
+  return z.string().check(checkText(problem));
+}
+
+/** A duration such as "30s". `problem` validates it, and also words the error for a string that is no duration. */
+export function durationText(problem: (value: string) => string | undefined) {
+  const error = (issue: { input?: unknown }) => problem(String(issue.input)) ?? '';
+  return z.string().check(z.regex(DURATION_PATTERN, { error, abort: true }), checkText(problem));
+}
+
+/** A documented key that may be absent. */
+export function optional<Schema extends z.ZodMiniType>(schema: Schema, description: string) {
+  return z.optional(schema).check(z.describe(description));
+}
+
+/** A documented key with a default value. */
+export function withDefault<Schema extends z.ZodMiniType>(
+  schema: Schema,
+  value: z.core.util.NoUndefined<z.output<Schema>>,
+  description: string,
+) {
+  return z._default(schema, value).check(z.describe(description));
+}
+
+export function listOf<Element extends z.ZodMiniType>(element: Element, max: number, noun: string) {
+  return z.array(element).check(z.maxLength(max, `expected at most ${max} ${noun}`));
+}
+
 /** An integer from `min` to `max`. The message names these limits, also for a float. */
 export function wholeNumber(min: number, max: number) {
   const expected = `expected a whole number from ${min} to ${max}`;
@@ -42,26 +72,21 @@ export function wholeNumber(min: number, max: number) {
 
 /** A list of network interfaces: names, patterns, or prefixes that contain their subnet. */
 export function interfaceRules() {
-  return z
-    .array(z.string().check(checkText(interfaceProblem)))
-    .check(z.maxLength(MAX_INTERFACES, `expected at most ${MAX_INTERFACES} names`));
+  return listOf(checkedText(interfaceProblem), MAX_INTERFACES, 'names');
 }
 
 /** The schema of a list of names or glob patterns, empty by default. */
 export function patterns(description: string) {
-  return z
-    ._default(
-      z
-        .array(text(NAME_PATTERN, 'expected a name, or a pattern with * and ?'))
-        .check(z.maxLength(MAX_PATTERNS, `expected at most ${MAX_PATTERNS} names`)),
-      [],
-    )
-    .check(z.describe(description));
+  return withDefault(
+    listOf(text(NAME_PATTERN, 'expected a name, or a pattern with * and ?'), MAX_PATTERNS, 'names'),
+    [],
+    description,
+  );
 }
 
 /** A label selector, or a list of them. */
 export function selector(most = MAX_SELECTORS) {
-  const one = z.string().check(checkText(selectorProblem));
+  const one = checkedText(selectorProblem);
   const several = z
     .array(one)
     .check(

@@ -2,7 +2,7 @@ import * as z from 'zod/mini';
 import { COMPAT_PROJECTS } from '../../lib/compat.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import { DEFAULT_KUBECONFIG, DEFAULT_SOCKET } from '../defaults.ts';
-import { DURATION_PATTERN, parseDuration } from '../duration.ts';
+import { parseDuration } from '../duration.ts';
 import { parseSeed } from '../seed.ts';
 import { addressKeys, MAX_STATIC_ADDRESSES } from './address-schema.ts';
 import { bgpSchema } from './bgp-schema.ts';
@@ -11,15 +11,20 @@ import { gossipKeys } from './gossip-schema.ts';
 import { namespaceList, poolKeys } from './pool-schema.ts';
 import {
   absolutePath,
+  checkedText,
   checkText,
   DNS_LABEL,
   DNS_SUBDOMAIN,
+  durationText,
   interfaceProblem,
   interfaceRules,
   ipProblem,
+  listOf,
   MAX_INTERFACES,
+  optional,
   prefixProblem,
   text,
+  withDefault,
 } from './schema-text.ts';
 import { virtualKeys } from './virtual-schema.ts';
 
@@ -57,56 +62,30 @@ function createConfigSchema() {
   return z.strictObject({
     host: section('The names of this host.', hostKeys()),
     kubernetes: section('Access to the Kubernetes API, and which Services lbd handles.', kubernetesKeys()),
-    pool: z
-      ._default(
-        z
-          .array(z.strictObject(poolKeys()))
-          .check(z.maxLength(MAX_POOLS, `expected at most ${MAX_POOLS} pools`)),
-        [],
-      )
-      .check(
-        z.describe('The addresses for Services. Each [[pool]] is an IP pool from which lbd allocates VIPs.'),
-      ),
-    address: z
-      ._default(
-        z
-          .array(z.strictObject(addressKeys()))
-          .check(z.maxLength(MAX_STATIC_ADDRESSES, `expected at most ${MAX_STATIC_ADDRESSES} tables`)),
-        [],
-      )
-      .check(
-        z.describe(
-          'Static VIPs that do not belong to a Service, such as the control plane VIP. They work while the Kubernetes API is unreachable. Use the same tables on every host.',
-        ),
-      ),
-    ipam: z
-      ._default(
-        z
-          .array(z.strictObject(registerKeys()))
-          .check(z.maxLength(MAX_REGISTERS, `expected at most ${MAX_REGISTERS} tables`)),
-        [],
-      )
-      .check(
-        z.describe(
-          'External IPAM systems, such as NetBox. lbd checks an address there before it allocates it, and records its VIPs there. Write one [[ipam]] for each system.',
-        ),
-      ),
+    pool: withDefault(
+      listOf(z.strictObject(poolKeys()), MAX_POOLS, 'pools'),
+      [],
+      'The addresses for Services. Each [[pool]] is an IP pool from which lbd allocates VIPs.',
+    ),
+    address: withDefault(
+      listOf(z.strictObject(addressKeys()), MAX_STATIC_ADDRESSES, 'tables'),
+      [],
+      'Static VIPs that do not belong to a Service, such as the control plane VIP. They work while the Kubernetes API is unreachable. Use the same tables on every host.',
+    ),
+    ipam: withDefault(
+      listOf(z.strictObject(registerKeys()), MAX_REGISTERS, 'tables'),
+      [],
+      'External IPAM systems, such as NetBox. lbd checks an address there before it allocates it, and records its VIPs there. Write one [[ipam]] for each system.',
+    ),
     local: section(
       'Layer 2 VIPs: VIPs in a subnet of the hosts. One host owns each VIP and announces it with ARP or NDP.',
       localKeys(),
     ),
-    interface: z
-      ._default(
-        z
-          .array(z.strictObject(interfaceKeys()))
-          .check(z.maxLength(MAX_INTERFACES, `expected at most ${MAX_INTERFACES} tables`)),
-        [],
-      )
-      .check(
-        z.describe(
-          'Source routing for individual network interfaces. If several tables with source_routing match an interface, the first one applies.',
-        ),
-      ),
+    interface: withDefault(
+      listOf(z.strictObject(interfaceKeys()), MAX_INTERFACES, 'tables'),
+      [],
+      'Source routing for individual network interfaces. If several tables with source_routing match an interface, the first one applies.',
+    ),
     virtual: section(
       'Routed VIPs: VIPs outside the subnets of the hosts. Every host accepts their traffic, and routers need a route to them, usually from BGP.',
       virtualKeys(),
@@ -121,20 +100,14 @@ function createConfigSchema() {
     ),
     firewall: section('Filtering of traffic to VIPs.', firewallKeys()),
     arp: section('The ARP settings of this host.', arpKeys()),
-    gossip: z
-      .optional(z.strictObject(gossipKeys()))
-      .check(
-        z.describe(
-          'The gossip protocol, which elects one owner for each layer 2 VIP and detects failed hosts. Without this table, the host runs standalone and announces every VIP that it can.',
-        ),
-      ),
-    bgp: z
-      .optional(bgpSchema())
-      .check(
-        z.describe(
-          'BGP sessions that advertise routed VIPs to routers. Without this table, BGP is disabled.',
-        ),
-      ),
+    gossip: optional(
+      z.strictObject(gossipKeys()),
+      'The gossip protocol, which elects one owner for each layer 2 VIP and detects failed hosts. Without this table, the host runs standalone and announces every VIP that it can.',
+    ),
+    bgp: optional(
+      bgpSchema(),
+      'BGP sessions that advertise routed VIPs to routers. Without this table, BGP is disabled.',
+    ),
     control: section('The control socket.', controlKeys()),
     metrics: section('Metrics for Prometheus.', metricsKeys()),
     state: section('The state that lbd keeps across restarts.', stateKeys()),
@@ -148,62 +121,51 @@ function section<Keys extends z.core.$ZodLooseShape>(description: string, keys: 
 
 function hostKeys() {
   return {
-    name: z
-      .optional(text(HOST_NAME, HOST_NAME_EXPECTED))
-      .check(z.describe("The name of this host in lbd. Default: the system's host name.")),
-    node: z
-      .optional(
-        text(DNS_SUBDOMAIN, 'expected the name of a Node object: lower-case letters, digits, "-" and "."'),
-      )
-      .check(
-        z.describe("The name of this host's Node object in Kubernetes. Default: host.name in lower case."),
-      ),
+    name: optional(
+      text(HOST_NAME, HOST_NAME_EXPECTED),
+      "The name of this host in lbd. Default: the system's host name.",
+    ),
+    node: optional(
+      text(DNS_SUBDOMAIN, 'expected the name of a Node object: lower-case letters, digits, "-" and "."'),
+      "The name of this host's Node object in Kubernetes. Default: host.name in lower case.",
+    ),
   };
 }
 
 function kubernetesKeys() {
   return {
-    kubeconfig: z
-      ._default(absolutePath(), DEFAULT_KUBECONFIG)
-      .check(
-        z.describe(
-          'The kubeconfig for the API server. Give it owner root, group lbd and mode 0640; lbd refuses a world-readable file.',
-        ),
-      ),
-    context: z
-      .optional(text(/./, 'expected the name of a context'))
-      .check(z.describe('The context to use from the kubeconfig. Default: the current context.')),
-    load_balancer_class: z
-      .optional(text(LOAD_BALANCER_CLASS, 'expected a class such as "example.com/lbd"'))
-      .check(
-        z.describe(
-          'Handle only Services with this spec.loadBalancerClass. Default: only Services without a class.',
-        ),
-      ),
-    compat: z
-      ._default(z.array(z.enum(COMPAT_PROJECTS)), [])
-      .check(
-        z.describe(
-          'Also accept the Service annotations and classes of these load balancers: metallb, purelb, openelb, kube-vip, cilium. Earlier entries take precedence.',
-        ),
-      ),
-    lease_namespace: z
-      ._default(text(DNS_LABEL, 'expected the name of a namespace'), 'kube-system')
-      .check(z.describe('The namespace of the Lease. The host that holds the Lease is the allocator.')),
-    health_check_node_ports: z
-      ._default(z.boolean(), false)
-      .check(
-        z.describe(
-          'For Services with externalTrafficPolicy Local: serve the VIP from this host only while its healthCheckNodePort returns 200 here, which shows that kube-proxy is ready.',
-        ),
-      ),
-    config_map: z
-      .optional(z.string().check(checkText(configMapProblem)))
-      .check(
-        z.describe(
-          'A ConfigMap with shared configuration, as "namespace/name". lbd reads its entry lbd.toml first, and merges the files of this host over it. Default: none.',
-        ),
-      ),
+    kubeconfig: withDefault(
+      absolutePath(),
+      DEFAULT_KUBECONFIG,
+      'The kubeconfig for the API server. Give it owner root, group lbd and mode 0640; lbd refuses a world-readable file.',
+    ),
+    context: optional(
+      text(/./, 'expected the name of a context'),
+      'The context to use from the kubeconfig. Default: the current context.',
+    ),
+    load_balancer_class: optional(
+      text(LOAD_BALANCER_CLASS, 'expected a class such as "example.com/lbd"'),
+      'Handle only Services with this spec.loadBalancerClass. Default: only Services without a class.',
+    ),
+    compat: withDefault(
+      z.array(z.enum(COMPAT_PROJECTS)),
+      [],
+      'Also accept the Service annotations and classes of these load balancers: metallb, purelb, openelb, kube-vip, cilium. Earlier entries take precedence.',
+    ),
+    lease_namespace: withDefault(
+      text(DNS_LABEL, 'expected the name of a namespace'),
+      'kube-system',
+      'The namespace of the Lease. The host that holds the Lease is the allocator.',
+    ),
+    health_check_node_ports: withDefault(
+      z.boolean(),
+      false,
+      'For Services with externalTrafficPolicy Local: serve the VIP from this host only while its healthCheckNodePort returns 200 here, which shows that kube-proxy is ready.',
+    ),
+    config_map: optional(
+      checkedText(configMapProblem),
+      'A ConfigMap with shared configuration, as "namespace/name". lbd reads its entry lbd.toml first, and merges the files of this host over it. Default: none.',
+    ),
   };
 }
 
@@ -215,90 +177,52 @@ function configMapProblem(value: string): string | undefined {
 
 function localKeys() {
   return {
-    interfaces: z
-      ._default(interfaceRules(), [])
-      .check(
-        z.describe(
-          'The network interfaces for layer 2 VIPs: names, patterns with * and ?, or CIDR prefixes that contain their subnet. If empty, the interface that had the default route when lbd first started.',
-        ),
+    interfaces: withDefault(
+      interfaceRules(),
+      [],
+      'The network interfaces for layer 2 VIPs: names, patterns with * and ?, or CIDR prefixes that contain their subnet. If empty, the interface that had the default route when lbd first started.',
+    ),
+    prefix: withDefault(
+      z.enum(['host', 'subnet']),
+      'host',
+      'The prefix length of VIPs on the interface: "host" is /32 or /128, "subnet" is that of the subnet. With "subnet", the kernel removes IPv4 VIPs together with the host\'s own address. With Cilium, IPv4 always uses "subnet".',
+    ),
+    lifetime: withDefault(
+      z.union(
+        [durationText(lifetimeProblem), z.literal(0)],
+        'expected a duration such as "30s", or 0 for permanent',
       ),
-    prefix: z
-      ._default(z.enum(['host', 'subnet']), 'host')
-      .check(
-        z.describe(
-          'The prefix length of VIPs on the interface: "host" is /32 or /128, "subnet" is that of the subnet. With "subnet", the kernel removes IPv4 VIPs together with the host\'s own address. With Cilium, IPv4 always uses "subnet".',
-        ),
+      '30s',
+      'The kernel removes a VIP that lbd has not renewed for this long: whole seconds from 2s to 24h. lbd extends it on a host with thousands of VIPs. 0 makes VIPs permanent.',
+    ),
+    announce_interval: withDefault(
+      z.union(
+        [durationText(intervalProblem), z.literal(0)],
+        'expected a duration such as "5m", or 0 for never',
       ),
-    lifetime: z
-      ._default(
-        z.union(
-          [
-            z
-              .string()
-              .check(
-                z.regex(DURATION_PATTERN, { error: lifetimeError, abort: true }),
-                checkText(lifetimeProblem),
-              ),
-            z.literal(0),
-          ],
-          'expected a duration such as "30s", or 0 for permanent',
-        ),
-        '30s',
-      )
-      .check(
-        z.describe(
-          'The kernel removes a VIP that lbd has not renewed for this long: whole seconds from 2s to 24h. lbd extends it on a host with thousands of VIPs. 0 makes VIPs permanent.',
-        ),
-      ),
-    announce_interval: z
-      ._default(
-        z.union(
-          [
-            z
-              .string()
-              .check(
-                z.regex(DURATION_PATTERN, { error: intervalError, abort: true }),
-                checkText(intervalProblem),
-              ),
-            z.literal(0),
-          ],
-          'expected a duration such as "5m", or 0 for never',
-        ),
-        0,
-      )
-      .check(
-        z.describe(
-          'How often to repeat gratuitous ARP or neighbour advertisements for each VIP, 10s to 24h, for switches and hosts that forget it. With 0, lbd sends them only in the first seconds.',
-        ),
-      ),
-    keep_connections: z
-      ._default(z.boolean(), true)
-      .check(
-        z.describe(
-          'Keep established TCP connections when a VIP moves: the new owner forwards their packets to the previous host, which replies directly to the client. Set false if switches or firewalls drop these replies, because connections would then hang instead of being reset.',
-        ),
-      ),
-    verify_vips: z
-      ._default(z.boolean(), true)
-      .check(
-        z.describe(
-          'Probe the layer 2 VIPs of other hosts with ARP or NDP, and fail over a VIP that does not answer although its owner is alive. With false, this host neither probes nor takes such VIPs. Failover after missed heartbeats is not affected.',
-        ),
-      ),
-    spread: z
-      ._default(z.boolean(), false)
-      .check(
-        z.describe(
-          "Make layer 2 VIPs active-active: the owner distributes connections across all eligible hosts, which reply directly to the clients. Requires [gossip]. Set it on every host. The pool's spread key and the annotation lbd.io/spread override it.",
-        ),
-      ),
-    allow_spread_annotation: z
-      ._default(z.boolean(), true)
-      .check(
-        z.describe(
-          'Allow a Service to enable active-active with the annotation lbd.io/spread. A Service can always disable it. Set it on every host.',
-        ),
-      ),
+      0,
+      'How often to repeat gratuitous ARP or neighbour advertisements for each VIP, 10s to 24h, for switches and hosts that forget it. With 0, lbd sends them only in the first seconds.',
+    ),
+    keep_connections: withDefault(
+      z.boolean(),
+      true,
+      'Keep established TCP connections when a VIP moves: the new owner forwards their packets to the previous host, which replies directly to the client. Set false if switches or firewalls drop these replies, because connections would then hang instead of being reset.',
+    ),
+    verify_vips: withDefault(
+      z.boolean(),
+      true,
+      'Probe the layer 2 VIPs of other hosts with ARP or NDP, and fail over a VIP that does not answer although its owner is alive. With false, this host neither probes nor takes such VIPs. Failover after missed heartbeats is not affected.',
+    ),
+    spread: withDefault(
+      z.boolean(),
+      false,
+      "Make layer 2 VIPs active-active: the owner distributes connections across all eligible hosts, which reply directly to the clients. Requires [gossip]. Set it on every host. The pool's spread key and the annotation lbd.io/spread override it.",
+    ),
+    allow_spread_annotation: withDefault(
+      z.boolean(),
+      true,
+      'Allow a Service to enable active-active with the annotation lbd.io/spread. A Service can always disable it. Set it on every host.',
+    ),
   };
 }
 
@@ -310,124 +234,94 @@ function interfaceKeys() {
         checkText(interfaceProblem),
         z.describe('The network interface: a name, a pattern, or a CIDR prefix that contains its subnet.'),
       ),
-    source_routing: z
-      ._default(z.boolean(), false)
-      .check(
-        z.describe(
-          "Route replies from addresses in this interface's subnets through this interface and its gateway, instead of the host's default route.",
-        ),
-      ),
-    gateways: z
-      ._default(
-        z.array(z.string().check(checkText(ipProblem))).check(z.maxLength(2, 'expected at most two')),
-        [],
-      )
-      .check(
-        z.describe(
-          'The gateways for source_routing, at most one per address family. If empty, the gateway of the default route on this interface.',
-        ),
-      ),
+    source_routing: withDefault(
+      z.boolean(),
+      false,
+      "Route replies from addresses in this interface's subnets through this interface and its gateway, instead of the host's default route.",
+    ),
+    gateways: withDefault(
+      z.array(checkedText(ipProblem)).check(z.maxLength(2, 'expected at most two')),
+      [],
+      'The gateways for source_routing, at most one per address family. If empty, the gateway of the default route on this interface.',
+    ),
   };
 }
 
 function deadNodesKeys() {
   return {
-    enabled: z
-      ._default(z.boolean(), true)
-      .check(
-        z.describe(
-          'Send new connections to a VIP only to pods on live nodes. TCP connections to pods on a failed node are reset when Kubernetes marks it not ready, or when it reboots. Requires [gossip].',
-        ),
-      ),
-    reset_early: z
-      ._default(z.boolean(), false)
-      .check(
-        z.describe(
-          'Reset those connections about a second after the node stops answering. Clients reconnect sooner, but a short network outage also resets connections that would have survived it.',
-        ),
-      ),
+    enabled: withDefault(
+      z.boolean(),
+      true,
+      'Send new connections to a VIP only to pods on live nodes. TCP connections to pods on a failed node are reset when Kubernetes marks it not ready, or when it reboots. Requires [gossip].',
+    ),
+    reset_early: withDefault(
+      z.boolean(),
+      false,
+      'Reset those connections about a second after the node stops answering. Clients reconnect sooner, but a short network outage also resets connections that would have survived it.',
+    ),
   };
 }
 
 function egressKeys() {
   return {
-    enabled: z
-      ._default(z.boolean(), false)
-      .check(
-        z.describe(
-          'Use the VIP of a Service with the annotation lbd.io/egress: "true" as the source IP of its pods\' connections out of the cluster, on any node. Requires [gossip]. Set it on every host.',
-        ),
-      ),
-    inside: z
-      ._default(
-        z
-          .array(z.string().check(checkText(prefixProblem)))
-          .check(z.maxLength(MAX_INSIDE, `expected at most ${MAX_INSIDE} prefixes`)),
-        [],
-      )
-      .check(
-        z.describe(
-          'Destinations for which pods do not use the egress IP, as CIDR prefixes. Nodes, Services and the pod CIDRs of the Node objects are always exempt. Add the pod CIDR if the CNI uses a different one, and networks behind a VPN that pods reach with their own IPs.',
-        ),
-      ),
-    namespaces: z
-      ._default(namespaceList(), [])
-      .check(
-        z.describe(
-          'Restrict egress IPs to Services in these namespaces: names, or patterns with * and ?. If empty, all namespaces. Set the same list on every host.',
-        ),
-      ),
+    enabled: withDefault(
+      z.boolean(),
+      false,
+      'Use the VIP of a Service with the annotation lbd.io/egress: "true" as the source IP of its pods\' connections out of the cluster, on any node. Requires [gossip]. Set it on every host.',
+    ),
+    inside: withDefault(
+      listOf(checkedText(prefixProblem), MAX_INSIDE, 'prefixes'),
+      [],
+      'Destinations for which pods do not use the egress IP, as CIDR prefixes. Nodes, Services and the pod CIDRs of the Node objects are always exempt. Add the pod CIDR if the CNI uses a different one, and networks behind a VPN that pods reach with their own IPs.',
+    ),
+    namespaces: withDefault(
+      namespaceList(),
+      [],
+      'Restrict egress IPs to Services in these namespaces: names, or patterns with * and ?. If empty, all namespaces. Set the same list on every host.',
+    ),
   };
 }
 
 function firewallKeys() {
   return {
-    service_ports_only: z
-      .optional(z.boolean())
-      .check(
-        z.describe(
-          'Accept only Service ports, ICMP and established traffic on the VIP of a Service, so that SSH, kubelet and NodePorts are not reachable there. Does not apply to the "host" pool or to [[address]]. Set it on every host. While it is unset, "lbctl check" warns about exposed ports. Default: false.',
-        ),
-      ),
+    service_ports_only: optional(
+      z.boolean(),
+      'Accept only Service ports, ICMP and established traffic on the VIP of a Service, so that SSH, kubelet and NodePorts are not reachable there. Does not apply to the "host" pool or to [[address]]. Set it on every host. While it is unset, "lbctl check" warns about exposed ports. Default: false.',
+    ),
   };
 }
 
 function arpKeys() {
   return {
-    enforce_sysctls: z
-      ._default(z.boolean(), true)
-      .check(
-        z.describe(
-          'Set arp_ignore=1 and arp_announce=2, and restore them if they change. With false, lbd only reports different values.',
-        ),
-      ),
+    enforce_sysctls: withDefault(
+      z.boolean(),
+      true,
+      'Set arp_ignore=1 and arp_announce=2, and restore them if they change. With false, lbd only reports different values.',
+    ),
   };
 }
 
 function controlKeys() {
   return {
-    socket: z
-      ._default(text(SOCKET_PATH, 'expected an absolute path of at most 107 characters'), DEFAULT_SOCKET)
-      .check(z.describe('The unix socket for lbctl.')),
+    socket: withDefault(
+      text(SOCKET_PATH, 'expected an absolute path of at most 107 characters'),
+      DEFAULT_SOCKET,
+      'The unix socket for lbctl.',
+    ),
   };
 }
 
 function metricsKeys() {
   return {
-    listen: z
-      .optional(z.string().check(checkText(listenProblem)))
-      .check(
-        z.describe(
-          'The address and port for GET /metrics: "127.0.0.1:7472" for this host only, "0.0.0.0:7472" for all its IPv4 addresses. Default: metrics are disabled.',
-        ),
-      ),
-    status_page: z
-      ._default(z.boolean(), false)
-      .check(
-        z.describe(
-          'Also serve a status page for browsers at GET / on the metrics port. It lists Services and has no authentication.',
-        ),
-      ),
+    listen: optional(
+      checkedText(listenProblem),
+      'The address and port for GET /metrics: "127.0.0.1:7472" for this host only, "0.0.0.0:7472" for all its IPv4 addresses. Default: metrics are disabled.',
+    ),
+    status_page: withDefault(
+      z.boolean(),
+      false,
+      'Also serve a status page for browsers at GET / on the metrics port. It lists Services and has no authentication.',
+    ),
   };
 }
 
@@ -446,25 +340,27 @@ export function parseListen(value: string): { readonly ip: Ip; readonly port: nu
 
 function stateKeys() {
   return {
-    directory: z
-      ._default(absolutePath(), '/var/lib/lbd')
-      .check(z.describe('The directory for the state, such as the last known Services.')),
+    directory: withDefault(
+      absolutePath(),
+      '/var/lib/lbd',
+      'The directory for the state, such as the last known Services.',
+    ),
   };
 }
 
 function logKeys() {
   return {
-    level: z
-      ._default(z.enum(['trace', 'debug', 'info', 'warn', 'error']), 'info')
-      .check(z.describe('The lowest level to log: trace, debug, info, warn or error.')),
-    format: z
-      ._default(z.enum(['json', 'text']), 'json')
-      .check(z.describe('The log format: json includes all fields, text is one sentence per event.')),
+    level: withDefault(
+      z.enum(['trace', 'debug', 'info', 'warn', 'error']),
+      'info',
+      'The lowest level to log: trace, debug, info, warn or error.',
+    ),
+    format: withDefault(
+      z.enum(['json', 'text']),
+      'json',
+      'The log format: json includes all fields, text is one sentence per event.',
+    ),
   };
-}
-
-function lifetimeError(issue: { readonly input?: unknown }): string {
-  return lifetimeProblem(String(issue.input)) ?? '';
 }
 
 function lifetimeProblem(value: string): string | undefined {
@@ -473,10 +369,6 @@ function lifetimeProblem(value: string): string | undefined {
   if (duration.value === 0) return undefined;
   if (duration.value >= SHORTEST_LIFETIME_MS && duration.value <= LONGEST_LIFETIME_MS) return undefined;
   return 'expected 2s to 24h, or 0 for permanent';
-}
-
-function intervalError(issue: { readonly input?: unknown }): string {
-  return intervalProblem(String(issue.input)) ?? '';
 }
 
 function intervalProblem(value: string): string | undefined {

@@ -1,5 +1,5 @@
 import * as z from 'zod/mini';
-import { text, wholeNumber } from './schema-text.ts';
+import { optional, text, wholeNumber, withDefault } from './schema-text.ts';
 
 /** The keys of [virtual]. */
 
@@ -14,41 +14,29 @@ const RT_TABLE_LOCAL = 255;
 
 export function virtualKeys() {
   return {
-    interface: z
-      ._default(text(INTERFACE_NAME, 'expected the name of a network interface'), DEFAULT_VIRTUAL_INTERFACE)
-      .check(
-        z.describe(
-          'The name of the network interface that lbd creates for routed VIPs. lbd does not modify an interface of that name that it did not create. On a host with Calico, the default is dummy-lb0.',
-        ),
-      ),
-    type: z
-      ._default(z.enum(['auto', 'dummy', 'bridge']), 'auto')
-      .check(
-        z.describe(
-          'The type of the interface: "dummy", or a "bridge" without ports. "auto" uses a bridge if the kernel does not support dummy interfaces.',
-        ),
-      ),
-    table: z
-      .optional(tableNumber())
-      .check(
-        z.describe(
-          'Add the routes of routed VIPs to this routing table, for a routing daemon that imports it. Default: the kernel adds them to the main table, for a daemon that imports interface routes.',
-        ),
-      ),
-    protocol: z
-      .optional(wholeNumber(5, 255))
-      .check(
-        z.describe(
-          'The protocol number of the routes that lbd adds. If only table is set, it is 108. If only protocol is set, lbd adds the routes to the main table.',
-        ),
-      ),
-    external_routing: z
-      ._default(z.boolean(), false)
-      .check(
-        z.describe(
-          'Set this if a routing daemon such as BIRD or FRR, or a static route, brings the traffic for routed VIPs to this host. lbd then does not warn about VIPs that it advertises to no BGP peer. A reload applies it.',
-        ),
-      ),
+    interface: withDefault(
+      text(INTERFACE_NAME, 'expected the name of a network interface'),
+      DEFAULT_VIRTUAL_INTERFACE,
+      'The name of the network interface that lbd creates for routed VIPs. lbd does not modify an interface of that name that it did not create. On a host with Calico, the default is dummy-lb0.',
+    ),
+    type: withDefault(
+      z.enum(['auto', 'dummy', 'bridge']),
+      'auto',
+      'The type of the interface: "dummy", or a "bridge" without ports. "auto" uses a bridge if the kernel does not support dummy interfaces.',
+    ),
+    table: optional(
+      tableNumber(),
+      'Add the routes of routed VIPs to this routing table, for a routing daemon that imports it. Default: the kernel adds them to the main table, for a daemon that imports interface routes.',
+    ),
+    protocol: optional(
+      wholeNumber(5, 255),
+      'The protocol number of the routes that lbd adds. If only table is set, it is 108. If only protocol is set, lbd adds the routes to the main table.',
+    ),
+    external_routing: withDefault(
+      z.boolean(),
+      false,
+      'Set this if a routing daemon such as BIRD or FRR, or a static route, brings the traffic for routed VIPs to this host. lbd then does not warn about VIPs that it advertises to no BGP peer. A reload applies it.',
+    ),
   };
 }
 
