@@ -74,7 +74,7 @@ export class Isolation {
     this.#silentSince = undefined;
   }
 
-  /** Makes `advance()` return `greet` until the first packet arrives. */
+  /** Makes `advance()` return `probe-gateways` until the first packet arrives. */
   expectPeers(now: Instant): void {
     this.#expectedSince = now;
     this.#gatewayProbeAt = now;
@@ -94,25 +94,25 @@ export class Isolation {
     this.#isIsolated = false;
   }
 
-  /** Makes `advance()` return `seek` once at that time, if this host is still isolated. */
+  /** Makes `advance()` return `probe-lost` once at that time, if this host is still isolated. */
   seekAt(at: Instant): void {
     this.#seekAt = at;
   }
 
   /**
-   * The action that is due. `ask`: probe all peers. `isolated`: isolation begins. `seek`: probe peers that may be back. `greet`:
+   * The action that is due. `ask`: probe all peers. `isolated`: isolation begins. `probe-lost`: probe peers that may be back. `probe-gateways`:
    * probe the gateways.
    */
-  advance(now: Instant): 'ask' | 'isolated' | 'seek' | 'greet' | undefined {
+  advance(now: Instant): 'probe-all' | 'isolated' | 'probe-lost' | 'probe-gateways' | undefined {
     if (this.#isIsolated) {
       if (now < this.#seekAt) return undefined;
       this.#seekAt = NEVER;
-      return 'seek';
+      return 'probe-lost';
     }
     if (this.#expectedSince !== undefined) {
       if (now < this.#gatewayProbeAt) return undefined;
       this.#gatewayProbeAt = after(now, GATEWAY_PROBE_INTERVAL_MS);
-      if (now - this.#expectedSince < this.#timing.firstPeerTimeoutMs) return 'greet';
+      if (now - this.#expectedSince < this.#timing.firstPeerTimeoutMs) return 'probe-gateways';
       this.enterIsolation();
       return 'isolated';
     }
@@ -130,7 +130,7 @@ export class Isolation {
     if (this.#probeRounds > 0 && now < this.#probeAt) return undefined;
     this.#probeRounds += 1;
     this.#probeAt = after(now, this.#timing.probeEveryMs);
-    return 'ask';
+    return 'probe-all';
   }
 
   /** The deadline while this host is probing; NEVER otherwise. */

@@ -416,9 +416,10 @@ export class SegmentDetector {
     if (!this.isIsolated) for (const session of this.#sessions) this.#advanceSession(session, now);
     const action = this.#segmentHealth.isolation.advance(now);
     if (action === 'isolated') this.#isolate(now);
-    else if (action === 'ask') this.#probeEscalation.probeAll(this.#sessions, now);
-    else if (action === 'seek') this.#probeEscalation.probeBetweenTicks(this.#sessions, now);
-    else if (action === 'greet') this.#heartbeatSender.emit({ kind: 'ask-reference', segment: this.key });
+    else if (action === 'probe-all') this.#probeEscalation.probeAll(this.#sessions, now);
+    else if (action === 'probe-lost') this.#probeEscalation.probeBetweenTicks(this.#sessions, now);
+    else if (action === 'probe-gateways')
+      this.#heartbeatSender.emit({ kind: 'ask-reference', segment: this.key });
     this.#segmentHealth.advance(now);
   }
 

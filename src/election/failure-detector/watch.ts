@@ -135,8 +135,8 @@ export class FailureDetector {
     detector.receiveHeartbeat(beat, from, connection, now);
   }
 
-  receivePulseKey(detectStall: PulseKeyNotice, segment: SegmentKey | undefined): void {
-    if (segment !== undefined) this.#segments.get(segment)?.receivePulseKey(detectStall);
+  receivePulseKey(notice: PulseKeyNotice, segment: SegmentKey | undefined): void {
+    if (segment !== undefined) this.#segments.get(segment)?.receivePulseKey(notice);
   }
 
   /** Records any other authenticated packet. It proves liveness only on the segment where it arrived. */

@@ -32,7 +32,7 @@ const JOIN_WINDOW_MS = 10_000;
  * `outdated`: the sender thinks that a member is alive in an incarnation that is suspect or gone here, which only that member can
  * refute. Or the sender thinks that this host is suspect or gone, in an earlier incarnation.
  */
-export type UpdateOutcome = 'nothing' | 'news' | 'outdated';
+export type UpdateOutcome = 'nothing' | 'changed' | 'outdated';
 
 export type SwimOptions = {
   readonly name: MemberName;
@@ -233,7 +233,7 @@ export class Membership {
     if (update.state === 'suspect') this.#applySuspect(member, update, now);
     if (isLive(update.state)) this.#report('joined', member);
     if (rebroadcast && update.state === 'alive') this.queue.putMember(update, undefined);
-    return 'news';
+    return 'changed';
   }
 
   #applyAlive(current: Member, update: MemberUpdate, rebroadcast: boolean, now: Instant): UpdateOutcome {
@@ -252,7 +252,7 @@ export class Membership {
     if (member !== undefined && current.state !== 'alive') {
       this.#report(current.state === 'suspect' ? 'refuted' : 'returned', member);
     }
-    return 'news';
+    return 'changed';
   }
 
   #applySuspect(current: Member, update: MemberUpdate, now: Instant): UpdateOutcome {
@@ -260,7 +260,7 @@ export class Membership {
     // The update names this host as the accuser, but this host has retracted that suspicion.
     if (by === this.#name && this.suspicions.get(name) === undefined) return 'outdated';
     const failure = update.failure === undefined ? undefined : fromFailureUpdate(update.failure, now);
-    return this.#suspect(current, incarnation, by, failure, now) ? 'news' : 'nothing';
+    return this.#suspect(current, incarnation, by, failure, now) ? 'changed' : 'nothing';
   }
 
   #suspect(
@@ -295,7 +295,7 @@ export class Membership {
     const { name, incarnation, state } = update;
     const failure = update.failure === undefined ? undefined : fromFailureUpdate(update.failure, now);
     if (incarnation === current.incarnation && STATE_RANK[state] <= STATE_RANK[current.state]) {
-      return this.#recordFailure(current, incarnation, failure, now) ? 'news' : 'nothing';
+      return this.#recordFailure(current, incarnation, failure, now) ? 'changed' : 'nothing';
     }
     this.suspicions.delete(name);
     this.#recordFailure(current, incarnation, failure, now);
@@ -304,7 +304,7 @@ export class Membership {
     if (rebroadcast) this.queue.putMember(withoutMeta(update), this.table.failure(name));
     else this.queue.dropMember(name);
     if (isLive(current.state)) this.#report(state === 'left' ? 'left' : 'died', member);
-    return 'news';
+    return 'changed';
   }
 
   /**
@@ -371,7 +371,7 @@ export class Membership {
     }
     this.#setSelf(update.incarnation + 1, meta, now);
     this.#out.push({ kind: 'persist' });
-    return 'news';
+    return 'changed';
   }
 
   /**

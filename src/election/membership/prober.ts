@@ -15,11 +15,11 @@ import type { MemberTable } from './member-table.ts';
 
 export type ProbeStep =
   /** The probe was skipped, because the member's heartbeats show that it is alive. */
-  | { readonly kind: 'spared' }
-  | { readonly kind: 'ask'; readonly target: Member; readonly seq: number }
+  | { readonly kind: 'skipped' }
+  | { readonly kind: 'ping'; readonly target: Member; readonly seq: number }
   /** Ping the target again, and have the relays ping it. */
   | {
-      readonly kind: 'ask-others';
+      readonly kind: 'ping-indirectly';
       readonly target: Member;
       readonly seq: number;
       readonly relays: readonly Member[];
@@ -129,7 +129,7 @@ export class Prober {
     }
     if (this.#canSkip(target.name, now)) {
       this.#nextAt = after(now, this.#settings.probeIntervalMs);
-      return { kind: 'spared' };
+      return { kind: 'skipped' };
     }
     const seq = this.#nextSeq();
     const endsAt = after(now, this.#health.scale(this.#settings.probeIntervalMs));
@@ -145,7 +145,7 @@ export class Prober {
       nacks: 0,
     };
     this.#nextAt = endsAt;
-    return { kind: 'ask', target, seq };
+    return { kind: 'ping', target, seq };
   }
 
   /** Whether to skip the probe of a member that was just seen. An unhealthy host skips none, because only acks improve its score. */
@@ -172,7 +172,7 @@ export class Prober {
     probe.stageEndsAt = instant(
       Math.min(probe.endsAt, probe.stageEndsAt + this.#health.scale(probeTimeoutMs)),
     );
-    return { kind: 'ask-others', target, seq: probe.seq, relays: probe.relays };
+    return { kind: 'ping-indirectly', target, seq: probe.seq, relays: probe.relays };
   }
 
   /** Ends an unanswered probe. A relay that sent neither ack nor nack suggests local packet loss, and worsens our health (Lifeguard). */

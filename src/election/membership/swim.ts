@@ -181,7 +181,7 @@ export class Swim {
         { isPushPull: true, rebroadcast: changeCount < MAX_REBROADCASTS },
         now,
       );
-      if (outcome === 'news') changeCount += 1;
+      if (outcome === 'changed') changeCount += 1;
       if (outcome === 'outdated' && update.name !== this.#name)
         this.#piggybackSender.notify(update.name, now);
     }
@@ -378,11 +378,11 @@ export class Swim {
 
   #performProbeStep(step: ProbeStep, now: Instant): void {
     switch (step.kind) {
-      case 'spared':
+      case 'skipped':
         return this.#piggybackSender.recordPacket(now);
-      case 'ask':
+      case 'ping':
         return this.#piggybackSender.ping(step.target.name, step.target.meta.endpoint, step.seq, now);
-      case 'ask-others': {
+      case 'ping-indirectly': {
         const { target, seq, relays } = step;
         this.#piggybackSender.pingAllEndpoints(target, seq, now);
         for (const relay of relays) this.#piggybackSender.pingRequest(relay, target, seq, now);
@@ -469,7 +469,7 @@ export class Swim {
       }
       if (update.name !== from) continue;
       if (outcome === 'outdated') this.#piggybackSender.notify(from, now);
-      else if (outcome === 'news') this.#onSelfUpdate(previous, update, now);
+      else if (outcome === 'changed') this.#onSelfUpdate(previous, update, now);
     }
     return claims ?? NO_CLAIMS;
   }

@@ -120,7 +120,7 @@ export function noSelectedHostText(
 const MAX_NAMED_HOSTS = 3;
 
 /** Why no host may serve a VIP, naming the first few hosts; undefined if `hosts` is empty. */
-export function noHostText(hosts: Iterable<readonly [name: string, words: string]>): string | undefined {
+export function noHostText(hosts: Iterable<readonly [name: string, text: string]>): string | undefined {
   const lines = Array.from(hosts, ([name, text]) => `${name}: ${text}`).sort();
   if (lines.length === 0) return undefined;
   const omitted = lines.length - MAX_NAMED_HOSTS;
