@@ -2,10 +2,7 @@ import type { Ip } from '../lib/ip.ts';
 import { after, type Instant } from '../lib/time.ts';
 import { WakeUps } from './ownership/wake-ups.ts';
 
-/**
- * A member that was paused or isolated may announce a VIP that has failed over meanwhile, and clients may cache its MAC. So the
- * current owner announces the VIP again.
- */
+/** Announces a VIP again when a stalled or isolated previous owner may have announced it, because clients may cache that MAC. */
 
 /** Announcement times after the stale owner is seen. It releases within 200 ms of resuming; later announcements cover lost frames. */
 const ANNOUNCE_AFTER_MS: readonly number[] = [10, 250, 1_000];

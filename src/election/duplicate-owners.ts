@@ -41,10 +41,7 @@ export class DuplicateOwners {
     if (leftOverVips.length > 0) this.#out.push({ kind: 'withdraw', ips: leftOverVips });
   }
 
-  /**
-   * `mac` answers ARP or NDP for one of our VIPs. A member gets the current claim, and releases the VIP if its own is older. An
-   * unknown MAC may be a host that started while we were unreachable, so contact the seeds.
-   */
+  /** `mac` answers for one of our VIPs. A member gets the current claim; an unknown MAC may be a new host, so contact the seeds. */
   conflictSeen(ip: Ip, mac: Mac, now: Instant): void {
     for (const { name, meta } of this.#swim.members().values()) {
       if (!meta.segments.some((segment) => segment.mac === mac)) continue;

@@ -36,10 +36,7 @@ export type ElectionOptions = {
   readonly keyMismatchOf?: ((member: Member) => KeyMismatch | undefined) | undefined;
   /** Whether this host still forwards packets to a member. The election then remembers it, however long it has been dead. */
   readonly isForwardedTo?: ((name: MemberName) => boolean) | undefined;
-  /**
-   * Whether this host still lacks nftables rules for the VIP and would reset its connections. It then declines hand-over offers, and
-   * an owner that must release the VIP repeats them.
-   */
+  /** Whether missing nftables rules would reset the VIP's connections here. This host then declines offers, which the owner retries. */
   readonly lacksRules?: ((ip: Ip) => boolean) | undefined;
   readonly now: Instant;
 };

@@ -37,10 +37,7 @@ const SOCKET_EVENTS: ReadonlySet<ElectionEvent['kind']> = new Set([
   'local-changed',
 ]);
 
-/**
- * Decides which host owns each layer 2 VIP. Combines membership (`Swim`), fast failure detection between neighbours
- * (`FailureDetector`) and claims (`Ownership`), and passes events between them within one step.
- */
+/** Decides which host owns each layer 2 VIP. Passes events between `Swim`, `FailureDetector` and `Ownership` within one step. */
 export class Election {
   readonly #name: MemberName;
   readonly #lifetimeLeftMs: ElectionOptions['lifetimeLeftMs'];
@@ -175,10 +172,7 @@ export class Election {
     };
   }
 
-  /**
-   * Whether a member's lbd has exited while its kernel may still hold its VIPs. Missing heartbeats are not enough, and a third live
-   * member must exist that would report a restart.
-   */
+  /** Whether a member's lbd is known to have exited while its kernel may hold VIPs. Needs a third member to report a restart. */
   hasExited(name: MemberName, now: Instant): boolean {
     const isWitness = (member: Member): boolean => member.name !== name && member.name !== this.#name;
     if (!Iterator.from(this.#swim.alive()).some(isWitness)) return false;

@@ -96,10 +96,7 @@ export class FailureReports {
   }
 }
 
-/**
- * A member seen after its last known VIP lifetime expired may have renewed its VIPs just then, so extend the lifetime. This host
- * misses renewals when it reaches the member only indirectly.
- */
+/** Extends the lifetime of a member seen after it expired: through relays, this host does not learn of its VIP renewals. */
 function withLaterLifetime(failure: MemberFailure, lifetimeMs: number | undefined): MemberFailure {
   const { why, lastHeardAt, lifetimeEndsAt } = failure;
   if (why !== 'silent' || lifetimeMs === undefined || lifetimeEndsAt > lastHeardAt) return failure;

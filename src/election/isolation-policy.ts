@@ -26,10 +26,7 @@ export class IsolationPolicy {
     return this.releasesVips && this.#count >= MIN_HOSTS_FOR_MAJORITY;
   }
 
-  /**
-   * Raises the count to the number of live members, and lowers it when a member leaves permanently. Dead members still count, because
-   * they may only be unreachable. Returns whether the count changed.
-   */
+  /** Returns whether the host count changed. Only members that leave lower it, because dead ones may just be unreachable. */
   membersChanged(members: ReadonlyMap<MemberName, Member>, changed: readonly MemberName[]): boolean {
     const hasAnyLeft = changed.some((name) => members.get(name)?.state === 'left');
     if (!hasAnyLeft && members.size <= this.#count) return false;

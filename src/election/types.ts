@@ -147,9 +147,7 @@ export type HostRule = {
 export type CheckTags = {
   readonly able: number;
   readonly unable: number;
-  /**
-   * The check timed out; the moves that this causes are damped. Together with `able`: it may time out soon, so the host only keeps the VIP.
-   */
+  /** The check timed out, which causes a damped move. With `able`: it may time out soon, so the host only keeps the VIP. */
   readonly late: number;
 };
 
@@ -190,7 +188,7 @@ export type Acquisition =
   | { readonly kind: 'return' }
   /** The owner offered the VIP and still serves it: add it at once, but not after `until`, when the owner tries other standbys. */
   | { readonly kind: 'hand-over'; readonly from: MemberName; readonly until: Instant }
-  /** The owner is gone: add the VIP once ARP or NDP probes get no reply. */
+  /** Failover: add the VIP once ARP or NDP probes get no reply. `predecessor`, a logged name, is the previous owner. */
   | { readonly kind: 'take-over'; readonly predecessor: PreviousOwner };
 
 /** The previous owner of a VIP that fails over to this host. */

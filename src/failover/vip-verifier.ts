@@ -203,9 +203,7 @@ export class VipVerifier {
     return undefined;
   }
 
-  /**
-   * Samples the VIP that answered last, and those a third and two thirds further on, because adjacent VIPs often share a pool and a fault.
-   */
+  /** Samples the VIP that answered last and two distant ones, because adjacent VIPs often share a pool and a fault. */
   #sampleOthers(probe: OwnerProbe, silentVip: Ip, now: Instant): readonly Ip[] {
     const owned = [...this.#options.election.ownership.claims().ownedBy(probe.owner)];
     const samples = [1, 2].flatMap((thirds) => {

@@ -113,10 +113,7 @@ export class CheckState {
     if (outcome === 'ending' && this.isPassing) this.#state = 'unable';
   }
 
-  /**
-   * Call at `deadline()`. A much later call means that lbd stalled and may have missed responses. That is excused only once until the
-   * next pass, so a host that is always too slow still loses the VIP.
-   */
+  /** Call at `deadline()`. A much later call means that lbd stalled, which is excused once per pass, so a slow host still fails. */
   checkDeadline(now: Instant): void {
     if (now < this.deadline()) return;
     const failsAt = after(this.#timeoutStartedAt, this.failAfterMs);

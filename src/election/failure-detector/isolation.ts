@@ -99,10 +99,7 @@ export class Isolation {
     this.#seekAt = at;
   }
 
-  /**
-   * The action that is due. `ask`: probe all peers. `isolated`: isolation begins. `probe-lost`: probe peers that may be back. `probe-gateways`:
-   * probe the gateways.
-   */
+  /** Returns which probes are due, or `isolated` once when the isolation begins. */
   advance(now: Instant): 'probe-all' | 'isolated' | 'probe-lost' | 'probe-gateways' | undefined {
     if (this.#isIsolated) {
       if (now < this.#seekAt) return undefined;

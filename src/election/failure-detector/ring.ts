@@ -2,10 +2,7 @@ import type { Random } from '../../lib/prng.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { Endpoint, MemberName, SegmentKey } from '../types.ts';
 
-/**
- * Orders a segment's members in a ring, by a hash of segment and name. Each member monitors its two neighbours. All hosts compute the
- * same order, so monitoring is mutual. Adding and removing a member uses a binary search.
- */
+/** Orders a segment's members in a ring by hash. Each monitors its two neighbours, mutually, as all hosts compute the same order. */
 
 /** What the ring needs from a member's SWIM record. */
 export type RingUpdate = {

@@ -10,10 +10,7 @@ import { TwoWayCheck } from './two-way-check.ts';
 import type { DetectorTiming } from './watch-timing.ts';
 import type { DetectorEvent, SegmentState } from './watch-types.ts';
 
-/**
- * This host's own health on one segment, which it checks before it declares others failed: whether it receives packets
- * (`isolation.ts`), whether its packets arrive (`two-way-check.ts`), and whether its claims are confirmed (`confirmation.ts`).
- */
+/** This host's own health on a segment: whether it receives, whether its packets arrive, and whether its claims are confirmed. */
 
 export type SegmentHealthOptions = {
   readonly key: SegmentKey;

@@ -350,10 +350,7 @@ export class SegmentDetector {
     this.#heartbeatSender.emit({ kind: 'pulse', segment: this.key, neighbours });
   }
 
-  /**
-   * Removes a member from the ring, and returns whether it was there. Unless it left gracefully, its address `to` is remembered: an
-   * isolated host sees all peers die, and must probe them to notice the recovery.
-   */
+  /** Returns whether the member was on the ring. Unless it left, it is still probed at `to`: an isolated host sees all peers die. */
   remove(name: MemberName, hasLeft: boolean, to: Endpoint | undefined): boolean {
     const member = this.ring.get(name);
     if (!hasLeft) this.#probeEscalation.rememberLost(name, member?.to ?? to);

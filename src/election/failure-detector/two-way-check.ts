@@ -1,9 +1,6 @@
 import type { Instant } from '../../lib/time.ts';
 
-/**
- * Checks that this host's packets arrive on a segment, by heartbeat acknowledgements and gateway replies. To a host that can only
- * receive, all peers would seem dead and every VIP free.
- */
+/** Checks by acks and gateway replies that our packets arrive. To a host that can only receive, every VIP would seem free. */
 
 /** Overflow: the oldest probe is dropped, because a reply to a later one proves more. */
 const MAX_PENDING_PROBES = 16;

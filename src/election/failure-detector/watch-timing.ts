@@ -49,9 +49,7 @@ export function detectionMs(settings: ElectionSettings): number {
   return heartbeatMs * missedHeartbeats + heartbeatSlackMs + inquiryMs;
 }
 
-/**
- * `everyMs`: interval of pulse packets. `silentMs`: until a neighbour's count as lost. `lateMs`: a later own packet means that we stalled.
- */
+/** The interval of pulse packets, the timeout for a neighbour's (`silentMs`), and the delay of ours that means a stall (`lateMs`). */
 export type PulseTiming = { readonly everyMs: number; readonly silentMs: number; readonly lateMs: number };
 
 export function pulseTiming(settings: ElectionSettings): PulseTiming | undefined {

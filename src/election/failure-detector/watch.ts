@@ -249,10 +249,7 @@ export class FailureDetector {
     return earliestAt;
   }
 
-  /**
-   * Returns whether this host stalled: a heartbeat or pulse packet is over `overrunMs` late. Every event checks this, because queued
-   * packets are read before the timer fires.
-   */
+  /** Returns whether this host stalled for over `overrunMs`. Every event checks, as queued packets are read before the timer fires. */
   detectStall(now: Instant): boolean {
     this.#now = now;
     const lateMs = now - (this.#pulseDueAt ?? this.#tickAt());

@@ -27,9 +27,7 @@ type Item<K, U> = {
 
 type Batch = { readonly updates: Update[]; bytesLeft: number };
 
-/**
- * The gossip queue. Each update is retransmitted a limited number of times, the least sent first. A newer one for the same key replaces it.
- */
+/** The gossip queue. Updates are retransmitted a limited number of times, least sent first. A newer one replaces its key's older one. */
 export class BroadcastQueue {
   readonly #members = new UpdateQueue<MemberName, MemberUpdate>(MAX_QUEUED_MEMBERS);
   readonly #claims = new UpdateQueue<Ip, ClaimUpdate>(MAX_QUEUED_CLAIMS);

@@ -1,9 +1,7 @@
 /** The worst score. An even slower host could not detect failures reliably anyway. */
 const MAX_HEALTH_SCORE = 8;
 
-/**
- * Lifeguard's local health multiplier; 0 is healthy. Missed acks raise it and stretch the timeouts, so a slow host does not suspect others.
- */
+/** Lifeguard's local health multiplier; 0 is healthy. Missed acks stretch the timeouts, so a slow host does not suspect others. */
 export class LocalHealth {
   #score = 0;
 

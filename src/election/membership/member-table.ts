@@ -14,9 +14,7 @@ const EVICTION_SAMPLE = 16;
 /** At equal incarnations the higher rank wins. This is a total order, so all members converge in whatever order updates arrive. */
 export const STATE_RANK: Readonly<Record<MemberState, number>> = { alive: 0, suspect: 1, dead: 2, left: 3 };
 
-/**
- * `position` (in the probe schedule) and `rttMicros` carry over to a member's next record. `update` caches a live member's push/pull entry.
- */
+/** `position` (in the probe schedule) and `rttMicros` outlive a record. `update` caches a live member's push/pull entry. */
 type Row = Member & { position: number; rttMicros: number; update: MemberUpdate | undefined };
 
 export function isLive(state: MemberState): boolean {

@@ -15,10 +15,7 @@ import { CONFLICT_WINDOW_MS, NameConflicts, sameEndpoint } from './name-conflict
 import { Suspicion } from './suspicion.ts';
 import { SuspicionTimers } from './suspicion-timers.ts';
 
-/**
- * Applies SWIM updates to the member table. The higher incarnation wins; at equal incarnations dead beats suspect, and suspect beats
- * alive. So only the member itself can refute a suspicion, by raising its incarnation.
- */
+/** Applies SWIM updates: the higher incarnation wins, then dead over suspect over alive. So only a member itself can refute. */
 
 /** An update that raises an incarnation by more than this is ignored: no member refutes that often between two updates. */
 export const MAX_INCARNATION_JUMP = 2 ** 20;
@@ -133,10 +130,7 @@ export class Membership {
     };
   }
 
-  /**
-   * Applies a received update. With `isPushPull`, a death counts only as a suspicion, because it may predate the member's return.
-   * `rebroadcast` is false if all members are about to get the update by push/pull.
-   */
+  /** Applies an update. By push/pull, a death is only a suspicion, as it may be outdated. `rebroadcast`: also gossip the update. */
   apply(
     update: MemberUpdate,
     options: { readonly isPushPull: boolean; readonly rebroadcast: boolean },
@@ -307,9 +301,7 @@ export class Membership {
     return 'changed';
   }
 
-  /**
-   * Records a failure report about a suspect or dead member, and returns whether it is the first. Later ones still matter to the standbys.
-   */
+  /** Records a failure report about a suspect or dead member; returns whether it is the first. Standbys need later ones too. */
   #recordFailure(
     member: Member,
     incarnation: number,
@@ -374,10 +366,7 @@ export class Membership {
     return 'changed';
   }
 
-  /**
-   * Returns whether to raise our incarnation above another endpoint that uses our name. Once, while joining, that is our own earlier
-   * process. Later or repeatedly it is another host, and is reported as a name conflict.
-   */
+  /** Whether to outbid another endpoint that uses our name. Unless that may be our earlier process, also reports a name conflict. */
   #outbid(endpoint: Endpoint, now: Instant): boolean {
     if (!this.#outbids.allows(this.#name, now)) return false;
     const ownEndpoint = this.#self.meta.endpoint;

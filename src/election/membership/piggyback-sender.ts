@@ -48,9 +48,7 @@ export class PiggybackSender {
     this.#receivedAt = now;
   }
 
-  /**
-   * Records a received packet. Suspicions from a period of isolation are unreliable, so they are not gossiped and their timers are extended.
-   */
+  /** Records a received packet. Suspicions from a time of isolation are unreliable: they are not gossiped, and get more time. */
   recordPacket(now: Instant): void {
     if (this.#isIsolated(now)) {
       this.#membership.queue.dropAccusations(this.#name);

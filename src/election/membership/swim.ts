@@ -215,10 +215,7 @@ export class Swim {
     this.#startTimers(now);
   }
 
-  /**
-   * Compares the incarnation in a member's packet with our record. On a mismatch, notifies the member so that it can refute, or
-   * starts a push/pull. `from` is where to reach an unknown member.
-   */
+  /** If a packet's incarnation differs from our record, lets the member refute or starts a push/pull. `from`: for unknown members. */
   checkIncarnation(name: MemberName, incarnation: number, now: Instant, from?: Endpoint): void {
     this.#piggybackSender.recordPacket(now);
     const member = this.#membership.table.get(name);

@@ -23,9 +23,7 @@ export type HandOverKind = 'leave' | 'rebalance' | 'request';
 export const MAX_URGENT_HAND_OVERS = 512;
 /** Concurrent hand-overs that are not urgent. */
 export const REBALANCE_BATCH = 16;
-/**
- * An offer is repeated until it gets a reply, which also shows the standby that its reply was lost. Until then both hosts may have the VIP.
- */
+/** An offer is repeated until a reply arrives, which shows the standby that its reply was lost. Until then both may have the VIP. */
 const OFFER_RETRY_MS = 15;
 
 export type OutgoingHost = {
@@ -166,10 +164,7 @@ export class OutgoingHandOvers {
     }
   }
 
-  /**
-   * A newer claim replaced ours. If it completes a hand-over, starts the overlap and returns the hand-over's duration in ms.
-   * Otherwise returns undefined, and the caller must remove the VIP at once.
-   */
+  /** If the newer claim completes a hand-over, starts the overlap and returns the duration in ms. If not, remove the VIP at once. */
   superseded(claim: Claim, now: Instant): number | undefined {
     const move = this.#moves.get(claim.ip);
     const offer = move?.offer;

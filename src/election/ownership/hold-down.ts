@@ -82,10 +82,7 @@ export class HoldDown {
     return keys.length === 0 ? NEVER : (Math.max(...since) as Instant);
   }
 
-  /**
-   * Whether this host may acquire unowned VIPs on one of these segments. `sawOwnerFail` skips the startup hold-down, which only waits
-   * for owners that may still appear.
-   */
+  /** Whether this host may acquire unowned VIPs on one of these segments. `sawOwnerFail`: no need to wait for an owner at startup. */
   mayAcquire(keys: readonly SegmentKey[], sawOwnerFail = false): boolean {
     return (
       (this.#isStartupOver || sawOwnerFail) && keys.some((key) => isUnrestricted(this.#segments.get(key)))

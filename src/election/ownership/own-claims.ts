@@ -9,9 +9,7 @@ import type { ObservedMove } from './move-reasons.ts';
 /** `isOwn`: this host has just made the claim. `releasedAt`: when the previous owner lost the VIP. */
 type OnMove = (move: Omit<ObservedMove, 'ownReason'>, isOwn: boolean, releasedAt: Instant) => void;
 
-/**
- * Holds the claim table, this host's grants and the kernel state of its VIPs, and publishes each change. `ownership.ts` makes the decisions.
- */
+/** Holds the claims, this host's grants and the kernel state of its VIPs, and publishes each change. `ownership.ts` decides. */
 export class OwnClaims {
   readonly claims: Claims;
   readonly #self: MemberName;

@@ -25,10 +25,7 @@ const MAC_BYTES = 6;
 /** In the prefix length byte, IPv6 lengths follow the 33 IPv4 lengths. */
 const V6_LENGTH_OFFSET = 33;
 
-/**
- * Reads fields and records the first malformed one. Later reads return empty values, so a decoder checks `malformed` only in loops
- * and at the end.
- */
+/** Reads fields and records the first malformed one. Later reads return empty values, so check `malformed` in loops and at the end. */
 export class FieldReader {
   readonly #reader: ByteReader;
   #malformed: Malformed | undefined;

@@ -63,10 +63,7 @@ export type Heartbeat = {
   readonly lifetimeLeftMs: number | undefined;
 };
 
-/**
- * Gives a neighbour the key that signs the sender's pulse packets. A separate message, because older versions reject unknown
- * heartbeat fields.
- */
+/** Gives a neighbour the key that signs the sender's pulse packets. Not in heartbeats: older versions reject unknown fields. */
 export type PulseKeyNotice = {
   readonly kind: 'pulse-key';
   readonly from: MemberName;
