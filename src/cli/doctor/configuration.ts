@@ -69,12 +69,8 @@ function errorFindings(
 ): readonly Finding[] {
   const errors = problems.filter(({ severity }) => severity === 'error');
   const shown = errors.slice(0, MAX_PROBLEMS_SHOWN).map((problem, index, { length }) => {
-    const isLast = index === length - 1;
-    return finding(
-      'error',
-      formatProblem({ ...problem, severity: 'error' }),
-      isLast ? 'lbctl check' : undefined,
-    );
+    const remedy = index === length - 1 ? 'lbctl check' : undefined;
+    return finding('error', formatProblem({ ...problem, severity: 'error' }), remedy);
   });
   const rest = errors.length - shown.length;
   const more = rest > 0 ? [finding('error', `${file} has ${plural(rest, 'more error')}`)] : [];

@@ -31,6 +31,7 @@ import {
   hasErrors,
   renderDiagnoses,
   statusFindings,
+  toFinding,
   topicOf,
 } from './findings.ts';
 import { diagnoseHost, type FreeSpace } from './host.ts';
@@ -96,11 +97,8 @@ export async function traceAddress(
 }
 
 function report(diagnoses: readonly Diagnosis[], json: boolean, io: CliIo): number {
-  io.out(
-    json
-      ? jsonText(diagnosesDocument(diagnoses))
-      : renderDiagnoses(diagnoses, io.colour ? colourPaint : plainPaint),
-  );
+  const paint = io.colour ? colourPaint : plainPaint;
+  io.out(json ? jsonText(diagnosesDocument(diagnoses)) : renderDiagnoses(diagnoses, paint));
   return hasErrors(diagnoses) ? EXIT_FAILURE : EXIT_OK;
 }
 
@@ -188,11 +186,8 @@ async function inspect(
     if (daemon.kind === 'runs') return build(daemon.status);
     return { title, cause: DAEMON_UNAVAILABLE[daemon.kind] };
   };
-  const routers = diagnoseRouters(
-    status?.bgp?.peers.length,
-    statusFindings(problems, 'Routers'),
-    ipamSection,
-  );
+  const bgpFindings = statusFindings(problems, 'Routers');
+  const routers = diagnoseRouters(status?.bgp?.peers.length, bgpFindings, ipamSection);
   return [
     diagnosis,
     diagnoseApiServer(config, access, observedHost?.host.ownAddresses, isolationCause),
@@ -204,11 +199,7 @@ async function inspect(
 }
 
 /** The problem topics that have their own section in doctor's output. */
-const TOPICS_WITH_SECTION: ReadonlySet<Topic | undefined> = new Set<Topic>([
-  'Hosts',
-  'Configuration',
-  'Routers',
-]);
+const TOPICS_WITH_SECTION = new Set<Topic | undefined>(['Hosts', 'Configuration', 'Routers']);
 
 /** The first few problems of `lbctl status` that no other section shows. After an error, omits warnings, which it has probably caused. */
 export function otherProblems(problems: readonly Problem[], isAfterError = false): readonly Diagnosis[] {
@@ -216,14 +207,13 @@ export function otherProblems(problems: readonly Problem[], isAfterError = false
     ({ code, severity }) =>
       !TOPICS_WITH_SECTION.has(topicOf(code)) && (severity === 'error' || !isAfterError),
   );
-  const [first] = others;
-  if (first === undefined) return [];
+  if (others.length === 0) return [];
   const shown = others.slice(0, MAX_STATUS_PROBLEMS);
-  const findings = shown.map(({ severity, text, remedy }) => finding(severity, text, remedy));
+
   const rest = others.slice(shown.length);
   const worst = rest.some(({ severity }) => severity === 'error') ? 'error' : 'warning';
   const more = rest.length > 0 ? [finding(worst, `and ${rest.length} more`, 'lbctl status')] : [];
-  return [{ title: 'Status', summary: '', findings: [...findings, ...more] }];
+  return [{ title: 'Status', summary: '', findings: [...shown.map(toFinding), ...more] }];
 }
 
 function portConflict(config: Config, programs: readonly Program[], proc: string): Finding | undefined {

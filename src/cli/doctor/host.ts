@@ -81,10 +81,7 @@ function shortCause(downNic: Nic | undefined, addressProblem: Problem | undefine
   return nic === undefined ? undefined : missingAddressText(nic, address);
 }
 
-/**
- * Whether VIPs or the route to other hosts depend on the NIC. Bridges of container runtimes are down while no container runs, and
- * other NICs may be unplugged on purpose.
- */
+/** Whether VIPs or the route to other hosts depend on the NIC. Idle container bridges and unplugged spare NICs do not count. */
 function isNicNeeded(
   { name, subnets }: Nic,
   { pools }: Config,

@@ -51,11 +51,8 @@ export function diagnoseMembers(
 
 /** Whether the member replies to ping but a firewall blocks its gossip port. A host without lbd would refuse the connection. */
 function isBlocked({ largePing, tcpError }: MemberProbe): boolean {
-  return (
-    (largePing === 'whole' || largePing === 'lost') &&
-    tcpError !== undefined &&
-    !tcpError.includes('ECONNREFUSED')
-  );
+  const repliesToPing = largePing === 'whole' || largePing === 'lost';
+  return repliesToPing && tcpError !== undefined && !tcpError.includes('ECONNREFUSED');
 }
 
 function findingsOfProbe({ name, state, endpoint }: MemberStatus, probe: MemberProbe): readonly Finding[] {

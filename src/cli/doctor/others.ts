@@ -8,6 +8,7 @@ import type { Listener, Program } from './processes.ts';
 
 /** Doctor's section on other load balancers on this host, and on programs that use lbd's ports. Pure. */
 
+type Links = readonly { readonly name: string }[];
 type KnownProgram = {
   readonly title: string;
   readonly matches: (program: Program) => boolean;
@@ -40,11 +41,7 @@ export function hasRoutingDaemon(programs: readonly Program[]): boolean {
 }
 
 /** Lists the other load balancers and the Service proxy. `kubeProxy` is kube-proxy's mode, if it reports one. */
-export function diagnoseOthers(
-  programs: readonly Program[],
-  links: readonly { readonly name: string }[],
-  kubeProxy: string | undefined,
-): Diagnosis {
+export function diagnoseOthers(programs: readonly Program[], links: Links, kubeProxy?: string): Diagnosis {
   const running = KNOWN_PROGRAMS.flatMap((kind) => {
     const program = programs.find(kind.matches);
     return program === undefined ? [] : [{ ...kind, pid: program.pid }];
@@ -64,11 +61,7 @@ export function diagnoseOthers(
   return { title: 'Others', summary: summary.join('; '), findings };
 }
 
-function proxyText(
-  programs: readonly Program[],
-  links: readonly { readonly name: string }[],
-  mode: string | undefined,
-): string {
+function proxyText(programs: readonly Program[], links: Links, mode: string | undefined): string {
   const kubeProxy = kubeProxyText(programs, links, mode);
   const proxy = ebpfProxyOf(links, kubeProxy === undefined);
   if (proxy !== undefined) return `${proxyName(proxy)} in place of kube-proxy`;
@@ -76,11 +69,7 @@ function proxyText(
   return hasCilium(links) ? `${kubeProxy}, alongside Cilium` : kubeProxy;
 }
 
-function kubeProxyText(
-  programs: readonly Program[],
-  links: readonly { readonly name: string }[],
-  mode: string | undefined,
-): string | undefined {
+function kubeProxyText(programs: readonly Program[], links: Links, mode?: string): string | undefined {
   if (mode !== undefined) return `kube-proxy in mode ${mode}`;
   const isRunning = programs.some(({ name }) => name === 'kube-proxy');
   return ipvsProxyOf(links) ?? (isRunning ? 'kube-proxy is running' : undefined);

@@ -17,6 +17,7 @@ import { probeVips, replyFindings, type VipProbe } from './wire.ts';
 const TITLES = ['Service', 'Owner', 'Wire', 'Endpoints', 'Traffic'] as const;
 /** The sections for an [[address]], which has neither a Service nor endpoints. */
 const STATIC_TITLES = ['Configuration', 'Owner', 'Wire', 'Health', 'Traffic'] as const;
+const NO_VIP = 'there is no VIP to check';
 const MAX_PORTS_TESTED = 8;
 
 type PortTest = { readonly port: number; readonly problem: string | undefined };
@@ -29,15 +30,8 @@ export async function tracePath(socket: string, subject: string): Promise<readon
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
     const isRefusal = error.code === 'control.request-refused';
-    const failure = finding(
-      'error',
-      errorText(error),
-      isRefusal ? 'kubectl get services -A' : 'lbctl doctor',
-    );
-    return withSkippedRest(
-      [{ title: 'Service', summary: '', findings: [failure] }],
-      'there is no VIP to check',
-    );
+    const remedy = isRefusal ? 'kubectl get services -A' : 'lbctl doctor';
+    return withSkippedRest([sectionWith('Service', finding('error', errorText(error), remedy))], NO_VIP);
   }
   const address = addressToTrace(explanation);
   const [first] = explanation.services;
@@ -45,8 +39,7 @@ export async function tracePath(socket: string, subject: string): Promise<readon
   if (address !== undefined && first !== undefined && !first.name.includes('/'))
     return traceStatic(socket, first, address, explanation);
   const service = diagnoseStatus(explanation, address);
-  if (address === undefined || service.findings.some(isError))
-    return withSkippedRest([service], 'there is no VIP to check');
+  if (address === undefined || service.findings.some(isError)) return withSkippedRest([service], NO_VIP);
   const owner = diagnoseOwner(address, explanation);
   const endpoints = diagnoseEndpoints(explanation.services);
   // Show the endpoints anyway: with externalTrafficPolicy Local, missing endpoints explain why the VIP has no owner.
@@ -72,11 +65,8 @@ async function traceStatic(
   explanation: Explanation,
 ): Promise<readonly Diagnosis[]> {
   const { ip } = address;
-  const configured = {
-    title: 'Configuration',
-    summary: `${ip} is the [[address]] "${entry.name}"`,
-    findings: [],
-  };
+  const summary = `${ip} is the [[address]] "${entry.name}"`;
+  const configured = { title: 'Configuration', summary, findings: [] };
   const owner = diagnoseOwner(address, explanation);
   const check = diagnoseCheck(entry, explanation.host);
   if (owner.findings.some(isError))
@@ -100,8 +90,7 @@ function diagnoseCheck({ name, check }: ExplainedService, host: string) {
   if (check === undefined) return { title, summary: 'none is configured', findings: [] };
   const failure = checkFailure(check, host);
   const severity = check.passingOn.length === 0 ? 'error' : 'warning';
-  if (failure !== undefined)
-    return { title, summary: '', findings: [finding(severity, failure, `lbctl explain ${name}`)] };
+  if (failure !== undefined) return sectionWith(title, finding(severity, failure, `lbctl explain ${name}`));
   const summary = checkSummary(check);
   return { title, summary, findings: check.passingOn.length === 0 ? [finding('unseen', summary)] : [] };
 }
@@ -112,6 +101,10 @@ async function probe(socket: string, address: AddressExplanation): Promise<Diagn
     return { title: 'Wire', summary: "not probed: it is a host's own address", findings: [] };
   const [probed] = isRouted(address) ? [] : await probeVips(socket, [address.ip]);
   return diagnoseReplies(address.ip, probed);
+}
+
+function sectionWith(title: string, ...findings: readonly Finding[]) {
+  return { title, summary: '', findings };
 }
 
 function isError({ severity }: Finding): boolean {
@@ -137,20 +130,19 @@ export function diagnoseStatus({ services }: Explanation, address: AddressExplan
   const [service] = services;
   if (service === undefined) {
     const text = `no Service uses ${address?.ip}${address?.obstacle === undefined ? '' : `: ${address.obstacle}`}`;
-    return { title, summary: '', findings: [finding('error', text, 'kubectl get services -A')] };
+    return sectionWith(title, finding('error', text, 'kubectl get services -A'));
   }
   const { name, allocation, reason, addresses, state } = service;
   if (address === undefined || state === undefined || state === 'refused') {
     const stateText = state === undefined ? 'is not managed by lbd' : 'has no VIP';
     const text = `${name} ${stateText}: ${reason ?? allocation}`;
-    return { title, summary: '', findings: [finding('error', text, `lbctl explain ${name}`)] };
+    return sectionWith(title, finding('error', text, `lbctl explain ${name}`));
   }
   if (address.isUnwritten === true)
-    return {
+    return sectionWith(
       title,
-      summary: '',
-      findings: [finding('error', `${name} has no VIP yet: ${reason ?? allocation}`, 'lbctl status')],
-    };
+      finding('error', `${name} has no VIP yet: ${reason ?? allocation}`, 'lbctl status'),
+    );
   const pool = address.pool === undefined ? 'not in any pool' : `from pool "${address.pool}"`;
   const ordinal = address.ip === addresses[0] ? 'the first' : 'one';
   const others = addresses.length > 1 ? `, ${ordinal} of ${addresses.length}` : '';
@@ -171,15 +163,11 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
   if (why !== undefined && services.every(({ isIdle }) => isIdle === true))
     return healthyDiagnosis(`routed, on ${hosts}; ${why}`);
   if (why !== undefined && services.every(({ isLeftToOthers }) => isLeftToOthers === true))
-    return {
-      title,
-      summary: '',
-      findings: [...findings, finding('unseen', `cannot tell which host serves ${ip}: ${why}`)],
-    };
+    return sectionWith(title, ...findings, finding('unseen', `cannot tell which host serves ${ip}: ${why}`));
   // Not an error if this host is still unsure, but knows other hosts that serve the routed VIP.
   const isElsewhere = hosts !== undefined && address.members.some(({ role }) => role === 'owner');
   if (why !== undefined && (!isElsewhere || local?.state === 'held'))
-    return { title, summary: '', findings: [finding('error', why, `lbctl explain ${ip}`)] };
+    return sectionWith(title, finding('error', why, `lbctl explain ${ip}`));
   if (isRouted(address)) return healthyDiagnosis(`routed, on ${hosts ?? 'other hosts'}`);
   if (!gossips || owner === undefined) return healthyDiagnosis(`${host}, without gossip`);
   const since = owner.sinceMs === undefined ? '' : `, for ${formatAge(owner.sinceMs)}`;
@@ -202,7 +190,7 @@ export function diagnoseReplies(ip: Ip, probed: VipProbe | undefined): Diagnosis
   if (probed === undefined) return { title, summary: 'not probed: it is a routed VIP', findings: [] };
   const { result } = probed;
   if (typeof result === 'string')
-    return { title, summary: '', findings: [finding('unseen', `cannot probe ${ip}: ${result}`)] };
+    return sectionWith(title, finding('unseen', `cannot probe ${ip}: ${result}`));
   return { title, summary: repliesText(result), findings: replyFindings(result) };
 }
 

@@ -137,8 +137,6 @@ export function isReply(family: Family, bytes: Uint8Array, identifier: number | 
   const reader = new ByteReader(bytes.subarray(headerBytes));
   const type = reader.u8();
   reader.skip(3);
-  const replyIdentifier = reader.u16();
-  return (
-    !reader.overrun && type === ECHO[family].reply && (identifier ?? replyIdentifier) === replyIdentifier
-  );
+  const replyId = reader.u16();
+  return !reader.overrun && type === ECHO[family].reply && (identifier ?? replyId) === replyId;
 }

@@ -47,30 +47,22 @@ export function ownerOf(inode: string, programs: readonly Program[], root = '/pr
   const link = `socket:[${inode}]`;
   return programs.find(({ pid }) => {
     const directory = join(root, String(pid), 'fd');
-    return listDirectory(directory).some((fd) => readLink(join(directory, fd)) === link);
+    return listDirectory(directory).some((fd) => tryRead(() => readlinkSync(join(directory, fd))) === link);
   });
 }
 
 function listDirectory(directory: string): readonly string[] {
-  try {
-    return readdirSync(directory);
-  } catch {
-    // The process has exited, or belongs to another user.
-    return [];
-  }
+  return tryRead(() => readdirSync(directory)) ?? [];
 }
 
 function readText(path: string): string {
-  try {
-    return readFileSync(path, 'utf8');
-  } catch {
-    return '';
-  }
+  return tryRead(() => readFileSync(path, 'utf8')) ?? '';
 }
 
-function readLink(path: string): string | undefined {
+/** Undefined if the read fails, because the process has exited or belongs to another user. */
+function tryRead<Value>(read: () => Value): Value | undefined {
   try {
-    return readlinkSync(path);
+    return read();
   } catch {
     return undefined;
   }

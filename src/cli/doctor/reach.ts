@@ -19,10 +19,8 @@ export function probeMembers(members: readonly MemberStatus[]): Promise<readonly
   );
   return Promise.all(
     liveFirst.slice(0, MAX_MEMBERS_PROBED).map(async ({ name, endpoint }): Promise<MemberProbe> => {
-      const [tcpError, largePing] = await Promise.all([
-        connectOnce(endpoint.ip, endpoint.port),
-        pingLarge(endpoint.ip),
-      ]);
+      const { ip, port } = endpoint;
+      const [tcpError, largePing] = await Promise.all([connectOnce(ip, port), pingLarge(ip)]);
       return { name, tcpError, largePing };
     }),
   );

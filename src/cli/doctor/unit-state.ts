@@ -23,10 +23,8 @@ export type UnitState = {
 };
 
 /** Runs a program, and resolves with its stdout and stderr or with the error message. Never rejects. */
-export type RunProgram = (
-  name: string,
-  args: readonly string[],
-) => Promise<Result<{ readonly stdout: string; readonly stderr: string }, string>>;
+export type RunProgram = (name: string, args: readonly string[]) => Promise<Result<ProgramOutput, string>>;
+type ProgramOutput = { readonly stdout: string; readonly stderr: string };
 
 export const runProgram: RunProgram = (name, args) =>
   new Promise((resolve) => {
@@ -39,17 +37,11 @@ export const runProgram: RunProgram = (name, args) =>
 
 /** Queries systemctl and journalctl. Returns an error if systemd or the unit is missing. */
 export async function unitState(run: RunProgram): Promise<Result<UnitState, string>> {
+  const matches = ['_PID=1', `UNIT=${UNIT}`, `MESSAGE_ID=${PROCESS_EXIT_MESSAGE_ID}`];
   const properties = '--property=LoadState,ActiveState,Result,NRestarts';
   const [systemctl, journal] = await Promise.all([
     run('systemctl', ['show', UNIT, properties]),
-    run('journalctl', [
-      '--since=-24h',
-      '--output=cat',
-      '--no-pager',
-      '_PID=1',
-      `UNIT=${UNIT}`,
-      `MESSAGE_ID=${PROCESS_EXIT_MESSAGE_ID}`,
-    ]),
+    run('journalctl', ['--since=-24h', '--output=cat', '--no-pager', ...matches]),
   ]);
   if (!systemctl.ok) return systemctl;
   const values = new Map(
@@ -68,13 +60,7 @@ export async function unitState(run: RunProgram): Promise<Result<UnitState, stri
 }
 
 /** Extracts the exit messages. Without permission to read the system journal, journalctl prints only a hint. */
-function exitMessagesIn({
-  stdout,
-  stderr,
-}: {
-  stdout: string;
-  stderr: string;
-}): readonly string[] | undefined {
+function exitMessagesIn({ stdout, stderr }: ProgramOutput): readonly string[] | undefined {
   if (/^(?:Hint:|No journal files)/m.test(stderr)) return undefined;
   return stdout
     .split('\n')

@@ -48,17 +48,12 @@ function originsOf(pools: StatusDocument['pools']): (ip: Ip) => Origin {
       return range.ok ? [{ name, range: range.value }] : [];
     }),
   );
-  return (ip) => ({
-    family: familyOf(ip),
-    pool: ranges.find(({ range }) => rangeContains(range, ip))?.name,
-  });
+  const poolOf = (ip: Ip) => ranges.find(({ range }) => rangeContains(range, ip))?.name;
+  return (ip) => ({ family: familyOf(ip), pool: poolOf(ip) });
 }
 
-function allAddresses({
-  addresses,
-  election,
-  services,
-}: StatusDocument): readonly (VipOnThisHost | VipElsewhere)[] {
+function allAddresses(document: StatusDocument): readonly (VipOnThisHost | VipElsewhere)[] {
+  const { addresses, election, services } = document;
   if (election === undefined) return addresses;
   const servicesByIp = new Map<Ip, string[]>();
   for (const service of services) {
@@ -127,13 +122,8 @@ function thisHostCells(address: Origin & VipOnThisHost): readonly Cell[] {
 }
 
 function elsewhereCells({ ip, family, state }: Origin & VipElsewhere): readonly Cell[] {
-  return [
-    ip,
-    FAMILY_NAMES[family],
-    KIND_NAMES.local,
-    state === 'elsewhere' ? state : { text: state, style: 'red' },
-    '-',
-  ];
+  const stateCell: Cell = state === 'elsewhere' ? state : { text: state, style: 'red' };
+  return [ip, FAMILY_NAMES[family], KIND_NAMES.local, stateCell, '-'];
 }
 
 function heldCells(address: VipOnThisHost): readonly Cell[] {

@@ -103,9 +103,6 @@ function reasonsOf({ peers }: BgpRouteStatus): readonly string[] {
     return rule === undefined ? `not to ${names}: ${reason}` : `withheld from ${names}: ${rule}`;
   });
   const more = reasons.length - MAX_REASONS_NAMED;
-  return [
-    ...reasons.slice(0, MAX_REASONS_NAMED),
-    ...(more > 0 ? [plural(more, 'more reason')] : []),
-    ...selectors,
-  ];
+  const moreText = more > 0 ? [plural(more, 'more reason')] : [];
+  return [...reasons.slice(0, MAX_REASONS_NAMED), ...moreText, ...selectors];
 }

@@ -9,10 +9,7 @@ const MAX_ALIGNED_WIDTH = 60;
 /** If this key is unset, lbd may choose a name other than the default. So its default is commented out, to avoid pinning the name. */
 const AUTO_NAMED_KEY = 'virtual.interface';
 
-/**
- * Renders a configuration as equivalent TOML. A comment after each value says where it was written: `# /etc/lbd.toml:3` or
- * `# default`.
- */
+/** Renders a configuration as TOML, with each value's origin in a comment: `# /etc/lbd.toml:3` or `# default`. */
 export function renderConfig(listing: ConfigListing, paint: Paint): string {
   const [main = '', ...dropIns] = listing.files;
   const { configMap } = listing;
@@ -32,14 +29,7 @@ export function renderConfig(listing: ConfigListing, paint: Paint): string {
 
 /** Groups the values by table. Each [[pool]] is a separate table. */
 function groupByTable(values: readonly ConfigValue[]): readonly (readonly ConfigValue[])[] {
-  const groups = new Map<string, ConfigValue[]>();
-  for (const value of values) {
-    const table = value.path.slice(0, -1).join('.');
-    const group = groups.get(table);
-    if (group === undefined) groups.set(table, [value]);
-    else group.push(value);
-  }
-  return [...groups.values()];
+  return [...Map.groupBy(values, ({ path }) => path.slice(0, -1).join('.')).values()];
 }
 
 function renderTable(

@@ -27,14 +27,10 @@ export function renderMembers(election: ElectionOverview, paint: Paint, width?: 
   const revisionCell = ({ configMap = '-' }: MemberStatus): Cell =>
     configMap === (ownRevision ?? '-') ? configMap : { text: configMap, style: 'yellow' };
   const rows = members.map((member) => memberRow(member, hasConfigMap ? [revisionCell(member)] : []));
+  const segmentHeader = ['SEGMENT', 'OWN ADDRESS', 'STATE', 'NEIGHBOURS'];
   const blocks = [
     renderTable(memberHeader(hasConfigMap), rows, paint, width),
-    renderTable(
-      ['SEGMENT', 'OWN ADDRESS', 'STATE', 'NEIGHBOURS'],
-      election.segments.map(segmentRow),
-      paint,
-      width,
-    ),
+    renderTable(segmentHeader, election.segments.map(segmentRow), paint, width),
   ];
   return blocks.map((lines) => `${lines.join('\n')}\n`).join('\n');
 }

@@ -57,11 +57,8 @@ export function renderStatus(document: StatusDocument, paint: Paint, options: Re
     [summaryLine(document, paint), ...renderColumns(headerRows(document, context), paint, width)],
     renderProblems(document.problems, paint, width),
   ];
-  const leftAlone = renderUnmanaged(document, paint, {
-    width,
-    isVerbose,
-    mustFitScreen: height !== undefined,
-  });
+  const mustFitScreen = height !== undefined;
+  const leftAlone = renderUnmanaged(document, paint, { width, isVerbose, mustFitScreen });
   const textOf = (shown: readonly StatusTable[]): string =>
     joinBlocks([...top, ...shown.map((table) => renderStatusTable(table, paint, width)), leftAlone]);
   if (height === undefined) return textOf(tables);
@@ -167,11 +164,9 @@ function countServices(services: readonly ServiceStatus[]): string {
     ...(staticCount === services.length ? [] : [plural(services.length - staticCount, 'Service')]),
   ];
   if (services.length === 0) return 'no Services';
-  const counts = ['pending', ...STATE_ORDER].map(
-    (state) =>
-      [state, services.filter((one) => (isPending(one) ? 'pending' : one.state) === state).length] as const,
-  );
-  const parts = counts.filter(([, count]) => count > 0).map(([state, count]) => `${count} ${state}`);
+  const byState = Map.groupBy(services, (one): string => (isPending(one) ? 'pending' : one.state));
+  const states = ['pending', ...STATE_ORDER].filter((state) => byState.has(state));
+  const parts = states.map((state) => `${byState.get(state)?.length} ${state}`);
   return `${counted.join(', ')}: ${parts.join(', ')}`;
 }
 
@@ -230,21 +225,15 @@ function reflectorCell(reflector: ReflectorStatus): Cell {
 
 function allocatorCell(kubernetes: Kubernetes, context: RenderContext): Cell {
   const { allocator } = kubernetes;
-  if (allocator.error !== undefined)
-    return {
-      text: isErrorListed(allocator.error, kubernetes, context) ? 'unknown' : allocator.error,
-      style: 'red',
-    };
+  const { error } = allocator;
+  if (error !== undefined)
+    return { text: isErrorListed(error, kubernetes, context) ? 'unknown' : error, style: 'red' };
   if (allocator.self) return 'this host';
   if (allocator.holder === undefined) return { text: 'none: new Services get no VIP', style: 'yellow' };
   return allocator.holder;
 }
 
-function renderProblems(
-  problems: readonly Problem[],
-  paint: Paint,
-  width: number | undefined,
-): readonly string[] {
+function renderProblems(problems: readonly Problem[], paint: Paint, width?: number): readonly string[] {
   if (problems.length === 0) return [];
   const rows = problems.flatMap(({ severity, text, code, remedy }, index): (readonly Cell[])[] => {
     const mark: Cell = { text: severity.toUpperCase(), style: severity === 'error' ? 'red' : 'yellow' };
@@ -300,12 +289,8 @@ function servicesTable(document: StatusDocument, { isVerbose, listedProblems }: 
   }));
   const header = ['NAMESPACE/NAME', 'VIP', 'STATE', dispensable('INTERFACE'), ...(columns?.header ?? [])];
   const hasReasons = all.some(({ rows }) => rows.some(({ reason }) => reason !== ''));
-  return {
-    header: hasReasons ? [...header, 'REASON'] : header,
-    groups,
-    notes: repeated.notes().map(printable),
-    unit: 'Service',
-  };
+  const notes = repeated.notes().map(printable);
+  return { header: hasReasons ? [...header, 'REASON'] : header, groups, notes, unit: 'Service' };
 }
 
 type ServiceRow = RowReason & { readonly cells: readonly Cell[] };
@@ -332,11 +317,8 @@ function serviceRows(
     const reason = (showsServiceReason ? reasonOf(service, ip) : undefined) ?? vipReason ?? '';
     const state = stateCell(stateOf(service, ip, address?.state));
     const cells = [index === 0 ? name : '', ip, state, address?.interface ?? '-'];
-    return {
-      cells: cells.concat(columns?.cells(owner) ?? []),
-      ip,
-      reason: listedProblems.shorten(reason, [name, ip]),
-    };
+    cells.push(...(columns?.cells(owner) ?? []));
+    return { cells, ip, reason: listedProblems.shorten(reason, [name, ip]) };
   });
   if (rows.length > 0) return rows;
   const state: Cell = isPending(service) ? { text: 'pending', style: 'yellow' } : stateCell(service.state);
@@ -358,10 +340,8 @@ function isServiceState(state: string): state is ServiceStatus['state'] {
 export function addressStateCell(state: AddressStatus['state']): Cell {
   if (state === 'held') return { text: 'announced', style: 'green' };
   if (state === 'elsewhere') return state;
-  return {
-    text: state,
-    style: state === 'probing' || state === 'adding' || state === 'removing' ? 'yellow' : 'red',
-  };
+  const isTransient = state === 'probing' || state === 'adding' || state === 'removing';
+  return { text: state, style: isTransient ? 'yellow' : 'red' };
 }
 
 /** The table of this host's active-active VIPs that have had connections. */

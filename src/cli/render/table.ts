@@ -8,6 +8,8 @@ export type Paint = (style: Style, text: string) => string;
 
 export type Cell = string | { readonly text: string; readonly style: Style };
 
+type Rows<Item = Cell> = readonly (readonly Item[])[];
+
 const SGR_CODES: Readonly<Record<Style, readonly [number, number]>> = {
   bold: [1, 22],
   dim: [2, 22],
@@ -33,13 +35,10 @@ export function dispensable(title: string): Column {
   return { title, isDispensable: true };
 }
 
-/**
- * Renders left-aligned columns, two spaces apart, with control characters escaped. To fit `width`, it drops dispensable columns from
- * the right, and wraps the last column.
- */
+/** Renders aligned, escaped columns. To fit `width`, drops dispensable columns from the right and wraps the last column. */
 export function renderTable(
   header: readonly Column[],
-  rows: readonly (readonly Cell[])[],
+  rows: Rows,
   paint: Paint,
   width?: number,
 ): readonly string[] {
@@ -48,24 +47,14 @@ export function renderTable(
   });
   const cells = [titles, ...rows].map((row) => row.map(normalize));
   const shown = width === undefined ? undefined : fittingColumns(header, widthsOf(cells), width);
-  return layOut(
-    shown === undefined ? cells : cells.map((row) => row.filter((_, at) => shown.has(at))),
-    paint,
-    width,
-  );
+  const kept = shown === undefined ? cells : cells.map((row) => row.filter((_, at) => shown.has(at)));
+  return layOut(kept, paint, width);
 }
 
 /** Renders aligned columns without a header, for lists of names and values. */
-export function renderColumns(
-  rows: readonly (readonly Cell[])[],
-  paint: Paint,
-  width?: number,
-): readonly string[] {
-  return layOut(
-    rows.map((row) => row.map(normalize)),
-    paint,
-    width,
-  );
+export function renderColumns(rows: Rows, paint: Paint, width?: number): readonly string[] {
+  const cells = rows.map((row) => row.map(normalize));
+  return layOut(cells, paint, width);
 }
 
 /** Minimum width of the wrapped last column, unless its longest cell is shorter. With less room, its text goes below the row. */
@@ -103,11 +92,7 @@ function widthsOf(cells: readonly (readonly NormalizedCell[])[]): readonly numbe
   return widths;
 }
 
-function layOut(
-  cells: readonly (readonly NormalizedCell[])[],
-  paint: Paint,
-  width: number | undefined,
-): readonly string[] {
+function layOut(cells: Rows<NormalizedCell>, paint: Paint, width?: number): readonly string[] {
   const widths = widthsOf(cells);
   if (width === undefined) return cells.map((row) => lineOf(row, widths, paint));
   const last = widths.length - 1;

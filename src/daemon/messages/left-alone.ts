@@ -79,10 +79,7 @@ function classMessage(service: Service, served: ServedClasses): LeftAloneWords {
   const reason = `it has ${className(service.loadBalancerClass)}, and this lbd serves Services with ${ownClasses}`;
   const ranges = service.sourceRanges?.map(formatPrefix);
   if (ranges !== undefined && (ranges.length === 0 || ranges.length > MAX_RANGES_IN_COMMAND))
-    return {
-      reason,
-      advice: `To move it to lbd, recreate it with ${className(served.loadBalancerClass)}`,
-    };
+    return { reason, advice: `To move it to lbd, recreate it with ${className(served.loadBalancerClass)}` };
   // The type NodePort would give node ports to a Service that has opted out of them.
   const hasNodePorts = service.ports.every(({ nodePort }) => nodePort !== undefined);
   const interimSpec = {

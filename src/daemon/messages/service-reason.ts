@@ -50,12 +50,6 @@ export function joinReasons(texts: readonly (string | undefined)[]): string | un
 }
 
 /** Hosts other than the allocator report a Service that still waits for its VIP as `allocated`, without addresses. */
-export function isPending({
-  state,
-  addresses,
-}: {
-  readonly state: string | undefined;
-  readonly addresses: readonly Ip[];
-}): boolean {
-  return state === 'allocated' && addresses.length === 0;
+export function isPending(service: Pick<Explanation['services'][number], 'state' | 'addresses'>): boolean {
+  return service.state === 'allocated' && service.addresses.length === 0;
 }

@@ -18,10 +18,7 @@ import { findRange } from '../../lib/number-ranges.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { AggregateParts } from './aggregate-parts.ts';
 
-/**
- * Classifies each VIP as layer 2 or routed, and chooses the route of a routed VIP. Results are cached, because there are thousands of
- * VIPs and few changes.
- */
+/** Classifies each VIP as layer 2 or routed, and chooses its route. Caches the results, because there are thousands of VIPs. */
 
 export type VipRoute = {
   /** The prefix to advertise: the pool's aggregate, the part of it that is safe to advertise, or a host route. */
@@ -68,20 +65,13 @@ export class AddressClassifier {
     const poolRanges = pools.flatMap(({ name, ranges, aggregate }) =>
       ranges.map(({ first, last }) => {
         const family = familyOf(first);
-        return {
-          family,
-          first: ipToNumber(first),
-          last: ipToNumber(last),
-          pool: name,
-          aggregate: aggregate[family],
-        };
+        const bounds = { first: ipToNumber(first), last: ipToNumber(last) };
+        return { family, ...bounds, pool: name, aggregate: aggregate[family] };
       }),
     );
     poolRanges.sort((left, right) => (left.first < right.first ? -1 : 1));
-    this.#ranges = {
-      v4: poolRanges.filter(({ family }) => family === 'v4'),
-      v6: poolRanges.filter(({ family }) => family === 'v6'),
-    };
+    const { v4 = [], v6 = [] } = Object.groupBy(poolRanges, ({ family }) => family);
+    this.#ranges = { v4, v6 };
     this.#pools = pools;
     this.#poolNames.clear();
     this.#resetParts();
@@ -182,14 +172,10 @@ export class AddressClassifier {
     const part = conflict === undefined ? this.#parts.partOf(ip, aggregate) : undefined;
     const isWhole = part?.length === aggregate.length;
     const aggregateError = isWhole ? undefined : `${name} ${conflict ?? this.#parts.faultOf(aggregate)}`;
-    if (part === undefined)
-      return {
-        ...common,
-        route: hostRoute,
-        aggregateError,
-        reason: `advertised as a host route: ${aggregateError}`,
-        reservedReason: undefined,
-      };
+    if (part === undefined) {
+      const reason = `advertised as a host route: ${aggregateError}`;
+      return { ...common, route: hostRoute, aggregateError, reason, reservedReason: undefined };
+    }
     const meaning = specialRoleIn(part, ip);
     const reservedReason =
       meaning && `${ip} is the ${meaning} of ${formatPrefix(part)}, an aggregate of pool "${range.pool}"`;
@@ -206,10 +192,7 @@ function fingerprintOf(protectedAddresses: readonly ProtectedAddress[]): string 
   return protectedAddresses.map(({ prefix, why }) => `${formatPrefix(prefix)} ${why}`).join('\n');
 }
 
-/**
- * Why this host must not route all of `aggregate` to kube-lb0; undefined if it may. The route would also catch, and drop, this host's
- * traffic to other machines in the aggregate.
- */
+/** Why routing all of `aggregate` to kube-lb0 would drop this host's traffic to other machines; undefined if it would not. */
 function hostConflictOf(aggregate: Prefix, host: HostView): string | undefined {
   for (const { name, subnets } of [...host.nics, ...(host.unusable ?? [])]) {
     const subnet = subnets.find((other) => prefixesOverlap(aggregate, other));

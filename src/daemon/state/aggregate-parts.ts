@@ -23,10 +23,7 @@ import { findRange, type NumberRange } from '../../lib/number-ranges.ts';
  * reject longer prefixes.
  */
 
-/**
- * A part has at least 64 addresses, because the kernel reserves its first and last address, as in a subnet. The remaining VIPs get
- * host routes: at most 63 on each side of a part.
- */
+/** A part has at least 64 addresses, because the kernel reserves its first and last. The remaining VIPs get host routes. */
 const MIN_PART_BITS = 6;
 
 /** The result of `faultOf()` if the aggregate contains no protected address. */

@@ -47,12 +47,8 @@ export type BgpHostViewOptions = {
  *
  * Pure, and independent of the input order, so results can be compared as JSON. VIPs do not affect the result.
  */
-export function bgpHostViewOf({
-  name,
-  kernelState,
-  isVip,
-  routers = new Map(),
-}: BgpHostViewOptions): BgpHostView {
+export function bgpHostViewOf(options: BgpHostViewOptions): BgpHostView {
+  const { name, kernelState, isVip, routers = new Map<string, Ip>() } = options;
   const links = new Map([...kernelState.links].map((link) => [link.index, link]));
   const ownAddresses = [...kernelState.addresses].filter((address) => {
     const link = links.get(address.ifIndex);
@@ -99,11 +95,8 @@ function isStableSource({ ip, scope, flags }: KernelAddress): boolean {
 
 /** Sorts the host's own address before those that keepalived or an operator added, which may move to another host. */
 function byStability(left: KernelAddress, right: KernelAddress): number {
-  return (
-    stabilityRankOf(left) - stabilityRankOf(right) ||
-    compareIps(left.ip, right.ip) ||
-    left.ifIndex - right.ifIndex
-  );
+  const byRank = stabilityRankOf(left) - stabilityRankOf(right);
+  return byRank || compareIps(left.ip, right.ip) || left.ifIndex - right.ifIndex;
 }
 
 function stabilityRankOf({ ip, flags, prefixLength }: KernelAddress): number {

@@ -12,25 +12,20 @@ import { familyOf, type Prefix } from '../../lib/ip.ts';
 export function otherMembers(election: Election, self: string): readonly HostState[] {
   const { swim } = election;
   const state = election.ownership.inspect();
-  const others = swim
-    .members()
-    .values()
-    .filter(({ name, state }) => name !== self && state !== 'left');
-  return [
-    ...others.map((member) => {
-      const isUp = isUsable(member, swim.failure(member.name) !== undefined);
-      return {
-        name: member.name,
-        node: member.meta.node,
-        isUsable: isUp,
-        ...(isUp ? {} : { whyGone: whyGone(state, member.name) }),
-        isDrained: member.meta.drained,
-        ...(isStopping(member.meta) && { isStopping: true }),
-        isBooting: member.meta.isBooting === true,
-        tags: tagsOf(member.meta),
-      };
-    }),
-  ];
+  const others = [...swim.members().values()].filter(({ name, state }) => name !== self && state !== 'left');
+  return others.map((member) => {
+    const isUp = isUsable(member, swim.failure(member.name) !== undefined);
+    return {
+      name: member.name,
+      node: member.meta.node,
+      isUsable: isUp,
+      ...(isUp ? {} : { whyGone: whyGone(state, member.name) }),
+      isDrained: member.meta.drained,
+      ...(isStopping(member.meta) && { isStopping: true }),
+      isBooting: member.meta.isBooting === true,
+      tags: tagsOf(member.meta),
+    };
+  });
 }
 
 /** The last gossip tags of the members whose lbd was stopped. */

@@ -131,10 +131,8 @@ export class EligibleHosts {
 
   /** Whether this host could serve the VIP if node selectors were ignored. */
   couldServeHere(address: VipConstraints): boolean {
-    return (
-      ownIneligibilityOf({ ...address, choice: undefined }, this.#contenderOf(this.snapshot.self)) ===
-      undefined
-    );
+    const withoutSelectors = { ...address, choice: undefined };
+    return ownIneligibilityOf(withoutSelectors, this.#contenderOf(this.snapshot.self)) === undefined;
   }
 
   /** Whether other hosts are eligible for a VIP with selectors, but none has confirmed that it serves the VIP. */
@@ -214,7 +212,7 @@ export class EligibleHosts {
   /** Whether some host, even a dead or stopped one, has a peer that would get these routes. */
   #hasSpeaker({ peers, scopes }: RouteClass): boolean {
     const { others = [], stopped = [] } = this.snapshot;
-    const wouldAdvertise = (unready: MemberTags) => unready.hasPeers && reachOf(unready, scopes) !== 'none';
+    const wouldAdvertise = (tags: MemberTags) => tags.hasPeers && reachOf(tags, scopes) !== 'none';
     return (
       peers !== 'none' || others.some(({ tags }) => wouldAdvertise(tags)) || stopped.some(wouldAdvertise)
     );
@@ -270,10 +268,8 @@ export class EligibleHosts {
     const routeClass = this.snapshot.classes?.get(ip);
     if (routeClass === undefined) return true;
     const tags = this.#tagsOfOthers();
-    return (
-      routeClass.peers !== 'none' &&
-      ![...routeClass.scopes, vipScope(ip)].some((scope) => hasReachTag(tags, scope))
-    );
+    const scopes = [...routeClass.scopes, vipScope(ip)];
+    return routeClass.peers !== 'none' && !scopes.some((scope) => hasReachTag(tags, scope));
   }
 
   #tagsOfOthers(): MemberTags {

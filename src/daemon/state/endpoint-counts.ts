@@ -1,4 +1,5 @@
 import type { Endpoint, EndpointSlice, ServiceKey } from '../../kube/types.ts';
+import { isSameList } from '../../lib/comparison.ts';
 import { type Family, familyOf, type Ip } from '../../lib/ip.ts';
 
 /** How many endpoints of a Service get traffic from kube-proxy: on this host and in total. */
@@ -66,10 +67,8 @@ export class EndpointCounts {
   /** Counts the endpoints of all Services. Returns the same lookup function while no slice changes. */
   count(slices: Iterable<EndpointSlice>): EndpointsOf {
     const currentSlices = [...slices];
-    const isSame =
-      currentSlices.length === this.#slices.length &&
-      currentSlices.every((slice, index) => slice === this.#slices[index]);
-    if (!isSame) this.#countOf = this.#countAll(currentSlices);
+
+    if (!isSameList(currentSlices, this.#slices)) this.#countOf = this.#countAll(currentSlices);
     this.#slices = currentSlices;
     return this.#countOf;
   }

@@ -58,12 +58,7 @@ export class EventMemory {
     this.#runId = start;
   }
 
-  add(
-    level: LogLevel,
-    event: string,
-    fields: Fields,
-    subjects: LogSubjects = subjectsOf(event, fields),
-  ): void {
+  add(level: LogLevel, event: string, fields: Fields, subjects = subjectsOf(event, fields)): void {
     const { agoMs } = fields;
     const atMs = this.#now() - (typeof agoMs === 'number' ? agoMs : 0);
     const severity = level === 'warn' ? 'warning' : level;
@@ -89,13 +84,10 @@ export class EventMemory {
       const addedBytes = bytesOf(subjects);
       mergeTarget.bytes += addedBytes;
       this.#bytes += addedBytes;
-    } else
-      this.#append({
-        ...group,
-        severity,
-        id: this.#lastId + 1,
-        bytes: EVENT_BYTES + text.length + bytesOf(subjects),
-      });
+    } else {
+      const bytes = EVENT_BYTES + text.length + bytesOf(subjects);
+      this.#append({ ...group, severity, id: this.#lastId + 1, bytes });
+    }
     while (this.#events.length > MAX_EVENTS || this.#bytes > MAX_BYTES) this.#evict(0);
   }
 
@@ -121,14 +113,8 @@ export class EventMemory {
       .filter(({ id }) => id > afterId)
       .map((group) => {
         const { id, atMs, severity, event, subjects } = group;
-        return {
-          id,
-          agoMs: Math.round(now - atMs),
-          severity,
-          event,
-          text: groupText(group, about),
-          ...subjects,
-        };
+        const agoMs = Math.round(now - atMs);
+        return { id, agoMs, severity, event, text: groupText(group, about), ...subjects };
       })
       // Sort by time, because VIP moves are logged a moment after they happen.
       .sort((left, right) => right.agoMs - left.agoMs);

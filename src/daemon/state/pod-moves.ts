@@ -104,12 +104,8 @@ export class PodMoves {
     const waiting = new Set(arriving.keys().filter((node) => vip.isRouted || node !== this.#self));
     const admitted = waiting.size === 0 ? ready : ready.difference(waiting);
     const nodes = keepsOldNodes ? admitted.union(terminating) : admitted;
-    this.#tracked.set(key, {
-      nodes,
-      isMoving: ready.size > 0 && terminating.size > 0,
-      arriving,
-      overlapEnds,
-    });
+    const isMoving = ready.size > 0 && terminating.size > 0;
+    this.#tracked.set(key, { nodes, isMoving, arriving, overlapEnds });
     return { nodes, isLastResort: keepsOldNodes && !ready.has(this.#self) };
   }
 

@@ -14,11 +14,7 @@ export class RecentPauses {
   /** Records a pause that ended at `now`, as measured by this host's clock. Overlapping pauses count once. */
   add(durationMs: number, now: Instant): void {
     let from = now - durationMs;
-    for (
-      let last = this.#pauses.at(-1);
-      last !== undefined && last.until > from;
-      last = this.#pauses.at(-1)
-    ) {
+    for (let last = this.#pauses.at(-1); last && last.until > from; last = this.#pauses.at(-1)) {
       from = Math.min(from, last.from);
       this.#pauses.pop();
     }

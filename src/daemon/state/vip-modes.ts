@@ -129,14 +129,9 @@ export class VipModes {
   }
 
   /** Call in each reconciliation, because the host, the members or the cluster may have changed. */
-  classify({
-    endpointsSynced,
-    isComplete,
-    isServerUnreachable,
-    hasCalico,
-    protectedAddresses,
-    usedVips,
-  }: ClusterKnowledge): VipClassification {
+  classify(cluster: ClusterKnowledge): VipClassification {
+    const { endpointsSynced, isComplete, isServerUnreachable, hasCalico, protectedAddresses, usedVips } =
+      cluster;
     this.isCalicoNode = hasCalico === true;
     this.#hadNoServer ||= isServerUnreachable === true;
     // The API server is responding, so wait for the Nodes. A link created earlier could get a name that conflicts with Calico.
@@ -254,11 +249,8 @@ export class VipModes {
   #restoreFromElection(election: Election, now: Instant): void {
     const { memberCount, claims } = election.persistentState();
     this.#memberCount = memberCount;
-    const owned = claims.filter(({ owner }) => owner !== undefined);
-    this.#classifier.restoreClaimed(
-      owned.map(({ ip }) => ip),
-      now,
-    );
+    const ownedVips = claims.filter(({ owner }) => owner !== undefined).map(({ ip }) => ip);
+    this.#classifier.restoreClaimed(ownedVips, now);
   }
 
   #whyNotReady(election: Election | undefined, now: Instant): Readonly<Record<Family, string | undefined>> {
@@ -276,10 +268,7 @@ export class VipModes {
 
   #hasLiveMember({ swim }: Election): boolean {
     const { name: self } = this.#options.config.host;
-    return swim
-      .members()
-      .values()
-      .some(({ name, state }) => name !== self && state === 'alive');
+    return [...swim.members().values()].some(({ name, state }) => name !== self && state === 'alive');
   }
 
   #fingerprint(
@@ -287,12 +276,8 @@ export class VipModes {
     whyNotReady: Readonly<Record<Family, string | undefined>>,
   ): string {
     const aggregatesWithoutRules = this.#options.aggregatesWithoutRules().map(formatPrefix).join();
-    const ownFingerprint = JSON.stringify([
-      aggregatesWithoutRules,
-      whyNotReady.v4,
-      whyNotReady.v6,
-      this.#options.isDrained(),
-    ]);
+    const { v4, v6 } = whyNotReady;
+    const ownFingerprint = JSON.stringify([aggregatesWithoutRules, v4, v6, this.#options.isDrained()]);
     return election === undefined ? ownFingerprint : ownFingerprint + this.#membersFingerprint(election);
   }
 

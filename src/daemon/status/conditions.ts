@@ -81,15 +81,9 @@ function announcedCondition(locations: VipLocations, current: Condition | undefi
     return { [ANNOUNCED]: condition('True', 'Announced', message) };
   }
   // A missing nodeName is permanent, unlike a pod that is starting, so write False even before the first True.
-  const withoutNodeName = unplaced.find(({ where }) => 'lacksNodeName' in where);
-  if (withoutNodeName !== undefined && withoutNodeName.where.location === undefined)
-    return {
-      [ANNOUNCED]: condition(
-        'False',
-        'NoNodeName',
-        `${withoutNodeName.ip} is not served: ${withoutNodeName.where.reason}`,
-      ),
-    };
+  const { ip, where } = unplaced.find((each) => 'lacksNodeName' in each.where) ?? {};
+  if (where !== undefined && where.location === undefined)
+    return { [ANNOUNCED]: condition('False', 'NoNodeName', `${ip} is not served: ${where.reason}`) };
   const unserved = unplaced.filter(({ where }) => !('isUnknown' in where));
   const unadvertised = unplaced.filter(({ where }) => 'isUnsent' in where);
   // Another host may serve each of these VIPs, so leave the condition unchanged.
@@ -109,10 +103,8 @@ function unservedText(unserved: VipLocations): string {
     if ('isForOthers' in where) return 'This Service is not served at';
     return 'isIdle' in where ? 'No endpoint is ready for' : 'No host announces';
   });
-  return Array.from(
-    groups,
-    ([text, locations]) => `${text} ${locations.map(({ ip }) => ip).join(', ')}`,
-  ).join('; ');
+  const parts = Array.from(groups, ([text, vips]) => `${text} ${vips.map(({ ip }) => ip).join(', ')}`);
+  return parts.join('; ');
 }
 
 /** Caches the desired conditions of each Service, and returns the same object while they are unchanged. Few of thousands change. */
@@ -162,15 +154,10 @@ function isTakenOver(
   return foreign.length === 0 || conditions?.[ALLOCATED]?.reason === TAKEN_OVER;
 }
 
+type GrantedAllocation = Pick<StatusWrite, 'addresses' | 'grant'> & { readonly unmet?: Refusal | undefined };
+
 /** Builds the Allocated condition. The grant comes from the allocation, because the Service may have changed since. */
-function allocatedCondition(
-  {
-    addresses,
-    unmet,
-    grant,
-  }: Pick<StatusWrite, 'addresses' | 'grant'> & { readonly unmet?: Refusal | undefined },
-  origin: VipOrigin | undefined,
-): Condition {
+function allocatedCondition({ addresses, unmet, grant }: GrantedAllocation, origin?: VipOrigin): Condition {
   const message = allocatedMessage(addresses, grant);
   if (unmet === undefined) return condition('True', origin ?? 'Allocated', message);
   return condition('True', origin ?? conditionReasonOf(unmet), `${message}; ${unmet.reason}`);

@@ -65,6 +65,9 @@ function gossipProblems(sources: ElectionProblemSources, election: ElectionStatu
   const { segments, conflictingName } = election;
   // Skip a name that two hosts use: its member record alternates between them and is unreliable.
   const members = election.members.filter(({ name }) => name !== conflictingName);
+  const isolated = segments.filter((each) => each.isolated);
+  const withoutContact = segments.filter((each) => !each.isolated && each.neverHeard);
+  const unconfirmed = segments.filter((each) => !each.isolated && !each.neverHeard && !each.confirmed);
   const driftingMembers = members.filter(({ state, drift }) => drift !== undefined && state === 'alive');
   return [
     ...nameConflict(election),
@@ -74,18 +77,9 @@ function gossipProblems(sources: ElectionProblemSources, election: ElectionStatu
     ...problemIfAny(election.keyProblem, (text) =>
       problem('keys-refused', `the last reload kept the old gossip keys: ${text}`),
     ),
-    ...problemList(
-      segments.filter(({ isolated }) => isolated),
-      isolationProblem,
-    ),
-    ...problemList(
-      segments.filter(({ isolated, neverHeard }) => !isolated && neverHeard),
-      (segment) => noContactProblem(segment, election.name),
-    ),
-    ...problemList(
-      segments.filter(({ isolated, neverHeard, confirmed }) => !isolated && !neverHeard && !confirmed),
-      (segment) => unconfirmedProblem(segment, election.name),
-    ),
+    ...problemList(isolated, isolationProblem),
+    ...problemList(withoutContact, (segment) => noContactProblem(segment, election.name)),
+    ...problemList(unconfirmed, (segment) => unconfirmedProblem(segment, election.name)),
     ...problemList(election.absent ?? [], unservedSubnetProblem),
     ...truncateProblems(members.flatMap(memberProblem)),
     ...problemList(driftingMembers, ({ name, drift }) =>

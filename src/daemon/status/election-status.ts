@@ -92,10 +92,8 @@ export function electionOverview(election: Election, inputs: ElectionInputs): El
 
 /** This host, and all members that gossip considers alive. */
 export function liveMembers({ swim }: Election): IteratorObject<Member> {
-  return swim
-    .members()
-    .values()
-    .filter((member) => isUsable(member, swim.failure(member.name) !== undefined));
+  const members = swim.members().values();
+  return members.filter((member) => isUsable(member, swim.failure(member.name) !== undefined));
 }
 
 /** The subnets in which this host may not own VIPs now, because it is isolated there or its NIC is down. */
@@ -118,7 +116,7 @@ const STANDBY_BUDGET = 200_000;
 export function ownerStatuses(
   election: Election,
   now: Instant,
-  standbyBudget: number = STANDBY_BUDGET,
+  standbyBudget = STANDBY_BUDGET,
 ): readonly OwnerStatus[] {
   const state = election.ownership.inspect();
   const maxDetailed = Math.floor(standbyBudget / Math.max(1, state.members().size));
@@ -158,11 +156,8 @@ function withoutHeir(state: OwnershipState, placement: VipPlacement, now: Instan
   if (owner === undefined) return { ...common, state: 'free', reason: NOT_EXPLAINED };
   if (owner === state.name) {
     const isHeld = state.ownClaims.local(ip) === 'held' && state.outgoing.moveOf(ip) === undefined;
-    return withObservedFaults(state, {
-      ...common,
-      state: 'mine',
-      reason: isHeld ? undefined : NOT_EXPLAINED,
-    });
+    const reason = isHeld ? undefined : NOT_EXPLAINED;
+    return withObservedFaults(state, { ...common, state: 'mine', reason });
   }
   const { member, isGone } = state.ownerHealth.of(owner);
   const serves = member !== undefined && !isGone && state.eligibility.isInSubnet(owner, placement);
@@ -260,21 +255,16 @@ function withObservedFaults(state: OwnershipState, status: OwnerStatus): OwnerSt
   const silentVip = state.silentVips.get(ip);
   if (silentVip !== undefined) {
     const retryNote = silentVip.moves > 0 ? '; a move did not help, so lbd waits before the next one' : '';
-    return {
-      ...status,
-      reason: `${owner} claims it, but ARP or NDP probes get no answer${retryNote}`,
-      isSilent: true,
-    };
+    const reason = `${owner} claims it, but ARP or NDP probes get no answer${retryNote}`;
+    return { ...status, reason, isSilent: true };
   }
   const meta = status.state === 'theirs' ? state.members().get(owner as MemberName)?.meta : undefined;
   if (meta === undefined) return status;
   const hint = 'run "lbctl status" there for its MAC address';
-  if (hasConflict(meta, ip))
-    return {
-      ...status,
-      reason: `another machine answers for it, so ${owner} does not; ${hint}`,
-      isInConflict: true,
-    };
+  if (hasConflict(meta, ip)) {
+    const reason = `another machine answers for it, so ${owner} does not; ${hint}`;
+    return { ...status, reason, isInConflict: true };
+  }
   if (!isDefending(meta, ip)) return status;
   const reason = `another machine claims it too; ${owner} keeps it and defends it; ${hint}`;
   return { ...status, reason, isDefended: true };
@@ -336,13 +326,8 @@ function refusalsOf(
       if (member.state === 'left') rejectingIps.delete(ip);
     }
   }
-  return {
-    refusedLately: withNames(refusedLately, names),
-    refusedBy: withNames(
-      [...rejectingIps].map((from) => ({ why: 'key', from })),
-      names,
-    ),
-  };
+  const refusedBy = [...rejectingIps].map((from): RefusedSender => ({ why: 'key', from }));
+  return { refusedLately: withNames(refusedLately, names), refusedBy: withNames(refusedBy, names) };
 }
 
 /** Why a member that seems dead may be alive: it rejects this host's gossip, or this host rejects the member's. */

@@ -86,11 +86,8 @@ export function singleOwnerClientStatus(
   owner: string | undefined,
 ): ClientStatus {
   if (kind === 'virtual') return { host: undefined, ports: [], reason: 'routers choose the host' };
-  return {
-    host: owner,
-    ports: [],
-    reason: owner === undefined ? 'the VIP has no owner' : SINGLE_OWNER_REASON,
-  };
+  const reason = owner === undefined ? 'the VIP has no owner' : SINGLE_OWNER_REASON;
+  return { host: owner, ports: [], reason };
 }
 
 /** Explains `subject`: an address, `namespace/name`, or a name that is unique across namespaces. Throws `ControlRefusal`. */

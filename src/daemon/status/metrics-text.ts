@@ -11,10 +11,7 @@ export type Metric = {
   readonly samples: readonly Sample[];
 };
 
-type Sample = {
-  readonly labels: Readonly<Record<string, string>>;
-  readonly value: number;
-};
+type Sample = { readonly labels: Readonly<Record<string, string>>; readonly value: number };
 
 export const METRICS_CONTENT_TYPE = 'text/plain; version=0.0.4; charset=utf-8';
 

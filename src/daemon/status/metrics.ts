@@ -19,6 +19,11 @@ import { labelledMetric, type Metric, metric } from './metrics-text.ts';
 
 /** All metrics for Prometheus, from snapshots. Pure. docs/reference/metrics.md is generated from them. */
 
+const gauge = metric.bind(undefined, 'gauge');
+const counter = metric.bind(undefined, 'counter');
+const gaugeBy = labelledMetric.bind(undefined, 'gauge');
+const counterBy = labelledMetric.bind(undefined, 'counter');
+
 export type MetricSources = {
   readonly lbd: StatusDocument['lbd'];
   readonly hostName: string;
@@ -99,42 +104,33 @@ function processMetrics(sources: MetricSources): readonly Metric[] {
       type: 'gauge',
       samples: [{ labels: { version, commit, node }, value: 1 }],
     },
-    labelledMetric(
-      'gauge',
-      'lbd_host_info',
-      'The name of this host, as in `lbctl members`; always 1.',
-      'member',
-      [[hostName, 1]],
-    ),
-    metric('gauge', 'process_resident_memory_bytes', 'Resident memory.', runtime.residentBytes),
-    metric('counter', 'process_cpu_seconds_total', 'User and system CPU time.', runtime.cpuSeconds),
-    metric(
-      'gauge',
+    gaugeBy('lbd_host_info', 'The name of this host, as in `lbctl members`; always 1.', 'member', [
+      [hostName, 1],
+    ]),
+    gauge('process_resident_memory_bytes', 'Resident memory.', runtime.residentBytes),
+    counter('process_cpu_seconds_total', 'User and system CPU time.', runtime.cpuSeconds),
+    gauge(
       'process_start_time_seconds',
       'Start time of lbd, in seconds since the epoch.',
       runtime.startedAtSeconds,
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_event_loop_lag_p99_seconds',
       'Event loop lag: the 99th percentile over the last one to two minutes.',
       runtime.lagP99Seconds,
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_event_loop_lag_max_seconds',
       'Event loop lag: the maximum over the last one to two minutes.',
       runtime.lagMaxSeconds,
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_config_last_reload_successful',
       'Whether the last reload of the configuration and gossip keys succeeded.',
       isReloaded,
     ),
-    metric('gauge', 'lbd_drained', 'Whether this host is drained.', isDrained),
-    labelledMetric(
-      'gauge',
+    gauge('lbd_drained', 'Whether this host is drained.', isDrained),
+    gaugeBy(
       'lbd_problems',
       'Problems that `lbctl status` lists on this host, by severity.',
       'severity',
@@ -153,78 +149,59 @@ function kubernetesMetrics(sources: MetricSources): readonly Metric[] {
     silentMs === undefined ? [] : [[resource, silentMs / 1000] as const],
   );
   return [
-    metric(
-      'gauge',
-      'lbd_kubernetes_reachable',
-      'Whether the API server responded to the last request.',
-      reachable,
-    ),
-    metric(
-      'gauge',
+    gauge('lbd_kubernetes_reachable', 'Whether the API server responded to the last request.', reachable),
+    gauge(
       'lbd_kubernetes_from_cache',
       'Whether lbd is serving cached Services because the API server has not responded since startup.',
       fromCache,
     ),
-    labelledMetric(
-      'gauge',
+    gaugeBy(
       'lbd_kubernetes_silent_seconds',
       'Time since the last message from the API server, by resource.',
       'resource',
       idleSeconds,
     ),
-    labelledMetric(
-      'gauge',
+    gaugeBy(
       'lbd_kubernetes_objects',
       'Watched objects, by resource.',
       'resource',
       reflectors.map(({ resource, objects }) => [resource, objects]),
     ),
-    labelledMetric(
-      'counter',
+    counterBy(
       'lbd_kubernetes_relists_total',
       'Full lists after the first one, by resource.',
       'resource',
       reflectors.map(({ resource, relists }) => [resource, relists]),
     ),
-    metric(
-      'counter',
+    counter(
       'lbd_kubernetes_events_skipped_total',
       'Kubernetes Events about pending or unserved Services that lbd skipped because more than 256 occurred at once.',
       skippedEvents,
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_kubernetes_token_expiry_seconds',
       'Time until the ServiceAccount token expires; negative once it has expired.',
       token && token.expiresInMs / 1000,
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_kubernetes_token_lifetime_seconds',
       'Total lifetime of the ServiceAccount token. lbd renews it halfway through.',
       token && ((token.expiresInMs - token.renewsInMs) * 2) / 1000,
     ),
-    metric('gauge', 'lbd_allocator', 'Whether this host is the allocator.', allocator.self),
-    labelledMetric(
-      'gauge',
+    gauge('lbd_allocator', 'Whether this host is the allocator.', allocator.self),
+    gaugeBy(
       'lbd_services',
       'Services that lbd manages, by allocation state.',
       'allocation',
       tally(allocations.map(({ kind }) => kind)),
     ),
-    metric(
-      'gauge',
-      'lbd_pending_services',
-      'Services that lbd manages whose status has no VIP.',
-      pendingServices,
-    ),
+    gauge('lbd_pending_services', 'Services that lbd manages whose status has no VIP.', pendingServices),
   ];
 }
 
 function poolMetrics({ pools }: MetricSources): readonly Metric[] {
   const poolGauge = (name: string, help: string, value: (pool: PoolUsage) => number): Metric =>
-    labelledMetric(
-      'gauge',
+    gaugeBy(
       name,
       help,
       'pool',
@@ -273,24 +250,16 @@ function addressMetrics(sources: MetricSources): readonly Metric[] {
   for (const state of ['held', 'conflict', 'failed', 'unserved'] as const)
     states.set(state, states.get(state) ?? 0);
   return [
-    labelledMetric('gauge', 'lbd_addresses', 'VIPs that this host manages, by state.', 'state', states),
+    gaugeBy('lbd_addresses', 'VIPs that this host manages, by state.', 'state', states),
     ...heldAddressMetrics(addresses),
-    labelledMetric(
-      'counter',
-      'lbd_address_events_total',
-      'VIP events on this host, by event.',
-      'event',
-      addressEvents,
-    ),
-    metric(
-      'counter',
+    counterBy('lbd_address_events_total', 'VIP events on this host, by event.', 'event', addressEvents),
+    counter(
       'lbd_address_announcements_total',
       'Gratuitous ARP packets and unsolicited neighbour advertisements that lbd sent.',
       announcements,
     ),
     ...wireMetrics(sources.wire),
-    labelledMetric(
-      'counter',
+    counterBy(
       'lbd_repairs_total',
       'Changes by other programs that lbd reverted: to layer 2 VIPs (`local`), routed VIPs with their interface and routes (`virtual`), `source-routing` or a `sysctl`.',
       'of',
@@ -301,40 +270,34 @@ function addressMetrics(sources: MetricSources): readonly Metric[] {
         ['sysctl', sysctlDrifts],
       ],
     ),
-    labelledMetric(
-      'gauge',
+    gaugeBy(
       'lbd_check_passes',
       'Whether the health check of an `[[address]]` passes on this host.',
       'address',
       [...checks].map(([name, passes]) => [name, Number(passes)]),
     ),
-    labelledMetric(
-      'gauge',
+    gaugeBy(
       'lbd_kube_proxy_services',
       'Services whose healthCheckNodePort lbd checks on this host, by whether kube-proxy is ready for them.',
       'state',
       Object.entries(kubeProxy ?? {}),
     ),
-    metric(
-      'counter',
+    counter(
       'lbd_netlink_resynchronisations_total',
       'Full resynchronisations of links, addresses and routes after lost netlink notifications.',
       netlink.resynchronisations,
     ),
-    metric(
-      'counter',
+    counter(
       'lbd_netlink_missed_total',
       'Changes that had no netlink notification and were found by the check that runs every minute.',
       netlink.missed,
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_address_renewal_age_seconds',
       'Time since the kernel last confirmed that it added or renewed a layer 2 VIP.',
       renewalAgeMs === undefined ? undefined : renewalAgeMs / 1000,
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_address_lifetime_seconds',
       'How long the kernel keeps a layer 2 VIP that is not renewed; 0 means forever.',
       lifetimeMs / 1000,
@@ -357,8 +320,7 @@ function heldAddressMetrics(addresses: readonly AddressStatus[]): readonly Metri
         return { labels: { ip, kind, interface: nic }, value: 1 };
       }),
     },
-    metric(
-      'gauge',
+    gauge(
       'lbd_addresses_unlisted',
       'VIPs on this host that are omitted from lbd_address_info.',
       Math.max(0, held.length - MAX_ADDRESS_SERIES),
@@ -368,27 +330,15 @@ function heldAddressMetrics(addresses: readonly AddressStatus[]): readonly Metri
 
 function wireMetrics({ received, sent, unsent, refused }: FrameCounters): readonly Metric[] {
   return [
-    metric(
-      'counter',
-      'lbd_wire_frames_received_total',
-      'ARP and NDP packets received from other hosts.',
-      received,
-    ),
-    labelledMetric(
-      'counter',
+    counter('lbd_wire_frames_received_total', 'ARP and NDP packets received from other hosts.', received),
+    counterBy(
       'lbd_wire_frames_refused_total',
       'ARP and NDP packets that lbd rejected, by reason; `own` means that its own packet was looped back.',
       'reason',
       Object.entries(refused),
     ),
-    metric(
-      'counter',
-      'lbd_wire_frames_sent_total',
-      'ARP and NDP probes and announcements that lbd sent.',
-      sent,
-    ),
-    metric(
-      'counter',
+    counter('lbd_wire_frames_sent_total', 'ARP and NDP probes and announcements that lbd sent.', sent),
+    counter(
       'lbd_wire_frames_unsent_total',
       'ARP and NDP probes and announcements that lbd could not send.',
       unsent,
@@ -401,15 +351,13 @@ function bgpMetrics(peers: readonly BgpPeerStatus[]): readonly Metric[] {
     bfd === undefined ? [] : [[name, bfd.state === 'up'] as const],
   );
   return [
-    labelledMetric(
-      'gauge',
+    gaugeBy(
       'lbd_bgp_session_up',
       'Whether the BGP session is established, by peer.',
       'peer',
       peers.map(({ name, state }) => [name, state === 'established']),
     ),
-    labelledMetric(
-      'counter',
+    counterBy(
       'lbd_bgp_sessions_total',
       'BGP sessions established since lbd started, by peer. Sessions that survived a restart of lbd are not counted.',
       'peer',
@@ -424,13 +372,7 @@ function bgpMetrics(peers: readonly BgpPeerStatus[]): readonly Metric[] {
         { labels: { peer, family: 'ipv6' }, value: told.v6 },
       ]),
     },
-    labelledMetric(
-      'gauge',
-      'lbd_bfd_session_up',
-      'Whether the BFD session is up, by peer.',
-      'peer',
-      bfdStates,
-    ),
+    gaugeBy('lbd_bfd_session_up', 'Whether the BFD session is up, by peer.', 'peer', bfdStates),
   ];
 }
 
@@ -440,9 +382,8 @@ function memberMetrics({ election, statistics }: GossipSources): readonly Metric
   for (const state of MEMBER_STATES) states.set(state, states.get(state) ?? 0);
   const count = (test: (member: MemberStatus) => boolean): number => members.filter(test).length;
   return [
-    labelledMetric('gauge', 'lbd_members', 'Known members, including this host, by state.', 'state', states),
-    labelledMetric(
-      'gauge',
+    gaugeBy('lbd_members', 'Known members, including this host, by state.', 'state', states),
+    gaugeBy(
       'lbd_member_dead',
       '1 for a dead member, 0 for one whose lbd was stopped. Live members have no series.',
       'member',
@@ -450,80 +391,64 @@ function memberMetrics({ election, statistics }: GossipSources): readonly Metric
         state === 'dead' || state === 'left' ? [[name, state === 'dead'] as const] : [],
       ),
     ),
-    labelledMetric(
-      'gauge',
+    gaugeBy(
       'lbd_member_removed',
       '1 for a host that was removed from the members within the last day, 0 if it has rejoined since.',
       'member',
       removed.map((name) => [name, !members.some((member) => member.name === name)] as const),
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_members_drifting',
       'Live members whose configuration differs from that of this host.',
       count(({ state, drift }) => state === 'alive' && drift !== undefined),
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_members_udp_lost',
       'Neighbours that this host can reach only over TCP.',
       count(({ udpLost }) => udpLost),
     ),
-    labelledMetric(
-      'counter',
+    counterBy(
       'lbd_member_changes_total',
       'Member state changes, as seen by this host.',
       'change',
       Object.entries(statistics.memberChanges),
     ),
-    labelledMetric(
-      'counter',
+    counterBy(
       'lbd_verdicts_total',
       'Neighbour failures that this host detected, by reason.',
       'why',
       Object.entries(statistics.failureReports),
     ),
-    metric(
-      'counter',
+    counter(
       'lbd_udp_losses_total',
       'How often UDP from a neighbour stopped while TCP still worked.',
       statistics.udpLosses,
     ),
-    labelledMetric(
-      'gauge',
+    gaugeBy(
       'lbd_segment_isolated',
       'Whether this host is isolated on a subnet.',
       'segment',
       segments.map(({ subnet, isolated }) => [subnet, isolated]),
     ),
-    labelledMetric(
-      'gauge',
+    gaugeBy(
       'lbd_segment_renewing',
       'Whether this host may add and renew VIPs on a subnet.',
       'segment',
       segments.map(({ subnet, mayRenew }) => [subnet, mayRenew]),
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_subnets_absent',
       'Subnets where this host serves no VIPs, because gossip.bind does not include its IP there or it has too many subnets.',
       election.absent?.length ?? 0,
     ),
-    metric('counter', 'lbd_isolations_total', 'How often this host became isolated.', statistics.isolations),
-    metric(
-      'counter',
+    counter('lbd_isolations_total', 'How often this host became isolated.', statistics.isolations),
+    counter(
       'lbd_pauses_total',
       'How often this host was paused, as detected by its own clock or by a neighbour.',
       statistics.pauses,
     ),
-    metric(
-      'counter',
-      'lbd_paused_seconds_total',
-      'Total time that this host was paused.',
-      statistics.pausedMs / 1000,
-    ),
-    metric(
-      'gauge',
+    counter('lbd_paused_seconds_total', 'Total time that this host was paused.', statistics.pausedMs / 1000),
+    gauge(
       'lbd_health_score',
       'Gossip health score, from 0 (healthy) to 8. A host with a higher score waits longer before it declares others dead.',
       election.healthScore,
@@ -536,66 +461,56 @@ const MEMBER_STATES: readonly MemberStatus['state'][] = ['alive', 'suspect', 'de
 function ownershipMetrics(gossip: GossipSources): readonly Metric[] {
   const { election, statistics, claims, owned, unplaced, silentVips } = gossip;
   return [
-    metric('gauge', 'lbd_claims', 'VIPs that any host owns or has released.', claims),
-    metric('gauge', 'lbd_owned_addresses', 'Layer 2 VIPs that this host owns.', owned),
-    metric(
-      'gauge',
+    gauge('lbd_claims', 'VIPs that any host owns or has released.', claims),
+    gauge('lbd_owned_addresses', 'Layer 2 VIPs that this host owns.', owned),
+    gauge(
       'lbd_homeless_addresses',
       'VIPs in the cluster, layer 2 or routed, that no host can currently serve.',
       unplaced,
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_silent_addresses',
       'Layer 2 VIPs in the cluster that have a live owner but do not answer ARP or NDP probes.',
       silentVips,
     ),
-    labelledMetric(
-      'counter',
+    counterBy(
       'lbd_addresses_taken_total',
       'VIPs that this host acquired, by cause: `take-over` is a failover, `hand-over` a planned hand-over.',
       'how',
       Object.entries(statistics.acquisitions),
     ),
-    labelledMetric(
-      'counter',
+    counterBy(
       'lbd_address_moves_total',
       'Moves of layer 2 VIPs between any two hosts, by reason, as seen by this host.',
       'why',
       statistics.moves,
     ),
-    metric(
-      'counter',
+    counter(
       'lbd_addresses_handed_over_total',
       'VIPs that this host handed over to another host.',
       statistics.handedOver,
     ),
-    metric(
-      'counter',
+    counter(
       'lbd_hand_over_seconds_total',
       'Total duration of planned hand-overs to other hosts.',
       statistics.handedOverMs / 1000,
     ),
-    metric(
-      'counter',
+    counter(
       'lbd_addresses_superseded_total',
       'VIPs that this host lost to a newer claim.',
       statistics.superseded,
     ),
-    metric(
-      'counter',
+    counter(
       'lbd_addresses_released_total',
       'VIPs that this host released for any other host to claim.',
       statistics.released,
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_drain_saved',
       'Whether the drain state of this host is saved for the next start of lbd.',
       election.drainProblem === undefined,
     ),
-    metric(
-      'gauge',
+    gauge(
       'lbd_claims_saved',
       'Whether claims and epochs are saved in the state directory.',
       election.stateProblem === undefined,
@@ -606,47 +521,44 @@ function ownershipMetrics(gossip: GossipSources): readonly Metric[] {
 function trafficMetrics(counters: TransportCounters): readonly Metric[] {
   const { sessions, connections } = counters;
   const { open, ...outcomes } = connections;
-  const total = (name: string, help: string, value: number): Metric => metric('counter', name, help, value);
   return [
-    total('lbd_gossip_sent_packets_total', 'UDP packets sent.', counters.sent),
-    total('lbd_gossip_sent_bytes_total', 'UDP payload bytes sent.', counters.sentBytes),
-    total(
+    counter('lbd_gossip_sent_packets_total', 'UDP packets sent.', counters.sent),
+    counter('lbd_gossip_sent_bytes_total', 'UDP payload bytes sent.', counters.sentBytes),
+    counter(
       'lbd_gossip_received_packets_total',
       'UDP packets received, including rejected ones.',
       counters.received,
     ),
-    total('lbd_gossip_received_bytes_total', 'UDP payload bytes received.', counters.receivedBytes),
-    labelledMetric(
-      'counter',
+    counter('lbd_gossip_received_bytes_total', 'UDP payload bytes received.', counters.receivedBytes),
+    counterBy(
       'lbd_gossip_refused_packets_total',
       'UDP packets and TCP connections that lbd rejected, by reason.',
       'reason',
       Object.entries(counters.refused),
     ),
-    total('lbd_gossip_late_packets_total', 'UDP packets that arrived too late to be used.', counters.late),
-    total(
+    counter('lbd_gossip_late_packets_total', 'UDP packets that arrived too late to be used.', counters.late),
+    counter(
       'lbd_gossip_send_failures_total',
       'UDP packets that the kernel failed to send.',
       counters.sendFailures,
     ),
-    total(
+    counter(
       'lbd_gossip_send_overflows_total',
       'Outgoing UDP packets dropped before they reached the kernel.',
       counters.sendOverflows,
     ),
-    total(
+    counter(
       'lbd_gossip_oversized_packets_total',
       'UDP packets large enough to risk fragmentation.',
       counters.oversized,
     ),
-    labelledMetric(
-      'gauge',
+    gaugeBy(
       'lbd_gossip_sessions',
       'Gossip peers, by whether they have proven to be alive; `held` counts packets that are waiting for that proof.',
       'state',
       Object.entries(sessions),
     ),
-    metric('gauge', 'lbd_gossip_connections', 'Open TCP connections.', open),
+    gauge('lbd_gossip_connections', 'Open TCP connections.', open),
     labelledMetric(
       'untyped',
       'lbd_gossip_connections_total',

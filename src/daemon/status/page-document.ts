@@ -5,7 +5,7 @@ import { PROBLEM_KINDS, type ProblemCode } from '../messages/problem-codes.ts';
 import { reasonOf, stateOf } from '../messages/service-reason.ts';
 import { silenceText } from '../messages/silent-vip-messages.ts';
 import type { EventMemory, LatestEvent } from '../state/event-memory.ts';
-import type { OwnerStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
+import type { BgpPeerStatus, OwnerStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
 
 /** Builds the status page's data (`GET /status.json`) from the status document. Pure. */
 
@@ -195,14 +195,13 @@ export class PageContent {
     local: AddressStatus | undefined,
     owner: OwnerStatus | undefined,
   ): Pick<PageAddress, 'owner' | 'otherSharers' | 'sinceMs' | 'heir' | 'isVirtual'> {
-    if (owner !== undefined) {
+    if (owner !== undefined)
       return {
         ...(owner.owner !== undefined && { owner: owner.owner }),
         ...(owner.otherSharers !== undefined && { otherSharers: owner.otherSharers }),
         ...(owner.sinceMs !== undefined && { sinceMs: owner.sinceMs }),
         ...(owner.heir !== undefined && { heir: owner.heir }),
       };
-    }
     if (local === undefined) return {};
     const since = local.heldSinceMs === undefined ? {} : { sinceMs: Math.round(local.heldSinceMs) };
     if (local.kind === 'virtual') return { isVirtual: true, ...since };
@@ -263,10 +262,7 @@ function urgencyOf({ services }: VipEntry): number {
   return services.some(({ reason }) => reason !== undefined) ? 1 : 0;
 }
 
-/**
- * The page groups problems that differ only in the subject that their remedy inspects, as in `lbctl explain {address}`. The
- * cause is the text with that subject masked.
- */
+/** Adds each problem's grouping key: its text with the subject masked that its remedy inspects (`lbctl explain {address}`). */
 function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
   const rows: PageProblem[] = [];
   for (const each of problems) {
@@ -293,21 +289,13 @@ function groupedSubjects({ code, text, subjects = {} }: Problem): readonly strin
 }
 
 /** The text that the filter searches: everything in the row, plus the Services that do not fit in it. */
-function searchText(
-  { ip, state, owner = '', heir: standby = '', reason = '' }: PageAddress,
-  { services }: VipEntry,
-): string {
+function searchText(row: PageAddress, { services }: VipEntry): string {
+  const { ip, state, owner = '', heir: standby = '', reason = '' } = row;
   const names = services.map(({ name }) => name).join('\n');
   return `${ip ?? ''}\n${names}\n${state}\n${owner}\n${standby}\n${reason}`.toLowerCase();
 }
 
-function toPeer({
-  name,
-  state,
-  sinceMs,
-  told,
-  reason,
-}: NonNullable<StatusDocument['bgp']>['peers'][number]): PagePeer {
+function toPeer({ name, state, sinceMs, told, reason }: BgpPeerStatus): PagePeer {
   return {
     name: truncate(name),
     state,

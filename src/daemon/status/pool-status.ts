@@ -202,13 +202,8 @@ function figuresOf(
   const { maxLeases } = pool.rules ?? {};
   // `max_leases` caps the free addresses, because the DHCP server has other clients too.
   const maxFree = maxLeases === undefined ? free : BigInt(Math.max(0, maxLeases - used));
-  return {
-    family,
-    size: String(pool.sizes[family]),
-    used,
-    ...states,
-    free: String(free < maxFree ? free : maxFree),
-  };
+  const size = String(pool.sizes[family]);
+  return { family, size, used, ...states, free: String(free < maxFree ? free : maxFree) };
 }
 
 /** Limit on the addresses listed for one pool. The rest are only counted. */

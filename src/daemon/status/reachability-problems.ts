@@ -39,10 +39,7 @@ function unreachableHostProblems(
     addressesOf(member).includes(ip) || segmentsOf(member).some((segment) => segment.ip === ip);
   const reportable = silent.flatMap((path) => {
     if (path.silentMs < FREEZE_MS) return [];
-    const member = swim
-      .members()
-      .values()
-      .find((each) => hasAddress(each, path.ip));
+    const member = [...swim.members().values()].find((each) => hasAddress(each, path.ip));
     const effect = path.users.map((user) => EFFECT_BY_FEATURE[user]).find((text) => text !== undefined);
     return effect === undefined && (member?.state ?? 'left') === 'left' ? [] : { ...path, member, effect };
   });

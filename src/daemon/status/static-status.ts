@@ -86,13 +86,9 @@ export function checkProblems(
     if (locations.every((location) => location.location === undefined && location.problem !== undefined))
       return [];
     // Without gossip, the check may pass on a host that this host does not know.
-    return check.passingOn.length === 0 && !areLeftToOthers(locations)
-      ? [
-          problem('check-fails-everywhere', `${name} has no healthy server: ${text}`, {
-            name,
-          }),
-        ]
-      : [problem('check-fails', `${name}: ${text}`, { name })];
+    if (check.passingOn.length > 0 || areLeftToOthers(locations))
+      return [problem('check-fails', `${name}: ${text}`, { name })];
+    return [problem('check-fails-everywhere', `${name} has no healthy server: ${text}`, { name })];
   });
   return [...Map.groupBy(problems, ({ code }) => code).values()].flatMap(truncateProblems);
 }

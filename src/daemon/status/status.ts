@@ -104,10 +104,8 @@ function serviceStatus(
   const served = reasons.filter((reason) => reason === undefined);
   if (isSettled && served.length === vips.length && served.length > 0) {
     const finalizer = service.deleting ? finalizerMessage(service) : undefined;
-    const remark = joinReasons([
-      allocation.unmet?.reason ?? (isRestored ? allocation.explain : undefined),
-      finalizer?.reason,
-    ]);
+    const note = allocation.unmet?.reason ?? (isRestored ? allocation.explain : undefined);
+    const remark = joinReasons([note, finalizer?.reason]);
     const unserved = withoutEndpoints(service.key, vips, where.endpoints);
     const remarks = vips.map((ip, index) =>
       joinReasons([
@@ -341,14 +339,8 @@ function certificateProblem({ expiresInMs }: CertificateStatus): Problem {
 function tokenProblems({ account, expiresInMs, isLate, error }: TokenStatus): readonly Problem[] {
   const tokenName = `the token of the ServiceAccount ${account}`;
   const subjects = { name: account };
-  if (expiresInMs <= 0)
-    return [
-      problem(
-        'token-expired',
-        `${tokenName} has expired: create a new kubeconfig with "lbctl kubeconfig"`,
-        subjects,
-      ),
-    ];
+  const expiredText = `${tokenName} has expired: create a new kubeconfig with "lbctl kubeconfig"`;
+  if (expiresInMs <= 0) return [problem('token-expired', expiredText, subjects)];
   if (error === undefined) return [];
   const text = `${tokenName} expires in ${remainingTimeText(expiresInMs)} and cannot be renewed: ${error}`;
   return [problem(isLate ? 'token-expiring' : 'token-not-renewed', text, subjects)];

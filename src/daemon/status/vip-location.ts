@@ -112,11 +112,9 @@ export function unservedVips(ips: readonly Ip[], sources: LocationSources): read
 }
 
 function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
-  const [planned, localStatus, owner] = [
-    sources.planned?.get(ip),
-    sources.addresses.get(ip),
-    sources.owners?.get(ip),
-  ];
+  const planned = sources.planned?.get(ip);
+  const localStatus = sources.addresses.get(ip);
+  const owner = sources.owners?.get(ip);
   const problem = problemOf(planned, localStatus, owner);
   if (planned?.kind === 'virtual') return whereIsRouted(planned, problem, sources);
   if (owner?.isInConflict) return { reason: owner.reason ?? '', problem: 'address-conflict' };

@@ -43,10 +43,7 @@ export type SavedForwarding = {
   readonly waiting?: { readonly boot: string; readonly sinceMs: number } | undefined;
 };
 
-/**
- * Detects when a host that has booted can forward traffic to pods. Until then, the host has a lower priority for VIPs. The result
- * holds until the next boot, also across restarts of lbd.
- */
+/** Detects when a booted host can forward traffic to pods; until then it has a lower priority. The result holds for this boot. */
 export class ForwardingWatch {
   readonly #options: ForwardingWatchOptions;
   #canForward = false;

@@ -37,12 +37,7 @@ export class FormerAddressFile {
 
   readonly #times: StoredTimes;
 
-  constructor(
-    directory: string,
-    logger: Logger,
-    now: () => Instant = bootTimeMs,
-    times: StoredTimes = new StoredTimes(),
-  ) {
+  constructor(directory: string, logger: Logger, now: () => Instant = bootTimeMs, times = new StoredTimes()) {
     this.#now = now;
     this.#times = times;
     this.#record = new StateRecord({

@@ -116,14 +116,8 @@ export class HostAddressWatch {
     this.#swimVersion = this.#options.election()?.swim.version;
     const nodes = this.#options.nodes();
     const previous = this.#addresses.generation;
-    this.#addresses.update(
-      {
-        nodes: nodes && this.#nodeSources(nodes),
-        members: this.#memberSources(),
-        wasVip: this.#hadService(allocations),
-      },
-      bootTimeMs(),
-    );
+    const sources = { nodes: nodes && this.#nodeSources(nodes), members: this.#memberSources() };
+    this.#addresses.update({ ...sources, wasVip: this.#hadService(allocations) }, bootTimeMs());
     this.#knowsNodes ||= nodes !== undefined;
     const isFirstAnswer = !this.#nodesAnswered && this.#options.nodesAnswered();
     this.#nodesAnswered ||= isFirstAnswer;
@@ -162,10 +156,7 @@ export class HostAddressWatch {
   withhold(
     desired: readonly DesiredAddress[],
     isStatic: (ip: Ip) => boolean,
-  ): {
-    readonly free: readonly DesiredAddress[];
-    readonly withheld: readonly AddressStatus[];
-  } {
+  ): { readonly free: readonly DesiredAddress[]; readonly withheld: readonly AddressStatus[] } {
     const { name: self } = this.#options.config().host;
     const free: DesiredAddress[] = [];
     const withheld: AddressStatus[] = [];

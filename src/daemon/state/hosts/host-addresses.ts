@@ -132,11 +132,8 @@ export class HostAddresses {
     if (nodes !== undefined) this.#updateSources('node', nodes, wasVip, now);
     this.#updateSources('member', members, wasVip, now);
     this.#markVipsListedByNodes(wasVip);
-    if (
-      this.#lastExpiryCheck.generation === this.#generation &&
-      now < after(this.#lastExpiryCheck.at, CHECK_EVERY_MS)
-    )
-      return;
+    const { at, generation } = this.#lastExpiryCheck;
+    if (generation === this.#generation && now < after(at, CHECK_EVERY_MS)) return;
     this.#expire(now);
     this.#lastExpiryCheck = { at: now, generation: this.#generation };
   }
@@ -230,10 +227,7 @@ export class HostAddresses {
       if (entry.goneAt === undefined) this.#put(source, { ...entry, goneAt: now });
   }
 
-  /**
-   * Finds VIPs that a Node listed before this host joined. If the member on that Node does not report the address on a NIC and a
-   * Service has it, the address belongs to the Service.
-   */
+  /** Finds VIPs that a Node listed before this host joined: a Service has the address, and the Node's member has it on no NIC. */
   #markVipsListedByNodes(wasVip: HostAddressSources['wasVip']): void {
     const members = new Map<string, TrackedSource>();
     for (const member of this.#sources.member.values()) if (member.isHere) members.set(member.node, member);
@@ -284,13 +278,7 @@ export class HostAddresses {
   #ensureSource(kind: AddressSource['kind'], name: string, node: string): TrackedSource {
     const entry = this.#sources[kind].get(name);
     if (entry !== undefined) return entry;
-    const created: TrackedSource = {
-      round: 0,
-      reported: undefined,
-      isHere: false,
-      node,
-      addresses: new Map(),
-    };
+    const created = { round: 0, reported: undefined, isHere: false, node, addresses: new Map() };
     this.#sources[kind].set(name, created);
     return created;
   }

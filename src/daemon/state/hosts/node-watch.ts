@@ -48,12 +48,7 @@ export class NodeWatch {
   constructor(options: NodeWatchOptions) {
     this.#options = options;
     const { stateDirectory: directory, cluster, logger } = options;
-    this.#record = nodeRecord({
-      directory,
-      cluster,
-      nodes: () => this.#nodes.remembered(),
-      logger,
-    });
+    this.#record = nodeRecord({ directory, cluster, nodes: () => this.#nodes.remembered(), logger });
     this.#saved = this.#record.load() ?? { nodes: [], cluster: NO_CLUSTER };
     this.#nodes = restoreNodes(this.#saved, cluster());
     this.#timer = new DeadlineTimer(options.onChange);

@@ -37,10 +37,7 @@ export class OutageWatch {
     this.#options = options;
   }
 
-  /**
-   * Call after BGP has started. If the previous run had no session either (`lackedRouter`), the outage continues; otherwise a restart
-   * would make the VIPs count as announced for a while.
-   */
+  /** Call after BGP has started. `lackedRouter` continues the previous run's outage, so that its VIPs do not count as announced. */
   start(lackedRouter: boolean): void {
     if (lackedRouter && this.#options.lacksRouter()) this.#outage = 'no-router';
     this.#lacksIpv6 = this.#options.lacksIpv6();

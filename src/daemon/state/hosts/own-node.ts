@@ -15,13 +15,8 @@ export type OwnNodeState = {
 };
 
 /** Describes what is wrong with this host's Node; undefined if nothing is. Pure. */
-export function ownNodeProblem({
-  name,
-  nodes,
-  hadNode,
-  unhealthyReason,
-  ownIps,
-}: OwnNodeState): string | undefined {
+export function ownNodeProblem(state: OwnNodeState): string | undefined {
+  const { name, nodes, hadNode, unhealthyReason, ownIps } = state;
   const isMissing = nodes !== undefined && !nodes.has(name as NodeName);
   // A cluster without any Node is still being set up.
   const isReported = isMissing && (nodes.size > 0 || hadNode);
@@ -60,10 +55,8 @@ function nearestNode(
   const byFirstLabel = nodes.find((other) => firstLabel(other.name) === firstLabel(name));
   if (byFirstLabel !== undefined) return byFirstLabel.name;
   // A Node with addresses that are not this host's is another machine, even if its name is similar.
-  return closestMatch(
-    name,
-    nodes.flatMap((node) => (node.internalIps.length === 0 ? [node.name] : [])),
-  );
+  const candidates = nodes.flatMap((node) => (node.internalIps.length === 0 ? [node.name] : []));
+  return closestMatch(name, candidates);
 }
 
 function firstLabel(name: string): string {

@@ -4,6 +4,7 @@ import { compilePools, isInPool, locate } from '../../../ipam/pools.ts';
 import type { ProtectedAddress } from '../../../ipam/types.ts';
 import { CLUSTER_SERVICE } from '../../../kube/cluster-identity.ts';
 import type { EndpointSlice, NamespaceLabels, Node, NodeName, Service } from '../../../kube/types.ts';
+import { isSameList } from '../../../lib/comparison.ts';
 import { isServed, type ServedClasses } from '../../../lib/compat.ts';
 import { fairOrder } from '../../../lib/fair-share.ts';
 import { type Ip, type Prefix, unusableReason } from '../../../lib/ip.ts';
@@ -41,8 +42,7 @@ export class ClusterAddresses {
     for (const service of services) if (service.externalIps !== undefined) withExternalIps.push(service);
     const rules = [served.loadBalancerClass, served.compat, pools, namespaces];
     const inputs = [clusterIps, podNetworks, endpoints, ...rules, ...withExternalIps];
-    if (inputs.length === this.#inputs.length && inputs.every((each, index) => each === this.#inputs[index]))
-      return this.#addresses;
+    if (isSameList(inputs, this.#inputs)) return this.#addresses;
     this.#inputs = inputs;
     this.#addresses = [
       ...clusterIps.map((prefix) => ({ prefix, why: 'the clusterIP range' })),

@@ -29,18 +29,16 @@ export function configuredHosts(config: MachinesConfig): readonly ProtectedHost[
   const staticVips = addresses.flatMap(({ name, ips }) => ips.map((host) => ({ host, name })));
   const routers = bgp?.peers.flatMap(({ address }) => address ?? []) ?? [];
   return [
-    ...staticVips.map(
-      ({ host, name }) => ({ host, why: `"${name}" in [[address]]`, mayBeService: true }) as const,
-    ),
+    ...staticVips.map(({ host, name }) => possibleService(host, `"${name}" in [[address]]`)),
     ...routers.map((host) => ({ host, why: 'a router in [[bgp.peer]]' })),
     ...registers.flatMap(({ name, url }) => hostOfUrl(url, `the external IPAM ${name} ([[ipam]])`)),
-    ...(gossip?.seeds ?? []).map(
-      ({ host }) => ({ host, why: 'a seed in [gossip]', mayBeService: true }) as const,
-    ),
-    ...(gossip?.reference ?? []).map(
-      (host) => ({ host, why: 'a reference in [gossip]', mayBeService: true }) as const,
-    ),
+    ...(gossip?.seeds ?? []).map(({ host }) => possibleService(host, 'a seed in [gossip]')),
+    ...(gossip?.reference ?? []).map((host) => possibleService(host, 'a reference in [gossip]')),
   ];
+}
+
+function possibleService(host: string, why: string): ProtectedHost {
+  return { host, why, mayBeService: true };
 }
 
 /** The host of a URL; empty if the text is not a URL. */

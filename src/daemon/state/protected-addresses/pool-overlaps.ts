@@ -34,10 +34,8 @@ export class PoolOverlaps {
   ): readonly Usage[] {
     const { pools } = ledger;
     if (this.#inputs?.protectedAddresses !== protectedAddresses || this.#inputs.pools !== pools) {
-      this.#overlapsByPool = Map.groupBy(
-        findOverlaps(protectedAddresses, pools),
-        ({ position }) => position.range.pool.name,
-      );
+      const overlaps = findOverlaps(protectedAddresses, pools);
+      this.#overlapsByPool = Map.groupBy(overlaps, ({ position }) => position.range.pool.name);
       this.#inputs = { protectedAddresses, pools };
     }
     if (this.#overlapsByPool.size === 0) return usage;
@@ -62,13 +60,8 @@ function findOverlaps({ all }: ProtectedAddresses, pools: Pools): readonly PoolO
     const { network, length } = entry.prefix;
     if (length === FAMILY_BITS[familyOf(network)]) {
       const position = locate(pools, network);
-      if (
-        isInPool(position) &&
-        !isHostPool(position.range.pool) &&
-        !position.isWithheld &&
-        !overlaps.has(network)
-      )
-        overlaps.set(network, { entry, position, count: 1 });
+      if (!isInPool(position) || isHostPool(position.range.pool) || position.isWithheld) continue;
+      if (!overlaps.has(network)) overlaps.set(network, { entry, position, count: 1 });
       continue;
     }
     const { first, last } = prefixRange(entry.prefix);

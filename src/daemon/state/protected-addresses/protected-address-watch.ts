@@ -2,6 +2,7 @@ import { isDeepStrictEqual } from 'node:util';
 import type { PoolConfig } from '../../../config/types.ts';
 import type { AddressAvailability, ProtectedAddress } from '../../../ipam/types.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
+import { isSameList } from '../../../lib/comparison.ts';
 import { compareIps, type Ip, parseIp, rangeContains } from '../../../lib/ip.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 import { ClusterAddresses, type ClusterObjects } from './cluster-addresses.ts';
@@ -50,10 +51,7 @@ export type ProtectedAddressWatchOptions = {
   readonly readFiles?: () => Promise<readonly ProtectedHost[]>;
 };
 
-/**
- * Collects the protected addresses: those that the cluster and its hosts depend on. Lookups never block, because DNS names and the
- * host's system files are read in the background.
- */
+/** Collects the addresses that the cluster and its hosts depend on. DNS names and system files are read in the background. */
 export class ProtectedAddressWatch {
   readonly #options: ProtectedAddressWatchOptions;
   readonly #names: NameLookups;
@@ -129,11 +127,8 @@ export class ProtectedAddressWatch {
     const ownAddresses = new Set(this.#ownAddresses().map(({ prefix }) => prefix.network));
     const isInPool = (ip: Ip) => ranges.some((range) => rangeContains(range, ip));
     const { gateways, others } = this.#options.routers();
-    const machines = new Set([
-      ...gateways,
-      ...this.#hostsFromFiles.flatMap(({ host }) => parseIp(host) ?? []),
-      ...others,
-    ]);
+    const servers = this.#hostsFromFiles.flatMap(({ host }) => parseIp(host) ?? []);
+    const machines = new Set([...gateways, ...servers, ...others]);
     const outside = [...machines]
       .filter((ip) => ownAddresses.has(ip) && !isInPool(ip))
       .slice(0, MAX_OUTSIDE_POOLS);
@@ -181,21 +176,10 @@ export class ProtectedAddressWatch {
     const { server, proxyUrl, address } = contact();
     const { gateways, others } = routers();
     const machines = [...gateways, '', ...others, '', ...dhcpServers()];
-    const inputs = [
-      config(),
-      server,
-      proxyUrl,
-      address,
-      this.#hostsFromFiles,
-      this.#names.revision,
-      ...machines,
-    ];
+    const background = [this.#hostsFromFiles, this.#names.revision];
+    const inputs = [config(), server, proxyUrl, address, ...background, ...machines];
     const { inputs: previousInputs } = this.#ownCache;
-    if (
-      inputs.length === previousInputs.length &&
-      inputs.every((each, index) => each === previousInputs[index])
-    )
-      return this.#ownCache.addresses;
+    if (isSameList(inputs, previousInputs)) return this.#ownCache.addresses;
     const hosts = this.#hosts();
     const hasNewName = hosts.some(({ host }) => this.#isNewName(host));
     if (hasNewName) void this.refresh();

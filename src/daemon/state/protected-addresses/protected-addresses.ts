@@ -102,10 +102,7 @@ function isSingle({ network, length }: Prefix): boolean {
 
 /** Describes the protected machine at `ip`, if it cannot be a Service. This host must not add that address to its NICs. */
 export function machineAt(entries: Pick<ProtectedAddresses, 'exactMatchOf'>, ip: Ip): string | undefined {
-  const entry = entries.exactMatchOf(
-    ip,
-    ({ mayBeService, isForwarded }) => mayBeService === true || isForwarded === true,
-  );
+  const entry = entries.exactMatchOf(ip, (each) => each.mayBeService === true || each.isForwarded === true);
   return entry && describeProtected(ip, entry);
 }
 

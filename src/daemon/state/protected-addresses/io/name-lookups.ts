@@ -36,10 +36,7 @@ export class NameLookups {
     return this.#cache.has(name);
   }
 
-  /**
-   * Resolves `names` and forgets all others. A failed lookup keeps the last addresses. Lookups are sequential, because each blocks
-   * one of Node's four worker threads.
-   */
+  /** Resolves `names` one by one (each blocks one of Node's four threads) and forgets others. A failure keeps the old addresses. */
   async lookUp(names: ReadonlySet<string>): Promise<void> {
     for (const name of this.#cache.keys()) if (!names.has(name)) this.#cache.delete(name);
     for (const name of names) {
