@@ -333,8 +333,8 @@ export class FailureDetector {
   lastSeen(name: MemberName): SignOfLife | undefined {
     let last: SignOfLife | undefined;
     for (const { detector } of this.#segmentList) {
-      const heard = detector.lastSeen(name);
-      if (heard !== undefined && (last === undefined || heard.lastSeenAt > last.lastSeenAt)) last = heard;
+      const seen = detector.lastSeen(name);
+      if (seen !== undefined && (last === undefined || seen.lastSeenAt > last.lastSeenAt)) last = seen;
     }
     return last;
   }
