@@ -52,11 +52,8 @@ export function memberMeta(
     metaBytes({ ...advertised, unready }) > MAX_META_BYTES
       ? advertised
       : { ...advertised, unready };
-  const withConflictTags = withIfFits(meta, withConflicts(meta.unready, conflicts, defended));
-  const withProxy = withIfFits(
-    withConflictTags,
-    withTags(withConflictTags.unready, hasCiliumProxy ? [CILIUM_PROXY] : []),
-  );
+  const base = withIfFits(meta, withConflicts(meta.unready, conflicts, defended));
+  const withProxy = withIfFits(base, withTags(base.unready, hasCiliumProxy ? [CILIUM_PROXY] : []));
   const advertised = withIfFits(withProxy, withOutage(withProxy.unready, outage));
   const withReports = withIfFits(advertised, withSilenceTags(advertised.unready, silenceTags));
   const withServing = withIfFits(withReports, withTags(withReports.unready, serving));

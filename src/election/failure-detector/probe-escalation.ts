@@ -52,14 +52,7 @@ export class ProbeEscalation {
   /** Sends a heartbeat. `urgent` requests an immediate reply. */
   send(session: NeighbourSession, urgent: boolean, now: Instant): void {
     const { member } = session;
-    const message = this.#buildHeartbeat(
-      member.name,
-      session.peerSeq,
-      session.gapMs,
-      session.theirDigest,
-      urgent,
-      now,
-    );
+    const message = this.#heartbeatFor(session, urgent, now);
     session.recordSent(message.seq, now);
     if (urgent) {
       session.urgentSeq = message.seq;
@@ -84,14 +77,7 @@ export class ProbeEscalation {
   /** Replies to a neighbour's heartbeat on the transport on which it arrived. */
   reply(session: NeighbourSession, connection: number | undefined, now: Instant): void {
     if (connection === undefined) return this.send(session, false, now);
-    const message = this.#buildHeartbeat(
-      session.member.name,
-      session.peerSeq,
-      session.gapMs,
-      session.theirDigest,
-      false,
-      now,
-    );
+    const message = this.#heartbeatFor(session, false, now);
     session.recordSent(message.seq, now);
     this.#heartbeatSender.emit({ kind: 'reply', connection, message });
   }
@@ -116,14 +102,7 @@ export class ProbeEscalation {
     this.probeDirectly(session, now);
     const { name, to } = session.member;
     if (session.connection === 'open') {
-      const message = this.#buildHeartbeat(
-        name,
-        session.peerSeq,
-        session.gapMs,
-        session.theirDigest,
-        true,
-        now,
-      );
+      const message = this.#heartbeatFor(session, true, now);
       this.#heartbeatSender.emit({ kind: 'watch-send', peer: name, segment: this.#key, message });
     }
     for (const relay of this.#ring.relays(name, this.#relayCount, this.#random)) {
@@ -209,6 +188,11 @@ export class ProbeEscalation {
 
   #probeGateways(): void {
     this.#heartbeatSender.emit({ kind: 'ask-reference', segment: this.#key });
+  }
+
+  #heartbeatFor(session: NeighbourSession, urgent: boolean, now: Instant): Heartbeat {
+    const { member, peerSeq, gapMs, theirDigest } = session;
+    return this.#buildHeartbeat(member.name, peerSeq, gapMs, theirDigest, urgent, now);
   }
 
   #buildHeartbeat(

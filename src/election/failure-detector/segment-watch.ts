@@ -326,16 +326,13 @@ export class SegmentDetector {
   /** Opens and closes sessions to match the current neighbours. Call after `ring` changes. */
   syncSessions(now: Instant): void {
     const neighbours = this.ring.neighbours();
-    const previousSessions = this.#sessions;
-    if (
-      neighbours.length === previousSessions.length &&
-      previousSessions.every(({ member }) => neighbours.includes(member))
-    )
+    const current = this.#sessions;
+    if (neighbours.length === current.length && current.every(({ member }) => neighbours.includes(member)))
       return;
-    for (const session of previousSessions)
+    for (const session of current)
       if (!neighbours.includes(session.member)) this.#connections.close(session, NEVER);
     this.#sessions = neighbours.map((member) => {
-      const existing = previousSessions.find((session) => session.member === member);
+      const existing = current.find((session) => session.member === member);
       if (existing !== undefined) return existing;
       member.hasFailed = false;
       const session = new NeighbourSession(member, this.#timing.detectionMs, after(now, OPEN_DELAY_MS), now);

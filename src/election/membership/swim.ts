@@ -174,18 +174,18 @@ export class Swim {
       this.#prober.reached(from);
       this.vouch(from, now);
     }
-    let changeCount = 0;
+    let changes = 0;
     for (const update of members) {
       const outcome = this.#membership.apply(
         update,
-        { isPushPull: true, rebroadcast: changeCount < MAX_REBROADCASTS },
+        { isPushPull: true, rebroadcast: changes < MAX_REBROADCASTS },
         now,
       );
-      if (outcome === 'changed') changeCount += 1;
+      if (outcome === 'changed') changes += 1;
       if (outcome === 'outdated' && update.name !== this.#name)
         this.#piggybackSender.notify(update.name, now);
     }
-    if (changeCount >= MAX_REBROADCASTS) this.#startEagerPhase(now);
+    if (changes >= MAX_REBROADCASTS) this.#startEagerPhase(now);
     this.#startTimers(now);
   }
 
