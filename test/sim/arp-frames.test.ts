@@ -26,7 +26,7 @@ function mostInASecond(times: readonly number[]): number {
 
 test(`a host that takes two addresses over from a dead one sends fewer than ${PORT_LIMIT} ARP frames in any second`, () => {
   forSeeds(seeds(300, 7), (seed) => {
-    // The first host owns both addresses, and the second one is the heir of both.
+    // The first host owns both VIPs, and the second is the standby for both.
     const weight = (index: number) => [10_000, 100, 1][index] ?? 1;
     const host = { reference: true, weight };
     const cluster = clusterAtRest({ seed, hosts: 3, addresses: 2, gateway: true, host });
@@ -42,7 +42,7 @@ test(`a host that takes two addresses over from a dead one sends fewer than ${PO
   });
 });
 
-test('a host that is cut off asks its gateway at most 5 times a second', () => {
+test('an isolated host probes its gateway at most 5 times a second', () => {
   const cluster = clusterAtRest({
     seed: 1,
     hosts: 3,

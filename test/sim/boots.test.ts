@@ -89,7 +89,7 @@ describe('a host that boots', () => {
     });
   });
 
-  test('tells the others once that it is not ready for many addresses, whatever its weight is', () => {
+  test('gossips only once that it is not ready for many VIPs, whatever its weight', () => {
     for (const addresses of [1, MAX_UNREADY, MAX_UNREADY + 1])
       for (const weight of [1, 100]) {
         const host = {

@@ -50,13 +50,13 @@ function assertServed(cluster: Cluster, { longestWaitMs }: CheckRules): void {
   assert.ok(longestWaitMs < 100, `${longestWaitMs} ms on a host that fails while another passes`);
 }
 
-describe('an address with a check', () => {
+describe('a VIP with a health check', () => {
   for (const { hosts, minutes, runs } of [
     { hosts: 3, minutes: byLevel(60, 60, 10), runs: seeds(300, 5) },
     { hosts: 10, minutes: byLevel(20, 20, 5), runs: seeds(300, 4, 2) },
     { hosts: byLevel(100, 100, 20), minutes: byLevel(2, 2, 1), runs: seeds(20, 1) },
   ]) {
-    test(`moves ever more rarely while the API servers of ${hosts} hosts are slow`, (t) => {
+    test(`moves less and less often while the API servers of ${hosts} hosts are slow`, (t) => {
       const counts: number[] = [];
       forSeeds(runs, (seed) => {
         const { cluster, servers, random, rules } = start(seed, hosts);
@@ -68,7 +68,7 @@ describe('an address with a check', () => {
       t.diagnostic(`moves: ${counts}`);
     });
 
-    test(`follows the API servers of ${hosts} hosts that end, hang and fail`, (t) => {
+    test(`follows the API servers of ${hosts} hosts that exit, hang and fail`, (t) => {
       let count = 0;
       forSeeds(runs, (seed) => {
         const { cluster, servers, random, rules } = start(seed, hosts);
@@ -114,7 +114,7 @@ describe('an address with a check', () => {
     });
   });
 
-  test('moves after the timeout again when all answers were good for ten minutes', () => {
+  test('moves after the normal timeout again once all checks have passed for ten minutes', () => {
     forSeeds(seeds(50, 3, 1), (seed) => {
       const { cluster, servers, rules } = start(seed, 3);
       const { world, first } = cluster;

@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { clusterAtRest, longest, ownedBy, ownerOf, seeds, seedsOf } from './support/scenario.ts';
 
-describe('a host that is cut off', () => {
-  test('takes no address back after a restart of lbd before it hears another host', () => {
+describe('an isolated host', () => {
+  test('takes no VIP back after a restart of lbd until it receives a packet from another host', () => {
     for (const seed of seeds(100, 7)) {
       const cluster = clusterAtRest({ seed, hosts: 3, addresses: 9 });
       const { world, ips } = cluster;

@@ -88,7 +88,7 @@ describe('a planned move', () => {
         for (const [ip, owner] of before) {
           const stays = nodesOf.get(ip)?.has(owner.name) === true;
           const { moves } = world.client.judge.record(ip);
-          // A host that has not learnt of the change yet may be the heir for the hosts that have.
+          // A host that has not learnt of the change yet may be the standby for the hosts that have.
           assert.ok(moves <= (stays ? 0 : lateMs > 0 ? 2 : 1), `${ip} moved ${moves} times`);
         }
         overlaps.push(longest(cluster, ips, 'longestDoubleMs'));

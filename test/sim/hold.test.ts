@@ -19,7 +19,7 @@ import {
 const HOLD = { isolation: 'hold' } as const;
 
 describe('isolation = "hold"', () => {
-  test('an isolated host keeps its addresses while heirs serve the others, and releases them when it returns', (t) => {
+  test('an isolated host keeps its VIPs while standbys serve the other clients, and releases them when it returns', (t) => {
     const gaps: number[] = [];
     const doubles: number[] = [];
     forSeeds(seeds(300, 10), (seed) => {

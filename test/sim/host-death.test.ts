@@ -43,7 +43,7 @@ describe('an owner dies', () => {
     });
   }
 
-  test('with its host, alone or with another one, just after lbd restarted on all others: no heir waits for its cold start to end', (t) => {
+  test('with its host, alone or with another one, just after lbd restarted on all others: no standby waits for its cold start to end', (t) => {
     const gaps: number[] = [];
     forSeeds(seeds(1_000, 20), (seed) => {
       const hosts = [3, 4, 10][seed % 3] ?? 3;
@@ -145,7 +145,7 @@ describe('an owner dies', () => {
         assert.equal(longest(cluster, ips, 'longestDoubleMs'), 0, `two answered at ${world.now} ms`);
         owner.powerOn();
         owner.start(seedsOf(world));
-        // Wait until the host may take addresses itself. Otherwise the next take-over would include that wait.
+        // Wait until the host may take VIPs itself. Otherwise the next failover would include that wait.
         world.run(2_100 + 500 * world.random());
       }
     });

@@ -37,7 +37,7 @@ type Figures = {
   readonly stale: number[];
 };
 
-describe('an owner that is cut off', () => {
+describe('an isolated owner', () => {
   for (const { hosts, runs, cuts } of [
     { hosts: 3, runs: seeds(1_000, 34, 10), cuts: times(1, 1) },
     { hosts: 10, runs: seeds(1_000, 17), cuts: times(1, 1) },
@@ -63,7 +63,7 @@ describe('an owner that is cut off', () => {
   }
 });
 
-describe('of two hosts, the owner that is cut off', () => {
+describe('of two hosts, the isolated owner', () => {
   // What the two hosts can know (docs/internals/failures.md): the isolated host gets no answer of the reference, the other host does.
   for (const [isolation, what] of [
     ['auto', 'holds what nobody reaches there'],
@@ -90,7 +90,7 @@ describe('of two hosts, the owner that is cut off', () => {
     });
   }
 
-  test('lets go at once when the cut heals, also if it hears the gateway before the other host', () => {
+  test('releases its VIPs as soon as the partition heals, even if the gateway replies before the other host', () => {
     forSeeds(seeds(200, 5), (seed) => {
       const host = { isolation: 'auto', reference: true } as const;
       const cluster = clusterAtRest({ seed, hosts: 2, addresses: 4, gateway: true, host });
@@ -106,7 +106,7 @@ describe('of two hosts, the owner that is cut off', () => {
     });
   });
 
-  test('lets go at once when the cut heals, also if the cluster had more hosts that are dead', () => {
+  test('releases its VIPs as soon as the partition heals, even if the cluster has other hosts that are dead', () => {
     forSeeds(seeds(200, 5), (seed) => {
       const host = { isolation: 'hold', reference: true } as const;
       const cluster = clusterAtRest({ seed, hosts: 6, addresses: 4, gateway: true, host });
@@ -159,7 +159,7 @@ function cutOff(cluster: Cluster, { letGo, heldTwice, gaps, doubles, stale }: Fi
   return ips.filter((ip) => !owned.includes(ip));
 }
 
-test('an heir that is cut off for a moment, just as it has taken many addresses, knows which of them it holds', () => {
+test('a standby that is briefly isolated just after taking many VIPs knows which of them it holds', () => {
   let taken = 0;
   forSeeds(seeds(200, 4, 2), (seed) => {
     // With 100 addresses the kernel lifetime grows, which the others hear first. Each host has 95.
@@ -174,8 +174,8 @@ test('an heir that is cut off for a moment, just as it has taken many addresses,
     world.runUntil(() => count() > before, 500, 0.1);
     world.lan.setPort(standby.port, { up: false });
     standby.kernel.setLocked(true);
-    // The kernel answers at the moment in which the heir becomes isolated: its process stands still from just before it until
-    // just after. For longer pauses, a host puts off calling itself isolated.
+    // The kernel replies just as the standby becomes isolated, and its process stalls across that moment. After a longer stall, a
+    // host delays declaring itself isolated.
     const isolatedAt = world.invariants.heardAt(standby) + standby.process.settings.isolationMs;
     world.run(isolatedAt - PAUSE_MS - world.now);
     standby.stopProcess();

@@ -4,7 +4,7 @@ import { clusterAtRest, forSeeds, longest, ownerOf, percentile, seeds, spread } 
 
 const LIFETIME_MS = 30_000;
 
-test('an heir replaces a dead owner although a stopped lbd left the address in the kernel of a third host', (t) => {
+test('a standby replaces a dead owner although a stopped lbd left the VIP in the kernel of a third host', (t) => {
   const gaps: number[] = [];
   forSeeds(seeds(200, 7), (seed) => {
     const host = { reference: true, lifetimeMs: LIFETIME_MS };
@@ -13,8 +13,8 @@ test('an heir replaces a dead owner although a stopped lbd left the address in t
     const former = ownerOf(world, first);
     former.kill();
     world.run(100);
-    // Another host takes the address over while this one is cut off. Then this kernel answers again until the lifetime ends,
-    // and no lbd runs there that could remove the address.
+    // Another host takes the VIP over while this one is isolated. Then this kernel answers ARP again until the lifetime expires,
+    // because no lbd runs there to remove the VIP.
     world.invariants.limits = { ...world.invariants.limits, doubleMs: LIFETIME_MS };
     world.lan.setPort(former.port, { speaks: false });
     world.run(3_000);

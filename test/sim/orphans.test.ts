@@ -37,7 +37,7 @@ function reporting({ hosts }: World, ip: Ip): readonly SimHost[] {
   );
 }
 
-test('hosts that get the CPU only in turns keep their VIPs', () => {
+test('hosts that get the CPU only intermittently keep their VIPs', () => {
   forSeeds(seeds(100, 6), (seed) => {
     const cluster = clusterAtRest({ seed, hosts: 3, addresses: 6, host: { lifetimeMs: 10_000 } });
     const { world, ips } = cluster;
@@ -187,7 +187,7 @@ for (const isOneWay of [true, false])
     });
   });
 
-test('an owner that lost its VIPs while no peer confirms its claims releases them, and tells the standby in another subnet', () => {
+test('an owner that lost its VIPs while no peer confirms its claims releases them, and notifies the standby in another subnet', () => {
   forSeeds(seeds(100, 4), (seed) => {
     const options = { seed, hosts: 3, addresses: 6, host: { lifetimeMs: 10_000 } };
     const { world, first } = settledCluster({ ...options, management: 'segment', gossip: 'data' });

@@ -72,7 +72,7 @@ describe('a pause of an owner', () => {
     });
   }
 
-  test('puts back no address that was taken off the NIC meanwhile, before another host is heard', () => {
+  test('restores no VIP that was removed from the NIC meanwhile, until another host responds', () => {
     forSeeds(seeds(500, 20), (seed) => {
       // Without a pulse, a host learns of its pause only from its own timers.
       const host = { hasPulse: () => seed % 2 === 0 };
@@ -152,7 +152,7 @@ describe('a pause confirms no claims', () => {
     [3, true],
     [2, false],
   ] as const)
-    test(`but the last of ${hosts} hosts keeps its VIPs when it gets the CPU only in turns`, () => {
+    test(`but the last of ${hosts} hosts keeps its VIPs when it gets the CPU only intermittently`, () => {
       forSeeds(seeds(100, 6), (seed) => {
         const host = { reference: gateway, lifetimeMs: 5_000 };
         const cluster = clusterAtRest({ seed, hosts, addresses: 3, gateway, host });
@@ -170,7 +170,7 @@ describe('a pause confirms no claims', () => {
 });
 
 describe('a pause of the only host', () => {
-  test('moves nothing: it asks the wire, and goes on renewing', () => {
+  test('moves nothing: it sends ARP probes, and keeps renewing', () => {
     let checks = 0;
     forSeeds(seeds(500, 20), (seed) => {
       const cluster = clusterAtRest({ seed, hosts: 1, addresses: 3 });

@@ -27,7 +27,7 @@ const LOOK_MS = 50;
 const SLOW_LOOK_MS = 1_000;
 const AGREED_WITHIN_MS = 10_000;
 const COUNT_EVERY_MS = 10_000;
-/** A host looks so often without news. */
+/** A host checks at this interval when nothing changes. */
 const LOOK_ANYWAY_MS = 1_000;
 
 /** What the daemon does with `PortBlocks`, on one host. */
@@ -231,7 +231,7 @@ function outlastDeadHost(world: World, users: Users): void {
   assert.equal(users.inUse, PORT_BLOCKS.length);
 }
 
-test(`${HOSTS} hosts share out ${PORT_BLOCKS.length} blocks of ports while hosts restart, die and come`, (t) => {
+test(`${HOSTS} hosts divide ${PORT_BLOCKS.length} blocks of ports while hosts restart, die and come`, (t) => {
   const times: number[] = [];
   forSeeds(seeds(50, 1), (seed) => {
     const { world, users } = start(seed);

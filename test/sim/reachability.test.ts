@@ -55,7 +55,7 @@ describe('a host that', () => {
     });
   });
 
-  test('hears others after a cut takes no address back before they hear it as well', () => {
+  test('receives from others after a partition takes no VIP back until they receive from it as well', () => {
     forSeeds(seeds(100, 7), (seed) => {
       const cluster = clusterAtRest({ seed, hosts: 3 + (seed % 3), addresses: 10 });
       const { world } = cluster;
@@ -107,7 +107,7 @@ describe('a host that', () => {
   });
 });
 
-describe('a segment cut in two', () => {
+describe('a partitioned segment', () => {
   for (const { hosts, minutes, runs } of [
     { hosts: 10, minutes: byLevel(10, 10, 3), runs: seeds(20, 1) },
     { hosts: byLevel(100, 100, 20), minutes: byLevel(10, 2, 1), runs: seeds(3, 1) },

@@ -113,7 +113,7 @@ test(`${HOSTS} hosts soon agree on their shares when hosts are drained, return a
         const moved = shares.flatMap((share, bucket) => {
           const holder = before[bucket] === undefined ? first : hostAt(world, before[bucket]);
           const now = share === undefined ? owner : hostAt(world, share);
-          // A connection ends with its host, and nobody passes on what a dead host gets.
+          // A connection dies with its host, and no host forwards the packets sent to a dead one.
           return holder === now || !isUp(holder) || !isUp(now) ? [] : [{ bucket, holder, now }];
         });
         for (const { bucket, holder, now } of moved.slice(0, CONNECTIONS))

@@ -1,8 +1,8 @@
 import { clusterAtRest, ownerOf, seedsOf } from './support/scenario.ts';
 
 /**
- * How fast the simulation is: `bench/simulation.ts` runs this in a process of its own, with the number of rounds and the simulated
- * milliseconds of each. The only line that it prints has the simulated time for each unit of processor time in each round.
+ * Measures the simulation's speed. `bench/simulation.ts` runs this as a process, passing the number of rounds and the simulated
+ * milliseconds of each. It prints one line: the ratio of simulated time to CPU time in each round.
  */
 
 const HOSTS = 10;

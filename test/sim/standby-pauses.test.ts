@@ -14,16 +14,16 @@ import {
   spread,
 } from './support/scenario.ts';
 
-/** An heir that was paused restarts its take-over, because silence during its own pause proves nothing. */
+/** A paused standby restarts its failover, because silence during its own pause proves nothing. */
 const PAUSES = 3;
 const SHORTEST_MS = 60;
 const LONGEST_MS = 120;
-/** The pauses start within this time, which covers missed heartbeats, probes, the verdict and the take-over. */
+/** The pauses start within this time, which covers missed heartbeats, probes, the failure report and the failover. */
 const WITHIN_MS = 350;
 
-describe('an heir that is paused briefly, again and again, while it takes over', () => {
+describe('a standby that is paused briefly and repeatedly while it takes over', () => {
   for (const { hosts, runs, limitMs } of [
-    // No other host is left to confirm its claims. After each pause it waits for as long as a verdict takes.
+    // No other host is left to confirm the standby's claims. After each pause it waits as long as failure detection takes.
     { hosts: 2, runs: seeds(1_000, 34), limitMs: 1_200 },
     { hosts: 3, runs: seeds(1_000, 67), limitMs: 800 },
     { hosts: 10, runs: seeds(1_000, 17), limitMs: 800 },

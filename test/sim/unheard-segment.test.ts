@@ -66,7 +66,7 @@ function segmentOf(host: SimHost, link: 'data' | 'management') {
   return segment;
 }
 
-/** Cuts the power of an owner; returns how long nobody answers for its addresses. */
+/** Cuts the power of an owner, and returns how long no host answers ARP for its VIPs. */
 function gapOfDeath(cluster: Cluster): number {
   const { world } = cluster;
   const owner = ownerOf(world, cluster.first);
@@ -78,12 +78,12 @@ function gapOfDeath(cluster: Cluster): number {
   return longest(cluster, owned, 'longestGapMs');
 }
 
-describe('a segment on which a host never hears another one', () => {
+describe('a segment on which a host never receives from another one', () => {
   for (const [what, happens] of [
     ['each lbd was restarted', rollingRestart],
     ['each lbd stalled for a moment', stallEach],
   ] as const) {
-    test(`does not prevent the take-over of a dead host's addresses after ${what}`, (t) => {
+    test(`does not prevent the failover of a dead host's VIPs after ${what}`, (t) => {
       const gaps: number[] = [];
       forSeeds(seeds(200, 7, 2), (seed) => {
         const isDeadFromStart = seed % 2 === 0;
@@ -144,7 +144,7 @@ describe('a segment on which a host never hears another one', () => {
       world.run(500);
       const { process } = deaf;
       assert.ok(process !== undefined);
-      // Until then lbd reports why it does not take the addresses whose heir it is.
+      // Until then, lbd reports why it does not take the VIPs for which it is the standby.
       assert.deepEqual(segmentOf(deaf, 'data').isolated, false);
       assert.deepEqual(segmentOf(deaf, 'data').neverHeard, true);
       world.run(GIVEN_UP_MS);

@@ -86,7 +86,7 @@ export class Chaos {
   readonly #troubled = new Map<string, () => void>();
   /** By the names of two hosts: until when gossip between them was blocked. */
   readonly #blockedUntil = new Map<string, number>();
-  /** By the names of two hosts: when news of a claim could last not get from one to the other. */
+  /** For each pair of hosts, the last time at which a claim could not get from one to the other. */
   readonly #unreachedAt = new Map<string, number>();
   /** When loss was last so high that others may have replaced healthy hosts. */
   #stormedAt = NEVER;
@@ -229,9 +229,8 @@ export class Chaos {
   }
 
   /**
-   * Whether gossip brings a claim from one host to another. The new owner notifies its predecessor even if it does not hear
-   * it. Otherwise a claim passes only between hosts that hear each other, as a host considers others dead when it hears none
-   * of their packets.
+   * Whether gossip can deliver a claim from one host to another. The new owner notifies the previous one even if it receives nothing
+   * from it. Otherwise both directions must work, because a host considers a silent peer dead.
    */
   #canTell(ip: Ip, newer: SimHost, older: SimHost): boolean {
     const isNext = epochOf(newer, ip) === epochOf(older, ip) + 1;

@@ -6,7 +6,7 @@ import { after } from '../../../src/lib/time.ts';
 import type { SimHost } from './host.ts';
 import { SEGMENTS } from './lan-plan.ts';
 
-/** Cases in which a host acts correctly on what it was told, although the simulation knows better. */
+/** Cases in which a host acts correctly on the information it has, although the simulation knows better. */
 
 /**
  * Whether `other` still has the address from before the last owner held it, and runs no lbd that could remove it. ARP probes

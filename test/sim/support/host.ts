@@ -160,7 +160,7 @@ export class SimHost {
   /** Starts lbd; `seeds` are hosts that it knows by configuration. */
   start(seeds: readonly SimHost[]): void {
     if (this.process !== undefined || this.#power !== 'on') throw new Error(`${this.name} cannot start lbd`);
-    // The copy lists the claims, and so lets go of the process that saved them.
+    // The copy lists the claims, so it keeps no reference to the process that saved them.
     const restored = this.#disk && { ...this.#disk };
     this.process = new SimProcess(this, this.#options, restored, seeds);
     this.world.invariants.started(this);

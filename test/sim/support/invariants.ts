@@ -32,7 +32,7 @@ export type Limits = {
   readonly letGoMs: number;
   /** From learning of a newer claim until the address is removed from the kernel. */
   readonly dropMs: number;
-  /** How much later than the heir another host may have heard the owner. With loss, the last packet received differs by host. */
+  /** How much later than the standby another host may have last seen the owner. With loss, the last packet differs by host. */
   readonly unheardMs: number;
 };
 
@@ -144,7 +144,7 @@ export class Invariants {
     ears.referenceAt = this.#world.now;
   }
 
-  /** When `host` last heard anybody. */
+  /** When `host` last received a packet from any host. */
   heardAt(host: SimHost): number {
     return this.#ears[host.index]?.heardAt ?? Number.NEGATIVE_INFINITY;
   }
@@ -170,8 +170,8 @@ export class Invariants {
   }
 
   /**
-   * Whether silence on the segment is expected: all other live hosts reported over the management network that they have no
-   * carrier or are cut off. Hosts that this one already believed dead don't count, as nobody could report for them.
+   * Whether silence on the segment is expected: all other live hosts reported over the management network that they have no carrier
+   * or are isolated. Hosts already believed dead do not count, because no host could report for them.
    */
   #isLeftAlone(host: SimHost): boolean {
     const { hosts, management, lan } = this.#world;
@@ -284,7 +284,7 @@ export class Invariants {
     if (this.#isDeaf(host, ears)) this.#breach(host, ip, `${op} while it hears nobody`);
     const provenAt = Math.max(ears.heardSentAt, ears.referenceAt);
     const isProven = !ears.heardPeer || provenAt >= ears.doubtedAt || host.pausedMs < MATTERING_PAUSE_MS;
-    // In a cluster of two, neither host can tell which one is cut off. Both go on without an answer.
+    // In a cluster of two, neither host can tell which one is isolated. Both continue without a reply.
     if (!isProven && this.#releases(host))
       this.#breach(host, ip, `${op} after a pause, before anybody answered`);
     if (op === 'renew') this.#hasAsked(host, ip, ears);
@@ -376,9 +376,9 @@ export class Invariants {
     if (other?.process === undefined || mouth === undefined || !other.answersFor(ip)) return;
     const { takeoverFloorMs } = other.process.settings;
     if (this.#world.now - mouth.startedAt < LIFE_MS) return;
-    // The owner came back, or its lbd resumed, while it was being probed. The heir may not be the first to hear that.
+    // The owner came back, or its lbd resumed, while it was being probed. The standby may not be the first to learn that.
     if (this.#world.now - Math.max(this.#world.changedAt(other), mouth.wokeAt) < ASKED_WITHIN_MS) return;
-    // The heir was paused in the middle of its probe, and no neighbour has told it so yet.
+    // The standby was paused in the middle of its probe, and no neighbour has reported that to it yet.
     if (host.unseenPauseMs > 0 && this.#world.now - this.#world.changedAt(host) < TOLD_WITHIN_MS) return;
     // A host that heard the owner later may have reported it in a packet that was lost.
     if (this.#world.now - this.#lossUntil < takeoverFloorMs) return;
@@ -448,7 +448,7 @@ export class Invariants {
     return (host.process?.election.memberCount ?? 0) >= 3 && !this.#world.holdsIsolated;
   }
 
-  /** Checks that a running host which hears nobody releases its addresses in time. */
+  /** Checks that a running host that receives no packets releases its VIPs in time. */
   #watchEars(host: SimHost, ears: Ears): void {
     if (ears.isWatched) return;
     ears.isWatched = true;
@@ -518,7 +518,7 @@ function settleAfter(silentMs: number, settings: ElectionSettings): number {
 const TOLD_WITHIN_MS = 100;
 /** Other hosts cannot tell a shorter pause from a late packet. */
 const MATTERING_PAUSE_MS = 220;
-/** A process that started this recently may contradict what its predecessor reported. */
+/** A process that started this recently may contradict what the previous process reported. */
 const LIFE_MS = 5_000;
-/** The probes of a take-over take about 50 ms, and their silence counts as proof for 200 ms. */
+/** The probes of a failover take about 50 ms, and their silence counts as proof for 200 ms. */
 const ASKED_WITHIN_MS = 300;

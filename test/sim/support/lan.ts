@@ -1,7 +1,7 @@
 import type { Random } from '../../../src/lib/prng.ts';
 import type { EventQueue } from './event-queue.ts';
 
-/** One switched segment with loss and delay. Ports may fail in one or both directions, and groups of ports may be cut off. */
+/** One switched segment with loss and delay. Ports may fail in one or both directions, and groups of ports may be partitioned. */
 
 export type PortId = number;
 

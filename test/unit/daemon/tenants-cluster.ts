@@ -91,7 +91,7 @@ export async function decisionsFor(namespace: string, { services: list, slices }
     wanted: own([...plan.wanted.addresses.values()]),
     spread: own(spread.ports).map((port) => ({ ...port, shares: spread.shares[port.shares] })),
     search: own(search.addresses).map((address) => ({ ...address, order: search.orders[address.order] })),
-    // Trials may run at any VIP. One must have the ports of all hosts.
+    // Connectivity tests may run on any VIP. One VIP must have the ports of all hosts.
     trialPorts: Math.max(...trials.values().map(({ length }) => length)),
     redirects: redirects
       .filter(({ vip }) => vips.has(vip))

@@ -12,7 +12,7 @@ import { fail } from '../../../../src/lib/result.ts';
 import { CertificateAuthority } from '../../../support/apiserver/certificates.ts';
 import { waitFor } from '../../../support/wait.ts';
 
-test('a shorter timeout counts at once, also while the server hangs', async (t) => {
+test('a shorter timeout applies at once, even while the server hangs', async (t) => {
   const server = createServer().listen(0, '127.0.0.1');
   t.after(() => server.close().closeAllConnections());
   await once(server, 'listening');
@@ -45,7 +45,7 @@ test('a shorter timeout counts at once, also while the server hangs', async (t) 
   assert.match(service.reason('dns') ?? '', /^no response for [\d.]+ s$/);
 });
 
-test('status warns of a certificate that clients of the address do not accept', async (t) => {
+test("status warns about a certificate that the VIP's clients would reject", async (t) => {
   const pair = CertificateAuthority.create('kubernetes').server(['10.0.0.1']);
   const server = createSecureServer({ cert: pair.certPem, key: pair.keyPem }, (_, response) =>
     response.end(),
@@ -72,7 +72,7 @@ test('status warns of a certificate that clients of the address do not accept', 
   ]);
 });
 
-test('status and the log report a check that passes on a 401 alone, and its end', async (t) => {
+test('status and the log report a check that passes only on a 401, and its recovery', async (t) => {
   let [status, requests] = [401, 0];
   const server = createServer((_, response) => {
     requests += 1;

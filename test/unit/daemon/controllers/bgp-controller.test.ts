@@ -127,7 +127,7 @@ async function routerOf(t: TestContext): Promise<OneRouter> {
   return router;
 }
 
-test('mayRemove() is true once the address’s route is withdrawn, and at once when no router has the route', async (t) => {
+test('mayRemove() is true once the VIP’s route is withdrawn, and at once when no router has the route', async (t) => {
   const router = await routerOf(t);
   const { service: bgp, shown } = setUp(t, configOf(router.port));
   bgp.start();
@@ -141,7 +141,7 @@ test('mayRemove() is true once the address’s route is withdrawn, and at once w
   assert.ok(shown.removable > 0);
 });
 
-test('a router that reads nothing delays the removal of an address by a second, and keeps its session', async (t) => {
+test('a router that reads nothing delays the removal of a VIP by a second, and keeps its session', async (t) => {
   const router = await routerOf(t);
   const config = configOf(router.port);
   const peers = config.peers.map((peer) => ({ ...peer, holdTimeMs: 90_000 }));
@@ -173,7 +173,7 @@ test('a router that reads nothing delays the removal of an address by a second, 
   assert.equal(bgp.peers()[0]?.state, 'established');
 });
 
-test('the route of a local address is withdrawn in the same turn as its Service is deleted', async (t) => {
+test('the route of a layer 2 VIP is withdrawn in the event loop turn in which its Service is deleted', async (t) => {
   stopClocks(t, 'boot', 'cpu');
   const router = await routerOf(t);
   const { service: bgp } = setUp(t, configOf(router.port));
@@ -186,7 +186,7 @@ test('the route of a local address is withdrawn in the same turn as its Service 
   await router.has([]);
 });
 
-test('the route of a new address is told in the same turn as the kernel reports the address', async (t) => {
+test('the route of a new VIP is advertised in the event loop turn in which the kernel reports the VIP', async (t) => {
   stopClocks(t, 'boot', 'cpu');
   const router = await routerOf(t);
   const { service: bgp, held } = setUp(t, configOf(router.port));
@@ -267,7 +267,7 @@ test('after a restart without the API server, a new router gets the routes and a
   await Promise.all([known, fresh].map((router) => router.has([])));
 });
 
-test('with a damaged record, routers get nothing until the endpoints are known, or for five seconds', async (t) => {
+test('with a damaged state file, routers get nothing until the endpoints are known, or for five seconds', async (t) => {
   const clock = stopClocks(t, 'boot', 'cpu');
   const start = async () => {
     const router = await routerOf(t);
@@ -288,7 +288,7 @@ test('with a damaged record, routers get nothing until the endpoints are known, 
   await waitFor(() => uninformed.peers()[0]?.told.v4 === 1, { describe: 'the route' });
 });
 
-test('a restart during the wait after a damaged record waits again, and one after the wait does not', async (t) => {
+test('a restart during the wait after a damaged state file waits again, and one after the wait does not', async (t) => {
   // No wait ends by itself.
   stopClocks(t, 'boot', 'cpu');
   const router = await routerOf(t);
@@ -316,7 +316,7 @@ test('a restart during the wait after a damaged record waits again, and one afte
   await waitFor(() => third.peers()[0]?.told.v4 === 1, { describe: 'the route' });
 });
 
-test('a reload that removes [bgp] ends the sessions, and one that adds it again opens new ones', async (t) => {
+test('a reload that removes [bgp] closes the sessions, and one that adds it again opens new ones', async (t) => {
   const router = await routerOf(t);
   const config = configOf(router.port);
   const { service: bgp } = setUp(t, config);
@@ -339,7 +339,7 @@ test('a reload that removes [bgp] ends the sessions, and one that adds it again 
   await router.has(['203.0.113.9/32']);
 });
 
-test('a service that has ended opens no session, whatever plan or configuration it gets', async (t) => {
+test('a stopped controller opens no session, whatever plan or configuration it gets', async (t) => {
   const router = await routerOf(t);
   const { service: bgp } = setUp(t, configOf(router.port));
   bgp.start();
@@ -352,7 +352,7 @@ test('a service that has ended opens no session, whatever plan or configuration 
   assert.deepEqual(bgp.peers(), []);
 });
 
-test('a drained host stops serving, also when its time ends during an update, and asks routers to avoid what stays', async (t) => {
+test('a drained host stops serving even if its deadline passes during an update, and asks routers to avoid its remaining routes', async (t) => {
   const clock = stopClocks(t, 'boot', 'cpu');
   const router = await routerOf(t);
   const { service: bgp, shown, held } = setUp(t, configOf(router.port));

@@ -225,7 +225,7 @@ describe('node_selector of a peer', () => {
     assert.deepEqual(node.sessions(), ['tor: 1']);
   });
 
-  test('a session of the previous lbd that no longer matches is left as in a drain', async (t) => {
+  test('a session of the previous process that no longer matches is shut down gracefully', async (t) => {
     const clock = stopClocks(t, 'boot');
     const router = await routerOf(t);
     const toml = peer('tor', router, 'node_selector = "bgp"');
@@ -291,7 +291,7 @@ describe('node_selector of a rule', () => {
 });
 
 describe('while the labels of the node are unknown', () => {
-  test('no session opens and no route is advertised that a selector decides', async (t) => {
+  test('sessions and routes that depend on a selector are held back', async (t) => {
     const [selected, any] = [await routerOf(t), await routerOf(t)];
     const rules = rule('service_selector = "expose"') + rule('node_selector = "inner"', 'withhold = true');
     const node = new Node(
@@ -351,7 +351,7 @@ describe('service_selector', () => {
     assert.match(node.explain(9), /labels are not known/);
   });
 
-  test('a shared VIP goes by the Services in the namespace of the oldest one', async (t) => {
+  test('a shared VIP is matched by the Services in the namespace of the oldest one', async (t) => {
     const router = await routerOf(t);
     const rules =
       rule('service_selector = "private"', 'withhold = true') +

@@ -48,7 +48,7 @@ test('refused() emits one event per refusal while it lasts', () => {
   assert.deepEqual(told.take(), []);
 });
 
-test('refused() emits the last events of thousands, because no more can wait', () => {
+test('refused() emits only the last of thousands of events, because the queue is limited', () => {
   const told = new Told();
   const names = Array.from({ length: 2 * MAX_QUEUED_EVENTS }, (_, index) => `s${index}`);
   runAllSteps(told.reporter.refused(names.map((name) => refusal(name, 'exhausted'))));
@@ -59,7 +59,7 @@ test('refused() emits the last events of thousands, because no more can wait', (
   assert.equal(told.reporter.skipped, MAX_QUEUED_EVENTS);
 });
 
-test('refused() emits each event once when the next plan comes before its last step', () => {
+test('refused() emits each event once when the next reconciliation starts before its last step', () => {
   const told = new Told();
   const notes = ['a', 'b', 'c'].map((name) => refusal(name, 'exhausted'));
   const first = told.reporter.refused(notes);
@@ -199,7 +199,7 @@ test('allocated() emits no event for a Service deleted while another host was th
   assert.deepEqual(allocated(told), []);
 });
 
-test('reported() names the host that an address came from', () => {
+test('reported() names the host that a VIP came from', () => {
   const told = new Told();
   const named = {
     report: { kind: 'held', ip: X, ifIndex: ETH0, how: 'taken' } as const,
@@ -273,7 +273,7 @@ test('unserved() emits one event a step, only the last of thousands, and the res
   assert.equal(told.reporter.skipped, MAX_QUEUED_EVENTS);
 });
 
-test('homelessOf() and withoutTrafficOf() give each Service the reason why its address does not serve it', () => {
+test('unplacedVipNotes() and noTrafficNotes() give each Service the reason why its VIP does not serve it', () => {
   const services = new Map([service('a'), service('b')].map((each) => [each.key, each]));
   const [a, b] = [...services.keys()];
   assert.ok(a !== undefined && b !== undefined);

@@ -7,7 +7,7 @@ import type { Ip } from '../../../../src/lib/ip.ts';
 
 const VIP = '192.0.2.1' as Ip;
 
-test('without features, every hook leaves the core as it is', async () => {
+test('without features, every hook has no effect', async () => {
   const none = combineFeatures([]);
   assert.deepEqual([none.meta(), none.explainAddress(VIP, 'h1', undefined), none.metrics()], [{}, {}, []]);
   assert.equal(none.lacksRules(VIP), false);
@@ -28,7 +28,7 @@ test('a feature starts only after the one before it has started', async () => {
   assert.deepEqual(started, ['first', 'second']);
 });
 
-test('the answers of several features are combined', async () => {
+test('the results of several features are combined', async () => {
   const counts = { connections: 0, udpFlows: 1 };
   const egress = { always: [2], refused: [], overflow: 3 };
   const all = combineFeatures([

@@ -79,7 +79,7 @@ class Bench {
   }
 }
 
-test('a host may take an address only after its health check answers 200', async (t) => {
+test('a host may take a VIP only after its health check returns 200', async (t) => {
   const bench = await Bench.start(t);
   assert.match(bench.unready(['n1']) ?? '', /not ready for default\/web: .* has not been checked yet/);
   await waitFor(() => bench.changes === 1, { describe: 'the answer' });
@@ -87,7 +87,7 @@ test('a host may take an address only after its health check answers 200', async
   assert.equal(bench.requests[0], 'GET /healthz');
 });
 
-test('the reason names the status when the answer is not 200, and the error when the server is gone', async (t) => {
+test('the reason names the HTTP status if it is not 200, and the error if the server is down', async (t) => {
   const bench = await Bench.start(t);
   bench.status = 503;
   bench.unready(['n1']);
@@ -107,7 +107,7 @@ test('the reason names the status when the answer is not 200, and the error when
   await waitFor(() => /ECONNREFUSED/.test(silent.unready(['n1']) ?? ''), { describe: 'the refusal' });
 });
 
-test('an address already on this host, as after a restart, stays until health checks fail', async (t) => {
+test('a VIP already on this host, as after a restart, stays until health checks fail', async (t) => {
   const bench = await Bench.start(t);
   bench.held = [IP];
   bench.status = 503;
@@ -117,7 +117,7 @@ test('an address already on this host, as after a restart, stays until health ch
   assert.match(bench.unready(['n1']) ?? '', /returned 503/);
 });
 
-test('the service sends no health check when no endpoint is here, none is needed or all of them terminate', async (t) => {
+test('the controller sends no health check when no endpoint is here, none is needed or all of them terminate', async (t) => {
   const bench = await Bench.start(t);
   bench.status = 503;
   assert.equal(bench.unready(undefined), undefined);

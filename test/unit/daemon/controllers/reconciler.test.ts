@@ -15,7 +15,7 @@ import { configWith, standInDeps } from '../support/reconciler-deps.ts';
 
 const POOLS = [pool('p', ['192.0.2.0/28'])];
 
-test('a plan that was made of the cache is not carried out when the first list has come meanwhile', (t) => {
+test('an allocation from the disk cache is not applied if the first list has arrived meanwhile', (t) => {
   const [cached, newest] = ['192.0.2.0', '192.0.2.1'].map((ip) => service(`has-${ip}`, { status: [ip] }));
   assert.ok(cached !== undefined && newest !== undefined);
   let services: ReadonlyMap<ServiceKey, Service> = new Map([[cached.key, cached]]);
@@ -34,7 +34,7 @@ test('a plan that was made of the cache is not carried out when the first list h
   );
 });
 
-test('a host that is too slow for its time slice still reads all Services, and plans', (t) => {
+test('a host that is too slow for its time slice still reads all Services, and allocates', (t) => {
   const services = ['a', 'b', 'c'].map((name) => service(name));
   const byKey = new Map(services.map((each) => [each.key, each]));
   const { reconciler, clock, counts } = started(t, { services: () => byKey });
@@ -43,7 +43,7 @@ test('a host that is too slow for its time slice still reads all Services, and p
   assert.equal(counts.allocations, 1);
 });
 
-test('silence for a free address asks for a plan while a Service lacks an address, and while lbd decides', (t) => {
+test('an IP that is found free triggers a reconciliation while a Service lacks a VIP, and during an allocation', (t) => {
   const asksFor = (services: readonly Service[], isMeanwhile = false): number => {
     const byKey = new Map(services.map((each) => [each.key, each]));
     const meanwhile = isMeanwhile ? () => host.reconciler.triggers.addressFoundFree() : undefined;
@@ -70,7 +70,7 @@ test('changes of Services count towards a flood, but not those of endpoints or o
   assert.equal(host.flood.changes, 1);
 });
 
-test('in a flood, only a new address that a machine has taken asks for an early plan', (t) => {
+test('in a flood, only a conflict on a new VIP triggers an early reconciliation', (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const web = service('web');
   const host = started(t, {
@@ -102,7 +102,7 @@ test('in a flood, only a new address that a machine has taken asks for an early 
   assert.equal(host.asked(), 1, 'one look for both changes');
 });
 
-test('silence asks for a plan when a blocked address is free again', (t) => {
+test('a blocked IP that is found free triggers a reconciliation', (t) => {
   const { reconciler, follow, asked, wire } = started(t, {});
   wire.blocked.add('192.0.2.1' as Ip);
   wire.ofAbsentHosts.add('192.0.2.2' as Ip);
@@ -133,7 +133,7 @@ test('the status of a new Service is sent before lbd looks for the next free add
   assert.ok(wire.judged.size > 1);
 });
 
-test('the first parts get the plan before lbd looks for the next free addresses', (t) => {
+test('the first controllers get the plan before lbd looks for the next free addresses', (t) => {
   const { reconciler, rest, plans, wire } = started(t, {});
   reconciler.reconcile();
   for (const _ of rest()) if (plans.length > 0) break;
@@ -141,7 +141,7 @@ test('the first parts get the plan before lbd looks for the next free addresses'
   assert.equal(plans[0]?.candidates()[0]?.ip, '192.0.2.0');
 });
 
-test('a plan for endpoints uses the last allocation, if that was carried out, and keeps its time limit', (t) => {
+test('a reconciliation for endpoints reuses the last allocation, if that was applied, and keeps its expiry', (t) => {
   const web = { ...service('web', { status: ['192.0.2.1'] }), externalTrafficPolicy: 'Local' } as const;
   const slices = new Map<string, EndpointSlice>();
   const cluster = { services: () => new Map([[web.key, web]]), endpointSlices: () => slices };
@@ -169,7 +169,7 @@ test('a plan for endpoints uses the last allocation, if that was carried out, an
   assert.deepEqual(counts, { allocations: 3, timers: 2 });
 });
 
-test('a plan for endpoints never uses an allocation that a newer one has replaced', (t) => {
+test('a reconciliation for endpoints never reuses an allocation that a newer one has replaced', (t) => {
   const { reconciler, rest, counts } = started(t, {});
   reconciler.reconcile();
   const older = rest();
@@ -179,7 +179,7 @@ test('a plan for endpoints never uses an allocation that a newer one has replace
   assert.equal(counts.allocations, 3);
 });
 
-test('a plan goes on after the answers of the kernel when a part waits for them', (t) => {
+test("a reconciliation waits for the kernel's replies when a controller asks for that", (t) => {
   const { reconciler, follow } = started(t, {});
   reconciler.reconcile();
   assert.ok(follow().includes(KERNEL_FIRST));
@@ -198,7 +198,7 @@ test('no controller gets the plan after close(), whichever step was the last', (
   }
 });
 
-test('a Service is told why it lost an address, even if its status is written before the rest of the plan', async (t) => {
+test('a Service gets an Event on why it lost a VIP, even if its status is written before the remaining stages', async (t) => {
   const named = service('web', { status: ['192.0.2.9'] });
   const events: AnyNote[] = [];
   const { reconciler } = started(
@@ -221,7 +221,7 @@ test('a Service is told why it lost an address, even if its status is written be
   );
 });
 
-test('a Service that changes while lbd decides gets its address by the next plan', async (t) => {
+test('a Service that changes during an allocation gets its VIP in the next reconciliation', async (t) => {
   const first = service('web');
   let services = new Map([[first.key, first]]);
   const writes: (string | undefined)[] = [];
@@ -249,7 +249,7 @@ test('a Service that changes while lbd decides gets its address by the next plan
   assert.deepEqual(writes, ['2: 192.0.2.9']);
 });
 
-test('an address that left the status of a Service while lbd allocated is held no longer', (t) => {
+test("a VIP that left a Service's status during an allocation is no longer held", (t) => {
   const first = service('web', { status: ['192.0.2.1'] });
   let services = new Map([[first.key, first]]);
   const emptied = { ...first, resourceVersion: '2', ingress: [] };
@@ -271,7 +271,7 @@ test('an address that left the status of a Service while lbd allocated is held n
   );
 });
 
-test('a host that is not the allocator any more when lbd has decided writes no address', (t) => {
+test('a host that loses the Lease during an allocation writes no status', (t) => {
   const first = service('web');
   let mayAllocate = true;
   const { reconciler } = started(

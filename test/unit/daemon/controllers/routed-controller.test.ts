@@ -141,7 +141,7 @@ function setUp(
   return { places, service, plan, isLocal, counts, shown, file, observed };
 }
 
-test('an address in a subnet from before a restart stays local until its hour is over, then the service reports a change', async (t) => {
+test('a VIP in a subnet from before a restart stays layer 2 for an hour, and then a change is reported', async (t) => {
   const clock = stopClocks(t, 'boot');
   t.mock.timers.enable({ apis: ['Date'], now: Date.now() });
   const goneAt = Date.now() - LINGER_MS + 100;
@@ -153,7 +153,7 @@ test('an address in a subnet from before a restart stays local until its hour is
   assert.ok(!isLocal());
 });
 
-test('the service records the subnets and NICs of this run for the next one', async (t) => {
+test("this run's subnets and NICs are recorded for the next run", async (t) => {
   const { places, isLocal, file } = setUp(t);
   assert.ok(!isLocal());
   places.nicsToGuard();
@@ -169,7 +169,7 @@ test('the service records the subnets and NICs of this run for the next one', as
   });
 });
 
-test('a plan saves a new subnet without waiting for the next look', async (t) => {
+test('a reconciliation saves a new subnet without waiting for the next poll', async (t) => {
   const { places, isLocal, file } = setUp(t, { format: 1, subnets: [], nics: [] });
   places.close();
   isLocal();
@@ -192,7 +192,7 @@ test('nicsToGuard() returns NICs of an earlier run as long as they have no IPv4 
   assert.deepEqual(guarded(eth0, eth1), ['eth0']);
 });
 
-test('a host that gossips adds no virtual address before it has an election and has heard the other members', async (t) => {
+test('a host with gossip adds no routed VIP before it has an election and has discovered the other members', async (t) => {
   const { service, isLocal, counts, shown } = setUp(t, undefined, true);
   const state = () => {
     assert.ok(!isLocal());
@@ -221,7 +221,7 @@ test('a host that gossips adds no virtual address before it has an election and 
   assert.ok(isLocal('203.0.113.9'), 'somebody owned it');
 });
 
-test('without gossip, a host that boots leaves addresses to others only if the API server has answered all the time', (t) => {
+test('without gossip, a booting host leaves VIPs to others only if the API server was reachable throughout', (t) => {
   const { places, shown } = setUp(t);
   const isBooting = (isServerUnreachable: boolean) =>
     places.classify({ endpointsSynced: true, isComplete: true, isServerUnreachable, protectedAddresses: [] })
@@ -233,7 +233,7 @@ test('without gossip, a host that boots leaves addresses to others only if the A
   assert.equal(isBooting(false), false, 'it serves them already');
 });
 
-test('the service names the link dummy-lb0 beside Calico, also after a boot, and warns before there is an address', async (t) => {
+test('the interface is named dummy-lb0 with Calico, even after a boot, with a warning before it has a VIP', async (t) => {
   const { service, isLocal, observed, file } = setUp(t);
   assert.equal(service.linkStatus().warning, undefined);
   (observed.links as Map<IfIndex, Link>).set(7 as IfIndex, link('cali12d4a061371', 7));
@@ -251,7 +251,7 @@ test('the service names the link dummy-lb0 beside Calico, also after a boot, and
   assert.equal(next.service.linkStatus().interface, 'dummy-lb0');
 });
 
-test('the service says whether the kernel has a single address, while its link is up', (t) => {
+test('the controller reports whether the kernel has a single VIP, while its interface is up', (t) => {
   const { service, observed } = setUp(t);
   const has = (flags: number, text: string) => {
     const own = { ...link('kube-lb0', 7, routedLinkMac(undefined)), flags };
@@ -264,7 +264,7 @@ test('the service says whether the kernel has a single address, while its link i
   assert.equal(has(1, '203.0.113.2/32'), false);
 });
 
-test('the service makes no new link before it knows from the Nodes whether the cluster runs Calico', (t) => {
+test('no interface is created before the Nodes show whether the cluster runs Calico', (t) => {
   const { service, plan } = setUp(t);
   const planWith = (hasCalico: boolean | undefined) =>
     plan(IP, { endpointsSynced: hasCalico !== undefined, isComplete: true, hasCalico });
@@ -274,7 +274,7 @@ test('the service makes no new link before it knows from the Nodes whether the c
   assert.equal(service.linkStatus().interface, 'dummy-lb0');
 });
 
-test('an aggregate that has no rules is not used, and its addresses are routed alone', (t) => {
+test('an aggregate without rules is not used, and its VIPs get host routes', (t) => {
   const refused = [prefix('203.0.112.0/23')];
   const bypass: { lacking: readonly Prefix[]; plan(): undefined } = {
     lacking: [],
@@ -296,7 +296,7 @@ test('an aggregate that has no rules is not used, and its addresses are routed a
   assert.equal(counts.changes, 1);
 });
 
-test('the first plan gives nobody the first or last address of an aggregate', (t) => {
+test('the first allocation gives no Service the first or last address of an aggregate', (t) => {
   const { places } = setUp(t, undefined, false, { lacking: [], plan: () => undefined });
   assert.equal(places.availabilityOf('203.0.113.0' as Ip)?.kind, 'blocked');
   assert.equal(places.availabilityOf('203.0.113.255' as Ip)?.kind, 'blocked');

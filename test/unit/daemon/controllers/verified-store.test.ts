@@ -80,14 +80,14 @@ test('one lost message is repeated and not reported', async (t) => {
   assert.equal(stored.size, 1);
 });
 
-test('an answer from before a change is not a loss', async (t) => {
+test('a response from before a change does not count as a loss', async (t) => {
   const { store, systemd, after } = start(t);
   systemd.duringQuery = () => store.keep(`socket-${systemd.queries}`, 20 + systemd.queries);
   store.keep('egress-2', 20);
   for (const _ of [1, 2, 3]) assert.equal(await after(SETTLE_MS), '');
 });
 
-test('without an answer nothing changes, and lbd asks again', async (t) => {
+test('without a response nothing changes, and lbd queries again', async (t) => {
   const { store, systemd, after } = start(t);
   Object.assign(systemd, { max: 0, answers: false });
   store.keep('egress-2', 20);
@@ -98,7 +98,7 @@ test('without an answer nothing changes, and lbd asks again', async (t) => {
   assert.match(await after(RETRY_MS), /only 0 of 1/);
 });
 
-test('a stopping lbd still stores BGP connections, but neither asks nor repeats', async (t) => {
+test('a stopping lbd still stores BGP connections, but neither queries nor resends', async (t) => {
   const { store, stored, systemd, after } = start(t);
   systemd.refusals = 1;
   store.keep('egress-2', 20);
@@ -108,7 +108,7 @@ test('a stopping lbd still stores BGP connections, but neither asks nor repeats'
   assert.deepEqual([[...stored.keys()], systemd.queries], [['bgp-1'], 0]);
 });
 
-test('parseStoreUsage() accepts only a complete answer about this process', () => {
+test('parseStoreUsage() accepts only a complete response about this process', () => {
   const shown = 'MainPID=77\nFileDescriptorStoreMax=128\nNFileDescriptorStore=2\n';
   assert.deepEqual(parseStoreUsage(shown, 77), { count: 2, max: 128 });
   assert.equal(parseStoreUsage(shown, 7), undefined);

@@ -102,7 +102,7 @@ const HELD: readonly (readonly [
 ];
 
 for (const [what, status, reserved, allocation, held] of HELD) {
-  test(`computePlan() ${what}`, () => {
+  test(`planAllocation() ${what}`, () => {
     const subject = service('a', { status });
     const { desired } = plan([subject], [allocation], { isReserved: () => reserved });
     assert.deepEqual(
@@ -113,7 +113,7 @@ for (const [what, status, reserved, allocation, held] of HELD) {
   });
 }
 
-test('computePlan() lists each Service that shares an address once', () => {
+test('planAllocation() lists each Service that shares an address once', () => {
   const a = service('a', { status: [X] });
   const b = service('b', { status: [X, Y] });
   const { desired } = plan([a, b], [settled(X), { ...settled(X, Y), service: b.key }]);
@@ -123,7 +123,7 @@ test('computePlan() lists each Service that shares an address once', () => {
   ]);
 });
 
-test('computePlan() ignores an allocation whose Service was deleted', () => {
+test('planAllocation() ignores an allocation whose Service was deleted', () => {
   assert.deepEqual(plan([], [assign([X], []), refused(X), settled(X)]), {
     desired: [],
     writes: [],
@@ -141,7 +141,7 @@ const WRITES: readonly (readonly [what: string, allocation: Allocation, write: s
 ];
 
 for (const [what, allocation, expected] of WRITES) {
-  test(`computePlan() writes ${expected === undefined ? 'nothing' : 'the status'} for ${what}`, () => {
+  test(`planAllocation() writes ${expected === undefined ? 'nothing' : 'the status'} for ${what}`, () => {
     const subject = service('a', { status: [X] });
     const { writes } = plan([subject], [allocation]);
     assert.deepEqual(
@@ -151,7 +151,7 @@ for (const [what, allocation, expected] of WRITES) {
     for (const write of writes) assert.equal(write.service, subject);
   });
 
-  test(`computePlan() only holds the addresses for ${what} on a host that does not allocate`, () => {
+  test(`planAllocation() only holds the addresses for ${what} on a host that does not allocate`, () => {
     const subject = service('a', { status: [X] });
     const may = plan([subject], [allocation]);
     const mayNot = plan([subject], [allocation], { mayAllocate: false });
@@ -159,7 +159,7 @@ for (const [what, allocation, expected] of WRITES) {
   });
 }
 
-test('computePlan() reports why a Service has no address, or not the one it requests', () => {
+test('planAllocation() reports why a Service has no address, or not the one it requests', () => {
   const subject = service('a', { status: [X] });
   const told = [refused(), { ...settled(X), unmet: UNMET }, { ...assign([X], []), unmet: UNMET }].map(
     (allocation) => plan([subject], [allocation as Allocation]).refusals,
@@ -182,7 +182,7 @@ test('computePlan() reports why a Service has no address, or not the one it requ
   }
 });
 
-test('holdBasis() allows no new addresses while Nodes are unknown', () => {
+test('vipSourceOf() allows no new VIPs while Nodes are unknown', () => {
   const basis = (hasServices: boolean, hasCachedServices: boolean, hasNodes: boolean) =>
     holdBasis({ hasServices, hasCachedServices, hasNodes });
   assert.equal(basis(true, true, false), 'before');

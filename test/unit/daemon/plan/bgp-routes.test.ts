@@ -49,7 +49,7 @@ function told(
   );
 }
 
-test('routers get a route for an address that the kernel has and an endpoint serves', () => {
+test('routers get a route for a VIP that the kernel has and an endpoint serves', () => {
   assert.equal(told(), '203.0.113.9/32 of public, undefined endpoints here');
   assert.equal(told({}, {}, 'Local'), '203.0.113.9/32 of public, 2 endpoints here');
   assert.equal(told({}, { isHeld: () => false }), 'it is not on this host yet');
@@ -57,7 +57,7 @@ test('routers get a route for an address that the kernel has and an endpoint ser
   assert.equal(told({ placement: 'elsewhere', reason: 'no endpoint is here' }), 'no endpoint is here');
 });
 
-test('an address keeps its route while its endpoints are unknown', () => {
+test('a VIP keeps its route while its endpoints are unknown', () => {
   const unknown = { placement: 'unknown', reason: 'it is not known yet which hosts have endpoints' } as const;
   assert.match(told(unknown, { endpointsOf: undefined }), /^203\.0\.113\.9\/32/);
 });
@@ -68,14 +68,14 @@ test('a drained host keeps its routes for a while', () => {
   assert.equal(told(drained), 'this host is drained');
 });
 
-test('a local address has a route only when a rule asks for it, and only from its owner', () => {
+test('a layer 2 VIP has a route only when a rule asks for it, and only from its owner', () => {
   assert.equal(told({ kind: 'local' }), 'no route');
   assert.match(told({ kind: 'local' }, { advertisesLocal: true }), /^203\.0\.113\.9\/32/);
   const elsewhere = told({ kind: 'local' }, { advertisesLocal: true, isHeld: () => false });
   assert.equal(elsewhere, 'this host does not own it');
 });
 
-test('RoutedAddresses keeps the objects of what has not changed, and finds every change', () => {
+test('RouteInputCache reuses unchanged objects, and detects every change', () => {
   const [web, other] = [service('web', { externalTrafficPolicy: 'Local' }), service('other')];
   const addressOf = ({ key }: Service, ip: Ip, change: Partial<PlannedAddress> = {}): PlannedAddress => {
     const route = { network: ip, length: 32 };

@@ -14,7 +14,7 @@ import { runAllSteps } from '../../../../src/lib/steps.ts';
 
 const IP = '10.0.0.1' as Ip;
 
-describe('wantedAddresses()', () => {
+describe('eligibleNodesOf()', () => {
   test('allows every node for an address with externalTrafficPolicy Cluster', () => {
     assert.equal(nodesOf({ policy: 'Cluster', endpoints: [] }), undefined);
   });
@@ -57,7 +57,7 @@ describe('wantedAddresses()', () => {
     assert.deepEqual(nodesOf({ policy: 'Local', endpoints: [] }), []);
   });
 
-  test('keeps an address as long as pods leave the cluster with it, ready or not', () => {
+  test('keeps an egress IP as long as it has pods, ready or not', () => {
     const starting = endpoint('n1', { ready: false, serving: false });
     const isForEgress = () => true;
     assert.deepEqual(nodesOf({ policy: 'Local', endpoints: [starting] }), []);
@@ -68,7 +68,7 @@ describe('wantedAddresses()', () => {
     assert.deepEqual(nodesOf({ policy: 'Local', endpoints: [] }, { isForEgress }), []);
   });
 
-  test('lets any host have such an address when none with a ready pod can, and says that it serves no client', () => {
+  test('lets any host hold an egress IP when none with a ready pod can, and reports that it serves no client', () => {
     const [web, dns] = [service('web', 'Local'), service('dns', 'Local')];
     const decided = (more: Partial<WantedInput>, users = [web]) => {
       const { addresses, unserved } = runAllSteps(
@@ -124,7 +124,7 @@ describe('wantedAddresses()', () => {
     assert.deepEqual([...(addresses.get(v6)?.nodes ?? [])], ['n2']);
   });
 
-  describe('for Services that share an address', () => {
+  describe('for Services that share a VIP', () => {
     const shared = (
       endpoints: Readonly<Record<string, readonly string[] | 'Cluster'>>,
       more: Partial<WantedInput> = {},
@@ -220,7 +220,7 @@ describe('wantedAddresses()', () => {
     assert.deepEqual([...runAllSteps(wantedAddresses(neither)).excludedNodes], []);
   });
 
-  test('lets hosts with a labelled Node leave their addresses to others, unless the configuration excludes them', () => {
+  test('makes labelled Nodes a last resort, unless the configuration excludes them', () => {
     const nodes = new Map([node('n1', { isExcluded: true }), node('n2')]);
     const last = runAllSteps(
       wantedAddresses(

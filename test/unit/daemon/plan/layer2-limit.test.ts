@@ -25,7 +25,7 @@ function cluster(madeAt: readonly number[]) {
   return { services, local, wanted };
 }
 
-test('limitShared() changes nothing up to the limit', () => {
+test('limitLayer2Vips() changes nothing up to the limit', () => {
   const { local, wanted, services } = cluster([3, 1, 2]);
   const limited = limitShared(local, wanted, services, 3);
   assert.equal(limited.local, local);
@@ -33,7 +33,7 @@ test('limitShared() changes nothing up to the limit', () => {
   assert.deepEqual(limited.unserved, []);
 });
 
-test('limitShared() keeps the addresses of the oldest Services, in whatever order they come', () => {
+test('limitLayer2Vips() keeps the VIPs of the oldest Services, in any input order', () => {
   const { local, wanted, services } = cluster([30, 10, 20, 10, 40]);
   for (const order of [local, local.toReversed()]) {
     const limited = limitShared(order, wanted, services, 3);
@@ -54,13 +54,13 @@ test('limitShared() keeps the addresses of the oldest Services, in whatever orde
   }
 });
 
-test('limitShared() counts local addresses only: virtual ones have no owner', () => {
+test('limitLayer2Vips() does not count routed VIPs, which have no owner', () => {
   const { local, wanted, services } = cluster([3, 1, 2]);
   const limited = limitShared(local.slice(1), wanted, services, 2);
   assert.equal(limited.wanted.addresses.size, 3);
 });
 
-test('limitShared() dates a shared address by its oldest Service, and drops addresses without a Service first', () => {
+test('limitLayer2Vips() dates a shared VIP by its oldest Service, and drops VIPs without a Service first', () => {
   const { local, wanted, services } = cluster([30, 10, 20]);
   const shared = { ip: address(0), services: ['a/0', 'a/1'] };
   const orphan = { ip: address(1), services: [] };
@@ -75,7 +75,7 @@ test('MAX_WANTED_VIPS leaves room in the claim table for addresses that no Servi
   assert.ok(MAX_WANTED_VIPS <= 0.8 * MAX_CLAIMS);
 });
 
-test('limitShared() does not let the older Services of one namespace displace those of another', () => {
+test('limitLayer2Vips() does not let the older Services of one namespace displace those of another', () => {
   const { local, wanted, services } = cluster([1, 2, 3]);
   const newest = { ip: address(9), services: ['b/web'] };
   services.set('b/web' as ServiceKey, { createdAt: 9 });

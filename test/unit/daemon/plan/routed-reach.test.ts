@@ -138,7 +138,7 @@ test('hosts that cannot read the labels neither start to advertise nor make othe
   }
 });
 
-test('deleting the last Node makes no host advertise that had yielded before, until it is needed', () => {
+test('deleting the last Node does not make an unhealthy host advertise until it is needed', () => {
   const cluster = clusterOf([ALL, ALL, ALL]);
   cluster.yielding = new Map(['b', 'c'].map((node) => [node, DELETED]));
   assert.equal(cluster.settle(), 'a');

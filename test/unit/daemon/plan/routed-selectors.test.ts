@@ -100,7 +100,7 @@ test('a host that does not know the labels keeps what it has, and adds nothing',
   }
 });
 
-test('a host without gossip gives up a layer 2 VIP when it loses the label', () => {
+test('a host without gossip releases a layer 2 VIP when it loses the label', () => {
   const cluster = Object.assign(new Cluster(DMZ, labelled('dmz', 'a')), { isRouted: false, gossips: false });
   assert.equal(cluster.settle(), 'a');
   cluster.relabel(labelled('dmz'));
@@ -150,7 +150,7 @@ test('without gossip, preference does not apply to routed VIPs, and selectors do
   assert.deepEqual(selecting.run(20_000), ['ab', 'b']);
 });
 
-test('a host that sends no tags, as an older lbd, is taken to serve', () => {
+test('a host that sends no tags, like an older version, is assumed to serve', () => {
   const cluster = settled(DMZ, labelled('dmz', 'a'), 'a');
   cluster.b.pool = { name: 'dmz' };
   cluster.relabel(labelled('dmz', 'b'));

@@ -34,7 +34,7 @@ function hosts(...nodes: readonly string[]): readonly HostState[] {
 type Change = Partial<VipPlanInput> &
   Partial<Omit<Wanted, 'addresses'>> & { readonly on?: Wanted['addresses'] };
 
-/** One virtual address and one local one, of a Service `default/web`, on h1. */
+/** One routed VIP and one layer 2 VIP of the Service `default/web`, on h1. */
 function input(
   {
     on: addresses = new Map(),
@@ -91,7 +91,7 @@ function on(...nodes: readonly string[]): Wanted['addresses'] {
   return new Map([[IP, { ip: IP, nodes: new Set(nodes) }]]);
 }
 
-test('planVips() separates local addresses and puts virtual ones on every host', () => {
+test('planVips() separates layer 2 VIPs, and puts routed VIPs on every host', () => {
   const split = input();
   assert.deepEqual(
     localHere(split).map(({ ip }) => ip),
@@ -220,7 +220,7 @@ test('planVips() says why no host may serve an address', () => {
   assert.deepEqual(reasons({ excludedNodes, whyNotReady }), []);
 });
 
-test('planVips() leaves an address to other hosts when this host’s Node yields and another host can serve it', () => {
+test('planVips() leaves a VIP to other hosts when this host’s Node is unhealthy and another host can serve it', () => {
   const unhealthyNodes = new Map([['n1', 'was deleted']]);
   assert.equal(
     shown(input({ unhealthyNodes })),
@@ -265,7 +265,7 @@ test('planVips() adds an address outside every pool to no host, and keeps it whe
   assert.equal(placeOf(split, service('web').key), undefined);
 });
 
-test('planVips() adds no address that this host needs itself, and keeps it where it already is', () => {
+test('planVips() does not add a VIP that this host depends on, and keeps it where it already is', () => {
   const needHere = (ip: Ip) => (ip === IP ? `${ip} is a router` : undefined);
   const plan = input({ needHere });
   assert.equal(shown(plan), `kept 203.0.113.0/24: this host needs it: ${IP} is a router`);
@@ -276,7 +276,7 @@ test('planVips() adds no address that this host needs itself, and keeps it where
   );
 });
 
-test('an address that its only host needs is homeless, unless the host has it already', () => {
+test('a VIP that its only host depends on is unplaced, unless the host already holds it', () => {
   const plan = input({ needHere: () => 'it is a router', others: [] });
   const homeless = (...present: readonly Ip[]) =>
     unplacedVips(plan, { present: () => new Set(present) }, undefined).map(({ ip }) => ip);
@@ -291,7 +291,7 @@ function placeOf(plan: ReturnType<typeof input>, key: ServiceKey): string | unde
   return whereIs(IP, key, facts).location;
 }
 
-test('a virtual address that no host serves is nowhere in the condition, the problems and the explanation', () => {
+test('a routed VIP that no host serves is reported in the condition, the problems and the explanation', () => {
   const plan = input({ excludedNodes: new Set(['n1', 'n2']) });
   const web = service('web');
   assert.equal(placeOf(plan, web.key), undefined);
@@ -307,7 +307,7 @@ test('a virtual address that no host serves is nowhere in the condition, the pro
   );
 });
 
-test('a virtual address is not announced while this host does not serve it and knows no other host', () => {
+test('a routed VIP is not announced while this host does not serve it and knows no other host', () => {
   const unknown = { others: undefined, gossips: false };
   for (const plan of [input({ ...unknown, isDrained: true }), input({ ...unknown, on: on('n2') }, 'Local')]) {
     assert.equal(placeOf(plan, service('web').key), undefined);
@@ -318,7 +318,7 @@ test('a virtual address is not announced while this host does not serve it and k
   }
 });
 
-test('the explanation of a virtual address names the hosts that serve it', () => {
+test('the explanation of a routed VIP names the hosts that serve it', () => {
   const plan = input({ excludedNodes: new Set(['n2']) });
   assert.equal(placeOf(plan, service('web').key), 'by routing');
   assert.deepEqual(
@@ -327,7 +327,7 @@ test('the explanation of a virtual address names the hosts that serve it', () =>
   );
 });
 
-test('a drained host goes on serving what no other host may have', () => {
+test('a drained host keeps serving the VIPs for which no other host is eligible', () => {
   const isDrained = true;
   assert.match(shown(input({ isDrained, on: on('n1') }, 'Local')), /^here /);
   assert.match(shown(input({ isDrained, on: on('n1', 'n2') }, 'Local')), /^elsewhere /);

@@ -12,35 +12,35 @@ function host(taken: string, role: Partial<Role> = {}): Role {
   return { isAllocator: false, mayTake: isTaken, mayProbe: isTaken, ...role };
 }
 
-test('isWaitedFor() is true only on the allocator when a Service is new', () => {
+test('isUrgentChange() is true only on the allocator when a Service is new', () => {
   const change = { before: undefined, after: NEW };
   assert.equal(isWaitedFor(change, host('192.0.2.10', { isAllocator: true })), true);
   assert.equal(isWaitedFor(change, host('192.0.2.10')), false);
 });
 
-test('isWaitedFor() is true on the host that may take a new address, also when another host wrote it', () => {
+test('isUrgentChange() is true on the host that may take a new address, also when another host wrote it', () => {
   const change = { before: NEW, after: WITH_ADDRESS };
   assert.equal(isWaitedFor(change, host('192.0.2.10')), true);
   assert.equal(isWaitedFor(change, host('192.0.2.11', { isAllocator: true })), false);
 });
 
-test('isWaitedFor() is true on every host for a new address with externalTrafficPolicy Local: any host may have its endpoints', () => {
+test('isUrgentChange() is true on every host for a new address with externalTrafficPolicy Local: any host may have its endpoints', () => {
   const after = service('web', { status: ['192.0.2.10'], externalTrafficPolicy: 'Local' });
   assert.equal(isWaitedFor({ before: NEW, after }, host('192.0.2.11')), true);
 });
 
-test('isWaitedFor() is true on the host that may have to probe for the address that a Service requests', () => {
+test('isUrgentChange() is true on the host that may have to probe for the address that a Service requests', () => {
   const after = service('web', { annotations: { 'lbd.io/addresses': '192.0.2.10' } });
   assert.equal(isWaitedFor({ before: undefined, after }, host('192.0.2.10')), true);
   assert.equal(isWaitedFor({ before: undefined, after }, host('192.0.2.11')), false);
 });
 
-test('isWaitedFor() is true on every host for each change of a Service that has or had an address', () => {
+test('isUrgentChange() is true on every host for each change of a Service that has or had an address', () => {
   for (const after of [undefined, NEW, service('web', { status: ['192.0.2.10'], deleting: true })])
     assert.equal(isWaitedFor({ before: WITH_ADDRESS, after }, host('192.0.2.11')), true);
 });
 
-test('isWaitedFor() is false everywhere for a new Service that another load balancer serves', () => {
+test('isUrgentChange() is false everywhere for a new Service that another load balancer serves', () => {
   const after = service('web', {
     loadBalancerClass: 'example.com/other',
     annotations: { 'lbd.io/addresses': '192.0.2.10' },

@@ -47,7 +47,7 @@ function told(plan: ReturnType<typeof planOf>): readonly string[] {
   return plan.addresses.map(({ ip, kind, placement }) => `${ip} ${kind} ${placement}`);
 }
 
-test('planVips() lists every address once, with its kind and where it stands', () => {
+test('planVips() lists every VIP once, with its kind and placement', () => {
   assert.deepEqual(told(planOf({})), [`${VIRTUAL} virtual here`, `${LOCAL} local here`]);
   const elsewhere = planOf({ wanted: wantedOn('n2') });
   assert.deepEqual(told(elsewhere), [`${VIRTUAL} virtual elsewhere`, `${LOCAL} local nowhere`]);
@@ -58,7 +58,7 @@ test('planVips() lists every address once, with its kind and where it stands', (
   );
 });
 
-test('planVips() leaves local addresses to the election when the host gossips, wherever the endpoints are', () => {
+test('planVips() leaves layer 2 VIPs to the election when the host gossips, wherever the endpoints are', () => {
   const plan = planOf({ wanted: wantedOn('n2'), gossips: true });
   assert.deepEqual(
     localHere(plan).map(({ ip }) => ip),
@@ -67,7 +67,7 @@ test('planVips() leaves local addresses to the election when the host gossips, w
   assert.deepEqual(plan.unserved, []);
 });
 
-test('planVips() lists a withheld address, one that a host has as its own, as unserved and plans it nowhere', () => {
+test("planVips() lists a VIP that is a host's own IP as unserved, and places it nowhere", () => {
   const [own] = planOf({ wanted: wantedOn('n2') }).unserved;
   assert.ok(own !== undefined);
   const plan = planOf({ withheld: [{ ...own, ip: WITHHELD }] });
@@ -78,7 +78,7 @@ test('planVips() lists a withheld address, one that a host has as its own, as un
   assert.ok(plan.addresses.every(({ ip }) => ip !== WITHHELD));
 });
 
-test('planVips() keeps the objects of the plan before for what has not changed', () => {
+test("planVips() reuses the previous plan's objects for unchanged VIPs", () => {
   const before = planOf({ wanted: wantedOn('n1') });
   const same = planOf({ wanted: wantedOn('n1'), before });
   assert.equal(same.addresses, before.addresses);

@@ -34,28 +34,28 @@ function split(nodes: readonly string[] | undefined, unready?: ReadonlyMap<Ip, s
   return away === undefined ? 'here' : `${away.state} ${away.kind}: ${away.reason}`;
 }
 
-test('splitLone() keeps an address that any node may serve or that has an endpoint here', () => {
+test('splitWithoutGossip() keeps a VIP that any node may serve or that has an endpoint here', () => {
   assert.equal(split(undefined), 'here');
   assert.equal(split(['n1', 'n2']), 'here');
 });
 
-test('splitLone() says why an address is not announced when its endpoints are on other nodes or missing', () => {
+test('splitWithoutGossip() says why a VIP is not announced when its endpoints are on other nodes or missing', () => {
   const policy = 'its externalTrafficPolicy is Local, and';
   assert.equal(split([]), `unserved local: ${policy} no node has a usable endpoint`);
   assert.equal(split(['n2']), `unserved local: ${policy} it has endpoints only on other nodes: n2`);
 });
 
-test('splitLone() keeps an address whose nodes are unknown', () => {
+test('splitWithoutGossip() keeps a VIP whose nodes are unknown', () => {
   assert.deepEqual(splitOn('h1', []), { local: DESIRED, unserved: [] });
 });
 
-test('splitLone() drops an address when kube-proxy on this host is not ready for it', () => {
+test('splitWithoutGossip() drops a VIP when kube-proxy on this host is not ready for it', () => {
   const unready = new Map([[IP, 'kube-proxy is not ready']]);
   assert.equal(split(['n1'], unready), 'unserved local: kube-proxy is not ready');
   assert.match(split(['n2'], unready), /it has endpoints only on other nodes: n2/);
 });
 
-test('splitLone() leaves an address of [[address]] to the hosts that its table names', () => {
+test('splitWithoutGossip() leaves a VIP of [[address]] to the hosts that its table names', () => {
   const [table] = staticAddresses([{ name: 'api', ips: [IP], hosts: ['cp-*'], timeoutMs: 5_000 }]).values();
   const on = (name: string) => splitOn(name, [{ ip: IP, nodes: undefined, rule: table?.rule }]);
   assert.equal(on('cp-1').local.length, 1);

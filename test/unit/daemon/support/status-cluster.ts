@@ -78,7 +78,7 @@ export type Situation = {
   readonly services: readonly Service[];
   /** The nodes with an endpoint of each Service, by the name of the Service. A Service that is missing has no EndpointSlice. */
   readonly endpoints: Readonly<Record<string, readonly EndpointOn[]>>;
-  /** The owners of local addresses, as the hosts know them. */
+  /** The owners of layer 2 VIPs, as the hosts know them. */
   readonly owners?: Readonly<Record<string, string>>;
   /** Hosts whose Node has no network. */
   readonly excluded?: readonly string[];
@@ -94,19 +94,19 @@ export type Situation = {
   readonly restarting?: readonly string[];
   /** Hosts that refuse the gossip key of h1. */
   readonly refusing?: readonly string[];
-  /** Hosts that say that no traffic to virtual addresses reaches them. */
+  /** Hosts that report that no traffic to routed VIPs reaches them. */
   readonly outages?: Readonly<Record<string, Outage>>;
-  /** The former owner still answers for the local address, so h1 waits with the takeover. */
+  /** The previous owner still answers ARP for the layer 2 VIP, so h1 delays the failover. */
   readonly isStillServed?: true;
   /** Addresses that other hosts have as their own, and whose each one is. */
   readonly ofHosts?: Readonly<Record<string, string>>;
   /** The addresses of h1; default: one in the subnet. */
   readonly ownAddresses?: readonly (readonly [Ip, number])[];
-  /** No host has a NIC that is up in the subnet of the local address. */
+  /** No host has a NIC that is up in the subnet of the layer 2 VIP. */
   readonly hasNoSubnet?: true;
   /** A router of h1, which the other hosts do not know. */
   readonly router?: Ip;
-  /** h1 has the virtual addresses from before, also those that it would not add now. */
+  /** h1 already holds the routed VIPs, including those that it would not add now. */
   readonly hadVirtual?: true;
   /** h1 still serves the routed VIPs with selectors that it should give up. */
   readonly isDeparting?: true;
@@ -122,7 +122,7 @@ export type Situation = {
   readonly uptimeMs?: number;
   /** The BGP peers of h1. */
   readonly peers?: readonly BgpPeerStatus[];
-  /** The owner defends the local address against a machine outside the cluster. */
+  /** The owner defends the layer 2 VIP against a machine outside the cluster. */
   readonly isDefended?: true;
   /** Hosts on which the check of each [[address]] fails. */
   readonly failing?: readonly string[];
@@ -171,7 +171,7 @@ export async function tell(t: TestContext, situation: Situation, allocator = 'h1
   const clock = t.mock.method(performance, 'now', () => 0);
   t.after(() => host.reconciler.close());
   host.plan();
-  // The conditions follow what the plan changed, and then their pace.
+  // Conditions are written after the reconciliation, subject to their rate limit.
   t.mock.timers.tick(1);
   await ownLoopTurn();
   // Now, because a test calls this more than once: its end would restore the clock that the second call found.

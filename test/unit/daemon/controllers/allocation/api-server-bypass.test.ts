@@ -47,7 +47,7 @@ class Bench {
   }
 }
 
-test('ApiPath bypasses kube-proxy until the API server has answered for a minute', async () => {
+test('ApiServerBypass bypasses kube-proxy until the API server has been reachable for a minute', async () => {
   const bench = new Bench();
   assert.deepEqual([await bench.poll(), await bench.poll(KEEP_MS)], [true, true]);
   bench.isAway = false;
@@ -63,11 +63,11 @@ for (const [what, change] of Object.entries<Partial<Bench>>({
   'with a proxy': { proxyUrl: 'http://192.0.2.9:3128' },
   'without a kubeconfig': { server: '' },
 }))
-  test(`ApiPath adds no rules ${what}`, async () => {
+  test(`ApiServerBypass adds no rules ${what}`, async () => {
     assert.equal(await Object.assign(new Bench(), change).poll(), false);
   });
 
-test('ApiPath removes its rules when a firewall drops untracked packets, and tries again later', async () => {
+test('ApiServerBypass removes its rules when a firewall drops untracked packets, and tries again later', async () => {
   const bench = new Bench();
   await bench.poll();
   bench.accepts = false;
@@ -77,7 +77,7 @@ test('ApiPath removes its rules when a firewall drops untracked packets, and tri
   assert.deepEqual(bench.logged, ['api-path.bypassing', 'api-path.blocked', 'api-path.bypassing']);
 });
 
-test('ApiPath logs it when the kernel refuses its rules', async () => {
+test('ApiServerBypass logs when the kernel rejects its rules', async () => {
   const bench = Object.assign(new Bench(), { refusal: 'ENOENT' });
   assert.deepEqual([await bench.poll(), bench.logged], [false, ['api-path.blocked']]);
 });

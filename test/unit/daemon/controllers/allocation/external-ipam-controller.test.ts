@@ -16,7 +16,7 @@ import { run, service, withWritten } from '../../../ipam/fixtures.ts';
 
 const MARK = 'lbd edge-1 3f2a91c0';
 
-/** The allocator of a cluster with a register, whose status writes succeed at once. */
+/** The allocator of a cluster with an external IPAM. Its status writes succeed at once. */
 class Cluster {
   services: ReadonlyMap<Service['key'], Service> = new Map();
   /** Addresses of which the wire says nothing. */
@@ -89,7 +89,7 @@ class Cluster {
     });
   }
 
-  /** As in the daemon, no plan follows: it would start the registers again. */
+  /** As in the daemon, no reconciliation follows: it would restart the IPAM sync. */
   #close(): void {
     this.#isClosed = true;
     this.registers.close();
@@ -135,7 +135,7 @@ class Cluster {
   }
 }
 
-test('a Service gets an address that nobody has in NetBox, and it is recorded first', async (context) => {
+test('a Service gets a VIP that is free in NetBox, after it is recorded there', async (context) => {
   const cluster = await Cluster.create(
     context,
     'addresses = ["192.0.2.1-192.0.2.9"]\n[pool.reserve]\n"shop/api" = ["192.0.2.5"]',
@@ -167,7 +167,7 @@ test('a Service gets an address that nobody has in NetBox, and it is recorded fi
   );
 });
 
-test('while a Service waits for something else, the register is not asked again and again', async (context) => {
+test('the IPAM is not polled repeatedly while a Service waits for something else', async (context) => {
   const cluster = await Cluster.create(
     context,
     'addresses = ["192.0.2.1-192.0.2.9"]\n[pool.reserve]\n"shop/api" = ["192.0.2.5"]\n"shop/db" = ["192.0.2.6"]',
@@ -185,7 +185,7 @@ test('while a Service waits for something else, the register is not asked again 
   await waitFor(() => cluster.addressOf('new'), { describe: 'the status' });
 });
 
-test('without [[ipam]] the pools stay as they are and nothing is asked', () => {
+test('without [[ipam]], the pools are unchanged and no request is sent', () => {
   const parsed = parseConfig('[[pool]]\naddresses = ["192.0.2.1-192.0.2.9"]\n', 'f', { hostName: 'edge' });
   assert.ok(parsed.ok);
   const { config } = parsed.value;
@@ -204,7 +204,7 @@ test('without [[ipam]] the pools stay as they are and nothing is asked', () => {
   assert.deepEqual([registers.waiting(), registers.problems()], [[], []]);
 });
 
-test('lbd killed at any request records each address once and changes none', async (context) => {
+test('if lbd is killed at any request, each VIP is recorded once and none changes', async (context) => {
   for (let at = 1; at <= 14; at++) {
     const cluster = await Cluster.create(context);
     cluster.netbox.isUnique = at % 2 === 0;
@@ -238,7 +238,7 @@ for (const isUnique of [true, false]) {
   });
 }
 
-test('while NetBox refuses the token, addresses stay and new Services wait with an Event', async (context) => {
+test('while NetBox rejects the token, VIPs stay and new Services wait with an Event', async (context) => {
   const cluster = await Cluster.create(context);
   cluster.netbox.failure = { status: 403, text: '{"detail":"Invalid token"}' };
   cluster.set(service('old', { status: ['192.0.2.8'] }), service('new'));
@@ -259,7 +259,7 @@ test('while NetBox refuses the token, addresses stay and new Services wait with 
   assert.deepEqual([cluster.registers.problems(), cluster.registers.waiting()], [[], []]);
 });
 
-test('a required custom field holds up one Service after one try, and its Event has the reason', async (context) => {
+test('a required custom field blocks a Service after one attempt, and its Event has the reason', async (context) => {
   const cluster = await Cluster.create(context, 'addresses = ["10.0.0.0/22"]');
   cluster.netbox.requiredField = 'cost-centre';
   cluster.set(service('new'));
@@ -279,9 +279,9 @@ test('a required custom field holds up one Service after one try, and its Event 
   assert.deepEqual(cluster.records(), []);
 });
 
-test('records that NetBox does not let lbd change hold up no new Service', async (context) => {
+test('records that NetBox does not let lbd change block no new Service', async (context) => {
   const cluster = await Cluster.create(context);
-  // Somebody marked a range as populated in which lbd has records: a Service that is gone, and one that got a host name.
+  // An operator marked a range as populated in which lbd has two records: of a deleted Service, and of one that got a hostname.
   cluster.netbox.add({ address: '192.0.2.1/24', description: `${MARK} default/gone` });
   cluster.netbox.add({ address: '192.0.2.2/24', description: `${MARK} default/old` });
   cluster.netbox.ranges = [
@@ -301,7 +301,7 @@ test('records that NetBox does not let lbd change hold up no new Service', async
   assert.deepEqual(cluster.registers.waiting(), []);
 });
 
-test('records at which NetBox fails hold up no new Service', async (context) => {
+test('records that cause errors in NetBox block no new Service', async (context) => {
   const cluster = await Cluster.create(context);
   const { netbox } = cluster;
   netbox.changeFailure = { status: 500, text: '{"error": "the validator of dns_name failed"}' };
@@ -324,7 +324,7 @@ test('records at which NetBox fails hold up no new Service', async (context) => 
   assert.deepEqual(cluster.registers.waiting(), []);
 });
 
-test('a full register refuses a Service and says how many addresses it has', async (context) => {
+test('a Service is refused when the IPAM is full, with the number of IPs in use there', async (context) => {
   const cluster = await Cluster.create(context, 'addresses = ["192.0.2.1-192.0.2.2"]');
   for (const last of [1, 2]) cluster.netbox.add({ address: `192.0.2.${last}/24` });
   cluster.set(service('a'));
@@ -343,7 +343,7 @@ test('a full register refuses a Service and says how many addresses it has', asy
   assert.match(allocation.reason, /has no free address: 0 in use, 2 in use in netbox/);
 });
 
-test('Services that come while others are being recorded change no record', async (context) => {
+test('Services that are created while others are being recorded change no record', async (context) => {
   const cluster = await Cluster.create(context, 'addresses = ["10.0.0.0/24"]');
   cluster.netbox.delayMs = 20;
   const batch = (name: string, createdAt: number) =>
@@ -363,7 +363,7 @@ test('Services that come while others are being recorded change no record', asyn
   );
 });
 
-test('1,000 Services get addresses through a slow register with at most 200 requests', async (context) => {
+test('1,000 Services get VIPs through a slow IPAM with at most 200 requests', async (context) => {
   const cluster = await Cluster.create(context, 'addresses = ["10.0.0.0/20"]');
   cluster.netbox.delayMs = 50;
   cluster.set(...Array.from({ length: 1_000 }, (_, index) => service(`s${index}`)));

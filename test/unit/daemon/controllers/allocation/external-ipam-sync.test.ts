@@ -11,7 +11,7 @@ import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 import { bootTimeMs } from '../../../../../src/sys/clock.ts';
 import { ip } from '../../../ipam/fixtures.ts';
 
-/** A register with two records of Services that are gone, and whose time is over. */
+/** An IPAM with two expired records of deleted Services. */
 class Leftovers implements IpamClient {
   records: readonly IpamRecord[] = ['192.0.2.1', '192.0.2.2'].map((address, id) => {
     return { ip: ip(address), id, service: 'shop/old' as ServiceKey, text: '', hostName: '' };
@@ -83,7 +83,7 @@ for (const [what, expected, arrange] of [
     },
   ],
 ] as readonly (readonly [string, number, (host: Host, client: Leftovers) => void])[]) {
-  test(`RegisterLoop ${what}`, async (context) => {
+  test(`IpamSync ${what}`, async (context) => {
     const client = new Leftovers();
     const host: Host = { isDoubted: false, isAllocator: true };
     arrange(host, client);
@@ -106,7 +106,7 @@ for (const [what, expected, arrange] of [
   });
 }
 
-test('RegisterLoop reads the register again after some records, so that no Service waits for those of all others', async (context) => {
+test('IpamSync creates records in batches, so that no Service waits for all the others', async (context) => {
   const client = new Leftovers();
   client.records = [];
   const made: number[] = [];
@@ -147,7 +147,7 @@ test('RegisterLoop reads the register again after some records, so that no Servi
   assert.deepEqual(recorded.slice(0, 4), [0, MADE_AT_ONCE, 2 * MADE_AT_ONCE, wanted.length]);
 });
 
-test('RegisterLoop looks for Services that need a record while it deletes many others', async (context) => {
+test('IpamSync looks for Services that need a record while it deletes many others', async (context) => {
   const client = new Leftovers();
   client.records = Array.from({ length: 2 * CHANGED_AT_ONCE + 1 }, (_, id) => {
     return { ip: ip(`10.0.0.${id}`), id, service: 'shop/old' as ServiceKey, text: '', hostName: '' };
@@ -172,7 +172,7 @@ test('RegisterLoop looks for Services that need a record while it deletes many o
   assert.deepEqual(seen, [2 * CHANGED_AT_ONCE + 1, CHANGED_AT_ONCE + 1, 1, 0]);
 });
 
-test('RegisterLoop lets namespaces take turns', async (context) => {
+test('IpamSync serves namespaces round-robin', async (context) => {
   const owners = [...Array.from({ length: MADE_AT_ONCE }, (_, index) => `tenant/s${index}`), 'shop/web'];
   const wanted = owners.map((owner, index): WantedRecord => {
     const how = { hostName: undefined, pool: 'web', isInUse: false, isReady: true };

@@ -12,7 +12,7 @@ import { ip } from '../../../ipam/fixtures.ts';
 
 const RECORDS = 10_000;
 
-test('lbd reads and compares the records of a large register in steps, between which the event loop can turn', async (t) => {
+test('lbd reads and compares the records of a large IPAM in time slices', async (t) => {
   const addresses = Array.from(
     { length: RECORDS },
     (_, index) => `10.${64 + (index >> 16)}.${(index >> 8) & 255}.${index & 255}`,

@@ -68,7 +68,7 @@ class Bench {
   }
 }
 
-test('the pool has the lasting address of each family on the NIC with the default route', () => {
+test('the host pool has one stable IP per family, from the NIC with the default route', () => {
   const bench = new Bench();
   const v6 = (ip: string, flags: number) => ({ ...kernelAddress(ETH0, ip as Ip, 64, undefined, 1e9), flags });
   bench.addresses = [
@@ -85,14 +85,14 @@ test('the pool has the lasting address of each family on the NIC with the defaul
   assert.equal(bench.pool.pools(pools), bench.pool.pools(pools), 'lbd compiles pools once');
 });
 
-test('a pool of other addresses stays as it is', () => {
+test('an ordinary pool is left unchanged', () => {
   const pools = [pool('lan', ['192.0.2.0/24'])];
   const bench = new Bench();
   assert.equal(bench.pool.pools(pools), pools);
   assert.equal(bench.pool.isHostVip(service('web'), OLD), false);
 });
 
-test('Services follow the host to another address, whatever lbd remembers', () => {
+test('Services follow the host to a new IP, whatever lbd remembers', () => {
   const bench = new Bench();
   bench.services = [
     of('web', { status: [OLD] }),
@@ -118,7 +118,7 @@ test('Services follow the host to another address, whatever lbd remembers', () =
   assert.equal(bench.pool.renumberings().size, 0, 'the host has no address for the moment');
 });
 
-test('Services do not move to an address that is the first one only while the host is reconfigured', () => {
+test('Services do not move to an IP that comes first only while the host is being reconfigured', () => {
   const bench = new Bench();
   bench.services = [of('web', { status: [OLD] })];
   const other = kernelAddress(ETH0, '10.0.0.5' as Ip, 32, undefined, 1e9);
@@ -139,7 +139,7 @@ test('Services do not move to an address that is the first one only while the ho
   assert.deepEqual([...bench.pool.renumberings().keys()], ['default/web']);
 });
 
-test('the pool keeps the address that Services have when the host gets a lower one as well', () => {
+test('the pool keeps the IP that Services use when the host also gets a lower one', () => {
   const bench = new Bench();
   bench.services = [of('web', { status: [NEW] })];
   const [lower, used] = [OLD, NEW].map((ip) => kernelAddress(ETH0, ip, 24, undefined, 1e9));
@@ -152,7 +152,7 @@ test('the pool keeps the address that Services have when the host gets a lower o
   assert.deepEqual(bench.ranges(), [OLD]);
 });
 
-test('each family waits 2 s for its own address', () => {
+test('each family waits 2 s for its lost IP to return', () => {
   const bench = new Bench();
   const v6 = kernelAddress(ETH0, '2001:db8::1' as Ip, 64, undefined, 1e9);
   const v4 = bench.addresses;
@@ -168,7 +168,7 @@ test('each family waits 2 s for its own address', () => {
   assert.equal(bench.pool.validForMs, 1_900);
 });
 
-test('with another host in the cluster, no Service gets the address or another one', () => {
+test("with another host in the cluster, no Service gets the host's IP or moves to a new one", () => {
   const bench = new Bench();
   bench.services = [of('web', { status: [NEW] })];
   bench.others = undefined;
@@ -180,7 +180,7 @@ test('with another host in the cluster, no Service gets the address or another o
   assert.equal(bench.pool.renumberings().size, 0);
 });
 
-test('a Service keeps an address of a host without the pool, also on another host', () => {
+test("a Service keeps a host's IP after the pool is removed, as seen from any host", () => {
   const bench = new Bench();
   const web = of('web', { status: [OLD] });
   bench.services = [web];
@@ -194,7 +194,7 @@ test('a Service keeps an address of a host without the pool, also on another hos
   assert.match(bench.pool.lost(of('web', {}), '10.0.1.1' as Ip) ?? '', /no host has it any longer/);
 });
 
-test('only a port that a Service gets later takes the address from it', () => {
+test("a Service loses the host's IP only for a port that it adds later", () => {
   const bench = new Bench();
   const web = (port: number) => of('web', { status: [OLD], ports: [{ protocol: 'TCP', port }] });
   bench.services = [web(8_080)];
@@ -210,7 +210,7 @@ test('only a port that a Service gets later takes the address from it', () => {
   assert.equal(bench.pool.lost(service('free', { ports: [{ protocol: 'TCP', port: 22 }] }), OLD), undefined);
 });
 
-test('a Service that gets the hostPort of a pod loses the address, and keeps it while only the Service answers there', () => {
+test("a Service that adds a pod's hostPort loses the VIP, but keeps it if only the Service responds on that port", () => {
   const web = (port: number, status = [OLD]) => of('web', { status, ports: [{ protocol: 'TCP', port }] });
   const changed = (hostPort: AddressAvailability) => {
     const bench = new Bench();
@@ -225,14 +225,14 @@ test('a Service that gets the hostPort of a pod loses the address, and keeps it 
   assert.match(changed(ANSWERS).pool.lost(web(9_000), OLD) ?? '', /its port 9000 \(TCP\) answers already/);
 });
 
-test('after a start, a Service with a NodePort loses the address', () => {
+test('after startup, a Service with a port in the NodePort range loses the VIP', () => {
   const bench = new Bench();
   bench.ranges();
   const web = of('web', { status: [OLD], ports: [{ protocol: 'TCP', port: 30_100 }] });
   assert.match(bench.pool.lost(web, OLD) ?? '', /is in the NodePort range/);
 });
 
-test('after a start, the grant tells whether the Service or the program of the host came later', () => {
+test("after startup, the grant shows whether the Service or the host's program had the port first", () => {
   const granted = (port: number) => {
     const message = `The Service has ${OLD} [ports TCP/${port}]`;
     const conditions = { [ALLOCATED]: { ...CONDITIONS[ALLOCATED], message } };
@@ -260,7 +260,7 @@ test('the host takes port 22 back when sshd listens there again', () => {
   assert.match(bench.pool.lost(git, OLD) ?? '', /is reserved for SSH/);
 });
 
-test('beside Cilium, only Services that have the address get it until the operator confirms its setting', () => {
+test("with Cilium, no new Service gets the host's IP until the operator confirms cilium_lb_ipam", () => {
   const bench = new Bench();
   bench.secondLink = 'cilium_host';
   bench.ranges();

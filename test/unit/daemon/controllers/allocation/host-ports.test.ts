@@ -50,7 +50,7 @@ function started(sockets: readonly string[], answering: string[] = []) {
   return { judge, asked, changed: next, pass };
 }
 
-test('a port is refused that the host needs, or on which it listens for others', () => {
+test('a port is refused if it is reserved for the host or has an external listener', () => {
   const { judge, asked } = started([
     'TCP 0.0.0.0:81',
     `TCP ${OWN}:82`,
@@ -69,7 +69,7 @@ test('a port is refused that the host needs, or on which it listens for others',
   assert.equal(judge('SCTP', 81), 'usable');
 });
 
-test('lbd asks whether something answers at the other ports, and again when the answer is old', async () => {
+test('lbd probes the other ports, and again when the result has expired', async () => {
   const answering = ['TCP/9000'];
   const { judge, asked, changed, pass } = started([], answering);
   const both = () => [judge('TCP', 9_000), judge('UDP', 9_000)];
@@ -106,7 +106,7 @@ test('port 22 is free once nothing has listened there for a minute since the boo
   assert.equal(judge('TCP', 22), 'usable');
 });
 
-test('a namespace that waits for many ports does not delay the answer for another one', async () => {
+test("a namespace that waits for many ports does not delay another namespace's probe", async () => {
   const { judge, asked, changed } = started([]);
   for (let port = 1_000; port < 2_000; port++) judge('UDP', port, 'tenant');
   judge('TCP', 443, 'shop');

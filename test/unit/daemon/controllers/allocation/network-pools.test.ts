@@ -120,7 +120,7 @@ test('whatever prefixes hosts see and whichever allocates, Services keep their h
 const MAX_LEASES = 4;
 const DHCP_POOLS = [pool('home', ['192.0.2.0/24'], true, { maxLeases: MAX_LEASES, maxPerNamespace: QUOTA })];
 
-test('whatever DHCP servers grant and whenever the allocator changes, Services keep their addresses and the limits hold', () => {
+test('whatever DHCP servers grant and whenever the allocator changes, Services keep their VIPs and the limits hold', () => {
   const step = fc.record({
     created: fc.array(creation, { maxLength: 3 }),
     /** Which lease a server answers, and with which address. It may be that of another Service. */

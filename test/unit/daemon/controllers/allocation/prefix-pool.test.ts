@@ -78,7 +78,7 @@ test('a Service gets the host part with the prefix of the network', () => {
   assert.equal(bench.pool.areOfHostParts(web, ['2001:db8:9::1:0' as Ip]), false);
 });
 
-test('with a new prefix, hosts hold both addresses before the status has them, until the old prefix has gone', () => {
+test('with a new prefix, hosts hold both VIPs before the status has them, until the old prefix expires', () => {
   const bench = new Bench();
   const [old, now] = [`${OLD}1:7`, `${NEW}1:7`];
   for (const annotations of [{}, { 'lbd.io/addresses': '::1:7' }]) {
@@ -100,7 +100,7 @@ test('with a new prefix, hosts hold both addresses before the status has them, u
   }
 });
 
-test('an address from elsewhere does not change, nor does any while the host has no network or others have another one', () => {
+test('a VIP from another source never changes, nor does any while the host has no prefix or others have a different one', () => {
   const bench = new Bench();
   const old = `${OLD}1:7`;
   const settled = { summary: { web: `settled ${old}` }, held: [old], written: [] };
@@ -126,7 +126,7 @@ test('an address from elsewhere does not change, nor does any while the host has
   assert.deepEqual(bench.plan([service('new', V6)]).summary, { new: 'refused family-unavailable' });
 });
 
-test('the network is the newest lasting one, and a global one goes before a unique local one', () => {
+test('the current prefix is the newest stable one, and a global one wins over a ULA', () => {
   const bench = new Bench();
   const first = () => bench.plan([service('web', V6)]).summary['web'];
   bench.addresses = [own('fd00::5', { addedCs: 9 })];
@@ -141,7 +141,7 @@ test('the network is the newest lasting one, and a global one goes before a uniq
   assert.equal(first(), `assign ${NEW}1:0`, 'the former one is about to go');
 });
 
-test('with a new prefix, the allocator writes new addresses whether it has one more network than the others or one less', () => {
+test('with a new prefix, the allocator writes new VIPs whether it has one prefix more or less than the others', () => {
   const bench = new Bench();
   const [old, now, extra] = [`${OLD}1:7`, `${NEW}1:7`, '2001:db8:9::5'];
   const shared = [`${OLD}6`, `${NEW}6`];
@@ -155,7 +155,7 @@ test('with a new prefix, the allocator writes new addresses whether it has one m
   assert.deepEqual(prefixProblems(bench.pool.foreign), []);
 });
 
-test('a host that rebooted and lacks the deprecated prefix follows the next one, and keeps addresses that other hosts serve', () => {
+test('a rebooted host that lacks the deprecated prefix follows the next one, and keeps VIPs that other hosts serve', () => {
   const bench = new Bench();
   const [first, second, third] = [`${OLD}1:7`, `${NEW}1:7`, '2001:db8:3::1:7'];
   bench.addresses = AFTER;
@@ -169,7 +169,7 @@ test('a host that rebooted and lacks the deprecated prefix follows the next one,
   assert.deepEqual(bench.plan(stored).written, [[third, second]]);
 });
 
-test('an allocator that takes another of two preferred prefixes for the newer one does not reorder the status', () => {
+test('an allocator that disagrees on which preferred prefix is newer does not reorder the status', () => {
   const bench = new Bench();
   bench.addresses = [...BEFORE, ...AFTER];
   const stored = [of('web', [`${OLD}1:7`, `${NEW}1:7`])];
@@ -189,7 +189,7 @@ test('many deprecated prefixes do not cost a Service its IPv4 address', () => {
   ]);
 });
 
-test('an address that was chosen before the prefix changed and is written after it still counts as a host part', () => {
+test('a VIP that is allocated before a prefix change and written after it still counts as a host part', () => {
   const bench = new Bench();
   const web = service('web', V6);
   const [chosen = []] = bench.plan([web]).written;
@@ -201,7 +201,7 @@ test('an address that was chosen before the prefix changed and is written after 
   }
 });
 
-test('a newer network that only this host has replaces no shared one while the other hosts are away or not known yet', (t) => {
+test('a newer prefix that only this host has replaces no shared one while the other hosts are unreachable or unknown', (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const old = `${OLD}1:7`;
   const settled = { summary: { web: `settled ${old}` }, held: [old], written: [] };

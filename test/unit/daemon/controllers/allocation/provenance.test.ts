@@ -73,7 +73,7 @@ for (const [what, one, options, is] of [
   });
 }
 
-test('an address that another machine has had is not taken when that machine is silent', () => {
+test('a VIP that another machine has used is not taken when that machine stops replying', () => {
   const { former } = decide(OTHERS, { recorded: true, answered: true });
   const provenance = new Provenance(
     () => former,
@@ -82,7 +82,7 @@ test('an address that another machine has had is not taken when that machine is 
   assert.ok(provenance.isOthers(OTHERS, ELSEWHERE));
 });
 
-test('a Service whose address another controller overwrote gets the one of lbd back', () => {
+test('a Service gets its VIP back after another controller overwrote it', () => {
   const former = new FormerAddresses([
     { service: OTHERS.key, uid: OTHERS.uid, addresses: ['192.0.2.3' as Ip] },
   ]);
@@ -90,7 +90,7 @@ test('a Service whose address another controller overwrote gets the one of lbd b
   assert.equal(summary(result)['web'], 'assign 192.0.2.3');
 });
 
-test('the condition of a Service says that lbd has taken its address over, while a pool has the address and afterwards', () => {
+test("a Service's condition records that lbd adopted its VIP, even after the VIP has left the pools", () => {
   const migrated = service('web', { status: ['192.0.2.3'], ingressManager: 'controller' });
   const reason = (one: Service, pools = POOLS) =>
     wantedConditions(one, allocationOf(run(pools, [one]), 'web'), () => ({ location: 'on h1' }))?.[ALLOCATED]

@@ -22,7 +22,7 @@ function keyed(services: readonly Service[]) {
   return new Map(services.map((each) => [each.key, each]));
 }
 
-/** A host that plans when it is told to, and whose API server takes every status at once. */
+/** A host that reconciles on request, and whose API server accepts every status at once. */
 class Host {
   services: readonly Service[];
   allocates = true;
@@ -69,7 +69,7 @@ class Host {
 
 const OLD = [service('a', { status: ['192.0.2.1'] }), service('b', { status: ['192.0.2.2'] })];
 
-test('lbctl reassign is answered when the statuses are written, and then allocation goes on as before', async () => {
+test('lbctl reassign returns when the statuses are written, and allocation then continues as before', async () => {
   for (const [query, a, b] of [
     ['poolless', '198.51.100.0', '198.51.100.1'],
     ['poolless&keep-old', '198.51.100.0 192.0.2.1', '198.51.100.1 192.0.2.2'],
@@ -100,7 +100,7 @@ test('lbctl reassign --dry-run changes nothing', async () => {
   assert.deepEqual([host.plansAsked, host.addresses()], [0, ['192.0.2.1', '192.0.2.2']]);
 });
 
-test('lbctl reassign tells of a Service that gets no new address, was deleted, or is decided elsewhere now', async () => {
+test('lbctl reassign reports a Service that gets no new VIP, was deleted, or has another allocator now', async () => {
   const [moving = assert.fail()] = OLD;
   const full = Array.from({ length: 4 }, (_, index) =>
     service(`x${index}`, { status: [`198.51.100.${index}`] }),
@@ -119,7 +119,7 @@ test('lbctl reassign tells of a Service that gets no new address, was deleted, o
   await assert.rejects(third.reassign('poolless'), /h2 is the allocator/);
 });
 
-test('lbctl reassign is answered within seconds, and what is not done within a minute is dropped', async (context) => {
+test('lbctl reassign returns within seconds, and reassignments that take over a minute are dropped', async (context) => {
   context.mock.timers.enable({ apis: ['setTimeout'] });
   const host = new Host(...OLD);
   const answer = host.reassign('poolless');
@@ -133,7 +133,7 @@ test('lbctl reassign is answered within seconds, and what is not done within a m
   assert.deepEqual(host.addresses(), ['192.0.2.1', '192.0.2.2']);
 });
 
-test('readReassignRequest() refuses what it does not know, and says what to do', () => {
+test('readReassignRequest() rejects unknown names, and says what to do', () => {
   const services = keyed([service('web', { namespace: 'shop' }), service('web', { namespace: 'crm' })]);
   const { ledger } = run(POOLS, []);
   const read = (query: string) => readReassignRequest(new URLSearchParams(query), services, ledger.pools);

@@ -42,7 +42,7 @@ async function accept(bench: AllocatorBench): Promise<Service> {
   return restored;
 }
 
-test('the allocator restores a status that another controller empties at once, and the host holds the address throughout', async (context) => {
+test('the allocator immediately restores a status that another controller cleared, and the host holds the VIP throughout', async (context) => {
   const { bench, web } = await settled(context);
   const emptied = { ...written(web, []), ingressManager: 'k3s' };
   bench.put(emptied).plan();
@@ -62,7 +62,7 @@ test('the allocator restores a status that another controller empties at once, a
   assert.deepEqual(bench.allocator.overwritten(), ['default/web']);
 });
 
-test('a host that is not the allocator also holds the address, and writes nothing', async (context) => {
+test('a host that is not the allocator also holds the VIP, and writes nothing', async (context) => {
   const { bench, web } = await settled(context);
   bench.mayAllocate = false;
   bench.put(written(web, [])).plan().plan();
@@ -70,7 +70,7 @@ test('a host that is not the allocator also holds the address, and writes nothin
   assert.deepEqual(bench.writes, []);
 });
 
-test('the allocator restores a status that is overwritten again and again ever less often, at last every ten minutes', async (context) => {
+test('the allocator backs off to ten minutes when a status is overwritten repeatedly', async (context) => {
   const { bench, web } = await settled(context);
   bench.ofHosts = [HOST_IP];
   let now = web;
@@ -101,7 +101,7 @@ test('the allocator restores a status at once again after it stayed unchanged fo
   }
 });
 
-test('the allocator writes another address that the user requests meanwhile at once', async (context) => {
+test('the allocator writes a newly requested VIP at once, even during the backoff', async (context) => {
   const { bench, web } = await settled(context);
   const restored = await overwrite(bench, web);
   const asking = { ...written(restored, []), annotations: { 'lbd.io/addresses': '192.0.2.11' } };
@@ -109,7 +109,7 @@ test('the allocator writes another address that the user requests meanwhile at o
   assert.deepEqual(bench.said(), [`web=${IP}`, 'web=192.0.2.11']);
 });
 
-test('the allocator backs off when ServiceLB writes the nodes back before any plan has seen the VIP', async (context) => {
+test('the allocator backs off when ServiceLB writes the nodes back before any reconciliation has seen the VIP', async (context) => {
   context.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench();
   bench.ofHosts = [HOST_IP];

@@ -15,7 +15,7 @@ function failed(retryAfterMs?: number): WriteOutcome {
   return { kind: 'failed', message: '429', retryAfterMs };
 }
 
-test('the allocator writes a Service once, however many plans run meanwhile', async () => {
+test('the allocator writes a Service once, however many reconciliations run meanwhile', async () => {
   const bench = new AllocatorBench().put(A).plan().plan().plan();
   assert.deepEqual(bench.said(), ['a=192.0.2.10']);
   bench.put(written(A, ['192.0.2.10']));
@@ -25,7 +25,7 @@ test('the allocator writes a Service once, however many plans run meanwhile', as
   assert.deepEqual(bench.held(), ['192.0.2.10']);
 });
 
-test('a host holds an address once the watch shows it, not when the write succeeds', async () => {
+test('a host holds a VIP once the watch shows it, not when the write succeeds', async () => {
   const bench = new AllocatorBench().put(A).plan();
   assert.deepEqual(bench.held(), []);
   await bench.write(0).answer({ kind: 'written' });
@@ -38,7 +38,7 @@ for (const { when, isWritten } of [
   { when: 'while its status is written', isWritten: false },
   { when: 'right after its status was written', isWritten: true },
 ]) {
-  test(`a new Service gets another address when a machine answers for the first one ${when}`, async () => {
+  test(`a new Service gets another VIP when a machine answers ARP for the first one ${when}`, async () => {
     const bench = new AllocatorBench().put(A).plan();
     const [ip] = bench.given as [Ip];
     assert.deepEqual(bench.given, ['192.0.2.10']);
@@ -60,7 +60,7 @@ for (const { when, isWritten } of [
   });
 }
 
-test('a new Service never goes back to an address that a machine answered for, whenever the answers come', async () => {
+test('a new Service never returns to a VIP with a conflict, whenever the replies arrive', async () => {
   const ips = ['192.0.2.10', '192.0.2.11', '192.0.2.12'] as Ip[];
   // A bit for each address: the machine answers before the status is written.
   for (let order = 0; order < 4; order++) {
@@ -85,7 +85,7 @@ test('a new Service never goes back to an address that a machine answered for, w
   }
 });
 
-test('a late plan replaces an address if noteTaken() found it taken while it was new', async () => {
+test('a delayed reconciliation replaces a VIP if noteConflicts() found a conflict while it was new', async () => {
   for (const [foundAtMs, isReplaced] of [
     [50, true],
     [300, false],
@@ -104,7 +104,7 @@ test('a late plan replaces an address if noteTaken() found it taken while it was
   }
 });
 
-test('a taken address stays new over a plan that was made before the machine answered, but not for good', async () => {
+test('a VIP with a conflict stays replaceable across a reconciliation that began before the reply, but not forever', async () => {
   for (const [planAtMs, isReplaced] of [
     [400, true],
     [6_000, false],
@@ -124,7 +124,7 @@ test('a taken address stays new over a plan that was made before the machine ans
   }
 });
 
-test('a Service keeps an address that a machine takes later', async () => {
+test('a Service keeps a VIP that a machine starts using later', async () => {
   const bench = new AllocatorBench()
     .put(A)
     .plan()
@@ -137,7 +137,7 @@ test('a Service keeps an address that a machine takes later', async () => {
   assert.deepEqual(bench.held(), ['192.0.2.10']);
 });
 
-test('a Service keeps its address when a write that failed was in the status all the same', async () => {
+test('a Service keeps its VIP when a write that seemed to fail was stored', async () => {
   const bench = new AllocatorBench().put(A).plan();
   await bench.write(0).answer(FAILED);
   bench.now = instant(1_000);
@@ -148,7 +148,7 @@ test('a Service keeps its address when a write that failed was in the status all
   assert.deepEqual(bench.held(), ['192.0.2.10']);
 });
 
-test('a new Service gets another address when a machine takes the first one while writes fail', async (t) => {
+test('a new Service gets another VIP when a machine takes the first one while writes fail', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench().put(A).plan();
   await bench.write(0).answer(FAILED);
@@ -175,7 +175,7 @@ test('an older Service that appears after a failed write gets another address, a
   assert.deepEqual(bench.said(), ['a=192.0.2.10', 'old=192.0.2.11', 'a=192.0.2.10']);
 });
 
-test('an older Service that appears in the same turn as the retry gets another address', async (t) => {
+test('an older Service that appears in the same event loop turn as the retry gets another address', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench().put(A).plan();
   await bench.write(0).answer(FAILED);
@@ -191,7 +191,7 @@ test('an older Service that appears after a write but before its watch event get
   assert.deepEqual(bench.said(), ['a=192.0.2.10', 'old=192.0.2.11']);
 });
 
-test('a Service that changes during a write is planned again after it, even without another watch event', async () => {
+test('a Service that changes during a write is reconciled again afterwards, even without another watch event', async () => {
   const bench = new AllocatorBench().put(A).plan();
   const newer = { ...A, resourceVersion: '2', annotations: { 'lbd.io/addresses': '192.0.2.12' } };
   bench.put(newer).plan();
@@ -200,7 +200,7 @@ test('a Service that changes during a write is planned again after it, even with
   assert.equal(bench.changes, 1);
 });
 
-test('a write is over when the watch shows it before its answer, so conditions can follow', async () => {
+test('a write is complete when the watch shows it before its response, so conditions can follow', async () => {
   const web = service('web');
   const bench = new AllocatorBench().put(web).plan();
   bench.put(written(web, ['192.0.2.10'])).plan();
@@ -209,7 +209,7 @@ test('a write is over when the watch shows it before its answer, so conditions c
   assert.deepEqual(bench.said(), ['web=192.0.2.10']);
 });
 
-test('the allocator retries a failed write after 0.5 s, then doubles the pause up to 30 s', async (t) => {
+test('the allocator retries a failed write after 0.5 s, then doubles the backoff up to 30 s', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench().put(A).plan();
   for (const [index, pauseMs] of [500, 1_000, 2_000, 4_000, 8_000, 16_000, 30_000, 30_000].entries()) {
@@ -223,7 +223,7 @@ test('the allocator retries a failed write after 0.5 s, then doubles the pause u
   assert.equal(bench.warnings.length, 8);
 });
 
-test('Retry-After lengthens the pause up to 5 minutes and never shortens it', async (t) => {
+test('Retry-After lengthens the backoff up to 5 minutes and never shortens it', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench().put(A).plan();
   await bench.write(0).answer(failed(7_000));
@@ -243,7 +243,7 @@ test('Retry-After lengthens the pause up to 5 minutes and never shortens it', as
   assert.equal(bench.writes.length, 4);
 });
 
-test('the allocator retries a failed write as soon as the API server answers again, unless that asked for a pause', async (t) => {
+test('the allocator retries a failed write as soon as the API server recovers, unless it sent Retry-After', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench().put(A).plan();
   for (const [index, pauseMs] of [500, 1_000, 2_000, 4_000].entries()) {
@@ -260,7 +260,7 @@ test('the allocator retries a failed write as soon as the API server answers aga
   assert.equal(bench.writes.length, 7);
 });
 
-test('answers of the API server end the pause of a status that it refuses only once', async (t) => {
+test('a recovery of the API server cuts the backoff of a rejected status short only once', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench().put(A).plan();
   await bench.write(0).answer(FAILED);
@@ -279,7 +279,7 @@ test('answers of the API server end the pause of a status that it refuses only o
   assert.equal(bench.writes.length, 5);
 });
 
-test('the pause starts at 0.5 s again after a successful write', async (t) => {
+test('the backoff starts at 0.5 s again after a successful write', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench().put(A).plan();
   await bench.write(0).answer(FAILED);
@@ -294,7 +294,7 @@ test('the pause starts at 0.5 s again after a successful write', async (t) => {
   assert.equal(bench.writes.length, 4);
 });
 
-test('the allocator decides anew after a stale write, once the watch shows the newer object', async () => {
+test('the allocator decides again after a stale write, once the watch shows the newer object', async () => {
   const bench = new AllocatorBench().put(A).plan();
   await bench.write(0).answer({ kind: 'stale' });
   bench.plan().plan();
@@ -342,7 +342,7 @@ test('a Service deleted and created again during a write is written after that w
   );
 });
 
-test('a Service deleted and created again during a pause is written at once', async (t) => {
+test('a Service deleted and created again during a backoff is written at once', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench().put(A).plan();
   await bench.write(0).answer(failed(60_000));
@@ -352,7 +352,7 @@ test('a Service deleted and created again during a pause is written at once', as
   assert.equal(bench.writes.length, 2);
 });
 
-test('a Service deleted during a pause frees its address and leaves no timer', async (t) => {
+test('a Service deleted during a backoff frees its address and leaves no timer', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench().put(A).plan();
   await bench.write(0).answer(FAILED);
@@ -364,7 +364,7 @@ test('a Service deleted during a pause frees its address and leaves no timer', a
   assert.equal(bench.changes, changes);
 });
 
-test('the allocator accepts an address that another allocator wrote during a pause', async (t) => {
+test('the allocator accepts an address that another allocator wrote during a backoff', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench().put(A).plan();
   await bench.write(0).answer(failed(60_000));
@@ -498,7 +498,7 @@ test('the allocator writes different Services in parallel', () => {
   assert.equal(new Set(bench.writes.flatMap(({ addresses }) => addresses)).size, 50);
 });
 
-test('close() stops all timers and ignores later answers', async (t) => {
+test('close() stops all timers and ignores later responses', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const bench = new AllocatorBench().put(A, OLD).plan();
   await bench.write(0).answer(FAILED);

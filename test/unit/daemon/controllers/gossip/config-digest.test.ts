@@ -172,7 +172,7 @@ test('sharedDigest() counts a rule of a pool only when it is set', () => {
   assert.equal(differs(`exclude = [${one}, ${two}]\n`, `exclude = [${two}, ${one}]\n`), undefined);
 });
 
-test('describeDrift() names differences in virtual addresses: the link, its routes, a pool’s aggregate', () => {
+test('describeDrift() names differences for routed VIPs: the interface, its routes, a pool’s aggregate', () => {
   const differs = (text: string, ownText = '') => drift(POOLS, text, ownText);
   const virtual = (text: string) => `[virtual]\n${text}\n`;
   assert.equal(differs(virtual('interface = "lb0"')), 'virtual.interface differs');
@@ -215,7 +215,7 @@ test('describeDrift() names the pool that differs among a hundred', () => {
   }
 });
 
-test('isOutvoted() is true when more living hosts share another digest than have this one', () => {
+test('isOutvoted() is true when another digest is more common among live hosts', () => {
   const own = '1111111111111111';
   const other = '2222222222222222';
   const cases: readonly (readonly [boolean, ...string[]])[] = [

@@ -15,7 +15,7 @@ function stateDirectory(t: TestContext): string {
   return join(directory, 'state');
 }
 
-test('a drain lasts over restarts until it is ended', async (t) => {
+test('a drain survives restarts until it is undone', async (t) => {
   const directory = stateDirectory(t);
   const first = new DrainFile(directory, SILENT_LOGGER);
   assert.equal(first.isSet, false);

@@ -55,7 +55,7 @@ test('gossipOptions() passes on every value of [gossip] that the election and it
   });
 });
 
-test('nodeExclusions() goes by the two switches, each by itself, and have the same defaults without [gossip]', () => {
+test('nodeExclusions() follows each of its two settings, and has the same defaults without [gossip]', () => {
   const both = { excludeLabelled: 'last', excludeNetworkUnavailable: true };
   assert.deepEqual(nodeExclusions(undefined), both);
   const switched = (key: string) => nodeExclusions(parse(`[gossip]\n${key} = false\n`).gossip);

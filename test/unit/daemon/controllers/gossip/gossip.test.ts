@@ -30,7 +30,7 @@ afterEach(() => {
   for (const gossip of open.splice(0)) gossip.close('leaving');
 });
 
-/** Gossip whose `FailoverDriver` only notes what it is told. */
+/** Gossip with a `FailoverDriver` that only records its events. */
 function gossipOn(nics: () => readonly Nic[]): {
   readonly gossip: Gossip;
   readonly shell: ElectionIo;
@@ -83,7 +83,7 @@ function gossipOn(nics: () => readonly Nic[]): {
   return { gossip, shell, told };
 }
 
-test('a claim of the gateway proves that the NIC receives, and one in reply to this host that it sends', () => {
+test('an ARP packet from the gateway proves that the NIC receives, and a reply that it also sends', () => {
   const { shell, told } = gossipOn(() => [ETH0]);
   const mac = '02:00:00:00:00:99' as Mac;
   shell.claimReceived(ETH0.ifIndex, { ip: GATEWAY, mac, kind: 'has' });

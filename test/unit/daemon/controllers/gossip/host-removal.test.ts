@@ -185,7 +185,7 @@ test('forget does not call an IP free that the configuration protects', () => {
   assert.deepEqual([released, reserved], [[], ['10.9.9.9 is a seed in [gossip]']]);
 });
 
-test('forget names the hosts that gossip cannot tell', () => {
+test('forget names the hosts that gossip cannot notify', () => {
   const { machines, n1, start } = world();
   machines.n2.version = '0.2.0';
   assert.deepEqual(n1.removal.forget('10.9.0.1').repeatOn, ['n2']);

@@ -49,7 +49,7 @@ function setUp(t: TestContext) {
   return { log, lines, pass, owners, add };
 }
 
-test('one move is a line that says why, with the time that has passed since', (t) => {
+test('a single move is logged with its reason and age', (t) => {
   const { log, lines, pass } = setUp(t);
   log.add([move(1)]);
   pass(999);
@@ -85,7 +85,7 @@ test('moves between the same hosts for different reasons are different lines', (
   );
 });
 
-test('moves between the same hosts within a second are one line, which each address and Service finds', (t) => {
+test('moves between the same hosts within a second are one line, searchable by each VIP and Service', (t) => {
   const { log, lines, pass } = setUp(t);
   for (let index = 0; index < 40; index++) {
     log.add([move(index), move(100 + index, 'h2', 'h4', 'drained')]);
@@ -108,7 +108,7 @@ test('moves between the same hosts within a second are one line, which each addr
   );
 });
 
-test('thousands of moves are more events, which the journal can hold, and none delays the takeover', (t) => {
+test('thousands of moves are split into events that fit the journal, and none delays the failover', (t) => {
   const { log, lines, pass } = setUp(t);
   const counts = () => lines.map(({ fields }) => fields['count']);
   log.add(Array.from({ length: 2 * MOVES_PER_EVENT + 1 }, (_, index) => move(index)));
@@ -133,7 +133,7 @@ test('when too many events wait, the oldest is logged at once', (t) => {
   assert.equal(lines.length, WAITING_MAX + 1);
 });
 
-test('staying() says once which hosts now have a returned host’s addresses', (t) => {
+test('formerVipFields() reports once which hosts now have a returning host’s VIPs', (t) => {
   const { log, add } = setUp(t);
   const text = (name: string): string => {
     const { fields } = log.staying(name as MemberName);
@@ -146,7 +146,7 @@ test('staying() says once which hosts now have a returned host’s addresses', (
   assert.equal(text('h6'), 'h6 is back');
 });
 
-test('staying() counts all addresses that moved and are still there', (t) => {
+test('formerVipFields() counts all VIPs that moved and are still on their new owner', (t) => {
   const { log, add, owners } = setUp(t);
   const moves = Array.from({ length: MOVES_PER_EVENT + 100 }, (_, index) => move(index));
   add(moves);

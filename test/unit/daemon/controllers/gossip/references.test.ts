@@ -24,7 +24,7 @@ test('referencesOf() returns configured addresses instead of the gateways', () =
   assert.deepEqual(referencesOf(V6, configured, GATEWAYS), ['2001:db8::254']);
 });
 
-test('referencesOf() returns none for an empty list: the host then judges its isolation by members only', () => {
+test('referencesOf() returns nothing for an empty list, so that only members decide isolation', () => {
   assert.deepEqual(referencesOf(V4, [], GATEWAYS), []);
   assert.deepEqual(referencesOf(V6, [], GATEWAYS), []);
 });

@@ -101,7 +101,7 @@ function problemsAt(second: number, states: Readonly<Record<number, State>>) {
   return { watch, problems: watch.troubles().map(({ code, remedy }) => `${code}: ${remedy}`) };
 }
 
-test('NicWatch reports a default route that nobody restored 10 s after its NIC was up again', () => {
+test('NicWatch reports a default route that is still missing 10 s after its NIC came back up', () => {
   const flap = { 0: WHOLE, 50: hostWith(0, UP), 100: BARE };
   assert.deepEqual(problemsAt(99, { 0: WHOLE, 50: hostWith(0, UP) }).problems, [
     'nic-down: ip link set eth0 up',
@@ -116,7 +116,7 @@ test('NicWatch reports a default route that nobody restored 10 s after its NIC w
   assert.deepEqual(watch.troubles(), []);
 });
 
-test('NicWatch misses no default route that the host never had, or has over another NIC', () => {
+test('NicWatch does not report a default route that the host never had, or has on another NIC', () => {
   assert.deepEqual(problemsAt(100, { 0: BARE, 10: hostWith(0, UP), 20: BARE }).problems, []);
   assert.deepEqual(problemsAt(100, { 0: WHOLE, 10: withRoutes(WHOLE, OVER_ETH1) }).problems, []);
   // The other NIC had the better one, and is still down.
@@ -128,7 +128,7 @@ test('NicWatch misses no default route that the host never had, or has over anot
   ]);
 });
 
-test('NicWatch reports no lost route beside the lost address from which it follows', () => {
+test('NicWatch does not report a lost route in addition to the lost address that caused it', () => {
   const bare = withRoutes(hostWith(UP, UP, [], ETH1));
   const lost = problemsAt(100, { 0: WHOLE, 10: bare }).problems;
   assert.deepEqual(lost, ['nic-without-address: ip address add 192.0.2.2/24 dev eth0']);

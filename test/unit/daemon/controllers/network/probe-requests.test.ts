@@ -96,7 +96,7 @@ function advertisement(to: string) {
   return decoded.value;
 }
 
-test('all callers together send five questions a second, and no more than sixteen wait', async () => {
+test('all callers together send five probes a second, and at most sixteen are queued', async () => {
   const { questions, sentAt } = build();
   const asked = Array.from({ length: QUESTIONS_WAITING_MAX }, () => questions.ask(IP));
   await assert.rejects(questions.ask(IP), (error) => error instanceof ControlRefusal && error.status === 409);
@@ -109,7 +109,7 @@ test('all callers together send five questions a second, and no more than sixtee
   await questions.ask(IP);
 });
 
-test('a question is a plain request from the own address, which claims nothing', async () => {
+test("a probe is a plain request from the host's IP, which claims nothing", async () => {
   let sent: Uint8Array | undefined;
   const { questions } = build({}, (frame) => {
     sent = frame;
@@ -121,7 +121,7 @@ test('a question is a plain request from the own address, which claims nothing',
   assert.deepEqual([operation, senderIp, targetIp], ['request', '10.0.0.1', IP]);
 });
 
-test('the answer to a question is not passed on to the election, and other claims are', async () => {
+test('the reply to a probe is hidden from the election, but other claims are not', async () => {
   const heard: boolean[] = [];
   const { questions } = build({}, () => {
     heard.push(questions.heard(arpReply('10.0.0.1')));
@@ -136,7 +136,7 @@ test('the answer to a question is not passed on to the election, and other claim
   assert.equal(questions.heard(arpReply('10.0.0.1')), false, 'nobody asks any more');
 });
 
-test('an answer for an IPv6 address also reaches the probes of a host that may take it over', async () => {
+test('a reply for an IPv6 VIP also reaches the regular probes of a host that may take it over', async () => {
   for (const isHere of [true, false]) {
     let isTaken: boolean | undefined;
     const { questions } = build({ isHere }, () => {
@@ -147,7 +147,7 @@ test('an answer for an IPv6 address also reaches the probes of a host that may t
   }
 });
 
-test('lbd asks only for addresses of Services, and only where this host has an address of its own', async () => {
+test('lbd probes only VIPs, and only in subnets where this host has an IP', async () => {
   const subnet = parsePrefix('10.0.0.0/24');
   assert.ok(subnet.ok);
   const nic = { ...NIC, subnets: [subnet.value] };

@@ -40,7 +40,7 @@ for (const [what, text] of [
   ['has values that are no texts', '{"net.ipv4.conf.eth0.arp_ignore": 0, "b": {}}'],
   ['is far too long', ' '.repeat((1 << 20) + 1)],
 ] as const) {
-  test(`loadSysctlsBefore() ignores a record that ${what}`, (t) => {
+  test(`loadOriginalSysctls() ignores a record that ${what}`, (t) => {
     const directory = stateDirectory(t);
     writeFileSync(join(directory, 'sysctls.json'), text);
     assert.deepEqual(loadSysctlsBefore(directory), new Map());

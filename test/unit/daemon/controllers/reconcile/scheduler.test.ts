@@ -19,7 +19,7 @@ function* steps(...all: readonly (() => unknown)[]): Iterable<void> {
 // These tests count turns of the event loop, and work that takes long gets more of them.
 beforeEach((t) => void stopClocks(t as TestContext, 'cpu'));
 
-test('a plan’s kernel requests are sent before the next plan runs, even when that plan is already scheduled', async () => {
+test('a reconciliation’s kernel requests are sent before the next one runs, even if that is already scheduled', async () => {
   const done: string[] = [];
   const schedule = new ReconcileScheduler(
     () => {
@@ -40,7 +40,7 @@ test('a plan’s kernel requests are sent before the next plan runs, even when t
   assert.deepEqual(done, ['plan', 'sent', 'plan']);
 });
 
-test('all changes in one turn of the event loop make one plan', async () => {
+test('all changes in one event loop turn cause one reconciliation', async () => {
   let plans = 0;
   const schedule = new ReconcileScheduler(
     () => (plans += 1),
@@ -52,7 +52,7 @@ test('all changes in one turn of the event loop make one plan', async () => {
   assert.equal(plans, 1);
 });
 
-test('a plan is for endpoints only if nothing else has asked for one since the last plan began', async () => {
+test('a reconciliation is for endpoints only if nothing else has changed since the last one began', async () => {
   const kinds: boolean[] = [];
   const schedule = new ReconcileScheduler(
     (isForEndpoints) => kinds.push(isForEndpoints),
@@ -93,7 +93,7 @@ test('more than 100 changes of Services at once, or 40 a second, are a flood', (
   assert.equal(floods(1), false, 'the flood is over');
 });
 
-test('in a flood, later() waits half a second after the last plan, and soon() does not wait', async (t) => {
+test('in a flood, later() waits half a second after the last reconciliation, and soon() does not wait', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   let plans = 0;
   const schedule = new ReconcileScheduler(
@@ -114,7 +114,7 @@ test('in a flood, later() waits half a second after the last plan, and soon() do
   assert.deepEqual([await plansAfter(0), await plansAfter(500)], [3, 3]);
 });
 
-test('single plans need no pause, and a burst of plans uses an eighth of the time', () => {
+test('single reconciliations cause no backoff, and a burst uses an eighth of the time', () => {
   let now = instant(0);
   const schedule = new ReconcileScheduler(
     () => (now = after(now, 8)),
@@ -134,7 +134,7 @@ test('single plans need no pause, and a burst of plans uses an eighth of the tim
   assert.equal(schedule.pauseMs, 0);
 });
 
-test('time in which other programs had the processor causes no pause', () => {
+test('CPU time of other processes causes no backoff', () => {
   let now = instant(0);
   const schedule = new ReconcileScheduler(
     () => (now = after(now, 500)),
@@ -145,7 +145,7 @@ test('time in which other programs had the processor causes no pause', () => {
   assert.equal(schedule.pauseMs, 0);
 });
 
-test('a plan that sent API requests leaves its rest to the plan that their answers ask for', () => {
+test('a reconciliation that sent API requests leaves its remaining stages to the one that the responses trigger', () => {
   const done: string[] = [];
   let hasSent = true;
   const schedule = new ReconcileScheduler(
@@ -164,7 +164,7 @@ test('a plan that sent API requests leaves its rest to the plan that their answe
   assert.deepEqual(done, ['plan', 'plan', 'rest of 2']);
 });
 
-test('without answers, and while each plan sends more requests, the rest of the last plan runs after 20 ms', (t) => {
+test('without responses, or while each reconciliation sends more requests, the remaining stages run after 20 ms', (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const rests: number[] = [];
   let plans = 0;
@@ -188,7 +188,7 @@ test('without answers, and while each plan sends more requests, the rest of the 
   assert.deepEqual(rests, [2]);
 });
 
-test('later() plans a change together with the next urgent one, or alone after 50 ms', async (t) => {
+test('later() reconciles a change together with the next urgent one, or alone after 50 ms', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   let plans = 0;
   const schedule = new ReconcileScheduler(
@@ -210,7 +210,7 @@ test('later() plans a change together with the next urgent one, or alone after 5
   assert.equal(plans, 2);
 });
 
-test('within() plans after the time although nothing changes, and forgets an earlier time', async (context) => {
+test('within() reconciles after its timeout although nothing changes, and replaces an earlier timeout', async (context) => {
   context.mock.timers.enable({ apis: ['setTimeout'] });
   let plans = 0;
   const schedule = new ReconcileScheduler(
@@ -232,7 +232,7 @@ test('within() plans after the time although nothing changes, and forgets an ear
   assert.equal(plans, 1);
 });
 
-test('after a long first half of a plan, the rest has a turn of its own', async () => {
+test('after a long allocate stage, the remaining stages get their own event loop turn', async () => {
   let now = 0;
   const done: string[] = [];
   const schedule = new ReconcileScheduler(
@@ -252,7 +252,7 @@ test('after a long first half of a plan, the rest has a turn of its own', async 
   assert.deepEqual(done, ['plan', 'rest']);
 });
 
-test('long steps of a plan have turns of their own, and the next plan waits for the last one', async () => {
+test('long steps get their own event loop turns, and the next reconciliation waits for the last one', async () => {
   let [now, turns] = [0, 0];
   const done: string[] = [];
   const inTurns = new Set<number>();
@@ -280,7 +280,7 @@ test('long steps of a plan have turns of their own, and the next plan waits for 
   assert.equal(inTurns.size, 6);
 });
 
-test('a long first half of a plan has several turns, and the next plan waits for all of it', async () => {
+test('a long allocate stage spans several event loop turns, and the next reconciliation waits for it', async () => {
   let [now, turns] = [0, 0];
   const done: string[] = [];
   const inTurns = new Set<number>();
@@ -318,7 +318,7 @@ test('a long first half of a plan has several turns, and the next plan waits for
   assert.equal(inTurns.size, 6);
 });
 
-test('now() begins a plan anew whose first half is not done', async () => {
+test('now() restarts a reconciliation whose allocate stage is unfinished', async () => {
   let now = 0;
   const done: number[] = [];
   let plans = 0;
@@ -336,7 +336,7 @@ test('now() begins a plan anew whose first half is not done', async () => {
   assert.deepEqual(done, [2]);
 });
 
-test('the answers of the kernel are carried out before the rest of a plan', async () => {
+test("the kernel's replies are handled before a reconciliation continues", async () => {
   const done: string[] = [];
   const { port1: kernel, port2: socket } = new MessageChannel();
   // As in `Rtnetlink`: what was read is carried out at the end of the turn.
