@@ -7,7 +7,6 @@ export type CliIo = {
   readonly out: (text: string) => void;
   readonly err: (text: string) => void;
   readonly env: Readonly<Record<string, string | undefined>>;
-  /** True if output may contain ANSI colours. */
   readonly colour: boolean;
   /** Returns the current terminal size, or undefined if standard output is not a terminal. */
   readonly terminal?: () => TerminalSize | undefined;

@@ -39,7 +39,6 @@ export async function fetchStatus(socket: string, timeoutMs: number = TIMEOUT_MS
   return response;
 }
 
-/** Fetches the running configuration. */
 export async function fetchConfig(socket: string, timeoutMs: number = TIMEOUT_MS): Promise<ConfigListing> {
   const response = parseJson(await send(socket, 'GET', '/v1/config', timeoutMs));
   if (isConfigListing(response)) return response;
@@ -166,7 +165,6 @@ function isConfigListing(value: unknown): value is ConfigListing {
   return value.version === 1 && Array.isArray(value.values);
 }
 
-/** A status document, possibly of a version that this lbctl does not know. */
 export type AnyVersionStatus = { readonly version: number; readonly lbd: StatusDocument['lbd'] };
 
 /** Returns the status document, or throws if this lbctl cannot render its version. */

@@ -5,7 +5,6 @@ const MAX_RESPONSE_BYTES = 64 << 20;
 
 export type ControlResponse = { readonly status: number; readonly body: string };
 
-/** The server did not send a complete response in time. */
 export class RequestTimeout extends Error {}
 
 /** Sends an HTTP request without a body to a unix socket. Rejects with `RequestTimeout`, a system error or a protocol error. */

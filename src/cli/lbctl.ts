@@ -32,7 +32,6 @@ type ListOptions = JsonOption & { readonly namespace?: string };
 /** Registers commands. `socket` returns the path of the control socket once the command line is parsed. */
 type AddCommands = (program: CliCommand, io: CliIo, socket: () => string) => void;
 
-/** The command groups, in the order that `--help` lists them. */
 const COMMAND_GROUPS: Readonly<Record<string, readonly AddCommands[]>> = {
   'Set up hosts:': [addSetupCommands, addKubeconfigCommand, addImportCommand, addUninstallCommand],
   'Change the configuration:': [addCheckCommand, addConfigCommands],
@@ -43,7 +42,6 @@ const COMMAND_GROUPS: Readonly<Record<string, readonly AddCommands[]>> = {
   [OTHER_COMMANDS]: [addOtherCommands],
 };
 
-/** Runs lbctl and returns its exit status. */
 export function lbctl(args: readonly string[], io: CliIo): Promise<number> {
   return runProgram(lbctlProgram(io), args, io);
 }

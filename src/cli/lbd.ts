@@ -10,7 +10,6 @@ type CleanupFlags = {
   readonly unit: string;
 };
 
-/** Runs the `lbd` command line and returns its exit status. */
 export function lbd(args: readonly string[], io: CliIo): Promise<number> {
   return runProgram(lbdProgram(io), args, io);
 }

@@ -32,7 +32,6 @@ function formatListEntry(command: Command): string {
   return example === undefined ? command.description() : `${command.summary()}\n$ ${example}`;
 }
 
-/** Omits "(default: false)" from the help for boolean flags. */
 function optionDescription(option: Option): string {
   return new Help().optionDescription(option).replace(' (default: false)', '');
 }

@@ -4,7 +4,6 @@ import { decodeText } from '../lib/text/decode-text.ts';
 
 const STANDARD_INPUT = '-';
 
-/** Returns the name of an input file for messages; `-` is standard input. */
 export function inputName(file: string): string {
   return file === STANDARD_INPUT ? 'standard input' : file;
 }

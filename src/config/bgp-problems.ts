@@ -23,7 +23,6 @@ type HostFilter = {
   readonly selector: string | undefined;
 };
 
-/** A `[[bgp.peer]]` table with its index in the list. */
 type Peer = PeerDocument & { readonly index: number; readonly filter: HostFilter };
 
 /** Finds conflicting peer settings. Takes the unvalidated table, so that all errors are reported together; skips invalid peers. */

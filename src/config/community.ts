@@ -57,7 +57,6 @@ export function parseCommunity(text: string): Community | undefined {
   return Math.max(first, second, third) <= MAX_U32 ? [first, second, third] : undefined;
 }
 
-/** Returns an error message if `text` is not a valid community. */
 export function communityProblem(text: string): string | undefined {
   if (parseCommunity(text) !== undefined) return undefined;
   const [, asn = ''] = /^(\d{1,10}):\d{1,10}$/.exec(text) ?? [];

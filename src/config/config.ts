@@ -89,7 +89,6 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
     arp: { enforceSysctls: document.arp.enforce_sysctls },
     /** Undefined without `[gossip]`: this host runs standalone and acquires every VIP that it can serve. */
     gossip: gossip && toGossip(gossip),
-    /** Undefined if BGP is disabled. */
     bgp: bgp && toBgp(bgp),
     control: document.control,
     metrics: {
@@ -271,7 +270,6 @@ export function toBgp(bgp: BgpDocument) {
   };
 }
 
-/** The BFD interval for `bfd = true`. */
 const DEFAULT_BFD_INTERVAL = '300ms';
 
 function toPeer(peer: BgpDocument['peer'][number], asn: number) {
@@ -322,7 +320,6 @@ export function toRange(text: string): IpRange {
   return validated(range.ok ? range.value : undefined);
 }
 
-/** Parses a prefix. A single IP becomes a /32 or /128. */
 function toPrefix(text: string): Prefix {
   const ip = parseIp(text);
   if (ip !== undefined) return { network: ip, length: FAMILY_BITS[familyOf(ip)] };

@@ -5,10 +5,8 @@ export const DEFAULT_KUBECONFIG = '/etc/lbd/kubeconfig';
 export const DEFAULT_KEY_FILE = '/etc/lbd/gossip.keys';
 /** The TCP port on which `lbctl invite` listens: the gossip port plus one. */
 export const DEFAULT_INVITE_PORT = 7947;
-/** The name of a [[pool]] without `name`. */
 export const DEFAULT_POOL = 'default';
 
-/** The default `timeout` of an `[[address]]` health check. */
 export const DEFAULT_CHECK_TIMEOUT = '5s';
 
 /** The keyword in a pool's `addresses` that selects the host's own IPs. */

@@ -87,7 +87,6 @@ function timingMs(
   return key in timing ? msOf(timing[key]) : KNOBS[key].values[profile];
 }
 
-/** Returns the index of a profile in the `values` of each timing setting. */
 function profileIndex(profile: unknown): number {
   return typeof profile === 'string' ? Math.max(0, ['lan', 'fast', 'wan'].indexOf(profile)) : 0;
 }

@@ -4,7 +4,6 @@ import { quote } from './problem.ts';
 import { MOST_ADDRESSES_OF_SERVICE } from './schema/pool-schema.ts';
 import type { PoolConfig } from './types.ts';
 
-/** True if any pool is restricted to namespaces by a label selector. */
 export function selectsNamespaces(pools: readonly PoolConfig[]): boolean {
   return pools.some(({ rules }) => rules?.namespaceSelector !== undefined);
 }

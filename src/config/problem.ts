@@ -10,10 +10,8 @@ const MAX_QUOTE_LENGTH = 80;
 
 /** Keys that name a file with a secret. Users sometimes paste the secret itself, so messages never quote these values. */
 export const SECRET_FILE_KEYS: readonly string[] = ['key_file', 'kubeconfig', 'password_file', 'token_file'];
-/** Replaces a possibly secret value in a message. */
 export const REDACTED_VALUE = 'something else, not shown because it may be a secret';
 
-/** The hint for a pool that tries to enable DHCP through `addresses`. */
 export const DHCP_HINT =
   'to use DHCP, set ipam = "dhcp", and set addresses to the range that the DHCP server leases';
 

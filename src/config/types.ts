@@ -7,7 +7,6 @@ export interface Config extends DeepReadonly<ReturnType<typeof toConfig>> {
   readonly formerRanges?: readonly NamedRange[];
 }
 
-/** An IP range with the name of its pool. */
 export type NamedRange = IpRange & { readonly pool: string };
 
 type DeepReadonly<Value> = Value extends string | number | boolean | undefined

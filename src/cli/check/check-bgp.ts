@@ -48,7 +48,6 @@ export function checkBgp(
   return { title, remarks: [...remarks, ...skipped, ...passwords] };
 }
 
-/** Returns the distinct password files of the peers that apply to this host. */
 function passwordFiles({ peers }: BgpConfig, hostName: string, labels: OwnLabels): readonly string[] {
   const applied = peers.filter(
     ({ hosts, nodeSelector }) => appliesTo(hosts, hostName) && selectsNode(nodeSelector, labels),

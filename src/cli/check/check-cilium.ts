@@ -165,7 +165,6 @@ function checkV6NodeAddress(observed: Observed, nic: Nic, vip: Ip): readonly Rem
   ];
 }
 
-/** The lowest IPv6 VIP that the NIC has or may get. */
 function lowestV6Vip(config: Config, observed: Observed, nic: Nic): Ip | undefined {
   const { host } = observed;
   const configured = configuredRanges(config)

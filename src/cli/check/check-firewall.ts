@@ -10,7 +10,6 @@ import { incomingRules, type UfwRule } from './ufw-rules.ts';
 export type FirewallSources = {
   /** Runs a program and returns its output; undefined if it is missing or fails. */
   readonly run: (program: string, args: readonly string[]) => string | undefined;
-  /** Reads a file; undefined if it is unreadable. */
   readonly readFile: (path: string) => string | undefined;
 };
 
@@ -35,7 +34,6 @@ type RequiredPort = {
 /** The gossip port that the packaged firewalld service opens. */
 const DEFAULT_PORT = 7946;
 const TIMEOUT_MS = 3_000;
-/** A placeholder for when no NIC is known. */
 const UNKNOWN_NIC: Nic = { name: '', subnets: [] };
 
 const DEFAULT_SOURCES: FirewallSources = {
@@ -52,7 +50,6 @@ const DEFAULT_SOURCES: FirewallSources = {
   },
 };
 
-/** Warns if a firewall blocks the gossip port. */
 export function checkFirewall(
   gossip: GossipConfig | undefined,
   nics: readonly Nic[],
@@ -164,7 +161,6 @@ function ruleOpensPort(rule: UfwRule, { number, peers }: RequiredPort, { name, s
   );
 }
 
-/** True if `port` is in a range given as `[first, last]` or `[port]`. */
 function isWithin(port: number, [first = '', last = first]: readonly string[]): boolean {
   return Number(first) <= port && port <= Number(last);
 }

@@ -34,7 +34,6 @@ import { type RunSystemProgram, runSystemProgram } from './system-program.ts';
 const TITLE = 'hostPorts';
 const API_TIMEOUT_MS = 2_500;
 const SERVICES_TIMEOUT_MS = 30_000;
-/** The warning lists this many captured ports and counts the rest. */
 export const MAX_CAPTURES_SHOWN = 3;
 
 const NAMES_BY_FAMILY = {

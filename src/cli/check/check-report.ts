@@ -41,7 +41,6 @@ const LABELS: Readonly<Record<Remark['severity'], string>> = {
   error: 'ERROR: ',
 };
 
-/** Renders the sections, followed by a summary line. */
 export function renderReport(sections: readonly Section[], paint: Paint = plainPaint): string {
   const blocks = sections
     .filter(({ remarks }) => remarks.length > 0)

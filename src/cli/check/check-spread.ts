@@ -14,7 +14,6 @@ import type { ObservedHost } from './observe-host.ts';
 export type SpreadSources = {
   /** Queries the mode of this host's kube-proxy; undefined if it does not respond. */
   readonly kubeProxyMode: () => Promise<string | undefined>;
-  /** True if IPv4 forwarding is enabled on the NIC. */
   readonly isForwarding: (nic: string) => boolean;
   /** Returns the output of `ethtool -k`; undefined if ethtool is not installed. */
   readonly readOffloads: (nic: string) => string | undefined;

@@ -40,7 +40,6 @@ import { describeProtectedIps } from './describe-host.ts';
 import { describeAggregates } from './describe-routed.ts';
 import { type ObservedHost, observeHost } from './observe-host.ts';
 
-/** The total timeout for the API server access checks. */
 const API_TIMEOUT_MS = 5_000;
 const CONFIG_MAP_TIMEOUT_MS = 2_000;
 /** Generous, because a cluster may have thousands of Services. */

@@ -17,7 +17,6 @@ export type Manifest = {
   readonly problems: readonly ConfigProblem[];
 };
 
-/** A YAML value with its position in the manifest. */
 type YamlNode = { readonly value: unknown; readonly location: YamlLocation };
 
 type Report = {
@@ -26,13 +25,11 @@ type Report = {
 };
 
 const CONFIG_MAP_FIELDS = ['apiVersion', 'kind', 'metadata', 'data', 'binaryData', 'immutable'];
-/** The maximum number of kinds or names in one message. */
 const MAX_LISTED = 10;
 const BLOCK_HINT = `write "${CONFIG_KEY}: |"`;
 /** Matches an `lbd.toml:` entry that lacks `|`, so that YAML tries to parse the TOML below it. */
 const BARE_ENTRY = /^ *["']?lbd\.toml["']? *: *\n\s*[[#]/m;
 
-/** True if the text looks like a JSON or YAML manifest instead of TOML. */
 export function isManifest(text: string): boolean {
   return text.trimStart().startsWith('{') || /^ *["']?(?:kind|apiVersion|lbd\.toml)["']? *:/m.test(text);
 }

@@ -26,7 +26,6 @@ type Row = readonly [label: string, text: string];
 type Table = { readonly name: string; readonly index: number; readonly values: readonly ConfigValue[] };
 
 type TableSummary = {
-  /** The keys that `rows` already describes. */
   readonly coveredKeys: readonly string[];
   readonly rows: (config: Config, table: Table) => readonly Row[];
 };

@@ -200,7 +200,6 @@ export function describeProtectedIps(
   return { title: 'Infrastructure addresses', remarks: remarks.length === 0 ? [] : [...remarks, effect] };
 }
 
-/** How clients reach routed VIPs. */
 const ROUTING_TEXTS = {
   bgp: 'advertised over BGP',
   external: 'with [virtual] external_routing',

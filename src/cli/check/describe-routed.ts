@@ -90,7 +90,6 @@ function describeNewLink(
   );
 }
 
-/** The maximum number of aggregates listed for each kind of remark. */
 const MAX_AGGREGATES_SHOWN = 5;
 
 /** Reports aggregates that lbd cannot advertise as one route, and those that contain excluded addresses. */

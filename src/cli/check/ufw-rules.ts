@@ -9,7 +9,6 @@ import { FAMILY_BITS, familyOf, type Prefix, parseIp, prefixOf } from '../../lib
  */
 
 export type UfwRule = {
-  /** A protocol name such as `tcp` or `udp`, or `any`. */
   readonly protocol: string;
   /** Destination ports, each in the form `any`, `7946` or `7000:8000`. */
   readonly ports: readonly string[];

@@ -4,7 +4,6 @@ import { renderPeers, renderRoutes } from '../render/render-bgp.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
 import { jsonText } from '../render/text.ts';
 
-/** Implements `lbctl bgp` and `lbctl bgp routes`. */
 export async function showBgp(
   view: 'peers' | 'routes',
   socket: string,

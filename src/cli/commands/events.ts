@@ -29,7 +29,6 @@ const FOLLOW_POLL_MS = 500;
 /** Reading the journal is slow, so a plain `lbctl events` skips it if the daemon has this many events in memory. */
 const SKIP_JOURNAL_EVENTS = 200;
 const DEFAULT_JOURNAL_SPAN_MS = 86_400_000;
-/** The number of journal lines to read without `--since`. */
 const DEFAULT_JOURNAL_LINES = 1_000;
 const MAX_JOURNAL_LINES = 50_000;
 /** An event's timestamps in the daemon's memory and in the journal differ by less than this. */
@@ -167,7 +166,6 @@ async function readHistory(
   }
 }
 
-/** Returns a hint on how to see the events before `firstMs`. */
 function olderText(firstMs: number, sinceMs: number | undefined): string {
   const advice = sinceMs === undefined ? 'add --since 24h' : 'run journalctl -u lbd';
   return `to see what happened before ${timeText(firstMs)}, ${advice}`;

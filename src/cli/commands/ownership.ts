@@ -22,7 +22,6 @@ export async function showMembers(socket: string, json: boolean, io: CliIo): Pro
   io.out(json ? jsonText(document) : renderMembers(document.election, paintOf(io), io.terminal?.()?.columns));
 }
 
-/** Implements `lbctl explain`. */
 export async function showExplanation(
   socket: string,
   subject: string,

@@ -5,7 +5,6 @@ import { USAGE_HEADER, usageRows } from '../render/pool-columns.ts';
 import { type Cell, colourPaint, type Paint, plainPaint, renderTable, type Style } from '../render/table.ts';
 import { formatAge, jsonText, printable } from '../render/text.ts';
 
-/** Implements `lbctl pools` and `lbctl pools NAME`. */
 export async function showPools(
   socket: string,
   name: string | undefined,

@@ -8,7 +8,6 @@ type ListOptions = { readonly json: boolean; readonly namespace?: string };
 export type StatusOptions = ListOptions & {
   /** Show all rows, even those that do not fit the terminal. */
   readonly all: boolean;
-  /** Show details such as sysctls. */
   readonly verbose?: boolean;
 };
 
@@ -37,7 +36,6 @@ export async function showAddresses(
   io.out(renderAddresses(document, io.colour ? colourPaint : plainPaint, io.terminal?.()?.columns));
 }
 
-/** Fetches the status, filtered to the namespace if one is given. */
 export async function fetchStatusIn(
   socket: string,
   namespace: string | undefined,

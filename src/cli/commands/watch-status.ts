@@ -193,7 +193,6 @@ export function maskDurations(text: string): string {
 export class LineChanges {
   #firstSeenMs: ReadonlyMap<string, number> | undefined;
 
-  /** Records the lines of the current status. */
   update(lines: readonly string[], nowMs: number): void {
     const keys = lines.map(maskDurations);
     const previous = this.#firstSeenMs;

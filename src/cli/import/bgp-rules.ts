@@ -27,7 +27,6 @@ export type Rule = Scope & {
   readonly family?: AdvertiseTable['family'];
 };
 
-/** All imported pools, peers and Nodes. */
 export type Inventory = Pick<Scope, 'pools' | 'peers'> & {
   /** The iBGP peers, which receive LOCAL_PREF. */
   readonly internalPeers: ReadonlySet<string>;

@@ -14,7 +14,6 @@ const MIN_BFD_MS = 50;
 const MAX_BFD_MS = 10_000;
 const MAX_PEER_NAME_LENGTH = 63;
 
-/** Warning texts that several importers share. */
 export const NO_LISTEN_WARNING = 'lbd connects and never listens: the router must accept the connection';
 export const ROUTER_ID_WARNING =
   'lbd chooses one for each host; to set it, write "router_id" in the file of that host';
@@ -65,7 +64,6 @@ export function bfdInterval(fields: Fields, key: string, ms: number): string {
   return formatFineDuration(clampedMs);
 }
 
-/** Parses `90`, `90s` or `1m30s` into milliseconds. */
 function durationMs(text: string): number | undefined {
   return parseFineDuration(/^\d+$/.test(text) ? `${text}s` : text);
 }

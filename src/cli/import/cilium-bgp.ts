@@ -28,7 +28,6 @@ import type { Aggregate, Labels, Resource } from './types.ts';
 /** An advertisement whose peers are not resolved yet. Without `pools`, it applies to all pools. */
 type Advert = Omit<Advertisement, 'pools' | 'peers' | 'nodes'> & { readonly pools?: readonly string[] };
 
-/** An advertisement that a peer receives for one address family. */
 type FamilyAdvert = { readonly advert: Advert; readonly family: Family };
 
 type PeerWithAdverts = { readonly neighbour: Neighbour; readonly offers: readonly FamilyAdvert[] };

@@ -25,7 +25,6 @@ const PROJECTS: Readonly<Record<string, Project>> = {
   cilium: CILIUM,
 };
 
-/** Limits the warnings that are printed; the rest are counted. */
 const MAX_WARNINGS = 1_000;
 
 /** `lbctl import`: prints TOML, or a ConfigMap, to standard output, and a warning for each unsupported field to standard error. */
@@ -73,7 +72,6 @@ export function convert(project: Project, resources: readonly Resource[], warnin
   return acceptedTables({ ...tables, pool: separatePools(tables.pool, warnings) }, warnings);
 }
 
-/** Formats the warnings, one per line. */
 export function renderWarnings(warnings: readonly ImportWarning[]): string {
   const lines = warnings.slice(0, MAX_WARNINGS).map(({ resource, field, text }) => {
     return printable([resource, ...(field === '' ? [] : [field]), text].join(': '));

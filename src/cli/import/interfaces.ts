@@ -120,7 +120,6 @@ export function interfacePatterns(
   return patterns.slice(0, MAX_INTERFACES);
 }
 
-/** Reads and validates the interface name in `fields[key]`. */
 export function interfaceName(fields: Fields, key: string): string | undefined {
   const name = fields.text(key);
   if (name === undefined || INTERFACE_NAME.test(name)) return name;

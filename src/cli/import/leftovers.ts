@@ -34,7 +34,6 @@ export class ImportWarnings {
     return this.#readResources.has(resource);
   }
 
-  /** Marks a resource as read and returns a reader for its `spec`. */
   specOf(resource: Resource): Fields {
     this.markRead(resource);
     const object = this.fieldsOf(resource.body, titleOf(resource), '');
@@ -147,7 +146,6 @@ export class Fields {
     return parseIp(text) ?? this.#rejectType(key, 'an address');
   }
 
-  /** Reads a list of strings. */
   texts(key: string): readonly string[] {
     return this.#list(key).flatMap((value, index) => {
       if (typeof value !== 'object') return [String(value).trim()];
@@ -156,7 +154,6 @@ export class Fields {
     });
   }
 
-  /** Reads a string-to-string mapping. */
   labels(key: string): Labels {
     const value = this.#get(key);
     const labels = labelsOf(value);

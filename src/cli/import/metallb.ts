@@ -58,7 +58,6 @@ type L2Advert = Announcement & {
   readonly hasServiceSelectors: boolean;
 };
 
-/** The sort key of pools without a priority, which come last. */
 const LOWEST_PRIORITY = Number.MAX_SAFE_INTEGER;
 const DEFAULT_BFD_MS = 300;
 const DEFAULT_NAMESPACE = 'metallb-system';
@@ -427,7 +426,6 @@ const IRREGULAR_SPELLINGS: Readonly<Record<string, string>> = {
   localPref: 'localpref',
 };
 
-/** Converts `peerPort` to `peer-port`. */
 function kebabCase(key: string): string {
   return IRREGULAR_SPELLINGS[key] ?? key.replaceAll(/([a-z0-9])([A-Z])/g, '$1-$2').toLowerCase();
 }

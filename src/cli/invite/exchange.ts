@@ -34,21 +34,17 @@ export type InvitationOptions = {
   readonly port: number;
   readonly code: string;
   readonly ownName: string;
-  /** How many guests may receive the payload. */
   readonly maxGuests: number;
   readonly validMs: number;
-  /** Builds the payload for one guest. */
   readonly payloadFor: (guest: Guest) => Promise<string>;
   /** Called for each guest that received the payload. `hasJoined`: the guest confirmed that it applied it. */
   readonly onGuest: (guest: Guest, hasJoined: boolean) => void;
   /** Called when a connection ends without the payload. Other connections continue. */
   readonly onFailure: (address: string, problem: string) => void;
-  /** The timeout for one guest's exchange. */
   readonly timeoutMs?: number;
   readonly handshakeTimeoutMs?: number;
 };
 
-/** How many guests received the payload, and how many of those joined. */
 type Outcome = { readonly served: number; readonly joined: number };
 
 /** The inviting host's side of the exchange: a TLS server that sends the payload to guests that know the code. */

@@ -20,7 +20,6 @@ const VALID_MINUTES = 10;
 const MAX_FAILURES_SHOWN = 10;
 
 export type InviteOptions = {
-  /** How many hosts may join. */
   readonly hosts: number;
   readonly port: number;
   readonly print: boolean;

@@ -15,7 +15,6 @@ import type { Step } from './steps.ts';
 /** Reads this host's configuration for `lbctl setup` and appends tables to it. Existing content is never changed. */
 
 const NEW_FILE_MODE = 0o644;
-/** The advice that follows a failure. */
 export const RETRY_HINT = 'run the same command again';
 
 export type ExistingConfig = {

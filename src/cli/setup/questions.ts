@@ -8,15 +8,12 @@ export type Question<Value> = {
   readonly text: string;
   /** The equivalent flag, such as `--addresses`. */
   readonly flag: string;
-  /** The flag's value, if it was passed. */
   readonly flagValue: string | undefined;
   /** The default for an empty answer, if there is one. */
   readonly defaultAnswer: string | undefined;
-  /** Parses and validates a trimmed answer. */
   readonly parse: (answer: string) => Result<Value, InvalidAnswer>;
 };
 
-/** An invalid answer: the error message, and a suggested correction. */
 export type InvalidAnswer = { readonly problem: string; readonly suggestion?: string | undefined };
 
 export function invalidAnswer(

@@ -22,7 +22,6 @@ export async function runSteps(steps: readonly Step[], io: CliIo): Promise<boole
   return true;
 }
 
-/** Quotes an argument for the shell, if necessary. */
 export function shellQuote(value: string): string {
   return /^[\w./:@%+,-]+$/.test(value) ? value : `'${value.replaceAll("'", "'\\''")}'`;
 }

@@ -7,7 +7,6 @@ export type ManifestEntry = {
   readonly file: string;
   readonly origin: string;
   readonly bytes: number;
-  /** The number of secrets that were redacted from the file. */
   readonly redactedCount: number;
   /** Set if the file is truncated: the limit that was hit. */
   readonly cut: string | undefined;

@@ -11,7 +11,6 @@ import { listSysctls } from './sysctls.ts';
 /** Defines every file of a support bundle and how to collect it. To add one, extend `DAEMON_SOURCES` or `HOST_SOURCES`. */
 
 export type Source = {
-  /** The file name in the bundle. */
   readonly file: string;
   /** The equivalent command or path, for the manifest. */
   readonly origin: string;
@@ -20,7 +19,6 @@ export type Source = {
   readonly read: (context: SourceContext, limits: Limits) => Promise<Output>;
 };
 
-/** The environment that a source can use. */
 export type SourceContext = {
   readonly env: CliIo['env'];
   /** Runs an lbctl command in this process, with the same control socket. */

@@ -158,7 +158,6 @@ async function queryDaemon(
   return results;
 }
 
-/** Reads a source within its time and size limits. */
 async function readSource(
   source: Source,
   context: SourceContext,

@@ -13,7 +13,6 @@ import type { ConfigListing, ConfigProblem, LoadedConfig } from '../types.ts';
 export const MAX_CONFIG_BYTES = 1 << 20;
 /** Far more drop-in files than anyone maintains by hand. */
 export const MAX_DROP_INS = 100;
-/** The maximum number of warnings about ignored files. */
 const MAX_IGNORED_FILE_WARNINGS = 10;
 /** Matches backups, temporary files, and files that an administrator disabled by renaming them. */
 const BACKUP_FILE_NAME =
@@ -139,7 +138,6 @@ function isDropIn(name: string): boolean {
   return name.endsWith('.toml') && !name.startsWith('.');
 }
 
-/** Builds the listing that `config show` prints. */
 export function listConfig(loaded: LoadedFiles): ConfigListing {
   const { files, digest, configMap } = loaded;
   const configMapRevision = configMap && { name: configMap.name, revision: revisionOf(configMap) };

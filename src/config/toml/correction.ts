@@ -32,7 +32,6 @@ export function correctionOf(
   return Array.isArray(correction) ? `[${correction.map(formatValue).join(', ')}]` : formatValue(correction);
 }
 
-/** Corrections that are specific to one key. */
 const GUESS_BY_KEY: Readonly<Record<string, (text: string) => string | undefined>> = {
   communities: suggestCommunity,
   addresses: (text) => closestMatch(text, [HOST_KEYWORD]),
@@ -67,7 +66,6 @@ function guessSelectors(value: unknown): readonly unknown[] {
   return isFlat ? [labels.map((label) => label.join('=')).join(',')] : [];
 }
 
-/** True if the schema accepts `value` at `path`. */
 export function isAccepted(path: KeyPath, value: unknown): boolean {
   const schema = value === undefined ? undefined : schemaAt(path);
   return schema !== undefined && safeParse(schema, value).success;

@@ -46,7 +46,6 @@ export function stringValues(text: string): StringValue[] {
   return collectStrings(buildTree(nodes), []).toSorted((left, right) => left.start - right.start);
 }
 
-/** Converts an offset to a 1-based line and column. */
 export function lineAndColumn(
   text: string,
   offset: number,

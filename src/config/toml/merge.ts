@@ -8,7 +8,6 @@ import type { TomlTable } from './syntax.ts';
  * earlier one.
  */
 
-/** One parsed configuration file. */
 export type Layer = {
   readonly file: string;
   readonly document: TomlTable;

@@ -148,7 +148,6 @@ const VALUE_ALIASES: Readonly<Record<string, string>> = {
   endpoints: 'pods true',
 };
 
-/** Returns the element of `choices` for which `text` is an alias. */
 export function suggestChoice(text: string, choices: readonly string[]): string | undefined {
   return choices.find((choice) => VALUE_ALIASES[choice]?.split(' ').includes(foldKey(text)));
 }

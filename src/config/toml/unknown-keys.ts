@@ -16,14 +16,12 @@ type KnownTable = {
   readonly isOpen: boolean;
 };
 
-/** A table header that is commented out. */
 export type CommentedHeader = { readonly table: string; readonly line: number };
 
 export type KeyContext = {
   readonly knownTables: KnownTables;
   /** Returns the commented-out headers between a key and its table's header, nearest first. */
   readonly commentedAbove: (path: KeyPath) => readonly CommentedHeader[];
-  /** Whether the value at a path is a table or a list of tables. */
   readonly isTable: (path: KeyPath) => boolean;
 };
 

@@ -9,7 +9,6 @@ export type ManagedNic =
   | {
       readonly manager: 'systemd-networkd';
       readonly nic: string;
-      /** The .network file that applies. */
       readonly file: string;
       /** The settings from that file and its drop-ins, or why they cannot be read. */
       readonly settings: NetworkSettings | string;

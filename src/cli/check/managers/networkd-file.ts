@@ -1,6 +1,5 @@
 /** Parses systemd-networkd's .network files to find out whether it keeps addresses that other programs added. Pure. */
 
-/** A .network file or one of its drop-ins. */
 export type NetworkFile = { readonly path: string; readonly text: string };
 
 /**
@@ -13,7 +12,6 @@ export type NetworkSettings = {
   readonly keeps: KeptAddresses;
   /** The deciding setting and its location, as in `KeepConfiguration=static (/etc/systemd/network/a.network:4)`; undefined if unset. */
   readonly setting: string | undefined;
-  /** True if DHCP is enabled on the NIC. */
   readonly hasDhcp: boolean;
 };
 
