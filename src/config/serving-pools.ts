@@ -18,10 +18,7 @@ export function servingPools({ pools, formerRanges }: PoolsConfig): readonly Poo
   const serving = pools.map((pool) => {
     const former = pool.rules?.isOfHost ? undefined : byPool.get(pool.name);
     if (former === undefined) return pool;
-    return {
-      ...pool,
-      ranges: [...pool.ranges, ...former.map(({ first, last }) => ({ first, last }))],
-    };
+    return { ...pool, ranges: [...pool.ranges, ...former.map(({ first, last }) => ({ first, last }))] };
   });
   cache.set(pools, { formerRanges, serving });
   return serving;

@@ -248,12 +248,7 @@ function describeSpread(
 
 function describeFinalizers({ key, service, foreignFinalizers }: ListedService): readonly Remark[] {
   const [namespace = '', name = ''] = key.split('/');
-  const text = finalizerMessage({
-    namespace,
-    name,
-    deleting: service?.deleting === true,
-    foreignFinalizers,
-  });
+  const text = finalizerMessage({ namespace, name, deleting: service?.deleting === true, foreignFinalizers });
   return text === undefined ? [] : [warning(`${key}: ${inOneLine(text)}`)];
 }
 

@@ -155,14 +155,7 @@ async function readHistory(
     if (!(error instanceof LbdError)) throw error;
     if (response instanceof LbdError) throw response;
     const older = `for events before ${timeText(startMs)}, run as root: journalctl -u lbd`;
-    return {
-      events: inMemory,
-      completeSinceMs: startMs,
-      source: "lbd's memory",
-      document,
-      problem,
-      older,
-    };
+    return { events: inMemory, completeSinceMs: startMs, source: "lbd's memory", document, problem, older };
   }
 }
 

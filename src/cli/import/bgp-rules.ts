@@ -49,13 +49,7 @@ export function advertiseTables(
   inventory: Inventory,
   warnings: ImportWarnings,
 ): readonly AdvertiseTable[] {
-  const base: Rule = {
-    ...inventory,
-    nodes: EVERYTHING,
-    services: EVERYTHING,
-    origins: [],
-    communities: [],
-  };
+  const base: Rule = { ...inventory, nodes: EVERYTHING, services: EVERYTHING, origins: [], communities: [] };
   const withheld = rules.filter(({ isWithheld }) => isWithheld);
   const sizeOf = (list: readonly Rule[]): number =>
     list.reduce((sum, { pools }) => sum + poolLists(pools, inventory).length, 0);
@@ -180,13 +174,7 @@ function mergeWithholding(rules: readonly Rule[], base: Rule, warnings: ImportWa
   const origins = [...new Set(rules.flatMap((rule) => rule.origins))];
   const text = `lbd accepts at most ${MAX_RULES} rules, too few to withhold only its routes: whole pools are withheld`;
   for (const origin of origins) warnings.add(origin, '', text);
-  return {
-    ...base,
-    pools: pools.size > MAX_NAMES ? base.pools : pools,
-    peers,
-    origins,
-    isWithheld: true,
-  };
+  return { ...base, pools: pools.size > MAX_NAMES ? base.pools : pools, peers, origins, isWithheld: true };
 }
 
 /** Splits pool names into `pools` lists that fit one rule each. Undefined stands for all pools. */

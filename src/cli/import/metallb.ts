@@ -53,10 +53,7 @@ type SourceObject = {
 /** A BGP peer, with the name that advertisements use for it and the address families of its session. */
 type Peer = { readonly name: string; readonly families: readonly Family[]; readonly neighbour: Neighbour };
 
-type L2Advert = Announcement & {
-  readonly pools: readonly string[];
-  readonly hasServiceSelectors: boolean;
-};
+type L2Advert = Announcement & { readonly pools: readonly string[]; readonly hasServiceSelectors: boolean };
 
 const LOWEST_PRIORITY = Number.MAX_SAFE_INTEGER;
 const DEFAULT_BFD_MS = 300;

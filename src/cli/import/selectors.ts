@@ -56,12 +56,7 @@ function isSatisfiable(selector: Selector, key: string): boolean {
   return candidates.some((value) => ofKey.every((each) => allows(each, value)));
 }
 
-const NEGATIONS = {
-  In: 'NotIn',
-  NotIn: 'In',
-  Exists: 'DoesNotExist',
-  DoesNotExist: 'Exists',
-} as const;
+const NEGATIONS = { In: 'NotIn', NotIn: 'In', Exists: 'DoesNotExist', DoesNotExist: 'Exists' } as const;
 
 function negate(requirement: Requirement): Requirement {
   return { ...requirement, operator: NEGATIONS[requirement.operator] };

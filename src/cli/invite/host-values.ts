@@ -109,11 +109,7 @@ function guessIp(key: string, ip: Ip, { ownAddresses, ownName }: HostPair): Repl
   const main = ownAddresses.find((each) => each.isMain && familyOf(each.ip) === familyOf(ip));
   if (key !== 'bgp.router_id') return main && guessed(main.ip);
   const hashedId = BigInt(createHash('sha256').update(ownName).digest().readUInt32BE(0) || 1);
-  return {
-    ip: main?.ip ?? ipFromNumber('v4', hashedId),
-    reason: 'each host needs its own',
-    isGuess: false,
-  };
+  return { ip: main?.ip ?? ipFromNumber('v4', hashedId), reason: 'each host needs its own', isGuess: false };
 }
 
 /** Returns all values of the same key: the entries of `bind`, or the `source` of each peer for the same router. */

@@ -19,11 +19,7 @@ const VALID_MINUTES = 10;
 /** Limits the output, so that an attacker who guesses codes cannot flood the terminal. */
 const MAX_FAILURES_SHOWN = 10;
 
-export type InviteOptions = {
-  readonly hosts: number;
-  readonly port: number;
-  readonly print: boolean;
-};
+export type InviteOptions = { readonly hosts: number; readonly port: number; readonly print: boolean };
 
 /**
  * Implements `lbctl invite`: prints a code, then sends the configuration, its secrets and a kubeconfig to hosts that know it. Exits

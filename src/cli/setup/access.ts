@@ -66,14 +66,7 @@ export async function planAccess(
         command: ['lbctl', 'kubeconfig', ...args, ...outputArgs].map(shellQuote).join(' '),
         run: async () => {
           const extra = configMap === undefined ? {} : { configMap };
-          const base = {
-            adminKubeconfig: admin.path,
-            server,
-            leaseNamespace,
-            output,
-            egress,
-            ...extra,
-          };
+          const base = { adminKubeconfig: admin.path, server, leaseNamespace, output, egress, ...extra };
           const quietIo = { ...io, out: () => {} };
           await makeKubeconfig({ ...base, tokenLifetime: TOKEN_LIFETIME, verify: true }, quietIo);
           return `wrote ${output} for ${server}`;

@@ -82,12 +82,7 @@ export function runBoundedSync(
         : undefined;
   if (error !== undefined && cut === undefined) throw spawnError(program, error);
   const errorOutput = stderr.toString('utf8', 0, MAX_STDERR_LENGTH);
-  return outputOf(program, {
-    status,
-    bytes: stdout.subarray(0, maxBytes),
-    complaint: errorOutput,
-    cut,
-  });
+  return outputOf(program, { status, bytes: stdout.subarray(0, maxBytes), complaint: errorOutput, cut });
 }
 
 type ProgramResult = {

@@ -99,12 +99,7 @@ export const HOST_SOURCES: readonly Source[] = [
       ...['MemoryCurrent', 'CPUUsageNSec', 'TasksCurrent', 'ControlGroup', 'CPUWeight', 'IOWeight'],
     ].join()}`,
   ]),
-  {
-    file: 'versions.txt',
-    origin: 'lbctl version, and the system',
-    limits: LIMITS,
-    read: readVersions,
-  },
+  { file: 'versions.txt', origin: 'lbctl version, and the system', limits: LIMITS, read: readVersions },
   fromProgram('links.txt', 'ip', ['-details', '-statistics', 'link', 'show']),
   fromProgram('addresses.txt', 'ip', ['-details', 'address', 'show']),
   fromProgram('routes-v4.txt', 'ip', ['-4', '-details', 'route', 'show', 'table', 'all']),

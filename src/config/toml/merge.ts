@@ -110,11 +110,7 @@ function append(
   const identities = identityOf && new Set(candidates.map((table) => identityOf(target.path, table)));
   const added = incoming.flatMap((value, index) => {
     if (identityOf && candidates.length > 0 && identities?.has(identityOf(target.path, value))) return [];
-    const origin: Source = {
-      kind: 'whole',
-      layer: target.layer,
-      path: [...target.path, index],
-    };
+    const origin: Source = { kind: 'whole', layer: target.layer, path: [...target.path, index] };
     return [{ value, origin }];
   });
   const { layer, path } = source;

@@ -50,10 +50,7 @@ export function networkSettings(files: readonly NetworkFile[]): NetworkSettings 
         legacyKey = withKeeps(keepsByBoolean(value), setting) ?? legacyKey;
     }
   }
-  return {
-    ...(keepKey ?? legacyKey ?? { keeps: 'nothing', setting: undefined }),
-    hasDhcp,
-  };
+  return { ...(keepKey ?? legacyKey ?? { keeps: 'nothing', setting: undefined }), hasDhcp };
 }
 
 /** Returns undefined for an unknown value, which networkd ignores. */
