@@ -147,10 +147,7 @@ function canonicalIp(address: string | undefined): string | undefined {
   return address === undefined ? undefined : (parseIp(address) ?? address.toLowerCase());
 }
 
-/**
- * True if some host is certain to match both filters. An overlap of `a*` and `*b`, or of two selectors, depends on host names and
- * Node labels, so `lbd check` reports it on the host.
- */
+/** True if some host must match both filters. Overlaps that depend on host names or Node labels are left to `lbd check`. */
 function matchSameHost(left: HostFilter, right: HostFilter): boolean {
   if ((left.selector ?? right.selector) !== (right.selector ?? left.selector)) return false;
   if (left.hosts.length === 0 || right.hosts.length === 0) return true;

@@ -116,10 +116,7 @@ function toPool(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
   };
 }
 
-/**
- * Returns a pool's allocation rules, or undefined if it has none. Rules never revoke an assigned VIP. Unordered lists are sorted, so
- * that equivalent pools have equal rules.
- */
+/** Returns a pool's allocation rules, if any. They never revoke a VIP. Lists are sorted, so that equivalent pools compare equal. */
 function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
   const reserved = Object.entries(pool.reserve ?? {})
     .toSorted(([left], [right]) => (left < right ? -1 : 1))

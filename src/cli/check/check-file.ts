@@ -19,10 +19,7 @@ import { plural } from '../render/text.ts';
 import { countRemarks, renderReport } from './check-report.ts';
 import { describeConfig } from './describe-config.ts';
 
-/**
- * `lbctl config check`: validates a file together with its saved ConfigMap, or the one in the file `proposed`. Prints all problems
- * and a summary. The exit status says whether lbd would accept the configuration.
- */
+/** Implements `lbctl config check` for a file and its saved or `proposed` ConfigMap. Fails if lbd would reject them. */
 export async function checkFile(file: string, proposed: string | undefined, io: CliIo): Promise<number> {
   const loaded = await loadAndReport(
     { file, proposed, command: 'lbctl config check' },

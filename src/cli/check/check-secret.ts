@@ -4,10 +4,7 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import { SERVICE_GROUP } from '../../sys/files/group.ts';
 import { error, note, type Remark, unseen, warning } from './check-report.ts';
 
-/**
- * Checks that the daemon can read a secret file. `read` returns the remark for success, and throws like `readSecretFile()`.
- * `serviceGroup` is the daemon's GID, if the group exists.
- */
+/** Checks that the daemon, whose GID is `serviceGroup`, can read a secret file. `read` throws like `readSecretFile()`. */
 export function checkSecret(file: string, serviceGroup: number | undefined, read: () => Remark): Remark {
   try {
     const remark = read();

@@ -15,10 +15,7 @@ import { error, note, type Remark, type Section, unseen, warning } from './check
 
 const MAX_NODE_IPS_SHOWN = 5;
 
-/**
- * Turns the results of the kubeconfig and API server checks into a report section. Pure. A client certificate gets a warning when
- * `lbctl status` would give one, or when it expires within `certificateNoticeMs`.
- */
+/** Describes the kubeconfig and API access. Warns about a client certificate as status does, or within `certificateNoticeMs`. */
 export function describeAccess(
   config: Config,
   report: AccessReport,

@@ -22,10 +22,7 @@ const NO_HOST_FILES = { digest: '', files: [], texts: [] };
 
 type LoadResult = Result<ParsedFiles, readonly ConfigProblem[]>;
 
-/**
- * Loads a YAML or JSON manifest, or a bare `lbd.toml`, merged with the `host` files if there are any. `command` is the user's
- * command, for hints. Rejects with `cli.bad-config-map` if the file is unreadable.
- */
+/** Loads a manifest or a bare `lbd.toml`, merged with the `host` files if any. Rejects with `cli.bad-config-map` if unreadable. */
 export async function loadProposedConfigMap(
   path: string,
   host: ParsedFiles | undefined,

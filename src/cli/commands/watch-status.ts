@@ -20,10 +20,7 @@ type Poll =
 /** Wait at least this multiple of the last response time between polls: building a large status blocks the daemon. */
 const BACKOFF_FACTOR = 4;
 
-/**
- * Implements `lbctl status --watch`: redraws in place on a terminal, and otherwise prints only on changes. It keeps polling while the
- * daemon is down, until `signal` aborts or the process exits.
- */
+/** Implements `lbctl status --watch`: redraws a terminal, or else prints changes. Polls until aborted, even while lbd is down. */
 export async function watchStatus(
   socket: string,
   options: WatchOptions,

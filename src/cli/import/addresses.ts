@@ -98,10 +98,7 @@ export function aggregateOf(addresses: readonly string[], lengths: Aggregate): A
   return v4 === undefined && v6 === undefined ? undefined : { v4, v6 };
 }
 
-/**
- * Removes overlaps and duplicate names between pools, which lbd rejects. Pools for named namespaces keep a shared address first, then
- * pools with selectors, then the rest.
- */
+/** Removes overlaps and duplicate names, which lbd rejects. Pools for named namespaces win, then those with selectors. */
 export function separatePools(pools: readonly PoolTable[], warnings: ImportWarnings): readonly PoolTable[] {
   const usedAddresses = new AddressSet();
   const names = new Set<string>();

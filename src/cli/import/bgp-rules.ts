@@ -75,10 +75,7 @@ export function advertiseTables(
   return Object.values(last).every((value) => value === undefined) ? tables.slice(0, -1) : tables;
 }
 
-/**
- * Returns the rule that replaces a skipped advertisement. Its communities, such as no-export, may restrict routes that other
- * advertisements also match, so those routes must be withheld.
- */
+/** Withholds the routes of a skipped advertisement, because others could send them without its communities, such as no-export. */
 export function withholdingRulesFor(rule: Rule, mayRestrict = rule.communities.length > 0): readonly Rule[] {
   return mayRestrict ? [{ ...rule, isWithheld: true }] : [];
 }

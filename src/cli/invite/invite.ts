@@ -21,10 +21,7 @@ const MAX_FAILURES_SHOWN = 10;
 
 export type InviteOptions = { readonly hosts: number; readonly port: number; readonly print: boolean };
 
-/**
- * Implements `lbctl invite`: prints a code, then sends the configuration, its secrets and a kubeconfig to hosts that know it. Exits
- * once all have joined, or after ten minutes with a failure status.
- */
+/** Implements `lbctl invite`: sends the configuration, secrets and a kubeconfig to hosts that enter its code within ten minutes. */
 export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): Promise<number> {
   requireRoot();
   const loaded = loadShareableConfig();

@@ -8,10 +8,7 @@ import type { CliIo } from '../cli-io.ts';
 import { fetchStatus } from '../control-client.ts';
 import { printable } from '../render/text.ts';
 
-/**
- * Stops `lbctl setup` from creating a second gossip cluster: hosts with different keys cannot communicate, and would compete for the
- * same VIPs. A running lbd is detected by the allocator Lease.
- */
+/** Stops `lbctl setup` from creating a second gossip cluster, which would compete for the same VIPs. Checks the allocator Lease. */
 
 /** The holder renews the Lease every 4 s. */
 const POLLING = { watchMs: 6_000, everyMs: 500 };

@@ -8,10 +8,7 @@ import { formatValue, type KeyPath } from '../problem.ts';
 import { schemaAt } from '../schema/tables.ts';
 import { suggestChoice } from './other-names.ts';
 
-/**
- * Suggests a valid replacement for a rejected value, in TOML notation: `["eth0"]` for "eth0", `true` for "yes", `"30s"` for 30.
- * `choices` lists the allowed strings if the key is an enum.
- */
+/** Suggests valid TOML for a rejected value, such as `true` for "yes" or `"30s"` for 30. `choices` lists an enum's values. */
 export function correctionOf(
   path: KeyPath,
   value: unknown,

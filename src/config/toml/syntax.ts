@@ -14,10 +14,7 @@ export type SyntaxProblem = {
   readonly message: string;
 };
 
-/**
- * Parses TOML 1.1 and trims all strings. Dates and times become null, because no key accepts them and the toml package would return
- * them as strings, or as Dates that look like tables.
- */
+/** Parses TOML 1.1 and trims strings. Dates become null: no key accepts them, and they would look like strings or tables. */
 export function parseToml(text: string): Result<TomlTable, SyntaxProblem> {
   try {
     return ok(trimStrings(parse(text, { useTemporal: true, temporal: DATES_AS_NULL })) as TomlTable);

@@ -87,9 +87,7 @@ function describeCause(setting: string | undefined, keeps: KeptAddresses, lifeti
   return `whose ${setting} keeps only the addresses that it configured`;
 }
 
-/**
- * Returns the narrowest `KeepConfiguration=` value that keeps the VIPs and all that is kept now. `dynamic` needs systemd 257, so use `dhcp`.
- */
+/** Returns the narrowest `KeepConfiguration=` that also keeps the VIPs. Uses `dhcp`, because `dynamic` needs systemd 257. */
 function keepConfigurationValue(keeps: KeptAddresses, vipKind: 'static' | 'dynamic'): string {
   if (keeps !== 'nothing') return 'yes';
   return vipKind === 'dynamic' ? 'dhcp' : 'static';
