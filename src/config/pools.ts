@@ -103,9 +103,8 @@ function overlapErrors(
   const problems: PoolProblem[] = [];
   let furthest: RangeEntry | undefined;
   for (const entry of entries.toSorted((left, right) => compareIps(left.range.first, right.range.first))) {
-    if (furthest !== undefined && rangesOverlap(furthest.range, entry.range)) {
+    if (furthest !== undefined && rangesOverlap(furthest.range, entry.range))
       problems.push(overlapError(furthest, entry, pools, locations));
-    }
     if (furthest === undefined || compareIps(entry.range.last, furthest.range.last) > 0) furthest = entry;
   }
   return problems;

@@ -114,9 +114,8 @@ function describeSelectedNics(
   defaults: DefaultRoutes,
   routes: readonly KernelRoute[],
 ): readonly Remark[] {
-  if (host.nics.length === 0) {
+  if (host.nics.length === 0)
     return [error('No NIC can carry layer 2 VIPs: this host has no Ethernet NIC with ARP.')];
-  }
   const hasNicRules = config.local.interfaces.length > 0;
   return host.nics.flatMap((nic) => {
     const families = FAMILIES.filter((family) => host.selected[family].has(nic.ifIndex));

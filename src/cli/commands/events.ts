@@ -60,9 +60,8 @@ export async function showEvents(
     const { host, start } = document ?? {};
     io.out(jsonText({ version: 1, host, start, older, events: events.map(toJson) }));
   } else print(events);
-  if (events.length === 0 && !json && !follow) {
+  if (events.length === 0 && !json && !follow)
     io.out(`no events${scopeText(scope)} since ${timeText(completeSinceMs)} (searched ${source})\n`);
-  }
   if (problem !== undefined) io.err(`lbctl: ${problem}\n`);
   // Print the hint about older events last, where it is noticed. With `--follow`, use stderr to keep the JSON lines parseable.
   if (older !== undefined && !json && !follow) io.out(`${older}\n`);

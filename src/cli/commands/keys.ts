@@ -52,9 +52,8 @@ export async function addKeys(file: string, from: string | undefined, io: CliIo)
   const existing = loadKeyFile(file);
   const newKeys = from === undefined ? [newKey()] : await keysFrom(from);
   const added = newKeys.filter(({ id }) => !existing.some((key) => key.id === id));
-  if (added.length === 0) {
+  if (added.length === 0)
     throw new LbdError('cli.key-known', `${file}: key ${idsOf(newKeys)} is already in the file`);
-  }
   const text = readKeyFile(file);
   const newline = text === '' || text.endsWith('\n') ? '' : '\n';
   await rewrite(file, `${text}${newline}${added.map((key) => `${keyText(key)}\n`).join('')}`);

@@ -50,9 +50,8 @@ export function passwordFile(fields: Fields, key: string, peer: string): string 
 export function holdTime(fields: Fields, key: string): string | undefined {
   const text = fields.text(key);
   const ms = text === undefined ? undefined : durationMs(text);
-  if (text === undefined || (ms !== undefined && ms >= MIN_HOLD_MS && ms <= MAX_HOLD_MS)) {
+  if (text === undefined || (ms !== undefined && ms >= MIN_HOLD_MS && ms <= MAX_HOLD_MS))
     return ms === undefined ? undefined : formatFineDuration(Math.floor(ms / 1_000) * 1_000);
-  }
   fields.warn(key, 'expected 3 to 65535 seconds; in lbd 9s apply');
   return undefined;
 }

@@ -50,9 +50,8 @@ export class ImportWarnings {
 
   /** Returns all warnings, grouped by resource. Call this once, after the conversion. */
   all(): readonly ImportWarning[] {
-    for (const fields of this.#fields) {
+    for (const fields of this.#fields)
       for (const field of fields.unread()) this.add(fields.resource, field, UNKNOWN_FIELD);
-    }
     const byResource = Map.groupBy(this.#warnings.values(), ({ resource }) => resource);
     const resources = new Set([...this.#fields.map(({ resource }) => resource), ...byResource.keys()]);
     return [...resources].flatMap((resource) => byResource.get(resource) ?? []);

@@ -78,9 +78,8 @@ type InheritedFields = { readonly apiVersion?: unknown; readonly kind?: string }
 function objectsIn(value: unknown, inherited: InheritedFields): readonly unknown[] {
   if (!isMapping(value)) return [value];
   const { kind, apiVersion, items } = value;
-  if (typeof kind !== 'string' || !kind.endsWith('List') || !Array.isArray(items)) {
+  if (typeof kind !== 'string' || !kind.endsWith('List') || !Array.isArray(items))
     return [{ ...inherited, ...value }];
-  }
   const element = kind === 'List' ? {} : { apiVersion, kind: kind.slice(0, -'List'.length) };
   return items.flatMap((item) => objectsIn(item, element));
 }

@@ -80,9 +80,8 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
 /** Loads the configuration to share. Throws if it is invalid or lacks `[gossip]`. */
 function loadShareableConfig(): LoadedFiles {
   const loaded = loadConfig(DEFAULT_CONFIG_FILE);
-  if (!loaded.ok) {
+  if (!loaded.ok)
     throw new LbdError('invite.configuration', `${DEFAULT_CONFIG_FILE} has errors; see "lbctl check"`);
-  }
   if (loaded.value.config.gossip !== undefined) return loaded.value;
   const reason = 'a second host would announce the same VIPs';
   const message = `${DEFAULT_CONFIG_FILE} has no [gossip] table, so ${reason}; "lbctl setup" adds it`;

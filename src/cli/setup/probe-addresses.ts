@@ -33,9 +33,8 @@ export async function probeForFreeIps(nic: Nic, ips: readonly Ip[]): Promise<rea
   const advance = (now = bootTimeMs()) => {
     const frames = probing.advance(now).frames.map(({ ip }) => probeFrame(mac, ip));
     const { error } = wire.send(ifIndex, frames);
-    if (error !== undefined) {
+    if (error !== undefined)
       return reject(new LbdError('setup.wire', `cannot probe for free addresses on ${nic.name}: ${error}`));
-    }
     if (probing.isBusy) timer.set(probing.deadline());
     else resolve(ips.filter((ip) => probing.resultOf(ip, now)?.kind === 'silent'));
   };

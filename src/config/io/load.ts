@@ -163,9 +163,8 @@ function listDropIns(directory: string): Result<readonly string[], string> {
   }
   // Sort by code unit, so that the order is the same on every host and in every locale.
   const dropIns = names.filter(isDropIn).sort();
-  if (dropIns.length > MAX_DROP_INS) {
+  if (dropIns.length > MAX_DROP_INS)
     return fail(`expected at most ${MAX_DROP_INS} drop-ins, got ${dropIns.length}`);
-  }
   return ok(dropIns.map((name) => join(directory, name)));
 }
 
@@ -173,9 +172,7 @@ type FileContent = ConfigText & { readonly bytes: Uint8Array };
 
 function digestOf([main, ...dropIns]: readonly FileContent[]): string {
   const hash = createHash('sha256').update(main?.bytes ?? '');
-  for (const { file, bytes } of dropIns) {
-    hash.update(`\0${basename(file)}\0${bytes.length}\0`).update(bytes);
-  }
+  for (const { file, bytes } of dropIns) hash.update(`\0${basename(file)}\0${bytes.length}\0`).update(bytes);
   return hash.digest('hex').slice(0, 12);
 }
 

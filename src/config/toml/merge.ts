@@ -88,9 +88,8 @@ function mergeValue(
 ): Merged {
   if (existing !== undefined && options.depth > 0) {
     if (isTable(existing.value) && isTable(incoming)) return mergeTable(existing, incoming, target, options);
-    if (isArrayOfTables(existing.value) && isArrayOfTables(incoming)) {
+    if (isArrayOfTables(existing.value) && isArrayOfTables(incoming))
       return append(existing, existing.value, incoming, target, options);
-    }
   }
   return { value: incoming, source: { kind: 'whole', ...target } };
 }

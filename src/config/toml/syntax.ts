@@ -53,9 +53,8 @@ type Expectation = { readonly type: string; readonly text?: string };
 
 function describeFailure(text: string, thrown: unknown): SyntaxProblem {
   const error = thrown as TomlError;
-  if (error.location === undefined || error.expected === undefined) {
+  if (error.location === undefined || error.expected === undefined)
     return { line: error.line, column: error.column, message: describeSemanticError(error, text) };
-  }
   const { offset } = error.location.start;
   const expected = describeExpectations(error.expected, text, offset);
   // Look for typographic lookalikes in the whole line: the parser notices a wrong closing quote only at the end of the line.
@@ -145,9 +144,8 @@ function quoteUnlessSecret(linePrefix: string, token: string): string {
 /** Describes in plain English what the parser expected. The grammar only lists every character that could follow. */
 function describeExpectations(expected: readonly Expectation[], text: string, offset: number): string {
   const literals = new Set(expected.flatMap((one) => (one.type === 'literal' ? [one.text ?? ''] : [])));
-  if (literals.has('true') && literals.has('{')) {
+  if (literals.has('true') && literals.has('{'))
     return literals.has(']') ? 'a value or "]"' : 'a value (text needs quotes)';
-  }
   if (literals.has('=')) return '"=" and a value after the key';
   const isInString = literals.has('\\') || literals.has("'''") || (literals.size === 1 && literals.has("'"));
   if (isInString) return 'the closing quote of the text before';

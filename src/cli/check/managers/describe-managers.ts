@@ -55,14 +55,12 @@ function describeNetworkd(
   lifetimeMs: number,
 ): readonly Remark[] {
   const managedText = `${nic} is managed by systemd-networkd with ${file}`;
-  if (typeof settings === 'string') {
+  if (typeof settings === 'string')
     return [unseen(`whether ${nic}, managed by systemd-networkd with ${file}, keeps VIPs: ${settings}.`)];
-  }
   const { keeps, setting, hasDhcp } = settings;
   const vipKind = lifetimeMs > 0 ? 'dynamic' : 'static';
-  if (setting !== undefined && (keeps === vipKind || keeps === 'everything')) {
+  if (setting !== undefined && (keeps === vipKind || keeps === 'everything'))
     return [note(`${managedText}. It keeps VIPs, because of ${setting}.`)];
-  }
   const value = keepConfigurationValue(keeps, vipKind);
   const keepsExpiredLease = value !== 'static' && hasDhcp;
   const netplanSuffix = basename(file).includes('netplan-') ? ', and at each "netplan apply"' : '';
