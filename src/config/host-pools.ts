@@ -45,6 +45,8 @@ function isHostPartRange(text: string): boolean {
 export function hostPoolProblems(pools: unknown, { key, locationOf }: Locations): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   const firstHostPool = pools.findIndex(isHostPool);
+  const duplicateText = () =>
+    `expected "host" in one pool, got it in ${key(['pool', firstHostPool])} on ${locationOf(['pool', firstHostPool])} too`;
   return pools.flatMap((pool: unknown, index): readonly PoolProblem[] => {
     const error = (name: string, message: string): PoolProblem => {
       return { severity: 'error', path: ['pool', index, name], message };
@@ -60,14 +62,7 @@ export function hostPoolProblems(pools: unknown, { key, locationOf }: Locations)
       ...(otherRanges.length === 0
         ? []
         : [error('addresses', `expected "host" alone, got ${formatValue(otherRanges[0])} as well`)]),
-      ...(index === firstHostPool
-        ? []
-        : [
-            error(
-              'addresses',
-              `expected "host" in one pool, got it in ${key(['pool', firstHostPool])} on ${locationOf(['pool', firstHostPool])} too`,
-            ),
-          ]),
+      ...(index === firstHostPool ? [] : [error('addresses', duplicateText())]),
       ...KEYS_INVALID_IN_HOST_POOL.filter((name) => field(pool, name) !== undefined).map((name) =>
         error(name, `expected no ${name} with addresses = ["host"], which uses the host's own address`),
       ),

@@ -107,20 +107,8 @@ function certificateRemarks(
   const remedy =
     'with kubeadm, add it to apiServer.certSANs and run "kubeadm init phase certs apiserver --config kubeadm.yaml" ' +
     '(see docs/control-plane.md)';
-  return [
-    ...(uncoveredIps.length === 0
-      ? []
-      : [
-          warning(
-            `${name}: the certificate at ${check.text} is not valid for ${uncoveredIps.join(' and ')}: ${remedy}.`,
-          ),
-        ]),
-    ...(expiry === undefined
-      ? []
-      : [
-          warning(
-            `${name}: the certificate at ${check.text} ${expiry}: with kubeadm, run "kubeadm certs renew apiserver".`,
-          ),
-        ]),
-  ];
+  const problems: string[] = [];
+  if (uncoveredIps.length > 0) problems.push(`is not valid for ${uncoveredIps.join(' and ')}: ${remedy}`);
+  if (expiry !== undefined) problems.push(`${expiry}: with kubeadm, run "kubeadm certs renew apiserver"`);
+  return problems.map((problem) => warning(`${name}: the certificate at ${check.text} ${problem}.`));
 }

@@ -186,14 +186,8 @@ export function describeProtectedIps(
   const remarks = poolUsages.flatMap(({ name, blocked }: Pick<PoolUsage, 'name' | 'blocked'>) => {
     const shown = blocked.slice(0, MAX_PROTECTED_SHOWN).map(({ reason }) => warning(`${name}: ${reason}.`));
     const excess = blocked.length - shown.length;
-    return excess > 0
-      ? [
-          ...shown,
-          warning(
-            `${name}: ${excess} more ${excess === 1 ? 'address is' : 'addresses are'} used by the infrastructure.`,
-          ),
-        ]
-      : shown;
+    if (excess === 0) return shown;
+    return [...shown, warning(`${name}: ${moreAddresses(excess)} used by the infrastructure.`)];
   });
   const effect = note('lbd does not allocate these addresses. To remove them from the pool, use `exclude`.');
   return { title: 'Infrastructure addresses', remarks: remarks.length === 0 ? [] : [...remarks, effect] };
@@ -240,10 +234,12 @@ function describePool(pool: PoolConfig, host: HostView, routing: Routing): reado
       ? [warning(`${pool.name}: this host currently has no IPv6 prefix, so the pool has no IPv6 addresses.`)]
       : []),
     ...shown,
-    ...(excess > 0
-      ? [note(`${pool.name}: ${excess} more ${excess === 1 ? 'address is' : 'addresses are'} skipped.`)]
-      : []),
+    ...(excess > 0 ? [note(`${pool.name}: ${moreAddresses(excess)} skipped.`)] : []),
   ];
+}
+
+function moreAddresses(count: number): string {
+  return `${count} more ${count === 1 ? 'address is' : 'addresses are'}`;
 }
 
 function describeRange(text: string, parts: readonly RangePart[], routing: Routing): Remark {

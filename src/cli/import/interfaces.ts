@@ -35,15 +35,9 @@ function sequenceToGlobs(sequence: Sequence, isBrief: boolean): Patterns | undef
   if (!inner.every((each) => typeof each === 'object')) return undefined;
   const [prefix, suffix] = [sequence[0] === '^' ? '' : '*', sequence.at(-1) === '$' ? '' : '*'];
   // Drop repeated atoms at an unanchored end, where `*` covers them anyway.
-  const atoms = inner.slice(
-    prefix === ''
-      ? 0
-      : Math.max(
-          0,
-          inner.findIndex(({ repeats }) => !repeats),
-        ),
-    suffix === '' ? inner.length : inner.findLastIndex(({ repeats }) => !repeats) + 1,
-  );
+  const firstFixed = inner.findIndex(({ repeats }) => !repeats);
+  const lastFixed = inner.findLastIndex(({ repeats }) => !repeats);
+  const atoms = inner.slice(prefix ? Math.max(0, firstFixed) : 0, suffix ? lastFixed + 1 : inner.length);
   const exact = atoms.map(({ characters, repeats }) =>
     characters === 'any' ? [repeats ? '*' : '?'] : characters,
   );

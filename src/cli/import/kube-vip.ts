@@ -88,17 +88,9 @@ function poolTable(data: Fields, name: string): readonly PoolTable[] {
     data.warn(key, message);
     return [];
   }
-  const addresses = distinctEntries(
-    entriesOf(
-      data,
-      key,
-      // Ignore a trailing comma.
-      text
-        .replace(/,\s*$/, '')
-        .split(',')
-        .map((entry) => entry.trim()),
-    ),
-  );
+  const entries = text.replace(/,\s*$/, '').split(',');
+  const trimmed = entries.map((entry) => entry.trim());
+  const addresses = distinctEntries(entriesOf(data, key, trimmed));
   if (addresses.length === 0) return [];
   const edgeIps = addresses.filter((entry) => !entry.includes(':')).flatMap(networkAndBroadcastOf);
   const exclude = data.flag('skip-end-ips-in-cidr') ? edgeIps : [];

@@ -46,12 +46,8 @@ export function renderConfigMap(title: string, tables: Tables): string {
 }
 
 function indentLines(text: string, prefix: string): readonly string[] {
-  return text === ''
-    ? []
-    : text
-        .trimEnd()
-        .split('\n')
-        .map((line) => `${prefix}${line}`.trimEnd());
+  const lines = text === '' ? [] : text.trimEnd().split('\n');
+  return lines.map((line) => `${prefix}${line}`.trimEnd());
 }
 
 type Table = Readonly<Record<string, unknown>> & { readonly origin?: string };
@@ -60,10 +56,8 @@ type Table = Readonly<Record<string, unknown>> & { readonly origin?: string };
 function renderTable(header: string, table: Table | undefined): readonly (readonly string[])[] {
   const { origin, ...values } = table ?? {};
   const setEntries = Object.entries(values).filter(([, value]) => value !== undefined);
-  const [nestedTables, ownKeys] = [
-    setEntries.filter(([, value]) => isMapping(value)),
-    setEntries.filter(([, value]) => !isMapping(value)),
-  ];
+  const nestedTables = setEntries.filter(([, value]) => isMapping(value));
+  const ownKeys = setEntries.filter(([, value]) => !isMapping(value));
   if (setEntries.length === 0) return [];
   const name = header.replaceAll(/[[\]]/g, '');
   return [
