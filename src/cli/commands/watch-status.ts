@@ -13,9 +13,9 @@ export type WatchOptions = StatusOptions & { readonly intervalMs: number };
 
 /** The result of one status request. `atMs` is wall-clock time. */
 type Poll =
-  | { readonly kind: 'answer'; readonly atMs: number; readonly status: AnyVersionStatus }
+  | { readonly kind: 'status'; readonly atMs: number; readonly status: AnyVersionStatus }
   /** `sinceMs` is the time of the last response, or of the first request. */
-  | { readonly kind: 'silence'; readonly atMs: number; readonly sinceMs: number; readonly error: LbdError };
+  | { readonly kind: 'error'; readonly atMs: number; readonly sinceMs: number; readonly error: LbdError };
 
 /** Wait at least this multiple of the last response time between polls: building a large status blocks the daemon. */
 const BACKOFF_FACTOR = 4;
@@ -38,10 +38,10 @@ export async function watchStatus(
   while (signal?.aborted !== true) {
     const requestedAt = performance.now();
     const poll = await pollStatus(socket, namespace, lastResponseMs);
-    const tookMs = poll.kind === 'answer' ? performance.now() - requestedAt : 0;
+    const tookMs = poll.kind === 'status' ? performance.now() - requestedAt : 0;
     // Exit on a permission error, unless an earlier poll succeeded: a restarting daemon's socket may briefly deny all users.
-    if (poll.kind === 'silence' && poll.error.code === 'control.denied' && !hasResponded) throw poll.error;
-    if (poll.kind === 'answer') {
+    if (poll.kind === 'error' && poll.error.code === 'control.denied' && !hasResponded) throw poll.error;
+    if (poll.kind === 'status') {
       lastResponseMs = poll.atMs;
       hasResponded = true;
     }
@@ -55,20 +55,20 @@ export async function watchStatus(
 async function pollStatus(socket: string, namespace: string | undefined, sinceMs: number): Promise<Poll> {
   try {
     const status = await fetchStatusIn(socket, namespace);
-    return { kind: 'answer', atMs: Date.now(), status };
+    return { kind: 'status', atMs: Date.now(), status };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;
-    return { kind: 'silence', atMs: Date.now(), sinceMs, error };
+    return { kind: 'error', atMs: Date.now(), sinceMs, error };
   }
 }
 
 function jsonView(io: CliIo): (poll: Poll) => void {
   let lastKey: string | undefined;
   return (poll) => {
-    const text = poll.kind === 'silence' ? poll.error.code : keyOf(poll.status);
+    const text = poll.kind === 'error' ? poll.error.code : keyOf(poll.status);
     if (text === lastKey) return;
     lastKey = text;
-    if (poll.kind === 'silence') io.err(`lbctl: ${noResponseText(poll)}\n`);
+    if (poll.kind === 'error') io.err(`lbctl: ${noResponseText(poll)}\n`);
     else io.out(jsonText(poll.status, 0));
   };
 }
@@ -87,14 +87,14 @@ function logView(io: CliIo, verbose: boolean): (poll: Poll) => void {
   let lastKey: string | undefined;
   return (poll) => {
     const text =
-      poll.kind === 'silence'
+      poll.kind === 'error'
         ? poll.error.code
         : renderStatus(asStatusDocument(poll.status), plainPaint, { verbose });
     const key = maskDurations(text);
     if (key === lastKey) return;
     const separator = lastKey === undefined ? '' : '\n';
     lastKey = key;
-    const body = poll.kind === 'silence' ? `${noResponseText(poll)}\n` : text;
+    const body = poll.kind === 'error' ? `${noResponseText(poll)}\n` : text;
     io.out(`${separator}${formatDay(poll.atMs)} ${formatClock(poll.atMs)}\n${body}`);
   };
 }
@@ -121,9 +121,9 @@ function ttyView(io: CliIo, { all, verbose = false, intervalMs }: WatchOptions):
       verbose,
       ...(!all && { rows: height - usedRows }),
     });
-    if (poll.kind === 'answer') lastStatus = asStatusDocument(poll.status);
+    if (poll.kind === 'status') lastStatus = asStatusDocument(poll.status);
     const lines =
-      poll.kind === 'silence'
+      poll.kind === 'error'
         ? errorFrame(poll, lastStatus, paint, viewport)
         : liveFrame(asStatusDocument(poll.status), changes, poll.atMs, paint, viewport(0));
     const footer = paint('dim', `${NO_MARK}${formatClock(poll.atMs)}, ${legend}`);
@@ -152,7 +152,7 @@ function liveFrame(
 
 /** Renders the frame for an unresponsive daemon. The last known status is dimmed, so that it does not look current. */
 function errorFrame(
-  poll: Extract<Poll, { kind: 'silence' }>,
+  poll: Extract<Poll, { kind: 'error' }>,
   lastStatus: StatusDocument | undefined,
   paint: Paint,
   viewport: (usedRows: number) => View,
@@ -166,7 +166,7 @@ function errorFrame(
   return [...header, ...staleLines.map((line) => paint('dim', `${NO_MARK}${line}`))];
 }
 
-function noResponseText({ atMs, sinceMs, error }: Extract<Poll, { kind: 'silence' }>): string {
+function noResponseText({ atMs, sinceMs, error }: Extract<Poll, { kind: 'error' }>): string {
   const cause = printable(errorText(error));
   return `no response since ${formatClock(sinceMs)}, for ${formatAge(atMs - sinceMs)}: ${cause}`;
 }
