@@ -11,7 +11,19 @@ import { NO_RELEASED, OLDER_RELEASES } from '../../support/released.ts';
 import { loadReleased } from '../released/releases.ts';
 
 type States = readonly (readonly [string, AddressCheckState])[];
-type Encode = (states: States, spread?: SpreadState, egress?: EgressState) => readonly number[];
+type Encode = (states: States, spread?: object, egress?: object) => readonly number[];
+
+// The release has other names for these fields.
+const releasedSpread = (state: SpreadState) => ({
+  ...state,
+  triedBy: state.verifiedOwners,
+  blockedBy: state.blockedOwners,
+});
+const releasedEgress = (state: EgressState) => ({
+  ...state,
+  known: state.ackedTexts,
+  hasLeaving: state.hasEgressPods,
+});
 
 const upTo = <Item>(max: number, item: (index: number) => Item) =>
   fc.nat(max).map((length) => Array.from({ length }, (_, index) => item(index)));
@@ -52,7 +64,10 @@ test('a host advertises the same tags as the release 4329bb10, also when they do
   fc.assert(
     fc.property(states, optional(spread), optional(egress), (ofAddresses, ofSpread, ofEgress) => {
       const tags = advertisedStates(ofAddresses, spreadTags(ofSpread), egressTags(ofEgress));
-      assert.deepEqual(tags, released(ofAddresses, ofSpread, ofEgress));
+      assert.deepEqual(
+        tags,
+        released(ofAddresses, ofSpread && releasedSpread(ofSpread), ofEgress && releasedEgress(ofEgress)),
+      );
       sizes.add(tags.length);
     }),
     { numRuns: 2_000 },
