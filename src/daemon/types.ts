@@ -65,7 +65,7 @@ export type StatusDocument = {
   /** LoadBalancer Services that lbd does not manage; absent if none. The list may be truncated, `count` is not. */
   readonly leftAlone?: {
     readonly count: number;
-    readonly services: readonly (LeftAloneStatus & { readonly name: string })[];
+    readonly services: readonly (UnmanagedStatus & { readonly name: string })[];
   };
   readonly addresses: readonly AddressStatus[];
   /** The dummy interface that holds routed VIPs. Older versions omit it. */
@@ -92,7 +92,7 @@ export type ConfigMapStatus = {
   readonly rolledBack?: string;
 };
 
-export type LeftAloneWords = {
+export type Advice = {
   readonly reason: string;
   /** What the operator should do. If there is a `command`, this text introduces it. */
   readonly advice: string;
@@ -100,7 +100,7 @@ export type LeftAloneWords = {
   readonly command?: string;
 };
 
-export type LeftAloneStatus = LeftAloneWords & Pick<LeftAlone, 'cause'>;
+export type UnmanagedStatus = Advice & Pick<LeftAlone, 'cause'>;
 
 export type ServiceStatus = {
   readonly name: string;
@@ -118,13 +118,13 @@ export type ServiceStatus = {
 };
 
 /** Older versions omit `families`. */
-export type PoolStatus = PoolUsage & { readonly families?: readonly FamilyFigures[] };
+export type PoolStatus = PoolUsage & { readonly families?: readonly FamilyCounts[] };
 
 /**
  * A pool's IPs of one family, counted by state. The remainder is excluded by the pool's rules. Sizes are decimal strings, because
  * they can exceed the exact range of a float.
  */
-export type FamilyFigures = Readonly<Record<PoolAddressStatus['state'], number>> & {
+export type FamilyCounts = Readonly<Record<PoolAddressStatus['state'], number>> & {
   readonly family: Family;
   readonly size: string;
   readonly free: string;
@@ -147,7 +147,7 @@ export type PoolsDocument = {
     /** The pool's external IPAM, and how long ago this host read it. Only the allocator reads it. */
     readonly register?: { readonly name: string; readonly readAgoMs?: number };
     /** One entry per IP family of the pool, IPv4 first. */
-    readonly families: readonly FamilyFigures[];
+    readonly families: readonly FamilyCounts[];
   }[];
   /** Up to 1,000 IPs that are not free, those without a Service first. Only with `?name=`. */
   readonly addresses?: readonly PoolAddressStatus[];
@@ -280,7 +280,7 @@ export type ElectionOverview = {
   readonly healthScore: number;
   readonly segments: readonly SegmentStatus[];
   /** Subnets of this host in which it takes no VIPs; undefined if there are none. */
-  readonly absent?: readonly AbsentSubnet[] | undefined;
+  readonly absent?: readonly UnusedSubnet[] | undefined;
   readonly members: readonly MemberStatus[];
   /** Members that were removed within the last day; absent if there are none. */
   readonly removed?: readonly string[];
@@ -291,9 +291,9 @@ export type ElectionOverview = {
   /** The length of a recent stall of this process; absent if too short to explain a timeout. */
   readonly pausedMs?: number | undefined;
   /** Senders whose packets this host recently rejected, with the reason; absent if none. */
-  readonly refusedLately?: readonly RefusedSender[] | undefined;
+  readonly refusedLately?: readonly RejectedSender[] | undefined;
   /** Hosts that reject this host's gossip key; absent if none. */
-  readonly refusedBy?: readonly RefusedSender[] | undefined;
+  readonly refusedBy?: readonly RejectedSender[] | undefined;
   readonly traffic: {
     readonly sent: number;
     readonly sentBytes: number;
@@ -304,7 +304,7 @@ export type ElectionOverview = {
   };
 };
 
-export type RefusedSender = {
+export type RejectedSender = {
   readonly why: string;
   /** The sender's IP. */
   readonly from: string;
@@ -312,7 +312,7 @@ export type RefusedSender = {
   readonly member?: string;
 };
 
-export type AbsentSubnet = {
+export type UnusedSubnet = {
   readonly subnet: string;
   /** This host's IP in the subnet. */
   readonly ip: Ip;
@@ -386,11 +386,11 @@ export type OwnerStatus = {
   /** For an active-active VIP (`[local] spread`): how many hosts besides the owner serve its connections. */
   readonly otherSharers?: number;
   /** The measured distribution of an active-active VIP. Only on its owner, and only if it had connections. */
-  readonly measured?: MeasuredStatus;
+  readonly measured?: MeasuredShares;
 };
 
 /** Recent TCP connections to an active-active VIP, as counted by the owner's kernel. */
-export type MeasuredStatus = {
+export type MeasuredShares = {
   readonly connections: number;
   readonly forMs: number;
   /** Each host's actual and planned share, from 0 to 1. Empty without connections. */
@@ -449,9 +449,9 @@ export type Explanation = {
     readonly isIdle?: ServiceStatus['isIdle'];
     readonly isLeftToOthers?: ServiceStatus['isLeftToOthers'];
     /** Why lbd does not manage this LoadBalancer Service; absent if it does. */
-    readonly leftAlone?: LeftAloneStatus;
+    readonly leftAlone?: UnmanagedStatus;
     /** Advice on a finalizer that another load balancer left on the Service, if there is one. */
-    readonly finalizer?: LeftAloneWords;
+    readonly finalizer?: Advice;
     /** The Service's ports and endpoints. Absent until the endpoints are listed, and in older versions. */
     readonly traffic?: ServiceTraffic;
     /** Only for an `[[address]]` with a health check. */
@@ -593,7 +593,7 @@ export type SpreadStatus = {
   /** Why the owner serves all connections alone; absent if it distributes them. */
   readonly obstacle?: string;
   /** The measured distribution. Only on the owner. */
-  readonly measured?: MeasuredStatus;
+  readonly measured?: MeasuredShares;
   readonly hosts: readonly {
     readonly name: string;
     /** The host's planned share of new connections, from 0 to 1. */

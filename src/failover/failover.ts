@@ -6,17 +6,17 @@ import type { MemberName, ReplyEvidence, SegmentKey } from '../election/types.ts
 import { MAX_CONFLICTS } from '../election/wire/member-tags.ts';
 import { type SilenceReport, VERIFICATION_OFF } from '../election/wire/silence-tags.ts';
 import type {
-  AddressOperation,
   Frame,
   HostEvent,
   Layer2Settings,
   Effect as LocalEffect,
   Event as LocalEvent,
-  OperationResult,
+  VipOutcome,
+  VipRequest,
 } from '../iface/layer2/layer2-types.ts';
 import { Layer2Vips } from '../iface/layer2/layer2-vips.ts';
 import { type Machine, Reachability } from '../iface/probing/reachability.ts';
-import { OperationQueue } from '../iface/programming/program-queue.ts';
+import { VipRequestQueue } from '../iface/programming/program-queue.ts';
 import type { IfIndex, MemberDaemonState } from '../iface/types.ts';
 import { RecentClaims } from '../iface/wire/recent-claims.ts';
 import type { WireClaim } from '../iface/wire/wire-claims.ts';
@@ -81,11 +81,11 @@ export class Failover {
   readonly #grantedVips = new GrantedVips(() => this.election?.grants() ?? new Map());
   /** Events from the layer 2 VIPs that the election has yet to receive, in order. */
   #electionInbox: ElectionEvent[] = [];
-  readonly #programs = new OperationQueue();
+  readonly #programs = new VipRequestQueue();
   /** A batch of netlink requests is in flight. */
   #isProgramming = false;
   /** Failed outcomes for requests that had become invalid by the time their batch was sent. */
-  #staleOutcomes: OperationResult[] = [];
+  #staleOutcomes: VipOutcome[] = [];
   /** Segments on which VIP renewals are forbidden. The layer 2 machine is notified only of changes. */
   readonly #renewalBans = new Map<SegmentKey, OwnSegment>();
   #isStopped = false;
@@ -571,7 +571,7 @@ export class Failover {
   }
 
   /** Returns the requests that are still valid. The others fail with ETIME when the batch completes. */
-  #validRequests(requests: readonly AddressOperation[]): readonly AddressOperation[] {
+  #validRequests(requests: readonly VipRequest[]): readonly VipRequest[] {
     return requests.filter((request) => {
       if (this.local.isStillValid(request)) return true;
       const message = `${request.ip} may not be ${request.op === 'add' ? 'added' : 'renewed'} now`;

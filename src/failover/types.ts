@@ -2,11 +2,11 @@ import type { Effect as ElectionEffect, Report as ElectionReport } from '../elec
 import type { ElectionEvent, ElectionOptions } from '../election/election-types.ts';
 import type { Wanted } from '../election/types.ts';
 import type {
-  AddressOperation,
   AddressReport,
   Frame,
   HostEvent,
   Event as LocalEvent,
+  VipRequest,
 } from '../iface/layer2/layer2-types.ts';
 import type { Target } from '../iface/probing/reachability.ts';
 import type { Candidate, DesiredAddress, IfIndex } from '../iface/types.ts';
@@ -69,7 +69,7 @@ export type Effect =
   /** A batch of netlink requests, not to be sent after `deadline`. No other batch follows until the driver replies with `programmed`. */
   | {
       readonly kind: 'program';
-      readonly requests: readonly AddressOperation[];
+      readonly requests: readonly VipRequest[];
       readonly deadline: Instant | undefined;
     }
   | { readonly kind: 'frames'; readonly frames: readonly Frame[] }

@@ -60,7 +60,7 @@ const RULES: Readonly<Record<ArpKey, SysctlRule>> = {
 };
 
 /** The value that lbd writes if a sysctl's effective value is not acceptable. */
-export const DESIRED_VALUES: Readonly<Record<ArpKey, number>> = {
+export const DESIRED: Readonly<Record<ArpKey, number>> = {
   arp_ignore: RULES.arp_ignore.wanted,
   arp_announce: RULES.arp_announce.wanted,
 };

@@ -1,10 +1,4 @@
-import {
-  ARP_KEYS,
-  DESIRED_VALUES,
-  type SysctlId,
-  type SysctlReading,
-  type SysctlWrite,
-} from './sysctl-plan.ts';
+import { ARP_KEYS, DESIRED, type SysctlId, type SysctlReading, type SysctlWrite } from './sysctl-plan.ts';
 
 /**
  * Returns the writes that restore the sysctl values from before lbd, which `originals` has by `sysctlName()`. A value that has
@@ -19,7 +13,7 @@ export function planRestore(
     const sysctl = parseSysctlName(name);
     if (sysctl === undefined || !/^\d$/.test(text)) return [];
     const reading = read(sysctl);
-    const isAsLbdLeftIt = reading.kind === 'value' && reading.value === DESIRED_VALUES[sysctl.key];
+    const isAsLbdLeftIt = reading.kind === 'value' && reading.value === DESIRED[sysctl.key];
     return isAsLbdLeftIt && reading.value !== Number(text) ? [{ ...sysctl, value: Number(text) }] : [];
   });
 }

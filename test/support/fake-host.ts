@@ -2,12 +2,12 @@ import type { Acquisition, LocalState } from '../../src/election/types.ts';
 import { buildHostView, type HostView, hasLbdTag } from '../../src/iface/host/nic-selection.ts';
 import { frameCount } from '../../src/iface/layer2/announcing.ts';
 import type {
-  AddressOperation,
   Effect,
   Event,
   Layer2Settings,
-  OperationResult,
   Report,
+  VipOutcome,
+  VipRequest,
 } from '../../src/iface/layer2/layer2-types.ts';
 import { Layer2Vips } from '../../src/iface/layer2/layer2-vips.ts';
 import {
@@ -58,7 +58,7 @@ export class FakeHost {
   /** When each ARP frame was sent. */
   readonly arpSentAt: Instant[] = [];
   readonly states: { readonly at: Instant; readonly ip: Ip; readonly state: LocalState }[] = [];
-  readonly programs: { readonly at: Instant; readonly requests: readonly AddressOperation[] }[] = [];
+  readonly programs: { readonly at: Instant; readonly requests: readonly VipRequest[] }[] = [];
   evidenceChanges = 0;
   /** The process is paused for this long between its next decision and the system call for it. */
   freezeMs = 0;
@@ -218,14 +218,14 @@ export class FakeHost {
     }
   }
 
-  #program(requests: readonly AddressOperation[], deadline: Instant | undefined): readonly Event[] {
+  #program(requests: readonly VipRequest[], deadline: Instant | undefined): readonly Event[] {
     this.programs.push({ at: this.now, requests });
     this.now = instant(this.now + this.freezeMs);
     this.freezeMs = 0;
     const late = deadline !== undefined && this.now > deadline;
     const present: KernelAddress[] = [];
     const gone: KernelAddress[] = [];
-    const outcomes = requests.map((request): OperationResult => {
+    const outcomes = requests.map((request): VipOutcome => {
       if (late) return { ok: false, request, errno: 'ETIME', message: 'deadline passed' };
       return this.#apply(request, present, gone);
     });
@@ -235,7 +235,7 @@ export class FakeHost {
     ];
   }
 
-  #apply(request: AddressOperation, present: KernelAddress[], gone: KernelAddress[]): OperationResult {
+  #apply(request: VipRequest, present: KernelAddress[], gone: KernelAddress[]): VipOutcome {
     const refusal = this.refusals.get(request.ip);
     if (refusal !== undefined) return { ok: false, request, ...refusal };
     const key = `${request.ifIndex} ${request.ip}/${request.prefixLength}`;

@@ -1,5 +1,5 @@
 import type { Config } from '../../config/types.ts';
-import { portRefusal, reservedPort } from '../../daemon/controllers/allocation/host-ports.ts';
+import { portRefusal, whyReserved } from '../../daemon/controllers/allocation/host-ports.ts';
 import { Provenance } from '../../daemon/controllers/allocation/provenance.ts';
 import { spreadRefusals } from '../../daemon/features/spread/spread-ports.ts';
 import { refusalTexts } from '../../daemon/features/spread/status.ts';
@@ -65,7 +65,7 @@ export function describeServices(config: Config, view: ClusterView): Section {
     namespaces: view.namespaces,
     availabilityOf: (ip) => availabilityOf(ip, hostOf, view.host),
     hostOf,
-    isForeign: (service, ip) => provenance.isOthers(service, ip),
+    isForeign: (service, ip) => provenance.isForeign(service, ip),
     hostVips: hostAddressLookup(config.pools, view.links ?? []),
     protectionOf: (...args) => view.protectedIps?.of(...args),
     ...view.lookups,
@@ -112,11 +112,11 @@ function hostAddressLookup(pools: Config['pools'], links: readonly Link[]): Host
   return {
     isHostVip: (service, ip) => hostIps.includes(ip) || hasHostAddress(service),
     availabilityOf: (service, ip) => {
-      const port = service.ports.find(reservedPort);
+      const port = service.ports.find(whyReserved);
       const ciliumReason = hasHostAddress(service)
         ? undefined
         : ciliumHostPoolError(hostPoolOf(pools), links);
-      const reason = ciliumReason ?? (port && portRefusal(port, ip, reservedPort(port) ?? ''));
+      const reason = ciliumReason ?? (port && portRefusal(port, ip, whyReserved(port) ?? ''));
       return reason === undefined ? { kind: 'usable' } : { kind: 'blocked', reason };
     },
   };

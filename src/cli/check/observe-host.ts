@@ -3,7 +3,7 @@ import type { Config } from '../../config/types.ts';
 import { addressRecord } from '../../daemon/controllers/network/address-record.ts';
 import { isCiliumRecorded } from '../../daemon/controllers/network/cilium-record.ts';
 import { nicRules } from '../../daemon/controllers/network/nic-rules.ts';
-import { presentNetwork } from '../../daemon/plan/present-network.ts';
+import { currentPrefix } from '../../daemon/plan/present-network.ts';
 import { bgpHostViewOf } from '../../daemon/state/bgp-host-view.ts';
 import { SubnetRecord } from '../../daemon/state/subnet-record.ts';
 import { buildHostView, type HostView } from '../../iface/host/nic-selection.ts';
@@ -52,7 +52,7 @@ export async function observeHost(config: Config): Promise<ObservedHost | string
     const neighbours = config.bgp === undefined ? ok([]) : await readNeighbours();
     const routers = routersOf(neighbours.ok ? neighbours.value : [], kernelState.links);
     const seen = bgpHostViewOf({ name: config.host.name, kernelState, isVip, routers });
-    const network = presentNetwork(host, kernelState.addresses);
+    const network = currentPrefix(host, kernelState.addresses);
     return { ...kernelState, host, defaults, network, seen, neighbours };
   } catch (error) {
     if (!(error instanceof LbdError)) throw error;

@@ -1,4 +1,4 @@
-import type { FamilyFigures } from '../../daemon/types.ts';
+import type { FamilyCounts } from '../../daemon/types.ts';
 import { type Cell, type Column, dispensable } from './table.ts';
 import { roundCount } from './text.ts';
 
@@ -12,8 +12,8 @@ export const USAGE_HEADER: readonly Column[] = [
   dispensable('TAKEN'),
 ];
 
-export type FamilyUsage = Pick<FamilyFigures, 'used' | 'free' | 'reserved' | 'kept' | 'taken'> & {
-  readonly family?: FamilyFigures['family'];
+export type FamilyUsage = Pick<FamilyCounts, 'used' | 'free' | 'reserved' | 'kept' | 'taken'> & {
+  readonly family?: FamilyCounts['family'];
 };
 
 /** One row for each IP family. The first row starts with the pool's name and ends with `lastCell`. */

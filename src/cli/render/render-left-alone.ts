@@ -1,4 +1,4 @@
-import type { LeftAloneWords, StatusDocument } from '../../daemon/types.ts';
+import type { Advice, StatusDocument } from '../../daemon/types.ts';
 import { type Paint, wrap } from './table.ts';
 import { plural, printable } from './text.ts';
 
@@ -40,7 +40,7 @@ function indented(raw: string, width: number | undefined): readonly string[] {
 /** Renders `prefix` and the advice, then the command. The command is never wrapped, so that it can be copied. */
 export function adviceLines(
   prefix: string,
-  { advice, command }: Omit<LeftAloneWords, 'reason'>,
+  { advice, command }: Omit<Advice, 'reason'>,
   width: number | undefined,
 ): readonly string[] {
   const lines = indented(`${prefix}${advice}${command === undefined ? '' : ':'}`, width);

@@ -15,7 +15,7 @@ import { problem } from '../messages/problem.ts';
 import type { Problem } from '../types.ts';
 import type { Controller } from './part.ts';
 
-export type CheckServiceOptions = {
+export type AddressCheckOptions = {
   readonly config: Pick<Config, 'addresses' | 'host'>;
   /** Whether this host holds the VIP now. */
   readonly isHeld: (ip: Ip) => boolean;
@@ -27,7 +27,7 @@ export type CheckServiceOptions = {
   readonly logger: Logger;
 };
 
-type Checked = {
+type RunningCheck = {
   address: StaticAddressConfig & { readonly check: CheckConfig };
   readonly state: CheckState;
   readonly prober: Prober;
@@ -48,12 +48,12 @@ type Checked = {
 /** Runs the health checks of `[[address]]` entries on this host. */
 export class AddressCheckController implements Controller {
   readonly problemCode = 'address-certificate';
-  readonly #options: CheckServiceOptions;
-  #config: CheckServiceOptions['config'];
-  readonly #checks = new Map<string, Checked>();
+  readonly #options: AddressCheckOptions;
+  #config: AddressCheckOptions['config'];
+  readonly #checks = new Map<string, RunningCheck>();
   #advertised: ReadonlyMap<string, AddressCheckState> = new Map();
 
-  constructor(options: CheckServiceOptions) {
+  constructor(options: AddressCheckOptions) {
     this.#options = options;
     this.#config = options.config;
   }
@@ -63,23 +63,23 @@ export class AddressCheckController implements Controller {
     this.reconfigure(this.#config);
   }
 
-  reconfigure(config: CheckServiceOptions['config']): void {
+  reconfigure(config: AddressCheckOptions['config']): void {
     this.#config = config;
     const { addresses = [], host } = config;
-    const wanted = new Map<string, Checked['address']>();
+    const wanted = new Map<string, RunningCheck['address']>();
     for (const address of addresses) {
       const { name, check, hosts } = address;
       if (check !== undefined && appliesTo(hosts, host.name)) wanted.set(name, { ...address, check });
     }
-    for (const [name, checked] of this.#checks) if (!wanted.has(name)) this.#end(name, checked);
-    let begun = 0;
+    for (const [name, running] of this.#checks) if (!wanted.has(name)) this.#stopCheck(name, running);
+    let startedCount = 0;
     for (const [name, address] of wanted) {
-      const known = this.#checks.get(name);
-      if (known?.address.check.text === address.check.text) {
-        known.state.configure(address.timeoutMs);
-        known.address = address;
-        this.#settle(known);
-      } else this.#begin(address, known, begun++ / wanted.size);
+      const existing = this.#checks.get(name);
+      if (existing?.address.check.text === address.check.text) {
+        existing.state.configure(address.timeoutMs);
+        existing.address = address;
+        this.#update(existing);
+      } else this.#startCheck(address, existing, startedCount++ / wanted.size);
     }
     this.#advertise();
   }
@@ -91,8 +91,8 @@ export class AddressCheckController implements Controller {
 
   /** Why the check of an `[[address]]` fails here. Undefined if it passes, or if this host does not run it. */
   reason(name: string): string | undefined {
-    const checked = this.#checks.get(name);
-    return checked?.state.isPassing === false ? checked.state.reason : undefined;
+    const running = this.#checks.get(name);
+    return running?.state.isPassing === false ? running.state.reason : undefined;
   }
 
   /** Whether the check of each `[[address]]` passes here. */
@@ -101,7 +101,7 @@ export class AddressCheckController implements Controller {
   }
 
   /** VIPs whose check has never passed, which a host without gossip does not take. After one pass it keeps them. */
-  untaken(): ReadonlyMap<Ip, string> {
+  neverPassed(): ReadonlyMap<Ip, string> {
     const waiting = this.#checks.values().filter(({ hasPassed }) => !hasPassed);
     return new Map(
       waiting.flatMap(({ address, state }) =>
@@ -116,12 +116,12 @@ export class AddressCheckController implements Controller {
   problems(): readonly string[] {
     return [...this.#checks.values()].flatMap(({ address: { name, ips, check }, certificate }) => {
       if (certificate === undefined) return [];
-      const what = `${name}: the certificate at ${check.text} on this host`;
+      const subject = `${name}: the certificate at ${check.text} on this host`;
       const end = expiryText(certificate, Date.now());
       const missing = missingIps(certificate, ips);
       return [
-        ...(end === undefined ? [] : [`${what} ${end}`]),
-        ...(missing.length === 0 ? [] : [`${what} is not valid for ${missing.join(' and ')}`]),
+        ...(end === undefined ? [] : [`${subject} ${end}`]),
+        ...(missing.length === 0 ? [] : [`${subject} is not valid for ${missing.join(' and ')}`]),
       ];
     });
   }
@@ -142,8 +142,8 @@ export class AddressCheckController implements Controller {
   moved(moves: readonly Move[]): void {
     for (const { ip, why } of moves) {
       if (why !== 'check-late') continue;
-      const checked = this.#checks.values().find(({ address }) => address.ips.includes(ip));
-      checked?.state.recordTimeoutMove(bootTimeMs());
+      const running = this.#checks.values().find(({ address }) => address.ips.includes(ip));
+      running?.state.recordTimeoutMove(bootTimeMs());
     }
   }
 
@@ -155,36 +155,36 @@ export class AddressCheckController implements Controller {
   }
 
   close(): void {
-    for (const [name, checked] of this.#checks) this.#end(name, checked);
+    for (const [name, running] of this.#checks) this.#stopCheck(name, running);
   }
 
   /**
    * Starts a check. It inherits the result of `previous`, an earlier check of the same `[[address]]`, until it has its own. `stagger`
    * is the fraction of the probe interval to wait first, so that checks do not all probe at once.
    */
-  #begin(address: Checked['address'], before: Checked | undefined, share: number): void {
+  #startCheck(address: RunningCheck['address'], previous: RunningCheck | undefined, stagger: number): void {
     const { name, check, timeoutMs } = address;
-    if (before !== undefined) this.#end(name, before);
-    const isPassing = before?.state.isPassing ?? this.#heldOf(address) > 0;
+    if (previous !== undefined) this.#stopCheck(name, previous);
+    const isPassing = previous?.state.isPassing ?? this.#heldCount(address) > 0;
     const state = new CheckState(timeoutMs, isPassing, bootTimeMs());
-    state.setHeldCount(this.#heldOf(address), bootTimeMs());
+    state.setHeldCount(this.#heldCount(address), bootTimeMs());
     const prober = new Prober({
       check,
-      everyMs: () => checkIntervalMs(checked.address.timeoutMs),
-      delayMs: share * checkIntervalMs(timeoutMs),
+      everyMs: () => checkIntervalMs(running.address.timeoutMs),
+      delayMs: stagger * checkIntervalMs(timeoutMs),
       identify: this.#options.identify,
-      onResult: (answer) => {
+      onResult: (response) => {
         const now = bootTimeMs();
-        this.#noteHeld(checked, now);
-        state.recordResult(answer, now);
-        if (answer.outcome === 'good') this.#noteWeakness(checked, answer.weakness);
-        this.#settle(checked);
+        this.#noteHeld(running, now);
+        state.recordResult(response, now);
+        if (response.outcome === 'good') this.#noteWeakness(running, response.weakness);
+        this.#update(running);
       },
       onCertificate: (certificate) => {
-        checked.certificate = certificate;
+        running.certificate = certificate;
       },
     });
-    const checked: Checked = {
+    const running: RunningCheck = {
       address,
       state,
       prober,
@@ -192,35 +192,35 @@ export class AddressCheckController implements Controller {
       timerAt: NEVER,
       certificate: undefined,
       weakness: undefined,
-      hasPassed: isPassing || before?.hasPassed === true,
+      hasPassed: isPassing || previous?.hasPassed === true,
       hasFailed: !isPassing,
       advertised: isPassing ? 'able' : 'unable',
     };
-    this.#checks.set(name, checked);
-    this.#settle(checked);
+    this.#checks.set(name, running);
+    this.#update(running);
   }
 
-  #end(name: string, { prober, timer }: Checked): void {
+  #stopCheck(name: string, { prober, timer }: RunningCheck): void {
     prober.close();
     clearTimeout(timer);
     this.#checks.delete(name);
   }
 
   /** Logs and advertises a changed result, and arms the timer. For a later deadline the timer is re-armed when it fires. */
-  #settle(checked: Checked): void {
-    const { state, advertised: before, address } = checked;
+  #update(running: RunningCheck): void {
+    const { state, advertised: previous, address } = running;
     const { isPassing, advertised } = state;
-    checked.hasPassed ||= isPassing;
+    running.hasPassed ||= isPassing;
     const deadline = state.deadline();
-    if (deadline < checked.timerAt) {
-      clearTimeout(checked.timer);
-      checked.timerAt = deadline;
-      checked.timer = setTimeout(() => this.#expired(checked), Math.max(0, deadline - bootTimeMs()));
+    if (deadline < running.timerAt) {
+      clearTimeout(running.timer);
+      running.timerAt = deadline;
+      running.timer = setTimeout(() => this.#onDeadline(running), Math.max(0, deadline - bootTimeMs()));
     }
-    if (advertised === before) return;
-    checked.advertised = advertised;
-    if (advertised === 'able' ? checked.hasFailed : !isPassing && !checked.hasFailed) {
-      checked.hasFailed = !isPassing;
+    if (advertised === previous) return;
+    running.advertised = advertised;
+    if (advertised === 'able' ? running.hasFailed : !isPassing && !running.hasFailed) {
+      running.hasFailed = !isPassing;
       const { name, ips, check } = address;
       const fields = { name, check: check.text, addresses: ips };
       if (isPassing) this.#options.logger.info(fields, 'check.passes');
@@ -229,31 +229,31 @@ export class AddressCheckController implements Controller {
     this.#advertise();
   }
 
-  #noteWeakness(checked: Checked, reason: string | undefined): void {
-    const wasWeak = checked.weakness !== undefined;
-    checked.weakness = reason;
+  #noteWeakness(running: RunningCheck, reason: string | undefined): void {
+    const wasWeak = running.weakness !== undefined;
+    running.weakness = reason;
     if (wasWeak === (reason !== undefined)) return;
-    const fields = { name: checked.address.name, check: checked.address.check.text };
+    const fields = { name: running.address.name, check: running.address.check.text };
     if (wasWeak) this.#options.logger.info(fields, 'check.restored');
     else this.#options.logger.warn({ ...fields, reason }, 'check.weak');
   }
 
-  #noteHeld({ address, state }: Checked, now: Instant): void {
-    const hasLost = state.setHeldCount(this.#heldOf(address), now);
+  #noteHeld({ address, state }: RunningCheck, now: Instant): void {
+    const hasLost = state.setHeldCount(this.#heldCount(address), now);
     // Losing a routed VIP causes no move in the election, so count it here for flap damping.
     if (hasLost && address.ips.some((ip) => this.#options.isRouted(ip))) state.recordTimeoutMove(now);
   }
 
-  #heldOf({ ips }: Checked['address']): number {
+  #heldCount({ ips }: RunningCheck['address']): number {
     return ips.filter((ip) => this.#options.isHeld(ip)).length;
   }
 
-  #expired(checked: Checked): void {
-    checked.timerAt = NEVER;
+  #onDeadline(running: RunningCheck): void {
+    running.timerAt = NEVER;
     const now = bootTimeMs();
-    this.#noteHeld(checked, now);
-    checked.state.checkDeadline(now);
-    this.#settle(checked);
+    this.#noteHeld(running, now);
+    running.state.checkDeadline(now);
+    this.#update(running);
   }
 
   #advertise(): void {

@@ -37,7 +37,12 @@ import { type Environment, runtimeFile } from '../../sys/files/runtime-file.ts';
 import { isAbsent, readStateFile } from '../../sys/files/state-file.ts';
 import { StateFileWriter } from '../../sys/files/state-file-writer.ts';
 import { inOwnLoopTurn, ownLoopTurn, runInSlices } from '../../sys/in-turns.ts';
-import { type Reading, RoutedAddresses, type RoutingFacts, type RoutingPolicy } from '../plan/bgp-routes.ts';
+import {
+  type CacheEntries,
+  RouteInputCache,
+  type RoutingInputs,
+  type RoutingPolicy,
+} from '../plan/bgp-routes.ts';
 import { routeClasses } from '../plan/route-classes.ts';
 import type { VipPlan } from '../plan/vip-plan.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
@@ -53,18 +58,18 @@ import type { DescriptorStore } from './descriptors.ts';
 import type { Controller } from './part.ts';
 
 /** Remove a VIP after this long even if a router has not read the withdrawal of its route. */
-const WITHDRAWAL_LIMIT_MS = 1_000;
+const MAX_WITHDRAWAL_WAIT_MS = 1_000;
 /** After a withdrawal, a router still sends traffic here until its forwarding table has changed. */
-const FORWARDING_MS = 200;
+const FIB_UPDATE_MS = 200;
 /** How long to wait for EndpointSlices after the Services are listed. A busy API server takes a while. */
 const ENDPOINTS_WAIT_MS = 30_000;
 /** If the previous process's BGP state is unusable, hold back routes for at most this long after the first `VipPlan`. */
-const BAD_RECORD_WAIT_MS = 5_000;
+const BAD_STATE_WAIT_MS = 5_000;
 const SAVE_DELAY_MS = 500;
 /** Enough for 100 peers that all have the same 100,000 routes. */
-const RESTART_STATE_BYTES_MAX = 64 * 1024 * 1024;
+const MAX_RESTART_STATE_BYTES = 64 * 1024 * 1024;
 
-export type BgpServiceOptions = {
+export type BgpControllerOptions = {
   readonly config: Config;
   readonly store: DescriptorStore;
   readonly environment: Environment;
@@ -81,7 +86,7 @@ export type BgpServiceOptions = {
   /** Whether lbd added this address for a Service. */
   readonly isOurs: (address: KernelAddress) => boolean;
   /** The routed VIPs among `held()`. */
-  readonly virtualHeld: () => ReadonlySet<Ip>;
+  readonly routedHeld: () => ReadonlySet<Ip>;
   readonly poolOf: (ip: Ip) => string | undefined;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   /** Returns undefined until the EndpointSlices are listed. */
@@ -96,16 +101,16 @@ export type BgpServiceOptions = {
 
 /** After a route update that took longer than this, the next one waits `UPDATE_BACKOFF_FACTOR` times its duration. */
 const SHORT_UPDATE_MS = 10;
-const UPDATE_PAUSES = 4;
+const UPDATE_BACKOFF_FACTOR = 4;
 /** With this many VIPs, a route update gets its own event loop turn. */
-const MANY_ADDRESSES = 1_000;
+const MANY_VIPS = 1_000;
 
 /** Advertises this host's VIPs over BGP. A route goes out after its VIP is added, and is withdrawn before the VIP is removed. */
 export class BgpController implements Controller {
   readonly problemCode = 'router-unknown';
   /** Whether the previous lbd process had no BGP session when it exited. */
-  readonly lackedRouter: boolean;
-  readonly #options: BgpServiceOptions;
+  readonly hadNoSession: boolean;
+  readonly #options: BgpControllerOptions;
   /** The BGP state of the previous lbd process, until the first speaker adopts it. */
   #restartState: RestartState;
   #descriptors: ReadonlyMap<string, number>;
@@ -114,28 +119,28 @@ export class BgpController implements Controller {
   readonly #file: StateFileWriter | undefined;
   readonly #timer = new DeadlineTimer(() => this.#updateInTurn());
   /** Limits the wait for Services and endpoints after a restart. */
-  readonly #certaintyTimer = new DeadlineTimer(() => this.#update());
+  readonly #resumeTimer = new DeadlineTimer(() => this.#update());
   /** Finds the routers of unnumbered peers. Undefined until there is such a peer. */
   #discovery: RouterDiscovery | undefined;
   /** The CPU time of the last `#update()`, and when it ended. */
-  #last = { tookMs: 0, at: bootTimeMs() };
-  #updating: NodeJS.Timeout | undefined;
+  #lastUpdate = { tookMs: 0, at: bootTimeMs() };
+  #updateTimer: NodeJS.Timeout | undefined;
   /** A speaker update is pending. It covers all host changes of one event loop turn. */
   #isScheduled = false;
   /** The host state at the last speaker update, as text for comparison. */
   #hostText = '';
   #peersText: string | undefined;
   /** lbd is stopping. From now on only `handOver()` and `end()` touch the sessions. */
-  #isOver = false;
+  #isStopping = false;
   #config: BgpConfig | undefined;
   #policy: RoutingPolicy;
   /** The Node labels that the speaker last used. */
   #labels: OwnLabels;
   #speaker: Speaker | undefined;
   #plan: VipPlan | undefined;
-  readonly #routedAddresses = new RoutedAddresses();
+  readonly #routeInputs = new RouteInputCache();
   /** Services and endpoints are read once per `VipPlan`, because any change to them produces a new plan. */
-  #readings = new WeakMap<VipPlan, Reading>();
+  #entriesByPlan = new WeakMap<VipPlan, CacheEntries>();
   /** The last result of `#routeInputs`. */
   #addresses: readonly RoutedAddress[] = [];
   /** An index of `#addresses`, built on demand. */
@@ -148,22 +153,22 @@ export class BgpController implements Controller {
   /** The result of `held()` at the last route update. */
   #held: ReadonlySet<Ip> = new Set();
   /** For each advertised VIP, the routes that attract its traffic. */
-  #carried: ReadonlyMap<Ip, readonly string[]> = new Map();
+  #routesByVip: ReadonlyMap<Ip, readonly string[]> = new Map();
   /** VIPs that wait for their route to be withdrawn before they are removed. */
-  readonly #leaving = new Map<Ip, Leaving>();
+  readonly #pendingRemovals = new Map<Ip, PendingRemoval>();
   /** The previous process's BGP state is unusable, so nothing is advertised until Services and endpoints are listed. */
-  #isSilent: boolean;
-  #silentUntil: Instant | undefined;
+  #isHoldingBack: boolean;
+  #holdBackUntil: Instant | undefined;
   #servicesKnownAt: Instant | undefined;
   /** When this drained host withdraws its routes; undefined if it is not drained. */
-  #leavesAt: Instant | undefined;
+  #withdrawsAt: Instant | undefined;
   /** Whether the last route update was for a host that is drained but still serving. */
   #isLeaving = false;
   #nicsUp: ReadonlySet<string> = new Set();
   /** The state for the next lbd process, once the sessions are handed over. */
   #handedOver: RestartState | undefined;
 
-  constructor(options: BgpServiceOptions) {
+  constructor(options: BgpControllerOptions) {
     this.#options = options;
     const { config, environment, store, logger } = options;
     this.#config = config.bgp;
@@ -172,8 +177,8 @@ export class BgpController implements Controller {
     const path = runtimeFile(environment, 'bgp.json');
     const restartState = path === undefined ? NO_RESTART_STATE : readRestartState(path, logger);
     this.#restartState = restartState ?? NO_RESTART_STATE;
-    this.#isSilent = restartState === undefined || restartState.isIncomplete === true;
-    this.lackedRouter = restartState !== NO_RESTART_STATE && restartState?.peers.length === 0;
+    this.#isHoldingBack = restartState === undefined || restartState.isIncomplete === true;
+    this.hadNoSession = restartState !== NO_RESTART_STATE && restartState?.peers.length === 0;
     this.#file =
       path === undefined
         ? undefined
@@ -182,7 +187,7 @@ export class BgpController implements Controller {
             text: () =>
               formatRestartState({
                 ...(this.#handedOver ?? this.#speaker?.restartState() ?? NO_RESTART_STATE),
-                isIncomplete: this.#isSilent,
+                isIncomplete: this.#isHoldingBack,
               }),
             delayMs: SAVE_DELAY_MS,
             logger,
@@ -205,7 +210,7 @@ export class BgpController implements Controller {
     this.#config = config.bgp;
     this.#policy = policyOf(config);
     this.#hostText = '';
-    this.#readings = new WeakMap();
+    this.#entriesByPlan = new WeakMap();
     this.#updateSpeaker();
     // Recompute in time slices, because thousands of VIPs may be in another pool now.
     const plan = this.#plan;
@@ -216,12 +221,12 @@ export class BgpController implements Controller {
   *prepare(plan: VipPlan): Steps<void> {
     if (this.#speaker === undefined) return;
     // Capture the cache now: a reload replaces it, which discards a result that was started before.
-    const readings = this.#readings;
-    const reading = yield* this.#routedAddresses.read(
-      this.#factsOf(plan, this.#isLeavingWith(plan), this.#options.held()),
+    const readings = this.#entriesByPlan;
+    const entries = yield* this.#routeInputs.read(
+      this.#inputsOf(plan, this.#isLeavingWith(plan), this.#options.held()),
     );
-    yield* eachInSteps(reading, ({ routed }) => routeKeys(routed));
-    readings.set(plan, reading);
+    yield* eachInSteps(entries, ({ routed }) => routeKeys(routed));
+    readings.set(plan, entries);
   }
 
   kernelChanged({ links, addresses, routesChanged }: ObservedChanges): void {
@@ -238,18 +243,18 @@ export class BgpController implements Controller {
 
   /** Updates the routes, with a backoff if that is slow. With thousands of VIPs, the kernel's notifications come in many batches. */
   #updateInTurn(): void {
-    const { tookMs, at } = this.#last;
-    const isShort = tookMs < SHORT_UPDATE_MS && (this.#plan?.addresses.length ?? 0) < MANY_ADDRESSES;
+    const { tookMs, at } = this.#lastUpdate;
+    const isShort = tookMs < SHORT_UPDATE_MS && (this.#plan?.addresses.length ?? 0) < MANY_VIPS;
     if (isShort) return this.#update();
-    const pauseMs = Math.max(0, tookMs * UPDATE_PAUSES - (bootTimeMs() - at));
+    const pauseMs = Math.max(0, tookMs * UPDATE_BACKOFF_FACTOR - (bootTimeMs() - at));
     const update = async () => {
       const plan = this.#plan;
       if (plan !== undefined && this.#isLeavingWith(plan) !== this.#isLeaving)
         await runInSlices(this.prepare(plan));
       await ownLoopTurn();
-      if (!this.#isOver) this.#update();
+      if (!this.#isStopping) this.#update();
     };
-    this.#updating ??= setTimeout(() => void update(), pauseMs);
+    this.#updateTimer ??= setTimeout(() => void update(), pauseMs);
   }
 
   #schedule(): void {
@@ -257,13 +262,13 @@ export class BgpController implements Controller {
     this.#isScheduled = true;
     inOwnLoopTurn(() => {
       this.#isScheduled = false;
-      if (this.#isOver) return;
+      if (this.#isStopping) return;
       this.#updateSpeaker();
       this.#update();
     });
   }
 
-  plan(plan: VipPlan): void {
+  apply(plan: VipPlan): void {
     this.#plan = plan;
     this.#update();
     // Apply new Node labels after the routes, so that they cannot expose a Service by labels that it no longer has.
@@ -272,13 +277,18 @@ export class BgpController implements Controller {
 
   /** Whether the VIP may be removed, because no router should be sending its traffic here any more. */
   mayRemove(ip: Ip): boolean {
-    return !this.#isResuming && !this.#isSilent && !this.#carried.has(ip) && !this.#leaving.has(ip);
+    return (
+      !this.#isResuming &&
+      !this.#isHoldingBack &&
+      !this.#routesByVip.has(ip) &&
+      !this.#pendingRemovals.has(ip)
+    );
   }
 
   /** The response to `GET /v1/bgp`; undefined without `[bgp]`. `locationOf` gives a rule's file and line. */
   *document(
-    placeOf: (rule: number) => string,
-    placeOfSetting: SettingLocator,
+    locationOf: (rule: number) => string,
+    locationOfSetting: SettingLocator,
   ): Steps<BgpDocument | undefined> {
     const [speaker, config] = [this.#speaker, this.#config];
     if (speaker === undefined || config === undefined) return undefined;
@@ -286,26 +296,26 @@ export class BgpController implements Controller {
       version: STATUS_VERSION,
       asn: config.asn,
       routerId: speaker.routerId,
-      peers: this.peers(placeOfSetting),
+      peers: this.peers(locationOfSetting),
       ...(speaker.excluded().length === 0 ? {} : { excluded: speaker.excluded() }),
       routes: yield* mapInSteps(this.#routes.values(), (route) =>
-        routeStatus(route, speaker.status.routeExports(route), placeOf),
+        routeStatus(route, speaker.status.routeExports(route), locationOf),
       ),
     };
   }
 
   /** The status of the route that covers `ip`, if there is one. */
-  routeOf(ip: Ip, placeOf: (rule: number) => string): BgpRouteStatus | undefined {
+  routeOf(ip: Ip, locationOf: (rule: number) => string): BgpRouteStatus | undefined {
     const speaker = this.#speaker;
     const address = this.#addresses.find((each) => each.ip === ip);
     if (speaker === undefined || address === undefined) return undefined;
     const [route, aggregate] = routeKeys(address).flatMap((key) => this.#routes.get(key) ?? []);
     if (route === undefined) return undefined;
-    const ofAggregate = aggregate && speaker.status.routeExports(aggregate);
+    const aggregateExports = aggregate && speaker.status.routeExports(aggregate);
     const exports = speaker.status
       .routeExports(route)
-      .map((own, peer) => (own.decision.kind === 'covered' && ofAggregate?.[peer]) || own);
-    const status = routeStatus(route, exports, placeOf);
+      .map((own, peer) => (own.decision.kind === 'covered' && aggregateExports?.[peer]) || own);
+    const status = routeStatus(route, exports, locationOf);
     return { ...status, peers: [...status.peers, ...excludedExports(speaker.excluded(), status.peers)] };
   }
 
@@ -316,10 +326,10 @@ export class BgpController implements Controller {
     return address && this.#speaker?.status.whyUnsent(routeKeys(address));
   }
 
-  peers(placeOf?: SettingLocator): readonly BgpPeerStatus[] {
+  peers(locationOf?: SettingLocator): readonly BgpPeerStatus[] {
     const now = bootTimeMs();
-    const known = this.#speaker?.status.peers().map((peer) => peerStatus(peer, now, placeOf)) ?? [];
-    return [...known, ...(this.#speaker?.problems().map(unreachablePeer) ?? [])];
+    const peerStatuses = this.#speaker?.status.peers().map((peer) => peerStatus(peer, now, locationOf)) ?? [];
+    return [...peerStatuses, ...(this.#speaker?.problems().map(unreachablePeer) ?? [])];
   }
 
   /** Returns a lookup of the peers that would get a VIP's route, valid for one reconciliation. `canHold`: routed VIPs can be added. */
@@ -344,12 +354,12 @@ export class BgpController implements Controller {
     return this.#speaker?.status.routers() ?? [];
   }
 
-  routerHeardAt(): Instant {
+  lastReceivedAt(): Instant {
     return this.#speaker?.status.lastReceivedAt() ?? instant(0);
   }
 
   /** Whether this host has peers, but no established session. */
-  get lacksRouter(): boolean {
+  get hasNoSession(): boolean {
     return this.#speaker?.status.isUnconnected === true;
   }
 
@@ -370,10 +380,10 @@ export class BgpController implements Controller {
   }
 
   #stopUpdates(): void {
-    this.#isOver = true;
-    clearTimeout(this.#updating);
+    this.#isStopping = true;
+    clearTimeout(this.#updateTimer);
     this.#timer.close();
-    this.#certaintyTimer.close();
+    this.#resumeTimer.close();
     this.#discovery?.close();
     this.#discovery = undefined;
   }
@@ -384,10 +394,10 @@ export class BgpController implements Controller {
     this.#discovery?.close();
     this.#discovery = undefined;
     this.#isResuming = false;
-    this.#isSilent = false;
+    this.#isHoldingBack = false;
     this.#addresses = [];
-    this.#carried = new Map();
-    this.#leaving.clear();
+    this.#routesByVip = new Map();
+    this.#pendingRemovals.clear();
     this.#options.onRemovable();
   }
 
@@ -401,19 +411,19 @@ export class BgpController implements Controller {
   }
 
   #updateSpeaker(): void {
-    if (this.#isOver) return;
+    if (this.#isStopping) return;
     if (this.#config === undefined) return this.#endSessions('[bgp] was removed from the configuration');
     const { host, links, nicsUp } = this.#options;
     this.#labels = this.#options.labels();
-    const seen = { ...host(), labels: this.#labels };
-    this.#discover(this.#config, seen);
+    const baseView = { ...host(), labels: this.#labels };
+    this.#discover(this.#config, baseView);
     this.#speaker ??= this.#newSpeaker();
-    const known = { ...seen, routers: this.#discovery?.routers ?? seen.routers };
+    const hostView = { ...baseView, routers: this.#discovery?.routers ?? baseView.routers };
     const indexes = [...links()].map(({ name, index }) => [name, index]);
-    const text = JSON.stringify([known, [...known.routers], indexes]);
+    const text = JSON.stringify([hostView, [...hostView.routers], indexes]);
     // Skip no-op updates, because every pod start or stop changes a link. But retry after problems, which may have cleared.
     if (text !== this.#hostText || this.#speaker.problems().length > 0)
-      this.#speaker.update(this.#config, known);
+      this.#speaker.update(this.#config, hostView);
     if (text !== this.#hostText) this.#peersChanged();
     this.#hostText = text;
     const up = new Set(nicsUp());
@@ -443,7 +453,7 @@ export class BgpController implements Controller {
   #sessionChanged(): void {
     this.#file?.changed();
     this.#peersChanged();
-    if (this.#discovery !== undefined && !this.#isOver) this.#schedule();
+    if (this.#discovery !== undefined && !this.#isStopping) this.#schedule();
   }
 
   /** Triggers a reconciliation only if the peers really changed, because every pod start changes a link. */
@@ -468,7 +478,7 @@ export class BgpController implements Controller {
       onChange: () => this.#sessionChanged(),
       onAdvertised: () => {
         this.#file?.changed();
-        this.#releaseLeaving();
+        this.#allowRemovals();
         this.#peersChanged();
       },
       vipsInKernel: this.#options.held,
@@ -479,58 +489,58 @@ export class BgpController implements Controller {
 
   /** Computes the routes and advertises them. */
   #update(): void {
-    clearTimeout(this.#updating);
-    this.#updating = undefined;
+    clearTimeout(this.#updateTimer);
+    this.#updateTimer = undefined;
     const [speaker, plan] = [this.#speaker, this.#plan];
     if (speaker === undefined || plan === undefined) return;
-    const wasSilent = this.#isSilent;
-    this.#isSilent &&= this.#staysSilent(plan);
-    if (this.#isSilent) return;
-    if (wasSilent) this.#file?.changed();
+    const wasHoldingBack = this.#isHoldingBack;
+    this.#isHoldingBack &&= this.#mustHoldBack(plan);
+    if (this.#isHoldingBack) return;
+    if (wasHoldingBack) this.#file?.changed();
     const startedMs = threadCpuMs();
-    if (!plan.isDrained) this.#leavesAt = undefined;
-    else this.#leavesAt ??= after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS);
+    if (!plan.isDrained) this.#withdrawsAt = undefined;
+    else this.#withdrawsAt ??= after(bootTimeMs(), GRACEFUL_SHUTDOWN_MS);
     const isLeaving = this.#isLeavingWith(plan);
     this.#isLeaving = isLeaving;
     const wasResuming = this.#isResuming;
     this.#held = this.#options.held();
-    const facts = this.#factsOf(plan, isLeaving, this.#held);
-    this.#isResuming = this.#isEarly(plan, facts.endpointsOf !== undefined);
+    const inputs = this.#inputsOf(plan, isLeaving, this.#held);
+    this.#isResuming = this.#keepsOldRoutes(plan, inputs.endpointsOf !== undefined);
     // Drop the cache when resuming ends: its entries may predate the first list of endpoints.
-    if (wasResuming && !this.#isResuming) this.#readings = new WeakMap();
-    const reading = this.#readings.get(plan) ?? runAllSteps(this.#routedAddresses.read(facts));
-    this.#readings.set(plan, reading);
-    const addresses = this.#routedAddresses.of(reading, facts);
+    if (wasResuming && !this.#isResuming) this.#entriesByPlan = new WeakMap();
+    const entries = this.#entriesByPlan.get(plan) ?? runAllSteps(this.#routeInputs.read(inputs));
+    this.#entriesByPlan.set(plan, entries);
+    const addresses = this.#routeInputs.of(entries, inputs);
     if (addresses !== this.#addresses) {
       this.#addresses = addresses;
       this.#byIp = undefined;
       this.#routes = advertisableRoutes(addresses);
-      this.#noteCarried(addresses);
+      this.#trackWithdrawals(addresses);
     }
     this.#advertise(speaker, plan);
-    this.#releaseLeaving();
-    if (wasSilent || (wasResuming && !this.#isResuming)) this.#options.onRemovable();
-    this.#last = { tookMs: threadCpuMs() - startedMs, at: bootTimeMs() };
+    this.#allowRemovals();
+    if (wasHoldingBack || (wasResuming && !this.#isResuming)) this.#options.onRemovable();
+    this.#lastUpdate = { tookMs: threadCpuMs() - startedMs, at: bootTimeMs() };
   }
 
   /** Whether to keep holding back routes. End-of-RIB after an incomplete plan would make routers drop the old ones. */
-  #staysSilent({ isComplete, endpointsSynced, isDrained }: VipPlan): boolean {
+  #mustHoldBack({ isComplete, endpointsSynced, isDrained }: VipPlan): boolean {
     if (isDrained || (isComplete && endpointsSynced)) return false;
-    this.#silentUntil ??= after(bootTimeMs(), BAD_RECORD_WAIT_MS);
-    this.#certaintyTimer.set(this.#silentUntil);
-    return bootTimeMs() < this.#silentUntil;
+    this.#holdBackUntil ??= after(bootTimeMs(), BAD_STATE_WAIT_MS);
+    this.#resumeTimer.set(this.#holdBackUntil);
+    return bootTimeMs() < this.#holdBackUntil;
   }
 
-  #factsOf({ addresses }: VipPlan, isLeaving: boolean, held: ReadonlySet<Ip>): RoutingFacts {
-    const { services, virtualHeld, endpointsOf, poolOf } = this.#options;
-    const virtual = virtualHeld();
+  #inputsOf({ addresses }: VipPlan, isLeaving: boolean, held: ReadonlySet<Ip>): RoutingInputs {
+    const { services, routedHeld, endpointsOf, poolOf } = this.#options;
+    const routedIps = routedHeld();
     return {
       addresses,
       services: services(),
       endpointsOf: endpointsOf(),
-      isHeld: ({ ip, kind }) => (kind === 'virtual' ? virtual : held).has(ip),
+      isHeld: ({ ip, kind }) => (kind === 'virtual' ? routedIps : held).has(ip),
       poolOf,
-      advertisesLocal: this.#config?.rules.some(({ local }) => local) === true,
+      advertisesLayer2: this.#config?.rules.some(({ local }) => local) === true,
       isLeaving,
       policy: this.#policy,
     };
@@ -550,54 +560,58 @@ export class BgpController implements Controller {
    * Whether to keep the previous process's routes, because Services or endpoints are not listed yet. The wait for endpoints is
    * limited, because the API server may deny them permanently. A drain never waits.
    */
-  #isEarly({ isComplete, isDrained }: VipPlan, hasEndpoints: boolean): boolean {
+  #keepsOldRoutes({ isComplete, isDrained }: VipPlan, hasEndpoints: boolean): boolean {
     if (!this.#isResuming || isDrained || (isComplete && hasEndpoints)) return false;
     if (!isComplete) return true;
     this.#servicesKnownAt ??= bootTimeMs();
     const until = after(this.#servicesKnownAt, ENDPOINTS_WAIT_MS);
-    this.#certaintyTimer.set(until);
+    this.#resumeTimer.set(until);
     return bootTimeMs() < until;
   }
 
   /** Whether this host is drained but still serves while routers move to other paths. */
   #isLeavingWith({ isDrained }: VipPlan): boolean {
-    return isDrained && bootTimeMs() < (this.#leavesAt ?? NEVER);
+    return isDrained && bootTimeMs() < (this.#withdrawsAt ?? NEVER);
   }
 
-  #noteCarried(addresses: readonly RoutedAddress[]): void {
-    const carried = new Map<Ip, readonly string[]>();
-    for (const address of addresses) if (isAdvertisable(address)) carried.set(address.ip, routeKeys(address));
-    const until = after(bootTimeMs(), WITHDRAWAL_LIMIT_MS);
-    for (const [ip, routes] of this.#carried)
-      if (!carried.has(ip)) this.#leaving.set(ip, { routes, until, isWithdrawn: false });
-    for (const ip of carried.keys()) this.#leaving.delete(ip);
-    this.#carried = carried;
+  #trackWithdrawals(addresses: readonly RoutedAddress[]): void {
+    const routesByVip = new Map<Ip, readonly string[]>();
+    for (const address of addresses)
+      if (isAdvertisable(address)) routesByVip.set(address.ip, routeKeys(address));
+    const until = after(bootTimeMs(), MAX_WITHDRAWAL_WAIT_MS);
+    for (const [ip, routes] of this.#routesByVip)
+      if (!routesByVip.has(ip)) this.#pendingRemovals.set(ip, { routes, until, isWithdrawn: false });
+    for (const ip of routesByVip.keys()) this.#pendingRemovals.delete(ip);
+    this.#routesByVip = routesByVip;
   }
 
   /** Allows a VIP's removal shortly after its route is withdrawn, or at once if the route stays for other VIPs. */
-  #releaseLeaving(): void {
+  #allowRemovals(): void {
     const now = bootTimeMs();
-    const before = this.#leaving.size;
+    const pendingCount = this.#pendingRemovals.size;
     // Keep the drain deadline even if it has passed, because only `#update()` completes the drain.
-    let next: Instant = this.#isLeaving && this.#leavesAt !== undefined ? this.#leavesAt : NEVER;
-    for (const [ip, leaving] of this.#leaving) {
-      const ending = leaving.routes.filter(
+    let next: Instant = this.#isLeaving && this.#withdrawsAt !== undefined ? this.#withdrawsAt : NEVER;
+    for (const [ip, removal] of this.#pendingRemovals) {
+      const withdrawnRoutes = removal.routes.filter(
         (key) => !this.#routes.has(key) || this.#routes.get(key)?.withholdReason !== undefined,
       );
-      if (!leaving.isWithdrawn && !ending.some((key) => this.#speaker?.status.mayBeAdvertised(key))) {
-        leaving.isWithdrawn = true;
-        leaving.until = earliest(leaving.until, after(now, FORWARDING_MS));
+      if (
+        !removal.isWithdrawn &&
+        !withdrawnRoutes.some((key) => this.#speaker?.status.mayBeAdvertised(key))
+      ) {
+        removal.isWithdrawn = true;
+        removal.until = earliest(removal.until, after(now, FIB_UPDATE_MS));
       }
-      if (ending.length === 0 || now >= leaving.until) this.#leaving.delete(ip);
-      else next = earliest(next, leaving.until);
+      if (withdrawnRoutes.length === 0 || now >= removal.until) this.#pendingRemovals.delete(ip);
+      else next = earliest(next, removal.until);
     }
     this.#timer.set(next);
-    if (this.#leaving.size < before) this.#options.onRemovable();
+    if (this.#pendingRemovals.size < pendingCount) this.#options.onRemovable();
   }
 }
 
 /** A VIP that lbd is about to remove. */
-type Leaving = {
+type PendingRemoval = {
   readonly routes: readonly string[];
   /** When the VIP may be removed, whatever the routers do. */
   until: Instant;
@@ -612,7 +626,7 @@ function policyOf(config: Config): RoutingPolicy {
 /** Returns undefined if the file exists but is unusable. */
 function readRestartState(path: string, logger: Logger): RestartState | undefined {
   try {
-    const restartState = parseRestartState(readStateFile(path, RESTART_STATE_BYTES_MAX));
+    const restartState = parseRestartState(readStateFile(path, MAX_RESTART_STATE_BYTES));
     if (restartState === NO_RESTART_STATE) throw new Error('it is damaged, or has an unknown format');
     return restartState;
   } catch (error) {

@@ -1,7 +1,7 @@
 import { AddressCheckController } from './address-check-controller.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
-import { healthChecksOf } from './kube-proxy-health-controller.ts';
+import { kubeProxyHealthOf } from './kube-proxy-health-controller.ts';
 import type { Layer2Controller } from './layer2-controller.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
 import { PodMoveController } from './pod-move-controller.ts';
@@ -19,20 +19,20 @@ type Sources = {
 /** Builds the health checks: those of `[[address]]`, and kube-proxy's readiness for `externalTrafficPolicy: Local`. */
 export function buildChecks(context: Context, { cluster, network, routed, layer2 }: Sources) {
   const { config, logger, changes, onChange } = context;
-  const statics = new AddressCheckController({
+  const addressChecks = new AddressCheckController({
     config,
-    isHeld: (ip) => network.isHeld(ip) || routed.virtual.hasAlone(ip),
-    isRouted: (ip) => routed.places.isRouted(ip),
+    isHeld: (ip) => network.isHeld(ip) || routed.routedVips.hasHostPrefix(ip),
+    isRouted: (ip) => routed.vipModes.isRouted(ip),
     identify: () => cluster.client.localServerConnection(),
     onChange: () => {
-      context.onOwnChange();
+      context.onOwnMetaChange();
       changes.emit('checks');
     },
     logger,
   });
-  changes.on('moves', (moves) => statics.moved(moves));
-  const kubeProxy = healthChecksOf(config, {
-    addresses: () => [...layer2.addresses(), ...routed.virtual.addresses()],
+  changes.on('moves', (moves) => addressChecks.moved(moves));
+  const kubeProxy = kubeProxyHealthOf(config, {
+    addresses: () => [...layer2.addresses(), ...routed.routedVips.addresses()],
     logger,
     onChange,
   });
@@ -45,11 +45,11 @@ export function buildChecks(context: Context, { cluster, network, routed, layer2
     if (podMoves.moves.isMoving) onChange();
   });
   return {
-    statics,
+    addressChecks,
     podMoves: podMoves.moves,
     /** Undefined when the configuration turns these checks off. */
     kubeProxy,
-    parts: kubeProxy === undefined ? [statics, podMoves] : [statics, podMoves, kubeProxy],
-    start: () => statics.start(),
+    parts: kubeProxy === undefined ? [addressChecks, podMoves] : [addressChecks, podMoves, kubeProxy],
+    start: () => addressChecks.start(),
   };
 }

@@ -12,7 +12,7 @@ export function buildCluster(context: Context) {
   const { config, logger, now, changes, onChange } = context;
   const { name: hostName, node } = config.host;
   const stateDirectory = config.state.directory;
-  const former = new FormerAddressFile(stateDirectory, logger);
+  const formerAddresses = new FormerAddressFile(stateDirectory, logger);
   const client: KubeCluster = new KubeCluster({
     config: config.kubernetes,
     stateDirectory,
@@ -24,7 +24,7 @@ export function buildCluster(context: Context) {
     onRecovered: changes.emitter('api-recovered'),
     // Reconcile, because the `VipPlan` tells the election whether this host's view of the cluster is current.
     onReachability: changes.emitter('plan-input'),
-    shouldDefer: () => former.mayBeIncomplete(client.services()),
+    shouldDefer: () => formerAddresses.mayBeIncomplete(client.services()),
     isOutvoted: context.isOutvoted,
     // VIPs of `[[address]]` work without Kubernetes.
     mayLackKubeconfig: config.addresses !== undefined,
@@ -42,7 +42,7 @@ export function buildCluster(context: Context) {
   const endpoints = new EndpointCounts(node, (key) => context.isForEgress(client.services().get(key)));
   return {
     client,
-    former,
+    formerAddresses,
     nodeWatch,
     parts: [nodeWatch],
     /** Returns undefined until the EndpointSlices are listed. */
@@ -56,6 +56,6 @@ export function buildCluster(context: Context) {
       return client.nodes().size === 0 || client.nodes().has(node as NodeName);
     },
     start: () => client.start(),
-    close: () => Promise.all([client.stop(), former.close()]),
+    close: () => Promise.all([client.stop(), formerAddresses.close()]),
   };
 }

@@ -24,15 +24,15 @@ import type { WriteOutcome } from './allocation/status-writes.ts';
  */
 
 /** Kept low, so that thousands of new Services put little load on the API server and on hosts with older versions. */
-const MOST_AT_ONCE = 8;
+const MAX_CONCURRENT_WRITES = 8;
 /** The minimum interval between passes. Comparing thousands of Services takes milliseconds. */
-const COMPARE_PAUSE_MS = 200;
+const MIN_COMPARE_GAP_MS = 200;
 /** Compare at this interval even without a change: no event signals that the election knows all owners. */
-const COMPARE_AGAIN_MS = 10_000;
-const MOVE_PAUSE_MS = 1_000;
-const SENTENCE_PAUSE_MS = 300_000;
-const RETRY_FIRST_MS = 1_000;
-const RETRY_LAST_MS = 600_000;
+const RESYNC_MS = 10_000;
+const MOVE_INTERVAL_MS = 1_000;
+const MESSAGE_INTERVAL_MS = 300_000;
+const MIN_RETRY_MS = 1_000;
+const MAX_RETRY_MS = 600_000;
 /** Retry delay after a write found the Service changed or deleted. The watch normally delivers that much sooner. */
 const RECHECK_MS = 5_000;
 
@@ -50,34 +50,34 @@ export type ConditionWriterOptions = {
   readonly now: () => Instant;
 };
 
-type Due = { readonly service: Service; readonly changes: ConditionChanges };
-type Pause = {
+type DueWrite = { readonly service: Service; readonly changes: ConditionChanges };
+type Backoff = {
   readonly service: Service;
   /** Consecutive failures; 0 if the write only hit an outdated version of the Service. */
   readonly failures: number;
   readonly until: Instant;
   /** The backoff must run in full: the API server sent `Retry-After`, or an earlier backoff was already cut short. */
-  readonly isFixed: boolean;
+  readonly mustRunInFull: boolean;
 };
-type Pace = 'now' | 'move' | 'sentence';
+type RateLimit = 'now' | 'move' | 'sentence';
 
 export class ConditionWriter {
   readonly #options: ConditionWriterOptions;
   /** The writes to send, with the next one last. */
-  #due: Due[] = [];
+  #dueWrites: DueWrite[] = [];
   readonly #writing = new Set<ServiceKey>();
   /** When each Service's Allocated condition was last written. Bounded by the number of Services. */
-  readonly #written = new Map<ServiceKey, Instant>();
-  readonly #pauses = new Map<ServiceKey, Pause>();
+  readonly #writtenAt = new Map<ServiceKey, Instant>();
+  readonly #backoffs = new Map<ServiceKey, Backoff>();
   /** When this host became the allocator. The previous allocator may have written a message just before. */
-  #since: Instant | undefined;
+  #allocatorSince: Instant | undefined;
   #comparedAt = instant(0);
   #movedAt = instant(0);
   #timer: NodeJS.Timeout | undefined;
   #timerAt: Instant = NEVER;
   #isComparing = false;
   /** Services whose conditions were found to match these desired ones, so that they need no comparison. */
-  readonly #fitting = new WeakMap<Service, ConditionChanges>();
+  readonly #upToDate = new WeakMap<Service, ConditionChanges>();
   #isClosed = false;
 
   constructor(options: ConditionWriterOptions) {
@@ -86,20 +86,20 @@ export class ConditionWriter {
 
   /** Call this after any change that may affect conditions. */
   schedule(): void {
-    this.#scheduleAt(after(this.#comparedAt, COMPARE_PAUSE_MS));
+    this.#scheduleAt(after(this.#comparedAt, MIN_COMPARE_GAP_MS));
   }
 
   /** The API server is reachable again: cuts short the first backoff of each Service, unless the server requested it. */
   serverRecovered(): void {
     const until = this.#options.now();
-    for (const [key, pause] of this.#pauses)
-      if (!pause.isFixed) this.#pauses.set(key, { ...pause, until, isFixed: true });
+    for (const [key, backoff] of this.#backoffs)
+      if (!backoff.mustRunInFull) this.#backoffs.set(key, { ...backoff, until, mustRunInFull: true });
     this.schedule();
   }
 
   close(): void {
     this.#isClosed = true;
-    this.#due = [];
+    this.#dueWrites = [];
     clearTimeout(this.#timer);
   }
 
@@ -110,7 +110,7 @@ export class ConditionWriter {
     this.#timer = setTimeout(
       () => {
         this.#timerAt = NEVER;
-        if (this.#isComparing) this.#scheduleAt(after(this.#options.now(), COMPARE_PAUSE_MS));
+        if (this.#isComparing) this.#scheduleAt(after(this.#options.now(), MIN_COMPARE_GAP_MS));
         else void this.#compareNow();
       },
       Math.max(0, at - this.#options.now()),
@@ -129,71 +129,71 @@ export class ConditionWriter {
   *#compare(): Generator<void> {
     const now = this.#options.now();
     this.#comparedAt = now;
-    this.#due = [];
+    this.#dueWrites = [];
     const source = this.#options.source();
     if (source === undefined) {
-      this.#since = undefined;
-      this.#written.clear();
-      this.#pauses.clear();
-      this.#scheduleAt(after(now, COMPARE_AGAIN_MS));
+      this.#allocatorSince = undefined;
+      this.#writtenAt.clear();
+      this.#backoffs.clear();
+      this.#scheduleAt(after(now, RESYNC_MS));
       return;
     }
-    this.#since ??= now;
-    for (const map of [this.#written, this.#pauses])
+    this.#allocatorSince ??= now;
+    for (const map of [this.#writtenAt, this.#backoffs])
       for (const key of map.keys()) if (!source.services.has(key)) map.delete(key);
-    let next = after(now, COMPARE_AGAIN_MS);
-    const due: Due[] = [];
+    let next = after(now, RESYNC_MS);
+    const due: DueWrite[] = [];
     for (const service of source.services.values()) {
       yield;
       const wanted = this.#writing.has(service.key) ? undefined : source.wanted(service);
-      if (wanted === undefined || this.#fitting.get(service) === wanted) continue;
-      const paces = pacesOf(service, wanted);
-      if (paces.length === 0) {
-        this.#fitting.set(service, wanted);
+      if (wanted === undefined || this.#upToDate.get(service) === wanted) continue;
+      const limits = differencesOf(service, wanted);
+      if (limits.length === 0) {
+        this.#upToDate.set(service, wanted);
         continue;
       }
-      const dueAt = this.#dueAt(service, paces, now);
+      const dueAt = this.#dueAt(service, limits, now);
       next = earliest(next, dueAt > now ? dueAt : NEVER);
       if (dueAt > now) continue;
-      if (paces.every(([, pace]) => pace !== 'now') && paces.some(([, pace]) => pace === 'move'))
+      if (limits.every(([, limit]) => limit !== 'now') && limits.some(([, limit]) => limit === 'move'))
         this.#movedAt = now;
-      const types = paces.filter(([, pace]) => pace !== 'sentence' || this.#sentenceAt(service) <= now);
+      const types = limits.filter(([, limit]) => limit !== 'sentence' || this.#messageDueAt(service) <= now);
       due.push({
         service,
         changes: Object.fromEntries(types.map(([type]) => [type, wanted[type] ?? null])),
       });
     }
     if (this.#isClosed) return;
-    this.#due = fairOrder(due, ({ service }) => service.namespace).reverse();
+    this.#dueWrites = fairOrder(due, ({ service }) => service.namespace).reverse();
     this.#scheduleAt(next);
     this.#writeNext();
   }
 
   /** The earliest time at which the rate limits allow one of the changes. */
-  #dueAt(service: Service, paces: readonly (readonly [ConditionType, Pace])[], now: Instant): Instant {
-    const pause = this.#pauses.get(service.key);
-    if (pause !== undefined && pause.until > now && (pause.failures > 0 || pause.service === service))
-      return pause.until;
-    const times = paces.map(([, pace]) => {
-      if (pace === 'now') return now;
-      return pace === 'move' ? after(this.#movedAt, MOVE_PAUSE_MS) : this.#sentenceAt(service);
+  #dueAt(service: Service, limits: readonly (readonly [ConditionType, RateLimit])[], now: Instant): Instant {
+    const backoff = this.#backoffs.get(service.key);
+    if (backoff !== undefined && backoff.until > now && (backoff.failures > 0 || backoff.service === service))
+      return backoff.until;
+    const times = limits.map(([, limit]) => {
+      if (limit === 'now') return now;
+      return limit === 'move' ? after(this.#movedAt, MOVE_INTERVAL_MS) : this.#messageDueAt(service);
     });
     return times.reduce((first, time) => earliest(first, time), NEVER);
   }
 
-  #sentenceAt({ key }: Service): Instant {
-    return after(this.#written.get(key) ?? this.#since ?? this.#comparedAt, SENTENCE_PAUSE_MS);
+  #messageDueAt({ key }: Service): Instant {
+    return after(this.#writtenAt.get(key) ?? this.#allocatorSince ?? this.#comparedAt, MESSAGE_INTERVAL_MS);
   }
 
   #writeNext(): void {
-    while (this.#writing.size < MOST_AT_ONCE) {
-      const next = this.#due.pop();
+    while (this.#writing.size < MAX_CONCURRENT_WRITES) {
+      const next = this.#dueWrites.pop();
       if (next === undefined) return;
       void this.#write(next);
     }
   }
 
-  async #write({ service, changes }: Due): Promise<void> {
+  async #write({ service, changes }: DueWrite): Promise<void> {
     const { key } = service;
     this.#writing.add(key);
     const outcome = await this.#options.write(service, changes);
@@ -201,48 +201,54 @@ export class ConditionWriter {
     if (this.#isClosed) return;
     const now = this.#options.now();
     if (outcome.kind === 'written') {
-      this.#pauses.delete(key);
-      if (ALLOCATED in changes) this.#written.set(key, now);
+      this.#backoffs.delete(key);
+      if (ALLOCATED in changes) this.#writtenAt.set(key, now);
     } else if (outcome.kind === 'failed') {
-      const before = this.#pauses.get(key);
+      const before = this.#backoffs.get(key);
       const { retryAfterMs } = outcome;
       const failures = (before?.failures ?? 0) + 1;
-      const ownPauseMs = exponentialBackoffMs(failures, RETRY_FIRST_MS, RETRY_LAST_MS);
-      const pauseMs = Math.max(ownPauseMs, Math.min(retryAfterMs ?? 0, RETRY_LAST_MS));
-      const isFixed = before?.isFixed === true || retryAfterMs !== undefined;
-      this.#pauses.set(key, { service, failures, until: after(now, pauseMs), isFixed });
+      const backoffMs = exponentialBackoffMs(failures, MIN_RETRY_MS, MAX_RETRY_MS);
+      const delayMs = Math.max(backoffMs, Math.min(retryAfterMs ?? 0, MAX_RETRY_MS));
+      const mustRunInFull = before?.mustRunInFull === true || retryAfterMs !== undefined;
+      this.#backoffs.set(key, { service, failures, until: after(now, delayMs), mustRunInFull });
       if (failures === 1)
         this.#options.logger.warn({ service: key, error: outcome.message }, 'conditions.write-failed');
-    } else this.#pauses.set(key, { service, failures: 0, until: after(now, RECHECK_MS), isFixed: false });
+    } else
+      this.#backoffs.set(key, { service, failures: 0, until: after(now, RECHECK_MS), mustRunInFull: false });
     this.#writeNext();
-    if (this.#due.length === 0) this.schedule();
+    if (this.#dueWrites.length === 0) this.schedule();
   }
 }
 
 /** The conditions that differ from the desired ones, each with its rate limit. */
-function pacesOf(service: Service, wanted: ConditionChanges): readonly (readonly [ConditionType, Pace])[] {
-  const paces: (readonly [ConditionType, Pace])[] = [];
+function differencesOf(
+  service: Service,
+  wanted: ConditionChanges,
+): readonly (readonly [ConditionType, RateLimit])[] {
+  const limits: (readonly [ConditionType, RateLimit])[] = [];
   for (const type in wanted) {
-    const pace = paceOf(
+    const limit = rateLimitOf(
       type as ConditionType,
       service.conditions?.[type as ConditionType],
       wanted[type as ConditionType],
     );
-    if (pace !== undefined) paces.push([type as ConditionType, pace]);
+    if (limit !== undefined) limits.push([type as ConditionType, limit]);
   }
-  return paces;
+  return limits;
 }
 
-function paceOf(
+function rateLimitOf(
   type: ConditionType,
-  known: Condition | undefined,
+  current: Condition | undefined,
   wanted: Condition | null | undefined,
-): Pace | undefined {
-  if (wanted === undefined || wanted === null) return known === undefined ? undefined : 'now';
-  if (known?.status === wanted.status && known.reason === wanted.reason) {
-    if (known.message === wanted.message) return undefined;
+): RateLimit | undefined {
+  if (wanted === undefined || wanted === null) return current === undefined ? undefined : 'now';
+  if (current?.status === wanted.status && current.reason === wanted.reason) {
+    if (current.message === wanted.message) return undefined;
     if (type !== ALLOCATED) return 'move';
-    return grantIn(known) === grantIn(wanted) && sourceIn(known) === sourceIn(wanted) ? 'sentence' : 'now';
+    return grantIn(current) === grantIn(wanted) && sourceIn(current) === sourceIn(wanted)
+      ? 'sentence'
+      : 'now';
   }
   return type === ALLOCATED || wanted.status === 'True' ? 'now' : 'move';
 }

@@ -67,7 +67,7 @@ export type Context = {
   /** Emits `plan-input`. */
   readonly onChange: () => void;
   /** Emits `own-meta`, so that other hosts learn of the change at once, and then `plan-input`. */
-  readonly onOwnChange: () => void;
+  readonly onOwnMetaChange: () => void;
   readonly descriptors: Descriptors;
 } & Lookups;
 
@@ -76,7 +76,7 @@ export type Lookups = {
   /** Returns undefined on a host without gossip, and until gossip starts. */
   readonly election: () => Election | undefined;
   /** The same number on all hosts, derived from the gossip key. */
-  readonly seed: () => number;
+  readonly clusterSeed: () => number;
   /** Whether more hosts share a different configuration than share this host's. */
   readonly isOutvoted: () => boolean;
   /** The allocations of the last reconciliation. */

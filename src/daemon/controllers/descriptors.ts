@@ -13,28 +13,28 @@ export type Descriptors = {
   /** Reserves a name for a socket that owns nftables rules. Never change a name, because a restart may be an upgrade. */
   readonly socket: (name: string) => SocketStore;
   /** The store without the reserved names. BGP adopts or closes these descriptors when it starts. */
-  readonly rest: DescriptorStore;
+  readonly unreserved: DescriptorStore;
 };
 
-export function divideStore(store: DescriptorStore): Descriptors {
-  const rest = new Map(store.descriptors);
+export function partitionStore(store: DescriptorStore): Descriptors {
+  const unreserved = new Map(store.descriptors);
   return {
     socket: (name) => {
       // Older versions use the plain name and other table names (ADR 21). After a downgrade they close this socket, which removes the tables.
-      const stored = `${name}-2`;
+      const storedName = `${name}-2`;
       const legacy = store.descriptors.get(name);
-      for (const each of [name, stored]) rest.delete(each);
+      for (const each of [name, storedName]) unreserved.delete(each);
       if (legacy !== undefined) {
         // Drop first, because systemd ignores a descriptor that it already has.
         store.drop(name);
-        store.keep(stored, legacy);
+        store.keep(storedName, legacy);
       }
       return {
-        descriptor: legacy ?? store.descriptors.get(stored),
-        keep: (fd) => store.keep(stored, fd),
-        drop: () => store.drop(stored),
+        descriptor: legacy ?? store.descriptors.get(storedName),
+        keep: (fd) => store.keep(storedName, fd),
+        drop: () => store.drop(storedName),
       };
     },
-    rest: { ...store, descriptors: rest },
+    unreserved: { ...store, descriptors: unreserved },
   };
 }

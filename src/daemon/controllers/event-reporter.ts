@@ -20,8 +20,8 @@ import { unadvertisedText } from '../status/unadvertised.ts';
  * The batch size for `LeftAlone` Events. A second load balancer may have thousands of Services, whose Events must leave room in the
  * queue for those of lbd's own Services.
  */
-export const LEFT_ALONE_EVENTS_MAX = MAX_QUEUED_EVENTS / 4;
-export const LEFT_ALONE_PAUSE_MS = 30_000;
+export const MAX_UNMANAGED_EVENTS = MAX_QUEUED_EVENTS / 4;
+export const UNMANAGED_BATCH_MS = 30_000;
 /** Delay before a `NotAdvertised` Event: other hosts need a moment to report that they advertise a new VIP. */
 export const UNADVERTISED_AFTER_MS = 2_000;
 
@@ -31,14 +31,14 @@ export class EventReporter {
   readonly #host: string;
   readonly #refusals = new LastingEvents();
   readonly #unserved = new LastingEvents();
-  readonly #leftAlone = new LastingEvents();
+  readonly #unmanaged = new LastingEvents();
   readonly #unadvertised = new LastingEvents();
   /** When the `NotAdvertised` Event of each VIP is due. */
   #unadvertisedDue: ReadonlyMap<Ip, Instant> = new Map();
   /** When the next batch of `LeftAlone` Events may be sent; undefined if none is pending. */
   #nextBatchAt: Instant | undefined;
   /** Caches the Event of each unmanaged Service, so that thousands are not formatted again in every reconciliation. */
-  readonly #notes = new WeakMap<Service, WordedNote>();
+  readonly #notes = new WeakMap<Service, CachedNote>();
   /** Events that wait for the reason of a VIP's move. Bounded, because the election reports each move within seconds. */
   readonly #awaitingReason = new Map<Ip, (move: Move) => void>();
   /** The VIPs of each Service at the last call of `allocated()`, for `Released` Events. */
@@ -64,31 +64,31 @@ export class EventReporter {
   }
 
   /** Takes all unmanaged LoadBalancer Services, and emits a batch of Events. Returns when the next batch is due, if any. */
-  *leftAlone(all: readonly LeftAlone[], served: ServedClasses, now: Instant): Steps<Instant | undefined> {
+  *unmanaged(all: readonly LeftAlone[], served: ServedClasses, now: Instant): Steps<Instant | undefined> {
     if (this.#nextBatchAt !== undefined && now < this.#nextBatchAt) return this.#nextBatchAt;
-    const notes = yield* mapInSteps(all, (left) => this.#leftAloneNote(left, served));
-    const isDone = yield* this.#leftAlone.writeSome(notes, this.#write, LEFT_ALONE_EVENTS_MAX);
-    this.#nextBatchAt = isDone ? undefined : after(now, LEFT_ALONE_PAUSE_MS);
+    const notes = yield* mapInSteps(all, (ignored) => this.#unmanagedNote(ignored, served));
+    const isDone = yield* this.#unmanaged.writeSome(notes, this.#write, MAX_UNMANAGED_EVENTS);
+    this.#nextBatchAt = isDone ? undefined : after(now, UNMANAGED_BATCH_MS);
     return this.#nextBatchAt;
   }
 
-  #leftAloneNote(left: LeftAlone, served: ServedClasses): KeyedNote {
-    const { service, cause, hasPoolAddress } = left;
-    const known = this.#notes.get(service);
-    if (known?.served === served && known.cause === cause && known.hasPoolAddress === hasPoolAddress)
-      return known.keyed;
+  #unmanagedNote(ignored: LeftAlone, served: ServedClasses): KeyedNote {
+    const { service, cause, hasPoolAddress } = ignored;
+    const cached = this.#notes.get(service);
+    if (cached?.served === served && cached.cause === cause && cached.hasPoolAddress === hasPoolAddress)
+      return cached.keyed;
     const { namespace, name, uid } = service;
-    const words = unmanagedMessage(left, served);
-    const text = `lbd ignores this Service: ${inOneLine(words)}`;
+    const advice = unmanagedMessage(ignored, served);
+    const text = `lbd ignores this Service: ${inOneLine(advice)}`;
     // A note that is too long would be truncated, and half a shell command could do harm.
     const isTooLong = Buffer.byteLength(text) > MAX_NOTE_LENGTH;
     const note: EventNote = {
       service: { namespace, name, uid },
-      type: requestsOtherLb(left) ? 'Normal' : 'Warning',
+      type: requestsOtherLb(ignored) ? 'Normal' : 'Warning',
       reason: 'LeftAlone',
       action: 'Allocate',
       note: isTooLong
-        ? `lbd ignores this Service, see "lbctl explain ${service.key}": ${words.reason}`
+        ? `lbd ignores this Service, see "lbctl explain ${service.key}": ${advice.reason}`
         : text,
     };
     const keyed = [uid, note] as const;
@@ -97,7 +97,7 @@ export class EventReporter {
   }
 
   /** Takes all VIPs that currently do not serve their Services, and emits the new Events. */
-  unserved(addresses: readonly UnservingAddress[]): Steps<void> {
+  unserved(addresses: readonly UnservedVip[]): Steps<void> {
     return this.#unserved.write(addressNotes(addresses, 'NoEligibleHost'), this.#write);
   }
 
@@ -139,10 +139,10 @@ export class EventReporter {
   }
 
   /** Resets the state, because another host is the allocator and emits these Events. */
-  notAllocating(): void {
+  resetAllocatorState(): void {
     this.#allocated.clear();
     this.#unserved.forget();
-    this.#leftAlone.forget();
+    this.#unmanaged.forget();
     this.#unadvertised.forget();
     this.#unadvertisedDue = new Map();
   }
@@ -152,19 +152,21 @@ export class EventReporter {
    * the reason for the move is pending, the Event waits for `moved()`.
    */
   reported(
-    named: NamedReport,
+    vipReport: NamedReport,
     services: readonly Service[],
     entry?: Acquisition,
     move?: Move | 'pending',
   ): void {
     if (move === 'pending') {
-      this.#awaitingReason.set(named.report.ip, (known) => this.reported(named, services, entry, known));
+      this.#awaitingReason.set(vipReport.report.ip, (knownMove) =>
+        this.reported(vipReport, services, entry, knownMove),
+      );
       return;
     }
-    const wording = wordsFor(named, this.#host, entry && { entry, move });
-    if (wording === undefined) return;
+    const content = eventFor(vipReport, this.#host, entry && { entry, move });
+    if (content === undefined) return;
     for (const { namespace, name, uid } of services)
-      this.#write({ service: { namespace, name, uid }, ...wording });
+      this.#write({ service: { namespace, name, uid }, ...content });
   }
 
   moved(moves: readonly Move[]): void {
@@ -180,13 +182,13 @@ type Arrival = { readonly entry: Acquisition; readonly move: Move | undefined };
 /** An Event with a key for its subject. It replaces an earlier Event with the same key. */
 type KeyedNote = readonly [key: string, note: EventNote];
 
-type WordedNote = Omit<LeftAlone, 'service'> & { readonly served: ServedClasses; readonly keyed: KeyedNote };
+type CachedNote = Omit<LeftAlone, 'service'> & { readonly served: ServedClasses; readonly keyed: KeyedNote };
 
 /** Deduplicates Events about lasting states. Each is emitted when its state begins, and when its text changes. */
 class LastingEvents {
   skipped = 0;
   /** The last text for each key. Bounded by the states that currently hold. */
-  #known = new Map<string, string>();
+  #texts = new Map<string, string>();
   /** Events not yet emitted, capped at the queue size. After a start there may be thousands, and the queue keeps only the last. */
   #unwritten: KeyedNote[] = [];
 
@@ -199,20 +201,20 @@ class LastingEvents {
   /** Like `write()`, but defers the Events beyond `limit` to the next call. Returns true if none were deferred. */
   *writeSome(notes: Iterable<KeyedNote>, write: (note: EventNote) => void, limit: number): Steps<boolean> {
     const deferred = this.#admit(notes, limit);
-    for (const [key] of deferred) this.#known.delete(key);
+    for (const [key] of deferred) this.#texts.delete(key);
     yield* this.#flush(write);
     return deferred.size === 0;
   }
 
   /** Queues the new Events, and returns those that exceed `limit`. */
   #admit(notes: Iterable<KeyedNote>, limit: number): ReadonlySet<KeyedNote> {
-    const known = new Map<string, string>();
+    const texts = new Map<string, string>();
     for (const [key, note] of notes) {
-      if (this.#known.get(key) !== note.note) this.#unwritten.push([key, note]);
-      known.set(key, note.note);
+      if (this.#texts.get(key) !== note.note) this.#unwritten.push([key, note]);
+      texts.set(key, note.note);
     }
-    this.#known = known;
-    this.#unwritten = this.#unwritten.filter(([key, { note }]) => known.get(key) === note);
+    this.#texts = texts;
+    this.#unwritten = this.#unwritten.filter(([key, { note }]) => texts.get(key) === note);
     // Within a namespace, warnings have priority, and then the newest Events.
     const { Warning = [], Normal = [] } = Object.groupBy(
       this.#unwritten.toReversed(),
@@ -231,12 +233,12 @@ class LastingEvents {
   }
 
   forget(): void {
-    this.#known = new Map();
+    this.#texts = new Map();
     this.#unwritten = [];
   }
 }
 
-function* addressNotes(addresses: readonly UnservingAddress[], reason: string): Iterable<KeyedNote> {
+function* addressNotes(addresses: readonly UnservedVip[], reason: string): Iterable<KeyedNote> {
   for (const { ip, note, services } of addresses) {
     for (const { namespace, name, uid } of services) {
       const service = { namespace, name, uid };
@@ -245,19 +247,19 @@ function* addressNotes(addresses: readonly UnservingAddress[], reason: string): 
   }
 }
 
-export type UnservingAddress = {
+export type UnservedVip = {
   readonly ip: Ip;
   readonly note: string;
   readonly services: readonly Service[];
 };
 
 /** Builds the Event text for each unplaced VIP (one without an eligible host) that Services use. */
-export function homelessOf(
-  homeless: readonly { readonly ip: Ip; readonly reason: string | undefined }[],
+export function unplacedVipNotes(
+  unplaced: readonly { readonly ip: Ip; readonly reason: string | undefined }[],
   desired: readonly DesiredAddress[],
   services: ReadonlyMap<ServiceKey, Service>,
-): readonly UnservingAddress[] {
-  const reasons = new Map(homeless.map(({ ip, reason = '' }) => [ip, reason]));
+): readonly UnservedVip[] {
+  const reasons = new Map(unplaced.map(({ ip, reason = '' }) => [ip, reason]));
   return desired.flatMap(({ ip, services: keys }) => {
     const reason = reasons.get(ip);
     if (reason === undefined) return [];
@@ -267,10 +269,10 @@ export function homelessOf(
 }
 
 /** Builds the Event text for each Service that gets no traffic, because its shared VIP follows other Services' endpoints. */
-export function withoutTrafficOf(
+export function noTrafficNotes(
   unserved: readonly UnservedService[],
   services: ReadonlyMap<ServiceKey, Service>,
-): readonly UnservingAddress[] {
+): readonly UnservedVip[] {
   return unserved.flatMap(({ ip, key, reason }) => {
     const service = services.get(key);
     return service === undefined
@@ -299,13 +301,13 @@ function originOf({
   }
 }
 
-function wordsFor(
-  named: NamedReport,
+function eventFor(
+  vipReport: NamedReport,
   host: string,
   arrival: Arrival | undefined,
 ): Omit<EventNote, 'service'> | undefined {
-  const { report } = named;
-  const where = `on ${named.interface} of ${host}`;
+  const { report } = vipReport;
+  const where = `on ${vipReport.interface} of ${host}`;
   const warning = (reason: string, note: string) => ({
     type: 'Warning' as const,
     reason,
@@ -325,12 +327,12 @@ function wordsFor(
     case 'conflict':
       return warning(
         'AddressConflict',
-        `${report.ip} is not announced: ${named.other ?? report.mac} answers for it ${where}`,
+        `${report.ip} is not announced: ${vipReport.other ?? report.mac} answers for it ${where}`,
       );
     case 'rival-heard':
       return warning(
         'AddressConflict',
-        `${named.other ?? report.mac} claims ${report.ip}, which is announced ${where}: ${CONFLICT_ADVICE}`,
+        `${vipReport.other ?? report.mac} claims ${report.ip}, which is announced ${where}: ${CONFLICT_ADVICE}`,
       );
     case 'add-failed':
       return warning('NotAnnounced', `${report.ip} could not be added ${where}: ${report.reason}`);
@@ -342,7 +344,7 @@ function wordsFor(
     case 'repaired':
       return warning(
         'AddressRepaired',
-        `${report.ip} was ${report.was} ${where} by ${named.by ?? 'another program'}; lbd restored it`,
+        `${report.ip} was ${report.was} ${where} by ${vipReport.by ?? 'another program'}; lbd restored it`,
       );
     case 'still-served':
     case 'renew-failed':

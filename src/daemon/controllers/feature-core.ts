@@ -2,7 +2,7 @@ import { ebpfProxyOf } from '../../iface/host/ebpf-proxy.ts';
 import type { ChecksSubsystem } from './checks-subsystem.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
-import type { Core } from './feature.ts';
+import type { FeatureHost } from './feature.ts';
 import type { HostsSubsystem } from './hosts-subsystem.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
 
@@ -14,8 +14,11 @@ export type CoreSources = {
 };
 
 /** Builds the interface through which optional features use the daemon. */
-export function buildCore(context: Context, { cluster, network, hosts, checks }: CoreSources): Core {
-  const { config, currentConfig, logger, now, changes, election, seed } = context;
+export function buildFeatureHost(
+  context: Context,
+  { cluster, network, hosts, checks }: CoreSources,
+): FeatureHost {
+  const { config, currentConfig, logger, now, changes, election, clusterSeed } = context;
   const { client } = cluster;
   return {
     config,
@@ -24,9 +27,9 @@ export function buildCore(context: Context, { cluster, network, hosts, checks }:
     now,
     changes,
     election,
-    seed,
+    clusterSeed,
     socket: context.descriptors.socket,
-    announce: changes.emitter('own-meta'),
+    gossipMeta: changes.emitter('own-meta'),
     services: () => client.services(),
     endpointSlices: () => client.endpointSlices(),
     endpointsSynced: () => client.endpointsSynced(),
@@ -38,13 +41,13 @@ export function buildCore(context: Context, { cluster, network, hosts, checks }:
     host: network.host,
     observed: network.observed,
     isHeld: network.isHeld,
-    lifetimeMs: () => network.local.lifetimeMs(),
+    lifetimeMs: () => network.layer2.lifetimeMs(),
     reachability: network.reachability,
     dispatch: (event) => network.failover.dispatch(event),
     nodeAddresses: () => hosts.addresses.nodeAddresses(),
-    ranBefore: () => hosts.forwarding.couldForward,
+    forwardedSinceBoot: () => hosts.forwarding.couldForward,
     proxy: () => ebpfProxyOf(network.observed().links.values(), hosts.forwarding.lacksProxy),
     lacksKubeProxy: () => hosts.forwarding.lacksProxy,
-    states: () => checks.statics.advertised(),
+    checkStates: () => checks.addressChecks.advertised(),
   };
 }

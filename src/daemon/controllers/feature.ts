@@ -15,9 +15,9 @@ import type { Context } from './context.ts';
 import type { Controller } from './part.ts';
 
 /** What an optional feature may use of the daemon. Events arrive through `changes`. The functions work from `start()` on. */
-export type Core = Pick<
+export type FeatureHost = Pick<
   Context,
-  'config' | 'currentConfig' | 'logger' | 'now' | 'changes' | 'election' | 'seed'
+  'config' | 'currentConfig' | 'logger' | 'now' | 'changes' | 'election' | 'clusterSeed'
 > &
   Pick<KubeCluster, 'services' | 'endpointSlices' | 'endpointsSynced' | 'pods' | 'event'> & {
     readonly socket: Context['descriptors']['socket'];
@@ -29,9 +29,9 @@ export type Core = Pick<
     readonly lifetimeMs: () => number;
     readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
     /** Whether an earlier lbd process has been able to forward traffic since this boot. */
-    readonly ranBefore: () => boolean;
+    readonly forwardedSinceBoot: () => boolean;
     /** The state of each `[[address]]` health check on this host. */
-    readonly states: () => NonNullable<OwnMeta['states']>;
+    readonly checkStates: () => NonNullable<OwnMeta['states']>;
     /** Returns undefined until the Nodes are listed. */
     readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
     /** The status of the API server watches. */
@@ -45,15 +45,15 @@ export type Core = Pick<
     /** Sends an event to the election. */
     readonly dispatch: (event: Event) => void;
     /** Gossips this host's metadata. Call this when `meta()` has changed. */
-    readonly announce: () => void;
+    readonly gossipMeta: () => void;
   };
 
 /** An optional feature. The daemon knows it only by this type. Add a hook together with the feature that needs it. */
-export type Feature = Partial<Features> & Pick<Features, 'parts'>;
+export type Feature = Partial<Features> & Pick<Features, 'controllers'>;
 
 /** All hooks that a feature can implement. `combineFeatures()` merges the features into one such object. */
 export type Features = {
-  readonly parts: readonly Controller[];
+  readonly controllers: readonly Controller[];
   /** Runs after the kernel's state is known, and before gossip starts. */
   start(): void | Promise<void>;
   /** Runs when lbd stops and its nftables rules will not outlive it. Gossip is still running. */
@@ -67,7 +67,7 @@ export type Features = {
   /** Whether the Service's VIP is an egress IP. */
   isForEgress(service: Service | undefined): boolean;
   /** Whether gossip must remember this member after it died. */
-  isNeeded(member: MemberName): boolean;
+  needsMember(member: MemberName): boolean;
   /** Whether this host must not take the VIP yet, because its nftables rules are missing. */
   lacksRules(ip: Ip): boolean;
 
@@ -90,15 +90,15 @@ export type Features = {
 
 /** Calls each hook on all features that have it, in their order. */
 export function combineFeatures(list: readonly Feature[]): Features {
-  const merged = <Result extends object>(part: (feature: Feature) => Result | undefined): Result =>
-    Object.assign({}, ...list.map(part));
-  const first = <Result>(part: (feature: Feature) => Result | undefined): Result | undefined =>
+  const merged = <Result extends object>(hook: (feature: Feature) => Result | undefined): Result =>
+    Object.assign({}, ...list.map(hook));
+  const first = <Result>(hook: (feature: Feature) => Result | undefined): Result | undefined =>
     list
       .values()
-      .map(part)
+      .map(hook)
       .find((result) => result !== undefined);
   return {
-    parts: list.flatMap(({ parts }) => parts),
+    controllers: list.flatMap(({ controllers }) => controllers),
     async start() {
       for (const feature of list) await feature.start?.();
     },
@@ -108,13 +108,13 @@ export function combineFeatures(list: readonly Feature[]): Features {
     meta: () => merged((feature) => feature.meta?.()),
     isSpread: (ip, users) => list.some((feature) => feature.isSpread?.(ip, users)),
     isForEgress: (service) => list.some((feature) => feature.isForEgress?.(service)),
-    isNeeded: (member) => list.some((feature) => feature.isNeeded?.(member)),
+    needsMember: (member) => list.some((feature) => feature.needsMember?.(member)),
     lacksRules: (ip) => list.some((feature) => feature.lacksRules?.(ip)),
     owners: (owners) => list.reduce((known, feature) => feature.owners?.(known) ?? known, owners),
     problems: (ownerOf) => list.flatMap((feature) => feature.problems?.(ownerOf) ?? []),
     metrics: () => list.flatMap((feature) => feature.metrics?.() ?? []),
     explainService: (service) => merged((feature) => feature.explainService?.(service)),
-    explainAddress: (...question) => merged((feature) => feature.explainAddress?.(...question)),
+    explainAddress: (...args) => merged((feature) => feature.explainAddress?.(...args)),
     egressConditions: () => first((feature) => feature.egressConditions?.()) ?? (() => null),
     countConnections: async () => first((feature) => feature.countConnections?.()),
     connectionLoss: () => first((feature) => feature.connectionLoss?.()),

@@ -9,7 +9,7 @@ import { findTargets } from '../state/boot/probe-targets.ts';
 import { networksOfOthers } from '../state/cluster-hosts.ts';
 import { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
 import { PrefixPool } from './allocation/prefix-pool.ts';
-import { followCiliumNodes } from './cilium-nodes.ts';
+import { trackCiliumNodes } from './cilium-nodes.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
 import { HostDrain } from './gossip/host-drain.ts';
@@ -49,10 +49,10 @@ export function buildHosts(
     },
     connect: acceptsConnection,
     logger,
-    onChange: context.onOwnChange,
+    onChange: context.onOwnMetaChange,
     onProxyChange: changes.emitter('kube-proxy'),
   });
-  const ciliumNodes = followCiliumNodes(
+  const ciliumNodes = trackCiliumNodes(
     context,
     () => ebpfProxyOf(network.observed().links.values(), forwarding.lacksProxy) === 'cilium',
   );
@@ -61,12 +61,12 @@ export function buildHosts(
     view: network.host,
     addresses: () => network.observed().addresses.values(),
     others: () => {
-      const elected = election();
-      return elected === undefined ? [] : networksOfOthers(elected, config.host.name);
+      const current = election();
+      return current === undefined ? [] : networksOfOthers(current, config.host.name);
     },
     onChange,
   });
-  changes.on('kernel', (what) => prefixPool.kernelChanged(what));
+  changes.on('kernel', (change) => prefixPool.kernelChanged(change));
   const addresses = new HostAddressWatch({
     ...context,
     config: () => ({ ...context.currentConfig(), pools: prefixPool.known }),

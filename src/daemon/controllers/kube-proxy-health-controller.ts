@@ -10,16 +10,16 @@ import type { Logger } from '../../lib/log/logger.ts';
 import { NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { problem, problemList } from '../messages/problem.ts';
-import type { WantedForServices } from '../plan/eligible-nodes.ts';
+import type { ServiceEligibility } from '../plan/eligible-nodes.ts';
 import { limitUnready } from '../plan/unready-limit.ts';
 import type { Problem } from '../types.ts';
 
 const LOOPBACK = '127.0.0.1' as Ip;
-const LONGEST_TIMER_MS = 60_000;
+const MAX_TIMER_MS = 60_000;
 /** Report changes at most this often, so that 1,000 Services at startup do not cause 1,000 reconciliations. */
 const REPORT_EVERY_MS = 100;
 
-export type HealthCheckOptions = {
+export type KubeProxyHealthOptions = {
   /** The name of this host's Node. */
   readonly node: string;
   /** The VIPs on this host, with their states. */
@@ -31,17 +31,17 @@ export type HealthCheckOptions = {
 
 /** Polls each Service's `healthCheckNodePort` to learn whether this host's kube-proxy is ready for its VIPs. */
 export class KubeProxyHealthController {
-  readonly #options: HealthCheckOptions;
+  readonly #options: KubeProxyHealthOptions;
   readonly #checks = new HealthChecks(bootTimeMs());
-  #known: ReadonlySet<ServiceKey> = new Set();
+  #polledServices: ReadonlySet<ServiceKey> = new Set();
   #unreadyVips: readonly { readonly ip: Ip; readonly service: ServiceKey }[] = [];
-  #ip: Ip = LOOPBACK;
+  #kubeProxyIp: Ip = LOOPBACK;
   #timer: NodeJS.Timeout | undefined;
   #reportedAt = bootTimeMs();
   #reportTimer: NodeJS.Timeout | undefined;
   #isClosed = false;
 
-  constructor(options: HealthCheckOptions) {
+  constructor(options: KubeProxyHealthOptions) {
     this.#options = options;
   }
 
@@ -49,39 +49,39 @@ export class KubeProxyHealthController {
    * Returns `wanted` plus the VIPs that this host must decline, and updates the set of Services to poll. Only Services with an
    * endpoint on this host are polled, because the port of any other always reports failure.
    */
-  checked(
-    wanted: WantedForServices,
+  withReadiness(
+    wanted: ServiceEligibility,
     desired: readonly DesiredAddress[],
     services: ReadonlyMap<ServiceKey, Service>,
     nodes: ReadonlyMap<NodeName, Node>,
   ): Wanted {
     const { node } = this.#options;
-    const users = usersOf(wanted, desired, services, node);
-    const own = nodes.get(node as NodeName);
+    const vipsByService = servicesToPoll(wanted, desired, services, node);
+    const ownNode = nodes.get(node as NodeName);
     // Keep the IP of a deleted Node: kube-proxy still listens there, and maybe only there.
-    if (own !== undefined) this.#ip = own.internalIps[0] ?? LOOPBACK;
-    const isNew = [...users.keys()].some((service) => !this.#known.has(service));
-    const held = new Set(isNew ? heldOf(this.#options.addresses()) : []);
-    this.#checks.setTargets(targetsOf(users, services, held), bootTimeMs());
-    this.#known = new Set(users.keys());
+    if (ownNode !== undefined) this.#kubeProxyIp = ownNode.internalIps[0] ?? LOOPBACK;
+    const isNew = [...vipsByService.keys()].some((service) => !this.#polledServices.has(service));
+    const held = new Set(isNew ? heldIpsOf(this.#options.addresses()) : []);
+    this.#checks.setTargets(targetsOf(vipsByService, services, held), bootTimeMs());
+    this.#polledServices = new Set(vipsByService.keys());
     const vips = [...this.#checks.unready()].flatMap(([service, reason]) =>
-      (users.get(service) ?? []).map((ip) => ({ ip, service, reason })),
+      (vipsByService.get(service) ?? []).map((ip) => ({ ip, service, reason })),
     );
-    const refused = limitUnready(vips, this.#checks.ready());
-    const unready = new Map(refused.map(({ ip, service, reason }) => [ip, refusalText(service, reason)]));
-    this.#unreadyVips = refused;
+    const declined = limitUnready(vips, this.#checks.ready());
+    const unready = new Map(declined.map(({ ip, service, reason }) => [ip, notReadyText(service, reason)]));
+    this.#unreadyVips = declined;
     return { ...wanted, unready };
   }
 
   /** Polls kube-proxy for the Services that `withReadiness()` selected. */
-  plan(): void {
-    this.#ask();
+  apply(): void {
+    this.#poll();
   }
 
   /** The Services for which kube-proxy is not ready here, with its responses. */
   codedProblems(): readonly Problem[] {
     return problemList([...this.#checks.failing()], ([service, reason]) =>
-      problem('kube-proxy', refusalText(service, reason), { service }),
+      problem('kube-proxy', notReadyText(service, reason), { service }),
     );
   }
 
@@ -103,20 +103,20 @@ export class KubeProxyHealthController {
     clearTimeout(this.#reportTimer);
   }
 
-  #ask(): void {
+  #poll(): void {
     if (this.#isClosed) return;
-    for (const { service, port } of this.#checks.takeDue(bootTimeMs())) void this.#askOne(service, port);
+    for (const { service, port } of this.#checks.takeDue(bootTimeMs())) void this.#pollService(service, port);
     clearTimeout(this.#timer);
     const deadline = this.#checks.deadline();
     if (deadline === NEVER) return;
-    const pauseMs = Math.min(LONGEST_TIMER_MS, Math.max(1, Math.ceil(deadline - bootTimeMs())));
-    this.#timer = setTimeout(() => this.#ask(), pauseMs);
+    const delayMs = Math.min(MAX_TIMER_MS, Math.max(1, Math.ceil(deadline - bootTimeMs())));
+    this.#timer = setTimeout(() => this.#poll(), delayMs);
   }
 
-  async #askOne(service: ServiceKey, port: number): Promise<void> {
-    const answer = await probeHealthPort(this.#ip, port);
-    if (this.#checks.recordResult(service, port, answer, bootTimeMs())) {
-      const { reason } = answer;
+  async #pollService(service: ServiceKey, port: number): Promise<void> {
+    const response = await probeHealthPort(this.#kubeProxyIp, port);
+    if (this.#checks.recordResult(service, port, response, bootTimeMs())) {
+      const { reason } = response;
       const isReady = reason === undefined;
       this.#options.logger[isReady ? 'info' : 'warn'](
         { service, port, reason },
@@ -124,47 +124,47 @@ export class KubeProxyHealthController {
       );
       this.#report();
     }
-    this.#ask();
+    this.#poll();
   }
 
   /** Reports the first change at once, and batches further ones into one reconciliation. */
   #report(): void {
     if (this.#isClosed || this.#reportTimer !== undefined) return;
-    const pauseMs = Math.max(0, this.#reportedAt + REPORT_EVERY_MS - bootTimeMs());
+    const delayMs = Math.max(0, this.#reportedAt + REPORT_EVERY_MS - bootTimeMs());
     this.#reportTimer = setTimeout(() => {
       this.#reportTimer = undefined;
       this.#reportedAt = bootTimeMs();
       this.#options.onChange();
-    }, pauseMs);
+    }, delayMs);
   }
 }
 
 /** Returns undefined if `health_check_node_ports` is off. */
-export function healthChecksOf(
+export function kubeProxyHealthOf(
   { kubernetes, host }: Config,
-  options: Omit<HealthCheckOptions, 'node'>,
+  options: Omit<KubeProxyHealthOptions, 'node'>,
 ): KubeProxyHealthController | undefined {
   return kubernetes.healthCheckNodePorts
     ? new KubeProxyHealthController({ ...options, node: host.node })
     : undefined;
 }
 
-function refusalText(service: ServiceKey, reason: string): string {
+function notReadyText(service: ServiceKey, reason: string): string {
   return `kube-proxy on this host is not ready for ${service}: its healthCheckNodePort ${reason}`;
 }
 
-function heldOf(addresses: readonly AddressStatus[]): readonly Ip[] {
+function heldIpsOf(addresses: readonly AddressStatus[]): readonly Ip[] {
   return addresses.filter(({ state }) => state === 'held').map(({ ip }) => ip);
 }
 
 /** The Services to poll, each with its VIPs that need an endpoint on this host. */
-function usersOf(
-  wanted: WantedForServices,
+function servicesToPoll(
+  wanted: ServiceEligibility,
   desired: readonly DesiredAddress[],
   services: ReadonlyMap<ServiceKey, Service>,
   node: string,
 ): ReadonlyMap<ServiceKey, readonly Ip[]> {
-  const users = new Map<ServiceKey, Ip[]>();
+  const vipsByService = new Map<ServiceKey, Ip[]>();
   const isUnserved = (key: ServiceKey, ip: Ip) =>
     wanted.unserved.some((one) => one.key === key && one.ip === ip);
   for (const { ip, services: keys } of desired) {
@@ -174,20 +174,20 @@ function usersOf(
     for (const key of keys as readonly ServiceKey[]) {
       // Skip a Service without an endpoint here: its port would always report failure.
       if (services.get(key)?.healthCheckNodePort === undefined || isUnserved(key, ip)) continue;
-      const known = users.get(key);
-      if (known === undefined) users.set(key, [ip]);
+      const known = vipsByService.get(key);
+      if (known === undefined) vipsByService.set(key, [ip]);
       else known.push(ip);
     }
   }
-  return users;
+  return vipsByService;
 }
 
 function* targetsOf(
-  users: ReadonlyMap<ServiceKey, readonly Ip[]>,
+  vipsByService: ReadonlyMap<ServiceKey, readonly Ip[]>,
   services: ReadonlyMap<ServiceKey, Service>,
   held: ReadonlySet<Ip>,
 ): Iterable<CheckTarget> {
-  for (const [service, ips] of users) {
+  for (const [service, ips] of vipsByService) {
     const port = services.get(service)?.healthCheckNodePort;
     if (port !== undefined) yield { service, port, isServed: ips.some((ip) => held.has(ip)) };
   }

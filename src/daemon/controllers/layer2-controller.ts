@@ -11,7 +11,7 @@ import { nicRules } from './network/nic-rules.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
 import type { Controller } from './part.ts';
 
-export type LocalServiceOptions = {
+export type Layer2ControllerOptions = {
   readonly failover: FailoverDriver;
   /** Returns undefined on a host without gossip. */
   readonly election: () => Election | undefined;
@@ -24,11 +24,11 @@ export type LocalServiceOptions = {
  * this host wins. Without gossip, this host holds every VIP that it can.
  */
 export class Layer2Controller implements Controller {
-  readonly #options: LocalServiceOptions;
+  readonly #options: Layer2ControllerOptions;
   /** VIPs that no host may announce. */
   #unserved: readonly AddressStatus[] = [];
 
-  constructor(options: LocalServiceOptions) {
+  constructor(options: Layer2ControllerOptions) {
     this.#options = options;
   }
 
@@ -40,7 +40,7 @@ export class Layer2Controller implements Controller {
     this.#options.failover.local.kernelChanged(changes);
   }
 
-  plan(plan: VipPlan): void {
+  apply(plan: VipPlan): void {
     this.#unserved = plan.unserved;
     const { failover, election, markLostVips } = this.#options;
     const event = plannedEvent(plan, election());
@@ -54,12 +54,12 @@ export class Layer2Controller implements Controller {
   codedProblems(): readonly Problem[] {
     const { failover } = this.#options;
     const election = this.#options.election();
-    const facts = {
+    const inputs = {
       ...failover.silentVipStatus(),
       silent: failover.reachability.silent(),
       nics: failover.local.host().nics,
     };
-    return election === undefined ? [] : reachabilityProblems(election, facts);
+    return election === undefined ? [] : reachabilityProblems(election, inputs);
   }
 
   removeAll(): Promise<void> {
@@ -76,7 +76,7 @@ export function buildLayer2(
   {
     network,
     dhcp,
-  }: { readonly network: NetworkSubsystem; readonly dhcp: Pick<LocalServiceOptions, 'markLostVips'> },
+  }: { readonly network: NetworkSubsystem; readonly dhcp: Pick<Layer2ControllerOptions, 'markLostVips'> },
 ): Layer2Controller {
   return new Layer2Controller({
     failover: network.failover,

@@ -19,9 +19,9 @@ export type BgpSources = {
   readonly store: DescriptorStore;
   readonly rtnetlink: Rtnetlink;
   readonly ownership: ManagedAddresses;
-  readonly local: Layer2Driver;
-  readonly virtual: RoutedController;
-  readonly places: Pick<VipModes, 'poolOf'>;
+  readonly layer2: Layer2Driver;
+  readonly routed: RoutedController;
+  readonly vipModes: Pick<VipModes, 'poolOf'>;
   readonly cluster: Pick<KubeCluster, 'services' | 'nodeLabels'>;
   /** Returns undefined until the EndpointSlices are listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
@@ -30,8 +30,8 @@ export type BgpSources = {
 };
 
 /** Wires the BGP controller to the state of the host and the cluster. */
-export function makeBgpService(sources: BgpSources): BgpController {
-  const { config, store, rtnetlink, ownership, local, virtual, places, cluster, endpointsOf, logger } =
+export function makeBgpController(sources: BgpSources): BgpController {
+  const { config, store, rtnetlink, ownership, layer2, routed, vipModes, cluster, endpointsOf, logger } =
     sources;
   const isVip = (address: KernelAddress) => ownership.isOurs(address);
   return new BgpController({
@@ -45,7 +45,7 @@ export function makeBgpService(sources: BgpSources): BgpController {
     },
     labels: () => ownLabels(cluster.nodeLabels(), config.host.node),
     links: () => rtnetlink.observed().links.values(),
-    nicsUp: () => local.host().nics.flatMap(({ name, up }) => (up ? [name] : [])),
+    nicsUp: () => layer2.host().nics.flatMap(({ name, up }) => (up ? [name] : [])),
     ifIndexOf: (nic) => {
       const { links } = rtnetlink.observed();
       return links.values().find(({ name }) => name === nic)?.index ?? 0;
@@ -55,13 +55,13 @@ export function makeBgpService(sources: BgpSources): BgpController {
       return new Set(ours.map(({ ip }) => ip));
     },
     isOurs: isVip,
-    virtualHeld: () => virtual.present(),
-    poolOf: (ip) => places.poolOf(ip),
+    routedHeld: () => routed.present(),
+    poolOf: (ip) => vipModes.poolOf(ip),
     services: () => cluster.services(),
     endpointsOf,
     readPassword,
     logger,
-    onRemovable: () => virtual.removalAllowed(),
+    onRemovable: () => routed.removalAllowed(),
     onPeers: sources.onPeers,
   });
 }

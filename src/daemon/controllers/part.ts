@@ -6,7 +6,7 @@ import type { VipPlan } from '../plan/vip-plan.ts';
 import type { Problem } from '../types.ts';
 
 /** The problem codes whose remedy text takes no parameters. */
-type PartProblemCode =
+type ControllerProblemCode =
   | 'address-certificate'
   | 'connections-not-kept'
   | 'conntrack-strict'
@@ -28,13 +28,13 @@ export interface Controller {
   /** Runs before `apply()`, for work that is slow with thousands of VIPs. It must not change the host. */
   prepare?(vipPlan: VipPlan): Steps<void>;
   /** Brings the host in line with the plan, which always lists all VIPs. */
-  plan?(vipPlan: VipPlan): void;
+  apply?(vipPlan: VipPlan): void;
   /** True while urgent netlink requests are pending. The reconciler then handles their replies before it continues. */
   readonly awaitsKernel?: boolean;
   /** Problems to show in `lbctl status`. */
   problems?(): readonly string[];
   /** The code of `problems()`. Default: `config-warning`. */
-  readonly problemCode?: PartProblemCode;
+  readonly problemCode?: ControllerProblemCode;
   /** Problems that carry their own codes. */
   codedProblems?(): readonly Problem[];
   /** Removes everything that the controller added to the host. Resolves when the kernel has confirmed it. */
@@ -44,7 +44,10 @@ export interface Controller {
 }
 
 /** All problems of a controller, for status. */
-export function problemsOf(part: Controller): readonly Problem[] {
-  const code = part.problemCode ?? 'config-warning';
-  return [...(part.problems?.() ?? []).map((text) => problem(code, text)), ...(part.codedProblems?.() ?? [])];
+export function problemsOf(controller: Controller): readonly Problem[] {
+  const code = controller.problemCode ?? 'config-warning';
+  return [
+    ...(controller.problems?.() ?? []).map((text) => problem(code, text)),
+    ...(controller.codedProblems?.() ?? []),
+  ];
 }

@@ -16,7 +16,7 @@ import { Reconciler, type ReconcilerDeps } from './reconciler.ts';
 import { ReportLog } from './report-log.ts';
 import type { RoutedSubsystem } from './routed-subsystem.ts';
 
-export type PlannerSubsystem = ReturnType<typeof buildPlanner>;
+export type ReconcilerSubsystem = ReturnType<typeof buildReconciler>;
 
 type Sources = {
   readonly configuration: { readonly history: PoolHistory };
@@ -31,7 +31,11 @@ type Sources = {
 };
 
 /** Wires the reconciler to the other subsystems, and routes their change events to its triggers. */
-export function buildPlanner(context: Context, sources: Sources, parts: ReconcilerDeps['controllers']) {
+export function buildReconciler(
+  context: Context,
+  sources: Sources,
+  controllers: ReconcilerDeps['controllers'],
+) {
   const { logger, now, changes } = context;
   const { cluster, network, hosts, routed, allocation, checks, features } = sources;
   const { history } = sources.configuration;
@@ -45,24 +49,24 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
     election: context.election,
     cluster: cluster.client,
     endpointsOf: cluster.endpointsOf,
-    formerAddresses: cluster.former,
+    formerAddresses: cluster.formerAddresses,
     nodeWatch: cluster.nodeWatch,
-    layer2: network.local,
+    layer2: network.layer2,
     hostAddresses: hosts.addresses,
     prefixPool: hosts.prefixPool,
     ciliumNodes: hosts.ciliumNodes,
-    vipModes: routed.places,
-    routed: routed.virtual,
+    vipModes: routed.vipModes,
+    routed: routed.routedVips,
     outages: routed.outages,
-    delayedWithdrawals: routed.selectors.departures,
+    delayedWithdrawals: routed.selectors.delayedWithdrawals,
     standby: routed.standby,
     routeClasses: routed.routeClasses,
     bgp: routed.bgp,
-    protectedAddresses: allocation.needs,
-    externalIpam: allocation.registers,
+    protectedAddresses: allocation.protectedAddresses,
+    externalIpam: allocation.externalIpam,
     reassignments: allocation.reassignments,
     hostPool: allocation.hostPool,
-    addressChecks: checks.statics,
+    addressChecks: checks.addressChecks,
     kubeProxyHealth: checks.kubeProxy,
     podMoves: checks.podMoves,
     features,
@@ -74,23 +78,28 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
     }),
     scheduler,
     // Count the endpoints for BGP in a step of its own, because that is slow after thousands of EndpointSlices changed.
-    controllers: () => [{ plan: () => void cluster.endpointsOf() }, ...parts()],
+    controllers: () => [{ apply: () => void cluster.endpointsOf() }, ...controllers()],
     logger,
     now,
   });
   const reportLog = new ReportLog(logger);
-  const report = (named: NamedReport): void => {
-    const { report: what, services } = named;
-    const rival = what.kind === 'rival-heard' ? network.failover.memberWith(what.mac) : undefined;
-    reportLog.write(named, rival);
+  const report = (vipReport: NamedReport): void => {
+    const { report: what, services } = vipReport;
+    const conflictingMember = what.kind === 'rival-heard' ? network.failover.memberWith(what.mac) : undefined;
+    reportLog.write(vipReport, conflictingMember);
     reconciler.conditions.schedule();
     // No Event for a conflict with a member: claims resolve it in milliseconds, and a hand-over overlaps on purpose.
-    if (rival !== undefined) return;
-    const known = cluster.client.services();
-    const users = services.flatMap((key) => known.get(key as ServiceKey) ?? []);
-    const isTaken = what.kind === 'held' && what.how === 'taken';
-    if (!isTaken) return reconciler.events.reported(named, users);
-    reconciler.events.reported(named, users, named.entry, context.election()?.ownership.lastMove(what.ip));
+    if (conflictingMember !== undefined) return;
+    const knownServices = cluster.client.services();
+    const users = services.flatMap((key) => knownServices.get(key as ServiceKey) ?? []);
+    const isAcquired = what.kind === 'held' && what.how === 'taken';
+    if (!isAcquired) return reconciler.events.reported(vipReport, users);
+    reconciler.events.reported(
+      vipReport,
+      users,
+      vipReport.entry,
+      context.election()?.ownership.lastMove(what.ip),
+    );
   };
   const { triggers } = reconciler;
   changes.onAny(['plan-input', 'config'], () => scheduler.soon());
@@ -105,7 +114,7 @@ export function buildPlanner(context: Context, sources: Sources, parts: Reconcil
   changes.on('vips-leaving', (ips) => resetConnections(ips.filter((ip) => reconciler.wasStatic(ip))));
   return {
     reconciler,
-    planNow: () => scheduler.now(),
+    reconcileNow: () => scheduler.now(),
     /** Runs the first reconciliation. Changes before that trigger none. */
     start(): void {
       reconciler.start();

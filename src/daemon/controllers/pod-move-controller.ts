@@ -28,7 +28,7 @@ export class PodMoveController implements Controller {
     this.moves = new PodMoves(options.node);
   }
 
-  plan(): void {
+  apply(): void {
     this.moves.forgetOthers();
     this.#timer.set(this.moves.deadline());
   }
@@ -53,8 +53,8 @@ export class PodMoveController implements Controller {
   async #send({ node, port, vip }: Probe): Promise<ProbeResult> {
     // kube-proxy writes the rules of each IP family separately.
     const ips = this.#options.nodes().get(node as NodeName)?.internalIps ?? [];
-    const own = node === this.#options.node ? LOOPBACK : undefined;
-    const ip = ips.find((each) => familyOf(each) === familyOf(vip)) ?? ips[0] ?? own;
+    const fallbackIp = node === this.#options.node ? LOOPBACK : undefined;
+    const ip = ips.find((each) => familyOf(each) === familyOf(vip)) ?? ips[0] ?? fallbackIp;
     // Without a node IP, there is no kube-proxy to wait for.
     if (ip === undefined) return 'closed';
     const { reason, failure = 'not-ready' } = await probeHealthPort(ip, port);

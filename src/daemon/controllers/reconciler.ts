@@ -40,7 +40,7 @@ export class Reconciler {
   readonly triggers: ReconcileTriggers;
   readonly events: EventReporter;
   readonly conditions: ConditionWriter;
-  readonly allocator: StatusWrites;
+  readonly statusWrites: StatusWrites;
   readonly #deps: ReconcilerDeps;
   readonly #stages;
   #isRunning = false;
@@ -53,7 +53,7 @@ export class Reconciler {
     const placement = new PlacementStage(deps, () => this.ledger.pools);
     const reports = new ReportStage(deps, { allocation, statuses, placement }, this.events);
     this.#stages = { allocation, statuses, placement, reports };
-    this.allocator = statuses.writes;
+    this.statusWrites = statuses.writes;
     this.conditions = reports.conditions;
     this.triggers = new ReconcileTriggers(deps, allocation, statuses.writes, reports.conditions);
   }
@@ -109,7 +109,7 @@ export class Reconciler {
   close(): void {
     this.#isRunning = false;
     this.triggers.close();
-    this.allocator.close();
+    this.statusWrites.close();
     this.conditions.close();
   }
 
@@ -146,7 +146,7 @@ export class Reconciler {
     return this.#stages.placement.wasStatic(ip);
   }
 
-  isUnwanted(ip: Ip): boolean {
+  mayRemoveUnplanned(ip: Ip): boolean {
     return this.#stages.placement.isUnwanted(ip);
   }
 }

@@ -12,12 +12,12 @@ const LINES_BURST = 10_000;
 const LINES_PER_S = 1_000;
 const SUMMARY_MS = 1_000;
 /** Reports that are normal operation, logged as `info`. */
-const QUIET: ReadonlySet<string> = new Set(['held', 'dropped']);
+const INFO_REPORTS: ReadonlySet<string> = new Set(['held', 'dropped']);
 
 export class ReportLog {
   readonly #logger: Logger;
   readonly #budget = new TokenBucket(LINES_PER_S, LINES_BURST);
-  #left = new Map<EventName, number>();
+  #suppressedCounts = new Map<EventName, number>();
   #timer: NodeJS.Timeout | undefined;
 
   constructor(logger: Logger) {
@@ -25,27 +25,31 @@ export class ReportLog {
   }
 
   /** `member` names the other machine in the report, if it is a gossip member. */
-  write({ report, ...named }: NamedReport, member: string | undefined): void {
-    const { kind, ...about } = report;
-    const level = QUIET.has(kind) || member !== undefined ? 'info' : 'warn';
-    this.#line(level, { ...about, ...(member === undefined ? {} : { member }), ...named }, `address.${kind}`);
+  write({ report, ...details }: NamedReport, member: string | undefined): void {
+    const { kind, ...fields } = report;
+    const level = INFO_REPORTS.has(kind) || member !== undefined ? 'info' : 'warn';
+    this.#logLine(
+      level,
+      { ...fields, ...(member === undefined ? {} : { member }), ...details },
+      `address.${kind}`,
+    );
   }
 
   /** Writes the last summary. */
   close(): void {
     clearTimeout(this.#timer);
-    if (this.#left.size > 0) this.#summarise();
+    if (this.#suppressedCounts.size > 0) this.#summarise();
   }
 
-  #line(level: 'info' | 'warn', fields: Readonly<Record<string, unknown>>, event: EventName): void {
+  #logLine(level: 'info' | 'warn', fields: Readonly<Record<string, unknown>>, event: EventName): void {
     if (this.#budget.take(1, bootTimeMs()) === 1) return this.#logger[level](fields, event);
-    this.#left.set(event, (this.#left.get(event) ?? 0) + 1);
+    this.#suppressedCounts.set(event, (this.#suppressedCounts.get(event) ?? 0) + 1);
     this.#timer ??= setTimeout(() => this.#summarise(), SUMMARY_MS).unref();
   }
 
   #summarise(): void {
     this.#timer = undefined;
-    this.#logger.warn({ counts: Object.fromEntries(this.#left) }, 'address.more');
-    this.#left = new Map();
+    this.#logger.warn({ counts: Object.fromEntries(this.#suppressedCounts) }, 'address.more');
+    this.#suppressedCounts = new Map();
   }
 }

@@ -14,18 +14,18 @@ import type { RoutedLinkStatus } from '../../iface/routed/routed-types.ts';
 import type { AddressStatus, Link } from '../../iface/types.ts';
 import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix } from '../../lib/ip.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import { type VipPlan, virtualOf } from '../plan/vip-plan.ts';
+import { routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';
 import type { VipModes } from '../state/vip-modes.ts';
 import type { AggregateBypass } from './network/aggregate-bypass.ts';
 import type { Controller } from './part.ts';
 
-export type VirtualServiceOptions = {
+export type RoutedControllerOptions = {
   readonly config: Config;
   readonly rtnetlink: Rtnetlink;
   readonly ownership: ManagedAddresses;
   /** The host's NICs, subnets and own addresses. */
   readonly host: () => HostView;
-  readonly places: Pick<
+  readonly vipModes: Pick<
     VipModes,
     'isRouted' | 'aggregateOf' | 'keepOnly' | 'aggregatesWithoutRules' | 'linkName' | 'isCalicoNode'
   >;
@@ -35,7 +35,7 @@ export type VirtualServiceOptions = {
   readonly isUnwanted: (ip: Ip) => boolean;
   readonly logger: Logger;
   /** Keeps other machines inside an aggregate reachable from this host. */
-  readonly bypass?: Pick<AggregateBypass, 'plan' | 'lacking'>;
+  readonly bypass?: Pick<AggregateBypass, 'setAggregates' | 'withoutRules'>;
   /** Called when the plan uses an aggregate whose bypass rules are missing, so that it must be recomputed. */
   readonly onChange: () => void;
   /** Called when `present()` may have changed. */
@@ -44,13 +44,13 @@ export type VirtualServiceOptions = {
 
 /** Applies the routed VIPs of a `VipPlan`: adds those that this host serves to the dummy interface `kube-lb0`. */
 export class RoutedController implements Controller {
-  readonly #options: VirtualServiceOptions;
+  readonly #options: RoutedControllerOptions;
   readonly #driver: RoutedDriver;
   #pools: readonly PoolConfig[];
   /** The latest input for the driver, which may have to wait for the rules of `bypass`. */
-  #planned: Parameters<RoutedDriver['plan']> | undefined;
+  #driverInput: Parameters<RoutedDriver['plan']> | undefined;
 
-  constructor(options: VirtualServiceOptions) {
+  constructor(options: RoutedControllerOptions) {
     this.#options = options;
     const { config, rtnetlink, ownership, mayRemove, onProgrammed, logger } = options;
     const settings = config.virtual;
@@ -66,25 +66,25 @@ export class RoutedController implements Controller {
     this.#driver.kernelChanged(changes);
   }
 
-  plan(plan: VipPlan): void {
-    const { places } = this.#options;
+  apply(plan: VipPlan): void {
+    const { vipModes } = this.#options;
     const name = this.#chooseName();
     this.#driver.interface = name;
-    places.keepOnly(new Set(plan.addresses.map(({ ip }) => ip)));
-    const virtual = virtualOf(plan);
-    const isUnwanted = (ip: Ip) => !places.isRouted(ip) || this.#options.isUnwanted(ip);
-    this.#planned = [virtual, plan.isComplete, isUnwanted];
-    const aggregates = virtual.filter(mayStay).flatMap(({ ip }) => places.aggregateOf(ip) ?? []);
-    const settled = this.#options.bypass?.plan(aggregates, name);
-    if (settled === undefined) this.#program();
-    else void settled.then(() => this.#program());
+    vipModes.keepOnly(new Set(plan.addresses.map(({ ip }) => ip)));
+    const routedVips = routedVipsOf(plan);
+    const isUnwanted = (ip: Ip) => !vipModes.isRouted(ip) || this.#options.isUnwanted(ip);
+    this.#driverInput = [routedVips, plan.isComplete, isUnwanted];
+    const aggregates = routedVips.filter(mayStay).flatMap(({ ip }) => vipModes.aggregateOf(ip) ?? []);
+    const bypassReady = this.#options.bypass?.setAggregates(aggregates, name);
+    if (bypassReady === undefined) this.#program();
+    else void bypassReady.then(() => this.#program());
   }
 
   #program(): void {
     // Reconcile again if the bypass rules of an aggregate in the plan turned out to be missing.
-    const { bypass, places, onChange } = this.#options;
-    if (textOf(bypass?.lacking) !== textOf(places.aggregatesWithoutRules)) return onChange();
-    if (this.#planned !== undefined) this.#driver.plan(...this.#planned);
+    const { bypass, vipModes, onChange } = this.#options;
+    if (textOf(bypass?.withoutRules) !== textOf(vipModes.aggregatesWithoutRules)) return onChange();
+    if (this.#driverInput !== undefined) this.#driver.plan(...this.#driverInput);
   }
 
   get awaitsKernel(): boolean {
@@ -99,18 +99,19 @@ export class RoutedController implements Controller {
   /** The routed VIPs in the kernel. Empty while lbd's dummy interface is down. */
   present(): ReadonlySet<Ip> {
     const { links, addresses } = this.#options.rtnetlink.observed();
-    const own = addresses.values().filter(({ ifIndex }) => isVirtualUp(links.get(ifIndex)));
-    return new Set(own.map(({ ip }) => ip));
+    const routedAddresses = addresses.values().filter(({ ifIndex }) => isRoutedLinkUp(links.get(ifIndex)));
+    return new Set(routedAddresses.map(({ ip }) => ip));
   }
 
   /** Whether the VIP is on the dummy interface as a /32 or /128, and the interface is up. Cheaper than `present()` for one VIP. */
-  hasAlone(ip: Ip): boolean {
+  hasHostPrefix(ip: Ip): boolean {
     const { links, addresses } = this.#options.rtnetlink.observed();
     const prefixLength = FAMILY_BITS[familyOf(ip)];
     return links
       .values()
       .some(
-        (link) => isVirtualUp(link) && addresses.has(addressKey({ ifIndex: link.index, ip, prefixLength })),
+        (link) =>
+          isRoutedLinkUp(link) && addresses.has(addressKey({ ifIndex: link.index, ip, prefixLength })),
       );
   }
 
@@ -137,18 +138,18 @@ export class RoutedController implements Controller {
 
   get #hasCalico(): boolean {
     return (
-      this.#options.places.isCalicoNode ||
+      this.#options.vipModes.isCalicoNode ||
       this.#options.rtnetlink.observed().links.values().some(isCalicoLink)
     );
   }
 
   #chooseName(): string {
-    const { config, rtnetlink, places } = this.#options;
+    const { config, rtnetlink, vipModes } = this.#options;
     return chooseRoutedLinkName({
       configuredName: config.virtual.interface,
       isConfigured: config.virtual.isNamed === true,
       links: rtnetlink.observed().links.values(),
-      savedName: places.linkName,
+      savedName: vipModes.linkName,
       hasCalico: this.#hasCalico,
     });
   }
@@ -170,7 +171,7 @@ export class RoutedController implements Controller {
   }
 }
 
-function isVirtualUp(link: Link | undefined): boolean {
+function isRoutedLinkUp(link: Link | undefined): boolean {
   return link !== undefined && isRoutedLink(link) && (link.flags & IFF_UP) !== 0;
 }
 

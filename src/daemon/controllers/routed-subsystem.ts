@@ -8,7 +8,7 @@ import type { BgpController } from './bgp-controller.ts';
 import type { ClusterSubsystem } from './cluster-subsystem.ts';
 import type { Context } from './context.ts';
 import type { HostsSubsystem } from './hosts-subsystem.ts';
-import { makeBgpService } from './make-bgp-controller.ts';
+import { makeBgpController } from './make-bgp-controller.ts';
 import { AggregateBypass } from './network/aggregate-bypass.ts';
 import { type SourceRouting, sourceRoutingOf } from './network/source-routing.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
@@ -27,14 +27,14 @@ type Sources = {
 /** Builds everything for routed VIPs: their classification, the dummy interface `kube-lb0`, routing rules and BGP. */
 export function buildRouted(context: Context, { cluster, network, hosts }: Sources) {
   const { config, currentConfig, logger, changes, descriptors } = context;
-  const { rtnetlink, ownership, local, host } = network;
+  const { rtnetlink, ownership, layer2, host } = network;
   const bypass = new AggregateBypass({
     config: currentConfig,
     host,
     rtnetlink,
-    isOfHost: (ip) => hosts.addresses.availabilityOf(ip) !== undefined,
-    settle: () => sourceRouting.syncNow(),
-    refused: () => sourceRouting.refused,
+    isHostIp: (ip) => hosts.addresses.availabilityOf(ip) !== undefined,
+    syncRules: () => sourceRouting.syncNow(),
+    rejected: () => sourceRouting.refused,
   });
   const socket = descriptors.socket('free-addresses');
   const sourceRouting: SourceRouting = sourceRoutingOf(
@@ -45,49 +45,49 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     socket,
     logger,
   );
-  const places = new VipModes({
+  const vipModes = new VipModes({
     ...context,
     rtnetlink,
     host,
-    chosenNics: local.chosenNics,
+    chosenNics: layer2.chosenNics,
     forwarding: hosts.forwarding,
     isDrained: () => hosts.drain.isDraining,
     isStopping: () => hosts.drain.isForStop,
-    aggregatesWithoutRules: () => bypass.lacking,
+    aggregatesWithoutRules: () => bypass.withoutRules,
   });
-  const virtual = new RoutedController({
+  const routedVips = new RoutedController({
     ...context,
     rtnetlink,
     ownership,
     host,
-    places,
+    vipModes,
     bypass,
     mayRemove: (ip) => bgp.mayRemove(ip),
     onProgrammed: changes.emitter('routed-vips'),
   });
-  const bgp: BgpController = makeBgpService({
+  const bgp: BgpController = makeBgpController({
     config,
-    store: descriptors.rest,
+    store: descriptors.unreserved,
     rtnetlink,
     ownership,
-    local,
-    virtual,
-    places,
+    layer2,
+    routed: routedVips,
+    vipModes,
     cluster: cluster.client,
     endpointsOf: cluster.endpointsOf,
     logger,
     onPeers: context.onChange,
   });
   const outages = new OutageWatch({
-    lacksLink: () => virtual.lacksLink,
-    lacksRouter: () => bgp.lacksRouter,
+    lacksLink: () => routedVips.lacksLink,
+    lacksRouter: () => bgp.hasNoSession,
     lacksPeer: () => currentConfig().bgp !== undefined && bgp.peers().length === 0,
     lacksIpv6: () =>
       servingPools(currentConfig()).some(({ ranges }) =>
         ranges.some(({ first }) => familyOf(first) === 'v6'),
-      ) && isIpv6Disabled(virtual.linkName),
+      ) && isIpv6Disabled(routedVips.linkName),
     now: context.now,
-    onChange: context.onOwnChange,
+    onChange: context.onOwnMetaChange,
     onFault: context.onChange,
   });
   const selectors = new SelectorController({
@@ -98,31 +98,33 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
   const standby = new StandbyController({
     ...context,
     bgp,
-    mayRoute: () => currentConfig().bgp !== undefined || places.linkName !== undefined,
+    mayRoute: () => currentConfig().bgp !== undefined || vipModes.linkName !== undefined,
     reachability: network.reachability,
     onTags: changes.emitter('own-meta'),
   });
   changes.on('members', () => standby.membersChanged());
-  changes.on('host-answers', () => standby.answersChanged());
+  changes.on('host-answers', () => standby.reachabilityChanged());
   return {
     standby,
-    routeClasses: () => bgp.routeClasses(!virtual.lacksLink),
-    places,
-    virtual,
+    routeClasses: () => bgp.routeClasses(!routedVips.lacksLink),
+    vipModes,
+    routedVips,
     sourceRouting,
     bgp,
     outages,
     selectors,
     // BGP comes first, so that it withdraws a route before the route's last VIP is removed.
-    parts: [bgp, places, virtual, selectors, standby],
+    controllers: [bgp, vipModes, routedVips, selectors, standby],
     /** Whether a Service may get the IP, and if not, why. */
-    verdict: (ip: Ip): AddressAvailability => {
-      const here = places.availabilityOf(ip) ?? local.availabilityOf(ip);
-      return here.kind === 'blocked' ? here : (hosts.addresses.availabilityOf(ip) ?? here);
+    availabilityOf: (ip: Ip): AddressAvailability => {
+      const availability = vipModes.availabilityOf(ip) ?? layer2.availabilityOf(ip);
+      return availability.kind === 'blocked'
+        ? availability
+        : (hosts.addresses.availabilityOf(ip) ?? availability);
     },
     start(): void {
       bgp.start();
-      outages.start(bgp.lackedRouter);
+      outages.start(bgp.hadNoSession);
     },
     /** Stops polling. The state stays readable. */
     quiesce: () => outages.close(),

@@ -9,7 +9,7 @@ import { overruledServices, unmatchedSelectors } from '../status/selector-proble
 import type { Problem } from '../types.ts';
 import type { Controller } from './part.ts';
 
-export type SelectorServiceOptions = {
+export type SelectorOptions = {
   readonly config: () => Config;
   readonly cluster: Pick<KubeCluster, 'nodeLabels' | 'services'>;
   /** Called when a delayed withdrawal is due. */
@@ -18,19 +18,19 @@ export type SelectorServiceOptions = {
 
 /** Runs the timer of `DelayedWithdrawals`, and reports node selectors that have no effect or match no node. */
 export class SelectorController implements Controller {
-  readonly departures = new DelayedWithdrawals();
-  readonly #options: SelectorServiceOptions;
+  readonly delayedWithdrawals = new DelayedWithdrawals();
+  readonly #options: SelectorOptions;
   readonly #timer: DeadlineTimer;
   #plan: VipPlan | undefined;
 
-  constructor(options: SelectorServiceOptions) {
+  constructor(options: SelectorOptions) {
     this.#options = options;
     this.#timer = new DeadlineTimer(options.onChange);
   }
 
-  plan(plan: VipPlan): void {
+  apply(plan: VipPlan): void {
     this.#plan = plan;
-    this.#timer.set(this.departures.finish());
+    this.#timer.set(this.delayedWithdrawals.finish());
   }
 
   codedProblems(): readonly Problem[] {

@@ -17,27 +17,27 @@ import { isSameList } from '../../lib/comparison.ts';
 import { prefixContains } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
-import { type PlannedAddress, type VipPlan, virtualOf } from '../plan/vip-plan.ts';
+import { type PlannedVip, routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';
 import { AbsentHosts } from '../state/absent-hosts.ts';
 import type { BgpController } from './bgp-controller.ts';
 import type { Controller } from './part.ts';
 
 /** Standbys wait this fraction of the time that routers retain a failed host's routes, so that their own arrive in time. */
-const WAIT_SHARE = 0.8;
+const RETENTION_FRACTION = 0.8;
 const NO_WAITS: ExitWaits = { restart: 0, crash: 0, silence: 0 };
 const ALL_DOWN = [reachTag(familyScope('v4'), 'down'), reachTag(familyScope('v6'), 'down')];
 /** For at most this long after startup, lbd gossips that it is starting while its BGP sessions are down. */
-const STARTING_MS = 12_000;
+const MAX_STARTING_MS = 12_000;
 const PROBE_EVERY_MS = 250;
 /** When lbd stops, it waits at most this long for a standby to take over. */
-const HAND_OVER_LIMIT_MS = 3_000;
+const MAX_HAND_OVER_MS = 3_000;
 const HAND_OVER_POLL_MS = 20;
 /** Time for gossip to reach the standbys, and for their routes to reach the routers. */
-const SPREAD_MS = 300;
+const PROPAGATION_MS = 300;
 
-export type StandbyServiceOptions = {
+export type StandbyOptions = {
   readonly election: () => Election | undefined;
-  readonly bgp: Pick<BgpController, 'retention' | 'routers' | 'routerHeardAt'>;
+  readonly bgp: Pick<BgpController, 'retention' | 'routers' | 'lastReceivedAt'>;
   /** Whether this host has `[bgp]`, or routed VIPs from an earlier run. */
   readonly mayRoute: () => boolean;
   readonly reachability: Pick<HostProbes, 'watch' | 'of'>;
@@ -50,8 +50,8 @@ export type StandbyServiceOptions = {
 
 /** Failover of routed VIPs to standby hosts: this host's gossip tags, the wait for absent hosts, and the hand-over at shutdown. */
 export class StandbyController implements Controller {
-  readonly #options: StandbyServiceOptions;
-  readonly #absent = new AbsentHosts();
+  readonly #options: StandbyOptions;
+  readonly #absentHosts = new AbsentHosts();
   readonly #timer: DeadlineTimer;
   #startingUntil: Instant | undefined;
   #plan: VipPlan | undefined;
@@ -59,10 +59,10 @@ export class StandbyController implements Controller {
   #tags: readonly number[] | undefined;
   #isStopping = false;
 
-  constructor(options: StandbyServiceOptions) {
+  constructor(options: StandbyOptions) {
     this.#options = options;
     this.#timer = new DeadlineTimer(options.onChange);
-    this.#startingUntil = after(options.now(), STARTING_MS);
+    this.#startingUntil = after(options.now(), MAX_STARTING_MS);
   }
 
   get tags(): readonly number[] {
@@ -73,9 +73,9 @@ export class StandbyController implements Controller {
   /** Returns the other hosts, with absent ones still counted as serving while routers retain their routes. Call once per plan. */
   others(members: readonly HostState[]): readonly HostState[] {
     const { election, reachability, bgp, now } = this.#options;
-    const elected = election();
-    if (elected === undefined) return members;
-    const { swim, detector } = elected;
+    const current = election();
+    if (current === undefined) return members;
+    const { swim, detector } = current;
     const isHealthy = swim.healthScore === 0 && !detector.isAnyIsolated && swim.sampleAlive(1).length > 0;
     const evidence = {
       silenceOf: (name: string) => swim.failure(name as MemberName),
@@ -84,32 +84,33 @@ export class StandbyController implements Controller {
         return target === undefined ? 'unknown' : reachability.of(target.ip).answer;
       },
       // Whether this host's own network has worked since `at`. Without BGP sessions assume so, or the wait would never end.
-      hasReceivedSince: (at: Instant) => isHealthy || bgp.routers().length === 0 || bgp.routerHeardAt() >= at,
+      hasReceivedSince: (at: Instant) =>
+        isHealthy || bgp.routers().length === 0 || bgp.lastReceivedAt() >= at,
       ownWaits: this.#waits(),
     };
-    return this.#absent.update(members, evidence, now());
+    return this.#absentHosts.update(members, evidence, now());
   }
 
   membersChanged(): void {
     if (this.#hasRouted) this.#options.onChange();
   }
 
-  answersChanged(): void {
-    if (this.#absent.awaitedHosts().length > 0) this.membersChanged();
+  reachabilityChanged(): void {
+    if (this.#absentHosts.awaitedHosts().length > 0) this.membersChanged();
   }
 
-  plan(plan: VipPlan): void {
+  apply(plan: VipPlan): void {
     const { reachability, now } = this.#options;
     this.#plan = plan;
     this.#hasRouted = plan.routeTags !== undefined;
     if (!plan.isAnyDown || now() >= (this.#startingUntil ?? NEVER)) this.#startingUntil = undefined;
-    const awaited = this.#absent.awaitedHosts();
-    const probed = awaited.length > 0 && standsBy(plan) ? awaited : [];
+    const awaited = this.#absentHosts.awaitedHosts();
+    const probed = awaited.length > 0 && isStandby(plan) ? awaited : [];
     reachability.watch(
       'routed VIPs',
       probed.flatMap((name) => this.#targetOf(name) ?? []),
     );
-    const deadline = this.#hasRouted ? this.#absent.deadline() : NEVER;
+    const deadline = this.#hasRouted ? this.#absentHosts.deadline() : NEVER;
     this.#timer.set(earliest(deadline, this.#startingUntil ?? NEVER));
     this.#updateTags();
   }
@@ -122,7 +123,7 @@ export class StandbyController implements Controller {
     const { now } = this.#options;
     this.#isStopping = true;
     this.#updateTags();
-    const routed = () => (this.#plan === undefined ? [] : virtualOf(this.#plan));
+    const routed = () => (this.#plan === undefined ? [] : routedVipsOf(this.#plan));
     const hasOtherHosts = this.#plan?.hosts.snapshot.others?.some(({ isUsable }) => isUsable) === true;
     if (
       !hasOtherHosts ||
@@ -132,10 +133,10 @@ export class StandbyController implements Controller {
     if (drain !== undefined) {
       drain();
       const isDone = () => this.#plan?.isDrained === true && !routed().some(({ isLeaving }) => isLeaving);
-      const until = after(now(), HAND_OVER_LIMIT_MS);
+      const until = after(now(), MAX_HAND_OVER_MS);
       while (!isDone() && now() < until) await sleep(HAND_OVER_POLL_MS);
     }
-    await sleep(SPREAD_MS);
+    await sleep(PROPAGATION_MS);
   }
 
   close(): void {
@@ -165,7 +166,11 @@ export class StandbyController implements Controller {
   #waits(): ExitWaits {
     if (this.#isStopping) return NO_WAITS;
     const { restart, crash, silence } = this.#options.bgp.retention();
-    return { restart: restart * WAIT_SHARE, crash: crash * WAIT_SHARE, silence: silence * WAIT_SHARE };
+    return {
+      restart: restart * RETENTION_FRACTION,
+      crash: crash * RETENTION_FRACTION,
+      silence: silence * RETENTION_FRACTION,
+    };
   }
 
   /** The ARP or NDP probe target for a member. Routers serve as witnesses, because a two-host cluster may have no other. */
@@ -187,9 +192,9 @@ export class StandbyController implements Controller {
 }
 
 /** Whether this host is a standby for some routed VIP. Other hosts send no probes, because there may be a thousand of them. */
-function standsBy(plan: VipPlan): boolean {
+function isStandby(plan: VipPlan): boolean {
   const { self, rules } = plan.hosts.snapshot;
-  const routed = virtualOf(plan);
-  const isPreferring = ({ ip }: PlannedAddress) => hasPreferences(plan.wanted.addresses.get(ip)?.choice);
-  return routed.length > 0 && (hostTierOf(self, rules) !== TIER.normal || routed.some(isPreferring));
+  const routed = routedVipsOf(plan);
+  const prefersNodes = ({ ip }: PlannedVip) => hasPreferences(plan.wanted.addresses.get(ip)?.choice);
+  return routed.length > 0 && (hostTierOf(self, rules) !== TIER.normal || routed.some(prefersNodes));
 }

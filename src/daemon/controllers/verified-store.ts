@@ -6,7 +6,7 @@ import type { DescriptorStore } from './descriptors.ts';
 import type { Controller } from './part.ts';
 
 /** Delay before querying systemd, so that one query covers all sockets stored at startup. */
-export const SETTLE_MS = 1_000;
+export const VERIFY_DELAY_MS = 1_000;
 /** Retry interval while sockets are missing or systemd does not respond. Long, because systemd and SELinux log each denial. */
 export const RETRY_MS = 300_000;
 
@@ -21,22 +21,22 @@ export class VerifiedStore implements DescriptorStore, Controller {
   readonly descriptors: ReadonlyMap<string, number>;
   readonly #store: DescriptorStore;
   readonly #logger: Pick<Logger, 'warn'>;
-  readonly #ask: (() => Promise<StoreUsage | undefined>) | undefined;
+  readonly #queryUsage: (() => Promise<StoreUsage | undefined>) | undefined;
   /** The descriptors that systemd should have, by name. Inherited ones map to undefined, because it certainly has them. */
   readonly #expected: Map<string, number | undefined>;
   #timer: NodeJS.Timeout | undefined;
   #isClosed = false;
-  #loss: string | undefined;
+  #lossText: string | undefined;
 
   /** `queryUsage` is undefined without a service manager. */
   constructor(
     store: DescriptorStore,
-    ask: (() => Promise<StoreUsage | undefined>) | undefined,
+    queryUsage: (() => Promise<StoreUsage | undefined>) | undefined,
     logger: Pick<Logger, 'warn'>,
   ) {
     this.#store = store;
     this.#logger = logger;
-    this.#ask = ask;
+    this.#queryUsage = queryUsage;
     this.descriptors = store.descriptors;
     this.#expected = new Map(store.descriptors.keys().map((name) => [name, undefined]));
   }
@@ -44,22 +44,22 @@ export class VerifiedStore implements DescriptorStore, Controller {
   readonly keep = (name: string, fd: number): void => {
     this.#store.keep(name, fd);
     this.#expected.set(name, fd);
-    this.#verifyIn(SETTLE_MS);
+    this.#verifyIn(VERIFY_DELAY_MS);
   };
 
   readonly drop = (name: string): void => {
     this.#store.drop(name);
     this.#expected.delete(name);
-    if (this.#timer !== undefined) this.#verifyIn(SETTLE_MS);
+    if (this.#timer !== undefined) this.#verifyIn(VERIFY_DELAY_MS);
   };
 
   /** True if systemd lacks some sockets, so that their nftables tables will vanish when this process exits. */
   get hasLoss(): boolean {
-    return this.#loss !== undefined;
+    return this.#lossText !== undefined;
   }
 
   codedProblems(): readonly Problem[] {
-    return this.#loss === undefined ? [] : [problem('sockets-not-stored', this.#loss)];
+    return this.#lossText === undefined ? [] : [problem('sockets-not-stored', this.#lossText)];
   }
 
   /** Stops verifying. Call this before the sockets are closed, because their numbers may be reused. */
@@ -69,30 +69,32 @@ export class VerifiedStore implements DescriptorStore, Controller {
     this.#timer = undefined;
   }
 
-  #verifyIn(delayMs: number, sendsAgain = false): void {
-    if (this.#ask === undefined || this.#isClosed) return;
+  #verifyIn(delayMs: number, shouldResend = false): void {
+    if (this.#queryUsage === undefined || this.#isClosed) return;
     clearTimeout(this.#timer);
-    this.#timer = setTimeout(() => void this.#verify(sendsAgain), delayMs).unref();
+    this.#timer = setTimeout(() => void this.#verify(shouldResend), delayMs).unref();
   }
 
-  async #verify(sendsAgain: boolean): Promise<void> {
+  async #verify(shouldResend: boolean): Promise<void> {
     const timer = this.#timer;
-    if (sendsAgain) for (const [name, fd] of this.#expected) if (fd !== undefined) this.#store.keep(name, fd);
-    const usage = await this.#ask?.();
+    if (shouldResend)
+      for (const [name, fd] of this.#expected) if (fd !== undefined) this.#store.keep(name, fd);
+    const usage = await this.#queryUsage?.();
     // The store changed during the query.
     if (this.#timer !== timer) return;
     this.#timer = undefined;
     if (usage === undefined) return this.#verifyIn(RETRY_MS, this.hasLoss);
     if (usage.count >= this.#expected.size) {
-      this.#loss = undefined;
+      this.#lossText = undefined;
       return;
     }
     // Resend once right away: the first message may have found systemd's queue full.
-    if (!sendsAgain) return this.#verifyIn(0, true);
+    if (!shouldResend) return this.#verifyIn(0, true);
     const [count, expected, cause] = [usage.count, this.#expected.size, causeOf(usage)];
-    const loss = `systemd stored only ${count} of ${expected} sockets, so a restart of lbd interrupts its nftables rules: ${cause}`;
-    if (loss !== this.#loss) this.#logger.warn({ count, expected, cause }, 'systemd.sockets-not-stored');
-    this.#loss = loss;
+    const lossText = `systemd stored only ${count} of ${expected} sockets, so a restart of lbd interrupts its nftables rules: ${cause}`;
+    if (lossText !== this.#lossText)
+      this.#logger.warn({ count, expected, cause }, 'systemd.sockets-not-stored');
+    this.#lossText = lossText;
     this.#verifyIn(RETRY_MS, true);
   }
 }

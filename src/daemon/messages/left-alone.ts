@@ -2,7 +2,7 @@ import type { LeftAlone } from '../../ipam/types.ts';
 import type { Service } from '../../kube/types.ts';
 import { ignoringAnnotation, type ServedClasses, servedClasses } from '../../lib/compat.ts';
 import { formatPrefix } from '../../lib/ip.ts';
-import type { LeftAloneWords } from '../types.ts';
+import type { Advice } from '../types.ts';
 
 /** Messages on why lbd does not manage a Service, with the command that moves it to lbd. For status, `explain`, Events and `lbd check`. */
 
@@ -16,7 +16,7 @@ export function requestsOtherLb({ cause }: Pick<LeftAlone, 'cause'>): boolean {
   return cause === 'class' || cause === 'annotation';
 }
 
-export function unmanagedMessage(unmanaged: LeftAlone, served: ServedClasses): LeftAloneWords {
+export function unmanagedMessage(unmanaged: LeftAlone, served: ServedClasses): Advice {
   const { service, cause } = unmanaged;
   switch (cause) {
     case 'class':
@@ -52,7 +52,7 @@ export function unmanagedMessage(unmanaged: LeftAlone, served: ServedClasses): L
 /** The message about another load balancer's finalizer on the Service; undefined if there is none. */
 export function finalizerMessage(
   service: Pick<Service, 'namespace' | 'name' | 'deleting' | 'foreignFinalizers'>,
-): LeftAloneWords | undefined {
+): Advice | undefined {
   const { foreignFinalizers = [], deleting } = service;
   if (foreignFinalizers.length === 0) return undefined;
   const effect = deleting ? 'blocks its deletion' : 'will block its deletion';
@@ -66,7 +66,7 @@ export function finalizerMessage(
 }
 
 /** Formats the message as one line, with the command last so that it is easy to copy. */
-export function inOneLine({ reason, advice, command }: LeftAloneWords): string {
+export function inOneLine({ reason, advice, command }: Advice): string {
   return `${reason}. ${advice}${command === undefined ? '' : `: ${command}`}`;
 }
 
@@ -74,7 +74,7 @@ export function inOneLine({ reason, advice, command }: LeftAloneWords): string {
  * The message for a Service of another class. spec.loadBalancerClass can change only together with the type, so the command switches
  * the type briefly, which also clears the status, and then restores the fields that only a LoadBalancer may have.
  */
-function classMessage(service: Service, served: ServedClasses): LeftAloneWords {
+function classMessage(service: Service, served: ServedClasses): Advice {
   const ownClasses = servedClasses(served).map(className).join(' or ');
   const reason = `it has ${className(service.loadBalancerClass)}, and this lbd serves Services with ${ownClasses}`;
   const ranges = service.sourceRanges?.map(formatPrefix);

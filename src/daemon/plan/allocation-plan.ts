@@ -6,7 +6,7 @@ import { eachInSteps, mapInSteps, type Steps } from '../../lib/steps.ts';
 import { finalizerMessage, inOneLine } from '../messages/left-alone.ts';
 
 /** What follows from an allocation: the VIPs that hosts should serve and, on the allocator, the statuses to write. */
-export type Plan = {
+export type AllocationPlan = {
   readonly desired: readonly DesiredAddress[];
   readonly writes: readonly StatusWrite[];
   /** Warning Events for Services, listed for as long as their cause lasts. `EventReporter` drops the repeats. */
@@ -20,9 +20,9 @@ export type Plan = {
  *   cache   the Services in the disk cache, plus all VIPs already held, which may be newer than the cache
  *   before  none yet: lbd keeps the VIPs that it holds and adds none
  */
-type HoldBasis = 'list' | 'cache' | 'before';
+type VipSource = 'list' | 'cache' | 'before';
 
-type Known = {
+type ClusterKnowledge = {
   /** The API server has listed all Services. */
   readonly hasServices: boolean;
   readonly hasCachedServices: boolean;
@@ -35,7 +35,7 @@ type Known = {
  * Nodes from an earlier run suffice, so that Services work after a reboot while the API server is down. Only the first run waits for
  * the API server, unless it is an upgrade from a version that kept no record of Nodes.
  */
-export function holdBasis({ hasServices, hasCachedServices, hasNodes }: Known): HoldBasis {
+export function vipSourceOf({ hasServices, hasCachedServices, hasNodes }: ClusterKnowledge): VipSource {
   if (!hasNodes) return 'before';
   if (hasServices) return 'list';
   return hasCachedServices ? 'cache' : 'before';
@@ -53,41 +53,41 @@ export type StatusWrite = {
   readonly grant?: Grant;
 };
 
-export type PlanInput = {
+export type AllocationPlanInput = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly allocations: readonly Allocation[];
   /** Whether the Service has a pending status write, so that its allocation is newer than its status. */
   readonly isReserved: (service: Service) => boolean;
   /** Whether the VIP still belongs to the Service although another controller overwrote the status. */
-  readonly isOwn: (service: Service, ip: Ip) => boolean;
+  readonly belongsTo: (service: Service, ip: Ip) => boolean;
   /** Whether the IP is a host's own, from the `host` pool. lbd never adds such an IP to a NIC. */
-  readonly isOfHost?: (service: Service, ip: Ip) => boolean;
+  readonly isHostIp?: (service: Service, ip: Ip) => boolean;
   /** Returns the Service with its VIPs moved to the current IPv6 prefix, as the allocation saw it. */
-  readonly followed?: (service: Service) => Service;
+  readonly withCurrentPrefix?: (service: Service) => Service;
   /** This host holds the allocator's Lease, and its view of the Services is complete and live. */
   readonly mayAllocate: boolean;
 };
 
-export function* computePlan(input: PlanInput): Steps<Plan> {
-  const users = new Map<Ip, ServiceKey[]>();
+export function* planAllocation(input: AllocationPlanInput): Steps<AllocationPlan> {
+  const servicesByIp = new Map<Ip, ServiceKey[]>();
   const writes: StatusWrite[] = [];
   const refusals: EventNote[] = [];
   yield* eachInSteps(input.allocations, (allocation) => {
     const service = input.services.get(allocation.service);
     if (service === undefined) return;
-    for (const ip of addressesToHold(allocation, service, input)) {
-      if (input.isOfHost?.(service, ip)) continue;
-      const known = users.get(ip);
-      if (known === undefined) users.set(ip, [service.key]);
-      else known.push(service.key);
+    for (const ip of vipsToServe(allocation, service, input)) {
+      if (input.isHostIp?.(service, ip)) continue;
+      const sharers = servicesByIp.get(ip);
+      if (sharers === undefined) servicesByIp.set(ip, [service.key]);
+      else sharers.push(service.key);
     }
     if (!input.mayAllocate) return;
     const granted = 'grant' in allocation && { grant: allocation.grant };
     if (allocation.kind === 'assign') {
       const { addresses, pool, isRestored, unmet } = allocation;
-      const more = { ...(isRestored && { isRestored }), ...(unmet && { unmet }) };
-      writes.push({ service, addresses, kind: 'assign', pool, ...more, ...granted });
-    } else if (allocation.kind === 'settled' && (input.followed?.(service) ?? service) !== service) {
+      const optionalFields = { ...(isRestored && { isRestored }), ...(unmet && { unmet }) };
+      writes.push({ service, addresses, kind: 'assign', pool, ...optionalFields, ...granted });
+    } else if (allocation.kind === 'settled' && (input.withCurrentPrefix?.(service) ?? service) !== service) {
       writes.push({ service, addresses: allocation.addresses, kind: 'assign', pool: undefined, ...granted });
     } else if (
       allocation.kind === 'release' ||
@@ -99,11 +99,11 @@ export function* computePlan(input: PlanInput): Steps<Plan> {
     if (refusal !== undefined) refusals.push(refusalEvent(service, refusal));
     if ('hostIpReasons' in allocation && allocation.hostIpReasons !== undefined)
       refusals.push(hostAddressEvent(service, allocation.hostIpReasons));
-    const blocked = service.deleting ? finalizerMessage(service) : undefined;
-    if (blocked !== undefined)
-      refusals.push({ ...warningOn(service), reason: 'DeletionBlocked', note: inOneLine(blocked) });
+    const deletionBlocker = service.deleting ? finalizerMessage(service) : undefined;
+    if (deletionBlocker !== undefined)
+      refusals.push({ ...warningOn(service), reason: 'DeletionBlocked', note: inOneLine(deletionBlocker) });
   });
-  const desired = yield* mapInSteps(users, ([ip, services]) => ({ ip, services }));
+  const desired = yield* mapInSteps(servicesByIp, ([ip, services]) => ({ ip, services }));
   return { desired, writes, refusals };
 }
 
@@ -112,13 +112,13 @@ export function* computePlan(input: PlanInput): Steps<Plan> {
  * pending write, and two hosts that each trusted their own would both answer ARP. A VIP that follows a new IPv6 prefix is safe,
  * because all hosts compute the same one.
  */
-function addressesToHold(allocation: Allocation, service: Service, input: PlanInput): readonly Ip[] {
+function vipsToServe(allocation: Allocation, service: Service, input: AllocationPlanInput): readonly Ip[] {
   if (allocation.kind === 'release' || allocation.kind === 'refused') return [];
-  const rightful = allocation.kind === 'settled' ? allocation.addresses : allocation.current;
-  if (!input.isReserved(service)) return rightful;
-  const { ingress } = input.followed?.(service) ?? service;
+  const allocatedIps = allocation.kind === 'settled' ? allocation.addresses : allocation.current;
+  if (!input.isReserved(service)) return allocatedIps;
+  const { ingress } = input.withCurrentPrefix?.(service) ?? service;
   const inStatus = ingress.flatMap(({ ip }) => (ip === undefined ? [] : (parseIp(ip) ?? [])));
-  return rightful.filter((ip) => inStatus.includes(ip) || input.isOwn(service, ip));
+  return allocatedIps.filter((ip) => inStatus.includes(ip) || input.belongsTo(service, ip));
 }
 
 function refusalOf(allocation: Allocation): Refusal | undefined {

@@ -8,22 +8,22 @@ import { FAMILY_BITS, familyOf, formatPrefix, type Ip, isSamePrefix, type Prefix
 import type { Labels } from '../../lib/label-selector.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { type EndpointsOf, hasEndpoints } from '../state/endpoint-counts.ts';
-import { choosesNodes } from './node-choices.ts';
+import { hasNodeSelectors } from './node-choices.ts';
 import { serviceLabels } from './route-classes.ts';
-import type { PlannedAddress } from './vip-plan.ts';
+import type { PlannedVip } from './vip-plan.ts';
 
 /** Converts the VIPs of a `VipPlan` to the input from which BGP computes its routes. Pure. */
 
-export type RoutingFacts = {
-  readonly addresses: readonly PlannedAddress[];
+export type RoutingInputs = {
+  readonly addresses: readonly PlannedVip[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
   /** Undefined until the EndpointSlices are listed. */
   readonly endpointsOf: EndpointsOf | undefined;
   /** Whether the VIP is configured on this host. */
-  readonly isHeld: (address: PlannedAddress) => boolean;
+  readonly isHeld: (address: PlannedVip) => boolean;
   readonly poolOf: (ip: Ip) => string | undefined;
   /** Whether layer 2 VIPs are advertised over BGP, too. */
-  readonly advertisesLocal: boolean;
+  readonly advertisesLayer2: boolean;
   /** This host is drained, but advertises its routes until routers have had time to prefer other hosts. */
   readonly isLeaving: boolean;
   /** Stays the same object until a reload, so it can be compared by identity. */
@@ -38,7 +38,7 @@ export type RoutingPolicy = {
 /** The route rank of a VIP whose Services are unknown: last. */
 const UNRANKED = Number.MAX_SAFE_INTEGER;
 
-const ROUTED: Comparison<RoutedAddress> = {
+const ROUTED_COMPARISON: Comparison<RoutedAddress> = {
   ip: isSame,
   services: isSameList,
   route: isSamePrefix,
@@ -60,9 +60,9 @@ const ROUTED: Comparison<RoutedAddress> = {
  * existing ones, so an old Service cannot displace others by adding VIPs, leaving an aggregate or matching other rules (safety rule
  * 14).
  */
-export class RoutedAddresses {
-  readonly #known = new Map<Ip, Known>();
-  #all: readonly RoutedAddress[] = [];
+export class RouteInputCache {
+  readonly #entries = new Map<Ip, CacheEntry>();
+  #lastResult: readonly RoutedAddress[] = [];
   /** The rank for new routes: after all routes of the last `read()`. */
   #nextRank = 0;
   /** The aggregate routes found by the current `read()`, keyed by prefix text. */
@@ -70,79 +70,82 @@ export class RoutedAddresses {
   #policy: RoutingPolicy | undefined;
 
   /** Computes or reuses the cache entry of each advertised VIP. */
-  *read(facts: RoutingFacts): Steps<Reading> {
-    const reading: Known[] = [];
+  *read(inputs: RoutingInputs): Steps<CacheEntries> {
+    const entries: CacheEntry[] = [];
     this.#aggregates = new Map();
-    yield* eachInSteps(facts.addresses, (address) => {
-      if (isAdvertised(address, facts)) reading.push(this.#routed(address, facts));
+    yield* eachInSteps(inputs.addresses, (address) => {
+      if (isAdvertised(address, inputs)) entries.push(this.#entryOf(address, inputs));
     });
-    for (const { routed } of reading)
+    for (const { routed } of entries)
       if (routed.createdAt < UNRANKED) this.#nextRank = Math.max(this.#nextRank, routed.createdAt + 1);
-    if (reading.length < this.#known.size) {
-      const present = new Set(reading.map(({ address }) => address.ip));
-      for (const ip of this.#known.keys()) if (!present.has(ip)) this.#known.delete(ip);
+    if (entries.length < this.#entries.size) {
+      const present = new Set(entries.map(({ address }) => address.ip));
+      for (const ip of this.#entries.keys()) if (!present.has(ip)) this.#entries.delete(ip);
     }
-    return reading;
+    return entries;
   }
 
   /**
    * Updates the entries with whether this host holds each VIP and is draining. Unchanged VIPs, and an unchanged list, keep their identity.
    */
-  of(reading: Reading, facts: RoutingFacts): readonly RoutedAddress[] {
-    const all = reading.map((known, index) => {
-      const { address, routed, isLeaving } = known;
-      if (routed.isInKernel === facts.isHeld(address) && isLeaving === facts.isLeaving) return routed;
-      const now = this.#routed(address, facts);
-      reading[index] = now;
-      return now.routed;
+  of(entries: CacheEntries, inputs: RoutingInputs): readonly RoutedAddress[] {
+    const all = entries.map((entry, index) => {
+      const { address, routed, isLeaving } = entry;
+      if (routed.isInKernel === inputs.isHeld(address) && isLeaving === inputs.isLeaving) return routed;
+      const updated = this.#entryOf(address, inputs);
+      entries[index] = updated;
+      return updated.routed;
     });
-    if (!isSameList(all, this.#all)) this.#all = all;
-    return this.#all;
+    if (!isSameList(all, this.#lastResult)) this.#lastResult = all;
+    return this.#lastResult;
   }
 
-  #routed(address: PlannedAddress, facts: RoutingFacts): Known {
+  #entryOf(address: PlannedVip, inputs: RoutingInputs): CacheEntry {
     const { ip, services } = address;
     const [only, ...others] = services as readonly ServiceKey[];
-    const from: Known['from'] = [
+    const cacheKey: CacheEntry['from'] = [
       address,
-      only && facts.services.get(only),
-      only && facts.endpointsOf?.(only, familyOf(ip)),
-      facts.endpointsOf !== undefined,
-      facts.isHeld(address),
-      facts.poolOf(ip),
-      facts.isLeaving,
-      facts.policy,
+      only && inputs.services.get(only),
+      only && inputs.endpointsOf?.(only, familyOf(ip)),
+      inputs.endpointsOf !== undefined,
+      inputs.isHeld(address),
+      inputs.poolOf(ip),
+      inputs.isLeaving,
+      inputs.policy,
     ];
-    const before = this.#known.get(ip);
-    if (before !== undefined && others.length === 0 && isSameList(before.from, from)) return before;
-    const labels = serviceLabels(address, facts.services);
+    const previous = this.#entries.get(ip);
+    if (previous !== undefined && others.length === 0 && isSameList(previous.from, cacheKey)) return previous;
+    const labels = serviceLabels(address, inputs.services);
     const isNew =
-      before === undefined ||
-      hasLeftAggregate(before.address, address, facts) ||
-      matchesOtherRules(before.lastLabels, labels, facts);
-    const leastRank = isNew ? this.#nextRank : before.leastRank;
-    const aggregate = this.#aggregateOf(address.route, facts);
-    const now = { ...routedAddress(address, facts, leastRank), aggregate, labels };
-    const routed = before !== undefined && isEqual(before.routed, now, ROUTED) ? before.routed : now;
-    const known = {
+      previous === undefined ||
+      hasLeftAggregate(previous.address, address, inputs) ||
+      matchesOtherRules(previous.lastLabels, labels, inputs);
+    const minRank = isNew ? this.#nextRank : previous.leastRank;
+    const aggregate = this.#aggregateOf(address.route, inputs);
+    const current = { ...routedAddress(address, inputs, minRank), aggregate, labels };
+    const routed =
+      previous !== undefined && isEqual(previous.routed, current, ROUTED_COMPARISON)
+        ? previous.routed
+        : current;
+    const entry = {
       address,
-      isLeaving: facts.isLeaving,
-      leastRank,
-      lastLabels: labels ?? before?.lastLabels,
-      from,
+      isLeaving: inputs.isLeaving,
+      leastRank: minRank,
+      lastLabels: labels ?? previous?.lastLabels,
+      from: cacheKey,
       routed,
     };
-    this.#known.set(ip, known);
-    return known;
+    this.#entries.set(ip, entry);
+    return entry;
   }
 
-  #aggregateOf(route: Prefix, { policy }: RoutingFacts): Aggregate | undefined {
+  #aggregateOf(route: Prefix, { policy }: RoutingInputs): Aggregate | undefined {
     if (policy === undefined || route.length === FAMILY_BITS[familyOf(route.network)]) return undefined;
     if (policy !== this.#policy) this.#aggregates = new Map();
     this.#policy = policy;
     const key = formatPrefix(route);
-    const known = this.#aggregates.get(key);
-    if (known !== undefined) return known;
+    const cached = this.#aggregates.get(key);
+    if (cached !== undefined) return cached;
     const pools = poolsUnder(route, policy.pools);
     const aggregate = { pools, needsHostRoutes: policy.rules.some((rule) => splitsAggregate(rule, pools)) };
     this.#aggregates.set(key, aggregate);
@@ -151,8 +154,8 @@ export class RoutedAddresses {
 }
 
 /** The cache entry of a VIP. `cacheKey` is valid only for a VIP with one Service. */
-type Known = {
-  readonly address: PlannedAddress;
+type CacheEntry = {
+  readonly address: PlannedVip;
   readonly isLeaving: boolean;
   readonly leastRank: number;
   /** The last known labels of the VIP's Services. */
@@ -162,44 +165,44 @@ type Known = {
 };
 
 /** The cache entries for one `VipPlan`. Valid until the next plan or reload. */
-export type Reading = Known[];
+export type CacheEntries = CacheEntry[];
 
 function isSameJson(left: unknown, right: unknown): boolean {
   return left === right || JSON.stringify(left) === JSON.stringify(right);
 }
 
-function isAdvertised({ kind }: PlannedAddress, { advertisesLocal }: RoutingFacts): boolean {
-  return kind === 'virtual' || advertisesLocal;
+function isAdvertised({ kind }: PlannedVip, { advertisesLayer2 }: RoutingInputs): boolean {
+  return kind === 'virtual' || advertisesLayer2;
 }
 
 /** Whether a change to the VIP's Services, rather than to the configuration, gave it its own host route. */
-function hasLeftAggregate(before: PlannedAddress, now: PlannedAddress, { services }: RoutingFacts): boolean {
+function hasLeftAggregate(previous: PlannedVip, current: PlannedVip, { services }: RoutingInputs): boolean {
   const needsOwnRoute = (key: string) => {
     const service = services.get(key as ServiceKey);
-    return service !== undefined && (service.externalTrafficPolicy === 'Local' || choosesNodes(service));
+    return service !== undefined && (service.externalTrafficPolicy === 'Local' || hasNodeSelectors(service));
   };
-  return now.route.length > before.route.length && now.services.some(needsOwnRoute);
+  return current.route.length > previous.route.length && current.services.some(needsOwnRoute);
 }
 
 /** Whether a label change made the VIP match other BGP rules. If so, its route may be new to a peer. */
 function matchesOtherRules(
-  before: RoutedAddress['labels'],
-  now: RoutedAddress['labels'],
-  { policy }: RoutingFacts,
+  previous: RoutedAddress['labels'],
+  current: RoutedAddress['labels'],
+  { policy }: RoutingInputs,
 ): boolean {
-  if (before === undefined || now === undefined || policy === undefined) return false;
+  if (previous === undefined || current === undefined || policy === undefined) return false;
   const selectors = policy.rules.flatMap(({ serviceSelector }) => (serviceSelector ? [serviceSelector] : []));
-  const matched = (all: readonly Labels[]) =>
+  const matchedRules = (all: readonly Labels[]) =>
     new Set(all.map((labels) => selectors.map((selector) => matchesAnySelector(selector, labels)).join()));
-  return selectors.length > 0 && matched(before).symmetricDifference(matched(now)).size > 0;
+  return selectors.length > 0 && matchedRules(previous).symmetricDifference(matchedRules(current)).size > 0;
 }
 
-function routedAddress(address: PlannedAddress, facts: RoutingFacts, leastRank: number): RoutedAddress {
+function routedAddress(address: PlannedVip, inputs: RoutingInputs, minRank: number): RoutedAddress {
   const { ip, kind, route } = address;
   const keys = address.services as readonly ServiceKey[];
-  const services = keys.flatMap((key) => facts.services.get(key) ?? []);
-  const bound = services.filter(({ externalTrafficPolicy }) => externalTrafficPolicy === 'Local');
-  const { endpointsOf } = facts;
+  const services = keys.flatMap((key) => inputs.services.get(key) ?? []);
+  const localServices = services.filter(({ externalTrafficPolicy }) => externalTrafficPolicy === 'Local');
+  const { endpointsOf } = inputs;
   const countOf = ({ key }: Service) => endpointsOf?.(key, familyOf(ip)) ?? { here: 0, anywhere: 0 };
   const isKnown = endpointsOf !== undefined && services.length > 0;
   const isStatic = keys.some((key) => namespaceOf(key) === '');
@@ -208,19 +211,21 @@ function routedAddress(address: PlannedAddress, facts: RoutingFacts, leastRank: 
     ip,
     services: address.services,
     route,
-    pool: facts.poolOf(ip),
+    pool: inputs.poolOf(ip),
     isLayer2: kind === 'local',
-    absenceReason: absenceOf(address, facts),
-    isInKernel: facts.isHeld(address),
+    absenceReason: absenceReasonOf(address, inputs),
+    isInKernel: inputs.isHeld(address),
     endpointsHere:
-      isKnown && bound.length > 0 ? bound.reduce((sum, one) => sum + countOf(one).here, 0) : undefined,
-    hasEndpoints: hasEndpoints(address, facts),
-    createdAt: isStatic ? 0 : Math.max(leastRank, oldest),
+      isKnown && localServices.length > 0
+        ? localServices.reduce((sum, one) => sum + countOf(one).here, 0)
+        : undefined,
+    hasEndpoints: hasEndpoints(address, inputs),
+    createdAt: isStatic ? 0 : Math.max(minRank, oldest),
   };
 }
 
 /** Why this host should not hold the VIP. Undefined if it should, or if that is not known yet. */
-function absenceOf(address: PlannedAddress, { isLeaving, isHeld }: RoutingFacts): string | undefined {
+function absenceReasonOf(address: PlannedVip, { isLeaving, isHeld }: RoutingInputs): string | undefined {
   const { placement, reason, isDrained } = address;
   if (isDrained === true && isLeaving) return undefined;
   if (placement === 'elsewhere' || placement === 'nowhere') return reason ?? 'another host owns it';

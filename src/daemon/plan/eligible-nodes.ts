@@ -8,11 +8,11 @@ import type { LabelsByName } from '../../lib/label-selector.ts';
 import { eachInSteps, type Steps } from '../../lib/steps.ts';
 import { noEligibleHostText, WITHOUT_NODE_NAME } from '../messages/endpoint-messages.ts';
 import type { EndpointNodes, UsableNodes } from '../state/pod-moves.ts';
-import { type ChoosingPool, nodeChoice } from './node-choices.ts';
-import { placeShared, type SharedPlace, type Sharer } from './shared-endpoints.ts';
+import { nodeChoice, type SelectorPool } from './node-choices.ts';
+import { placeSharedVip, type SharedPlacement, type Sharer } from './shared-endpoints.ts';
 import type { StaticAddresses } from './static-addresses.ts';
 
-export type WantedInput = {
+export type EligibilityInput = {
   /** Every VIP, with the Services that use it. */
   readonly desired: readonly { readonly ip: Ip; readonly services: readonly string[] }[];
   /** The VIPs of `desired` that come from `[[address]]`. */
@@ -20,16 +20,16 @@ export type WantedInput = {
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly endpointSlices: ReadonlyMap<string, EndpointSlice>;
   readonly nodes: ReadonlyMap<NodeName, Node>;
-  readonly remembered?: readonly RememberedNode[];
+  readonly rememberedNodes?: readonly RememberedNode[];
   readonly labels?: LabelsByName | undefined;
   /** Returns the pool of a VIP. Needed only for pools with node selectors. */
-  readonly poolOf?: ((ip: Ip) => ChoosingPool | undefined) | undefined;
+  readonly poolOf?: ((ip: Ip) => SelectorPool | undefined) | undefined;
   /** Whether all EndpointSlices and Nodes are listed, so that a missing one really does not exist. */
   readonly endpointsSynced: boolean;
   /** Whether the VIP of these Services is active-active. */
   readonly isSpread?: (ip: Ip, services: readonly Service[]) => boolean;
   /** The nodes that may serve a `Local` Service's VIP while its pods move. Default: those with endpoints now. */
-  readonly usable?: ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes) => UsableNodes) | undefined;
+  readonly usableNodes?: ((service: ServiceKey, ip: Ip, endpoints: EndpointNodes) => UsableNodes) | undefined;
   /** Nodes where Cilium replaces kube-proxy. Cilium treats an endpoint without `nodeName` as local; kube-proxy never does. */
   readonly ciliumNodes?: ReadonlySet<string> | undefined;
   readonly fresh: boolean;
@@ -39,19 +39,19 @@ export type WantedInput = {
   readonly excludeLabelled: boolean | 'last';
   readonly excludeNetworkUnavailable: boolean;
   /** Unhealthy Nodes, each with the reason. They serve a VIP only if no other Node can. */
-  readonly yieldingNodes: ReadonlyMap<string, string>;
+  readonly unhealthyNodes: ReadonlyMap<string, string>;
   /** The nodes with an lbd host that can serve the VIP. Undefined if any node can, or if that is unknown. */
   readonly nodesWithHost: (ip: Ip, isSpread: boolean) => ReadonlySet<string> | undefined;
 };
 
-export type WantedForServices = Wanted & {
+export type ServiceEligibility = Wanted & {
   /** Services that get no traffic on a VIP, because it follows another Service's endpoints or is held only as an egress IP. */
   readonly unserved: readonly UnservedService[];
   /**
    * The unhealthy Nodes for routed VIPs. Includes labelled Nodes even before endpoints are listed, when VIPs that need endpoints stay
    * put anyway.
    */
-  readonly yieldingForRouted?: ReadonlyMap<string, string>;
+  readonly unhealthyForRouted?: ReadonlyMap<string, string>;
 };
 
 export type UnservedService = {
@@ -63,31 +63,31 @@ export type UnservedService = {
 };
 
 /** Returns, for each VIP, the nodes that may serve it. */
-export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
+export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibility> {
   const endpointNodes = new Map<ServiceKey, NodesByFamily>();
   /** Services whose pods use the VIP as their egress IP. */
-  const leaving = new Set<ServiceKey>();
-  const locals = input.endpointsSynced ? localServices(input.services) : new Set<ServiceKey>();
-  if (locals.size > 0) {
-    yield* eachInSteps(slicesOf(input.endpointSlices, locals), ([service, slices]) => {
+  const egressServices = new Set<ServiceKey>();
+  const localKeys = input.endpointsSynced ? localServices(input.services) : new Set<ServiceKey>();
+  if (localKeys.size > 0) {
+    yield* eachInSteps(slicesOf(input.endpointSlices, localKeys), ([service, slices]) => {
       endpointNodes.set(service, {
         v4: nodesOf(slices, 'IPv4', input.ciliumNodes),
         v6: nodesOf(slices, 'IPv6', input.ciliumNodes),
       });
       const hasPods = slices.some(({ endpoints }) => endpoints.length > 0);
-      const known = input.services.get(service);
-      if (hasPods && known !== undefined && input.isForEgress?.(known) === true) leaving.add(service);
+      const owner = input.services.get(service);
+      if (hasPods && owner !== undefined && input.isForEgress?.(owner) === true) egressServices.add(service);
     });
   }
   const excluded = excludedNodes(input);
-  const yielding = yieldingNodes(input);
+  const unhealthy = unhealthyNodes(input);
   const addresses = new Map<Ip, WantedVip>();
   const unserved: UnservedService[] = [];
   const { labels, poolOf } = input;
   const endpointsOf = (key: ServiceKey, ip: Ip): UsableNodes | undefined => {
-    if (!locals.has(key)) return undefined;
+    if (!localKeys.has(key)) return undefined;
     const endpoints = endpointNodes.get(key)?.[familyOf(ip)] ?? NO_NODES;
-    return input.usable?.(key, ip, endpoints) ?? usableNow(endpoints);
+    return input.usableNodes?.(key, ip, endpoints) ?? currentUsableNodes(endpoints);
   };
   yield* eachInSteps(input.desired, ({ ip, services }) => {
     const rule = input.statics?.get(ip)?.rule;
@@ -95,20 +95,20 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
       addresses.set(ip, { ip, nodes: undefined, rule });
       return;
     }
-    const keys = byAge(services as readonly ServiceKey[], input.services);
+    const keys = sortByAge(services as readonly ServiceKey[], input.services);
     const users = keys.flatMap((key) => input.services.get(key) ?? []);
     const choice = nodeChoice(poolOf?.(ip), users);
     const isSpread = () => input.isSpread?.(ip, users) === true;
-    const add = (place: Place | undefined): void => {
-      const nodes = place?.nodes;
+    const add = (placement: Placement | undefined): void => {
+      const nodes = placement?.nodes;
       const hasNodes = (nodes ?? choice) !== undefined && allowsSome(choice, labels, nodes);
-      addresses.set(ip, wantedAddress(ip, place, choice, hasNodes && isSpread()));
+      addresses.set(ip, wantedAddress(ip, placement, choice, hasNodes && isSpread()));
     };
     const [only, ...others] = keys;
-    const isForPods = keys.some((key) => leaving.has(key));
+    const isEgressIp = keys.some((key) => egressServices.has(key));
     const nodeless = keys.filter((key) => endpointNodes.get(key)?.[familyOf(ip)].lacksNodeName === true);
     for (const key of nodeless) unserved.push({ ip, key, reason: WITHOUT_NODE_NAME, lacksNodeName: true });
-    if (others.length === 0 && !isForPods) return add(only && endpointsOf(only, ip));
+    if (others.length === 0 && !isEgressIp) return add(only && endpointsOf(only, ip));
     const sharers = keys.map((key): Sharer => ({ key, endpoints: endpointsOf(key, ip) }));
     let hosts: ReadonlySet<string> | undefined;
     const hasHost = (nodes: ReadonlySet<string>) => {
@@ -118,19 +118,20 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
         .values()
         .some((node) => !excluded.has(node) && hosts?.has(node) !== false && isAllowed(node));
     };
-    const found = placeShared(sharers, hasHost);
+    const shared = placeSharedVip(sharers, hasHost);
     // An egress IP needs a host that forwards replies to the pods, even if no host can serve clients.
-    const place = isForPods && found.nodes !== undefined && !hasHost(found.nodes) ? anywhere(sharers) : found;
-    add(place);
-    for (const { key, reason } of place.unserved)
+    const placement =
+      isEgressIp && shared.nodes !== undefined && !hasHost(shared.nodes) ? placeAnywhere(sharers) : shared;
+    add(placement);
+    for (const { key, reason } of placement.unserved)
       if (!nodeless.includes(key as ServiceKey)) unserved.push({ ip, key: key as ServiceKey, reason });
   });
   return {
     addresses,
     excludedNodes: excluded,
     // Do not demote labelled Nodes before the endpoints are listed: such a Node may have the only endpoint.
-    unhealthyNodes: input.endpointsSynced ? yielding : input.yieldingNodes,
-    yieldingForRouted: yielding,
+    unhealthyNodes: input.endpointsSynced ? unhealthy : input.unhealthyNodes,
+    unhealthyForRouted: unhealthy,
     ...(labels && { labels }),
     ...(poolOf && { poolChoiceOf: (ip: Ip) => nodeChoice(poolOf(ip)) }),
     isFresh: input.fresh,
@@ -139,31 +140,33 @@ export function* wantedAddresses(input: WantedInput): Steps<WantedForServices> {
 }
 
 /** A placement that allows any host, although none has an endpoint of these Services. */
-function anywhere(sharers: readonly Sharer[]): SharedPlace {
+function placeAnywhere(sharers: readonly Sharer[]): SharedPlacement {
   const unserved = sharers.flatMap(({ key, endpoints }) =>
     endpoints === undefined ? [] : [{ key, reason: noEligibleHostText(endpoints.nodes) }],
   );
   return { nodes: undefined, isLastResort: false, unserved };
 }
 
-const LABELLED = 'has the label node.kubernetes.io/exclude-from-external-load-balancers';
-const HAD_NO_NETWORK = 'had no network when lbd last reached the API server';
+const LABELLED_REASON = 'has the label node.kubernetes.io/exclude-from-external-load-balancers';
+const NO_NETWORK_REASON = 'had no network when lbd last reached the API server';
 
-function yieldingNodes(input: WantedInput): ReadonlyMap<string, string> {
+function unhealthyNodes(input: EligibilityInput): ReadonlyMap<string, string> {
   const labelled =
     input.excludeLabelled === 'last' ? knownNodes(input).filter((node) => node.isExcluded) : [];
-  const doubtful = input.excludeNetworkUnavailable ? input.remembered?.filter(hadNoNetwork) : undefined;
+  const staleUnavailable = input.excludeNetworkUnavailable
+    ? input.rememberedNodes?.filter(hadNoNetwork)
+    : undefined;
   return new Map([
-    ...labelled.map(({ name }) => [name, LABELLED] as const),
-    ...(doubtful ?? []).map(({ name }) => [name, HAD_NO_NETWORK] as const),
-    ...input.yieldingNodes,
+    ...labelled.map(({ name }) => [name, LABELLED_REASON] as const),
+    ...(staleUnavailable ?? []).map(({ name }) => [name, NO_NETWORK_REASON] as const),
+    ...input.unhealthyNodes,
   ]);
 }
 
 type KnownNode = Omit<RememberedNode, 'state'> & Partial<Pick<RememberedNode, 'state'>>;
 
-function knownNodes({ nodes, remembered = [] }: WantedInput): readonly KnownNode[] {
-  return [...nodes.values(), ...remembered];
+function knownNodes({ nodes, rememberedNodes = [] }: EligibilityInput): readonly KnownNode[] {
+  return [...nodes.values(), ...rememberedNodes];
 }
 
 /**
@@ -175,7 +178,7 @@ function hadNoNetwork({ state, networkUnavailable }: KnownNode): boolean {
 }
 
 /** The Nodes that get no share of an active-active VIP while another host can serve it, each with the reason. */
-export function yieldingSpreadHosts({
+export function demotedSpreadNodes({
   excludedNodes: excluded,
   unhealthyNodes,
 }: Wanted): ReadonlyMap<string, string> {
@@ -183,25 +186,25 @@ export function yieldingSpreadHosts({
   return new Map([...reasons, ...(unhealthyNodes ?? [])]);
 }
 
-type Place = Pick<SharedPlace, 'nodes' | 'isLastResort'>;
+type Placement = Pick<SharedPlacement, 'nodes' | 'isLastResort'>;
 
 function wantedAddress(
   ip: Ip,
-  place: Place | undefined,
+  placement: Placement | undefined,
   choice: NodeChoice | undefined,
   isSpread: boolean,
 ): WantedVip {
   return {
     ip,
-    nodes: place?.nodes,
-    ...(place?.isLastResort === true ? { isLastResort: true } : {}),
+    nodes: placement?.nodes,
+    ...(placement?.isLastResort === true ? { isLastResort: true } : {}),
     ...(isSpread ? { isSpread } : {}),
     ...(choice && { choice }),
   };
 }
 
 /** Sorts Services oldest first, in the same order on every host. */
-function byAge(
+function sortByAge(
   keys: readonly ServiceKey[],
   services: ReadonlyMap<ServiceKey, Service>,
 ): readonly ServiceKey[] {
@@ -210,31 +213,31 @@ function byAge(
 }
 
 /** Endpoint nodes per IP family: kube-proxy sends traffic only to endpoints of the same family. */
-type NodesByFamily = Readonly<Record<Family, FoundNodes>>;
+type NodesByFamily = Readonly<Record<Family, SliceNodes>>;
 
-type FoundNodes = EndpointNodes & { readonly lacksNodeName: boolean };
+type SliceNodes = EndpointNodes & { readonly lacksNodeName: boolean };
 
 const NO_NODES: EndpointNodes = { ready: new Set(), terminating: new Set() };
 
 function localServices(services: ReadonlyMap<ServiceKey, Service>): Set<ServiceKey> {
-  const found = new Set<ServiceKey>();
+  const keys = new Set<ServiceKey>();
   for (const service of services.values())
-    if (service.externalTrafficPolicy === 'Local') found.add(service.key);
-  return found;
+    if (service.externalTrafficPolicy === 'Local') keys.add(service.key);
+  return keys;
 }
 
 function slicesOf(
   slices: ReadonlyMap<string, EndpointSlice>,
   services: ReadonlySet<ServiceKey>,
 ): Map<ServiceKey, EndpointSlice[]> {
-  const found = new Map<ServiceKey, EndpointSlice[]>();
+  const byService = new Map<ServiceKey, EndpointSlice[]>();
   for (const slice of slices.values()) {
     if (slice.service === undefined || !services.has(slice.service)) continue;
-    const known = found.get(slice.service);
-    if (known === undefined) found.set(slice.service, [slice]);
-    else known.push(slice);
+    const serviceSlices = byService.get(slice.service);
+    if (serviceSlices === undefined) byService.set(slice.service, [slice]);
+    else serviceSlices.push(slice);
   }
-  return found;
+  return byService;
 }
 
 /**
@@ -245,7 +248,7 @@ function nodesOf(
   slices: readonly EndpointSlice[],
   addressType: string,
   ciliumNodes: Iterable<string> = [],
-): FoundNodes {
+): SliceNodes {
   const ready = new Set<string>();
   const terminating = new Set<string>();
   let hasNodeless = false;
@@ -265,17 +268,17 @@ function nodesOf(
 }
 
 /** The nodes with a ready endpoint or, if there is none anywhere, those with a terminating one. */
-function usableNow({ ready, terminating }: EndpointNodes): UsableNodes {
+function currentUsableNodes({ ready, terminating }: EndpointNodes): UsableNodes {
   const isLastResort = ready.size === 0 && terminating.size > 0;
   return { nodes: isLastResort ? terminating : ready, isLastResort };
 }
 
-function excludedNodes(input: WantedInput): ReadonlySet<string> {
+function excludedNodes(input: EligibilityInput): ReadonlySet<string> {
   const excluded = new Set<string>();
   for (const node of knownNodes(input)) {
     const isLabelled = input.excludeLabelled === true && node.isExcluded;
-    const isCutOff = input.excludeNetworkUnavailable && node.networkUnavailable && !hadNoNetwork(node);
-    if (isLabelled || isCutOff) excluded.add(node.name);
+    const lacksNetwork = input.excludeNetworkUnavailable && node.networkUnavailable && !hadNoNetwork(node);
+    if (isLabelled || lacksNetwork) excluded.add(node.name);
   }
   return excluded;
 }

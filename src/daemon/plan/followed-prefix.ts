@@ -16,7 +16,7 @@ import { familyOf, formatPrefix, type Ip, type Prefix, parseIp } from '../../lib
  *
  * A ULA never replaces a global one, because the router may be about to get a new prefix. Pure.
  */
-export type Networks = {
+export type KnownPrefixes = {
   /** The prefix from which this host allocates VIPs. */
   readonly present: Prefix;
   /** The prefixes that are not deprecated on this host, as text. */
@@ -29,13 +29,13 @@ export type Networks = {
 
 export function followPrefix(
   ingress: readonly Ingress[],
-  networks: Networks,
+  networks: KnownPrefixes,
   pools: Pools,
 ): readonly Ingress[] {
-  const found = new Map<string, Ingress>();
-  const former: string[] = [];
+  const entries = new Map<string, Ingress>();
+  const oldIps: string[] = [];
   const add = (entry: Ingress, key = entry.ip ?? entry.hostname ?? '') => {
-    if (!found.has(key)) found.set(key, entry);
+    if (!entries.has(key)) entries.set(key, entry);
   };
   for (const entry of ingress) {
     const ip = entry.ip === undefined ? undefined : parseIp(entry.ip);
@@ -50,18 +50,18 @@ export function followPrefix(
     if (!keepsOrder) add({ ...entry, ip: successor });
     if (!networks.existing.has(network)) continue;
     add(entry, ip);
-    former.push(ip);
+    oldIps.push(ip);
   }
   // Prefixes can stay valid for weeks. Drop the oldest, or the limit on VIPs would drop an IPv4 VIP that follows.
-  for (const ip of former.toReversed()) if (found.size > MAX_SERVICE_VIPS) found.delete(ip);
-  return [...found.values()];
+  for (const ip of oldIps.toReversed()) if (entries.size > MAX_SERVICE_VIPS) entries.delete(ip);
+  return [...entries.values()];
 }
 
 /** Returns `ip` with the current prefix. Undefined if it already has that prefix or must not change. */
-function successorOf(ip: Ip, { present, foreign }: Networks, pools: Pools): Ip | undefined {
+function successorOf(ip: Ip, { present, foreign }: KnownPrefixes, pools: Pools): Ip | undefined {
   if (familyOf(ip) === 'v4' || isInPool(locate(pools, ip)) || foreign.has(formatPrefix(networkOf(ip))))
     return undefined;
   const successor = withPrefix(ip, present);
-  const isOfPool = locate(pools, successor).range?.pool.network !== undefined;
-  return isOfPool && (isUniqueLocal(ip) || !isUniqueLocal(successor)) ? successor : undefined;
+  const isInPrefixPool = locate(pools, successor).range?.pool.network !== undefined;
+  return isInPrefixPool && (isUniqueLocal(ip) || !isUniqueLocal(successor)) ? successor : undefined;
 }

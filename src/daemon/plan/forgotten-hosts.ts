@@ -15,46 +15,46 @@ export type KnownHosts = {
  * Returns the member name and then the Node name of a removed host, or an error for the operator. Returns no names for an IP that is
  * unknown, or whose host still exists with other IPs.
  */
-export function namesToForget(subject: string, known: KnownHosts): Result<readonly string[], string> {
+export function namesToForget(subject: string, knownHosts: KnownHosts): Result<readonly string[], string> {
   const ip = parseIp(subject);
-  if (ip === undefined) return byName(subject, known);
-  const names = known.addresses.filter((address) => address.ip === ip).flatMap(({ name }) => name);
-  const all = namesOf(names, known);
-  return ok(all.some((name) => isInUse(name, known)) ? [] : all);
+  if (ip === undefined) return resolveName(subject, knownHosts);
+  const names = knownHosts.addresses.filter((address) => address.ip === ip).flatMap(({ name }) => name);
+  const all = namesOf(names, knownHosts);
+  return ok(all.some((name) => isInUse(name, knownHosts)) ? [] : all);
 }
 
 /** Whether a running host has this name or IP, which makes a request to forget it obsolete. */
-export function isBack(subject: string, { members, addresses }: KnownHosts): boolean {
+export function isActiveHost(subject: string, { members, addresses }: KnownHosts): boolean {
   return (
     members.some(({ name, isRunning }) => isRunning && name === subject) ||
     addresses.some(({ ip, goneAt }) => ip === subject && goneAt === undefined)
   );
 }
 
-function byName(subject: string, known: KnownHosts): Result<readonly string[], string> {
-  const named = known.members.filter(({ name }) => name === subject);
-  const members = named.length > 0 ? named : known.members.filter(({ node }) => node === subject);
+function resolveName(subject: string, knownHosts: KnownHosts): Result<readonly string[], string> {
+  const sameName = knownHosts.members.filter(({ name }) => name === subject);
+  const members = sameName.length > 0 ? sameName : knownHosts.members.filter(({ node }) => node === subject);
   const running = members.find(({ isRunning }) => isRunning);
   if (running !== undefined)
     return fail(`${running.name} still counts as running; stop lbd there, or wait until it is declared dead`);
-  if (members.length === 0 && isInUse(subject, known))
+  if (members.length === 0 && isInUse(subject, knownHosts))
     return fail(`the Node ${subject} still exists; run "kubectl delete node ${subject}" first`);
-  const names = namesOf([subject], known).filter((name) => !isBack(name, known));
+  const names = namesOf([subject], knownHosts).filter((name) => !isActiveHost(name, knownHosts));
   return names.length > 0
     ? ok(names)
     : fail(`no host is named ${JSON.stringify(subject)}; see "lbctl members"`);
 }
 
 /** The member and Node names of all hosts that have one of `names`. */
-function namesOf(given: readonly string[], { members, addresses }: KnownHosts): readonly string[] {
+function namesOf(names: readonly string[], { members, addresses }: KnownHosts): readonly string[] {
   const hosts = [...members, ...addresses.toSorted((left, right) => left.kind.localeCompare(right.kind))];
-  const found = hosts.filter(({ name, node }) => given.includes(name) || given.includes(node));
-  return [...new Set(found.flatMap(({ name, node }) => [name, node]))];
+  const matches = hosts.filter(({ name, node }) => names.includes(name) || names.includes(node));
+  return [...new Set(matches.flatMap(({ name, node }) => [name, node]))];
 }
 
-function isInUse(subject: string, known: KnownHosts): boolean {
+function isInUse(subject: string, knownHosts: KnownHosts): boolean {
   return (
-    isBack(subject, known) ||
-    known.addresses.some(({ name, goneAt }) => name === subject && goneAt === undefined)
+    isActiveHost(subject, knownHosts) ||
+    knownHosts.addresses.some(({ name, goneAt }) => name === subject && goneAt === undefined)
   );
 }

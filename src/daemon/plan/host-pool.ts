@@ -19,8 +19,8 @@ export function hostPoolAddresses(
   const selected = view.pools?.find(({ name }) => name === pool.name)?.selected ?? view.selected;
   return (['v4', 'v6'] as const).flatMap((family) => {
     const nics = view.nics.flatMap((nic) => (selected[family].has(nic.ifIndex) ? [nic.name] : []));
-    const found = addresses.filter(({ ip, nic }) => familyOf(ip) === family && nics.includes(nic));
-    return (found.find(({ ip }) => inUse.has(ip)) ?? found[0])?.ip ?? [];
+    const hostIps = addresses.filter(({ ip, nic }) => familyOf(ip) === family && nics.includes(nic));
+    return (hostIps.find(({ ip }) => inUse.has(ip)) ?? hostIps[0])?.ip ?? [];
   });
 }
 
@@ -29,7 +29,7 @@ export function withHostAddresses(
   pools: readonly PoolConfig[],
   addresses: readonly Ip[],
 ): readonly PoolConfig[] {
-  const own = hostPoolOf(pools);
+  const hostPool = hostPoolOf(pools);
   const ranges = addresses.map((ip) => ({ first: ip, last: ip }));
-  return pools.map((pool) => (pool === own ? { ...pool, ranges } : pool));
+  return pools.map((pool) => (pool === hostPool ? { ...pool, ranges } : pool));
 }

@@ -10,7 +10,7 @@ import { unservedStatus } from '../messages/unserved-status.ts';
  * Caps the number of layer 2 VIPs in the election. Beyond the cap, the hosts' claim tables would differ and a VIP could have two
  * owners. Namespaces get fair shares, oldest Services first, so every host makes the same choice. Pure.
  */
-export function limitShared(
+export function limitLayer2Vips(
   local: readonly DesiredAddress[],
   wanted: Wanted,
   services: ReadonlyMap<ServiceKey, Pick<Service, 'createdAt'>>,
@@ -23,30 +23,31 @@ export function limitShared(
   if (local.length <= limit) return { local, wanted, unserved: [] };
   // VIPs of `[[address]]` come first.
   const isStatic = ({ ip }: DesiredAddress) => wanted.addresses.get(ip)?.rule !== undefined;
-  const since = new Map<Ip, number>(
-    local.map((address) => [address.ip, isStatic(address) ? 0 : oldestUser(address, services)]),
+  const createdAtByIp = new Map<Ip, number>(
+    local.map((address) => [address.ip, isStatic(address) ? 0 : oldestCreatedAt(address, services)]),
   );
   const byAge = local.toSorted(
-    (left, right) => ageOf(since, left) - ageOf(since, right) || compareIps(left.ip, right.ip),
+    (left, right) =>
+      createdAtOf(createdAtByIp, left) - createdAtOf(createdAtByIp, right) || compareIps(left.ip, right.ip),
   );
   const sorted = fairOrder(
     byAge,
     (address) => (isStatic(address) ? '' : tenantOf(address.services)),
     (address) => (isStatic(address) ? 0 : address.services.length === 0 ? limit : 1),
   );
-  const refused = sorted.slice(limit);
+  const overLimit = sorted.slice(limit);
   const addresses = new Map(wanted.addresses);
-  for (const { ip } of refused) addresses.delete(ip);
+  for (const { ip } of overLimit) addresses.delete(ip);
   const reason = `lbd supports at most ${limit} layer 2 VIPs: each namespace gets a fair share, oldest Services first`;
   return {
     local: sorted.slice(0, limit),
     wanted: { ...wanted, addresses },
-    unserved: refused.map((address) => unservedStatus(address, reason)),
+    unserved: overLimit.map((address) => unservedStatus(address, reason)),
   };
 }
 
 /** The creation time of the VIP's oldest Service. A VIP without a known Service sorts last. */
-function oldestUser(
+function oldestCreatedAt(
   { services: users }: DesiredAddress,
   services: ReadonlyMap<ServiceKey, Pick<Service, 'createdAt'>>,
 ): number {
@@ -54,6 +55,6 @@ function oldestUser(
   return ages.reduce((oldest, age) => Math.min(oldest, age), Number.MAX_VALUE);
 }
 
-function ageOf(since: ReadonlyMap<Ip, number>, { ip }: DesiredAddress): number {
-  return since.get(ip) ?? Number.MAX_VALUE;
+function createdAtOf(createdAtByIp: ReadonlyMap<Ip, number>, { ip }: DesiredAddress): number {
+  return createdAtByIp.get(ip) ?? Number.MAX_VALUE;
 }

@@ -8,71 +8,74 @@ import { memoize } from '../../lib/memoize.ts';
 
 /** Combines the node selectors of a pool with those of the Services that use a VIP. Pure. */
 
-export type ChoosingPool = { readonly name: string; readonly rules?: PoolRules | undefined };
+export type SelectorPool = { readonly name: string; readonly rules?: PoolRules | undefined };
 
 /** A selector as text: the annotation or key that it comes from, and its alternatives. */
-type Written = readonly [source: string, anyOf: readonly string[]];
+type SelectorText = readonly [source: string, anyOf: readonly string[]];
 
-const CHOICES_REMEMBERED = 4_096;
+const MAX_CACHED_CHOICES = 4_096;
 
 /** Returns undefined if there are no selectors. Ignores an invalid annotation, for which the allocation emits a warning. */
 export function nodeChoice(
-  pool: ChoosingPool | undefined,
+  pool: SelectorPool | undefined,
   services: readonly Service[] = [],
 ): NodeChoice | undefined {
-  if (!services.some(choosesNodes)) return pool && poolChoice(pool);
-  const counted = decidingServices(services);
-  const annotated = (annotation: Annotation<readonly string[]>): readonly (readonly string[])[] =>
-    counted.flatMap((service) => {
+  if (!services.some(hasNodeSelectors)) return pool && poolChoice(pool);
+  const deciding = decidingServices(services);
+  const selectorsIn = (annotation: Annotation<readonly string[]>): readonly (readonly string[])[] =>
+    deciding.flatMap((service) => {
       const texts = annotationValue(service, annotation) ?? [];
       return texts.length > 0 ? [texts] : [];
     });
-  const each = (source: string, texts: Iterable<string>) =>
-    Array.from(texts, (text): Written => [source, [text]]);
-  const [preferred = []] = annotated(ANNOTATIONS.preferNodes);
+  const withSource = (source: string, texts: Iterable<string>) =>
+    Array.from(texts, (text): SelectorText => [source, [text]]);
+  const [preferred = []] = selectorsIn(ANNOTATIONS.preferNodes);
   return combine(
     pool,
-    each(ANNOTATIONS.nodeSelector.name, new Set(annotated(ANNOTATIONS.nodeSelector).flat())),
-    each(ANNOTATIONS.preferNodes.name, preferred),
+    withSource(ANNOTATIONS.nodeSelector.name, new Set(selectorsIn(ANNOTATIONS.nodeSelector).flat())),
+    withSource(ANNOTATIONS.preferNodes.name, preferred),
   );
 }
 
-export function choosesNodes({ annotations }: Service): boolean {
+export function hasNodeSelectors({ annotations }: Service): boolean {
   return Boolean(annotations[ANNOTATIONS.nodeSelector.name] || annotations[ANNOTATIONS.preferNodes.name]);
 }
 
-export function selectsNodes({ rules }: ChoosingPool): boolean {
+export function poolSelectsNodes({ rules }: SelectorPool): boolean {
   return (rules?.nodeSelector ?? rules?.preferNodes) !== undefined;
 }
 
-const ofPools = new WeakMap<ChoosingPool, NodeChoice | undefined>();
+const choicesByPool = new WeakMap<SelectorPool, NodeChoice | undefined>();
 
-function poolChoice(pool: ChoosingPool): NodeChoice | undefined {
-  if (!ofPools.has(pool)) ofPools.set(pool, combine(pool, [], []));
-  return ofPools.get(pool);
+function poolChoice(pool: SelectorPool): NodeChoice | undefined {
+  if (!choicesByPool.has(pool)) choicesByPool.set(pool, combine(pool, [], []));
+  return choicesByPool.get(pool);
 }
 
 /** A Service's preferred nodes rank before those of its pool. */
 function combine(
-  pool: ChoosingPool | undefined,
-  required: readonly Written[],
-  preferred: readonly Written[],
+  pool: SelectorPool | undefined,
+  required: readonly SelectorText[],
+  preferred: readonly SelectorText[],
 ): NodeChoice | undefined {
   const { nodeSelector, preferNodes = [] } = pool?.rules ?? {};
-  const ofPool = (key: string, anyOf: readonly string[]): Written => [`${key} of pool ${pool?.name}`, anyOf];
+  const poolSelector = (key: string, anyOf: readonly string[]): SelectorText => [
+    `${key} of pool ${pool?.name}`,
+    anyOf,
+  ];
   const lists = [
-    [...(nodeSelector === undefined ? [] : [ofPool('node_selector', nodeSelector)]), ...required],
-    [...preferred, ...preferNodes.map((text) => ofPool('prefer_nodes', [text]))],
+    [...(nodeSelector === undefined ? [] : [poolSelector('node_selector', nodeSelector)]), ...required],
+    [...preferred, ...preferNodes.map((text) => poolSelector('prefer_nodes', [text]))],
   ];
   return lists.flat().length === 0 ? undefined : compile(JSON.stringify(lists));
 }
 
-const compile = memoize(CHOICES_REMEMBERED, (key): NodeChoice => {
-  const [required, preferred] = JSON.parse(key) as [Written[], Written[]];
+const compile = memoize(MAX_CACHED_CHOICES, (key): NodeChoice => {
+  const [required, preferred] = JSON.parse(key) as [SelectorText[], SelectorText[]];
   return {
     key,
-    required: required.map((written) => nodeSelector(...written)),
-    preferred: preferred.map((written) => nodeSelector(...written)),
+    required: required.map((selector) => nodeSelector(...selector)),
+    preferred: preferred.map((selector) => nodeSelector(...selector)),
     isOfService: [...required, ...preferred].some(([source]) => source.startsWith('lbd.io/')),
   };
 });

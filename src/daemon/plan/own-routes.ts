@@ -19,7 +19,7 @@ import type { RoutingFault } from '../state/hosts/outage-watch.ts';
 
 /** Computes the gossip tags that tell other hosts which routed VIPs this host serves, and to which BGP peers. Pure. */
 
-export type OwnRoutes = {
+export type OwnRouteTags = {
   /** The node selectors whose VIPs this host serves (`serving-tags.ts`). Absent if no routed VIP has selectors. */
   readonly serving?: readonly number[];
   /** Which BGP peers get this host's routes (`route-tags.ts`). Absent if there are no routed VIPs. */
@@ -28,42 +28,45 @@ export type OwnRoutes = {
   readonly isAnyDown?: boolean;
 };
 
-type Facts = {
+type OwnRouteInputs = {
   readonly wanted: Pick<Wanted, 'addresses'>;
   readonly fault?: RoutingFault | undefined;
   readonly isHeld?: ((ip: Ip) => boolean) | undefined;
 };
 
 /** The reach to advertise for a VIP that this host declines to add, for a reason that other hosts cannot see. */
-const HESITATIONS: Partial<Record<DesiredRoutedVip['placement'], Reach>> = { unknown: 'down', kept: 'none' };
+const DECLINED_REACH: Partial<Record<DesiredRoutedVip['placement'], Reach>> = {
+  unknown: 'down',
+  kept: 'none',
+};
 
-export function* ownRoutes(
+export function* ownRouteTags(
   routed: readonly DesiredRoutedVip[],
   { snapshot: { self, rules, classes } }: EligibleHosts,
-  { wanted, fault, isHeld }: Facts,
-): Steps<OwnRoutes> {
+  { wanted, fault, isHeld }: OwnRouteInputs,
+): Steps<OwnRouteTags> {
   if (routed.length === 0) return {};
   const choices = new Map<NodeChoice, Set<'served' | 'left' | 'lacking'>>();
   /** One entry per route class, plus one for each VIP that this host declines to add. */
   const reaches = new Map<RouteClass | Ip, ScopedReach>();
-  const blocked = new Set<RouteClass>();
+  const blockedClasses = new Set<RouteClass>();
   yield* eachInSteps(routed, ({ ip, placement }) => {
     const { choice, rule } = wanted.addresses.get(ip) ?? {};
     // An `[[address]]` with a failing health check is reported by separate tags.
-    const hesitation = rule !== undefined && placement === 'kept' ? undefined : HESITATIONS[placement];
-    const stays = hesitation !== undefined && isHeld?.(ip) === true;
-    const known = classes?.get(ip);
+    const declinedReach = rule !== undefined && placement === 'kept' ? undefined : DECLINED_REACH[placement];
+    const isKept = declinedReach !== undefined && isHeld?.(ip) === true;
+    const routeClass = classes?.get(ip);
     // Prefer the live session state: `fault` is polled, so it may still be `down` after a session has recovered.
-    const isUp = known?.isUp ?? fault !== 'down';
-    const isWanted = placement === 'here' || stays;
-    const state = isWanted && isUp ? 'served' : isWanted || hesitation ? 'lacking' : 'left';
+    const isUp = routeClass?.isUp ?? fault !== 'down';
+    const isWanted = placement === 'here' || isKept;
+    const state = isWanted && isUp ? 'served' : isWanted || declinedReach ? 'lacking' : 'left';
     if (choice !== undefined) choices.set(choice, (choices.get(choice) ?? new Set()).add(state));
-    if (known === undefined) return;
-    if (known.isBlocked && blocked.size < MAX_BLOCKED_TAGS) blocked.add(known);
-    const reach = known.isUp ? known.peers : 'down';
-    const isWorse = hesitation !== undefined && !stays && reach !== 'down' && reach !== hesitation;
-    if (isWorse) reaches.set(ip, { scopes: [...known.scopes, vipScope(ip)], reach: hesitation });
-    else if (!reaches.has(known)) reaches.set(known, { scopes: known.scopes, reach });
+    if (routeClass === undefined) return;
+    if (routeClass.isBlocked && blockedClasses.size < MAX_BLOCKED_TAGS) blockedClasses.add(routeClass);
+    const reach = routeClass.isUp ? routeClass.peers : 'down';
+    const isWorse = declinedReach !== undefined && !isKept && reach !== 'down' && reach !== declinedReach;
+    if (isWorse) reaches.set(ip, { scopes: [...routeClass.scopes, vipScope(ip)], reach: declinedReach });
+    else if (!reaches.has(routeClass)) reaches.set(routeClass, { scopes: routeClass.scopes, reach });
   });
   const labels = rules.labels?.get(self.node);
   // One tag covers all VIPs with the same selectors, and older versions ignore per-VIP tags. So none of the VIPs may be missing.
@@ -81,7 +84,7 @@ export function* ownRoutes(
     ...(isListed && { serving: advertisedServing(served) }),
     routeTags: [
       ...reachTags(all),
-      ...blocked.values().map(({ scopes }) => blockedTag(scopes)),
+      ...blockedClasses.values().map(({ scopes }) => blockedTag(scopes)),
       ...(self.tags.isRetired ? [RETIRED] : []),
       ...(self.tags.hasExternalRouting ? [EXTERNAL_ROUTING] : []),
     ],

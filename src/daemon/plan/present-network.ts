@@ -4,37 +4,37 @@ import type { KernelAddress } from '../../iface/types.ts';
 import { isUniqueLocal, networkOf } from '../../lib/host-part.ts';
 import { familyOf, type Prefix, unusableReason } from '../../lib/ip.ts';
 
-const NOT_LASTING = IFA_F_TEMPORARY | IFA_F_DADFAILED | IFA_F_DEPRECATED;
+const UNSTABLE_FLAGS = IFA_F_TEMPORARY | IFA_F_DADFAILED | IFA_F_DEPRECATED;
 
 /**
  * The host's current IPv6 prefix on the selected NICs: the newest global one, else the newest unique local one. A router may keep
  * advertising an old prefix. Returns undefined if there is none. Pure.
  */
-export function presentNetwork(
+export function currentPrefix(
   view: Pick<HostView, 'ownAddresses' | 'selected'>,
   addresses: Iterable<KernelAddress>,
 ): Prefix | undefined {
-  return preferredNetworks(view, addresses, () => false)[0];
+  return preferredPrefixes(view, addresses, () => false)[0];
 }
 
 /** This host's non-deprecated prefixes, best first. Those shared with other hosts win, because only they can carry a VIP. */
-export function preferredNetworks(
+export function preferredPrefixes(
   { ownAddresses, selected }: Pick<HostView, 'ownAddresses' | 'selected'>,
   addresses: Iterable<KernelAddress>,
   isShared: (network: Prefix) => boolean,
 ): readonly Prefix[] {
-  const own = [...addresses].filter(
+  const stableAddresses = [...addresses].filter(
     ({ ip, ifIndex, flags }) =>
       familyOf(ip) === 'v6' &&
-      (flags & NOT_LASTING) === 0 &&
+      (flags & UNSTABLE_FLAGS) === 0 &&
       selected.v6.has(ifIndex) &&
       ownAddresses.has(ip) &&
       unusableReason(ip) === undefined,
   );
   const rank = ({ ip }: KernelAddress): number =>
     2 * Number(isUniqueLocal(ip)) + Number(!isShared(networkOf(ip)));
-  own.sort((left, right) => rank(left) - rank(right) || addedAt(right) - addedAt(left));
-  return own.map(({ ip }) => networkOf(ip));
+  stableAddresses.sort((left, right) => rank(left) - rank(right) || addedAt(right) - addedAt(left));
+  return stableAddresses.map(({ ip }) => networkOf(ip));
 }
 
 function addedAt({ addedCs = 0 }: KernelAddress): number {

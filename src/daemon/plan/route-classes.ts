@@ -28,18 +28,18 @@ export function routeClasses(sources: ClassSources): (address: DesiredAddress) =
   const selectors = sources.rules.flatMap(({ serviceSelector }) =>
     serviceSelector ? [serviceSelector] : [],
   );
-  const matched = (labels: Labels) =>
+  const matchedSelectors = (labels: Labels) =>
     selectors.filter((selector) => matchesAnySelector(selector, labels)).join(';');
-  const known = new Map<string, RouteClass>();
+  const classesByKey = new Map<string, RouteClass>();
   return (address) => {
     const { ip } = address;
     const [family, pool] = [familyOf(ip), sources.poolOf(ip)];
     const labels = selectors.length === 0 ? [] : serviceLabels(address, sources.services);
-    const ofPool = `routes ${family} of ${pool ?? ''}`;
-    const key = `${ofPool} matching ${labels?.map(matched).sort().join('|')}`;
-    const found = known.get(key) ?? {
+    const poolKey = `routes ${family} of ${pool ?? ''}`;
+    const key = `${poolKey} matching ${labels?.map(matchedSelectors).sort().join('|')}`;
+    const routeClass = classesByKey.get(key) ?? {
       key,
-      scopes: [familyScope(family), hashText(ofPool), hashText(key)],
+      scopes: [familyScope(family), hashText(poolKey), hashText(key)],
       ...sources.reachOf({
         prefix: { network: ip, length: FAMILY_BITS[family] },
         pool,
@@ -48,8 +48,8 @@ export function routeClasses(sources: ClassSources): (address: DesiredAddress) =
         endpoints: undefined,
       }),
     };
-    known.set(key, found);
-    return found;
+    classesByKey.set(key, routeClass);
+    return routeClass;
   };
 }
 

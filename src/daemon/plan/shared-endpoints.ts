@@ -20,7 +20,7 @@ export type Sharer = {
   readonly endpoints: UsableNodes | undefined;
 };
 
-export type SharedPlace = {
+export type SharedPlacement = {
   /** The nodes that may serve the VIP; undefined means any node. */
   readonly nodes: ReadonlySet<string> | undefined;
   readonly isLastResort: boolean;
@@ -32,29 +32,30 @@ export type SharedPlace = {
  * Finds the nodes for a shared VIP. `sharers` is sorted oldest first. A Service is served if some host has endpoints of it and of all
  * older served Services. `hasHost` tells whether a host on one of the nodes could serve the VIP.
  */
-export function placeShared(
+export function placeSharedVip(
   sharers: readonly Sharer[],
   hasHost: (nodes: ReadonlySet<string>) => boolean,
-): SharedPlace {
+): SharedPlacement {
   let nodes: ReadonlySet<string> | undefined;
   let isLastResort = false;
   const served: string[] = [];
   const unserved: { readonly key: string; readonly reason: string }[] = [];
   for (const { key, endpoints } of sharers) {
     if (endpoints === undefined) continue;
-    const own = endpoints.nodes;
-    const common = nodes?.intersection(own) ?? own;
+    const serviceNodes = endpoints.nodes;
+    const common = nodes?.intersection(serviceNodes) ?? serviceNodes;
     if (hasHost(common)) {
       nodes = common;
       isLastResort ||= endpoints.isLastResort;
       served.push(key);
-    } else if (own.size === 0) unserved.push({ key, reason: noLocalEndpointText(own) });
-    else if (nodes === undefined || !hasHost(own)) unserved.push({ key, reason: noEligibleHostText(own) });
-    else unserved.push({ key, reason: sharedVipMismatchText(own, { keys: served, nodes }) });
+    } else if (serviceNodes.size === 0) unserved.push({ key, reason: noLocalEndpointText(serviceNodes) });
+    else if (nodes === undefined || !hasHost(serviceNodes))
+      unserved.push({ key, reason: noEligibleHostText(serviceNodes) });
+    else unserved.push({ key, reason: sharedVipMismatchText(serviceNodes, { keys: served, nodes }) });
   }
   if (unserved.length < sharers.length) return { nodes, isLastResort, unserved };
-  const bound = sharers.flatMap(({ endpoints }) => endpoints ?? []);
-  const first = bound.find((endpoints) => endpoints.nodes.size > 0) ?? bound[0];
+  const localEndpoints = sharers.flatMap(({ endpoints }) => endpoints ?? []);
+  const first = localEndpoints.find((endpoints) => endpoints.nodes.size > 0) ?? localEndpoints[0];
   return { nodes: first?.nodes, isLastResort: first?.isLastResort === true, unserved: [] };
 }
 
@@ -63,21 +64,23 @@ export function placeShared(
  * an active-active VIP whose owner can forward to every node.
  */
 export function nodesWithHost(
-  living: Iterable<Member>,
+  liveMembers: Iterable<Member>,
   ip: Ip,
   isSpread = false,
 ): ReadonlySet<string> | undefined {
-  const members = [...living];
-  const near = members.filter(({ meta }) => meta.segments.some(({ subnet }) => prefixContains(subnet, ip)));
-  if (isSpread && near.some(({ meta }) => tagsOf(meta).ownsForNodes)) return undefined;
-  return new Set((near.length > 0 ? near : members).map(({ meta }) => meta.node));
+  const members = [...liveMembers];
+  const onSegment = members.filter(({ meta }) =>
+    meta.segments.some(({ subnet }) => prefixContains(subnet, ip)),
+  );
+  if (isSpread && onSegment.some(({ meta }) => tagsOf(meta).ownsForNodes)) return undefined;
+  return new Set((onSegment.length > 0 ? onSegment : members).map(({ meta }) => meta.node));
 }
 
 /** Returns a test for whether a node's host declines a VIP because its kube-proxy is not ready. Reads the members lazily. */
-export function refusingHosts(living: () => Iterable<Member>): (node: string, ip: Ip) => boolean {
+export function unreadyNodeTest(liveMembers: () => Iterable<Member>): (node: string, ip: Ip) => boolean {
   let byNode: ReadonlyMap<string, readonly Member[]> | undefined;
   return (node, ip) => {
-    byNode ??= Map.groupBy(living(), ({ meta }) => meta.node);
+    byNode ??= Map.groupBy(liveMembers(), ({ meta }) => meta.node);
     return byNode.get(node)?.some(({ meta }) => isUnready(tagsOf(meta), hashText(ip))) === true;
   };
 }

@@ -12,14 +12,14 @@ export type StaticAddress = { readonly name: string; readonly rule: HostRule };
 export type StaticAddresses = ReadonlyMap<Ip, StaticAddress>;
 
 const NONE: StaticAddresses = new Map();
-const made = new WeakMap<readonly StaticAddressConfig[], StaticAddresses>();
+const cache = new WeakMap<readonly StaticAddressConfig[], StaticAddresses>();
 
 /** Returns the same map for the same configuration. */
 export function staticAddresses(configured: readonly StaticAddressConfig[] | undefined): StaticAddresses {
   if (configured === undefined) return NONE;
-  const known = made.get(configured) ?? new Map(configured.flatMap(entriesOf));
-  made.set(configured, known);
-  return known;
+  const byIp = cache.get(configured) ?? new Map(configured.flatMap(entriesOf));
+  cache.set(configured, byIp);
+  return byIp;
 }
 
 function entriesOf({ name, ips, hosts }: StaticAddressConfig): readonly (readonly [Ip, StaticAddress])[] {
@@ -29,7 +29,7 @@ function entriesOf({ name, ips, hosts }: StaticAddressConfig): readonly (readonl
 }
 
 /** Adds the static VIPs to those of Services. The name of an `[[address]]` is listed in `services` like a Service key. */
-export function withStatic(
+export function withStaticVips(
   desired: readonly DesiredAddress[],
   statics: StaticAddresses,
 ): readonly DesiredAddress[] {
@@ -38,7 +38,7 @@ export function withStatic(
     const name = statics.get(address.ip)?.name;
     return name === undefined ? address : { ...address, services: [...address.services, name] };
   });
-  const known = new Set(desired.map(({ ip }) => ip));
-  const alone = statics.entries().filter(([ip]) => !known.has(ip));
-  return [...shared, ...alone.map(([ip, { name }]) => ({ ip, services: [name] }))];
+  const serviceIps = new Set(desired.map(({ ip }) => ip));
+  const staticOnly = statics.entries().filter(([ip]) => !serviceIps.has(ip));
+  return [...shared, ...staticOnly.map(([ip, { name }]) => ({ ip, services: [name] }))];
 }

@@ -3,7 +3,7 @@ import { fairOrder, namespaceOf } from '../../lib/fair-share.ts';
 import type { Ip } from '../../lib/ip.ts';
 
 /** This many VIPs always fit into the `unready` list in gossip. The other half is for tags and `[[address]]`. */
-export const LISTED_MAX = MAX_UNREADY / 2;
+export const MAX_UNREADY_VIPS = MAX_UNREADY / 2;
 
 export type UnreadyVip = { readonly ip: Ip; readonly service: string };
 
@@ -16,12 +16,12 @@ export function limitUnready<Vip extends UnreadyVip>(
   unready: readonly Vip[],
   readyServices: readonly string[],
 ): readonly Vip[] {
-  if (unready.length <= LISTED_MAX) return unready;
+  if (unready.length <= MAX_UNREADY_VIPS) return unready;
   const groups = Map.groupBy(unready, ({ service }) => namespaceOf(service));
-  const [namespace, most] = groups
+  const [namespace, largestGroup] = groups
     .entries()
     .reduce((one, other) => (other[1].length > one[1].length ? other : one));
   const isProxyUp = readyServices.some((service) => namespaceOf(service) !== namespace);
-  if (unready.length - most.length > LISTED_MAX || !isProxyUp) return unready;
-  return fairOrder(unready, ({ service }) => namespaceOf(service)).slice(0, LISTED_MAX);
+  if (unready.length - largestGroup.length > MAX_UNREADY_VIPS || !isProxyUp) return unready;
+  return fairOrder(unready, ({ service }) => namespaceOf(service)).slice(0, MAX_UNREADY_VIPS);
 }

@@ -4,7 +4,7 @@ import { isServed, type ServedClasses } from '../../lib/compat.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 
 /** What this host does for a new Service, which decides whether the Service waits for it. */
-export type Role = Partial<ServedClasses> & {
+export type HostRole = Partial<ServedClasses> & {
   readonly isAllocator: boolean;
   /** Whether this host could become the VIP's owner once a Service has it. */
   readonly mayTake: (ip: Ip) => boolean;
@@ -16,9 +16,9 @@ export type Role = Partial<ServedClasses> & {
  * Whether a Service is waiting for this host to reconcile. A new Service waits for the allocator, then for its VIP's future owner. If
  * all hosts reconciled at once, they could slow down those two or an API server on the same machine.
  */
-export function isWaitedFor(
+export function isUrgentChange(
   { before, after }: ServiceChange,
-  { isAllocator, mayTake, mayProbe, loadBalancerClass, compat }: Role,
+  { isAllocator, mayTake, mayProbe, loadBalancerClass, compat }: HostRole,
 ): boolean {
   // A deletion, or a change to a Service that has a VIP, may remove the VIP or move it to another host.
   if (after === undefined || (before !== undefined && before.ingress.length > 0)) return true;

@@ -14,14 +14,14 @@ import type { VipRoute } from '../state/address-classifier.ts';
 import { EligibleHosts, type HostsSnapshot, type RouteClass } from '../state/eligible-hosts.ts';
 import type { RoutingFault } from '../state/hosts/outage-watch.ts';
 import { DELETED } from '../state/unhealthy-nodes.ts';
-import { limitShared } from './layer2-limit.ts';
-import { type OwnRoutes, ownRoutes } from './own-routes.ts';
-import { decideVirtual, targetOf, type VirtualFacts } from './routed-vips.ts';
-import { splitLone } from './without-gossip.ts';
+import { limitLayer2Vips } from './layer2-limit.ts';
+import { type OwnRouteTags, ownRouteTags } from './own-routes.ts';
+import { placeRoutedVip, type RoutedInputs, targetOf } from './routed-vips.ts';
+import { splitWithoutGossip } from './without-gossip.ts';
 
 /** The desired state of all VIPs: whether this host serves each one, and why. Every controller applies this plan. Pure. */
 
-export type PlannedAddress = DesiredRoutedVip & {
+export type PlannedVip = DesiredRoutedVip & {
   /**
    * `local`: a layer 2 VIP, which one host owns. With gossip, the election picks one of the hosts where it is `here`. `virtual`: a
    * routed VIP, which all eligible hosts hold.
@@ -32,7 +32,7 @@ export type PlannedAddress = DesiredRoutedVip & {
 };
 
 /** An unchanged VIP keeps its object from the previous plan, so that controllers can skip it by identity. There are thousands. */
-const PLANNED: Comparison<PlannedAddress> = {
+const PLANNED_COMPARISON: Comparison<PlannedVip> = {
   ip: isSame,
   kind: isSame,
   placement: isSame,
@@ -46,7 +46,7 @@ const PLANNED: Comparison<PlannedAddress> = {
   services: isSameList,
 };
 
-const WANTED: Comparison<WantedVip> = {
+const WANTED_COMPARISON: Comparison<WantedVip> = {
   ip: isSame,
   isLastResort: isSame,
   isSpread: isSame,
@@ -57,11 +57,11 @@ const WANTED: Comparison<WantedVip> = {
 };
 
 export type VipPlan = {
-  readonly addresses: readonly PlannedAddress[];
+  readonly addresses: readonly PlannedVip[];
   /** Which hosts may serve each VIP. */
   readonly wanted: Wanted;
   /** `wanted` without the routed VIPs, because the election covers only layer 2 VIPs. */
-  readonly elected: Wanted;
+  readonly electionInput: Wanted;
   /** Whether the list is authoritative, so that lbd must remove the VIPs that are not in it. */
   readonly isComplete: boolean;
   /** Whether the endpoints are listed. Until they are, any host may serve any VIP. */
@@ -76,29 +76,35 @@ export type VipPlan = {
   readonly unserved: readonly AddressStatus[];
   /** The state of all hosts, from which the routed VIPs were placed. */
   readonly hosts: EligibleHosts;
-} & OwnRoutes;
+} & OwnRouteTags;
 
 /** Expands a search term of `lbctl events`: a Service name, with or without namespace, also matches its VIPs. */
-export function namesOf(subject: string | undefined, plan: VipPlan | undefined): readonly string[] {
+export function searchTermsOf(subject: string | undefined, plan: VipPlan | undefined): readonly string[] {
   if (subject === undefined) return [];
   const names = new Set([subject]);
-  const end = `/${withoutKind(subject)}`;
+  const suffix = `/${withoutKind(subject)}`;
   for (const { ip, services } of plan?.addresses ?? []) {
-    const service = services.find((name) => name === subject || name.endsWith(end));
+    const service = services.find((name) => name === subject || name.endsWith(suffix));
     if (service !== undefined) names.add(service).add(ip);
   }
   return [...names];
 }
 
 /** The Services that use any of these VIPs. */
-export function usersOf(ips: ReadonlySet<Ip>, plan: VipPlan | undefined): readonly string[] {
+export function servicesUsing(ips: ReadonlySet<Ip>, plan: VipPlan | undefined): readonly string[] {
   const users = plan?.addresses.filter(({ ip }) => ips.has(ip)).flatMap(({ services }) => services);
   return [...new Set(users)];
 }
 
 export type VipPlanInput = Pick<
-  VirtualFacts,
-  'services' | 'endpointsSynced' | 'whyNotReady' | 'needHere' | 'gossips' | 'isHeld' | 'keeps'
+  RoutedInputs,
+  | 'services'
+  | 'endpointsSynced'
+  | 'whyNotReady'
+  | 'protectedPeerAt'
+  | 'hasGossip'
+  | 'isHeld'
+  | 'delaysWithdrawal'
 > &
   Pick<VipPlan, 'wanted' | 'isComplete' | 'candidates' | 'isAllocator' | 'isDrained'> & {
     /** Whether the host drains only because lbd is stopping. */
@@ -113,7 +119,7 @@ export type VipPlanInput = Pick<
     /** This host has just booted and cannot forward traffic yet. */
     readonly isBooting: boolean;
     /** This host's health check state for each `[[address]]` that it may serve. */
-    readonly states?: ReadonlyMap<string, AddressCheckState> | undefined;
+    readonly checkStates?: ReadonlyMap<string, AddressCheckState> | undefined;
     /** Why no traffic to routed VIPs reaches this host. */
     readonly outage?: Outage | undefined;
     readonly fault?: RoutingFault | undefined;
@@ -130,57 +136,59 @@ export type VipPlanInput = Pick<
     /** Returns the route and pool membership of a routed VIP, or undefined for a layer 2 VIP. */
     readonly routeOf: (ip: Ip) => VipRoute | undefined;
     /** The previous plan, whose unchanged objects are reused. */
-    readonly before?: VipPlan | undefined;
+    readonly previous?: VipPlan | undefined;
   };
 
 export function* planVips(input: VipPlanInput): Steps<VipPlan> {
-  const { wanted, services, gossips, isComplete, endpointsSynced, candidates, isAllocator } = input;
+  const { wanted, services, hasGossip, isComplete, endpointsSynced, candidates, isAllocator } = input;
   const local: DesiredAddress[] = [];
   const routed: (readonly [DesiredAddress, VipRoute])[] = [];
   const classes = new Map<Ip, RouteClass>();
   yield* eachInSteps(input.desired, (address) => {
-    const place = input.routeOf(address.ip);
-    if (place === undefined) return void local.push(address);
-    routed.push([address, place]);
+    const routeInfo = input.routeOf(address.ip);
+    if (routeInfo === undefined) return void local.push(address);
+    routed.push([address, routeInfo]);
     // Route classes are compared between hosts, which needs gossip.
-    if (gossips && input.classOf !== undefined) classes.set(address.ip, input.classOf(address));
+    if (hasGossip && input.classOf !== undefined) classes.set(address.ip, input.classOf(address));
   });
   const isRetired =
-    yieldingOf(input).get(input.node) === DELETED &&
+    unhealthyNodesOf(input).get(input.node) === DELETED &&
     !routed.some(([{ ip }]) => wanted.addresses.get(ip)?.rule === undefined && input.isHeld?.(ip) !== false);
   const hosts = hostsOf(input, classes, isRetired);
-  const facts = { ...input, hosts, wanted: wanted.addresses, unready: wanted.unready };
-  const virtual = yield* mapInSteps(routed, ([address, place]): PlannedAddress => {
-    const decided = decideVirtual(address, place, facts);
+  const inputs = { ...input, hosts, wanted: wanted.addresses, unready: wanted.unready };
+  const routedVips = yield* mapInSteps(routed, ([address, routeInfo]): PlannedVip => {
+    const decided = placeRoutedVip(address, routeInfo, inputs);
     return {
       ...decided,
       kind: 'virtual',
       ...(isUnadvertised(decided, hosts, input) && { isUnadvertised: true }),
     };
   });
-  const shared = gossips ? limitShared(local, wanted, services) : { ...splitLone(local, facts), wanted };
-  const elected = yield* withoutVirtual(shared.wanted, virtual);
+  const layer2 = hasGossip
+    ? limitLayer2Vips(local, wanted, services)
+    : { ...splitWithoutGossip(local, inputs), wanted };
+  const electionInput = yield* withoutRouted(layer2.wanted, routedVips);
   const addresses = [
-    ...virtual,
-    ...shared.local.map(toLocal),
-    ...shared.unserved.map((address) => ({
-      ...toLocal(address),
+    ...routedVips,
+    ...layer2.local.map(toLayer2Vip),
+    ...layer2.unserved.map((address) => ({
+      ...toLayer2Vip(address),
       placement: 'nowhere' as const,
       reason: address.reason,
     })),
   ];
   return {
-    addresses: yield* unchanged(addresses, input.before?.addresses ?? [], PLANNED),
-    wanted: yield* unchangedWanted(shared.wanted, input.before?.wanted),
-    elected: yield* unchangedWanted(elected, input.before?.elected),
+    addresses: yield* reuseUnchanged(addresses, input.previous?.addresses ?? [], PLANNED_COMPARISON),
+    wanted: yield* reuseWanted(layer2.wanted, input.previous?.wanted),
+    electionInput: yield* reuseWanted(electionInput, input.previous?.electionInput),
     isComplete,
     endpointsSynced,
     candidates,
     isAllocator,
     isDrained: input.isDrained,
-    unserved: [...input.withheld, ...shared.unserved],
+    unserved: [...input.withheld, ...layer2.unserved],
     hosts,
-    ...(yield* ownRoutes(virtual, hosts, input)),
+    ...(yield* ownRouteTags(routedVips, hosts, input)),
   };
 }
 
@@ -189,50 +197,50 @@ function isUnadvertised(address: DesiredRoutedVip, hosts: EligibleHosts, input: 
   const isServed = (placement === 'here' || placement === 'elsewhere') && outage === undefined;
   if (!isServed || input.hasExternalRouting === true || input.whyNotReady[familyOf(ip)] !== undefined)
     return false;
-  if (input.gossips) return hosts.isUnadvertised(targetOf(ip, input.wanted.addresses));
+  if (input.hasGossip) return hosts.isUnadvertised(targetOf(ip, input.wanted.addresses));
   // Without gossip, assume that the other Nodes have the same configuration, whose peers and rules may apply to them.
   if (input.hasBgpPeers === true && input.others?.length !== 0) return false;
-  const own = input.classOf?.(address);
-  return own?.peers === 'none' && own.isBlocked !== true;
+  const routeClass = input.classOf?.(address);
+  return routeClass?.peers === 'none' && routeClass.isBlocked !== true;
 }
 
 /** Returns `current`, with each unchanged VIP replaced by its object in `previous`; `previous` itself if nothing changed. */
-function* unchanged<Address extends { readonly ip: Ip }>(
-  now: readonly Address[],
-  before: readonly Address[],
+function* reuseUnchanged<Address extends { readonly ip: Ip }>(
+  current: readonly Address[],
+  previous: readonly Address[],
   comparison: Comparison<Address>,
 ): Steps<readonly Address[]> {
   let byIp: ReadonlyMap<Ip, Address> | undefined;
-  const kept = yield* mapInSteps(now, (address, index) => {
-    let known = before[index];
-    if (known?.ip !== address.ip) {
-      byIp ??= new Map(before.map((each) => [each.ip, each]));
-      known = byIp.get(address.ip);
+  const reused = yield* mapInSteps(current, (address, index) => {
+    let previousVip = previous[index];
+    if (previousVip?.ip !== address.ip) {
+      byIp ??= new Map(previous.map((each) => [each.ip, each]));
+      previousVip = byIp.get(address.ip);
     }
-    return known !== undefined && isEqual(known, address, comparison) ? known : address;
+    return previousVip !== undefined && isEqual(previousVip, address, comparison) ? previousVip : address;
   });
-  return isSameList(kept, before) ? before : kept;
+  return isSameList(reused, previous) ? previous : reused;
 }
 
 /** Returns `current`, reusing the VIP map of `previous` if the two are equal. */
-function* unchangedWanted(now: Wanted, before: Wanted | undefined): Steps<Wanted> {
-  if (before === undefined || now.addresses.size !== before.addresses.size) return now;
+function* reuseWanted(current: Wanted, previous: Wanted | undefined): Steps<Wanted> {
+  if (previous === undefined || current.addresses.size !== previous.addresses.size) return current;
   let isSame = true;
-  yield* eachInSteps(now.addresses.values(), (address) => {
-    const known = before.addresses.get(address.ip);
-    isSame &&= known !== undefined && isEqual(known, address, WANTED);
+  yield* eachInSteps(current.addresses.values(), (address) => {
+    const previousVip = previous.addresses.get(address.ip);
+    isSame &&= previousVip !== undefined && isEqual(previousVip, address, WANTED_COMPARISON);
   });
-  return isSame ? { ...now, addresses: before.addresses } : now;
+  return isSame ? { ...current, addresses: previous.addresses } : current;
 }
 
-function* withoutVirtual(wanted: Wanted, virtual: readonly PlannedAddress[]): Steps<Wanted> {
-  if (virtual.length === 0) return wanted;
+function* withoutRouted(wanted: Wanted, routedVips: readonly PlannedVip[]): Steps<Wanted> {
+  if (routedVips.length === 0) return wanted;
   const addresses = new Map(wanted.addresses);
-  yield* eachInSteps(virtual, ({ ip }) => addresses.delete(ip));
+  yield* eachInSteps(routedVips, ({ ip }) => addresses.delete(ip));
   return { ...wanted, addresses };
 }
 
-function yieldingOf({ unhealthyNodes, wanted }: VipPlanInput): ReadonlyMap<string, string> {
+function unhealthyNodesOf({ unhealthyNodes, wanted }: VipPlanInput): ReadonlyMap<string, string> {
   return unhealthyNodes ?? wanted.unhealthyNodes ?? new Map();
 }
 
@@ -241,11 +249,11 @@ function hostsOf(
   classes: ReadonlyMap<Ip, RouteClass>,
   isRetired: boolean,
 ): EligibleHosts {
-  const { host, node, isDrained, isStopping = false, isBooting, others, wanted, states = [] } = input;
+  const { host, node, isDrained, isStopping = false, isBooting, others, wanted, checkStates = [] } = input;
   const { excludedNodes, labels, unready = new Map<Ip, string>() } = wanted;
   const tags = decodeTags([
     ...unready.keys().map(hashText),
-    ...advertisedStates(states),
+    ...advertisedStates(checkStates),
     ...advertisedOutage(input.outage),
     ...(isRetired ? [RETIRED] : []),
     ...(input.hasExternalRouting === true ? [EXTERNAL_ROUTING] : []),
@@ -259,34 +267,34 @@ function hostsOf(
     isBooting,
     tags,
   };
-  const rules = { excludedNodes, unhealthyNodes: yieldingOf(input), labels };
+  const rules = { excludedNodes, unhealthyNodes: unhealthyNodesOf(input), labels };
   return new EligibleHosts({ self, others, rules, stopped: input.stopped, classes });
 }
 
-function toLocal({ ip, services }: DesiredAddress): PlannedAddress {
+function toLayer2Vip({ ip, services }: DesiredAddress): PlannedVip {
   const route = { network: ip, length: FAMILY_BITS[familyOf(ip)] };
   return { ip, services, kind: 'local', route, placement: 'here', reason: undefined };
 }
 
 /** The layer 2 VIPs that this host may serve. */
-export function localHere({ addresses }: VipPlan): readonly DesiredAddress[] {
+export function layer2VipsHere({ addresses }: VipPlan): readonly DesiredAddress[] {
   return addresses.filter(({ kind, placement }) => kind === 'local' && placement === 'here');
 }
 
 /** Converts the plan to the input of `Failover`. The allocator probes all free candidates, another host those it would own. */
 export function plannedEvent(plan: VipPlan, election: Election | undefined) {
-  const { elected, isAllocator } = plan;
+  const { electionInput, isAllocator } = plan;
   const candidates = plan.candidates();
   const ownership = election?.ownership.inspect();
-  const isOwn = ({ ip }: Candidate) => election?.ownership.firstOwnerOf(ip) === ownership?.name;
+  const wouldOwn = ({ ip }: Candidate) => election?.ownership.firstOwnerOf(ip) === ownership?.name;
   return {
     kind: 'planned',
-    wanted: elected,
-    desired: localHere(plan),
-    candidates: isAllocator || ownership === undefined ? candidates : candidates.filter(isOwn),
+    wanted: electionInput,
+    desired: layer2VipsHere(plan),
+    candidates: isAllocator || ownership === undefined ? candidates : candidates.filter(wouldOwn),
   } as const;
 }
 
-export function virtualOf({ addresses }: VipPlan): readonly PlannedAddress[] {
+export function routedVipsOf({ addresses }: VipPlan): readonly PlannedVip[] {
   return addresses.filter(({ kind }) => kind === 'virtual');
 }

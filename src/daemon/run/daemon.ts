@@ -6,14 +6,14 @@ import { buildAllocation } from '../controllers/allocation/subsystem.ts';
 import { buildChecks } from '../controllers/checks-subsystem.ts';
 import { buildCluster } from '../controllers/cluster-subsystem.ts';
 import type { Changes, Context } from '../controllers/context.ts';
-import { divideStore } from '../controllers/descriptors.ts';
+import { partitionStore } from '../controllers/descriptors.ts';
 import { buildGossip, type GossipSubsystem } from '../controllers/gossip/subsystem.ts';
 import { buildHosts } from '../controllers/hosts-subsystem.ts';
 import { buildLayer2 } from '../controllers/layer2-controller.ts';
 import { buildGuards } from '../controllers/network/guards.ts';
 import { buildNetwork } from '../controllers/network/subsystem.ts';
 import type { Controller } from '../controllers/part.ts';
-import { buildPlanner } from '../controllers/planner-subsystem.ts';
+import { buildReconciler } from '../controllers/planner-subsystem.ts';
 import { buildRouted } from '../controllers/routed-subsystem.ts';
 import type { VerifiedStore } from '../controllers/verified-store.ts';
 import { buildDhcp } from '../features/dhcp/io/subsystem.ts';
@@ -75,7 +75,7 @@ export class Daemon {
   async stop(vipAction: 'leave' | 'remove'): Promise<void> {
     const all = this.#subsystems;
     const { bgp } = all.routed;
-    const gossip = all.gossip.service();
+    const gossip = all.gossip.gossip();
     const config = all.configuration.current;
     all.control.quiesce();
     all.store.quiesce();
@@ -108,7 +108,7 @@ export class Daemon {
 
   /** Applies a new configuration, and reloads the gossip keys. */
   reconfigure(config: Config, info: ConfigInfo): void {
-    this.#subsystems.gossip.service()?.reloadKeys();
+    this.#subsystems.gossip.gossip()?.reloadKeys();
     this.#subsystems.configuration.apply(config, info);
   }
 
@@ -140,9 +140,9 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
     cluster: () => cluster.client,
     vips: () => ({
       election: context.election(),
-      states: checks.statics.advertised(),
+      states: checks.addressChecks.advertised(),
       isHeld: network.isHeld,
-      isRouted: (ip) => routed.places.isRouted(ip),
+      isRouted: (ip) => routed.vipModes.isRouted(ip),
     }),
   });
   const context: Context & { readonly logger: DaemonLogger } = {
@@ -150,18 +150,18 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
     currentConfig: () => configuration.current,
     logger,
     now: bootTimeMs,
-    descriptors: divideStore(store),
+    descriptors: partitionStore(store),
     changes,
     onChange: changes.emitter('plan-input'),
-    onOwnChange: () => {
+    onOwnMetaChange: () => {
       changes.emit('own-meta');
       changes.emit('plan-input');
     },
-    election: () => gossip.service()?.election,
-    seed: () => gossip.service()?.seed ?? 0,
-    isOutvoted: () => gossip.service()?.isOutvoted() === true,
+    election: () => gossip.gossip()?.election,
+    clusterSeed: () => gossip.gossip()?.seed ?? 0,
+    isOutvoted: () => gossip.gossip()?.isOutvoted() === true,
     allocations: () => planner.reconciler.allocations,
-    isUnwanted: (ip) => planner.reconciler.isUnwanted(ip),
+    isUnwanted: (ip) => planner.reconciler.mayRemoveUnplanned(ip),
     isForEgress: (service) => features.isForEgress(service),
   };
 
@@ -188,15 +188,15 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
     guards,
     features,
   };
-  const planner = buildPlanner(context, subsystems, () => [gossip.part, ...parts]);
+  const planner = buildReconciler(context, subsystems, () => [gossip.controller, ...parts]);
   const gossip: GossipSubsystem = buildGossip(context, { ...subsystems, planner });
   const control = buildControl(context, { ...subsystems, planner, gossip, reload }, () => parts);
 
   // Controllers receive each plan, reload and kernel change in this order.
   const parts: readonly Controller[] = [
-    ...routed.parts,
+    ...routed.controllers,
     layer2,
-    ...features.parts,
+    ...features.controllers,
     dhcp,
     store,
     ...[allocation, checks, configuration, control, guards, cluster, hosts].flatMap(

@@ -1,6 +1,6 @@
 import type { Context } from '../controllers/context.ts';
 import { combineFeatures, type Features } from '../controllers/feature.ts';
-import { buildCore, type CoreSources } from '../controllers/feature-core.ts';
+import { buildFeatureHost, type CoreSources } from '../controllers/feature-core.ts';
 import { connectionForwardingFeature } from '../features/connection-forwarding/feature.ts';
 import { deadNodesFeature } from '../features/dead-nodes/feature.ts';
 import { egressFeature } from '../features/egress/feature.ts';
@@ -9,7 +9,7 @@ import { spreadFeature } from '../features/spread/feature.ts';
 
 /** Builds the optional features. They start, and receive each plan and notification, in this order. */
 export function buildFeatures(context: Context, sources: CoreSources): Features {
-  const core = buildCore(context, sources);
+  const core = buildFeatureHost(context, sources);
   const forwarding = connectionForwardingFeature(core);
   return combineFeatures([
     servicePortsOnlyFeature(core),

@@ -20,7 +20,7 @@ import type { HostPool } from '../controllers/allocation/host-pool.ts';
 import type { PrefixPool } from '../controllers/allocation/prefix-pool.ts';
 import type { BgpController } from '../controllers/bgp-controller.ts';
 import type { Features } from '../controllers/feature.ts';
-import { type GossipController, SHOWN_HOMELESS } from '../controllers/gossip/gossip-controller.ts';
+import { type GossipController, MAX_LISTED_UNPLACED } from '../controllers/gossip/gossip-controller.ts';
 import type { HostDrain } from '../controllers/gossip/host-drain.ts';
 import type { KubeProxyHealthController } from '../controllers/kube-proxy-health-controller.ts';
 import type { Layer2Controller } from '../controllers/layer2-controller.ts';
@@ -31,9 +31,9 @@ import type { Reconciler } from '../controllers/reconciler.ts';
 import type { RoutedController } from '../controllers/routed-controller.ts';
 import type { LeaseController } from '../features/dhcp/io/lease-controller.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
-import { membersOfVirtual } from '../plan/routed-vips.ts';
+import { membersOfRoutedVip } from '../plan/routed-vips.ts';
 import { staticAddresses } from '../plan/static-addresses.ts';
-import { virtualOf } from '../plan/vip-plan.ts';
+import { routedVipsOf } from '../plan/vip-plan.ts';
 import type { EndpointsOf } from '../state/endpoint-counts.ts';
 import type { FormerAddressFile } from '../state/hosts/former-address-file.ts';
 import type { HostAddressWatch } from '../state/hosts/host-address-watch.ts';
@@ -110,10 +110,10 @@ export type DocumentSources = {
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly registers: Pick<
     ExternalIpamController,
-    'taken' | 'readAgoMs' | 'refusalFor' | 'isTaken' | 'recordedFor'
+    'takenAddresses' | 'readAgoMs' | 'refusalFor' | 'isTaken' | 'recordedFor'
   >;
   readonly leases?: Pick<LeaseController, 'explain'>;
-  readonly hostPool?: Pick<HostPool, 'whereIs' | 'hostOf' | 'known'>;
+  readonly hostPool?: Pick<HostPool, 'whereIs' | 'hostOf' | 'currentPools'>;
   readonly prefixPool?: Pick<PrefixPool, 'foreign'>;
   readonly former: Pick<FormerAddressFile, 'addresses' | 'releaseOf'>;
   readonly needs: Pick<ProtectedAddressWatch, 'list'>;
@@ -123,7 +123,7 @@ export type DocumentSources = {
   readonly verdict: (ip: Ip) => AddressAvailability;
   /** Returns undefined if gossip is not configured. */
   readonly gossip: () =>
-    | Pick<GossipController, 'status' | 'drainStatus' | 'figures' | 'election' | 'keyProblem'>
+    | Pick<GossipController, 'status' | 'drainStatus' | 'metricValues' | 'election' | 'keyProblem'>
     | undefined;
   readonly drain: Pick<HostDrain, 'isDraining' | 'problem'>;
   readonly local: Pick<
@@ -133,7 +133,7 @@ export type DocumentSources = {
   readonly localService: Pick<Layer2Controller, 'addresses'>;
   readonly virtual: Pick<RoutedController, 'addresses' | 'present' | 'linkStatus'>;
   readonly places: Pick<VipModes, 'withoutReserved'>;
-  readonly nics: Pick<NicWatch, 'troubles'>;
+  readonly nics: Pick<NicWatch, 'faultProblems'>;
   readonly bgp: Pick<BgpController, 'peers' | 'routeOf' | 'document'> &
     Partial<Pick<BgpController, 'whyUnsent'>>;
   readonly features: Features;
@@ -174,7 +174,7 @@ export class HostDocuments {
     const { virtual, reconciler } = this.#daemon;
     const local = this.#daemon.local.counts();
     const unserved = reconciler.vipPlan?.unserved.length ?? 0;
-    const routed = reconciler.vipPlan ? virtualOf(reconciler.vipPlan) : [];
+    const routed = reconciler.vipPlan ? routedVipsOf(reconciler.vipPlan) : [];
     const present = virtual.present();
     const held = local.held + routed.filter(({ ip }) => present.has(ip)).length;
     const { reachable, isConfigured } = this.#daemon.cluster;
@@ -196,7 +196,8 @@ export class HostDocuments {
     const addresses = this.addresses();
     if (addresses.length > BATCH_SIZE) yield;
     const { origin, cluster, virtual, places, drain, features } = this.#daemon;
-    const { allocations, leftAlone, allocator, pools, vipPlan, unservedServices } = this.#daemon.reconciler;
+    const { allocations, leftAlone, statusWrites, pools, vipPlan, unservedServices } =
+      this.#daemon.reconciler;
     const { host, bgp: routing } = this.#daemon.config();
     const now = bootTimeMs();
     const uptimeMs = now - this.#startedAt;
@@ -217,11 +218,11 @@ export class HostDocuments {
     const roundMs = this.#daemon.local.scanPeriodMs();
     const poolStatuses = withFigures(pools, poolFigures(this.#poolSources()));
     const sources = {
-      nics: this.#daemon.nics.troubles(),
+      nics: this.#daemon.nics.faultProblems(),
       kubernetes,
       awaitsList: cluster.isConfigured && vipPlan?.isComplete !== true && uptimeMs >= STARTUP_GRACE_MS,
-      unwritten: allocator.failures(),
-      overwritten: allocator.overwritten(),
+      unwritten: statusWrites.failures(),
+      overwritten: statusWrites.overwritten(),
       unservedServices,
       node: this.#nodeProblem(),
       pools: withoutStaticVips(
@@ -312,7 +313,7 @@ export class HostDocuments {
       drained: drain.isDraining,
       done: isGossipDone && routedRemaining === 0,
       left: (gossip?.left ?? 0) + routedRemaining,
-      homeless: [...(gossip?.homeless ?? []), ...staying].slice(0, SHOWN_HOMELESS),
+      homeless: [...(gossip?.homeless ?? []), ...staying].slice(0, MAX_LISTED_UNPLACED),
       homelessCount: (gossip?.homelessCount ?? 0) + staying.size,
       isLastHost: gossip?.isLastHost,
       goneHosts: gossip?.goneHosts,
@@ -337,7 +338,7 @@ export class HostDocuments {
       owners,
       unserved: reconciler.unservedServices,
       ofHost: this.#daemon.hostPool?.whereIs,
-      unwritten: reconciler.allocator.errors(),
+      unwritten: reconciler.statusWrites.errors(),
       endpoints,
       bgp: this.#bgpInputs(),
       whyUnsent: hasExternalRouting ? undefined : (ip) => bgp.whyUnsent?.(ip),
@@ -369,7 +370,7 @@ export class HostDocuments {
         const failure =
           ownStatus.state === 'no-interface' || ownStatus.state === 'failed' ? ownStatus.reason : undefined;
         return isCertain
-          ? membersOfVirtual(ip, reconciler.vipPlan, idle, {
+          ? membersOfRoutedVip(ip, reconciler.vipPlan, idle, {
               failure,
               isHeld: ownStatus.state === 'held',
             })
@@ -385,7 +386,7 @@ export class HostDocuments {
       services: cluster.services(),
       allocations: reconciler.allocations,
       leftAlone: reconciler.leftAlone,
-      pools: hostPool?.known ?? config.pools,
+      pools: hostPool?.currentPools ?? config.pools,
       hostOf: hostPool && ((ip, service) => hostPool.hostOf(ip, service)),
       statusOf: (service, allocation) =>
         serviceStatuses(new Map([[service.key, service]]), [allocation], where, allocator)[0],
@@ -490,7 +491,7 @@ export class HostDocuments {
       lifetimeMs: local.lifetimeMs(),
       renewalAgeMs: renewedAt === undefined ? undefined : bootTimeMs() - renewedAt,
       routers: this.#daemon.config().bgp && bgp.peers(),
-      gossip: gossip?.figures(unplacedVips(vipPlan, virtual, this.#bgpInputs()).length),
+      gossip: gossip?.metricValues(unplacedVips(vipPlan, virtual, this.#bgpInputs()).length),
       features: this.#daemon.features.metrics(),
     };
   }
@@ -510,7 +511,7 @@ export class HostDocuments {
     return {
       ledger,
       usage: pools,
-      ipamAddresses: registers.taken(),
+      ipamAddresses: registers.takenAddresses(),
       readAgoMs: (ipam) => registers.readAgoMs(ipam),
       services: cluster.services(),
       allocations,

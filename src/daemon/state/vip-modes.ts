@@ -162,7 +162,7 @@ export class VipModes {
   }
 
   /** Saves the state immediately: lbd may exit before the next poll, and the next run relies on the file. */
-  plan(): void {
+  apply(): void {
     this.#save(bootTimeMs());
   }
 

@@ -9,12 +9,12 @@ import {
   silenceText,
 } from '../messages/silent-vip-messages.ts';
 import type {
-  AbsentSubnet,
   ElectionStatus,
   MemberStatus,
   Problem,
-  RefusedSender,
+  RejectedSender,
   SegmentStatus,
+  UnusedSubnet,
 } from '../types.ts';
 
 /** Finds the gossip problems for the status. Pure. */
@@ -165,7 +165,7 @@ function unconfirmedProblem({ subnet }: SegmentStatus, host: string): Problem {
   return problem('host-paused', text, { host, subnet });
 }
 
-function unservedSubnetProblem({ subnet, ip, why }: AbsentSubnet): Problem {
+function unservedSubnetProblem({ subnet, ip, why }: UnusedSubnet): Problem {
   const reason =
     why === 'bind'
       ? `[gossip] bind does not include ${ip}, the address of this host there, so other hosts cannot monitor it`
@@ -190,14 +190,14 @@ function memberProblem(member: MemberStatus): readonly Problem[] {
   return [problem('udp-blocked', text, { host: name })];
 }
 
-function rejectedSenderProblem({ why: reason, from, member = from }: RefusedSender): readonly Problem[] {
+function rejectedSenderProblem({ why: reason, from, member = from }: RejectedSender): readonly Problem[] {
   const explanation = REJECTION_TEXTS[reason];
   return explanation === undefined
     ? []
     : [problem('sender-refused', `lbd ignores ${member}: it ${explanation}`, { host: member })];
 }
 
-function keyRejectedProblem({ from, member = from }: RefusedSender): Problem {
+function keyRejectedProblem({ from, member = from }: RejectedSender): Problem {
   return problem('key-refused', `${member} refuses this host's key: ${COMPARE_KEYS}`, { host: member });
 }
 

@@ -23,7 +23,7 @@ import type {
   ElectionOverview,
   MemberStatus,
   OwnerStatus,
-  RefusedSender,
+  RejectedSender,
 } from '../types.ts';
 import { NO_SUBNET } from './vip-location.ts';
 
@@ -334,7 +334,7 @@ function refusalsOf(
 export function refusalOf(
   member: Pick<Member, 'meta'>,
   keyRejectedBy: ReadonlySet<Ip>,
-  refusedLately: readonly RefusedSender[],
+  refusedLately: readonly RejectedSender[],
 ): KeyMismatch | undefined {
   const ips: readonly string[] = addressesOf(member);
   if (ips.some((ip) => keyRejectedBy.has(ip as Ip))) return REFUSES_KEY;
@@ -345,10 +345,10 @@ export function refusalOf(
 
 /** Adds member names, and keeps one entry per host and reason, however many addresses the host has. */
 function withNames(
-  refused: readonly RefusedSender[],
+  refused: readonly RejectedSender[],
   names: ReadonlyMap<string, string>,
-): readonly RefusedSender[] | undefined {
-  const unique = new Map<string, RefusedSender>();
+): readonly RejectedSender[] | undefined {
+  const unique = new Map<string, RejectedSender>();
   for (const { why, from } of refused) {
     const member = names.get(from);
     const key = `${why} ${member ?? from}`;

@@ -8,7 +8,7 @@ import type { RuntimeFigures } from '../state/runtime-monitor.ts';
 import type {
   BgpPeerStatus,
   ElectionOverview,
-  FamilyFigures,
+  FamilyCounts,
   MemberStatus,
   PoolStatus,
   Problem,
@@ -235,7 +235,7 @@ function poolMetrics({ pools }: MetricSources): readonly Metric[] {
   ];
 }
 
-function familySamples(pool: string, figures: FamilyFigures): Metric['samples'] {
+function familySamples(pool: string, figures: FamilyCounts): Metric['samples'] {
   const family = figures.family === 'v4' ? 'ipv4' : 'ipv6';
   return (['free', 'used', 'reserved', 'kept', 'taken'] as const).map((state) => {
     return { labels: { pool, family, state }, value: Number(figures[state]) };

@@ -16,7 +16,7 @@ import { type Family, formatPrefix, type Ip } from '../../lib/ip.ts';
 import { ControlRefusal } from '../messages/control-refusal.ts';
 import { problem, problemList } from '../messages/problem.ts';
 import type { OtherNetwork } from '../state/cluster-hosts.ts';
-import type { FamilyFigures, PoolAddressStatus, PoolStatus, PoolsDocument, Problem } from '../types.ts';
+import type { FamilyCounts, PoolAddressStatus, PoolStatus, PoolsDocument, Problem } from '../types.ts';
 import { STATUS_VERSION } from '../types.ts';
 
 /** Computes each pool's usage by IP family, and lists its addresses that are not free. Pure. */
@@ -45,7 +45,7 @@ type UnavailableAddress = {
 type AddressDetails = Omit<PoolAddressStatus, 'ip'>;
 
 /** The usage of each of a pool's IP families, by pool name. */
-export type PoolFigures = ReadonlyMap<string, readonly FamilyFigures[]>;
+export type PoolFigures = ReadonlyMap<string, readonly FamilyCounts[]>;
 
 export function poolFigures(sources: PoolSources): PoolFigures {
   return figuresWith(listUnavailable(sources), sources);
@@ -188,7 +188,7 @@ function figuresOf(
   family: Family,
   unavailable: readonly UnavailableAddress[],
   ledger: ReadonlyLedger,
-): FamilyFigures {
+): FamilyCounts {
   const { used, withheld } = ledger.count(pool, family);
   const states = { reserved: 0, kept: 0, taken: 0 };
   let free = pool.sizes[family] - BigInt(used) - withheld;

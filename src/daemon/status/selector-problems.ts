@@ -6,7 +6,7 @@ import type { Service } from '../../kube/types.ts';
 import type { Ip } from '../../lib/ip.ts';
 import type { LabelsByName } from '../../lib/label-selector.ts';
 import { summarizeNames } from '../messages/endpoint-messages.ts';
-import { choosesNodes, nodeChoice, nodeSelector } from '../plan/node-choices.ts';
+import { hasNodeSelectors, nodeChoice, nodeSelector } from '../plan/node-choices.ts';
 
 /** Messages about node selectors, for `lbctl status` and `lbd check`. Pure. */
 
@@ -59,6 +59,6 @@ function usesOf({ pools, bgp }: Pick<Config, 'pools' | 'bgp'>): readonly Selecto
 export function overruledServices(ip: Ip, services: readonly Service[]): readonly string[] {
   const [first] = decidingServices(services);
   return services
-    .filter((service) => service.namespace !== first?.namespace && choosesNodes(service))
+    .filter((service) => service.namespace !== first?.namespace && hasNodeSelectors(service))
     .map(({ key }) => `${key} cannot choose nodes for ${ip}: ${first?.key} had the VIP first`);
 }

@@ -4,7 +4,7 @@ import type { ServiceKey } from '../../kube/types.ts';
 import { FAMILY_NAMES, type Family, familyOf, type Ip } from '../../lib/ip.ts';
 import type { ProblemCode } from '../messages/problem-codes.ts';
 import type { UnservedService } from '../plan/eligible-nodes.ts';
-import type { PlannedAddress, VipPlan } from '../plan/vip-plan.ts';
+import type { PlannedVip, VipPlan } from '../plan/vip-plan.ts';
 import { type EndpointState, type EndpointsOf, hasEndpoints } from '../state/endpoint-counts.ts';
 import type { OwnerStatus } from '../types.ts';
 
@@ -54,7 +54,7 @@ type IpLookup<T> = { readonly get: (ip: Ip) => T | undefined };
 export type LocationSources = {
   readonly host: string;
   /** The VIPs of the last plan; undefined until the first reconciliation. */
-  readonly planned: IpLookup<PlannedAddress> | undefined;
+  readonly planned: IpLookup<PlannedVip> | undefined;
   /** The state of each VIP on this host. */
   readonly addresses: IpLookup<
     Pick<AddressStatus, 'state' | 'reason'> & Partial<Pick<AddressStatus, 'heldSinceMs'>>
@@ -76,7 +76,7 @@ export type LocationSources = {
 
 /** Why BGP does not advertise a routed VIP for lack of endpoints; undefined if it has endpoints, and without `[bgp]`. */
 export function whyIdle(
-  address: Pick<PlannedAddress, 'ip' | 'services'>,
+  address: Pick<PlannedVip, 'ip' | 'services'>,
   { bgp }: Pick<LocationSources, 'bgp'>,
 ): string | undefined {
   if (bgp === undefined || hasEndpoints(address, bgp) !== false) return undefined;
@@ -133,7 +133,7 @@ function whereIsAddress(ip: Ip, sources: LocationSources): VipLocation {
 }
 
 function whereIsRouted(
-  planned: PlannedAddress,
+  planned: PlannedVip,
   problem: UnservedCode | undefined,
   sources: LocationSources,
 ): VipLocation {
@@ -170,7 +170,7 @@ export const NO_SUBNET = 'no host has a NIC that is up in its subnet';
 
 /** The problem code for an unserved VIP. `addressProblems()` reports this host's conflicts and the VIPs that the kernel rejects. */
 function problemOf(
-  planned: PlannedAddress | undefined,
+  planned: PlannedVip | undefined,
   localStatus: Pick<AddressStatus, 'state'> | undefined,
   owner: Pick<OwnerStatus, 'state'> | undefined,
 ): UnservedCode | undefined {
@@ -185,7 +185,7 @@ function problemOf(
 }
 
 /** Whether a routed VIP has no eligible host. */
-function isUnplaced({ placement, others }: PlannedAddress): boolean {
+function isUnplaced({ placement, others }: PlannedVip): boolean {
   return others === 'none' && placement !== 'here';
 }
 
@@ -197,8 +197,8 @@ export function unplacedVips(
 ): readonly Pick<AddressStatus, 'ip' | 'reason'>[] {
   if (plan === undefined) return [];
   // This host goes on serving a `kept` VIP that it already has. Such VIPs are rare.
-  const stays = ({ ip, placement }: PlannedAddress) => placement === 'kept' && virtual.present().has(ip);
-  const isInOutage = (address: PlannedAddress) =>
+  const stays = ({ ip, placement }: PlannedVip) => placement === 'kept' && virtual.present().has(ip);
+  const isInOutage = (address: PlannedVip) =>
     address.outage !== undefined && whyIdle(address, { bgp }) === undefined;
   const unplaced = plan.addresses
     .filter((address) => (isUnplaced(address) && !stays(address)) || isInOutage(address))

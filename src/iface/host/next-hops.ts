@@ -19,12 +19,7 @@ import {
 import type { IfIndex, KernelRoute } from '../types.ts';
 
 /** Route protocols of manual configuration, network managers, DHCP and router advertisements, as opposed to routing daemons. */
-const CONFIGURED_PROTOCOLS: ReadonlySet<number> = new Set([
-  RTPROT_BOOT,
-  RTPROT_STATIC,
-  RTPROT_RA,
-  RTPROT_DHCP,
-]);
+const STATIC_PROTOCOLS: ReadonlySet<number> = new Set([RTPROT_BOOT, RTPROT_STATIC, RTPROT_RA, RTPROT_DHCP]);
 /** Static routes configured in FRR (zebra/rt_netlink.h in FRR). */
 const RTPROT_ZSTATIC = 196;
 const DAEMON_PROTOCOLS: ReadonlySet<number> = new Set([
@@ -84,7 +79,7 @@ export class NextHops {
     if (gateway === undefined || table !== RT_TABLE_MAIN || type !== RTN_UNICAST) return false;
     if (DAEMON_PROTOCOLS.has(protocol))
       return exists && ifIndex !== undefined && this.#addDaemonHop({ gateway, ifIndex });
-    if (!CONFIGURED_PROTOCOLS.has(protocol) || (exists && this.#gatewayByRoute.size >= MAX_NEXT_HOPS))
+    if (!STATIC_PROTOCOLS.has(protocol) || (exists && this.#gatewayByRoute.size >= MAX_NEXT_HOPS))
       return false;
     const key = `${formatPrefix(destination)} ${metric} ${gateway}`;
     if (!exists) this.#gatewayByRoute.delete(key);

@@ -507,9 +507,9 @@ function partition<Key, Value>(
   const present: Value[] = [];
   const gone: Value[] = [];
   for (const [key, last] of touched) {
-    const now = current.get(key);
-    if (now === undefined) gone.push(last);
-    else present.push(now);
+    const value = current.get(key);
+    if (value === undefined) gone.push(last);
+    else present.push(value);
   }
   return { present, gone };
 }

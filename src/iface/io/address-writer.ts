@@ -10,11 +10,11 @@ import type { RequestOutcome, Rtnetlink } from './netlink/rtnetlink.ts';
  */
 export class AddressWriter {
   readonly #rtnetlink: Pick<Rtnetlink, 'apply'>;
-  readonly #managedAddresses: ManagedAddresses;
+  readonly #ownership: ManagedAddresses;
 
   constructor(rtnetlink: Pick<Rtnetlink, 'apply'>, ownership: ManagedAddresses) {
     this.#rtnetlink = rtnetlink;
-    this.#managedAddresses = ownership;
+    this.#ownership = ownership;
   }
 
   /** Returns one outcome per request, in the same order. */
@@ -23,12 +23,10 @@ export class AddressWriter {
     options: { readonly deadline?: Instant } = {},
   ): Promise<readonly RequestOutcome<Request>[]> {
     const additions = (requests as readonly KernelRequest[]).filter(isAddition);
-    const recordError = this.#managedAddresses.claim(additions);
+    const error = this.#ownership.claim(additions);
     // Decide before sending, because the record may change while the requests are in flight.
     const unrecorded = new Set<KernelRequest>(
-      recordError === undefined
-        ? []
-        : additions.filter((request) => !this.#managedAddresses.isRecorded(request)),
+      error === undefined ? [] : additions.filter((request) => !this.#ownership.isRecorded(request)),
     );
     const allowed = requests.filter((request) => !unrecorded.has(request));
     const responses = (await this.#rtnetlink.apply(allowed, options)).values();
@@ -39,11 +37,11 @@ export class AddressWriter {
           ok: false,
           request,
           errno: 'EIO',
-          message: recordError ?? 'no response from the kernel',
+          message: error ?? 'no response from the kernel',
         }
       );
     });
-    this.#managedAddresses.onResponses(outcomes);
+    this.#ownership.onResponses(outcomes);
     return outcomes;
   }
 }

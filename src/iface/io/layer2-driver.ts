@@ -15,13 +15,13 @@ import { FrameBatches } from '../layer2/frame-batches.ts';
 import { addressStatuses, availabilityOf, heldCount, interfaceName } from '../layer2/layer2-status.ts';
 import type {
   AddressAvailability,
-  AddressOperation,
   AddressReport,
   Frame,
   HostEvent,
   Layer2Settings,
-  OperationResult,
   PlacedAddress,
+  VipOutcome,
+  VipRequest,
 } from '../layer2/layer2-types.ts';
 import type { Layer2Vips } from '../layer2/layer2-vips.ts';
 import { kernelKey, toAddressRequest } from '../programming/address-request.ts';
@@ -361,11 +361,11 @@ export class Layer2Driver {
   }
 
   /** Sends one batch of requests to the kernel. The responses are dispatched as a `programmed` event. */
-  program(operations: readonly AddressOperation[], deadline: Instant | undefined): void {
+  program(operations: readonly VipRequest[], deadline: Instant | undefined): void {
     this.#isProgramming = true;
     const sentAt = bootTimeMs();
-    const failures: OperationResult[] = [];
-    let requests: readonly AddressOperation[] = operations.filter((request) => {
+    const failures: VipOutcome[] = [];
+    let requests: readonly VipRequest[] = operations.filter((request) => {
       if (request.op === 'add' || !this.#isForeign(kernelKey(request))) return true;
       failures.push(failedOutcome(request, 'EADDRNOTAVAIL', `${request.ip} was not added by lbd`));
       return false;
@@ -398,11 +398,11 @@ export class Layer2Driver {
       });
   }
 
-  #anchorsFor(requests: readonly AddressOperation[]): readonly AddressRequest[] {
+  #anchorsFor(requests: readonly VipRequest[]): readonly AddressRequest[] {
     return anchorsFor(requests).filter((anchor) => !this.#isForeign(addressKey(anchor)));
   }
 
-  #unusedAnchorRemovals(requests: readonly AddressOperation[]): readonly AddressRequest[] {
+  #unusedAnchorRemovals(requests: readonly VipRequest[]): readonly AddressRequest[] {
     const { addresses } = this.#options.rtnetlink.observed();
     return unusedAnchorRemovals(requests, addresses.values()).filter(
       (anchor) => !this.#isForeign(addressKey(anchor)),
@@ -415,7 +415,7 @@ export class Layer2Driver {
     return candidate !== undefined && !this.#isOurs(candidate);
   }
 
-  #finish(outcomes: readonly OperationResult[], sentAt: Instant): void {
+  #finish(outcomes: readonly VipOutcome[], sentAt: Instant): void {
     this.#isProgramming = false;
     // This may start the next batch synchronously.
     this.#dispatch({ kind: 'programmed', outcomes, sentAt });

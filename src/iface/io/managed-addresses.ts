@@ -11,7 +11,7 @@ import type { KernelAddress, KernelRequest } from '../types.ts';
 import type { RequestOutcome } from './netlink/rtnetlink.ts';
 
 /** The first Linux version that supports the IFA_PROTO tag on addresses (commit 47f0bd503210). */
-const FIRST_TAGGING_KERNEL = { major: 5, minor: 18 };
+const MIN_KERNEL = { major: 5, minor: 18 };
 /** More than the record of a fully loaded host needs, so a larger file is not lbd's. */
 const MAX_FILE_BYTES = 4 << 20;
 const RECORD_SCHEMA = z.object({ bootId: z.string(), addresses: z.array(z.string()) });
@@ -174,8 +174,5 @@ function keyOf({ ifIndex, ip, prefixLength }: AddressId): AddressKey {
 
 function supportsTags(kernelRelease: string): boolean {
   const [major = 0, minor = 0] = kernelRelease.split('.').map((part) => Number.parseInt(part, 10));
-  return (
-    major > FIRST_TAGGING_KERNEL.major ||
-    (major === FIRST_TAGGING_KERNEL.major && minor >= FIRST_TAGGING_KERNEL.minor)
-  );
+  return major > MIN_KERNEL.major || (major === MIN_KERNEL.major && minor >= MIN_KERNEL.minor);
 }

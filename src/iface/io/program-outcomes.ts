@@ -1,5 +1,5 @@
 import type { Observed } from '../host/observed.ts';
-import type { AddressOperation, OperationResult } from '../layer2/layer2-types.ts';
+import type { VipOutcome, VipRequest } from '../layer2/layer2-types.ts';
 import { kernelKey, mustBeReadded } from '../programming/address-request.ts';
 import type { KernelAddress } from '../types.ts';
 import type { RequestOutcome } from './netlink/rtnetlink.ts';
@@ -8,10 +8,10 @@ import type { RequestOutcome } from './netlink/rtnetlink.ts';
 
 /** Pairs each of the state machine's requests with the kernel's response. */
 export function pairOutcomes(
-  requests: readonly AddressOperation[],
+  requests: readonly VipRequest[],
   outcomes: readonly RequestOutcome[],
-): readonly OperationResult[] {
-  return requests.map((request, index): OperationResult => {
+): readonly VipOutcome[] {
+  return requests.map((request, index): VipOutcome => {
     const outcome = outcomes[index];
     if (outcome?.ok === true) return { ok: true, request };
     return failedOutcome(
@@ -23,10 +23,10 @@ export function pairOutcomes(
 }
 
 export function failedOutcome(
-  request: AddressOperation,
+  request: VipRequest,
   errno: string,
   message: string,
-): Extract<OperationResult, { ok: false }> {
+): Extract<VipOutcome, { ok: false }> {
   return { ok: false, request, errno, message };
 }
 
@@ -35,11 +35,11 @@ export function failedOutcome(
  * time, and a renewal does not restore a deleted route. In both cases, the notification came before the response.
  */
 export function findBrokenAddresses(
-  outcomes: readonly OperationResult[],
+  outcomes: readonly VipOutcome[],
   addresses: Observed['addresses'],
-): { readonly broken: readonly KernelAddress[]; readonly gone: readonly AddressOperation[] } {
+): { readonly broken: readonly KernelAddress[]; readonly gone: readonly VipRequest[] } {
   const broken: KernelAddress[] = [];
-  const gone: AddressOperation[] = [];
+  const gone: VipRequest[] = [];
   for (const { ok, request } of outcomes) {
     if (!ok || request.op === 'remove') continue;
     const address = addresses.get(kernelKey(request));

@@ -2,7 +2,7 @@ import { errorText } from '../../lib/errors.ts';
 import { familyOf, prefixContains } from '../../lib/ip.ts';
 import { readSysctlNumber, writeSysctl } from '../../sys/sysctl.ts';
 import type { Nic } from '../host/nic-selection.ts';
-import type { AddressOperation } from '../layer2/layer2-types.ts';
+import type { VipRequest } from '../layer2/layer2-types.ts';
 
 const SYSCTL_KEY = 'promote_secondaries';
 
@@ -39,7 +39,7 @@ export function allowPromotion(nic: string, root?: string): Promotion {
  * the time it is removed. If the sysctl cannot be set, this fails only where a VIP is known to be ahead of the host's own address.
  */
 export function allowPromotions(
-  requests: readonly AddressOperation[],
+  requests: readonly VipRequest[],
   nics: readonly Nic[],
   root?: string,
 ): Promotion {

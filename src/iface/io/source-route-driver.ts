@@ -84,11 +84,11 @@ export class SourceRouteDriver {
       const addsOrRenewsVips = requests.some(({ kind, peer }) => peer === ANCHOR && kind !== 'delete');
       const link = this.#link ?? (addsOrRenewsVips ? await this.#createLink() : undefined);
       if (link === undefined) return this.#writer.write(requests, options);
-      const isKubeRouters = this.#isLeftToKubeRouter();
+      const isExempt = this.#isLeftToKubeRouter();
       const batch = requests.flatMap((request): readonly KernelRequest[] => {
         if (request.peer !== ANCHOR) return [request];
         const source = request.kind === 'delete' ? undefined : this.#sourceOf(request);
-        return [...this.#routeChanges(link, request.ip, source, isKubeRouters), request];
+        return [...this.#routeChanges(link, request.ip, source, isExempt), request];
       });
       const keepalive = addsOrRenewsVips ? [keepaliveRequest(link, this.#options.lifetimeMs())] : [];
       const outcomes = await this.#send([...keepalive, ...batch], options);
@@ -168,13 +168,13 @@ export class SourceRouteDriver {
     link: IfIndex,
     vip: Ip,
     source: Ip | undefined,
-    isKubeRouters: (vip: Ip) => boolean,
+    isExempt: (vip: Ip) => boolean,
   ): RouteRequest[] {
-    const currentSources = this.#routes.get(vip) ?? [];
-    const isMissing = source !== undefined && !currentSources.includes(source) && !isKubeRouters(vip);
+    const sources = this.#routes.get(vip) ?? [];
+    const isMissing = source !== undefined && !sources.includes(source) && !isExempt(vip);
     return [
       ...(isMissing ? [sourceRoute('add-route', link, vip, source)] : []),
-      ...currentSources
+      ...sources
         .filter((each) => each !== source)
         .map((each) => sourceRoute('delete-route', link, vip, each)),
     ];
@@ -225,9 +225,9 @@ export class SourceRouteDriver {
     this.#repairAt = after(bootTimeMs(), MIN_REPAIR_GAP_MS);
     if (this.#areRoutesStale && !(await this.#readRoutes(link))) return;
     const sources = new Map(vips().map((vip) => [vip.ip, this.#sourceOf(vip)]));
-    const isKubeRouters = this.#isLeftToKubeRouter();
+    const isExempt = this.#isLeftToKubeRouter();
     const allVips = [...new Set([...sources.keys(), ...this.#routes.keys()])];
-    const changes = allVips.flatMap((vip) => this.#routeChanges(link, vip, sources.get(vip), isKubeRouters));
+    const changes = allVips.flatMap((vip) => this.#routeChanges(link, vip, sources.get(vip), isExempt));
     const keepalive = keepaliveRequest(link, lifetimeMs());
     const hasKeepalive = addresses.has(addressKey(keepalive));
     if (sources.size === 0) await this.#send([...changes, ...(hasKeepalive ? [toRemoval(keepalive)] : [])]);

@@ -40,14 +40,14 @@ export function defendAddress(
     mac: reportedMac,
     lastSeenAt: now,
     defendedAt: isRateLimited ? defendedAt : now,
-    unansweredProbes: 0,
+    misses: 0,
   };
   return { defend: !isRateLimited, report: !isRateLimited && isNewConflict };
 }
 
 /** Whether a machine outside the cluster is believed to be using this held VIP. */
 export function hasConflict({ conflict }: HeldVip): boolean {
-  return conflict !== undefined && conflict.unansweredProbes <= MAX_CONFLICT_PROBES;
+  return conflict !== undefined && conflict.misses <= MAX_CONFLICT_PROBES;
 }
 
 /** The next action for a machine outside the cluster that has claimed a held VIP. */
@@ -66,7 +66,7 @@ export function recheckConflict(
 ): ConflictAction {
   const probeAt = after(conflict.lastSeenAt, CONFLICT_RECHECK_MS);
   if (now < probeAt) return { kind: 'wait', until: probeAt };
-  entry.conflict = { ...conflict, unansweredProbes: conflict.unansweredProbes + 1 };
+  entry.conflict = { ...conflict, misses: conflict.misses + 1 };
   if (!hasConflict(entry)) return { kind: 'gone' };
   if (!takeProbe()) {
     entry.conflict = conflict;

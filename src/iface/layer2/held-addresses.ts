@@ -19,7 +19,7 @@ import {
 } from './address-defence.ts';
 import type { AddressStates } from './address-states.ts';
 import type { Announcement, Announcing } from './announcing.ts';
-import type { AnnouncementFrame, HeldVip, OperationResult, Report, Target } from './layer2-types.ts';
+import type { AnnouncementFrame, HeldVip, Report, Target, VipOutcome } from './layer2-types.ts';
 import {
   adoptedRenewalAt,
   lifetimeFor,
@@ -323,12 +323,7 @@ export class HeldAddresses {
   }
 
   /** Handles a failed renewal or repair. */
-  onRenewFailed(
-    ip: Ip,
-    entry: HeldVip,
-    outcome: Extract<OperationResult, { ok: false }>,
-    now: Instant,
-  ): void {
+  onRenewFailed(ip: Ip, entry: HeldVip, outcome: Extract<VipOutcome, { ok: false }>, now: Instant): void {
     const { wakeAt, report, onExpired } = this.#options;
     if (now >= renewDeadline(entry)) return onExpired(ip, entry, now);
     // The repair found an existing address. The netlink notification that follows shows whether it is lbd's.

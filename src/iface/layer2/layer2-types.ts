@@ -68,7 +68,7 @@ export type Event =
   | { readonly kind: 'probes-unsent'; readonly ips: readonly Ip[] }
   | { readonly kind: 'announcements-unsent'; readonly frames: readonly AnnouncementFrame[] }
   /** The kernel's responses to one `program` effect. Lifetimes count from `sentAt`. */
-  | { readonly kind: 'programmed'; readonly outcomes: readonly OperationResult[]; readonly sentAt: Instant }
+  | { readonly kind: 'programmed'; readonly outcomes: readonly VipOutcome[]; readonly sentAt: Instant }
   | { readonly kind: 'settings-changed'; readonly settings: Layer2Settings }
   /** The daemon is stopping, not restarting, so all VIPs must be removed. */
   | { readonly kind: 'stopped' }
@@ -91,19 +91,19 @@ export type HostEvent = Extract<
   }
 >;
 
-export type AddressOperation = Target & {
+export type VipRequest = Target & {
   /** `add` fails if the address exists. `renew` would recreate an expired address, which is why it has a deadline. */
   readonly op: 'add' | 'renew' | 'remove';
   readonly ip: Ip;
   readonly lifetimeMs: number;
 };
 
-export type OperationResult =
-  | { readonly ok: true; readonly request: AddressOperation }
+export type VipOutcome =
+  | { readonly ok: true; readonly request: VipRequest }
   /** `errno` is ETIME when the deadline had passed and nothing was sent. */
   | {
       readonly ok: false;
-      readonly request: AddressOperation;
+      readonly request: VipRequest;
       readonly errno: string;
       readonly message: string;
     };
@@ -112,7 +112,7 @@ export type Effect =
   /** One batch of kernel requests. The driver does not send it after `deadline` (safety rule 2). */
   | {
       readonly kind: 'program';
-      readonly requests: readonly AddressOperation[];
+      readonly requests: readonly VipRequest[];
       readonly deadline: Instant | undefined;
     }
   | {
@@ -187,7 +187,7 @@ export type ConflictingMachine = {
   readonly lastSeenAt: Instant;
   readonly defendedAt: Instant | undefined;
   /** The number of unanswered probes since the machine's last frame. */
-  readonly unansweredProbes: number;
+  readonly misses: number;
 };
 
 export type HeldVip = {

@@ -3,7 +3,7 @@ import { Alarms } from '../../lib/alarms.ts';
 import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, instant, NEVER } from '../../lib/time.ts';
 import type { HostView, NicSelection } from '../host/nic-selection.ts';
-import { AddressProbes, FIRST_ACQUISITION } from '../probing/address-probes.ts';
+import { AddressProbes, FIRST_USE } from '../probing/address-probes.ts';
 import type { FailoverState, SegmentView } from '../probing/failover-probes.ts';
 import { ProbeAhead } from '../probing/probe-ahead.ts';
 import { CONFLICT_RETRY_MS, probeBudget } from '../probing/probing.ts';
@@ -24,15 +24,15 @@ import { AddressStates, electionStateOf } from './address-states.ts';
 import { Announcing } from './announcing.ts';
 import { HeldAddresses } from './held-addresses.ts';
 import type {
-  AddressOperation,
   Effect,
   Event,
   HeldVip,
   Layer2Settings,
-  OperationResult,
   PlacedAddress,
   Report,
   Target,
+  VipOutcome,
+  VipRequest,
   VipState,
 } from './layer2-types.ts';
 import { canOverlap, isSecondary, NicAssignment } from './nic-assignment.ts';
@@ -150,7 +150,7 @@ export class Layer2Vips {
   }
 
   /** Whether a queued kernel request is still valid. A stale one must not reach the kernel (safety rule 4). */
-  isStillValid(request: AddressOperation): boolean {
+  isStillValid(request: VipRequest): boolean {
     if (request.op === 'remove') return true;
     const entry = this.#addressStates.get(request.ip);
     if (entry?.status !== 'held' && entry?.status !== 'adding') return false;
@@ -199,7 +199,7 @@ export class Layer2Vips {
     if (entry === undefined) return this.#probes.probing.isRefuted(ip);
     if (entry.status !== 'conflict' || this.#probes.hasLbdExited(entry.mac)) return false;
     if (!this.#probes.isMember(entry.mac)) return true;
-    return !ignoreMembers && (this.desired(ip)?.acquisition ?? FIRST_ACQUISITION).kind === 'first';
+    return !ignoreMembers && (this.desired(ip)?.acquisition ?? FIRST_USE).kind === 'first';
   }
 
   /** The failover state of a VIP that is waiting for its previous owner to stop answering. */
@@ -261,11 +261,7 @@ export class Layer2Vips {
     this.#nicAssignment.keepOnly((ip) => this.#desired?.has(ip) === true || this.#probeAhead.has(ip));
     for (const [ip, { acquisition }] of this.#desired) {
       const state = this.#addressStates.get(ip);
-      const hasChanged = this.#probes.setAcquisition(
-        ip,
-        acquisition ?? FIRST_ACQUISITION,
-        state?.status === 'held',
-      );
+      const hasChanged = this.#probes.setAcquisition(ip, acquisition ?? FIRST_USE, state?.status === 'held');
       if (hasChanged || previous?.has(ip) !== true || state === undefined) this.#reconcile(ip, now);
     }
     for (const ip of [...this.entries().keys()]) if (!this.#desired.has(ip)) this.#reconcile(ip, now);
@@ -371,7 +367,7 @@ export class Layer2Vips {
     this.#reconcile(ip, now);
   }
 
-  #onProgrammed(outcomes: readonly OperationResult[], sentAt: Instant, now: Instant): void {
+  #onProgrammed(outcomes: readonly VipOutcome[], sentAt: Instant, now: Instant): void {
     for (const outcome of outcomes) {
       const { request } = outcome;
       if (request.op === 'remove') {
@@ -408,7 +404,7 @@ export class Layer2Vips {
     }
   }
 
-  #onRemoved(outcome: OperationResult, now: Instant): void {
+  #onRemoved(outcome: VipOutcome, now: Instant): void {
     if (outcome.ok) return;
     const { ip, ifIndex } = outcome.request;
     if (outcome.errno === 'EADDRNOTAVAIL' || outcome.errno === 'ENODEV')
@@ -418,14 +414,14 @@ export class Layer2Vips {
   }
 
   /** Reports a failed prefix length change. The old address still answers, and `HeldAddresses.changePrefix()` retries. */
-  #onPrefixChangeFailed({ request, errno, message }: Extract<OperationResult, { ok: false }>): void {
+  #onPrefixChangeFailed({ request, errno, message }: Extract<VipOutcome, { ok: false }>): void {
     const { ip, ifIndex } = request;
     if (errno === 'ETIME' || errno === 'EEXIST' || !isPrefixChange(this.#addressStates.get(ip), request))
       return;
     this.#report({ kind: 'add-failed', ip, ifIndex, reason: message });
   }
 
-  #onProgramFailed(entry: VipState, outcome: Extract<OperationResult, { ok: false }>, now: Instant): void {
+  #onProgramFailed(entry: VipState, outcome: Extract<VipOutcome, { ok: false }>, now: Instant): void {
     const { ip, ifIndex } = outcome.request;
     if (entry.status === 'held') return this.#held.onRenewFailed(ip, entry, outcome, now);
     if (entry.status !== 'adding') return;
@@ -521,7 +517,7 @@ export class Layer2Vips {
   }
 
   #hold(ip: Ip, target: Target, validUntil: Instant, now: Instant, how: 'taken' | 'adopted'): void {
-    const isNewVip = (this.desired(ip)?.acquisition ?? FIRST_ACQUISITION).kind === 'first';
+    const isNewVip = (this.desired(ip)?.acquisition ?? FIRST_USE).kind === 'first';
     const announceFrom = isNewVip ? this.#probes.probing.confirmedAt(ip, now) : undefined;
     this.#held.begin(ip, target, validUntil, now, how, announceFrom);
     if (how === 'taken' && this.desired(ip)?.acquisition?.kind === 'hand-over')
@@ -640,7 +636,7 @@ export class Layer2Vips {
 }
 
 /** Whether the request adds a held VIP with its new prefix length. */
-function isPrefixChange(entry: VipState | undefined, request: AddressOperation): boolean {
+function isPrefixChange(entry: VipState | undefined, request: VipRequest): boolean {
   const prefixChange = entry?.status === 'held' ? entry.prefixChange : undefined;
   return prefixChange !== undefined && request.op === 'add' && isSameTarget(prefixChange.target, request);
 }

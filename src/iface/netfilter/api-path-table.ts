@@ -28,7 +28,7 @@ const BEFORE_CONNTRACK = { number: 3, priority: -300 };
 
 const TABLE = new NftTable(NFPROTO_INET, 'lbd-api');
 const CHAIN = 'output';
-const CLIENT_PORTS_SET = 'own-ports';
+const PORT_SET = 'own-ports';
 /** How long a client's port stays in the set. An idle connection to the API server sends a keepalive every 10 s. */
 const CLIENT_PORT_TIMEOUT_MS = 30_000;
 
@@ -42,28 +42,22 @@ export function replaceApiPathTable(port: number): readonly NetfilterRequest[] {
   const isServerPort = equals(new ByteWriter(2).u16(port).finish());
   return [
     ...TABLE.replace(),
-    TABLE.set(CLIENT_PORTS_SET, {
+    TABLE.set(PORT_SET, {
       id: 1,
       key: [TYPE.port],
       keyBytes: 2,
       flags: NFT_SET_TIMEOUT | NFT_SET_EVAL,
-      extraAttributes: [[NFTA_SET_TIMEOUT, new ByteWriter(8).u32(0).u32(CLIENT_PORT_TIMEOUT_MS).finish()]],
+      extra: [[NFTA_SET_TIMEOUT, new ByteWriter(8).u32(0).u32(CLIENT_PORT_TIMEOUT_MS).finish()]],
     }),
     TABLE.chain(CHAIN, BEFORE_CONNTRACK),
     TABLE.rule(CHAIN, 'from this host to the API server', [
       ...isLocalTcp,
       ...[DESTINATION_PORT, isServerPort],
-      ...[SOURCE_PORT, renewInSet(CLIENT_PORTS_SET, NFT_REG_1), noTracking()],
+      ...[SOURCE_PORT, renewInSet(PORT_SET, NFT_REG_1), noTracking()],
     ]),
     TABLE.rule(CHAIN, 'its replies', [
       ...isLocalTcp,
-      ...[
-        SOURCE_PORT,
-        isServerPort,
-        DESTINATION_PORT,
-        lookup(CLIENT_PORTS_SET, NFT_REG_1, undefined),
-        noTracking(),
-      ],
+      ...[SOURCE_PORT, isServerPort, DESTINATION_PORT, lookup(PORT_SET, NFT_REG_1, undefined), noTracking()],
     ]),
   ];
 }

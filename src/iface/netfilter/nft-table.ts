@@ -101,7 +101,7 @@ export type SetOptions = {
   /** The map's value type, or absent for a plain set. With `verdict`, each element names a chain. */
   readonly value?: 'verdict' | { readonly type: readonly DataType[]; readonly bytes: number };
   readonly flags?: number;
-  readonly extraAttributes?: readonly Attribute[];
+  readonly extra?: readonly Attribute[];
 };
 
 export type SetElement = {
@@ -177,10 +177,7 @@ export class NftTable {
     return { ...this.request(NFT_MSG_GETRULE, [[NFTA_RULE_TABLE, this.#name]]), flags: NLM_F_DUMP };
   }
 
-  set(
-    name: string,
-    { id, key, keyBytes, value, flags = 0, extraAttributes = [] }: SetOptions,
-  ): NetfilterRequest {
+  set(name: string, { id, key, keyBytes, value, flags = 0, extra = [] }: SetOptions): NetfilterRequest {
     const isMap = value !== undefined;
     const userData = setUserData(key);
     const data: readonly Attribute[] = !isMap
@@ -200,7 +197,7 @@ export class NftTable {
       ...data,
       [NFTA_SET_ID, id],
       ...(userData === undefined ? [] : [[NFTA_SET_USERDATA, userData] as const]),
-      ...extraAttributes,
+      ...extra,
     ]);
   }
 

@@ -49,7 +49,7 @@ const ADD_WITHIN_MS = 5_000;
 /** Replaces `ADD_WITHIN_MS` for a VIP that other hosts may also try to acquire. */
 const CONTESTED_ADD_WITHIN_MS = 300;
 
-export const FIRST_ACQUISITION: Acquisition = { kind: 'first' };
+export const FIRST_USE: Acquisition = { kind: 'first' };
 
 type AcquisitionState = {
   readonly acquisition: Acquisition;
@@ -226,7 +226,7 @@ export class AddressProbes {
   /** The deadline for adding `ip` to the kernel, if lbd decides now to add it. */
   addDeadline(ip: Ip, now: Instant): Instant {
     const { acquisition, isUsed } = this.#acquisitions.get(ip) ?? {
-      acquisition: FIRST_ACQUISITION,
+      acquisition: FIRST_USE,
       isUsed: false,
     };
     if (acquisition.kind === 'hand-over' && !isUsed && now <= acquisition.until) return acquisition.until;
@@ -298,7 +298,7 @@ export class AddressProbes {
    * Waiting for its kernel lifetime to expire would be an outage for the clients of the later owner.
    */
   #hadLaterOwner(ip: Ip, mac: Mac): boolean {
-    const { acquisition } = this.#acquisitions.get(ip) ?? { acquisition: FIRST_ACQUISITION };
+    const { acquisition } = this.#acquisitions.get(ip) ?? { acquisition: FIRST_USE };
     return acquisition.kind === 'take-over'
       ? acquisition.predecessor.mac !== mac
       : acquisition.kind !== 'first';

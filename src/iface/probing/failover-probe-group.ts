@@ -172,21 +172,21 @@ export function mayHoldOtherVips(
  * may be isolated without knowing it yet, so it gets a delay. One that still replies for its node IP has released the VIPs.
  */
 export function earliestFailoverAt({
-  lastMissAt: pollTimeoutAt,
+  lastMissAt,
   lastReplyAt,
   previousOwner: { notBefore, floorMs },
 }: Group): Instant {
-  if (pollTimeoutAt === undefined) return notBefore;
-  if (lastReplyAt !== undefined && lastReplyAt >= pollTimeoutAt) return notBefore;
-  return latest(notBefore, after(pollTimeoutAt, floorMs));
+  if (lastMissAt === undefined) return notBefore;
+  if (lastReplyAt !== undefined && lastReplyAt >= lastMissAt) return notBefore;
+  return latest(notBefore, after(lastMissAt, floorMs));
 }
 
 /** Handles a reply for the previous owner's node IP. That host is not isolated and has released the VIPs, so the delay is skipped. */
 export function onNodeIpReply(group: Group, now: Instant): void {
   group.lastReplyAt = now;
-  const { phase, lastMissAt: pollTimeoutAt } = group;
+  const { phase, lastMissAt } = group;
   const isWaiting = phase.status === 'probing' && phase.sentCount === 0 && phase.nextAt > now;
-  if (isWaiting && pollTimeoutAt !== undefined) group.phase = startProbing(now);
+  if (isWaiting && lastMissAt !== undefined) group.phase = startProbing(now);
 }
 
 /** When to probe again while no machine replies at all. Never later than the lifetime's expiry, which may allow the failover. */

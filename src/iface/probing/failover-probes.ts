@@ -294,8 +294,9 @@ export class FailoverProbes {
   #updateConnectivity(group: Group, phase: ProbingPhase): void {
     const { lastReplyAt } = group;
     const { startedAt } = phase;
-    const until = this.#connectivityIn(group)?.until;
-    phase.hasConnectivity ||= until === undefined || startedAt === undefined || until >= startedAt;
+    const confirmedAt = this.#connectivityIn(group)?.until;
+    phase.hasConnectivity ||=
+      confirmedAt === undefined || startedAt === undefined || confirmedAt >= startedAt;
     phase.hasConnectivity ||=
       lastReplyAt !== undefined && startedAt !== undefined && lastReplyAt >= startedAt;
   }
@@ -330,18 +331,18 @@ export class FailoverProbes {
    * Picks the next VIP to poll, in rotation, because VIPs may expire at different times. A VIP that seemed to expire early is polled again.
    */
   #pickPollTarget(group: Group, phase: PollingPhase, now: Instant, output: PendingOutput): void {
-    const ended = earlyExpiredVip(group, now);
-    if (ended !== undefined) {
-      phase.sample = ended;
+    const expiredVip = earlyExpiredVip(group, now);
+    if (expiredVip !== undefined) {
+      phase.sample = expiredVip;
       // A reply for the previous owner's node IP proves this host's connectivity.
       return this.#pollHost(group, now, output);
     }
     const { waiting } = group;
     const [next] = waiting;
     if (next === undefined) return;
-    const [ip, since] = next;
+    const [ip, joinedAt] = next;
     waiting.delete(ip);
-    waiting.set(ip, since);
+    waiting.set(ip, joinedAt);
     phase.sample = ip;
   }
 

@@ -27,7 +27,7 @@ type PolledNic = {
   readonly ips: Set<Ip>;
   /** When to send the next poll, or when the outstanding poll times out. */
   dueAt: Instant;
-  isPollPending: boolean;
+  isPending: boolean;
 };
 
 export class NicPolls {
@@ -43,7 +43,7 @@ export class NicPolls {
     if (current !== undefined && current === this.#nics.get(key)) return;
     this.leave(ip);
     const dueAt = after(now, POLL_EVERY_MS);
-    const nic = this.#nics.get(key) ?? { ifIndex, mac, ips: new Set(), dueAt, isPollPending: false };
+    const nic = this.#nics.get(key) ?? { ifIndex, mac, ips: new Set(), dueAt, isPending: false };
     this.#nics.set(key, nic);
     this.#nicOf.set(ip, nic);
     nic.ips.add(ip);
@@ -64,27 +64,25 @@ export class NicPolls {
   /** Handles a reply from a polled NIC for one of its VIPs. */
   onReply(ip: Ip, mac: Mac, now: Instant): void {
     const nic = this.#nicOf.get(ip);
-    if (nic?.mac !== mac || !nic.isPollPending) return;
-    nic.isPollPending = false;
+    if (nic?.mac !== mac || !nic.isPending) return;
+    nic.isPending = false;
     nic.dueAt = after(now, POLL_EVERY_MS);
   }
 
   /** Returns the poll that is due, and in `silent` the VIPs of NICs that stopped answering. Those VIPs are no longer polled. */
   advance(now: Instant): { readonly frames: readonly ProbeFrame[]; readonly silent: readonly Ip[] } {
     const due = [...this.#nics.values()].filter(({ dueAt }) => dueAt <= now);
-    const silent = due.filter(({ isPollPending }) => isPollPending).flatMap(({ ips }) => [...ips]);
+    const silent = due.filter(({ isPending }) => isPending).flatMap(({ ips }) => [...ips]);
     for (const ip of silent) this.leave(ip);
     if (this.#readyAt > now) return { frames: [], silent };
-    const waiting = due
-      .filter(({ isPollPending }) => !isPollPending)
-      .sort((left, right) => left.dueAt - right.dueAt);
+    const waiting = due.filter(({ isPending }) => !isPending).sort((left, right) => left.dueAt - right.dueAt);
     return { frames: waiting.slice(0, 1).map((nic) => this.#poll(nic, now)), silent };
   }
 
   deadline(): Instant {
     let earliestAt: Instant = NEVER;
-    for (const { dueAt, isPollPending } of this.#nics.values())
-      earliestAt = earliest(earliestAt, isPollPending ? dueAt : latest(dueAt, this.#readyAt));
+    for (const { dueAt, isPending } of this.#nics.values())
+      earliestAt = earliest(earliestAt, isPending ? dueAt : latest(dueAt, this.#readyAt));
     return earliestAt;
   }
 
@@ -94,7 +92,7 @@ export class NicPolls {
     assert(ip !== undefined, 'a NIC without addresses is not polled');
     ips.delete(ip);
     ips.add(ip);
-    nic.isPollPending = true;
+    nic.isPending = true;
     nic.dueAt = after(now, POLL_TIMEOUT_MS);
     this.#readyAt = after(now, MIN_POLL_GAP_MS);
     return { ifIndex, ip, to: mac };

@@ -227,13 +227,13 @@ export class Reachability {
 
   #pathOf(ifIndex: IfIndex, ip: Ip): Path {
     const key = pathKey(ifIndex, ip);
-    const initialState = {
+    const initial = {
       witnessedAt: LONG_AGO,
       witness: undefined,
       witnessProbedAt: LONG_AGO,
       witnessIndex: 0,
     };
-    const path = this.#paths.get(key) ?? { ifIndex, ...initialState };
+    const path = this.#paths.get(key) ?? { ifIndex, ...initial };
     this.#paths.set(key, path);
     return path;
   }

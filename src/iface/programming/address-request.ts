@@ -1,6 +1,6 @@
 import { FAMILY_BITS, familyOf } from '../../lib/ip.ts';
 import { type AddressKey, addressKey } from '../host/observed.ts';
-import type { AddressOperation } from '../layer2/layer2-types.ts';
+import type { VipRequest } from '../layer2/layer2-types.ts';
 import {
   IFA_F_NODAD,
   IFA_F_NOPREFIXROUTE,
@@ -11,7 +11,7 @@ import { type AddressRequest, type KernelAddress, LBD_PROTOCOL } from '../types.
 import { hasLostAnchor, peerOf } from './anchor.ts';
 
 /** The key of a layer 2 VIP in `Observed.addresses`. */
-export function kernelKey(operation: AddressOperation): AddressKey {
+export function kernelKey(operation: VipRequest): AddressKey {
   const { ifIndex, ip, prefixLength } = operation;
   return addressKey({ ifIndex, ip, prefixLength, peer: peerOf(operation) });
 }
@@ -27,7 +27,7 @@ const REQUEST_KINDS = { add: 'add', renew: 'replace', remove: 'delete' } as cons
  * IPv4: the VIP is secondary (`anchor.ts`), so it is never a source. Scope `host` keeps that true even if the VIP is promoted. With
  * the subnet's prefix length, the VIP is secondary to the host's own address and must have the same scope (or EINVAL).
  */
-export function toAddressRequest(operation: AddressOperation): AddressRequest {
+export function toAddressRequest(operation: VipRequest): AddressRequest {
   const { ip, ifIndex, prefixLength } = operation;
   const kind = REQUEST_KINDS[operation.op];
   const peer = peerOf(operation);

@@ -1,5 +1,5 @@
 import { FAMILY_BITS, familyOf, type Ip } from '../../lib/ip.ts';
-import type { AddressOperation } from '../layer2/layer2-types.ts';
+import type { VipRequest } from '../layer2/layer2-types.ts';
 import { IFA_F_NOPREFIXROUTE, IFA_F_SECONDARY, RT_SCOPE_HOST } from '../netlink/netlink-constants.ts';
 import { type AddressRequest, type IfIndex, type KernelAddress, LBD_PROTOCOL } from '../types.ts';
 
@@ -48,7 +48,7 @@ export function hasLostAnchor(address: KernelAddress): boolean {
 }
 
 /** The requests that add or renew the anchors needed by `operations`. Send them first. */
-export function anchorsFor(operations: readonly AddressOperation[]): readonly AddressRequest[] {
+export function anchorsFor(operations: readonly VipRequest[]): readonly AddressRequest[] {
   const lifetimesMs = new Map<IfIndex, number>();
   for (const operation of operations) {
     if (operation.op === 'remove' || !isV4HostPrefix(operation)) continue;
@@ -62,7 +62,7 @@ export function anchorsFor(operations: readonly AddressOperation[]): readonly Ad
 
 /** The requests that remove anchors left without VIPs after `operations`. `addresses` is the kernel's full list. */
 export function unusedAnchorRemovals(
-  operations: readonly AddressOperation[],
+  operations: readonly VipRequest[],
   addresses: Iterable<KernelAddress>,
 ): readonly AddressRequest[] {
   const removed = operations.filter((operation) => operation.op === 'remove' && isV4HostPrefix(operation));

@@ -29,7 +29,7 @@ export class KernelAddresses {
   }
 
   set(address: KernelVip): void {
-    const others = this.ofIp(address.ip).filter((place) => !isSameTarget(place, address));
+    const others = this.ofIp(address.ip).filter((existing) => !isSameTarget(existing, address));
     this.#byIp.set(address.ip, [...others, address]);
   }
 

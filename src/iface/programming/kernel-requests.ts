@@ -1,7 +1,7 @@
 import type { Ip } from '../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { type AddressKey, addressKey } from '../host/observed.ts';
-import type { AddressOperation, Effect, Target } from '../layer2/layer2-types.ts';
+import type { Effect, Target, VipRequest } from '../layer2/layer2-types.ts';
 import type { KernelAddress } from '../types.ts';
 import { isAltered, mustBeReadded } from './address-request.ts';
 import { KernelAddresses, type KernelVip } from './kernel-addresses.ts';
@@ -24,8 +24,8 @@ export class KernelRequests {
   readonly #pendingRemovals = new Map<AddressKey, KernelVip>();
   /** Removals that the kernel rejected. Bounded by the addresses that were in the kernel. */
   readonly #failedRemovals = new Map<AddressKey, FailedRemoval>();
-  #removals: AddressOperation[] = [];
-  #creations: AddressOperation[] = [];
+  #removals: VipRequest[] = [];
+  #creations: VipRequest[] = [];
   #deadline: Instant = NEVER;
 
   get(ip: Ip, target: Target): KernelVip | undefined {

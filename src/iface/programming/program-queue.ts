@@ -1,6 +1,6 @@
 import { familyOf } from '../../lib/ip.ts';
 import { earliest, type Instant, NEVER } from '../../lib/time.ts';
-import type { AddressOperation } from '../layer2/layer2-types.ts';
+import type { VipRequest } from '../layer2/layer2-types.ts';
 
 /** The maximum size of a batch of kernel requests. A removal waits for at most one batch: 13 ms on a NIC with 10,000 addresses. */
 const MAX_BATCH_REQUESTS = 64;
@@ -8,18 +8,18 @@ const MAX_BATCH_REQUESTS = 64;
 const MAX_BATCH_V6_RENEWALS = 16;
 
 /** Kernel requests that are sent together, but not after `deadline`. */
-export type Batch = { readonly requests: AddressOperation[]; deadline: Instant | undefined };
+export type Batch = { readonly requests: VipRequest[]; deadline: Instant | undefined };
 
 /**
  * Prioritises the kernel requests for layer 2 VIPs. Removals go first, so that a VIP is never on two NICs. Renewals go last, because
  * thousands of them take seconds. Bounded by the VIPs, each of which has at most a few pending requests.
  */
-export class OperationQueue {
-  readonly #removals: AddressOperation[] = [];
+export class VipRequestQueue {
+  readonly #removals: VipRequest[] = [];
   readonly #additions: Batch[] = [];
   readonly #renewals: Batch[] = [];
 
-  push(requests: readonly AddressOperation[], deadline: Instant | undefined): void {
+  push(requests: readonly VipRequest[], deadline: Instant | undefined): void {
     for (const request of requests) {
       if (request.op === 'remove') this.#removals.push(request);
       else if (request.op === 'add') batchFor(this.#additions, deadline, MAX_BATCH_REQUESTS).push(request);
@@ -38,7 +38,7 @@ export class OperationQueue {
 }
 
 /** Returns the last batch if it has room, or a new one. Requests with and without a deadline never mix; the earliest deadline applies. */
-function batchFor(batches: Batch[], deadline: Instant | undefined, limit: number): AddressOperation[] {
+function batchFor(batches: Batch[], deadline: Instant | undefined, limit: number): VipRequest[] {
   const last = batches.at(-1);
   const isSameKind = last !== undefined && (last.deadline === undefined) === (deadline === undefined);
   if (isSameKind && last.requests.length < limit) {

@@ -40,7 +40,7 @@ export type NeighbourRouter = {
   /** When each router last advertised since the NIC became ready. At most `MAX_ROUTERS` entries. */
   readonly lastSeen: ReadonlyMap<Ip, Instant>;
   /** The number of solicitations left to send unless the router replies. */
-  readonly solicitationsLeft: number;
+  readonly attemptsLeft: number;
   readonly solicitAt: Instant;
   readonly solicitedAt: Instant;
   /** When the router is marked as silent, unless it replies first. */
@@ -75,7 +75,7 @@ export function initialNeighbour(router: Ip | undefined): NeighbourRouter {
     isReady: false,
     router,
     lastSeen: new Map(),
-    solicitationsLeft: 0,
+    attemptsLeft: 0,
     solicitAt: NEVER,
     solicitedAt: LONG_AGO,
     silentAt: NEVER,
@@ -134,7 +134,7 @@ function startSoliciting(state: NeighbourRouter, now: Instant): NeighbourRouter 
   const solicitAt = latest(now, after(state.solicitedAt, MIN_SOLICIT_GAP_MS));
   return {
     ...state,
-    solicitationsLeft: MAX_SOLICITATIONS,
+    attemptsLeft: MAX_SOLICITATIONS,
     solicitAt,
     silentAt: after(solicitAt, SOLICIT_INTERVAL_MS),
   };
@@ -146,7 +146,7 @@ function onAdvertised(state: NeighbourRouter, by: Ip, context: StepContext): Nei
   if (lastSeen.size < MAX_ROUTERS || lastSeen.has(by) || by === state.router) lastSeen.set(by, now);
   const router = state.router ?? by;
   if (by === router) {
-    const stopSoliciting = { solicitationsLeft: 0, solicitAt: NEVER, silentAt: NEVER, isSilent: false };
+    const stopSoliciting = { attemptsLeft: 0, solicitAt: NEVER, silentAt: NEVER, isSilent: false };
     const refreshed = { ...state, ...stopSoliciting, lastSeen, router };
     // The router may have just started. It accepts a BGP session only from a neighbour whose advertisement it has received.
     return hasSession(router) ? refreshed : advertiseSoon(refreshed, context);
@@ -178,7 +178,7 @@ function replaceSilentRouter(state: NeighbourRouter, context: StepContext): Neig
     router: next[0],
     lastSeen,
     isSilent: false,
-    solicitationsLeft: 0,
+    attemptsLeft: 0,
     solicitAt: NEVER,
   };
   return advertiseSoon(replaced, context);
@@ -188,9 +188,9 @@ function sendDue(state: NeighbourRouter, { now, random }: StepContext) {
   const effects: NeighbourEffect[] = [];
   let next = state;
   if (now >= next.solicitAt) {
-    const solicitationsLeft = next.solicitationsLeft - 1;
-    const solicitAt = solicitationsLeft > 0 ? after(now, SOLICIT_INTERVAL_MS) : NEVER;
-    next = { ...next, solicitationsLeft, solicitAt, solicitedAt: now };
+    const attemptsLeft = next.attemptsLeft - 1;
+    const solicitAt = attemptsLeft > 0 ? after(now, SOLICIT_INTERVAL_MS) : NEVER;
+    next = { ...next, attemptsLeft, solicitAt, solicitedAt: now };
     effects.push('solicit');
   }
   if (now >= next.advertiseAt) {

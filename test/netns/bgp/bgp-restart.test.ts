@@ -102,7 +102,7 @@ describe('routers of a host whose lbd', { skip: SKIP || NO_ROUTING, concurrency:
     return lbd;
   }
 
-  /** Resolves when both routers send both addresses to the host, or have no route if `isThere` is false. */
+  /** Resolves when both routers send both addresses to the host, or have no route if `hasDirectory` is false. */
   async function learn(host: LabHost, lbd: ServiceManager, isThere = true): Promise<void> {
     const waits = [first, second].flatMap(({ routes }) =>
       addressesOf(host).map((ip) => routes.until(ip, isThere ? [host] : [])),

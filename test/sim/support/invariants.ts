@@ -2,7 +2,7 @@ import type { Report as ElectionReport } from '../../../src/election/effects.ts'
 import { detectionMs } from '../../../src/election/failure-detector/watch-timing.ts';
 import type { ElectionSettings } from '../../../src/election/settings.ts';
 import type { Acquisition, MemberName, PreviousOwner } from '../../../src/election/types.ts';
-import type { AddressOperation, Report as LocalReport } from '../../../src/iface/layer2/layer2-types.ts';
+import type { Report as LocalReport, VipRequest } from '../../../src/iface/layer2/layer2-types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
 import { after } from '../../../src/lib/time.ts';
 import type { Client } from './client.ts';
@@ -85,9 +85,9 @@ export class Invariants {
   /** By client, the addresses that two hosts answer for, and until when that was allowed. */
   readonly #doubles = new Map<Client, Map<Ip, number>>();
   /** When lbd sent the request to the kernel. */
-  readonly #programmedAt = new WeakMap<AddressOperation, number>();
+  readonly #programmedAt = new WeakMap<VipRequest, number>();
   /** Requests for addresses whose owner offered them in a hand-over. */
-  readonly #handedOver = new WeakSet<AddressOperation>();
+  readonly #handedOver = new WeakSet<VipRequest>();
   #lossUntil = Number.NEGATIVE_INFINITY;
 
   constructor(world: World) {
@@ -242,7 +242,7 @@ export class Invariants {
   }
 
   /** lbd sends requests to its kernel. */
-  programming(host: SimHost, requests: readonly AddressOperation[]): void {
+  programming(host: SimHost, requests: readonly VipRequest[]): void {
     const { process } = host;
     if (process === undefined) return;
     for (const request of requests) {
@@ -272,7 +272,7 @@ export class Invariants {
   }
 
   /** The kernel carries a request out. */
-  programmed(host: SimHost, request: AddressOperation, isKnown: boolean): void {
+  programmed(host: SimHost, request: VipRequest, isKnown: boolean): void {
     const { op, ip } = request;
     const ears = this.#ears[host.index];
     if (op === 'remove') this.#superseded.get(host)?.delete(ip);

@@ -1,4 +1,4 @@
-import type { AddressOperation, OperationResult } from '../../../src/iface/layer2/layer2-types.ts';
+import type { VipOutcome, VipRequest } from '../../../src/iface/layer2/layer2-types.ts';
 import { IFA_F_SECONDARY } from '../../../src/iface/netlink/netlink-constants.ts';
 import { type IfIndex, type KernelAddress, LBD_PROTOCOL } from '../../../src/iface/types.ts';
 import type { Ip } from '../../../src/lib/ip.ts';
@@ -26,7 +26,7 @@ export type KernelOptions = {
   readonly isUp: () => boolean;
   readonly onChange: (ip: Ip) => void;
   /** Called when the kernel carries a request out; `isKnown` says whether it has the address. */
-  readonly onProgram: (request: AddressOperation, isKnown: boolean) => void;
+  readonly onProgram: (request: VipRequest, isKnown: boolean) => void;
   /** Called with each change, like rtnetlink's notifications. */
   readonly notify: (present: readonly KernelAddress[], gone: readonly KernelAddress[]) => void;
 };
@@ -64,14 +64,14 @@ export class SimKernel {
 
   /** Carries out a batch, one request after the other. `done` gets all answers after the last request. */
   program(
-    requests: readonly AddressOperation[],
+    requests: readonly VipRequest[],
     deadline: Instant | undefined,
-    done: (outcomes: readonly OperationResult[]) => void,
+    done: (outcomes: readonly VipOutcome[]) => void,
   ): void {
     const { clock } = this.#options;
     const present: KernelAddress[] = [];
     const gone: KernelAddress[] = [];
-    const outcomes: OperationResult[] = [];
+    const outcomes: VipOutcome[] = [];
     let isLate = false;
     const next = (): void => {
       const request = requests[outcomes.length];
@@ -130,7 +130,7 @@ export class SimKernel {
     for (const ip of ips) this.#options.onChange(ip);
   }
 
-  #apply(request: AddressOperation, present: KernelAddress[], gone: KernelAddress[]): OperationResult {
+  #apply(request: VipRequest, present: KernelAddress[], gone: KernelAddress[]): VipOutcome {
     const { op, ip, ifIndex, lifetimeMs } = request;
     const known = this.#entries.get(ip);
     this.#options.onProgram(request, known !== undefined);

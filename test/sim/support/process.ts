@@ -20,9 +20,9 @@ import type { HostView, Nic } from '../../../src/iface/host/nic-selection.ts';
 import { availabilityOf } from '../../../src/iface/layer2/layer2-status.ts';
 import type {
   AddressAvailability,
-  AddressOperation,
   Frame,
   Report as LocalReport,
+  VipRequest,
 } from '../../../src/iface/layer2/layer2-types.ts';
 import type { Target } from '../../../src/iface/probing/reachability.ts';
 import type { IfIndex, KernelAddress } from '../../../src/iface/types.ts';
@@ -333,7 +333,7 @@ export class SimProcess {
     }
   }
 
-  #program(requests: readonly AddressOperation[], deadline: Instant | undefined): void {
+  #program(requests: readonly VipRequest[], deadline: Instant | undefined): void {
     const host = this.#host;
     const sentAt = host.clock();
     host.world.invariants.programming(host, requests);

@@ -1,5 +1,5 @@
 import { StatusWrites, type WriteOutcome } from '../../../src/daemon/controllers/allocation/status-writes.ts';
-import { computePlan, type Plan } from '../../../src/daemon/plan/allocation-plan.ts';
+import { type AllocationPlan, planAllocation } from '../../../src/daemon/plan/allocation-plan.ts';
 import { allocate } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
 import type { Allocation } from '../../../src/ipam/types.ts';
@@ -34,7 +34,7 @@ export class AllocatorBench {
   pools = [pool('p', ['192.0.2.10-192.0.2.12'])];
   mayAllocate = true;
   allocations: readonly Allocation[] = [];
-  latest: Plan = { desired: [], writes: [], refusals: [] };
+  latest: AllocationPlan = { desired: [], writes: [], refusals: [] };
   changes = 0;
   now = instant(0);
   /** The addresses of new Services that lbd asks for once more. */
@@ -47,7 +47,7 @@ export class AllocatorBench {
     this.allocator = new StatusWrites({
       logger,
       now: () => this.now,
-      onGiven: (ips) => void this.given.push(...ips),
+      onAllocated: (ips) => void this.given.push(...ips),
       event: (note) => void this.events.push(note),
       onChange: () => {
         this.changes += 1;
@@ -81,7 +81,7 @@ export class AllocatorBench {
       loadBalancerClass: undefined,
       availabilityOf: (ip) => (this.taken.has(ip) ? { kind: 'blocked', reason: ANSWERS } : usable()),
       lateConflictOf: (service, ip) =>
-        this.allocator.isNew(service, ip) && this.taken.has(ip) ? ANSWERS : undefined,
+        this.allocator.isNewVip(service, ip) && this.taken.has(ip) ? ANSWERS : undefined,
       former,
       hostOf: (ip) => (this.ofHosts.includes(ip) ? 'a host has it' : undefined),
       isForeign: ({ ingressManager }) => ingressManager !== undefined,
@@ -90,16 +90,16 @@ export class AllocatorBench {
     this.allocations = allocations;
     const isReserved = (service: Service) => this.allocator.isReserved(service);
     this.latest = runAllSteps(
-      computePlan({
+      planAllocation({
         services: this.store,
         allocations,
         isReserved,
-        isOwn: (service, ip) => former.isOwn(service, ip),
+        belongsTo: (service, ip) => former.isOwn(service, ip),
         mayAllocate: this.mayAllocate,
       }),
     );
     former.learn(allocations, this.store);
-    this.allocator.carryOut(this.latest.writes, this.store, this.mayAllocate);
+    this.allocator.startWrites(this.latest.writes, this.store, this.mayAllocate);
     return this;
   }
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { after, before, describe, test } from 'node:test';
 import { StatusWrites } from '../../../src/daemon/controllers/allocation/status-writes.ts';
-import { computePlan } from '../../../src/daemon/plan/allocation-plan.ts';
+import { planAllocation } from '../../../src/daemon/plan/allocation-plan.ts';
 import { conditionsOfWrite } from '../../../src/daemon/status/conditions.ts';
 import { allocate } from '../../../src/ipam/allocate.ts';
 import { FormerAddresses } from '../../../src/ipam/former-addresses.ts';
@@ -31,7 +31,7 @@ class AllocatingHost {
     this.#allocator = new StatusWrites({
       logger: SILENT_LOGGER,
       now: () => instant(0),
-      onGiven: () => {},
+      onAllocated: () => {},
       event: () => {},
       onChange: () => this.#plan(),
       writeStatus: async (write) => {
@@ -75,10 +75,12 @@ class AllocatingHost {
       probeAheadCount: 0,
     });
     const isReserved = (service: Service) => this.#allocator.isReserved(service);
-    const isOwn = () => true;
-    const { writes } = runAllSteps(computePlan({ services, allocations, isReserved, isOwn, mayAllocate }));
+    const belongsTo = () => true;
+    const { writes } = runAllSteps(
+      planAllocation({ services, allocations, isReserved, belongsTo, mayAllocate }),
+    );
     this.#former.learn(allocations, services);
-    this.#allocator.carryOut(writes, services, mayAllocate);
+    this.#allocator.startWrites(writes, services, mayAllocate);
   }
 }
 

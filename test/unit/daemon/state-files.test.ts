@@ -21,8 +21,8 @@ import { join } from 'node:path';
 import { describe, type TestContext, test } from 'node:test';
 import { DrainFile } from '../../../src/daemon/controllers/gossip/drain-file.ts';
 import {
-  loadSysctlsBefore,
-  saveSysctlsBefore,
+  loadOriginalSysctls,
+  saveOriginalSysctls,
 } from '../../../src/daemon/controllers/network/sysctl-record.ts';
 import { TestRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
 import { EndpointRecord } from '../../../src/daemon/features/spread/io/endpoint-record.ts';
@@ -67,8 +67,8 @@ const poolHistory = (directory: string, pools: readonly PoolConfig[]) =>
 const FILES: readonly Kept[] = [
   {
     name: 'sysctls.json',
-    write: (directory) => saveSysctlsBefore(directory, new Map([['a', '1']]), logger),
-    read: (directory) => loadSysctlsBefore(directory),
+    write: (directory) => saveOriginalSysctls(directory, new Map([['a', '1']]), logger),
+    read: (directory) => loadOriginalSysctls(directory),
   },
   {
     name: 'addresses.json',

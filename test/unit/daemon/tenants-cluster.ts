@@ -7,9 +7,9 @@ import { Spreading, type SpreadingOptions } from '../../../src/daemon/features/s
 import type { SpreadPlan } from '../../../src/daemon/features/spread/spread-plan.ts';
 import { isSpreadAddress, spreadTerms } from '../../../src/daemon/features/spread/spread-ports.ts';
 import { spreadTags } from '../../../src/daemon/features/spread/tags.ts';
-import { computePlan } from '../../../src/daemon/plan/allocation-plan.ts';
-import { RoutedAddresses } from '../../../src/daemon/plan/bgp-routes.ts';
-import { wantedAddresses } from '../../../src/daemon/plan/eligible-nodes.ts';
+import { planAllocation } from '../../../src/daemon/plan/allocation-plan.ts';
+import { RouteInputCache } from '../../../src/daemon/plan/bgp-routes.ts';
+import { eligibleNodesOf } from '../../../src/daemon/plan/eligible-nodes.ts';
 import { planVips, type VipPlan } from '../../../src/daemon/plan/vip-plan.ts';
 import { EndpointCounts } from '../../../src/daemon/state/endpoint-counts.ts';
 import type { Election } from '../../../src/election/election.ts';
@@ -112,11 +112,17 @@ export async function decisionsFor(namespace: string, { services: list, slices }
 function planOf(services: Services, slices: readonly EndpointSlice[]): VipPlan {
   const { allocations } = run(POOLS, services.values());
   const { desired } = runAllSteps(
-    computePlan({ services, allocations, isReserved: () => false, isOwn: () => false, mayAllocate: false }),
+    planAllocation({
+      services,
+      allocations,
+      isReserved: () => false,
+      belongsTo: () => false,
+      mayAllocate: false,
+    }),
   );
   const known = { desired, services, endpointsSynced: true };
   const wanted = runAllSteps(
-    wantedAddresses({
+    eligibleNodesOf({
       ...known,
       endpointSlices: new Map(slices.map((slice) => [`${slice.namespace}/${slice.name}`, slice])),
       nodes: new Map(),
@@ -124,7 +130,7 @@ function planOf(services: Services, slices: readonly EndpointSlice[]): VipPlan {
       fresh: true,
       excludeLabelled: false,
       excludeNetworkUnavailable: false,
-      yieldingNodes: new Map(),
+      unhealthyNodes: new Map(),
       nodesWithHost: () => new Set(NODES),
     }),
   );
@@ -142,7 +148,7 @@ function planOf(services: Services, slices: readonly EndpointSlice[]): VipPlan {
       host: SELF,
       node: metaOf(0).node,
       others: [],
-      gossips: true,
+      hasGossip: true,
       isComplete: true,
       isAllocator: false,
       isBooting: false,
@@ -158,8 +164,8 @@ function eligible({ nodes }: { readonly nodes: ReadonlySet<string> | undefined }
   return new Set(NAMES.filter((_, index) => nodes?.has(NODES[index] ?? '') !== false));
 }
 
-function claimsOf({ elected }: VipPlan): readonly Claim[] {
-  return [...elected.addresses.values()].map(
+function claimsOf({ electionInput }: VipPlan): readonly Claim[] {
+  return [...electionInput.addresses.values()].map(
     (place) => ({ ip: place.ip, owner: [...eligible(place)][0] }) as Claim,
   );
 }
@@ -168,7 +174,7 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
   const claims = new Map(claimsOf(plan).map((claim) => [claim.ip, claim]));
   const state = {
     settling: { isSettled: true },
-    items: new Map(plan.elected.addresses.values().map((place) => [place.ip, { place }])),
+    items: new Map(plan.electionInput.addresses.values().map((place) => [place.ip, { place }])),
     eligibility: { spreadHosts: eligible },
   };
   const election = {
@@ -189,9 +195,9 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
     endpoints: { lastKnown: undefined, update: () => {}, close: done },
     testRecord: { owners: [], save: () => {}, close: done },
     proxy: () => undefined,
-    seed: () => 0,
-    announce: () => {},
-    states: () => new Map(),
+    clusterSeed: () => 0,
+    gossipMeta: () => {},
+    checkStates: () => new Map(),
     tryConnection: done,
     peers: { watchHosts: () => {}, isReachable: () => true, mayForward: () => true },
     nodes: {
@@ -218,7 +224,7 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
     },
     now: () => NOW,
   } as Partial<SpreadingOptions> as SpreadingOptions);
-  spreading.plan(plan);
+  spreading.apply(plan);
   spreading.start();
   return updated.promise.finally(() => spreading.close());
 }
@@ -240,9 +246,9 @@ function routesOf({ addresses }: VipPlan, services: Services, slices: readonly E
     endpointsOf: new EndpointCounts(metaOf(0).node).count(slices),
     isHeld: () => true,
     poolOf: () => 'routed',
-    advertisesLocal: false,
+    advertisesLayer2: false,
     isLeaving: false,
   };
-  const routed = new RoutedAddresses();
+  const routed = new RouteInputCache();
   return [...advertisableRoutes(routed.of(runAllSteps(routed.read(facts)), facts)).values()];
 }

@@ -21,7 +21,7 @@ test('docs/pools.md shows what lbctl reassign prints', async (context) => {
   const known = new Map(services.map((each) => [each.key, each]));
   const old = { kind: 'pool', name: 'old' } as const;
   const { ledger } = run(pools, services);
-  const targets = targetsOf({ services: [], old, keepsOld: false, isEnd: false }, known, ledger);
+  const targets = targetsOf({ services: [], old, keepsOld: false, isFinish: false }, known, ledger);
   const planned = plannedChanges(targets, run(pools, services, { renumberings: renumberingsOf(targets) }));
   const document: ReassignDocument = { version: 1, host: 'h1', isDryRun: true, services: planned };
   const socket = await listen(context, (_request, response) => {

@@ -10,7 +10,7 @@ import { Failover } from '../../../src/failover/failover.ts';
 import type { OwnMeta } from '../../../src/failover/own-meta.ts';
 import type { Effect, Event, StepContext } from '../../../src/failover/types.ts';
 import { buildHostView } from '../../../src/iface/host/nic-selection.ts';
-import type { AddressOperation, Event as LocalEvent } from '../../../src/iface/layer2/layer2-types.ts';
+import type { Event as LocalEvent, VipRequest } from '../../../src/iface/layer2/layer2-types.ts';
 import { PROBE_COUNT } from '../../../src/iface/probing/probing.ts';
 import type { Ip, Prefix } from '../../../src/lib/ip.ts';
 import type { Mac } from '../../../src/lib/mac.ts';
@@ -36,7 +36,7 @@ class Host {
   readonly asked: string[] = [];
   readonly reports: Extract<Effect, { kind: 'report-address' }>[] = [];
   isKernelBusy = false;
-  #unanswered: readonly AddressOperation[] | undefined;
+  #unanswered: readonly VipRequest[] | undefined;
 
   constructor() {
     const links = [link(ETH0, 'eth0')];
@@ -120,7 +120,7 @@ class Host {
     return this.failover.local.state(ip);
   }
 
-  #program(requests: readonly AddressOperation[]): void {
+  #program(requests: readonly VipRequest[]): void {
     assert.equal(this.#unanswered, undefined, 'a second batch before the answer to the first');
     for (const { op, ip } of requests) this.asked.push(`${op} ${ip}`);
     this.#unanswered = requests;

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
 import { hasLbdTag } from '../../../src/iface/host/nic-selection.ts';
 import { addressStatuses } from '../../../src/iface/layer2/layer2-status.ts';
-import type { AddressOperation } from '../../../src/iface/layer2/layer2-types.ts';
+import type { VipRequest } from '../../../src/iface/layer2/layer2-types.ts';
 import { routedLinkMac } from '../../../src/iface/routed/routed-link.ts';
 import type {
   DesiredRoutedVip,
@@ -50,7 +50,7 @@ function refuse(host: FakeHost, errno: string): void {
   host.refusals.set(VIP as Ip, { errno, message: `add ${VIP}/32 on eth0: ${errno}` });
 }
 
-function asked(host: FakeHost, op: AddressOperation['op']): number {
+function asked(host: FakeHost, op: VipRequest['op']): number {
   return host.programs.flatMap(({ requests }) => requests).filter((each) => each.ip === VIP && each.op === op)
     .length;
 }

@@ -21,7 +21,7 @@ function decide(web: Service, options: Partial<AllocationInput> = {}, pools = PO
   return run(pools, [web], {
     compat: ['kube-vip'],
     hostOf: (address) => ([N1, N2, N1_V6].includes(address) ? `${address} is of a node` : undefined),
-    isForeign: (each, address) => provenance.isOthers(each, address),
+    isForeign: (each, address) => provenance.isForeign(each, address),
     ...options,
   });
 }

@@ -312,7 +312,11 @@ class Cluster {
         return target;
       case 'reassign': {
         if (target === undefined || this.#last === undefined) return undefined;
-        const how = { old: undefined, keepsOld: action.how === 'keep-old', isEnd: action.how === 'finish' };
+        const how = {
+          old: undefined,
+          keepsOld: action.how === 'keep-old',
+          isFinish: action.how === 'finish',
+        };
         const known = new Map(this.#services.map((each) => [each.key, each]));
         const targets = targetsOf({ services: [target], ...how }, known, this.#last.ledger);
         this.#renumberings = renumberingsOf(targets);

@@ -23,11 +23,11 @@ type Options = Partial<Omit<ReassignRequest, 'services'>> & {
 
 /** Runs `lbctl reassign` until nothing changes any more. Returns what lbctl shows, and the Services after it. */
 function reassign(services: readonly Service[], options: Options = {}) {
-  const { names = [], pools = POOLS, input = {}, old, keepsOld = false, isEnd = false } = options;
+  const { names = [], pools = POOLS, input = {}, old, keepsOld = false, isFinish = false } = options;
   const known = new Map(services.map((each) => [each.key, each]));
   const chosen = services.filter(({ name }) => names.includes(name));
   const { ledger } = run(pools, services, input);
-  const targets = targetsOf({ services: chosen, old, keepsOld, isEnd }, known, ledger);
+  const targets = targetsOf({ services: chosen, old, keepsOld, isFinish }, known, ledger);
   const renumberings = renumberingsOf(targets);
   const planned = plannedChanges(targets, run(pools, services, { ...input, renumberings }));
   let now = services;
@@ -105,10 +105,10 @@ describe('lbctl reassign', () => {
       again.planned[0]?.reason,
       'it still has 192.0.2.3 from an earlier reassignment: use --finish first',
     );
-    const end = reassign(both.services, { old, isEnd: true });
+    const end = reassign(both.services, { old, isFinish: true });
     assert.deepEqual(end.statuses, { a: '198.51.100.1', b: '198.51.100.0' });
-    assert.deepEqual(reassign(end.services, { old, isEnd: true }).planned, []);
-    const [nothing] = reassign(end.services, { names: ['b'], isEnd: true }).planned;
+    assert.deepEqual(reassign(end.services, { old, isFinish: true }).planned, []);
+    const [nothing] = reassign(end.services, { names: ['b'], isFinish: true }).planned;
     assert.equal(nothing?.reason, 'it has no unfinished reassignment');
   });
 
@@ -117,7 +117,7 @@ describe('lbctl reassign', () => {
     const services = [service('a', HAS('192.0.2.0', '198.51.100.0'))];
     const both = reassign(services, { names: ['a'], pools, keepsOld: true });
     assert.deepEqual(both.statuses, { a: '192.0.2.1 198.51.100.1 192.0.2.0 198.51.100.0' });
-    const end = reassign(both.services, { names: ['a'], pools, isEnd: true });
+    const end = reassign(both.services, { names: ['a'], pools, isFinish: true });
     assert.deepEqual(end.statuses, { a: '192.0.2.1 198.51.100.1' });
   });
 
@@ -150,7 +150,7 @@ describe('lbctl reassign', () => {
     const services = [service('a', HAS('192.0.2.3'))];
     const known = new Map(services.map((each) => [each.key, each]));
     const { ledger } = run(POOLS, services);
-    const request = { services, old: undefined, keepsOld: false, isEnd: false };
+    const request = { services, old: undefined, keepsOld: false, isFinish: false };
     const renumberings = renumberingsOf(targetsOf(request, known, ledger));
     const [asking] = run(POOLS, services, {
       renumberings,
@@ -172,7 +172,7 @@ describe('lbctl reassign', () => {
     ];
     assert.deepEqual(
       targetsOf(
-        { services: [], old: { kind: 'pool', name: 'old' }, keepsOld: false, isEnd: false },
+        { services: [], old: { kind: 'pool', name: 'old' }, keepsOld: false, isFinish: false },
         new Map(services.map((each) => [each.key, each])),
         run(POOLS, services).ledger,
       ),

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import type { PoolConfig } from '../../../src/config/types.ts';
-import { computePlan } from '../../../src/daemon/plan/allocation-plan.ts';
+import { planAllocation } from '../../../src/daemon/plan/allocation-plan.ts';
 import { ClusterAddresses } from '../../../src/daemon/state/protected-addresses/cluster-addresses.ts';
 import { ProtectedAddresses } from '../../../src/daemon/state/protected-addresses/protected-addresses.ts';
 import { conditionsOfWrite, type OriginOf, wantedConditions } from '../../../src/daemon/status/conditions.ts';
@@ -111,7 +111,13 @@ export class TenantCluster {
     this.allocations = allocations;
     former.learn(allocations, services, now);
     const { writes } = runAllSteps(
-      computePlan({ services, allocations, isReserved: () => false, isOwn: () => false, mayAllocate: true }),
+      planAllocation({
+        services,
+        allocations,
+        isReserved: () => false,
+        belongsTo: () => false,
+        mayAllocate: true,
+      }),
     );
     let hasChanged = false;
     for (const each of services.values().filter(isWritable)) {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { computePlan } from '../../../src/daemon/plan/allocation-plan.ts';
+import { planAllocation } from '../../../src/daemon/plan/allocation-plan.ts';
 import { NO_CLUSTER } from '../../../src/kube/cluster-identity.ts';
 import type { Service } from '../../../src/kube/types.ts';
 import { parseCache } from '../../../src/kube/watch/service-cache.ts';
@@ -63,11 +63,11 @@ for (const [release, commit] of RELEASES)
         fc.property(pools, (config) => {
           const { allocations } = run(config, read.values());
           const plan = runAllSteps(
-            computePlan({
+            planAllocation({
               services: read,
               allocations,
               isReserved: () => false,
-              isOwn: () => false,
+              belongsTo: () => false,
               mayAllocate: false,
             }),
           );

@@ -5,7 +5,7 @@ import { describe, type TestContext, test } from 'node:test';
 import { formatRestartState, parseRestartState } from '../../../src/bgp/restart-state.ts';
 import { DrainFile } from '../../../src/daemon/controllers/gossip/drain-file.ts';
 import { isCiliumRecorded } from '../../../src/daemon/controllers/network/cilium-record.ts';
-import { loadSysctlsBefore } from '../../../src/daemon/controllers/network/sysctl-record.ts';
+import { loadOriginalSysctls } from '../../../src/daemon/controllers/network/sysctl-record.ts';
 import { TestRecord } from '../../../src/daemon/features/spread/io/connectivity-test-record.ts';
 import { EndpointRecord } from '../../../src/daemon/features/spread/io/endpoint-record.ts';
 import { backOffAfterCrashes } from '../../../src/daemon/run/lifecycle/crash-loop.ts';
@@ -106,7 +106,7 @@ const READERS: Readonly<Record<string, (opened: Opened) => unknown>> = {
       subnets: read.subnets.map(({ subnet, goneAt }) => [formatPrefix(subnet), goneAt ?? null]),
     };
   },
-  'sysctls.json': ({ directory }) => Object.fromEntries(loadSysctlsBefore(directory)),
+  'sysctls.json': ({ directory }) => Object.fromEntries(loadOriginalSysctls(directory)),
   'trials.json': ({ directory }) => ({ owners: new TestRecord(directory, logger).owners }),
   'run/bgp.json': ({ directory }) =>
     JSON.parse(formatRestartState(parseRestartState(readFileSync(join(directory, 'run/bgp.json'), 'utf8')))),

@@ -15,16 +15,16 @@ import { after, type Instant } from '../../../lib/time.ts';
  */
 
 /** Long enough to write the status and for kube-proxy to react. If not, the bypass starts again. */
-export const KEEP_MS = 60_000;
+export const BYPASS_MS = 60_000;
 /** The delay before retrying a bypass that did not help. */
 export const RETRY_MS = 5_000;
 
-export type ApiPathOptions = {
+export type ApiServerBypassOptions = {
   /** Whether a pool has `addresses = ["host"]`, so that Services may get the host's own IP. */
   readonly hasHostPool: () => boolean;
   readonly contact: () => Pick<ApiContact, 'server' | 'proxyUrl'>;
   /** Whether the last request to the API server got no response. */
-  readonly isAway: () => boolean;
+  readonly isUnreachable: () => boolean;
   readonly listensOn: (port: number) => boolean;
   readonly accepts: (host: string, port: number) => Promise<boolean>;
   readonly socket: Pick<TableSocket, 'change' | 'remove' | 'close'>;
@@ -34,8 +34,8 @@ export type ApiPathOptions = {
 
 type Server = { readonly host: string; readonly port: number };
 
-export class ApiPath {
-  readonly #options: ApiPathOptions;
+export class ApiServerBypass {
+  readonly #options: ApiServerBypassOptions;
   /** The active bypass; undefined while connections are tracked normally. */
   #bypass: { readonly port: number; readonly until: Instant } | undefined;
   #retryAt: Instant | undefined;
@@ -43,7 +43,7 @@ export class ApiPath {
   #failure: string | undefined;
   #running: Promise<void> | undefined;
 
-  constructor(options: ApiPathOptions) {
+  constructor(options: ApiServerBypassOptions) {
     this.#options = options;
   }
 
@@ -66,29 +66,29 @@ export class ApiPath {
     const server = this.#blockedServer();
     if (server === undefined) {
       this.#failure = undefined;
-      if (this.#bypass !== undefined && now() >= this.#bypass.until) await this.#end();
+      if (this.#bypass !== undefined && now() >= this.#bypass.until) await this.#removeBypass();
       return;
     }
     if (this.#retryAt !== undefined && now() < this.#retryAt) return;
     const { host, port } = server;
     const isNew = this.#bypass?.port !== port;
-    const refusal = isNew ? await socket.change(replaceApiPathTable(port)) : undefined;
-    const error = refusal ?? ((await accepts(host, port)) ? undefined : 'untracked connections fail, too');
+    const tableError = isNew ? await socket.change(replaceApiPathTable(port)) : undefined;
+    const error = tableError ?? ((await accepts(host, port)) ? undefined : 'untracked connections fail, too');
     if (error === undefined) {
       if (isNew) logger.info({ port }, 'api-path.bypassing');
-      this.#bypass = { port, until: after(now(), KEEP_MS) };
+      this.#bypass = { port, until: after(now(), BYPASS_MS) };
       return;
     }
     if (error !== this.#failure) logger.warn({ port, error }, 'api-path.blocked');
     this.#failure = error;
     this.#retryAt = after(now(), RETRY_MS);
-    await this.#end();
+    await this.#removeBypass();
   }
 
   /** Returns the API server's host and port if a Service might be capturing that port. */
   #blockedServer(): Server | undefined {
-    const { hasHostPool, isAway, contact, listensOn } = this.#options;
-    if (!hasHostPool() || !isAway()) return undefined;
+    const { hasHostPool, isUnreachable, contact, listensOn } = this.#options;
+    if (!hasHostPool() || !isUnreachable()) return undefined;
     const { server, proxyUrl } = contact();
     const url = proxyUrl === undefined ? URL.parse(server) : null;
     // No Service can capture a loopback address.
@@ -97,7 +97,7 @@ export class ApiPath {
     return listensOn(port) ? { host: url.hostname.replace(/^\[|\]$/g, ''), port } : undefined;
   }
 
-  async #end(): Promise<void> {
+  async #removeBypass(): Promise<void> {
     this.#bypass = undefined;
     await this.#options.socket.remove(removeApiPathTable());
   }

@@ -12,7 +12,7 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import type { VipPlan } from '../../plan/vip-plan.ts';
 import type { Controller } from '../part.ts';
-import { RegisterLoop } from './external-ipam-sync.ts';
+import { IpamSync } from './external-ipam-sync.ts';
 
 /** What the allocation needs to know about DHCP leases. */
 export type Leases = {
@@ -24,12 +24,12 @@ export type Leases = {
   codedProblems(): readonly unknown[];
 };
 
-export type RegisterServiceOptions = {
+export type ExternalIpamOptions = {
   readonly config: Config;
   readonly cluster: Pick<KubeCluster, 'services' | 'hasUnconfirmedDeletions' | 'allocatorUid'>;
   readonly allocations: () => readonly Allocation[];
   /** The availability of an IP as far as this host can tell without an external IPAM. */
-  readonly verdict: (ip: Ip) => AddressAvailability;
+  readonly availabilityOf: (ip: Ip) => AddressAvailability;
   /** The DHCP client, which acts as the IPAM for pools with `ipam = "dhcp"`. */
   readonly leases?: Leases;
   readonly onChange: () => void;
@@ -38,23 +38,26 @@ export type RegisterServiceOptions = {
   readonly retryFirstMs?: number;
 };
 
-const REFUSALS_LISTED = 5;
+const MAX_LISTED_REJECTIONS = 5;
 
 /** Connects pools to their external IPAMs, such as NetBox. Only the allocator reads and writes them. */
 export class ExternalIpamController implements Controller, ExternalIpamLookup {
   readonly problemCode = 'register';
-  readonly #options: RegisterServiceOptions;
+  readonly #options: ExternalIpamOptions;
   #config: Pick<Config, 'pools' | 'registers'>;
-  #loops: ReadonlyMap<string, RegisterLoop> = new Map();
+  #loops: ReadonlyMap<string, IpamSync> = new Map();
   /** The UID of the allocator's Lease for which the sync loops were created. */
   #leaseUid: string | undefined;
   /** The cached result of `pools()`. */
   #pools: readonly PoolConfig[] = [];
   #populated: ReadonlyMap<string, readonly IpRange[]> = new Map();
   /** The cached result of `takenAddresses()`, with its inputs. */
-  #taken: { readonly of: readonly unknown[]; readonly all: PoolUsage['blocked'] } = { of: [], all: [] };
+  #takenCache: { readonly inputs: readonly unknown[]; readonly all: PoolUsage['blocked'] } = {
+    inputs: [],
+    all: [],
+  };
 
-  constructor(options: RegisterServiceOptions) {
+  constructor(options: ExternalIpamOptions) {
     this.#options = options;
     this.#config = options.config;
   }
@@ -66,9 +69,9 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     if (loops.every(([name, { populated }]) => this.#populated.get(name) === populated)) return this.#pools;
     this.#populated = new Map(loops.map(([name, { populated }]) => [name, populated]));
     this.#pools = this.#config.pools.map((pool) => {
-      const taken = this.#populated.get(pool.rules?.register ?? '') ?? [];
-      if (taken.length === 0) return pool;
-      const exclude = [...(pool.rules?.exclude ?? []), ...taken].sort((left, right) =>
+      const takenAddresses = this.#populated.get(pool.rules?.register ?? '') ?? [];
+      if (takenAddresses.length === 0) return pool;
+      const exclude = [...(pool.rules?.exclude ?? []), ...takenAddresses].sort((left, right) =>
         compareIps(left.first, right.first),
       );
       return { ...pool, rules: { ...pool.rules, exclude } };
@@ -77,20 +80,20 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   }
 
   /** The availability of an IP. In a pool with an external IPAM, it is `unknown` until the IPAM has recorded it. */
-  verdict(ip: Ip): AddressAvailability {
-    const known = this.#options.verdict(ip);
-    if (known.kind !== 'usable' || this.#config.registers === undefined) return known;
-    const register = this.#registerOf(ip);
-    if (register === undefined || this.#loops.get(register)?.view?.isRecorded(ip)) return known;
+  availabilityOf(ip: Ip): AddressAvailability {
+    const availability = this.#options.availabilityOf(ip);
+    if (availability.kind !== 'usable' || this.#config.registers === undefined) return availability;
+    const ipamName = this.#ipamNameOf(ip);
+    if (ipamName === undefined || this.#loops.get(ipamName)?.view?.isRecorded(ip)) return availability;
     return { kind: 'unknown' };
   }
 
   refusalFor(ip: Ip, service: ServiceKey | undefined): string | undefined {
-    return this.#loops.get(this.#registerOf(ip) ?? '')?.view?.refusalFor(ip, service);
+    return this.#loops.get(this.#ipamNameOf(ip) ?? '')?.view?.refusalFor(ip, service);
   }
 
   isTaken(ip: Ip): boolean {
-    return this.#loops.get(this.#registerOf(ip) ?? '')?.view?.isTaken(ip) === true;
+    return this.#loops.get(this.#ipamNameOf(ip) ?? '')?.view?.isTaken(ip) === true;
   }
 
   recordedFor(service: ServiceKey): readonly Ip[] {
@@ -104,20 +107,23 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   }
 
   /** The IPs that each pool's external IPAM has assigned to others. Cached until the next read, as there may be thousands. */
-  taken(): PoolUsage['blocked'] {
-    const of = [this.#config.pools, ...[...this.#loops.values()].map(({ view }) => view)];
-    if (of.length !== this.#taken.of.length || of.some((each, index) => each !== this.#taken.of[index])) {
+  takenAddresses(): PoolUsage['blocked'] {
+    const inputs = [this.#config.pools, ...[...this.#loops.values()].map(({ view }) => view)];
+    if (
+      inputs.length !== this.#takenCache.inputs.length ||
+      inputs.some((each, index) => each !== this.#takenCache.inputs[index])
+    ) {
       const all = [...this.#loops].flatMap(([name, { view }]) =>
-        (view?.foreignAddresses ?? []).filter(({ ip }) => this.#registerOf(ip) === name),
+        (view?.foreignAddresses ?? []).filter(({ ip }) => this.#ipamNameOf(ip) === name),
       );
-      this.#taken = { of, all };
+      this.#takenCache = { inputs, all };
     }
-    return this.#taken.all;
+    return this.#takenCache.all;
   }
 
   /** How long ago this host read the external IPAM; undefined if it never did. */
-  readAgoMs(register: string): number | undefined {
-    const readAt = this.#loops.get(register)?.readAt;
+  readAgoMs(ipamName: string): number | undefined {
+    const readAt = this.#loops.get(ipamName)?.readAt;
     return readAt === undefined ? undefined : Math.round(bootTimeMs() - readAt);
   }
 
@@ -125,17 +131,17 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     const isSame = JSON.stringify(config.registers) === JSON.stringify(this.#config.registers);
     this.#config = config;
     this.#populated = new Map();
-    if (!isSame) this.#end();
+    if (!isSame) this.#closeLoops();
   }
 
-  plan(_plan: VipPlan): void {
-    const { registers = [] } = this.#config;
-    const leaseUid = registers.length === 0 ? undefined : this.#options.cluster.allocatorUid();
-    if (leaseUid !== this.#leaseUid) this.#end();
+  apply(_plan: VipPlan): void {
+    const { registers: ipams = [] } = this.#config;
+    const leaseUid = ipams.length === 0 ? undefined : this.#options.cluster.allocatorUid();
+    if (leaseUid !== this.#leaseUid) this.#closeLoops();
     this.#leaseUid = leaseUid;
     if (leaseUid === undefined) return;
     if (this.#loops.size === 0)
-      this.#loops = new Map(registers.map((register) => [register.name, this.#loopFor(register, leaseUid)]));
+      this.#loops = new Map(ipams.map((ipamName) => [ipamName.name, this.#loopFor(ipamName, leaseUid)]));
     const isWaiting = this.#options.allocations().some(({ kind }) => kind === 'probing');
     for (const loop of this.#loops.values()) if (isWaiting || loop.view === undefined) loop.schedule();
   }
@@ -146,14 +152,14 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
         ? []
         : [`New Services get no VIP from the pools with ipam = "${name}": ${loop.error}`]),
       ...loop
-        .refused()
-        .slice(0, REFUSALS_LISTED)
+        .rejections()
+        .slice(0, MAX_LISTED_REJECTIONS)
         .map((refusal) => `${name} ${refusal}`),
     ]);
   }
 
   /** Warning Events for Services that wait for a DHCP lease, or for an external IPAM that fails or rejects their record. */
-  waiting(): readonly EventNote[] {
+  waitingEvents(): readonly EventNote[] {
     const hasProblems = this.problems().length > 0;
     // Return early in the usual case, because scanning thousands of allocations is slow.
     if (!hasProblems && (this.#options.leases?.codedProblems().length ?? 0) === 0) return [];
@@ -177,40 +183,40 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   }
 
   close(): void {
-    this.#end();
+    this.#closeLoops();
   }
 
-  #end(): void {
+  #closeLoops(): void {
     for (const loop of this.#loops.values()) loop.close();
     this.#loops = new Map();
   }
 
   #whyWaiting({ service, unprobed, lease }: Extract<Allocation, { kind: 'probing' }>): string | undefined {
-    const unleased = lease && this.#options.leases?.pendingReasonOf(lease.sharedWith ?? service);
-    if (unleased !== undefined) return `The Service is waiting for a VIP from DHCP: ${unleased}`;
-    const [why] = unprobed.flatMap((ip) => this.#obstacle(ip, service) ?? []);
+    const leaseReason = lease && this.#options.leases?.pendingReasonOf(lease.sharedWith ?? service);
+    if (leaseReason !== undefined) return `The Service is waiting for a VIP from DHCP: ${leaseReason}`;
+    const [why] = unprobed.flatMap((ip) => this.#whyUnrecorded(ip, service) ?? []);
     return why && `The Service is waiting for the external IPAM to record its VIP: ${why}`;
   }
 
   /** Why the IP's external IPAM has not yet recorded it for the Service. */
-  #obstacle(ip: Ip, service: ServiceKey): string | undefined {
-    const register = this.#registerOf(ip);
-    const loop = this.#loops.get(register ?? '');
+  #whyUnrecorded(ip: Ip, service: ServiceKey): string | undefined {
+    const ipamName = this.#ipamNameOf(ip);
+    const loop = this.#loops.get(ipamName ?? '');
     if (loop?.error !== undefined)
-      return `requests to ${register} are failing; "lbctl status" on the allocator shows why`;
+      return `requests to ${ipamName} are failing; "lbctl status" on the allocator shows why`;
     const refusal = loop?.refusalFor(service);
-    return refusal && `${register} refuses a record for it: ${refusal}`;
+    return refusal && `${ipamName} refuses a record for it: ${refusal}`;
   }
 
-  #registerOf(ip: Ip): string | undefined {
-    const place = locate(compilePools(this.#config.pools), ip);
-    return isInPool(place) ? place.range.pool.rules?.register : undefined;
+  #ipamNameOf(ip: Ip): string | undefined {
+    const position = locate(compilePools(this.#config.pools), ip);
+    return isInPool(position) ? position.range.pool.rules?.register : undefined;
   }
 
-  #loopFor(config: ExternalIpamConfig, leaseUid: string): RegisterLoop {
-    const { cluster, allocations, verdict, onChange, logger, retryFirstMs } = this.#options;
+  #loopFor(config: ExternalIpamConfig, leaseUid: string): IpamSync {
+    const { cluster, allocations, availabilityOf, onChange, logger, retryFirstMs } = this.#options;
     const { name } = config;
-    return new RegisterLoop({
+    return new IpamSync({
       config,
       client: connectExternalIpam(config, ownerTagOf(config.owner, leaseUid)),
       pools: () => this.#config.pools.filter(({ rules }) => rules?.register === name),
@@ -221,12 +227,12 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
           allocations: allocations(),
           services: cluster.services(),
           // An IP that was chosen before the first read of the IPAM may belong to another machine.
-          isFree: (ip) => this.#loops.get(name)?.view !== undefined && verdict(ip).kind === 'usable',
+          isFree: (ip) => this.#loops.get(name)?.view !== undefined && availabilityOf(ip).kind === 'usable',
         }),
       exists: (service) => cluster.services().has(service),
       keepMs: (ip) => {
-        const place = locate(compilePools(this.#config.pools), ip);
-        return isInPool(place) ? place.range.pool.rules?.keepReleasedMs : undefined;
+        const position = locate(compilePools(this.#config.pools), ip);
+        return isInPool(position) ? position.range.pool.rules?.keepReleasedMs : undefined;
       },
       quotaOf: (ip) => {
         const { range } = locate(compilePools(this.#config.pools), ip);
@@ -234,7 +240,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
         return limit === undefined ? undefined : { name: `${range?.pool.name} ${range?.family}`, limit };
       },
       mayWrite: () => cluster.allocatorUid() === leaseUid,
-      isDoubted: () => cluster.hasUnconfirmedDeletions(),
+      isListSuspect: () => cluster.hasUnconfirmedDeletions(),
       onChange,
       logger,
       now: bootTimeMs,

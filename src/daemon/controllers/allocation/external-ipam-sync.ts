@@ -31,22 +31,22 @@ import { runInSlices } from '../../../sys/in-turns.ts';
  * The allocation trusts only what was read back, so a record counts once the IPAM lists it.
  */
 
-const EVERY_MS = 60_000;
+const SYNC_INTERVAL_MS = 60_000;
 /** Records created per cycle. Their Services get their VIPs while the next batch is created. */
-export const MADE_AT_ONCE = 250;
+export const MAX_CREATES = 250;
 /** Records updated, and records deleted, per cycle. Each takes a request or two, and new Services wait meanwhile. */
-export const CHANGED_AT_ONCE = 50;
-const RETRY_FIRST_MS = 1_000;
-const RETRY_LAST_MS = 60_000;
+export const MAX_CHANGES = 50;
+const MIN_RETRY_MS = 1_000;
+const MAX_RETRY_MS = 60_000;
 /** After the IPAM rejects a change, skip that IP or deletion for this long. */
-const REFUSED_MS = 10 * 60_000;
+const REJECTION_TTL_MS = 10 * 60_000;
 /** After the IPAM rejects a Service's record, retry at the next regular sync, because the Service is waiting. */
-const SERVICE_REFUSED_MS = EVERY_MS - 10_000;
+const SERVICE_REJECTION_MS = SYNC_INTERVAL_MS - 10_000;
 
 /** HTTP statuses that concern the token or the IPAM's load. Any other failure may be specific to one record. */
-const ABOUT_ALL: readonly unknown[] = [401, 403, 429, 503];
+const GLOBAL_ERROR_STATUSES: readonly unknown[] = [401, 403, 429, 503];
 
-export type RegisterLoopOptions = {
+export type IpamSyncOptions = {
   readonly config: ExternalIpamConfig;
   readonly client: IpamClient;
   readonly pools: () => readonly IpamPool[];
@@ -57,7 +57,7 @@ export type RegisterLoopOptions = {
   /** Whether this host is still the allocator. */
   readonly mayWrite: () => boolean;
   /** Whether the list of Services has unconfirmed deletions. No record is deleted then. */
-  readonly isDoubted: () => boolean;
+  readonly isListSuspect: () => boolean;
   /** Called when the allocation may give a different result. */
   readonly onChange: () => void;
   readonly logger: Logger;
@@ -67,20 +67,20 @@ export type RegisterLoopOptions = {
 };
 
 /** A write that the IPAM rejected. It blocks one IP, Service or record, while all others proceed. */
-type Refused = { readonly reason: string; readonly until: Instant };
+type Rejection = { readonly reason: string; readonly until: Instant };
 
-const refusedAddress = (ip: Ip) => `refuses a record of ${ip}`;
-const refusedService = (service: ServiceKey) => `refuses a record for ${service}`;
-const refusedDeletion = ({ ip, id }: IpamRecord) => `refuses to delete its record ${id} of ${ip}`;
+const addressKey = (ip: Ip) => `refuses a record of ${ip}`;
+const serviceKey = (service: ServiceKey) => `refuses a record for ${service}`;
+const deletionKey = ({ ip, id }: IpamRecord) => `refuses to delete its record ${id} of ${ip}`;
 
-export class RegisterLoop {
-  readonly #options: RegisterLoopOptions;
+export class IpamSync {
+  readonly #options: IpamSyncOptions;
   #view: IpamView | undefined;
   #populated: IpamContent['populated'] = [];
   #readAt: Instant | undefined;
   /** Rejections, keyed by a description of the write. Bounded by the writes within `REJECTION_TTL_MS`. */
-  readonly #refused = new Map<string, Refused>();
-  #leftSince: ReadonlyMap<string, Instant> = new Map();
+  readonly #rejections = new Map<string, Rejection>();
+  #unusedSince: ReadonlyMap<string, Instant> = new Map();
   /** The changes of the last cycle. If one is still needed in the next, the IPAM did not store it. */
   #written: ReadonlySet<string> = new Set();
   #failures = 0;
@@ -89,7 +89,7 @@ export class RegisterLoop {
   #isRunning = false;
   #isClosed = false;
 
-  constructor(options: RegisterLoopOptions) {
+  constructor(options: IpamSyncOptions) {
     this.#options = options;
   }
 
@@ -118,13 +118,13 @@ export class RegisterLoop {
   }
 
   /** The IPAM's recent rejections as text, such as "refuses a record of 192.0.2.1: …". */
-  refused(): readonly string[] {
-    return [...this.#refused].map(([what, { reason }]) => `${what}: ${reason}`);
+  rejections(): readonly string[] {
+    return [...this.#rejections].map(([key, { reason }]) => `${key}: ${reason}`);
   }
 
   /** Why the IPAM rejects any record for the Service, whatever the IP. */
   refusalFor(service: ServiceKey): string | undefined {
-    return this.#refused.get(refusedService(service))?.reason;
+    return this.#rejections.get(serviceKey(service))?.reason;
   }
 
   /** Syncs now if a Service is waiting for a record. Does not cut a backoff short. */
@@ -150,7 +150,7 @@ export class RegisterLoop {
     const { logger, config, onChange, mayWrite } = this.#options;
     this.#isRunning = true;
     clearTimeout(this.#timer);
-    let pauseMs = EVERY_MS;
+    let delayMs = SYNC_INTERVAL_MS;
     try {
       while (!this.#isClosed && mayWrite() && (await this.#cycle()));
       if (this.#error !== undefined) logger.info({ register: config.name }, 'register.answers');
@@ -160,10 +160,10 @@ export class RegisterLoop {
       if (!(error instanceof LbdError)) throw error;
       this.#failures++;
       this.#written = new Set();
-      pauseMs = exponentialBackoffMs(
+      delayMs = exponentialBackoffMs(
         this.#failures,
-        this.#options.retryFirstMs ?? RETRY_FIRST_MS,
-        RETRY_LAST_MS,
+        this.#options.retryFirstMs ?? MIN_RETRY_MS,
+        MAX_RETRY_MS,
       );
       if (!this.#isClosed && this.#error !== errorText(error))
         logger.warn({ register: config.name, error: errorText(error) }, 'register.failed');
@@ -171,7 +171,7 @@ export class RegisterLoop {
     }
     this.#isRunning = false;
     if (this.#isClosed) return;
-    this.#timer = setTimeout(() => void this.#run(), pauseMs);
+    this.#timer = setTimeout(() => void this.#run(), delayMs);
     onChange();
   }
 
@@ -186,10 +186,10 @@ export class RegisterLoop {
     if (changes === undefined) return true;
     onChange();
     const writing = new Set(textsOf(changes));
-    const lost = [...writing].find((text) => this.#written.has(text));
-    if (lost !== undefined) {
+    const notStored = [...writing].find((text) => this.#written.has(text));
+    if (notStored !== undefined) {
       const { name } = this.#options.config;
-      const message = `${name} accepted this change, but does not list it: ${lost}`;
+      const message = `${name} accepted this change, but does not list it: ${notStored}`;
       throw new LbdError('register.not-kept', message, { fields: { name } });
     }
     this.#written = writing;
@@ -202,18 +202,18 @@ export class RegisterLoop {
    * because a record that would be changed may now be in use.
    */
   *#compare(content: IpamContent): Generator<undefined, IpamChanges | undefined> {
-    const { config, wanted, exists, keepMs, quotaOf, isDoubted, now } = this.#options;
-    for (const [what, { until }] of this.#refused) if (now() >= until) this.#refused.delete(what);
+    const { config, wanted, exists, keepMs, quotaOf, isListSuspect, now } = this.#options;
+    for (const [key, { until }] of this.#rejections) if (now() >= until) this.#rejections.delete(key);
     const requests = wanted();
     yield;
     const all = yield* reconcile({
       wanted: requests,
       records: content.records,
-      unusedSince: this.#leftSince,
+      unusedSince: this.#unusedSince,
       now: now(),
-      mayRemove: !isDoubted(),
+      mayRemove: !isListSuspect(),
       isRefused: (request) => this.#isRefused(request),
-      isDeletionRefused: (record) => this.#refused.has(refusedDeletion(record)),
+      isDeletionRefused: (record) => this.#rejections.has(deletionKey(record)),
       keepMs,
       quotaOf,
       exists,
@@ -221,18 +221,18 @@ export class RegisterLoop {
     // Serve namespaces round-robin, so that one with many changes does not delay the others.
     const changes = {
       ...all,
-      create: fairOrder(all.create, ({ service }) => namespaceOf(service)).slice(0, MADE_AT_ONCE),
-      update: fairOrder(all.update, ({ wanted }) => namespaceOf(wanted.service)).slice(0, CHANGED_AT_ONCE),
-      remove: all.remove.slice(0, CHANGED_AT_ONCE),
+      create: fairOrder(all.create, ({ service }) => namespaceOf(service)).slice(0, MAX_CREATES),
+      update: fairOrder(all.update, ({ wanted }) => namespaceOf(wanted.service)).slice(0, MAX_CHANGES),
+      remove: all.remove.slice(0, MAX_CHANGES),
     };
-    const refusalOf = (ip: Ip) => this.#refused.get(refusedAddress(ip))?.reason;
-    const left = withoutChanged(content, changes);
-    const view = yield* IpamView.of({ name: config.name, content: left, refusalOf, exists });
+    const refusalOf = (ip: Ip) => this.#rejections.get(addressKey(ip))?.reason;
+    const unchanged = withoutChanged(content, changes);
+    const view = yield* IpamView.of({ name: config.name, content: unchanged, refusalOf, exists });
     yield;
     const changed = [...changes.update.map(({ record }) => record), ...changes.remove];
     const latest = changed.length === 0 ? requests : wanted();
     if (changed.some(({ ip }) => latest.get(ip)?.service !== requests.get(ip)?.service)) return undefined;
-    this.#leftSince = changes.unusedSince;
+    this.#unusedSince = changes.unusedSince;
     this.#view = view;
     if (JSON.stringify(content.populated) !== JSON.stringify(this.#populated))
       this.#populated = content.populated;
@@ -240,22 +240,23 @@ export class RegisterLoop {
   }
 
   async #write({ create, update, remove }: IpamChanges): Promise<void> {
-    const { client, mayWrite, isDoubted, now } = this.#options;
-    const refuse = (what: string, reason: string | undefined, forMs = REFUSED_MS) => {
-      if (reason !== undefined) this.#refused.set(what, { reason, until: after(now(), forMs) });
+    const { client, mayWrite, isListSuspect, now } = this.#options;
+    const noteRejection = (key: string, reason: string | undefined, forMs = REJECTION_TTL_MS) => {
+      if (reason !== undefined) this.#rejections.set(key, { reason, until: after(now(), forMs) });
     };
     for (const { ip, service, reason, isAboutAddress } of await client.create(create)) {
-      if (isAboutAddress) refuse(refusedAddress(ip), reason);
-      else refuse(refusedService(service), reason, SERVICE_REFUSED_MS);
+      if (isAboutAddress) noteRejection(addressKey(ip), reason);
+      else noteRejection(serviceKey(service), reason, SERVICE_REJECTION_MS);
     }
     for (const { record, wanted } of update)
-      if (mayWrite()) refuse(refusedAddress(record.ip), await refusalOf(client.update(record, wanted)));
+      if (mayWrite()) noteRejection(addressKey(record.ip), await refusalOf(client.update(record, wanted)));
     for (const record of remove)
-      if (mayWrite() && !isDoubted()) refuse(refusedDeletion(record), await refusalOf(client.remove(record)));
+      if (mayWrite() && !isListSuspect())
+        noteRejection(deletionKey(record), await refusalOf(client.remove(record)));
   }
 
   #isRefused({ ip, service }: WantedRecord): boolean {
-    return this.#refused.has(refusedAddress(ip)) || this.#refused.has(refusedService(service));
+    return this.#rejections.has(addressKey(ip)) || this.#rejections.has(serviceKey(service));
   }
 }
 
@@ -265,7 +266,7 @@ async function refusalOf(change: Promise<string | undefined>): Promise<string | 
     return await change;
   } catch (error) {
     const status = error instanceof LbdError ? error.fields['status'] : undefined;
-    if (status === undefined || ABOUT_ALL.includes(status)) throw error;
+    if (status === undefined || GLOBAL_ERROR_STATUSES.includes(status)) throw error;
     return errorText(error);
   }
 }

@@ -19,18 +19,18 @@ import { bgpHostViewOf } from '../../state/bgp-host-view.ts';
 import { statusAddresses } from '../../status/status.ts';
 import type { VipLocation } from '../../status/vip-location.ts';
 import type { AddressExplanation } from '../../types.ts';
-import { ANSWER_COUNTS_MS, type HostPorts, isSshPort, portRefusal, reservedPort } from './host-ports.ts';
+import { type HostPorts, isSshPort, PROBE_TTL_MS, portRefusal, whyReserved } from './host-ports.ts';
 
 export type HostPoolOptions = {
   readonly host: string;
   readonly view: () => HostView;
-  readonly facts: () => Parameters<typeof bgpHostViewOf>[0]['kernelState'];
+  readonly kernelState: () => Parameters<typeof bgpHostViewOf>[0]['kernelState'];
   /** The names of the cluster's other hosts; undefined until they are known. */
   readonly others: () => readonly string[] | undefined;
   /** The name of the host that has the IP on a NIC. */
   readonly hostWith: (ip: Ip) => string | undefined;
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
-  readonly ports: Pick<HostPorts, 'refresh' | 'inUse' | 'judge'>;
+  readonly ports: Pick<HostPorts, 'refresh' | 'whyInUse' | 'availabilityOf'>;
   readonly now: () => Instant;
   /** Called when the host's IPs may have changed. */
   readonly onChange: () => void;
@@ -40,13 +40,13 @@ export type HostPoolOptions = {
  * The IP at which lbd probes for a pod's `hostPort` once a Service has the same port. At the host's IP, kube-proxy would route the
  * probe to the Service. A `hostPort` listens on all of the host's IPs, while host-only programs use 127.0.0.1.
  */
-const OTHER_LOCAL = '127.0.0.2' as Ip;
+const HOST_PORT_PROBE_IP = '127.0.0.2' as Ip;
 
 /**
  * How long a host IP may be missing before Services move to another. Network managers remove and re-add IPs, and Services would
  * otherwise stay on whichever IP the host has in between.
  */
-const SETTLE_MS = 2_000;
+const LOST_IP_GRACE_MS = 2_000;
 
 const NO_HOSTS: readonly string[] = [];
 const NO_ADDRESSES: readonly Ip[] = [];
@@ -60,15 +60,15 @@ const NO_ADDRESSES: readonly Ip[] = [];
 export class HostPool implements HostAddressLookup {
   readonly #options: HostPoolOptions;
   /** The host IPs that the pool offers: one per family, or none without a host pool. */
-  #own: readonly Ip[] = NO_ADDRESSES;
+  #poolIps: readonly Ip[] = NO_ADDRESSES;
   /** All stable IPs of the host. */
-  #present: readonly Ip[] = NO_ADDRESSES;
+  #hostIps: readonly Ip[] = NO_ADDRESSES;
   /** IPs that the host has just lost. Each stays in `#poolIps` and `#hostIps` until its deadline. */
-  #settling: ReadonlyMap<Ip, Instant> = new Map();
+  #lostIps: ReadonlyMap<Ip, Instant> = new Map();
   #others: readonly string[] | undefined = NO_HOSTS;
   /** The cached result of `pools()`, with its input. */
-  #made: { readonly of: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] } = {
-    of: [],
+  #cache: { readonly input: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] } = {
+    input: [],
     pools: [],
   };
   /** The ports that each Service had when it got the host's IP. */
@@ -76,7 +76,7 @@ export class HostPool implements HostAddressLookup {
   /** A Service is waiting for a port of the host, or has one that the host may take back. */
   #isPortInUse = false;
   /** Why Cilium's presence keeps new Services out of the pool, as of the last reconciliation. */
-  #ciliumObjection: string | undefined;
+  #ciliumError: string | undefined;
 
   constructor(options: HostPoolOptions) {
     this.#options = options;
@@ -85,68 +85,70 @@ export class HostPool implements HostAddressLookup {
   /** Returns the pools with the host's current IPs, as the same array while unchanged. Call once per reconciliation. */
   pools(pools: readonly PoolConfig[]): readonly PoolConfig[] {
     const pool = hostPoolOf(pools);
-    const before = this.#own;
+    const before = this.#poolIps;
     this.#refresh(pool);
-    if (this.#made.of !== pools || !isSameList(before, this.#own)) {
-      this.#made = { of: pools, pools: pool === undefined ? pools : withHostAddresses(pools, this.#own) };
+    if (this.#cache.input !== pools || !isSameList(before, this.#poolIps)) {
+      this.#cache = {
+        input: pools,
+        pools: pool === undefined ? pools : withHostAddresses(pools, this.#poolIps),
+      };
     }
     this.#isPortInUse = false;
-    this.#ciliumObjection = pool && ciliumHostPoolError(pool, this.#options.facts().links);
+    this.#ciliumError = pool && ciliumHostPoolError(pool, this.#options.kernelState().links);
     if (pool === undefined) return pools;
     this.#others = this.#options.others();
     this.#options.ports.refresh();
     const services = this.#options.services();
     for (const key of this.#ports.keys()) if (!services.has(key)) this.#ports.delete(key);
-    return this.#made.pools;
+    return this.#cache.pools;
   }
 
   #refresh(pool: PoolConfig | undefined): void {
     if (pool === undefined) {
-      this.#own = this.#present = NO_ADDRESSES;
-      this.#settling = new Map();
+      this.#poolIps = this.#hostIps = NO_ADDRESSES;
+      this.#lostIps = new Map();
       return;
     }
     const now = this.#options.now();
-    const seen = this.#seen();
-    const present = seen.addresses.map(({ ip }) => ip);
-    const gone = this.#own.filter((ip) => !present.includes(ip));
-    const ends = gone.map((ip) => [ip, this.#settling.get(ip) ?? after(now, SETTLE_MS)] as const);
-    this.#settling = new Map(ends.filter(([, until]) => now < until));
-    const settling = [...this.#settling.keys()];
+    const stableView = this.#stableView();
+    const present = stableView.addresses.map(({ ip }) => ip);
+    const gone = this.#poolIps.filter((ip) => !present.includes(ip));
+    const deadlines = gone.map((ip) => [ip, this.#lostIps.get(ip) ?? after(now, LOST_IP_GRACE_MS)] as const);
+    this.#lostIps = new Map(deadlines.filter(([, until]) => now < until));
+    const lostIps = [...this.#lostIps.keys()];
     const inUse = new Set(this.#options.services().values().filter(hasHostAddress).flatMap(statusAddresses));
-    const found = hostPoolAddresses(pool, this.#options.view(), seen, inUse);
-    this.#own = (['v4', 'v6'] as const).flatMap(
-      (family) => [...settling, ...found].find((ip) => familyOf(ip) === family) ?? [],
+    const poolIps = hostPoolAddresses(pool, this.#options.view(), stableView, inUse);
+    this.#poolIps = (['v4', 'v6'] as const).flatMap(
+      (family) => [...lostIps, ...poolIps].find((ip) => familyOf(ip) === family) ?? [],
     );
-    this.#present = [...present, ...settling];
+    this.#hostIps = [...present, ...lostIps];
   }
 
   kernelChanged({ addresses: { present, gone } }: Pick<ObservedChanges, 'addresses'>): void {
-    if (this.#made.pools === this.#made.of) return;
+    if (this.#cache.pools === this.#cache.input) return;
     if ([...present, ...gone].some((address) => !hasLbdTag(address))) this.#options.onChange();
   }
 
   /** The result of the last `pools()`. */
-  get known(): readonly PoolConfig[] {
-    return this.#made.pools;
+  get currentPools(): readonly PoolConfig[] {
+    return this.#cache.pools;
   }
 
   /** Problems with the host pool, for status. */
   problems(): readonly string[] {
-    const pool = hostPoolOf(this.#made.of);
-    const reason = pool && ciliumHostPoolError(pool, this.#options.facts().links);
+    const pool = hostPoolOf(this.#cache.input);
+    const reason = pool && ciliumHostPoolError(pool, this.#options.kernelState().links);
     return reason === undefined ? [] : [reason];
   }
 
   /** How long the allocation stays valid: until a lost IP expires, or a port that a Service waits for may be free. */
   get validForMs(): number {
-    if (this.#settling.size > 0)
-      return Math.max(0, Math.min(...this.#settling.values()) - this.#options.now());
-    return this.#isPortInUse ? ANSWER_COUNTS_MS : Number.POSITIVE_INFINITY;
+    if (this.#lostIps.size > 0) return Math.max(0, Math.min(...this.#lostIps.values()) - this.#options.now());
+    return this.#isPortInUse ? PROBE_TTL_MS : Number.POSITIVE_INFINITY;
   }
 
   isHostVip = (service: Service, ip: Ip): boolean => {
-    if (this.#own.includes(ip)) return true;
+    if (this.#poolIps.includes(ip)) return true;
     if (!hasHostAddress(service)) return false;
     // Check the stored status: the condition does not cover a VIP from another pool that lbd is just writing.
     const stored = this.#options.services().get(service.key);
@@ -154,7 +156,7 @@ export class HostPool implements HostAddressLookup {
   };
 
   /** Whether all of the Service's `ips` are host IPs. */
-  areGiven = (service: Service, ips: readonly Ip[]): boolean =>
+  areHostVips = (service: Service, ips: readonly Ip[]): boolean =>
     ips.every((ip) => this.isHostVip(service, ip));
 
   availabilityOf = (service: Service, ip: Ip): AddressAvailability => {
@@ -163,50 +165,51 @@ export class HostPool implements HostAddressLookup {
       const reason = `${ip} is an address of the host ${this.#options.host} and cannot fail over, but the cluster has other hosts, such as ${other}`;
       return { kind: 'blocked', reason };
     }
-    if (this.#others === undefined || this.#settling.has(ip)) return { kind: 'unknown' };
+    if (this.#others === undefined || this.#lostIps.has(ip)) return { kind: 'unknown' };
     // Skip the port checks for a Service that has a host IP already: it occupies those ports itself.
     if (statusAddresses(service).some((each) => this.isHostVip(service, each))) return { kind: 'usable' };
-    if (this.#ciliumObjection !== undefined) return { kind: 'blocked', reason: this.#ciliumObjection };
-    const verdicts = service.ports.map((port) => this.#judgePort(port, ip, service.namespace));
-    const obstacle =
-      verdicts.find(({ kind }) => kind === 'blocked') ?? verdicts.find(({ kind }) => kind === 'unknown');
+    if (this.#ciliumError !== undefined) return { kind: 'blocked', reason: this.#ciliumError };
+    const availabilities = service.ports.map((port) => this.#portAvailability(port, ip, service.namespace));
+    const blocker =
+      availabilities.find(({ kind }) => kind === 'blocked') ??
+      availabilities.find(({ kind }) => kind === 'unknown');
     // Record the ports now, because the Service may change before a reconciliation sees it with the VIP.
-    if (obstacle === undefined) this.#ports.set(service.key, service.ports);
-    return obstacle ?? { kind: 'usable' };
+    if (blocker === undefined) this.#ports.set(service.key, service.ports);
+    return blocker ?? { kind: 'usable' };
   };
 
   /**
    * Why the Service must give up a host IP: it gained a port that the host needs. A program that starts listening later takes nothing
    * away, except on the SSH port. After a restart, the grant in the Service's condition shows which ports are new.
    */
-  lost(service: Service, ip: Ip): string | undefined {
+  lossReasonOf(service: Service, ip: Ip): string | undefined {
     if (!this.isHostVip(service, ip)) {
       // Another controller cleared the Service's status, and the host's IP has changed since.
-      return hasHostAddress(service) && !this.#isOfPool(ip) ? `${ip}: ${NO_HOST_HAS_IT}` : undefined;
+      return hasHostAddress(service) && !this.#isInAnyPool(ip) ? `${ip}: ${NO_HOST_HAS_IT}` : undefined;
     }
     if (!statusAddresses(service).includes(ip)) return undefined;
     const { ports } = this.#options;
     const ssh = service.ports.find(isSshPort);
     if (ssh !== undefined) {
       this.#isPortInUse = true;
-      const reason = ports.inUse(ssh, ip);
+      const reason = ports.whyInUse(ssh, ip);
       if (reason !== undefined) return this.#refusal(ssh, ip, reason);
     }
     const before = this.#ports.get(service.key);
     if (before === service.ports) return undefined;
-    const had = before === undefined ? grantedPorts(recordedGrant(service)) : portsAmong(before);
-    const isNew = (port: ServicePort) => had(port) === false;
+    const hadPort = before === undefined ? grantedPorts(recordedGrant(service)) : portsAmong(before);
+    const isNew = (port: ServicePort) => hadPort(port) === false;
     for (const port of service.ports) {
-      const reason = isNew(port) ? ports.inUse(port, ip) : reservedPort(port);
+      const reason = isNew(port) ? ports.whyInUse(port, ip) : whyReserved(port);
       if (reason !== undefined) return this.#refusal(port, ip, reason);
     }
     // The `hostPort` probe needs IPv4. A dual-stack Service loses both VIPs, because keeping one would restore the other.
     const hasV4 = statusAddresses(service).some((each) => familyOf(each) === 'v4');
     let isKnown = true;
     for (const port of hasV4 ? service.ports.filter(isNew) : []) {
-      const verdict = ports.judge(port, OTHER_LOCAL, service.namespace);
-      if (verdict.kind === 'blocked') return this.#refusal(port, ip, verdict.reason);
-      if (verdict.kind === 'unknown') isKnown = false;
+      const availability = ports.availabilityOf(port, HOST_PORT_PROBE_IP, service.namespace);
+      if (availability.kind === 'blocked') return this.#refusal(port, ip, availability.reason);
+      if (availability.kind === 'unknown') isKnown = false;
     }
     if (isKnown) this.#ports.set(service.key, service.ports);
     return undefined;
@@ -214,20 +217,20 @@ export class HostPool implements HostAddressLookup {
 
   /** Services that must change their VIP, because the host's IP has changed. */
   renumberings(): Renumberings {
-    if (this.#own.length === 0 || this.#others?.length !== 0) return new Map();
-    const families = new Set(this.#own.map(familyOf));
-    const found = this.#options
+    if (this.#poolIps.length === 0 || this.#others?.length !== 0) return new Map();
+    const families = new Set(this.#poolIps.map(familyOf));
+    const entries = this.#options
       .services()
       .values()
       .filter(hasHostAddress)
       .flatMap((service) => {
         const old = statusAddresses(service).filter(
-          (ip) => families.has(familyOf(ip)) && !this.#present.includes(ip),
+          (ip) => families.has(familyOf(ip)) && !this.#hostIps.includes(ip),
         );
         const why = "the host's address has changed";
         return old.length === 0 ? [] : [[service.key, { old: new Set(old), keepsOld: false, why }] as const];
       });
-    return new Map(found);
+    return new Map(entries);
   }
 
   /** The host whose IP the Service uses as its VIP; undefined for an ordinary VIP. */
@@ -245,15 +248,15 @@ export class HostPool implements HostAddressLookup {
     return host.name === undefined ? { reason: NO_HOST_HAS_IT } : { location: `on ${host.name}` };
   };
 
-  #isOfPool(ip: Ip): boolean {
-    return isInPool(locate(compilePools(this.#made.pools), ip));
+  #isInAnyPool(ip: Ip): boolean {
+    return isInPool(locate(compilePools(this.#cache.pools), ip));
   }
 
-  #judgePort(port: ServicePort, ip: Ip, namespace: string): AddressAvailability {
-    const verdict = this.#options.ports.judge(port, ip, namespace);
-    return verdict.kind === 'blocked'
-      ? { kind: 'blocked', reason: this.#refusal(port, ip, verdict.reason) }
-      : verdict;
+  #portAvailability(port: ServicePort, ip: Ip, namespace: string): AddressAvailability {
+    const availability = this.#options.ports.availabilityOf(port, ip, namespace);
+    return availability.kind === 'blocked'
+      ? { kind: 'blocked', reason: this.#refusal(port, ip, availability.reason) }
+      : availability;
   }
 
   #refusal(port: ServicePort, ip: Ip, reason: string): string {
@@ -262,12 +265,14 @@ export class HostPool implements HostAddressLookup {
   }
 
   /** The host's stable IPs, without deprecated ones. */
-  #seen(): BgpHostView {
+  #stableView(): BgpHostView {
     const { ownAddresses } = this.#options.view();
-    const facts = this.#options.facts();
-    const addresses = Array.from(facts.addresses).filter(({ flags }) => (flags & IFA_F_DEPRECATED) === 0);
+    const kernelState = this.#options.kernelState();
+    const addresses = Array.from(kernelState.addresses).filter(
+      ({ flags }) => (flags & IFA_F_DEPRECATED) === 0,
+    );
     const isVip = ({ ip }: KernelAddress) => !ownAddresses.has(ip);
-    return bgpHostViewOf({ name: this.#options.host, kernelState: { ...facts, addresses }, isVip });
+    return bgpHostViewOf({ name: this.#options.host, kernelState: { ...kernelState, addresses }, isVip });
   }
 }
 

@@ -12,7 +12,7 @@ import type { socketsOf } from '../../../sys/sockets/socket-queries.ts';
  */
 
 /** Ports that are always reserved for the host, even if nothing listens on them. */
-const OF_HOST: ReadonlyMap<string, string> = new Map([
+const RESERVED_PORTS: ReadonlyMap<string, string> = new Map([
   ['TCP/6443', 'is reserved for the API server'],
   ['TCP/10250', 'is reserved for kubelet'],
 ]);
@@ -21,17 +21,17 @@ const SSH_PORT = 22;
  * Port 22 is free once lbd has seen no listener for this long, and the host has been up as long. lbd checks only while a Service
  * requests the port. A Service that first requests it during an sshd restart gets it, until sshd is back.
  */
-export const SSH_GONE_MS = 60_000;
+export const SSH_GRACE_MS = 60_000;
 /** How long a probe result is valid. A result of "taken" is used until a new probe replaces it. */
-export const ANSWER_COUNTS_MS = 10_000;
+export const PROBE_TTL_MS = 10_000;
 /** Drop a "taken" result this long after it expired, because no Service requests the port any more. */
 const FORGET_MS = 60_000;
 
 /** Why no Service may have the port, whatever runs on the host. */
-export function reservedPort({ protocol, port }: ServicePort): string | undefined {
+export function whyReserved({ protocol, port }: ServicePort): string | undefined {
   if (port >= NODE_PORTS.first && port <= NODE_PORTS.last)
     return `is in the NodePort range, ${NODE_PORTS.first} to ${NODE_PORTS.last}`;
-  return OF_HOST.get(`${protocol}/${port}`);
+  return RESERVED_PORTS.get(`${protocol}/${port}`);
 }
 
 /** SSH is the only port that the host takes back from a Service when a program starts listening. */
@@ -44,17 +44,17 @@ export function portRefusal({ protocol, port }: ServicePort, ip: Ip, reason: str
   return `${ip} is the host's own address, and its port ${port} (${protocol}) ${reason}`;
 }
 
-type Answer = { readonly isTaken: boolean; readonly until: Instant };
+type ProbeResult = { readonly isTaken: boolean; readonly until: Instant };
 
-type Questions = {
-  readonly open: Map<string, () => Promise<boolean>>;
+type ProbeQueue = {
+  readonly pending: Map<string, () => Promise<boolean>>;
   /** A probe result differed from the previous one. */
-  isNew: boolean;
+  hasChanged: boolean;
 };
 
 export type HostPortsOptions = {
   readonly sockets: typeof socketsOf;
-  readonly answersAt: typeof isLocalPortOpen;
+  readonly isPortOpen: typeof isLocalPortOpen;
   /** The time since the host booted. */
   readonly now: () => Instant;
   /** Called when a port's availability has changed. */
@@ -66,11 +66,11 @@ export class HostPorts {
   /** The IPs on which the host listens, by protocol and port. Read lazily. */
   #listening: ReadonlyMap<string, ReadonlySet<Ip>> | undefined;
   /** Recent probe results by IP, protocol and port. Bounded by the ports that Services wait for. */
-  readonly #answers = new Map<string, Answer>();
+  readonly #results = new Map<string, ProbeResult>();
   /** Pending probes, grouped by the namespace that waits for them. */
-  readonly #toAsk = new Map<string, Questions>();
+  readonly #queues = new Map<string, ProbeQueue>();
   #sshSeenAt = instant(0);
-  #isAsking = false;
+  #isProbing = false;
 
   constructor(options: HostPortsOptions) {
     this.#options = options;
@@ -80,79 +80,79 @@ export class HostPorts {
   refresh(): void {
     this.#listening = undefined;
     const now = this.#options.now();
-    for (const [key, { isTaken, until }] of this.#answers)
-      if (now >= (isTaken ? after(until, FORGET_MS) : until)) this.#answers.delete(key);
+    for (const [key, { isTaken, until }] of this.#results)
+      if (now >= (isTaken ? after(until, FORGET_MS) : until)) this.#results.delete(key);
   }
 
   /** Why no Service may get the port now, judging by reservations and listening sockets, without a probe. */
-  inUse(asked: ServicePort, ip: Ip): string | undefined {
-    const { protocol, port } = asked;
-    const reason = reservedPort(asked);
+  whyInUse(servicePort: ServicePort, ip: Ip): string | undefined {
+    const { protocol, port } = servicePort;
+    const reason = whyReserved(servicePort);
     if (reason !== undefined) return reason;
-    const own = this.#listeners().get(`${protocol}/${port}`);
-    const any = familyOf(ip) === 'v4' ? ['0.0.0.0' as Ip, '::' as Ip] : ['::' as Ip];
-    const isListening = [ip, ...any].some((each) => own?.has(each));
-    if (!isSshPort(asked) || !isListening)
+    const boundIps = this.#listeners().get(`${protocol}/${port}`);
+    const wildcards = familyOf(ip) === 'v4' ? ['0.0.0.0' as Ip, '::' as Ip] : ['::' as Ip];
+    const isListening = [ip, ...wildcards].some((each) => boundIps?.has(each));
+    if (!isSshPort(servicePort) || !isListening)
       return isListening ? 'is in use by a program on the host' : undefined;
     this.#sshSeenAt = this.#options.now();
     return 'is reserved for SSH';
   }
 
   /** Whether a Service can get the port. Also probes it, because a pod's `hostPort` has no listening socket on the host. */
-  judge(asked: ServicePort, ip: Ip, namespace: string): AddressAvailability {
-    const reason = this.inUse(asked, ip);
+  availabilityOf(servicePort: ServicePort, ip: Ip, namespace: string): AddressAvailability {
+    const reason = this.whyInUse(servicePort, ip);
     if (reason !== undefined) return { kind: 'blocked', reason };
-    if (isSshPort(asked) && this.#options.now() < after(this.#sshSeenAt, SSH_GONE_MS))
+    if (isSshPort(servicePort) && this.#options.now() < after(this.#sshSeenAt, SSH_GRACE_MS))
       return { kind: 'blocked', reason: 'is reserved for SSH until nothing has listened on it for a minute' };
-    const { protocol, port } = asked;
+    const { protocol, port } = servicePort;
     if (protocol !== 'TCP' && protocol !== 'UDP') return { kind: 'usable' };
     const key = `${ip} ${protocol}/${port}`;
-    const answer = this.#answers.get(key);
-    if (answer === undefined || this.#options.now() >= answer.until) {
-      const questions = this.#toAsk.get(namespace) ?? { open: new Map(), isNew: false };
-      questions.open.set(key, () => this.#options.answersAt(ip, protocol, port));
-      this.#toAsk.set(namespace, questions);
-      void this.#ask();
+    const result = this.#results.get(key);
+    if (result === undefined || this.#options.now() >= result.until) {
+      const queue = this.#queues.get(namespace) ?? { pending: new Map(), hasChanged: false };
+      queue.pending.set(key, () => this.#options.isPortOpen(ip, protocol, port));
+      this.#queues.set(namespace, queue);
+      void this.#runProbes();
     }
-    if (answer === undefined) return { kind: 'unknown' };
-    return answer.isTaken
+    if (result === undefined) return { kind: 'unknown' };
+    return result.isTaken
       ? { kind: 'blocked', reason: 'already accepts connections, for example as the hostPort of a pod' }
       : { kind: 'usable' };
   }
 
   #listeners(): ReadonlyMap<string, ReadonlySet<Ip>> {
     if (this.#listening !== undefined) return this.#listening;
-    const found = new Map<string, Set<Ip>>();
+    const listeners = new Map<string, Set<Ip>>();
     for (const protocol of ['tcp', 'udp'] as const)
       for (const family of ['v4', 'v6'] as const)
         for (const { local, remote } of this.#options.sockets({ protocol, family, port: 'any' })) {
           // A connected UDP socket is a client, not a listener.
           if (remote.port !== 0) continue;
           const key = `${protocol.toUpperCase()}/${local.port}`;
-          const known = found.get(key);
-          if (known === undefined) found.set(key, new Set([local.ip]));
-          else known.add(local.ip);
+          const ips = listeners.get(key);
+          if (ips === undefined) listeners.set(key, new Set([local.ip]));
+          else ips.add(local.ip);
         }
-    this.#listening = found;
-    return found;
+    this.#listening = listeners;
+    return listeners;
   }
 
   /** Probes one port at a time; most reply within a millisecond. Namespaces go round-robin, as one may wait for thousands. */
-  async #ask(): Promise<void> {
-    if (this.#isAsking) return;
-    this.#isAsking = true;
-    for (const [namespace, questions] of this.#toAsk) {
-      for (const [key, ask] of questions.open.entries().take(1)) {
-        const isTaken = await ask();
-        questions.isNew ||= this.#answers.get(key)?.isTaken !== isTaken;
-        this.#answers.set(key, { isTaken, until: after(this.#options.now(), ANSWER_COUNTS_MS) });
-        questions.open.delete(key);
+  async #runProbes(): Promise<void> {
+    if (this.#isProbing) return;
+    this.#isProbing = true;
+    for (const [namespace, queue] of this.#queues) {
+      for (const [key, probe] of queue.pending.entries().take(1)) {
+        const isTaken = await probe();
+        queue.hasChanged ||= this.#results.get(key)?.isTaken !== isTaken;
+        this.#results.set(key, { isTaken, until: after(this.#options.now(), PROBE_TTL_MS) });
+        queue.pending.delete(key);
       }
       // Move the namespace to the end of the map, where this loop visits it again.
-      this.#toAsk.delete(namespace);
-      if (questions.open.size > 0) this.#toAsk.set(namespace, questions);
-      else if (questions.isNew) this.#options.onChange();
+      this.#queues.delete(namespace);
+      if (queue.pending.size > 0) this.#queues.set(namespace, queue);
+      else if (queue.hasChanged) this.#options.onChange();
     }
-    this.#isAsking = false;
+    this.#isProbing = false;
   }
 }

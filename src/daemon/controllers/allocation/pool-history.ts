@@ -95,19 +95,18 @@ function spansIn(stored: unknown): readonly NamedRange[] {
 }
 
 /** The VIPs of Services that lie outside all `pools`. */
-export function outlivedVips(
+export function outOfPoolVips(
   allocations: readonly Allocation[],
   services: ReadonlyMap<ServiceKey, Service>,
   pools: Pools,
 ): readonly OutOfPoolVip[] {
-  const outlived: OutOfPoolVip[] = [];
+  const vips: OutOfPoolVip[] = [];
   for (const allocation of allocations) {
     if (allocation.kind === 'release' || allocation.kind === 'refused') continue;
     if (allocation.kind === 'settled' && allocation.foreign.length === 0) continue;
     const service = services.get(allocation.service);
     for (const ip of allocation.kind === 'settled' ? allocation.addresses : allocation.current)
-      if (service !== undefined && !isInPool(locateWithCurrentPrefix(pools, ip)))
-        outlived.push({ ip, service });
+      if (service !== undefined && !isInPool(locateWithCurrentPrefix(pools, ip))) vips.push({ ip, service });
   }
-  return outlived;
+  return vips;
 }

@@ -16,8 +16,8 @@ import {
   rangeContains,
 } from '../../../lib/ip.ts';
 import { RecentSet } from '../../../lib/recent-set.ts';
-import { followPrefix, type Networks } from '../../plan/followed-prefix.ts';
-import { preferredNetworks } from '../../plan/present-network.ts';
+import { followPrefix, type KnownPrefixes } from '../../plan/followed-prefix.ts';
+import { preferredPrefixes } from '../../plan/present-network.ts';
 import type { OtherNetwork } from '../../state/cluster-hosts.ts';
 
 export type PrefixPoolOptions = {
@@ -34,7 +34,7 @@ export type PrefixPoolOptions = {
 /** How often a starting host checks whether it knows the other hosts yet. */
 const RECHECK_MS = 500;
 /** How many recent prefixes to remember. A VIP with an older one that is in no status yet will not follow the prefix. */
-const USED_MAX = 64;
+const MAX_RECENT_PREFIXES = 64;
 
 /**
  * Pools of IPv6 host parts, such as `::1:0/112`, in a network whose prefix changes. Every host computes the new VIPs itself, so they
@@ -45,80 +45,81 @@ const USED_MAX = 64;
 export class PrefixPool {
   readonly #options: PrefixPoolOptions;
   /** The prefix that the pools currently use, as text. */
-  #present: string | undefined;
+  #currentPrefix: string | undefined;
   /** Undefined while this host has no prefix, or does not know the other hosts. */
-  #networks: Networks | undefined;
+  #networks: KnownPrefixes | undefined;
   #foreign: readonly OtherNetwork[] = [];
   /** The prefixes that the pools used recently. */
-  readonly #used = new RecentSet<string>(USED_MAX);
+  readonly #recentPrefixes = new RecentSet<string>(MAX_RECENT_PREFIXES);
   /** The prefixes of the other hosts. While none is alive, those of the last ones seen, which may return. */
-  #shared: ReadonlySet<string> = new Set();
+  #sharedPrefixes: ReadonlySet<string> = new Set();
   #recheckTimer: NodeJS.Timeout | undefined;
   /** The cached result of `pools()`, with its input. */
-  #made: { readonly of: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] };
+  #cache: { readonly input: readonly PoolConfig[]; readonly pools: readonly PoolConfig[] };
   /** Caches `withCurrentPrefix()` while the prefixes are unchanged. */
-  #followed = new WeakMap<Service, Service>();
+  #rewritten = new WeakMap<Service, Service>();
 
   constructor(options: PrefixPoolOptions) {
     this.#options = options;
     const { pools } = options.config;
-    this.#made = { of: pools, pools: withNetwork(pools, undefined) };
+    this.#cache = { input: pools, pools: withNetwork(pools, undefined) };
   }
 
   /** Returns the pools with the current prefix, as the same array while unchanged. Call once per reconciliation. */
   pools(pools: readonly PoolConfig[]): readonly PoolConfig[] {
-    const isNew = this.#made.of !== pools;
+    const isNew = this.#cache.input !== pools;
     if (!pools.some(hasHostParts)) {
-      if (isNew) this.#made = { of: pools, pools };
-      this.#present = undefined;
+      if (isNew) this.#cache = { input: pools, pools };
+      this.#currentPrefix = undefined;
       this.#networks = undefined;
       this.#foreign = [];
       return pools;
     }
     const view = this.#options.view();
-    const known = this.#options.others();
-    if (known === undefined) this.#waitForOthers();
-    const others = (known ?? []).map((other) => ({ ...other, text: formatPrefix(other.network) }));
-    if (others.length > 0) this.#shared = new Set(others.map(({ text }) => text));
-    const isShared = (network: Prefix) => this.#shared.has(formatPrefix(network));
-    const preferred = preferredNetworks(view, this.#options.addresses(), isShared);
+    const otherPrefixes = this.#options.others();
+    if (otherPrefixes === undefined) this.#waitForOthers();
+    const others = (otherPrefixes ?? []).map((other) => ({ ...other, text: formatPrefix(other.network) }));
+    if (others.length > 0) this.#sharedPrefixes = new Set(others.map(({ text }) => text));
+    const isShared = (network: Prefix) => this.#sharedPrefixes.has(formatPrefix(network));
+    const preferred = preferredPrefixes(view, this.#options.addresses(), isShared);
     const [network] = preferred;
     const present = network && formatPrefix(network);
     const ownIps = view.ownAddresses.keys().filter((ip) => familyOf(ip) === 'v6');
-    const own = new Set(ownIps.map((ip) => formatPrefix(networkOf(ip))));
-    const near = new Set(others.filter(({ text }) => text === present).map(({ host }) => host));
-    const foreign = others.filter(({ host, text }) => !near.has(host) && !own.has(text));
-    if (isNew || present !== this.#present) this.#made = { of: pools, pools: withNetwork(pools, network) };
+    const ownPrefixes = new Set(ownIps.map((ip) => formatPrefix(networkOf(ip))));
+    const nearHosts = new Set(others.filter(({ text }) => text === present).map(({ host }) => host));
+    const foreign = others.filter(({ host, text }) => !nearHosts.has(host) && !ownPrefixes.has(text));
+    if (isNew || present !== this.#currentPrefix)
+      this.#cache = { input: pools, pools: withNetwork(pools, network) };
     const networks =
-      network === undefined || known === undefined
+      network === undefined || otherPrefixes === undefined
         ? undefined
         : {
             present: network,
             preferred: new Set(preferred.map(formatPrefix)),
-            existing: own.union(new Set(others.map(({ text }) => text))),
+            existing: ownPrefixes.union(new Set(others.map(({ text }) => text))),
             foreign: new Set(foreign.map(({ text }) => text)),
           };
-    if (isNew || !isDeepStrictEqual(networks, this.#networks)) this.#followed = new WeakMap();
-    if (present !== undefined) this.#used.add(present);
-    this.#present = present;
+    if (isNew || !isDeepStrictEqual(networks, this.#networks)) this.#rewritten = new WeakMap();
+    if (present !== undefined) this.#recentPrefixes.add(present);
+    this.#currentPrefix = present;
     this.#networks = networks;
     this.#foreign = network === undefined ? [] : foreign;
-    return this.#made.pools;
+    return this.#cache.pools;
   }
 
   /** The result of the last `pools()`. */
   get known(): readonly PoolConfig[] {
-    return this.#made.pools;
+    return this.#cache.pools;
   }
 
   kernelChanged({ addresses: { present, gone } }: Pick<ObservedChanges, 'addresses'>): void {
-    if (!this.#made.of.some(hasHostParts)) return;
+    if (!this.#cache.input.some(hasHostParts)) return;
     const isOwn = (address: KernelAddress) => familyOf(address.ip) === 'v6' && !hasLbdTag(address);
     if ([...present, ...gone].some(isOwn)) this.#options.onChange();
   }
 
   /** Whether `withCurrentPrefix()` may change a Service. */
-  get isFollowing(): boolean {
+  get isRewriting(): boolean {
     return this.#networks !== undefined;
   }
 
@@ -128,27 +129,27 @@ export class PrefixPool {
   }
 
   /** Returns the Service with its VIPs moved to the current prefix, or the same object if its status is up to date. */
-  followed = (service: Service): Service => {
+  withCurrentPrefix = (service: Service): Service => {
     if (this.#networks === undefined || !hasHostPart(service)) return service;
-    const known = this.#followed.get(service);
-    if (known !== undefined) return known;
-    const ingress = followPrefix(service.ingress, this.#networks, compilePools(this.#made.pools));
+    const cached = this.#rewritten.get(service);
+    if (cached !== undefined) return cached;
+    const ingress = followPrefix(service.ingress, this.#networks, compilePools(this.#cache.pools));
     const isSame =
       ingress.length === service.ingress.length &&
       ingress.every(({ ip }, index) => ip === service.ingress[index]?.ip);
     const result = isSame ? service : { ...service, ingress };
-    this.#followed.set(service, result);
+    this.#rewritten.set(service, result);
     return result;
   };
 
   /** Whether all of the Service's IPv6 VIPs come from host parts. */
-  areOfHostParts(service: Service, ips: readonly Ip[]): boolean {
+  areFromHostParts(service: Service, ips: readonly Ip[]): boolean {
     const v6 = ips.filter((ip) => familyOf(ip) === 'v6');
-    return v6.length > 0 && v6.every((ip) => this.#isOfHostPart(ip, service));
+    return v6.length > 0 && v6.every((ip) => this.#isFromHostPart(ip, service));
   }
 
-  #isOfHostPart(ip: Ip, service: Service): boolean {
-    const { range } = locate(compilePools(this.#made.pools), ip);
+  #isFromHostPart(ip: Ip, service: Service): boolean {
+    const { range } = locate(compilePools(this.#cache.pools), ip);
     if (range === undefined) return hasHostPart(service) || this.#wasInPool(ip);
     const { network } = range.pool;
     return network !== undefined && isSamePrefix(networkOf(ip), network);
@@ -156,9 +157,9 @@ export class PrefixPool {
 
   /** Checks recent prefixes too: the prefix may change before the status is written, as during an API server outage. */
   #wasInPool(ip: Ip): boolean {
-    if (!this.#used.has(formatPrefix(networkOf(ip)))) return false;
+    if (!this.#recentPrefixes.has(formatPrefix(networkOf(ip)))) return false;
     const hostPart = hostPartOf(ip);
-    return this.#made.of.some(({ ranges }) => ranges.some((range) => rangeContains(range, hostPart)));
+    return this.#cache.input.some(({ ranges }) => ranges.some((range) => rangeContains(range, hostPart)));
   }
 
   #waitForOthers(): void {

@@ -11,29 +11,29 @@ import type { Ip } from '../../../lib/ip.ts';
  * own, so a local record alone counts only until another machine answers ARP or NDP for the VIP.
  */
 export class Provenance {
-  readonly #former: () => Pick<FormerAddresses, 'of' | 'disown'>;
-  readonly #isAnswered: (ip: Ip) => boolean;
+  readonly #formerAddresses: () => Pick<FormerAddresses, 'of' | 'disown'>;
+  readonly #isUsedElsewhere: (ip: Ip) => boolean;
 
   /** `isUsedElsewhere`: another machine answers probes for the IP. Each host finds that out when it tries to take the VIP. */
-  constructor(former: () => Pick<FormerAddresses, 'of' | 'disown'>, isAnswered: (ip: Ip) => boolean) {
-    this.#former = former;
-    this.#isAnswered = isAnswered;
+  constructor(former: () => Pick<FormerAddresses, 'of' | 'disown'>, isUsedElsewhere: (ip: Ip) => boolean) {
+    this.#formerAddresses = former;
+    this.#isUsedElsewhere = isUsedElsewhere;
   }
 
   /** Whether another controller assigned `ip`. Without `ip`: whether another controller wrote a status with only hostnames. */
-  isOthers(service: Service, ip?: Ip): boolean {
-    if (isOfLbd(service)) return false;
+  isForeign(service: Service, ip?: Ip): boolean {
+    if (isAssignedByLbd(service)) return false;
     if (ip === undefined) return service.ingressManager !== undefined;
-    const former = this.#former();
+    const former = this.#formerAddresses();
     if (former.of(service.key)?.addresses.includes(ip) !== true) return true;
-    if (!this.#isAnswered(ip)) return false;
+    if (!this.#isUsedElsewhere(ip)) return false;
     former.disown(service.key, ip);
     return true;
   }
 }
 
 /** Whether the Service's status or conditions show that lbd assigned its VIPs. */
-function isOfLbd(service: Service): boolean {
+function isAssignedByLbd(service: Service): boolean {
   const { isIngressOwn, conditions } = service;
   return (
     isIngressOwn === true ||

@@ -11,14 +11,16 @@ import type { ReassignRequest } from './reassign-targets.ts';
  */
 export function readReassignRequest(
   query: URLSearchParams,
-  known: ReadonlyMap<ServiceKey, Service>,
+  services: ReadonlyMap<ServiceKey, Service>,
   pools: Pools,
 ): ReassignRequest & { readonly isDryRun: boolean } {
   const names = query.getAll('service');
   const pool = query.get('pool') ?? undefined;
   const isPoolless = query.has('poolless');
-  const ways = [names.length > 0, pool !== undefined, isPoolless].filter((isGiven) => isGiven).length;
-  if (ways !== 1) throw new ControlRefusal(400, 'expected one of ?service=, ?pool= and ?poolless');
+  const selectorCount = [names.length > 0, pool !== undefined, isPoolless].filter(
+    (isGiven) => isGiven,
+  ).length;
+  if (selectorCount !== 1) throw new ControlRefusal(400, 'expected one of ?service=, ?pool= and ?poolless');
   if (query.has('keep-old') && query.has('finish'))
     throw new ControlRefusal(400, 'expected one of ?keep-old and ?finish, got both');
   if (pool !== undefined && !pools.byName.has(pool)) {
@@ -26,21 +28,21 @@ export function readReassignRequest(
     throw new ControlRefusal(404, `there is no pool ${JSON.stringify(pool)}. ${hint}`);
   }
   return {
-    services: names.map((name) => findService(name, known)),
-    old: oldAddresses(pool, isPoolless),
+    services: names.map((name) => findService(name, services)),
+    old: vipFilterOf(pool, isPoolless),
     keepsOld: query.has('keep-old'),
-    isEnd: query.has('finish'),
+    isFinish: query.has('finish'),
     isDryRun: query.has('dry-run'),
   };
 }
 
-function oldAddresses(pool: string | undefined, isPoolless: boolean): VipFilter {
+function vipFilterOf(pool: string | undefined, isPoolless: boolean): VipFilter {
   if (pool !== undefined) return { kind: 'pool', name: pool };
   return isPoolless ? { kind: 'poolless' } : undefined;
 }
 
 /** The error for a host that is not the allocator. `holder` is the allocator, if another host is. */
-export function notAllocating(holder: string | undefined): ControlRefusal {
+export function notAllocatorError(holder: string | undefined): ControlRefusal {
   const message =
     holder === undefined
       ? 'no host is the allocator now: try again in a few seconds, or see "lbctl status"'

@@ -13,11 +13,11 @@ export type ReassignRequest = {
   readonly old: VipFilter;
   readonly keepsOld: boolean;
   /** `--finish`: completes an earlier `--keep-old` reassignment by releasing the old VIPs. */
-  readonly isEnd: boolean;
+  readonly isFinish: boolean;
 };
 
 /** One Service that a reassignment applies to. */
-export type Target = {
+export type ReassignTarget = {
   readonly service: Service;
   readonly before: readonly Ip[];
   /** The VIPs to replace. If empty, the Service keeps all, and `note` says why. */
@@ -29,13 +29,15 @@ export type Target = {
 
 /** The Services that the request applies to. Pure. */
 export function targetsOf(
-  { services, old: wanted, keepsOld, isEnd }: ReassignRequest,
-  known: ReadonlyMap<ServiceKey, Service>,
+  { services, old: filter, keepsOld, isFinish }: ReassignRequest,
+  allServices: ReadonlyMap<ServiceKey, Service>,
   ledger: ReadonlyLedger,
-): readonly Target[] {
+): readonly ReassignTarget[] {
   const isNamed = services.length > 0;
-  const asked = isNamed ? new Set(services) : [...known.values()].sort((a, b) => (a.key < b.key ? -1 : 1));
-  return [...asked].flatMap((service): readonly Target[] => {
+  const selected = isNamed
+    ? new Set(services)
+    : [...allServices.values()].sort((a, b) => (a.key < b.key ? -1 : 1));
+  return [...selected].flatMap((service): readonly ReassignTarget[] => {
     const before = addressesOf(service);
     const claimant = before
       .flatMap((ip) => ledger.holders(locate(ledger.pools, ip)))
@@ -43,19 +45,19 @@ export function targetsOf(
     const common = { service, before, keepsOld };
     if (claimant === undefined || service.deleting)
       return isNamed ? [{ ...common, old: new Set(), note: 'it has no VIP from lbd' }] : [];
-    const { old, kept } = replaceableVips(claimant, wanted, isEnd);
-    const left = keepsOld && old.length > 0 ? replaceableVips(claimant, undefined, true).old : [];
-    if (left.length > 0)
+    const { old, kept } = replaceableVips(claimant, filter, isFinish);
+    const unfinished = keepsOld && old.length > 0 ? replaceableVips(claimant, undefined, true).old : [];
+    if (unfinished.length > 0)
       return [
         {
           ...common,
           old: new Set(),
-          note: `it still has ${left.join(', ')} from an earlier reassignment: use --finish first`,
+          note: `it still has ${unfinished.join(', ')} from an earlier reassignment: use --finish first`,
         },
       ];
     const reasons = kept.map(({ ip, reason }) => `${ip} stays: ${reason}`);
     if (old.length + kept.length === 0) {
-      const note = isEnd ? 'it has no unfinished reassignment' : 'it has no such VIP';
+      const note = isFinish ? 'it has no unfinished reassignment' : 'it has no such VIP';
       return isNamed ? [{ ...common, old: new Set(), note }] : [];
     }
     return [{ ...common, old: new Set(old), note: reasons.length === 0 ? undefined : reasons.join('; ') }];
@@ -63,46 +65,46 @@ export function targetsOf(
 }
 
 /** Converts the targets to the input of `allocate()`. */
-export function renumberingsOf(targets: readonly Target[]): Renumberings {
+export function renumberingsOf(targets: readonly ReassignTarget[]): Renumberings {
   const changing = targets.filter(({ old }) => old.size > 0);
   return new Map(changing.map(({ service, old, keepsOld }) => [service.key, { old, keepsOld }]));
 }
 
 /** The result of a dry run, from allocations that were computed with `renumberingsOf(targets)`. */
 export function plannedChanges(
-  targets: readonly Target[],
+  targets: readonly ReassignTarget[],
   { allocations }: { readonly allocations: readonly Allocation[] },
 ): readonly ReassignedService[] {
-  const found = new Map(allocations.map((each) => [each.service, each]));
+  const byService = new Map(allocations.map((each) => [each.service, each]));
   return targets.map((target) => {
-    const allocation = found.get(target.service.key);
+    const allocation = byService.get(target.service.key);
     const refusal = refusalOf(target, allocation);
     if (refusal !== undefined || allocation === undefined || allocation.kind === 'refused')
-      return row(target, refusal === undefined ? 'kept' : 'refused', target.before, refusal);
+      return resultRow(target, refusal === undefined ? 'kept' : 'refused', target.before, refusal);
     return target.old.size === 0
-      ? row(target, 'kept', target.before)
-      : row(target, 'planned', allocation.addresses);
+      ? resultRow(target, 'kept', target.before)
+      : resultRow(target, 'planned', allocation.addresses);
   });
 }
 
 /** The result of one Service's reassignment; undefined while it is in progress. */
 export function outcomeOf(
-  target: Target,
+  target: ReassignTarget,
   service: Service | undefined,
   allocation: Allocation | undefined,
 ): ReassignedService | undefined {
-  if (service?.uid !== target.service.uid) return row(target, 'refused', [], 'the Service was deleted');
-  const now = addressesOf(service);
+  if (service?.uid !== target.service.uid) return resultRow(target, 'refused', [], 'the Service was deleted');
+  const current = addressesOf(service);
   const isDone = target.keepsOld
-    ? now.some((ip) => !target.before.includes(ip))
-    : !now.some((ip) => target.old.has(ip));
-  if (isDone) return row(target, 'written', now);
+    ? current.some((ip) => !target.before.includes(ip))
+    : !current.some((ip) => target.old.has(ip));
+  if (isDone) return resultRow(target, 'written', current);
   const refusal = refusalOf(target, allocation);
-  return refusal === undefined ? undefined : row(target, 'refused', now, refusal);
+  return refusal === undefined ? undefined : resultRow(target, 'refused', current, refusal);
 }
 
 /** Why the Service gets no new VIP; undefined if it gets one. */
-function refusalOf({ old, before }: Target, allocation: Allocation | undefined): string | undefined {
+function refusalOf({ old, before }: ReassignTarget, allocation: Allocation | undefined): string | undefined {
   if (old.size === 0) return undefined;
   if (allocation?.kind === 'refused') return allocation.reason;
   if (allocation?.kind !== 'settled' || allocation.addresses.some((ip) => !before.includes(ip)))
@@ -110,8 +112,8 @@ function refusalOf({ old, before }: Target, allocation: Allocation | undefined):
   return allocation.unmet?.reason ?? 'no pool has another address for it';
 }
 
-export function row(
-  { service, before, note }: Target,
+export function resultRow(
+  { service, before, note }: ReassignTarget,
   state: ReassignedService['state'],
   after: readonly Ip[],
   reason?: string,

@@ -12,13 +12,13 @@ import type { ServiceKey } from '../../../kube/types.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { Steps } from '../../../lib/steps.ts';
 import { type ReassignDocument, type ReassignedService, STATUS_VERSION } from '../../types.ts';
-import { notAllocating, readReassignRequest } from './reassign-request.ts';
+import { notAllocatorError, readReassignRequest } from './reassign-request.ts';
 import {
   outcomeOf,
   plannedChanges,
+  type ReassignTarget,
   renumberingsOf,
-  row,
-  type Target,
+  resultRow,
   targetsOf,
 } from './reassign-targets.ts';
 
@@ -32,11 +32,11 @@ export type ReassignmentOptions = {
 };
 
 /** Abandon a reassignment after this long, as during an IPAM outage. An operator does not expect new VIPs hours later. */
-export const REASSIGN_LIMIT_MS = 60_000;
+export const MAX_REASSIGN_MS = 60_000;
 /** Respond within this time, because lbctl waits for at most 5 s. */
-const ANSWER_MS = 3_000;
+const RESPONSE_MS = 3_000;
 
-type Entry = { readonly target: Target; readonly finish: (outcome: ReassignedService) => void };
+type Entry = { readonly target: ReassignTarget; readonly finish: (outcome: ReassignedService) => void };
 
 /** Tracks `lbctl reassign` requests. They span several reconciliations, because a new VIP must first be probed and recorded. */
 export class Reassignments {
@@ -55,23 +55,24 @@ export class Reassignments {
     const renumberings = new Map([...(input.renumberings ?? []), ...(this.#renumberings ?? [])]);
     const result = yield* allocateInSteps({ ...input, renumberings });
     this.#last = { input, ledger: result.ledger };
-    this.#review(result.allocations);
+    this.#collectOutcomes(result.allocations);
     return result;
   }
 
   /** Handles `POST /v1/reassign`. Rejects with `ControlRefusal` if this host is not the allocator. */
-  async answer(query: URLSearchParams): Promise<ReassignDocument> {
+  async handleRequest(query: URLSearchParams): Promise<ReassignDocument> {
     const { cluster, host, logger } = this.#options;
     const { holder, self } = cluster.status().allocator;
-    if (this.#last === undefined || !cluster.mayAllocate()) throw notAllocating(self ? undefined : holder);
+    if (this.#last === undefined || !cluster.mayAllocate())
+      throw notAllocatorError(self ? undefined : holder);
     const { input, ledger } = this.#last;
-    const known = cluster.services();
-    const { isDryRun, ...request } = readReassignRequest(query, known, ledger.pools);
-    const targets = targetsOf(request, known, ledger);
+    const allServices = cluster.services();
+    const { isDryRun, ...request } = readReassignRequest(query, allServices, ledger.pools);
+    const targets = targetsOf(request, allServices, ledger);
     const services = isDryRun
       ? plannedChanges(
           targets,
-          allocate({ ...input, services: known.values(), renumberings: renumberingsOf(targets) }),
+          allocate({ ...input, services: allServices.values(), renumberings: renumberingsOf(targets) }),
         )
       : await this.#start(targets);
     if (!isDryRun) logger.info({ command: 'reassign', services: services.length }, 'control.command');
@@ -79,8 +80,8 @@ export class Reassignments {
   }
 
   /** Resolves when all reassignments are done, or after `RESPONSE_MS`. Unfinished ones continue. */
-  async #start(targets: readonly Target[]): Promise<readonly ReassignedService[]> {
-    const outcomes = new Map<Target, ReassignedService>();
+  async #start(targets: readonly ReassignTarget[]): Promise<readonly ReassignedService[]> {
+    const outcomes = new Map<ReassignTarget, ReassignedService>();
     const changing = targets.filter(({ old }) => old.size > 0);
     const done = changing.map((target) => {
       return new Promise<void>((resolve) => {
@@ -92,31 +93,32 @@ export class Reassignments {
       });
     });
     this.#update();
-    setTimeout(() => this.#drop(changing), REASSIGN_LIMIT_MS).unref();
+    setTimeout(() => this.#abandon(changing), MAX_REASSIGN_MS).unref();
     this.#options.onChange();
     let timer: NodeJS.Timeout | undefined;
-    const late = new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, ANSWER_MS);
+    const timeout = new Promise<void>((resolve) => {
+      timer = setTimeout(resolve, RESPONSE_MS);
     });
-    await Promise.race([Promise.all(done), late]);
+    await Promise.race([Promise.all(done), timeout]);
     clearTimeout(timer);
     return targets.map((target) => {
-      if (target.old.size === 0) return row(target, 'kept', target.before);
+      if (target.old.size === 0) return resultRow(target, 'kept', target.before);
       return (
-        outcomes.get(target) ?? row(target, 'waiting', target.before, 'not done yet: see "lbctl status"')
+        outcomes.get(target) ??
+        resultRow(target, 'waiting', target.before, 'not done yet: see "lbctl status"')
       );
     });
   }
 
-  #review(allocations: readonly Allocation[]): void {
+  #collectOutcomes(allocations: readonly Allocation[]): void {
     if (this.#entries.size === 0) return;
     const services = this.#options.cluster.services();
     const mayAllocate = this.#options.cluster.mayAllocate();
-    const found = new Map(allocations.map((each) => [each.service, each]));
+    const byService = new Map(allocations.map((each) => [each.service, each]));
     for (const [key, { target, finish }] of this.#entries) {
       const outcome = mayAllocate
-        ? outcomeOf(target, services.get(key), found.get(key))
-        : row(target, 'refused', target.before, 'another host is the allocator now: run lbctl there');
+        ? outcomeOf(target, services.get(key), byService.get(key))
+        : resultRow(target, 'refused', target.before, 'another host is the allocator now: run lbctl there');
       if (outcome === undefined) continue;
       this.#entries.delete(key);
       finish(outcome);
@@ -124,7 +126,7 @@ export class Reassignments {
     this.#update();
   }
 
-  #drop(targets: readonly Target[]): void {
+  #abandon(targets: readonly ReassignTarget[]): void {
     for (const target of targets)
       if (this.#entries.get(target.service.key)?.target === target) this.#entries.delete(target.service.key);
     this.#update();

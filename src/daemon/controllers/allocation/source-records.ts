@@ -12,7 +12,7 @@ export type SourceLookups = {
   readonly version: () => unknown;
 };
 
-type Known = {
+type CacheEntry = {
   readonly version: unknown;
   readonly lease: RecordedLease | undefined;
   readonly result: ConditionChanges;
@@ -21,7 +21,7 @@ type Known = {
 /** Records in a Service's conditions the pool range or DHCP lease of its VIPs. Returns the same object while unchanged. */
 export class SourceRecords {
   readonly #lookups: SourceLookups;
-  readonly #known = new WeakMap<ConditionChanges, Known>();
+  readonly #cache = new WeakMap<ConditionChanges, CacheEntry>();
 
   constructor(lookups: SourceLookups) {
     this.#lookups = lookups;
@@ -31,15 +31,16 @@ export class SourceRecords {
     if (addresses.length === 0) return conditions;
     const { spanOf, leaseOf } = this.#lookups;
     const [version, confirmed] = [this.#lookups.version(), leaseOf(service.key)];
-    const known = this.#known.get(conditions);
-    if (known !== undefined && known.version === version && known.lease === confirmed) return known.result;
+    const cached = this.#cache.get(conditions);
+    if (cached !== undefined && cached.version === version && cached.lease === confirmed)
+      return cached.result;
     // A new allocator keeps the recorded lease until a DHCP server confirms one to it.
     const lease = [confirmed, recordedSource(service).lease].find(
       (each) => each && addresses.includes(each.ip),
     );
     const text = sourceText({ spans: addresses.flatMap((ip) => spanOf(ip) ?? []), lease });
     const result = withSource(conditions, text, MAX_MESSAGE_LENGTH);
-    this.#known.set(conditions, { version, lease: confirmed, result });
+    this.#cache.set(conditions, { version, lease: confirmed, result });
     return result;
   }
 }

@@ -11,23 +11,23 @@ import { exponentialBackoffMs } from '../../../lib/time.ts';
  * A Service whose status lbd took over from another controller starts as `watched`, with no restores.
  */
 
-const PAUSE_FIRST_MS = 1_000;
-const PAUSE_LAST_MS = 600_000;
+const MIN_BACKOFF_MS = 1_000;
+const MAX_BACKOFF_MS = 600_000;
 /** After this long without another overwrite, the backoff resets. */
 const QUIET_MS = 600_000;
 
-type Restored = {
+type RestoreState = {
   readonly uid: string;
   /** The number of consecutive restores. */
   readonly count: number;
-  readonly isPausing: boolean;
+  readonly isBackingOff: boolean;
   readonly timer: NodeJS.Timeout;
 };
 
 export class StatusRestores {
   readonly #onDue: () => void;
   /** Bounded by the number of Services: a deleted Service's entry expires with its timer. */
-  readonly #restored = new Map<ServiceKey, Restored>();
+  readonly #states = new Map<ServiceKey, RestoreState>();
 
   /** `onDue` is called when a backoff ends. */
   constructor(onDue: () => void) {
@@ -35,50 +35,50 @@ export class StatusRestores {
   }
 
   isDue({ key, uid }: Service): boolean {
-    const known = this.#restored.get(key);
-    return known?.uid !== uid || !known.isPausing;
+    const state = this.#states.get(key);
+    return state?.uid !== uid || !state.isBackingOff;
   }
 
   /** Call this when a write restores the status of this Service. */
-  begin({ key, uid }: Service): void {
-    const known = this.#restored.get(key);
-    clearTimeout(known?.timer);
-    const count = known?.uid === uid ? known.count + 1 : 1;
+  noteRestore({ key, uid }: Service): void {
+    const state = this.#states.get(key);
+    clearTimeout(state?.timer);
+    const count = state?.uid === uid ? state.count + 1 : 1;
     const timer = setTimeout(
       () => {
         this.#watch(key, { uid, count });
         this.#onDue();
       },
-      exponentialBackoffMs(count, PAUSE_FIRST_MS, PAUSE_LAST_MS),
+      exponentialBackoffMs(count, MIN_BACKOFF_MS, MAX_BACKOFF_MS),
     );
-    this.#restored.set(key, { uid, count, isPausing: true, timer: timer.unref() });
+    this.#states.set(key, { uid, count, isBackingOff: true, timer: timer.unref() });
   }
 
   /** Call this when lbd has replaced the status that another controller wrote. */
-  replaced({ key, uid }: Service): void {
-    const known = this.#restored.get(key);
-    if (known?.uid === uid) return;
-    clearTimeout(known?.timer);
+  noteReplacement({ key, uid }: Service): void {
+    const state = this.#states.get(key);
+    if (state?.uid === uid) return;
+    clearTimeout(state?.timer);
     this.#watch(key, { uid, count: 0 });
   }
 
   /** Whether lbd recently replaced or restored the Service's status. */
   isContested({ key, uid }: Service): boolean {
-    return this.#restored.get(key)?.uid === uid;
+    return this.#states.get(key)?.uid === uid;
   }
 
   /** Services whose status another controller recently overwrote. */
   services(): readonly ServiceKey[] {
-    return [...this.#restored].flatMap(([key, { count }]) => (count > 0 ? [key] : []));
+    return [...this.#states].flatMap(([key, { count }]) => (count > 0 ? [key] : []));
   }
 
   close(): void {
-    for (const { timer } of this.#restored.values()) clearTimeout(timer);
-    this.#restored.clear();
+    for (const { timer } of this.#states.values()) clearTimeout(timer);
+    this.#states.clear();
   }
 
-  #watch(key: ServiceKey, of: Pick<Restored, 'uid' | 'count'>): void {
-    const timer = setTimeout(() => this.#restored.delete(key), QUIET_MS);
-    this.#restored.set(key, { ...of, isPausing: false, timer: timer.unref() });
+  #watch(key: ServiceKey, counter: Pick<RestoreState, 'uid' | 'count'>): void {
+    const timer = setTimeout(() => this.#states.delete(key), QUIET_MS);
+    this.#states.set(key, { ...counter, isBackingOff: false, timer: timer.unref() });
   }
 }

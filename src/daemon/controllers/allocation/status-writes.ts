@@ -18,16 +18,16 @@ import { StatusRestores } from './status-restores.ts';
  * response was lost. `StatusRestores` rate limits restoring an overwritten status.
  */
 
-const RETRY_FIRST_MS = 500;
-const RETRY_LAST_MS = 30_000;
+const MIN_RETRY_MS = 500;
+const MAX_RETRY_MS = 30_000;
 const FAILURES_BEFORE_EVENT = 2;
 /** The cap on the API server's `Retry-After`. */
-const RETRY_AFTER_MAX_MS = 300_000;
+const MAX_RETRY_AFTER_MS = 300_000;
 /** Retry delay after a write found the Service changed or deleted. The watch normally delivers that much sooner. */
 const RECHECK_MS = 5_000;
 
 /** If another machine answers ARP or NDP for a VIP this soon after the status write, the Service gets a different VIP. */
-const NEW_MS = 250;
+const CONFLICT_WINDOW_MS = 250;
 /** A new VIP with a conflict may be replaced until the first reconciliation after this time. Then the Service keeps it. */
 const REPLACE_MS = 5_000;
 
@@ -40,13 +40,13 @@ export type WriteOutcome =
 
 type Failed = Extract<WriteOutcome, { kind: 'failed' }>;
 
-export type AllocatorOptions = {
+export type StatusWritesOptions = {
   readonly writeStatus: (write: StatusWrite) => Promise<WriteOutcome>;
   readonly event: (note: EventNote) => void;
   readonly logger: Logger;
   readonly now: () => Instant;
   /** Called with the newly allocated VIPs when their writes are sent. */
-  readonly onGiven: (ips: readonly Ip[]) => void;
+  readonly onAllocated: (ips: readonly Ip[]) => void;
   /** Called when a write has failed or can be retried, to trigger a reconciliation. */
   readonly onChange: () => void;
 };
@@ -64,30 +64,30 @@ type Attempt = {
  * A Service's newly allocated VIPs. They can still be replaced after a conflict: until `until`, and for as long as lbd has seen no
  * newer version of the Service.
  */
-type Gift = {
+type NewVips = {
   readonly uid: string;
   readonly addresses: readonly Ip[];
   readonly until: Instant;
   /** The VIPs for which a conflict was found in time, while the next reconciliation was delayed. */
-  readonly taken?: { readonly ips: readonly Ip[]; readonly until: Instant };
+  readonly conflicts?: { readonly ips: readonly Ip[]; readonly until: Instant };
 };
 
 type Reservation = { readonly base: Service; readonly write: StatusWrite; readonly service: Service };
 
 export class StatusWrites {
-  readonly #options: AllocatorOptions;
+  readonly #options: StatusWritesOptions;
   /** The current write of each Service. An entry is dropped when its Service is deleted. */
   readonly #attempts = new Map<ServiceKey, Attempt>();
   /** Services that changed during a write. After the response, one more reconciliation must clear the attempt. */
-  readonly #overtaken = new Set<ServiceKey>();
+  readonly #changedDuringWrite = new Set<ServiceKey>();
   /** Services whose backoff was cut short because the API server recovered. That happens once until a write succeeds. */
-  readonly #hurried = new Set<ServiceKey>();
+  readonly #retriedEarly = new Set<ServiceKey>();
   readonly #reservations = new Map<ServiceKey, Reservation>();
   readonly #restores: StatusRestores;
   /** Bounded by the number of Services. */
-  readonly #gifts = new Map<ServiceKey, Gift>();
+  readonly #newVips = new Map<ServiceKey, NewVips>();
 
-  constructor(options: AllocatorOptions) {
+  constructor(options: StatusWritesOptions) {
     this.#options = options;
     this.#restores = new StatusRestores(options.onChange);
   }
@@ -103,30 +103,36 @@ export class StatusWrites {
   }
 
   /** Whether this host allocated the VIP to the Service so recently that it can still be replaced. */
-  isNew(service: Service, ip: Ip): boolean {
-    const gift = this.#gifts.get(service.key);
-    if (gift?.uid !== service.uid || !gift.addresses.includes(ip)) return false;
+  isNewVip(service: Service, ip: Ip): boolean {
+    const newVips = this.#newVips.get(service.key);
+    if (newVips?.uid !== service.uid || !newVips.addresses.includes(ip)) return false;
     return (
-      this.#options.now() <= gift.until || gift.taken?.ips.includes(ip) === true || this.isReserved(service)
+      this.#options.now() <= newVips.until ||
+      newVips.conflicts?.ips.includes(ip) === true ||
+      this.isReserved(service)
     );
   }
 
   /** Keeps new VIPs with a conflict replaceable for `REPLACE_MS`. Returns whether it found a new conflict. */
-  noteTaken(isTaken: (ip: Ip) => boolean): boolean {
+  noteConflicts(isTaken: (ip: Ip) => boolean): boolean {
     const now = this.#options.now();
-    let isNews = false;
-    for (const [key, gift] of this.#gifts) {
-      const known = gift.taken?.ips ?? [];
-      const found = now > gift.until ? [] : gift.addresses.filter((ip) => !known.includes(ip) && isTaken(ip));
-      if (found.length === 0) continue;
-      this.#gifts.set(key, { ...gift, taken: { ips: [...known, ...found], until: after(now, REPLACE_MS) } });
-      isNews = true;
+    let hasNewConflict = false;
+    for (const [key, newVips] of this.#newVips) {
+      const knownIps = newVips.conflicts?.ips ?? [];
+      const conflicting =
+        now > newVips.until ? [] : newVips.addresses.filter((ip) => !knownIps.includes(ip) && isTaken(ip));
+      if (conflicting.length === 0) continue;
+      this.#newVips.set(key, {
+        ...newVips,
+        conflicts: { ips: [...knownIps, ...conflicting], until: after(now, REPLACE_MS) },
+      });
+      hasNewConflict = true;
     }
-    return isNews;
+    return hasNewConflict;
   }
 
   /** Whether a write for the Service is pending or awaits a retry, and so needs its latest version. */
-  isBusyWith(key: ServiceKey): boolean {
+  hasAttemptFor(key: ServiceKey): boolean {
     return this.#attempts.has(key);
   }
 
@@ -141,28 +147,30 @@ export class StatusWrites {
    * Starts new writes, retries the due ones, and drops attempts for deleted Services. A host that is no longer the allocator drops
    * all attempts. Returns whether any request is being sent.
    */
-  carryOut(
+  startWrites(
     writes: readonly StatusWrite[],
     services: ReadonlyMap<ServiceKey, Service>,
     mayAllocate: boolean,
   ): boolean {
     let isWriting = false;
-    const given: Ip[] = [];
+    const allocatedIps: Ip[] = [];
     const write = (each: StatusWrite, failures: number) => {
       isWriting = true;
       void this.#write(each, failures);
     };
     const wanted = new Map(writes.map((write) => [write.service.key, this.#asRestore(write)]));
     const now = this.#options.now();
-    for (const [key, { uid, until, taken }] of this.#gifts) {
-      const isOver = until < now && (taken === undefined || taken.until < now) && !this.#attempts.has(key);
-      if (isOver || services.get(key)?.uid !== uid) this.#gifts.delete(key);
+    for (const [key, { uid, until, conflicts }] of this.#newVips) {
+      const isExpired =
+        until < now && (conflicts === undefined || conflicts.until < now) && !this.#attempts.has(key);
+      if (isExpired || services.get(key)?.uid !== uid) this.#newVips.delete(key);
     }
     for (const [key, attempt] of this.#attempts) {
       const service = services.get(key);
       if (attempt.state === 'writing') {
         // If the watch delivers no further change after the response, nothing else would trigger a reconciliation.
-        if (service?.resourceVersion !== attempt.write.service.resourceVersion) this.#overtaken.add(key);
+        if (service?.resourceVersion !== attempt.write.service.resourceVersion)
+          this.#changedDuringWrite.add(key);
         continue;
       }
       if (!mayAllocate || service?.uid !== attempt.write.service.uid) this.#forget(key);
@@ -176,12 +184,12 @@ export class StatusWrites {
       if (attempt !== undefined && attempt.state !== 'due') continue;
       if (each.isRestored) {
         if (!this.#restores.isDue(each.service)) continue;
-        this.#restores.begin(each.service);
+        this.#restores.noteRestore(each.service);
       }
       write(each, attempt?.failures ?? 0);
-      given.push(...this.#give(each));
+      allocatedIps.push(...this.#recordNewVips(each));
     }
-    if (given.length > 0) this.#options.onGiven(given);
+    if (allocatedIps.length > 0) this.#options.onAllocated(allocatedIps);
     return isWriting;
   }
 
@@ -193,23 +201,23 @@ export class StatusWrites {
   }
 
   /** Records and returns the VIPs that this write adds to the Service. */
-  #give({ service, addresses, isRestored }: StatusWrite): readonly Ip[] {
+  #recordNewVips({ service, addresses, isRestored }: StatusWrite): readonly Ip[] {
     if (isRestored) return [];
     const added = addresses.filter((ip) => service.ingress.every((entry) => entry.ip !== ip));
     if (added.length === 0) return added;
     // A replaced VIP stays marked as new, so that the Service does not return to it after a conflict.
-    const replaced = this.#gifts.get(service.key)?.addresses.filter((ip) => !addresses.includes(ip)) ?? [];
-    this.#gifts.set(service.key, { uid: service.uid, addresses: [...replaced, ...added], until: NEVER });
+    const replaced = this.#newVips.get(service.key)?.addresses.filter((ip) => !addresses.includes(ip)) ?? [];
+    this.#newVips.set(service.key, { uid: service.uid, addresses: [...replaced, ...added], until: NEVER });
     return added;
   }
 
   /** The API server is reachable again: cuts short the first backoff of each Service, unless the server requested it. */
   serverRecovered(): void {
     const waiting = [...this.#attempts].filter(
-      ([key, { state }]) => state === 'waiting' && !this.#hurried.has(key),
+      ([key, { state }]) => state === 'waiting' && !this.#retriedEarly.has(key),
     );
     for (const [key, attempt] of waiting) {
-      this.#hurried.add(key);
+      this.#retriedEarly.add(key);
       clearTimeout(attempt.timer);
       this.#attempts.set(key, { ...attempt, state: 'due', timer: undefined });
     }
@@ -245,8 +253,8 @@ export class StatusWrites {
   }
 
   #reserved(base: Service, write: StatusWrite): Service {
-    const known = this.#reservations.get(base.key);
-    if (known?.base === base && known.write === write) return known.service;
+    const cached = this.#reservations.get(base.key);
+    if (cached?.base === base && cached.write === write) return cached.service;
     // VIPs that this write removes are not free until the API server confirms it.
     const written = write.addresses.map((ip) => ({ ip, hostname: undefined, ipMode: 'VIP' }));
     const ingress = [...written, ...base.ingress.filter(({ ip }) => !write.addresses.includes(ip as Ip))];
@@ -260,26 +268,26 @@ export class StatusWrites {
     const error = this.#attempts.get(service.key)?.error;
     this.#attempts.set(service.key, { state: 'writing', write, failures, timer: undefined, error });
     const outcome = await this.#options.writeStatus(write);
-    const gift = this.#gifts.get(service.key);
+    const newVips = this.#newVips.get(service.key);
     // A failed write may still have been stored, and other hosts may already serve the VIP. So it is not replaceable.
-    const newMs = outcome.kind === 'written' ? NEW_MS : 0;
-    if (gift !== undefined)
-      this.#gifts.set(service.key, { ...gift, until: after(this.#options.now(), newMs) });
+    const windowMs = outcome.kind === 'written' ? CONFLICT_WINDOW_MS : 0;
+    if (newVips !== undefined)
+      this.#newVips.set(service.key, { ...newVips, until: after(this.#options.now(), windowMs) });
     if (this.#attempts.get(service.key)?.write !== write) return;
     if (outcome.kind === 'failed') this.#retryLater(write, failures + 1, outcome);
-    else this.#answered(write, outcome);
-    if (outcome.kind === 'written') this.#hurried.delete(service.key);
-    if (outcome.kind === 'written' && isReplacement(write)) this.#restores.replaced(service);
+    else this.#complete(write, outcome);
+    if (outcome.kind === 'written') this.#retriedEarly.delete(service.key);
+    if (outcome.kind === 'written' && isReplacement(write)) this.#restores.noteReplacement(service);
     // A successful write needs no trigger: it updates the Service cache, which reports the change.
-    const wasOvertaken = this.#overtaken.delete(service.key);
+    const changedDuringWrite = this.#changedDuringWrite.delete(service.key);
     if (outcome.kind === 'written') this.#reportWrite(write);
-    if (outcome.kind !== 'written' || wasOvertaken) this.#options.onChange();
+    if (outcome.kind !== 'written' || changedDuringWrite) this.#options.onChange();
   }
 
   #retryLater(write: StatusWrite, failures: number, outcome: Failed): void {
     const { key } = write.service;
-    const ownPauseMs = exponentialBackoffMs(failures, RETRY_FIRST_MS, RETRY_LAST_MS);
-    const pauseMs = Math.max(ownPauseMs, Math.min(outcome.retryAfterMs ?? 0, RETRY_AFTER_MAX_MS));
+    const backoffMs = exponentialBackoffMs(failures, MIN_RETRY_MS, MAX_RETRY_MS);
+    const pauseMs = Math.max(backoffMs, Math.min(outcome.retryAfterMs ?? 0, MAX_RETRY_AFTER_MS));
     const fields = { service: key, addresses: write.addresses, error: outcome.message, pauseMs };
     this.#options.logger.warn(fields, 'status.write-failed');
     const timer = this.#dueAfter(pauseMs, write, failures, outcome.message);
@@ -300,7 +308,7 @@ export class StatusWrites {
     });
   }
 
-  #answered(write: StatusWrite, outcome: Exclude<WriteOutcome, Failed>): void {
+  #complete(write: StatusWrite, outcome: Exclude<WriteOutcome, Failed>): void {
     const timer = outcome.kind === 'written' ? undefined : this.#dueAfter(RECHECK_MS, write, 0, undefined);
     this.#attempts.set(write.service.key, {
       state: 'answered',
@@ -327,8 +335,8 @@ export class StatusWrites {
     clearTimeout(this.#attempts.get(key)?.timer);
     this.#attempts.delete(key);
     this.#reservations.delete(key);
-    this.#overtaken.delete(key);
-    this.#hurried.delete(key);
+    this.#changedDuringWrite.delete(key);
+    this.#retriedEarly.delete(key);
   }
 
   #reportWrite(write: StatusWrite): void {
@@ -360,13 +368,13 @@ function isReplacement({ service, addresses, kind }: StatusWrite): boolean {
 
 function overwrittenEvent(service: Service, addresses: readonly Ip[], before: readonly string[]): EventNote {
   const { namespace, name, uid, ingressManager } = service;
-  const who = ingressManager === undefined ? '' : `, ${ingressManager},`;
-  const said = before.length === 0 ? 'was cleared' : `listed ${before.join(', ')}`;
+  const manager = ingressManager === undefined ? '' : `, ${ingressManager},`;
+  const oldStatus = before.length === 0 ? 'was cleared' : `listed ${before.join(', ')}`;
   return {
     service: { namespace, name, uid },
     type: 'Warning',
     reason: 'StatusOverwritten',
     action: 'Allocate',
-    note: `another controller${who} writes the status of this Service: it ${said}, but lbd allocated ${addresses.join(', ')}. ${OTHER_CONTROLLER_REMEDY}`,
+    note: `another controller${manager} writes the status of this Service: it ${oldStatus}, but lbd allocated ${addresses.join(', ')}. ${OTHER_CONTROLLER_REMEDY}`,
   };
 }

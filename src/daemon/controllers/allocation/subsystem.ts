@@ -14,7 +14,7 @@ import type { HostsSubsystem } from '../hosts-subsystem.ts';
 import type { NetworkSubsystem } from '../network/subsystem.ts';
 import type { Controller } from '../part.ts';
 import type { RoutedSubsystem } from '../routed-subsystem.ts';
-import { ApiPath } from './api-server-bypass.ts';
+import { ApiServerBypass } from './api-server-bypass.ts';
 import { ExternalIpamController, type Leases } from './external-ipam-controller.ts';
 import { HostPool } from './host-pool.ts';
 import { HostPorts } from './host-ports.ts';
@@ -35,44 +35,47 @@ export function buildAllocation(context: Context, sources: Sources) {
   const { config, logger, changes, onChange } = context;
   const cluster = sources.cluster.client;
   const hostPool = buildHostPool(context, sources);
-  changes.on('kernel', (what) => hostPool.kernelChanged(what));
-  const registers = new ExternalIpamController({
+  changes.on('kernel', (change) => hostPool.kernelChanged(change));
+  const externalIpam = new ExternalIpamController({
     ...context,
     cluster,
-    verdict: sources.routed.verdict,
+    availabilityOf: sources.routed.availabilityOf,
     leases: sources.dhcp,
   });
-  const needs = buildNeeds(context, sources);
-  const apiPath = buildApiPath(context, sources);
+  const protectedAddresses = buildProtectedAddresses(context, sources);
+  const apiBypass = buildApiBypass(context, sources);
   let stopPolling = (): void => {};
-  const ofHost: Controller = {
+  const hostPoolController: Controller = {
     problemCode: 'host-pool-cilium',
     problems: () => hostPool.problems(),
-    close: () => apiPath.close(),
+    close: () => apiBypass.close(),
   };
   return {
     hostPool,
-    registers,
-    needs,
+    externalIpam,
+    protectedAddresses,
     reassignments: new Reassignments({ host: config.host.name, cluster, onChange, logger }),
-    parts: [registers, ofHost],
+    parts: [externalIpam, hostPoolController],
     start(): void {
-      needs.start();
-      stopPolling = pollEvery(1, () => void apiPath.poll());
+      protectedAddresses.start();
+      stopPolling = pollEvery(1, () => void apiBypass.poll());
     },
     /** Stops polling. The state stays readable. */
     quiesce(): void {
-      needs.close();
+      protectedAddresses.close();
       stopPolling();
     },
   };
 }
 
-function buildApiPath({ currentConfig, logger, now }: Context, { cluster: { client } }: Sources): ApiPath {
-  return new ApiPath({
+function buildApiBypass(
+  { currentConfig, logger, now }: Context,
+  { cluster: { client } }: Sources,
+): ApiServerBypass {
+  return new ApiServerBypass({
     hasHostPool: () => hostPoolOf(currentConfig().pools) !== undefined,
     contact: () => client.contact,
-    isAway: () => client.hasRequestFailed,
+    isUnreachable: () => client.hasRequestFailed,
     listensOn: (port) =>
       (['v4', 'v6'] as const).some((family) => socketsOf({ protocol: 'tcp', family, port }).length > 0),
     accepts: async (host, port) => (await tryConnect(host, port)) === 'accepted',
@@ -89,7 +92,7 @@ function buildHostPool({ config, election, now, onChange }: Context, sources: So
   return new HostPool({
     host: config.host.name,
     view: network.host,
-    facts: () => {
+    kernelState: () => {
       const { links, addresses, routes } = network.observed();
       return { links: links.values(), addresses: addresses.values(), routes };
     },
@@ -97,18 +100,18 @@ function buildHostPool({ config, election, now, onChange }: Context, sources: So
       client.areNodesListedOrDenied() ? otherHostNames(config.host, client.nodes(), election()) : undefined,
     hostWith: (ip) => hosts.addresses.hostNameOf(ip),
     services: () => client.services(),
-    ports: new HostPorts({ sockets: socketsOf, answersAt: isLocalPortOpen, now, onChange }),
+    ports: new HostPorts({ sockets: socketsOf, isPortOpen: isLocalPortOpen, now, onChange }),
     now,
     onChange,
   });
 }
 
-function buildNeeds(
+function buildProtectedAddresses(
   context: Context,
   { cluster: { client }, network, hosts, dhcp }: Sources,
 ): ProtectedAddressWatch {
   const { config, election, now } = context;
-  const memberNeeds = new MemberDependencies(config.host.name);
+  const memberDependencies = new MemberDependencies(config.host.name);
   return new ProtectedAddressWatch({
     config: context.currentConfig,
     contact: () => client.contact,
@@ -129,7 +132,7 @@ function buildNeeds(
       return { gateways: network.host().gateways, others };
     },
     dhcpServers: () => dhcp.servers(),
-    others: () => memberNeeds.of(election(), now()),
-    onChange: context.onOwnChange,
+    others: () => memberDependencies.of(election(), now()),
+    onChange: context.onOwnMetaChange,
   });
 }

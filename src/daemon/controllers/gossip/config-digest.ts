@@ -20,10 +20,10 @@ type Item = { readonly name: string; readonly locator: number; readonly value: n
 /** One item that differs. `value` is the XOR of its values on both hosts, or its value if only one host has it. */
 type Difference = { readonly locator: number; readonly value: number };
 
-const SUMS = 4;
+const SYNDROME_COUNT = 4;
 /** Used when the pool's name is unknown. Gossip carries the names, unless they are too long or the host has an older version. */
-const ONLY_THERE = 'it has a pool that is missing here (run "lbctl pools" there to see it)';
-const SEVERAL = 'several settings differ';
+const UNKNOWN_POOL_TEXT = 'it has a pool that is missing here (run "lbctl pools" there to see it)';
+const SEVERAL_TEXT = 'several settings differ';
 
 /** What a member gossips about its configuration. */
 export type SharedConfig = Pick<MemberMeta, 'configDigest' | 'configMap' | 'pools'>;
@@ -47,29 +47,31 @@ export function describeDrift(config: Config, other: SharedConfig): string | und
   const sums = theirs.map((sum, power) => sum ^ (own[power] ?? 0));
   if (sums.every((sum) => sum === 0)) return undefined;
   const one = findOne(sums);
-  if (sums.length < SUMS) {
+  if (sums.length < SYNDROME_COUNT) {
     const isNamed = items.some(({ locator }) => locator === one?.locator);
-    return one !== undefined && isNamed ? inWords([one], items) : `${ONLY_THERE}, or ${SEVERAL}`;
+    return one !== undefined && isNamed
+      ? describeDifferences([one], items)
+      : `${UNKNOWN_POOL_TEXT}, or ${SEVERAL_TEXT}`;
   }
-  const found = one === undefined ? findTwo(sums, items) : [one];
-  return found === undefined ? SEVERAL : inWords(found, items, other.pools);
+  const differences = one === undefined ? findTwo(sums, items) : [one];
+  return differences === undefined ? SEVERAL_TEXT : describeDifferences(differences, items, other.pools);
 }
 
 /**
  * Whether another digest is more common than `own` among `liveDigests`, which includes this host. Compares only the first half, which
  * is all that older versions send.
  */
-export function isOutvoted(own: string, living: Iterable<string>): boolean {
+export function isOutvoted(own: string, liveDigests: Iterable<string>): boolean {
   const counts = new Map<string, number>();
-  for (const digest of living) {
-    const key = digest.slice(0, SHORTEST_DIGEST);
+  for (const digest of liveDigests) {
+    const key = digest.slice(0, MIN_DIGEST_LENGTH);
     counts.set(key, (counts.get(key) ?? 0) + 1);
   }
-  const agreeing = counts.get(own.slice(0, SHORTEST_DIGEST)) ?? 0;
+  const agreeing = counts.get(own.slice(0, MIN_DIGEST_LENGTH)) ?? 0;
   return Math.max(0, ...counts.values()) > agreeing;
 }
 
-const SHORTEST_DIGEST = 8;
+const MIN_DIGEST_LENGTH = 8;
 
 /** Decodes the syndromes as a single difference, if they fit one. */
 function findOne(sums: readonly number[]): Difference | undefined {
@@ -99,7 +101,7 @@ function findTwo(sums: readonly number[], items: readonly Item[]): readonly Diff
 }
 
 /** Formats the differences for an operator. `theirPools` are the pool names that the other host gossiped. */
-function inWords(
+function describeDifferences(
   differences: readonly Difference[],
   items: readonly Item[],
   theirPools: readonly string[] = [],
@@ -110,13 +112,13 @@ function inWords(
   let onlyThere = 0;
   for (const { locator, value } of differences) {
     // Among hundreds of pools, two may have the same locator.
-    const found = items.filter((one) => one.locator === locator);
-    const [first] = found;
-    const name = found.map((one) => one.name).join(' or ');
+    const matches = items.filter((one) => one.locator === locator);
+    const [first] = matches;
+    const name = matches.map((one) => one.name).join(' or ');
     if (first === undefined) {
       onlyThere++;
       missingHere.push(...theirPools.map(poolTitle).filter((title) => hash16(title) === locator));
-    } else if (found.length === 1 && first.value === value && name.startsWith('pool ')) missing.push(name);
+    } else if (matches.length === 1 && first.value === value && name.startsWith('pool ')) missing.push(name);
     else differing.push(name);
   }
   const isRenamed =
@@ -127,34 +129,34 @@ function inWords(
     phrase(differing, 'differs', 'differ'),
     onlyThere === missingHere.length
       ? phrase(missingHere, 'is missing here', 'are missing here')
-      : ONLY_THERE,
+      : UNKNOWN_POOL_TEXT,
   ];
   return parts.filter((part) => part !== undefined).join(', and ');
 }
 
-function phrase(names: readonly string[], ofOne: string, ofTwo: string): string | undefined {
+function phrase(names: readonly string[], singular: string, plural: string): string | undefined {
   if (names.length === 0) return undefined;
-  return `${names.join(' and ')} ${names.length === 1 ? ofOne : ofTwo}`;
+  return `${names.join(' and ')} ${names.length === 1 ? singular : plural}`;
 }
 
 function sharedItems(config: Config): readonly Item[] {
   const { kubernetes, gossip, local, egress, pools, registers, virtual } = config;
   const items = [
     item('kubernetes.load_balancer_class', kubernetes.loadBalancerClass ?? ''),
-    newerItem('kubernetes.compat', kubernetes.compat.join()),
-    newerItem('local.keep_connections', local.keepConnections ? '' : 'false'),
-    newerItem('local.spread', local.spread === true ? 'true' : ''),
-    newerItem('egress', egress === undefined ? '' : JSON.stringify(egress.inside)),
-    newerItem('firewall.service_ports_only', config.servicePortsOnly === true ? 'true' : ''),
-    newerItem('egress.namespaces', egress?.namespaces?.join() ?? ''),
+    optionalItem('kubernetes.compat', kubernetes.compat.join()),
+    optionalItem('local.keep_connections', local.keepConnections ? '' : 'false'),
+    optionalItem('local.spread', local.spread === true ? 'true' : ''),
+    optionalItem('egress', egress === undefined ? '' : JSON.stringify(egress.inside)),
+    optionalItem('firewall.service_ports_only', config.servicePortsOnly === true ? 'true' : ''),
+    optionalItem('egress.namespaces', egress?.namespaces?.join() ?? ''),
     item('kubernetes.lease_namespace', kubernetes.leaseNamespace),
     // These must match, because all hosts use one routing daemon configuration, which names the interface and the table.
     item('virtual.interface', virtual.interface),
     item('virtual.type', virtual.type),
     item('virtual.table or protocol', JSON.stringify([virtual.routes?.table, virtual.routes?.protocol])),
     // Token and certificate files are left out, because each host has its own.
-    newerItem('ipam', registers === undefined ? '' : JSON.stringify(registers.map(sharedRegister))),
-    newerItem('address', config.addresses === undefined ? '' : JSON.stringify(config.addresses)),
+    optionalItem('ipam', registers === undefined ? '' : JSON.stringify(registers.map(sharedIpam))),
+    optionalItem('address', config.addresses === undefined ? '' : JSON.stringify(config.addresses)),
     ...pools.map((pool) => item(poolTitle(pool.name), JSON.stringify(sharedPool(pool)))),
   ];
   if (gossip === undefined) return items;
@@ -169,7 +171,7 @@ function sharedItems(config: Config): readonly Item[] {
       'which Nodes gossip excludes',
       JSON.stringify(excludeNotReady ? [...exclusions, excludeNotReady] : exclusions),
     ),
-    newerItem('gossip.exclude_labelled_nodes', excludeLabelledNodes === true ? 'true' : ''),
+    optionalItem('gossip.exclude_labelled_nodes', excludeLabelledNodes === true ? 'true' : ''),
   ];
 }
 
@@ -177,22 +179,14 @@ function poolTitle(name: string): string {
   return `pool "${name}"`;
 }
 
-function sharedRegister({
-  name,
-  type,
-  url,
-  owner,
-  vrf,
-  tenant,
-  tags,
-}: ExternalIpamConfig): readonly unknown[] {
+function sharedIpam({ name, type, url, owner, vrf, tenant, tags }: ExternalIpamConfig): readonly unknown[] {
   return [name, type, url, owner, vrf, tenant, tags];
 }
 
 /** Older versions lack pool rules. Omit them while a pool has none, so that the digests match. */
 function sharedPool({ ranges, autoAssign, aggregate, rules }: PoolConfig): readonly unknown[] {
-  const known = [ranges.map(formatRange).sort(), autoAssign, aggregate.v4, aggregate.v6];
-  return rules === undefined ? known : [...known, rules];
+  const baseFields = [ranges.map(formatRange).sort(), autoAssign, aggregate.v4, aggregate.v6];
+  return rules === undefined ? baseFields : [...baseFields, rules];
 }
 
 function item(name: string, content: string): Item {
@@ -200,7 +194,7 @@ function item(name: string, content: string): Item {
 }
 
 /** An item for a setting that older versions lack. While unset it adds nothing to the sums, so that the digests match. */
-function newerItem(name: string, content: string): Item {
+function optionalItem(name: string, content: string): Item {
   return content === '' ? { ...item(name, content), value: 0 } : item(name, content);
 }
 
@@ -215,10 +209,10 @@ function hex16(value: number): string {
 
 /** The four syndromes: the sums of value · locator^n for n = 0 to 3. */
 function sumsOf(items: readonly Item[]): readonly number[] {
-  const sums = Array.from({ length: SUMS }, () => 0);
+  const sums = Array.from({ length: SYNDROME_COUNT }, () => 0);
   for (const { locator, value } of items) {
     let term = value;
-    for (let power = 0; power < SUMS; power++) {
+    for (let power = 0; power < SYNDROME_COUNT; power++) {
       sums[power] = (sums[power] ?? 0) ^ term;
       term = multiply(term, locator);
     }

@@ -15,7 +15,7 @@ export class DrainFile {
   readonly #path: string;
   readonly #logger: Logger;
   /** Whether the file exists; undefined after an I/O error. */
-  #written: boolean | undefined;
+  #exists: boolean | undefined;
   #problem: string | undefined;
   /** Serializes the changes, so that the last one wins. */
   #changing: Promise<void> = Promise.resolve();
@@ -24,12 +24,12 @@ export class DrainFile {
     this.#directory = directory;
     this.#path = join(directory, FILE_NAME);
     this.#logger = logger;
-    this.#written = this.#read();
+    this.#exists = this.#read();
   }
 
   /** Whether the drain file exists. False if it cannot be read, which is logged. */
   get isSet(): boolean {
-    return this.#written === true;
+    return this.#exists === true;
   }
 
   /** Why the drain state would not survive a restart; undefined if it would. */
@@ -53,17 +53,19 @@ export class DrainFile {
   }
 
   async #change(isDrained: boolean): Promise<void> {
-    if (isDrained === this.#written) return;
-    this.#written = undefined;
+    if (isDrained === this.#exists) return;
+    this.#exists = undefined;
     try {
       await (isDrained ? this.#write() : this.#remove());
-      this.#written = isDrained;
+      this.#exists = isDrained;
       this.#problem = undefined;
     } catch (error) {
-      const what = isDrained
+      const consequence = isDrained
         ? 'the drain would not survive a restart'
         : 'a restart would drain this host again';
-      this.#fail(`${what}: cannot ${isDrained ? 'write' : 'remove'} ${this.#path}: ${errorText(error)}`);
+      this.#fail(
+        `${consequence}: cannot ${isDrained ? 'write' : 'remove'} ${this.#path}: ${errorText(error)}`,
+      );
     }
   }
 
@@ -75,8 +77,8 @@ export class DrainFile {
   async #remove(): Promise<void> {
     await rm(this.#path, { force: true });
     // Sync the directory, if it exists, or a power cut could bring the file back.
-    const isThere = statSync(this.#directory, { throwIfNoEntry: false }) !== undefined;
-    const directory = isThere ? await open(this.#directory, 'r') : undefined;
+    const hasDirectory = statSync(this.#directory, { throwIfNoEntry: false }) !== undefined;
+    const directory = hasDirectory ? await open(this.#directory, 'r') : undefined;
     await directory?.sync().finally(() => directory.close());
   }
 

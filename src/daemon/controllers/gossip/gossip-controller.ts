@@ -32,21 +32,21 @@ import { gossipOptions } from './gossip-options.ts';
 import type { HostDrain } from './host-drain.ts';
 import { MoveLog, type MoveLogOptions } from './move-log.ts';
 import { refusalBy, reportFields, reportLevel } from './report-fields.ts';
-import { ReportSieve } from './report-filter.ts';
+import { ReportFilter } from './report-filter.ts';
 
 /** How often a draining host checks whether it is done. This affects only how long a stop takes. */
 const DRAIN_POLL_MS = 20;
 const POLLS_PER_STANDBY_SEARCH = 10;
 /** After a change of claims, wait this long before looking for VIPs without an eligible host. */
-const HOMELESS_CHECK_MS = 100;
+const UNPLACED_CHECK_MS = 100;
 /** How long a stop waits for hand-overs in progress. */
-const HAND_OVER_LIMIT_MS = 1_000;
+const MAX_HAND_OVER_MS = 1_000;
 /** With `drain_on_stop`, how long a stop waits for other hosts to take over this host's VIPs. */
 const DRAIN_ON_STOP_MS = 10_000;
 /** The response to a drain lists at most this many VIPs without an eligible host. */
-export const SHOWN_HOMELESS = 10;
+export const MAX_LISTED_UNPLACED = 10;
 
-export type GossipServiceOptions = {
+export type GossipControllerOptions = {
   /** The whole configuration. `config` is its `[gossip]` table. */
   readonly daemon: Config;
   readonly config: GossipConfig;
@@ -61,7 +61,7 @@ export type GossipServiceOptions = {
   /** The Nodes of the cluster, as far as known. */
   readonly nodes: () => Iterable<Pick<Node, 'internalIps'>>;
   /** The IPs that this host depends on, most important first. Call `announce()` when they change. */
-  readonly needed: () => readonly Ip[];
+  readonly dependencies: () => readonly Ip[];
   readonly tags: GossipOptions['tags'];
   /** The members that this host recently removed. */
   readonly removed: () => readonly string[];
@@ -76,13 +76,13 @@ export type GossipServiceOptions = {
 
 /** Runs gossip on a host with `[gossip]`: the election, its state file, its seeds and its keys. */
 export class GossipController {
-  readonly #options: GossipServiceOptions;
+  readonly #options: GossipControllerOptions;
   readonly #gossip: Gossip;
   readonly #state: ReturnType<typeof gossipStateFile>;
   readonly #seeds: SeedResolver;
   readonly statistics = new GossipStatistics();
   readonly #moves: MoveLog;
-  readonly #sieve = new ReportSieve({
+  readonly #reportFilter = new ReportFilter({
     isUdpLost: (name, segment) =>
       this.election.detector
         .peers()
@@ -90,19 +90,19 @@ export class GossipController {
     log: (report) => this.#log(report),
     now: bootTimeMs,
   });
-  #configured: readonly Endpoint[] = [];
-  #discovered: readonly Endpoint[] = [];
+  #configuredSeeds: readonly Endpoint[] = [];
+  #discoveredSeeds: readonly Endpoint[] = [];
   /** The VIPs without an eligible host at the last check, as text for comparison. */
-  #lastHomeless = '';
-  #homelessTimer: NodeJS.Timeout | undefined;
+  #lastUnplaced = '';
+  #unplacedTimer: NodeJS.Timeout | undefined;
   /** The seeds last passed to the election, as text for comparison. */
   #lastSeeds = '';
   #keyProblem: string | undefined;
-  #seed = 0;
+  #clusterSeed = 0;
   readonly #startedAt = bootTimeMs();
 
   /** Throws `gossip.bad-keys` if the key file is unusable. */
-  constructor(options: GossipServiceOptions) {
+  constructor(options: GossipControllerOptions) {
     this.#options = options;
     const { config, logger, failover, servicesOf } = options;
     this.#moves = new MoveLog({
@@ -123,7 +123,7 @@ export class GossipController {
       meta: { ...configured.meta, version: VERSION, ...options.shared },
       drained: options.drain.isDraining,
       isBooting: options.isBooting,
-      needed: options.needed,
+      dependencies: options.dependencies,
       tags: options.tags,
       isNeeded: options.isNeeded,
       lacksRules: options.lacksRules,
@@ -136,7 +136,7 @@ export class GossipController {
       onReport: (report) => this.#report(report),
       onPersist: () => {
         this.#state.changed();
-        this.#scheduleHomelessCheck();
+        this.#scheduleUnplacedCheck();
         options.changes.emit('claims');
       },
       onMembers: options.changes.emitter('members'),
@@ -146,7 +146,7 @@ export class GossipController {
       random: Math.random,
       logger,
       onEndpoints: (endpoints) => {
-        this.#configured = endpoints;
+        this.#configuredSeeds = endpoints;
         this.#updateSeeds();
       },
     });
@@ -164,16 +164,16 @@ export class GossipController {
    */
   async close(why: 'restarting' | 'leaving'): Promise<void> {
     this.#seeds.close();
-    clearTimeout(this.#homelessTimer);
-    this.#homelessTimer = undefined;
+    clearTimeout(this.#unplacedTimer);
+    this.#unplacedTimer = undefined;
     const { ownership } = this.#gossip.election;
-    const deadline = bootTimeMs() + HAND_OVER_LIMIT_MS;
+    const deadline = bootTimeMs() + MAX_HAND_OVER_MS;
     while (ownership.isHandingOver() && bootTimeMs() < deadline) {
       await new Promise((resolve) => setTimeout(resolve, DRAIN_POLL_MS));
     }
     this.#gossip.close(why);
     this.#moves.close();
-    this.#sieve.close();
+    this.#reportFilter.close();
     await this.#state.close();
   }
 
@@ -183,11 +183,11 @@ export class GossipController {
 
   /** Updates the IP families in use and, with `discover = "kubernetes"`, the seeds. Must run before the election gets the plan. */
   plan({ addresses }: VipPlan): void {
-    this.#gossip.useFor(addresses.map(({ ip }) => ip));
+    this.#gossip.noteFamilies(addresses.map(({ ip }) => ip));
     const { discover, port } = this.#options.config;
     if (discover !== 'kubernetes') return;
     const ips = [...this.#options.nodes()].flatMap(({ internalIps }) => internalIps);
-    this.#discovered = ips.map((ip) => ({ ip, port }));
+    this.#discoveredSeeds = ips.map((ip) => ({ ip, port }));
     this.#updateSeeds();
   }
 
@@ -266,7 +266,7 @@ export class GossipController {
   }
 
   reconfigure(shared: SharedConfig, pools: readonly PoolConfig[]): void {
-    this.#gossip.useFor(addressesOf(pools));
+    this.#gossip.noteFamilies(addressesOf(pools));
     this.#gossip.reconfigure(shared);
   }
 
@@ -289,8 +289,8 @@ export class GossipController {
       ...this.statistics.nameConflict(now),
       pausedMs: this.statistics.recentPauses.totalMs(now),
       counters: this.#gossip.counters(),
-      refusedLately: this.#gossip.refusals(),
-      keyRejectedBy: this.#gossip.refusing(),
+      refusedLately: this.#gossip.rejectedSenders(),
+      keyRejectedBy: this.#gossip.keyRejecters(),
       drift: this.#options.drift,
       now,
     });
@@ -301,7 +301,7 @@ export class GossipController {
     DrainStatus,
     'done' | 'left' | 'homeless' | 'homelessCount' | 'isLastHost' | 'goneHosts'
   > {
-    const homeless = this.homeless().map(({ ip }) => ip);
+    const unplacedVips = this.unplacedVips().map(({ ip }) => ip);
     const { swim, ownership } = this.election;
     // Wait for the hold-down: a host that has just started may not have discovered the others yet.
     const isLastHost = swim.otherLiveCount === 0 && ownership.inspect().holdDown.isStartupOver;
@@ -309,8 +309,8 @@ export class GossipController {
       ...(isLastHost && { isLastHost, goneHosts: swim.members().size - 1 }),
       done: this.isDrained,
       left: this.election.grants().size,
-      homeless: homeless.slice(0, SHOWN_HOMELESS),
-      homelessCount: homeless.length,
+      homeless: unplacedVips.slice(0, MAX_LISTED_UNPLACED),
+      homelessCount: unplacedVips.length,
     };
   }
 
@@ -322,12 +322,12 @@ export class GossipController {
   }
 
   /** The layer 2 VIPs that have no eligible host. */
-  homeless(): readonly OwnerStatus[] {
+  unplacedVips(): readonly OwnerStatus[] {
     return unplacedLayer2Vips(this.election, bootTimeMs());
   }
 
   /** Values for metrics; cheap for any number of VIPs. `unelected` counts the unplaced VIPs outside the election. */
-  figures(unelected: number): GossipSources {
+  metricValues(unelected: number): GossipSources {
     const claims = this.election.ownership.claims();
     const own = claims.ownedBy(this.#options.daemon.host.name as MemberName);
     return {
@@ -336,14 +336,14 @@ export class GossipController {
       counters: this.#gossip.counters(),
       claims: claims.size,
       owned: own.size - countBlocks(own),
-      unplaced: this.homeless().length + unelected,
+      unplaced: this.unplacedVips().length + unelected,
       silentVips: this.election.ownership.silentVips.count(),
     };
   }
 
   /** A secret number that all hosts with the same gossip key share. */
   get seed(): number {
-    return this.#seed;
+    return this.#clusterSeed;
   }
 
   get election(): Gossip['election'] {
@@ -361,7 +361,7 @@ export class GossipController {
       .update('spread')
       .update(keys?.[0]?.secret ?? '')
       .digest();
-    this.#seed = digest.readUInt32BE(0);
+    this.#clusterSeed = digest.readUInt32BE(0);
     return keys;
   }
 
@@ -369,20 +369,20 @@ export class GossipController {
    * Triggers a reconciliation when the set of VIPs without an eligible host changes, so that the allocator updates its Events. An
    * owner releases such a VIP only after the reconciliation that made it ineligible.
    */
-  #scheduleHomelessCheck(): void {
-    this.#homelessTimer ??= setTimeout(() => {
-      this.#homelessTimer = undefined;
-      const text = this.homeless()
+  #scheduleUnplacedCheck(): void {
+    this.#unplacedTimer ??= setTimeout(() => {
+      this.#unplacedTimer = undefined;
+      const text = this.unplacedVips()
         .map(({ ip, reason }) => `${ip} ${reason}`)
         .join();
-      if (text === this.#lastHomeless) return;
-      this.#lastHomeless = text;
+      if (text === this.#lastUnplaced) return;
+      this.#lastUnplaced = text;
       this.#options.onChange();
-    }, HOMELESS_CHECK_MS).unref();
+    }, UNPLACED_CHECK_MS).unref();
   }
 
   #updateSeeds(): void {
-    const endpoints = [...this.#configured, ...this.#discovered];
+    const endpoints = [...this.#configuredSeeds, ...this.#discoveredSeeds];
     const text = endpoints.map(({ ip, port }) => `${ip} ${port}`).join();
     if (text === this.#lastSeeds) return;
     this.#lastSeeds = text;
@@ -405,23 +405,23 @@ export class GossipController {
     if (kind === 'verdict') changes.emit('member-missed', report.name);
     if (kind === 'left' || kind === 'died') changes.emit('member-missed', report.member.name);
     if (kind === 'isolated') changes.emit('member-missed', undefined);
-    this.#sieve.take(report);
+    this.#reportFilter.add(report);
   }
 
   #log(report: Exclude<Report, { kind: 'moved' }>): void {
     const { kind } = report;
     const level = reportLevel(report, this.election);
-    const isBack = kind === 'joined' || kind === 'returned' || kind === 'refuted';
-    const staying = isBack ? this.#moves.staying(report.member.name) : NOT_BACK;
+    const hasReturned = kind === 'joined' || kind === 'returned' || kind === 'refuted';
+    const formerVips = hasReturned ? this.#moves.formerVipFields(report.member.name) : NO_FORMER_VIPS;
     this.#options.logger[level](
-      { ...reportFields(report, this.election, bootTimeMs()), ...staying.fields },
+      { ...reportFields(report, this.election, bootTimeMs()), ...formerVips.fields },
       `gossip.${kind}`,
-      staying.about,
+      formerVips.about,
     );
   }
 }
 
-const NOT_BACK: ReturnType<MoveLog['staying']> = { fields: {} };
+const NO_FORMER_VIPS: ReturnType<MoveLog['formerVipFields']> = { fields: {} };
 
 /** One IP from each pool range. */
 function addressesOf(pools: readonly PoolConfig[]): readonly Ip[] {

@@ -1,7 +1,7 @@
 import type { GossipConfig, HostConfig } from '../../../config/types.ts';
 import { PROFILES } from '../../../election/settings.ts';
 import type { MemberName } from '../../../election/types.ts';
-import type { WantedInput } from '../../plan/eligible-nodes.ts';
+import type { EligibilityInput } from '../../plan/eligible-nodes.ts';
 import type { GossipOptions } from './gossip.ts';
 
 export type ConfiguredGossip = Pick<
@@ -30,7 +30,7 @@ export function gossipOptions(host: HostConfig, gossip: GossipConfig): Configure
 /** Which Nodes serve no VIPs, or only as a last resort. The defaults apply without `[gossip]`, too. */
 export function nodeExclusions(
   gossip: GossipConfig | undefined,
-): Pick<WantedInput, 'excludeLabelled' | 'excludeNetworkUnavailable'> {
+): Pick<EligibilityInput, 'excludeLabelled' | 'excludeNetworkUnavailable'> {
   return {
     excludeLabelled: gossip?.excludeLabelledNodes ?? 'last',
     excludeNetworkUnavailable: gossip?.excludeNetworkUnavailable ?? true,

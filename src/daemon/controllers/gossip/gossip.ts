@@ -27,7 +27,7 @@ import { familyOf, formatPrefix, type Ip, type Prefix, prefixContains } from '..
 import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import { refusalOf } from '../../status/election-status.ts';
-import type { AbsentSubnet } from '../../types.ts';
+import type { UnusedSubnet } from '../../types.ts';
 import type { SharedConfig } from './config-digest.ts';
 import { referencesOf } from './references.ts';
 
@@ -43,7 +43,7 @@ export type GossipOptions = {
   /** Whether this host has just booted and cannot forward traffic yet. Call `announce()` when that changes. */
   readonly isBooting: () => boolean;
   /** The IPs that this host depends on, most important first. Call `announce()` when they change. */
-  readonly needed: () => readonly Ip[];
+  readonly dependencies: () => readonly Ip[];
   /** The rest of this host's metadata, from other subsystems. Call `announce()` when it changes. */
   readonly tags: () => Pick<
     OwnMeta,
@@ -72,13 +72,13 @@ export type GossipOptions = {
 };
 
 /** How long status shows a rejected sender. One that is still failing retries within seconds. */
-const REFUSAL_SHOWN_MS = 60_000;
+const SHOW_REJECTIONS_MS = 60_000;
 
 /** The network side of the election: the transport, and this host's subnets and IPs. The election itself runs in `FailoverDriver`. */
 export class Gossip {
   readonly election: Election;
   readonly #options: GossipOptions;
-  readonly #local: Layer2Driver;
+  readonly #layer2: Layer2Driver;
   readonly #transport: Transport;
   /** The host as `hostChanged()` last saw it. */
   #host: ReturnType<Layer2Driver['host']> | undefined;
@@ -90,25 +90,25 @@ export class Gossip {
   #usesV6: boolean;
   #segments: ReadonlyMap<SegmentKey, OwnSegment> = new Map();
   /** This host's IPs outside its segments, as gossiped. */
-  #others: readonly OtherAddress[] = [];
+  #otherIps: readonly OtherAddress[] = [];
   /** The IPs to listen on; empty without `bind`. */
   #listenOn: readonly Ip[];
   /** Subnets of this host in which it takes no VIPs. */
-  #absent: readonly OmittedSegment[] = [];
+  #unusedSubnets: readonly OmittedSegment[] = [];
   /** The unused subnets that were already logged. */
-  readonly #loggedAbsent = new Set<SegmentKey>();
+  readonly #loggedUnused = new Set<SegmentKey>();
   #shared: SharedConfig;
 
   constructor(options: GossipOptions) {
     this.#options = options;
     const { name, failover, logger, settings, isolation, random, restored } = options;
-    this.#local = failover.local;
+    this.#layer2 = failover.local;
     const pulse = pulseTiming(settings);
     const pulseKey = pulse && newPulseKey();
     this.#shared = sharedOf(options.meta);
     this.#usesV6 = hasV6(options.addresses);
     this.#segments = this.#ownSegments();
-    this.#others = this.#otherAddresses(this.#segments);
+    this.#otherIps = this.#otherAddresses(this.#segments);
     this.#listenOn = this.#boundAddresses();
     this.#transport = new Transport({
       ...options.transport,
@@ -132,7 +132,7 @@ export class Gossip {
       takePulses: () => this.#transport.pollPulses(),
       perform: (effect) => this.#perform(effect),
       report: options.onReport,
-      claimReceived: (ifIndex, claim) => this.#claimHeard(ifIndex, claim),
+      claimReceived: (ifIndex, claim) => this.#onWireClaim(ifIndex, claim),
     };
     this.election = failover.join(
       {
@@ -144,7 +144,7 @@ export class Gossip {
         restored,
         pulseKey,
         references: (ifIndex, subnet) => this.#references({ ifIndex, segment: { subnet } }),
-        keyMismatchOf: (member) => refusalOf(member, this.refusing(), this.refusals()),
+        keyMismatchOf: (member) => refusalOf(member, this.keyRejecters(), this.rejectedSenders()),
         isForwardedTo: options.isNeeded,
         lacksRules: options.lacksRules,
       },
@@ -172,10 +172,10 @@ export class Gossip {
   }
 
   /** An ARP or NDP packet from a reference IP proves that the NIC receives. A reply proves that it also sends. */
-  #claimHeard(ifIndex: IfIndex, claim: WireClaim): void {
+  #onWireClaim(ifIndex: IfIndex, claim: WireClaim): void {
     if (claim.kind !== 'has') return;
     // Return early, because most packets are from other machines.
-    if (!(this.#options.reference ?? this.#local.gateways(ifIndex)).includes(claim.ip)) return;
+    if (!(this.#options.reference ?? this.#layer2.gateways(ifIndex)).includes(claim.ip)) return;
     for (const [key, own] of this.#segments) {
       if (own.ifIndex !== ifIndex || familyOf(own.segment.ip) !== familyOf(claim.ip)) continue;
       if (!this.#references(own).includes(claim.ip)) continue;
@@ -186,7 +186,7 @@ export class Gossip {
 
   /** Gossips changes to the host's NICs or IPs. Most calls come from VIP renewals, which change neither. */
   hostChanged(): void {
-    const [host, nics] = [this.#local.host(), this.#local.nics()];
+    const [host, nics] = [this.#layer2.host(), this.#layer2.nics()];
     if (host === this.#host && nics === this.#nics) return;
     this.#host = host;
     this.#nics = nics;
@@ -194,17 +194,17 @@ export class Gossip {
     const listenOn = this.#boundAddresses();
     const others = this.#otherAddresses(segments);
     const isSame =
-      describe(segments) === describe(this.#segments) && String(listenOn) === String(this.#listenOn);
-    if (isSame && JSON.stringify(others) === JSON.stringify(this.#others)) return;
+      segmentsText(segments) === segmentsText(this.#segments) && String(listenOn) === String(this.#listenOn);
+    if (isSame && JSON.stringify(others) === JSON.stringify(this.#otherIps)) return;
     this.#segments = segments;
-    this.#others = others;
+    this.#otherIps = others;
     this.#listenOn = listenOn;
     this.#reportSegments();
     this.announce();
   }
 
   /** Starts gossiping the IPv6 subnets if one of these VIPs or pool IPs is IPv6. */
-  useFor(addresses: Iterable<Ip>): void {
+  noteFamilies(addresses: Iterable<Ip>): void {
     if (this.#usesV6 || !hasV6(addresses)) return;
     this.#usesV6 = true;
     this.#host = undefined;
@@ -216,22 +216,26 @@ export class Gossip {
     this.hostChanged();
     const before = this.#shared;
     this.#shared = shared;
-    const isNews = shared.configDigest !== before.configDigest || shared.configMap !== before.configMap;
-    if (isNews) this.announce();
+    const hasChanged = shared.configDigest !== before.configDigest || shared.configMap !== before.configMap;
+    if (hasChanged) this.announce();
   }
 
   /** The subnets in which this host takes no VIPs, with its IP there and the reason. */
-  absent(): readonly AbsentSubnet[] {
-    return this.#absent.map(({ segment: { subnet, ip }, why }) => ({ subnet: segmentKey(subnet), ip, why }));
+  absent(): readonly UnusedSubnet[] {
+    return this.#unusedSubnets.map(({ segment: { subnet, ip }, why }) => ({
+      subnet: segmentKey(subnet),
+      ip,
+      why,
+    }));
   }
 
   /** The senders whose packets this host recently rejected, with the reason. */
-  refusals(): ReturnType<Transport['refusals']> {
-    return this.#transport.refusals(REFUSAL_SHOWN_MS);
+  rejectedSenders(): ReturnType<Transport['refusals']> {
+    return this.#transport.refusals(SHOW_REJECTIONS_MS);
   }
 
   /** The hosts that reject this host's key. */
-  refusing(): ReadonlySet<Ip> {
+  keyRejecters(): ReadonlySet<Ip> {
     return this.#transport.keyRejecters;
   }
 
@@ -250,46 +254,46 @@ export class Gossip {
   #perform(effect: MemberEffect): void {
     if (effect.kind === 'persist') this.#options.onPersist();
     else if (effect.kind === 'members-changed') this.#options.onMembers();
-    else if (effect.kind === 'ask-reference') this.#askReference(effect.segment);
+    else if (effect.kind === 'ask-reference') this.#probeReferences(effect.segment);
     else this.#transport.perform(effect);
   }
 
-  #askReference(key: SegmentKey): void {
+  #probeReferences(key: SegmentKey): void {
     const own = this.#segments.get(key);
-    if (own !== undefined) this.#local.sendRequests(own.ifIndex, this.#references(own));
+    if (own !== undefined) this.#layer2.sendRequests(own.ifIndex, this.#references(own));
   }
 
   #references({ segment, ifIndex }: { segment: Pick<Segment, 'subnet'>; ifIndex: IfIndex }): readonly Ip[] {
-    return referencesOf(segment.subnet, this.#options.reference, this.#local.gateways(ifIndex));
+    return referencesOf(segment.subnet, this.#options.reference, this.#layer2.gateways(ifIndex));
   }
 
   /** This host's gossip IP: the first that `bind` selects, else one in a segment, else any. */
   #ownAddress(segments: readonly Segment[]): Ip {
-    return this.#listenOn[0] ?? segments[0]?.ip ?? this.#reachable()[0] ?? LOOPBACK;
+    return this.#listenOn[0] ?? segments[0]?.ip ?? this.#routableIps()[0] ?? LOOPBACK;
   }
 
   /** The addresses of this host that `bind` selects, in the order of `bind`. */
   #boundAddresses(): readonly Ip[] {
-    const reachable = this.#reachable();
+    const reachable = this.#routableIps();
     return this.#options.bind.flatMap((prefix) => reachable.filter((ip) => prefixContains(prefix, ip)));
   }
 
   /** The host's IPs, except loopback and link-local ones, which other hosts cannot reach. */
-  #reachable(): readonly Ip[] {
-    return [...this.#local.host().ownAddresses.keys()].filter(
+  #routableIps(): readonly Ip[] {
+    return [...this.#layer2.host().ownAddresses.keys()].filter(
       (ip) => ip !== '::1' && !ip.startsWith('127.') && !prefixContains(LINK_LOCAL, ip),
     );
   }
 
   #ownSegments(): ReadonlyMap<SegmentKey, OwnSegment> {
     const { bind, logger } = this.#options;
-    const { segments, absent } = chooseSegments(this.#local.host(), this.#local.nics(), bind, this.#usesV6);
+    const { segments, absent } = chooseSegments(this.#layer2.host(), this.#layer2.nics(), bind, this.#usesV6);
     this.#usesV6 ||= hasV6(segments.values().map(({ segment }) => segment.ip));
-    this.#absent = absent;
+    this.#unusedSubnets = absent;
     for (const { segment, why } of absent) {
       const subnet = segmentKey(segment.subnet);
-      if (this.#loggedAbsent.has(subnet)) continue;
-      this.#loggedAbsent.add(subnet);
+      if (this.#loggedUnused.has(subnet)) continue;
+      this.#loggedUnused.add(subnet);
       logger.warn({ subnet, ip: segment.ip, why }, 'gossip.subnet.absent');
     }
     return segments;
@@ -303,10 +307,10 @@ export class Gossip {
 
   #ownMeta(): OwnMeta {
     const { drained, isBooting } = this.#options;
-    const needed = this.#options.needed();
+    const dependencies = this.#options.dependencies();
     const { port, node, version, weight } = this.#options.meta;
     const ip = this.#ownAddress(Array.from(this.#segments.values(), ({ segment }) => segment));
-    const [segments, others] = [this.#segments, this.#others];
+    const [segments, others] = [this.#segments, this.#otherIps];
     const boot = isBooting() ? { isBooting: true } : {};
     const endpoint = { ip, port };
     return {
@@ -319,13 +323,13 @@ export class Gossip {
       drained,
       segments,
       others,
-      needed,
+      needed: dependencies,
       ...this.#options.tags(),
     };
   }
 
   #otherAddresses(segments: ReadonlyMap<SegmentKey, OwnSegment>): readonly OtherAddress[] {
-    return otherAddresses(this.#local.host(), [...segments.values()]);
+    return otherAddresses(this.#layer2.host(), [...segments.values()]);
   }
 }
 
@@ -333,7 +337,7 @@ function sharedOf({ configDigest, configMap, pools }: SharedConfig): SharedConfi
   return { configDigest, ...(configMap === undefined ? {} : { configMap }), ...(pools && { pools }) };
 }
 
-function describe(segments: ReadonlyMap<SegmentKey, OwnSegment>): string {
+function segmentsText(segments: ReadonlyMap<SegmentKey, OwnSegment>): string {
   return JSON.stringify([...segments]);
 }
 

@@ -3,13 +3,13 @@ import { DrainFile } from './drain-file.ts';
 
 /** Whether this host is drained: persistently by an operator, or temporarily because lbd is stopping. */
 export class HostDrain {
-  readonly #mark: DrainFile;
+  readonly #file: DrainFile;
   #isDraining: boolean;
   #isForStop = false;
 
   constructor(stateDirectory: string, logger: Logger) {
-    this.#mark = new DrainFile(stateDirectory, logger);
-    this.#isDraining = this.#mark.isSet;
+    this.#file = new DrainFile(stateDirectory, logger);
+    this.#isDraining = this.#file.isSet;
     if (this.#isDraining) logger.warn({ until: 'lbctl undrain' }, 'gossip.drained');
   }
 
@@ -24,7 +24,7 @@ export class HostDrain {
 
   /** Why the drain state would not survive a restart; undefined if it would. */
   get problem(): string | undefined {
-    return this.#mark.problem;
+    return this.#file.problem;
   }
 
   /** Applies `lbctl drain` or `undrain`. Lasts until this process exits, unless `save()` follows. */
@@ -41,6 +41,6 @@ export class HostDrain {
 
   /** Persists the drain state. If that fails, `problem` says why. */
   save(): Promise<void> {
-    return this.#mark.set(this.#isDraining);
+    return this.#file.set(this.#isDraining);
   }
 }

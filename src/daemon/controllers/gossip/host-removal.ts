@@ -8,14 +8,14 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import { isBefore030 } from '../../../lib/version.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
-import { isBack, type KnownHosts, namesToForget } from '../../plan/forgotten-hosts.ts';
+import { isActiveHost, type KnownHosts, namesToForget } from '../../plan/forgotten-hosts.ts';
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import { type ForgetStatus, STATUS_VERSION } from '../../types.ts';
 
 /** How long a forget request stays in gossip, so that hosts that are rebooting receive it too. */
-export const REPEAT_MS = 3_600_000;
+export const REQUEST_TTL_MS = 3_600_000;
 /** How long metrics list a removed member. Matches how long the dead-host alert remembers a scrape target. */
-const REPORT_MS = 24 * 3_600_000;
+const REMOVED_TTL_MS = 24 * 3_600_000;
 
 export type HostRemovalOptions = {
   readonly host: Pick<HostConfig, 'name' | 'node'>;
@@ -24,7 +24,7 @@ export type HostRemovalOptions = {
   readonly removeMember: (name: MemberName) => void;
   readonly addresses: Pick<HostAddressWatch, 'knownAddresses' | 'forget' | 'whyInUse'>;
   /** Why the IP is a protected address, such as "a seed in [gossip]". */
-  readonly needOf: (ip: Ip) => string | undefined;
+  readonly whyProtected: (ip: Ip) => string | undefined;
   /** Whether the API server has confirmed that this Node was deleted. */
   readonly isDeleted: (node: string) => boolean;
   readonly now: () => Instant;
@@ -64,21 +64,23 @@ export class HostRemoval {
   forget(subject: string): ForgetStatus {
     const { addresses, now, onChange } = this.#options;
     const ip = parseIp(subject);
-    const user = ip && addresses.whyInUse(ip);
-    if (user !== undefined) throw new ControlRefusal(409, user);
-    const known = this.#known();
-    const names = namesToForget(subject, known);
+    const inUseReason = ip && addresses.whyInUse(ip);
+    if (inUseReason !== undefined) throw new ControlRefusal(409, inUseReason);
+    const knownHosts = this.#knownHosts();
+    const names = namesToForget(subject, knownHosts);
     if (!names.ok) throw new ControlRefusal(409, names.error);
     const subjects = [...names.value, ...(ip === undefined ? [] : [ip])];
     for (const each of subjects) {
       this.#requests.delete(each);
-      this.#requests.set(each, after(now(), REPEAT_MS));
+      this.#requests.set(each, after(now(), REQUEST_TTL_MS));
     }
     for (const oldest of [...this.#requests.keys()].slice(0, -MAX_FORGET_TAGS)) this.#requests.delete(oldest);
     this.update();
     onChange();
-    const own = known.addresses.filter(({ name }) => names.value.includes(name)).map((each) => each.ip);
-    const ips = [...new Set([...(ip === undefined ? [] : [ip]), ...own])];
+    const hostIps = knownHosts.addresses
+      .filter(({ name }) => names.value.includes(name))
+      .map((each) => each.ip);
+    const ips = [...new Set([...(ip === undefined ? [] : [ip]), ...hostIps])];
     const released = ips.filter((each) => this.#whyReserved(each) === undefined);
     return {
       version: STATUS_VERSION,
@@ -86,7 +88,7 @@ export class HostRemoval {
       host: names.value[0],
       released,
       reserved: ips.flatMap((each) => this.#whyReserved(each) ?? []),
-      repeatOn: this.#unreached(subjects),
+      repeatOn: this.#unreachedHosts(subjects),
     };
   }
 
@@ -113,15 +115,15 @@ export class HostRemoval {
   }
 
   #whyReserved(ip: Ip): string | undefined {
-    const need = this.#options.needOf(ip);
-    return this.#options.addresses.whyInUse(ip) ?? (need && `${ip} is ${need}`);
+    const protection = this.#options.whyProtected(ip);
+    return this.#options.addresses.whyInUse(ip) ?? (protection && `${ip} is ${protection}`);
   }
 
   #remove({ name }: Member, reason: string): void {
     this.#options.removeMember(name);
     if (this.#options.members()?.has(name) !== false) return;
     this.#removed.delete(name);
-    this.#removed.set(name, after(this.#options.now(), REPORT_MS));
+    this.#removed.set(name, after(this.#options.now(), REMOVED_TTL_MS));
     this.#options.logger.info({ member: name, reason }, 'gossip.removed');
   }
 
@@ -132,13 +134,15 @@ export class HostRemoval {
       this.#removed.delete(name);
     }
     if (this.#requests.size === 0) return;
-    const known = this.#known();
-    const over = [...this.#requests].filter(([subject, until]) => now >= until || isBack(subject, known));
-    for (const [subject] of over) this.#requests.delete(subject);
-    if (over.length > 0) this.#options.onChange();
+    const knownHosts = this.#knownHosts();
+    const expired = [...this.#requests].filter(
+      ([subject, until]) => now >= until || isActiveHost(subject, knownHosts),
+    );
+    for (const [subject] of expired) this.#requests.delete(subject);
+    if (expired.length > 0) this.#options.onChange();
   }
 
-  #known(): KnownHosts {
+  #knownHosts(): KnownHosts {
     const { host, members, addresses } = this.#options;
     const others = Array.from(members()?.values() ?? [], ({ name, state, meta }) => ({
       name,
@@ -152,11 +156,11 @@ export class HostRemoval {
   }
 
   /** The hosts that gossip cannot deliver the request to. */
-  #unreached(subjects: readonly string[]): readonly string[] | 'all' {
+  #unreachedHosts(subjects: readonly string[]): readonly string[] | 'all' {
     const members = this.#options.members();
-    const own = members?.get(this.#options.host.name as MemberName)?.meta;
-    if (members === undefined || own === undefined) return 'all';
-    if (!subjects.every((subject) => requestsForget(tagsOf(own), subject))) return 'all';
+    const ownMeta = members?.get(this.#options.host.name as MemberName)?.meta;
+    if (members === undefined || ownMeta === undefined) return 'all';
+    if (!subjects.every((subject) => requestsForget(tagsOf(ownMeta), subject))) return 'all';
     const older = members.values().filter(({ state, meta }) => isLive(state) && isBefore030(meta.version));
     return Array.from(older, ({ name }) => name);
   }

@@ -6,17 +6,17 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import type { Instant } from '../../../lib/time.ts';
 
 /** Logs VIP moves. Moves between the same hosts for the same reason are batched, so that a failover of 1,000 VIPs is one event. */
-const TOGETHER_MS = 1_000;
+const BATCH_MS = 1_000;
 /** journald accepts at most 1,024 fields per entry, and each VIP and each Service takes one. */
 export const MOVES_PER_EVENT = 500;
 /** Beyond this many pending batches, the oldest is logged at once. Enough for all VIPs in the election. */
-export const WAITING_MAX = 128;
+export const MAX_BATCHES = 128;
 /** The gap between two pending batches, which leaves time for heartbeats and renewals. */
-const APART_MS = 10;
+const BATCH_GAP_MS = 10;
 /** The log line lists this many VIPs, but can be found by any VIP in the batch. */
-const SHOWN_MAX = 10;
+const MAX_LISTED_VIPS = 10;
 /** How many moves to remember, to report where a returning host's former VIPs are. */
-const REMEMBERED_MAX = 10_000;
+const MAX_REMEMBERED_MOVES = 10_000;
 
 export type MoveLogOptions = {
   readonly logger: Logger;
@@ -26,7 +26,7 @@ export type MoveLogOptions = {
 };
 
 /** Pending moves with the same source, destination and reason, which make up `key`. */
-type Waiting = {
+type Batch = {
   readonly key: string;
   readonly timer: NodeJS.Timeout;
   readonly moves: Move[];
@@ -35,11 +35,11 @@ type Waiting = {
 export class MoveLog {
   readonly #options: MoveLogOptions;
   /** All pending batches, oldest first. */
-  readonly #waiting = new Set<Waiting>();
+  readonly #batches = new Set<Batch>();
   /** The batches that have room for more moves. */
-  readonly #open = new Map<string, Waiting>();
+  readonly #openBatches = new Map<string, Batch>();
   /** The last move of each VIP. */
-  readonly #moved = new Map<Ip, Move>();
+  readonly #lastMoves = new Map<Ip, Move>();
 
   constructor(options: MoveLogOptions) {
     this.#options = options;
@@ -48,27 +48,27 @@ export class MoveLog {
   add(moves: readonly Move[]): void {
     for (const move of moves) {
       const key = `${move.from} ${move.to} ${move.why}`;
-      const { moves: together } = this.#open.get(key) ?? this.#begin(key);
-      together.push(move);
-      if (together.length === MOVES_PER_EVENT) this.#open.delete(key);
-      this.#moved.delete(move.ip);
-      this.#moved.set(move.ip, move);
-      const [oldest] = this.#moved.size > REMEMBERED_MAX ? this.#moved.keys() : [];
-      if (oldest !== undefined) this.#moved.delete(oldest);
+      const { moves: batchMoves } = this.#openBatches.get(key) ?? this.#startBatch(key);
+      batchMoves.push(move);
+      if (batchMoves.length === MOVES_PER_EVENT) this.#openBatches.delete(key);
+      this.#lastMoves.delete(move.ip);
+      this.#lastMoves.set(move.ip, move);
+      const [oldest] = this.#lastMoves.size > MAX_REMEMBERED_MOVES ? this.#lastMoves.keys() : [];
+      if (oldest !== undefined) this.#lastMoves.delete(oldest);
     }
   }
 
   /** Log fields for a returning host: where its former VIPs are now. */
-  staying(member: MemberName): {
+  formerVipFields(member: MemberName): {
     readonly fields: Readonly<Record<string, unknown>>;
     readonly about?: LogSubjects;
   } {
-    const left = [...this.#moved.values()].filter(({ from }) => from === member);
-    for (const { ip } of left) this.#moved.delete(ip);
+    const movedAway = [...this.#lastMoves.values()].filter(({ from }) => from === member);
+    for (const { ip } of movedAway) this.#lastMoves.delete(ip);
     // Skip VIPs that have moved again or lost their Service since.
-    const moves = left.filter(({ ip, to }) => this.#options.ownerOf(ip) === to);
+    const moves = movedAway.filter(({ ip, to }) => this.#options.ownerOf(ip) === to);
     if (moves.length === 0) return { fields: {} };
-    const owners = [...new Set(moves.map(({ to }) => to))].slice(0, SHOWN_MAX);
+    const owners = [...new Set(moves.map(({ to }) => to))].slice(0, MAX_LISTED_VIPS);
     const what = moves.length === 1 ? { address: moves[0]?.ip } : { addresses: moves.length };
     return {
       fields: { ...what, owners },
@@ -78,25 +78,25 @@ export class MoveLog {
 
   /** Logs the pending batches. */
   close(): void {
-    for (const waiting of [...this.#waiting]) this.#write(waiting);
+    for (const batch of [...this.#batches]) this.#write(batch);
   }
 
-  #begin(key: string): Waiting {
-    const [oldest] = this.#waiting.size === WAITING_MAX ? this.#waiting : [];
+  #startBatch(key: string): Batch {
+    const [oldest] = this.#batches.size === MAX_BATCHES ? this.#batches : [];
     if (oldest !== undefined) this.#write(oldest);
-    const delayMs = TOGETHER_MS + this.#waiting.size * APART_MS;
-    const timer = setTimeout(() => this.#write(waiting), delayMs).unref();
-    const waiting: Waiting = { key, timer, moves: [] };
-    this.#waiting.add(waiting);
-    this.#open.set(key, waiting);
-    return waiting;
+    const delayMs = BATCH_MS + this.#batches.size * BATCH_GAP_MS;
+    const timer = setTimeout(() => this.#write(batch), delayMs).unref();
+    const batch: Batch = { key, timer, moves: [] };
+    this.#batches.add(batch);
+    this.#openBatches.set(key, batch);
+    return batch;
   }
 
-  #write(waiting: Waiting): void {
-    const { key, timer, moves } = waiting;
+  #write(batch: Batch): void {
+    const { key, timer, moves } = batch;
     clearTimeout(timer);
-    this.#waiting.delete(waiting);
-    if (this.#open.get(key) === waiting) this.#open.delete(key);
+    this.#batches.delete(batch);
+    if (this.#openBatches.get(key) === batch) this.#openBatches.delete(key);
     const [first] = moves;
     if (first === undefined) return;
     const { from, to, why, epoch, at } = first;
@@ -107,8 +107,8 @@ export class MoveLog {
       why,
       ...(count === 1 && { epoch }),
       count,
-      addresses: moves.slice(0, SHOWN_MAX).map(({ ip }) => ip),
-      ...(count > SHOWN_MAX && { more: count - SHOWN_MAX }),
+      addresses: moves.slice(0, MAX_LISTED_VIPS).map(({ ip }) => ip),
+      ...(count > MAX_LISTED_VIPS && { more: count - MAX_LISTED_VIPS }),
       agoMs: Math.round(this.#options.now() - at),
     };
     this.#options.logger.info(fields, 'gossip.moved', { ...this.#subjects(moves), members: [from, to] });

@@ -10,6 +10,7 @@ export function referencesOf(
   configured: readonly Ip[] | undefined,
   gateways: readonly Ip[],
 ): readonly Ip[] {
-  const isNear = (ip: Ip): boolean => familyOf(subnet.network) === 'v6' && prefixContains(LINK_LOCAL, ip);
-  return (configured ?? gateways).filter((ip) => prefixContains(subnet, ip) || isNear(ip));
+  const isLinkLocal = (ip: Ip): boolean =>
+    familyOf(subnet.network) === 'v6' && prefixContains(LINK_LOCAL, ip);
+  return (configured ?? gateways).filter((ip) => prefixContains(subnet, ip) || isLinkLocal(ip));
 }

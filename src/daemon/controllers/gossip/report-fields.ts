@@ -15,7 +15,7 @@ export function reportFields(
   if ('member' in report) {
     const { member } = report;
     const refusal = kind === 'died' ? election.ownership.inspect().keyMismatchOf(member) : undefined;
-    const cause = isOfRestart(report, election) ? 'restarting' : refusal;
+    const cause = isDueToRestart(report, election) ? 'restarting' : refusal;
     return { member: member.name, incarnation: member.incarnation, ...(cause && { cause }) };
   }
   if (report.kind !== 'verdict') return fields;
@@ -38,10 +38,10 @@ const WARNINGS: ReadonlySet<Report['kind']> = new Set([
 
 /** Silence after an announced restart is logged as `info`. If the member does not return, `died` is the warning. */
 export function reportLevel(report: Report, election: ElectionParts): 'warn' | 'info' {
-  return WARNINGS.has(report.kind) && !isOfRestart(report, election) ? 'warn' : 'info';
+  return WARNINGS.has(report.kind) && !isDueToRestart(report, election) ? 'warn' : 'info';
 }
 
-function isOfRestart(report: Report, { swim, detector }: ElectionParts): boolean {
+function isDueToRestart(report: Report, { swim, detector }: ElectionParts): boolean {
   if (report.kind === 'verdict') return report.silence.why === 'restarting';
   if (report.kind !== 'suspected') return false;
   const { name } = report.member;

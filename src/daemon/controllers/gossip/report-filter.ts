@@ -3,11 +3,11 @@ import type { MemberName, SegmentKey } from '../../../election/types.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 
 /** Failure reports for one member within this time are duplicates from different subnets. */
-export const SAME_VERDICT_MS = 100;
+export const DUPLICATE_FAILURE_MS = 100;
 /** Log a loss of UDP only if it lasts this long. A member that resumes after a stall may respond over TCP first. */
 export const UDP_LOST_MS = 3_000;
 
-export type ReportSieveOptions = {
+export type ReportFilterOptions = {
   /** Whether the member is still reachable only over TCP. */
   readonly isUdpLost: (name: MemberName, segment: SegmentKey) => boolean;
   readonly log: (report: Exclude<Report, { kind: 'moved' }>) => void;
@@ -15,17 +15,17 @@ export type ReportSieveOptions = {
 };
 
 /** Keeps duplicate and transient reports of the election out of the log. */
-export class ReportSieve {
-  readonly #options: ReportSieveOptions;
-  #verdict: { readonly text: string; readonly at: Instant } | undefined;
+export class ReportFilter {
+  readonly #options: ReportFilterOptions;
+  #lastFailure: { readonly text: string; readonly at: Instant } | undefined;
   /** Pending `udp-lost` reports. Bounded by the neighbours in each subnet. */
   readonly #timers = new Map<string, NodeJS.Timeout>();
 
-  constructor(options: ReportSieveOptions) {
+  constructor(options: ReportFilterOptions) {
     this.#options = options;
   }
 
-  take(report: Exclude<Report, { kind: 'moved' }>): void {
+  add(report: Exclude<Report, { kind: 'moved' }>): void {
     const { log, isUdpLost } = this.#options;
     if (report.kind === 'udp-lost') {
       const key = `${report.name} ${report.segment}`;
@@ -39,8 +39,8 @@ export class ReportSieve {
     }
     if (report.kind === 'verdict') {
       const [text, at] = [`${report.name} ${report.silence.why}`, this.#options.now()];
-      if (this.#verdict?.text === text && at < after(this.#verdict.at, SAME_VERDICT_MS)) return;
-      this.#verdict = { text, at };
+      if (this.#lastFailure?.text === text && at < after(this.#lastFailure.at, DUPLICATE_FAILURE_MS)) return;
+      this.#lastFailure = { text, at };
     }
     log(report);
   }

@@ -1,6 +1,6 @@
 import type { Config, GossipConfig } from '../../../config/types.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
-import { usersOf } from '../../plan/vip-plan.ts';
+import { servicesUsing } from '../../plan/vip-plan.ts';
 import type { AllocationSubsystem } from '../allocation/subsystem.ts';
 import type { ChecksSubsystem } from '../checks-subsystem.ts';
 import type { ClusterSubsystem } from '../cluster-subsystem.ts';
@@ -9,7 +9,7 @@ import type { Features } from '../feature.ts';
 import type { HostsSubsystem } from '../hosts-subsystem.ts';
 import type { NetworkSubsystem } from '../network/subsystem.ts';
 import type { Controller } from '../part.ts';
-import type { PlannerSubsystem } from '../planner-subsystem.ts';
+import type { ReconcilerSubsystem } from '../planner-subsystem.ts';
 import type { RoutedSubsystem } from '../routed-subsystem.ts';
 import { describeDrift, sharedConfig } from './config-digest.ts';
 import { GossipController } from './gossip-controller.ts';
@@ -17,9 +17,9 @@ import { HostRemoval } from './host-removal.ts';
 
 export type GossipSubsystem = {
   /** Undefined before `start()`, and on a host without `[gossip]`. Such a host takes every layer 2 VIP that it can. */
-  readonly service: () => GossipController | undefined;
+  readonly gossip: () => GossipController | undefined;
   /** Must receive each `VipPlan` before the election does. */
-  readonly part: Controller;
+  readonly controller: Controller;
   readonly start: () => Promise<void>;
   readonly removal: HostRemoval;
   /** Stops polling. */
@@ -34,61 +34,61 @@ type Sources = {
   readonly allocation: AllocationSubsystem;
   readonly checks: ChecksSubsystem;
   readonly features: Features;
-  readonly planner: PlannerSubsystem;
+  readonly planner: ReconcilerSubsystem;
   readonly configuration: { readonly revision: string | undefined };
 };
 
 /** Builds gossip. The host joins at `start()`, because its first message carries its NICs and the state of all other subsystems. */
 export function buildGossip(context: Context, sources: Sources): GossipSubsystem {
-  let service: GossipController | undefined;
+  let gossip: GossipController | undefined;
   const { cluster, network, hosts, allocation } = sources;
   const removal = new HostRemoval({
     host: context.config.host,
-    members: () => service?.election.swim.members(),
+    members: () => gossip?.election.swim.members(),
     removeMember: (name) => network.failover.dispatch({ kind: 'remove-member', name }),
     addresses: hosts.addresses,
-    needOf: (ip) => allocation.needs.list().of(ip)?.why,
+    whyProtected: (ip) => allocation.protectedAddresses.list().of(ip)?.why,
     isDeleted: (node) => cluster.nodeWatch.isDeleted(node),
     now: context.now,
     logger: context.logger,
-    onChange: context.onOwnChange,
+    onChange: context.onOwnMetaChange,
   });
   let stopPolling = (): void => undefined;
   return {
     removal,
     quiesce: () => stopPolling(),
-    service: () => service,
-    part: { plan: (plan) => service?.plan(plan) },
+    gossip: () => gossip,
+    controller: { apply: (plan) => gossip?.plan(plan) },
     async start() {
       stopPolling = pollEvery(1, () => removal.update());
       if (context.config.gossip === undefined) return;
-      service = join(context, context.config.gossip, sources, removal);
-      await service.start();
+      gossip = join(context, context.config.gossip, sources, removal);
+      await gossip.start();
     },
   };
 }
 
 function join(
   context: Context,
-  table: GossipConfig,
+  gossipConfig: GossipConfig,
   sources: Sources,
   removal: HostRemoval,
 ): GossipController {
   const { currentConfig, logger, changes, onChange } = context;
   const { cluster, network, hosts, routed, allocation, checks, features, planner, configuration } = sources;
   const sharedOf = (config: Config) => sharedConfig(config, configuration.revision);
-  const service = new GossipController({
+  const gossip = new GossipController({
     daemon: currentConfig(),
-    config: table,
+    config: gossipConfig,
     shared: sharedOf(currentConfig()),
     drift: (theirs) => describeDrift(currentConfig(), theirs),
     failover: network.failover,
     drain: hosts.drain,
     isBooting: () => hosts.forwarding.isBooting,
     nodes: () => cluster.client.nodes().values(),
-    needed: () => allocation.needs.toGossip(hosts.prefixPool.known),
+    dependencies: () => allocation.protectedAddresses.toGossip(hosts.prefixPool.known),
     tags: () => ({
-      states: checks.statics.advertised(),
+      states: checks.addressChecks.advertised(),
       ...features.meta(),
       outage: routed.outages.outage,
       serving: routed.standby.tags,
@@ -97,19 +97,19 @@ function join(
       hasCiliumProxy: hosts.ciliumNodes().has(currentConfig().host.node),
     }),
     removed: () => removal.removed,
-    isNeeded: features.isNeeded,
+    isNeeded: features.needsMember,
     lacksRules: features.lacksRules,
-    servicesOf: (ips) => usersOf(ips, planner.reconciler.vipPlan),
+    servicesOf: (ips) => servicesUsing(ips, planner.reconciler.vipPlan),
     logger,
     onChange,
     changes,
   });
-  changes.on('own-meta', () => service.announce());
-  changes.on('kernel', () => service.hostChanged());
-  changes.on('config', (config) => service.reconfigure(sharedOf(config), config.pools));
+  changes.on('own-meta', () => gossip.announce());
+  changes.on('kernel', () => gossip.hostChanged());
+  changes.on('config', (config) => gossip.reconfigure(sharedOf(config), config.pools));
   changes.on('vip-report', ({ report, entry }) => {
     if (report.kind === 'held' && report.how === 'taken' && entry !== undefined)
-      service.statistics.countAcquisition(entry.kind);
+      gossip.statistics.countAcquisition(entry.kind);
   });
-  return service;
+  return gossip;
 }

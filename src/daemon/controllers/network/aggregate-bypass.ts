@@ -19,11 +19,11 @@ export type AggregateBypassOptions = {
   readonly host: () => HostView;
   readonly rtnetlink: Pick<Rtnetlink, 'observed' | 'trackAggregates'>;
   /** Whether the IP belongs to a host. A next hop to another node's pods is not a router. */
-  readonly isOfHost: (ip: Ip) => boolean;
+  readonly isHostIp: (ip: Ip) => boolean;
   /** Syncs the kernel's rules with `wanted()`. Returns a promise for that, or undefined if they already match. */
-  readonly settle: () => Promise<void> | undefined;
+  readonly syncRules: () => Promise<void> | undefined;
   /** Aggregates whose rules the kernel rejected. */
-  readonly refused: () => readonly Prefix[];
+  readonly rejected: () => readonly Prefix[];
 };
 
 /** Computes the routing rules that keep other machines inside an aggregate prefix reachable, although it is routed to `kube-lb0`. */
@@ -35,7 +35,7 @@ export class AggregateBypass {
   /** Pending while the routes that cover the aggregates are being read. */
   #reading: Promise<void> | undefined;
   /** Aggregates beyond `MAX_BYPASSES`. */
-  #beyond: readonly Prefix[] = [];
+  #overLimit: readonly Prefix[] = [];
 
   constructor(options: AggregateBypassOptions) {
     this.#options = options;
@@ -45,33 +45,33 @@ export class AggregateBypass {
    * Sets the aggregates of this host's VIPs, and the dummy interface's name. Returns undefined if their rules are in place, or else a
    * promise for the kernel's response. Until then, no VIP may add the route of a new aggregate.
    */
-  plan(aggregates: readonly Prefix[], link: string): Promise<void> | undefined {
-    const { rtnetlink, settle } = this.#options;
+  setAggregates(aggregates: readonly Prefix[], link: string): Promise<void> | undefined {
+    const { rtnetlink, syncRules } = this.#options;
     this.#planned = aggregates;
     this.#link = link;
     const all = this.#aggregates();
-    this.#beyond = aggregatesOverLimit(all);
+    this.#overLimit = aggregatesOverLimit(all);
     const reading = rtnetlink.trackAggregates(all) ?? this.#reading;
     if (reading !== undefined) {
       this.#reading = reading;
       return reading.then(() => {
         if (this.#reading === reading) this.#reading = undefined;
-        return settle();
+        return syncRules();
       });
     }
-    const settling = settle();
+    const syncing = syncRules();
     // Without aggregates, no VIP has to wait for the removal of old rules.
-    return all.length === 0 ? undefined : settling;
+    return all.length === 0 ? undefined : syncing;
   }
 
   /** The desired rules and routes; undefined until the aggregates and their covering routes are known. */
   wanted(): Bypass | undefined {
     if (this.#planned === undefined || this.#reading !== undefined) return undefined;
-    const { config, host, isOfHost, rtnetlink } = this.#options;
+    const { config, host, isHostIp, rtnetlink } = this.#options;
     const { links, routes, daemonNextHops = [], coveringRoutes = [] } = rtnetlink.observed();
     const aggregates = this.#aggregates();
     if (aggregates.length === 0) return { rules: [], routes: [] };
-    const routers = daemonNextHops.filter(({ gateway }) => !isOfHost(gateway));
+    const routers = daemonNextHops.filter(({ gateway }) => !isHostIp(gateway));
     const byRoutes = routerNicsOf(
       [...routes, ...coveringRoutes, ...routers],
       (ifIndex) => links.get(ifIndex)?.name,
@@ -86,13 +86,13 @@ export class AggregateBypass {
   }
 
   /** The aggregates without bypass rules. Routing them would make other machines inside them unreachable. */
-  get lacking(): readonly Prefix[] {
-    return [...this.#beyond, ...this.#options.refused()];
+  get withoutRules(): readonly Prefix[] {
+    return [...this.#overLimit, ...this.#options.rejected()];
   }
 
   /** What this host cannot do because it has too many aggregates, for status. */
   get inability(): string | undefined {
-    const { length } = this.#beyond;
+    const { length } = this.#overLimit;
     if (length === 0) return undefined;
     return `use ${length} of its aggregates, because it has more than ${MAX_BYPASSES}: set shorter prefixes in [pool.aggregate]`;
   }

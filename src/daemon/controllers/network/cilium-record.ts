@@ -36,11 +36,11 @@ export class CiliumRecord {
     const { directory, links, now } = this.#options;
     this.#isRecorded = isCiliumRecorded(directory);
     this.#forgetAt = after(now(), FORGET_AFTER_MS);
-    this.saw(links());
+    this.noteLinks(links());
     return this.#isRecorded;
   }
 
-  saw(links: Links): void {
+  noteLinks(links: Links): void {
     if (this.#isRecorded || !hasCilium(links)) return;
     this.#isRecorded = true;
     this.#change((file) => replaceStateFileSync(file, ''));

@@ -5,7 +5,7 @@ import type { Controller } from '../part.ts';
 import type { RoutedSubsystem } from '../routed-subsystem.ts';
 import { NicWatch } from './nic-watch.ts';
 import type { NetworkSubsystem } from './subsystem.ts';
-import { loadSysctlsBefore, saveSysctlsBefore } from './sysctl-record.ts';
+import { loadOriginalSysctls, saveOriginalSysctls } from './sysctl-record.ts';
 
 export type GuardsSubsystem = ReturnType<typeof buildGuards>;
 
@@ -14,42 +14,42 @@ export function buildGuards(
   { config, logger, now }: Context,
   { network, routed }: { readonly network: NetworkSubsystem; readonly routed: RoutedSubsystem },
 ) {
-  const { places, sourceRouting } = routed;
+  const { vipModes, sourceRouting } = routed;
   const { directory } = config.state;
   const nics = new NicWatch({
     config,
     host: network.host,
     observed: network.observed,
     now,
-    usedBefore: places.previousNics,
+    previousNics: vipModes.previousNics,
   });
   const sysctls: SysctlGuard = new SysctlGuard({
     logger,
     enforce: config.arp.enforceSysctls,
-    originals: loadSysctlsBefore(directory),
-    onOriginalsChanged: () => saveSysctlsBefore(directory, sysctls.originals(), logger),
+    originals: loadOriginalSysctls(directory),
+    onOriginalsChanged: () => saveOriginalSysctls(directory, sysctls.originals(), logger),
   });
-  const followNics = (): void => {
-    sysctls.watch(places.nicsToGuard());
+  const applyToNics = (): void => {
+    sysctls.watch(vipModes.nicsToGuard());
     sourceRouting.hostChanged();
   };
-  const follower: Controller = {
+  const nicListener: Controller = {
     reconfigure: ({ arp }) => {
       sysctls.setEnforce(arp.enforceSysctls);
-      followNics();
+      applyToNics();
     },
     kernelChanged: ({ links }) => {
-      followNics();
+      applyToNics();
       // A NIC that was recreated under the same name has the default sysctls again.
       if (links.present.length > 0) sysctls.checkSoon();
     },
   };
-  const parts: readonly Controller[] = [
+  const controllers: readonly Controller[] = [
     nics,
     sourceRouting,
     sysctls,
     new NeighbourTables({ logger, now }),
-    follower,
+    nicListener,
   ];
-  return { nics, sysctls, parts, start: followNics };
+  return { nics, sysctls, parts: controllers, start: applyToNics };
 }

@@ -20,7 +20,7 @@ export type NicWatchOptions = {
   };
   readonly now: () => Instant;
   /** The names of the NICs that held VIPs in an earlier run. */
-  readonly usedBefore: ReadonlySet<string>;
+  readonly previousNics: ReadonlySet<string>;
 };
 
 /** Reports broken NICs that this host needs, and lost default routes. These are often the root cause of other problems. */
@@ -32,19 +32,19 @@ export class NicWatch implements Controller {
   /** The configured pools, compared by identity to detect a reload. */
   #configured: Config['pools'];
   /** The host view last passed to `#health`. */
-  #seen: HostView | undefined;
+  #lastView: HostView | undefined;
 
   constructor(options: NicWatchOptions) {
     this.#options = options;
     this.#pools = servingPools(options.config);
     this.#configured = options.config.pools;
-    this.#health = new NicHealth(options.usedBefore);
+    this.#health = new NicHealth(options.previousNics);
   }
 
   /** After a reload, forgets which NICs and routes were needed, because an operator may have retired one. */
   reconfigure(config: PoolsConfig): void {
     this.#pools = servingPools(config);
-    this.#seen = undefined;
+    this.#lastView = undefined;
     if (config.pools === this.#configured) return;
     this.#configured = config.pools;
     this.#health.forget();
@@ -52,39 +52,38 @@ export class NicWatch implements Controller {
   }
 
   kernelChanged(): void {
-    this.#learn();
+    this.#refresh();
   }
 
   /** The NIC and route errors. Separate from `problems()`, because status lists them before all others. */
-  troubles(): readonly Problem[] {
-    const host = this.#learn();
+  faultProblems(): readonly Problem[] {
+    const host = this.#refresh();
     const { links } = this.#options.observed();
-    const troubles = this.#health.faults(host);
+    const faultProblems = this.#health.faults(host);
     // Omit lost routes that a NIC fault explains: the kernel drops a NIC's routes with its last address.
     const lostRoutes = this.#defaultRoutes
       .lost(this.#options.now())
       .filter(
         ({ ifIndex, family }) =>
-          !troubles.some(
-            (trouble) =>
-              trouble.ifIndex === ifIndex &&
-              trouble.subnets.every(({ network }) => familyOf(network) === family),
+          !faultProblems.some(
+            (fault) =>
+              fault.ifIndex === ifIndex && fault.subnets.every(({ network }) => familyOf(network) === family),
           ),
       );
     return [
-      ...troubles.map((trouble) => nicProblem(trouble, links.get(trouble.ifIndex))),
+      ...faultProblems.map((fault) => nicProblem(fault, links.get(fault.ifIndex))),
       ...lostRoutes.map((route) => lostRouteProblem(route, links.get(route.ifIndex))),
     ];
   }
 
   close(): void {}
 
-  #learn(): HostView {
+  #refresh(): HostView {
     const { routes, links } = this.#options.observed();
     this.#defaultRoutes.update(routes, links, this.#options.now());
     const host = this.#options.host();
-    if (host === this.#seen) return host;
-    this.#seen = host;
+    if (host === this.#lastView) return host;
+    this.#lastView = host;
     const inUse = new Set(interfacesInUse(host));
     this.#health.update(
       host,

@@ -22,16 +22,16 @@ import { STATUS_VERSION, type WireDocument } from '../../types.ts';
  */
 
 /** The rate limit for all callers together. With ARP inspection, a Cisco switch shuts down a port that exceeds 15 per second. */
-export const QUESTIONS_PER_SECOND = 5;
+export const PROBES_PER_SECOND = 5;
 /** Further probes are rejected, so that the last queued one completes before lbctl times out. */
-export const QUESTIONS_WAITING_MAX = 16;
+export const MAX_QUEUED_PROBES = 16;
 /** Machines reply within a millisecond, and sleeping VMs within a few hundred. */
-const ANSWER_WITHIN_MS = 400;
+const REPLY_WAIT_MS = 400;
 /** A limit, so that forged replies cannot fill the memory. */
-const ANSWERS_MAX = 16;
+const MAX_REPLIES = 16;
 
 /** The NIC and source IP from which to probe a VIP. */
-export type QuestionPlace = {
+export type ProbeOrigin = {
   readonly nic: Nic;
   readonly source: Ip;
   readonly subnet: string;
@@ -39,83 +39,83 @@ export type QuestionPlace = {
   readonly isHere: boolean;
 };
 
-export type WireQuestionsOptions = {
+export type ProbeRequestsOptions = {
   /** Selects the NIC for a probe. Throws `ControlRefusal` if the IP cannot be probed. */
-  readonly placeOf: (ip: Ip) => QuestionPlace;
+  readonly originOf: (ip: Ip) => ProbeOrigin;
   /** Returns an error message if the frame could not be sent. */
   readonly send: (nic: Nic, frame: Uint8Array) => string | undefined;
-  readonly describe: (ip: Ip, place: QuestionPlace, macs: readonly Mac[]) => WireDocument;
+  readonly describe: (ip: Ip, origin: ProbeOrigin, macs: readonly Mac[]) => WireDocument;
   readonly now: () => Instant;
   readonly wait: (ms: number) => Promise<void>;
 };
 
-type Question = { readonly ip: Ip; readonly place: QuestionPlace; readonly macs: Set<Mac> };
+type PendingProbe = { readonly ip: Ip; readonly origin: ProbeOrigin; readonly macs: Set<Mac> };
 
-export class WireQuestions {
-  readonly #options: WireQuestionsOptions;
-  readonly #open = new Set<Question>();
-  #waiting = 0;
+export class ProbeRequests {
+  readonly #options: ProbeRequestsOptions;
+  readonly #pending = new Set<PendingProbe>();
+  #queuedCount = 0;
   /** Resolves when the previous probe has been sent. */
-  #turn: Promise<void> = Promise.resolve();
+  #queueTail: Promise<void> = Promise.resolve();
   #nextAt: Instant = instant(0);
 
-  constructor(options: WireQuestionsOptions) {
+  constructor(options: ProbeRequestsOptions) {
     this.#options = options;
   }
 
   /** Probes the IP. Rejects with `ControlRefusal` if that is impossible or too many probes are queued. */
-  async ask(ip: Ip): Promise<WireDocument> {
-    const { placeOf, send, describe, wait } = this.#options;
-    placeOf(ip);
-    if (this.#waiting >= QUESTIONS_WAITING_MAX)
+  async probe(ip: Ip): Promise<WireDocument> {
+    const { originOf, send, describe, wait } = this.#options;
+    originOf(ip);
+    if (this.#queuedCount >= MAX_QUEUED_PROBES)
       throw new ControlRefusal(409, 'too many probes are queued: try again in a few seconds');
-    this.#waiting += 1;
-    const turn = this.#turn.then(() => this.#pause());
-    this.#turn = turn;
-    await turn;
-    this.#waiting -= 1;
+    this.#queuedCount += 1;
+    const slot = this.#queueTail.then(() => this.#awaitRateLimit());
+    this.#queueTail = slot;
+    await slot;
+    this.#queuedCount -= 1;
     // Select the NIC again, because the host may have changed while the probe was queued.
-    const place = placeOf(ip);
-    const question: Question = { ip, place, macs: new Set() };
-    this.#open.add(question);
+    const origin = originOf(ip);
+    const pending: PendingProbe = { ip, origin, macs: new Set() };
+    this.#pending.add(pending);
     try {
-      const failure = send(place.nic, requestFrame(place.nic.mac, place.source, ip));
+      const failure = send(origin.nic, requestFrame(origin.nic.mac, origin.source, ip));
       if (failure !== undefined)
-        throw new ControlRefusal(409, `cannot send the probe on ${place.nic.name}: ${failure}`);
-      await wait(ANSWER_WITHIN_MS);
+        throw new ControlRefusal(409, `cannot send the probe on ${origin.nic.name}: ${failure}`);
+      await wait(REPLY_WAIT_MS);
     } finally {
-      this.#open.delete(question);
+      this.#pending.delete(pending);
     }
-    return describe(ip, place, [...question.macs]);
+    return describe(ip, origin, [...pending.macs]);
   }
 
   /**
    * Records a reply to a pending probe. Returns true if it must be hidden from the rest of lbd, which would defend a held VIP against
    * it. NDP replies to lbd's regular probes look the same, but never concern a held VIP.
    */
-  heard(message: ArpMessage | NdMessage): boolean {
-    if (this.#open.size === 0) return false;
-    const answer = answerIn(message);
-    if (answer === undefined) return false;
-    let isOnlyOurs = false;
-    for (const { ip, place, macs } of this.#open) {
-      if (answer.ip !== ip || answer.to !== place.source) continue;
-      if (macs.size < ANSWERS_MAX) macs.add(answer.mac);
-      isOnlyOurs ||= message.kind === 'arp' || place.isHere;
+  handleReply(message: ArpMessage | NdMessage): boolean {
+    if (this.#pending.size === 0) return false;
+    const reply = replyIn(message);
+    if (reply === undefined) return false;
+    let mustHide = false;
+    for (const { ip, origin, macs } of this.#pending) {
+      if (reply.ip !== ip || reply.to !== origin.source) continue;
+      if (macs.size < MAX_REPLIES) macs.add(reply.mac);
+      mustHide ||= message.kind === 'arp' || origin.isHere;
     }
-    return isOnlyOurs;
+    return mustHide;
   }
 
   /** Waits until the rate limit allows the next probe. */
-  async #pause(): Promise<void> {
+  async #awaitRateLimit(): Promise<void> {
     const { now, wait } = this.#options;
     while (now() < this.#nextAt) await wait(Math.max(1, this.#nextAt - now()));
-    this.#nextAt = after(now(), 1_000 / QUESTIONS_PER_SECOND);
+    this.#nextAt = after(now(), 1_000 / PROBES_PER_SECOND);
   }
 }
 
 /** Extracts an ARP reply or a solicited neighbour advertisement. `to` is the requester's IP. */
-function answerIn(
+function replyIn(
   message: ArpMessage | NdMessage,
 ): { readonly ip: Ip; readonly to: Ip; readonly mac: Mac } | undefined {
   if (message.kind === 'arp') {
@@ -128,24 +128,24 @@ function answerIn(
 }
 
 /** Wires `ProbeRequests` to the daemon. */
-export function wireQuestions(
+export function buildProbeRequests(
   host: string,
   wire: Pick<Wire, 'send'>,
   failover: Pick<FailoverDriver, 'local' | 'memberWith'>,
-  known: {
+  lookups: {
     readonly services: () => ReadonlyMap<ServiceKey, Service>;
     /** Whether the IP is in `[[address]]`. */
     readonly isStatic: (ip: Ip) => boolean;
     readonly election: () => Election | undefined;
   },
-): WireQuestions {
-  return new WireQuestions({
-    placeOf: (ip) => {
-      const isOfService = known
+): ProbeRequests {
+  return new ProbeRequests({
+    originOf: (ip) => {
+      const isServiceVip = lookups
         .services()
         .values()
         .some(({ ingress }) => ingress.some((entry) => entry.ip !== undefined && parseIp(entry.ip) === ip));
-      if (!isOfService && !known.isStatic(ip))
+      if (!isServiceVip && !lookups.isStatic(ip))
         throw new ControlRefusal(404, `no Service has ${ip}: lbd probes only VIPs`);
       const view = failover.local.host();
       const selection = selectNic(ip, view);
@@ -159,7 +159,7 @@ export function wireQuestions(
     },
     send: ({ ifIndex }, frame) => wire.send(ifIndex, [frame]).error,
     describe: (ip, { nic, subnet, isHere }, macs) => {
-      const election = known.election();
+      const election = lookups.election();
       const others = [...(election?.swim.alive() ?? [])].filter(
         ({ name, meta }) =>
           name !== host && meta.segments.some((segment) => formatPrefix(segment.subnet) === subnet),

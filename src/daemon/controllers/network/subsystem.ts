@@ -12,7 +12,7 @@ import type { Context } from '../context.ts';
 import { addressRecord } from './address-record.ts';
 import { CiliumRecord } from './cilium-record.ts';
 import { nicRules } from './nic-rules.ts';
-import { type WireQuestions, wireQuestions } from './probe-requests.ts';
+import { buildProbeRequests, type ProbeRequests } from './probe-requests.ts';
 
 export type NetworkSubsystem = ReturnType<typeof buildNetwork>;
 
@@ -28,7 +28,7 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
   const wire: Wire = new Wire({
     logger,
     onFrame: (ifIndex, message, at, hasWaited) => {
-      if (questions.heard(message)) failover.replyReceived(ifIndex, claimOf(message), at);
+      if (probeRequests.handleReply(message)) failover.replyReceived(ifIndex, claimOf(message), at);
       else failover.claimReceived(ifIndex, claimOf(message), at, hasWaited);
     },
   });
@@ -47,36 +47,36 @@ export function buildNetwork(context: Context, { cluster }: { readonly cluster: 
     onReachability: changes.emitter('host-answers'),
     onChange: changes.emitter('layer2-vips'),
   });
-  const questions: WireQuestions = wireQuestions(config.host.name, wire, failover, {
+  const probeRequests: ProbeRequests = buildProbeRequests(config.host.name, wire, failover, {
     services: () => cluster.client.services(),
     isStatic: (ip) => staticAddresses(context.currentConfig().addresses).has(ip),
     election: context.election,
   });
-  const { local } = failover;
+  const { local: layer2 } = failover;
   const cilium = new CiliumRecord({
     directory: config.state.directory,
     links: () => rtnetlink.observed().links.values(),
     now: context.now,
     logger,
   });
-  changes.on('kernel', ({ links }) => cilium.saw(links.present));
+  changes.on('kernel', ({ links }) => cilium.noteLinks(links.present));
   return {
     ownership,
     rtnetlink,
     wire,
     failover,
-    local,
-    questions,
+    layer2,
+    probeRequests,
     reachability: failover.reachability,
-    host: () => local.host(),
+    host: () => layer2.host(),
     observed: () => rtnetlink.observed(),
     /** Whether this host holds the layer 2 VIP. */
-    isHeld: (ip: Ip) => local.state(ip) === 'held',
+    isHeld: (ip: Ip) => layer2.state(ip) === 'held',
     /** Reads the kernel's state, and adopts the VIPs that the previous lbd process left. */
     async start(): Promise<void> {
       await moveToAnchor({ ownership, logger });
       await rtnetlink.start();
-      local.start(cilium.start());
+      layer2.start(cilium.start());
     },
     close(): void {
       cilium.close();

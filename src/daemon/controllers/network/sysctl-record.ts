@@ -4,11 +4,11 @@ import { readStateFile, replaceStateFileSync } from '../../../sys/files/state-fi
 
 /** Persists each sysctl's value from before lbd first changed it, so that `lbctl status` can show it after a restart. */
 
-const FILE_BYTES_MAX = 1 << 20;
+const MAX_FILE_BYTES = 1 << 20;
 
-export function loadSysctlsBefore(stateDirectory: string): ReadonlyMap<string, string> {
+export function loadOriginalSysctls(stateDirectory: string): ReadonlyMap<string, string> {
   try {
-    const parsed: unknown = JSON.parse(readStateFile(fileIn(stateDirectory), FILE_BYTES_MAX));
+    const parsed: unknown = JSON.parse(readStateFile(fileIn(stateDirectory), MAX_FILE_BYTES));
     if (typeof parsed === 'object' && parsed !== null) {
       return new Map(Object.entries(parsed).filter(([, value]) => typeof value === 'string'));
     }
@@ -18,14 +18,14 @@ export function loadSysctlsBefore(stateDirectory: string): ReadonlyMap<string, s
   return new Map();
 }
 
-export function saveSysctlsBefore(
+export function saveOriginalSysctls(
   stateDirectory: string,
-  before: ReadonlyMap<string, string>,
+  originals: ReadonlyMap<string, string>,
   logger: Logger,
 ): void {
   const file = fileIn(stateDirectory);
   try {
-    replaceStateFileSync(file, `${JSON.stringify(Object.fromEntries(before), undefined, 2)}\n`);
+    replaceStateFileSync(file, `${JSON.stringify(Object.fromEntries(originals), undefined, 2)}\n`);
   } catch (error) {
     logger.warn({ file, error: errorText(error) }, 'state.write-failed');
   }

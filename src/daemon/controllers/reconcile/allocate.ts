@@ -10,14 +10,14 @@ import type { AddressAvailability, PoolUsage } from '../../../ipam/types.ts';
 import type { Service } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Steps } from '../../../lib/steps.ts';
-import { computePlan, type Plan } from '../../plan/allocation-plan.ts';
+import { type AllocationPlan, planAllocation } from '../../plan/allocation-plan.ts';
 import type { FormerAddressFile } from '../../state/hosts/former-address-file.ts';
 import type { HostAddressWatch } from '../../state/hosts/host-address-watch.ts';
 import { PoolOverlaps } from '../../state/protected-addresses/pool-overlaps.ts';
 import type { ProtectedAddressWatch } from '../../state/protected-addresses/protected-address-watch.ts';
 import type { ExternalIpamController } from '../allocation/external-ipam-controller.ts';
 import type { HostPool } from '../allocation/host-pool.ts';
-import { outlivedVips, type PoolHistory } from '../allocation/pool-history.ts';
+import { outOfPoolVips, type PoolHistory } from '../allocation/pool-history.ts';
 import type { PrefixPool } from '../allocation/prefix-pool.ts';
 import { Provenance } from '../allocation/provenance.ts';
 import type { Reassignments } from '../allocation/reassignments.ts';
@@ -35,9 +35,10 @@ type IpamInput = Parameters<Reassignments['allocate']>[0];
 export type AllocateDeps = CommonDeps & {
   /** Wraps `allocateInSteps()` of `ipam/allocate.ts`, and adds the requests of `lbctl reassign`. */
   readonly reassignments: Pick<Reassignments, 'allocate'>;
-  readonly externalIpam: IpamInput['externalIpam'] & Pick<ExternalIpamController, 'verdict' | 'renumberings'>;
-  readonly hostPool: IpamInput['hostVips'] & Pick<HostPool, 'renumberings' | 'isHostVip' | 'lost'>;
-  readonly prefixPool: Pick<PrefixPool, 'followed'>;
+  readonly externalIpam: IpamInput['externalIpam'] &
+    Pick<ExternalIpamController, 'availabilityOf' | 'renumberings'>;
+  readonly hostPool: IpamInput['hostVips'] & Pick<HostPool, 'renumberings' | 'isHostVip' | 'lossReasonOf'>;
+  readonly prefixPool: Pick<PrefixPool, 'withCurrentPrefix'>;
   readonly poolHistory: Pick<PoolHistory, 'observe' | 'spanOf'>;
   readonly formerAddresses: Pick<FormerAddressFile, 'addresses' | 'lookups' | 'learn'>;
   readonly hostAddresses: Pick<HostAddressWatch, 'update' | 'whyHostOwned' | 'withHostAddresses'>;
@@ -47,7 +48,7 @@ export type AllocateDeps = CommonDeps & {
 
 type AllocationResult = AllocationRun &
   Inputs & {
-    readonly plan: Plan;
+    readonly plan: AllocationPlan;
     /** Unallocated IPs that were found unusable, for example because another machine answers ARP for them. */
     readonly blockedIps: ReadonlySet<Ip>;
   };
@@ -94,13 +95,13 @@ export class AllocateStage {
     hostAddresses.update(this.last.allocations);
     const blockedIps = new Set<Ip>();
     const allocated = yield* reassignments.allocate(this.#ipamInput(inputs, blockedIps));
-    const plan = yield* computePlan({
+    const plan = yield* planAllocation({
       services: cluster.services(),
       allocations: allocated.allocations,
       isReserved: (service) => this.#statusWrites.isReserved(service) || inputs.hasChanged(service),
-      isOfHost: hostPool.isHostVip,
-      followed: prefixPool.followed,
-      isOwn: (service, ip) => inputs.isListed && formerAddresses.addresses.isOwn(service, ip),
+      isHostIp: hostPool.isHostVip,
+      withCurrentPrefix: prefixPool.withCurrentPrefix,
+      belongsTo: (service, ip) => inputs.isListed && formerAddresses.addresses.isOwn(service, ip),
       mayAllocate: inputs.mayAllocate,
     });
     return { ...inputs, ...allocated, plan, blockedIps };
@@ -124,7 +125,7 @@ export class AllocateStage {
     const services = cluster.services();
     // An allocation from before a reload does not show which VIPs have just lost their range.
     if (!isApplied && config().pools === configuredPools) {
-      const outOfPool = outlivedVips(allocations, services, ledger.pools);
+      const outOfPool = outOfPoolVips(allocations, services, ledger.pools);
       const seesAllocator = cluster.reachable && !cluster.isAllocator();
       poolHistory.observe({ outOfPool, isListed, seesAllocator, now: now() });
       this.hasPoolHistory ||= isListed;
@@ -144,7 +145,7 @@ export class AllocateStage {
 
   availabilityOf(ip: Ip): AddressAvailability {
     const { protectedAddresses, externalIpam } = this.#deps;
-    return protectedAddresses.gateAvailability(externalIpam.verdict(ip));
+    return protectedAddresses.gateAvailability(externalIpam.availabilityOf(ip));
   }
 
   /** Ignores ARP and NDP replies from members: such a member may be the VIP's owner, whose claim has not arrived yet. */
@@ -171,8 +172,8 @@ export class AllocateStage {
       hostOf: (ip) => hostAddresses.whyHostOwned(ip),
       // While its status write is pending, nothing in a Service shows that lbd gave it a shared VIP outside the pools.
       isForeign: (service, ip) =>
-        !(ip !== undefined && this.#statusWrites.isNew(service, ip)) &&
-        this.#provenance.isOthers(service, ip),
+        !(ip !== undefined && this.#statusWrites.isNewVip(service, ip)) &&
+        this.#provenance.isForeign(service, ip),
       // Report a host's IP under the host's name, even if the IP is also protected as a gossip seed.
       protectionOf: (ip, isExempt) =>
         hostAddresses.whyHostOwned(ip) === undefined ? protectedAddresses.of(ip, isExempt) : undefined,
@@ -186,9 +187,9 @@ export class AllocateStage {
 
   /** Why the Service must give up `ip`: it was a host IP that is gone, or it was just allocated and another machine uses it. */
   #conflictOf(service: Service, ip: Ip): string | undefined {
-    const lossReason = this.#deps.hostPool.lost(service, ip);
+    const lossReason = this.#deps.hostPool.lossReasonOf(service, ip);
     if (lossReason !== undefined) return lossReason;
-    if (!this.#statusWrites.isNew(service, ip) || !this.isUsedByNonMember(ip)) return undefined;
+    if (!this.#statusWrites.isNewVip(service, ip) || !this.isUsedByNonMember(ip)) return undefined;
     const availability = this.#deps.layer2.availabilityOf(ip);
     return availability.kind === 'blocked' ? availability.reason : undefined;
   }

@@ -1,7 +1,7 @@
 /** Stage 5: passes the `VipPlan` to each controller in order. The controllers change the kernel, the election and BGP. */
 import type { VipPlan } from '../../plan/vip-plan.ts';
 import type { Controller } from '../part.ts';
-import { KERNEL_FIRST } from './scheduler.ts';
+import { AWAIT_KERNEL } from './scheduler.ts';
 
 export type ApplyDeps = {
   /** `run/daemon.ts` lists them. */
@@ -12,8 +12,8 @@ export function* applyPlan({ controllers }: ApplyDeps, vipPlan: VipPlan): Iterab
   for (const controller of controllers()) {
     if (controller.prepare !== undefined) yield* controller.prepare(vipPlan);
     yield;
-    controller.plan?.(vipPlan);
-    if (controller.awaitsKernel === true) yield KERNEL_FIRST;
+    controller.apply?.(vipPlan);
+    if (controller.awaitsKernel === true) yield AWAIT_KERNEL;
   }
   yield;
 }

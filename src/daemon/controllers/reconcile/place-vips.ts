@@ -7,16 +7,16 @@ import type { DesiredAddress } from '../../../iface/types.ts';
 import { locateWithCurrentPrefix, type Pools } from '../../../ipam/pools.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Steps } from '../../../lib/steps.ts';
-import { holdBasis } from '../../plan/allocation-plan.ts';
+import { vipSourceOf } from '../../plan/allocation-plan.ts';
 import {
+  type EligibilityInput,
+  eligibleNodesOf,
+  type ServiceEligibility,
   type UnservedService,
-  type WantedForServices,
-  type WantedInput,
-  wantedAddresses,
 } from '../../plan/eligible-nodes.ts';
-import { selectsNodes } from '../../plan/node-choices.ts';
-import { nodesWithHost, refusingHosts } from '../../plan/shared-endpoints.ts';
-import { type StaticAddresses, staticAddresses, withStatic } from '../../plan/static-addresses.ts';
+import { poolSelectsNodes } from '../../plan/node-choices.ts';
+import { nodesWithHost, unreadyNodeTest } from '../../plan/shared-endpoints.ts';
+import { type StaticAddresses, staticAddresses, withStaticVips } from '../../plan/static-addresses.ts';
 import { planVips, type VipPlan, type VipPlanInput } from '../../plan/vip-plan.ts';
 import { otherMembers, otherNodes, stoppedMembers } from '../../state/cluster-hosts.ts';
 import type { DelayedWithdrawals } from '../../state/delayed-withdrawals.ts';
@@ -50,8 +50,8 @@ type EligibilityDeps = {
 /** What decides whether this host is healthy enough to serve a VIP. */
 type HealthDeps = {
   /** Undefined if the configuration turns these checks off. */
-  readonly kubeProxyHealth: Pick<KubeProxyHealthController, 'checked'> | undefined;
-  readonly addressChecks: Pick<AddressCheckController, 'advertised' | 'untaken'>;
+  readonly kubeProxyHealth: Pick<KubeProxyHealthController, 'withReadiness'> | undefined;
+  readonly addressChecks: Pick<AddressCheckController, 'advertised' | 'neverPassed'>;
   readonly outages: Pick<OutageWatch, 'outage' | 'fault'>;
 };
 
@@ -90,17 +90,17 @@ export class PlacementStage {
   *placeVips({ plan, outlook }: Reconciliation): Steps<VipPlan | undefined> {
     const { cluster, config, hostAddresses } = this.#deps;
     const statics = staticAddresses(config().addresses);
-    const basis = holdBasis({
+    const source = vipSourceOf({
       hasServices: cluster.synced(),
       hasCachedServices: cluster.services().size > 0,
       hasNodes: hostAddresses.nodesAnswered || cluster.isServedWithoutNodes(),
     });
     // VIPs of `[[address]]` do not wait for the API server: one of them may be the control plane VIP.
-    if (basis === 'before' && statics.size + this.#everStaticIps.size === 0) return undefined;
+    if (source === 'before' && statics.size + this.#everStaticIps.size === 0) return undefined;
     const serviceVips =
-      basis === 'list' ? plan.desired : this.#withHeldVips(basis === 'cache' ? plan.desired : []);
+      source === 'list' ? plan.desired : this.#withHeldVips(source === 'cache' ? plan.desired : []);
     for (const ip of statics.keys()) this.#everStaticIps.add(ip);
-    const { free: desired, withheld } = hostAddresses.withhold(withStatic(serviceVips, statics), (ip) =>
+    const { free: desired, withheld } = hostAddresses.withhold(withStaticVips(serviceVips, statics), (ip) =>
       statics.has(ip),
     );
     const snapshot = takeSnapshot(this.#deps);
@@ -108,10 +108,10 @@ export class PlacementStage {
     yield;
     this.vipPlan = yield* planVips({
       ...hostInputs(this.#deps, snapshot, desired, eligibility),
-      before: this.vipPlan,
+      previous: this.vipPlan,
       desired,
       withheld,
-      candidates: () => (basis === 'before' ? [] : outlook().probeAhead),
+      candidates: () => (source === 'before' ? [] : outlook().probeAhead),
     });
     this.unservedServices = eligibility.unserved;
     return this.vipPlan;
@@ -159,24 +159,24 @@ function findEligibleNodes(
   desired: readonly DesiredAddress[],
   statics: StaticAddresses,
   pools: () => Pools,
-): Steps<WantedForServices> {
+): Steps<ServiceEligibility> {
   const { cluster, vipModes, features, poolHistory, podMoves, now } = deps;
   const members = election?.swim.members().values();
   const hosts = new Set(members?.map(({ meta }) => meta.node) ?? [host.node]);
   const knowsHosts = election?.ownership.inspect().holdDown.isStartupOver !== false;
-  const remembered = cluster.rememberedNodes(knowsHosts ? hosts : undefined);
+  const rememberedNodes = cluster.rememberedNodes(knowsHosts ? hosts : undefined);
   const unhealthyNodes = deps.nodeWatch.update({
     nodes,
     hosts,
-    unlabelled: new Set(remembered.flatMap(({ name, state }) => (state === 'recreated' ? name : []))),
+    unlabelled: new Set(rememberedNodes.flatMap(({ name, state }) => (state === 'recreated' ? name : []))),
     syncedSince: cluster.nodesSteadySince(),
     excludeNotReady: gossip?.excludeNotReady === true,
   });
   const poolOf = (ip: Ip) =>
     locateWithCurrentPrefix(pools(), ip).range?.pool ??
     pools().byName.get(poolHistory.spanOf(ip)?.pool ?? '');
-  const isRefused = refusingHosts(() => (election ? liveMembers(election) : []));
-  const usable: WantedInput['usable'] = (service, ip, endpoints) => {
+  const isRefused = unreadyNodeTest(() => (election ? liveMembers(election) : []));
+  const usableNodes: EligibilityInput['usableNodes'] = (service, ip, endpoints) => {
     const port = services.get(service)?.healthCheckNodePort;
     const isRefusedBy = (node: string) => isRefused(node, ip);
     return podMoves.usable(
@@ -185,24 +185,24 @@ function findEligibleNodes(
       now(),
     );
   };
-  return wantedAddresses({
+  return eligibleNodesOf({
     desired,
     statics,
     services,
     endpointSlices: cluster.endpointSlices(),
     nodes,
-    remembered,
+    rememberedNodes,
     labels: cluster.nodeLabels(),
-    poolOf: pools().list.some(selectsNodes) ? poolOf : undefined,
+    poolOf: pools().list.some(poolSelectsNodes) ? poolOf : undefined,
     endpointsSynced,
     isSpread: (ip, users) => !vipModes.isRouted(ip) && features.isSpread(ip, users),
     ciliumNodes: deps.ciliumNodes(),
-    usable,
+    usableNodes,
     fresh: isComplete && endpointsSynced && cluster.reachable,
     isForEgress: (service) => features.isForEgress(service),
     ...nodeExclusions(gossip),
     // Without gossip this host cannot know whether lbd runs elsewhere, so it keeps its VIPs even if its Node is unhealthy.
-    yieldingNodes: election === undefined ? new Map() : unhealthyNodes,
+    unhealthyNodes: election === undefined ? new Map() : unhealthyNodes,
     nodesWithHost: (ip, isSpread) => {
       if (election !== undefined) return nodesWithHost(liveMembers(election), ip, isSpread);
       // Other hosts may serve routed VIPs even without gossip.
@@ -216,34 +216,34 @@ function hostInputs(
   deps: PlacementDeps,
   { config, election, services, nodes, endpointsSynced, isComplete }: Snapshot,
   desired: readonly DesiredAddress[],
-  eligibility: WantedForServices,
-): Omit<VipPlanInput, 'before' | 'desired' | 'withheld' | 'candidates'> {
+  eligibility: ServiceEligibility,
+): Omit<VipPlanInput, 'previous' | 'desired' | 'withheld' | 'candidates'> {
   const { cluster, addressChecks, protectedAddresses, outages, now } = deps;
   const { name, node } = config.host;
   const usedVips = new Set(desired.map(({ ip }) => ip));
   const protectedList = protectedAddresses.list();
-  const needed = protectedAddresses.isStarting
+  const protectedIps = protectedAddresses.isStarting
     ? undefined
     : outsideAggregates([...protectedList.all, ...deps.hostAddresses.inAggregates()], (ip) =>
         usedVips.has(ip),
       );
   const hasCalico = endpointsSynced ? nodes.values().some((each) => each.hasCalico === true) : undefined;
-  const checked = deps.kubeProxyHealth?.checked(eligibility, desired, services, nodes) ?? eligibility;
-  const neverPassed = election === undefined ? addressChecks.untaken() : undefined;
+  const checked = deps.kubeProxyHealth?.withReadiness(eligibility, desired, services, nodes) ?? eligibility;
+  const neverPassed = election === undefined ? addressChecks.neverPassed() : undefined;
   let routedIps: ReadonlySet<Ip> | undefined;
   return {
     wanted: neverPassed
       ? { ...checked, unready: new Map([...(checked.unready ?? []), ...neverPassed]) }
       : checked,
-    unhealthyNodes: eligibility.yieldingForRouted,
-    states: addressChecks.advertised(),
+    unhealthyNodes: eligibility.unhealthyForRouted,
+    checkStates: addressChecks.advertised(),
     outage: outages.outage,
     fault: outages.fault,
     isHeld: (ip) => {
       routedIps ??= deps.routed.present();
       return routedIps.has(ip) || deps.layer2.state(ip) === 'held';
     },
-    keeps: (ip, departure) => deps.delayedWithdrawals.keeps(ip, departure, now()),
+    delaysWithdrawal: (ip, departure) => deps.delayedWithdrawals.keeps(ip, departure, now()),
     host: name,
     node,
     others: election ? deps.standby.others(otherMembers(election, name)) : otherNodes(nodes, node),
@@ -255,14 +255,14 @@ function hostInputs(
     endpointsSynced,
     isComplete,
     isAllocator: cluster.isAllocator(),
-    needHere: (ip) => machineAt(protectedList, ip),
-    gossips: election !== undefined,
+    protectedPeerAt: (ip) => machineAt(protectedList, ip),
+    hasGossip: election !== undefined,
     ...deps.vipModes.classify({
       endpointsSynced,
       isComplete,
       isServerUnreachable: cluster.hasRequestFailed,
       hasCalico,
-      protectedAddresses: needed,
+      protectedAddresses: protectedIps,
       usedVips,
     }),
   };

@@ -12,10 +12,10 @@ import type { CommonDeps } from './types.ts';
 
 export type InputDeps = CommonDeps & {
   readonly externalIpam: Pick<ExternalIpamController, 'pools'>;
-  readonly prefixPool: Pick<PrefixPool, 'pools' | 'isFollowing' | 'followed'>;
+  readonly prefixPool: Pick<PrefixPool, 'pools' | 'isRewriting' | 'withCurrentPrefix'>;
   readonly hostPool: Pick<HostPool, 'pools'>;
   readonly protectedAddresses: Pick<ProtectedAddressWatch, 'list'>;
-  readonly scheduler: Pick<Scheduler, 'isLate'>;
+  readonly scheduler: Pick<Scheduler, 'wasInterrupted'>;
 };
 
 export type Inputs = NonNullable<ReturnType<typeof readInputs>>;
@@ -32,7 +32,7 @@ export function readInputs(deps: InputDeps, statusWrites: StatusWrites) {
   const services = [...(mayAllocate ? statusWrites.reserve(stored) : stored.values())];
   const snapshot = {
     pools: hostPool.pools(poolsWithPrefixes),
-    services: prefixPool.isFollowing ? services.map(prefixPool.followed) : services,
+    services: prefixPool.isRewriting ? services.map(prefixPool.withCurrentPrefix) : services,
     loadBalancerClass: kubernetes.loadBalancerClass,
     compat: kubernetes.compat,
     namespaces: cluster.namespaceLabels(selectsNamespaces(configuredPools)),

@@ -15,7 +15,7 @@ import type { HostPool } from '../allocation/host-pool.ts';
 import type { SourceRecords } from '../allocation/source-records.ts';
 import type { BgpController } from '../bgp-controller.ts';
 import { type ConditionSource, ConditionWriter } from '../condition-writer.ts';
-import { type EventReporter, homelessOf, withoutTrafficOf } from '../event-reporter.ts';
+import { type EventReporter, noTrafficNotes, unplacedVipNotes } from '../event-reporter.ts';
 import type { Features } from '../feature.ts';
 import type { RoutedController } from '../routed-controller.ts';
 import type { AllocateStage, Reconciliation } from './allocate.ts';
@@ -67,7 +67,7 @@ export class ReportStage {
     const { vipPlan, unservedServices } = this.#stages.placement;
     const services = cluster.services();
     this.conditions.schedule();
-    if (!mayAllocate) return this.#events.notAllocating();
+    if (!mayAllocate) return this.#events.resetAllocatorState();
     yield;
     for (const note of hostAddresses.events()) cluster.event(note);
     const election = this.#deps.election();
@@ -78,11 +78,11 @@ export class ReportStage {
     ].filter(({ ip }) => !mayHaveUnseenOwner(ip));
     yield;
     yield* this.#events.unserved([
-      ...homelessOf(unplaced, plan.desired, services),
-      ...withoutTrafficOf(unservedServices, services),
+      ...unplacedVipNotes(unplaced, plan.desired, services),
+      ...noTrafficNotes(unservedServices, services),
     ]);
     const unadvertisedAt = yield* this.#events.unadvertised(unadvertisedIn(vipPlan), services, now());
-    const unmanagedAt = yield* this.#events.leftAlone(leftAlone, config().kubernetes, now());
+    const unmanagedAt = yield* this.#events.unmanaged(leftAlone, config().kubernetes, now());
     onNextEvents(earliest(unadvertisedAt, unmanagedAt ?? NEVER));
   }
 
@@ -116,7 +116,7 @@ export class ReportStage {
     return {
       services,
       wanted: (service) => {
-        if (statuses.writes.isBusyWith(service.key)) return undefined;
+        if (statuses.writes.hasAttemptFor(service.key)) return undefined;
         const allocated = allocations.get(service.key);
         const egress = egressConditionOf(service);
         const wanted = this.#wantedConditions.of(service, allocated, locationOf, statuses.originOf, egress);

@@ -20,11 +20,11 @@ export function readBudget(now: () => Instant): () => boolean {
 /** Returns a function that reports whether a Service differs from its version in `snapshot`. */
 export function changeDetector(
   snapshot: readonly Service[],
-  scheduler: Pick<Scheduler, 'isLate'>,
+  scheduler: Pick<Scheduler, 'wasInterrupted'>,
 ): (service: Service) => boolean {
   let versions: ReadonlyMap<ServiceKey, string> | undefined;
   return ({ key, resourceVersion }) => {
-    if (!scheduler.isLate) return false;
+    if (!scheduler.wasInterrupted) return false;
     versions ??= new Map(snapshot.map((service) => [service.key, service.resourceVersion]));
     return versions.get(key) !== resourceVersion;
   };

@@ -2,7 +2,7 @@
 import type { ClusterChange, ServiceChange } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { type Instant, NEVER } from '../../../lib/time.ts';
-import { isWaitedFor } from '../../plan/urgent-services.ts';
+import { isUrgentChange } from '../../plan/urgent-services.ts';
 import type { VipModes } from '../../state/vip-modes.ts';
 import type { HostPool } from '../allocation/host-pool.ts';
 import type { StatusWrites } from '../allocation/status-writes.ts';
@@ -45,7 +45,7 @@ export class ReconcileTriggers {
     const { scheduler } = this.#deps;
     if (change === 'endpoints') return scheduler.isFlooded ? scheduler.later() : scheduler.soonForEndpoints();
     const key = change?.after?.key;
-    if (change?.isConditionsOnly && key !== undefined && !this.#statusWrites.isBusyWith(key))
+    if (change?.isConditionsOnly && key !== undefined && !this.#statusWrites.hasAttemptFor(key))
       return this.#conditions.schedule();
     if (change !== undefined) scheduler.serviceChanged();
     if (scheduler.isFlooded) this.addressesChanged();
@@ -60,7 +60,7 @@ export class ReconcileTriggers {
     scheduler.later();
     this.#conflictTimer ??= setTimeout(() => {
       this.#conflictTimer = undefined;
-      if (this.#statusWrites.noteTaken((ip) => this.#allocation.isUsedByNonMember(ip))) scheduler.soon();
+      if (this.#statusWrites.noteConflicts((ip) => this.#allocation.isUsedByNonMember(ip))) scheduler.soon();
     }, CONFLICT_CHECK_MS);
   }
 
@@ -101,7 +101,7 @@ export class ReconcileTriggers {
     const { loadBalancerClass, compat } = config().kubernetes;
     const mayTake = (ip: Ip) => election()?.ownership.mayAcquire(ip) !== false;
     const mayProbe = (ip: Ip) => !vipModes.isRouted(ip) && mayTake(ip);
-    return isWaitedFor(change, {
+    return isUrgentChange(change, {
       isAllocator: cluster.isAllocator(),
       loadBalancerClass,
       compat,

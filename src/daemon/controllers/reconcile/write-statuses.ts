@@ -20,9 +20,9 @@ import type { CommonDeps } from './types.ts';
 export type StatusDeps = CommonDeps & {
   readonly sourceRecords: Pick<SourceRecords, 'add'>;
   readonly formerAddresses: Pick<FormerAddressFile, 'markComplete'>;
-  readonly externalIpam: Pick<ExternalIpamController, 'waiting'>;
-  readonly hostPool: Pick<HostPool, 'areGiven'>;
-  readonly prefixPool: Pick<PrefixPool, 'areOfHostParts'>;
+  readonly externalIpam: Pick<ExternalIpamController, 'waitingEvents'>;
+  readonly hostPool: Pick<HostPool, 'areHostVips'>;
+  readonly prefixPool: Pick<PrefixPool, 'areFromHostParts'>;
   readonly vipModes: Pick<VipModes, 'isRouted'>;
   readonly layer2: Pick<Layer2Driver, 'confirmAllocated'>;
 };
@@ -50,7 +50,7 @@ export class StatusStage {
       event: (note) => deps.cluster.event(note),
       logger: deps.logger,
       now: deps.now,
-      onGiven: (ips) => {
+      onAllocated: (ips) => {
         const layer2Ips = ips.filter((ip) => !deps.vipModes.isRouted(ip));
         // Probe the new VIPs once more, but after the HTTP request has left, so that the probe does not delay it.
         if (layer2Ips.length > 0) setImmediate(() => deps.layer2.confirmAllocated(layer2Ips));
@@ -69,10 +69,10 @@ export class StatusStage {
     };
     const writes = mayAllocate ? plan.writes.filter(isCurrent) : [];
     if (mayAllocate) formerAddresses.markComplete();
-    const hasSent = this.writes.carryOut(writes, services, mayAllocate);
+    const hasSent = this.writes.startWrites(writes, services, mayAllocate);
     // Refusals cannot wait for the report stage: the responses start a new reconciliation that replaces it, and a write may
     // remove the reason for an Event. There may be thousands, so they get their own event loop turns.
-    const refusals = [...(mayAllocate ? plan.refusals : []), ...externalIpam.waiting()];
+    const refusals = [...(mayAllocate ? plan.refusals : []), ...externalIpam.waitingEvents()];
     void runInSlices(this.#events.refused(refusals));
     // Do this before a VIP is added, so that a Service that is deleted right afterwards still gets its `Released` Event.
     if (mayAllocate) this.#events.allocated(allocations, services);
@@ -81,8 +81,8 @@ export class StatusStage {
 
   /** The reason of the `AllocationRun` condition for VIPs that are a host's own IP or follow an IPv6 prefix. */
   readonly originOf: OriginOf = (service, ips) => {
-    if (this.#deps.hostPool.areGiven(service, ips)) return HOST_ADDRESS;
-    return this.#deps.prefixPool.areOfHostParts(service, ips) ? HOST_PART : undefined;
+    if (this.#deps.hostPool.areHostVips(service, ips)) return HOST_ADDRESS;
+    return this.#deps.prefixPool.areFromHostParts(service, ips) ? HOST_PART : undefined;
   };
 
   async patchStatus(service: Service, change: StatusChange): Promise<WriteOutcome> {

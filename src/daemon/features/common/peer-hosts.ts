@@ -3,7 +3,7 @@ import { isRunningAt, segmentsOf } from '../../../election/member-segments.ts';
 import { FREEZE_MS } from '../../../iface/probing/path-check.ts';
 import type { Target } from '../../../iface/probing/reachability.ts';
 import type { Ip } from '../../../lib/ip.ts';
-import type { Core } from '../../controllers/feature.ts';
+import type { FeatureHost } from '../../controllers/feature.ts';
 
 /** Probe interval for a host whose gossip has stopped arriving. All other hosts share a lower probe rate. */
 const SUSPECT_PROBE_MS = 1_000;
@@ -18,9 +18,9 @@ const MAX_UNANSWERED_MS = 5_000;
  * whose lbd is stopped still forwards, and one that gossips on another NIC may not.
  */
 export class PeerHosts {
-  readonly #core: Pick<Core, 'reachability' | 'election'>;
+  readonly #core: Pick<FeatureHost, 'reachability' | 'election'>;
 
-  constructor(core: Pick<Core, 'reachability' | 'election'>) {
+  constructor(core: Pick<FeatureHost, 'reachability' | 'election'>) {
     this.#core = core;
   }
 

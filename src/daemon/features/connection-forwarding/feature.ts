@@ -1,5 +1,5 @@
 import type { Ip } from '../../../lib/ip.ts';
-import type { Core, Feature } from '../../controllers/feature.ts';
+import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { PeerHosts } from '../common/peer-hosts.ts';
 import { ConnectionForwarding } from './io/connection-forwarding.ts';
 import { ConntrackWatch } from './io/conntrack-watch.ts';
@@ -18,7 +18,7 @@ export type Peers = Pick<ConnectionForwarding, 'mayForward'> &
   };
 
 /** Connection forwarding (`[local] keep_connections`): when a VIP moves, each TCP connection stays on the host where it began. */
-export function connectionForwardingFeature(core: Core): Feature & { readonly peers: Peers } {
+export function connectionForwardingFeature(core: FeatureHost): Feature & { readonly peers: Peers } {
   const { changes } = core;
   const vipSources: (() => ReadonlySet<Ip>)[] = [];
   const hosts = new PeerHosts(core);
@@ -44,7 +44,7 @@ export function connectionForwardingFeature(core: Core): Feature & { readonly pe
       mayForward: (vip) => forwarding.mayForward(vip),
       addCountedVips: (vips) => vipSources.push(vips),
     },
-    parts: [forwarding, new ConntrackWatch(core.config)],
+    controllers: [forwarding, new ConntrackWatch(core.config)],
     start: () => forwarding.start(),
     metrics: () => forwardingMetrics(forwarding.forwardedPackets),
     explainAddress: (ip) => {

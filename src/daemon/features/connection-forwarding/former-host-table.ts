@@ -95,7 +95,7 @@ export function replaceTable(family: Family): readonly NetfilterRequest[] {
         id: index + 1,
         ...byAddressOnNic(family),
         value: { type: [type], bytes },
-        extraAttributes: [
+        extra: [
           [NFTA_SET_DESC, [[NFTA_SET_DESC_SIZE, MAX_ELEMENTS]]],
           [NFTA_SET_EXPR, expressionBody('counter')],
         ],

@@ -1,11 +1,11 @@
 import { KUBE_PROXY_METRICS, KubeProxyMetrics } from '../../../kube/io/kube-proxy-metrics.ts';
-import type { Core, Feature } from '../../controllers/feature.ts';
+import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { DeadNodes } from './io/dead-nodes.ts';
 import { RedirectDriver } from './io/redirect-driver.ts';
 import { deadNodeMetrics } from './status.ts';
 
 /** `[dead_nodes]`: steers connections to a VIP away from the pods of a dead node, before Kubernetes marks the Node NotReady. */
-export function deadNodesFeature(core: Core): Feature {
+export function deadNodesFeature(core: FeatureHost): Feature {
   const { changes, election } = core;
   const kubeProxy = new KubeProxyMetrics(KUBE_PROXY_METRICS);
   const nodes = new DeadNodes({
@@ -17,9 +17,9 @@ export function deadNodesFeature(core: Core): Feature {
   changes.on('host-answers', () => nodes.onReachabilityChange());
   changes.onAny(['members', 'cluster', 'api-recovered'], () => nodes.schedule());
   return {
-    parts: [nodes],
+    controllers: [nodes],
     start: () => nodes.start(),
-    isNeeded: (member) => nodes.isAvoided(election()?.swim.members().get(member)?.meta.node),
+    needsMember: (member) => nodes.isAvoided(election()?.swim.members().get(member)?.meta.node),
     metrics: () => deadNodeMetrics(nodes.counts),
     explainService: (service) => nodes.explain(service),
   };

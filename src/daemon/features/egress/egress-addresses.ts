@@ -2,7 +2,7 @@ import type { MemberName } from '../../../election/types.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
 import { compareIps, type Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
-import type { PlannedAddress } from '../../plan/vip-plan.ts';
+import type { PlannedVip } from '../../plan/vip-plan.ts';
 import type { PathState } from '../common/connectivity-test-owners.ts';
 import type { EgressService } from './egress-pods.ts';
 import type { EgressRefusal } from './messages.ts';
@@ -18,7 +18,7 @@ const MAX_CONFLICTS = 4;
 const MANY_CONFLICTS = 'many taken';
 const BY_NAMESPACE = 'taken by namespace';
 
-type VipUsers = Pick<PlannedAddress, 'ip' | 'services'>;
+type VipUsers = Pick<PlannedVip, 'ip' | 'services'>;
 
 /** The gossip texts with which an owner reports that another machine is using these VIPs. */
 export function conflictTexts(addresses: readonly VipUsers[]): readonly string[] {
@@ -76,7 +76,7 @@ export const FAILOVER_GRACE_MS = 3_000;
 
 export class EgressAddresses {
   readonly #retentionMs: number;
-  readonly #tracked = new Map<Ip, { readonly address: PlannedAddress; readonly until: Instant }>();
+  readonly #tracked = new Map<Ip, { readonly address: PlannedVip; readonly until: Instant }>();
   /** Until when pods may use each VIP: `NEVER` while its return path works, else the end of a short grace period. */
   readonly #usableUntil = new Map<Ip, Instant>();
 
@@ -94,20 +94,20 @@ export class EgressAddresses {
   }
 
   /** The tracked VIPs that Services still have, with those Services. */
-  get served(): ReadonlyMap<Ip, PlannedAddress['services']> {
+  get served(): ReadonlyMap<Ip, PlannedVip['services']> {
     return new Map(this.all.flatMap(({ ip, services }) => (services.length === 0 ? [] : [[ip, services]])));
   }
 
-  get all(): readonly PlannedAddress[] {
+  get all(): readonly PlannedVip[] {
     return [...this.#tracked.values()].map(({ address }) => address);
   }
 
-  get(ip: Ip): PlannedAddress | undefined {
+  get(ip: Ip): PlannedVip | undefined {
     return this.#tracked.get(ip)?.address;
   }
 
   /** Updates the tracked VIPs from `planned`, the VIPs of all Services. Returns the current egress IPs, sorted. */
-  track(planned: readonly PlannedAddress[], services: readonly EgressService[], now: Instant): readonly Ip[] {
+  track(planned: readonly PlannedVip[], services: readonly EgressService[], now: Instant): readonly Ip[] {
     const keys = new Set<string>(services.map(({ key }) => key));
     // Track all VIPs of a Service: connections may use one that was its first VIP before lbd started.
     const used = new Set(planned.filter(({ services }) => services.some((key) => keys.has(key))));
@@ -136,7 +136,7 @@ export class EgressAddresses {
    * host owns it. `pathState` is the test result for that owner in the VIP's subnet.
    */
   pathRefusal(
-    { ip, kind }: Pick<PlannedAddress, 'ip' | 'kind'>,
+    { ip, kind }: Pick<PlannedVip, 'ip' | 'kind'>,
     owner: MemberName | undefined,
     pathState: PathState,
     now: Instant,

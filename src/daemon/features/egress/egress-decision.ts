@@ -5,7 +5,7 @@ import type { ServiceKey } from '../../../kube/types.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
-import type { PlannedAddress } from '../../plan/vip-plan.ts';
+import type { PlannedVip } from '../../plan/vip-plan.ts';
 import {
   type PathState,
   pathKey,
@@ -39,7 +39,7 @@ export type EgressInputs = {
   readonly isContinuing: (ip: Ip) => boolean;
   readonly leftOut: EgressRules['excluded'];
   /** Why replies to the VIP are not known to reach this host, or undefined if they are. */
-  readonly pathRefusal: (address: PlannedAddress) => EgressRefusal | undefined;
+  readonly pathRefusal: (address: PlannedVip) => EgressRefusal | undefined;
 };
 
 /** Builds the input of `PortBlocks`. `isReachable`: whether a host without gossip still answers probes. */
@@ -141,7 +141,7 @@ function blocksWithRoom(blocks: readonly number[], use: AddressUse | undefined):
 }
 
 function refusalOf(
-  address: PlannedAddress,
+  address: PlannedVip,
   block: number | undefined,
   inputs: EgressInputs,
 ): EgressRefusal | undefined {
@@ -183,14 +183,14 @@ export function mayKeepSourceIp(
 }
 
 /** Each namespace is tested separately, because a tenant can make the tests of its own VIP fail. `path` is a `pathKey()`. */
-function testKey(path: string, { services }: Pick<PlannedAddress, 'services'>): string {
+function testKey(path: string, { services }: Pick<PlannedVip, 'services'>): string {
   return `${path} ${namespaceOf(services[0] ?? '')}`;
 }
 
 /** One passing test verifies the path for all VIPs of the owner. `testKeys` are the keys of the current tests. */
 export function pathStateOf(
   path: string,
-  address: Pick<PlannedAddress, 'services'>,
+  address: Pick<PlannedVip, 'services'>,
   testKeys: readonly string[],
   stateOf: (key: string) => PathState,
 ): PathState {

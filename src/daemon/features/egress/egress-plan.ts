@@ -13,7 +13,7 @@ import {
   prefixContains,
 } from '../../../lib/ip.ts';
 import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
-import type { PlannedAddress } from '../../plan/vip-plan.ts';
+import type { PlannedVip } from '../../plan/vip-plan.ts';
 import { mergePrefixes } from '../../state/protected-addresses/pod-networks.ts';
 import type { EgressRules } from './egress-table.ts';
 import type { EgressRefusal, EgressRefusalCode } from './messages.ts';
@@ -90,7 +90,7 @@ export function withEarlierHosts(
 
 /** `routes` are those of the main routing table. */
 export function egressPathOf(
-  { ip, kind }: Pick<PlannedAddress, 'ip' | 'kind'>,
+  { ip, kind }: Pick<PlannedVip, 'ip' | 'kind'>,
   neighbours: readonly EgressNeighbour[],
   host: HostView,
   routes: readonly KernelRoute[],
@@ -172,7 +172,7 @@ export function hostsOfBlocks(
 
 /** For each of these VIPs, the port blocks that contain a port of its Services. */
 export function blocksOfServices(
-  addresses: readonly Pick<PlannedAddress, 'ip' | 'services'>[],
+  addresses: readonly Pick<PlannedVip, 'ip' | 'services'>[],
   services: ReadonlyMap<ServiceKey, Service>,
 ): EgressRules['excluded'] {
   return addresses.flatMap(({ ip, services: keys }) => {
@@ -192,7 +192,7 @@ const NEVER_OUTSIDE: readonly Prefix[] = ['169.254.0.0/16', '224.0.0.0/4', 'fe80
 
 export type ClusterInputs = {
   /** The VIPs of all Services. */
-  readonly planned: readonly Pick<PlannedAddress, 'ip'>[];
+  readonly planned: readonly Pick<PlannedVip, 'ip'>[];
   /** Undefined until the Nodes have been listed. */
   readonly nodes: Iterable<Pick<Node, 'internalIps' | 'externalIps' | 'podNetworks'>> | undefined;
   readonly neighbours: readonly Pick<EgressNeighbour, 'nextHops'>[];

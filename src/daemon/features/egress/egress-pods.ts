@@ -9,7 +9,7 @@ import type { Compat } from '../../../lib/compat.ts';
 import { namespaceOf } from '../../../lib/fair-share.ts';
 import { type Family, familyOf, type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { nameMatcher } from '../../../lib/text/glob.ts';
-import type { PlannedAddress } from '../../plan/vip-plan.ts';
+import type { PlannedVip } from '../../plan/vip-plan.ts';
 import type { EgressNeighbour } from './egress-plan.ts';
 import type { EgressRefusal, EgressRefusalCode } from './messages.ts';
 
@@ -24,12 +24,12 @@ import type { EgressRefusal, EgressRefusalCode } from './messages.ts';
 export type EgressService = {
   readonly key: ServiceKey;
   /** The Service's first VIP of each family. */
-  readonly addresses: ReadonlyMap<Family, PlannedAddress>;
+  readonly addresses: ReadonlyMap<Family, PlannedVip>;
   /** Without a selector, a user writes the endpoints and could list any machine. */
   readonly lacksSelector: boolean;
 };
 
-export type EgressPod = { readonly service: ServiceKey; readonly address: PlannedAddress };
+export type EgressPod = { readonly service: ServiceKey; readonly address: PlannedVip };
 
 export type EgressPods = {
   readonly pods: ReadonlyMap<Ip, EgressPod>;
@@ -83,7 +83,7 @@ export function podNetworkOf(
 /** The pods in the kernel's rules, used until the endpoints are known. `podVips` has each pod's egress IP. */
 export function podsOfKernel(
   podVips: ReadonlyMap<Ip, Ip>,
-  planned: readonly PlannedAddress[],
+  planned: readonly PlannedVip[],
 ): EgressPods['pods'] {
   const byIp = new Map(planned.map((address) => [address.ip, address]));
   const pods = [...podVips].flatMap(([pod, ip]): readonly (readonly [Ip, EgressPod])[] => {
@@ -126,7 +126,7 @@ export function hasHostAddress(
 
 /** The Services that request egress, oldest first. If several select the same pod, the oldest wins. */
 export function egressServices(
-  addresses: readonly PlannedAddress[],
+  addresses: readonly PlannedVip[],
   services: ReadonlyMap<ServiceKey, Service>,
   compat: Compat,
   ownAddresses: HostView['ownAddresses'] = new Map(),
@@ -142,7 +142,7 @@ export function egressServices(
   return requesting
     .toSorted((left, right) => left.createdAt - right.createdAt || (left.key < right.key ? -1 : 1))
     .map(({ key, ingress, hasSelector }) => {
-      const firstVips = new Map<Family, PlannedAddress>();
+      const firstVips = new Map<Family, PlannedVip>();
       for (const { ip } of ingress) {
         const address = planned.get(ip as Ip);
         if (address === undefined || !address.services.includes(key)) continue;
@@ -187,7 +187,7 @@ export function egressPods(
 function verifyPod(
   ip: Ip,
   service: ServiceKey,
-  address: PlannedAddress | undefined,
+  address: PlannedVip | undefined,
   { pods, podVips }: PodProofs,
 ): EgressRefusalCode | undefined {
   // An upgrade does not grant the permission to list Pods, and must not break egress. The status shows a warning.

@@ -1,4 +1,4 @@
-import type { Core, Feature } from '../../controllers/feature.ts';
+import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { runTestConnection } from '../common/io/test-connection.ts';
 import type { Peers } from '../connection-forwarding/feature.ts';
 import { isForEgress } from './egress-pods.ts';
@@ -10,7 +10,7 @@ import { egressCondition, egressProblems } from './status.ts';
 import { egressTags } from './tags.ts';
 
 /** `[egress]`: pods use the VIP of their Service as the source IP of their connections. */
-export function egressFeature(core: Core, peers: Peers): Feature {
+export function egressFeature(core: FeatureHost, peers: Peers): Feature {
   const egress = new Egress({
     ...core,
     peers,
@@ -23,12 +23,12 @@ export function egressFeature(core: Core, peers: Peers): Feature {
   });
   core.changes.onAny(['claims', 'members', 'host-answers'], () => egress.schedule());
   return {
-    parts: [egress],
+    controllers: [egress],
     start: () => egress.start(),
     meta: () => ({ egress: egressTags(egress.advertised) }),
     isForEgress: (service) => isForEgress(service, core.currentConfig()),
     lacksRules: (ip) => egress.lacksRules(ip),
-    isNeeded: (member) => egress.mustRemember(member),
+    needsMember: (member) => egress.mustRemember(member),
     problems: () => egressProblems(egress),
     metrics: () => egressMetrics(egress),
     explainService: (service) => {

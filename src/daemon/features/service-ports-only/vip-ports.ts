@@ -5,7 +5,7 @@ import type { Ip } from '../../../lib/ip.ts';
 import { eachInSteps, type Steps } from '../../../lib/steps.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
 import type { StaticAddresses } from '../../plan/static-addresses.ts';
-import type { PlannedAddress } from '../../plan/vip-plan.ts';
+import type { PlannedVip } from '../../plan/vip-plan.ts';
 
 /** Decides which VIPs are filtered, and which ports each accepts. */
 
@@ -21,7 +21,7 @@ export type FilteredVip = { readonly users: readonly Service[]; readonly ports: 
 
 export type FilterInput = {
   /** The planned VIPs, which never include addresses of the "host" pool. */
-  readonly addresses: readonly Pick<PlannedAddress, 'ip' | 'services'>[];
+  readonly addresses: readonly Pick<PlannedVip, 'ip' | 'services'>[];
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly statics: StaticAddresses;
   /** The result of the previous call. */

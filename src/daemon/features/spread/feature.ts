@@ -1,5 +1,5 @@
 import { tryConnect } from '../../../sys/sockets/answers-at.ts';
-import type { Core, Feature } from '../../controllers/feature.ts';
+import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { problem } from '../../messages/problem.ts';
 import { runTestConnection } from '../common/io/test-connection.ts';
 import type { Peers } from '../connection-forwarding/feature.ts';
@@ -16,7 +16,7 @@ import { refusalTexts, spreadProblems, withMeasuredShares, withSpreadHosts } fro
 import { spreadTags } from './tags.ts';
 
 /** Active-active (`spread`): several hosts serve the connections to one layer 2 VIP, with direct server return. */
-export function spreadFeature(core: Core, peers: Peers): Feature {
+export function spreadFeature(core: FeatureHost, peers: Peers): Feature {
   const { config, currentConfig, logger, changes, election } = core;
   const nodes = new PlainNodes({
     ...core,
@@ -40,7 +40,7 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
   changes.on('members', () => spreading.membersChanged());
   changes.on('host-answers', () => nodes.applyProbes());
   return {
-    parts: [spreading],
+    controllers: [spreading],
     start: () => spreading.start(),
     leave: () => spreading.leave(),
     meta: () => ({ spread: spreadTags(spreading.advertised) }),
@@ -58,6 +58,6 @@ export function spreadFeature(core: Core, peers: Peers): Feature {
     ],
     metrics: () => spreadMetrics(spreading.traffic),
     explainAddress: (ip, owner, client) =>
-      explainSpread(spreading, { ip, owner, client, election: election(), seed: core.seed() }),
+      explainSpread(spreading, { ip, owner, client, election: election(), seed: core.clusterSeed() }),
   };
 }

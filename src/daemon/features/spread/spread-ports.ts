@@ -5,7 +5,7 @@ import { ANNOTATIONS, annotationValue } from '../../../lib/annotations.ts';
 import { itemsOverLimit, tenantOf } from '../../../lib/fair-share.ts';
 import { compareIps, formatRange, type Ip, rangeContains } from '../../../lib/ip.ts';
 import { IPPROTO_SCTP, IPPROTO_TCP, IPPROTO_UDP } from '../../../sys/constants.ts';
-import type { PlannedAddress } from '../../plan/vip-plan.ts';
+import type { PlannedVip } from '../../plan/vip-plan.ts';
 import { isTestPort } from '../common/connectivity-test-ports.ts';
 import type { TestVip } from './connectivity-test-vips.ts';
 import { MAX_PORTS, MAX_SERVICE_PORTS, type SpreadRefusal } from './messages.ts';
@@ -33,7 +33,7 @@ export function portName({ protocol, port }: Pick<SpreadPort, 'protocol' | 'port
   return `${name} ${port}`;
 }
 
-type Addresses = readonly Pick<PlannedAddress, 'ip' | 'kind' | 'services'>[];
+type Addresses = readonly Pick<PlannedVip, 'ip' | 'kind' | 'services'>[];
 type SpreadConfig = Pick<Config, 'local' | 'pools' | 'addresses'>;
 
 /** The active-active VIPs, with their ports. */

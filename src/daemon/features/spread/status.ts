@@ -6,7 +6,7 @@ import type { Ip } from '../../../lib/ip.ts';
 import type { LabelsByName } from '../../../lib/label-selector.ts';
 import { problem, problemList } from '../../messages/problem.ts';
 import { type Client, SINGLE_OWNER_REASON } from '../../status/explain.ts';
-import type { ClientStatus, MeasuredStatus, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
+import type { ClientStatus, MeasuredShares, OwnerStatus, Problem, SpreadStatus } from '../../types.ts';
 import { sharesOf } from './buckets.ts';
 import type { MeasuredConnections } from './measured-shares.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from './messages.ts';
@@ -98,7 +98,7 @@ function shareOf(part: number, whole: number): number {
 function measuredStatus(
   { byHost, forMs }: MeasuredConnections,
   planned: ReadonlyMap<string, number>,
-): MeasuredStatus {
+): MeasuredShares {
   const connections = byHost.values().reduce((sum, count) => sum + count, 0);
   const names = connections === 0 ? [] : [...new Set([...planned.keys(), ...byHost.keys()])].sort();
   const hosts = names.map((name) => ({

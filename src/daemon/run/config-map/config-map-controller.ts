@@ -101,7 +101,7 @@ export class ConfigMapController implements Controller {
   }
 
   /** Writes pending Events. This host may have become the allocator. */
-  plan(): void {
+  apply(): void {
     this.#reportRollback();
     const note = this.#pendingEvent;
     if (note === undefined || !this.#options.cluster().isAllocator()) return;

@@ -10,9 +10,9 @@ import type { HostsSubsystem } from '../../controllers/hosts-subsystem.ts';
 import type { Layer2Controller } from '../../controllers/layer2-controller.ts';
 import type { GuardsSubsystem } from '../../controllers/network/guards.ts';
 import type { NetworkSubsystem } from '../../controllers/network/subsystem.ts';
-import type { PlannerSubsystem } from '../../controllers/planner-subsystem.ts';
+import type { ReconcilerSubsystem } from '../../controllers/planner-subsystem.ts';
 import type { RoutedSubsystem } from '../../controllers/routed-subsystem.ts';
-import { namesOf } from '../../plan/vip-plan.ts';
+import { searchTermsOf } from '../../plan/vip-plan.ts';
 import type { Configuration } from '../configuration.ts';
 import { type DocumentSources, HostDocuments } from '../host-documents.ts';
 import type { DaemonLogger } from '../lifecycle/logger.ts';
@@ -38,7 +38,7 @@ type Sources = {
   readonly checks: ChecksSubsystem;
   readonly guards: GuardsSubsystem;
   readonly features: Features;
-  readonly planner: PlannerSubsystem;
+  readonly planner: ReconcilerSubsystem;
   readonly gossip: GossipSubsystem;
   readonly reload: () => void;
 };
@@ -62,7 +62,7 @@ export function buildControl(context: ControlContext, sources: Sources, parts: D
   const reloads = new ReloadRequests({
     reload: sources.reload,
     origin: sources.configuration.origin,
-    keys: () => (config.gossip?.keyFile === undefined ? undefined : sources.gossip.service()),
+    keys: () => (config.gossip?.keyFile === undefined ? undefined : sources.gossip.gossip()),
   });
   const api = controlApi(controlHost(context, sources, documents, status, reloads));
   const server = new ControlServer(config.control.socket, api, logger);
@@ -106,25 +106,25 @@ function buildDocuments(context: Context, sources: Sources, parts: DocumentSourc
     origin: configuration.origin,
     cluster: cluster.client,
     endpointsOf: cluster.endpointsOf,
-    former: cluster.former,
+    former: cluster.formerAddresses,
     nodeWatch: cluster.nodeWatch,
-    local: network.local,
+    local: network.layer2,
     rtnetlink: network.rtnetlink,
     wire: network.wire,
     drain: hosts.drain,
     hostAddresses: hosts.addresses,
     prefixPool: hosts.prefixPool,
-    places: routed.places,
-    virtual: routed.virtual,
+    places: routed.vipModes,
+    virtual: routed.routedVips,
     sourceRouting: routed.sourceRouting,
     bgp: routed.bgp,
-    verdict: routed.verdict,
+    verdict: routed.availabilityOf,
     leases: sources.dhcp,
     localService: sources.layer2,
-    registers: allocation.registers,
+    registers: allocation.externalIpam,
     hostPool: allocation.hostPool,
-    needs: allocation.needs,
-    checks: checks.statics,
+    needs: allocation.protectedAddresses,
+    checks: checks.addressChecks,
     health: checks.kubeProxy,
     nics: guards.nics,
     sysctls: guards.sysctls,
@@ -135,13 +135,13 @@ function buildDocuments(context: Context, sources: Sources, parts: DocumentSourc
       return waitsFor === undefined ? {} : { waitsFor };
     },
     dampersOf: (ip, now) => [
-      ...(sources.gossip.service()?.election.ownership.damperStatuses(ip, now) ?? []),
-      ...[routed.selectors.departures, checks.statics, checks.kubeProxy].flatMap(
+      ...(sources.gossip.gossip()?.election.ownership.damperStatuses(ip, now) ?? []),
+      ...[routed.selectors.delayedWithdrawals, checks.addressChecks, checks.kubeProxy].flatMap(
         (source) => source?.damperStatus(ip, now) ?? [],
       ),
     ],
     reconciler: sources.planner.reconciler,
-    gossip: sources.gossip.service,
+    gossip: sources.gossip.gossip,
     parts,
   });
 }
@@ -157,24 +157,24 @@ function controlHost(
     status: () => status.now(),
     config: () => configuration.origin.listing(),
     explain: (subject, client) => documents.explain(subject, client),
-    gossip: gossip.service,
+    gossip: gossip.gossip,
     drain: async (command) => {
       hosts.drain.set(command === 'drain');
-      gossip.service()?.drainChanged();
+      gossip.gossip()?.drainChanged();
       // Reconcile now, because the response lists the VIPs that stay on this host.
-      planner.planNow();
+      planner.reconcileNow();
       await hosts.drain.save();
     },
     drainStatus: () => documents.drainStatus(),
     connections: features.countConnections,
     pools: (name) => documents.pools(name),
-    reassign: (query) => allocation.reassignments.answer(query),
+    reassign: (query) => allocation.reassignments.handleRequest(query),
     reload: () => reloads.handle(),
     bgp: () => documents.bgp(),
     forget: (subject) => gossip.removal.forget(subject),
-    probeAddress: (ip) => network.questions.ask(ip),
+    probeAddress: (ip) => network.probeRequests.probe(ip),
     events: (after, subject) =>
-      logger.memory.document(config.host.name, after, namesOf(subject, planner.reconciler.vipPlan)),
+      logger.memory.document(config.host.name, after, searchTermsOf(subject, planner.reconciler.vipPlan)),
     logger,
   };
 }

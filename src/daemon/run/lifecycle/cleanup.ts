@@ -17,7 +17,7 @@ import { SILENT_LOGGER } from '../../../lib/log/logger.ts';
 import { readSysctlNumber, writeSysctl } from '../../../sys/sysctl.ts';
 import { addressRecord } from '../../controllers/network/address-record.ts';
 import { cleanUpSourceRouting } from '../../controllers/network/source-routing.ts';
-import { loadSysctlsBefore } from '../../controllers/network/sysctl-record.ts';
+import { loadOriginalSysctls } from '../../controllers/network/sysctl-record.ts';
 import { hostLockHolder } from './host-lock.ts';
 
 const DEFAULT_STATE_DIRECTORY = '/var/lib/lbd';
@@ -215,7 +215,7 @@ function allowPromotions(
 /** Returns the number of sysctls that could not be restored. */
 function restoreSysctls(directory: string): number {
   let failures = 0;
-  for (const write of planRestore(loadSysctlsBefore(directory), readSysctl)) {
+  for (const write of planRestore(loadOriginalSysctls(directory), readSysctl)) {
     const name = sysctlName(write);
     try {
       writeSysctl({ family: 'ipv4', interface: write.interface, key: write.key }, write.value);

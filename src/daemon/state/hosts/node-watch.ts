@@ -63,7 +63,7 @@ export class NodeWatch {
   }
 
   /** Saves and logs the result of `update()`. */
-  plan(): void {
+  apply(): void {
     this.#timer.set(this.#nodes.deadline());
     const { revision } = this.#nodes;
     if (revision !== this.#savedRevision) this.#record.changed();

@@ -3,13 +3,13 @@ import { test } from 'node:test';
 import { renderPools } from '../../../../src/cli/commands/pools.ts';
 import { lbctl } from '../../../../src/cli/lbctl.ts';
 import { plainPaint } from '../../../../src/cli/render/table.ts';
-import type { FamilyFigures, PoolAddressStatus, PoolsDocument } from '../../../../src/daemon/types.ts';
+import type { FamilyCounts, PoolAddressStatus, PoolsDocument } from '../../../../src/daemon/types.ts';
 import { listen } from '../support/fake-daemon.ts';
 import { ip } from '../support/status-document.ts';
 import { testIo } from '../support/test-io.ts';
 
 const NONE = { used: 0, reserved: 0, kept: 0, taken: 0 };
-const V4: FamilyFigures = {
+const V4: FamilyCounts = {
   ...NONE,
   family: 'v4',
   size: '64',
@@ -19,7 +19,7 @@ const V4: FamilyFigures = {
   kept: 1,
   taken: 4,
 };
-const V6: FamilyFigures = {
+const V6: FamilyCounts = {
   ...NONE,
   family: 'v6',
   size: String(1n << 64n),

@@ -20,7 +20,7 @@ const NOBODY = 65_534;
 
 const DEAD: Problem = { severity: 'warning', text: 'edge-2 is dead' };
 
-/** A stand-in for lbd with another status at each question, as times pass. It answers nothing while `isAway`. */
+/** A stand-in for lbd with another status at each question, as times pass. It answers nothing while `isUnreachable`. */
 async function changingDaemon(context: TestContext) {
   const state = { fields: {} as Partial<StatusDocument>, isAway: false, asked: 0 };
   const socket = await listen(context, (request, response) => {

@@ -13,7 +13,7 @@ import { toBgp } from '../../../../src/config/config.ts';
 import { bgpSchema } from '../../../../src/config/schema/bgp-schema.ts';
 import type { BgpConfig, Config } from '../../../../src/config/types.ts';
 import { BgpController } from '../../../../src/daemon/controllers/bgp-controller.ts';
-import type { PlannedAddress, VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
+import type { PlannedVip, VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import type { KernelAddress } from '../../../../src/iface/types.ts';
 import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
 import { FAMILY_BITS, familyOf, type Ip, ipFromNumber } from '../../../../src/lib/ip.ts';
@@ -42,7 +42,7 @@ function configOf(...ports: readonly number[]): BgpConfig {
   return toBgp(bgpSchema().parse({ asn: 64_512, router_id: '10.0.0.9', peer, advertise }));
 }
 
-function planned(ip: Ip, change: Partial<PlannedAddress> = {}): PlannedAddress {
+function planned(ip: Ip, change: Partial<PlannedVip> = {}): PlannedVip {
   const route = { network: ip, length: FAMILY_BITS[familyOf(ip)] };
   const services = ['default/web'];
   return { ip, services, kind: 'virtual', route, placement: 'here', reason: undefined, ...change };
@@ -50,11 +50,11 @@ function planned(ip: Ip, change: Partial<PlannedAddress> = {}): PlannedAddress {
 
 const NOTHING_WANTED = { addresses: new Map(), excludedNodes: new Set<string>(), isFresh: true };
 
-function planOf(addresses: readonly PlannedAddress[], change: Partial<VipPlan> = {}): VipPlan {
+function planOf(addresses: readonly PlannedVip[], change: Partial<VipPlan> = {}): VipPlan {
   return {
     addresses,
     wanted: NOTHING_WANTED,
-    elected: NOTHING_WANTED,
+    electionInput: NOTHING_WANTED,
     isComplete: true,
     endpointsSynced: true,
     candidates: () => [],
@@ -100,7 +100,7 @@ function setUp(
     ifIndexOf: () => 1,
     held: () => new Set(held),
     isOurs: () => true,
-    virtualHeld: () => held,
+    routedHeld: () => held,
     poolOf: () => 'public',
     services: () => {
       shown.onUpdate();
@@ -132,10 +132,10 @@ test('mayRemove() is true once the VIP’s route is withdrawn, and at once when 
   const { service: bgp, shown } = setUp(t, configOf(router.port));
   bgp.start();
   assert.ok(bgp.mayRemove(IP), 'no router was told yet');
-  bgp.plan(planOf([planned(IP)]));
+  bgp.apply(planOf([planned(IP)]));
   await router.has(['203.0.113.9/32']);
   assert.ok(!bgp.mayRemove(IP));
-  bgp.plan(planOf([]));
+  bgp.apply(planOf([]));
   await router.has([]);
   await waitFor(() => bgp.mayRemove(IP), { describe: 'the address to be free to go' });
   assert.ok(shown.removable > 0);
@@ -147,11 +147,11 @@ test('a router that reads nothing delays the removal of a VIP by a second, and k
   const peers = config.peers.map((peer) => ({ ...peer, holdTimeMs: 90_000 }));
   const { service: bgp, held } = setUp(t, { ...config, peers });
   bgp.start();
-  bgp.plan(planOf([planned(IP)]));
+  bgp.apply(planOf([planned(IP)]));
   await router.has(['203.0.113.9/32']);
   router.stopReading();
   for (let index = 1; index <= MORE_THAN_BUFFERS_TAKE; index++) held.add(ipFromNumber('v6', BigInt(index)));
-  bgp.plan(planOf([...held].map((ip) => planned(ip))));
+  bgp.apply(planOf([...held].map((ip) => planned(ip))));
   let told = 0;
   await waitFor(
     () => {
@@ -164,7 +164,7 @@ test('a router that reads nothing delays the removal of a VIP by a second, and k
   assert.ok(told < MORE_THAN_BUFFERS_TAKE, 'the connection took everything');
 
   const fromMs = performance.now();
-  bgp.plan(planOf([]));
+  bgp.apply(planOf([]));
   await waitFor(() => bgp.mayRemove(IP), {
     describe: 'the address to be free to go',
   });
@@ -178,10 +178,10 @@ test('the route of a layer 2 VIP is withdrawn in the event loop turn in which it
   const router = await routerOf(t);
   const { service: bgp } = setUp(t, configOf(router.port));
   bgp.start();
-  bgp.plan(planOf([planned(IP, { kind: 'local' })]));
+  bgp.apply(planOf([planned(IP, { kind: 'local' })]));
   await router.has(['203.0.113.9/32']);
   // The part that removes the address gets this plan next, in the same turn of the event loop.
-  bgp.plan(planOf([]));
+  bgp.apply(planOf([]));
   assert.equal(bgp.peers()[0]?.told.v4, 0);
   await router.has([]);
 });
@@ -192,7 +192,7 @@ test('the route of a new VIP is advertised in the event loop turn in which the k
   const { service: bgp, held } = setUp(t, configOf(router.port));
   const added = '203.0.113.10' as Ip;
   bgp.start();
-  bgp.plan(planOf([planned(IP), planned(added)]));
+  bgp.apply(planOf([planned(IP), planned(added)]));
   await router.has(['203.0.113.9/32']);
   held.add(added);
   const present = [{ ip: added } as KernelAddress];
@@ -207,7 +207,7 @@ test('after a restart without the API server, a new router gets the routes and a
   const config = configOf(known.port, fresh.port);
   const first = setUp(t, config);
   first.service.start();
-  first.service.plan(planOf([planned(IP)]));
+  first.service.apply(planOf([planned(IP)]));
   await Promise.all([known, fresh].map((router) => router.has(['203.0.113.9/32'])));
   const own = {
     asn: 64_512,
@@ -245,10 +245,10 @@ test('after a restart without the API server, a new router gets the routes and a
   shown.hasEndpoints = false;
   bgp.start();
   // This plan comes from the cache, which lacks the Service. That does not prove that the Service was deleted.
-  bgp.plan(planOf([], { isComplete: false }));
+  bgp.apply(planOf([], { isComplete: false }));
   await known.has(['203.0.113.9/32']);
   assert.ok(!bgp.mayRemove(IP), 'the router still has it');
-  bgp.plan(planOf([planned(IP)], { isComplete: false }));
+  bgp.apply(planOf([planned(IP)], { isComplete: false }));
   await fresh.has(['203.0.113.9/32']);
   assert.equal(
     runAllSteps(
@@ -263,7 +263,7 @@ test('after a restart without the API server, a new router gets the routes and a
   const plans = [planOf([planned(IP)]), planOf([planned(IP)])];
   for (const plan of plans) runAllSteps(bgp.prepare(plan));
   Object.assign(shown, { hasEndpoints: true, endpoints: 0 });
-  for (const plan of plans) bgp.plan(plan);
+  for (const plan of plans) bgp.apply(plan);
   await Promise.all([known, fresh].map((router) => router.has([])));
 });
 
@@ -274,13 +274,13 @@ test('with a damaged state file, routers get nothing until the endpoints are kno
     const { service: bgp, shown } = setUp(t, configOf(router.port), 'damaged');
     bgp.start();
     await waitFor(() => bgp.peers()[0]?.state === 'established', { describe: 'the session' });
-    bgp.plan(planOf([planned(IP)], { endpointsSynced: false }));
+    bgp.apply(planOf([planned(IP)], { endpointsSynced: false }));
     assert.deepEqual([bgp.peers()[0]?.told.v4, bgp.mayRemove(IP)], [0, false]);
     return { bgp, shown };
   };
   const [{ bgp: informed, shown }, { bgp: uninformed }] = await Promise.all([start(), start()]);
   const before = shown.removable;
-  informed.plan(planOf([planned(IP)]));
+  informed.apply(planOf([planned(IP)]));
   assert.equal(informed.peers()[0]?.told.v4, 1);
   assert.ok(shown.removable > before, 'addresses that waited may go now');
   assert.equal(uninformed.peers()[0]?.told.v4, 0);
@@ -307,12 +307,12 @@ test('a restart during the wait after a damaged state file waits again, and one 
   await established(first.service);
   const second = await restart(first.service);
   // Any UPDATE would come with End-of-RIB.
-  second.plan(planOf([planned(IP)], { isComplete: false }));
+  second.apply(planOf([planned(IP)], { isComplete: false }));
   assert.deepEqual([second.peers()[0]?.told.v4, second.mayRemove(IP)], [0, false]);
-  second.plan(planOf([planned(IP)]));
+  second.apply(planOf([planned(IP)]));
   await router.has(['203.0.113.9/32']);
   const third = await restart(second);
-  third.plan(planOf([planned(IP)], { isComplete: false }));
+  third.apply(planOf([planned(IP)], { isComplete: false }));
   await waitFor(() => third.peers()[0]?.told.v4 === 1, { describe: 'the route' });
 });
 
@@ -321,7 +321,7 @@ test('a reload that removes [bgp] closes the sessions, and one that adds it agai
   const config = configOf(router.port);
   const { service: bgp } = setUp(t, config);
   bgp.start();
-  bgp.plan(planOf([planned(IP)]));
+  bgp.apply(planOf([planned(IP)]));
   await router.has(['203.0.113.9/32']);
   bgp.reconfigure({ bgp: undefined } as unknown as Config);
   await router.has([]);
@@ -343,11 +343,11 @@ test('a stopped controller opens no session, whatever plan or configuration it g
   const router = await routerOf(t);
   const { service: bgp } = setUp(t, configOf(router.port));
   bgp.start();
-  bgp.plan(planOf([planned(IP)]));
+  bgp.apply(planOf([planned(IP)]));
   await router.has(['203.0.113.9/32']);
   bgp.end('lbd stops');
   await router.has([]);
-  bgp.plan(planOf([planned(IP)]));
+  bgp.apply(planOf([planned(IP)]));
   bgp.reconfigure({ bgp: configOf(router.port) } as unknown as Config);
   assert.deepEqual(bgp.peers(), []);
 });
@@ -359,18 +359,18 @@ test('a drained host stops serving even if its deadline passes during an update,
   const staying = '203.0.113.8' as Ip;
   held.add(staying);
   bgp.start();
-  bgp.plan(planOf([planned(IP), planned(staying)]));
+  bgp.apply(planOf([planned(IP), planned(staying)]));
   await router.has(['203.0.113.8/32', '203.0.113.9/32']);
   const communities = () => router.routes().get('203.0.113.8/32')?.attributes.get(COMMUNITIES);
   assert.equal(communities(), undefined);
   const leaving = planned(IP, { placement: 'elsewhere', isDrained: true });
   const drained = planOf([leaving, planned(staying)], { isDrained: true });
-  bgp.plan(drained);
+  bgp.apply(drained);
   clock.advance(LEAVING_MS - 100);
-  bgp.plan(drained);
+  bgp.apply(drained);
   assert.ok(!bgp.mayRemove(IP), 'it still serves');
   shown.onUpdate = () => clock.advance(200);
-  bgp.plan(drained);
+  bgp.apply(drained);
   shown.onUpdate = () => {};
   // lbd sends announcements before withdrawals, so the router has the last attributes by now.
   await router.has(['203.0.113.8/32']);

@@ -11,7 +11,7 @@ import { plainPaint } from '../../../../src/cli/render/table.ts';
 import { parseConfig } from '../../../../src/config/parse.ts';
 import type { Config } from '../../../../src/config/types.ts';
 import { BgpController } from '../../../../src/daemon/controllers/bgp-controller.ts';
-import type { PlannedAddress, VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
+import type { PlannedVip, VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { bgpProblems } from '../../../../src/daemon/status/bgp-status.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -99,7 +99,7 @@ class Node {
       ifIndexOf: () => 1,
       held: () => this.#held,
       isOurs: () => true,
-      virtualHeld: () => this.#held,
+      routedHeld: () => this.#held,
       poolOf: () => 'public',
       services: () => new Map(known().map((one) => [one.key, one])),
       endpointsOf: () => () => ({ here: 1, anywhere: 1 }),
@@ -118,7 +118,7 @@ class Node {
   serve(...vips: readonly Vip[]): this {
     this.#vips = vips;
     const addresses = vips.map(
-      ({ last, services, isAggregated }): PlannedAddress => ({
+      ({ last, services, isAggregated }): PlannedVip => ({
         ip: `203.0.113.${last}` as Ip,
         services: services.map((one) => (typeof one === 'string' ? one : one.key)),
         kind: 'virtual',
@@ -134,7 +134,7 @@ class Node {
       endpointsSynced: true,
       isDrained: false,
     };
-    this.bgp.plan(plan as VipPlan);
+    this.bgp.apply(plan as VipPlan);
     return this;
   }
 
@@ -257,7 +257,7 @@ describe('node_selector of a peer', () => {
     const node = new Node(t, peer('tor', await routerOf(t), 'node_selector = "!edge"'), 'not-a-node').serve(
       WEB,
     );
-    assert.deepEqual([node.sessions(), node.problems(), node.bgp.lacksRouter], [[], [], false]);
+    assert.deepEqual([node.sessions(), node.problems(), node.bgp.hasNoSession], [[], [], false]);
     const document = runAllSteps(node.bgp.document(String, () => undefined));
     assert.ok(document !== undefined);
     const reason = 'node_selector "!edge" does not match a host that is not a node';

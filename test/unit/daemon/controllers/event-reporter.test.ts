@@ -2,8 +2,8 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
   EventReporter,
-  homelessOf,
-  withoutTrafficOf,
+  noTrafficNotes,
+  unplacedVipNotes,
 } from '../../../../src/daemon/controllers/event-reporter.ts';
 import type { Move } from '../../../../src/election/effects.ts';
 import { CONFLICT_ADVICE } from '../../../../src/iface/layer2/address-defence.ts';
@@ -195,7 +195,7 @@ test('allocated() sends the event to the deleted Service when a new one has the 
 test('allocated() emits no event for a Service deleted while another host was the allocator', () => {
   const told = new Told();
   allocated(told, A);
-  told.reporter.notAllocating();
+  told.reporter.resetAllocatorState();
   assert.deepEqual(allocated(told), []);
 });
 
@@ -278,11 +278,11 @@ test('unplacedVipNotes() and noTrafficNotes() give each Service the reason why i
   const [a, b] = [...services.keys()];
   assert.ok(a !== undefined && b !== undefined);
   const desired = [{ ip: X, services: [a, b] }];
-  const homeless = homelessOf([{ ip: X, reason: 'all are drained' }], desired, services);
+  const homeless = unplacedVipNotes([{ ip: X, reason: 'all are drained' }], desired, services);
   const names = (found: typeof homeless) =>
     found.map((one) => [one.note, one.services.map(({ key }) => key)]);
   assert.deepEqual(names(homeless), [[`no host announces ${X}: all are drained`, [a, b]]]);
-  const passedOver = withoutTrafficOf([{ ip: X, key: b, reason: 'no endpoint' }], services);
+  const passedOver = noTrafficNotes([{ ip: X, key: b, reason: 'no endpoint' }], services);
   assert.deepEqual(names(passedOver), [[`${X} does not serve this Service: no endpoint`, [b]]]);
 });
 

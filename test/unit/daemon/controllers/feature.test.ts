@@ -22,8 +22,8 @@ test('a feature starts only after the one before it has started', async () => {
     started.push('first');
   };
   await combineFeatures([
-    { parts: [], start: slow },
-    { parts: [], start: () => void started.push('second') },
+    { controllers: [], start: slow },
+    { controllers: [], start: () => void started.push('second') },
   ]).start();
   assert.deepEqual(started, ['first', 'second']);
 });
@@ -32,9 +32,9 @@ test('the results of several features are combined', async () => {
   const counts = { connections: 0, udpFlows: 1 };
   const egress = { always: [2], refused: [], overflow: 3 };
   const all = combineFeatures([
-    { parts: [], lacksRules: () => false, meta: () => ({ spread: [1] }) },
-    { parts: [], lacksRules: () => true, countConnections: () => Promise.resolve(counts) },
-    { parts: [], meta: () => ({ egress }), connectionLoss: () => 'it is off' },
+    { controllers: [], lacksRules: () => false, meta: () => ({ spread: [1] }) },
+    { controllers: [], lacksRules: () => true, countConnections: () => Promise.resolve(counts) },
+    { controllers: [], meta: () => ({ egress }), connectionLoss: () => 'it is off' },
   ]);
   assert.equal(all.lacksRules(VIP), true);
   assert.deepEqual(all.meta(), { spread: [1], egress });

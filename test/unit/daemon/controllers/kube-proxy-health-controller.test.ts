@@ -4,7 +4,7 @@ import { createServer, type Server } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { type TestContext, test } from 'node:test';
 import { KubeProxyHealthController } from '../../../../src/daemon/controllers/kube-proxy-health-controller.ts';
-import type { WantedForServices } from '../../../../src/daemon/plan/eligible-nodes.ts';
+import type { ServiceEligibility } from '../../../../src/daemon/plan/eligible-nodes.ts';
 import type { AddressStatus } from '../../../../src/iface/types.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -61,11 +61,11 @@ class Bench {
   unready(
     nodes: readonly string[] | undefined,
     isLastResort = false,
-    unserved: WantedForServices['unserved'] = [],
+    unserved: ServiceEligibility['unserved'] = [],
   ): string | undefined {
     const web = service('web', { externalTrafficPolicy: 'Local', healthCheckNodePort: this.port });
     const bound = nodes === undefined ? undefined : new Set(nodes);
-    const wanted: WantedForServices = {
+    const wanted: ServiceEligibility = {
       addresses: new Map([[IP, { ip: IP, nodes: bound, isLastResort }]]),
       excludedNodes: new Set(),
       isFresh: true,
@@ -73,8 +73,8 @@ class Bench {
     };
     const services = new Map([[web.key as ServiceKey, web]]);
     const desired = [{ ip: IP, services: [web.key] }];
-    const { unready } = this.checks.checked(wanted, desired, services, new Map());
-    this.checks.plan();
+    const { unready } = this.checks.withReadiness(wanted, desired, services, new Map());
+    this.checks.apply();
     return unready?.get(IP);
   }
 }
@@ -143,7 +143,7 @@ test('while kube-proxy is ready for one namespace, the unready VIPs of another f
   }));
   const addresses = new Map(desired.map(({ ip }) => [ip, { ip, nodes: new Set(['n1']) }]));
   const wanted = { addresses, excludedNodes: new Set<string>(), isFresh: true, unserved: [] };
-  const { unready } = bench.checks.checked(
+  const { unready } = bench.checks.withReadiness(
     wanted,
     desired,
     new Map(services.map((each) => [each.key, each])),

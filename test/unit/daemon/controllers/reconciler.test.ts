@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
-import { KERNEL_FIRST } from '../../../../src/daemon/controllers/reconcile/scheduler.ts';
+import { AWAIT_KERNEL } from '../../../../src/daemon/controllers/reconcile/scheduler.ts';
 import { Reconciler, type ReconcilerDeps } from '../../../../src/daemon/controllers/reconciler.ts';
-import { localHere, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
+import { layer2VipsHere, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { allocateInSteps } from '../../../../src/ipam/allocate.ts';
 import type { AnyNote } from '../../../../src/kube/events.ts';
 import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../src/kube/types.ts';
@@ -159,7 +159,7 @@ test('a reconciliation for endpoints reuses the last allocation, if that was app
   reconciler.triggers.clusterChanged('endpoints');
   follow();
   assert.deepEqual(
-    plans.map((plan) => localHere(plan).length),
+    plans.map((plan) => layer2VipsHere(plan).length),
     [0, 1],
   );
   assert.deepEqual(counts, { allocations: 1, timers: 1 });
@@ -182,7 +182,7 @@ test('a reconciliation for endpoints never reuses an allocation that a newer one
 test("a reconciliation waits for the kernel's replies when a controller asks for that", (t) => {
   const { reconciler, follow } = started(t, {});
   reconciler.reconcile();
-  assert.ok(follow().includes(KERNEL_FIRST));
+  assert.ok(follow().includes(AWAIT_KERNEL));
 });
 
 test('no controller gets the plan after close(), whichever step was the last', (t) => {
@@ -345,7 +345,7 @@ function started(
     hostAddresses: { ...deps.hostAddresses, whyHostOwned },
     externalIpam: {
       ...deps.externalIpam,
-      verdict: (ip) =>
+      availabilityOf: (ip) =>
         wire.ofAbsentHosts.has(ip) ? { kind: 'blocked', reason: 'h2 has it' } : availabilityOf(ip),
     },
     reassignments: {
@@ -364,7 +364,7 @@ function started(
       },
       later: () => void flood.delayed++,
       within: () => void counts.timers++,
-      get isLate() {
+      get wasInterrupted() {
         return meanwhile !== undefined;
       },
       begin: (work, then) => {
@@ -377,7 +377,7 @@ function started(
         rest = steps;
       },
     },
-    controllers: () => [{ plan: (plan) => void plans.push(plan), awaitsKernel: true }],
+    controllers: () => [{ apply: (plan) => void plans.push(plan), awaitsKernel: true }],
     now: () => {
       clock.ms += clock.stepMs;
       return instant(clock.ms);

@@ -6,7 +6,7 @@ import { test } from 'node:test';
 import type { Config } from '../../../../src/config/types.ts';
 import {
   RoutedController,
-  type VirtualServiceOptions,
+  type RoutedControllerOptions,
 } from '../../../../src/daemon/controllers/routed-controller.ts';
 import { planVips } from '../../../../src/daemon/plan/vip-plan.ts';
 import { type ClusterKnowledge, VipModes } from '../../../../src/daemon/state/vip-modes.ts';
@@ -53,8 +53,8 @@ function hostOf(...nics: readonly Nic[]): HostView {
 function setUp(
   t: { after(done: () => void): void },
   record?: unknown,
-  gossips = false,
-  bypass?: VirtualServiceOptions['bypass'],
+  hasGossip = false,
+  bypass?: RoutedControllerOptions['bypass'],
 ) {
   const directory = mkdtempSync(join(tmpdir(), 'lbd-virtual-'));
   const file = join(directory, 'subnets.json');
@@ -70,7 +70,7 @@ function setUp(
     pools: [{ ...pool('a', ['203.0.113.0/24']), aggregate: bypass === undefined ? {} : { v4: 24 } }],
     state: { directory },
     host: { name: 'h1', node: 'n1' },
-    gossip: gossips ? {} : undefined,
+    gossip: hasGossip ? {} : undefined,
   };
   const observed = new ObservedState();
   const common = {
@@ -82,7 +82,7 @@ function setUp(
       counts.changes += 1;
     },
   };
-  const places = new VipModes({
+  const vipModes = new VipModes({
     ...common,
     chosenNics: new ChosenNics(),
     forwarding: {
@@ -94,11 +94,11 @@ function setUp(
     },
     election: () => shown.election as Election | undefined,
     isDrained: () => false,
-    aggregatesWithoutRules: () => bypass?.lacking ?? [],
+    aggregatesWithoutRules: () => bypass?.withoutRules ?? [],
   });
   const service = new RoutedController({
     ...common,
-    places,
+    vipModes,
     ownership: {
       isOurs: () => true,
       kernelTags: true,
@@ -111,7 +111,7 @@ function setUp(
     ...(bypass === undefined ? {} : { bypass }),
   });
   t.after(() => {
-    places.close();
+    vipModes.close();
     service.close();
     rmSync(directory, { recursive: true, force: true });
   });
@@ -125,20 +125,20 @@ function setUp(
         node: 'n1',
         others: undefined,
         services: new Map(),
-        gossips,
+        hasGossip,
         candidates: () => [],
         isAllocator: true,
         ...known,
-        ...places.classify(known),
+        ...vipModes.classify(known),
       }),
     );
-    places.plan();
-    service.plan(planned);
+    vipModes.apply();
+    service.apply(planned);
     return planned;
   };
   const isLocal = (ip: string = IP) =>
     plan(ip as Ip, { endpointsSynced: true, isComplete: true }).addresses[0]?.kind === 'local';
-  return { places, service, plan, isLocal, counts, shown, file, observed };
+  return { places: vipModes, service, plan, isLocal, counts, shown, file, observed };
 }
 
 test('a VIP in a subnet from before a restart stays layer 2 for an hour, and then a change is reported', async (t) => {
@@ -256,8 +256,8 @@ test('the controller reports whether the kernel has a single VIP, while its inte
   const has = (flags: number, text: string) => {
     const own = { ...link('kube-lb0', 7, routedLinkMac(undefined)), flags };
     observed.replaceAll({ links: [own], addresses: [foreignAddress(own.index, text)], routes: [] });
-    assert.equal(service.hasAlone(IP), service.present().has(IP));
-    return service.hasAlone(IP);
+    assert.equal(service.hasHostPrefix(IP), service.present().has(IP));
+    return service.hasHostPrefix(IP);
   };
   assert.equal(has(1, `${IP}/32`), true);
   assert.equal(has(0, `${IP}/32`), false, 'the link is down');
@@ -276,10 +276,10 @@ test('no interface is created before the Nodes show whether the cluster runs Cal
 
 test('an aggregate without rules is not used, and its VIPs get host routes', (t) => {
   const refused = [prefix('203.0.112.0/23')];
-  const bypass: { lacking: readonly Prefix[]; plan(): undefined } = {
-    lacking: [],
-    plan() {
-      this.lacking = refused;
+  const bypass: { withoutRules: readonly Prefix[]; setAggregates(): undefined } = {
+    withoutRules: [],
+    setAggregates() {
+      this.withoutRules = refused;
     },
   };
   const { plan, counts, observed } = setUp(t, undefined, false, bypass);
@@ -297,7 +297,7 @@ test('an aggregate without rules is not used, and its VIPs get host routes', (t)
 });
 
 test('the first allocation gives no Service the first or last address of an aggregate', (t) => {
-  const { places } = setUp(t, undefined, false, { lacking: [], plan: () => undefined });
+  const { places } = setUp(t, undefined, false, { withoutRules: [], setAggregates: () => undefined });
   assert.equal(places.availabilityOf('203.0.113.0' as Ip)?.kind, 'blocked');
   assert.equal(places.availabilityOf('203.0.113.255' as Ip)?.kind, 'blocked');
   assert.equal(places.availabilityOf(IP), undefined);

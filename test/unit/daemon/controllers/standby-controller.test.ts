@@ -11,7 +11,7 @@ import { instant } from '../../../../src/lib/time.ts';
 function standby(context: TestContext) {
   const service = new StandbyController({
     election: () => undefined,
-    bgp: { retention: () => retentionOf([]), routers: () => [], routerHeardAt: () => instant(0) },
+    bgp: { retention: () => retentionOf([]), routers: () => [], lastReceivedAt: () => instant(0) },
     mayRoute: () => true,
     reachability: { watch: () => {}, of: () => UNKNOWN },
     now: () => instant(0),
@@ -20,7 +20,7 @@ function standby(context: TestContext) {
   });
   context.after(() => service.close());
   const plan = (fields: Partial<VipPlan>) =>
-    service.plan({ addresses: [], hosts: { snapshot: {} }, ...fields } as VipPlan);
+    service.apply({ addresses: [], hosts: { snapshot: {} }, ...fields } as VipPlan);
   /** What other hosts read from its tags. */
   const reach = () =>
     reachOf({ hashes: new Set(service.tags) } as unknown as MemberTags, [familyScope('v4')]);

@@ -1,8 +1,12 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import { setImmediate } from 'node:timers/promises';
-import { divideStore } from '../../../../src/daemon/controllers/descriptors.ts';
-import { RETRY_MS, SETTLE_MS, VerifiedStore } from '../../../../src/daemon/controllers/verified-store.ts';
+import { partitionStore } from '../../../../src/daemon/controllers/descriptors.ts';
+import {
+  RETRY_MS,
+  VERIFY_DELAY_MS,
+  VerifiedStore,
+} from '../../../../src/daemon/controllers/verified-store.ts';
 import { parseStoreUsage } from '../../../../src/sys/systemd-store.ts';
 
 /** A store that behaves as systemd's: it drops descriptors silently, and ignores duplicates. */
@@ -42,11 +46,11 @@ function start(t: TestContext, inherited: Readonly<Record<string, number>> = {})
 
 test('a healthy start takes one query, also with inherited, renamed and dropped descriptors', async (t) => {
   const { store, systemd, after } = start(t, { netfilter: 3, 'spread-2': 4, 'bgp-1': 5 });
-  const { socket, rest } = divideStore(store);
+  const { socket, unreserved } = partitionStore(store);
   socket('netfilter');
   socket('egress').keep(20);
-  rest.drop('bgp-1');
-  assert.equal(await after(SETTLE_MS), '');
+  unreserved.drop('bgp-1');
+  assert.equal(await after(VERIFY_DELAY_MS), '');
   assert.equal(await after(RETRY_MS), '');
   assert.equal(systemd.queries, 1);
 });
@@ -55,7 +59,7 @@ test('denied sockets are reported, and stored without a restart once systemd acc
   const { store, stored, logged, systemd, after } = start(t, { 'spread-2': 3 });
   systemd.refusals = Number.POSITIVE_INFINITY;
   store.keep('egress-2', 20);
-  assert.match(await after(SETTLE_MS), /^systemd stored only 1 of 2 sockets, .*: SELinux/);
+  assert.match(await after(VERIFY_DELAY_MS), /^systemd stored only 1 of 2 sockets, .*: SELinux/);
   await after(RETRY_MS);
   assert.deepEqual([logged, store.hasLoss], [['systemd.sockets-not-stored'], true]);
   systemd.refusals = 0;
@@ -67,16 +71,16 @@ test('a full or disabled store is named as the cause, until the socket is no lon
   const { store, systemd, after } = start(t);
   systemd.max = 0;
   store.keep('egress-2', 20);
-  assert.match(await after(SETTLE_MS), /only 0 of 1 .*: the unit has FileDescriptorStoreMax=0$/);
+  assert.match(await after(VERIFY_DELAY_MS), /only 0 of 1 .*: the unit has FileDescriptorStoreMax=0$/);
   store.drop('egress-2');
-  assert.equal(await after(SETTLE_MS), '');
+  assert.equal(await after(VERIFY_DELAY_MS), '');
 });
 
 test('one lost message is repeated and not reported', async (t) => {
   const { store, stored, systemd, after } = start(t);
   systemd.refusals = 1;
   store.keep('egress-2', 20);
-  assert.equal(await after(SETTLE_MS), '');
+  assert.equal(await after(VERIFY_DELAY_MS), '');
   assert.equal(stored.size, 1);
 });
 
@@ -84,14 +88,14 @@ test('a response from before a change does not count as a loss', async (t) => {
   const { store, systemd, after } = start(t);
   systemd.duringQuery = () => store.keep(`socket-${systemd.queries}`, 20 + systemd.queries);
   store.keep('egress-2', 20);
-  for (const _ of [1, 2, 3]) assert.equal(await after(SETTLE_MS), '');
+  for (const _ of [1, 2, 3]) assert.equal(await after(VERIFY_DELAY_MS), '');
 });
 
 test('without a response nothing changes, and lbd queries again', async (t) => {
   const { store, systemd, after } = start(t);
   Object.assign(systemd, { max: 0, answers: false });
   store.keep('egress-2', 20);
-  assert.equal(await after(SETTLE_MS), '');
+  assert.equal(await after(VERIFY_DELAY_MS), '');
   systemd.answers = true;
   assert.match(await after(RETRY_MS), /only 0 of 1/);
   systemd.answers = false;

@@ -1,6 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { computePlan, holdBasis, type PlanInput } from '../../../../src/daemon/plan/allocation-plan.ts';
+import {
+  type AllocationPlanInput,
+  planAllocation,
+  vipSourceOf,
+} from '../../../../src/daemon/plan/allocation-plan.ts';
 import type { Allocation } from '../../../../src/ipam/types.ts';
 import type { Service, ServiceKey } from '../../../../src/kube/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
@@ -59,14 +63,14 @@ const refused = (...stale: string[]): Allocation => ({
 function plan(
   services: readonly Service[],
   allocations: readonly Allocation[],
-  change: Partial<PlanInput> = {},
+  change: Partial<AllocationPlanInput> = {},
 ) {
   return runAllSteps(
-    computePlan({
+    planAllocation({
       services: new Map(services.map((each) => [each.key, each])),
       allocations,
       isReserved: () => false,
-      isOwn: () => false,
+      belongsTo: () => false,
       mayAllocate: true,
       ...change,
     }),
@@ -184,7 +188,7 @@ test('planAllocation() reports why a Service has no address, or not the one it r
 
 test('vipSourceOf() allows no new VIPs while Nodes are unknown', () => {
   const basis = (hasServices: boolean, hasCachedServices: boolean, hasNodes: boolean) =>
-    holdBasis({ hasServices, hasCachedServices, hasNodes });
+    vipSourceOf({ hasServices, hasCachedServices, hasNodes });
   assert.equal(basis(true, true, false), 'before');
   assert.equal(basis(true, true, true), 'list');
   assert.equal(basis(true, false, true), 'list', 'the last Service was deleted');

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { advertisableRoutes } from '../../../../src/bgp/routes.ts';
-import { RoutedAddresses, type RoutingFacts } from '../../../../src/daemon/plan/bgp-routes.ts';
-import type { PlannedAddress } from '../../../../src/daemon/plan/vip-plan.ts';
+import { RouteInputCache, type RoutingInputs } from '../../../../src/daemon/plan/bgp-routes.ts';
+import type { PlannedVip } from '../../../../src/daemon/plan/vip-plan.ts';
 import type { Service } from '../../../../src/kube/types.ts';
 import { formatPrefix, type Ip, prefixOf } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
@@ -11,18 +11,18 @@ import { service } from '../../ipam/fixtures.ts';
 
 const IP = '203.0.113.9' as Ip;
 
-function readAll(routed: RoutedAddresses, facts: RoutingFacts) {
+function readAll(routed: RouteInputCache, facts: RoutingInputs) {
   return routed.of(runAllSteps(routed.read(facts)), facts);
 }
 
 /** The route that routers get for one address, or why they get none. */
 function told(
-  address: Partial<PlannedAddress> = {},
-  facts: Partial<RoutingFacts> = {},
+  address: Partial<PlannedVip> = {},
+  facts: Partial<RoutingInputs> = {},
   policy: Service['externalTrafficPolicy'] = 'Cluster',
 ): string {
   const web = service('web', { externalTrafficPolicy: policy });
-  const planned: PlannedAddress = {
+  const planned: PlannedVip = {
     ip: IP,
     services: [web.key],
     kind: 'virtual',
@@ -31,13 +31,13 @@ function told(
     reason: undefined,
     ...address,
   };
-  const addresses = readAll(new RoutedAddresses(), {
+  const addresses = readAll(new RouteInputCache(), {
     addresses: [planned],
     services: new Map([[web.key, web]]),
     endpointsOf: () => ({ here: 2, anywhere: 5 }),
     isHeld: () => true,
     poolOf: () => 'public',
-    advertisesLocal: false,
+    advertisesLayer2: false,
     isLeaving: false,
     ...facts,
   });
@@ -70,36 +70,36 @@ test('a drained host keeps its routes for a while', () => {
 
 test('a layer 2 VIP has a route only when a rule asks for it, and only from its owner', () => {
   assert.equal(told({ kind: 'local' }), 'no route');
-  assert.match(told({ kind: 'local' }, { advertisesLocal: true }), /^203\.0\.113\.9\/32/);
-  const elsewhere = told({ kind: 'local' }, { advertisesLocal: true, isHeld: () => false });
+  assert.match(told({ kind: 'local' }, { advertisesLayer2: true }), /^203\.0\.113\.9\/32/);
+  const elsewhere = told({ kind: 'local' }, { advertisesLayer2: true, isHeld: () => false });
   assert.equal(elsewhere, 'this host does not own it');
 });
 
 test('RouteInputCache reuses unchanged objects, and detects every change', () => {
   const [web, other] = [service('web', { externalTrafficPolicy: 'Local' }), service('other')];
-  const addressOf = ({ key }: Service, ip: Ip, change: Partial<PlannedAddress> = {}): PlannedAddress => {
+  const addressOf = ({ key }: Service, ip: Ip, change: Partial<PlannedVip> = {}): PlannedVip => {
     const route = { network: ip, length: 32 };
     return { ip, services: [key], kind: 'virtual', route, placement: 'here', reason: undefined, ...change };
   };
   const second = addressOf(other, '203.0.113.10' as Ip);
   const endpoints = { here: 2, anywhere: 5 };
-  const before: RoutingFacts = {
+  const before: RoutingInputs = {
     addresses: [addressOf(web, IP), second],
     services: new Map([web, other].map((each) => [each.key, each])),
     endpointsOf: () => endpoints,
     isHeld: () => true,
     poolOf: () => 'public',
-    advertisesLocal: false,
+    advertisesLayer2: false,
     isLeaving: false,
   };
   const changed = (service: Partial<Service>) =>
     new Map([...before.services, [web.key, { ...web, ...service }]]);
-  const same: readonly Partial<RoutingFacts>[] = [
+  const same: readonly Partial<RoutingInputs>[] = [
     {},
     { services: changed({ resourceVersion: '7' }) },
     { addresses: before.addresses.map((each) => ({ ...each })) },
   ];
-  const changes: readonly Partial<RoutingFacts>[] = [
+  const changes: readonly Partial<RoutingInputs>[] = [
     { services: changed({ externalTrafficPolicy: 'Cluster' }) },
     { services: changed({ createdAt: 7 }) },
     { endpointsOf: (key) => (key === web.key ? { here: 0, anywhere: 5 } : endpoints) },
@@ -111,36 +111,36 @@ test('RouteInputCache reuses unchanged objects, and detects every change', () =>
     { addresses: [second] },
   ];
   for (const change of same) {
-    const routed = new RoutedAddresses();
+    const routed = new RouteInputCache();
     assert.equal(readAll(routed, before), readAll(routed, { ...before, ...change }));
   }
   for (const change of [
     { isHeld: ({ ip }) => ip !== IP },
     { isLeaving: true },
-  ] satisfies Partial<RoutingFacts>[]) {
+  ] satisfies Partial<RoutingInputs>[]) {
     const drained = {
       ...before,
       addresses: [addressOf(web, IP, { placement: 'elsewhere', isDrained: true }), second],
     };
-    const routed = new RoutedAddresses();
+    const routed = new RouteInputCache();
     const reading = runAllSteps(routed.read(drained));
     const then = routed.of(reading, drained);
     const now = routed.of(reading, { ...drained, ...change });
     assert.notDeepEqual(now, then, 'what this host has needs no new reading');
-    assert.deepEqual(now, readAll(new RoutedAddresses(), { ...drained, ...change }));
+    assert.deepEqual(now, readAll(new RouteInputCache(), { ...drained, ...change }));
   }
   for (const change of changes) {
-    const routed = new RoutedAddresses();
+    const routed = new RouteInputCache();
     const then = readAll(routed, before);
     const now = readAll(routed, { ...before, ...change });
     assert.notEqual(now, then);
-    assert.deepEqual(now, readAll(new RoutedAddresses(), { ...before, ...change }));
+    assert.deepEqual(now, readAll(new RouteInputCache(), { ...before, ...change }));
     if (change.endpointsOf !== undefined || !('endpointsOf' in change)) assert.equal(now.at(-1), then.at(-1));
   }
 });
 
 test('for max_prefixes, an [[address]] ranks first, and a route that an old Service adds ranks last', () => {
-  const routed = new RoutedAddresses();
+  const routed = new RouteInputCache();
   const ranked = (
     change: Partial<Service>,
     ...vips: readonly (readonly [last: number, user: string, length?: number])[]
@@ -162,7 +162,7 @@ test('for max_prefixes, an [[address]] ranks first, and a route that an old Serv
       endpointsOf: () => ({ here: 1, anywhere: 1 }),
       isHeld: () => true,
       poolOf: () => 'public',
-      advertisesLocal: false,
+      advertisesLayer2: false,
       isLeaving: false,
     });
     return addresses

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { describe, test } from 'node:test';
-import { type WantedInput, wantedAddresses } from '../../../../src/daemon/plan/eligible-nodes.ts';
+import { type EligibilityInput, eligibleNodesOf } from '../../../../src/daemon/plan/eligible-nodes.ts';
 import type {
   Endpoint,
   EndpointSlice,
@@ -32,7 +32,7 @@ describe('eligibleNodesOf()', () => {
     const only = service('web', 'Local');
     const isLastResort = (endpoints: readonly Endpoint[]) =>
       runAllSteps(
-        wantedAddresses(
+        eligibleNodesOf(
           input({
             desired: [{ ip: IP, services: [only.key] }],
             services: new Map([[only.key, only]]),
@@ -70,9 +70,9 @@ describe('eligibleNodesOf()', () => {
 
   test('lets any host hold an egress IP when none with a ready pod can, and reports that it serves no client', () => {
     const [web, dns] = [service('web', 'Local'), service('dns', 'Local')];
-    const decided = (more: Partial<WantedInput>, users = [web]) => {
+    const decided = (more: Partial<EligibilityInput>, users = [web]) => {
       const { addresses, unserved } = runAllSteps(
-        wantedAddresses(
+        eligibleNodesOf(
           input({
             desired: [{ ip: IP, services: users.map(({ key }) => key) }],
             services: new Map(users.map((each) => [each.key, each])),
@@ -108,7 +108,7 @@ describe('eligibleNodesOf()', () => {
     const only = service('web', 'Local');
     const v6 = 'fd00::1' as Ip;
     const { addresses } = runAllSteps(
-      wantedAddresses(
+      eligibleNodesOf(
         input({
           desired: [IP, v6].map((ip) => ({ ip, services: [only.key] })),
           services: new Map([[only.key, only]]),
@@ -127,7 +127,7 @@ describe('eligibleNodesOf()', () => {
   describe('for Services that share a VIP', () => {
     const shared = (
       endpoints: Readonly<Record<string, readonly string[] | 'Cluster'>>,
-      more: Partial<WantedInput> = {},
+      more: Partial<EligibilityInput> = {},
     ) => {
       // The list is in reverse order of age, because the result must depend on age alone.
       const services = Object.entries(endpoints).map(([name, on], index) => {
@@ -138,7 +138,7 @@ describe('eligibleNodesOf()', () => {
         return [name, slice(key, on === 'Cluster' ? [] : on.map((node) => endpoint(node)))] as const;
       });
       const { addresses, unserved } = runAllSteps(
-        wantedAddresses(
+        eligibleNodesOf(
           input({
             desired: [{ ip: IP, services: services.map(({ key }) => key).reverse() }],
             services: new Map(services.map((each) => [each.key, each])),
@@ -213,18 +213,18 @@ describe('eligibleNodesOf()', () => {
       node('n2', { networkUnavailable: true }),
       node('n3'),
     ]);
-    assert.deepEqual([...runAllSteps(wantedAddresses(input({ nodes }))).excludedNodes], ['n1', 'n2']);
+    assert.deepEqual([...runAllSteps(eligibleNodesOf(input({ nodes }))).excludedNodes], ['n1', 'n2']);
     const labelsOnly = input({ nodes, excludeNetworkUnavailable: false });
-    assert.deepEqual([...runAllSteps(wantedAddresses(labelsOnly)).excludedNodes], ['n1']);
+    assert.deepEqual([...runAllSteps(eligibleNodesOf(labelsOnly)).excludedNodes], ['n1']);
     const neither = input({ nodes, excludeLabelled: false, excludeNetworkUnavailable: false });
-    assert.deepEqual([...runAllSteps(wantedAddresses(neither)).excludedNodes], []);
+    assert.deepEqual([...runAllSteps(eligibleNodesOf(neither)).excludedNodes], []);
   });
 
   test('makes labelled Nodes a last resort, unless the configuration excludes them', () => {
     const nodes = new Map([node('n1', { isExcluded: true }), node('n2')]);
     const last = runAllSteps(
-      wantedAddresses(
-        input({ nodes, excludeLabelled: 'last', yieldingNodes: new Map([['n2', 'is not ready']]) }),
+      eligibleNodesOf(
+        input({ nodes, excludeLabelled: 'last', unhealthyNodes: new Map([['n2', 'is not ready']]) }),
       ),
     );
     assert.deepEqual([...last.excludedNodes], []);
@@ -239,31 +239,34 @@ describe('eligibleNodesOf()', () => {
 
   test('a deleted Node stays excluded', () => {
     const deleted = { state: 'deleted', isExcluded: false, networkUnavailable: false } as const;
-    const remembered = [
+    const rememberedNodes = [
       { ...deleted, name: 'n1', isExcluded: true },
       { ...deleted, name: 'n2', networkUnavailable: true },
     ];
-    assert.deepEqual([...runAllSteps(wantedAddresses(input({ remembered }))).excludedNodes], ['n1', 'n2']);
-    const last = runAllSteps(wantedAddresses(input({ remembered, excludeLabelled: 'last' })));
+    assert.deepEqual(
+      [...runAllSteps(eligibleNodesOf(input({ rememberedNodes }))).excludedNodes],
+      ['n1', 'n2'],
+    );
+    const last = runAllSteps(eligibleNodesOf(input({ rememberedNodes, excludeLabelled: 'last' })));
     assert.deepEqual([...(last.unhealthyNodes?.keys() ?? [])], ['n1']);
   });
 
   test('without the API server, hosts that had the label or no network leave routed VIPs to others', () => {
     const unlisted = { state: 'unlisted', isExcluded: false, networkUnavailable: false } as const;
-    const remembered = [
+    const rememberedNodes = [
       { ...unlisted, name: 'n1', isExcluded: true },
       { ...unlisted, name: 'n2', networkUnavailable: true },
     ];
-    const { excludedNodes, yieldingForRouted } = runAllSteps(
-      wantedAddresses(input({ remembered, excludeLabelled: 'last', endpointsSynced: false })),
+    const { excludedNodes, unhealthyForRouted } = runAllSteps(
+      eligibleNodesOf(input({ rememberedNodes, excludeLabelled: 'last', endpointsSynced: false })),
     );
-    assert.deepEqual([[...excludedNodes], [...(yieldingForRouted?.keys() ?? [])]], [[], ['n1', 'n2']]);
+    assert.deepEqual([[...excludedNodes], [...(unhealthyForRouted?.keys() ?? [])]], [[], ['n1', 'n2']]);
   });
 
   test('knows no labels before the API server has listed the endpoints: a labelled Node may be the only one with an endpoint', () => {
     const nodes = new Map([node('n1', { isExcluded: true })]);
     const yielding = (endpointsSynced: boolean) =>
-      runAllSteps(wantedAddresses(input({ excludeLabelled: 'last', endpointsSynced, nodes }))).unhealthyNodes
+      runAllSteps(eligibleNodesOf(input({ excludeLabelled: 'last', endpointsSynced, nodes }))).unhealthyNodes
         ?.size;
     assert.equal(yielding(false), 0);
     assert.equal(yielding(true), 1);
@@ -272,11 +275,11 @@ describe('eligibleNodesOf()', () => {
 
 function nodesOf(
   one: { readonly policy: 'Local' | 'Cluster'; readonly endpoints: readonly Endpoint[] },
-  more: Partial<WantedInput> = {},
+  more: Partial<EligibilityInput> = {},
 ): readonly string[] | undefined {
   const only = service('web', one.policy);
   const { addresses } = runAllSteps(
-    wantedAddresses(
+    eligibleNodesOf(
       input({
         desired: [{ ip: IP, services: [only.key] }],
         services: new Map([[only.key, only]]),
@@ -289,7 +292,7 @@ function nodesOf(
   return nodes === undefined ? undefined : [...nodes].sort();
 }
 
-function input(more: Partial<WantedInput>): WantedInput {
+function input(more: Partial<EligibilityInput>): EligibilityInput {
   return {
     desired: [],
     services: new Map(),
@@ -299,7 +302,7 @@ function input(more: Partial<WantedInput>): WantedInput {
     fresh: true,
     excludeLabelled: true,
     excludeNetworkUnavailable: true,
-    yieldingNodes: new Map(),
+    unhealthyNodes: new Map(),
     nodesWithHost: () => undefined,
     ...more,
   };

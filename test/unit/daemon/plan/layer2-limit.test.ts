@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { limitShared } from '../../../../src/daemon/plan/layer2-limit.ts';
+import { limitLayer2Vips } from '../../../../src/daemon/plan/layer2-limit.ts';
 import { MAX_CLAIMS, MAX_WANTED_VIPS } from '../../../../src/election/ownership/claims.ts';
 import type { Wanted } from '../../../../src/election/types.ts';
 import type { DesiredAddress } from '../../../../src/iface/types.ts';
@@ -27,7 +27,7 @@ function cluster(madeAt: readonly number[]) {
 
 test('limitLayer2Vips() changes nothing up to the limit', () => {
   const { local, wanted, services } = cluster([3, 1, 2]);
-  const limited = limitShared(local, wanted, services, 3);
+  const limited = limitLayer2Vips(local, wanted, services, 3);
   assert.equal(limited.local, local);
   assert.equal(limited.wanted, wanted);
   assert.deepEqual(limited.unserved, []);
@@ -36,7 +36,7 @@ test('limitLayer2Vips() changes nothing up to the limit', () => {
 test('limitLayer2Vips() keeps the VIPs of the oldest Services, in any input order', () => {
   const { local, wanted, services } = cluster([30, 10, 20, 10, 40]);
   for (const order of [local, local.toReversed()]) {
-    const limited = limitShared(order, wanted, services, 3);
+    const limited = limitLayer2Vips(order, wanted, services, 3);
     assert.deepEqual(
       limited.local.map(({ ip }) => ip),
       [address(1), address(3), address(2)],
@@ -56,7 +56,7 @@ test('limitLayer2Vips() keeps the VIPs of the oldest Services, in any input orde
 
 test('limitLayer2Vips() does not count routed VIPs, which have no owner', () => {
   const { local, wanted, services } = cluster([3, 1, 2]);
-  const limited = limitShared(local.slice(1), wanted, services, 2);
+  const limited = limitLayer2Vips(local.slice(1), wanted, services, 2);
   assert.equal(limited.wanted.addresses.size, 3);
 });
 
@@ -64,7 +64,7 @@ test('limitLayer2Vips() dates a shared VIP by its oldest Service, and drops VIPs
   const { local, wanted, services } = cluster([30, 10, 20]);
   const shared = { ip: address(0), services: ['a/0', 'a/1'] };
   const orphan = { ip: address(1), services: [] };
-  const limited = limitShared([orphan, local[2] ?? orphan, shared], wanted, services, 2);
+  const limited = limitLayer2Vips([orphan, local[2] ?? orphan, shared], wanted, services, 2);
   assert.deepEqual(
     limited.local.map(({ ip }) => ip),
     [address(0), address(2)],
@@ -79,7 +79,7 @@ test('limitLayer2Vips() does not let the older Services of one namespace displac
   const { local, wanted, services } = cluster([1, 2, 3]);
   const newest = { ip: address(9), services: ['b/web'] };
   services.set('b/web' as ServiceKey, { createdAt: 9 });
-  const { unserved } = limitShared([...local, newest], wanted, services, 3);
+  const { unserved } = limitLayer2Vips([...local, newest], wanted, services, 3);
   assert.deepEqual(
     unserved.map(({ ip }) => ip),
     [address(2)],

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import type { RuleInput } from '../../../../src/bgp/rules.ts';
 import type { PeerReach } from '../../../../src/bgp/types.ts';
-import { wantedAddresses } from '../../../../src/daemon/plan/eligible-nodes.ts';
-import type { ChoosingPool } from '../../../../src/daemon/plan/node-choices.ts';
+import { eligibleNodesOf } from '../../../../src/daemon/plan/eligible-nodes.ts';
+import type { SelectorPool } from '../../../../src/daemon/plan/node-choices.ts';
 import { type ClassSources, routeClasses } from '../../../../src/daemon/plan/route-classes.ts';
 import { planVips, type VipPlan } from '../../../../src/daemon/plan/vip-plan.ts';
 import { DelayedWithdrawals } from '../../../../src/daemon/state/delayed-withdrawals.ts';
@@ -23,13 +23,13 @@ import { service } from '../../ipam/fixtures.ts';
 
 const VIP = '203.0.113.9' as Ip;
 const STEP_MS = 250;
-export const DMZ: ChoosingPool = { name: 'dmz', rules: { nodeSelector: ['dmz'] } };
-export const FAST: ChoosingPool = { name: 'fast', rules: { preferNodes: ['fast'] } };
+export const DMZ: SelectorPool = { name: 'dmz', rules: { nodeSelector: ['dmz'] } };
+export const FAST: SelectorPool = { name: 'fast', rules: { preferNodes: ['fast'] } };
 
 type Host = {
   readonly name: string;
   readonly departures: DelayedWithdrawals;
-  pool: ChoosingPool;
+  pool: SelectorPool;
   labels: LabelsByName | undefined;
   isUp: boolean;
   isDrained: boolean;
@@ -70,7 +70,7 @@ export class Cluster {
   rules: ClassSources['rules'] = [];
   now = 0;
 
-  constructor(pool: ChoosingPool, labels: LabelsByName | undefined) {
+  constructor(pool: SelectorPool, labels: LabelsByName | undefined) {
     const flags = {
       isUp: true,
       isDrained: false,
@@ -131,7 +131,7 @@ export class Cluster {
       services: [key],
     }));
     const common = { desired, services: new Map(all.map((each) => [each.key, each])), endpointsSynced: true };
-    const wanted = wantedAddresses({
+    const wanted = eligibleNodesOf({
       ...common,
       endpointSlices: new Map(),
       nodes: new Map(),
@@ -140,7 +140,7 @@ export class Cluster {
       fresh: true,
       excludeLabelled: false,
       excludeNetworkUnavailable: false,
-      yieldingNodes: this.yielding,
+      unhealthyNodes: this.yielding,
       nodesWithHost: () => undefined,
     });
     const place = {
@@ -160,20 +160,20 @@ export class Cluster {
       isComplete: true,
       candidates: () => [],
       isAllocator: false,
-      gossips: this.gossips,
+      hasGossip: this.gossips,
       others: this.hosts.filter((other) => other !== host).map((other) => this.#heard(other)),
       isBooting: host.isBooting,
       isDrained: host.isDrained,
       fault: host.fault,
       hasExternalRouting: host.hasExternalRouting,
       hasBgpPeers: this.hasBgpPeers,
-      needHere: (ip) => (host.isNeeded && ip === VIP ? 'a router' : undefined),
+      protectedPeerAt: (ip) => (host.isNeeded && ip === VIP ? 'a router' : undefined),
       whyNotReady: { v4: unsure, v6: unsure },
       classOf:
         reachOf && routeClasses({ ...common, rules: this.rules, poolOf: () => host.pool.name, reachOf }),
       routeOf: () => (this.isRouted ? place : undefined),
       isHeld: () => host.isHeld,
-      keeps: (ip, departure) => host.departures.keeps(ip, departure, instant(this.now)),
+      delaysWithdrawal: (ip, departure) => host.departures.keeps(ip, departure, instant(this.now)),
     });
     host.plan = runAllSteps(planning);
     host.deadline = host.departures.finish();
@@ -202,7 +202,7 @@ export class Cluster {
   }
 }
 
-export function settled(pool: ChoosingPool, labels: LabelsByName, serving: string): Cluster {
+export function settled(pool: SelectorPool, labels: LabelsByName, serving: string): Cluster {
   const cluster = new Cluster(pool, labels);
   assert.equal(cluster.settle(), serving);
   return cluster;

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { RuleInput } from '../../../../src/bgp/rules.ts';
 import type { PeerReach } from '../../../../src/bgp/types.ts';
-import type { ChoosingPool } from '../../../../src/daemon/plan/node-choices.ts';
+import type { SelectorPool } from '../../../../src/daemon/plan/node-choices.ts';
 import { DELETED } from '../../../../src/daemon/state/unhealthy-nodes.ts';
 import { service } from '../../ipam/fixtures.ts';
 import { Cluster, FAST, labelled } from './routed-cluster.ts';
@@ -16,7 +16,7 @@ const SOME: Reach = () => ({ peers: 'some', isUp: true });
 const NONE: Reach = () => ({ peers: 'none', isUp: true });
 const DOWN: Reach = () => ({ peers: 'all', isUp: false });
 const RELEASED: Reach = undefined;
-const PLAIN: ChoosingPool = { name: 'plain' };
+const PLAIN: SelectorPool = { name: 'plain' };
 
 /** With `FAST`, a is the preferred node. */
 function clusterOf(reaches: readonly Reach[], pool = PLAIN): Cluster {

@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { membersOfVirtual } from '../../../../src/daemon/plan/routed-vips.ts';
+import { membersOfRoutedVip } from '../../../../src/daemon/plan/routed-vips.ts';
 import {
-  localHere,
+  layer2VipsHere,
   planVips,
+  routedVipsOf,
   type VipPlan,
   type VipPlanInput,
-  virtualOf,
 } from '../../../../src/daemon/plan/vip-plan.ts';
 import { otherNodes } from '../../../../src/daemon/state/cluster-hosts.ts';
 import { unplacedVips, whereIs } from '../../../../src/daemon/status/vip-location.ts';
@@ -56,7 +56,7 @@ function input(
       candidates: () => [],
       isAllocator: true,
       isComplete: true,
-      gossips: true,
+      hasGossip: true,
       wanted: { addresses, excludedNodes, unhealthyNodes, isFresh: true, ...(unready && { unready }) },
       others: hosts('n2'),
       host: 'h1',
@@ -81,7 +81,7 @@ function input(
 }
 
 function shown(split: VipPlan): string {
-  const [address, ...others] = virtualOf(split);
+  const [address, ...others] = routedVipsOf(split);
   assert.ok(address !== undefined && others.length === 0);
   const { placement, route, reason } = address;
   return `${placement} ${formatPrefix(route)}${reason === undefined ? '' : `: ${reason}`}`;
@@ -94,7 +94,7 @@ function on(...nodes: readonly string[]): Wanted['addresses'] {
 test('planVips() separates layer 2 VIPs, and puts routed VIPs on every host', () => {
   const split = input();
   assert.deepEqual(
-    localHere(split).map(({ ip }) => ip),
+    layer2VipsHere(split).map(({ ip }) => ip),
     [LOCAL],
   );
   assert.equal(shown(split), 'here 203.0.113.0/24');
@@ -179,7 +179,7 @@ test('planVips() takes a routed [[address]] off a host whose check fails only wh
   const rule = { allows: () => true, hashes: checkTagsOf('dns') };
   const onAny = new Map([[IP, { ip: IP, nodes: undefined, rule }]]);
   const standing = (own: AddressCheckState, others: VipPlanInput['others']) =>
-    shown(input({ on: onAny, states: new Map([['dns', own]]), others })).split(' ')[0];
+    shown(input({ on: onAny, checkStates: new Map([['dns', own]]), others })).split(' ')[0];
   const saying = (state: AddressCheckState) => {
     const tags = decodeTags(advertisedStates([['dns', state]]));
     return hosts('n2').map((host) => ({ ...host, tags }));
@@ -200,7 +200,9 @@ test('planVips() takes a routed [[address]] off a host whose check fails only wh
 
 test('planVips() says why no host may serve an address', () => {
   const reasons = (...given: Parameters<typeof input>) =>
-    virtualOf(input(...given)).flatMap(({ placement, reason }) => (placement === 'nowhere' ? [reason] : []));
+    routedVipsOf(input(...given)).flatMap(({ placement, reason }) =>
+      placement === 'nowhere' ? [reason] : [],
+    );
   const excludedNodes = new Set(['n1', 'n2']);
   assert.match(
     reasons({ excludedNodes })[0] ?? '',
@@ -266,18 +268,18 @@ test('planVips() adds an address outside every pool to no host, and keeps it whe
 });
 
 test('planVips() does not add a VIP that this host depends on, and keeps it where it already is', () => {
-  const needHere = (ip: Ip) => (ip === IP ? `${ip} is a router` : undefined);
-  const plan = input({ needHere });
+  const protectedPeerAt = (ip: Ip) => (ip === IP ? `${ip} is a router` : undefined);
+  const plan = input({ protectedPeerAt });
   assert.equal(shown(plan), `kept 203.0.113.0/24: this host needs it: ${IP} is a router`);
   assert.equal(placeOf(plan, service('web').key), 'by routing', 'other hosts do not need it');
   assert.deepEqual(
-    membersOfVirtual(IP, plan).map(({ name, role, reason }) => `${name} ${role}: ${reason}`),
+    membersOfRoutedVip(IP, plan).map(({ name, role, reason }) => `${name} ${role}: ${reason}`),
     ['h2 owner: it serves the VIP', `h1 ineligible: this host needs it: ${IP} is a router`],
   );
 });
 
 test('a VIP that its only host depends on is unplaced, unless the host already holds it', () => {
-  const plan = input({ needHere: () => 'it is a router', others: [] });
+  const plan = input({ protectedPeerAt: () => 'it is a router', others: [] });
   const homeless = (...present: readonly Ip[]) =>
     unplacedVips(plan, { present: () => new Set(present) }, undefined).map(({ ip }) => ip);
   assert.deepEqual([homeless(), homeless(IP)], [[IP], []]);
@@ -300,7 +302,7 @@ test('a routed VIP that no host serves is reported in the condition, the problem
     [IP],
   );
   assert.deepEqual(
-    membersOfVirtual(IP, plan).map(({ name, role, reason }) => `${name} ${role}: ${reason}`),
+    membersOfRoutedVip(IP, plan).map(({ name, role, reason }) => `${name} ${role}: ${reason}`),
     ['h1', 'h2'].map((name) => {
       return `${name} ineligible: its node ${name.replace('h', 'n')} is excluded from load balancing`;
     }),
@@ -308,11 +310,11 @@ test('a routed VIP that no host serves is reported in the condition, the problem
 });
 
 test('a routed VIP is not announced while this host does not serve it and knows no other host', () => {
-  const unknown = { others: undefined, gossips: false };
+  const unknown = { others: undefined, hasGossip: false };
   for (const plan of [input({ ...unknown, isDrained: true }), input({ ...unknown, on: on('n2') }, 'Local')]) {
     assert.equal(placeOf(plan, service('web').key), undefined);
     assert.deepEqual(
-      virtualOf(plan).map(({ placement, others }) => [placement, others]),
+      routedVipsOf(plan).map(({ placement, others }) => [placement, others]),
       [['elsewhere', 'unknown']],
     );
   }
@@ -322,7 +324,7 @@ test('the explanation of a routed VIP names the hosts that serve it', () => {
   const plan = input({ excludedNodes: new Set(['n2']) });
   assert.equal(placeOf(plan, service('web').key), 'by routing');
   assert.deepEqual(
-    membersOfVirtual(IP, plan).map(({ name, role }) => `${name} ${role}`),
+    membersOfRoutedVip(IP, plan).map(({ name, role }) => `${name} ${role}`),
     ['h1 owner', 'h2 ineligible'],
   );
 });

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { localHere, planVips, type VipPlanInput } from '../../../../src/daemon/plan/vip-plan.ts';
+import { layer2VipsHere, planVips, type VipPlanInput } from '../../../../src/daemon/plan/vip-plan.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { prefix } from '../../iface/routed-kernel.ts';
@@ -23,7 +23,7 @@ function planOf(input: Partial<VipPlanInput>) {
       isComplete: true,
       candidates: noCandidates,
       isAllocator: true,
-      gossips: false,
+      hasGossip: false,
       others: undefined,
       host: 'h1',
       isBooting: false,
@@ -51,7 +51,7 @@ test('planVips() lists every VIP once, with its kind and placement', () => {
   assert.deepEqual(told(planOf({})), [`${VIRTUAL} virtual here`, `${LOCAL} local here`]);
   const elsewhere = planOf({ wanted: wantedOn('n2') });
   assert.deepEqual(told(elsewhere), [`${VIRTUAL} virtual elsewhere`, `${LOCAL} local nowhere`]);
-  assert.deepEqual(localHere(elsewhere), []);
+  assert.deepEqual(layer2VipsHere(elsewhere), []);
   assert.deepEqual(
     elsewhere.unserved.map(({ ip, state }) => [ip, state]),
     [[LOCAL, 'unserved']],
@@ -59,9 +59,9 @@ test('planVips() lists every VIP once, with its kind and placement', () => {
 });
 
 test('planVips() leaves layer 2 VIPs to the election when the host gossips, wherever the endpoints are', () => {
-  const plan = planOf({ wanted: wantedOn('n2'), gossips: true });
+  const plan = planOf({ wanted: wantedOn('n2'), hasGossip: true });
   assert.deepEqual(
-    localHere(plan).map(({ ip }) => ip),
+    layer2VipsHere(plan).map(({ ip }) => ip),
     [LOCAL],
   );
   assert.deepEqual(plan.unserved, []);
@@ -79,21 +79,21 @@ test("planVips() lists a VIP that is a host's own IP as unserved, and places it 
 });
 
 test("planVips() reuses the previous plan's objects for unchanged VIPs", () => {
-  const before = planOf({ wanted: wantedOn('n1') });
-  const same = planOf({ wanted: wantedOn('n1'), before });
-  assert.equal(same.addresses, before.addresses);
-  assert.equal(same.wanted.addresses, before.wanted.addresses);
+  const previous = planOf({ wanted: wantedOn('n1') });
+  const same = planOf({ wanted: wantedOn('n1'), previous });
+  assert.equal(same.addresses, previous.addresses);
+  assert.equal(same.wanted.addresses, previous.wanted.addresses);
   const changed = planOf({
     wanted: wantedOn('n1'),
     desired: [
       { ip: LOCAL, services: ['default/other'] },
       { ip: VIRTUAL, services: ['default/web'] },
     ],
-    before,
+    previous,
   });
-  const find = (plan: typeof before, ip: Ip) => plan.addresses.find((each) => each.ip === ip);
-  assert.equal(find(changed, VIRTUAL), find(before, VIRTUAL));
+  const find = (plan: typeof previous, ip: Ip) => plan.addresses.find((each) => each.ip === ip);
+  assert.equal(find(changed, VIRTUAL), find(previous, VIRTUAL));
   assert.deepEqual(find(changed, LOCAL)?.services, ['default/other']);
-  const moved = planOf({ wanted: wantedOn('n2'), before });
+  const moved = planOf({ wanted: wantedOn('n2'), previous });
   assert.deepEqual(moved, planOf({ wanted: wantedOn('n2') }));
 });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { staticAddresses } from '../../../../src/daemon/plan/static-addresses.ts';
-import { splitLone } from '../../../../src/daemon/plan/without-gossip.ts';
+import { splitWithoutGossip } from '../../../../src/daemon/plan/without-gossip.ts';
 import { EligibleHosts } from '../../../../src/daemon/state/eligible-hosts.ts';
 import type { WantedVip } from '../../../../src/election/types.ts';
 import { decodeTags } from '../../../../src/election/wire/member-tags.ts';
@@ -23,7 +23,11 @@ function splitOn(name: string, wanted: readonly WantedVip[], unready: ReadonlyMa
   };
   const rules = { excludedNodes: new Set(['n1']), unhealthyNodes: new Map<string, string>() };
   const hosts = new EligibleHosts({ self, others: undefined, rules });
-  return splitLone(DESIRED, { hosts, wanted: new Map(wanted.map((each) => [each.ip, each])), unready });
+  return splitWithoutGossip(DESIRED, {
+    hosts,
+    wanted: new Map(wanted.map((each) => [each.ip, each])),
+    unready,
+  });
 }
 
 function split(nodes: readonly string[] | undefined, unready?: ReadonlyMap<Ip, string>): string {

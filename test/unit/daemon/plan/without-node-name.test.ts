@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { wantedAddresses } from '../../../../src/daemon/plan/eligible-nodes.ts';
+import { eligibleNodesOf } from '../../../../src/daemon/plan/eligible-nodes.ts';
 import { EndpointCounts } from '../../../../src/daemon/state/endpoint-counts.ts';
 import { endpointSliceItem } from '../../../../src/kube/objects.ts';
 import type { EndpointSlice, Service, ServiceKey } from '../../../../src/kube/types.ts';
@@ -24,7 +24,7 @@ const PLACEHOLDER = slice([{ addresses: ['192.192.192.192'] }], {}, 9999);
 /** The nodes that may have the VIP, or the cause. */
 function placed(found: EndpointSlice, ciliumNodes: readonly string[], ip = V4): string {
   const { addresses, unserved } = runAllSteps(
-    wantedAddresses({
+    eligibleNodesOf({
       desired: [{ ip, services: [KEY] }],
       services: new Map([[KEY, { key: KEY, externalTrafficPolicy: 'Local', annotations: {} } as Service]]),
       endpointSlices: new Map([['web', found]]),
@@ -34,7 +34,7 @@ function placed(found: EndpointSlice, ciliumNodes: readonly string[], ip = V4): 
       fresh: true,
       excludeLabelled: false,
       excludeNetworkUnavailable: false,
-      yieldingNodes: new Map(),
+      unhealthyNodes: new Map(),
       nodesWithHost: () => undefined,
     }),
   );

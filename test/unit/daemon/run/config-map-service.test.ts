@@ -86,12 +86,12 @@ test('an error in the ConfigMap is reported by the allocator, including a host t
   const wrong = '[[pool]]\naddresses = ["192.0.2.300"]\n';
   offer(wrong);
   offer(wrong);
-  service.plan();
+  service.apply();
   assert.deepEqual([taken, cluster.notes], [[], []]);
   assert.equal(service.isRefused, true);
   cluster.isHolder = true;
-  service.plan();
-  service.plan();
+  service.apply();
+  service.apply();
   assert.equal(cluster.notes.length, 1);
   const [note] = cluster.notes;
   assert.ok(note !== undefined && 'configMap' in note);
@@ -131,7 +131,7 @@ test('a new allocator does not report a rejection that a change of its files has
   assert.deepEqual([service.isRefused, cluster.notes], [true, []]);
   addToFile('[bgp]\nasn = 64512\n');
   cluster.isHolder = true;
-  service.plan();
+  service.apply();
   assert.deepEqual([service.isRefused, cluster.notes], [false, []]);
   await service.close();
 });

@@ -4,8 +4,8 @@ import { renderStatus } from '../../../../src/cli/render/render-status.ts';
 import { plainPaint } from '../../../../src/cli/render/table.ts';
 import {
   EventReporter,
-  LEFT_ALONE_EVENTS_MAX,
-  LEFT_ALONE_PAUSE_MS,
+  MAX_UNMANAGED_EVENTS,
+  UNMANAGED_BATCH_MS,
 } from '../../../../src/daemon/controllers/event-reporter.ts';
 import { MAX_RANGES_IN_COMMAND, unmanagedMessage } from '../../../../src/daemon/messages/left-alone.ts';
 import { MAX_UNMANAGED_LISTED, unmanagedStatus } from '../../../../src/daemon/status/left-alone-status.ts';
@@ -44,7 +44,7 @@ function reporter(): (all: readonly LeftAlone[], nowMs?: number) => readonly Eve
   const notes: EventNote[] = [];
   const events = new EventReporter((note) => void notes.push(note), 'edge-1');
   return (all, nowMs = 0) => {
-    runAllSteps(events.leftAlone(all, SERVED, instant(nowMs)));
+    runAllSteps(events.unmanaged(all, SERVED, instant(nowMs)));
     assert.equal(events.skipped, 0);
     return notes.splice(0);
   };
@@ -84,11 +84,11 @@ test('thousands of Services of another class get their Events in batches, and di
   const report = reporter();
   const all = [LEFTOVER, OF_TENANT, ...MANY];
   const names = report(all).map(({ service: { name } }) => name);
-  assert.equal(names.length, LEFT_ALONE_EVENTS_MAX);
+  assert.equal(names.length, MAX_UNMANAGED_EVENTS);
   assert.ok(names.includes('old') && names.includes('api'));
-  assert.deepEqual(report(all, LEFT_ALONE_PAUSE_MS - 1), []);
-  for (let batch = 1; batch * LEFT_ALONE_EVENTS_MAX < all.length; batch++)
-    names.push(...report(all, batch * LEFT_ALONE_PAUSE_MS).map(({ service: { name } }) => name));
+  assert.deepEqual(report(all, UNMANAGED_BATCH_MS - 1), []);
+  for (let batch = 1; batch * MAX_UNMANAGED_EVENTS < all.length; batch++)
+    names.push(...report(all, batch * UNMANAGED_BATCH_MS).map(({ service: { name } }) => name));
   assert.deepEqual(names.sort(), all.map(({ service: { name } }) => name).sort());
 });
 

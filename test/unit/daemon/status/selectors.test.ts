@@ -128,7 +128,7 @@ function problems(toml: string, labels: LabelsByName | undefined, services: read
     cluster: { nodeLabels: () => labels, services: () => new Map(services.map((each) => [each.key, each])) },
     onChange: () => {},
   });
-  part.plan({
+  part.apply({
     addresses: [{ ip: LAYER2, services: services.map(({ key }) => key) }],
   } as unknown as VipPlan);
   part.close();

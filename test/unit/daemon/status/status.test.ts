@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { nicProblem } from '../../../../src/daemon/messages/nic-problems.ts';
 import { problem } from '../../../../src/daemon/messages/problem.ts';
-import { computePlan } from '../../../../src/daemon/plan/allocation-plan.ts';
+import { planAllocation } from '../../../../src/daemon/plan/allocation-plan.ts';
 import { findProblems, type ProblemSources, serviceStatuses } from '../../../../src/daemon/status/status.ts';
 import { unservedVips } from '../../../../src/daemon/status/vip-location.ts';
 import type { ServiceStatus } from '../../../../src/daemon/types.ts';
@@ -404,11 +404,11 @@ test('findProblems() asks for a NIC only for an address that the status of its S
     const services = new Map([[KEY, service('a', { status })]]);
     const allocations = [allocation];
     const { desired: served } = runAllSteps(
-      computePlan({
+      planAllocation({
         services,
         allocations,
         isReserved: () => status.length === 0,
-        isOwn: () => false,
+        belongsTo: () => false,
         mayAllocate: true,
       }),
     );

@@ -4,7 +4,12 @@ import { parseConfig } from '../../../../src/config/parse.ts';
 import { combineFeatures } from '../../../../src/daemon/controllers/feature.ts';
 import { Reconciler } from '../../../../src/daemon/controllers/reconciler.ts';
 import { unservedStatus } from '../../../../src/daemon/messages/unserved-status.ts';
-import { localHere, plannedEvent, type VipPlan, virtualOf } from '../../../../src/daemon/plan/vip-plan.ts';
+import {
+  layer2VipsHere,
+  plannedEvent,
+  routedVipsOf,
+  type VipPlan,
+} from '../../../../src/daemon/plan/vip-plan.ts';
 import { ConfigOrigin } from '../../../../src/daemon/run/config-origin.ts';
 import { HostDocuments } from '../../../../src/daemon/run/host-documents.ts';
 import { unreadyReasons } from '../../../../src/daemon/run/metrics/readiness.ts';
@@ -323,10 +328,10 @@ class ToldHost {
         }),
       },
       protectedAddresses: { ...deps.protectedAddresses, list: () => needed },
-      externalIpam: { ...deps.externalIpam, verdict },
+      externalIpam: { ...deps.externalIpam, availabilityOf: verdict },
       addressChecks: {
         advertised: () => statesOf('h1', situation),
-        untaken: () => new Map(),
+        neverPassed: () => new Map(),
       },
       scheduler: {
         soon: () => {},
@@ -336,12 +341,12 @@ class ToldHost {
         later: () => {},
         within: () => {},
         begin: (work, then) => then(runAllSteps(work)),
-        isLate: false,
+        wasInterrupted: false,
         finish: (rest) => {
           this.#follow = () => Array.from(rest);
         },
       },
-      controllers: () => [{ plan: (plan) => this.#carryOut(plan) }],
+      controllers: () => [{ apply: (plan) => this.#carryOut(plan) }],
       now: () => now,
     });
     const sources: ConstructorParameters<typeof HostDocuments>[0] = {
@@ -352,7 +357,7 @@ class ToldHost {
       cluster,
       endpointsOf,
       registers: {
-        taken: () => [],
+        takenAddresses: () => [],
         readAgoMs: () => undefined,
         refusalFor: () => undefined,
         isTaken: () => false,
@@ -369,7 +374,7 @@ class ToldHost {
       localService: { addresses: () => [...this.#held(), ...(this.reconciler.vipPlan?.unserved ?? [])] },
       virtual,
       places: { withoutReserved: (pools) => pools },
-      nics: { troubles: () => [] },
+      nics: { faultProblems: () => [] },
       bgp: { peers: () => situation.peers ?? [], routeOf: () => undefined, document: () => assert.fail() },
       features: combineFeatures([]),
       checks: {
@@ -466,10 +471,10 @@ class ToldHost {
     );
     if (this.#situation.hadVirtual)
       this.#addVirtual(
-        virtualOf(plan).map((each) => ({ ...each, placement: 'here' })),
+        routedVipsOf(plan).map((each) => ({ ...each, placement: 'here' })),
         true,
       );
-    this.#addVirtual(virtualOf(plan), plan.isComplete);
+    this.#addVirtual(routedVipsOf(plan), plan.isComplete);
   }
 
   #addVirtual(addresses: VipPlan['addresses'], isComplete: boolean): void {
@@ -484,7 +489,7 @@ class ToldHost {
   #held(): readonly AddressStatus[] {
     const plan = this.reconciler?.vipPlan;
     const ips = this.#situation.isAlone
-      ? (plan ? localHere(plan) : []).map(({ ip }) => ip)
+      ? (plan ? layer2VipsHere(plan) : []).map(({ ip }) => ip)
       : this.#election.grants().keys();
     return Array.from(ips, (ip) => held(ip, 3));
   }
@@ -510,7 +515,7 @@ class ToldHost {
       seed: 0,
       status: () => ({ ...overview, owners: ownerStatuses(election, now) }),
       drainStatus: () => ({ done: false, left: 0, homeless: [], homelessCount: 0 }),
-      figures: (unelected: number) => ({
+      metricValues: (unelected: number) => ({
         ...(metricSources().gossip ?? assert.fail()),
         election: overview,
         unplaced: homeless().length + unelected,

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import type { Nic } from '../../../../src/iface/host/nic-selection.ts';
 import { allowPromotions } from '../../../../src/iface/io/promotion.ts';
-import type { AddressOperation } from '../../../../src/iface/layer2/layer2-types.ts';
+import type { VipRequest } from '../../../../src/iface/layer2/layer2-types.ts';
 import type { IfIndex } from '../../../../src/iface/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
@@ -18,12 +18,7 @@ const NICS: readonly Nic[] = ['eth0', 'eth1', 'eth2'].map((name, index) => ({
   subnets: [],
 }));
 
-function request(
-  op: AddressOperation['op'],
-  ifIndex: number,
-  ip: string,
-  prefixLength: number,
-): AddressOperation {
+function request(op: VipRequest['op'], ifIndex: number, ip: string, prefixLength: number): VipRequest {
   return { op, ip: ip as Ip, ifIndex: ifIndex as IfIndex, prefixLength, lifetimeMs: 0 };
 }
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { AddressOperation } from '../../../../src/iface/layer2/layer2-types.ts';
+import type { VipRequest } from '../../../../src/iface/layer2/layer2-types.ts';
 import { toAddressRequest } from '../../../../src/iface/programming/address-request.ts';
 import { ANCHOR } from '../../../../src/iface/programming/anchor.ts';
 import { LBD_PROTOCOL } from '../../../../src/iface/types.ts';
@@ -10,7 +10,7 @@ import { ETH0 } from '../../../support/fake-host.ts';
 const IFA_F_NODAD = 0x02;
 const IFA_F_NOPREFIXROUTE = 0x200;
 
-function program(op: AddressOperation['op'], ip: string, lifetimeMs = 30_000): AddressOperation {
+function program(op: VipRequest['op'], ip: string, lifetimeMs = 30_000): VipRequest {
   return { op, ip: ip as Ip, ifIndex: ETH0, prefixLength: ip.includes(':') ? 128 : 32, lifetimeMs };
 }
 

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { AddressOperation } from '../../../../src/iface/layer2/layer2-types.ts';
+import type { VipRequest } from '../../../../src/iface/layer2/layer2-types.ts';
 import {
   ANCHOR,
   anchorsFor,
@@ -15,7 +15,7 @@ import { ETH0, ETH1, kernelAddress } from '../../../support/fake-host.ts';
 const X = '192.0.2.10' as Ip;
 const Y = '192.0.2.11' as Ip;
 
-function program(overrides: Partial<AddressOperation> = {}): AddressOperation {
+function program(overrides: Partial<VipRequest> = {}): VipRequest {
   return { op: 'add', ip: X, ifIndex: ETH0, prefixLength: 32, lifetimeMs: 30_000, ...overrides };
 }
 

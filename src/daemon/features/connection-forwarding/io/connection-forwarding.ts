@@ -42,7 +42,7 @@ export type ConnectionForwardingOptions = {
   /** Active-active VIPs of other hosts whose connections this host also serves. */
   readonly servedVips: () => ReadonlySet<Ip>;
   /** Whether an earlier lbd process could forward traffic on this host since it booted. */
-  readonly ranBefore: () => boolean;
+  readonly forwardedSinceBoot: () => boolean;
   /** Called when the result of `mayForward()` may have changed. */
   readonly onPathChange: () => void;
   readonly logger: Logger;
@@ -93,7 +93,7 @@ export class ConnectionForwarding implements Controller {
     const { isHeld, now } = this.#options;
     const elements = await this.#driver.elements().catch((): readonly MapElement[] => []);
     this.#formerHosts.restore(elements, isHeld, now());
-    if (elements.length === 0 && this.#options.ranBefore()) this.#formerHosts.assumeUnknownHistory();
+    if (elements.length === 0 && this.#options.forwardedSinceBoot()) this.#formerHosts.assumeUnknownHistory();
     this.#queue.open();
     this.#stopPolling = pollEvery(COUNTER_POLL_S, () => void this.#queue.enqueue(() => this.#readCounters()));
   }
@@ -105,7 +105,7 @@ export class ConnectionForwarding implements Controller {
     void this.#queue.enqueue(() => this.#sync());
   }
 
-  plan(): void {
+  apply(): void {
     this.schedule();
   }
 

@@ -4,7 +4,7 @@ import type { EndpointSlice, NodeName, Service } from '../../../../kube/types.ts
 import { mapInSteps } from '../../../../lib/steps.ts';
 import { runInSlices } from '../../../../sys/in-turns.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
-import type { Core } from '../../../controllers/feature.ts';
+import type { FeatureHost } from '../../../controllers/feature.ts';
 import type { Controller } from '../../../controllers/part.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { ServiceDetails } from '../../../status/explain.ts';
@@ -22,7 +22,7 @@ import type { RedirectDriver } from './redirect-driver.ts';
 const CHECK_EVERY_S = 5;
 
 export type DeadNodesOptions = Pick<
-  Core,
+  FeatureHost,
   | 'currentConfig'
   | 'election'
   | 'endpointSlices'
@@ -92,7 +92,7 @@ export class DeadNodes implements Controller {
     this.schedule();
   }
 
-  plan({ addresses }: VipPlan): void {
+  apply({ addresses }: VipPlan): void {
     this.#vips = addresses;
     this.schedule();
   }

@@ -60,7 +60,7 @@ export class LeaseController implements Controller {
     this.#config = config;
   }
 
-  plan(): void {
+  apply(): void {
     const { cluster, allocations } = this.#options;
     const plan = planLeases({
       pools: servingPools(this.#config),

@@ -17,7 +17,7 @@ export function buildDhcp(context: Context, { cluster, network, routed }: Source
     cluster: cluster.client,
     host: network.host,
     isHeld: network.isHeld,
-    availabilityOf: routed.verdict,
+    availabilityOf: routed.availabilityOf,
     random: Math.random,
   });
   context.changes.on('vip-report', ({ report }) => {

@@ -21,7 +21,7 @@ import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/part.ts';
-import type { PlannedAddress, VipPlan } from '../../../plan/vip-plan.ts';
+import type { PlannedVip, VipPlan } from '../../../plan/vip-plan.ts';
 import { liveMembers } from '../../../status/election-status.ts';
 import { type PathState, pathKey } from '../../common/connectivity-test-owners.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
@@ -113,7 +113,7 @@ export type EgressOptions = {
   /** Asks the election to claim or release a port block. */
   readonly order: (order: BlockOrder) => void;
   /** Called when `advertised` changes, to gossip the new state. */
-  readonly announce: () => void;
+  readonly gossipMeta: () => void;
   readonly tryConnection: ConnectivityTestsOptions['run'];
   readonly driver: Pick<EgressDriver, 'hasEarlierRules' | 'readInherited' | 'update' | 'remove' | 'close'>;
   readonly endMisaddressed: typeof resetMisaddressed;
@@ -283,7 +283,7 @@ export class Egress implements Controller {
     this.schedule();
   }
 
-  plan(plan: VipPlan): void {
+  apply(plan: VipPlan): void {
     this.#plan = plan;
     this.#networks = undefined;
     this.schedule();
@@ -369,7 +369,7 @@ export class Egress implements Controller {
 
   #pathsOf(neighbours: readonly EgressNeighbour[]): ReadonlyMap<Ip, EgressPath> {
     const { host, observed } = this.#options;
-    const pathOf = (address: PlannedAddress): EgressPath =>
+    const pathOf = (address: PlannedVip): EgressPath =>
       egressPathOf(address, neighbours, host(), observed().routes);
     return new Map(this.#addresses.all.map((address) => [address.ip, pathOf(address)]));
   }
@@ -417,7 +417,7 @@ export class Egress implements Controller {
     const { ownClaims } = election.ownership.inspect();
     const ownVips = addresses.filter((ip) => claims.get(ip)?.owner === this.#self);
     const conflicted = new Set(ownVips.filter((ip) => ownClaims.local(ip) === 'conflict'));
-    const ownerReportsConflict = (address: PlannedAddress): boolean => {
+    const ownerReportsConflict = (address: PlannedVip): boolean => {
       const tag = neighbours.find(({ name }) => name === ownerOf(address.ip))?.tag;
       return tag !== undefined && hasReportedConflict(address, tag.hasAcked);
     };
@@ -499,7 +499,7 @@ export class Egress implements Controller {
     if (resetCount > 0) this.#options.logger.info({ connections: resetCount }, 'egress.connections-ended');
   }
 
-  #pathState(address: PlannedAddress, owner: MemberName | undefined, testKeys: readonly string[]): PathState {
+  #pathState(address: PlannedVip, owner: MemberName | undefined, testKeys: readonly string[]): PathState {
     const selection = selectNic(address.ip, this.#options.host());
     if (owner === undefined || selection.kind !== 'nic') return 'untried';
     return pathStateOf(pathKey(selection.subnet, owner), address, testKeys, (key) =>
@@ -559,7 +559,7 @@ export class Egress implements Controller {
     const advertised = JSON.stringify(this.advertised);
     if (advertised === this.#lastAdvertised) return;
     this.#lastAdvertised = advertised;
-    this.#options.announce();
+    this.#options.gossipMeta();
   }
 
   #refuse(pods: EgressPods['pods'], refusal: EgressRefusal): void {
@@ -634,7 +634,7 @@ export class Egress implements Controller {
 }
 
 /** Whether no host has the VIP. A dead owner's VIP counts as owned while it has a standby. */
-function isUnowned({ ip, kind, placement }: PlannedAddress, { ownership }: Election): boolean {
+function isUnowned({ ip, kind, placement }: PlannedVip, { ownership }: Election): boolean {
   if (kind === 'virtual') return placement === 'nowhere';
   if (ownership.claims().get(ip)?.owner === undefined) return true;
   return viewAddress(ownership.inspect(), ip)?.state === 'nobody';

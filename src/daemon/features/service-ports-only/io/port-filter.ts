@@ -64,7 +64,7 @@ export class PortFilter implements Controller {
     this.#queue.schedule();
   }
 
-  plan({ addresses }: Pick<VipPlan, 'addresses'>): void {
+  apply({ addresses }: Pick<VipPlan, 'addresses'>): void {
     this.#vips = addresses;
     if (this.#options.currentConfig().servicePortsOnly === true) this.#queue.schedule();
   }

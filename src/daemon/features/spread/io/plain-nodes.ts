@@ -5,7 +5,7 @@ import type { Service, ServiceKey } from '../../../../kube/types.ts';
 import type { Ip, Prefix } from '../../../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
-import type { Core } from '../../../controllers/feature.ts';
+import type { FeatureHost } from '../../../controllers/feature.ts';
 import { addressIn, type NodeWithoutLbd } from '../nodes-without-lbd.ts';
 import { PlainNodeStates } from '../plain-node-states.ts';
 import type { PlainNode } from '../spread-plan.ts';
@@ -22,7 +22,7 @@ export type PlainNodesOptions = {
   readonly host: () => HostView;
   /** Lists the nodes without lbd. Empty while there is no active-active VIP. */
   readonly listNodes: () => readonly NodeWithoutLbd[];
-  readonly reachability: Core['reachability'];
+  readonly reachability: FeatureHost['reachability'];
   readonly services: () => ReadonlyMap<ServiceKey, Service>;
   /** Opens a TCP connection. A refusal also proves that the node is up. Undefined on timeout. */
   readonly connect: (ip: Ip, port: number) => Promise<'accepted' | 'refused' | undefined>;

@@ -17,7 +17,7 @@ import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
 import type { Controller } from '../../../controllers/part.ts';
-import { yieldingSpreadHosts } from '../../../plan/eligible-nodes.ts';
+import { demotedSpreadNodes } from '../../../plan/eligible-nodes.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import { type TestedOwner, testTargetsIn } from '../../common/connectivity-test-owners.ts';
@@ -104,11 +104,11 @@ export type SpreadingOptions = {
   /** The eBPF replacement for kube-proxy on this host, if any. */
   readonly proxy: () => EbpfProxy | undefined;
   /** The hash seed. It is derived from the gossip key, and so is the same on all hosts. */
-  readonly seed: () => number;
+  readonly clusterSeed: () => number;
   /** Called when `advertised` changes, to gossip the new state. */
-  readonly announce: () => void;
+  readonly gossipMeta: () => void;
   /** The result of each `[[address]]`'s health check on this host. */
-  readonly states: () => ReadonlyMap<string, AddressCheckState>;
+  readonly checkStates: () => ReadonlyMap<string, AddressCheckState>;
   readonly tryConnection: ConnectivityTestsOptions['run'];
   readonly peers: Pick<Peers, 'watchHosts' | 'isReachable' | 'mayForward'>;
   readonly nodes: Pick<PlainNodes, 'update' | 'all' | 'isSettled' | 'unreachableIps' | 'inSubnet' | 'close'>;
@@ -229,7 +229,7 @@ export class Spreading implements Controller {
     this.schedule();
   }
 
-  plan(plan: VipPlan): void {
+  apply(plan: VipPlan): void {
     this.#plan = plan;
     const { services, isNode } = this.#options;
     this.#refused = spreadRefusals(plan.addresses, services(), this.#config);
@@ -330,7 +330,7 @@ export class Spreading implements Controller {
   }
 
   async #sync(): Promise<void> {
-    const { election: electionOf, services, seed, peers, nodes, isNode, driver, now } = this.#options;
+    const { election: electionOf, services, clusterSeed, peers, nodes, isNode, driver, now } = this.#options;
     // Do this first: before this host acquires a VIP, and before other hosts forward connections here.
     await this.#syncServers();
     const election = electionOf();
@@ -399,7 +399,7 @@ export class Spreading implements Controller {
       );
       endpoints.update({
         endpoints: new Map(localVips.map((ip) => [ip, wanted.addresses.get(ip)?.nodes])),
-        yielding: yieldingSpreadHosts(wanted),
+        yielding: demotedSpreadNodes(wanted),
       });
     }
     const spreadAddresses = new Map<Ip, SpreadAddress>();
@@ -419,7 +419,7 @@ export class Spreading implements Controller {
     const targets = ownGroups.flatMap(({ nic, hosts, vips: chosen }) =>
       chosen.map((vip) => ({ ...vip, nic, hosts })),
     );
-    const { spread, search: wanted } = planner.finish(seed(), targets);
+    const { spread, search: wanted } = planner.finish(clusterSeed(), targets);
     // Skip the search where the firewall would drop it: a reset is better than a connection that hangs.
     const search = { ...wanted, addresses: wanted.addresses.filter(({ ip }) => peers.mayForward(ip)) };
     const ports = isNode() ? [] : nodePortsOf(this.#self, this.#options.host(), spreadAddresses.values());
@@ -437,8 +437,8 @@ export class Spreading implements Controller {
 
   /** Programs the servers of active-active `[[address]]` VIPs. Resolves with the reason if the kernel rejects them. */
   async #syncServers(): Promise<string | undefined> {
-    const { host, states, driver } = this.#options;
-    const servers = serversOf(this.#config, this.#self, host(), states(), this.#spreadAddresses);
+    const { host, checkStates, driver } = this.#options;
+    const servers = serversOf(this.#config, this.#self, host(), checkStates(), this.#spreadAddresses);
     const refusal = await driver.updateServers(servers);
     this.#servesStatics = servers.length > 0 && refusal === undefined;
     return refusal;
@@ -481,7 +481,7 @@ export class Spreading implements Controller {
     if (advertised === this.#lastAdvertised) return;
     this.#lastAdvertised = advertised;
     this.#options.testRecord.save(this.#tests.verifiedOwners);
-    this.#options.announce();
+    this.#options.gossipMeta();
   }
 
   /** The VIPs for connectivity tests, keyed by subnet and owner. Includes this host as an owner. */

@@ -1,8 +1,8 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  ApiPath,
-  KEEP_MS,
+  ApiServerBypass,
+  BYPASS_MS,
   RETRY_MS,
 } from '../../../../../src/daemon/controllers/allocation/api-server-bypass.ts';
 import { instant } from '../../../../../src/lib/time.ts';
@@ -19,10 +19,10 @@ class Bench {
   readonly logged: string[] = [];
   #nowMs = 0;
   readonly #log = (_: unknown, event: string) => void this.logged.push(event);
-  readonly #path = new ApiPath({
+  readonly #path = new ApiServerBypass({
     hasHostPool: () => this.hasHostPool,
     contact: () => this,
-    isAway: () => this.isAway,
+    isUnreachable: () => this.isAway,
     listensOn: (port) => port === this.listening,
     accepts: async () => this.accepts,
     socket: {
@@ -49,9 +49,9 @@ class Bench {
 
 test('ApiServerBypass bypasses kube-proxy until the API server has been reachable for a minute', async () => {
   const bench = new Bench();
-  assert.deepEqual([await bench.poll(), await bench.poll(KEEP_MS)], [true, true]);
+  assert.deepEqual([await bench.poll(), await bench.poll(BYPASS_MS)], [true, true]);
   bench.isAway = false;
-  assert.deepEqual([await bench.poll(KEEP_MS - 1), await bench.poll(1)], [true, false]);
+  assert.deepEqual([await bench.poll(BYPASS_MS - 1), await bench.poll(1)], [true, false]);
   assert.deepEqual(bench.logged, ['api-path.bypassing']);
 });
 

@@ -99,7 +99,7 @@ class Cluster {
   #plan(): void {
     const { registers } = this;
     const { allocations } = run(registers.pools(), this.services.values(), {
-      availabilityOf: (ip) => registers.verdict(ip),
+      availabilityOf: (ip) => registers.availabilityOf(ip),
       externalIpam: registers,
     });
     this.#allocations = allocations;
@@ -115,14 +115,14 @@ class Cluster {
       this.planSoon();
     }
     this.services = services;
-    registers.plan({} as VipPlan);
+    registers.apply({} as VipPlan);
   }
 
   #start(): ExternalIpamController {
     return new ExternalIpamController({
       config: this.config,
       allocations: () => this.#allocations,
-      verdict: (ip) => ({ kind: this.unknown.includes(ip) ? 'unknown' : 'usable' }),
+      availabilityOf: (ip) => ({ kind: this.unknown.includes(ip) ? 'unknown' : 'usable' }),
       cluster: {
         services: () => this.services,
         hasUnconfirmedDeletions: () => false,
@@ -194,14 +194,14 @@ test('without [[ipam]], the pools are unchanged and no request is sent', () => {
     config,
     allocations: never,
     cluster: { services: never, hasUnconfirmedDeletions: never, allocatorUid: never },
-    verdict: () => ({ kind: 'usable' }),
+    availabilityOf: () => ({ kind: 'usable' }),
     onChange: never,
     logger: SILENT_LOGGER,
   });
-  registers.plan({} as VipPlan);
+  registers.apply({} as VipPlan);
   assert.equal(registers.pools(), config.pools);
-  assert.deepEqual(registers.verdict('192.0.2.1' as never), { kind: 'usable' });
-  assert.deepEqual([registers.waiting(), registers.problems()], [[], []]);
+  assert.deepEqual(registers.availabilityOf('192.0.2.1' as never), { kind: 'usable' });
+  assert.deepEqual([registers.waitingEvents(), registers.problems()], [[], []]);
 });
 
 test('if lbd is killed at any request, each VIP is recorded once and none changes', async (context) => {
@@ -250,13 +250,13 @@ test('while NetBox rejects the token, VIPs stay and new Services wait with an Ev
     problem,
     /^New Services get no VIP from the pools with ipam = "netbox": .* 403, so the token is wrong/,
   );
-  const [event, ...others] = cluster.registers.waiting();
+  const [event, ...others] = cluster.registers.waitingEvents();
   assert.deepEqual([event?.service.name, event?.reason, others], ['new', 'AllocationFailed', []]);
   assert.deepEqual([cluster.addressOf('old'), cluster.addressOf('new')], ['192.0.2.8', undefined]);
   cluster.netbox.failure = undefined;
   await cluster.until(['192.0.2.1 default/new', '192.0.2.8 default/old']);
   await waitFor(async () => cluster.addressOf('new'), { describe: 'the status' });
-  assert.deepEqual([cluster.registers.problems(), cluster.registers.waiting()], [[], []]);
+  assert.deepEqual([cluster.registers.problems(), cluster.registers.waitingEvents()], [[], []]);
 });
 
 test('a required custom field blocks a Service after one attempt, and its Event has the reason', async (context) => {
@@ -264,7 +264,8 @@ test('a required custom field blocks a Service after one attempt, and its Event 
   cluster.netbox.requiredField = 'cost-centre';
   cluster.set(service('new'));
   const [event] = await waitFor(
-    async () => (cluster.registers.waiting().length > 0 ? cluster.registers.waiting() : undefined),
+    async () =>
+      cluster.registers.waitingEvents().length > 0 ? cluster.registers.waitingEvents() : undefined,
     { describe: 'the Event' },
   );
   assert.match(
@@ -298,7 +299,7 @@ test('records that NetBox does not let lbd change block no new Service', async (
   const isTold = () =>
     cluster.registers.problems().some((each) => each.includes('192.0.2.2: address: Cannot'));
   await waitFor(async () => isTold() || undefined, { describe: 'the reason' });
-  assert.deepEqual(cluster.registers.waiting(), []);
+  assert.deepEqual(cluster.registers.waitingEvents(), []);
 });
 
 test('records that cause errors in NetBox block no new Service', async (context) => {
@@ -321,7 +322,7 @@ test('records that cause errors in NetBox block no new Service', async (context)
     [],
     'asked again at once',
   );
-  assert.deepEqual(cluster.registers.waiting(), []);
+  assert.deepEqual(cluster.registers.waitingEvents(), []);
 });
 
 test('a Service is refused when the IPAM is full, with the number of IPs in use there', async (context) => {
@@ -332,7 +333,7 @@ test('a Service is refused when the IPAM is full, with the number of IPs in use 
     describe: 'the records',
   });
   assert.deepEqual(
-    cluster.registers.taken().map(({ ip, reason }) => `${ip}: ${reason}`),
+    cluster.registers.takenAddresses().map(({ ip, reason }) => `${ip}: ${reason}`),
     ['192.0.2.1: netbox lists it as in use: "record 1"', '192.0.2.2: netbox lists it as in use: "record 2"'],
   );
   const { allocations } = run(cluster.registers.pools(), cluster.services.values(), {

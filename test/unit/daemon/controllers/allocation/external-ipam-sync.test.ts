@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  CHANGED_AT_ONCE,
-  MADE_AT_ONCE,
-  RegisterLoop,
+  IpamSync,
+  MAX_CHANGES,
+  MAX_CREATES,
 } from '../../../../../src/daemon/controllers/allocation/external-ipam-sync.ts';
 import type { IpamClient, IpamRecord, WantedRecord } from '../../../../../src/ipam/external/types.ts';
 import type { ServiceKey } from '../../../../../src/kube/types.ts';
@@ -39,7 +39,7 @@ class Leftovers implements IpamClient {
 }
 
 /** Runs the loop until it waits for its timer. The client answers at once, but a comparison may take several turns. */
-async function lookOnce(loop: RegisterLoop): Promise<void> {
+async function lookOnce(loop: IpamSync): Promise<void> {
   loop.schedule();
   while (loop.isRunning) await new Promise(setImmediate);
 }
@@ -87,7 +87,7 @@ for (const [what, expected, arrange] of [
     const client = new Leftovers();
     const host: Host = { isDoubted: false, isAllocator: true };
     arrange(host, client);
-    const loop = new RegisterLoop({
+    const loop = new IpamSync({
       config: { name: 'netbox', type: 'netbox', url: 'http://netbox.invalid', owner: 'edge-1' },
       client,
       pools: () => [],
@@ -95,7 +95,7 @@ for (const [what, expected, arrange] of [
       exists: () => false,
       keepMs: () => 0,
       mayWrite: () => host.isAllocator,
-      isDoubted: () => host.isDoubted,
+      isListSuspect: () => host.isDoubted,
       onChange: () => {},
       logger: SILENT_LOGGER,
       now: bootTimeMs,
@@ -122,13 +122,13 @@ test('IpamSync creates records in batches, so that no Service waits for all the 
     client.records = [...client.records, ...news];
     return [];
   };
-  const wanted = Array.from({ length: 2 * MADE_AT_ONCE + 1 }, (_, index): WantedRecord => {
+  const wanted = Array.from({ length: 2 * MAX_CREATES + 1 }, (_, index): WantedRecord => {
     const address = ip(`10.0.${index >> 8}.${index & 255}`);
     const service = `shop/s${index}` as ServiceKey;
     return { ip: address, service, hostName: undefined, pool: 'p', isInUse: false, isReady: true };
   });
   const recorded: number[] = [];
-  const loop = new RegisterLoop({
+  const loop = new IpamSync({
     config: { name: 'netbox', type: 'netbox', url: 'http://netbox.invalid', owner: 'edge-1' },
     client: Object.assign(client, { create }),
     pools: () => [],
@@ -136,25 +136,25 @@ test('IpamSync creates records in batches, so that no Service waits for all the 
     exists: () => true,
     keepMs: () => 0,
     mayWrite: () => true,
-    isDoubted: () => false,
+    isListSuspect: () => false,
     onChange: () => recorded.push(wanted.filter((each) => loop.view?.isRecorded(each.ip)).length),
     logger: SILENT_LOGGER,
     now: bootTimeMs,
   });
   context.after(() => loop.close());
   await lookOnce(loop);
-  assert.deepEqual(made, [MADE_AT_ONCE, MADE_AT_ONCE, 1]);
-  assert.deepEqual(recorded.slice(0, 4), [0, MADE_AT_ONCE, 2 * MADE_AT_ONCE, wanted.length]);
+  assert.deepEqual(made, [MAX_CREATES, MAX_CREATES, 1]);
+  assert.deepEqual(recorded.slice(0, 4), [0, MAX_CREATES, 2 * MAX_CREATES, wanted.length]);
 });
 
 test('IpamSync looks for Services that need a record while it deletes many others', async (context) => {
   const client = new Leftovers();
-  client.records = Array.from({ length: 2 * CHANGED_AT_ONCE + 1 }, (_, id) => {
+  client.records = Array.from({ length: 2 * MAX_CHANGES + 1 }, (_, id) => {
     return { ip: ip(`10.0.0.${id}`), id, service: 'shop/old' as ServiceKey, text: '', hostName: '' };
   });
   const seen: number[] = [];
   client.onRead = () => seen.push(client.records.length);
-  const loop = new RegisterLoop({
+  const loop = new IpamSync({
     config: { name: 'netbox', type: 'netbox', url: 'http://netbox.invalid', owner: 'edge-1' },
     client,
     pools: () => [],
@@ -162,18 +162,18 @@ test('IpamSync looks for Services that need a record while it deletes many other
     exists: () => false,
     keepMs: () => 0,
     mayWrite: () => true,
-    isDoubted: () => false,
+    isListSuspect: () => false,
     onChange: () => {},
     logger: SILENT_LOGGER,
     now: bootTimeMs,
   });
   context.after(() => loop.close());
   await lookOnce(loop);
-  assert.deepEqual(seen, [2 * CHANGED_AT_ONCE + 1, CHANGED_AT_ONCE + 1, 1, 0]);
+  assert.deepEqual(seen, [2 * MAX_CHANGES + 1, MAX_CHANGES + 1, 1, 0]);
 });
 
 test('IpamSync serves namespaces round-robin', async (context) => {
-  const owners = [...Array.from({ length: MADE_AT_ONCE }, (_, index) => `tenant/s${index}`), 'shop/web'];
+  const owners = [...Array.from({ length: MAX_CREATES }, (_, index) => `tenant/s${index}`), 'shop/web'];
   const wanted = owners.map((owner, index): WantedRecord => {
     const how = { hostName: undefined, pool: 'web', isInUse: false, isReady: true };
     return { ip: ip(`192.0.2.${index}`), service: owner as ServiceKey, ...how };
@@ -183,7 +183,7 @@ test('IpamSync serves namespaces round-robin', async (context) => {
     first ??= records;
     return [];
   };
-  const loop = new RegisterLoop({
+  const loop = new IpamSync({
     config: { name: 'netbox', type: 'netbox', url: 'http://netbox.invalid', owner: 'edge-1' },
     client: Object.assign(new Leftovers(), { records: [], create }),
     pools: () => [],
@@ -191,7 +191,7 @@ test('IpamSync serves namespaces round-robin', async (context) => {
     exists: () => true,
     keepMs: () => 0,
     mayWrite: () => first === undefined,
-    isDoubted: () => false,
+    isListSuspect: () => false,
     onChange: () => {},
     logger: SILENT_LOGGER,
     now: bootTimeMs,

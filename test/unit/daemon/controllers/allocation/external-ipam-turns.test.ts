@@ -3,7 +3,7 @@ import { createServer } from 'node:http';
 import type { AddressInfo } from 'node:net';
 import { test } from 'node:test';
 import { parseConfig } from '../../../../../src/config/parse.ts';
-import { RegisterLoop } from '../../../../../src/daemon/controllers/allocation/external-ipam-sync.ts';
+import { IpamSync } from '../../../../../src/daemon/controllers/allocation/external-ipam-sync.ts';
 import type { WantedRecord } from '../../../../../src/ipam/external/types.ts';
 import { connectExternalIpam } from '../../../../../src/ipam/io/connect-external-ipam.ts';
 import { SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
@@ -32,7 +32,7 @@ test('lbd reads and compares the records of a large IPAM in time slices', async 
   const [config] = parsed.value.config.registers ?? [];
   assert.ok(config !== undefined);
   const isRead = Promise.withResolvers<void>();
-  const loop = new RegisterLoop({
+  const loop = new IpamSync({
     config,
     client: connectExternalIpam(config, { owner: 'edge', cluster: '3f2a91c0' }),
     pools: () => parsed.value.config.pools,
@@ -40,7 +40,7 @@ test('lbd reads and compares the records of a large IPAM in time slices', async 
     exists: () => false,
     keepMs: () => undefined,
     mayWrite: () => true,
-    isDoubted: () => false,
+    isListSuspect: () => false,
     onChange: () => isRead.resolve(),
     logger: SILENT_LOGGER,
     now: bootTimeMs,

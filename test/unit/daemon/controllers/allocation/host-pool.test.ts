@@ -34,14 +34,14 @@ class Bench {
   readonly pool = new HostPool({
     host: 'h1',
     view: () => buildHostView(this.#facts(), { interfaces: [] }, hasLbdTag),
-    facts: () => this.#facts(),
+    kernelState: () => this.#facts(),
     others: () => this.others,
     hostWith: (ip) => (this.addresses.some((each) => each.ip === ip) ? 'h1' : undefined),
     services: () => new Map(this.services.map((each) => [each.key, each])),
     ports: {
       refresh: () => {},
-      inUse: ({ port }) => (port === 22 ? this.ssh : port === 8_080 ? this.listens : undefined),
-      judge: ({ port }, ip): AddressAvailability => {
+      whyInUse: ({ port }) => (port === 22 ? this.ssh : port === 8_080 ? this.listens : undefined),
+      availabilityOf: ({ port }, ip): AddressAvailability => {
         if (port === 9_000) return ip === '127.0.0.2' ? this.hostPort : ANSWERS;
         return port === 8_080 && this.listens
           ? { kind: 'blocked', reason: this.listens }
@@ -80,7 +80,7 @@ test('the host pool has one stable IP per family, from the NIC with the default 
     v6('fd00::1', 0),
   ];
   assert.deepEqual(bench.ranges(), [OLD, '2001:db8::3']);
-  assert.equal(bench.pool.pools([HOST_POOL].slice(0)), bench.pool.known);
+  assert.equal(bench.pool.pools([HOST_POOL].slice(0)), bench.pool.currentPools);
   const pools = [HOST_POOL];
   assert.equal(bench.pool.pools(pools), bench.pool.pools(pools), 'lbd compiles pools once');
 });
@@ -189,9 +189,9 @@ test("a Service keeps a host's IP after the pool is removed, as seen from any ho
   // The write of an address from the other pool is under way.
   const other = '10.0.0.200' as Ip;
   assert.equal(bench.pool.isHostVip(of('web', { status: [other, OLD] }), other), false);
-  assert.equal(bench.pool.lost(web, other), undefined);
+  assert.equal(bench.pool.lossReasonOf(web, other), undefined);
   // Its status was empty in between, and lbd remembers an address that the host had.
-  assert.match(bench.pool.lost(of('web', {}), '10.0.1.1' as Ip) ?? '', /no host has it any longer/);
+  assert.match(bench.pool.lossReasonOf(of('web', {}), '10.0.1.1' as Ip) ?? '', /no host has it any longer/);
 });
 
 test("a Service loses the host's IP only for a port that it adds later", () => {
@@ -202,12 +202,15 @@ test("a Service loses the host's IP only for a port that it adds later", () => {
   bench.ranges();
   const reason = `${OLD} is the host's own address, and its port 8080 (TCP) is in use by a program on the host`;
   assert.equal(bench.judge({ ports: [{ protocol: 'TCP', port: 8_080 }] }), reason);
-  assert.equal(bench.pool.lost(web(8_080), OLD), undefined, 'the program came later');
-  assert.equal(bench.pool.lost(web(80), OLD), undefined);
-  assert.equal(bench.pool.lost(web(8_080), OLD), reason);
-  assert.match(bench.pool.lost(web(22), OLD) ?? '', /is reserved for SSH/);
+  assert.equal(bench.pool.lossReasonOf(web(8_080), OLD), undefined, 'the program came later');
+  assert.equal(bench.pool.lossReasonOf(web(80), OLD), undefined);
+  assert.equal(bench.pool.lossReasonOf(web(8_080), OLD), reason);
+  assert.match(bench.pool.lossReasonOf(web(22), OLD) ?? '', /is reserved for SSH/);
   assert.equal(bench.pool.validForMs, 10_000);
-  assert.equal(bench.pool.lost(service('free', { ports: [{ protocol: 'TCP', port: 22 }] }), OLD), undefined);
+  assert.equal(
+    bench.pool.lossReasonOf(service('free', { ports: [{ protocol: 'TCP', port: 22 }] }), OLD),
+    undefined,
+  );
 });
 
 test("a Service that adds a pod's hostPort loses the VIP, but keeps it if only the Service responds on that port", () => {
@@ -217,19 +220,22 @@ test("a Service that adds a pod's hostPort loses the VIP, but keeps it if only t
     bench.services = [web(80)];
     bench.ranges();
     bench.pool.availabilityOf(web(80, []), OLD);
-    assert.equal(bench.pool.lost(web(9_000), OLD), undefined, 'lbd has no answer yet');
+    assert.equal(bench.pool.lossReasonOf(web(9_000), OLD), undefined, 'lbd has no answer yet');
     bench.hostPort = hostPort;
     return bench;
   };
-  assert.equal(changed({ kind: 'usable' }).pool.lost(web(9_000), OLD), undefined);
-  assert.match(changed(ANSWERS).pool.lost(web(9_000), OLD) ?? '', /its port 9000 \(TCP\) answers already/);
+  assert.equal(changed({ kind: 'usable' }).pool.lossReasonOf(web(9_000), OLD), undefined);
+  assert.match(
+    changed(ANSWERS).pool.lossReasonOf(web(9_000), OLD) ?? '',
+    /its port 9000 \(TCP\) answers already/,
+  );
 });
 
 test('after startup, a Service with a port in the NodePort range loses the VIP', () => {
   const bench = new Bench();
   bench.ranges();
   const web = of('web', { status: [OLD], ports: [{ protocol: 'TCP', port: 30_100 }] });
-  assert.match(bench.pool.lost(web, OLD) ?? '', /is in the NodePort range/);
+  assert.match(bench.pool.lossReasonOf(web, OLD) ?? '', /is in the NodePort range/);
 });
 
 test("after startup, the grant shows whether the Service or the host's program had the port first", () => {
@@ -239,7 +245,7 @@ test("after startup, the grant shows whether the Service or the host's program h
     const bench = new Bench();
     bench.listens = 'is in use by a program on the host';
     bench.ranges();
-    return bench.pool.lost(
+    return bench.pool.lossReasonOf(
       of('web', { status: [OLD], ports: [{ protocol: 'TCP', port: 8_080 }], conditions }),
       OLD,
     );
@@ -254,10 +260,10 @@ test('the host takes port 22 back when sshd listens there again', () => {
   bench.services = [git];
   bench.ssh = undefined;
   bench.ranges();
-  assert.equal(bench.pool.lost(git, OLD), undefined);
+  assert.equal(bench.pool.lossReasonOf(git, OLD), undefined);
   assert.equal(bench.pool.validForMs, 10_000, 'lbd looks again');
   bench.ssh = 'is reserved for SSH';
-  assert.match(bench.pool.lost(git, OLD) ?? '', /is reserved for SSH/);
+  assert.match(bench.pool.lossReasonOf(git, OLD) ?? '', /is reserved for SSH/);
 });
 
 test("with Cilium, no new Service gets the host's IP until the operator confirms cilium_lb_ipam", () => {
@@ -267,7 +273,7 @@ test("with Cilium, no new Service gets the host's IP until the operator confirms
   assert.match(bench.judge(), /defaultLBServiceIPAM=none/);
   assert.deepEqual(bench.pool.problems(), [bench.judge()]);
   assert.equal(bench.judge({ status: [OLD] }), 'usable');
-  assert.equal(bench.pool.lost(of('web', { status: [OLD] }), OLD), undefined);
+  assert.equal(bench.pool.lossReasonOf(of('web', { status: [OLD] }), OLD), undefined);
   bench.ranges([{ ...HOST_POOL, rules: { isOfHost: true, ciliumLbIpam: 'none' } }]);
   assert.deepEqual([bench.judge(), bench.pool.problems()], ['usable', []]);
 });

@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  ANSWER_COUNTS_MS,
   HostPorts,
-  SSH_GONE_MS,
+  PROBE_TTL_MS,
+  SSH_GRACE_MS,
 } from '../../../../../src/daemon/controllers/allocation/host-ports.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { after, instant } from '../../../../../src/lib/time.ts';
@@ -28,7 +28,7 @@ function started(sockets: readonly string[], answering: string[] = []) {
           query.protocol === protocol.toLowerCase() && 'family' in query && query.family === 'v4';
         return isAsked ? [{ local: end(local), remote: end(remote) } as SocketRow] : [];
       }),
-    answersAt: async (_, protocol, port) => {
+    isPortOpen: async (_, protocol, port) => {
       asked.push(`${protocol}/${port}`);
       return answering.includes(`${protocol}/${port}`);
     },
@@ -36,7 +36,7 @@ function started(sockets: readonly string[], answering: string[] = []) {
     onChange: () => changed.resolve(),
   });
   const judge = (protocol: string, port: number, namespace = 'default') => {
-    const verdict = ports.judge({ protocol, port }, OWN, namespace);
+    const verdict = ports.availabilityOf({ protocol, port }, OWN, namespace);
     return verdict.kind === 'blocked' ? verdict.reason : verdict.kind;
   };
   const pass = (ms: number) => {
@@ -77,7 +77,7 @@ test('lbd probes the other ports, and again when the result has expired', async 
   assert.deepEqual([both(), both()].flat(), ['unknown', 'unknown', 'unknown', 'unknown']);
   await changed();
   assert.deepEqual(asked, ['TCP/9000', 'UDP/9000']);
-  pass(ANSWER_COUNTS_MS - 1);
+  pass(PROBE_TTL_MS - 1);
   assert.deepEqual(both(), [taken, 'usable']);
   assert.equal(asked.length, 2);
   answering.pop();
@@ -95,10 +95,10 @@ test('port 22 is free once nothing has listened there for a minute since the boo
   const waits = 'is reserved for SSH until nothing has listened on it for a minute';
   assert.equal(judge('TCP', 22), waits);
   sockets.push('TCP 0.0.0.0:22');
-  pass(SSH_GONE_MS);
+  pass(SSH_GRACE_MS);
   assert.equal(judge('TCP', 22), 'is reserved for SSH');
   sockets[0] = 'TCP 0.0.0.0:2222';
-  pass(SSH_GONE_MS - 1);
+  pass(SSH_GRACE_MS - 1);
   assert.equal(judge('TCP', 22), waits);
   pass(1);
   assert.equal(judge('TCP', 22), 'unknown');

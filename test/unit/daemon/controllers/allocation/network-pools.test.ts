@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PrefixPool } from '../../../../../src/daemon/controllers/allocation/prefix-pool.ts';
 import { planLeases, renumberingFor } from '../../../../../src/daemon/features/dhcp/leases.ts';
-import { computePlan } from '../../../../../src/daemon/plan/allocation-plan.ts';
+import { planAllocation } from '../../../../../src/daemon/plan/allocation-plan.ts';
 import { buildHostView, hasLbdTag } from '../../../../../src/iface/host/nic-selection.ts';
 import { IFA_F_DEPRECATED } from '../../../../../src/iface/netlink/netlink-constants.ts';
 import type { KernelAddress } from '../../../../../src/iface/types.ts';
@@ -60,14 +60,20 @@ class PrefixHost {
       addedCs,
     }));
     const pools = this.#pool.pools(PREFIX_POOLS);
-    const { followed } = this.#pool;
-    const { allocations } = run(pools, services.map(followed));
-    const facts = { allocations, followed, isReserved: () => false, isOwn: () => false, mayAllocate: true };
-    const { writes } = runAllSteps(computePlan({ ...facts, services: byKey(services) }));
+    const { withCurrentPrefix } = this.#pool;
+    const { allocations } = run(pools, services.map(withCurrentPrefix));
+    const facts = {
+      allocations,
+      withCurrentPrefix,
+      isReserved: () => false,
+      belongsTo: () => false,
+      mayAllocate: true,
+    };
+    const { writes } = runAllSteps(planAllocation({ ...facts, services: byKey(services) }));
     return services.map((before) => {
       const addresses = writes.find((write) => write.service === before)?.addresses;
       if (addresses === undefined) return before;
-      const reason = this.#pool.areOfHostParts(before, addresses) ? HOST_PART : 'Allocated';
+      const reason = this.#pool.areFromHostParts(before, addresses) ? HOST_PART : 'Allocated';
       const ingress = addresses.map((ip) => ({ ip, hostname: undefined, ipMode: 'VIP' }));
       return { ...before, ingress, conditions: { [ALLOCATED]: { status: 'True', reason, message: '' } } };
     });

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PrefixPool } from '../../../../../src/daemon/controllers/allocation/prefix-pool.ts';
-import { computePlan } from '../../../../../src/daemon/plan/allocation-plan.ts';
+import { planAllocation } from '../../../../../src/daemon/plan/allocation-plan.ts';
 import { prefixProblems } from '../../../../../src/daemon/status/pool-status.ts';
 import { buildHostView, hasLbdTag } from '../../../../../src/iface/host/nic-selection.ts';
 import { IFA_F_DEPRECATED, IFA_F_TEMPORARY } from '../../../../../src/iface/netlink/netlink-constants.ts';
@@ -49,11 +49,17 @@ class Bench {
   /** What each Service gets or has in a new plan. */
   plan(services: readonly Service[]) {
     const pools = this.pool.pools(POOLS);
-    const { allocations } = run(pools, services.map(this.pool.followed));
-    const { followed } = this.pool;
+    const { allocations } = run(pools, services.map(this.pool.withCurrentPrefix));
+    const { withCurrentPrefix } = this.pool;
     const known = new Map(services.map((each) => [each.key, each]));
-    const facts = { allocations, isReserved: () => false, isOwn: () => false, mayAllocate: true, followed };
-    const { desired, writes } = runAllSteps(computePlan({ ...facts, services: known }));
+    const facts = {
+      allocations,
+      isReserved: () => false,
+      belongsTo: () => false,
+      mayAllocate: true,
+      withCurrentPrefix,
+    };
+    const { desired, writes } = runAllSteps(planAllocation({ ...facts, services: known }));
     return {
       summary: summary({ allocations } as never),
       held: desired.map(({ ip }) => ip),
@@ -73,9 +79,9 @@ test('a Service gets the host part with the prefix of the network', () => {
     web: `assign ${OLD}1:0`,
   });
   const web = service('web', { status: ['192.0.2.1', `${OLD}1:0`] });
-  assert.equal(bench.pool.areOfHostParts(web, ['192.0.2.1' as Ip, `${OLD}1:0` as Ip]), true);
-  assert.equal(bench.pool.areOfHostParts(web, ['192.0.2.1' as Ip]), false);
-  assert.equal(bench.pool.areOfHostParts(web, ['2001:db8:9::1:0' as Ip]), false);
+  assert.equal(bench.pool.areFromHostParts(web, ['192.0.2.1' as Ip, `${OLD}1:0` as Ip]), true);
+  assert.equal(bench.pool.areFromHostParts(web, ['192.0.2.1' as Ip]), false);
+  assert.equal(bench.pool.areFromHostParts(web, ['2001:db8:9::1:0' as Ip]), false);
 });
 
 test('with a new prefix, hosts hold both VIPs before the status has them, until the old prefix expires', () => {
@@ -196,8 +202,8 @@ test('a VIP that is allocated before a prefix change and written after it still 
   for (const addresses of [[], AFTER]) {
     bench.addresses = addresses;
     bench.plan([web]);
-    assert.equal(bench.pool.areOfHostParts(web, chosen), true);
-    assert.equal(bench.pool.areOfHostParts(web, [`${OLD}5:0` as Ip]), false);
+    assert.equal(bench.pool.areFromHostParts(web, chosen), true);
+    assert.equal(bench.pool.areFromHostParts(web, [`${OLD}5:0` as Ip]), false);
   }
 });
 
@@ -222,11 +228,11 @@ test('pools and Services stay the same objects while nothing changes', () => {
   const bench = new Bench();
   assert.equal(bench.pool.pools(POOLS), bench.pool.pools(POOLS));
   const web = of('web', [`${OLD}1:7`]);
-  assert.equal(bench.pool.followed(web), web);
+  assert.equal(bench.pool.withCurrentPrefix(web), web);
   bench.addresses = BOTH;
   bench.pool.pools(POOLS);
-  assert.equal(bench.pool.followed(web), bench.pool.followed(web));
+  assert.equal(bench.pool.withCurrentPrefix(web), bench.pool.withCurrentPrefix(web));
   const ordinary = [pool('lan', ['192.0.2.0/24'])];
   assert.equal(bench.pool.pools(ordinary), ordinary);
-  assert.equal(bench.pool.isFollowing, false);
+  assert.equal(bench.pool.isRewriting, false);
 });

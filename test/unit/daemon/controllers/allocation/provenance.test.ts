@@ -32,7 +32,7 @@ function decide(
     () => former,
     () => answered,
   );
-  const result = run(POOLS, [one], { former, isForeign: (each, ip) => provenance.isOthers(each, ip) });
+  const result = run(POOLS, [one], { former, isForeign: (each, ip) => provenance.isForeign(each, ip) });
   return { is: summary(result)['web'], former };
 }
 
@@ -79,7 +79,7 @@ test('a VIP that another machine has used is not taken when that machine stops r
     () => former,
     () => false,
   );
-  assert.ok(provenance.isOthers(OTHERS, ELSEWHERE));
+  assert.ok(provenance.isForeign(OTHERS, ELSEWHERE));
 });
 
 test('a Service gets its VIP back after another controller overwrote it', () => {

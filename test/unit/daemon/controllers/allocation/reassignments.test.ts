@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  notAllocating,
+  notAllocatorError,
   readReassignRequest,
 } from '../../../../../src/daemon/controllers/allocation/reassign-request.ts';
 import {
-  REASSIGN_LIMIT_MS,
+  MAX_REASSIGN_MS,
   Reassignments,
 } from '../../../../../src/daemon/controllers/allocation/reassignments.ts';
 import { ControlRefusal } from '../../../../../src/daemon/messages/control-refusal.ts';
@@ -59,7 +59,7 @@ class Host {
   }
 
   reassign(query: string): Promise<ReassignDocument> {
-    return this.#reassignments.answer(new URLSearchParams(query));
+    return this.#reassignments.handleRequest(new URLSearchParams(query));
   }
 
   addresses(): readonly string[] {
@@ -128,7 +128,7 @@ test('lbctl reassign returns within seconds, and reassignments that take over a 
     (await answer).services.map(({ state }) => state),
     ['waiting', 'waiting'],
   );
-  context.mock.timers.tick(REASSIGN_LIMIT_MS);
+  context.mock.timers.tick(MAX_REASSIGN_MS);
   host.plan(2);
   assert.deepEqual(host.addresses(), ['192.0.2.1', '192.0.2.2']);
 });
@@ -145,7 +145,7 @@ test('readReassignRequest() rejects unknown names, and says what to do', () => {
     services: [],
     old: { kind: 'pool', name: 'new' },
     keepsOld: false,
-    isEnd: false,
+    isFinish: false,
     isDryRun: true,
   });
   const refusals: readonly (readonly [string, RegExp])[] = [
@@ -157,7 +157,7 @@ test('readReassignRequest() rejects unknown names, and says what to do', () => {
     ['service=api', /no Service "api"/],
   ];
   for (const [query, message] of refusals) assert.throws(() => read(query), { message });
-  assert.ok(notAllocating('h2') instanceof ControlRefusal);
-  assert.equal(notAllocating('h2').message, 'h2 is the allocator: run this command there');
-  assert.match(notAllocating(undefined).message, /no host is the allocator now/);
+  assert.ok(notAllocatorError('h2') instanceof ControlRefusal);
+  assert.equal(notAllocatorError('h2').message, 'h2 is the allocator: run this command there');
+  assert.match(notAllocatorError(undefined).message, /no host is the allocator now/);
 });

@@ -97,7 +97,7 @@ test('a delayed reconciliation replaces a VIP if noteConflicts() found a conflic
     await bench.write(0).answer({ kind: 'written' });
     bench.taken.add('192.0.2.10' as Ip);
     bench.now = instant(foundAtMs);
-    const note = () => bench.allocator.noteTaken((ip) => bench.taken.has(ip));
+    const note = () => bench.allocator.noteConflicts((ip) => bench.taken.has(ip));
     assert.deepEqual([note(), note()], [isReplaced, false]);
     bench.now = instant(10_000);
     assert.deepEqual(bench.plan().said(), ['a=192.0.2.10', ...(isReplaced ? ['a=192.0.2.11'] : [])]);
@@ -114,13 +114,13 @@ test('a VIP with a conflict stays replaceable across a reconciliation that began
     await bench.write(0).answer({ kind: 'written' });
     bench.plan();
     bench.taken.add('192.0.2.10' as Ip);
-    bench.allocator.noteTaken((ip) => bench.taken.has(ip));
+    bench.allocator.noteConflicts((ip) => bench.taken.has(ip));
     bench.now = instant(planAtMs - 100);
-    bench.allocator.carryOut([], new Map([[wrote.key, wrote]]), true);
+    bench.allocator.startWrites([], new Map([[wrote.key, wrote]]), true);
     bench.now = instant(planAtMs);
     assert.deepEqual(bench.plan().said(), ['a=192.0.2.10', ...(isReplaced ? ['a=192.0.2.11'] : [])]);
     // The replaced address stays new, so the Service does not go back to it.
-    assert.equal(bench.allocator.isNew(wrote, '192.0.2.10' as Ip), isReplaced);
+    assert.equal(bench.allocator.isNewVip(wrote, '192.0.2.10' as Ip), isReplaced);
   }
 });
 
@@ -205,7 +205,7 @@ test('a write is complete when the watch shows it before its response, so condit
   const bench = new AllocatorBench().put(web).plan();
   bench.put(written(web, ['192.0.2.10'])).plan();
   await bench.write(0).answer({ kind: 'written' });
-  assert.equal(bench.allocator.isBusyWith(web.key), false);
+  assert.equal(bench.allocator.hasAttemptFor(web.key), false);
   assert.deepEqual(bench.said(), ['web=192.0.2.10']);
 });
 

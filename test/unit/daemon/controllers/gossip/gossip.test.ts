@@ -62,7 +62,7 @@ function gossipOn(nics: () => readonly Nic[]): {
     meta: { node: 'n0', version: '1.0.0', weight: 1, configDigest: '0123456789abcdef', port: 7946 },
     drained: false,
     isBooting: () => false,
-    needed: () => [],
+    dependencies: () => [],
     tags: () => ({}),
     settings: PROFILES.lan,
     isolation: 'auto',
@@ -115,10 +115,10 @@ test('hostChanged() announces this host’s subnets only when they changed', () 
 test('this host announces its IPv6 subnets from the first IPv6 address that a Service has or can get', () => {
   const dualStack = { ...ETH0, subnets: [SUBNET, { network: 'fd00::' as Ip, length: 64 }] };
   const { gossip, told } = gossipOn(() => [dualStack]);
-  gossip.useFor(['10.0.0.8' as Ip]);
+  gossip.noteFamilies(['10.0.0.8' as Ip]);
   assert.equal(told.length, 0);
-  gossip.useFor(['10.0.0.8' as Ip, 'fd00::8' as Ip]);
-  gossip.useFor(['10.0.0.8' as Ip]);
+  gossip.noteFamilies(['10.0.0.8' as Ip, 'fd00::8' as Ip]);
+  gossip.noteFamilies(['10.0.0.8' as Ip]);
   assert.deepEqual(
     told.map((event) => event.kind === 'own-meta-changed' && [...event.own.segments.keys()]),
     [['10.0.0.0/24', 'fd00::/64']],

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { HostRemoval, REPEAT_MS } from '../../../../../src/daemon/controllers/gossip/host-removal.ts';
+import { HostRemoval, REQUEST_TTL_MS } from '../../../../../src/daemon/controllers/gossip/host-removal.ts';
 import { type AddressSource, HostAddresses } from '../../../../../src/daemon/state/hosts/host-addresses.ts';
 import type { Member, MemberMeta, MemberName, MemberState } from '../../../../../src/election/types.ts';
 import { MAX_FORGET_TAGS } from '../../../../../src/election/wire/forget-tags.ts';
@@ -60,7 +60,7 @@ function world() {
           return owner && owner.goneAt === undefined ? `${owner.name} uses ${ip}` : undefined;
         },
       },
-      needOf: (ip) => (ip === '10.9.9.9' ? 'a seed in [gossip]' : undefined),
+      whyProtected: (ip) => (ip === '10.9.9.9' ? 'a seed in [gossip]' : undefined),
       isDeleted: (node) => Object.values(machines).some((each) => each.node === node && !each.hasNode),
       now: () => clock.now,
       logger: SILENT_LOGGER,
@@ -175,7 +175,7 @@ test('requests are repeated for a limited time and up to a limit', () => {
   const { clock, n1 } = world();
   for (let last = 0; last < 100; last++) n1.removal.forget(`10.9.0.${last}`);
   assert.equal(n1.removal.tags.length, 1 + MAX_FORGET_TAGS);
-  clock.now = instant(REPEAT_MS);
+  clock.now = instant(REQUEST_TTL_MS);
   n1.view();
   assert.deepEqual(n1.removal.tags, []);
 });

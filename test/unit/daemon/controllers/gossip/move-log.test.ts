@@ -1,9 +1,9 @@
 import assert from 'node:assert/strict';
 import { type TestContext, test } from 'node:test';
 import {
+  MAX_BATCHES,
   MOVES_PER_EVENT,
   MoveLog,
-  WAITING_MAX,
 } from '../../../../../src/daemon/controllers/gossip/move-log.ts';
 import type { Move } from '../../../../../src/election/effects.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
@@ -124,19 +124,19 @@ test('thousands of moves are split into events that fit the journal, and none de
 
 test('when too many events wait, the oldest is logged at once', (t) => {
   const { log, lines } = setUp(t);
-  for (let index = 0; index <= WAITING_MAX; index++) log.add([move(index, `a${index}`)]);
+  for (let index = 0; index <= MAX_BATCHES; index++) log.add([move(index, `a${index}`)]);
   assert.deepEqual(
     lines.map(({ fields }) => fields['from']),
     ['a0'],
   );
   log.close();
-  assert.equal(lines.length, WAITING_MAX + 1);
+  assert.equal(lines.length, MAX_BATCHES + 1);
 });
 
 test('formerVipFields() reports once which hosts now have a returning host’s VIPs', (t) => {
   const { log, add } = setUp(t);
   const text = (name: string): string => {
-    const { fields } = log.staying(name as MemberName);
+    const { fields } = log.formerVipFields(name as MemberName);
     return sentenceOf('gossip.returned', { member: name, ...fields });
   };
   add([move(1), move(2, 'h5'), move(3, 'h5', 'h4'), move(4, 'h6'), move(4, 'h3', 'h6')]);
@@ -153,8 +153,8 @@ test('formerVipFields() counts all VIPs that moved and are still on their new ow
   // The Service of the first is gone, and another host has the second.
   for (const { ip } of moves.slice(0, 1)) owners.delete(ip);
   for (const { ip } of moves.slice(1, 2)) owners.set(ip, 'h4' as MemberName);
-  const { fields, about } = log.staying('h2' as MemberName);
+  const { fields, about } = log.formerVipFields('h2' as MemberName);
   assert.deepEqual(fields, { addresses: MOVES_PER_EVENT + 98, owners: ['h3'] });
   assert.equal(about?.addresses?.length, MOVES_PER_EVENT, 'an entry of the journal has room for these');
-  assert.deepEqual(log.staying('h2' as MemberName), { fields: {} });
+  assert.deepEqual(log.formerVipFields('h2' as MemberName), { fields: {} });
 });

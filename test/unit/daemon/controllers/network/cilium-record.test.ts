@@ -22,7 +22,7 @@ function run(directory: string, links: typeof CILIUM, forMs: number, later: type
     logger: SILENT_LOGGER,
   });
   const hadCilium = record.start();
-  record.saw(later);
+  record.noteLinks(later);
   now = forMs;
   record.close();
   return hadCilium;

@@ -42,12 +42,12 @@ function troubles(
     config: { pools: [{ name: 'p', ranges: [range.value] }] as never },
     host: () => state.host,
     observed: () => state.observed,
-    usedBefore: new Set(),
+    previousNics: new Set(),
     now: () => instant(0),
   });
   watch.kernelChanged();
   state = now;
-  return watch.troubles().map(({ text }) => text.split(':')[0] ?? '');
+  return watch.faultProblems().map(({ text }) => text.split(':')[0] ?? '');
 }
 
 test('NicWatch reports the NIC of the default route, whatever the pools are', () => {
@@ -90,7 +90,7 @@ function problemsAt(second: number, states: Readonly<Record<number, State>>) {
     config: { pools: POOLS },
     host: () => state.host,
     observed: () => state.observed,
-    usedBefore: new Set(),
+    previousNics: new Set(),
     now: () => instant(now * 1_000),
   });
   for (const [begin, next] of Object.entries(states)) {
@@ -98,7 +98,7 @@ function problemsAt(second: number, states: Readonly<Record<number, State>>) {
     watch.kernelChanged();
   }
   now = second;
-  return { watch, problems: watch.troubles().map(({ code, remedy }) => `${code}: ${remedy}`) };
+  return { watch, problems: watch.faultProblems().map(({ code, remedy }) => `${code}: ${remedy}`) };
 }
 
 test('NicWatch reports a default route that is still missing 10 s after its NIC came back up', () => {
@@ -111,9 +111,9 @@ test('NicWatch reports a default route that is still missing 10 s after its NIC 
   assert.deepEqual(problems, ['default-route-lost: ip route add default via 192.0.2.1 dev eth0']);
   assert.deepEqual(problemsAt(150, { ...flap, 120: WHOLE }).problems, []);
   watch.reconfigure({ pools: POOLS, formerRanges: [] });
-  assert.equal(watch.troubles().length, 1, 'a change of the former ranges is no reload');
+  assert.equal(watch.faultProblems().length, 1, 'a change of the former ranges is no reload');
   watch.reconfigure({ pools: [] });
-  assert.deepEqual(watch.troubles(), []);
+  assert.deepEqual(watch.faultProblems(), []);
 });
 
 test('NicWatch does not report a default route that the host never had, or has on another NIC', () => {

@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import {
-  QUESTIONS_PER_SECOND,
-  QUESTIONS_WAITING_MAX,
-  type QuestionPlace,
-  WireQuestions,
-  wireQuestions,
+  buildProbeRequests,
+  MAX_QUEUED_PROBES,
+  PROBES_PER_SECOND,
+  type ProbeOrigin,
+  ProbeRequests,
 } from '../../../../../src/daemon/controllers/network/probe-requests.ts';
 import { ControlRefusal } from '../../../../../src/daemon/messages/control-refusal.ts';
 import { EMPTY_HOST } from '../../../../../src/iface/host/nic-selection.ts';
@@ -25,11 +25,11 @@ const IP6 = 'fd00::10' as Ip;
 const NIC = { ifIndex: 2 as IfIndex, name: 'eth0', mac: OWN, up: true, subnets: [] };
 
 /** Questions on a clock that only `wait()` moves, from a host with 10.0.0.1 and fd00::1. */
-function build(place: Partial<QuestionPlace> = {}, onSent: (frame: Uint8Array) => void = () => {}) {
+function build(place: Partial<ProbeOrigin> = {}, onSent: (frame: Uint8Array) => void = () => {}) {
   let now = 1_000;
   const sentAt: number[] = [];
-  const questions = new WireQuestions({
-    placeOf: (ip) => ({
+  const questions = new ProbeRequests({
+    originOf: (ip) => ({
       nic: NIC,
       source: (ip === IP6 ? 'fd00::1' : '10.0.0.1') as Ip,
       subnet: '',
@@ -98,15 +98,18 @@ function advertisement(to: string) {
 
 test('all callers together send five probes a second, and at most sixteen are queued', async () => {
   const { questions, sentAt } = build();
-  const asked = Array.from({ length: QUESTIONS_WAITING_MAX }, () => questions.ask(IP));
-  await assert.rejects(questions.ask(IP), (error) => error instanceof ControlRefusal && error.status === 409);
+  const asked = Array.from({ length: MAX_QUEUED_PROBES }, () => questions.probe(IP));
+  await assert.rejects(
+    questions.probe(IP),
+    (error) => error instanceof ControlRefusal && error.status === 409,
+  );
   await Promise.all(asked);
-  assert.equal(sentAt.length, QUESTIONS_WAITING_MAX);
+  assert.equal(sentAt.length, MAX_QUEUED_PROBES);
   for (const [index, at] of sentAt.entries()) {
-    const next = sentAt[index + QUESTIONS_PER_SECOND];
+    const next = sentAt[index + PROBES_PER_SECOND];
     if (next !== undefined) assert.ok(next - at >= 1_000, `${next} after ${at}`);
   }
-  await questions.ask(IP);
+  await questions.probe(IP);
 });
 
 test("a probe is a plain request from the host's IP, which claims nothing", async () => {
@@ -114,7 +117,7 @@ test("a probe is a plain request from the host's IP, which claims nothing", asyn
   const { questions } = build({}, (frame) => {
     sent = frame;
   });
-  await questions.ask(IP);
+  await questions.probe(IP);
   const decoded = decodeArp(sent ?? new Uint8Array());
   assert.ok(decoded.ok);
   const { operation, senderIp, targetIp } = decoded.value;
@@ -124,25 +127,25 @@ test("a probe is a plain request from the host's IP, which claims nothing", asyn
 test('the reply to a probe is hidden from the election, but other claims are not', async () => {
   const heard: boolean[] = [];
   const { questions } = build({}, () => {
-    heard.push(questions.heard(arpReply('10.0.0.1')));
+    heard.push(questions.handleReply(arpReply('10.0.0.1')));
     // lbd's own probes come from 0.0.0.0, and so do the answers to them.
-    heard.push(questions.heard(arpReply('0.0.0.0')));
+    heard.push(questions.handleReply(arpReply('0.0.0.0')));
     const probe = decodeArp(encodeArpProbe(OTHER, IP));
     assert.ok(probe.ok);
-    heard.push(questions.heard(probe.value));
+    heard.push(questions.handleReply(probe.value));
   });
-  assert.deepEqual((await questions.ask(IP)).answers, [{ mac: OTHER }]);
+  assert.deepEqual((await questions.probe(IP)).answers, [{ mac: OTHER }]);
   assert.deepEqual(heard, [true, false, false]);
-  assert.equal(questions.heard(arpReply('10.0.0.1')), false, 'nobody asks any more');
+  assert.equal(questions.handleReply(arpReply('10.0.0.1')), false, 'nobody asks any more');
 });
 
 test('a reply for an IPv6 VIP also reaches the regular probes of a host that may take it over', async () => {
   for (const isHere of [true, false]) {
     let isTaken: boolean | undefined;
     const { questions } = build({ isHere }, () => {
-      isTaken = questions.heard(advertisement('fd00::1'));
+      isTaken = questions.handleReply(advertisement('fd00::1'));
     });
-    assert.deepEqual((await questions.ask(IP6)).answers, [{ mac: OTHER }]);
+    assert.deepEqual((await questions.probe(IP6)).answers, [{ mac: OTHER }]);
     assert.equal(isTaken, isHere);
   }
 });
@@ -160,7 +163,7 @@ test('lbd probes only VIPs, and only in subnets where this host has an IP', asyn
   };
   const local = { host: () => host, state: () => 'absent' } as unknown as Layer2Driver;
   const web = service('web', { status: [IP, '192.0.2.1' as Ip] });
-  const questions = wireQuestions(
+  const questions = buildProbeRequests(
     'h1',
     { send },
     { local, memberWith: () => undefined },
@@ -171,7 +174,7 @@ test('lbd probes only VIPs, and only in subnets where this host has an IP', asyn
     },
   );
   const refused = (address: string, status: number, text: RegExp) =>
-    assert.rejects(questions.ask(address as Ip), (error) => {
+    assert.rejects(questions.probe(address as Ip), (error) => {
       assert.ok(error instanceof ControlRefusal);
       assert.match(error.message, text);
       return error.status === status;
@@ -181,6 +184,6 @@ test('lbd probes only VIPs, and only in subnets where this host has an IP', asyn
   await refused('192.0.2.9', 409, /cannot send a probe/);
   await refused('192.0.2.1', 409, /cannot send a probe/);
   assert.equal(sent, 0);
-  const { interface: name, isHere, answers } = await questions.ask(IP);
+  const { interface: name, isHere, answers } = await questions.probe(IP);
   assert.deepEqual([name, isHere, answers, sent], ['eth0', false, [], 1]);
 });

@@ -4,8 +4,8 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { type TestContext, test } from 'node:test';
 import {
-  loadSysctlsBefore,
-  saveSysctlsBefore,
+  loadOriginalSysctls,
+  saveOriginalSysctls,
 } from '../../../../../src/daemon/controllers/network/sysctl-record.ts';
 import { type Logger, SILENT_LOGGER } from '../../../../../src/lib/log/logger.ts';
 
@@ -22,15 +22,15 @@ function stateDirectory(t: TestContext): string {
 
 test('what was saved is loaded by the next run', (t) => {
   const directory = stateDirectory(t);
-  saveSysctlsBefore(directory, BEFORE, SILENT_LOGGER);
-  assert.deepEqual(loadSysctlsBefore(directory), BEFORE);
+  saveOriginalSysctls(directory, BEFORE, SILENT_LOGGER);
+  assert.deepEqual(loadOriginalSysctls(directory), BEFORE);
   assert.equal(statSync(join(directory, 'sysctls.json')).mode & 0o777, 0o640);
-  saveSysctlsBefore(directory, new Map(), SILENT_LOGGER);
-  assert.deepEqual(loadSysctlsBefore(directory), new Map());
+  saveOriginalSysctls(directory, new Map(), SILENT_LOGGER);
+  assert.deepEqual(loadOriginalSysctls(directory), new Map());
 });
 
 test('without a record the history is empty', (t) => {
-  assert.deepEqual(loadSysctlsBefore(stateDirectory(t)), new Map());
+  assert.deepEqual(loadOriginalSysctls(stateDirectory(t)), new Map());
 });
 
 for (const [what, text] of [
@@ -43,7 +43,7 @@ for (const [what, text] of [
   test(`loadOriginalSysctls() ignores a record that ${what}`, (t) => {
     const directory = stateDirectory(t);
     writeFileSync(join(directory, 'sysctls.json'), text);
-    assert.deepEqual(loadSysctlsBefore(directory), new Map());
+    assert.deepEqual(loadOriginalSysctls(directory), new Map());
   });
 }
 
@@ -51,10 +51,10 @@ test('save() logs a record that it cannot write, and the old one stays', (t) => 
   const directory = stateDirectory(t);
   const warnings: string[] = [];
   const logger: Logger = { ...SILENT_LOGGER, warn: (_fields, event) => void warnings.push(event) };
-  saveSysctlsBefore(directory, BEFORE, logger);
+  saveOriginalSysctls(directory, BEFORE, logger);
   mkdirSync(join(directory, 'sysctls.json.new'));
-  saveSysctlsBefore(directory, new Map(), logger);
+  saveOriginalSysctls(directory, new Map(), logger);
   assert.deepEqual(warnings, ['state.write-failed']);
-  assert.deepEqual(loadSysctlsBefore(directory), BEFORE);
+  assert.deepEqual(loadOriginalSysctls(directory), BEFORE);
   assert.ok(readdirSync(directory).includes('sysctls.json'));
 });

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { beforeEach, type TestContext, test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
 import {
-  KERNEL_FIRST,
+  AWAIT_KERNEL,
   ReconcileScheduler,
 } from '../../../../../src/daemon/controllers/reconcile/scheduler.ts';
 import { after, instant } from '../../../../../src/lib/time.ts';
@@ -122,16 +122,16 @@ test('single reconciliations cause no backoff, and a burst uses an eighth of the
   );
   for (let change = 0; change < 2; change++) {
     schedule.now();
-    assert.equal(schedule.pauseMs, 0);
+    assert.equal(schedule.backoffMs, 0);
   }
   let [plans, from] = [0, now];
   for (; now < after(from, 10_000); plans += 1) {
-    now = after(now, schedule.pauseMs);
+    now = after(now, schedule.backoffMs);
     schedule.now();
   }
   assert.ok(Math.abs(plans * 8 - 1_250) < 30, `${plans * 8} of 10,000 ms`);
   now = after(now, 90);
-  assert.equal(schedule.pauseMs, 0);
+  assert.equal(schedule.backoffMs, 0);
 });
 
 test('CPU time of other processes causes no backoff', () => {
@@ -142,7 +142,7 @@ test('CPU time of other processes causes no backoff', () => {
     () => 0,
   );
   schedule.now();
-  assert.equal(schedule.pauseMs, 0);
+  assert.equal(schedule.backoffMs, 0);
 });
 
 test('a reconciliation that sent API requests leaves its remaining stages to the one that the responses trigger', () => {
@@ -296,8 +296,8 @@ test('a long allocate stage spans several event loop turns, and the next reconci
     () => {
       done.push('plan');
       schedule.begin(decide(), (result) => {
-        const { isLate } = schedule;
-        done.push(`${result} ${isLate ? 'late' : 'at once'}`);
+        const { wasInterrupted } = schedule;
+        done.push(`${result} ${wasInterrupted ? 'late' : 'at once'}`);
         schedule.finish(
           steps(() => done.push('rest')),
           false,
@@ -344,7 +344,7 @@ test("the kernel's replies are handled before a reconciliation continues", async
   function* addresses() {
     done.push('addresses');
     kernel.postMessage('answer');
-    yield KERNEL_FIRST;
+    yield AWAIT_KERNEL;
     done.push('rest');
   }
   const schedule = new ReconcileScheduler(

@@ -9,7 +9,7 @@ import {
   lostAddresses,
 } from '../../../../../src/daemon/features/egress/egress-addresses.ts';
 import type { EgressService } from '../../../../../src/daemon/features/egress/egress-pods.ts';
-import type { PlannedAddress } from '../../../../../src/daemon/plan/vip-plan.ts';
+import type { PlannedVip } from '../../../../../src/daemon/plan/vip-plan.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { after, instant, NEVER } from '../../../../../src/lib/time.ts';
@@ -18,11 +18,11 @@ const START = instant(1_000);
 const KEPT_MS = 10_000;
 const [OWNER, NEW_OWNER] = ['h2' as MemberName, 'h3' as MemberName];
 
-function planned(ip: string, ...services: readonly string[]): PlannedAddress {
-  return { ip, kind: 'local', services } as unknown as PlannedAddress;
+function planned(ip: string, ...services: readonly string[]): PlannedVip {
+  return { ip, kind: 'local', services } as unknown as PlannedVip;
 }
 
-function asking(...addresses: readonly PlannedAddress[]): readonly EgressService[] {
+function asking(...addresses: readonly PlannedVip[]): readonly EgressService[] {
   if (addresses.length === 0) return [];
   return [{ key: 'a', addresses: new Map(addresses.map((address, index) => [index, address])) }] as never;
 }
@@ -78,13 +78,13 @@ test('after a restart, pods keep their egress IP for a while without a connectiv
 });
 
 function used(host: number, ...services: readonly string[]) {
-  return { ip: `10.0.0.${host}`, services } as unknown as PlannedAddress;
+  return { ip: `10.0.0.${host}`, services } as unknown as PlannedVip;
 }
 
 test('many conflicted VIPs in one namespace do not affect the pods of another', () => {
   const taken = [used(1, 'shop/a'), ...[10, 11, 12, 13, 14].map((host) => used(host, `tenant/s${host}`))];
   const texts = conflictTexts(taken);
-  const isTaken = (address: PlannedAddress) => hasReportedConflict(address, (text) => texts.includes(text));
+  const isTaken = (address: PlannedVip) => hasReportedConflict(address, (text) => texts.includes(text));
   assert.ok(taken.every(isTaken));
   assert.equal(isTaken(used(2, 'shop/b')), false);
   assert.ok(texts.includes('many taken'), 'for older hosts');

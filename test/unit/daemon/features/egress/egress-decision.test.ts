@@ -18,7 +18,7 @@ import {
 import type { EgressNeighbour, EgressPath } from '../../../../../src/daemon/features/egress/egress-plan.ts';
 import type { EgressPods } from '../../../../../src/daemon/features/egress/egress-pods.ts';
 import { portUseOf } from '../../../../../src/daemon/features/egress/io/leaving-connections.ts';
-import type { PlannedAddress } from '../../../../../src/daemon/plan/vip-plan.ts';
+import type { PlannedVip } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import type { HostView } from '../../../../../src/iface/host/nic-selection.ts';
@@ -53,7 +53,7 @@ const HOST = {
 } as unknown as HostView;
 
 function found(ip = ADDRESS, kind = 'local', pod = POD, service: string = WEB): EgressPods {
-  const address = { ip, kind, services: [service] } as unknown as PlannedAddress;
+  const address = { ip, kind, services: [service] } as unknown as PlannedVip;
   return { pods: new Map([[pod, { service: service as ServiceKey, address }]]), refused: new Map() };
 }
 

@@ -8,7 +8,7 @@ import {
   type PodProofs,
   podNetworkOf,
 } from '../../../../../src/daemon/features/egress/egress-pods.ts';
-import type { PlannedAddress } from '../../../../../src/daemon/plan/vip-plan.ts';
+import type { PlannedVip } from '../../../../../src/daemon/plan/vip-plan.ts';
 import type { IfIndex, KernelRoute, Link } from '../../../../../src/iface/types.ts';
 import { endpointSliceItem } from '../../../../../src/kube/objects.ts';
 import type { EndpointSlice, Service } from '../../../../../src/kube/types.ts';
@@ -34,11 +34,11 @@ function web(name: string, status: readonly Ip[], more: Partial<Service> = {}): 
   return { ...service(name, { status, annotations: ANNOTATIONS }), hasSelector: true, ...more };
 }
 
-function planned(services: readonly Service[]): readonly PlannedAddress[] {
+function planned(services: readonly Service[]): readonly PlannedVip[] {
   const ips = new Set(services.flatMap(({ ingress }) => ingress.map(({ ip }) => ip)));
   return [...ips].map((ip) => {
     const users = services.filter(({ ingress }) => ingress.some((each) => each.ip === ip));
-    return { ip, kind: 'local', services: users.map(({ key }) => key) } as unknown as PlannedAddress;
+    return { ip, kind: 'local', services: users.map(({ key }) => key) } as unknown as PlannedVip;
   });
 }
 

@@ -149,7 +149,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     now: bootTimeMs,
   } as unknown as EgressOptions);
   await egress.start();
-  egress.plan({ addresses, isComplete: true } as unknown as VipPlan);
+  egress.apply({ addresses, isComplete: true } as unknown as VipPlan);
   const { rules, pods } = await updated.promise;
   await setImmediate();
   const tag = egressTag({

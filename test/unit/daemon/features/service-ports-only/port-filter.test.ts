@@ -27,7 +27,7 @@ test('rules that the kernel rejects are reported, and retried without another pl
   });
   t.after(() => filter.close());
   filter.start();
-  filter.plan({ addresses: [] });
+  filter.apply({ addresses: [] });
   await waitFor(() => filter.codedProblems().length > 0, { describe: 'the problem' });
   assert.match(filter.codedProblems()[0]?.text ?? '', /^service_ports_only is not in effect: .*ENOENT/);
   refusal = undefined;

@@ -34,7 +34,7 @@ function start(t: TestContext, own: Partial<ClusterIdentity>) {
   const yields = (uid?: string) => {
     cluster = { ...facts, uid };
     const isYielding = watch.update(VIEW).has('n1');
-    watch.plan();
+    watch.apply();
     return isYielding;
   };
   return { yields, read: () => JSON.parse(readFileSync(file, 'utf8')), close: () => watch.close() };

@@ -38,7 +38,7 @@ function keptWith(options: Partial<ConnectionForwardingOptions>): ConnectionForw
     driver: DRIVER,
     countConnections: async () => ({ connections: 0, udpFlows: 0 }),
     tryForwarding: async () => 'passed',
-    ranBefore: () => false,
+    forwardedSinceBoot: () => false,
     proxy: () => undefined,
     servedVips: () => new Set(),
     onPathChange: () => {},
@@ -112,7 +112,11 @@ test('connections() counts those to a VIP that has just moved away, or did befor
   await kept.close();
   // After a stop, the next lbd has no rules that tell which addresses this host had. After a boot it had none.
   for (const ranBefore of [true, false]) {
-    const next = keptWith({ election: () => election, countConnections, ranBefore: () => ranBefore });
+    const next = keptWith({
+      election: () => election,
+      countConnections,
+      forwardedSinceBoot: () => ranBefore,
+    });
     await next.start();
     assert.equal((await next.connections())?.connections, ranBefore ? 150 : 0);
     await next.close();

@@ -100,7 +100,7 @@ function running(context: TestContext) {
   } as unknown as DeadNodesOptions);
   context.after(() => nodes.close());
   nodes.start();
-  nodes.plan({ addresses: [{ ip: VIP, services: [WEB.key] }] } as unknown as VipPlan);
+  nodes.apply({ addresses: [{ ip: VIP, services: [WEB.key] }] } as unknown as VipPlan);
   return { world, nodes, reason: () => nodes.explain(WEB).deadNodes?.reason ?? '' };
 }
 

@@ -186,7 +186,7 @@ class Host {
     }));
     this.#called = Promise.withResolvers();
     this.#looked = Promise.withResolvers();
-    this.egress.plan({ addresses, isComplete } as unknown as VipPlan);
+    this.egress.apply({ addresses, isComplete } as unknown as VipPlan);
   }
 
   #note(call: string): undefined {

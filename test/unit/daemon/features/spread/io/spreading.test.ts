@@ -52,7 +52,7 @@ test('a reason that prevents active-active is logged once, not for each plan', (
     logger: { ...SILENT_LOGGER, warn: (fields, event) => logged.push([event, fields['reason']]) },
   } as Partial<SpreadingOptions> as SpreadingOptions);
   const addresses = [{ ip: IP, kind: 'local', services: [KEY] }];
-  const plan = () => spreading.plan({ addresses } as unknown as VipPlan);
+  const plan = () => spreading.apply({ addresses } as unknown as VipPlan);
   plan();
   assert.deepEqual(logged, []);
   annotations = { 'lbd.io/spread': 'true' };
@@ -172,9 +172,9 @@ async function workOfStandby(
     endpoints: { lastKnown: undefined, update: () => {}, close: done },
     testRecord: tried(),
     proxy: () => undefined,
-    seed: () => 0,
-    announce: () => {},
-    states: () => new Map(),
+    clusterSeed: () => 0,
+    gossipMeta: () => {},
+    checkStates: () => new Map(),
     tryConnection: async () => undefined,
     peers: { watchHosts: () => {}, isReachable: () => false, mayForward: () => true },
     nodes: {
@@ -204,7 +204,7 @@ async function workOfStandby(
   const addresses = [IP, OTHER_IP].map((ip) => ({ ip, kind: 'local', services: [KEY] }));
   // As with a NIC that is down, the election has no place for the second address.
   const wanted = { addresses: new Map([IP, OTHER_IP].map((ip) => [ip, { ip, nodes: new Set(['n2']) }])) };
-  spreading.plan({
+  spreading.apply({
     addresses,
     wanted: { ...wanted, excludedNodes: new Set() },
     isComplete: true,
@@ -248,15 +248,15 @@ test('a host gossips that it is not a node before it knows its peers, and lacks 
     host: () => HOST,
     services: () => new Map([[KEY, service('web', { status: [IP] })]]),
     isNode: () => false,
-    states: () => new Map(),
-    announce: told.resolve,
+    checkStates: () => new Map(),
+    gossipMeta: told.resolve,
     endpoints: { lastKnown: undefined, update: () => {}, close: done },
     testRecord: tried(),
     nodes: { silent: [], close: () => {} } as unknown as SpreadingOptions['nodes'],
     driver: { ...driver(false), updateServers: done, close: done },
     now: () => instant(0),
   } as Partial<SpreadingOptions> as SpreadingOptions);
-  starting.plan({ addresses: [{ ip: IP, kind: 'local', services: [KEY] }] } as unknown as VipPlan);
+  starting.apply({ addresses: [{ ip: IP, kind: 'local', services: [KEY] }] } as unknown as VipPlan);
   starting.start();
   await told.promise;
   await starting.close();
