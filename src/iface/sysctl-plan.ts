@@ -78,9 +78,7 @@ export function sysctlName(sysctl: SysctlId): string {
   return `net.ipv4.conf.${sysctl.interface.replaceAll('.', '/')}.${sysctl.key}`;
 }
 
-/**
- * Compares the named NICs' ARP sysctls with the desired values. A NIC that cannot be read, because it was just removed, gets only an error.
- */
+/** Compares the named NICs' ARP sysctls with the desired values. An unreadable NIC, such as a removed one, gets an error and no write. */
 export function planSysctls(
   interfaces: readonly string[],
   read: (sysctl: SysctlId) => SysctlReading,

@@ -83,9 +83,7 @@ export type ObservedChanges = {
   readonly routesChanged: boolean;
   /** Set if another program deleted one of lbd's routes from the local table. */
   readonly hasLostLocalRoute?: true;
-  /**
-   * The netlink port of the other program behind each change to a link, an address, or routes on lbd's dummy link, if the kernel reports it.
-   */
+  /** The netlink port of the other program that changed each link, address, or route on lbd's dummy link, if the kernel reports it. */
   readonly changedBy?: ReadonlyMap<ChangeSubject, number>;
 };
 
@@ -304,9 +302,7 @@ export class ObservedState implements Observed {
     return differing;
   }
 
-  /**
-   * Returns a filter for the routes that `replaceRoutes()` needs. A router may have a million routes, nearly all via the same few gateways.
-   */
+  /** Returns a filter for the routes that `replaceRoutes()` needs. A router may have a million, nearly all via the same few gateways. */
   routeDumpFilter(): (route: KernelRoute) => boolean {
     const nextHops = new NextHops();
     return (route) => {

@@ -42,9 +42,7 @@ const MAX_FRAME_BYTES = 1518;
 /** During a broadcast storm, the kernel drops the frames that do not fit in this buffer. */
 const RECEIVE_BUFFER_BYTES = 512 * 1024;
 const REOPEN_INTERVAL_MS = 1_000;
-/**
- * If low-priority frames arrive closer together than this, lbd lets them queue for `READ_DELAY_MS`, because wake-ups cost more than frames.
- */
+/** Low-priority frames that arrive closer together than this queue for `READ_DELAY_MS`, because wake-ups cost more than frames. */
 const BURST_GAP_MS = 5;
 const READ_DELAY_MS = 20;
 /** The most frames that a socket delivers at once (native/receive.c). A full batch means that more are queued. */
@@ -69,9 +67,7 @@ export type FrameSocketsOptions<Message> = {
   readonly logger: Logger;
   /** At most one protocol per EtherType may send, and no frame may pass the filters of two protocols. */
   readonly protocols: readonly FrameProtocol<Message>[];
-  /**
-   * Called for every valid frame from a neighbour, with the time it was read. If `wasDelayed`, it may have arrived `READ_DELAY_MS` earlier.
-   */
+  /** Called for each valid frame from a neighbour, with the time it was read. If `wasDelayed`, it may be up to `READ_DELAY_MS` old. */
   readonly onFrame: (ifIndex: IfIndex, message: Message, at: Instant, wasDelayed: boolean) => void;
 };
 

@@ -186,9 +186,7 @@ export class Layer2Driver {
     return this.#gateways.byNic.get(ifIndex) ?? [];
   }
 
-  /**
-   * Sends an ordinary ARP request or neighbour solicitation for each address, and returns how many were sent. Replies arrive as `WireClaim`s.
-   */
+  /** Sends an ordinary ARP request or neighbour solicitation for each address. Returns the number sent. Replies arrive as `WireClaim`s. */
   sendRequests(ifIndex: IfIndex, ips: readonly Ip[]): number {
     const nic = this.#nics.find((candidate) => candidate.ifIndex === ifIndex);
     if (nic === undefined || this.#isClosed) return 0;

@@ -191,9 +191,7 @@ export class Layer2Vips {
     return this.#probes.probing.isPresumedFree(ip);
   }
 
-  /**
-   * Whether another machine uses a VIP that is being acquired or allocated. Members count only for new VIPs, and not with `ignoreMembers`.
-   */
+  /** Whether another machine uses a VIP being acquired or allocated. Members count only for new VIPs, and never with `ignoreMembers`. */
   isTakenByOther(ip: Ip, { ignoreMembers = false } = {}): boolean {
     const entry = this.#addressStates.get(ip);
     if (entry === undefined) return this.#probes.probing.isRefuted(ip);
@@ -560,9 +558,7 @@ export class Layer2Vips {
     this.#probe(ip, entry.target, 0, now);
   }
 
-  /**
-   * Removes the VIP and probes again, because another machine has a better right to it: it replied late to a probe, or has the DHCP lease.
-   */
+  /** Removes the VIP and probes again, because another machine has a right to it: it replied late to a probe, or has the DHCP lease. */
   #yieldVip(ip: Ip, { target }: Pick<HeldVip, 'target'>, now: Instant): void {
     this.#announcing.stop(ip);
     this.#kernel.remove(ip, target);

@@ -51,9 +51,7 @@ export function recordRepair(entry: HeldVip, now: Instant): void {
   entry.repairs += 1;
 }
 
-/**
- * Records that the kernel has confirmed a request. A repair's backoff starts now, which in a batch of thousands is long after the request.
- */
+/** Starts a repair's backoff when the kernel confirms it, which in a batch of thousands is long after the request was made. */
 export function recordKernelAck(entry: HeldVip, now: Instant): void {
   if (entry.isRepairing && entry.lastRepair !== undefined)
     entry.lastRepair = { ...entry.lastRepair, at: now };

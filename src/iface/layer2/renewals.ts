@@ -49,9 +49,7 @@ export class Renewals {
     this.#nextAt = earliest(this.#nextAt, nextAt);
   }
 
-  /**
-   * Schedules the next batch of renewals after one was sent. Small delays do not accumulate, because other hosts rely on the fixed schedule.
-   */
+  /** Schedules the next batch of renewals. Small delays do not accumulate, because other hosts rely on the fixed schedule. */
   onBatchSent(now: Instant, lifetimeMs: number, hasVips: boolean): void {
     const isOnTime = now >= this.#nextAt && now <= after(this.#nextAt, MAX_LATENESS_MS);
     this.#nextAt = hasVips ? nextRenewalAt(isOnTime ? this.#nextAt : now, lifetimeMs) : NEVER;

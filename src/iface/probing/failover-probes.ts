@@ -327,9 +327,7 @@ export class FailoverProbes {
     phase.nextAt = pollTimeoutAt(group, now);
   }
 
-  /**
-   * Picks the next VIP to poll, in rotation, because VIPs may expire at different times. A VIP that seemed to expire early is polled again.
-   */
+  /** Picks the next VIP to poll, in rotation, as VIPs may expire at different times. A VIP that seemed to expire early is polled again. */
   #pickPollTarget(group: Group, phase: PollingPhase, now: Instant, output: PendingOutput): void {
     const expiredVip = earlyExpiredVip(group, now);
     if (expiredVip !== undefined) {

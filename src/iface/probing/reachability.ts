@@ -171,9 +171,7 @@ export class Reachability {
     return due.flatMap((watched) => this.#probe(watched, now));
   }
 
-  /**
-   * Returns the probes for a target and, if needed, a witness. If the address has no NIC, nothing is sent and the probe counts as unanswered.
-   */
+  /** Returns the probes for a target and, if needed, a witness. Without a NIC, nothing is sent and the probe counts as unanswered. */
   #probe(watched: WatchedTarget, now: Instant): readonly Frame[] {
     const { target, check } = watched;
     const { ifIndex, subnet } = locate(target, this.#options.host());

@@ -31,9 +31,7 @@ const V6_UNSPECIFIED = '::' as Ip;
 const V6_ALL_NODES = 'ff02::1' as Ip;
 export const V6_ALL_ROUTERS = 'ff02::2' as Ip;
 
-/**
- * An experimental option (RFC 4727 5), which other receivers skip (RFC 4861 4.6). It keeps lbd hosts from mistaking each other for routers.
- */
+/** An experimental NDP option (RFC 4727 5) that others skip (RFC 4861 4.6). It keeps lbd hosts from mistaking each other for routers. */
 const OPTION_EXPERIMENT = 253;
 const LBD_MARK = new TextEncoder().encode('lbd\0\0\0');
 

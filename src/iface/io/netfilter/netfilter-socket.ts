@@ -64,9 +64,7 @@ export class NetfilterSocket {
     return new NetfilterSocket(socket.release());
   }
 
-  /**
-   * Sends a request and passes each response message to `onMessage`. Resolves with the first errno, if any. Rejects if a system call fails.
-   */
+  /** Sends a request and passes each response to `onMessage`. Resolves with the first errno, if any. Rejects if a system call fails. */
   query(
     request: NetfilterRequest,
     onMessage: (message: NetfilterMessage) => void,

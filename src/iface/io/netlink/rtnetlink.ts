@@ -51,9 +51,7 @@ const DUMP_ATTEMPTS = 5;
 const RESYNC_INTERVAL_MS = 200;
 /** The delay after a failed resynchronisation doubles each time, up to this. */
 const MAX_RESYNC_INTERVAL_MS = 5_000;
-/**
- * How often the cache is compared with a full dump. Rare, because only a bug causes a difference, and 20,000 addresses take 0.1 s to read.
- */
+/** How often the cache is compared with a full dump. Rare, as only a bug causes a difference, and 20,000 addresses take 0.1 s to read. */
 const COMPARE_INTERVAL_MS = 60_000;
 /** How long after a dump the notification for a change that it already contains can still arrive. */
 const LATE_NOTIFICATION_MS = 50;
@@ -193,9 +191,7 @@ export class Rtnetlink {
     });
   }
 
-  /**
-   * Sets the aggregates whose covering routes are cached. Resolves when those routes have been read; returns undefined if nothing changed.
-   */
+  /** Sets the aggregates whose covering routes are cached. Resolves once those routes are read; returns undefined if nothing changed. */
   trackAggregates(aggregates: Iterable<Prefix>): Promise<void> | undefined {
     if (!this.#state.trackAggregates(aggregates)) return undefined;
     return this.#serialised(() => this.#refreshRoutes());
