@@ -51,10 +51,8 @@ export class ConfigOrigin {
       ...warningsOf(info),
       ...waiting.map((table) => {
         const where = isFromConfigMap(table, info) ? 'in the ConfigMap' : 'on disk';
-        return problem(
-          'restart-needed',
-          `[${table}] changed ${where}: it takes effect when lbd is restarted`,
-        );
+        const text = `[${table}] changed ${where}: it takes effect when lbd is restarted`;
+        return problem('restart-needed', text);
       }),
     ];
   }

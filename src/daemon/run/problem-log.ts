@@ -61,12 +61,8 @@ export class ProblemLog {
       const previous = unchanged[index] ?? takeMatch(unmatched, key);
       if (previous === undefined) newSubjects.add(subjectOf(problem));
       const { since = now, isNotable = false } = previous ?? {};
-      return {
-        problem,
-        key,
-        since,
-        isNotable: isNotable || this.#isChecking || now - since >= MIN_CHECK_GAP_MS,
-      };
+      const hasPersisted = now - since >= MIN_CHECK_GAP_MS;
+      return { problem, key, since, isNotable: isNotable || this.#isChecking || hasPersisted };
     });
     this.#isChecking = false;
     if (newSubjects.size > 0) this.#unchangedChecks = 0;

@@ -26,12 +26,8 @@ const POSTROUTING = { number: 4, priority: 95, type: 'nat' } as const;
  * Builds the SNAT table for a test connection, such as `lbd-trial-61000`. Each port has its own table, because `spread` and `egress`
  * test concurrently and the kernel rejects changes to a table that another socket owns.
  */
-export function testSnatTable({
-  vip,
-  port,
-  target,
-  targetPort,
-}: TestConnection): readonly NetfilterRequest[] {
+export function testSnatTable(test: TestConnection): readonly NetfilterRequest[] {
+  const { vip, port, target, targetPort } = test;
   const family = familyOf(vip);
   const { family: nfFamily } = FAMILIES[family];
   const table = new NftTable(nfFamily, `lbd-trial-${port}`);

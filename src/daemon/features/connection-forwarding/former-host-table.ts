@@ -146,12 +146,9 @@ export function addElements(elements: readonly MapElement[]): Iterable<Netfilter
 
 /** The kernel rejects the whole batch if one of the elements does not exist. */
 export function deleteElements(elements: readonly MapElement[]): Iterable<NetfilterRequest> {
+  const toKey = (element: MapElement) => ({ key: addressOnNic(element) });
   return requestsPerMap(elements, (table, map, group) =>
-    table.add(
-      map,
-      Iterator.from(group).map((element) => ({ key: addressOnNic(element) })),
-      NFT_MSG_DELSETELEM,
-    ),
+    table.add(map, Iterator.from(group).map(toKey), NFT_MSG_DELSETELEM),
   );
 }
 

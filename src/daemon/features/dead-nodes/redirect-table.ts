@@ -101,11 +101,8 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
     masquerade(),
   ]);
 
-  const vips = new Set(redirects.map(({ vip }) => vip)).values();
-  yield* table.add(
-    'vips',
-    vips.map((vip) => ({ key: ipToBytes(vip) })),
-  );
+  const vips = new Set(redirects.map(({ vip }) => vip)).values().map((vip) => ({ key: ipToBytes(vip) }));
+  yield* table.add('vips', vips);
   const ownSources = new Set(redirects.flatMap(({ vip, allowsVip }) => (allowsVip ? [vip] : []))).values();
   yield* table.add(
     'own-source',

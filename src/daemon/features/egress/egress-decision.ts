@@ -57,10 +57,8 @@ export function blocksView(
   const namespaces = new Map(
     pods.values().map(({ address: { ip, services } }) => [ip, namespaceOf(services[0] ?? '')]),
   );
-  const byNamespace = Map.groupBy(
-    leftOut.filter(({ ip }) => namespaces.has(ip)),
-    ({ ip }) => namespaces.get(ip),
-  );
+  const local = leftOut.filter(({ ip }) => namespaces.has(ip));
+  const byNamespace = Map.groupBy(local, ({ ip }) => namespaces.get(ip));
   const avoided = byNamespace.values().map((own) => new Set(own.map(({ block }) => block)));
   return {
     hosts: new Map(
@@ -223,13 +221,8 @@ export function ownersToTest(
     const members = neighbours
       .filter((each) => each.isRunning && each.name !== name)
       .flatMap(({ nextHops, port }) => nextHops.map(({ ip }) => ({ ip, port })));
-    owners.set(key, {
-      name,
-      vip,
-      localIp,
-      ports,
-      targets: testTargetsIn(selection.subnet, members, host.gateways),
-    });
+    const targets = testTargetsIn(selection.subnet, members, host.gateways);
+    owners.set(key, { name, vip, localIp, ports, targets });
   }
   return owners;
 }

@@ -142,10 +142,8 @@ function defaultRoutes(family: Family, routes: readonly KernelRoute[]): readonly
 }
 
 function refusalIfDisabled(hosts: readonly EgressNeighbour[]): EgressRefusal | undefined {
-  return refusalBy(
-    'not-enabled',
-    hosts.filter(({ tag }) => tag === undefined),
-  );
+  const disabled = hosts.filter(({ tag }) => tag === undefined);
+  return refusalBy('not-enabled', disabled);
 }
 
 /** Returns undefined if `hosts` is empty. */

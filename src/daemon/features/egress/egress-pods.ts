@@ -93,19 +93,15 @@ export function podsOfKernel(
   return new Map(pods);
 }
 
+type EgressSettings = {
+  readonly egress?: Config['egress'] | undefined;
+  readonly gossip?: Config['gossip'] | undefined;
+  readonly kubernetes: { readonly compat?: Compat | undefined };
+};
+
 /** Whether the Service requests an egress IP and the configuration allows it. */
-export function isForEgress(
-  service: Service | undefined,
-  {
-    egress,
-    gossip,
-    kubernetes,
-  }: {
-    readonly egress?: Config['egress'] | undefined;
-    readonly gossip?: Config['gossip'] | undefined;
-    readonly kubernetes: { readonly compat?: Compat | undefined };
-  },
-): boolean {
+export function isForEgress(service: Service | undefined, config: EgressSettings): boolean {
+  const { egress, gossip, kubernetes } = config;
   const isEnabled = egress !== undefined && gossip !== undefined;
   if (!isEnabled || service === undefined || !requestedEgress(service, kubernetes.compat)) return false;
   return allowedNamespaces(egress)(service.namespace);

@@ -117,10 +117,8 @@ const ZERO_XOR = new Uint8Array(2);
 /** Each connection falls into one of this many slots, which are divided almost evenly among the blocks. A power of two. */
 const SLOTS = 32;
 
-const TABLES = {
-  v4: new NftTable(FAMILIES.v4.family, 'lbd-egress'),
-  v6: new NftTable(FAMILIES.v6.family, 'lbd-egress'),
-};
+const TABLE = 'lbd-egress';
+const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 /** NF_INET_POST_ROUTING, just before NF_IP_PRI_NAT_SRC. */
 const BEFORE_SNAT = { number: 4, priority: 95, type: 'nat' } as const;
 /** NF_INET_PRE_ROUTING and NF_IP_PRI_RAW. */
@@ -268,10 +266,8 @@ function* elementsOf(family: Family, rules: EgressRules): Iterable<NetfilterRequ
   const table = TABLES[family];
   const hasFamily = ({ ip }: { readonly ip: Ip }): boolean => familyOf(ip) === family;
   yield* table.add('inside', intervalsOf(inside.filter(({ network: ip }) => hasFamily({ ip }))));
-  yield* table.add(
-    'addresses',
-    addresses.filter(hasFamily).map((address) => ({ key: addressOnNic(address) })),
-  );
+  const vipKeys = addresses.filter(hasFamily).map((address) => ({ key: addressOnNic(address) }));
+  yield* table.add('addresses', vipKeys);
   yield* table.add(
     'hosts',
     hosts

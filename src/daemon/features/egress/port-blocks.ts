@@ -223,21 +223,16 @@ export class PortBlocks {
     const preferred = [...usable, ...blocks.filter((block) => excluded.has(block))];
     if (isFirst || (lacksUsable && usable.length > 0 && blocks.length > SPARE_BLOCKS / 2))
       return preferred.slice(0, 1);
-    const lacking = Math.min(
-      count,
-      shareOf(this.#participants.size) - this.#ownBlocks.size,
-      blocks.length - SPARE_BLOCKS,
-    );
+    const belowShare = shareOf(this.#participants.size) - this.#ownBlocks.size;
+    const lacking = Math.min(count, belowShare, blocks.length - SPARE_BLOCKS);
     return isStable ? preferred.slice(0, Math.max(0, lacking)) : [];
   }
 }
 
 /** The number of blocks per host when `hosts` hosts share them. */
 export function shareOf(hosts: number): number {
-  return Math.min(
-    MAX_OWN_BLOCKS,
-    Math.max(1, Math.floor((PORT_BLOCKS.length - SPARE_BLOCKS) / Math.max(1, hosts))),
-  );
+  const equalShare = Math.floor((PORT_BLOCKS.length - SPARE_BLOCKS) / Math.max(1, hosts));
+  return Math.min(MAX_OWN_BLOCKS, Math.max(1, equalShare));
 }
 
 function ordersTo(command: BlockOrder['command'], blocks: Iterable<number>): readonly BlockOrder[] {

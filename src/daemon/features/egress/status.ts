@@ -70,9 +70,7 @@ export function egressOf(inputs: EgressStatusInputs): (service: Service) => Serv
     if (!requestedEgress(service, compat) || hasHostAddress(service, inputs.ownAddresses)) return undefined;
     counts ??= podCounts(slices);
     const nodes = [...(counts.get(service.key) ?? [])].sort(([left], [right]) => (left < right ? -1 : 1));
-    return {
-      nodes: nodes.map(([node, pods]) => ({ node, pods, ...reasonOn(node, service) })),
-    };
+    return { nodes: nodes.map(([node, pods]) => ({ node, pods, ...reasonOn(node, service) })) };
   };
 }
 
@@ -102,11 +100,8 @@ export function egressCondition(service: Service, egress: ServiceEgress | undefi
   if (others.length === 0) {
     const ips = service.ingress.flatMap(({ ip }) => ip ?? []);
     const first = ips.filter((ip) => ip === ips.find((other) => other.includes(':') === ip.includes(':')));
-    return {
-      status: 'True',
-      reason: 'ServiceAddress',
-      message: `All pods use the egress IP ${first.join(', ')}`,
-    };
+    const message = `All pods use the egress IP ${first.join(', ')}`;
+    return { status: 'True', reason: 'ServiceAddress', message };
   }
   const certain = others.filter(({ isUnknown }) => isUnknown !== true);
   const formatNodes = (nodes: ServiceEgress['nodes']): string =>
@@ -125,15 +120,12 @@ export function egressCondition(service: Service, egress: ServiceEgress | undefi
 }
 
 /** This host's egress problems, for `lbctl status`. */
-export function egressProblems({
-  refused,
-  portShortages,
-  isUnverified,
-}: {
+export function egressProblems(egress: {
   readonly refused: ReadonlyMap<ServiceKey, EgressRefusal>;
   readonly portShortages: readonly PortShortage[];
   readonly isUnverified: boolean;
 }): readonly Problem[] {
+  const { refused, portShortages, isUnverified } = egress;
   const problems = problemList([...refused], ([service, refusal]) => {
     const text = `do not use the egress IP: ${egressReason(refusal)}`;
     return problem('egress', `pods of ${service} on this host ${text}`, { service });

@@ -43,10 +43,8 @@ import type { VipPorts } from './vip-ports.ts';
 
 export type FilterEntry = { readonly ip: Ip; readonly ports: VipPorts };
 
-const TABLES = {
-  v4: new NftTable(FAMILIES.v4.family, 'lbd-ports'),
-  v6: new NftTable(FAMILIES.v6.family, 'lbd-ports'),
-};
+const TABLE = 'lbd-ports';
+const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 const VIP_SET = 'vips';
 const MANY_PORTS_SET = 'many-ports';
 const PORT_SET = 'service-ports';

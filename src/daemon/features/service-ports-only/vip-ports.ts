@@ -28,11 +28,8 @@ export type FilterInput = {
   readonly previous: ReadonlyMap<Ip, FilteredVip>;
 };
 
-const PROTOCOLS: Readonly<Record<string, number>> = {
-  TCP: IPPROTO_TCP,
-  UDP: IPPROTO_UDP,
-  SCTP: IPPROTO_SCTP,
-};
+type NumberByName = Readonly<Record<string, number>>;
+const PROTOCOLS: NumberByName = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP, SCTP: IPPROTO_SCTP };
 
 /** Covers the VIPs of all Services, including those on other hosts, so that the filter is in place before a failover. */
 export function* filteredVips(input: FilterInput): Steps<ReadonlyMap<Ip, FilteredVip>> {

@@ -3,14 +3,10 @@ import type { Traffic } from './nft/passed-counters.ts';
 
 /** `byHost`: what this host, as the owner of VIPs, has forwarded to each host. */
 export function spreadMetrics(byHost: ReadonlyMap<string, Traffic>): readonly Metric[] {
-  const per = (name: string, help: string, value: (passed: Traffic) => number): Metric =>
-    labelledMetric(
-      'counter',
-      name,
-      help,
-      'to',
-      [...byHost].map(([host, passed]) => [host, value(passed)]),
-    );
+  const per = (name: string, help: string, value: (passed: Traffic) => number): Metric => {
+    const samples = [...byHost].map(([host, traffic]) => [host, value(traffic)] as const);
+    return labelledMetric('counter', name, help, 'to', samples);
+  };
   return [
     per(
       'lbd_spread_connections_total',

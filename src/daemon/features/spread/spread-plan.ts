@@ -118,11 +118,10 @@ export function hasOwnHosts({ nodes, choice }: SpreadAddress['placement']): bool
 }
 
 /** The hosts and nodes without lbd that get new connections. A host whose lbd has stopped may be in both lists, and counts once. */
-export function bucketHostsOf({
-  hosts,
-  nodes,
-  spreadHosts,
-}: Pick<SpreadAddress, 'hosts' | 'nodes' | 'spreadHosts'>): readonly BucketHost[] {
+export function bucketHostsOf(
+  vip: Pick<SpreadAddress, 'hosts' | 'nodes' | 'spreadHosts'>,
+): readonly BucketHost[] {
+  const { hosts, nodes, spreadHosts } = vip;
   const plain = new Set(nodes.map(({ name }) => name));
   return [...hosts.filter(({ name }) => !plain.has(name)), ...nodes].filter(({ name }) =>
     spreadHosts.has(name),
@@ -275,13 +274,8 @@ export class SpreadPlanner {
  * The hosts to which this host forwards new connections. If it is not a node, it needs some even while another owner serves the VIP
  * alone: it may take over before its next plan, and would refuse all connections.
  */
-function targetsOf({
-  spreadHosts,
-  eligible,
-  blockers,
-  hosts,
-  isLimited,
-}: SpreadAddress): ReadonlySet<MemberName> {
+function targetsOf(address: SpreadAddress): ReadonlySet<MemberName> {
+  const { spreadHosts, eligible, blockers, hosts, isLimited } = address;
   const self = hosts.find(({ ip }) => ip === undefined)?.name;
   if (spreadHosts.size > 0 || isLimited === true || self === undefined) return spreadHosts;
   return spreadHostsOf(eligible, blockers, self, false);

@@ -21,11 +21,8 @@ export type SpreadPort = {
   readonly nodePort?: number;
 };
 
-const PROTOCOLS: Readonly<Record<string, number>> = {
-  TCP: IPPROTO_TCP,
-  UDP: IPPROTO_UDP,
-  SCTP: IPPROTO_SCTP,
-};
+type NumberByName = Readonly<Record<string, number>>;
+const PROTOCOLS: NumberByName = { TCP: IPPROTO_TCP, UDP: IPPROTO_UDP, SCTP: IPPROTO_SCTP };
 
 /** Formats a port as in `TCP 443`. */
 export function portName({ protocol, port }: Pick<SpreadPort, 'protocol' | 'port'>): string {
@@ -34,12 +31,14 @@ export function portName({ protocol, port }: Pick<SpreadPort, 'protocol' | 'port
 }
 
 type Addresses = readonly Pick<PlannedVip, 'ip' | 'kind' | 'services'>[];
+type SpreadSettings = Pick<Config, 'local' | 'pools'>;
+type ServicesByKey = ReadonlyMap<ServiceKey, Service>;
 type SpreadConfig = Pick<Config, 'local' | 'pools' | 'addresses'>;
 
 /** The active-active VIPs, with their ports. */
 export function spreadPorts(
   addresses: Addresses,
-  services: ReadonlyMap<ServiceKey, Service>,
+  services: ServicesByKey,
   config: SpreadConfig,
 ): ReadonlyMap<Ip, readonly SpreadPort[]> {
   const result = new Map<Ip, readonly SpreadPort[]>();
@@ -53,7 +52,7 @@ export function spreadPorts(
 /** The VIPs that connectivity tests may use. Includes those over the port limits, which released versions do not know. */
 export function testVipsOf(
   addresses: Addresses,
-  services: ReadonlyMap<ServiceKey, Service>,
+  services: ServicesByKey,
   config: SpreadConfig,
 ): ReadonlyMap<Ip, TestVip> {
   const result = new Map<Ip, TestVip>();
@@ -90,7 +89,7 @@ function* staticPorts(addresses: Addresses, config: SpreadConfig): Iterable<read
 /** The layer 2 VIPs that request active-active and cannot have it, with the reason. */
 export function spreadRefusals(
   addresses: Addresses,
-  services: ReadonlyMap<ServiceKey, Service>,
+  services: ServicesByKey,
   config: SpreadConfig & Pick<Config, 'gossip'>,
 ): ReadonlyMap<Ip, SpreadRefusal> {
   const result = new Map<Ip, SpreadRefusal>();
@@ -101,15 +100,12 @@ export function spreadRefusals(
 }
 
 /** Whether the configuration enables active-active for Services. A Service's annotation can also enable it. */
-export function isSpreadConfigured({ local, pools }: Pick<Config, 'local' | 'pools'>): boolean {
+export function isSpreadConfigured({ local, pools }: SpreadSettings): boolean {
   return local.spread === true || pools.some(({ rules }) => rules?.spread === true);
 }
 
 /** The VIPs with `externalTrafficPolicy: Local`, which only hosts with an endpoint may serve. */
-export function addressesOfLocalPolicy(
-  addresses: Addresses,
-  services: ReadonlyMap<ServiceKey, Service>,
-): ReadonlySet<Ip> {
+export function addressesOfLocalPolicy(addresses: Addresses, services: ServicesByKey): ReadonlySet<Ip> {
   const isLocal = (key: string) => services.get(key as ServiceKey)?.externalTrafficPolicy === 'Local';
   return new Set(addresses.flatMap(({ ip, services: keys }) => (keys.some(isLocal) ? [ip] : [])));
 }
@@ -161,7 +157,7 @@ type SpreadRequest = {
 /** Lists the requests and applies `MAX_PORTS`. Within a namespace the lowest VIPs come first, so all hosts agree. */
 function limitedRequests(
   addresses: Addresses,
-  services: ReadonlyMap<ServiceKey, Service>,
+  services: ServicesByKey,
   config: SpreadConfig,
 ): readonly SpreadRequest[] {
   const all = [...spreadRequests(addresses, services, config)];
@@ -175,8 +171,8 @@ function limitedRequests(
 
 function* spreadRequests(
   addresses: Addresses,
-  services: ReadonlyMap<ServiceKey, Service>,
-  config: Pick<Config, 'local' | 'pools'>,
+  services: ServicesByKey,
+  config: SpreadSettings,
 ): Iterable<SpreadRequest> {
   for (const { ip, kind, services: keys } of addresses) {
     if (kind !== 'local') continue;
@@ -189,28 +185,16 @@ function* spreadRequests(
 }
 
 /** Whether the layer 2 VIP of these Services is active-active. */
-export function isSpreadAddress(
-  ip: Ip,
-  users: readonly Service[],
-  config: Pick<Config, 'local' | 'pools'>,
-): boolean {
+export function isSpreadAddress(ip: Ip, users: readonly Service[], config: SpreadSettings): boolean {
   return allRequestSpread(users, ip, config) && refusalOf(users, ip, config) === undefined;
 }
 
 /** Services that share a VIP must all request active-active, because its packets take one path. */
-function allRequestSpread(
-  users: readonly Service[],
-  ip: Ip,
-  config: Pick<Config, 'local' | 'pools'>,
-): boolean {
+function allRequestSpread(users: readonly Service[], ip: Ip, config: SpreadSettings): boolean {
   return users.length > 0 && users.every((user) => requestsSpread(user, ip, config));
 }
 
-function refusalOf(
-  users: readonly Service[],
-  ip: Ip,
-  config: Pick<Config, 'local' | 'pools'>,
-): SpreadRefusal | undefined {
+function refusalOf(users: readonly Service[], ip: Ip, config: SpreadSettings): SpreadRefusal | undefined {
   if (config.local.forbidsSpreadAnnotation && !isSpreadByDefault(ip, config)) return 'forbidden';
   if (hasProxyMode(users, ip)) return 'proxy-mode';
   return users.some(({ ports }) => ports.length > MAX_SERVICE_PORTS) ? 'too-many-ports' : undefined;
@@ -221,7 +205,7 @@ function hasProxyMode(users: readonly Service[], ip: Ip): boolean {
   return users.some(({ ingress }) => ingress.some((entry) => entry.ip === ip && entry.ipMode === 'Proxy'));
 }
 
-function requestsSpread(service: Service, ip: Ip, config: Pick<Config, 'local' | 'pools'>): boolean {
+function requestsSpread(service: Service, ip: Ip, config: SpreadSettings): boolean {
   return annotationValue(service, ANNOTATIONS.spread) ?? isSpreadByDefault(ip, config);
 }
 

@@ -145,14 +145,10 @@ export class ConfigMapController implements Controller {
     const { name, source } = this.#options;
     const [namespace = '', shortName = ''] = name.split('/');
     const { state, unconfirmedRisk } = this.#guard;
+    const subjects = { namespace, name: shortName };
     const retireHint = `To retire ${state.vip}, first point the kubeconfig of every host elsewhere`;
     if (state.skipped !== undefined)
-      return [
-        problem('config-map-rolled-back', `${this.#rollbackText}. ${retireHint}`, {
-          namespace,
-          name: shortName,
-        }),
-      ];
+      return [problem('config-map-rolled-back', `${this.#rollbackText}. ${retireHint}`, subjects)];
     if (unconfirmedRisk === undefined) return [];
     const subject = `revision ${source.revision} of the ConfigMap`;
     const vip = `${unconfirmedRisk.vip}, the VIP in this host's kubeconfig`;
@@ -161,7 +157,7 @@ export class ConfigMapController implements Controller {
       unconfirmedRisk.table === undefined
         ? `${subject} removes ${vip}: ${consequence}. ${retireHint}`
         : `${subject} changes ${vip}, and is not confirmed to work: ${consequence}`;
-    return [problem('config-map-unconfirmed', text, { namespace, name: shortName })];
+    return [problem('config-map-unconfirmed', text, subjects)];
   }
 
   get #rollbackText(): string {

@@ -49,11 +49,8 @@ type Sources = {
 export function buildControl(context: ControlContext, sources: Sources, parts: DocumentSources['parts']) {
   const { config, logger, changes } = context;
   const documents = buildDocuments(context, sources, parts);
-  const problemLog = new ProblemLog({
-    check: () => void runInSlices(status.now()),
-    logger,
-    now: context.now,
-  });
+  const check = (): void => void runInSlices(status.now());
+  const problemLog = new ProblemLog({ check, logger, now: context.now });
   const status: SharedStatus = new SharedStatus(function* () {
     const document = yield* documents.status();
     problemLog.observe(document.problems);

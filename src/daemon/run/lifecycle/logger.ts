@@ -81,12 +81,8 @@ export function createLogger(config: LogConfig, journalSocket?: string): DaemonL
       if (event === 'gossip.paused' && !('by' in fields)) pauses.add(Number(fields['forMs']), now);
       const definition: LogEvent | undefined = LOG_EVENTS[event];
       const pausedMs = level === 'warn' && definition?.mayFollowPause ? pauses.totalMs(now) : undefined;
-      const line = {
-        level,
-        event,
-        subjects,
-        fields: pausedMs === undefined ? fields : { ...fields, pausedMs },
-      };
+      const allFields = pausedMs === undefined ? fields : { ...fields, pausedMs };
+      const line = { level, event, subjects, fields: allFields };
       repeats.record(line, now).forEach(write);
       if (timer === undefined) summariseLater();
     };

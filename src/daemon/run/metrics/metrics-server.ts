@@ -25,11 +25,7 @@ export type MetricsLimits = {
   readonly idleTimeoutMs: number;
 };
 
-const LIMITS: MetricsLimits = {
-  connections: 16,
-  requestTimeoutMs: 5_000,
-  idleTimeoutMs: 30_000,
-};
+const LIMITS: MetricsLimits = { connections: 16, requestTimeoutMs: 5_000, idleTimeoutMs: 30_000 };
 
 const RETRY_MS = 5_000;
 export const PLAIN_TEXT = 'text/plain; charset=utf-8';

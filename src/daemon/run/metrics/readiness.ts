@@ -11,12 +11,7 @@ export type ReadinessSources = {
 };
 
 /** VIP states that do not make this host unready: it has the VIP, or is not expected to. */
-const READY_STATES: ReadonlySet<AddressStatus['state']> = new Set([
-  'held',
-  'elsewhere',
-  'unserved',
-  'removing',
-]);
+const READY_STATES = new Set<AddressStatus['state']>(['held', 'elsewhere', 'unserved', 'removing']);
 
 /**
  * Why this host is not ready, or an empty list. A drain is no reason, because other hosts take the VIPs. Nor is an unreachable API
@@ -24,10 +19,8 @@ const READY_STATES: ReadonlySet<AddressStatus['state']> = new Set([
  */
 export function unreadyReasons({ hasPlan, addresses, isolatedSubnets }: ReadinessSources): readonly string[] {
   if (!hasPlan) return ['lbd is waiting for the API server to list the Services and Nodes'];
-  const missing = Map.groupBy(
-    addresses.filter(({ state }) => !READY_STATES.has(state)),
-    ({ state }) => state,
-  );
+  const unready = addresses.filter(({ state }) => !READY_STATES.has(state));
+  const missing = Map.groupBy(unready, ({ state }) => state);
   return [
     ...isolatedSubnets.map((subnet) => `this host is isolated on ${subnet}`),
     ...missing.entries().map(([state, [first, ...rest]]) => `${first?.ip}: ${state}${andMore(rest.length)}`),

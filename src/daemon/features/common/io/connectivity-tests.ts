@@ -90,16 +90,9 @@ export class ConnectivityTests {
     const now = this.#options.now();
     if (this.#paths.size > MAX_PATHS)
       for (const key of this.#paths.keys()) if (!owners.has(key)) this.#paths.delete(key);
+    const initial = { state: 'untried', failures: 0, testCount: 0, nextAt: now, retryAt: now } as const;
     for (const [key, { name: owner }] of owners)
-      if (!this.#paths.has(key))
-        this.#paths.set(key, {
-          owner,
-          state: 'untried',
-          failures: 0,
-          testCount: 0,
-          nextAt: now,
-          retryAt: now,
-        });
+      if (!this.#paths.has(key)) this.#paths.set(key, { owner, ...initial });
     this.#armTimer();
   }
 
@@ -138,26 +131,18 @@ export class ConnectivityTests {
     }
   }
 
-  async #run(
-    key: string,
-    { vip, spareVip = vip, localIp, ports, targets }: TestedOwner,
-  ): Promise<TestResult> {
+  async #run(key: string, owner: TestedOwner): Promise<TestResult> {
+    const { localIp, ports, targets } = owner;
     const { testCount = 0, failures = 0 } = this.#paths.get(key) ?? {};
     const [port, target] = [ports[testCount % ports.length], targets[testCount % targets.length]];
     if (port === undefined) return { failure: 'there are too many hosts', isConclusive: true };
     if (target === undefined)
       return { failure: 'there is no third host to act as the client', isConclusive: false };
-    const test = {
-      vip: failures % 2 === 0 ? vip : spareVip,
-      port,
-      target: target.ip,
-      targetPort: target.port,
-    };
+    const vip = failures % 2 === 0 ? owner.vip : (owner.spareVip ?? owner.vip);
+    const test = { vip, port, target: target.ip, targetPort: target.port };
     const failure = await this.#options.run(test, localIp).catch((error: unknown) => errorText(error));
-    return {
-      failure: failure === 'ECONNREFUSED' && !target.isHost ? undefined : failure,
-      isConclusive: target.isHost,
-    };
+    const isGatewayReset = failure === 'ECONNREFUSED' && !target.isHost;
+    return { failure: isGatewayReset ? undefined : failure, isConclusive: target.isHost };
   }
 
   #recordResult(key: string, name: MemberName, { failure, isConclusive }: TestResult): void {

@@ -228,14 +228,11 @@ export class ConnectionForwarding implements Controller {
     const removed: MapElement[] = [];
     const added = new Map<string, MapElement>();
     const keyOf = ({ map, ip, ifIndex, host }: MapElement) => `${map} ${ip} ${ifIndex} ${host}`;
+    const isReachable = (ip: Ip) => this.#options.hosts.isReachable(ip);
     for (;;) {
       const changes = this.#formerHosts.takeChanges(this.#options.now());
       // A host that has just come into use may already be known to be unreachable.
-      if (
-        changes === undefined &&
-        !this.#formerHosts.applyProbes((ip) => this.#options.hosts.isReachable(ip))
-      )
-        break;
+      if (changes === undefined && !this.#formerHosts.applyProbes(isReachable)) break;
       if (changes === undefined) continue;
       // A VIP may change again between batches. The kernel rejects the removal of an element that was never added.
       for (const element of changes.removed) if (!added.delete(keyOf(element))) removed.push(element);
@@ -257,10 +254,8 @@ export class ConnectionForwarding implements Controller {
   async #readCounters(): Promise<void> {
     if (this.#problem !== undefined) return this.#sync();
     if (!this.#isEnabled || !this.#formerHosts.isInUse) return;
-    this.#forwardedPackets += this.#formerHosts.recordCounters(
-      await this.#driver.elements(),
-      this.#options.now(),
-    );
+    const elements = await this.#driver.elements();
+    this.#forwardedPackets += this.#formerHosts.recordCounters(elements, this.#options.now());
     this.#formerHosts.invalidateAll();
     await this.#sync();
   }

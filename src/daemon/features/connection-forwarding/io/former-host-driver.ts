@@ -1,5 +1,5 @@
 import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
-import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+import { concatRequests } from '../../../../iface/netfilter/netfilter-message.ts';
 import { type Family, familyOf } from '../../../../lib/ip.ts';
 import {
   addElements,
@@ -46,13 +46,9 @@ export class FormerHostDriver {
    * has only `added`. Resolves with the reason if the kernel rejects a change. Calls must not overlap.
    */
   async change(removed: readonly MapElement[], added: readonly MapElement[]): Promise<string | undefined> {
-    const hasFamily = (family: Family) => (element: MapElement) => familyOf(element.ip) === family;
     for (const family of FAMILIES) {
-      const failure = await this.#changeFamily(
-        family,
-        removed.filter(hasFamily(family)),
-        added.filter(hasFamily(family)),
-      );
+      const hasFamily = ({ ip }: MapElement) => familyOf(ip) === family;
+      const failure = await this.#changeFamily(family, removed.filter(hasFamily), added.filter(hasFamily));
       if (failure !== undefined) return this.#markStale(failure);
     }
     return undefined;
@@ -82,7 +78,10 @@ export class FormerHostDriver {
     const isCreated = this.#createdFamilies.has(family);
     if (added.length === 0 && !this.#staleFamilies.has(family) && !(isCreated && removed.length > 0))
       return undefined;
-    const changes = requestsFor(isCreated ? deleteElements(removed) : replaceTable(family), added);
+    const changes = concatRequests(
+      isCreated ? deleteElements(removed) : replaceTable(family),
+      addElements(added),
+    );
     const failure = await this.#socket.change(changes);
     if (failure !== undefined) return failure;
     this.#createdFamilies.add(family);
@@ -95,12 +94,4 @@ export class FormerHostDriver {
     this.#createdFamilies.clear();
     return failure;
   }
-}
-
-function* requestsFor(
-  first: Iterable<NetfilterRequest>,
-  added: readonly MapElement[],
-): Iterable<NetfilterRequest> {
-  yield* first;
-  yield* addElements(added);
 }

@@ -223,10 +223,8 @@ export class DeadNodes implements Controller {
   #updateAvoided(deadNodes: ReadonlySet<NodeName>): void {
     const { logger } = this.#options;
     const outcomes = this.#plan.outcomes.values().filter(({ blocker }) => blocker === undefined);
-    const byNode = Map.groupBy(
-      outcomes.flatMap(({ nodes }) => nodes),
-      (node) => node,
-    );
+    const avoided = outcomes.flatMap(({ nodes }) => nodes);
+    const byNode = Map.groupBy(avoided, (node) => node);
     for (const node of this.#avoidedNodes.keys()) {
       if (byNode.has(node)) continue;
       this.#avoidedNodes.delete(node);

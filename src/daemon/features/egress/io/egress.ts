@@ -248,16 +248,12 @@ export class Egress implements Controller {
   explain(): ReturnType<typeof egressOf> {
     const { egress, host, kubernetes } = this.#config;
     const election = this.#options.election();
+    const isEnabled = egress !== undefined;
     return egressOf({
       compat: kubernetes.compat,
       slices: this.#options.endpointSlices().values(),
       members: election === undefined ? [] : liveMembers(election),
-      here: {
-        node: host.node,
-        isEnabled: egress !== undefined,
-        refused: this.#refused,
-        known: this.#ackTexts,
-      },
+      here: { node: host.node, isEnabled, refused: this.#refused, known: this.#ackTexts },
       ownAddresses: this.#options.host().ownAddresses,
       isAllowed: allowedNamespaces(egress),
       ...this.#egressIps,
@@ -406,13 +402,8 @@ export class Egress implements Controller {
       const owner = claims.get(ip)?.owner;
       return owner === this.#self ? undefined : owner;
     };
-    const toTest = ownersToTest(
-      candidates,
-      { paths, blocks: this.#blocks, leftOut: excluded },
-      ownerOf,
-      neighbours,
-      host(),
-    );
+    const testInputs = { paths, blocks: this.#blocks, leftOut: excluded };
+    const toTest = ownersToTest(candidates, testInputs, ownerOf, neighbours, host());
     this.#tests.update(toTest);
     const { ownClaims } = election.ownership.inspect();
     const ownVips = addresses.filter((ip) => claims.get(ip)?.owner === this.#self);
@@ -431,12 +422,8 @@ export class Egress implements Controller {
         if (conflicted.has(address.ip) || ownerReportsConflict(address)) return { why: 'taken' };
         if (isUnowned(address, election)) return this.#addresses.unownedRefusal(address.ip, now());
         const owner = ownerOf(address.ip);
-        return this.#addresses.pathRefusal(
-          address,
-          owner,
-          this.#pathState(address, owner, [...toTest.keys()]),
-          now(),
-        );
+        const pathState = this.#pathState(address, owner, [...toTest.keys()]);
+        return this.#addresses.pathRefusal(address, owner, pathState, now());
       },
     });
     const { pods, activeBlocks, refused } = decision;
@@ -518,10 +505,8 @@ export class Egress implements Controller {
     if (!plan.isComplete || !endpointsSynced())
       return { pods: podsOfKernel(this.#podVips, plan.addresses), refused: new Map() };
     const inputs = podNetworkOf(observed(), host(), neighbours, networks, proxy());
-    return egressPods(requesting, endpointSlices().values(), inputs, {
-      pods: this.#nodePods,
-      podVips: this.#podVips,
-    });
+    const proofs = { pods: this.#nodePods, podVips: this.#podVips };
+    return egressPods(requesting, endpointSlices().values(), inputs, proofs);
   }
 
   #clusterNetworks(plan: VipPlan, neighbours: readonly EgressNeighbour[]): readonly Prefix[] {

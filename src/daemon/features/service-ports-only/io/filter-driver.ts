@@ -1,5 +1,5 @@
 import { type SocketStore, TableSocket } from '../../../../iface/io/netfilter/table-socket.ts';
-import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
+import { concatRequests } from '../../../../iface/netfilter/netfilter-message.ts';
 import { type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
 import {
   changeFilter,
@@ -74,8 +74,8 @@ export class FilterDriver {
       return programmed?.size === 0 ? undefined : this.#socket.change(removeFilterTable(family));
     let setup =
       programmed === undefined || programmed.size === 0 ? replaceFilterTable(family, this.#hasKubeProxy) : [];
-    for (const batch of batchesOf(programmed ?? new Map(), wanted)) {
-      const failure = await this.#socket.change(requestsOf(family, setup, batch));
+    for (const { removed, added } of batchesOf(programmed ?? new Map(), wanted)) {
+      const failure = await this.#socket.change(concatRequests(setup, changeFilter(family, removed, added)));
       if (failure !== undefined) return failure;
       setup = [];
     }
@@ -99,13 +99,4 @@ function* batchesOf(programmed: Filters, wanted: Filters): Iterable<Batch> {
     elements = 0;
   }
   if (elements > 0) yield batch;
-}
-
-function* requestsOf(
-  family: Family,
-  setup: readonly NetfilterRequest[],
-  { removed, added }: Batch,
-): Iterable<NetfilterRequest> {
-  yield* setup;
-  yield* changeFilter(family, removed, added);
 }

@@ -38,7 +38,7 @@ export class TrafficByHost {
     // Fall back to the chain name, because gossip forgets a host that has been down for a long time.
     const nameOf = (chain: string): string => names.get(chain) ?? chain;
     this.recent.add(
-      byVip.map((readCounters) => ({ ...readCounters, host: nameOf(readCounters.host) })),
+      byVip.map((count) => ({ ...count, host: nameOf(count.host) })),
       COUNT_EVERY_S * 1_000,
     );
     for (const [chain, { connections, bytes }] of byHost) {

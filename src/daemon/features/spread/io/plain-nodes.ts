@@ -91,16 +91,8 @@ export class PlainNodes {
       const mac = ip && this.#states.macOf(ip);
       if (ip === undefined) return [];
       const isUp = isSilent === undefined ? this.#states.isUp(ip) : !isSilent(ip);
-      return [
-        {
-          name: node.name as MemberName,
-          weight: DEFAULT_WEIGHT,
-          ip,
-          mac,
-          isUp,
-          isLastResort: node.isLastResort,
-        },
-      ];
+      const name = node.name as MemberName;
+      return [{ name, weight: DEFAULT_WEIGHT, ip, mac, isUp, isLastResort: node.isLastResort }];
     });
   }
 

@@ -382,10 +382,8 @@ export class Spreading implements Controller {
       (endpointsSynced ? undefined : endpoints.lastKnown?.yielding) ?? new Map<string, string>();
     const planned: SpreadAddress[] = [];
     for (const [index, [ip, recent]] of [...this.#recentVips].entries()) {
-      const address = this.#planVip(ip, recent, election, near, {
-        isUnlisted: unlisted.has(ip),
-        unhealthyNodes,
-      });
+      const isUnlisted = unlisted.has(ip);
+      const address = this.#planVip(ip, recent, election, near, { isUnlisted, unhealthyNodes });
       if (address !== undefined) planned.push(address);
       if (index % VIPS_PER_BATCH === 0) await nextTurn();
     }
@@ -454,12 +452,9 @@ export class Spreading implements Controller {
 
   /** Remembers VIPs after they stop being active-active, because other hosts still have connections to them. */
   #updateRecentVips(vips: ReadonlyMap<Ip, TestVip>, now: Instant): void {
+    const expiresAt = after(now, OWNER_EXPIRY_MS);
     for (const [ip, ports] of this.#ports)
-      this.#recentVips.set(ip, {
-        ports,
-        tenant: vips.get(ip)?.tenant ?? '',
-        until: after(now, OWNER_EXPIRY_MS),
-      });
+      this.#recentVips.set(ip, { ports, tenant: vips.get(ip)?.tenant ?? '', until: expiresAt });
     for (const [ip, recent] of this.#recentVips) {
       const { ports, until } = recent;
       // The search only needs to know whether any port is hashed per connection, so keep at most one.
@@ -573,11 +568,8 @@ export class Spreading implements Controller {
       placement.rule === undefined
         ? hosts.flatMap(({ name, restartsUntil }) => (restartsUntil === undefined ? [] : name))
         : [];
-    const healthy = eligibility.spreadHosts(
-      placement,
-      (host) => serves(host) && !isUnhealthy(host),
-      restarting,
-    );
+    const isFit = (host: MemberName) => serves(host) && !isUnhealthy(host);
+    const healthy = eligibility.spreadHosts(placement, isFit, restarting);
     const eligible = healthy.size > 0 ? healthy : eligibility.spreadHosts(placement, serves, restarting);
     const labelsOf = (host: MemberName) =>
       eligibility.rules.labels?.get(members.get(host)?.meta.node ?? host);

@@ -34,10 +34,8 @@ export type NodePort = {
   readonly nodePort: number;
 };
 
-const TABLES = {
-  v4: new NftTable(FAMILIES.v4.family, 'lbd-node-ports'),
-  v6: new NftTable(FAMILIES.v6.family, 'lbd-node-ports'),
-};
+const TABLE = 'lbd-node-ports';
+const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 const NODE_PORTS = 'node-ports';
 const OWN_ADDRESS = 'own-address';
 

@@ -64,10 +64,8 @@ export type SearchRules = {
   readonly addresses: readonly SearchedAddress[];
 };
 
-const TABLES = {
-  v4: new NftTable(FAMILIES.v4.family, 'lbd-spread'),
-  v6: new NftTable(FAMILIES.v6.family, 'lbd-spread'),
-};
+const TABLE = 'lbd-spread';
+const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 /** The TTL of a packet sent to the VIP's lone host. The receiver starts the ordered search, whichever host it considers lone. */
 const LONE_TTL = MAX_FORWARDED_TTL + 1;
 const HOOK_CHAIN = 'prerouting';
@@ -127,10 +125,8 @@ function* replaceTable(family: Family, { orders, addresses }: SearchRules): Iter
       key: addressOnNic(address),
       value: chainBy(address.by, where, address.order),
     });
-  yield* table.add(
-    'addresses',
-    Iterator.from(addresses).map((address) => ({ key: addressOnNic(address) })),
-  );
+  const keys = Iterator.from(addresses).map((address) => ({ key: addressOnNic(address) }));
+  yield* table.add('addresses', keys);
   yield* table.add('connections', Iterator.from(addresses).map(toElement('header')));
   yield* table.add('errors', Iterator.from(addresses).map(toElement('quoted')));
   yield* table.add(

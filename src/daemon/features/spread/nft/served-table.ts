@@ -10,10 +10,8 @@ import { addressAndPort, type SpreadPortEntry } from './spread-table.ts';
 
 /** The `lbd-served` tables count the connections that a VIP's owner serves itself. `netdev lbd` would miss those that bypass it. */
 
-const TABLES = {
-  v4: new NftTable(FAMILIES.v4.family, 'lbd-served'),
-  v6: new NftTable(FAMILIES.v6.family, 'lbd-served'),
-};
+const TABLE = 'lbd-served';
+const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 /** NF_INET_PRE_ROUTING with NF_IP_PRI_RAW, before any DNAT. */
 const BEFORE_DNAT = { number: 0, priority: -300 };
 const COUNTS_SET = 'connections';
@@ -34,10 +32,8 @@ export function* replaceServedTables(ports: readonly SpreadPortEntry[]): Iterabl
     const tcpPorts = Iterator.from(ports).filter(
       ({ ip, protocol }) => protocol === IPPROTO_TCP && familyOf(ip) === family,
     );
-    yield* table.add(
-      'ports',
-      tcpPorts.map((port) => ({ key: addressAndPort(port) })),
-    );
+    const keys = tcpPorts.map((port) => ({ key: addressAndPort(port) }));
+    yield* table.add('ports', keys);
     yield table.chain('prerouting', BEFORE_DNAT);
     yield table.rule('prerouting', undefined, [
       ...matchSyn(),

@@ -59,10 +59,8 @@ export type ServedAddress = {
   readonly server: Ip;
 };
 
-const TABLES = {
-  v4: new NftTable(FAMILIES.v4.family, 'lbd-servers'),
-  v6: new NftTable(FAMILIES.v6.family, 'lbd-servers'),
-};
+const TABLE = 'lbd-servers';
+const TABLES = { v4: new NftTable(FAMILIES.v4.family, TABLE), v6: new NftTable(FAMILIES.v6.family, TABLE) };
 /** NF_INET_PRE_ROUTING and NF_INET_LOCAL_OUT, with NF_IP_PRI_NAT_DST. */
 const PREROUTING_NAT = { number: 0, priority: -100, type: 'nat' } as const;
 export const OUTPUT_NAT = { number: 3, priority: -100, type: 'nat' } as const;
@@ -168,14 +166,10 @@ function* addServers(family: Family, served: readonly ServedAddress[]): Iterable
     served.map((entry) => ({ key: addressAndPort(entry), value: ipToBytes(entry[value]) }));
   yield* table.add('servers', elements('server'));
   yield* table.add('own-address', elements('localIp'));
-  yield* table.add(
-    'ports',
-    served.map((entry) => ({ key: addressAndPort(entry) })),
-  );
-  yield* table.add(
-    'addresses',
-    served.map(({ ip }) => ({ key: ipToBytes(ip) })),
-  );
+  const ports = served.map((entry) => ({ key: addressAndPort(entry) }));
+  yield* table.add('ports', ports);
+  const vips = served.map(({ ip }) => ({ key: ipToBytes(ip) }));
+  yield* table.add('addresses', vips);
 }
 
 /** Loads the destination IP and port from before DNAT into NFT_REG_1 and the following registers. */

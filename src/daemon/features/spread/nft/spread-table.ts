@@ -158,10 +158,8 @@ export function* replaceSpreadTable(
   yield* TABLE.replace();
   let id = 1;
   yield TABLE.set('hosts', { id: id++, key: [TYPE.mac], keyBytes: MAC_BYTES });
-  yield* TABLE.add(
-    'hosts',
-    macs.map((mac) => ({ key: macToBytes(mac) })),
-  );
+  const macKeys = macs.map((mac) => ({ key: macToBytes(mac) }));
+  yield* TABLE.add('hosts', macKeys);
   for (const family of BOTH_FAMILIES) {
     const { type, bytes } = FAMILIES[family];
     const verdicts = { value: 'verdict' } as const;
@@ -200,10 +198,8 @@ export function* replaceSpreadTable(
     }
     const map = `hosts-${index}`;
     yield TABLE.set(map, { id: id++, key: [TYPE.mark], keyBytes: 4, value: 'verdict' });
-    yield* TABLE.add(
-      map,
-      buckets.map((host, bucket) => ({ key: u32Host(bucket), value: chainTo(host) })),
-    );
+    const elements = buckets.map((host, bucket) => ({ key: u32Host(bucket), value: chainTo(host) }));
+    yield* TABLE.add(map, elements);
     for (const { chain, bucket } of bucketChains(family, index, seed)) {
       yield TABLE.chain(chain);
       yield TABLE.rule(chain, undefined, [...isFamily(family), ...bucket, jumpByMap(map, NFT_REG_1)]);
@@ -370,11 +366,8 @@ function bucketOf(
   const client = isQuoted
     ? { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: ICMP_BYTES + destinationAt, length }
     : { header: NFT_PAYLOAD_NETWORK_HEADER, offset: sourceAt, length };
-  const port = {
-    header: NFT_PAYLOAD_TRANSPORT_HEADER,
-    offset: isQuoted ? ICMP_BYTES + headerBytes + 2 : 0,
-    length: 2,
-  };
+  const portOffset = isQuoted ? ICMP_BYTES + headerBytes + 2 : 0;
+  const port = { header: NFT_PAYLOAD_TRANSPORT_HEADER, offset: portOffset, length: 2 };
   const toBucket = (bytes: number) => [
     hash(NFT_REG_2, bytes, NFT_REG_1, BUCKETS, seed),
     ...asMark(NFT_REG_1),
@@ -447,10 +440,8 @@ function toProtocolElements(
   for (const port of ports) {
     const id = `${port.ip} ${port.protocol}`;
     if (elements.has(id)) continue;
-    elements.set(id, {
-      key: Uint8Array.of(...ipToBytes(port.ip), port.protocol, 0, 0, 0),
-      value: chainOf(port),
-    });
+    const key = Uint8Array.of(...ipToBytes(port.ip), port.protocol, 0, 0, 0);
+    elements.set(id, { key, value: chainOf(port) });
   }
   return [...elements.values()];
 }
