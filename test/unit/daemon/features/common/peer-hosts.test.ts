@@ -12,7 +12,7 @@ const HEARD = { state: 'alive', meta: { segments: SEGMENTS } };
 
 function peerHosts(members: readonly object[], state: PathState = UNKNOWN) {
   const watched: Target[] = [];
-  const swim = { members: () => members, silence: () => undefined };
+  const swim = { members: () => members, failure: () => undefined };
   const hosts = new PeerHosts({
     election: () => ({ swim }) as unknown as Election,
     reachability: { watch: (_user, targets) => watched.push(...targets), of: () => state },

@@ -28,7 +28,7 @@ function probed(hosts: readonly Host[], wasDead = false): readonly string[] {
     meta: { node: 'n', isBooting, segments: stations(ips), others: stations(others) },
   }));
   const { internalIps = [], isDeleted = false } = hosts[0] ?? {};
-  const swim = { members: () => members, silence: () => undefined };
+  const swim = { members: () => members, failure: () => undefined };
   const nodes = new Map(isDeleted ? [] : [['n', { internalIps }]]);
   const args = [swim, HOST, nodes, new Set(wasDead ? ['n'] : [])];
   const [node] = findSuspectNodes(...(args as unknown as Parameters<typeof findSuspectNodes>)).values();

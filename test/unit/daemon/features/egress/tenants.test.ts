@@ -106,7 +106,11 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
       { ip, owner: 'h1' as MemberName, epoch: 1 },
     ]),
   );
-  const state = { settling: { isSettled: true }, items: new Map(), holdings: { local: () => 'held' } };
+  const state = {
+    holdDown: { isStartupOver: true },
+    vipStates: new Map(),
+    ownClaims: { local: () => 'held' },
+  };
   const ownership = {
     inspect: () => state,
     claims: () => ({ get: (ip: Ip) => claims.get(ip), since: bootTimeMs }),
@@ -136,11 +140,11 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     pods: () => (mayListPods ? owners : 'forbidden'),
     nodes: () => new Map(),
     proxy: () => undefined,
-    kept: { useAlso() {}, answers: () => true },
+    peers: { watchHosts() {}, isReachable: () => true },
     order: (order: BlockOrder) => orders.push(order),
     announce() {},
     driver: {
-      earlier: async () => ({ pods: [], inside: [], hosts: [] }),
+      readInherited: async () => ({ pods: [], inside: [], hosts: [] }),
       update: async (rules: EgressRules, pods: readonly SnatPod[]) => updated.resolve({ rules, pods }),
       close: async () => {},
     },

@@ -34,7 +34,7 @@ function obstacles(
     return [name, { name, meta, state, incarnation: 1, since: instant(0) }];
   });
   const election = {
-    swim: { members: () => new Map(members), silence: () => undefined },
+    swim: { members: () => new Map(members), failure: () => undefined },
   } as unknown as Election;
   return Object.fromEntries(
     new SubnetHosts(election, STANDBY, () => false, instant(0)).blockers(SUBNET, STANDBY, TERMS),

@@ -233,7 +233,7 @@ test('spreadProblems() names each host that prevents active-active or gets no sh
     problems({ isLimited: true }).join(),
     /^only one host serves 192\.0\.2\.10: .* too many different sets/,
   );
-  const untried = { obstacles: new Map([['h2', 'untried']]) };
+  const untried = { blockers: new Map([['h2', 'untried']]) };
   assert.deepEqual(problems(untried), [], 'trials take some seconds');
   assert.match(
     problems(untried, new Set(['h2' as MemberName])).join(),

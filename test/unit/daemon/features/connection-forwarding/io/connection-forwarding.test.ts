@@ -18,7 +18,7 @@ import { waitFor } from '../../../../../support/wait.ts';
 
 const CONFIG = { host: { name: 'h1' }, local: { keepConnections: true }, gossip: {} } as unknown as Config;
 const ELECTION = {
-  swim: { members: () => new Map(), silence: () => undefined },
+  swim: { members: () => new Map(), failure: () => undefined },
   ownership: { claims: () => ({ list: () => [] }) },
 } as unknown as Election;
 const DRIVER: ConnectionForwardingOptions['driver'] = {
@@ -97,7 +97,7 @@ test('connections() counts those to a VIP that has just moved away, or did befor
   const members = new Map([['h2', { name: 'h2', state: 'alive', meta: { segments } }]]);
   let claims = [{ ip, owner: 'h1', epoch: 1 }];
   const election = {
-    swim: { members: () => members, silence: () => undefined },
+    swim: { members: () => members, failure: () => undefined },
     ownership: { claims: () => ({ list: () => claims }) },
   } as unknown as Election;
   const countConnections = async (addresses: ReadonlySet<Ip>) => ({
@@ -140,7 +140,7 @@ function besideOwner(
   const members = new Map([memberAt('h2', '10.0.0.2'), memberAt('h3', '10.0.0.3')]);
   const claims = [{ ip: IP, owner: 'h2', epoch: 1 }];
   const election = {
-    swim: { members: () => members, silence: () => silence },
+    swim: { members: () => members, failure: () => silence },
     ownership: { claims: () => ({ list: () => claims, size: 1 }) },
   } as unknown as Election;
   const nic = { ifIndex: 2, name: 'eth0', up: true, subnets: [subnet] };
@@ -188,7 +188,7 @@ test('with Cilium or Calico instead of kube-proxy, the count is unknown, and a m
   let proxy: EbpfProxy | undefined;
   let members = new Map([['h1', {}]]);
   const election = {
-    swim: { members: () => members, silence: () => undefined },
+    swim: { members: () => members, failure: () => undefined },
     ownership: { claims: () => ({ list: () => [], size: 1 }) },
   } as unknown as Election;
   const kept = keptWith({

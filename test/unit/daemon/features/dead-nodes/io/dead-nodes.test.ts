@@ -59,7 +59,7 @@ function running(context: TestContext) {
     segments: [{ ip: '10.0.0.2', mac: '02:00:00:00:00:02', subnet: NIC.subnets[0] }],
   };
   const members = new Map([['dead', { name: 'dead', state: 'dead', meta }]]);
-  const swim = { members: () => members, silence: () => undefined };
+  const swim = { members: () => members, failure: () => undefined };
   const nodes = new DeadNodes({
     currentConfig: () => ({ host: { node: 'alive' } }),
     election: () => ({ swim }),
@@ -77,7 +77,7 @@ function running(context: TestContext) {
     logger: SILENT_LOGGER,
     now: bootTimeMs,
     reachability: { watch: () => {}, of: () => world.path },
-    askProxy: async () => {
+    readProxyChangeTime: async () => {
       world.proxyQuestions += 1;
       return world.proxyChangedAtMs;
     },

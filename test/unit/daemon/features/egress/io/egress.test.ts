@@ -110,14 +110,14 @@ class Host {
       },
       nodes: () => this.nodes,
       proxy: () => undefined,
-      kept: { useAlso: () => {}, answers: () => this.isAnswered },
+      peers: { watchHosts: () => {}, isReachable: () => this.isAnswered },
       order: ({ command, block }: BlockOrder) =>
         command === 'claim' ? this.claim(block) : this.#note(`${command} ${block}`),
       announce: () => {},
-      tryConnection: async ({ as }: { readonly as: Ip }) => this.tryAs(as),
+      tryConnection: async ({ vip }: { readonly vip: Ip }) => this.tryAs(vip),
       driver: {
         hasEarlierRules: this.pods.length > 0,
-        earlier: async () => ({
+        readInherited: async () => ({
           pods: this.pods,
           inside: [prefix('10.244.0.0/16')],
           hosts: [{ block: 1_024, ifIndex: NIC, host: '10.0.0.2' as Ip }],
@@ -143,7 +143,7 @@ class Host {
       },
       countLeaving: async () => {
         if (this.connections === undefined) return undefined;
-        const counts = { total: this.connections, most: this.connections };
+        const counts = { total: this.connections, peak: this.connections };
         return {
           ...counts,
           addresses: new Map(),
@@ -198,9 +198,9 @@ class Host {
     this.#looked.resolve();
     const claims = { get: (ip: Ip) => this.claims.get(ip), since: () => after(this.now, -1) };
     const state = {
-      settling: { isSettled: this.isSettled },
-      items: new Map(),
-      holdings: { local: () => 'held' },
+      holdDown: { isStartupOver: this.isSettled },
+      vipStates: new Map(),
+      ownClaims: { local: () => 'held' },
     };
     const ownership = { inspect: () => state, claims: () => claims };
     return { ownership, swim: { members: () => this.members } } as unknown as Election;

@@ -75,7 +75,7 @@ test('a host gossips the same state after a restart, even if only annotations en
       config,
       testRecord: tried(nameOf(1)),
       isNode: () => true,
-      nodes: { silent: [] } as unknown as SpreadingOptions['nodes'],
+      nodes: { unreachableIps: [] } as unknown as SpreadingOptions['nodes'],
       driver: driver(hasEarlierRules),
     } as Partial<SpreadingOptions> as SpreadingOptions);
     return spreading.advertised;
@@ -146,8 +146,8 @@ async function workOfStandby(
     [node, { ...member, name: node, meta: metaOf(2, ofNode) }],
   ]);
   const state = {
-    settling: { isSettled: true },
-    items: new Map([[IP, { place: {} }]]),
+    holdDown: { isStartupOver: true },
+    vipStates: new Map([[IP, { vip: {} }]]),
     eligibility: {
       rules: {},
       spreadHosts: ({ nodes }: Pick<VipPlacement, 'nodes'>, serves: (name: MemberName) => boolean) =>
@@ -155,7 +155,7 @@ async function workOfStandby(
     },
   };
   const election = {
-    swim: { members: () => members, silence: (name: MemberName) => (name === other ? silence : undefined) },
+    swim: { members: () => members, failure: (name: MemberName) => (name === other ? silence : undefined) },
     ownership: { inspect: () => state, claims: () => new Map([[IP, { owner: other }]]) },
   } as unknown as Election;
   const updated = Promise.withResolvers<Pick<Work, 'rules' | 'held'>>();
@@ -252,7 +252,7 @@ test('a host gossips that it is not a node before it knows its peers, and lacks 
     gossipMeta: told.resolve,
     endpoints: { lastKnown: undefined, update: () => {}, close: done },
     testRecord: tried(),
-    nodes: { silent: [], close: () => {} } as unknown as SpreadingOptions['nodes'],
+    nodes: { unreachableIps: [], close: () => {} } as unknown as SpreadingOptions['nodes'],
     driver: { ...driver(false), updateServers: done, close: done },
     now: () => instant(0),
   } as Partial<SpreadingOptions> as SpreadingOptions);
