@@ -118,9 +118,9 @@ function* claimStatusVips(
   const unmanaged: Claimant[] = [];
   const ignored: LeftAlone[] = [];
   const { loadBalancerClass, compat, namespaces } = input;
-  const setting = { pools: ledger.pools, served: { loadBalancerClass, compat }, namespaces };
+  const config = { pools: ledger.pools, served: { loadBalancerClass, compat }, namespaces };
   // Copy the list: the next call of `claimantsOf()` overwrites it, possibly between two steps.
-  for (const [index, original] of [...claimantsOf(input.services, setting)].entries()) {
+  for (const [index, original] of [...claimantsOf(input.services, config)].entries()) {
     if (index % CLAIMANTS_PER_STEP === CLAIMANTS_PER_STEP - 1) yield;
     const filtered = applyProvenance(original, input);
     if (filtered?.role !== 'managed' && original.service.type === 'LoadBalancer')
@@ -186,8 +186,8 @@ function buildSupply(
 /** Fills the cache of claimants, so that `allocate()` does not block after a start or reload. Call it until it returns true. */
 export function prepareAllocation(input: ServicesInput, isTimeUp: () => boolean): boolean {
   const { loadBalancerClass, compat, namespaces } = input;
-  const setting = { pools: compilePools(input.pools), served: { loadBalancerClass, compat }, namespaces };
-  return preloadClaimants(input.services, setting, isTimeUp);
+  const config = { pools: compilePools(input.pools), served: { loadBalancerClass, compat }, namespaces };
+  return preloadClaimants(input.services, config, isTimeUp);
 }
 
 function applyProvenance(

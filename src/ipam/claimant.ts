@@ -217,7 +217,7 @@ function requestsOf(
 
 /**
  * Expands a requested IPv6 host part, such as `::1:7`, with the current network prefix. A VIP with a former prefix stays requested
- * while it is in the status. Like `PrefixPool`, this adds no unique local address next to a global one.
+ * while it is in the status. Like `PrefixPool`, this adds no ULA next to a global address.
  */
 function expandHostParts(
   request: AddressRequest,

@@ -174,13 +174,7 @@ function refuse(pending: PendingService, refusal: Refusal): Allocation {
   // Leave a host's IP in the status until lbd has a VIP to replace it: another controller may serve the Service through it.
   const lost = claimant.current.filter(({ ip }) => pending.lost.get(ip)?.code !== 'address-of-host');
   const stale = [...lost.map((each) => each.ip), ...claimant.invalidEntries];
-  return {
-    kind: 'refused',
-    service: claimant.service.key,
-    ...refusal,
-    stale,
-    ...hostIpReasonsOf(pending),
-  };
+  return { kind: 'refused', service: claimant.service.key, ...refusal, stale, ...hostIpReasonsOf(pending) };
 }
 
 function hostIpReasonsOf({ lost }: PendingService): { readonly hostIpReasons?: HostIpReasons } {

@@ -24,8 +24,8 @@ export function withNetwork(
     const ranges = expandRanges(pool.ranges, network);
     if (network === undefined) return { ...pool, ranges };
     const { exclude, reserve } = pool.rules ?? {};
-    const whole = (ip: Ip) => (isHostPart(ip) ? withPrefix(ip, network) : ip);
-    const reserved = Object.entries(reserve ?? {}).map(([key, ips]) => [key, ips.map(whole)] as const);
+    const expand = (ip: Ip) => (isHostPart(ip) ? withPrefix(ip, network) : ip);
+    const reserved = Object.entries(reserve ?? {}).map(([key, ips]) => [key, ips.map(expand)] as const);
     const rules = {
       ...pool.rules,
       ...(exclude && { exclude: expandRanges(exclude, network).toSorted(byFirst) }),

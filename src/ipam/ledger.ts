@@ -118,10 +118,7 @@ export class Ledger {
     }
   }
 
-  /**
-   * Decides conflicting claims: if Services cannot share a VIP, the one that changed loses it. An unmanaged Service never takes a VIP
-   * from a managed one (safety rule 6), but the conflict is reported.
-   */
+  /** Decides conflicts: the Service that changed loses the VIP. Unmanaged Services never win, but are reported (safety rule 6). */
   resolve(former: FormerLookup): Disputes {
     const disputes = this.#disputes;
     for (const [ip, claimants] of this.#contested) {

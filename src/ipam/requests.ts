@@ -167,10 +167,7 @@ function ignoredAddressAlias(service: Service, compat: Compat): string | undefin
   return undefined;
 }
 
-/**
- * Applies `spec.ipFamilyPolicy` to `spec.ipFamilies` (default: IPv4). The API server lists only the cluster's families, so
- * PreferDualStack in a single-stack cluster requests one family.
- */
+/** Applies `ipFamilyPolicy` to `ipFamilies` (default: IPv4), which the API server has already limited to the cluster's families. */
 export function requestedFamilies(service: Service): FamilyRequest {
   const families: Family[] = [];
   for (const name of service.ipFamilies) {

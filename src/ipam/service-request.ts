@@ -66,8 +66,8 @@ export function effectiveRequests(
 export function demandOf(requester: RequestingService, current: readonly LocatedVip[], pools: Pools): Demand {
   const { request, wantedPools } = effectiveRequests(current, requester);
   if (request.kind === 'invalid') return { kind: 'impossible', refusal: request.refusal };
-  const requestedPools = wantedPools?.names.flatMap((name) => pools.byName.get(name) ?? []);
-  if (wantedPools !== undefined && requestedPools?.length === 0)
+  const namedPools = wantedPools?.names.flatMap((name) => pools.byName.get(name) ?? []);
+  if (wantedPools !== undefined && namedPools?.length === 0)
     return impossible('unknown-pool', unknownPoolsReason(wantedPools, pools));
 
   const keep: LocatedVip[] = [];
@@ -75,8 +75,7 @@ export function demandOf(requester: RequestingService, current: readonly Located
   const requested = request.kind === 'exact' ? request.addresses : [];
   for (const ip of requested) {
     const existing = current.find((each) => each.ip === ip);
-    const checked =
-      existing === undefined ? checkRequestedVip(ip, requester, requestedPools, pools) : undefined;
+    const checked = existing === undefined ? checkRequestedVip(ip, requester, namedPools, pools) : undefined;
     if (existing !== undefined) keep.push(existing);
     else if (checked?.kind === 'exact') exact.push(checked.exact);
     else if (checked !== undefined) return checked;
@@ -86,20 +85,20 @@ export function demandOf(requester: RequestingService, current: readonly Located
   for (const family of requester.families.families) {
     if (requested.some((ip) => familyOf(ip) === family)) continue;
     const kept = current.filter(
-      (each) => familyOf(each.ip) === family && (requester.keepsAnyPool || mayStay(each, requestedPools)),
+      (each) => familyOf(each.ip) === family && (requester.keepsAnyPool || mayStay(each, namedPools)),
     );
     keep.push(...kept);
     if (kept.length > 0) {
-      extraSections.push(...missingEntries(kept, family, requestedPools, requester, pools));
+      extraSections.push(...missingEntries(kept, family, namedPools, requester, pools));
       continue;
     }
-    const reserved = reservedAddresses(requester.service.key, family, requestedPools, pools);
+    const reserved = reservedAddresses(requester.service.key, family, namedPools, pools);
     exact.push(...reserved.map((vip) => ({ vip, source: undefined })));
     if (reserved.length === 0) missingFamilies.push(family);
   }
   return withCandidatePools(
     { keep, exact, missingFamilies, extraSections, familyMode: requester.families.familyMode },
-    requestedPools,
+    namedPools,
     requester,
     pools,
   );
@@ -109,12 +108,12 @@ export function demandOf(requester: RequestingService, current: readonly Located
 function reservedAddresses(
   service: string,
   family: Family,
-  requestedPools: readonly Pool[] | undefined,
+  namedPools: readonly Pool[] | undefined,
   pools: Pools,
 ): readonly PoolVip[] {
   const vips = pools.reserved.get(service)?.filter(({ range }) => range.family === family) ?? [];
   if (vips.length === 0) return vips;
-  const pool = (requestedPools ?? pools.list).find((each) => vips.some(({ range }) => range.pool === each));
+  const pool = (namedPools ?? pools.list).find((each) => vips.some(({ range }) => range.pool === each));
   return vips.filter(({ range }) => range.pool === pool);
 }
 
@@ -122,12 +121,12 @@ function reservedAddresses(
 function missingEntries(
   kept: readonly LocatedVip[],
   family: Family,
-  requestedPools: readonly Pool[] | undefined,
+  namedPools: readonly Pool[] | undefined,
   requester: RequestingService,
   pools: Pools,
 ): readonly Section[] {
   const vips = kept.filter(isInPool);
-  const pool = vips.find((each) => mayStay(each, requestedPools))?.range.pool;
+  const pool = vips.find((each) => mayStay(each, namedPools))?.range.pool;
   if (pool === undefined || !isMulti(pool, requester)) return [];
   if (reservedAddresses(requester.service.key, family, [pool], pools).length > 0) return [];
   if (audienceRefusal(pool, requester, pools) !== undefined) return [];
@@ -139,14 +138,14 @@ export function isMulti({ rules }: Pool, { multi }: Pick<RequestingService, 'mul
   return multi ?? rules?.multi === true;
 }
 
-function mayStay(vip: LocatedVip, requestedPools: readonly Pool[] | undefined): boolean {
-  return requestedPools === undefined || vip.range === undefined || requestedPools.includes(vip.range.pool);
+function mayStay(vip: LocatedVip, namedPools: readonly Pool[] | undefined): boolean {
+  return namedPools === undefined || vip.range === undefined || namedPools.includes(vip.range.pool);
 }
 
 function checkRequestedVip(
   ip: Ip,
   requester: RequestingService,
-  requestedPools: readonly Pool[] | undefined,
+  namedPools: readonly Pool[] | undefined,
   pools: Pools,
 ): { readonly kind: 'exact'; readonly exact: ExactAddress } | Extract<Demand, { kind: 'impossible' }> {
   const source = requester.request.kind === 'exact' ? requester.request.source : ANNOTATIONS.addresses.name;
@@ -168,10 +167,10 @@ function checkRequestedVip(
       `${source} requests ${ip}, which is not in any pool; ${describeKnownPools(pools)}`,
     );
   }
-  if (requestedPools?.includes(vip.range.pool) === false) {
+  if (namedPools?.includes(vip.range.pool) === false) {
     return impossible(
       'address-not-in-pool',
-      `${source} requests ${ip} of pool "${vip.range.pool.name}", but ${requester.wantedPools?.source} names ${poolNames(requestedPools)}`,
+      `${source} requests ${ip} of pool "${vip.range.pool.name}", but ${requester.wantedPools?.source} names ${poolNames(namedPools)}`,
     );
   }
   const { pool } = vip.range;
@@ -192,14 +191,14 @@ type DemandDraft = Omit<Extract<Demand, { kind: 'possible' }>, 'kind' | 'candida
 /** Adds the pools that may supply the missing families. A Service with a VIP is limited to that VIP's pool. */
 function withCandidatePools(
   draft: DemandDraft,
-  requestedPools: readonly Pool[] | undefined,
+  namedPools: readonly Pool[] | undefined,
   requester: RequestingService,
   pools: Pools,
 ): Demand {
   const { keep, exact, missingFamilies, familyMode } = draft;
   if (missingFamilies.length === 0) return { kind: 'possible', ...draft, candidatePools: [] };
-  const homePool = homePoolOf(keep, exact, requestedPools);
-  const allowedPools = homePool === undefined ? requestedPools : [homePool];
+  const homePool = homePoolOf(keep, exact, namedPools);
+  const allowedPools = homePool === undefined ? namedPools : [homePool];
   const hasVip = keep.length + exact.length > 0;
   if (hasVip && familyMode === 'any') {
     // The Service already has a VIP. Add the other family only if the same pool has it.
@@ -243,10 +242,10 @@ const MAX_LISTED_REFUSALS = 4;
 function homePoolOf(
   keep: readonly LocatedVip[],
   exact: readonly ExactAddress[],
-  requestedPools: readonly Pool[] | undefined,
+  namedPools: readonly Pool[] | undefined,
 ): Pool | undefined {
   const vips = [...exact.map(({ vip }) => vip), ...keep].filter(isInPool);
-  return vips.find(({ range }) => requestedPools?.includes(range.pool) !== false)?.range.pool;
+  return vips.find(({ range }) => namedPools?.includes(range.pool) !== false)?.range.pool;
 }
 
 function impossible(code: RefusalCode, reason: string): Extract<Demand, { kind: 'impossible' }> {

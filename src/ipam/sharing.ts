@@ -67,10 +67,7 @@ export const MAX_SHAREABLE_VIPS = 64;
 
 type Shareable = { readonly vip: PoolVip; readonly shared: SharedAddress; readonly bit: bigint };
 
-/**
- * Indexes the lowest VIPs of one sharing key by port. Each port has a bit mask of the VIPs on which it is in use, so that a Service
- * with many ports finds a VIP where all are free without checking each VIP.
- */
+/** Indexes a sharing key's lowest VIPs with a bit mask per port, to find a VIP with many ports free without checking each VIP. */
 export class ShareableAddresses {
   /** Sorted by address. */
   readonly #list: Shareable[] = [];

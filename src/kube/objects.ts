@@ -336,10 +336,7 @@ function isCiliumPlaceholder(slice: RawRecord): boolean {
   return others.length === 0 && address === '192.192.192.192' && recordOf(port)['port'] === 9999;
 }
 
-/**
- * Returns only endpoints that kube-proxy would use. FQDN slices are skipped: an IPv4 address passes as a name there, which bypasses
- * the API server's check for loopback and link-local endpoints.
- */
+/** Returns the endpoints that kube-proxy uses. Skips FQDN slices, where the API server does not reject loopback or link-local IPs. */
 function targetsOf(slice: RawRecord): Pick<EndpointSlice, 'ready' | 'ports'> {
   const labels = recordOf(recordOf(slice['metadata'])['labels']);
   if (enumOf(slice['addressType'], IP_FAMILIES) === undefined || isIgnoredByKubeProxy(labels)) return {};

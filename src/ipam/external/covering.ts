@@ -9,10 +9,7 @@ import {
   prefixRange,
 } from '../../lib/ip.ts';
 
-/**
- * Returns one or two prefixes that cover the range and are at most four times its size. A single prefix could be far larger:
- * 10.127.255.255-10.128.0.0 needs 10.0.0.0/8.
- */
+/** Covers the range with one or two prefixes, at most four times its size. One alone needs a /8 for 10.127.255.255-10.128.0.0. */
 export function coveringPrefixes({ first, last }: IpRange): readonly Prefix[] {
   const family = familyOf(first);
   const common = commonPrefix(first, last);

@@ -60,7 +60,7 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChan
   const update: IpamChanges['update'][number][] = [];
   const remove: IpamRecord[] = [];
   const unusedSince = new Map<string, Instant>();
-  const left: UnusedRecord[] = [];
+  const unused: UnusedRecord[] = [];
   for (const [ip, records] of byIp) {
     yield;
     const [first, ...others] = records.toSorted((left, right) => left.id - right.id);
@@ -73,7 +73,7 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChan
         const isExpired = now >= after(since, input.keepMs(ip) ?? KEEP_UNUSED_MS);
         if (!mayRemove || input.isDeletionRefused(record)) continue;
         if (isExpired) remove.push(record);
-        else if (input.exists(record.service)) left.push({ record, service: record.service, since });
+        else if (input.exists(record.service)) unused.push({ record, service: record.service, since });
       } else if (record !== first) {
         // A duplicate record: another client was faster, or lbd retried after a lost response. The lowest id wins.
         if (mayRemove && !input.isDeletionRefused(record)) remove.push(record);
@@ -81,7 +81,7 @@ export function* reconcile(input: ReconcileInput): Generator<undefined, IpamChan
         update.push({ record, wanted: request });
     }
   }
-  return { create, update, remove: [...(yield* recordsOverQuota(left, input)), ...remove], unusedSince };
+  return { create, update, remove: [...(yield* recordsOverQuota(unused, input)), ...remove], unusedSince };
 }
 
 type UnusedRecord = { readonly record: IpamRecord; readonly service: ServiceKey; readonly since: Instant };

@@ -121,10 +121,7 @@ export class NetBox implements IpamClient {
     this.#http.close();
   }
 
-  /**
-   * Returns the reason if NetBox refuses the change. It validates the whole record and has deletion rules, so it may refuse because
-   * of fields that others wrote, or a rule that is newer than the record.
-   */
+  /** Returns the reason for a refusal, which may concern other users' fields or newer rules: NetBox validates the whole record. */
   async #change(
     method: 'PATCH' | 'DELETE',
     { id }: IpamRecord,
@@ -341,10 +338,7 @@ function errorsText(errors: unknown): string {
   return texts.join(' ');
 }
 
-/**
- * Returns the range if it is fully used. Before NetBox 4.3 there is no `mark_populated`, and every range counts as used, except one
- * that encloses a whole pool and so describes that pool.
- */
+/** Returns the range if it has `mark_populated`. Before NetBox 4.3, any range counts as used unless it encloses a whole pool. */
 function populatedRange(fields: Fields, pools: readonly IpamPool[]): readonly IpRange[] {
   const [first, last] = ['start_address', 'end_address'].map((key): Ip | undefined =>
     parseIp(textOf(fields, key).replace(/\/.*/, '')),

@@ -10,10 +10,7 @@ export const KUBE_PROXY_METRICS: readonly ProxyEndpoint[] = [
   { ip: '::1' as Ip, port: 10_249 },
 ];
 
-/**
- * On k3s, this port also serves the API server's metrics: 10 MiB or more, which take seconds on a small machine. So lbd keeps only a
- * few lines, and requests `/proxyMode` where that is enough.
- */
+/** On k3s, this port also serves over 10 MiB of API server metrics, which takes seconds. So prefer `/proxyMode` where it suffices. */
 const METRICS_REQUEST = { path: '/metrics', timeoutMs: 10_000, maxBytes: 1 << 30 };
 const MODE_REQUEST = { path: '/proxyMode', timeoutMs: 1_000, maxBytes: 100 };
 /** A large response costs the server CPU time, so lbd delays the next scrape by this much per MiB. */

@@ -101,7 +101,7 @@ test('rules() reads no metrics to learn that kube-proxy runs', async (t) => {
   assert.equal(scrapes(), 0);
 });
 
-test('rules() is unknown, not absent or written, when the response of a running kube-proxy is cut off', async (t) => {
+test('rules() is unknown, not absent or written, when the response of a running kube-proxy is truncated', async (t) => {
   const proxy = await serveOn(t, '127.0.0.1', ({ url }, response) => {
     if (url === '/proxyMode') response.end('iptables');
     else response.write(`${V4} 1.782e+09\n`, () => response.destroy());
