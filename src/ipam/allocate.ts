@@ -57,10 +57,7 @@ export function allocate(input: AllocationInput): AllocationResult {
   return { ...allocated, ...outlook() };
 }
 
-/**
- * `allocate()` as a generator, because thousands of new Services would block the event loop. The callbacks in `input` may change
- * their results between steps, which is equivalent to checking an address a moment earlier or later.
- */
+/** `allocate()` in steps, so as not to block the event loop. The callbacks in `input` may change their results between steps. */
 export function* allocateInSteps(input: AllocationInput): Steps<AllocationRun> {
   const pools = compilePools(input.pools);
   const { hostVips, former = NO_FORMER_VIPS } = input;

@@ -63,10 +63,7 @@ function findPortTakers(claimants: readonly Claimant[]): ReadonlySet<Claimant> {
 /** The results of `grantedPorts()`, weakest first: not granted, unknown, granted. */
 const GRANT_STRENGTHS = [false, undefined, true];
 
-/**
- * Whether `joining` must wait until `holder`'s outdated grant is rewritten, because that grant conflicts with it. Otherwise the
- * holder could undo its change, and both Services would look unchanged.
- */
+/** Whether `joining` must wait for `holder`'s outdated grant to be rewritten, or the holder could revert and both look unchanged. */
 export function blocksJoining(holder: Claimant, joining: Claimant, isHostVip: boolean): boolean {
   const isGranted = grantedPorts(recordedGrant(holder.service));
   return joining.service.ports.some((port) => isGranted(port)) || (!isHostVip && hasChangedSharing(holder));

@@ -20,10 +20,7 @@ export type ReplaceableVips = {
   readonly kept: readonly { readonly ip: Ip; readonly reason: string }[];
 };
 
-/**
- * Finds the VIPs that can be replaced. Requested or reserved VIPs cannot, because the Service would get them again. With
- * `isFinishing`, selects only the old VIPs that an earlier renumbering kept next to the new ones.
- */
+/** Requested or reserved VIPs are kept, as they would return. `isFinishing` selects only old VIPs that `--keep-old` left behind. */
 export function replaceableVips(
   claimant: Claimant,
   filter: VipFilter,

@@ -108,10 +108,7 @@ function* recordsOverQuota(
   return excess;
 }
 
-/**
- * Finds waiting Services that have a record of an address which `wanted` gives to another waiting Service. `wanted` predates that
- * record, so the next allocation gives the address to the recorded Service.
- */
+/** Finds waiting Services whose recorded address the outdated `wanted` gives to another. The next allocation follows the record. */
 function* returningServices({
   wanted,
   records,

@@ -180,7 +180,7 @@ export class KubeCluster {
     const notify = () => this.#notify();
     // Defer to the next event loop turn, because the reflector that recovered is still handling its event.
     const recovered = () => setImmediate(() => this.#endBackoffs());
-    const common = { client, logger, random, now, recovered, query: '' };
+    const common = { client, logger, random, now, recovered };
     this.#services = new ReflectorDriver({
       ...common,
       config: SERVICES_REFLECTOR,
@@ -232,13 +232,9 @@ export class KubeCluster {
       onDue: () => this.#nodesChanged(),
     });
     this.#serviceCidrs = new ServiceCidrs({ client, clusterIps: this.#clusterIps, onChange: notify });
-    this.#namespaces = new NamespaceWatch({ client, logger, random, now, recovered, onChange: notify });
+    this.#namespaces = new NamespaceWatch({ ...common, onChange: notify });
     this.#pods = new PodWatch({
-      client,
-      logger,
-      random,
-      now,
-      recovered,
+      ...common,
       node: options.node ?? hostName,
       onChange: () => this.#notify('endpoints'),
     });
@@ -246,11 +242,7 @@ export class KubeCluster {
       config.configMap === undefined
         ? undefined
         : new ConfigMapWatch({
-            client,
-            logger,
-            random,
-            now,
-            recovered,
+            ...common,
             name: config.configMap,
             onChange: () => {
               if (!this.#stopped) options.onConfigMap?.();

@@ -1,11 +1,8 @@
 import { configMapItem } from '../objects.ts';
 import type { ConfigMap } from '../types.ts';
-import { ReflectorDriver, type ReflectorDriverOptions } from './reflector-driver.ts';
+import { type ReflectorDependencies, ReflectorDriver } from './reflector-driver.ts';
 
-export type ConfigMapWatchOptions = Pick<
-  ReflectorDriverOptions<ConfigMap>,
-  'client' | 'logger' | 'random' | 'now' | 'recovered'
-> & {
+export type ConfigMapWatchOptions = ReflectorDependencies & {
   /** The ConfigMap's `namespace/name`. */
   readonly name: string;
   /** Called when the result of `found()` may have changed. */

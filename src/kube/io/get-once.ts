@@ -31,6 +31,7 @@ export async function getOnce<T>(
   }
 }
 
-function now(): Instant {
+/** The clock for commands that send a few requests and exit. */
+export function now(): Instant {
   return instant(performance.now());
 }

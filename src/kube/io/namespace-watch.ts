@@ -1,12 +1,9 @@
 import { labelsByName } from '../label-copy.ts';
 import { namespaceItem } from '../objects.ts';
 import type { Namespace, NamespaceLabels } from '../types.ts';
-import { ReflectorDriver, type ReflectorDriverOptions } from './reflector-driver.ts';
+import { type ReflectorDependencies, ReflectorDriver } from './reflector-driver.ts';
 
-export type NamespaceWatchOptions = Pick<
-  ReflectorDriverOptions<Namespace>,
-  'client' | 'logger' | 'random' | 'now' | 'recovered'
-> & {
+export type NamespaceWatchOptions = ReflectorDependencies & {
   /** Called when the result of `labels()` changes. */
   readonly onChange: () => void;
 };
@@ -42,7 +39,6 @@ export class NamespaceWatch {
       ...common,
       config: { resource: 'namespaces', suspect: 'most' },
       path: '/api/v1/namespaces',
-      query: '',
       convert: namespaceItem,
       cached: [],
       notify: () => this.#changed(),

@@ -1,14 +1,11 @@
 import { type Pod, podItem, podOwners } from '../pods.ts';
 import type { NodePods } from '../types.ts';
-import { ReflectorDriver, type ReflectorDriverOptions } from './reflector-driver.ts';
+import { type ReflectorDependencies, ReflectorDriver } from './reflector-driver.ts';
 
 /** A Pod has 5 to 20 KB, and a page is parsed in one event loop turn. */
 const PODS_PER_PAGE = 20;
 
-export type PodWatchOptions = Pick<
-  ReflectorDriverOptions<Pod>,
-  'client' | 'logger' | 'random' | 'now' | 'recovered'
-> & {
+export type PodWatchOptions = ReflectorDependencies & {
   readonly node: string;
   /** Called when the result of `pods()` changes. */
   readonly onChange: () => void;

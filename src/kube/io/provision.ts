@@ -1,11 +1,9 @@
 /** Creates lbd's ServiceAccount, roles, bindings and kubeconfig. Uses server-side apply, so a second run changes only the token. */
 
 import { readFileSync } from 'node:fs';
-import { performance } from 'node:perf_hooks';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import { isLoopback } from '../../lib/ip.ts';
 import { SILENT_LOGGER } from '../../lib/log/logger.ts';
-import { instant } from '../../lib/time.ts';
 import {
   type AccountToken,
   grantedToken,
@@ -19,6 +17,7 @@ import { ApiClient } from './api-client.ts';
 import { Credentials } from './credentials/credentials.ts';
 import { loadKubeconfig } from './credentials/kubeconfig.ts';
 import { readRenewedToken } from './credentials/token-renewal.ts';
+import { now } from './get-once.ts';
 
 export type ProvisionOptions = {
   readonly adminKubeconfig: string;
@@ -98,10 +97,6 @@ export async function kubeconfigForPeer(own: OwnAccess): Promise<string> {
   } finally {
     credentials.close();
   }
-}
-
-function now() {
-  return instant(performance.now());
 }
 
 /** Without `caData`, the server is verified with the system's CAs. */

@@ -29,21 +29,24 @@ const MAX_PAGE_BYTES = 512 * 1_024;
 const MAX_PAGE_ITEMS = 100_000;
 const MAX_CONTINUE_LENGTH = 16_384;
 
-export type ReflectorDriverOptions<Value> = {
+export type ReflectorDependencies = {
   readonly client: ApiClient;
-  readonly config: ReflectorConfig<Value>;
-  /** The collection's API path, such as `/api/v1/services`. `query` is a selector or empty. */
-  readonly path: string;
-  readonly query: string;
-  readonly convert: (raw: unknown) => Item<Value> | undefined;
-  readonly cached: readonly Item<Value>[];
-  /** Whether the objects listed so far show that the cached ones belong to another cluster. Default: no. */
-  readonly isOtherCluster?: () => boolean;
   readonly logger: Logger;
   readonly random: Random;
   readonly now: () => Instant;
   /** Called when the server responds again after a failure. */
   readonly recovered: () => void;
+};
+
+type ReflectorDriverOptions<Value> = ReflectorDependencies & {
+  readonly config: ReflectorConfig<Value>;
+  /** The collection's API path, such as `/api/v1/services`. `query` is an optional selector. */
+  readonly path: string;
+  readonly query?: string;
+  readonly convert: (raw: unknown) => Item<Value> | undefined;
+  readonly cached: readonly Item<Value>[];
+  /** Whether the objects listed so far show that the cached ones belong to another cluster. Default: no. */
+  readonly isOtherCluster?: () => boolean;
   /** Called on changes, possibly several times per event loop turn. With `change`, only that object changed. */
   readonly notify: (change?: Change<Value>) => void;
 };
@@ -298,7 +301,7 @@ export class ReflectorDriver<Value> {
   }
 
   #get(verb: 'list' | 'watch', query: string, timeoutMs: number) {
-    const { path, query: selector, config } = this.#options;
+    const { path, query: selector = '', config } = this.#options;
     const fullQuery = selector === '' ? query : `${selector}&${query}`;
     return {
       verb,

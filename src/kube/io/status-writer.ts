@@ -12,10 +12,7 @@ const MAX_CONCURRENT_WRITES = 32;
 /** A write sent just before the renew deadline (10 s) must finish before another host can acquire the Lease (15 s). */
 const TIMEOUT_MS = 4_000;
 
-/**
- * `stale`: the Service changed or has a write in flight, so decide again. `gone`: the Service was deleted. `error`: the caller
- * retries, but not before `error.failure.retryAfterMs`.
- */
+/** `stale`: the Service changed or has a write in flight. `gone`: it was deleted. `error`: retry, but not before `retryAfterMs`. */
 export type StatusOutcome = 'written' | 'stale' | 'gone' | { readonly error: ApiError };
 
 export class StatusWriter {

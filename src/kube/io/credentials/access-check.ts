@@ -8,7 +8,6 @@ import { errorText, LbdError } from '../../../lib/errors.ts';
 import type { Prefix } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { fail, ok, type Result } from '../../../lib/result.ts';
-import { type Instant, instant } from '../../../lib/time.ts';
 import { type AccountToken, parseAccountToken, type TokenStatus, tokenStatus } from '../../account-token.ts';
 import { CLUSTER_SERVICE } from '../../cluster-identity.ts';
 import { ClusterIps } from '../../cluster-ips.ts';
@@ -30,6 +29,7 @@ import {
 import { fullListOf, recordOf, shortTextOf } from '../../raw.ts';
 import type { EndpointSlice, NamespaceLabels, Node, Service } from '../../types.ts';
 import { ApiClient, ApiError } from '../api-client.ts';
+import { now } from '../get-once.ts';
 import { SERVICE_CIDRS_REQUEST } from '../service-cidrs.ts';
 import { Credentials } from './credentials.ts';
 import type { CertificateStatus } from './tls-material.ts';
@@ -167,10 +167,6 @@ async function checkCredentials(credentials: Credentials): Promise<KubeconfigRep
       ? { kind: 'unseen', file }
       : { kind: 'unusable', problem: error.message, server };
   }
-}
-
-function now(): Instant {
-  return instant(performance.now());
 }
 
 function openCredentials({ config, stateDirectory }: AccessCheckOptions, problems: string[]): Credentials {

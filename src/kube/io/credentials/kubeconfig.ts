@@ -1,7 +1,4 @@
-/**
- * Loads and validates a kubeconfig. client-node's `KubeConfig` handles contexts and authentication, but would read the token file,
- * CA, client certificate and key only once, so lbd reads those itself (`tls-material.ts`).
- */
+/** Loads and validates a kubeconfig. lbd reads its token, CA and key files itself, because client-node would read them only once. */
 
 import { readFileSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
