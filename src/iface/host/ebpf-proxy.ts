@@ -6,10 +6,7 @@ const CALICO_LINKS: ReadonlySet<string> = new Set(['bpfin.cali', 'bpfout.cali'])
 /** Cilium creates this link in every mode. */
 const CILIUM_LINK = 'cilium_host';
 
-/**
- * The CNI that implements Services with eBPF on this host, if any. Only root can query Cilium's mode, so lbd assumes that Cilium
- * replaces kube-proxy if its link exists and kube-proxy is absent.
- */
+/** The CNI that implements Services with eBPF, if any. Only root can query Cilium's mode, so Cilium counts if kube-proxy is absent. */
 export function ebpfProxyOf(
   links: Iterable<Pick<Link, 'name'>>,
   lacksKubeProxy: boolean,

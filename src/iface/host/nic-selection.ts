@@ -28,10 +28,7 @@ import {
 import { isProxyAddress } from './proxy-links.ts';
 import { isSourceLink } from './source-link.ts';
 
-/**
- * Selects the NIC for a layer 2 VIP: the one whose subnet contains it. lbd recomputes the `HostView` when links, routes or the host's
- * own addresses change, but not when it adds or renews VIPs.
- */
+/** Selects the NIC whose subnet contains a layer 2 VIP. The `HostView` is rebuilt when the host changes, not when lbd changes VIPs. */
 
 const ARPHRD_ETHER = 1;
 

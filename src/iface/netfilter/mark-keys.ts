@@ -17,10 +17,7 @@ export function asMark(register: number): readonly Attribute[] {
   ];
 }
 
-/**
- * Loads one packet byte, masked and followed by three zero bytes, as a mark. The packet must have three more bytes, because nft sets
- * a mark only from a 32-bit field. Overwrites NFT_REG_4.
- */
+/** Loads one masked packet byte as a mark. Three more bytes must follow, as nft sets marks only from 32 bits. Overwrites NFT_REG_4. */
 export function byteAsMark(
   { header, offset }: Omit<Field, 'length'>,
   register: number,

@@ -2,8 +2,6 @@ import type { ByteWriter } from '../../lib/bytes.ts';
 import { AF_INET, AF_INET6 } from '../../sys/constants.ts';
 import { padding } from './netlink-attributes.ts';
 
-/** Writes the header and the attributes of netlink messages. */
-
 /** Writes a message header with a placeholder length. Returns the message's offset, for `endMessage()`. */
 export function beginMessage(writer: ByteWriter, type: number, flags: number, sequence: number): number {
   const start = writer.length;

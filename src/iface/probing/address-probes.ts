@@ -338,10 +338,7 @@ export class AddressProbes {
     return earliest(this.probing.deadline(), this.#failoverProbes.deadline(), this.#nicPolls.deadline());
   }
 
-  /**
-   * Breaks the tie when another host probes `ip` at the same time, so that both cannot find it free. The host with the lower MAC
-   * continues, whereas RFC 5227 2.1.1 would have both give up.
-   */
+  /** Breaks the tie when two hosts probe `ip` at once: the one with the lower MAC continues (RFC 5227 2.1.1 would have both give up). */
   #onCompetingProbe(ip: Ip, mac: Mac, ownMac: Mac, ifIndex: IfIndex, now: Instant): void {
     this.#failoverProbes.onCompetingProbe(ip, mac, ownMac, ifIndex, now);
     const state = this.#acquisitions.get(ip);

@@ -39,10 +39,7 @@ export function isAnchor({ ip }: KernelAddress): boolean {
   return ip === ANCHOR;
 }
 
-/**
- * Whether the kernel promoted this VIP to primary because another program removed the anchor (`promote_secondaries`). lbd re-adds
- * each promoted VIP in turn, until the new anchor is primary.
- */
+/** Whether the kernel promoted this VIP because another program removed the anchor. lbd re-adds VIPs until the new anchor is primary. */
 export function hasLostAnchor(address: KernelAddress): boolean {
   return isV4HostPrefix(address) && (address.flags & IFA_F_SECONDARY) === 0;
 }
