@@ -53,15 +53,19 @@ describe('the interface of the released version still exists', { skip: NO_RELEAS
     const released = await loadReleased<{ readonly collectMetrics: typeof collectMetrics }>(
       'src/daemon/tell/metrics.ts',
     );
+    // Internal names differ between versions, so each version gets its own fixture.
+    const fixture = await loadReleased<{ readonly metricSources: typeof metricSources }>(
+      'test/unit/daemon/support/metric-sources.ts',
+    );
     const kubernetes = { ...metricSources().kubernetes, reflectors: [REFLECTOR] };
-    const sources = metricSources({ allocations: [{ kind: 'settled' }], kubernetes });
-    const before = released.collectMetrics(sources);
+    const overrides = { allocations: [{ kind: 'settled' }], kubernetes } as const;
+    const before = released.collectMetrics(fixture.metricSources(overrides));
     assert.deepEqual(
       before.flatMap(({ name, samples }) => (samples.length === 0 ? [name] : [])),
       [],
       'these metrics have no sample to compare',
     );
-    assertKept(labelsOf(before), labelsOf(collectMetrics(sources)));
+    assertKept(labelsOf(before), labelsOf(collectMetrics(metricSources(overrides))));
   });
 
   for (const [what, pattern] of [
