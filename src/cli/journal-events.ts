@@ -46,7 +46,7 @@ export type JournalResult = {
   /** Set if the entry limit was reached: the time from which the list is complete. */
   readonly completeSinceMs?: number;
   /** Set if the newest events are missing because journalctl hit the time or size limit; says which. */
-  readonly cut?: string | undefined;
+  readonly truncation?: string | undefined;
 };
 
 /** Reads the events in a time range. Rejects with an `LbdError` if the journal is missing or not readable. */
@@ -66,7 +66,7 @@ export async function journalEvents(
     `--since=@${Math.floor(fromMs / 1_000)}`,
   ];
   const run = isConcurrent ? runBounded : runBoundedSync;
-  const { text, truncation: cut } = await run('journalctl', args, JOURNALCTL_LIMITS, env);
+  const { text, truncation } = await run('journalctl', args, JOURNALCTL_LIMITS, env);
   // --output=json implies --quiet, which hides "No journal files were found." (systemd 252). --header prints that error and no
   // output, so `run` throws.
   if (text === '') await run('journalctl', ['--no-pager', '--system', '--header'], JOURNALCTL_LIMITS, env);
@@ -77,7 +77,7 @@ export async function journalEvents(
   return {
     events: events.filter(({ atMs }) => atMs >= fromMs && atMs <= untilMs),
     ...(first && { completeSinceMs: first.atMs }),
-    cut,
+    truncation,
   };
 }
 

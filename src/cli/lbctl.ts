@@ -316,11 +316,11 @@ function addTroubleshootingCommands(program: CliCommand, io: CliIo, socket: () =
         if (input === undefined && namespace !== undefined)
           throw new UsageError('--namespace needs the name of a Service');
         const subject = input && (await import('./commands/namespace.ts')).qualifyService(namespace, input);
-        const { doctor, traceAddress } = await import('./doctor/doctor.ts');
+        const { doctor, traceVip } = await import('./doctor/doctor.ts');
         exitWith(
           subject === undefined
             ? await doctor(socket(), config, json, io)
-            : await traceAddress(socket(), subject, json, io),
+            : await traceVip(socket(), subject, json, io),
         );
       },
     );

@@ -16,7 +16,7 @@ import { parseCommunity } from './community.ts';
 import { DEFAULT_MAX_LEASES, DEFAULT_ROUTES, DHCP, HOST_KEYWORD } from './defaults.ts';
 import { parseDuration, parseFineDuration } from './duration.ts';
 import type { BgpDocument } from './schema/bgp-schema.ts';
-import { KNOBS } from './schema/gossip-schema.ts';
+import { TIMING_KEYS } from './schema/gossip-schema.ts';
 import { type ConfigDocument, parseListen } from './schema/schema.ts';
 import { parseSeed } from './seed.ts';
 
@@ -230,12 +230,12 @@ function toGossip(gossip: NonNullable<ConfigDocument['gossip']>) {
 }
 
 /** The timers that `[gossip.timing]` overrides, keyed by their names in the election's settings. */
-type Timing = { [Name in (typeof KNOBS)[keyof typeof KNOBS]['name']]?: number };
+type Timing = { [Name in (typeof TIMING_KEYS)[keyof typeof TIMING_KEYS]['name']]?: number };
 
 function toTiming(table: NonNullable<ConfigDocument['gossip']>['timing']): Timing {
   const timing: Timing = {};
-  for (const [key, { name }] of Object.entries(KNOBS)) {
-    const value = table[key as keyof typeof KNOBS];
+  for (const [key, { name }] of Object.entries(TIMING_KEYS)) {
+    const value = table[key as keyof typeof TIMING_KEYS];
     if (value !== undefined)
       timing[name] = typeof value === 'number' ? value : validated(parseFineDuration(value));
   }

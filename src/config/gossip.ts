@@ -2,7 +2,7 @@ import type { Ip } from '../lib/ip.ts';
 import { addressBeforePort } from '../lib/text/meant-address.ts';
 import { formatFineDuration, parseFineDuration } from './duration.ts';
 import { type KeyPath, quote } from './problem.ts';
-import { DEFAULT_GOSSIP_PORT, KNOBS } from './schema/gossip-schema.ts';
+import { DEFAULT_GOSSIP_PORT, TIMING_KEYS } from './schema/gossip-schema.ts';
 import type { ConfigDocument } from './schema/schema.ts';
 import { isTable } from './toml/merge.ts';
 import type { GossipConfig } from './types.ts';
@@ -20,7 +20,7 @@ const MIN_HEARTBEAT_SLACK_MS = 10;
 
 type GossipDocument = NonNullable<ConfigDocument['gossip']>;
 type Problem = { readonly path: KeyPath; readonly message: string };
-type TimingKey = keyof typeof KNOBS;
+type TimingKey = keyof typeof TIMING_KEYS;
 
 /** Finds conflicts in the unvalidated `[gossip]` table. The schema checks the types. */
 export function gossipProblems(gossip: unknown): readonly Problem[] {
@@ -84,7 +84,7 @@ function timingMs(
   profile: number,
   key: TimingKey,
 ): number | undefined {
-  return key in timing ? msOf(timing[key]) : KNOBS[key].values[profile];
+  return key in timing ? msOf(timing[key]) : TIMING_KEYS[key].values[profile];
 }
 
 function profileIndex(profile: unknown): number {
@@ -143,7 +143,7 @@ function splitSeed(seed: string, port: number): { readonly host: Ip; readonly po
 export function profileTiming(profile: GossipConfig['profile']): ReadonlyMap<string, string | number> {
   const index = profileIndex(profile);
   return new Map(
-    Object.entries(KNOBS).map(([key, { unit, values }]) => {
+    Object.entries(TIMING_KEYS).map(([key, { unit, values }]) => {
       const value = values[index] ?? 0;
       return [key, unit === 'ms' ? formatFineDuration(value) : value];
     }),

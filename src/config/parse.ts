@@ -220,9 +220,9 @@ function knownTables(): KnownTables {
     const ownKeys = tables.find(({ path }) => path.join('.') === parent.join('.'))?.keys ?? [];
     return [...ownKeys, ...nested.map(({ path }) => path.at(-1) ?? '')];
   };
-  const entries = tables.map(({ path, isList, isOpen }) => {
+  const entries = tables.map(({ path, isList, hasFreeKeys }) => {
     const header = isList ? `[[${path.join('.')}]]` : `[${path.join('.')}]`;
-    return [path.join('.'), { header, keys: keysOf(path), isOpen }] as const;
+    return [path.join('.'), { header, keys: keysOf(path), isOpen: hasFreeKeys }] as const;
   });
   return new Map([...entries, ['', { header: '', keys: keysOf([]), isOpen: false }]]);
 }

@@ -1,7 +1,7 @@
 import { type Ip, type IpRange, overlapFinder, rangeContains } from '../lib/ip.ts';
 import { field, type PoolProblem, parsedRanges } from './pools.ts';
 import { quote } from './problem.ts';
-import { MOST_ADDRESSES_OF_SERVICE } from './schema/pool-schema.ts';
+import { MAX_VIPS_PER_SERVICE } from './schema/pool-schema.ts';
 import type { PoolConfig } from './types.ts';
 
 export function selectsNamespaces(pools: readonly PoolConfig[]): boolean {
@@ -46,8 +46,8 @@ function multiProblems(pool: unknown, index: number): readonly PoolProblem[] {
   const problems: PoolProblem[] = [];
   const report = (key: string, message: string) =>
     problems.push({ severity: 'error', path: ['pool', index, key], message });
-  if (Array.isArray(addresses) && addresses.length > MOST_ADDRESSES_OF_SERVICE) {
-    const text = `expected at most ${MOST_ADDRESSES_OF_SERVICE} entries with multi, got ${addresses.length}`;
+  if (Array.isArray(addresses) && addresses.length > MAX_VIPS_PER_SERVICE) {
+    const text = `expected at most ${MAX_VIPS_PER_SERVICE} entries with multi, got ${addresses.length}`;
     report('addresses', text);
   }
   if (field(pool, 'order') === 'balanced')

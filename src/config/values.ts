@@ -34,7 +34,7 @@ export function configValues(
   const addTable = (table: ConfigTable, path: KeyPath, content: unknown): void => {
     // Skip an optional table that is absent.
     if (typeof content !== 'object' || content === null) return;
-    for (const key of table.isOpen ? Object.keys(content) : table.keys)
+    for (const key of table.hasFreeKeys ? Object.keys(content) : table.keys)
       add([...path, key], field(content, key) ?? derivedDefaults.get([...path, key].join('.')));
     const depth = table.path.length;
     for (const nested of tables.filter(({ path: other }) => other.length === depth + 1)) {

@@ -279,7 +279,7 @@ export class Election {
       this.#swim.setMeta(this.#advertisedMeta(), now);
     }
     if (message.kind === 'heartbeat') return this.#onHeartbeat(message, event, now);
-    this.#detector.heard(message.from, segment, now);
+    this.#detector.recordPacket(message.from, segment, now);
     switch (message.kind) {
       case 'ping':
       case 'ping-request':

@@ -15,7 +15,7 @@ export type OmittedSegment = OwnSegment & { readonly why: 'bind' | 'limit' };
 export type OwnSegments = {
   /** Sorted by subnet, and at most MAX_SEGMENTS. */
   readonly segments: ReadonlyMap<SegmentKey, OwnSegment>;
-  readonly absent: readonly OmittedSegment[];
+  readonly omitted: readonly OmittedSegment[];
 };
 
 /**
@@ -38,16 +38,16 @@ export function chooseSegments(
   const needsV6 = usesV6 || all.some(([, own]) => isBound(own) && !monitoredNics.has(own.ifIndex));
   const candidates = needsV6 ? all : v4;
   const bound = candidates.filter(([, own]) => isBound(own));
-  const absent = (why: OmittedSegment['why'], entries: typeof candidates): readonly OmittedSegment[] =>
+  const omitted = (why: OmittedSegment['why'], entries: typeof candidates): readonly OmittedSegment[] =>
     entries.map(([, own]) => ({ ...own, why }));
   return {
     segments: new Map(bound.slice(0, MAX_SEGMENTS)),
-    absent: [
-      ...absent(
+    omitted: [
+      ...omitted(
         'bind',
         candidates.filter(([, own]) => !isBound(own)),
       ),
-      ...absent('limit', bound.slice(MAX_SEGMENTS)),
+      ...omitted('limit', bound.slice(MAX_SEGMENTS)),
     ],
   };
 }

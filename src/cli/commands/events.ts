@@ -137,7 +137,7 @@ async function readHistory(
   try {
     const maxEntries = sinceMs === undefined ? DEFAULT_JOURNAL_LINES : MAX_JOURNAL_LINES;
     const range = { fromMs, untilMs: startMs, maxEntries };
-    const { events: journal, completeSinceMs, cut } = await journalEvents(range, io);
+    const { events: journal, completeSinceMs, truncation } = await journalEvents(range, io);
     const matching =
       subject === undefined
         ? journal
@@ -145,9 +145,9 @@ async function readHistory(
     const events = [...mergeSimilar(withoutDuplicates(matching, inMemory, startMs)), ...inMemory];
     const olderHint = completeSinceMs === undefined ? undefined : olderText(completeSinceMs, sinceMs);
     const older =
-      cut === undefined
+      truncation === undefined
         ? olderHint
-        : `events are missing before ${timeText(startMs)}: reading the journal was stopped ${cut}; try a shorter --since`;
+        : `events are missing before ${timeText(startMs)}: reading the journal was stopped ${truncation}; try a shorter --since`;
     const source = document === undefined ? 'the journal' : "lbd's memory and the journal";
     return { events, completeSinceMs: completeSinceMs ?? fromMs, source, document, problem, older };
   } catch (error) {

@@ -49,9 +49,7 @@ function isUnreadable(problems: readonly ConfigProblem[]): boolean {
 }
 
 /** The configuration error that would keep lbd from starting; undefined if there is none. */
-export function configStartupError(
-  loaded: Result<LoadedFiles, readonly ConfigProblem[]>,
-): Finding | undefined {
+export function configError(loaded: Result<LoadedFiles, readonly ConfigProblem[]>): Finding | undefined {
   const errors =
     loaded.ok || isUnreadable(loaded.error)
       ? []

@@ -22,7 +22,7 @@ import { renderConfig } from '../render/render-config.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
 import { jsonText } from '../render/text.ts';
 import { diagnoseApiServer } from './api-server.ts';
-import { configStartupError, diagnoseConfiguration } from './configuration.ts';
+import { configError, diagnoseConfiguration } from './configuration.ts';
 import {
   type Diagnosis,
   diagnosesDocument,
@@ -87,12 +87,7 @@ export async function doctor(
 }
 
 /** `lbctl doctor SUBJECT`: traces one VIP from its Service to its pods. Resolves with the exit status. */
-export async function traceAddress(
-  socket: string,
-  subject: string,
-  json: boolean,
-  io: CliIo,
-): Promise<number> {
+export async function traceVip(socket: string, subject: string, json: boolean, io: CliIo): Promise<number> {
   return report(await tracePath(socket, subject), json, io);
 }
 
@@ -114,7 +109,7 @@ async function diagnose(socket: string, file: string, sources: DoctorSources): P
   const isDead = daemon.kind === 'dead';
   const programs = runningPrograms(sources.proc);
   const startupError = isDead
-    ? (configStartupError(loaded) ?? (config && portConflict(config, programs, sources.proc)))
+    ? (configError(loaded) ?? (config && portConflict(config, programs, sources.proc)))
     : undefined;
   const firstSections = [
     diagnoseService(daemon, unit, { version: VERSION, commit: COMMIT }, startupError),
@@ -199,13 +194,12 @@ async function inspect(
 }
 
 /** The problem topics that have their own section in doctor's output. */
-const TOPICS_WITH_SECTION = new Set<Topic | undefined>(['Hosts', 'Configuration', 'Routers']);
+const SECTION_TOPICS = new Set<Topic | undefined>(['Hosts', 'Configuration', 'Routers']);
 
 /** The first few problems of `lbctl status` that no other section shows. After an error, omits warnings, which it has probably caused. */
 export function otherProblems(problems: readonly Problem[], isAfterError = false): readonly Diagnosis[] {
   const others = problems.filter(
-    ({ code, severity }) =>
-      !TOPICS_WITH_SECTION.has(topicOf(code)) && (severity === 'error' || !isAfterError),
+    ({ code, severity }) => !SECTION_TOPICS.has(topicOf(code)) && (severity === 'error' || !isAfterError),
   );
   if (others.length === 0) return [];
   const shown = others.slice(0, MAX_STATUS_PROBLEMS);

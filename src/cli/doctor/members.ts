@@ -44,7 +44,7 @@ export function diagnoseMembers(
     findings: mostUrgentFirst([
       ...probeFindings,
       ...statusFindings(unrefuted, 'Hosts'),
-      ...noSharedSubnetFindings(members, others),
+      ...subnetFindings(members, others),
     ]),
   };
 }
@@ -71,7 +71,7 @@ function findingsOfProbe({ name, state, endpoint }: MemberStatus, probe: MemberP
 }
 
 /** Warns if no live member shares a subnet with this host, because its layer 2 VIPs then cannot fail over. */
-function noSharedSubnetFindings(
+function subnetFindings(
   members: readonly MemberStatus[],
   others: readonly MemberStatus[],
 ): readonly Finding[] {

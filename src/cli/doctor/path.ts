@@ -47,8 +47,8 @@ export async function tracePath(socket: string, subject: string): Promise<readon
     return withSkippedRest([service, owner, endpoints], `${address.ip} has no owner`);
   const firstSections = [service, owner, await probe(socket, address), endpoints];
   if (endpoints.findings.some(isError)) return withSkippedRest(firstSections, 'no pod would answer');
-  const portTests = await testPorts(address.ip, explanation.services);
-  return [...firstSections, diagnoseTraffic(address.ip, portTests, explanation.proxy)];
+  const tests = await testPorts(address.ip, explanation.services);
+  return [...firstSections, diagnoseTraffic(address.ip, tests, explanation.proxy)];
 }
 
 /** Picks the VIP to trace, preferring a broken one, so that a healthy IPv4 VIP does not hide a broken IPv6 VIP. */
@@ -257,25 +257,21 @@ function testPorts(ip: Ip, services: Explanation['services']): Promise<readonly 
   const ports = services.flatMap(({ traffic }) =>
     (traffic?.ports ?? []).flatMap(({ protocol, port }) => (protocol === 'TCP' ? [port] : [])),
   );
-  const portTests = [...new Set(ports)].slice(0, MAX_PORTS_TESTED);
-  return Promise.all(portTests.map(async (port) => ({ port, problem: await connectOnce(ip, port) })));
+  const tests = [...new Set(ports)].slice(0, MAX_PORTS_TESTED);
+  return Promise.all(tests.map(async (port) => ({ port, problem: await connectOnce(ip, port) })));
 }
 
 /** Reports whether the VIP's ports accept connections. On a node, the local Service proxy handles them, so the network is not tested. */
-export function diagnoseTraffic(
-  ip: Ip,
-  portTests: readonly PortTest[],
-  proxy?: Explanation['proxy'],
-): Diagnosis {
+export function diagnoseTraffic(ip: Ip, tests: readonly PortTest[], proxy?: Explanation['proxy']): Diagnosis {
   const title = 'Traffic';
   const name = proxyName(proxy);
-  if (portTests.length === 0) return { title, summary: 'no TCP port to test', findings: [] };
-  const findings = portTests.flatMap(({ port, problem }) =>
+  if (tests.length === 0) return { title, summary: 'no TCP port to test', findings: [] };
+  const findings = tests.flatMap(({ port, problem }) =>
     problem === undefined
       ? []
       : [finding('error', `${ip} port ${port}: ${problem}: check ${name} and firewalls`, 'lbctl doctor')],
   );
-  const ports = `${plural(portTests.length, 'TCP port')} of ${ip} ${portTests.length === 1 ? 'accepts' : 'accept'} connections`;
+  const ports = `${plural(tests.length, 'TCP port')} of ${ip} ${tests.length === 1 ? 'accepts' : 'accept'} connections`;
   // eBPF proxies translate a local connection in connect(2), so it bypasses their NIC programs and their SNAT.
   const testedScope =
     proxy === undefined

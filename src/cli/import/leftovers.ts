@@ -43,7 +43,7 @@ export class ImportWarnings {
 
   /** Returns a reader for the mapping `value`, found at `path` in the resource. A value that is not a mapping has no fields. */
   fieldsOf(value: unknown, resource: string, path: string, spelling = asWritten, parent?: Fields): Fields {
-    const fields = new Fields(value, { resource, path, leftovers: this, spelling, parent });
+    const fields = new Fields(value, { resource, path, warnings: this, spelling, parent });
     this.#fields.push(fields);
     return fields;
   }
@@ -71,7 +71,7 @@ const asWritten: Spelling = (key) => key;
 type FieldLocation = {
   readonly resource: string;
   readonly path: string;
-  readonly leftovers: ImportWarnings;
+  readonly warnings: ImportWarnings;
   readonly spelling: Spelling;
   readonly parent: Fields | undefined;
 };
@@ -94,7 +94,7 @@ export class Fields {
     this.#location = location;
     if (isMapping(value) || value === undefined) return;
     this.#hasRejectedField = true;
-    location.leftovers.add(location.resource, location.path, 'expected a mapping');
+    location.warnings.add(location.resource, location.path, 'expected a mapping');
   }
 
   get resource(): string {
@@ -208,7 +208,7 @@ export class Fields {
   /** Warns that a field is not imported, or that it behaves differently in lbd. */
   warn(key: string, text: string): void {
     this.#get(key);
-    this.#location.leftovers.add(this.resource, this.#pathOf(this.#spell(key)), text);
+    this.#location.warnings.add(this.resource, this.#pathOf(this.#spell(key)), text);
   }
 
   /** Warns that the whole mapping is skipped, and suppresses warnings about its unread fields. */
@@ -260,7 +260,7 @@ export class Fields {
   }
 
   #fieldsAt(name: string, value: unknown): Fields {
-    const { leftovers: warnings, spelling } = this.#location;
+    const { warnings, spelling } = this.#location;
     const cached = this.#children.get(name);
     const fields = cached ?? warnings.fieldsOf(value, this.resource, this.#pathOf(name), spelling, this);
     this.#children.set(name, fields);

@@ -56,9 +56,9 @@ export function routingOf(
   const unparsed = new Set(advertisements.filter(({ source }) => source?.isUnderstood() === false));
   const context = {
     neighbours,
-    doubted: unparsed,
+    unparsed,
     peersLacking: peersWithout(neighbours, advertisements),
-    leftovers: warnings,
+    warnings,
   };
   const routed = new Map<string, Aggregate | undefined>();
   const rules = new Map(advertisements.map((each) => [each, [] as Rule[]]));
@@ -179,9 +179,9 @@ function peersWithout(
 
 type RoutingContext = {
   readonly neighbours: readonly Neighbour[];
-  readonly doubted: ReadonlySet<Advertisement>;
+  readonly unparsed: ReadonlySet<Advertisement>;
   readonly peersLacking: Readonly<Record<Family, ReadonlySet<string>>>;
-  readonly leftovers: ImportWarnings;
+  readonly warnings: ImportWarnings;
 };
 
 /** Converts an advertisement to rules for one pool. lbd's rules cannot distinguish prefix lengths. */
@@ -189,7 +189,7 @@ function rulesFor(
   advertisement: Advertisement,
   pool: PoolTable,
   aggregate: Aggregate | undefined,
-  { neighbours, doubted: unparsed, peersLacking, leftovers: warnings }: RoutingContext,
+  { neighbours, unparsed, peersLacking, warnings }: RoutingContext,
 ): readonly Rule[] {
   const { origin, peers, lengths, source: _, isExpressible = true, hasCommunities, ...rest } = advertisement;
   const families = familiesOf(pool.addresses);

@@ -25,10 +25,10 @@ export function runBounded(
   const chunks: Buffer[] = [];
   let size = 0;
   let errorOutput = '';
-  const finish = (status: number | null, cut?: string): void => {
+  const finish = (status: number | null, truncation?: string): void => {
     clearTimeout(timer);
     try {
-      resolve(outputOf(program, { status, bytes: Buffer.concat(chunks), complaint: errorOutput, cut }));
+      resolve(outputOf(program, { status, bytes: Buffer.concat(chunks), errorOutput, cut: truncation }));
     } catch (error) {
       reject(error);
     }
@@ -74,29 +74,32 @@ export function runBoundedSync(
     killSignal: 'SIGKILL',
   });
   const code = (error as NodeJS.ErrnoException | undefined)?.code;
-  const cut =
+  const truncation =
     code === 'ETIMEDOUT'
       ? `after ${timeoutMs / 1_000} s`
       : code === 'ENOBUFS'
         ? `at ${maxBytes} bytes`
         : undefined;
-  if (error !== undefined && cut === undefined) throw spawnError(program, error);
+  if (error !== undefined && truncation === undefined) throw spawnError(program, error);
   const errorOutput = stderr.toString('utf8', 0, MAX_STDERR_LENGTH);
-  return outputOf(program, { status, bytes: stdout.subarray(0, maxBytes), complaint: errorOutput, cut });
+  return outputOf(program, { status, bytes: stdout.subarray(0, maxBytes), errorOutput, cut: truncation });
 }
 
 type ProgramResult = {
   readonly status: number | null;
   readonly bytes: Buffer;
-  readonly complaint: string;
+  readonly errorOutput: string;
   readonly cut: string | undefined;
 };
 
-function outputOf(program: string, { status, bytes, complaint: errorOutput, cut }: ProgramResult): Output {
+function outputOf(program: string, { status, bytes, errorOutput, cut: truncation }: ProgramResult): Output {
   const fullText = bytes.toString('utf8');
-  const text = cut === undefined ? fullText : wholeLines(fullText);
-  if (text !== '' || (status === 0 && errorOutput === '')) return { text, truncation: cut };
-  const reason = cut === undefined ? `exited with status ${status}` : `printed nothing and was killed ${cut}`;
+  const text = truncation === undefined ? fullText : wholeLines(fullText);
+  if (text !== '' || (status === 0 && errorOutput === '')) return { text, truncation };
+  const reason =
+    truncation === undefined
+      ? `exited with status ${status}`
+      : `printed nothing and was killed ${truncation}`;
   throw new LbdError('bundle.program', `${program}: ${errorOutput.trim() || reason}`);
 }
 

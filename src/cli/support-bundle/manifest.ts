@@ -9,7 +9,7 @@ export type ManifestEntry = {
   readonly bytes: number;
   readonly redactedCount: number;
   /** Set if the file is truncated: the limit that was hit. */
-  readonly cut: string | undefined;
+  readonly truncation: string | undefined;
 };
 
 export type MissingFile = { readonly file: string; readonly reason: string };
@@ -25,12 +25,12 @@ export type Manifest = {
 export function renderManifest({ title, entries, missing, unknownSecrets }: Manifest): string {
   const blocks = [
     [title],
-    renderSection('In this bundle:', entries, ({ file, origin, bytes, redactedCount, cut }) => [
+    renderSection('In this bundle:', entries, ({ file, origin, bytes, redactedCount, truncation }) => [
       file,
       plural(bytes, 'byte'),
       origin,
       [
-        ...(cut === undefined ? [] : [`cut ${cut}`]),
+        ...(truncation === undefined ? [] : [`cut ${truncation}`]),
         ...(redactedCount === 0 ? [] : [`${plural(redactedCount, 'secret')} removed`]),
       ].join(', '),
     ]),

@@ -180,12 +180,7 @@ async function readJournal({ env, sinceMs, now }: SourceContext, limits: Limits)
   const since = `--since=@${Math.floor((now - sinceMs) / 1_000)}`;
   const units = ['--unit=lbd.service', '--unit=lbd-cleanup.service'];
   const formatArgs = ['--reverse', '--utc', '--output=short-iso-precise', '--no-pager', '--quiet'];
-  const { text, truncation: cut } = await runBounded(
-    'journalctl',
-    [...units, since, ...formatArgs],
-    limits,
-    env,
-  );
+  const { text, truncation } = await runBounded('journalctl', [...units, since, ...formatArgs], limits, env);
   if (text.trim() === '') {
     const message =
       'no journal entries for lbd; only root and the groups adm and systemd-journal can read them';
@@ -193,8 +188,8 @@ async function readJournal({ env, sinceMs, now }: SourceContext, limits: Limits)
   }
   // Continuation lines of a journal entry are indented.
   const entries = text.replace(/\n$/, '').split(/\n(?=\S)/);
-  if (cut !== undefined && entries.length > 1) entries.pop();
-  return { text: `${entries.reverse().join('\n')}\n`, truncation: cut };
+  if (truncation !== undefined && entries.length > 1) entries.pop();
+  return { text: `${entries.reverse().join('\n')}\n`, truncation };
 }
 
 async function readVersions(context: SourceContext): Promise<Output> {

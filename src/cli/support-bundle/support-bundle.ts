@@ -169,8 +169,8 @@ async function readSource(
   const timeoutError = new LbdError('bundle.late', `no response within ${limits.timeoutMs / 1_000} s`);
   const timer = setTimeout(() => timeout.reject(timeoutError), limits.timeoutMs + GRACE_MS);
   try {
-    const { text, truncation: cut } = await Promise.race([source.read(context, limits), timeout.promise]);
-    if (text.length <= limits.maxBytes) return { file, origin, text, truncation: cut };
+    const { text, truncation } = await Promise.race([source.read(context, limits), timeout.promise]);
+    if (text.length <= limits.maxBytes) return { file, origin, text, truncation };
     return {
       file,
       origin,
@@ -185,14 +185,14 @@ async function readSource(
 }
 
 function redactFile(
-  { file, origin, text: original, truncation: cut }: Collected,
+  { file, origin, text: original, truncation }: Collected,
   filter: SecretFilter,
 ): { readonly name: string; readonly text: string; readonly entry: ManifestEntry } {
   const { text, removed } = filter.apply(original);
   return {
     name: file,
     text,
-    entry: { file, origin, bytes: Buffer.byteLength(text), redactedCount: removed, cut },
+    entry: { file, origin, bytes: Buffer.byteLength(text), redactedCount: removed, truncation },
   };
 }
 

@@ -16,8 +16,8 @@ import {
 /** The keys of [[address]]. */
 
 export const MAX_STATIC_ADDRESSES = 1000;
-const SHORTEST_TIMEOUT_MS = 1_000;
-const LONGEST_TIMEOUT_MS = 300_000;
+const MIN_TIMEOUT_MS = 1_000;
+const MAX_TIMEOUT_MS = 300_000;
 
 export function addressKeys() {
   return {
@@ -68,6 +68,6 @@ function addressProblem(value: string, family: 'v4' | 'v6'): string | undefined 
 function timeoutProblem(value: string): string | undefined {
   const duration = parseDuration(value);
   if (!duration.ok) return duration.error;
-  const isWithin = duration.value >= SHORTEST_TIMEOUT_MS && duration.value <= LONGEST_TIMEOUT_MS;
-  return isWithin ? undefined : 'expected 1s to 5m';
+  const isInRange = duration.value >= MIN_TIMEOUT_MS && duration.value <= MAX_TIMEOUT_MS;
+  return isInRange ? undefined : 'expected 1s to 5m';
 }

@@ -27,12 +27,12 @@ export const BGP_PORT = 179;
 const MAX_RULES = 200;
 const MAX_COMMUNITIES = 32;
 /** The highest usable AS number: the one above it is reserved (RFC 7300). */
-const LAST_ASN = 4_294_967_294;
+const MAX_ASN = 4_294_967_294;
 const MAX_U32 = 4_294_967_295;
-const SHORTEST_HOLD_MS = 3_000;
-const LONGEST_HOLD_MS = 65_535_000;
-const SHORTEST_BFD_MS = 50;
-const LONGEST_BFD_MS = 10_000;
+const MIN_HOLD_MS = 3_000;
+const MAX_HOLD_MS = 65_535_000;
+const MIN_BFD_MS = 50;
+const MAX_BFD_MS = 10_000;
 const BFD_EXPECTED = 'expected a duration from "50ms" to "10s", such as "300ms"';
 /** Peer names have no wildcards, and no commas, which separate peers in lbctl's output. */
 const PEER_NAME = /^[-_.:A-Za-z0-9]{1,63}$/;
@@ -174,7 +174,7 @@ function advertiseKeys() {
 }
 
 function asn() {
-  return wholeNumber(1, LAST_ASN);
+  return wholeNumber(1, MAX_ASN);
 }
 
 function ipProblem(value: string): string | undefined {
@@ -201,8 +201,8 @@ function interfaceProblem(value: string): string | undefined {
 
 function routerIdProblem(value: string): string | undefined {
   const ip = parseIp(value);
-  const isFit = ip !== undefined && familyOf(ip) === 'v4' && ip !== '0.0.0.0';
-  return isFit ? undefined : 'expected a number written as an IPv4 address, such as 192.0.2.1';
+  const isValid = ip !== undefined && familyOf(ip) === 'v4' && ip !== '0.0.0.0';
+  return isValid ? undefined : 'expected a number written as an IPv4 address, such as 192.0.2.1';
 }
 
 function sourceProblem(value: string): string | undefined {
@@ -214,13 +214,13 @@ function sourceProblem(value: string): string | undefined {
 function holdTimeProblem(value: string): string | undefined {
   const ms = parseFineDuration(value);
   if (ms === undefined) return 'expected a duration such as "9s" or "1m30s"';
-  if (ms < SHORTEST_HOLD_MS) return 'expected at least "3s" (RFC 4271 4.2)';
-  if (ms > LONGEST_HOLD_MS) return 'expected at most "65535s", the largest hold time in BGP';
+  if (ms < MIN_HOLD_MS) return 'expected at least "3s" (RFC 4271 4.2)';
+  if (ms > MAX_HOLD_MS) return 'expected at most "65535s", the largest hold time in BGP';
   return ms % 1_000 === 0 ? undefined : 'expected a duration in whole seconds such as "9s" or "1m30s"';
 }
 
 function bfdProblem(value: string): string | undefined {
   const ms = parseFineDuration(value);
-  const isFit = ms !== undefined && ms >= SHORTEST_BFD_MS && ms <= LONGEST_BFD_MS;
-  return isFit ? undefined : BFD_EXPECTED;
+  const isValid = ms !== undefined && ms >= MIN_BFD_MS && ms <= MAX_BFD_MS;
+  return isValid ? undefined : BFD_EXPECTED;
 }

@@ -12,7 +12,7 @@ import {
 
 /** The keys of [[ipam]]. */
 
-export const MAX_REGISTERS = 10;
+export const MAX_IPAMS = 10;
 const MAX_TAGS = 20;
 const MAX_ID = 2_147_483_647;
 /** At most 40 characters, so that the owner and the longest Service name fit NetBox's 200-character description. */
@@ -20,7 +20,7 @@ const OWNER = /^[A-Za-z0-9](?:[-_.A-Za-z0-9]{0,38}[A-Za-z0-9])?$/;
 /** NetBox's rule for slugs. */
 const SLUG = /^[-a-zA-Z0-9_]{1,100}$/;
 
-export function registerKeys() {
+export function ipamKeys() {
   return {
     name: text(DNS_SUBDOMAIN, 'expected a name of lower-case letters, digits, "-" and "."').check(
       z.describe('The name of this external IPAM. Pools refer to it with their ipam key.'),
@@ -68,8 +68,8 @@ export function registerKeys() {
 /** The URL is logged, so it may have a path, but no credentials, query or fragment. */
 function urlProblem(value: string): string | undefined {
   const url = URL.canParse(value) ? new URL(value) : undefined;
-  const isWeb = url?.protocol === 'https:' || url?.protocol === 'http:';
-  if (url === undefined || !isWeb) return 'expected a URL such as "https://netbox.example.com"';
+  const isHttp = url?.protocol === 'https:' || url?.protocol === 'http:';
+  if (url === undefined || !isHttp) return 'expected a URL such as "https://netbox.example.com"';
   if (url.username !== '' || url.password !== '') return 'expected a URL without a password; use token_file';
   return url.search === '' && url.hash === '' ? undefined : 'expected a URL without "?" and "#"';
 }

@@ -21,7 +21,7 @@ export const DEFAULT_GOSSIP_PORT = 7946;
 const MAX_SEEDS = 100;
 const MAX_ADDRESSES = 100;
 /** Wildcard IPs are rejected in `bind`, where an empty list means all IPs. */
-const EVERY_ADDRESS: readonly string[] = ['0.0.0.0', '::'];
+const WILDCARD_IPS: readonly string[] = ['0.0.0.0', '::'];
 const LABEL = /^[\x21-\x7e]{1,63}$/;
 
 export function gossipKeys() {
@@ -121,7 +121,7 @@ export function gossipKeys() {
 }
 
 /** One key of [gossip.timing]: its type, limits and description. `ms` values are written as durations. */
-type Knob = {
+type TimingKey = {
   readonly name: string;
   readonly unit: 'ms' | 'count';
   readonly min: number;
@@ -135,7 +135,7 @@ const SECOND = 1_000;
 const MINUTE = 60 * SECOND;
 
 /** The keys of [gossip.timing]. `name` is the election's name for the setting. */
-export const KNOBS = {
+export const TIMING_KEYS = {
   heartbeat: ms(
     'heartbeatMs',
     10,
@@ -290,13 +290,13 @@ export const KNOBS = {
     [10, 10, 20],
     'How long the previous owner keeps serving a VIP after the new owner has announced it',
   ),
-} as const satisfies Readonly<Record<string, Knob>>;
+} as const satisfies Readonly<Record<string, TimingKey>>;
 
 function ms<Name extends string>(
   name: Name,
   min: number,
   max: number,
-  values: Knob['values'],
+  values: TimingKey['values'],
   description: string,
 ) {
   return { name, unit: 'ms', min, max, values, description } as const;
@@ -306,45 +306,46 @@ function count<Name extends string>(
   name: Name,
   min: number,
   max: number,
-  values: Knob['values'],
+  values: TimingKey['values'],
   description: string,
 ) {
   return { name, unit: 'count', min, max, values, description } as const;
 }
 
-type KnobSchemas = {
-  readonly [Key in keyof typeof KNOBS]: z.ZodMiniOptional<
-    (typeof KNOBS)[Key]['unit'] extends 'ms' ? z.ZodMiniString : z.ZodMiniNumber
+type TimingSchemas = {
+  readonly [Key in keyof typeof TIMING_KEYS]: z.ZodMiniOptional<
+    (typeof TIMING_KEYS)[Key]['unit'] extends 'ms' ? z.ZodMiniString : z.ZodMiniNumber
   >;
 };
 
-function timingKeys(): KnobSchemas {
-  const schemas = Object.entries<Knob>(KNOBS).map(([key, knob]) => {
-    const value = knob.unit === 'ms' ? fineDuration(knob) : wholeNumber(knob.min, knob.max);
+function timingKeys(): TimingSchemas {
+  const schemas = Object.entries<TimingKey>(TIMING_KEYS).map(([key, timingKey]) => {
+    const value =
+      timingKey.unit === 'ms' ? fineDuration(timingKey) : wholeNumber(timingKey.min, timingKey.max);
     return [
       key,
       z
         .optional<z.ZodMiniType>(value)
-        .check(z.describe(`${knob.description}. Default: ${valuesText(knob)}.`)),
+        .check(z.describe(`${timingKey.description}. Default: ${valuesText(timingKey)}.`)),
     ];
   });
-  return Object.fromEntries(schemas) as KnobSchemas;
+  return Object.fromEntries(schemas) as TimingSchemas;
 }
 
-function valuesText({ unit, values }: Knob): string {
+function valuesText({ unit, values }: TimingKey): string {
   const [lan, fast, wan] = values.map((value) => (unit === 'ms' ? formatFineDuration(value) : String(value)));
   return lan === fast && lan === wan ? `${lan}` : `${lan} in lan, ${fast} in fast, ${wan} in wan`;
 }
 
-function fineDuration({ min, max }: Knob) {
+function fineDuration({ min, max }: TimingKey) {
   return z.string().check(
     z.regex(FINE_DURATION_PATTERN, {
       error: 'expected a duration such as "50ms", "1.5s" or "1m"',
       abort: true,
     }),
     checkText((value) => {
-      const given = parseFineDuration(value);
-      if (given !== undefined && given >= min && given <= max) return undefined;
+      const durationMs = parseFineDuration(value);
+      if (durationMs !== undefined && durationMs >= min && durationMs <= max) return undefined;
       return `expected ${formatFineDuration(min)} to ${formatFineDuration(max)}`;
     }),
   );
@@ -358,7 +359,7 @@ function ipText() {
 
 function bindProblem(value: string): string | undefined {
   if (value.includes('/')) return prefixProblem(value);
-  return parseIp(value) === undefined || EVERY_ADDRESS.includes(value)
+  return parseIp(value) === undefined || WILDCARD_IPS.includes(value)
     ? 'expected an address such as 192.0.2.1 or a prefix such as 192.0.2.0/24'
     : undefined;
 }

@@ -22,11 +22,11 @@ import {
 const MAX_ADDRESSES_PER_POOL = 1000;
 const MAX_RESERVATIONS = 1000;
 const MAX_NAMESPACES = 1000;
-const LONGEST_KEEP_MS = 720 * 3_600_000;
-const MOST_PER_NAMESPACE = 1_000_000;
-const MOST_LEASES = 1_000;
+const MAX_KEEP_MS = 720 * 3_600_000;
+const MAX_PER_NAMESPACE = 1_000_000;
+const MAX_LEASES = 1_000;
 /** Matches the number of VIPs that lbd reads from one Service's status. */
-export const MOST_ADDRESSES_OF_SERVICE = 16;
+export const MAX_VIPS_PER_SERVICE = 16;
 
 /** The name of a namespace (RFC 1123 label), also with `*` and `?`. */
 const NAMESPACE_PATTERN = /^(?=.{1,63}$)[a-z0-9*?](?:[-a-z0-9*?]*[a-z0-9*?])?$/;
@@ -84,7 +84,7 @@ export function poolKeys() {
       'Prevent the namespaces that this pool selects, with namespaces or namespace_selector, from using pools that are open to all namespaces.',
     ),
     max_per_namespace: optional(
-      wholeNumber(1, MOST_PER_NAMESPACE),
+      wholeNumber(1, MAX_PER_NAMESPACE),
       'The maximum number of VIPs per address family that one namespace can get from this pool. Default: no limit.',
     ),
     share: withDefault(
@@ -116,7 +116,7 @@ export function poolKeys() {
       'The name of the [[ipam]] in which lbd records the VIPs of this pool. lbd skips addresses that are in use there. With "dhcp", lbd leases each VIP from a DHCP server and accepts only leases within the pool. Default: none.',
     ),
     max_leases: optional(
-      wholeNumber(1, MOST_LEASES),
+      wholeNumber(1, MAX_LEASES),
       `With ipam = "dhcp": the maximum number of leases for this pool, 1 to 1000. Default: ${DEFAULT_MAX_LEASES}.`,
     ),
     cilium_lb_ipam: optional(
@@ -154,7 +154,7 @@ function addressList(problemOf = addressesProblem) {
 function keepProblem(value: string): string | undefined {
   const duration = parseDuration(value);
   if (!duration.ok) return duration.error;
-  return duration.value <= LONGEST_KEEP_MS ? undefined : 'expected at most 720h';
+  return duration.value <= MAX_KEEP_MS ? undefined : 'expected at most 720h';
 }
 
 function reservations() {
@@ -165,7 +165,7 @@ function reservations() {
         .array(checkedText(ipProblem))
         .check(
           z.minLength(1, 'expected at least one address'),
-          z.maxLength(MOST_ADDRESSES_OF_SERVICE, `expected at most ${MOST_ADDRESSES_OF_SERVICE} addresses`),
+          z.maxLength(MAX_VIPS_PER_SERVICE, `expected at most ${MAX_VIPS_PER_SERVICE} addresses`),
           z.describe(
             'The key is the namespace and name of the Service. It gets these addresses, even excluded ones, unless it requests others.',
           ),

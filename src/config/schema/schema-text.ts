@@ -85,15 +85,15 @@ export function patterns(description: string) {
 }
 
 /** A label selector, or a list of them. */
-export function selector(most = MAX_SELECTORS) {
-  const one = checkedText(selectorProblem);
-  const several = z
-    .array(one)
+export function selector(max = MAX_SELECTORS) {
+  const single = checkedText(selectorProblem);
+  const list = z
+    .array(single)
     .check(
       z.minLength(1, 'expected at least one selector'),
-      z.maxLength(most, `expected at most ${most} selectors`),
+      z.maxLength(max, `expected at most ${max} selectors`),
     );
-  return z.union([one, several], `expected a selector or a list of at most ${most}`);
+  return z.union([single, list], `expected a selector or a list of at most ${max}`);
 }
 
 function selectorProblem(value: string): string | undefined {

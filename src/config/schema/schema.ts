@@ -6,7 +6,7 @@ import { parseDuration } from '../duration.ts';
 import { parseSeed } from '../seed.ts';
 import { addressKeys, MAX_STATIC_ADDRESSES } from './address-schema.ts';
 import { bgpSchema } from './bgp-schema.ts';
-import { MAX_REGISTERS, registerKeys } from './external-ipam-schema.ts';
+import { ipamKeys, MAX_IPAMS } from './external-ipam-schema.ts';
 import { gossipKeys } from './gossip-schema.ts';
 import { namespaceList, poolKeys } from './pool-schema.ts';
 import {
@@ -29,10 +29,10 @@ import {
 import { virtualKeys } from './virtual-schema.ts';
 
 const MAX_POOLS = 1000;
-const MAX_INSIDE = 64;
-const SHORTEST_LIFETIME_MS = 2_000;
-const LONGEST_LIFETIME_MS = 86_400_000;
-const SHORTEST_ANNOUNCE_MS = 10_000;
+const MAX_INSIDE_PREFIXES = 64;
+const MIN_LIFETIME_MS = 2_000;
+const MAX_LIFETIME_MS = 86_400_000;
+const MIN_ANNOUNCE_MS = 10_000;
 
 /** `sun_path` of sockaddr_un is 108 bytes with its final NUL (linux/un.h). */
 const SOCKET_PATH = /^(?=.{1,107}$)\/[\x21-\x7e]*[\x21-\x2e\x30-\x7e]$/;
@@ -73,7 +73,7 @@ function createConfigSchema() {
       'Static VIPs that do not belong to a Service, such as the control plane VIP. They work while the Kubernetes API is unreachable. Use the same tables on every host.',
     ),
     ipam: withDefault(
-      listOf(z.strictObject(registerKeys()), MAX_REGISTERS, 'tables'),
+      listOf(z.strictObject(ipamKeys()), MAX_IPAMS, 'tables'),
       [],
       'External IPAM systems, such as NetBox. lbd checks an address there before it allocates it, and records its VIPs there. Write one [[ipam]] for each system.',
     ),
@@ -171,8 +171,8 @@ function kubernetesKeys() {
 
 function configMapProblem(value: string): string | undefined {
   const [namespace = '', name = '', ...rest] = value.split('/');
-  const isRight = DNS_LABEL.test(namespace) && DNS_SUBDOMAIN.test(name) && rest.length === 0;
-  return isRight ? undefined : 'expected a namespace and a name such as "kube-system/lbd"';
+  const isValid = DNS_LABEL.test(namespace) && DNS_SUBDOMAIN.test(name) && rest.length === 0;
+  return isValid ? undefined : 'expected a namespace and a name such as "kube-system/lbd"';
 }
 
 function localKeys() {
@@ -270,7 +270,7 @@ function egressKeys() {
       'Use the VIP of a Service with the annotation lbd.io/egress: "true" as the source IP of its pods\' connections out of the cluster, on any node. Requires [gossip]. Set it on every host.',
     ),
     inside: withDefault(
-      listOf(checkedText(prefixProblem), MAX_INSIDE, 'prefixes'),
+      listOf(checkedText(prefixProblem), MAX_INSIDE_PREFIXES, 'prefixes'),
       [],
       'Destinations for which pods do not use the egress IP, as CIDR prefixes. Nodes, Services and the pod CIDRs of the Node objects are always exempt. Add the pod CIDR if the CNI uses a different one, and networks behind a VPN that pods reach with their own IPs.',
     ),
@@ -367,7 +367,7 @@ function lifetimeProblem(value: string): string | undefined {
   const duration = parseDuration(value);
   if (!duration.ok) return duration.error;
   if (duration.value === 0) return undefined;
-  if (duration.value >= SHORTEST_LIFETIME_MS && duration.value <= LONGEST_LIFETIME_MS) return undefined;
+  if (duration.value >= MIN_LIFETIME_MS && duration.value <= MAX_LIFETIME_MS) return undefined;
   return 'expected 2s to 24h, or 0 for permanent';
 }
 
@@ -375,6 +375,6 @@ function intervalProblem(value: string): string | undefined {
   const duration = parseDuration(value);
   if (!duration.ok) return duration.error;
   if (duration.value === 0) return undefined;
-  if (duration.value >= SHORTEST_ANNOUNCE_MS && duration.value <= LONGEST_LIFETIME_MS) return undefined;
+  if (duration.value >= MIN_ANNOUNCE_MS && duration.value <= MAX_LIFETIME_MS) return undefined;
   return 'expected 10s to 24h, or 0 for never';
 }

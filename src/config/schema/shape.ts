@@ -26,10 +26,10 @@ export type ShapeProblem = { readonly path: KeyPath; readonly message: string };
 export function shapeProblems(
   issues: readonly core.$ZodIssue[],
   document: TomlTable,
-  surroundings: Omit<KeyContext, 'isTable'>,
+  context: Omit<KeyContext, 'isTable'>,
 ): readonly ShapeProblem[] {
   const isTable = (path: KeyPath) => holdsTables(valueAt(document, path));
-  const around = { ...surroundings, isTable };
+  const keyContext = { ...context, isTable };
   const reported = new Set<string>();
   return issues.flatMap((issue, index) => {
     // zod may have several issues for one value: -1.5 is not an integer, and too small.
@@ -39,45 +39,46 @@ export function shapeProblems(
       reported.add(key);
     }
     const path = issue.path.filter((part) => typeof part !== 'symbol');
-    if (issue.code === 'unrecognized_keys') return unknownKeys(path, issue.keys, around);
+    if (issue.code === 'unrecognized_keys') return unknownKeys(path, issue.keys, keyContext);
     if (issue.code === 'invalid_key')
       return { path, message: `${issue.issues[0]?.message}, got ${quote(String(path.at(-1)))}` };
     const value = valueAt(document, path);
     const shown = shownValue(issue, path, value);
-    const plain = `${expectation(issue, path, value)}, got ${shown}`;
-    const message = withTableHint(path, value, plain, surroundings.knownTables);
+    const baseMessage = `${expectation(issue, path, value)}, got ${shown}`;
+    const message = withTableHint(path, value, baseMessage, context.knownTables);
     // Skip the slow "did you mean" search for problems that are explained already, secret, or beyond the display limit.
     const isExplained =
-      message !== plain || shown === REDACTED_VALUE || namesSecret(path) || index >= MAX_PROBLEMS;
+      message !== baseMessage || shown === REDACTED_VALUE || isSecretKey(path) || index >= MAX_PROBLEMS;
     const hint =
-      hintFor(path, value, around) || (isExplained ? '' : correctionHint(issue, path, value, plain));
+      hintFor(path, value, keyContext) ||
+      (isExplained ? '' : correctionHint(issue, path, value, baseMessage));
     return [{ path, message: `${message}${hint}` }];
   });
 }
 
 function shownValue(issue: core.$ZodIssue, path: KeyPath, value: unknown): string {
   if (issue.code === 'too_big' && Array.isArray(value)) return String(value.length);
-  const mayBeSecret = namesSecret(path) && typeof value !== 'object';
+  const mayBeSecret = isSecretKey(path) && typeof value !== 'object';
   // Hide credentials in a URL, even without a scheme: `user:password@host` or `?token=…`.
   const hasPassword = typeof value === 'string' && /:.*@|[?&][\w-]+=/.test(value);
   return mayBeSecret || hasPassword ? REDACTED_VALUE : formatValue(value);
 }
 
 /** Whether the key is the path of a secret file. Its value may be the secret itself, pasted by mistake. */
-function namesSecret(path: KeyPath): boolean {
+function isSecretKey(path: KeyPath): boolean {
   return SECRET_FILE_KEYS.some((key) => path.includes(key));
 }
 
 function correctionHint(issue: core.$ZodIssue, path: KeyPath, value: unknown, message: string): string {
   const choices = issue.code === 'invalid_value' ? issue.values.map(String) : [];
-  const meant = correctionOf(path, value, choices);
-  if (meant === undefined) return '';
+  const correction = correctionOf(path, value, choices);
+  if (correction === undefined) return '';
   // Skip the hint if the message has it already: "expected no host bits, as in 192.0.2.0/24".
-  return message.includes(`as in ${meant.replaceAll('"', '')},`) ? '' : `; did you mean ${meant}?`;
+  return message.includes(`as in ${correction.replaceAll('"', '')},`) ? '' : `; did you mean ${correction}?`;
 }
 
 /** A hint about a mistake that is hard to see in an invalid value. */
-function hintFor(path: KeyPath, value: unknown, surroundings: KeyContext): string {
+function hintFor(path: KeyPath, value: unknown, context: KeyContext): string {
   const lookalike = typeof value === 'string' ? lookalikeIn(value) : undefined;
   if (lookalike !== undefined) return `; ${lookalike}`;
   const [key, table] = [path.at(-1), path.slice(0, -1)];
@@ -86,17 +87,17 @@ function hintFor(path: KeyPath, value: unknown, surroundings: KeyContext): strin
   if (typeof value === 'string' && typeof key === 'number') return separatorHint(value, path);
   if (typeof key !== 'string' || table.length === 0) return '';
   const name = tableName(table);
-  const header = surroundings.knownTables.get(name)?.header;
+  const header = context.knownTables.get(name)?.header;
   if (value === undefined) {
-    const commented = surroundings.commentedAbove(path).find((above) => above.table === name);
+    const commented = context.commentedAbove(path).find((above) => above.table === name);
     return commented === undefined ? '' : `; line ${commented.line} with ${header} is still a comment`;
   }
-  const home = commentedOutTableOf(table, key, surroundings);
-  if (home !== undefined) return `; does it belong in ${home}?`;
-  const several =
+  const likelyTable = commentedOutTableOf(table, key, context);
+  if (likelyTable !== undefined) return `; does it belong in ${likelyTable}?`;
+  const values =
     typeof value === 'string' && typeof table.at(-1) === 'number' ? splitValues(value, path) : undefined;
   // Require a comma or semicolon, because a single name may contain a space.
-  const isForEach = several !== undefined && /[,;]/.test(String(value)) && !isAccepted(path, several);
+  const isForEach = values !== undefined && /[,;]/.test(String(value)) && !isAccepted(path, values);
   return isForEach ? `; write one ${header} for each` : '';
 }
 
@@ -117,7 +118,7 @@ function expectation(issue: core.$ZodIssue, path: KeyPath, value: unknown): stri
   if (issue.code === 'invalid_type' && issue.message.startsWith('expected')) return issue.message;
   if (issue.code === 'invalid_type' && issue.expected === 'string')
     return expectedText(path, value) ?? 'expected text in quotes';
-  if (issue.code === 'invalid_type') return `expected ${TYPE_WORDS[issue.expected] ?? issue.expected}`;
+  if (issue.code === 'invalid_type') return `expected ${TYPE_NAMES[issue.expected] ?? issue.expected}`;
   if (issue.code === 'invalid_value') {
     const choices = issue.values.map(String).map(quote);
     return `expected ${[choices.slice(0, -1).join(', '), choices.at(-1)].filter(Boolean).join(' or ')}`;
@@ -131,7 +132,7 @@ function expectation(issue: core.$ZodIssue, path: KeyPath, value: unknown): stri
   return issue.message;
 }
 
-const TYPE_WORDS: Readonly<Record<string, string>> = {
+const TYPE_NAMES: Readonly<Record<string, string>> = {
   boolean: 'true or false',
   array: 'an array',
   object: 'a table',
@@ -142,13 +143,13 @@ const TYPE_WORDS: Readonly<Record<string, string>> = {
  * Hints for wrong brackets: `[pool]` where a list is needed, `[[local]]` where only one table is allowed, and a
  * [pool.aggregate] without its [[pool]].
  */
-function withTableHint(path: KeyPath, value: unknown, message: string, known: KnownTables): string {
+function withTableHint(path: KeyPath, value: unknown, message: string, knownTables: KnownTables): string {
   if (typeof path.at(-1) !== 'string') return message;
   const name = tableName(path);
-  const header = known.get(name)?.header;
+  const header = knownTables.get(name)?.header;
   if (header === `[[${name}]]` && typeof value === 'object' && value !== null && !Array.isArray(value)) {
     const [inner, ...more] = Object.keys(value);
-    if (more.length === 0 && known.has(`${name}.${inner}`)) {
+    if (more.length === 0 && knownTables.has(`${name}.${inner}`)) {
       return `expected [${name}.${inner}] after the ${header} that it is for, in the same file, got it alone`;
     }
     return `expected ${header} with two brackets, got [${name}]`;

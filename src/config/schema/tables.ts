@@ -11,7 +11,7 @@ export type ConfigTable = {
   /** The table's keys, without nested tables, which are listed separately. */
   readonly keys: readonly string[];
   /** Whether the user chooses the keys, as in [pool.reserve]. `keys` is then empty. */
-  readonly isOpen: boolean;
+  readonly hasFreeKeys: boolean;
 };
 
 /** Every table in the order of the schema, each before its nested tables. */
@@ -20,22 +20,22 @@ export function configTables(): readonly ConfigTable[] {
 }
 
 function tablesOf(path: readonly string[], schema: core.$ZodType): readonly ConfigTable[] {
-  const bare = unwrapped(schema);
-  const isList = bare.def.type === 'array';
-  const isOpen = bare.def.type === 'record';
-  const shape = shapeOf(isList ? unwrapped(bare.def.element) : bare) ?? {};
+  const inner = unwrapped(schema);
+  const isList = inner.def.type === 'array';
+  const hasFreeKeys = inner.def.type === 'record';
+  const shape = shapeOf(isList ? unwrapped(inner.def.element) : inner) ?? {};
   const entries = Object.entries(shape);
   const keys = entries.flatMap(([key, value]) => (isTable(value) ? [] : [key]));
   return [
-    { path, isList, keys, isOpen },
+    { path, isList, keys, hasFreeKeys },
     ...entries.flatMap(([key, value]) => (isTable(value) ? tablesOf([...path, key], value) : [])),
   ];
 }
 
 /** Whether the key is a table, or a list of them such as [[bgp.peer]]. */
 function isTable(schema: core.$ZodType): boolean {
-  const bare = unwrapped(schema);
-  return shapeOf(bare.def.type === 'array' ? unwrapped(bare.def.element) : bare) !== undefined;
+  const inner = unwrapped(schema);
+  return shapeOf(inner.def.type === 'array' ? unwrapped(inner.def.element) : inner) !== undefined;
 }
 
 /** The schema of the value at a path; undefined where the schema has none. */
@@ -51,13 +51,13 @@ export function schemaAt(path: KeyPath): core.$ZodType | undefined {
 }
 
 /** The array definition of a key, even if it also accepts a single value. */
-function listIn(def: Bare['def']): Bare['def'] | undefined {
+function listIn(def: Unwrapped['def']): Unwrapped['def'] | undefined {
   if (def.type === 'union') return def.options?.map((option) => unwrapped(option).def).find(listIn);
   return def.type === 'array' ? def : undefined;
 }
 
 /** The fields of a zod definition that describe nesting. */
-type Bare = {
+type Unwrapped = {
   readonly def: {
     readonly type: string;
     readonly element: core.$ZodType;
@@ -69,12 +69,12 @@ type Bare = {
 };
 
 /** Removes the wrappers for defaults and optional values. */
-function unwrapped(schema: core.$ZodType): Bare {
+function unwrapped(schema: core.$ZodType): Unwrapped {
   const { def } = schema._zod;
   if ('innerType' in def) return unwrapped(def.innerType as core.$ZodType);
-  return { def: def as unknown as Bare['def'] };
+  return { def: def as unknown as Unwrapped['def'] };
 }
 
-function shapeOf({ def }: Bare): Bare['def']['shape'] {
+function shapeOf({ def }: Unwrapped): Unwrapped['def']['shape'] {
   return def.type === 'record' ? {} : def.shape;
 }

@@ -13,7 +13,7 @@ export const BGP_RULE_CHECKS: readonly WarningCheck[] = [
   attributesOfWithheld,
   shadowedRules,
   plainLastRule,
-  absentFamilies,
+  familiesWithoutPool,
   internalPrepend,
   sourcesOfOtherFamily,
 ];
@@ -29,14 +29,14 @@ function isSet(rule: Rule, key: (typeof ATTRIBUTES | typeof FILTERS)[number]): b
   return Array.isArray(value) ? value.length > 0 : value !== undefined;
 }
 
-function at(index: number, ...key: readonly string[]): KeyPath {
+function rulePath(index: number, ...key: readonly string[]): KeyPath {
   return ['bgp', 'advertise', index, ...key];
 }
 
 function attributesOfWithheld({ bgp }: ConfigDocument): readonly Warning[] {
   return (bgp?.advertise ?? []).flatMap((rule, index) =>
     ATTRIBUTES.flatMap((key) =>
-      warnIf(rule.withhold && isSet(rule, key), at(index, key), 'has no effect with withhold = true'),
+      warnIf(rule.withhold && isSet(rule, key), rulePath(index, key), 'has no effect with withhold = true'),
     ),
   );
 }
@@ -49,30 +49,33 @@ function shadowedRules({ bgp }: ConfigDocument, { locationOf }: WarningContext):
   const rules = bgp?.advertise ?? [];
   const last = rules.at(-1);
   const hasCatchAll = last !== undefined && !FILTERS.some((key) => isSet(last, key));
-  const coverers = rules.map((rule) => ({ withhold: rule.withhold, covers: covererOf(rule) }));
+  const coverageTests = rules.map((rule) => ({ withhold: rule.withhold, covers: coverageTestOf(rule) }));
   return rules.flatMap((rule, index) => {
     const allowsOverride = hasCatchAll || rule.withhold;
-    const first = coverers
+    const first = coverageTests
       .slice(0, index)
       .findIndex(({ withhold, covers }) => !(withhold && allowsOverride) && covers(rule));
     if (first < 0) return [];
-    const message = `has no effect, because the rule on ${locationOf(at(first))} matches all its routes first; merge the two, or put the more specific rule first`;
-    return [{ path: at(index), message }];
+    const message = `has no effect, because the rule on ${locationOf(rulePath(first))} matches all its routes first; merge the two, or put the more specific rule first`;
+    return [{ path: rulePath(index), message }];
   });
 }
 
 /** Returns a test for whether `earlier` certainly matches every route that a later rule matches. */
-function covererOf(earlier: Rule): (later: Rule) => boolean {
+function coverageTestOf(earlier: Rule): (later: Rule) => boolean {
   const lists = (['pools', 'peers', 'hosts'] as const).map((key) => {
-    const own = earlier[key];
-    const matches = nameMatcher(own);
-    const covers = (name: string) => (isPattern(name) ? own.includes(name) : matches(name));
+    const earlierValues = earlier[key];
+    const matches = nameMatcher(earlierValues);
+    const covers = (name: string) => (isPattern(name) ? earlierValues.includes(name) : matches(name));
     return (later: Rule) =>
-      own.length === 0 || own.includes('*') || (later[key].length > 0 && later[key].every(covers));
+      earlierValues.length === 0 ||
+      earlierValues.includes('*') ||
+      (later[key].length > 0 && later[key].every(covers));
   });
   const selectors = (['node_selector', 'service_selector'] as const).map((key) => {
-    const own = new Set([earlier[key]].flat());
-    return (later: Rule) => earlier[key] === undefined || [later[key]].flat().every((text) => own.has(text));
+    const earlierValues = new Set([earlier[key]].flat());
+    return (later: Rule) =>
+      earlier[key] === undefined || [later[key]].flat().every((text) => earlierValues.has(text));
   });
   return (later) =>
     (earlier.local || !later.local) &&
@@ -90,16 +93,16 @@ function plainLastRule({ bgp }: ConfigDocument): readonly Warning[] {
   if (filter === undefined)
     return [
       {
-        path: at(rules.length - 1),
+        path: rulePath(rules.length - 1),
         message: 'has no effect, because lbd advertises routed VIPs without a rule',
       },
     ];
   const message =
     'expected a rule with withhold = true after this one, got none: a routed VIP that matches no rule is advertised as well';
-  return [{ path: at(rules.length - 1, filter), message }];
+  return [{ path: rulePath(rules.length - 1, filter), message }];
 }
 
-function absentFamilies(
+function familiesWithoutPool(
   { bgp, pool: pools }: ConfigDocument,
   { isPartial }: WarningContext,
 ): readonly Warning[] {
@@ -110,7 +113,7 @@ function absentFamilies(
     const texts = pools.flatMap(({ name, addresses = [] }) => (matches(name) ? addresses : []));
     const isAbsent = texts.every((text) => text !== HOST_KEYWORD && text.includes(':') !== (family === 'v6'));
     const message = `the rule matches no route, because its pools have no ${FAMILY_NAMES[family]} addresses`;
-    return warnIf(texts.length > 0 && isAbsent, at(index, 'family'), message);
+    return warnIf(texts.length > 0 && isAbsent, rulePath(index, 'family'), message);
   });
 }
 
@@ -126,7 +129,7 @@ function internalPrepend({ bgp }: ConfigDocument, { isPartial }: WarningContext)
     });
     const isInternal = peers.every(({ asn, local_asn = bgp.asn }) => asn === local_asn);
     const message = 'has no effect, because all peers of this rule use iBGP: use local_pref';
-    return warnIf(peers.length > 0 && isInternal, at(index, 'prepend'), message);
+    return warnIf(peers.length > 0 && isInternal, rulePath(index, 'prepend'), message);
   });
 }
 

@@ -16,17 +16,17 @@ export const NAME_CHECKS: readonly WarningCheck[] = [
   keywordsAsSeeds,
 ];
 
-type Named = readonly [KeyPath, string];
+type NameAtPath = readonly [KeyPath, string];
 
-function entriesOf(path: KeyPath, names: readonly string[]): readonly Named[] {
+function entriesOf(path: KeyPath, names: readonly string[]): readonly NameAtPath[] {
   return names.map((name, index) => [[...path, index], name]);
 }
 
-function interfacesOf({ local, pool, interface: tables }: ConfigDocument): readonly Named[] {
+function interfacesOf({ local, pool, interface: tables }: ConfigDocument): readonly NameAtPath[] {
   return [
     ...entriesOf(['local', 'interfaces'], local.interfaces),
     ...pool.flatMap(({ interfaces }, index) => entriesOf(['pool', index, 'interfaces'], interfaces)),
-    ...tables.map(({ name }, index): Named => [['interface', index, 'name'], name]),
+    ...tables.map(({ name }, index): NameAtPath => [['interface', index, 'name'], name]),
   ];
 }
 
@@ -38,11 +38,11 @@ function interfaceNames(document: ConfigDocument): readonly Warning[] {
 }
 
 function interfaceHint(name: string): string {
-  const several = separatorHint(name);
-  if (several !== '') return several;
+  const splitHint = separatorHint(name);
+  if (splitHint !== '') return splitHint;
   // `ip address` shows a suffix such as `@if5`, which is not part of the name.
-  const [own = name] = name.split('@');
-  if (own !== name) return `; write ${quote(own)}`;
+  const [baseName = name] = name.split('@');
+  if (baseName !== name) return `; write ${quote(baseName)}`;
   if (parseIp(name) !== undefined)
     return '; to select an interface by its subnet, write a prefix such as "192.0.2.0/24"';
   // Keywords and regular expressions of other load balancers.
@@ -68,9 +68,9 @@ function hostNames({ host, address, bgp }: ConfigDocument, { hostName }: Warning
         return [
           { path, message: `${got}, which looks like an IP address; this host's name is ${quote(hostName)}` },
         ];
-      const isMeant = !isListed && (name === host.node || isOtherSpelling(name, hostName));
+      const isLikelyTypo = !isListed && (name === host.node || isOtherSpelling(name, hostName));
       return warnIf(
-        isMeant,
+        isLikelyTypo,
         path,
         `${got}, which does not match this host; did you mean ${quote(hostName)}?`,
       );
@@ -85,8 +85,8 @@ function looksLikeAddress(name: string): boolean {
 
 /** Whether the names differ only in case, or in that one has a domain. */
 function isOtherSpelling(name: string, hostName: string): boolean {
-  const [written, own] = [name.toLowerCase(), hostName.toLowerCase()];
-  return appliesTo([written], own) || own.startsWith(`${written}.`) || written.startsWith(`${own}.`);
+  const [written, actual] = [name.toLowerCase(), hostName.toLowerCase()];
+  return appliesTo([written], actual) || actual.startsWith(`${written}.`) || written.startsWith(`${actual}.`);
 }
 
 function lookalikes(document: ConfigDocument): readonly Warning[] {

@@ -22,7 +22,7 @@ export const NO_EFFECT_CHECKS: readonly WarningCheck[] = [
   (document) => repeatedEntries(document, []),
 ];
 
-function needs(isMissing: boolean, path: KeyPath, prerequisite: string): readonly Warning[] {
+function warnIfMissing(isMissing: boolean, path: KeyPath, prerequisite: string): readonly Warning[] {
   return warnIf(isMissing, path, `has no effect without ${prerequisite}`);
 }
 
@@ -35,28 +35,28 @@ function withoutPrerequisite({
   dead_nodes,
 }: ConfigDocument): readonly Warning[] {
   return [
-    ...needs(
+    ...warnIfMissing(
       metrics.status_page && metrics.listen === undefined,
       ['metrics', 'status_page'],
       '"listen" in [metrics]',
     ),
     ...(['inside', 'namespaces'] as const).flatMap((key) =>
-      needs(!egress.enabled && egress[key].length > 0, ['egress', key], 'enabled = true in [egress]'),
+      warnIfMissing(!egress.enabled && egress[key].length > 0, ['egress', key], 'enabled = true in [egress]'),
     ),
-    ...needs(
+    ...warnIfMissing(
       !dead_nodes.enabled && dead_nodes.reset_early,
       ['dead_nodes', 'reset_early'],
       'enabled = true in [dead_nodes]',
     ),
     ...address.flatMap(({ check, timeout }, index) =>
-      needs(
+      warnIfMissing(
         check === undefined && durationMs(timeout) !== durationMs(DEFAULT_CHECK_TIMEOUT),
         ['address', index, 'timeout'],
         'a health check; set "check" in the same table',
       ),
     ),
     ...ipam.flatMap(({ ca_file, url }, index) =>
-      needs(ca_file !== undefined && /^http:/i.test(url), ['ipam', index, 'ca_file'], 'an https URL'),
+      warnIfMissing(ca_file !== undefined && /^http:/i.test(url), ['ipam', index, 'ca_file'], 'an https URL'),
     ),
   ];
 }
@@ -67,7 +67,7 @@ function withoutGossip(
 ): readonly Warning[] {
   if (gossip !== undefined || !hasHostFile) return [];
   const spread = (value: boolean | undefined, table: KeyPath) =>
-    needs(
+    warnIfMissing(
       value === true,
       [...table, 'spread'],
       'a [gossip] table: the owner of a VIP serves all its connections',
@@ -76,22 +76,34 @@ function withoutGossip(
     ...spread(local.spread, ['local']),
     ...pool.flatMap((table, index) => spread(table.spread, ['pool', index])),
     ...address.flatMap((table, index) => spread(table.spread, ['address', index])),
-    ...needs(egress.enabled, ['egress', 'enabled'], 'a [gossip] table: pods use the IP of their node'),
+    ...warnIfMissing(
+      egress.enabled,
+      ['egress', 'enabled'],
+      'a [gossip] table: pods use the IP of their node',
+    ),
     ...pool.flatMap(({ prefer_nodes = [] }, index) =>
-      needs(
+      warnIfMissing(
         prefer_nodes.length > 0,
         ['pool', index, 'prefer_nodes'],
         'a [gossip] table: hosts do not know each other',
       ),
     ),
-    ...needs(
+    ...warnIfMissing(
       !local.keep_connections,
       ['local', 'keep_connections'],
       'a [gossip] table: VIPs do not move between hosts',
     ),
-    ...needs(!local.verify_vips, ['local', 'verify_vips'], 'a [gossip] table: no VIPs are verified'),
-    ...needs(!dead_nodes.enabled, ['dead_nodes', 'enabled'], 'a [gossip] table: lbd detects no dead nodes'),
-    ...needs(dead_nodes.enabled && dead_nodes.reset_early, ['dead_nodes', 'reset_early'], 'a [gossip] table'),
+    ...warnIfMissing(!local.verify_vips, ['local', 'verify_vips'], 'a [gossip] table: no VIPs are verified'),
+    ...warnIfMissing(
+      !dead_nodes.enabled,
+      ['dead_nodes', 'enabled'],
+      'a [gossip] table: lbd detects no dead nodes',
+    ),
+    ...warnIfMissing(
+      dead_nodes.enabled && dead_nodes.reset_early,
+      ['dead_nodes', 'reset_early'],
+      'a [gossip] table',
+    ),
   ];
 }
 
@@ -104,25 +116,29 @@ function poolKeysWithoutEffect({ pool: pools, ipam }: ConfigDocument): readonly 
     const hasChoice = v4.length > 1 || v6.length > 1;
     const isDhcp = usesDhcp(pool.ipam, ipams);
     const isBalanced = pool.order === 'balanced';
-    const several = 'several entries of the same address family in "addresses"';
-    const at = (key: string): KeyPath => ['pool', index, key];
+    const prerequisite = 'several entries of the same address family in "addresses"';
+    const pathOf = (key: string): KeyPath => ['pool', index, key];
     const { aggregate } = pool;
     return [
-      ...needs(pool.avoid_buggy_ips && v4.length === 0, at('avoid_buggy_ips'), 'IPv4 addresses in the pool'),
-      ...needs(pool.multi && !hasChoice, at('multi'), several),
-      ...needs(isBalanced && !hasChoice && !isDhcp, at('order'), several),
+      ...warnIfMissing(
+        pool.avoid_buggy_ips && v4.length === 0,
+        pathOf('avoid_buggy_ips'),
+        'IPv4 addresses in the pool',
+      ),
+      ...warnIfMissing(pool.multi && !hasChoice, pathOf('multi'), prerequisite),
+      ...warnIfMissing(isBalanced && !hasChoice && !isDhcp, pathOf('order'), prerequisite),
       ...warnIf(
         isBalanced && isDhcp,
-        at('order'),
+        pathOf('order'),
         'has no effect with ipam = "dhcp": the DHCP server picks the address',
       ),
-      ...needs(
+      ...warnIfMissing(
         aggregate !== undefined && (aggregate.v4 ?? aggregate.v6) === undefined,
-        at('aggregate'),
+        pathOf('aggregate'),
         'a prefix length in "v4" or "v6"',
       ),
-      ...unreachableLimit(pool.max_per_namespace, [v4, v6], at('max_per_namespace')),
-      ...unreachableLimit(isDhcp ? pool.max_leases : undefined, [v4], at('max_leases')),
+      ...unreachableLimit(pool.max_per_namespace, [v4, v6], pathOf('max_per_namespace')),
+      ...unreachableLimit(isDhcp ? pool.max_leases : undefined, [v4], pathOf('max_leases')),
     ];
   });
 }
@@ -179,7 +195,7 @@ function unusedInterfaces(
   { locationOf }: WarningContext,
 ): readonly Warning[] {
   return tables.flatMap(({ name, source_routing }, index) => {
-    if (!source_routing) return needs(true, ['interface', index], 'source_routing = true');
+    if (!source_routing) return warnIfMissing(true, ['interface', index], 'source_routing = true');
     const isPlain = !/[*?/]/.test(name);
     const first = tables.findIndex(
       (other) => other.source_routing && (other.name === name || (isPlain && matchesAny([other.name], name))),

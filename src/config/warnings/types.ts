@@ -18,6 +18,6 @@ export type WarningContext = Locations & {
 /** Finds one kind of warning in a document that has passed validation. */
 export type WarningCheck = (document: ConfigDocument, context: WarningContext) => readonly Warning[];
 
-export function warnIf(isDue: boolean, path: KeyPath, message: string): readonly Warning[] {
-  return isDue ? [{ path, message }] : [];
+export function warnIf(condition: boolean, path: KeyPath, message: string): readonly Warning[] {
+  return condition ? [{ path, message }] : [];
 }

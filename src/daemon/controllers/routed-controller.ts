@@ -27,7 +27,7 @@ export type RoutedControllerOptions = {
   readonly host: () => HostView;
   readonly vipModes: Pick<
     VipModes,
-    'isRouted' | 'aggregateOf' | 'keepOnly' | 'aggregatesWithoutRules' | 'linkName' | 'isCalicoNode'
+    'isRouted' | 'aggregateOf' | 'keepOnly' | 'rulelessAggregates' | 'linkName' | 'isCalicoNode'
   >;
   /** False while routers may still send traffic for a routed VIP to this host. */
   readonly mayRemove: (ip: Ip) => boolean;
@@ -83,7 +83,7 @@ export class RoutedController implements Controller {
   #program(): void {
     // Reconcile again if the bypass rules of an aggregate in the plan turned out to be missing.
     const { bypass, vipModes, onChange } = this.#options;
-    if (textOf(bypass?.withoutRules) !== textOf(vipModes.aggregatesWithoutRules)) return onChange();
+    if (textOf(bypass?.withoutRules) !== textOf(vipModes.rulelessAggregates)) return onChange();
     if (this.#driverInput !== undefined) this.#driver.plan(...this.#driverInput);
   }
 

@@ -53,7 +53,7 @@ export function buildRouted(context: Context, { cluster, network, hosts }: Sourc
     forwarding: hosts.forwarding,
     isDrained: () => hosts.drain.isDraining,
     isStopping: () => hosts.drain.isForStop,
-    aggregatesWithoutRules: () => bypass.withoutRules,
+    rulelessAggregates: () => bypass.withoutRules,
   });
   const routedVips = new RoutedController({
     ...context,

@@ -1,7 +1,7 @@
 import {
-  contenderOf,
   type Ineligibility,
   ownIneligibilityOf,
+  rankedHostOf,
   type VipConstraints,
 } from '../../election/ownership/ineligibility.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
@@ -17,7 +17,7 @@ export function splitWithoutGossip(
   inputs: Pick<RoutedInputs, 'hosts' | 'wanted' | 'unready' | 'isHeld' | 'delaysWithdrawal'>,
 ): { readonly local: readonly DesiredAddress[]; readonly unserved: readonly AddressStatus[] } {
   const { self, rules } = inputs.hosts.snapshot;
-  const here = { ...contenderOf(self, rules), isExcluded: false };
+  const here = { ...rankedHostOf(self, rules), isExcluded: false };
   const isKept = (target: VipConstraints, ineligibility: Ineligibility | undefined): boolean =>
     target.choice !== undefined &&
     inputs.delaysWithdrawal?.(target.ip, {

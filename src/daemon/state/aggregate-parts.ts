@@ -76,10 +76,7 @@ export class AggregateParts {
       const end = start + (1n << BigInt(bits)) - 1n;
       if (start < first || end > last) continue;
       const part = { network: ipFromNumber(family, start), length: FAMILY_BITS[family] - bits };
-      if (
-        !this.#wouldReserveVip(part, part.network) &&
-        !this.#wouldReserveVip(part, ipFromNumber(family, end))
-      )
+      if (!this.#reservesVip(part, part.network) && !this.#reservesVip(part, ipFromNumber(family, end)))
         return part;
     }
     return undefined;
@@ -110,7 +107,7 @@ export class AggregateParts {
   }
 
   /** Whether advertising `part` would turn a Service's VIP into a reserved address. */
-  #wouldReserveVip(part: Prefix, end: Ip): boolean {
+  #reservesVip(part: Prefix, end: Ip): boolean {
     if (specialRoleIn(part, end) === undefined) return false;
     const isUsed = this.#usedVips.has(end);
     this.#boundaryUsage.set(end, isUsed);

@@ -54,7 +54,7 @@ export function bgpHostViewOf(options: BgpHostViewOptions): BgpHostView {
     const link = links.get(address.ifIndex);
     return link !== undefined && isHostLink(link, links) && !isVip(address);
   });
-  const sourceAddresses = ownAddresses.filter(isStableSource).sort(byStability);
+  const stableIps = ownAddresses.filter(isStableSource).sort(byStability);
   const ipv6Defaults = defaultRoutes('v6', kernelState.routes, links);
   const ipv4Defaults = defaultRoutes('v4', kernelState.routes, links);
   const defaults = ipv4Defaults.length > 0 ? ipv4Defaults : ipv6Defaults;
@@ -66,12 +66,12 @@ export function bgpHostViewOf(options: BgpHostViewOptions): BgpHostView {
       .filter(isNicInUse)
       .map((link) => link.name)
       .sort(),
-    addresses: sourceAddresses.flatMap((address): readonly OwnAddress[] => {
+    addresses: stableIps.flatMap((address): readonly OwnAddress[] => {
       const link = links.get(address.ifIndex);
       return link === undefined ? [] : [{ ip: address.ip, nic: link.name }];
     }),
     subnets: subnetsOf(ownAddresses, kernelState.routes, links),
-    primaryIp: primaryIpOf(sourceAddresses, defaults),
+    primaryIp: primaryIpOf(stableIps, defaults),
     routers,
   };
 }
@@ -154,10 +154,7 @@ function subnetsOf(
   return [...byText].sort(([left], [right]) => (left < right ? -1 : 1)).map(([, subnet]) => subnet);
 }
 
-function primaryIpOf(
-  sourceAddresses: readonly KernelAddress[],
-  defaults: readonly KernelRoute[],
-): Ip | undefined {
+function primaryIpOf(stableIps: readonly KernelAddress[], defaults: readonly KernelRoute[]): Ip | undefined {
   const nics = new Set(defaults.map(({ ifIndex }) => ifIndex));
-  return sourceAddresses.find(({ ip, ifIndex }) => familyOf(ip) === 'v4' && nics.has(ifIndex))?.ip;
+  return stableIps.find(({ ip, ifIndex }) => familyOf(ip) === 'v4' && nics.has(ifIndex))?.ip;
 }

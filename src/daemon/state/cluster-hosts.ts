@@ -47,15 +47,13 @@ export function possiblyServingNodes(
   const others = [...swim.members().values()].filter(({ name, state }) => name !== self && state !== 'left');
   const downMembers = others.filter((member) => !isUsable(member, swim.failure(member.name) !== undefined));
   const isIsolated = downMembers.length > 1 && downMembers.length === others.length;
-  const possiblyServing = downMembers.filter(
+  const candidates = downMembers.filter(
     (member) =>
       (member.state === 'suspect' && swim.failure(member.name)?.why === 'restarting') ||
       keyMismatchOf(member) !== undefined ||
       (isIsolated && (swim.failure(member.name)?.why ?? 'silent') === 'silent'),
   );
-  return new Set(
-    possiblyServing.map(({ meta }) => meta.node).filter((node) => nodes.get(node)?.ready !== false),
-  );
+  return new Set(candidates.map(({ meta }) => meta.node).filter((node) => nodes.get(node)?.ready !== false));
 }
 
 /** An IPv6 network of another host. */

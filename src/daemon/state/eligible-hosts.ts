@@ -1,7 +1,5 @@
 import type { PeerReach } from '../../bgp/types.ts';
 import {
-  type Contender,
-  contenderOf,
   type HostState,
   type Ineligibility,
   ineligibilityOf,
@@ -9,6 +7,8 @@ import {
   type NodeRules,
   ownIneligibilityOf,
   type PriorityTier,
+  type RankedHost,
+  rankedHostOf,
   TIER,
   tierFor,
   type VipConstraints,
@@ -48,7 +48,7 @@ export class EligibleHosts {
   readonly snapshot: HostsSnapshot;
   readonly #hosts: readonly HostState[];
   readonly #byNode: ReadonlyMap<string, readonly HostState[]>;
-  readonly #contenders = new Map<HostState, Contender>();
+  readonly #contenders = new Map<HostState, RankedHost>();
   /** Cached results by node selectors and query. Thousands of VIPs share the same result. */
   readonly #resultCache = new Map<NodeChoice | undefined, Map<string, unknown>>();
   readonly #hasOutage: boolean;
@@ -337,8 +337,8 @@ export class EligibleHosts {
     );
   }
 
-  #contenderOf(host: HostState): Contender {
-    const contender = this.#contenders.get(host) ?? contenderOf(host, this.snapshot.rules);
+  #contenderOf(host: HostState): RankedHost {
+    const contender = this.#contenders.get(host) ?? rankedHostOf(host, this.snapshot.rules);
     this.#contenders.set(host, contender);
     return contender;
   }

@@ -47,7 +47,7 @@ export type VipModesOptions = {
   /** Whether the host drains only because lbd is stopping. */
   readonly isStopping?: () => boolean;
   /** The aggregates for which this host has no routing rules, so that other machines in them would be unreachable. */
-  readonly aggregatesWithoutRules: () => readonly Prefix[];
+  readonly rulelessAggregates: () => readonly Prefix[];
   readonly logger: Logger;
   /** Called when the set of routed VIPs may have changed. */
   readonly onChange: () => void;
@@ -96,7 +96,7 @@ export class VipModes {
   #lastFingerprint = '';
   #pools: readonly PoolConfig[];
   /** The aggregates that the current plan does not use, because they have no routing rules. */
-  aggregatesWithoutRules: readonly Prefix[] = [];
+  rulelessAggregates: readonly Prefix[] = [];
   /** Whether a Node shows that Calico runs in the cluster. */
   isCalicoNode = false;
   #linkName: string | undefined;
@@ -148,7 +148,7 @@ export class VipModes {
       this.#pools.some(({ aggregate: { v4, v6 } }) => (v4 ?? v6) !== undefined);
     const blocker = isNameUnsure ? NODES_UNKNOWN : isAggregateUnsure ? PROTECTED_UNKNOWN : undefined;
     const whyNotReady = { v4: readiness.v4 ?? blocker, v6: readiness.v6 ?? blocker };
-    this.aggregatesWithoutRules = this.#options.aggregatesWithoutRules();
+    this.rulelessAggregates = this.#options.rulelessAggregates();
     this.#lastFingerprint = this.#fingerprint(election, whyNotReady);
     this.#classifier.update(this.#options.host(), otherSubnets(election), now, protectedAddresses, usedVips);
     return {
@@ -231,8 +231,7 @@ export class VipModes {
     const vipRoute = this.#classifier.of(ip);
     const aggregate = vipRoute?.aggregate;
     if (vipRoute === undefined || aggregate === undefined || vipRoute.route !== aggregate) return vipRoute;
-    if (!this.aggregatesWithoutRules.some((prefix) => prefixContains(prefix, aggregate.network)))
-      return vipRoute;
+    if (!this.rulelessAggregates.some((prefix) => prefixContains(prefix, aggregate.network))) return vipRoute;
     const reason = `advertised as a host route: this host has no rules for the aggregate ${formatPrefix(aggregate)}`;
     return { ...vipRoute, route: prefixOf(ip, FAMILY_BITS[familyOf(ip)]), reason };
   }
@@ -275,9 +274,9 @@ export class VipModes {
     election: Election | undefined,
     whyNotReady: Readonly<Record<Family, string | undefined>>,
   ): string {
-    const aggregatesWithoutRules = this.#options.aggregatesWithoutRules().map(formatPrefix).join();
+    const rulelessAggregates = this.#options.rulelessAggregates().map(formatPrefix).join();
     const { v4, v6 } = whyNotReady;
-    const ownFingerprint = JSON.stringify([aggregatesWithoutRules, v4, v6, this.#options.isDrained()]);
+    const ownFingerprint = JSON.stringify([rulelessAggregates, v4, v6, this.#options.isDrained()]);
     return election === undefined ? ownFingerprint : ownFingerprint + this.#membersFingerprint(election);
   }
 

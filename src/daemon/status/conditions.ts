@@ -53,7 +53,7 @@ export function wantedConditions(
   if (allocation.kind === 'refused')
     return {
       ...NO_CONDITIONS,
-      [ALLOCATED]: condition('False', conditionReasonOf(allocation), allocation.reason),
+      [ALLOCATED]: condition('False', toReason(allocation), allocation.reason),
     };
   if (allocation.kind !== 'settled' || service.ingress.length === 0) return undefined;
   const { addresses } = allocation;
@@ -160,7 +160,7 @@ type GrantedAllocation = Pick<StatusWrite, 'addresses' | 'grant'> & { readonly u
 function allocatedCondition({ addresses, unmet, grant }: GrantedAllocation, origin?: VipOrigin): Condition {
   const message = allocatedMessage(addresses, grant);
   if (unmet === undefined) return condition('True', origin ?? 'Allocated', message);
-  return condition('True', origin ?? conditionReasonOf(unmet), `${message}; ${unmet.reason}`);
+  return condition('True', origin ?? toReason(unmet), `${message}; ${unmet.reason}`);
 }
 
 function condition(status: Condition['status'], reason: string, message: string): Condition {
@@ -168,6 +168,6 @@ function condition(status: Condition['status'], reason: string, message: string)
 }
 
 /** Converts a refusal code to a condition's reason: `pool-exhausted` becomes `PoolExhausted`. */
-function conditionReasonOf({ code }: Pick<Refusal, 'code'>): string {
+function toReason({ code }: Pick<Refusal, 'code'>): string {
   return code.replaceAll(/(?:^|-)([a-z])/g, (_, letter: string) => letter.toUpperCase());
 }

@@ -32,7 +32,7 @@ const UNHEALTHY_SCORE = 4;
 
 export function electionProblems(sources: ElectionProblemSources): readonly Problem[] {
   const { election } = sources;
-  if (election === undefined) return missingGossipProblems(sources);
+  if (election === undefined) return noGossipProblems(sources);
   return withPauseAsCause(gossipProblems(sources, election), election);
 }
 
@@ -112,11 +112,7 @@ export function memberOfMac(text: string, election: ElectionStatus | undefined):
 }
 
 /** Warns if another host holds the Lease while this host has no gossip: both would announce every layer 2 VIP. */
-function missingGossipProblems({
-  hostName,
-  allocator,
-  addresses,
-}: ElectionProblemSources): readonly Problem[] {
+function noGossipProblems({ hostName, allocator, addresses }: ElectionProblemSources): readonly Problem[] {
   // Routed VIPs belong on every host and need no gossip.
   if (addresses.length > 0 && addresses.every(({ kind }) => kind === 'virtual')) return [];
   const { holder, self } = allocator;

@@ -213,7 +213,7 @@ function explainAddress(ip: Ip, sources: ExplainSources): AddressExplanation {
     members: sources.membersOf(ip),
     ...(route === undefined ? {} : { route }),
     ...(users.length > 0 ? { obstacle: sources.whyUnavailable(ip) } : availabilityOf(ip, pool, sources)),
-    ...(release === undefined ? {} : { released: releaseStatus(release, pool?.rules?.keepReleasedMs) }),
+    ...(release === undefined ? {} : { released: toReleased(release, pool?.rules?.keepReleasedMs) }),
     ...(isWaiting ? { isUnwritten: true } : {}),
     // An eBPF proxy intercepts packets before lbd's rules can forward them to the previous owner.
     ...(formerHost === undefined || sources.proxy !== undefined ? {} : { formerHost }),
@@ -251,10 +251,7 @@ function availabilityOf(
   };
 }
 
-function releaseStatus(
-  { services, agoMs }: Release,
-  keepMs = 0,
-): NonNullable<AddressExplanation['released']> {
+function toReleased({ services, agoMs }: Release, keepMs = 0): NonNullable<AddressExplanation['released']> {
   return { by: services, agoMs, ...(keepMs > agoMs ? { keptForMs: keepMs - agoMs } : {}) };
 }
 

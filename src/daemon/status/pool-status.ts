@@ -138,7 +138,7 @@ function listUnavailable(sources: PoolSources): readonly UnavailableAddress[] {
     for (const ip of uid === undefined ? addresses : []) {
       const release = releaseOf(ip);
       if (release !== undefined && release.agoMs < maxKeepMs)
-        add(locate(pools, ip), (position) => describeKept(position, release));
+        add(locate(pools, ip), (position) => keptStatus(position, release));
     }
   }
   return [...byIp.values()];
@@ -163,7 +163,7 @@ function whyUnused(
   return addresses.length === 0 ? `${key} has no VIP yet` : `${key} has ${addresses.join(', ')}`;
 }
 
-function describeKept(
+function keptStatus(
   { range, isWithheld }: PoolVip,
   { services, agoMs }: Release,
 ): AddressDetails | undefined {

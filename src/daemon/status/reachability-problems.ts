@@ -25,16 +25,13 @@ export type ReachabilityState = ReturnType<Failover['silentVipStatus']> & {
 
 export function reachabilityProblems(election: Election, state: ReachabilityState): readonly Problem[] {
   return [
-    ...unreachableHostProblems(election, state),
+    ...hostProbeProblems(election, state),
     ...unconfirmedVipProblems(election, state),
     ...formerVipProblems(election, state),
   ];
 }
 
-function unreachableHostProblems(
-  { swim }: Election,
-  { silent, nics }: ReachabilityState,
-): readonly Problem[] {
+function hostProbeProblems({ swim }: Election, { silent, nics }: ReachabilityState): readonly Problem[] {
   const hasAddress = (member: Member, ip: Ip) =>
     addressesOf(member).includes(ip) || segmentsOf(member).some((segment) => segment.ip === ip);
   const reportable = silent.flatMap((path) => {

@@ -438,7 +438,7 @@ export class SegmentDetector {
     }
     if (!session.hasHeartbeat || (session.restartUntil !== undefined && now < session.restartUntil)) return;
     const { lastSeenAt } = session;
-    const { directProbeAfterMs, indirectProbeAfterMs, inquiryMs, probeEveryMs } = this.#timing;
+    const { directProbeAfterMs, indirectProbeAfterMs, indirectProbeMs, probeEveryMs } = this.#timing;
     if (now < after(lastSeenAt, directProbeAfterMs) || (session.phase !== 'quiet' && now < session.probeAt))
       return;
     const indirectAt = after(lastSeenAt, indirectProbeAfterMs);
@@ -456,7 +456,7 @@ export class SegmentDetector {
     }
     if (this.#mayDeclareFailed(session, now)) return this.#declareUnresponsive(session, now);
     session.indirectRounds += 1;
-    const failAt = after(session.indirectSince, inquiryMs);
+    const failAt = after(session.indirectSince, indirectProbeMs);
     if (now < failAt && failAt < session.probeAt) session.probeAt = failAt;
     this.#probeEscalation.probeIndirectly(session, now);
     // Declare the neighbour failed only if another peer has replied. Otherwise our own link may be down.
@@ -465,7 +465,7 @@ export class SegmentDetector {
   }
 
   #mayDeclareFailed(session: NeighbourSession, now: Instant): boolean {
-    if (now < after(session.indirectSince, this.#timing.inquiryMs)) return false;
+    if (now < after(session.indirectSince, this.#timing.indirectProbeMs)) return false;
     if (session.indirectRounds < this.#timing.minIndirectRounds || !this.isConfirmed) return false;
     return this.#segmentHealth.twoWayCheck.until >= session.indirectSince;
   }

@@ -24,7 +24,7 @@ export type DetectorTiming = {
   readonly probeEveryMs: number;
   readonly directProbeAfterMs: number;
   readonly indirectProbeAfterMs: number;
-  readonly inquiryMs: number;
+  readonly indirectProbeMs: number;
   readonly detectionMs: number;
   /** Minimum number of indirect probe rounds, however late the timer is, so that our own stall cannot fail a neighbour. */
   readonly minIndirectRounds: number;
@@ -34,7 +34,7 @@ export type DetectorTiming = {
   readonly firstPeerTimeoutMs: number;
   /** How long a neighbour must report isolation before it counts as failed, because our reply may be about to reach it. */
   readonly isolatedGraceMs: number;
-  readonly overrunMs: number;
+  readonly stallMs: number;
   readonly indirect: number;
 };
 
@@ -66,14 +66,14 @@ export function detectorTiming(settings: ElectionSettings): DetectorTiming {
     probeEveryMs: inquiryEveryMs,
     directProbeAfterMs: heartbeatMs * (missedHeartbeats - 1) + heartbeatSlackMs,
     indirectProbeAfterMs: heartbeatMs * missedHeartbeats + heartbeatSlackMs,
-    inquiryMs,
+    indirectProbeMs: inquiryMs,
     detectionMs: detectionMs(settings),
     minIndirectRounds: Math.max(1, Math.ceil(inquiryMs / inquiryEveryMs) - 1),
     isolationMs: settings.isolationMs,
     isolationProbeAfterMs: settings.isolationMs - Math.min(inquiryMs, settings.isolationMs),
     firstPeerTimeoutMs: Math.max(settings.settleMs, detectionMs(settings)),
     isolatedGraceMs: 2 * heartbeatMs,
-    overrunMs: settings.overrunMs,
+    stallMs: settings.overrunMs,
     indirect: settings.indirect,
   };
 }

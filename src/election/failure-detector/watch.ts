@@ -140,7 +140,7 @@ export class FailureDetector {
   }
 
   /** Records any other authenticated packet. It proves liveness only on the segment where it arrived. */
-  heard(name: MemberName, segment: SegmentKey | undefined, now: Instant): void {
+  recordPacket(name: MemberName, segment: SegmentKey | undefined, now: Instant): void {
     if (segment === undefined) return;
     const detector = this.#segments.get(segment);
     if (detector === undefined) return;
@@ -193,14 +193,14 @@ export class FailureDetector {
 
   /** Stops waiting for peers on silent segments that no other member has. */
   stopWaitingWhereAlone(members: ReadonlyMap<MemberName, Member>): void {
-    const silent = this.#segmentList.filter(({ detector }) => detector.isSilent);
-    if (silent.length === 0) return;
+    const silentSegments = this.#segmentList.filter(({ detector }) => detector.isSilent);
+    if (silentSegments.length === 0) return;
     // With 1,000 members this runs for each change, so stop at the first match.
     const { name: self } = this.#context.heartbeatSender;
     const hasMember = (matches: (member: Member) => boolean): boolean =>
       members.values().some((member) => member.name !== self && matches(member));
     if (!hasMember(({ state }) => state === 'alive')) return;
-    for (const { own, detector } of silent) {
+    for (const { own, detector } of silentSegments) {
       const isThisSubnet = (segment: Segment): boolean => isSameSubnet(segment, own);
       const isOnSegment = ({ segments, cutOff }: MemberMeta): boolean =>
         segments.some(isThisSubnet) || cutOff?.some(isThisSubnet) === true;

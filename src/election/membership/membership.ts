@@ -160,7 +160,7 @@ export class Membership {
   suspect(
     name: MemberName,
     incarnation: number,
-    by: MemberName,
+    accuser: MemberName,
     failure: MemberFailure | undefined,
     now: Instant,
   ): boolean {
@@ -168,7 +168,7 @@ export class Membership {
     if (current === undefined || name === this.#name || this.#isLeaving) return false;
     if (incarnation < current.incarnation || incarnation - current.incarnation > MAX_INCARNATION_JUMP)
       return false;
-    return this.#suspect(current, incarnation, by, failure, now);
+    return this.#suspect(current, incarnation, accuser, failure, now);
   }
 
   /** Declares a member dead after its suspicion has timed out. */
@@ -250,17 +250,17 @@ export class Membership {
   }
 
   #applySuspect(current: Member, update: MemberUpdate, now: Instant): UpdateOutcome {
-    const { name, incarnation, by } = update;
+    const { name, incarnation, by: accuser } = update;
     // The update names this host as the accuser, but this host has retracted that suspicion.
-    if (by === this.#name && this.suspicions.get(name) === undefined) return 'outdated';
+    if (accuser === this.#name && this.suspicions.get(name) === undefined) return 'outdated';
     const failure = update.failure === undefined ? undefined : fromFailureUpdate(update.failure, now);
-    return this.#suspect(current, incarnation, by, failure, now) ? 'changed' : 'nothing';
+    return this.#suspect(current, incarnation, accuser, failure, now) ? 'changed' : 'nothing';
   }
 
   #suspect(
     current: Member,
     incarnation: number,
-    by: MemberName | undefined,
+    accuser: MemberName | undefined,
     failure: MemberFailure | undefined,
     now: Instant,
   ): boolean {
@@ -270,17 +270,24 @@ export class Membership {
     const suspicion = this.suspicions.get(name);
     const isFirstReport = this.#recordFailure(current, incarnation, failure, now);
     if (suspicion?.incarnation === incarnation) {
-      const isConfirmed = suspicion.confirm(by);
+      const isConfirmed = suspicion.confirm(accuser);
       const isShortened =
         failure !== undefined && suspicion.shorten(this.#timeoutAfterReportMs(failure), now);
       if (isConfirmed || isShortened) this.reschedule(name, suspicion);
       if (!isConfirmed && !isFirstReport) return false;
     } else {
-      this.reschedule(name, this.#newSuspicion(incarnation, by, failure, now));
+      this.reschedule(name, this.#newSuspicion(incarnation, accuser, failure, now));
       const member = this.#store(name, incarnation, 'suspect', current.meta, now);
       if (member !== undefined) this.#report('suspected', member);
     }
-    const update = { kind: 'member', name, incarnation, state: 'suspect', meta: undefined, by } as const;
+    const update = {
+      kind: 'member',
+      name,
+      incarnation,
+      state: 'suspect',
+      meta: undefined,
+      by: accuser,
+    } as const;
     this.queue.putMember({ ...update, failure: undefined }, this.table.failure(name));
     return true;
   }
@@ -322,7 +329,7 @@ export class Membership {
 
   #newSuspicion(
     incarnation: number,
-    by: MemberName | undefined,
+    accuser: MemberName | undefined,
     failure: MemberFailure | undefined,
     now: Instant,
   ): Suspicion {
@@ -332,8 +339,8 @@ export class Membership {
     const reportedTimeoutMs = failure === undefined ? undefined : this.#timeoutAfterReportMs(failure);
     return new Suspicion({
       incarnation,
-      by,
-      others: reportedTimeoutMs === undefined ? liveCount - 1 : 0,
+      accuser,
+      possibleConfirmers: reportedTimeoutMs === undefined ? liveCount - 1 : 0,
       minMs: reportedTimeoutMs ?? suspicionMinMs * scale,
       maxMs: suspicionMaxMs * scale,
       now,

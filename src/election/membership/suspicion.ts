@@ -23,18 +23,18 @@ export class Suspicion {
   pingCount = 0;
   pingSeq: number | undefined;
 
-  /** `others`: how many members, besides the suspect and this host, could confirm the suspicion. */
+  /** `possibleConfirmers`: how many members, besides the suspect and this host, could confirm the suspicion. */
   constructor(options: {
     readonly incarnation: number;
-    readonly by: MemberName | undefined;
-    readonly others: number;
+    readonly accuser: MemberName | undefined;
+    readonly possibleConfirmers: number;
     readonly minMs: number;
     readonly maxMs: number;
     readonly now: Instant;
   }) {
     this.incarnation = options.incarnation;
-    this.#accusers = [options.by];
-    this.#requiredConfirmations = Math.min(SUSPICION_CONFIRMATIONS, options.others);
+    this.#accusers = [options.accuser];
+    this.#requiredConfirmations = Math.min(SUSPICION_CONFIRMATIONS, options.possibleConfirmers);
     this.#startedAt = options.now;
     this.#minMs = options.minMs;
     this.#maxMs = Math.max(options.minMs, options.maxMs);
@@ -48,16 +48,20 @@ export class Suspicion {
     return this.#accusers.includes(name);
   }
 
-  /** Whether `by` is the only accuser. */
-  isOnlyAccuser(by: MemberName): boolean {
-    return this.#accusers.length === 1 && this.#accusers[0] === by;
+  /** Whether `accuser` is the only accuser. */
+  isOnlyAccuser(accuser: MemberName): boolean {
+    return this.#accusers.length === 1 && this.#accusers[0] === accuser;
   }
 
-  /** Counts a confirmation from `by`. Returns whether it is independent and shortens the timeout. */
-  confirm(by: MemberName | undefined): boolean {
-    if (this.#confirmations >= this.#requiredConfirmations || by === undefined || this.#accusers.includes(by))
+  /** Counts a confirmation from `accuser`. Returns whether it is independent and shortens the timeout. */
+  confirm(accuser: MemberName | undefined): boolean {
+    if (
+      this.#confirmations >= this.#requiredConfirmations ||
+      accuser === undefined ||
+      this.#accusers.includes(accuser)
+    )
       return false;
-    this.#accusers.push(by);
+    this.#accusers.push(accuser);
     this.#confirmations += 1;
     return true;
   }

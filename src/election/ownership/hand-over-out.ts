@@ -29,7 +29,7 @@ const OFFER_RETRY_MS = 15;
 export type OutgoingHost = {
   readonly standbyOf: (ip: Ip, triedMembers: ReadonlySet<MemberName>) => MemberName | undefined;
   /** Whether this host has become ineligible for the VIP. If so, it tries one standby after another. */
-  readonly mustLeave: (ip: Ip) => boolean;
+  readonly mustMoveAway: (ip: Ip) => boolean;
   readonly endpointOf: (name: MemberName) => Endpoint | undefined;
   /** The current claim, if this host still owns the VIP. */
   readonly ownClaim: (ip: Ip) => Claim | undefined;
@@ -289,7 +289,7 @@ export class OutgoingHandOvers {
   #tryNextStandby(move: PendingMove): void {
     this.forget(move.ip);
     move.triedMembers.add(move.to);
-    const mayMove = move.reason === 'leave' && this.#host.mustLeave(move.ip);
+    const mayMove = move.reason === 'leave' && this.#host.mustMoveAway(move.ip);
     const standby = mayMove ? this.#host.standbyOf(move.ip, move.triedMembers) : undefined;
     if (standby === undefined) {
       this.#abandoned.push(move.ip);

@@ -1,9 +1,9 @@
 import type { Outage } from '../types.ts';
 import {
-  contenderOf,
   type HostState,
   type Ineligibility,
   type NodeRules,
+  rankedHostOf,
   TIER,
   tierFor,
   type VipConstraints,
@@ -84,7 +84,7 @@ export function lastResortText(
   rules: NodeRules,
 ): string | undefined {
   const suffix = 'but no better host is available';
-  switch (tierFor(address, contenderOf(host, rules))) {
+  switch (tierFor(address, rankedHostOf(host, rules))) {
     case TIER.normal:
       return undefined;
     case TIER.unhealthyNode:

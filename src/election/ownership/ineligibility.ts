@@ -83,7 +83,7 @@ export type VipConstraints = {
 };
 
 /** A live host, with what is needed to rank it. `tier` applies to VIPs of Services. */
-export type Contender = Pick<HostState, 'name' | 'node' | 'isDrained' | 'tags'> & {
+export type RankedHost = Pick<HostState, 'name' | 'node' | 'isDrained' | 'tags'> & {
   readonly isExcluded: boolean;
   /** Undefined if the host has no Node, or the Nodes are not known yet. */
   readonly labels: Labels | undefined;
@@ -104,14 +104,14 @@ export function ineligibilityOf(
   vip: VipConstraints,
   rules: NodeRules,
   isInSubnet: boolean,
-  hasBetter: (than: PriorityTier) => boolean,
+  hasBetter: (tierToBeat: PriorityTier) => boolean,
 ): Ineligibility | undefined {
   if (!host.isUsable) return 'gone';
   if (!isInSubnet) return 'no-subnet';
-  const contender = contenderOf(host, rules);
-  const ineligibility = ownIneligibilityOf(vip, contender);
+  const rankedHost = rankedHostOf(host, rules);
+  const ineligibility = ownIneligibilityOf(vip, rankedHost);
   if (ineligibility !== undefined) return ineligibility;
-  const tier = tierFor(vip, contender);
+  const tier = tierFor(vip, rankedHost);
   if (tier === TIER.normal || !hasBetter(tier)) return undefined;
   return TIER_REASONS[tier];
 }
@@ -135,7 +135,7 @@ export function holdReasonOf(inputs: {
   return inputs.knowsSubnets ? undefined : 'too-early';
 }
 
-export function contenderOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules): Contender {
+export function rankedHostOf(host: Omit<HostState, 'isUsable'>, rules: NodeRules): RankedHost {
   const { name, node, isDrained, tags } = host;
   const isExcluded = rules.excludedNodes.has(node);
   const labels = rules.labels?.get(node);
@@ -153,7 +153,7 @@ export function hostTierOf(
 }
 
 /** A host's priority tier for one VIP. An [[address]] needs neither a Node nor kube-proxy. */
-export function tierFor(vip: Pick<VipConstraints, 'rule'> & SilenceSubject, host: Contender): PriorityTier {
+export function tierFor(vip: Pick<VipConstraints, 'rule'> & SilenceSubject, host: RankedHost): PriorityTier {
   if (failsCheck(vip, host)) return TIER.checkFailing;
   if (wasSilent(host.tags, vip)) return host.isDrained ? TIER.unprovenAndDrained : TIER.unproven;
   if (vip.rule === undefined) return host.tier;
@@ -166,21 +166,21 @@ export function failsCheck({ rule }: Pick<VipConstraints, 'rule'>, host: Pick<Ho
   return state === 'unable' || state === 'late';
 }
 
-/** Whether a live host may acquire the VIP, and is in a better priority tier than `than`. */
+/** Whether a live host may acquire the VIP, and is in a better priority tier than `tierToBeat`. */
 export function mayAcquire(
   vip: Omit<VipConstraints, 'ip'>,
-  host: Contender,
-  than: PriorityTier = TIER.checkFailing,
+  host: RankedHost,
+  tierToBeat: PriorityTier = TIER.checkFailing,
 ): boolean {
   const { rule } = vip;
-  if (ownIneligibilityOf(vip, host) !== undefined || tierFor(vip, host) >= than) return false;
+  if (ownIneligibilityOf(vip, host) !== undefined || tierFor(vip, host) >= tierToBeat) return false;
   return rule === undefined || checkStateOf(host.tags, rule.hashes) === 'able';
 }
 
 /** Why a live host is ineligible regardless of the other hosts. The election calls this for each candidate. */
 export function ownIneligibilityOf(
   { nodes, hash, rule, isSpread, choice }: Omit<VipConstraints, 'ip'>,
-  { name, node, tags, isExcluded, labels }: Contender,
+  { name, node, tags, isExcluded, labels }: RankedHost,
 ): 'not-listed' | 'excluded' | 'not-selected' | 'no-endpoint' | 'not-ready' | undefined {
   if (rule !== undefined) return rule.allows(name) ? undefined : 'not-listed';
   if (isExcluded) return 'excluded';

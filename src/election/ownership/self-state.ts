@@ -72,7 +72,7 @@ export class SelfState {
   }
 
   /** Whether this host has a working, connected NIC in the VIP's subnet. */
-  reaches(vip: VipPlacement): boolean {
+  isConnectedTo(vip: VipPlacement): boolean {
     return this.segmentsOf(vip).length > 0;
   }
 }

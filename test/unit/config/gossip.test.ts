@@ -5,7 +5,7 @@ import { plainPaint } from '../../../src/cli/render/table.ts';
 import { formatFineDuration, parseFineDuration } from '../../../src/config/duration.ts';
 import { parseConfig } from '../../../src/config/parse.ts';
 import { formatProblem } from '../../../src/config/problem.ts';
-import { KNOBS } from '../../../src/config/schema/gossip-schema.ts';
+import { TIMING_KEYS } from '../../../src/config/schema/gossip-schema.ts';
 import { parseSeed } from '../../../src/config/seed.ts';
 import type { GossipConfig, LoadedConfig } from '../../../src/config/types.ts';
 import { PROFILES } from '../../../src/election/settings.ts';
@@ -231,12 +231,12 @@ test('parseConfig() refuses a host name that is too long for a gossip message, o
 });
 
 test('every key of [gossip.timing] is a setting of the election, with the values of the profiles', () => {
-  for (const [key, { name, values, min, max }] of Object.entries(KNOBS)) {
+  for (const [key, { name, values, min, max }] of Object.entries(TIMING_KEYS)) {
     const profiles = [PROFILES.lan, PROFILES.fast, PROFILES.wan].map((settings) => settings[name]);
     assert.deepEqual([...values], profiles, key);
     for (const value of values) assert.ok(value >= min && value <= max, key);
   }
-  const names = Object.values(KNOBS).map(({ name }) => name);
+  const names = Object.values(TIMING_KEYS).map(({ name }) => name);
   const settings = Object.entries(PROFILES.lan).flatMap(([name, value]) =>
     typeof value === 'number' ? [name] : [],
   );

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
-import { KNOBS } from '../../../src/config/schema/gossip-schema.ts';
+import { TIMING_KEYS } from '../../../src/config/schema/gossip-schema.ts';
 import { detectionMs } from '../../../src/election/failure-detector/watch-timing.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import { FAILOVER_PROBING_MS } from '../../../src/iface/probing/failover-probe-group.ts';
@@ -17,7 +17,7 @@ function read(page: string): string {
 test('docs/reference/timers.md explains for every setting what a higher and a lower value do', () => {
   const rows = TIMING.slice(TIMING.indexOf('| Setting | Higher | Lower |')).split('\n\n', 1)[0] ?? '';
   const named = rows.split('\n').flatMap((row) => row.split(' | ', 1)[0]?.match(/(?<=`)[a-z_]+(?=`)/g) ?? []);
-  assert.deepEqual(named.sort(), Object.keys(KNOBS).sort());
+  assert.deepEqual(named.sort(), Object.keys(TIMING_KEYS).sort());
 });
 
 test('docs/reference/timers.md lists the times of the profiles that the formulas give', () => {

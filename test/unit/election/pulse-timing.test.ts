@@ -1,13 +1,13 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { KNOBS } from '../../../src/config/schema/gossip-schema.ts';
+import { TIMING_KEYS } from '../../../src/config/schema/gossip-schema.ts';
 import { pulseTiming } from '../../../src/election/failure-detector/watch-timing.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import { Pulse } from '../../../src/sys/sockets/pulse.ts';
 
 /** The profile with these settings of [gossip.timing] at their minimum or maximum. */
-function withLimits(limit: 'min' | 'max', ...keys: readonly (keyof typeof KNOBS)[]): ElectionSettings {
-  const changed = keys.map((key) => [KNOBS[key].name, KNOBS[key][limit]]);
+function withLimits(limit: 'min' | 'max', ...keys: readonly (keyof typeof TIMING_KEYS)[]): ElectionSettings {
+  const changed = keys.map((key) => [TIMING_KEYS[key].name, TIMING_KEYS[key][limit]]);
   return { ...PROFILES.lan, ...Object.fromEntries(changed) };
 }
 

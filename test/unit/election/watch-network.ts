@@ -426,7 +426,7 @@ export class Network {
       );
       return;
     }
-    to.watch.heard(from.name, segment, now);
+    to.watch.recordPacket(from.name, segment, now);
     switch (message.kind) {
       case 'ping-request': {
         const target = this.#at_(message.targetEndpoint);

@@ -48,7 +48,7 @@ function dualStack(count: number): readonly (readonly string[])[] {
 
 test('chooseSegments() returns the subnets of selected NICs that are up, each with the host’s address there', () => {
   const { host, nics } = hostWith([['10.0.1.7/24', 'fd00:1::7/64'], V4, ['10.0.2.7/24']], [2]);
-  const { segments, absent } = chooseSegments(host, nics, [], true);
+  const { segments, omitted } = chooseSegments(host, nics, [], true);
   assert.deepEqual([...segments.keys()], ['10.0.0.0/24', '10.0.1.0/24', 'fd00:1::/64']);
   assert.deepEqual(
     [...segments.values()].map(({ segment, ifIndex }) => [segment.ip, ifIndex]),
@@ -58,7 +58,7 @@ test('chooseSegments() returns the subnets of selected NICs that are up, each wi
       ['fd00:1::7', 2],
     ],
   );
-  assert.deepEqual(absent, []);
+  assert.deepEqual(omitted, []);
   const down = nics.map((nic) => ({ ...nic, up: false }));
   assert.equal(chooseSegments(host, down, [], true).segments.size, 0);
 });
@@ -75,20 +75,20 @@ test('chooseSegments() includes the subnets of a NIC that only a pool selects', 
 
 test('chooseSegments() reports the subnets that bind leaves out', () => {
   const { host, nics } = hostWith([V4, ['10.0.2.7/24']]);
-  const { segments, absent } = chooseSegments(host, nics, [prefixOf('10.0.0.7/24')], true);
+  const { segments, omitted } = chooseSegments(host, nics, [prefixOf('10.0.0.7/24')], true);
   assert.deepEqual([...segments.keys()], ['10.0.0.0/24']);
   assert.deepEqual(
-    absent.map(({ segment, why }) => [segment.ip, why]),
+    omitted.map(({ segment, why }) => [segment.ip, why]),
     [['10.0.2.7', 'bind']],
   );
 });
 
 test('chooseSegments() reports the subnets beyond the limit, and chooses the same ones in any order of NICs', () => {
   const { host, nics } = hostWith(dualStack(9));
-  const { segments, absent } = chooseSegments(host, nics, [], true);
+  const { segments, omitted } = chooseSegments(host, nics, [], true);
   assert.equal(segments.size, MAX_SEGMENTS);
   assert.deepEqual(
-    absent.map(({ segment, why }) => [segment.ip, why]),
+    omitted.map(({ segment, why }) => [segment.ip, why]),
     [
       ['fd00:8::7', 'limit'],
       ['fd00:9::7', 'limit'],
@@ -118,8 +118,8 @@ test('the metadata of a host fits into a message when every field has its maximu
 test('chooseSegments() leaves out the IPv6 subnets while no Service uses IPv6, unless a NIC has no others', () => {
   const of = (addresses: readonly (readonly string[])[], usesV6: boolean, bind: readonly string[] = []) => {
     const { host, nics } = hostWith(addresses);
-    const { segments, absent } = chooseSegments(host, nics, bind.map(prefixOf), usesV6);
-    return [[...segments.keys()].join(' '), absent.length];
+    const { segments, omitted } = chooseSegments(host, nics, bind.map(prefixOf), usesV6);
+    return [[...segments.keys()].join(' '), omitted.length];
   };
   const dual = ['10.0.1.7/24', 'fd00:1::7/64'];
   assert.deepEqual(of([dual], false), ['10.0.1.0/24', 0]);

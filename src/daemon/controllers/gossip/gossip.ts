@@ -287,10 +287,15 @@ export class Gossip {
 
   #ownSegments(): ReadonlyMap<SegmentKey, OwnSegment> {
     const { bind, logger } = this.#options;
-    const { segments, absent } = chooseSegments(this.#layer2.host(), this.#layer2.nics(), bind, this.#usesV6);
+    const { segments, omitted } = chooseSegments(
+      this.#layer2.host(),
+      this.#layer2.nics(),
+      bind,
+      this.#usesV6,
+    );
     this.#usesV6 ||= hasV6(segments.values().map(({ segment }) => segment.ip));
-    this.#unusedSubnets = absent;
-    for (const { segment, why } of absent) {
+    this.#unusedSubnets = omitted;
+    for (const { segment, why } of omitted) {
       const subnet = segmentKey(segment.subnet);
       if (this.#loggedUnused.has(subnet)) continue;
       this.#loggedUnused.add(subnet);

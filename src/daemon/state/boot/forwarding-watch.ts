@@ -156,11 +156,8 @@ export class ForwardingWatch {
     const targets = await findTargets();
     let wait = this.#nextWait(targets);
     // When one wait ends, probe for the next wait in the same round.
-    for (
-      let probedWait: string | undefined;
-      wait !== undefined && wait.text !== probedWait && !this.#isClosed;
-    ) {
-      probedWait = wait.text;
+    for (let probed: string | undefined; wait !== undefined && wait.text !== probed && !this.#isClosed; ) {
+      probed = wait.text;
       this.#reached.push(...(await probe(wait.targets, connect)));
       wait = this.#nextWait(targets);
     }

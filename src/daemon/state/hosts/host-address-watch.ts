@@ -117,7 +117,7 @@ export class HostAddressWatch {
     const nodes = this.#options.nodes();
     const previous = this.#addresses.generation;
     const sources = { nodes: nodes && this.#nodeSources(nodes), members: this.#memberSources() };
-    this.#addresses.update({ ...sources, wasVip: this.#hadService(allocations) }, bootTimeMs());
+    this.#addresses.update({ ...sources, wasVip: this.#wasVip(allocations) }, bootTimeMs());
     this.#knowsNodes ||= nodes !== undefined;
     const isFirstAnswer = !this.#nodesAnswered && this.#options.nodesAnswered();
     this.#nodesAnswered ||= isFirstAnswer;
@@ -267,7 +267,7 @@ export class HostAddressWatch {
     if (this.#addresses.generation !== previous) this.#options.onChange();
   }
 
-  #hadService(allocations: readonly Allocation[]): (ip: Ip) => boolean {
+  #wasVip(allocations: readonly Allocation[]): (ip: Ip) => boolean {
     const { pools } = this.#options.config();
     const claims = this.#options.election()?.ownership.claims();
     let assignedVips: ReadonlySet<Ip> | undefined;

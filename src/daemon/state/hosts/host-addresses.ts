@@ -204,7 +204,7 @@ export class HostAddresses {
       if (present.has(ip)) continue;
       const wasPresent = entry.goneAt === undefined;
       const wasForService = entry.isLate || (wasPresent && isSecondary(entry) && wasVip(ip));
-      if ((wasForService && nicHasMainAddress(entry, reported)) || this.#wasAddedByHand(entry, reported))
+      if ((wasForService && nicHasMainAddress(entry, reported)) || this.#isManualVip(entry, reported))
         this.#drop(source, ip);
       else if (wasPresent) this.#put(source, { ...entry, goneAt: now });
     }
@@ -214,7 +214,7 @@ export class HostAddresses {
    * Whether a VIP was added by hand to a NIC with no other address of its family. Not so for addresses that may come back: one that
    * the Node lists, or the main address of a NIC that has lost all addresses.
    */
-  #wasAddedByHand(
+  #isManualVip(
     { ip, nic, node, isLate, isMain }: KnownAddress,
     reported: readonly ReportedAddress[],
   ): boolean {

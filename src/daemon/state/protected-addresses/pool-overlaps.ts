@@ -16,7 +16,7 @@ import type { ProtectedAddresses } from './protected-addresses.ts';
 /** The status lists at most this many protected addresses for each pool; there may be thousands. */
 const MAX_LISTED_PER_POOL = 64;
 
-type BlockedAddress = PoolUsage['blocked'][number];
+type BlockedIp = PoolUsage['blocked'][number];
 
 /** A protected address in a pool, or the intersection of a protected range with one range of a pool. */
 type PoolOverlap = { readonly entry: ProtectedAddress; readonly position: PoolVip; readonly count: number };
@@ -81,10 +81,7 @@ function max(left: bigint, right: bigint): bigint {
 }
 
 /** The blocked entry for an overlap; empty if Services already use all of its addresses. */
-function toBlocked(
-  { entry, position, count }: PoolOverlap,
-  ledger: ReadonlyLedger,
-): readonly BlockedAddress[] {
+function toBlocked({ entry, position, count }: PoolOverlap, ledger: ReadonlyLedger): readonly BlockedIp[] {
   if (count === 1)
     return ledger.has(position) ? [] : [{ ip: position.ip, reason: describeProtected(position.ip, entry) }];
   const { range, offset } = position;

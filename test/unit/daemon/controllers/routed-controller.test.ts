@@ -94,7 +94,7 @@ function setUp(
     },
     election: () => shown.election as Election | undefined,
     isDrained: () => false,
-    aggregatesWithoutRules: () => bypass?.withoutRules ?? [],
+    rulelessAggregates: () => bypass?.withoutRules ?? [],
   });
   const service = new RoutedController({
     ...common,

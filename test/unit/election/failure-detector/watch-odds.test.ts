@@ -119,7 +119,7 @@ function frequency({ settings, peers, loss, only }: Trial, windows: number): num
   const lost = (packets: number) => random() >= (1 - loss) ** packets;
   let errors = 0;
   const timing = detectorTiming(settings);
-  const windowMs = only ? timing.indirectProbeAfterMs + timing.inquiryMs : timing.isolationMs;
+  const windowMs = only ? timing.indirectProbeAfterMs + timing.indirectProbeMs : timing.isolationMs;
   let at = 1_000;
   let lone = new Lone(settings, peers, instant(at));
   for (let round = 0; round < windows; round++) {
@@ -166,7 +166,7 @@ function frequency({ settings, peers, loss, only }: Trial, windows: number): num
 function verdictOdds(p: number, k: number, settings = LAN): number {
   const timing = detectorTiming(settings);
   const s = (timing.indirectProbeAfterMs - timing.directProbeAfterMs) / timing.probeEveryMs;
-  const i = timing.inquiryMs / timing.probeEveryMs;
+  const i = timing.indirectProbeMs / timing.probeEveryMs;
   const a = 1 - (1 - p) ** 2;
   const b = 1 - (1 - p) ** 4;
   return p ** 3 * a ** (PROBES_PER_ROUND * s) * (a ** PROBES_PER_ROUND * b ** k) ** i;

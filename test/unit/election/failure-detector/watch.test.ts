@@ -358,7 +358,7 @@ test('the gateway confirms a host after a stall when its last peer was seen once
   network.resume(last, 300, false);
   network.run(5);
   // The packet arrived before the pause ended, and is read after it.
-  last.watch.heard(peer.name, DATA, network.clock(last));
+  last.watch.recordPacket(peer.name, DATA, network.clock(last));
   network.run(190);
   assert.equal(last.watch.mayRenew(DATA), false, 'it may still be there');
   network.run(150);

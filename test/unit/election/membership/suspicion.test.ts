@@ -13,8 +13,15 @@ const T0 = instant(0);
 const A = 'a' as MemberName;
 const B = 'b' as MemberName;
 
-function suspicion(others = 10): Suspicion {
-  return new Suspicion({ incarnation: 1, by: A, others, minMs: 1_000, maxMs: 6_000, now: T0 });
+function suspicion(possibleConfirmers = 10): Suspicion {
+  return new Suspicion({
+    incarnation: 1,
+    accuser: A,
+    possibleConfirmers,
+    minMs: 1_000,
+    maxMs: 6_000,
+    now: T0,
+  });
 }
 
 test('suspicionMs() falls from the longest to the shortest time, most with the first confirmation', () => {
