@@ -326,7 +326,7 @@ function refusalsOf(
       if (member.state === 'left') rejectingIps.delete(ip);
     }
   }
-  const refusedBy = [...rejectingIps].map((from): RefusedSender => ({ why: 'key', from }));
+  const refusedBy = [...rejectingIps].map((from): RejectedSender => ({ why: 'key', from }));
   return { refusedLately: withNames(refusedLately, names), refusedBy: withNames(refusedBy, names) };
 }
 
