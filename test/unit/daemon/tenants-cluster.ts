@@ -173,12 +173,12 @@ function claimsOf({ electionInput }: VipPlan): readonly Claim[] {
 async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadPlan> {
   const claims = new Map(claimsOf(plan).map((claim) => [claim.ip, claim]));
   const state = {
-    settling: { isSettled: true },
-    items: new Map(plan.electionInput.addresses.values().map((place) => [place.ip, { place }])),
+    holdDown: { isSettled: true },
+    vipStates: new Map(plan.electionInput.addresses.values().map((place) => [place.ip, { place }])),
     eligibility: { spreadHosts: eligible },
   };
   const election = {
-    swim: { members: () => MEMBERS, silence: () => undefined },
+    swim: { members: () => MEMBERS, failure: () => undefined },
     ownership: { inspect: () => state, claims: () => claims },
   } as unknown as Election;
   const updated = Promise.withResolvers<SpreadPlan>();

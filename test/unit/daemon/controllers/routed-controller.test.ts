@@ -101,10 +101,10 @@ function setUp(
     vipModes,
     ownership: {
       isOurs: () => true,
-      kernelTags: true,
+      hasProtocolTags: true,
       claim: () => undefined,
-      refused() {},
-      removed() {},
+      onRejected() {},
+      onRemoved() {},
     } as unknown as ManagedAddresses,
     mayRemove: () => true,
     isUnwanted: () => false,

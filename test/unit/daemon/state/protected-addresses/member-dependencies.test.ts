@@ -21,7 +21,7 @@ function electionWith(told: Record<string, Told>, isSettled = true) {
   );
   return {
     swim: { members: () => new Map(members), version },
-    ownership: { inspect: () => ({ settling: { isSettled } }) },
+    ownership: { inspect: () => ({ holdDown: { isSettled } }) },
   } as unknown as Parameters<MemberDependencies['of']>[0];
 }
 
