@@ -42,7 +42,7 @@ export function lbdProgram(io: CliIo): CliCommand {
     .option('--unit <name>', 'the unit for --unless-restarting', 'lbd.service')
     .action(async (options: CleanupFlags) => {
       if (options.unlessRestarting) {
-        const { isRestartPending } = await import('./commands/restart-is-ahead.ts');
+        const { isRestartPending } = await import('./commands/restart-pending.ts');
         if (isRestartPending(options.unit, io)) return;
       }
       const { cleanup } = await import('../daemon/run/lifecycle/cleanup.ts');

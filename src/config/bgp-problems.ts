@@ -1,7 +1,7 @@
 import { parseIp } from '../lib/ip.ts';
 import { isPattern, nameMatcher } from '../lib/text/glob.ts';
-import { addressBeforePort } from '../lib/text/meant-address.ts';
 import { closestMatch } from '../lib/text/suggest.ts';
+import { addressBeforePort } from '../lib/text/suggest-address.ts';
 import { poolsUnderAggregates, sharedAggregates } from './aggregates.ts';
 import type { Locations } from './pools.ts';
 import { type KeyPath, MAX_PROBLEMS, quote } from './problem.ts';

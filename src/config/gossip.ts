@@ -1,5 +1,5 @@
 import type { Ip } from '../lib/ip.ts';
-import { addressBeforePort } from '../lib/text/meant-address.ts';
+import { addressBeforePort } from '../lib/text/suggest-address.ts';
 import { formatFineDuration, parseFineDuration } from './duration.ts';
 import { type KeyPath, quote } from './problem.ts';
 import { DEFAULT_GOSSIP_PORT, TIMING_KEYS } from './schema/gossip-schema.ts';

@@ -2,7 +2,7 @@ import type { Ip } from '../lib/ip.ts';
 import type { Mac } from '../lib/mac.ts';
 import type { Random } from '../lib/prng.ts';
 import type { Instant } from '../lib/time.ts';
-import type { CloseReason, PulseUpdate } from './failure-detector/watch-types.ts';
+import type { CloseReason, PulseUpdate } from './failure-detector/detector-types.ts';
 import type { ElectionSettings } from './settings.ts';
 import type {
   Endpoint,

@@ -1,13 +1,13 @@
 import { after, type Instant, NEVER } from '../lib/time.ts';
 import type { Effect } from './effects.ts';
-import type { FailureDetector } from './failure-detector/watch.ts';
-import type { DetectorEvent } from './failure-detector/watch-types.ts';
+import type { DetectorEvent } from './failure-detector/detector-types.ts';
+import type { FailureDetector } from './failure-detector/failure-detector.ts';
 import { addressOn } from './member-addresses.ts';
 import type { Swim } from './membership/swim.ts';
 import type { Ownership } from './ownership/ownership.ts';
 import type { Member, MemberFailure, MemberName } from './types.ts';
+import { FAILURE_TOLERANCE_MS, fromFailureUpdate, toFailureUpdate } from './wire/failure.ts';
 import type { FailureReportMessage } from './wire/message.ts';
-import { FAILURE_TOLERANCE_MS, fromFailureUpdate, toFailureUpdate } from './wire/silence.ts';
 
 /**
  * Sends and receives failure reports (`verdict` on the wire), which say that a neighbour no longer serves its VIPs. A member that saw

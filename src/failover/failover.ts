@@ -16,7 +16,7 @@ import type {
 } from '../iface/layer2/layer2-types.ts';
 import { Layer2Vips } from '../iface/layer2/layer2-vips.ts';
 import { type Machine, Reachability } from '../iface/probing/reachability.ts';
-import { VipRequestQueue } from '../iface/programming/program-queue.ts';
+import { VipRequestQueue } from '../iface/programming/vip-request-queue.ts';
 import type { IfIndex, MemberDaemonState } from '../iface/types.ts';
 import { RecentClaims } from '../iface/wire/recent-claims.ts';
 import type { WireClaim } from '../iface/wire/wire-claims.ts';

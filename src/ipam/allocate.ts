@@ -16,11 +16,11 @@ import {
   restoreFormerVips,
 } from './decide.ts';
 import { type FormerLookup, type Release, RestrictedAddresses } from './former-addresses.ts';
+import { FormerRangeSharing } from './former-range-sharing.ts';
 import { FreeAddresses } from './free-addresses.ts';
 import { reserveHostParts } from './host-parts.ts';
 import { Ledger, type ReadonlyLedger } from './ledger.ts';
 import { leftAlone, withoutForeignIps } from './left-alone.ts';
-import { FormerRangeSharing } from './outlived-sharing.ts';
 import { compilePools, familyOfPool, type Pools } from './pools.ts';
 import { Quotas, type ServiceVips } from './quotas.ts';
 import { type Renumberings, renumbered } from './renumber.ts';
@@ -38,7 +38,7 @@ import type {
  * Assigns VIPs to Services. Pure: each run starts from the Services and their statuses, so a restart, another allocator or a second
  * run gives the same result. `former` matters only if a status has no VIP to keep, or cannot decide a conflict.
  *
- * 1. Each Service becomes a `Claimant` (claimant.ts), whose `Demand` says which VIPs it keeps and which it lacks (demand.ts).
+ * 1. Each Service becomes a `Claimant` (claimant.ts), whose `Demand` says which VIPs it keeps and which it lacks (service-request.ts).
  * 2. The `Ledger` records the VIPs that are in statuses. In a conflict, the Service that changed loses the VIP (conflicts.ts).
  * 3. A Service whose status another controller emptied gets its former VIPs back (`restoreFormerVips()`).
  * 4. Services that lack a VIP get one, ordered by `byPrecedence()` (decide.ts, choose.ts): the requested address, else a former

@@ -5,9 +5,9 @@ import { type Choice, choose, type VipPick as PoolPick, type VipSupply } from '.
 import { byAge, type Claimant, grantFor, settledAllocation } from './claimant.ts';
 import { decidingServices } from './deciding-services.ts';
 import type { FormerLookup } from './former-addresses.ts';
+import type { FormerRangeSharing } from './former-range-sharing.ts';
 import { hasJoined } from './grant.ts';
 import { type Dispute, describeUnmanaged, type Ledger } from './ledger.ts';
-import type { FormerRangeSharing } from './outlived-sharing.ts';
 import { isHostPool, isInPool, type LocatedVip, locate, type Pools } from './pools.ts';
 import { type Demand, demandOf } from './service-request.ts';
 import type { Allocation, HostIpReasons, Refusal } from './types.ts';

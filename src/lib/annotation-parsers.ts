@@ -5,8 +5,8 @@ import { MAX_PREFERENCES, parseLabelSelector, suggestSelector } from './label-se
 import { memoize } from './memoize.ts';
 import { fail, ok, type Result } from './result.ts';
 import { lookalikeIn } from './text/lookalikes.ts';
-import { suggestAddress } from './text/meant-address.ts';
 import { quote } from './text/quote.ts';
+import { suggestAddress } from './text/suggest-address.ts';
 
 /** VIPs per Service. A longer request is invalid, and further entries in a status are removed. */
 export const MAX_SERVICE_VIPS = 16;

@@ -1,6 +1,6 @@
 import type { PulseNeighbour } from '../../src/election/effects.ts';
-import { detectorTiming } from '../../src/election/failure-detector/watch-timing.ts';
-import type { PulseUpdate } from '../../src/election/failure-detector/watch-types.ts';
+import { detectorTiming } from '../../src/election/failure-detector/detector-timing.ts';
+import type { PulseUpdate } from '../../src/election/failure-detector/detector-types.ts';
 import type { ElectionSettings } from '../../src/election/settings.ts';
 import type { MemberName, PulseKey, SegmentKey } from '../../src/election/types.ts';
 import { after, earliest, type Instant, NEVER } from '../../src/lib/time.ts';

@@ -1,5 +1,5 @@
 import type { Config, ExternalIpamConfig } from '../../config/types.ts';
-import { ownerTagOf } from '../../ipam/external/mark.ts';
+import { ownerTagOf } from '../../ipam/external/owner-tag.ts';
 import { connectExternalIpam } from '../../ipam/io/connect-external-ipam.ts';
 import { readToken } from '../../ipam/io/external-http.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';

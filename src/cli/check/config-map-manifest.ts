@@ -5,8 +5,8 @@ import { ignoredEntryText, missingEntryText } from '../../daemon/run/config-map/
 import { CONFIG_KEY } from '../../kube/objects.ts';
 import { DEFAULT_CONFIG_MAP } from '../../kube/permissions.ts';
 import { closestMatch } from '../../lib/text/suggest.ts';
-import { isMapping } from '../import/leftovers.ts';
 import { parseDocuments } from '../import/read.ts';
+import { isMapping } from '../import/warnings.ts';
 import { type YamlLocation, yamlLocations } from './yaml-locations.ts';
 
 /** Finds lbd's ConfigMap in a YAML manifest, and reports mistakes that would keep the hosts from reading it. Pure. */

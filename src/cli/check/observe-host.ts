@@ -3,7 +3,7 @@ import type { Config } from '../../config/types.ts';
 import { addressRecord } from '../../daemon/controllers/network/address-record.ts';
 import { isCiliumRecorded } from '../../daemon/controllers/network/cilium-record.ts';
 import { nicRules } from '../../daemon/controllers/network/nic-rules.ts';
-import { currentPrefix } from '../../daemon/plan/present-network.ts';
+import { currentPrefix } from '../../daemon/plan/current-prefix.ts';
 import { bgpHostViewOf } from '../../daemon/state/bgp-host-view.ts';
 import { SubnetRecord } from '../../daemon/state/subnet-record.ts';
 import { buildHostView, type HostView } from '../../iface/host/nic-selection.ts';

@@ -1,10 +1,10 @@
 import { parseConfig } from '../../config/parse.ts';
 import type { ConfigProblem } from '../../config/types.ts';
 import { WITHHOLD_REST } from './bgp-rules.ts';
-import type { ImportWarnings } from './leftovers.ts';
 import { disablePool } from './serving.ts';
 import { renderTables } from './toml.ts';
 import type { Tables } from './types.ts';
+import type { ImportWarnings } from './warnings.ts';
 
 /** Copies of lbd's limits in `config/schema/schema.ts` and `config/io/load.ts`. */
 const MAX_POOLS = 1_000;

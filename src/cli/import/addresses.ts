@@ -16,8 +16,8 @@ import {
 } from '../../lib/ip.ts';
 import type { NumberRange } from '../../lib/number-ranges.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
-import type { Fields, ImportWarnings } from './leftovers.ts';
 import type { Aggregate, PoolTable } from './types.ts';
+import type { Fields, ImportWarnings } from './warnings.ts';
 
 /** Converts the address ranges of imported pools to a form that lbd accepts. */
 

@@ -1,7 +1,7 @@
-import type { ImportWarnings } from './leftovers.ts';
 import { MAX_NAMES, nodeKeys } from './selector-fields.ts';
 import { covers, EVERYTHING, intersection, type Selection, selectionText } from './selectors.ts';
 import type { AdvertiseTable, Resource } from './types.ts';
+import type { ImportWarnings } from './warnings.ts';
 
 /**
  * Converts advertisements to `[[bgp.advertise]]` rules. In the source projects, all matching advertisements add up, and a route that

@@ -1,7 +1,7 @@
 import { formatCommunity, parseCommunity } from '../../config/community.ts';
 import { formatFineDuration, parseFineDuration } from '../../config/duration.ts';
 import { parseIp } from '../../lib/ip.ts';
-import type { Fields } from './leftovers.ts';
+import type { Fields } from './warnings.ts';
 
 /** Reads the BGP settings that all source projects share, within lbd's limits (`config/schema/bgp-schema.ts`). */
 

@@ -13,12 +13,12 @@ import {
 } from './bgp.ts';
 import { exclusiveNodes, labelsOnly, simplifyFor } from './cilium-selectors.ts';
 import { interfaceName } from './interfaces.ts';
-import type { Fields, ImportWarnings } from './leftovers.ts';
 import { type Advertisement, BOTH_FAMILIES, type Neighbour, type Routing, routingOf } from './routing.ts';
 import { selectorIn } from './selector-fields.ts';
 import { covers, EVERYTHING, matches, NOTHING, type Selection } from './selectors.ts';
 import type { SourcePool } from './serving.ts';
 import type { Aggregate, Labels, Resource } from './types.ts';
+import type { Fields, ImportWarnings } from './warnings.ts';
 
 /**
  * Imports Cilium's BGP control plane. A CiliumBGPClusterConfig lists peers, their CiliumBGPPeerConfigs select advertisements by

@@ -1,4 +1,3 @@
-import type { Fields } from './leftovers.ts';
 import { selectorIn } from './selector-fields.ts';
 import {
   covers,
@@ -13,6 +12,7 @@ import {
   union,
 } from './selectors.ts';
 import type { PoolTable } from './types.ts';
+import type { Fields } from './warnings.ts';
 
 /** Pseudo-labels by which Cilium's Service selectors match the namespace and the name. */
 export const NAMESPACE_KEY = 'io.kubernetes.service.namespace';

@@ -3,12 +3,12 @@ import { entriesOf, networkAndBroadcastOf } from './addresses.ts';
 import { ciliumRouters } from './cilium-bgp.ts';
 import { audienceKeys, NAME_KEY, NAMESPACE_KEY, simplifyFor } from './cilium-selectors.ts';
 import { interfacePatterns } from './interfaces.ts';
-import { type Fields, type ImportWarnings, isMapping, titleOf } from './leftovers.ts';
 import type { Project } from './project.ts';
 import { selectorIn } from './selector-fields.ts';
 import { MATCHES_NOTHING, matches, type Selection, type Selector } from './selectors.ts';
 import { type Announcement, type SourcePool, servedPool } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
+import { type Fields, type ImportWarnings, isMapping, titleOf } from './warnings.ts';
 
 /** Imports Cilium's LB IPAM pools, L2 announcement policies and BGP control plane. */
 export const CILIUM: Project = {

@@ -8,7 +8,6 @@ import { acceptedTables } from './accepted.ts';
 import { separatePools } from './addresses.ts';
 import { CILIUM } from './cilium.ts';
 import { KUBE_VIP } from './kube-vip.ts';
-import { type ImportWarning, ImportWarnings, titleOf } from './leftovers.ts';
 import { METALLB } from './metallb.ts';
 import { OPENELB } from './openelb.ts';
 import type { Project } from './project.ts';
@@ -16,6 +15,7 @@ import { PURELB } from './purelb.ts';
 import { lastOfEach, MAX_INPUT_BYTES, MAX_OBJECTS, parseDocuments, resourcesIn } from './read.ts';
 import { renderConfigMap, renderTables } from './toml.ts';
 import type { Resource, Tables } from './types.ts';
+import { type ImportWarning, ImportWarnings, titleOf } from './warnings.ts';
 
 const PROJECTS: Readonly<Record<string, Project>> = {
   metallb: METALLB,

@@ -1,6 +1,6 @@
 import { MAX_INTERFACES } from '../../config/schema/schema-text.ts';
-import type { Fields } from './leftovers.ts';
 import { type Atom, type Sequence, sequencesOf } from './name-expression.ts';
+import type { Fields } from './warnings.ts';
 
 /** Converts the interface names and regular expressions of other projects to lbd's glob patterns (`*` and `?`). */
 

@@ -2,10 +2,10 @@ import { unsupportedAnnotations } from '../../lib/compat.ts';
 import { parseRange } from '../../lib/ip.ts';
 import { distinctEntries, entriesOf, networkAndBroadcastOf } from './addresses.ts';
 import { interfaceName } from './interfaces.ts';
-import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD, titleOf } from './leftovers.ts';
 import type { Project } from './project.ts';
 import { disablePool } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
+import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD, titleOf } from './warnings.ts';
 
 /** Imports the ConfigMap of kube-vip-cloud-provider, kube-vip's allocator. Services are read only to warn about annotations. */
 export const KUBE_VIP: Project = { title: 'kube-vip', types: ['ConfigMap'], convert };

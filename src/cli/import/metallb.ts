@@ -14,7 +14,6 @@ import {
 } from './bgp.ts';
 import { MAX_RULES } from './bgp-rules.ts';
 import { interfaceName, interfaceNames } from './interfaces.ts';
-import { type Fields, type ImportWarnings, isMapping, titleOf } from './leftovers.ts';
 import type { Project } from './project.ts';
 import { parseDocuments } from './read.ts';
 import { type Advertisement, BOTH_FAMILIES, type Neighbour, routingOf } from './routing.ts';
@@ -22,6 +21,7 @@ import { selectorIn, selectorsIn } from './selector-fields.ts';
 import { EVERYTHING, intersection, matches, NOTHING, type Selection, selectionText } from './selectors.ts';
 import { type Announcement, type SourcePool, servedPool } from './serving.ts';
 import type { Labels, PoolTable, Resource, Tables } from './types.ts';
+import { type Fields, type ImportWarnings, isMapping, titleOf } from './warnings.ts';
 
 /**
  * Imports MetalLB: the metallb.io v1beta1 and v1beta2 resources, the legacy AddressPool, and the ConfigMap of versions before 0.13.

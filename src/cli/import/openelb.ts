@@ -11,13 +11,13 @@ import {
   toPeerName,
 } from './bgp.ts';
 import { interfaceName } from './interfaces.ts';
-import { type Fields, type ImportWarnings, titleOf } from './leftovers.ts';
 import type { Project } from './project.ts';
 import { type Neighbour, routingOf } from './routing.ts';
 import { labelsIn, selectorIn } from './selector-fields.ts';
 import { EVERYTHING, MATCHES_NOTHING, selectionText } from './selectors.ts';
 import { type SourcePool, servedPool } from './serving.ts';
 import type { Resource, Tables } from './types.ts';
+import { type Fields, type ImportWarnings, titleOf } from './warnings.ts';
 
 /** Imports OpenELB (formerly Porter): the network.kubesphere.io v1alpha1 and v1alpha2 resources. */
 export const OPENELB: Project = {

@@ -1,5 +1,5 @@
-import type { ImportWarnings } from './leftovers.ts';
 import type { Resource, Tables } from './types.ts';
+import type { ImportWarnings } from './warnings.ts';
 
 /** A load balancer whose configuration `lbctl import` can convert. */
 export type Project = {

@@ -11,7 +11,6 @@ import {
   toPeerName,
 } from './bgp.ts';
 import { interfaceName, interfaceNames, interfacePatterns } from './interfaces.ts';
-import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD } from './leftovers.ts';
 import type { Project } from './project.ts';
 import { type Neighbour, routingOf } from './routing.ts';
 import { selectorIn } from './selector-fields.ts';
@@ -26,6 +25,7 @@ import {
 } from './selectors.ts';
 import { disablePool } from './serving.ts';
 import type { PoolTable, Resource, Tables } from './types.ts';
+import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD } from './warnings.ts';
 
 /** Imports PureLB: the purelb.io v1 and v2 resources, and the BGPConfiguration of its BGP daemon k8gobgp. */
 export const PURELB: Project = {

@@ -1,8 +1,8 @@
 import { CORE_SCHEMA, loadAll, mergeTag } from 'js-yaml';
 import { yamlProblem } from '../../kube/io/credentials/secret-yaml.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
-import { type ImportWarnings, isMapping, labelsOf } from './leftovers.ts';
 import type { Resource } from './types.ts';
+import { type ImportWarnings, isMapping, labelsOf } from './warnings.ts';
 
 /** Reads Kubernetes manifests as kubectl does: YAML or JSON, multiple documents, and List objects. */
 

@@ -3,10 +3,10 @@ import { DNS_SUBDOMAIN } from '../../config/schema/schema-text.ts';
 import { FAMILY_NAMES, type Family } from '../../lib/ip.ts';
 import { aggregateOf, familiesOf, LENGTH_LIMITS } from './addresses.ts';
 import { advertiseTables, consequenceFor, type Rule, withholdingRulesFor } from './bgp-rules.ts';
-import { type Fields, type ImportWarnings, NOT_UNDERSTOOD } from './leftovers.ts';
 import { nodeKeys, remedyFor } from './selector-fields.ts';
 import { covers, EVERYTHING, NOTHING, type Selection, selectionText } from './selectors.ts';
 import type { Aggregate, BgpTable, NodeKeys, PeerTable, PoolTable, Resource } from './types.ts';
+import { type Fields, type ImportWarnings, NOT_UNDERSTOOD } from './warnings.ts';
 
 /** Builds `[bgp]` and the pools' aggregates from the peers and advertisements of any source project. */
 

@@ -1,5 +1,4 @@
 import { parseLabelSelector } from '../../lib/label-selector.ts';
-import type { Fields } from './leftovers.ts';
 import {
   EVERYTHING,
   MAX_SELECTORS,
@@ -11,6 +10,7 @@ import {
   union,
 } from './selectors.ts';
 import type { NodeKeys, Resource } from './types.ts';
+import type { Fields } from './warnings.ts';
 
 /** Reads label selectors. An invalid one is reported and replaced by `fallback`, which by default matches nothing, to be safe. */
 

@@ -9,7 +9,6 @@ import {
   rangesOverlap,
 } from '../../lib/ip.ts';
 import { plural } from '../render/text.ts';
-import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD } from './leftovers.ts';
 import { type Preference, rankingOf } from './preferences.ts';
 import type { Routing } from './routing.ts';
 import { remedyFor } from './selector-fields.ts';
@@ -26,6 +25,7 @@ import {
   union,
 } from './selectors.ts';
 import type { PoolTable, Resource } from './types.ts';
+import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD } from './warnings.ts';
 
 /**
  * Decides which nodes serve an imported pool, on which interfaces and for which Services. The source projects announce a layer 2 VIP

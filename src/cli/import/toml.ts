@@ -2,8 +2,8 @@ import { CONFIG_KEY } from '../../kube/objects.ts';
 import { DEFAULT_CONFIG_MAP } from '../../kube/permissions.ts';
 import { toToml } from '../render/render-config.ts';
 import { printable } from '../render/text.ts';
-import { isMapping } from './leftovers.ts';
 import type { Tables } from './types.ts';
+import { isMapping } from './warnings.ts';
 
 /** Renders imported tables as TOML. Input strings are quoted, or kept on one line in comments, so they cannot inject keys. */
 export function renderTables(title: string, { local, virtual, pool, bgp }: Tables): string {

@@ -13,7 +13,7 @@ import { requireRoot } from '../setup/service.ts';
 import { readHostView } from '../setup/setup.ts';
 import { formatCode, newCode } from './code.ts';
 import { Invitation } from './exchange.ts';
-import { collectJoinBundle, type JoinBundle, serializeBundle } from './handover.ts';
+import { collectJoinBundle, type JoinBundle, serializeBundle } from './join-bundle.ts';
 
 const VALID_MINUTES = 10;
 /** Limits the output, so that an attacker who guesses codes cannot flood the terminal. */

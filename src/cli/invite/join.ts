@@ -11,7 +11,7 @@ import { checkStep, planService, requireRoot } from '../setup/service.ts';
 import { runSteps } from '../setup/steps.ts';
 import { parseCode } from './code.ts';
 import { acceptInvitation, MAX_PAYLOAD_BYTES } from './exchange.ts';
-import { parseJoinBundle } from './handover.ts';
+import { parseJoinBundle } from './join-bundle.ts';
 import { installBundle } from './receive.ts';
 
 const STANDARD_INPUT = '-';

@@ -9,9 +9,9 @@ import { printable } from '../render/text.ts';
 import { writeConfig } from '../setup/configuration.ts';
 import { shellQuote } from '../setup/steps.ts';
 import { duplicateNameError } from './exchange.ts';
-import { type BundledFile, isConfigPath, type JoinBundle } from './handover.ts';
 import { hostTable, isDefaultConfig } from './host-table.ts';
 import { type Change, type HostPair, withOwnValues } from './host-values.ts';
+import { type BundledFile, isConfigPath, type JoinBundle } from './join-bundle.ts';
 import { readOwnAddresses } from './own-addresses.ts';
 
 /** Writes the files from the inviting host, and resolves with true if any changed. Throws before writing if local files conflict. */

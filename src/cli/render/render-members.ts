@@ -1,4 +1,4 @@
-import { silenceText } from '../../daemon/messages/silent-vip-messages.ts';
+import { silenceText } from '../../daemon/messages/gossip-messages.ts';
 import type { ElectionOverview, MemberStatus, SegmentStatus } from '../../daemon/types.ts';
 import { type Cell, dispensable, type Paint, renderTable, type Style } from './table.ts';
 import { formatAge, plural } from './text.ts';

@@ -4,7 +4,7 @@ import type { Config } from '../../config/types.ts';
 import type { HostView } from '../../iface/host/nic-selection.ts';
 import { formatPrefix, formatRange, type Ip, type IpRange, parseRange } from '../../lib/ip.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
-import { suggestAddress } from '../../lib/text/meant-address.ts';
+import { suggestAddress } from '../../lib/text/suggest-address.ts';
 import type { CliIo } from '../cli-io.ts';
 import { toToml } from '../render/render-config.ts';
 import { findFreeRange, primarySubnet } from './free-addresses.ts';

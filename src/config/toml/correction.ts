@@ -1,12 +1,12 @@
 import { safeParse } from 'zod/mini';
 import { suggestSelector } from '../../lib/label-selector.ts';
-import { suggestAddress } from '../../lib/text/meant-address.ts';
 import { closestMatch } from '../../lib/text/suggest.ts';
+import { suggestAddress } from '../../lib/text/suggest-address.ts';
 import { suggestCommunity } from '../community.ts';
 import { HOST_KEYWORD } from '../defaults.ts';
 import { formatValue, type KeyPath } from '../problem.ts';
 import { schemaAt } from '../schema/tables.ts';
-import { suggestChoice } from './other-names.ts';
+import { suggestChoice } from './aliases.ts';
 
 /** Suggests valid TOML for a rejected value, such as `true` for "yes" or `"30s"` for 30. `choices` lists an enum's values. */
 export function correctionOf(

@@ -1,6 +1,6 @@
 import { closestMatch } from '../../lib/text/suggest.ts';
 import { type KeyPath, MAX_PROBLEMS, quote } from '../problem.ts';
-import { adviceForKey } from './other-names.ts';
+import { adviceForKey } from './aliases.ts';
 
 /** Builds error messages for unknown configuration keys, with a guess at what the user meant. */
 

@@ -13,7 +13,7 @@ import { type Instant, NEVER } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { problem } from '../messages/problem.ts';
 import type { Problem } from '../types.ts';
-import type { Controller } from './part.ts';
+import type { Controller } from './controller.ts';
 
 export type AddressCheckOptions = {
   readonly config: Pick<Config, 'addresses' | 'host'>;

@@ -36,7 +36,7 @@ import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { type Environment, runtimeFile } from '../../sys/files/runtime-file.ts';
 import { isAbsent, readStateFile } from '../../sys/files/state-file.ts';
 import { StateFileWriter } from '../../sys/files/state-file-writer.ts';
-import { inOwnLoopTurn, ownLoopTurn, runInSlices } from '../../sys/in-turns.ts';
+import { inOwnLoopTurn, ownLoopTurn, runInSlices } from '../../sys/time-slices.ts';
 import {
   type CacheEntries,
   RouteInputCache,
@@ -54,8 +54,8 @@ import {
   unreachablePeer,
 } from '../status/bgp-status.ts';
 import { type BgpDocument, type BgpPeerStatus, type BgpRouteStatus, STATUS_VERSION } from '../types.ts';
+import type { Controller } from './controller.ts';
 import type { DescriptorStore } from './descriptors.ts';
-import type { Controller } from './part.ts';
 
 /** Remove a VIP after this long even if a router has not read the withdrawal of its route. */
 const MAX_WITHDRAWAL_WAIT_MS = 1_000;

@@ -11,7 +11,7 @@ import {
 import { fairOrder } from '../../lib/fair-share.ts';
 import type { Logger } from '../../lib/log/logger.ts';
 import { after, earliest, exponentialBackoffMs, type Instant, instant, NEVER } from '../../lib/time.ts';
-import { runInSlices } from '../../sys/in-turns.ts';
+import { runInSlices } from '../../sys/time-slices.ts';
 import type { WriteOutcome } from './allocation/status-writes.ts';
 
 /**

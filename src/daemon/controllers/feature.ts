@@ -12,7 +12,7 @@ import type { AddressDetails, Client, ServiceDetails } from '../status/explain.t
 import type { Metric } from '../status/metrics-text.ts';
 import type { FlowCounts, OwnerStatus, Problem } from '../types.ts';
 import type { Context } from './context.ts';
-import type { Controller } from './part.ts';
+import type { Controller } from './controller.ts';
 
 /** What an optional feature may use of the daemon. Events arrive through `changes`. The functions work from `start()` on. */
 export type FeatureHost = Pick<

@@ -7,9 +7,9 @@ import { plannedEvent, type VipPlan } from '../plan/vip-plan.ts';
 import { reachabilityProblems } from '../status/reachability-problems.ts';
 import type { Problem } from '../types.ts';
 import type { Context } from './context.ts';
+import type { Controller } from './controller.ts';
 import { nicRules } from './network/nic-rules.ts';
 import type { NetworkSubsystem } from './network/subsystem.ts';
-import type { Controller } from './part.ts';
 
 export type Layer2ControllerOptions = {
   readonly failover: FailoverDriver;

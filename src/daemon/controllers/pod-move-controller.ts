@@ -4,7 +4,7 @@ import { familyOf, type Ip } from '../../lib/ip.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { PodMoves, type Probe, type ProbeResult } from '../state/pod-moves.ts';
-import type { Controller } from './part.ts';
+import type { Controller } from './controller.ts';
 
 const LOOPBACK = '127.0.0.1' as Ip;
 

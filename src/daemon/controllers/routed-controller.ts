@@ -16,8 +16,8 @@ import { FAMILY_BITS, familyOf, formatPrefix, type Ip, type Prefix } from '../..
 import type { Logger } from '../../lib/log/logger.ts';
 import { routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';
 import type { VipModes } from '../state/vip-modes.ts';
+import type { Controller } from './controller.ts';
 import type { AggregateBypass } from './network/aggregate-bypass.ts';
-import type { Controller } from './part.ts';
 
 export type RoutedControllerOptions = {
   readonly config: Config;

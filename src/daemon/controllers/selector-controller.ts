@@ -7,7 +7,7 @@ import type { VipPlan } from '../plan/vip-plan.ts';
 import { DelayedWithdrawals } from '../state/delayed-withdrawals.ts';
 import { overruledServices, unmatchedSelectors } from '../status/selector-problems.ts';
 import type { Problem } from '../types.ts';
-import type { Controller } from './part.ts';
+import type { Controller } from './controller.ts';
 
 export type SelectorOptions = {
   readonly config: () => Config;

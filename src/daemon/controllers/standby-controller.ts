@@ -20,7 +20,7 @@ import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 import { type PlannedVip, routedVipsOf, type VipPlan } from '../plan/vip-plan.ts';
 import { AbsentHosts } from '../state/absent-hosts.ts';
 import type { BgpController } from './bgp-controller.ts';
-import type { Controller } from './part.ts';
+import type { Controller } from './controller.ts';
 
 /** Standbys wait this fraction of the time that routers retain a failed host's routes, so that their own arrive in time. */
 const RETENTION_FRACTION = 0.8;

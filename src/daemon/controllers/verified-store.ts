@@ -2,8 +2,8 @@ import type { Logger } from '../../lib/log/logger.ts';
 import type { StoreUsage } from '../../sys/systemd-store.ts';
 import { problem } from '../messages/problem.ts';
 import type { Problem } from '../types.ts';
+import type { Controller } from './controller.ts';
 import type { DescriptorStore } from './descriptors.ts';
-import type { Controller } from './part.ts';
 
 /** Delay before querying systemd, so that one query covers all sockets stored at startup. */
 export const VERIFY_DELAY_MS = 1_000;

@@ -19,6 +19,7 @@ import type { ExternalIpamController } from '../controllers/allocation/external-
 import type { HostPool } from '../controllers/allocation/host-pool.ts';
 import type { PrefixPool } from '../controllers/allocation/prefix-pool.ts';
 import type { BgpController } from '../controllers/bgp-controller.ts';
+import { type Controller, problemsOf } from '../controllers/controller.ts';
 import type { Features } from '../controllers/feature.ts';
 import { type GossipController, MAX_LISTED_UNPLACED } from '../controllers/gossip/gossip-controller.ts';
 import type { HostDrain } from '../controllers/gossip/host-drain.ts';
@@ -26,7 +27,6 @@ import type { KubeProxyHealthController } from '../controllers/kube-proxy-health
 import type { Layer2Controller } from '../controllers/layer2-controller.ts';
 import type { NicWatch } from '../controllers/network/nic-watch.ts';
 import type { SourceRouting } from '../controllers/network/source-routing.ts';
-import { type Controller, problemsOf } from '../controllers/part.ts';
 import type { Reconciler } from '../controllers/reconciler.ts';
 import type { RoutedController } from '../controllers/routed-controller.ts';
 import type { LeaseController } from '../features/dhcp/io/lease-controller.ts';

@@ -1,6 +1,6 @@
 import type { Steps } from '../../lib/steps.ts';
 import { threadCpuMs } from '../../sys/clock.ts';
-import { ownLoopTurn, runInSlices } from '../../sys/in-turns.ts';
+import { ownLoopTurn, runInSlices } from '../../sys/time-slices.ts';
 import type { StatusDocument } from '../types.ts';
 
 /** Minimum cache time of `recent()`. It grows with the cost of a document, which is 0.1 s with tens of thousands of VIPs. */

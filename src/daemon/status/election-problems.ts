@@ -1,13 +1,13 @@
 import { MAX_SEGMENTS } from '../../election/wire/message.ts';
 import type { AddressStatus } from '../../iface/types.ts';
-import { problem, problemList, truncateProblems } from '../messages/problem.ts';
 import {
   COMPARE_KEYS,
   REFUSED,
   REFUSES_KEY,
   REJECTION_TEXTS,
   silenceText,
-} from '../messages/silent-vip-messages.ts';
+} from '../messages/gossip-messages.ts';
+import { problem, problemList, truncateProblems } from '../messages/problem.ts';
 import type {
   ElectionStatus,
   MemberStatus,

@@ -6,7 +6,7 @@ import {
   type MemberView,
   viewAddress,
 } from '../../election/explain.ts';
-import type { PeerView } from '../../election/failure-detector/watch-types.ts';
+import type { PeerView } from '../../election/failure-detector/detector-types.ts';
 import { addressesOf } from '../../election/member-addresses.ts';
 import { isUsable, type VipPlacement } from '../../election/ownership/eligibility.ts';
 import type { OwnershipState } from '../../election/ownership/ownership-state.ts';
@@ -17,7 +17,7 @@ import { hasConflict, isDefending, isStopping } from '../../election/wire/member
 import { formatPrefix, type Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import { noEligibleHostText } from '../messages/endpoint-messages.ts';
-import { REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../messages/silent-vip-messages.ts';
+import { REFUSED, REFUSES_KEY, REJECTION_TEXTS } from '../messages/gossip-messages.ts';
 import type {
   AddressExplanation,
   ElectionOverview,

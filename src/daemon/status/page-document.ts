@@ -1,9 +1,9 @@
 import type { AddressStatus } from '../../iface/types.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
+import { silenceText } from '../messages/gossip-messages.ts';
 import { PROBLEM_KINDS, type ProblemCode } from '../messages/problem-codes.ts';
 import { reasonOf, stateOf } from '../messages/service-reason.ts';
-import { silenceText } from '../messages/silent-vip-messages.ts';
 import type { EventMemory, LatestEvent } from '../state/event-memory.ts';
 import type { BgpPeerStatus, OwnerStatus, Problem, ServiceStatus, StatusDocument } from '../types.ts';
 

@@ -1,5 +1,5 @@
 import { after, type Instant, NEVER } from '../../lib/time.ts';
-import type { DetectorTiming } from './watch-timing.ts';
+import type { DetectorTiming } from './detector-timing.ts';
 
 /**
  * After a stall or isolation, this host's VIPs may have failed over. It renews none until a peer acknowledges a new heartbeat and

@@ -3,7 +3,7 @@ import type { Effect } from '../effects.ts';
 import type { Endpoint, MemberName, PulseKey, SegmentKey } from '../types.ts';
 import { type AdvertisedLifetime, isAsAdvertised } from '../wire/lifetime.ts';
 import type { Heartbeat, PingRequest } from '../wire/message.ts';
-import type { DetectorOptions, Digests } from './watch-types.ts';
+import type { DetectorOptions, Digests } from './detector-types.ts';
 
 /** The failure detector numbers its ping-requests from here, so they never collide with SWIM's, which start at 1. */
 export const FIRST_PING_SEQ = 2 ** 40;

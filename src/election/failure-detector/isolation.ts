@@ -1,5 +1,5 @@
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { type DetectorTiming, MIN_ISOLATION_ROUNDS } from './watch-timing.ts';
+import { type DetectorTiming, MIN_ISOLATION_ROUNDS } from './detector-timing.ts';
 
 /**
  * Detects that this host receives nothing on a segment, from any peer or reference address (such as a gateway).

@@ -3,8 +3,8 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import type { MemberFailure, PulseKey, SegmentKey } from '../types.ts';
 import { type AdvertisedLifetime, lifetimeEndBy } from '../wire/lifetime.ts';
 import type { Farewell } from '../wire/message.ts';
+import type { PeerView } from './detector-types.ts';
 import type { RingMember } from './ring.ts';
-import type { PeerView } from './watch-types.ts';
 
 /**
  * Failure detection state for one neighbour on one segment. A neighbour cannot fail before its first heartbeat: it may not know us yet.

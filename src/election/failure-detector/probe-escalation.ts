@@ -2,11 +2,11 @@ import type { Random } from '../../lib/prng.ts';
 import { after, type Instant, instant } from '../../lib/time.ts';
 import type { Endpoint, MemberName, SegmentKey } from '../types.ts';
 import type { Heartbeat } from '../wire/message.ts';
+import { PROBES_PER_ROUND, SEGMENT_PROBES } from './detector-timing.ts';
 import type { HeartbeatSender } from './heartbeat-sender.ts';
 import type { Isolation } from './isolation.ts';
 import type { NeighbourSession } from './neighbour-session.ts';
 import type { Ring } from './ring.ts';
-import { PROBES_PER_ROUND, SEGMENT_PROBES } from './watch-timing.ts';
 
 /** How many dead members this host probes during and after an isolation. Overflow: the oldest is dropped. */
 const MAX_LOST_MEMBERS = 16;

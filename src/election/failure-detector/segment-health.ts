@@ -3,12 +3,12 @@ import { after, earliest, type Instant, latest } from '../../lib/time.ts';
 import type { SegmentKey } from '../types.ts';
 import type { Heartbeat } from '../wire/message.ts';
 import { Confirmation } from './confirmation.ts';
+import type { DetectorTiming } from './detector-timing.ts';
+import type { DetectorEvent, SegmentState } from './detector-types.ts';
 import type { HeartbeatSender } from './heartbeat-sender.ts';
 import { Isolation } from './isolation.ts';
 import type { RingMember } from './ring.ts';
 import { TwoWayCheck } from './two-way-check.ts';
-import type { DetectorTiming } from './watch-timing.ts';
-import type { DetectorEvent, SegmentState } from './watch-types.ts';
 
 /** This host's own health on a segment: whether it receives, whether its packets arrive, and whether its claims are confirmed. */
 

@@ -1,9 +1,9 @@
 import type { Random } from '../../lib/prng.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
 import type { SegmentKey } from '../types.ts';
+import type { CloseReason } from './detector-types.ts';
 import type { HeartbeatSender } from './heartbeat-sender.ts';
 import type { NeighbourSession } from './neighbour-session.ts';
-import type { CloseReason } from './watch-types.ts';
 
 /**
  * Keeps a TCP connection to each responsive neighbour on one segment, because the kernel closes it when the neighbour's lbd exits.

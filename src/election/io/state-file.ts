@@ -2,7 +2,7 @@ import { join } from 'node:path';
 import * as z from 'zod/mini';
 import type { Logger } from '../../lib/log/logger.ts';
 import { ipSchema, validItems } from '../../lib/state-schemas.ts';
-import { PersistedFile } from '../../sys/files/remembered-file.ts';
+import { PersistedFile } from '../../sys/files/persisted-file.ts';
 import { readRecord, recordText } from '../../sys/files/state-record.ts';
 import type { MemberName, PersistentState } from '../types.ts';
 import { MAX_NAME_BYTES } from '../wire/codec-fields.ts';

@@ -2,8 +2,8 @@ import type { Ip } from '../../lib/ip.ts';
 import type { Instant } from '../../lib/time.ts';
 import type { MemberFailure, MemberName } from '../types.ts';
 import { updateBytes } from '../wire/codec-updates.ts';
+import { toFailureUpdate } from '../wire/failure.ts';
 import type { ClaimUpdate, MemberUpdate, Update } from '../wire/message.ts';
-import { toFailureUpdate } from '../wire/silence.ts';
 
 /** Overflow: the most retransmitted update is dropped. Members that missed it get it by push/pull. */
 export const MAX_QUEUED_MEMBERS = 4_096;

@@ -1,6 +1,6 @@
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
-import { detectionMs } from '../failure-detector/watch-timing.ts';
-import type { StaleReason } from '../failure-detector/watch-types.ts';
+import { detectionMs } from '../failure-detector/detector-timing.ts';
+import type { StaleReason } from '../failure-detector/detector-types.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { MemberName, SegmentKey } from '../types.ts';
 

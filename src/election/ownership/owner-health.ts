@@ -2,9 +2,9 @@ import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
 import { segmentKey } from '../segment-key.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { Member, MemberFailure, MemberName, PreviousOwner, Segment, SegmentKey } from '../types.ts';
+import { isSameFailure } from '../wire/failure.ts';
 import { removalLateMs } from '../wire/lifetime.ts';
 import { sameUnready } from '../wire/member-tags.ts';
-import { isSameFailure } from '../wire/silence.ts';
 import { isUsable } from './eligibility.ts';
 
 /** Whether a member serves its VIPs, and what its standbys need to know if it does not. */

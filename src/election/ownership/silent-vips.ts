@@ -2,7 +2,7 @@ import { type DamperPolicy, type DamperStatus, FlapDamper } from '../../lib/flap
 import type { Ip } from '../../lib/ip.ts';
 import { after, type Instant, NEVER } from '../../lib/time.ts';
 import { isBefore030 } from '../../lib/version.ts';
-import { detectionMs } from '../failure-detector/watch-timing.ts';
+import { detectionMs } from '../failure-detector/detector-timing.ts';
 import { segmentOf } from '../member-segments.ts';
 import type { ElectionSettings } from '../settings.ts';
 import type { MemberMeta, MemberName, SegmentKey } from '../types.ts';

@@ -29,7 +29,7 @@ import { anchorsFor, hasExpectedPeer, unusedAnchorRemovals } from '../programmin
 import { isRoutedLink } from '../routed/routed-link.ts';
 import type { AddressRequest, AddressStatus, IfIndex, KernelAddress, KernelRoute } from '../types.ts';
 import { probeFrame, requestFrame, routineProbeFrame, unicastProbeFrame } from '../wire/frames.ts';
-import { MachineNames } from '../wire/stations.ts';
+import { MachineNames } from '../wire/machine-names.ts';
 import type { WireClaim } from '../wire/wire-claims.ts';
 import { AddressWriter } from './address-writer.ts';
 import { DampedLinks } from './damped-links.ts';

@@ -1,7 +1,7 @@
 import { ok, type Result } from '../../lib/result.ts';
 import { encodeDumpNeighbours } from '../netlink/netlink-requests.ts';
 import type { Neighbour } from '../types.ts';
-import { readDump } from './netlink/netlink-answers.ts';
+import { readDump } from './netlink/netlink-responses.ts';
 import { RequestSocket } from './netlink/request-socket.ts';
 
 /** Reads the kernel's ARP and NDP neighbour tables, or returns the error. Sends no packets. */

@@ -16,7 +16,7 @@ import {
   type SourceRule,
 } from '../source-routing.ts';
 import { type KernelRoute, type KernelRule, LBD_PROTOCOL } from '../types.ts';
-import { readDump } from './netlink/netlink-answers.ts';
+import { readDump } from './netlink/netlink-responses.ts';
 import { isFromKernel, openRuleSocket } from './netlink/netlink-socket.ts';
 import { RequestSocket } from './netlink/request-socket.ts';
 

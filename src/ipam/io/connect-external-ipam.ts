@@ -1,5 +1,5 @@
 import type { ExternalIpamConfig } from '../../config/types.ts';
-import type { OwnerTag } from '../external/mark.ts';
+import type { OwnerTag } from '../external/owner-tag.ts';
 import type { IpamClient } from '../external/types.ts';
 import { GenericIpamClient } from './generic-ipam-client.ts';
 import { NetBox } from './netbox.ts';

@@ -14,7 +14,7 @@ import {
   HttpSizeError,
   HttpTimeoutError,
 } from '../../sys/http-request.ts';
-import { runInSlices } from '../../sys/in-turns.ts';
+import { runInSlices } from '../../sys/time-slices.ts';
 
 /** Sends JSON requests to an external IPAM. Error messages never contain the token, even if the response does. */
 

@@ -2,8 +2,8 @@ import type { ExternalIpamConfig } from '../../config/types.ts';
 import type { ServiceKey } from '../../kube/types.ts';
 import { LbdError } from '../../lib/errors.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
-import { runInSlices } from '../../sys/in-turns.ts';
-import type { OwnerTag } from '../external/mark.ts';
+import { runInSlices } from '../../sys/time-slices.ts';
+import type { OwnerTag } from '../external/owner-tag.ts';
 import type {
   IpamClient,
   IpamContent,

@@ -15,9 +15,9 @@ import {
 } from '../../lib/ip.ts';
 import { after, type Instant, instant } from '../../lib/time.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
-import { runInSlices } from '../../sys/in-turns.ts';
+import { runInSlices } from '../../sys/time-slices.ts';
 import { coveringPrefixes } from '../external/covering.ts';
-import { formatTag, type OwnerTag, taggedService } from '../external/mark.ts';
+import { formatTag, type OwnerTag, taggedService } from '../external/owner-tag.ts';
 import type {
   IpamClient,
   IpamContent,

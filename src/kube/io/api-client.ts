@@ -8,7 +8,7 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import { type Ip, parseIp } from '../../lib/ip.ts';
 import type { SecretFilter } from '../../lib/text/secret-filter.ts';
 import type { Instant } from '../../lib/time.ts';
-import { ownLoopTurn } from '../../sys/in-turns.ts';
+import { ownLoopTurn } from '../../sys/time-slices.ts';
 import { type ApiFailure, failureText, httpFailure, loopbackHint, otherFailure } from '../api-failure.ts';
 import { LINE_TOO_LONG, LineSplitter } from '../watch/line-splitter.ts';
 import { KEEPALIVE_MS } from './credentials/agents.ts';

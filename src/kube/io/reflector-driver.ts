@@ -3,7 +3,7 @@
 import type { Logger } from '../../lib/log/logger.ts';
 import type { Random } from '../../lib/prng.ts';
 import { type Instant, NEVER } from '../../lib/time.ts';
-import { ownLoopTurn } from '../../sys/in-turns.ts';
+import { ownLoopTurn } from '../../sys/time-slices.ts';
 import { httpFailure, otherFailure } from '../api-failure.ts';
 import { type Item, resourceVersionOf } from '../objects.ts';
 import { integerOf, listOf, recordOf, shortTextOf } from '../raw.ts';
@@ -15,7 +15,7 @@ import type {
   ReflectorEvent,
   ReflectorState,
 } from '../watch/reflector-types.ts';
-import { WatchStability } from '../watch/steadiness.ts';
+import { WatchStability } from '../watch/watch-stability.ts';
 import { type ApiClient, ApiError } from './api-client.ts';
 
 const LIST_TIMEOUT_MS = 30_000;

@@ -2,8 +2,8 @@
 
 import { join } from 'node:path';
 import type { Logger } from '../../lib/log/logger.ts';
-import { PersistedFile } from '../../sys/files/remembered-file.ts';
-import { ownLoopTurn, runInSlices } from '../../sys/in-turns.ts';
+import { PersistedFile } from '../../sys/files/persisted-file.ts';
+import { ownLoopTurn, runInSlices } from '../../sys/time-slices.ts';
 import { type ClusterIdentity, NO_CLUSTER } from '../cluster-identity.ts';
 import type { Service } from '../types.ts';
 import { type CachedServices, cacheText, MAX_CACHE_BYTES, parseCache } from '../watch/service-cache.ts';

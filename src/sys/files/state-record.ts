@@ -1,7 +1,7 @@
 import { join } from 'node:path';
 import type { EventName } from '../../lib/log/log-events.ts';
 import type { Logger } from '../../lib/log/logger.ts';
-import { PersistedFile } from './remembered-file.ts';
+import { PersistedFile } from './persisted-file.ts';
 
 /** The format version of all records. A file with another version is ignored. */
 const FORMAT = 1;

@@ -3,11 +3,11 @@ import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { test } from 'node:test';
 import type { EgressRules } from '../../../src/daemon/features/egress/egress-table.ts';
-import { EgressDriver } from '../../../src/daemon/features/egress/io/egress-driver.ts';
 import {
   countEgressFlows,
   resetEgressFlows,
-} from '../../../src/daemon/features/egress/io/leaving-connections.ts';
+} from '../../../src/daemon/features/egress/io/egress-conntrack.ts';
+import { EgressDriver } from '../../../src/daemon/features/egress/io/egress-driver.ts';
 import type { SocketStore } from '../../../src/iface/io/netfilter/table-socket.ts';
 import { MAX_FORWARDED_TTL } from '../../../src/iface/netfilter/passing-rules.ts';
 import type { IfIndex } from '../../../src/iface/types.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { testForwarding } from '../../../src/daemon/features/connection-forwarding/io/try-forwarding.ts';
+import { testForwarding } from '../../../src/daemon/features/connection-forwarding/io/test-forwarding.ts';
 import { packetTestTable } from '../../../src/daemon/features/connection-forwarding/test-packet.ts';
 import { NetfilterSocket } from '../../../src/iface/io/netfilter/netfilter-socket.ts';
 import type { Ip } from '../../../src/lib/ip.ts';

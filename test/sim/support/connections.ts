@@ -1,4 +1,4 @@
-import type { CloseReason } from '../../../src/election/failure-detector/watch-types.ts';
+import type { CloseReason } from '../../../src/election/failure-detector/detector-types.ts';
 import type { Message } from '../../../src/election/wire/message.ts';
 import type { SimHost } from './host.ts';
 import type { Power, StreamOptions } from './lan.ts';

@@ -1,5 +1,5 @@
 import type { Report as ElectionReport } from '../../../src/election/effects.ts';
-import { detectionMs } from '../../../src/election/failure-detector/watch-timing.ts';
+import { detectionMs } from '../../../src/election/failure-detector/detector-timing.ts';
 import type { ElectionSettings } from '../../../src/election/settings.ts';
 import type { Acquisition, MemberName, PreviousOwner } from '../../../src/election/types.ts';
 import type { Report as LocalReport, VipRequest } from '../../../src/iface/layer2/layer2-types.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { readFileSync } from 'node:fs';
 import { test } from 'node:test';
 import { TIMING_KEYS } from '../../../src/config/schema/gossip-schema.ts';
-import { detectionMs } from '../../../src/election/failure-detector/watch-timing.ts';
+import { detectionMs } from '../../../src/election/failure-detector/detector-timing.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import { FAILOVER_PROBING_MS } from '../../../src/iface/probing/failover-probe-group.ts';
 

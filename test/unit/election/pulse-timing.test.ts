@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { TIMING_KEYS } from '../../../src/config/schema/gossip-schema.ts';
-import { pulseTiming } from '../../../src/election/failure-detector/watch-timing.ts';
+import { pulseTiming } from '../../../src/election/failure-detector/detector-timing.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import { Pulse } from '../../../src/sys/sockets/pulse.ts';
 

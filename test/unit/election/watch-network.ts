@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import type { Effect, Report } from '../../../src/election/effects.ts';
-import { FailureDetector } from '../../../src/election/failure-detector/watch.ts';
-import type { CloseReason, DetectorEvent } from '../../../src/election/failure-detector/watch-types.ts';
+import type { CloseReason, DetectorEvent } from '../../../src/election/failure-detector/detector-types.ts';
+import { FailureDetector } from '../../../src/election/failure-detector/failure-detector.ts';
 import { type ElectionSettings, PROFILES } from '../../../src/election/settings.ts';
 import type {
   Endpoint,

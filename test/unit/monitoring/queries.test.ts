@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { collectMetrics } from '../../../src/daemon/status/metrics.ts';
-import { FAILURE_TEXTS } from '../../../src/election/wire/silence.ts';
+import { FAILURE_TEXTS } from '../../../src/election/wire/failure.ts';
 import { IS_TEST_ALL } from '../../support/level.ts';
 import { metricSources } from '../daemon/support/metric-sources.ts';
 import { checkQueries, SKIP } from './promtool.ts';

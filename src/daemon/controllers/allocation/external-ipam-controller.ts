@@ -1,5 +1,5 @@
 import type { Config, ExternalIpamConfig, PoolConfig } from '../../../config/types.ts';
-import { ownerTagOf } from '../../../ipam/external/mark.ts';
+import { ownerTagOf } from '../../../ipam/external/owner-tag.ts';
 import { wantedRecords } from '../../../ipam/external/wanted.ts';
 import { connectExternalIpam } from '../../../ipam/io/connect-external-ipam.ts';
 import { compilePools, isInPool, locate } from '../../../ipam/pools.ts';
@@ -11,7 +11,7 @@ import { compareIps, type Ip, type IpRange } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import type { VipPlan } from '../../plan/vip-plan.ts';
-import type { Controller } from '../part.ts';
+import type { Controller } from '../controller.ts';
 import { IpamSync } from './external-ipam-sync.ts';
 
 /** What the allocation needs to know about DHCP leases. */

@@ -19,7 +19,7 @@ import { fairOrder, namespaceOf } from '../../../lib/fair-share.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { after, exponentialBackoffMs, type Instant } from '../../../lib/time.ts';
-import { runInSlices } from '../../../sys/in-turns.ts';
+import { runInSlices } from '../../../sys/time-slices.ts';
 
 /**
  * Keeps the records of one external IPAM in sync with the Services:

@@ -3,7 +3,7 @@ import type { ServicePort } from '../../../kube/types.ts';
 import { familyOf, type Ip } from '../../../lib/ip.ts';
 import { NODE_PORTS } from '../../../lib/port-ranges.ts';
 import { after, type Instant, instant } from '../../../lib/time.ts';
-import type { isLocalPortOpen } from '../../../sys/sockets/answers-at.ts';
+import type { isLocalPortOpen } from '../../../sys/sockets/port-probe.ts';
 import type { socketsOf } from '../../../sys/sockets/socket-queries.ts';
 
 /**

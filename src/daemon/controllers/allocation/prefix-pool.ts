@@ -16,8 +16,8 @@ import {
   rangeContains,
 } from '../../../lib/ip.ts';
 import { RecentSet } from '../../../lib/recent-set.ts';
+import { preferredPrefixes } from '../../plan/current-prefix.ts';
 import { followPrefix, type KnownPrefixes } from '../../plan/followed-prefix.ts';
-import { preferredPrefixes } from '../../plan/present-network.ts';
 import type { OtherNetwork } from '../../state/cluster-hosts.ts';
 
 export type PrefixPoolOptions = {

@@ -1,7 +1,7 @@
 import type { Report } from '../../../election/effects.ts';
 import type { Election } from '../../../election/election.ts';
 import type { ElectionOptions } from '../../../election/election-types.ts';
-import { pulseTiming } from '../../../election/failure-detector/watch-timing.ts';
+import { pulseTiming } from '../../../election/failure-detector/detector-timing.ts';
 import { newPulseKey } from '../../../election/io/transport/pulses.ts';
 import { Transport, type TransportOptions } from '../../../election/io/transport/transport.ts';
 import { addressesOf } from '../../../election/member-addresses.ts';

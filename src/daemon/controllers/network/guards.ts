@@ -1,7 +1,7 @@
 import { NeighbourTables } from '../../../iface/io/neighbour-tables.ts';
 import { SysctlGuard } from '../../../iface/io/sysctl-guard.ts';
 import type { Context } from '../context.ts';
-import type { Controller } from '../part.ts';
+import type { Controller } from '../controller.ts';
 import type { RoutedSubsystem } from '../routed-subsystem.ts';
 import { NicWatch } from './nic-watch.ts';
 import type { NetworkSubsystem } from './subsystem.ts';

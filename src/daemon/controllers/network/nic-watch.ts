@@ -9,7 +9,7 @@ import { familyOf } from '../../../lib/ip.ts';
 import type { Instant } from '../../../lib/time.ts';
 import { lostRouteProblem, nicProblem } from '../../messages/nic-problems.ts';
 import type { Problem } from '../../types.ts';
-import type { Controller } from '../part.ts';
+import type { Controller } from '../controller.ts';
 
 export type NicWatchOptions = {
   readonly config: PoolsConfig;

@@ -1,6 +1,6 @@
 /** Stage 5: passes the `VipPlan` to each controller in order. The controllers change the kernel, the election and BGP. */
 import type { VipPlan } from '../../plan/vip-plan.ts';
-import type { Controller } from '../part.ts';
+import type { Controller } from '../controller.ts';
 import { AWAIT_KERNEL } from './scheduler.ts';
 
 export type ApplyDeps = {

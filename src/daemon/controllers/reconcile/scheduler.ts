@@ -1,6 +1,6 @@
 import { after, type Instant, instant } from '../../../lib/time.ts';
 import { TokenBucket } from '../../../lib/token-bucket.ts';
-import { inOwnLoopTurn } from '../../../sys/in-turns.ts';
+import { inOwnLoopTurn } from '../../../sys/time-slices.ts';
 
 /** CPU time that reconciliations may use before backoff starts, so that a single new Service is never delayed. */
 const CPU_ALLOWANCE_MS = 20;

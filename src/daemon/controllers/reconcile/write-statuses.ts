@@ -3,7 +3,7 @@ import type { Layer2Driver } from '../../../iface/io/layer2-driver.ts';
 import type { StatusChange } from '../../../kube/status-patch.ts';
 import { HOST_ADDRESS, HOST_PART, type Service } from '../../../kube/types.ts';
 import { errorText } from '../../../lib/errors.ts';
-import { runInSlices } from '../../../sys/in-turns.ts';
+import { runInSlices } from '../../../sys/time-slices.ts';
 import type { StatusWrite } from '../../plan/allocation-plan.ts';
 import type { FormerAddressFile } from '../../state/hosts/former-address-file.ts';
 import type { VipModes } from '../../state/vip-modes.ts';

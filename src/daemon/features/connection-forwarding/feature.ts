@@ -5,7 +5,7 @@ import { ConnectionForwarding } from './io/connection-forwarding.ts';
 import { ConntrackWatch } from './io/conntrack-watch.ts';
 import { countConnections } from './io/count-connections.ts';
 import { FormerHostDriver } from './io/former-host-driver.ts';
-import { testForwarding } from './io/try-forwarding.ts';
+import { testForwarding } from './io/test-forwarding.ts';
 import { forwardingMetrics } from './metrics.ts';
 
 /** What connection forwarding offers to the other features that forward packets between hosts. */

@@ -4,7 +4,7 @@ import type { NodeName } from '../../../kube/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import type { SweepLevel } from './flows.ts';
-import type { SuspectNode } from './missed-nodes.ts';
+import type { SuspectNode } from './suspect-nodes.ts';
 
 /**
  * Decides which nodes without gossip are dead, and how disruptive lbd's reaction may be (safety rule 15).

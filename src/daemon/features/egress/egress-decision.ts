@@ -13,11 +13,11 @@ import {
   testTargetsIn,
 } from '../common/connectivity-test-owners.ts';
 import type { Detour } from './detour-rules.ts';
+import type { EgressFlow } from './egress-flow.ts';
 import type { EgressNeighbour, EgressPath } from './egress-plan.ts';
 import type { EgressPods } from './egress-pods.ts';
 import type { EgressRules, SnatPod } from './egress-table.ts';
-import type { AddressUse, PortUse } from './io/leaving-connections.ts';
-import type { EgressFlow } from './leaving-connections.ts';
+import type { AddressUse, PortUse } from './io/egress-conntrack.ts';
 import type { EgressRefusal } from './messages.ts';
 import type { BlocksView, PortBlocks } from './port-blocks.ts';
 

@@ -1,5 +1,5 @@
 import { type Metric, metric } from '../../status/metrics-text.ts';
-import type { PortUse } from './io/leaving-connections.ts';
+import type { PortUse } from './io/egress-conntrack.ts';
 
 type EgressCounts = {
   readonly podCount: number;

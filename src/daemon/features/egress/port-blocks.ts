@@ -4,7 +4,7 @@ import type { Claim, MemberName } from '../../../election/types.ts';
 import { draw, hashText } from '../../../election/wire/rank.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
-import type { PortUse } from './io/leaving-connections.ts';
+import type { PortUse } from './io/egress-conntrack.ts';
 
 /**
  * Decides which blocks of source ports this host owns for egress, and when it may use each. The election carries the claims, and

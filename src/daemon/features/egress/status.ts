@@ -6,7 +6,7 @@ import type { Ip } from '../../../lib/ip.ts';
 import { problem, problemList } from '../../messages/problem.ts';
 import type { Problem, ServiceEgress } from '../../types.ts';
 import { hasHostAddress, requestedEgress } from './egress-pods.ts';
-import type { AddressUse } from './io/leaving-connections.ts';
+import type { AddressUse } from './io/egress-conntrack.ts';
 import { type EgressRefusal, egressReason } from './messages.ts';
 import { addressTexts, type BlocksView } from './port-blocks.ts';
 import { egressTag } from './tags.ts';

@@ -1,4 +1,4 @@
-import { tryConnect } from '../../../sys/sockets/answers-at.ts';
+import { tryConnect } from '../../../sys/sockets/port-probe.ts';
 import type { Feature, FeatureHost } from '../../controllers/feature.ts';
 import { problem } from '../../messages/problem.ts';
 import { runTestConnection } from '../common/io/test-connection.ts';

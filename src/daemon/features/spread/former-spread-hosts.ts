@@ -2,8 +2,8 @@ import type { MemberName } from '../../../election/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import { OWNER_EXPIRY_MS } from '../connection-forwarding/owner-history.ts';
-import type { Neighbour } from './near-hosts.ts';
 import { MAX_VISITED_HOSTS } from './spread-plan.ts';
+import type { Neighbour } from './subnet-hosts.ts';
 
 /** Maximum number of scopes (subnets or VIPs) with a history. Beyond it, only the current hosts are searched. */
 const MAX_SCOPES = 65_536;

@@ -1,5 +1,5 @@
 import { labelledMetric, type Metric } from '../../status/metrics-text.ts';
-import type { Traffic } from './nft/passed-counters.ts';
+import type { Traffic } from './nft/traffic-counters.ts';
 
 /** `byHost`: what this host, as the owner of VIPs, has forwarded to each host. */
 export function spreadMetrics(byHost: ReadonlyMap<string, Traffic>): readonly Metric[] {

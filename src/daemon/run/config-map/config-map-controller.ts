@@ -8,7 +8,7 @@ import type { FoundConfigMap } from '../../../kube/io/config-map-watch.ts';
 import type { ConfigMap } from '../../../kube/types.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import type { StateFileWriter } from '../../../sys/files/state-file-writer.ts';
-import type { Controller } from '../../controllers/part.ts';
+import type { Controller } from '../../controllers/controller.ts';
 import { problem, problemList } from '../../messages/problem.ts';
 import type { ConfigMapStatus, Problem } from '../../types.ts';
 import type { Refusal } from './config-source.ts';

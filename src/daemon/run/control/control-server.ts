@@ -6,10 +6,10 @@ import type { Logger } from '../../../lib/log/logger.ts';
 import { jsonParts } from '../../../lib/text/json-parts.ts';
 import { makeDirectory } from '../../../sys/files/directory.ts';
 import { groupId, OPERATORS_GROUP, SERVICE_GROUP, shareWithGroup } from '../../../sys/files/group.ts';
-import { runInSlices } from '../../../sys/in-turns.ts';
+import { runInSlices } from '../../../sys/time-slices.ts';
 import { ControlRefusal } from '../../messages/control-refusal.ts';
 import { limitConnections } from '../metrics/connection-limit.ts';
-import { ResponseQueue } from './answer-queue.ts';
+import { ResponseQueue } from './response-queue.ts';
 
 /**
  * Serves JSON over HTTP on a unix socket, for `lbctl` and `curl --unix-socket`: documents such as `GET /v1/status`, and commands such

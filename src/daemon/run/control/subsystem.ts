@@ -1,5 +1,5 @@
 import { ebpfProxyOf } from '../../../iface/host/ebpf-proxy.ts';
-import { runInSlices } from '../../../sys/in-turns.ts';
+import { runInSlices } from '../../../sys/time-slices.ts';
 import type { AllocationSubsystem } from '../../controllers/allocation/subsystem.ts';
 import type { ChecksSubsystem } from '../../controllers/checks-subsystem.ts';
 import type { ClusterSubsystem } from '../../controllers/cluster-subsystem.ts';
@@ -10,7 +10,7 @@ import type { HostsSubsystem } from '../../controllers/hosts-subsystem.ts';
 import type { Layer2Controller } from '../../controllers/layer2-controller.ts';
 import type { GuardsSubsystem } from '../../controllers/network/guards.ts';
 import type { NetworkSubsystem } from '../../controllers/network/subsystem.ts';
-import type { ReconcilerSubsystem } from '../../controllers/planner-subsystem.ts';
+import type { ReconcilerSubsystem } from '../../controllers/reconciler-subsystem.ts';
 import type { RoutedSubsystem } from '../../controllers/routed-subsystem.ts';
 import { searchTermsOf } from '../../plan/vip-plan.ts';
 import type { Configuration } from '../configuration.ts';

@@ -2,7 +2,7 @@ import type { MetricsConfig } from '../../../config/types.ts';
 import type { AddressStatus } from '../../../iface/types.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
-import { ownLoopTurn } from '../../../sys/in-turns.ts';
+import { ownLoopTurn } from '../../../sys/time-slices.ts';
 import { RuntimeMonitor } from '../../state/runtime-monitor.ts';
 import { collectMetrics, type MetricSources } from '../../status/metrics.ts';
 import { formatMetrics, METRICS_CONTENT_TYPE } from '../../status/metrics-text.ts';

@@ -5,8 +5,8 @@ import { bootTimeMs } from '../../../sys/clock.ts';
 import { MAX_PULSE_PEERS, PULSE_KEY_BYTES, Pulse, type PulsePeer } from '../../../sys/sockets/pulse.ts';
 import type { RawSocket } from '../../../sys/sockets/socket.ts';
 import type { PulseNeighbour } from '../../effects.ts';
-import type { PulseTiming } from '../../failure-detector/watch-timing.ts';
-import type { PulseUpdate } from '../../failure-detector/watch-types.ts';
+import type { PulseTiming } from '../../failure-detector/detector-timing.ts';
+import type { PulseUpdate } from '../../failure-detector/detector-types.ts';
 import type { Endpoint, PulseKey, SegmentKey } from '../../types.ts';
 
 /** Generates the key that signs this process's pulse packets for as long as it runs. */

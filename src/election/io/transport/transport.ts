@@ -4,7 +4,7 @@ import type { Instant } from '../../../lib/time.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
 import { PULSE_BYTES } from '../../../sys/sockets/pulse.ts';
 import type { Effect } from '../../effects.ts';
-import type { PulseTiming } from '../../failure-detector/watch-timing.ts';
+import type { PulseTiming } from '../../failure-detector/detector-timing.ts';
 import { segmentKey } from '../../segment-key.ts';
 import type { Endpoint, MemberName, Segment, SegmentKey } from '../../types.ts';
 import { decodeMessage, encodeMessage } from '../../wire/codec.ts';

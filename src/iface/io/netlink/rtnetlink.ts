@@ -26,10 +26,10 @@ import {
   writeRequests,
 } from '../../netlink/netlink-requests.ts';
 import type { AddressRequest, KernelRequest, KernelRoute } from '../../types.ts';
-import { UnreportedAddresses } from './granted-addresses.ts';
-import { describeRequest, groupDump, readDump } from './netlink-answers.ts';
+import { describeRequest, groupDump, readDump } from './netlink-responses.ts';
 import { isFromKernel, openNotificationSocket } from './netlink-socket.ts';
 import { type Exchange, RequestSocket } from './request-socket.ts';
+import { UnreportedAddresses } from './unreported-addresses.ts';
 
 /**
  * lbd's rtnetlink client. It caches the kernel's links, addresses and routes, and changes addresses and lbd's own links and routes.

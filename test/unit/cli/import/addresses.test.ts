@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { separatePools } from '../../../../src/cli/import/addresses.ts';
-import { ImportWarnings } from '../../../../src/cli/import/leftovers.ts';
+import { ImportWarnings } from '../../../../src/cli/import/warnings.ts';
 
 test('separatePools() leaves each address in one pool, first in those with rules', () => {
   const pool = (name: string, addresses: readonly string[], namespaces?: readonly string[]) => {

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { interfacePatterns, patternsOf } from '../../../../src/cli/import/interfaces.ts';
-import { ImportWarnings } from '../../../../src/cli/import/leftovers.ts';
+import { ImportWarnings } from '../../../../src/cli/import/warnings.ts';
 import { interfaceProblem, MAX_INTERFACES } from '../../../../src/config/schema/schema-text.ts';
 import { matchesAny } from '../../../../src/lib/text/glob.ts';
 import { fc } from '../../fast-check.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { ImportWarnings } from '../../../../src/cli/import/leftovers.ts';
 import { lastOfEach, parseDocuments, resourcesIn } from '../../../../src/cli/import/read.ts';
+import { ImportWarnings } from '../../../../src/cli/import/warnings.ts';
 
 function namesIn(text: string): readonly string[] {
   const documents = parseDocuments(text);

@@ -9,7 +9,7 @@ import type { EndpointSlice, NodeName, Service, ServiceKey } from '../../../../s
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { instant } from '../../../../src/lib/time.ts';
-import { ownLoopTurn } from '../../../../src/sys/in-turns.ts';
+import { ownLoopTurn } from '../../../../src/sys/time-slices.ts';
 import { pool, service, usable } from '../../ipam/fixtures.ts';
 import { configWith, standInDeps } from '../support/reconciler-deps.ts';
 

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { MIN_CACHE_MS, SharedStatus } from '../../../../src/daemon/run/shared-status.ts';
-import { runInSlices } from '../../../../src/sys/in-turns.ts';
+import { runInSlices } from '../../../../src/sys/time-slices.ts';
 import { statusDocument } from '../../cli/support/status-document.ts';
 
 /** Documents that take `tookMs` each. Their uptime says when they were made. */

@@ -65,7 +65,7 @@ import type { Mac } from '../../../../src/lib/mac.ts';
 import { runAllSteps } from '../../../../src/lib/steps.ts';
 import { after, type Instant } from '../../../../src/lib/time.ts';
 import { bootTimeMs } from '../../../../src/sys/clock.ts';
-import { ownLoopTurn, runInSlices } from '../../../../src/sys/in-turns.ts';
+import { ownLoopTurn, runInSlices } from '../../../../src/sys/time-slices.ts';
 import { defaultRoute, ETH0, kernelAddress, link } from '../../../support/fake-host.ts';
 import { oneElection } from '../../../support/one-election.ts';
 import { statusDocument } from '../../cli/support/status-document.ts';

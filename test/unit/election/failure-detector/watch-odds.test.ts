@@ -1,12 +1,12 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import type { Effect } from '../../../../src/election/effects.ts';
-import { FailureDetector } from '../../../../src/election/failure-detector/watch.ts';
 import {
   detectorTiming,
   PROBES_PER_ROUND,
   SEGMENT_PROBES,
-} from '../../../../src/election/failure-detector/watch-timing.ts';
+} from '../../../../src/election/failure-detector/detector-timing.ts';
+import { FailureDetector } from '../../../../src/election/failure-detector/failure-detector.ts';
 import { type ElectionSettings, PROFILES } from '../../../../src/election/settings.ts';
 import type { Member, MemberName, SegmentKey } from '../../../../src/election/types.ts';
 import type { Heartbeat } from '../../../../src/election/wire/message.ts';

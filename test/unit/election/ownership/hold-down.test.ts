@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { detectionMs } from '../../../../src/election/failure-detector/watch-timing.ts';
+import { detectionMs } from '../../../../src/election/failure-detector/detector-timing.ts';
 import { HoldDown } from '../../../../src/election/ownership/hold-down.ts';
 import { PROFILES } from '../../../../src/election/settings.ts';
 import type { MemberName, SegmentKey } from '../../../../src/election/types.ts';

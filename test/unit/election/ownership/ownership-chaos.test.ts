@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { StaleReason } from '../../../../src/election/failure-detector/watch-types.ts';
+import type { StaleReason } from '../../../../src/election/failure-detector/detector-types.ts';
 import type { Claim, MemberFailure, SegmentKey, Wanted } from '../../../../src/election/types.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { seededRandom } from '../../../../src/lib/prng.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { DEFEND_INTERVAL_MS } from '../../../../src/iface/layer2/address-defence.ts';
 import { addressStatuses } from '../../../../src/iface/layer2/layer2-status.ts';
-import { MachineNames } from '../../../../src/iface/wire/stations.ts';
+import { MachineNames } from '../../../../src/iface/wire/machine-names.ts';
 import type { Ip } from '../../../../src/lib/ip.ts';
 import type { Mac } from '../../../../src/lib/mac.ts';
 import { ETH0, FakeHost, link } from '../../../support/fake-host.ts';

@@ -8,7 +8,7 @@ import { tmpdir } from 'node:os';
 import { join } from 'node:path';
 import { createInterface } from 'node:readline';
 import { type TestContext, test } from 'node:test';
-import { ownerTagOf } from '../../../../src/ipam/external/mark.ts';
+import { ownerTagOf } from '../../../../src/ipam/external/owner-tag.ts';
 import type { WantedRecord } from '../../../../src/ipam/external/types.ts';
 import { GenericIpamClient } from '../../../../src/ipam/io/generic-ipam-client.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';

@@ -5,7 +5,7 @@ import { join } from 'node:path';
 import { test } from 'node:test';
 import type { ExternalIpamConfig } from '../../../../src/config/types.ts';
 import { coveringPrefixes } from '../../../../src/ipam/external/covering.ts';
-import { ownerTagOf } from '../../../../src/ipam/external/mark.ts';
+import { ownerTagOf } from '../../../../src/ipam/external/owner-tag.ts';
 import type { WantedRecord } from '../../../../src/ipam/external/types.ts';
 import { NetBox } from '../../../../src/ipam/io/netbox.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';

@@ -1,6 +1,6 @@
 import { readFileSync } from 'node:fs';
 import type { Config } from '../../../../config/types.ts';
-import type { Controller } from '../../../controllers/part.ts';
+import type { Controller } from '../../../controllers/controller.ts';
 
 const TCP_LOOSE = '/proc/sys/net/netfilter/nf_conntrack_tcp_loose';
 

@@ -9,7 +9,7 @@ import type { Instant } from '../../../../lib/time.ts';
 import type { TestedOwner } from '../../common/connectivity-test-owners.ts';
 import type { TestConnection } from '../../common/connectivity-test-table.ts';
 import { ConnectivityTests } from '../../common/io/connectivity-tests.ts';
-import type { testForwarding } from './try-forwarding.ts';
+import type { testForwarding } from './test-forwarding.ts';
 
 /** Discard (RFC 863), never bound. The result applies to all Services, so the port must be one that no firewall opens on purpose. */
 const TEST_PORT = 9;

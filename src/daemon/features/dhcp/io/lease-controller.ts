@@ -13,7 +13,7 @@ import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import type { Random } from '../../../../lib/prng.ts';
 import { bootTimeMs } from '../../../../sys/clock.ts';
-import type { Controller } from '../../../controllers/part.ts';
+import type { Controller } from '../../../controllers/controller.ts';
 import { problem, truncateProblems } from '../../../messages/problem.ts';
 import type { Problem, ServiceLease } from '../../../types.ts';
 import type { DhcpIdentity } from '../dhcp-codec.ts';

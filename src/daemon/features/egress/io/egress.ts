@@ -20,12 +20,12 @@ import { PORTS_PER_BLOCK } from '../../../../lib/port-ranges.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
-import type { Controller } from '../../../controllers/part.ts';
+import type { Controller } from '../../../controllers/controller.ts';
 import type { PlannedVip, VipPlan } from '../../../plan/vip-plan.ts';
 import { liveMembers } from '../../../status/election-status.ts';
 import { type PathState, pathKey } from '../../common/connectivity-test-owners.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
-import { KernelQueue } from '../../common/io/kernel-work.ts';
+import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import type { Peers } from '../../connection-forwarding/feature.ts';
 import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
 import {
@@ -71,13 +71,8 @@ import type { EgressRefusal } from '../messages.ts';
 import { ackTexts, type BlockOrder, type BlocksView, blockOwners, PortBlocks } from '../port-blocks.ts';
 import { egressOf, type PortShortage, shortageText } from '../status.ts';
 import type { EgressState } from '../tags.ts';
+import type { countEgressFlows, PortUse, resetEgressFlows, resetMisaddressed } from './egress-conntrack.ts';
 import type { EgressDriver, InheritedEgress } from './egress-driver.ts';
-import type {
-  countEgressFlows,
-  PortUse,
-  resetEgressFlows,
-  resetMisaddressed,
-} from './leaving-connections.ts';
 
 /** Kernel timeout of a pod's entry: how long pods keep their egress IP if lbd hangs. */
 const POD_TIMEOUT_MS = 30_000;

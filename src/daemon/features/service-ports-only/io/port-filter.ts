@@ -4,14 +4,14 @@ import type { Ip } from '../../../../lib/ip.ts';
 import type { Logger } from '../../../../lib/log/logger.ts';
 import { after, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
-import { runInSlices } from '../../../../sys/in-turns.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
-import type { Controller } from '../../../controllers/part.ts';
+import { runInSlices } from '../../../../sys/time-slices.ts';
+import type { Controller } from '../../../controllers/controller.ts';
 import { problem } from '../../../messages/problem.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import type { Problem } from '../../../types.ts';
-import { KernelQueue } from '../../common/io/kernel-work.ts';
+import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import { type FilteredVip, filteredVips } from '../vip-ports.ts';
 import type { FilterDriver } from './filter-driver.ts';
 

@@ -8,7 +8,6 @@ import { type Family, familyOf, type Ip } from '../../../../lib/ip.ts';
 import type { ConnectionCount } from '../measured-shares.ts';
 import { decodeCounts } from '../nft/connection-counts.ts';
 import { changeNodePorts, type NodePort, removeNodePorts, replaceNodePorts } from '../nft/node-port-table.ts';
-import { decodeTraffic, type Traffic, TrafficSum } from '../nft/passed-counters.ts';
 import { removeSearchTables, replaceSearchTables, type SearchRules } from '../nft/search-table.ts';
 import { dumpServed, removeServedTables, replaceServedTables, servedFamilies } from '../nft/served-table.ts';
 import {
@@ -27,6 +26,7 @@ import {
   type SpreadAddressEntry,
   type SpreadRules,
 } from '../nft/spread-table.ts';
+import { decodeTraffic, type Traffic, TrafficSum } from '../nft/traffic-counters.ts';
 
 const BOTH_FAMILIES = ['v4', 'v6'] as const;
 

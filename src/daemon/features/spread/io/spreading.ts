@@ -16,14 +16,14 @@ import type { Logger } from '../../../../lib/log/logger.ts';
 import { after, earliest, type Instant, NEVER } from '../../../../lib/time.ts';
 import { DeadlineTimer } from '../../../../sys/deadline-timer.ts';
 import { pollEvery } from '../../../../sys/poll-every.ts';
-import type { Controller } from '../../../controllers/part.ts';
+import type { Controller } from '../../../controllers/controller.ts';
 import { demotedSpreadNodes } from '../../../plan/eligible-nodes.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
 import { type TestedOwner, testTargetsIn } from '../../common/connectivity-test-owners.ts';
 import { assignTestPorts } from '../../common/connectivity-test-ports.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
-import { KernelQueue } from '../../common/io/kernel-work.ts';
+import { KernelQueue } from '../../common/io/kernel-queue.ts';
 import type { Peers } from '../../connection-forwarding/feature.ts';
 import { OWNER_EXPIRY_MS } from '../../connection-forwarding/owner-history.ts';
 import { withBridgePorts } from '../bridge-ports.ts';
@@ -31,7 +31,6 @@ import { chooseTestVips, type TestVip } from '../connectivity-test-vips.ts';
 import { FormerSpreadHosts } from '../former-spread-hosts.ts';
 import type { MeasuredConnections } from '../measured-shares.ts';
 import { SPREAD_REFUSALS, type SpreadRefusal } from '../messages.ts';
-import { type Neighbour, SubnetHosts } from '../near-hosts.ts';
 import type { SpreadAddressEntry } from '../nft/spread-table.ts';
 import { nodePortsOf } from '../node-ports.ts';
 import {
@@ -55,12 +54,13 @@ import {
   testVipsOf,
 } from '../spread-ports.ts';
 import { serversOf } from '../static-servers.ts';
+import { type Neighbour, SubnetHosts } from '../subnet-hosts.ts';
 import { isEbpfProxy, type SearchRole, type SpreadState, type SpreadTerms } from '../tags.ts';
 import type { TestRecord } from './connectivity-test-record.ts';
 import type { EndpointRecord } from './endpoint-record.ts';
-import { COUNT_EVERY_S, TrafficByHost } from './passed-by-host.ts';
 import type { PlainNodes } from './plain-nodes.ts';
 import type { SpreadDriver } from './spread-driver.ts';
+import { COUNT_EVERY_S, TrafficByHost } from './traffic-by-host.ts';
 
 /** A previous owner keeps distributing a VIP's traffic for this long, because some clients learn of the new owner late. */
 const LINGER_MS = 5_000;

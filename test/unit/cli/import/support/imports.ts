@@ -1,10 +1,10 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { convert, renderWarnings } from '../../../../../src/cli/import/import.ts';
-import { ImportWarnings } from '../../../../../src/cli/import/leftovers.ts';
 import type { Project } from '../../../../../src/cli/import/project.ts';
 import { parseDocuments, resourcesIn } from '../../../../../src/cli/import/read.ts';
 import { renderTables } from '../../../../../src/cli/import/toml.ts';
+import { ImportWarnings } from '../../../../../src/cli/import/warnings.ts';
 import { parseConfig } from '../../../../../src/config/parse.ts';
 import { parseToml } from '../../../../../src/config/toml/syntax.ts';
 import { fc } from '../../../fast-check.ts';

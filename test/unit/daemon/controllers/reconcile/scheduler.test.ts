@@ -6,7 +6,7 @@ import {
   ReconcileScheduler,
 } from '../../../../../src/daemon/controllers/reconcile/scheduler.ts';
 import { after, instant } from '../../../../../src/lib/time.ts';
-import { ownLoopTurn } from '../../../../../src/sys/in-turns.ts';
+import { ownLoopTurn } from '../../../../../src/sys/time-slices.ts';
 import { stopClocks } from '../../../stop-clocks.ts';
 
 function* steps(...all: readonly (() => unknown)[]): Iterable<void> {

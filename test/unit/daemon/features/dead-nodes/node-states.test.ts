@@ -1,11 +1,11 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import type { SuspectNode } from '../../../../../src/daemon/features/dead-nodes/missed-nodes.ts';
 import {
   BOOT_GRACE_MS,
   NODE_GRACE_MS,
   NodeStates,
 } from '../../../../../src/daemon/features/dead-nodes/node-states.ts';
+import type { SuspectNode } from '../../../../../src/daemon/features/dead-nodes/suspect-nodes.ts';
 import { FREEZE_MS, type PathState, UNKNOWN } from '../../../../../src/iface/probing/path-check.ts';
 import type { NodeName } from '../../../../../src/kube/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';

@@ -17,7 +17,7 @@ import {
 } from '../../../../../src/daemon/features/egress/egress-decision.ts';
 import type { EgressNeighbour, EgressPath } from '../../../../../src/daemon/features/egress/egress-plan.ts';
 import type { EgressPods } from '../../../../../src/daemon/features/egress/egress-pods.ts';
-import { portUseOf } from '../../../../../src/daemon/features/egress/io/leaving-connections.ts';
+import { portUseOf } from '../../../../../src/daemon/features/egress/io/egress-conntrack.ts';
 import type { PlannedVip } from '../../../../../src/daemon/plan/vip-plan.ts';
 import { PORT_BLOCKS } from '../../../../../src/election/ownership/port-blocks.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';

@@ -2,7 +2,7 @@ import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { OWNER_EXPIRY_MS } from '../../../../../src/daemon/features/connection-forwarding/owner-history.ts';
 import { FormerSpreadHosts } from '../../../../../src/daemon/features/spread/former-spread-hosts.ts';
-import type { Neighbour } from '../../../../../src/daemon/features/spread/near-hosts.ts';
+import type { Neighbour } from '../../../../../src/daemon/features/spread/subnet-hosts.ts';
 import type { MemberName } from '../../../../../src/election/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';
 import { instant } from '../../../../../src/lib/time.ts';

@@ -5,7 +5,7 @@ import { existsSync } from 'node:fs';
 import { connect, createServer, type Socket } from 'node:net';
 import { afterEach, test } from 'node:test';
 import { setImmediate as nextTurn } from 'node:timers/promises';
-import type { PulseUpdate } from '../../../../../src/election/failure-detector/watch-types.ts';
+import type { PulseUpdate } from '../../../../../src/election/failure-detector/detector-types.ts';
 import { Envelope } from '../../../../../src/election/io/crypto/envelope.ts';
 import { type GossipKey, newKey } from '../../../../../src/election/io/crypto/key-ring.ts';
 import { SealedStream } from '../../../../../src/election/io/crypto/sealed-stream.ts';

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
-import { KernelQueue } from '../../../../../../src/daemon/features/common/io/kernel-work.ts';
+import { KernelQueue } from '../../../../../../src/daemon/features/common/io/kernel-queue.ts';
 import { stopClocks } from '../../../../stop-clocks.ts';
 
 const WORK_MS = 40;

@@ -4,7 +4,7 @@ import { once } from 'node:events';
 import { createServer } from 'node:net';
 import { test } from 'node:test';
 import type { Ip } from '../../../../src/lib/ip.ts';
-import { isLocalPortOpen } from '../../../../src/sys/sockets/answers-at.ts';
+import { isLocalPortOpen } from '../../../../src/sys/sockets/port-probe.ts';
 
 for (const [host, type] of [
   ['127.0.0.1', 'udp4'],

@@ -3,13 +3,7 @@ import type { Random } from '../../lib/prng.ts';
 import { after, type Instant, instant, NEVER } from '../../lib/time.ts';
 import type { Endpoint, MemberFailure, MemberName, SegmentKey } from '../types.ts';
 import type { Farewell, Heartbeat, PulseKeyNotice } from '../wire/message.ts';
-import type { HeartbeatSender } from './heartbeat-sender.ts';
-import { checkSession, NeighbourSession, viewSession } from './neighbour-session.ts';
-import { ProbeEscalation } from './probe-escalation.ts';
-import { MAX_NEIGHBOURS, Ring, type RingMember } from './ring.ts';
-import { SegmentHealth } from './segment-health.ts';
-import { WatchConnections } from './watch-connections.ts';
-import type { DetectorTiming } from './watch-timing.ts';
+import type { DetectorTiming } from './detector-timing.ts';
 import type {
   CloseReason,
   DetectorEvent,
@@ -17,7 +11,13 @@ import type {
   PulseUpdate,
   SegmentState,
   SignOfLife,
-} from './watch-types.ts';
+} from './detector-types.ts';
+import type { HeartbeatSender } from './heartbeat-sender.ts';
+import { checkSession, NeighbourSession, viewSession } from './neighbour-session.ts';
+import { ProbeEscalation } from './probe-escalation.ts';
+import { MAX_NEIGHBOURS, Ring, type RingMember } from './ring.ts';
+import { SegmentHealth } from './segment-health.ts';
+import { WatchConnections } from './watch-connections.ts';
 
 /**
  * Failure detection on one segment. Hot path: each packet touches one `NeighbourSession` and allocates nothing. A neighbour is

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { formatTag, ownerTagOf, taggedService } from '../../../../src/ipam/external/mark.ts';
+import { formatTag, ownerTagOf, taggedService } from '../../../../src/ipam/external/owner-tag.ts';
 import type { ServiceKey } from '../../../../src/kube/types.ts';
 
 const MARK = ownerTagOf('edge-1', '3f2a91c0-1b2c-4d3e-8f90-000000000000');

@@ -3,7 +3,7 @@ import { deleteEntry, dumpEntriesBy } from '../../../../iface/netfilter/conntrac
 import type { NetfilterRequest } from '../../../../iface/netfilter/netfilter-message.ts';
 import { familyOf, type Ip } from '../../../../lib/ip.ts';
 import { PORTS_PER_BLOCK } from '../../../../lib/port-ranges.ts';
-import { decodeEgressFlow, type EgressFlow } from '../leaving-connections.ts';
+import { decodeEgressFlow, type EgressFlow } from '../egress-flow.ts';
 
 /** Maximum number of connections reset at once per pod or VIP. The rest keep their source IP. */
 const MAX_RESETS = 65_536;

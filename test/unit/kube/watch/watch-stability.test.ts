@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { WatchStability } from '../../../../src/kube/watch/steadiness.ts';
+import { WatchStability } from '../../../../src/kube/watch/watch-stability.ts';
 import { instant } from '../../../../src/lib/time.ts';
 
 test('WatchStability returns since when there was no interruption of 5 s', () => {

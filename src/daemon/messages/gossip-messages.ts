@@ -1,5 +1,5 @@
 import type { KeyMismatch } from '../../election/types.ts';
-import { FAILURE_TEXTS } from '../../election/wire/silence.ts';
+import { FAILURE_TEXTS } from '../../election/wire/failure.ts';
 
 /** The member rejects this host's gossip key. */
 export const REFUSES_KEY = 'refuses-key' satisfies KeyMismatch;

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { setImmediate as turn } from 'node:timers/promises';
-import { inOwnLoopTurn, runInSlices } from '../../../src/sys/in-turns.ts';
+import { inOwnLoopTurn, runInSlices } from '../../../src/sys/time-slices.ts';
 import { stopClocks } from '../stop-clocks.ts';
 
 test('runInSlices() does short work in the next event loop turn, and yields between slices of long work', async (t) => {

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { SubnetHosts } from '../../../../../src/daemon/features/spread/near-hosts.ts';
+import { SubnetHosts } from '../../../../../src/daemon/features/spread/subnet-hosts.ts';
 import { type SpreadState, spreadTags } from '../../../../../src/daemon/features/spread/tags.ts';
 import type { Election } from '../../../../../src/election/election.ts';
 import type { Member, MemberName } from '../../../../../src/election/types.ts';

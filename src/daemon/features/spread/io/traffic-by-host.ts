@@ -1,8 +1,8 @@
 import { segmentsOf } from '../../../../election/member-segments.ts';
 import type { Member, MemberName } from '../../../../election/types.ts';
 import { MeasuredShares } from '../measured-shares.ts';
-import type { Traffic } from '../nft/passed-counters.ts';
 import { chainTo } from '../nft/spread-table.ts';
+import type { Traffic } from '../nft/traffic-counters.ts';
 import type { NodeWithoutLbd } from '../nodes-without-lbd.ts';
 import type { SpreadDriver } from './spread-driver.ts';
 

@@ -4,7 +4,7 @@ import {
   MAX_WAIT_MS,
   MIN_DELAY_MS,
   ResponseQueue,
-} from '../../../../../src/daemon/run/control/answer-queue.ts';
+} from '../../../../../src/daemon/run/control/response-queue.ts';
 
 /** A queue on a clock that only `pass()` and the making of answers move on. Each takes `tookMs`. */
 function queueOf(t: TestContext, tookMs: number) {

@@ -12,9 +12,7 @@ import type {
   SegmentKey,
 } from '../types.ts';
 import type { Farewell, Heartbeat, PulseKeyNotice } from '../wire/message.ts';
-import { HeartbeatSender } from './heartbeat-sender.ts';
-import { type SegmentContext, SegmentDetector } from './segment-watch.ts';
-import { detectorTiming } from './watch-timing.ts';
+import { detectorTiming } from './detector-timing.ts';
 import type {
   CloseReason,
   DetectorEvent,
@@ -23,19 +21,21 @@ import type {
   PulseUpdate,
   SignOfLife,
   StaleReason,
-} from './watch-types.ts';
+} from './detector-types.ts';
+import { HeartbeatSender } from './heartbeat-sender.ts';
+import { type SegmentContext, SegmentDetector } from './segment-detector.ts';
 
 /**
  * Fast failure detection between neighbours on a segment. They exchange heartbeats every few tens of milliseconds, and keep a TCP
  * connection that closes when the process exits. Before declaring a neighbour failed, a host probes it through other members and
  * checks its own health.
  *
- *   segment-watch.ts      one segment: neighbours and failure reports
+ *   segment-detector.ts      one segment: neighbours and failure reports
  *   ring.ts               which members are neighbours
  *   neighbour-session.ts  one neighbour
  *   watch-connections.ts  the TCP connections
  *   segment-health.ts     this host's own health: isolation.ts, two-way-check.ts and confirmation.ts
- *   watch-timing.ts       the timers, and the odds of a false positive
+ *   detector-timing.ts       the timers, and the odds of a false positive
  *
  * All segments share one tick, whose phase is random on each host. Mutable; time and randomness are arguments.
  */

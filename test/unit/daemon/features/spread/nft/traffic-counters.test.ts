@@ -3,7 +3,7 @@ import { test } from 'node:test';
 import {
   decodeTraffic,
   TrafficSum,
-} from '../../../../../../src/daemon/features/spread/nft/passed-counters.ts';
+} from '../../../../../../src/daemon/features/spread/nft/traffic-counters.ts';
 import { fc } from '../../../../fast-check.ts';
 
 /** The two rules of the chain `to-10.0.0.2`, as Linux 6.18 lists them: the one for new connections, and that for all packets. */

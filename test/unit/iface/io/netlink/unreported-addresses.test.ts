@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { addressKey } from '../../../../../src/iface/host/observed.ts';
-import { UnreportedAddresses } from '../../../../../src/iface/io/netlink/granted-addresses.ts';
+import { UnreportedAddresses } from '../../../../../src/iface/io/netlink/unreported-addresses.ts';
 import type { NetlinkMessage } from '../../../../../src/iface/netlink/netlink-codec.ts';
 import type { AddressRequest, IfIndex, KernelAddress } from '../../../../../src/iface/types.ts';
 import type { Ip } from '../../../../../src/lib/ip.ts';

@@ -1,6 +1,6 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
-import { findSuspectNodes } from '../../../../../src/daemon/features/dead-nodes/missed-nodes.ts';
+import { findSuspectNodes } from '../../../../../src/daemon/features/dead-nodes/suspect-nodes.ts';
 import { EMPTY_HOST } from '../../../../../src/iface/host/nic-selection.ts';
 import { type Ip, prefixOf } from '../../../../../src/lib/ip.ts';
 
