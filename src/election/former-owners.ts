@@ -3,10 +3,7 @@ import { after, type Instant, NEVER } from '../lib/time.ts';
 import { MAX_MEMBERS } from './membership/member-table.ts';
 import type { MemberName } from './types.ts';
 
-/**
- * Tracks the members whose VIPs failed over to this host. Such a member may only be unreachable or stalled, and answer ARP again. It
- * gets the new claims repeatedly, because our packets may reach it long before its packets reach us.
- */
+/** Repeats our claims to unreachable previous owners, which may answer ARP again and receive packets before they can send any. */
 
 const REMIND_EVERY_MS = 1_000;
 /** Reminders go round-robin, to this many members at a time. */

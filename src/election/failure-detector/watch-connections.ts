@@ -5,10 +5,7 @@ import type { CloseReason } from './detector-types.ts';
 import type { HeartbeatSender } from './heartbeat-sender.ts';
 import type { NeighbourSession } from './neighbour-session.ts';
 
-/**
- * Keeps a TCP connection to each responsive neighbour on one segment, because the kernel closes it when the neighbour's lbd exits.
- * After a close, checks whether that process is still alive. `Connection` in `neighbour-session.ts` has the states.
- */
+/** Keeps a TCP connection to each neighbour, which closes when its lbd exits, and then checks whether that process is alive. */
 
 const OPEN_RETRY_MS = 1_000;
 /** How long a neighbour has to reply after its TCP connection closed. */

@@ -3,10 +3,7 @@ import type { Random } from '../../lib/prng.ts';
 /** An item's index in its schedule, which keeps it current so that removal needs no search. */
 export type Positioned = { position: number };
 
-/**
- * The probe order (SWIM 4.3): round-robin over a list that is reshuffled each round. A new member gets a random position among those
- * still to come, so each member is probed within two rounds. `#items[0 .. #next)` have been probed in this round.
- */
+/** Round-robin probe order, reshuffled each round (SWIM 4.3). New members join after `#next`, so none waits over two rounds. */
 export class ProbeSchedule<T extends Positioned> {
   readonly #items: T[] = [];
   readonly #random: Random;

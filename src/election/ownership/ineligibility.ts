@@ -5,10 +5,7 @@ import { checkStateOf, isUnready, type MemberTags } from '../wire/member-tags.ts
 import { type SilenceSubject, wasSilent } from '../wire/silence-tags.ts';
 import { excludingSelector } from './node-choice.ts';
 
-/**
- * Decides whether a host may serve a layer 2 or routed VIP, and if not, why. The election, the plan and all messages use this one
- * decision. Pure. It returns constants, so a search among 1,000 hosts allocates nothing; `ineligibility-messages.ts` has the texts.
- */
+/** The one decision, for the election, the plan and all messages, on whether a host may serve a VIP. Pure, and allocates no text. */
 
 /** Why a host may not serve a VIP. If several reasons apply, the first one is reported. */
 export type Ineligibility =
