@@ -13,7 +13,7 @@ type Told = { readonly state?: MemberState; readonly needed?: readonly string[] 
 
 let version = 0;
 
-function electionWith(told: Record<string, Told>, isSettled = true) {
+function electionWith(told: Record<string, Told>, isStartupOver = true) {
   version += 1;
   const members = Object.entries(told).map(
     ([name, { state = 'alive', needed }]) =>
@@ -21,7 +21,7 @@ function electionWith(told: Record<string, Told>, isSettled = true) {
   );
   return {
     swim: { members: () => new Map(members), version },
-    ownership: { inspect: () => ({ holdDown: { isSettled } }) },
+    ownership: { inspect: () => ({ holdDown: { isStartupOver } }) },
   } as unknown as Parameters<MemberDependencies['of']>[0];
 }
 
