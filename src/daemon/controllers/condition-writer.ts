@@ -59,7 +59,7 @@ type Backoff = {
   /** The backoff must run in full: the API server sent `Retry-After`, or an earlier backoff was already cut short. */
   readonly mustRunInFull: boolean;
 };
-type RateLimit = 'now' | 'move' | 'sentence';
+type RateLimit = 'now' | 'move' | 'message';
 
 export class ConditionWriter {
   readonly #options: ConditionWriterOptions;
@@ -157,7 +157,7 @@ export class ConditionWriter {
       if (dueAt > now) continue;
       if (limits.every(([, limit]) => limit !== 'now') && limits.some(([, limit]) => limit === 'move'))
         this.#movedAt = now;
-      const types = limits.filter(([, limit]) => limit !== 'sentence' || this.#messageDueAt(service) <= now);
+      const types = limits.filter(([, limit]) => limit !== 'message' || this.#messageDueAt(service) <= now);
       due.push({
         service,
         changes: Object.fromEntries(types.map(([type]) => [type, wanted[type] ?? null])),
@@ -246,9 +246,7 @@ function rateLimitOf(
   if (current?.status === wanted.status && current.reason === wanted.reason) {
     if (current.message === wanted.message) return undefined;
     if (type !== ALLOCATED) return 'move';
-    return grantIn(current) === grantIn(wanted) && sourceIn(current) === sourceIn(wanted)
-      ? 'sentence'
-      : 'now';
+    return grantIn(current) === grantIn(wanted) && sourceIn(current) === sourceIn(wanted) ? 'message' : 'now';
   }
   return type === ALLOCATED || wanted.status === 'True' ? 'now' : 'move';
 }

@@ -71,6 +71,7 @@ export class Reconciler {
     allocation.invalidate();
 
     const inputs = readInputs(deps, statuses.writes);
+    // Reading ran out of time. The next run continues it.
     if (inputs === undefined) return deps.scheduler.soon();
     deps.scheduler.begin(allocation.allocate(inputs), (result) => {
       if (!this.#isRunning) return;
@@ -80,6 +81,7 @@ export class Reconciler {
       this.#finish(run, serveVips(run), hasSentWrites);
     });
 
+    // The remaining stages. After status writes they wait briefly, because the responses start the next reconciliation.
     function* serveVips(run: Reconciliation): Iterable<unknown> {
       yield* allocation.recordHistory(run);
       const vipPlan = yield* placement.placeVips(run);

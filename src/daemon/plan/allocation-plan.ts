@@ -18,9 +18,9 @@ export type AllocationPlan = {
  *
  *   list    the Services that the API server listed
  *   cache   the Services in the disk cache, plus all VIPs already held, which may be newer than the cache
- *   before  none yet: lbd keeps the VIPs that it holds and adds none
+ *   none    no source yet: lbd keeps the VIPs that it holds and adds none
  */
-type VipSource = 'list' | 'cache' | 'before';
+type VipSource = 'list' | 'cache' | 'none';
 
 type ClusterKnowledge = {
   /** The API server has listed all Services. */
@@ -36,9 +36,9 @@ type ClusterKnowledge = {
  * the API server, unless it is an upgrade from a version that kept no record of Nodes.
  */
 export function vipSourceOf({ hasServices, hasCachedServices, hasNodes }: ClusterKnowledge): VipSource {
-  if (!hasNodes) return 'before';
+  if (!hasNodes) return 'none';
   if (hasServices) return 'list';
-  return hasCachedServices ? 'cache' : 'before';
+  return hasCachedServices ? 'cache' : 'none';
 }
 
 export type StatusWrite = {

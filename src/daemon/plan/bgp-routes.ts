@@ -103,7 +103,7 @@ export class RouteInputCache {
   #entryOf(address: PlannedVip, inputs: RoutingInputs): CacheEntry {
     const { ip, services } = address;
     const [only, ...others] = services as readonly ServiceKey[];
-    const cacheKey: CacheEntry['from'] = [
+    const cacheKey: CacheEntry['cacheKey'] = [
       address,
       only && inputs.services.get(only),
       only && inputs.endpointsOf?.(only, familyOf(ip)),
@@ -114,13 +114,14 @@ export class RouteInputCache {
       inputs.policy,
     ];
     const previous = this.#entries.get(ip);
-    if (previous !== undefined && others.length === 0 && isSameList(previous.from, cacheKey)) return previous;
+    if (previous !== undefined && others.length === 0 && isSameList(previous.cacheKey, cacheKey))
+      return previous;
     const labels = serviceLabels(address, inputs.services);
     const isNew =
       previous === undefined ||
       hasLeftAggregate(previous.address, address, inputs) ||
       matchesOtherRules(previous.lastLabels, labels, inputs);
-    const minRank = isNew ? this.#nextRank : previous.leastRank;
+    const minRank = isNew ? this.#nextRank : previous.minRank;
     const aggregate = this.#aggregateOf(address.route, inputs);
     const current = { ...routedAddress(address, inputs, minRank), aggregate, labels };
     const routed =
@@ -130,9 +131,9 @@ export class RouteInputCache {
     const entry = {
       address,
       isLeaving: inputs.isLeaving,
-      leastRank: minRank,
+      minRank,
       lastLabels: labels ?? previous?.lastLabels,
-      from: cacheKey,
+      cacheKey,
       routed,
     };
     this.#entries.set(ip, entry);
@@ -157,10 +158,10 @@ export class RouteInputCache {
 type CacheEntry = {
   readonly address: PlannedVip;
   readonly isLeaving: boolean;
-  readonly leastRank: number;
+  readonly minRank: number;
   /** The last known labels of the VIP's Services. */
   readonly lastLabels: RoutedAddress['labels'];
-  readonly from: readonly unknown[];
+  readonly cacheKey: readonly unknown[];
   readonly routed: RoutedAddress;
 };
 

@@ -52,7 +52,7 @@ export type StatusWritesOptions = {
 };
 
 type Attempt = {
-  readonly state: 'writing' | 'waiting' | 'told' | 'due' | 'answered';
+  readonly state: 'writing' | 'backoff' | 'throttled' | 'due' | 'completed';
   readonly write: StatusWrite;
   readonly failures: number;
   readonly timer: NodeJS.Timeout | undefined;
@@ -177,7 +177,7 @@ export class StatusWrites {
       else if (this.#attemptOn(service) !== undefined) {
         // The reservation makes the allocation treat this write as done, so `writes` has an entry only if it changed its mind.
         if (attempt.state === 'due') write(wanted.get(key) ?? attempt.write, attempt.failures);
-      } else if (attempt.state === 'answered' || !wanted.has(key)) this.#forget(key);
+      } else if (attempt.state === 'completed' || !wanted.has(key)) this.#forget(key);
     }
     for (const [key, each] of wanted) {
       const attempt = this.#attempts.get(key);
@@ -214,7 +214,7 @@ export class StatusWrites {
   /** The API server is reachable again: cuts short the first backoff of each Service, unless the server requested it. */
   serverRecovered(): void {
     const waiting = [...this.#attempts].filter(
-      ([key, { state }]) => state === 'waiting' && !this.#retriedEarly.has(key),
+      ([key, { state }]) => state === 'backoff' && !this.#retriedEarly.has(key),
     );
     for (const [key, attempt] of waiting) {
       this.#retriedEarly.add(key);
@@ -291,7 +291,7 @@ export class StatusWrites {
     const fields = { service: key, addresses: write.addresses, error: outcome.message, pauseMs };
     this.#options.logger.warn(fields, 'status.write-failed');
     const timer = this.#dueAfter(pauseMs, write, failures, outcome.message);
-    const state = outcome.retryAfterMs === undefined ? 'waiting' : 'told';
+    const state = outcome.retryAfterMs === undefined ? 'backoff' : 'throttled';
     this.#attempts.set(key, { state, write, failures, timer, error: outcome.message });
     // No Event for the first failure: the next try often succeeds.
     if (failures === FAILURES_BEFORE_EVENT) this.#reportFailure(write, outcome.message);
@@ -311,7 +311,7 @@ export class StatusWrites {
   #complete(write: StatusWrite, outcome: Exclude<WriteOutcome, Failed>): void {
     const timer = outcome.kind === 'written' ? undefined : this.#dueAfter(RECHECK_MS, write, 0, undefined);
     this.#attempts.set(write.service.key, {
-      state: 'answered',
+      state: 'completed',
       write,
       failures: 0,
       timer,

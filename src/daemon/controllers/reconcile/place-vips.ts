@@ -96,7 +96,7 @@ export class PlacementStage {
       hasNodes: hostAddresses.nodesAnswered || cluster.isServedWithoutNodes(),
     });
     // VIPs of `[[address]]` do not wait for the API server: one of them may be the control plane VIP.
-    if (source === 'before' && statics.size + this.#everStaticIps.size === 0) return undefined;
+    if (source === 'none' && statics.size + this.#everStaticIps.size === 0) return undefined;
     const serviceVips =
       source === 'list' ? plan.desired : this.#withHeldVips(source === 'cache' ? plan.desired : []);
     for (const ip of statics.keys()) this.#everStaticIps.add(ip);
@@ -111,7 +111,7 @@ export class PlacementStage {
       previous: this.vipPlan,
       desired,
       withheld,
-      candidates: () => (source === 'before' ? [] : outlook().probeAhead),
+      candidates: () => (source === 'none' ? [] : outlook().probeAhead),
     });
     this.unservedServices = eligibility.unserved;
     return this.vipPlan;

@@ -189,10 +189,10 @@ test('planAllocation() reports why a Service has no address, or not the one it r
 test('vipSourceOf() allows no new VIPs while Nodes are unknown', () => {
   const basis = (hasServices: boolean, hasCachedServices: boolean, hasNodes: boolean) =>
     vipSourceOf({ hasServices, hasCachedServices, hasNodes });
-  assert.equal(basis(true, true, false), 'before');
+  assert.equal(basis(true, true, false), 'none');
   assert.equal(basis(true, true, true), 'list');
   assert.equal(basis(true, false, true), 'list', 'the last Service was deleted');
   assert.equal(basis(false, true, true), 'cache', 'the API server is away');
-  assert.equal(basis(false, true, false), 'before', 'and has never told of Nodes');
-  assert.equal(basis(false, false, true), 'before');
+  assert.equal(basis(false, true, false), 'none', 'and has never told of Nodes');
+  assert.equal(basis(false, false, true), 'none');
 });
