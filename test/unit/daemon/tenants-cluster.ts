@@ -173,8 +173,8 @@ function claimsOf({ electionInput }: VipPlan): readonly Claim[] {
 async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadPlan> {
   const claims = new Map(claimsOf(plan).map((claim) => [claim.ip, claim]));
   const state = {
-    holdDown: { isSettled: true },
-    vipStates: new Map(plan.electionInput.addresses.values().map((place) => [place.ip, { place }])),
+    holdDown: { isStartupOver: true },
+    vipStates: new Map(plan.electionInput.addresses.values().map((vip) => [vip.ip, { vip }])),
     eligibility: { spreadHosts: eligible },
   };
   const election = {
@@ -203,7 +203,7 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
     nodes: {
       update: () => {},
       all: [],
-      isSettled: true,
+      isStartupOver: true,
       unreachableIps: [],
       inSubnet: () => [],
       close: () => {},

@@ -203,7 +203,7 @@ test('a host with gossip adds no routed VIP before it has an election and has di
   assert.equal(state(), unknown, 'there is no election yet');
   const members = new Map<string, unknown>();
   shown.election = {
-    ownership: { inspect: () => ({ settling: { isSettled: true } }) },
+    ownership: { inspect: () => ({ holdDown: { isStartupOver: true } }) },
     swim: {
       members: () => members,
       member: () => undefined,

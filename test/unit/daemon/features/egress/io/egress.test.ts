@@ -113,7 +113,7 @@ class Host {
       peers: { watchHosts: () => {}, isReachable: () => this.isAnswered },
       order: ({ command, block }: BlockOrder) =>
         command === 'claim' ? this.claim(block) : this.#note(`${command} ${block}`),
-      announce: () => {},
+      gossipMeta: () => {},
       tryConnection: async ({ vip }: { readonly vip: Ip }) => this.tryAs(vip),
       driver: {
         hasEarlierRules: this.pods.length > 0,
