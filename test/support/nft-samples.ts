@@ -14,7 +14,7 @@ import {
 import { replaceNodePorts } from '../../src/daemon/features/spread/nft/node-port-table.ts';
 import { replaceSearchTables } from '../../src/daemon/features/spread/nft/search-table.ts';
 import { replaceServedTables } from '../../src/daemon/features/spread/nft/served-table.ts';
-import { replaceServerTable } from '../../src/daemon/features/spread/nft/server-table.ts';
+import { replaceServers } from '../../src/daemon/features/spread/nft/server-table.ts';
 import { BUCKETS, chainTo, replaceSpreadTable } from '../../src/daemon/features/spread/nft/spread-table.ts';
 import { replaceApiPathTable } from '../../src/iface/netfilter/api-path-table.ts';
 import { replaceFreeAddressTables } from '../../src/iface/netfilter/free-address-table.ts';
@@ -67,7 +67,7 @@ export function* sampleTables(nics: readonly [Nic, ...Nic[]]): Iterable<Netfilte
         { ip: here, ports: 'unlisted' },
       ],
     );
-    yield* replaceServerTable(family, [{ ip, port: 6_443, localIp: here, server: host }]);
+    yield* replaceServers(family, [{ ip, port: 6_443, localIp: here, server: host }]);
     yield* replaceNodePorts(family, [
       { ip, protocol: IPPROTO_TCP, port: 80, localIp: here, node: host, nodePort: 30_080 },
     ]);

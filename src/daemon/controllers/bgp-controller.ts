@@ -96,7 +96,7 @@ export type BgpControllerOptions = {
   /** Called when VIPs that `mayRemove()` blocked may now be removed. */
   readonly onRemovable: () => void;
   /** Called when peers, sessions or rules changed, which affects `routeClasses()` and `retention()`. */
-  readonly onPeers?: () => void;
+  readonly onPeersChange?: () => void;
 };
 
 /** After a route update that took longer than this, the next one waits `UPDATE_BACKOFF_FACTOR` times its duration. */
@@ -117,7 +117,7 @@ export class BgpController implements Controller {
   /** True while routers still have the previous process's routes, and this process has not replaced them. */
   #isResuming = false;
   readonly #file: StateFileWriter | undefined;
-  readonly #timer = new DeadlineTimer(() => this.#updateInTurn());
+  readonly #timer = new DeadlineTimer(() => this.#updateWithBackoff());
   /** Limits the wait for Services and endpoints after a restart. */
   readonly #resumeTimer = new DeadlineTimer(() => this.#update());
   /** Finds the routers of unnumbered peers. Undefined until there is such a peer. */
@@ -221,12 +221,12 @@ export class BgpController implements Controller {
   *prepare(plan: VipPlan): Steps<void> {
     if (this.#speaker === undefined) return;
     // Capture the cache now: a reload replaces it, which discards a result that was started before.
-    const readings = this.#entriesByPlan;
+    const cache = this.#entriesByPlan;
     const entries = yield* this.#routeInputs.read(
       this.#inputsOf(plan, this.#isLeavingWith(plan), this.#options.held()),
     );
     yield* eachInSteps(entries, ({ routed }) => routeKeys(routed));
-    readings.set(plan, entries);
+    cache.set(plan, entries);
   }
 
   kernelChanged({ links, addresses, routesChanged }: ObservedChanges): void {
@@ -238,15 +238,15 @@ export class BgpController implements Controller {
       [addresses.present, addresses.gone].some((changed) => changed.some((address) => !isOurs(address)));
     if (hasHostChanged || addresses.gone.length > 0) this.#schedule();
     // Advertise newly added VIPs. Ignore lifetime renewals, which are most of the kernel's notifications.
-    else if (addresses.present.some(({ ip }) => !this.#held.has(ip))) this.#updateInTurn();
+    else if (addresses.present.some(({ ip }) => !this.#held.has(ip))) this.#updateWithBackoff();
   }
 
   /** Updates the routes, with a backoff if that is slow. With thousands of VIPs, the kernel's notifications come in many batches. */
-  #updateInTurn(): void {
+  #updateWithBackoff(): void {
     const { tookMs, at } = this.#lastUpdate;
     const isShort = tookMs < SHORT_UPDATE_MS && (this.#plan?.addresses.length ?? 0) < MANY_VIPS;
     if (isShort) return this.#update();
-    const pauseMs = Math.max(0, tookMs * UPDATE_BACKOFF_FACTOR - (bootTimeMs() - at));
+    const delayMs = Math.max(0, tookMs * UPDATE_BACKOFF_FACTOR - (bootTimeMs() - at));
     const update = async () => {
       const plan = this.#plan;
       if (plan !== undefined && this.#isLeavingWith(plan) !== this.#isLeaving)
@@ -254,7 +254,7 @@ export class BgpController implements Controller {
       await ownLoopTurn();
       if (!this.#isStopping) this.#update();
     };
-    this.#updateTimer ??= setTimeout(() => void update(), pauseMs);
+    this.#updateTimer ??= setTimeout(() => void update(), delayMs);
   }
 
   #schedule(): void {
@@ -459,7 +459,7 @@ export class BgpController implements Controller {
   /** Triggers a reconciliation only if the peers really changed, because every pod start changes a link. */
   #peersChanged(): void {
     const peers = this.#speaker?.status.fingerprint();
-    if (peers !== this.#peersText) this.#options.onPeers?.();
+    if (peers !== this.#peersText) this.#options.onPeersChange?.();
     this.#peersText = peers;
   }
 

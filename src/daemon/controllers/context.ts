@@ -82,7 +82,7 @@ export type Lookups = {
   /** The allocations of the last reconciliation. */
   readonly allocations: () => readonly Allocation[];
   /** Whether an unplanned VIP may be removed even before the Services are listed. */
-  readonly isUnwanted: (ip: Ip) => boolean;
+  readonly mayRemoveUnplanned: (ip: Ip) => boolean;
   /** Whether the Service's VIP is an egress IP. */
   readonly isForEgress: (service: Service | undefined) => boolean;
 };

@@ -69,7 +69,7 @@ export function buildHosts(
   changes.on('kernel', (change) => prefixPool.kernelChanged(change));
   const addresses = new HostAddressWatch({
     ...context,
-    config: () => ({ ...context.currentConfig(), pools: prefixPool.known }),
+    config: () => ({ ...context.currentConfig(), pools: prefixPool.currentPools }),
     nodes: cluster.nodes,
     nodesAnswered: () => cluster.client.areNodesListedOrDenied(),
     host: network.host,

@@ -3,7 +3,7 @@ import type { Election } from '../../election/election.ts';
 import type { FailoverDriver } from '../../failover/io/failover-driver.ts';
 import type { ObservedChanges } from '../../iface/host/observed.ts';
 import type { AddressStatus, DesiredAddress } from '../../iface/types.ts';
-import { plannedEvent, type VipPlan } from '../plan/vip-plan.ts';
+import { failoverEventOf, type VipPlan } from '../plan/vip-plan.ts';
 import { reachabilityProblems } from '../status/reachability-problems.ts';
 import type { Problem } from '../types.ts';
 import type { Context } from './context.ts';
@@ -43,7 +43,7 @@ export class Layer2Controller implements Controller {
   apply(plan: VipPlan): void {
     this.#unserved = plan.unserved;
     const { failover, election, markLostVips } = this.#options;
-    const event = plannedEvent(plan, election());
+    const event = failoverEventOf(plan, election());
     failover.dispatch({ ...event, desired: markLostVips(event.desired) });
   }
 

@@ -62,6 +62,6 @@ export function makeBgpController(sources: BgpSources): BgpController {
     readPassword,
     logger,
     onRemovable: () => routed.removalAllowed(),
-    onPeers: sources.onPeers,
+    onPeersChange: sources.onPeers,
   });
 }

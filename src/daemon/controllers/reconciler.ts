@@ -149,6 +149,6 @@ export class Reconciler {
   }
 
   mayRemoveUnplanned(ip: Ip): boolean {
-    return this.#stages.placement.isUnwanted(ip);
+    return this.#stages.placement.mayRemoveUnplanned(ip);
   }
 }

@@ -32,7 +32,7 @@ export type RoutedControllerOptions = {
   /** False while routers may still send traffic for a routed VIP to this host. */
   readonly mayRemove: (ip: Ip) => boolean;
   /** Whether an unplanned VIP may be removed even before the Services are listed. */
-  readonly isUnwanted: (ip: Ip) => boolean;
+  readonly mayRemoveUnplanned: (ip: Ip) => boolean;
   readonly logger: Logger;
   /** Keeps other machines inside an aggregate reachable from this host. */
   readonly bypass?: Pick<AggregateBypass, 'setAggregates' | 'withoutRules'>;
@@ -72,7 +72,7 @@ export class RoutedController implements Controller {
     this.#driver.interface = name;
     vipModes.keepOnly(new Set(plan.addresses.map(({ ip }) => ip)));
     const routedVips = routedVipsOf(plan);
-    const isUnwanted = (ip: Ip) => !vipModes.isRouted(ip) || this.#options.isUnwanted(ip);
+    const isUnwanted = (ip: Ip) => !vipModes.isRouted(ip) || this.#options.mayRemoveUnplanned(ip);
     this.#driverInput = [routedVips, plan.isComplete, isUnwanted];
     const aggregates = routedVips.filter(mayStay).flatMap(({ ip }) => vipModes.aggregateOf(ip) ?? []);
     const bypassReady = this.#options.bypass?.setAggregates(aggregates, name);

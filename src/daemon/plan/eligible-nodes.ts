@@ -75,8 +75,9 @@ export function* eligibleNodesOf(input: EligibilityInput): Steps<ServiceEligibil
         v6: nodesOf(slices, 'IPv6', input.ciliumNodes),
       });
       const hasPods = slices.some(({ endpoints }) => endpoints.length > 0);
-      const owner = input.services.get(service);
-      if (hasPods && owner !== undefined && input.isForEgress?.(owner) === true) egressServices.add(service);
+      const ownService = input.services.get(service);
+      if (hasPods && ownService !== undefined && input.isForEgress?.(ownService) === true)
+        egressServices.add(service);
     });
   }
   const excluded = excludedNodes(input);

@@ -55,7 +55,7 @@ const PREFERRED_HOST_REASON =
 /** Decides whether this host serves a routed VIP. While an input is unknown, the host stays as it is (safety rule 10). */
 export function placeRoutedVip(
   address: DesiredAddress,
-  place: VipRoute,
+  routeInfo: VipRoute,
   inputs: RoutedInputs,
 ): DesiredRoutedVip {
   const { ip, services } = address;
@@ -66,7 +66,7 @@ export function placeRoutedVip(
   const target = targetOf(ip, inputs.wanted);
   const needsHostRoute =
     needsLocalEndpoint || target.rule !== undefined || target.choice?.isOfService === true;
-  const route: Prefix = needsHostRoute ? { network: ip, length: FAMILY_BITS[familyOf(ip)] } : place.route;
+  const route: Prefix = needsHostRoute ? { network: ip, length: FAMILY_BITS[familyOf(ip)] } : routeInfo.route;
   const isKnown = inputs.endpointsSynced || !needsLocalEndpoint;
   const outage = isKnown &&
     inputs.hosts.isInOutage(target) && { outage: whyUnreachable(target, inputs.hosts) };
@@ -110,7 +110,7 @@ export function placeRoutedVip(
   }
   const protectedPeer = inputs.protectedPeerAt?.(ip);
   const holdInputs = {
-    isPooled: place.isInPool,
+    isPooled: routeInfo.isInPool,
     isProtectedHere: protectedPeer !== undefined,
     knowsSubnets: modeUnknownReason === undefined,
   };
@@ -122,7 +122,7 @@ export function placeRoutedVip(
   if (holdReason === 'too-early') return { ...common, placement: 'unknown', reason: modeUnknownReason };
   if (rules.labels === undefined && !isHeld && inputs.hosts.isServedByPreferred(target))
     return { ...common, placement: 'elsewhere', reason: PREFERRED_HOST_REASON, others };
-  const remark = needsLocalEndpoint ? undefined : place.reason;
+  const remark = needsLocalEndpoint ? undefined : routeInfo.reason;
   const reason = priorityNote === undefined ? remark : `this host: ${priorityNote}`;
   return { ...common, placement: 'here', reason, others, ...leaving };
 }

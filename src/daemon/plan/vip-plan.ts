@@ -282,7 +282,7 @@ export function layer2VipsHere({ addresses }: VipPlan): readonly DesiredAddress[
 }
 
 /** Converts the plan to the input of `Failover`. The allocator probes all free candidates, another host those it would own. */
-export function plannedEvent(plan: VipPlan, election: Election | undefined) {
+export function failoverEventOf(plan: VipPlan, election: Election | undefined) {
   const { electionInput, isAllocator } = plan;
   const candidates = plan.candidates();
   const ownership = election?.ownership.inspect();

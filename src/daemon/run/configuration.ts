@@ -2,7 +2,7 @@ import type { Config, ConfigProblem } from '../../config/types.ts';
 import { pollEvery } from '../../sys/poll-every.ts';
 import { PoolHistory } from '../controllers/allocation/pool-history.ts';
 import type { Context } from '../controllers/context.ts';
-import { ConfigMapController, type ConfigMapServiceOptions } from './config-map/config-map-controller.ts';
+import { ConfigMapController, type ConfigMapControllerOptions } from './config-map/config-map-controller.ts';
 import type { ConfigSource } from './config-map/config-source.ts';
 import { healthyRevisions, type VipView } from './config-map/healthy-revisions.ts';
 import { type ConfigInfo, ConfigOrigin, configInfoOf } from './config-origin.ts';
@@ -14,7 +14,7 @@ export type ConfigurationOptions = {
   readonly source: ConfigSource;
   readonly logger: DaemonLogger;
   readonly changes: Context['changes'];
-  readonly cluster: ConfigMapServiceOptions['cluster'];
+  readonly cluster: ConfigMapControllerOptions['cluster'];
   readonly vips: () => VipView;
 };
 

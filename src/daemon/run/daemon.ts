@@ -158,10 +158,10 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
       changes.emit('plan-input');
     },
     election: () => gossip.gossip()?.election,
-    clusterSeed: () => gossip.gossip()?.seed ?? 0,
+    clusterSeed: () => gossip.gossip()?.clusterSeed ?? 0,
     isOutvoted: () => gossip.gossip()?.isOutvoted() === true,
     allocations: () => planner.reconciler.allocations,
-    isUnwanted: (ip) => planner.reconciler.mayRemoveUnplanned(ip),
+    mayRemoveUnplanned: (ip) => planner.reconciler.mayRemoveUnplanned(ip),
     isForEgress: (service) => features.isForEgress(service),
   };
 

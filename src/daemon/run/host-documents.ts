@@ -85,7 +85,7 @@ import {
   type StatusDocument,
 } from '../types.ts';
 import type { ConfigOrigin } from './config-origin.ts';
-import type { MetricsServiceOptions } from './metrics/metrics-controller.ts';
+import type { MetricsControllerOptions } from './metrics/metrics-controller.ts';
 import type { ReadinessSources } from './metrics/readiness.ts';
 
 const BUILD_INFO = {
@@ -108,7 +108,7 @@ export type DocumentSources = {
   >;
   /** Returns undefined until the EndpointSlices have been listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
-  readonly registers: Pick<
+  readonly externalIpam: Pick<
     ExternalIpamController,
     'takenAddresses' | 'readAgoMs' | 'refusalFor' | 'isTaken' | 'recordedFor'
   >;
@@ -116,11 +116,11 @@ export type DocumentSources = {
   readonly hostPool?: Pick<HostPool, 'whereIs' | 'hostOf' | 'currentPools'>;
   readonly prefixPool?: Pick<PrefixPool, 'foreign'>;
   readonly former: Pick<FormerAddressFile, 'addresses' | 'releaseOf'>;
-  readonly needs: Pick<ProtectedAddressWatch, 'list'>;
+  readonly protectedWatch: Pick<ProtectedAddressWatch, 'list'>;
   readonly nodeWatch: Pick<NodeWatch, 'hadNode' | 'ownReason'>;
   readonly hostAddresses: Pick<HostAddressWatch, 'problems'>;
   /** Whether a Service may get the address, and if not, why. */
-  readonly verdict: (ip: Ip) => AddressAvailability;
+  readonly availabilityOf: (ip: Ip) => AddressAvailability;
   /** Returns undefined if gossip is not configured. */
   readonly gossip: () =>
     | Pick<GossipController, 'status' | 'drainStatus' | 'metricValues' | 'election' | 'keyProblem'>
@@ -130,9 +130,9 @@ export type DocumentSources = {
     Layer2Driver,
     'host' | 'statuses' | 'counts' | 'scanPeriodMs' | 'lastRenewedAt' | 'lifetimeMs'
   >;
-  readonly localService: Pick<Layer2Controller, 'addresses'>;
+  readonly layer2: Pick<Layer2Controller, 'addresses'>;
   readonly virtual: Pick<RoutedController, 'addresses' | 'present' | 'linkStatus'>;
-  readonly places: Pick<VipModes, 'withoutReserved'>;
+  readonly vipModes: Pick<VipModes, 'withoutReserved'>;
   readonly nics: Pick<NicWatch, 'faultProblems'>;
   readonly bgp: Pick<BgpController, 'peers' | 'routeOf' | 'document'> &
     Partial<Pick<BgpController, 'whyUnsent'>>;
@@ -188,14 +188,14 @@ export class HostDocuments {
   }
 
   addresses(): readonly AddressStatus[] {
-    return [...this.#daemon.localService.addresses(), ...this.#daemon.virtual.addresses()];
+    return [...this.#daemon.layer2.addresses(), ...this.#daemon.virtual.addresses()];
   }
 
   /** Yields between steps, because thousands of Services take a long time. With few VIPs, the result is a consistent snapshot. */
   *status(): Steps<StatusDocument> {
     const addresses = this.addresses();
     if (addresses.length > BATCH_SIZE) yield;
-    const { origin, cluster, virtual, places, drain, features } = this.#daemon;
+    const { origin, cluster, virtual, vipModes, drain, features } = this.#daemon;
     const { allocations, leftAlone, statusWrites, pools, vipPlan, unservedServices } =
       this.#daemon.reconciler;
     const { host, bgp: routing } = this.#daemon.config();
@@ -226,7 +226,7 @@ export class HostDocuments {
       unservedServices,
       node: this.#nodeProblem(),
       pools: withoutStaticVips(
-        places.withoutReserved(pools),
+        vipModes.withoutReserved(pools),
         staticAddresses(this.#daemon.config().addresses),
       ),
       addresses,
@@ -352,10 +352,20 @@ export class HostDocuments {
 
   /** Throws `ControlRefusal` for an unknown subject. */
   explain(subject: string, client?: Client): Explanation {
-    const { cluster, verdict, former, registers, leases, hostPool, features, checks, reconciler, bgp } =
-      this.#daemon;
+    const {
+      cluster,
+      availabilityOf,
+      former,
+      externalIpam,
+      leases,
+      hostPool,
+      features,
+      checks,
+      reconciler,
+      bgp,
+    } = this.#daemon;
     const config = this.#daemon.config();
-    const protectedAddresses = this.#daemon.needs.list();
+    const protectedAddresses = this.#daemon.protectedWatch.list();
     const election = this.#daemon.gossip()?.election;
     const ownerOf = (ip: Ip) => election && ownerStatus(election, ip, bootTimeMs());
     const statusByIp = byIp(this.addresses());
@@ -408,11 +418,17 @@ export class HostDocuments {
       isUnwritten: (service) => where.unwritten?.has(service) === true,
       localOf: (ip) => statusByIp.get(ip),
       whyUnavailable: (ip) => {
-        const availability = verdict(ip);
+        const availability = availabilityOf(ip);
         if (availability.kind === 'blocked') return availability.reason;
         const protection = protectedAddresses.of(ip);
         return protection === undefined
-          ? poolRefusalReason(config.pools, ip, (one) => former.releaseOf(one), registers, former.addresses)
+          ? poolRefusalReason(
+              config.pools,
+              ip,
+              (one) => former.releaseOf(one),
+              externalIpam,
+              former.addresses,
+            )
           : describeProtected(ip, protection);
       },
       ownerOf: election && ownerOf,
@@ -459,7 +475,7 @@ export class HostDocuments {
     return poolsDocument(this.#poolSources(), { host: this.#daemon.config().host.name, allocator }, name);
   }
 
-  *metricSources(): Steps<Awaited<ReturnType<MetricsServiceOptions['sources']>>> {
+  *metricSources(): Steps<Awaited<ReturnType<MetricsControllerOptions['sources']>>> {
     const { origin, cluster, local, virtual, sourceRouting, sysctls, health, rtnetlink, wire, bgp } =
       this.#daemon;
     const pools = withFigures(this.#daemon.reconciler.pools, poolFigures(this.#poolSources()));
@@ -506,13 +522,13 @@ export class HostDocuments {
   }
 
   #poolSources(): PoolSources {
-    const { registers, cluster, former } = this.#daemon;
+    const { externalIpam, cluster, former } = this.#daemon;
     const { ledger, pools, allocations } = this.#daemon.reconciler;
     return {
       ledger,
       usage: pools,
-      ipamAddresses: registers.takenAddresses(),
-      readAgoMs: (ipam) => registers.readAgoMs(ipam),
+      ipamAddresses: externalIpam.takenAddresses(),
+      readAgoMs: (ipam) => externalIpam.readAgoMs(ipam),
       services: cluster.services(),
       allocations,
       former: former.addresses.all(),

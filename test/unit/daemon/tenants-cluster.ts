@@ -198,7 +198,7 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
     clusterSeed: () => 0,
     gossipMeta: () => {},
     checkStates: () => new Map(),
-    tryConnection: done,
+    runTestConnection: done,
     peers: { watchHosts: () => {}, isReachable: () => true, mayForward: () => true },
     nodes: {
       update: () => {},

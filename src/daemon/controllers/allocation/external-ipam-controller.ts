@@ -69,9 +69,9 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     if (loops.every(([name, { populated }]) => this.#populated.get(name) === populated)) return this.#pools;
     this.#populated = new Map(loops.map(([name, { populated }]) => [name, populated]));
     this.#pools = this.#config.pools.map((pool) => {
-      const takenAddresses = this.#populated.get(pool.rules?.register ?? '') ?? [];
-      if (takenAddresses.length === 0) return pool;
-      const exclude = [...(pool.rules?.exclude ?? []), ...takenAddresses].sort((left, right) =>
+      const fullRanges = this.#populated.get(pool.rules?.register ?? '') ?? [];
+      if (fullRanges.length === 0) return pool;
+      const exclude = [...(pool.rules?.exclude ?? []), ...fullRanges].sort((left, right) =>
         compareIps(left.first, right.first),
       );
       return { ...pool, rules: { ...pool.rules, exclude } };

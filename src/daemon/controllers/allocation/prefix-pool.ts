@@ -108,7 +108,7 @@ export class PrefixPool {
   }
 
   /** The result of the last `pools()`. */
-  get known(): readonly PoolConfig[] {
+  get currentPools(): readonly PoolConfig[] {
     return this.#cache.pools;
   }
 

@@ -118,7 +118,7 @@ function buildProtectedAddresses(
     cluster: () => ({
       services: client.services().values(),
       served: config.kubernetes,
-      pools: hosts.prefixPool.known,
+      pools: hosts.prefixPool.currentPools,
       namespaces: client.namespaceLabels(selectsNamespaces(context.currentConfig().pools)),
       clusterIps: client.clusterIpRanges(),
       nodes: client.nodes(),

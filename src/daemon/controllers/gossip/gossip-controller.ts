@@ -182,7 +182,7 @@ export class GossipController {
   }
 
   /** Updates the IP families in use and, with `discover = "kubernetes"`, the seeds. Must run before the election gets the plan. */
-  plan({ addresses }: VipPlan): void {
+  apply({ addresses }: VipPlan): void {
     this.#gossip.noteFamilies(addresses.map(({ ip }) => ip));
     const { discover, port } = this.#options.config;
     if (discover !== 'kubernetes') return;
@@ -282,7 +282,7 @@ export class GossipController {
       name: this.#options.daemon.host.name as MemberName,
       draining: this.#options.drain.isDraining,
       drainProblem: this.#options.drain.problem,
-      absent: this.#gossip.absent(),
+      absent: this.#gossip.unusedSubnets(),
       encrypted: this.#options.config.keyFile !== undefined,
       keyProblem: this.#keyProblem,
       stateProblem: this.#state.problem,
@@ -342,7 +342,7 @@ export class GossipController {
   }
 
   /** A secret number that all hosts with the same gossip key share. */
-  get seed(): number {
+  get clusterSeed(): number {
     return this.#clusterSeed;
   }
 

@@ -221,7 +221,7 @@ export class Gossip {
   }
 
   /** The subnets in which this host takes no VIPs, with its IP there and the reason. */
-  absent(): readonly UnusedSubnet[] {
+  unusedSubnets(): readonly UnusedSubnet[] {
     return this.#unusedSubnets.map(({ segment: { subnet, ip }, why }) => ({
       subnet: segmentKey(subnet),
       ip,

@@ -58,7 +58,7 @@ export function buildGossip(context: Context, sources: Sources): GossipSubsystem
     removal,
     quiesce: () => stopPolling(),
     gossip: () => gossip,
-    controller: { apply: (plan) => gossip?.plan(plan) },
+    controller: { apply: (plan) => gossip?.apply(plan) },
     async start() {
       stopPolling = pollEvery(1, () => removal.update());
       if (context.config.gossip === undefined) return;
@@ -86,7 +86,7 @@ function join(
     drain: hosts.drain,
     isBooting: () => hosts.forwarding.isBooting,
     nodes: () => cluster.client.nodes().values(),
-    dependencies: () => allocation.protectedAddresses.toGossip(hosts.prefixPool.known),
+    dependencies: () => allocation.protectedAddresses.toGossip(hosts.prefixPool.currentPools),
     tags: () => ({
       states: checks.addressChecks.advertised(),
       ...features.meta(),

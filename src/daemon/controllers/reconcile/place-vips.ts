@@ -123,7 +123,7 @@ export class PlacementStage {
   }
 
   /** Whether an unplanned VIP may be removed before the Services are listed: it was in `[[address]]`, or there is no cluster. */
-  isUnwanted(ip: Ip): boolean {
+  mayRemoveUnplanned(ip: Ip): boolean {
     const { cluster } = this.#deps;
     return this.#everStaticIps.has(ip) || (!cluster.isConfigured && cluster.services().size === 0);
   }
@@ -133,7 +133,7 @@ export class PlacementStage {
     const desiredIps = new Set(desired.map(({ ip }) => ip));
     const adopted = this.#deps.layer2
       .statuses()
-      .filter(({ ip, state }) => state === 'held' && !desiredIps.has(ip) && !this.isUnwanted(ip));
+      .filter(({ ip, state }) => state === 'held' && !desiredIps.has(ip) && !this.mayRemoveUnplanned(ip));
     return [...desired, ...adopted.map(({ ip }) => ({ ip, services: [] }))];
   }
 }

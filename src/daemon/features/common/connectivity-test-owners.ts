@@ -33,7 +33,7 @@ export function pathKey(subnet: Prefix, owner: MemberName): string {
 }
 
 /** Returns the `members` in the subnet, or its gateways if there are none. `members` must exclude this host and the VIP's owner. */
-export function testTargetsIn(
+export function targetsIn(
   subnet: Prefix,
   members: Iterable<Omit<TestTarget, 'isHost'>>,
   gateways: Iterable<Ip>,

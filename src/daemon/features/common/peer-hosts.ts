@@ -25,7 +25,7 @@ export class PeerHosts {
   }
 
   /** Probes `hosts`: all of them, or only those whose gossip has stopped arriving (`missed`). Call it again when members change. */
-  watch(user: string, hosts: ReadonlySet<Ip>, which: 'all' | 'missed'): void {
+  watch(caller: string, hosts: ReadonlySet<Ip>, which: 'all' | 'missed'): void {
     const { reachability, election } = this.#core;
     const membersByIp = hosts.size === 0 ? undefined : indexMembersByIp(election()?.swim);
     const intervalMs = Math.max(HEALTHY_PROBE_MS, hosts.size * SUSPECT_PROBE_MS);
@@ -34,7 +34,7 @@ export class PeerHosts {
       if (isHeard) return which === 'all' ? [{ ip, mac, everyMs: intervalMs }] : [];
       return [{ ip, mac, everyMs: SUSPECT_PROBE_MS, isUrgent: true }];
     });
-    reachability.watch(user, targets);
+    reachability.watch(caller, targets);
   }
 
   /** False once a host has ignored probes for longer than a short stall would explain. */

@@ -27,7 +27,7 @@ export function connectionForwardingFeature(core: FeatureHost): Feature & { read
     hosts,
     driver: new FormerHostDriver(core.socket('netfilter')),
     countConnections,
-    tryForwarding: testForwarding,
+    testForwarding,
     servedVips: () => new Set(vipSources.flatMap((vips) => [...vips()])),
     onPathChange: changes.emitter('host-answers'),
   });

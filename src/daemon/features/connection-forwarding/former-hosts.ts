@@ -5,13 +5,7 @@ import type { IfIndex } from '../../../iface/types.ts';
 import { type Ip, prefixContains } from '../../../lib/ip.ts';
 import type { Instant } from '../../../lib/time.ts';
 import type { CountedElement, MapElement } from './former-host-table.ts';
-import {
-  type ForwardTargets,
-  forwardTargetsOf,
-  type Host,
-  MAX_OWNERS,
-  OwnerHistory,
-} from './owner-history.ts';
+import { type Host, MAX_OWNERS, type NextHops, nextHopsOf, OwnerHistory } from './owner-history.ts';
 
 /**
  * Decides, for each layer 2 VIP, which previous owners receive the packets that have no conntrack entry on this host. It covers the
@@ -20,7 +14,7 @@ import {
  * Pass in every change of members and claims. `takeChanges()` then returns the map elements to add and remove.
  */
 
-export type ElementChanges = {
+export type MapChanges = {
   readonly removed: readonly MapElement[];
   readonly added: readonly MapElement[];
 };
@@ -31,7 +25,7 @@ export type ElectionState = {
 };
 
 /** The map elements of one VIP. `isHere`: this host owns the VIP. */
-type VipElements = ForwardTargets & { readonly ifIndex: IfIndex; readonly isHere: boolean };
+type VipElements = NextHops & { readonly ifIndex: IfIndex; readonly isHere: boolean };
 
 /** Maximum number of VIPs per `takeChanges()` call, so that the event loop can run in between. */
 const VIPS_PER_BATCH = 250;
@@ -119,7 +113,7 @@ export class FormerHosts {
   }
 
   /** The kernel changes for the next batch of VIPs; undefined when done. They count as applied until `forgetProgrammed()`. */
-  takeChanges(now: Instant): ElementChanges | undefined {
+  takeChanges(now: Instant): MapChanges | undefined {
     if (this.#dirtyVips.size === 0) return undefined;
     const removed: MapElement[] = [];
     const added: MapElement[] = [];
@@ -245,7 +239,7 @@ export class FormerHosts {
     this.#pendingOwners.delete(ip);
     this.#history.markDown(ip, this.#unreachable);
     const owners = this.#history.ownersOf(ip, now);
-    const targets = forwardTargetsOf(owners, (host) => !this.#unreachable.has(host));
+    const targets = nextHopsOf(owners, (host) => !this.#unreachable.has(host));
     // Also called for a VIP that needs no rule yet, so that its path is tested before the first move.
     const ifIndex = owners.length === 0 ? undefined : this.#nicOf(ip);
     const needsRule = ifIndex !== undefined && targets.lastHost !== undefined;

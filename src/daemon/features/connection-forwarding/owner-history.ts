@@ -64,17 +64,14 @@ export class OwnerHistory {
 }
 
 /** Where this host forwards a VIP's packets that have no conntrack entry. */
-export type ForwardTargets = {
+export type NextHops = {
   /** The target for packets that come from clients. */
   readonly lastHost: Ip | undefined;
   /** The target for packets that another host forwarded because it has no entry either. */
   readonly hostBefore: Ip | undefined;
 };
 
-export function forwardTargetsOf(
-  owners: readonly Host[],
-  isReachable: (host: Ip) => boolean,
-): ForwardTargets {
+export function nextHopsOf(owners: readonly Host[], isReachable: (host: Ip) => boolean): NextHops {
   const isOther = (host: Host): host is Ip => host !== 'here' && isReachable(host);
   const ownIndex = owners.indexOf('here');
   return {

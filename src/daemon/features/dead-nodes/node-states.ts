@@ -80,10 +80,10 @@ function isReady({ node }: SuspectNode): boolean {
   return node?.ready === true && !node.isOutOfService;
 }
 
-function hasRebooted(before: SuspectNode, current: SuspectNode): boolean {
-  const [oldBoot, newBoot] = [before.node?.bootId, current.node?.bootId];
+function hasRebooted(initial: SuspectNode, current: SuspectNode): boolean {
+  const [oldBoot, newBoot] = [initial.node?.bootId, current.node?.bootId];
   return (
-    (current.isBooting && !before.isBooting) ||
+    (current.isBooting && !initial.isBooting) ||
     (oldBoot !== undefined && newBoot !== undefined && oldBoot !== newBoot)
   );
 }

@@ -89,7 +89,7 @@ function* replaceTable(family: Family, redirects: readonly Redirect[]): Iterable
   for (const [chain, hook] of Object.entries(HOOKS)) yield table.chain(chain, hook);
   for (const chain of ['prerouting', 'output'])
     yield table.rule(chain, 'Services with pods on a dead node', [
-      ...portKey(family),
+      ...loadPortKey(family),
       jumpByMap('ports', NFT_REG_1),
     ]);
   yield table.rule('postrouting', 'if kube-proxy uses another mark', [
@@ -136,7 +136,7 @@ function portBytes(port: number): readonly number[] {
 }
 
 /** Loads the packet's key, laid out as in `keyOf()`, into NFT_REG_1 and the following registers. */
-function portKey(family: Family): readonly Attribute[] {
+function loadPortKey(family: Family): readonly Attribute[] {
   return [
     payload(destination(family), NFT_REG_1),
     meta(NFT_META_L4PROTO, keyRegister(family, 0)),
@@ -148,7 +148,7 @@ function choosePod(family: Family, count: number): readonly Attribute[] {
   return [
     counter(),
     ...setMarkBit(MASQUERADE_MARK),
-    ...portKey(family),
+    ...loadPortKey(family),
     randomBelow(count, keyRegister(family, 1) + 1),
     ...asMark(keyRegister(family, 1) + 1),
     lookup('pods', NFT_REG_1, NFT_REG_3),

@@ -18,11 +18,7 @@ export function isApplied(changedAtMs: number, proxyChangedAtMs: number | undefi
 }
 
 /** Whether lbd's cache, last current at `currentAtMs`, is older than kube-proxy's last change, if known. Wall-clock times. */
-export function isOutdated(
-  currentAtMs: number,
-  proxyChangedAtMs: number | undefined,
-  nowMs: number,
-): boolean {
+export function isStale(currentAtMs: number, proxyChangedAtMs: number | undefined, nowMs: number): boolean {
   if (proxyChangedAtMs === undefined) return nowMs - currentAtMs > MAX_UNVERIFIED_MS;
   return proxyChangedAtMs > currentAtMs + MAX_WATCH_SKEW_MS;
 }

@@ -95,12 +95,9 @@ export function planLeases({ pools, allocations, services, isAllocator }: LeaseP
 }
 
 /** The status change when a server grants a new address: it goes first, and the old VIPs stay after it. Undefined if it is already first. */
-export function renumberingFor(
-  { currentVips }: PlannedLease,
-  granted: Ip | undefined,
-): Renumbering | undefined {
-  if (granted === undefined || currentVips.length === 0 || currentVips[0] === granted) return undefined;
-  return { old: new Set(currentVips.filter((ip) => ip !== granted)), keepsOld: true, first: granted };
+export function renumberingOf({ currentVips }: PlannedLease, newIp: Ip | undefined): Renumbering | undefined {
+  if (newIp === undefined || currentVips.length === 0 || currentVips[0] === newIp) return undefined;
+  return { old: new Set(currentVips.filter((ip) => ip !== newIp)), keepsOld: true, first: newIp };
 }
 
 /**
@@ -117,7 +114,7 @@ export function isTaken(
 }
 
 /** Only the allocator can write a Service's status, so no other host may accept a different address. */
-function whenToAcceptOther(hasIt: boolean, isAllocator: boolean): LeaseRequest['acceptsOther'] {
+function whenToAcceptOther(isInStatus: boolean, isAllocator: boolean): LeaseRequest['acceptsOther'] {
   if (!isAllocator) return 'never';
-  return hasIt ? 'late' : 'now';
+  return isInStatus ? 'late' : 'now';
 }

@@ -28,10 +28,7 @@ export function conflictTexts(addresses: readonly VipUsers[]): readonly string[]
   return short.namespaces.length === 0 ? texts : [MANY_CONFLICTS, BY_NAMESPACE, ...texts];
 }
 
-export function hasReportedConflict(
-  { ip, services }: VipUsers,
-  hasAcked: (text: string) => boolean,
-): boolean {
+export function reportsConflict({ ip, services }: VipUsers, hasAcked: (text: string) => boolean): boolean {
   if (hasAcked(conflictText(ip))) return true;
   return (
     hasAcked(MANY_CONFLICTS) &&
@@ -58,10 +55,7 @@ function addressesOf(services: readonly EgressService[]): readonly Ip[] {
  * The egress IPs that no Service has any more, or only Services of another namespace, which could capture replies to old connections
  * by adding their ports. `served` lists the Services that had each VIP, and is empty where they are unknown.
  */
-export function lostAddresses(
-  served: EgressAddresses['served'],
-  planned: readonly VipUsers[],
-): ReadonlySet<Ip> {
+export function lostVips(served: EgressAddresses['served'], planned: readonly VipUsers[]): ReadonlySet<Ip> {
   const lost = new Set(served.keys());
   for (const { ip, services } of planned) {
     const oldNamespaces = served.get(ip)?.map(namespaceOf);

@@ -6,12 +6,7 @@ import { namespaceOf } from '../../../lib/fair-share.ts';
 import { type Ip, type Prefix, prefixContains } from '../../../lib/ip.ts';
 import { PORTS_PER_BLOCK } from '../../../lib/port-ranges.ts';
 import type { PlannedVip } from '../../plan/vip-plan.ts';
-import {
-  type PathState,
-  pathKey,
-  type TestedOwner,
-  testTargetsIn,
-} from '../common/connectivity-test-owners.ts';
+import { type PathState, pathKey, type TestedOwner, targetsIn } from '../common/connectivity-test-owners.ts';
 import type { Detour } from './detour-rules.ts';
 import type { EgressFlow } from './egress-flow.ts';
 import type { EgressNeighbour, EgressPath } from './egress-plan.ts';
@@ -221,7 +216,7 @@ export function ownersToTest(
     const members = neighbours
       .filter((each) => each.isRunning && each.name !== name)
       .flatMap(({ nextHops, port }) => nextHops.map(({ ip }) => ({ ip, port })));
-    const targets = testTargetsIn(selection.subnet, members, host.gateways);
+    const targets = targetsIn(selection.subnet, members, host.gateways);
     owners.set(key, { name, vip, localIp, ports, targets });
   }
   return owners;

@@ -153,7 +153,7 @@ export function* replaceEgressTable(
   for (const block of rules.ownBlocks) yield table.chain(chainOf(block));
   yield* detourChains(table, family, rules.ownBlocks, chainOf);
   yield* elementsOf(family, rules);
-  yield* podElements(family, pods, timeoutMs);
+  yield* addPods(family, pods, timeoutMs);
   yield* outRules(family, rules.ownBlocks);
   yield* backRules(family);
   yield* strayRules(family);
@@ -181,7 +181,7 @@ export function* renewPods(
   timeoutMs: number,
 ): Iterable<NetfilterRequest> {
   yield TABLES[family].empty('pods');
-  yield* podElements(family, pods, timeoutMs);
+  yield* addPods(family, pods, timeoutMs);
 }
 
 /** Requests a dump of the `pods` map. */
@@ -245,11 +245,7 @@ export function removeEgressTables(): readonly NetfilterRequest[] {
   return [...TABLES.v4.remove(), ...TABLES.v6.remove()];
 }
 
-function* podElements(
-  family: Family,
-  pods: readonly SnatPod[],
-  timeoutMs: number,
-): Iterable<NetfilterRequest> {
+function* addPods(family: Family, pods: readonly SnatPod[], timeoutMs: number): Iterable<NetfilterRequest> {
   const ofFamily = pods.filter(({ pod }) => familyOf(pod) === family);
   yield* TABLES[family].add(
     'pods',

@@ -16,10 +16,10 @@ export function egressFeature(core: FeatureHost, peers: Peers): Feature {
     peers,
     order: (order) => core.dispatch({ kind: 'port-block', ...order }),
     driver: new EgressDriver(core.socket('egress')),
-    tryConnection: runTestConnection,
-    endMisaddressed: resetMisaddressed,
-    endLeaving: resetEgressFlows,
-    countLeaving: countEgressFlows,
+    runTestConnection,
+    resetMisaddressed,
+    resetVipFlows: resetEgressFlows,
+    countEgressFlows,
   });
   core.changes.onAny(['claims', 'members', 'host-answers'], () => egress.schedule());
   return {

@@ -167,11 +167,11 @@ export class PortBlocks {
     const [blocks, textsOf] = [blocksText(claims), addressTexts(addresses, groups)];
     const informed = [...hosts].filter(([, hasAcked]) => hasAcked(blocks));
     for (const ip of pending) {
-      const aware = new Set(
+      const acked = new Set(
         informed.flatMap(([name, hasAcked]) => (textsOf(ip).some(hasAcked) ? [name] : [])),
       );
-      const unaware = new Set(hosts.keys()).difference(aware);
-      for (const { unackedBy } of own) unackedBy.set(ip, unackedBy.get(ip)?.intersection(unaware) ?? unaware);
+      const unacked = new Set(hosts.keys()).difference(acked);
+      for (const { unackedBy } of own) unackedBy.set(ip, unackedBy.get(ip)?.intersection(unacked) ?? unacked);
     }
   }
 

@@ -19,7 +19,7 @@ export type EgressState = {
 /** A host names at most this many refused Services. Beyond that it names the namespaces with the most, or only says "all" or "some". */
 const MAX_REFUSED = 16;
 
-const EGRESS = hashText('egress');
+const ENABLED_TAG = hashText('egress');
 const ALL_REFUSED = hashText('egress not for many');
 const SOME_REFUSED = hashText('egress not for some');
 /** Sent with `SOME_REFUSED`, which is all that older versions read. It means that the Service and namespace tags are complete. */
@@ -33,7 +33,7 @@ export function egressTags(egress: EgressState | undefined): EgressTags | undefi
   const { ackedTexts, refused, hasEgressPods } = egress;
   const overflow = hasEgressPods ? SOME_REFUSED : ALL_REFUSED;
   return {
-    always: [EGRESS, ...ackedTexts.map(ackTag)],
+    always: [ENABLED_TAG, ...ackedTexts.map(ackTag)],
     refused:
       refused.length > MAX_REFUSED
         ? (hasEgressPods && byNamespace(refused)) || [overflow]
@@ -57,7 +57,7 @@ export function egressTag(meta: Pick<MemberMeta, 'unready'>):
       readonly refuses: (service: string) => boolean | undefined;
     }
   | undefined {
-  if (!hasTag(meta, EGRESS)) return undefined;
+  if (!hasTag(meta, ENABLED_TAG)) return undefined;
   return {
     hasAcked: (text) => hasTag(meta, ackTag(text)),
     refuses: (service) => {

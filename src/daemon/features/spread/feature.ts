@@ -31,7 +31,7 @@ export function spreadFeature(core: FeatureHost, peers: Peers): Feature {
     endpoints: new EndpointRecord(config.state.directory, logger),
     testRecord: new TestRecord(config.state.directory, logger),
     driver: new SpreadDriver(core.socket('spread')),
-    tryConnection: runTestConnection,
+    runTestConnection,
   });
   peers.addCountedVips(() => spreading.remoteVips);
   changes.onAny(['claims', 'member-missed', 'host-answers', 'checks', 'kube-proxy'], () =>

@@ -3,17 +3,17 @@ import type { Traffic } from './nft/traffic-counters.ts';
 
 /** `byHost`: what this host, as the owner of VIPs, has forwarded to each host. */
 export function spreadMetrics(byHost: ReadonlyMap<string, Traffic>): readonly Metric[] {
-  const per = (name: string, help: string, value: (passed: Traffic) => number): Metric => {
+  const counterByHost = (name: string, help: string, value: (traffic: Traffic) => number): Metric => {
     const samples = [...byHost].map(([host, traffic]) => [host, value(traffic)] as const);
     return labelledMetric('counter', name, help, 'to', samples);
   };
   return [
-    per(
+    counterByHost(
       'lbd_spread_connections_total',
       'New TCP connections to active-active VIPs that this host owns, by serving host. Updated every 10 s.',
       ({ connections }) => connections,
     ),
-    per(
+    counterByHost(
       'lbd_spread_bytes_total',
       'Bytes from clients to active-active VIPs that this host owns, by serving host.',
       ({ bytes }) => bytes,

@@ -29,17 +29,17 @@ export function nodesWithoutLbd({ addresses, nodes, members, rules }: NodeInputs
   const running = new Set<string>();
   const stopped = new Set<string>();
   for (const { name, meta, state } of members) {
-    const known = state === 'left' || state === 'dead' ? stopped : running;
-    known.add(name).add(meta.node);
-    for (const { ip } of meta.segments) known.add(ip);
+    const entries = state === 'left' || state === 'dead' ? stopped : running;
+    entries.add(name).add(meta.node);
+    for (const { ip } of meta.segments) entries.add(ip);
   }
   // NotReady does not exclude a node, which can forward traffic while kubelet is down. The owner probes it instead.
   const isExcluded = (name: string): boolean =>
     rules.excludedNodes.has(name) || nodes?.get(name as NodeName)?.isOutOfService === true;
   const isDeleted = (name: string): boolean => nodes?.has(name as NodeName) === false;
   const byName = Map.groupBy(addresses, ({ name }) => name);
-  return [...byName].flatMap(([name, known]) => {
-    const ips = known.map(({ ip }) => ip).sort(compareIps);
+  return [...byName].flatMap(([name, entries]) => {
+    const ips = entries.map(({ ip }) => ip).sort(compareIps);
     const isIn = (hosts: ReadonlySet<string>): boolean => [name, ...ips].some((each) => hosts.has(each));
     if (isIn(running) || isDeleted(name)) return [];
     const isLastResort = isIn(stopped) || rules.unhealthyNodes.has(name);

@@ -140,10 +140,8 @@ const MAX_HOST_SETS = 64;
  * share the limit fairly. Within a tenant the lowest VIPs keep their hosts, so all hosts agree.
  */
 export function limitSets(all: readonly SpreadAddress[], limit = MAX_HOST_SETS): readonly SpreadAddress[] {
-  const withOwnHosts = all.filter(
-    ({ placement, spreadHosts }) => hasOwnHosts(placement) && spreadHosts.size > 1,
-  );
-  const byOwner = Map.groupBy(withOwnHosts, ({ owner, ip }) => `${owner} ${familyOf(ip)}`).values();
+  const ownSets = all.filter(({ placement, spreadHosts }) => hasOwnHosts(placement) && spreadHosts.size > 1);
+  const byOwner = Map.groupBy(ownSets, ({ owner, ip }) => `${owner} ${familyOf(ip)}`).values();
   const limited = new Set(byOwner.flatMap((own) => beyondSets(own, limit, ({ spreadHosts }) => spreadHosts)));
   if (limited.size === 0) return all;
   return all.map((address) => {

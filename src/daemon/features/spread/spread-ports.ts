@@ -129,20 +129,20 @@ export function spreadTerms(config: SpreadConfig & Pick<Config, 'gossip'>): {
   readonly services: SpreadTerms;
   readonly statics: SpreadTerms;
 } {
-  const ofPools = config.pools.flatMap(({ name, rules, ranges }) =>
+  const poolTexts = config.pools.flatMap(({ name, rules, ranges }) =>
     rules?.spread === undefined ? [] : [`${name} ${rules.spread} ${ranges.map(formatRange).join()}`],
   );
   const { excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady } = config.gossip ?? {};
   const excluded = [excludeLabelledNodes, excludeNetworkUnavailable, excludeNotReady].join();
   // Empty by default, because released versions must compute the same text.
   const forbidden = config.local.forbidsSpreadAnnotation ? ' forbidden' : '';
-  const ofStatics = spreadStatics(config).map(({ name, port }) => `${name} ${port}`);
+  const staticTexts = spreadStatics(config).map(({ name, port }) => `${name} ${port}`);
   return {
     services: {
-      settings: `${config.local.spread === true} ${ofPools.sort().join()} ${excluded}${forbidden}`,
+      settings: `${config.local.spread === true} ${poolTexts.sort().join()} ${excluded}${forbidden}`,
       needsNode: true,
     },
-    statics: { settings: `[[address]] ${ofStatics.sort().join()}`, needsNode: false },
+    statics: { settings: `[[address]] ${staticTexts.sort().join()}`, needsNode: false },
   };
 }
 

@@ -20,7 +20,7 @@ const MAX_EVENT_PROBLEMS = 3;
 /** This key refers to an `[[ipam]]` in each host's own files, so an error here may affect only this host. */
 const POOL_IPAM_KEY = /^pool\[\d+\]\.ipam$/;
 
-export type ConfigMapServiceOptions = Omit<LockoutGuardOptions, 'cluster'> & {
+export type ConfigMapControllerOptions = Omit<LockoutGuardOptions, 'cluster'> & {
   /** The ConfigMap, as `namespace/name`. */
   readonly name: string;
   readonly cluster: () => ReturnType<LockoutGuardOptions['cluster']> & {
@@ -45,7 +45,7 @@ export type ConfigMapServiceOptions = Omit<LockoutGuardOptions, 'cluster'> & {
  * it.
  */
 export class ConfigMapController implements Controller {
-  readonly #options: ConfigMapServiceOptions;
+  readonly #options: ConfigMapControllerOptions;
   readonly #file: StateFileWriter;
   readonly #guard: LockoutGuard;
   #stopTicks: (() => void) | undefined;
@@ -62,7 +62,7 @@ export class ConfigMapController implements Controller {
   /** A rejection Event that only the allocator may write, held in case this host becomes the allocator. */
   #pendingEvent: AnyNote | undefined;
 
-  constructor(options: ConfigMapServiceOptions) {
+  constructor(options: ConfigMapControllerOptions) {
     this.#options = options;
     const { name, source, stateDirectory, cluster, logger } = options;
     this.#guard = new LockoutGuard(options);

@@ -55,7 +55,7 @@ export class ControlServer {
     // By default, Node checks timeouts only every 30 s. A few slow clients could block all others for that long.
     const options = { requestTimeout, connectionsCheckingInterval: requestTimeout / 5 };
     this.#server = createServer(options, (request, response) => {
-      answer(request, response, api, this.#queue).catch((error: unknown) => {
+      serveRequest(request, response, api, this.#queue).catch((error: unknown) => {
         if (error instanceof ControlRefusal) return respond(response, error.status, { error: error.message });
         logger.error({ path: request.url, error: errorText(error) }, 'control.request-failed');
         respond(response, 500, { error: errorText(error) });
@@ -127,7 +127,7 @@ function removeStaleSocket(path: string): void {
   rmSync(path);
 }
 
-async function answer(
+async function serveRequest(
   request: IncomingMessage,
   response: ServerResponse,
   api: ControlApi,

@@ -20,11 +20,8 @@ export type BackoffOptions = {
 };
 
 /** Waits out the delay. Resolves with `stopped` if SIGTERM arrived, else with `over`. Never rejects. */
-export async function backOff(
-  options: BackoffOptions,
-  environment: Environment,
-): Promise<'over' | 'stopped'> {
-  const notify = notifyServiceManager(options.status, environment);
+export async function backOff(options: BackoffOptions, env: Environment): Promise<'over' | 'stopped'> {
+  const notify = notifyServiceManager(options.status, env);
   const outcome = await waitForChange(options.watched, options.delayMs);
   notify?.close();
   return outcome;

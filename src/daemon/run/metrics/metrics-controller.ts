@@ -15,7 +15,7 @@ const CACHE_MS = 200;
 
 type OwnMetricSources = 'runtime' | 'addressEvents' | 'announcements' | 'problems';
 
-export type MetricsServiceOptions = {
+export type MetricsControllerOptions = {
   readonly listen: NonNullable<MetricsConfig['listen']>;
   readonly logger: Logger;
   /** Returns the current state of the daemon for a scrape. */
@@ -35,7 +35,7 @@ export class MetricsController {
   readonly #addressEvents = new Map<string, number>();
   readonly #announcements = new AnnouncementCounter();
 
-  constructor(options: MetricsServiceOptions) {
+  constructor(options: MetricsControllerOptions) {
     const { listen, logger, sources, problems, readiness, paths } = options;
     const metrics = async (): Promise<HttpResponse> => {
       const currentProblems = await problems();

@@ -107,7 +107,7 @@ function setUp(
       onRemoved() {},
     } as unknown as ManagedAddresses,
     mayRemove: () => true,
-    isUnwanted: () => false,
+    mayRemoveUnplanned: () => false,
     ...(bypass === undefined ? {} : { bypass }),
   });
   t.after(() => {

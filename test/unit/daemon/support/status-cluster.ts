@@ -5,8 +5,8 @@ import { combineFeatures } from '../../../../src/daemon/controllers/feature.ts';
 import { Reconciler } from '../../../../src/daemon/controllers/reconciler.ts';
 import { unservedStatus } from '../../../../src/daemon/messages/unserved-status.ts';
 import {
+  failoverEventOf,
   layer2VipsHere,
-  plannedEvent,
   routedVipsOf,
   type VipPlan,
 } from '../../../../src/daemon/plan/vip-plan.ts';
@@ -356,7 +356,7 @@ class ToldHost {
       parts: () => [],
       cluster,
       endpointsOf,
-      registers: {
+      externalIpam: {
         takenAddresses: () => [],
         readAgoMs: () => undefined,
         refusalFor: () => undefined,
@@ -364,16 +364,16 @@ class ToldHost {
         recordedFor: () => [],
       },
       former: { addresses: former, releaseOf: () => undefined },
-      needs: { list: () => needed },
+      protectedWatch: { list: () => needed },
       nodeWatch: { hadNode: true, ownReason: undefined },
       hostAddresses: { problems: () => [] },
-      verdict,
+      availabilityOf: verdict,
       gossip: () => (isAlone ? undefined : this.#gossip(isDraining)),
       drain: { isDraining, problem: undefined },
       local: { ...local, host: () => view, lastRenewedAt: () => undefined },
-      localService: { addresses: () => [...this.#held(), ...(this.reconciler.vipPlan?.unserved ?? [])] },
+      layer2: { addresses: () => [...this.#held(), ...(this.reconciler.vipPlan?.unserved ?? [])] },
       virtual,
-      places: { withoutReserved: (pools) => pools },
+      vipModes: { withoutReserved: (pools) => pools },
       nics: { faultProblems: () => [] },
       bgp: { peers: () => situation.peers ?? [], routeOf: () => undefined, document: () => assert.fail() },
       features: combineFeatures([]),
@@ -462,7 +462,7 @@ class ToldHost {
   /** What the parts of the daemon would do: the kernel grants everything at once. */
   #carryOut(plan: VipPlan): void {
     const [election, now] = [this.#election, this.#now];
-    election.step({ kind: 'wanted-changed', wanted: plannedEvent(plan, election).wanted }, now);
+    election.step({ kind: 'wanted-changed', wanted: failoverEventOf(plan, election).wanted }, now);
     election.step({ kind: 'time-passed' }, now);
     this.#hear(election, now);
     election.step(

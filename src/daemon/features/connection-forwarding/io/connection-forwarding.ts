@@ -36,7 +36,7 @@ export type ConnectionForwardingOptions = {
   readonly hosts: Pick<PeerHosts, 'watch' | 'isReachable'>;
   readonly driver: Pick<FormerHostDriver, 'elements' | 'change' | 'remove' | 'close'>;
   readonly countConnections: typeof countConnections;
-  readonly tryForwarding: ForwardingPathsOptions['tryForwarding'];
+  readonly testForwarding: ForwardingPathsOptions['testForwarding'];
   /** The eBPF replacement for kube-proxy on this host, if any. With one, lbd's rules have no effect and conntrack has no entries. */
   readonly proxy: () => EbpfProxy | undefined;
   /** Active-active VIPs of other hosts whose connections this host also serves. */

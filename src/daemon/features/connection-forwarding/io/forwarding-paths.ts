@@ -15,7 +15,7 @@ import type { testForwarding } from './test-forwarding.ts';
 const TEST_PORT = 9;
 
 export type ForwardingPathsOptions = {
-  readonly tryForwarding: typeof testForwarding;
+  readonly testForwarding: typeof testForwarding;
   readonly host: () => HostView;
   /** Called when a path becomes blocked or unblocked. */
   readonly onChange: () => void;
@@ -123,7 +123,7 @@ export class ForwardingPaths {
     const tested = this.#testedSubnets.find((each) => each.vip === vip);
     if (tested === undefined) return undefined;
     const test = { vip, host, port, nic: tested.nic.name };
-    const outcome = await this.#options.tryForwarding(test).catch(() => 'unknown');
+    const outcome = await this.#options.testForwarding(test).catch(() => 'unknown');
     const isBlocked = outcome === 'unknown' ? this.#isBlocked(tested) : outcome === 'dropped';
     return isBlocked ? 'dropped' : undefined;
   }

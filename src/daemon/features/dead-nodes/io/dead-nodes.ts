@@ -15,7 +15,7 @@ import { type Candidate, findCandidates, NO_REDIRECTS, planRedirects, type Redir
 import { RemovedPods } from '../removed-pods.ts';
 import { type DeadNodeCounts, explainDeadNodes, type HostBlocker } from '../status.ts';
 import { findSuspectNodes, type SuspectNode } from '../suspect-nodes.ts';
-import { isApplied, isOutdated } from '../view-age.ts';
+import { isApplied, isStale } from '../view-age.ts';
 import type { RedirectDriver } from './redirect-driver.ts';
 
 /** Interval for checking the API watches, and for retrying rules that the kernel rejected. */
@@ -189,7 +189,7 @@ export class DeadNodes implements Controller {
 
   async #isBehindProxy(): Promise<boolean> {
     if (this.#watchesOkAtMs === undefined) return true;
-    return isOutdated(this.#watchesOkAtMs, await this.#options.readProxyChangeTime(), Date.now());
+    return isStale(this.#watchesOkAtMs, await this.#options.readProxyChangeTime(), Date.now());
   }
 
   /** Finds the Services with pods on nodes whose gossip has stopped. Also starts and stops the probes of those nodes. */

@@ -110,7 +110,7 @@ export class DhcpClient {
       new FrameSockets({
         logger: options.logger,
         protocols: [DHCP],
-        onFrame: (ifIndex, answer) => this.#onReply(ifIndex, answer),
+        onFrame: (ifIndex, reply) => this.#onReply(ifIndex, reply),
       });
   }
 
@@ -180,10 +180,8 @@ export class DhcpClient {
     const isWaiting = this.#outbox.queued.length > 0;
     this.#flush();
     if (isWaiting) this.#updateSockets();
-    const byDeadline = [...this.#entries.values()].sort(
-      (left, right) => left.lease.dueAt - right.lease.dueAt,
-    );
-    this.#dispatch(byDeadline, { kind: 'time-passed' });
+    const dueFirst = [...this.#entries.values()].sort((left, right) => left.lease.dueAt - right.lease.dueAt);
+    this.#dispatch(dueFirst, { kind: 'time-passed' });
   }
 
   #dispatch(entries: readonly Entry[], event: LeaseEvent): void {

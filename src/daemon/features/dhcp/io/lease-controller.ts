@@ -18,11 +18,11 @@ import { problem, truncateProblems } from '../../../messages/problem.ts';
 import type { Problem, ServiceLease } from '../../../types.ts';
 import type { DhcpIdentity } from '../dhcp-codec.ts';
 import { isLost, type Lease } from '../lease.ts';
-import { isTaken, type LeasePlan, type PlannedLease, planLeases, renumberingFor } from '../leases.ts';
+import { isTaken, type LeasePlan, type PlannedLease, planLeases, renumberingOf } from '../leases.ts';
 import { DhcpClient, type WantedLease } from './dhcp-client.ts';
 import { leaseIdentities } from './lease-identity.ts';
 
-export type LeaseServiceOptions = {
+export type LeaseControllerOptions = {
   readonly config: Config;
   readonly cluster: Pick<KubeCluster, 'services' | 'hasUnconfirmedDeletions' | 'mayAllocate' | 'clusterUid'>;
   readonly allocations: () => readonly Allocation[];
@@ -40,7 +40,7 @@ type ActiveLease = PlannedLease & Pick<WantedLease, 'identity'> & { readonly nic
 
 /** Maintains DHCP leases. The allocator acquires and renews all of them. A VIP's owner renews its own, even without the API server. */
 export class LeaseController implements Controller {
-  readonly #options: LeaseServiceOptions;
+  readonly #options: LeaseControllerOptions;
   readonly #client: DhcpClient;
   #config: PoolsConfig;
   #plan: LeasePlan | undefined;
@@ -49,7 +49,7 @@ export class LeaseController implements Controller {
   /** The leases that this host maintains, by Service. */
   #activeLeases: ReadonlyMap<ServiceKey, ActiveLease> = new Map();
 
-  constructor(options: LeaseServiceOptions) {
+  constructor(options: LeaseControllerOptions) {
     const { config, logger, random, onChange } = options;
     this.#options = options;
     this.#config = config;
@@ -137,7 +137,7 @@ export class LeaseController implements Controller {
   renumberings(): Renumberings {
     return new Map(
       [...this.#activeLeases.values()].flatMap((active) => {
-        const renumbering = renumberingFor(active, this.#stateOf(active.service)?.granted?.ip);
+        const renumbering = renumberingOf(active, this.#stateOf(active.service)?.granted?.ip);
         return renumbering === undefined ? [] : [[active.service, renumbering] as const];
       }),
     );
@@ -189,11 +189,11 @@ export class LeaseController implements Controller {
         ? []
         : [problem('dhcp', `${service} ${state}: ${problemText}`, { service })];
     });
-    const beyond = (this.#plan?.overLimit ?? []).map(({ service, pool, request }) => {
+    const overLimit = (this.#plan?.overLimit ?? []).map(({ service, pool, request }) => {
       const text = `${service} has no lease for ${request.ip}: max_leases of pool "${pool}" is too low`;
       return problem('dhcp', text, { service, pool });
     });
-    return truncateProblems([...problemTexts, ...beyond]);
+    return truncateProblems([...problemTexts, ...overLimit]);
   }
 
   close(): void {

@@ -32,8 +32,8 @@ import {
   addressGroups,
   conflictTexts,
   EgressAddresses,
-  hasReportedConflict,
-  lostAddresses,
+  lostVips,
+  reportsConflict,
 } from '../egress-addresses.ts';
 import {
   blocksView,
@@ -109,11 +109,11 @@ export type EgressOptions = {
   readonly order: (order: BlockOrder) => void;
   /** Called when `advertised` changes, to gossip the new state. */
   readonly gossipMeta: () => void;
-  readonly tryConnection: ConnectivityTestsOptions['run'];
+  readonly runTestConnection: ConnectivityTestsOptions['run'];
   readonly driver: Pick<EgressDriver, 'hasEarlierRules' | 'readInherited' | 'update' | 'remove' | 'close'>;
-  readonly endMisaddressed: typeof resetMisaddressed;
-  readonly endLeaving: typeof resetEgressFlows;
-  readonly countLeaving: typeof countEgressFlows;
+  readonly resetMisaddressed: typeof resetMisaddressed;
+  readonly resetVipFlows: typeof resetEgressFlows;
+  readonly countEgressFlows: typeof countEgressFlows;
   readonly event: (note: EventNote) => void;
   readonly logger: Logger;
   readonly now: () => Instant;
@@ -168,7 +168,7 @@ export class Egress implements Controller {
     this.#config = options.config;
     this.#blocks = new PortBlocks(this.#self);
     this.#tests = new ConnectivityTests({
-      run: options.tryConnection,
+      run: options.runTestConnection,
       onChange: () => this.schedule(),
       onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'egress.blocked'),
       now: options.now,
@@ -405,7 +405,7 @@ export class Egress implements Controller {
     const conflicted = new Set(ownVips.filter((ip) => ownClaims.local(ip) === 'conflict'));
     const ownerReportsConflict = (address: PlannedVip): boolean => {
       const tag = neighbours.find(({ name }) => name === ownerOf(address.ip))?.tag;
-      return tag !== undefined && hasReportedConflict(address, tag.hasAcked);
+      return tag !== undefined && reportsConflict(address, tag.hasAcked);
     };
     const decision = decideEgress(candidates, {
       paths,
@@ -464,7 +464,7 @@ export class Egress implements Controller {
     // Spare connections from any Service's VIP, even if the Service stopped requesting egress before lbd started.
     const served = new Set(plan.addresses.map(({ ip }) => ip));
     // Connections that began before the pod's entry for their NIC existed would keep the node's IP forever, so reset them.
-    const resetCount = await this.#options.endMisaddressed(added, (connection) =>
+    const resetCount = await this.#options.resetMisaddressed(added, (connection) =>
       mayKeepSourceIp(connection, added, paths, served, networks, host()),
     );
     if (resetCount > 0) this.#options.logger.info({ connections: resetCount }, 'egress.connections-ended');
@@ -473,11 +473,11 @@ export class Egress implements Controller {
   /** Resets the connections from a VIP that their namespace no longer has. They would keep using it and get no replies. */
   async #resetLostVips({ addresses }: VipPlan): Promise<void> {
     // A VIP whose Service merely stopped requesting egress is not lost, so its connections continue.
-    const lost = lostAddresses(this.#served, addresses);
+    const lost = lostVips(this.#served, addresses);
     this.#served = this.#addresses.served;
     const { own } = this.#blocks;
     if (lost.size === 0 || own.length === 0) return;
-    const resetCount = await this.#options.endLeaving(lost, new Set(own));
+    const resetCount = await this.#options.resetVipFlows(lost, new Set(own));
     if (resetCount > 0) this.#options.logger.info({ connections: resetCount }, 'egress.connections-ended');
   }
 
@@ -551,11 +551,11 @@ export class Egress implements Controller {
   async #countPortUse(): Promise<void> {
     if (this.#config.egress === undefined) return this.schedule();
     const { own } = this.#blocks;
-    const { services, countLeaving, now } = this.#options;
+    const { services, countEgressFlows, now } = this.#options;
     // While the kernel rejects updates, pods may still use blocks that this host wants to release, so a count could mislead.
     if (own.length === 0 || this.#problem !== undefined) return;
     const countedAt = now();
-    const use = await countLeaving(this.#addresses.ips, new Set(own));
+    const use = await countEgressFlows(this.#addresses.ips, new Set(own));
     if (use === undefined) return;
     this.#portUse = { ...use, countedAt };
     const warned = new Set(this.#shortages.map(({ service }) => service));
@@ -592,7 +592,7 @@ export class Egress implements Controller {
 
   /** Releases this host's idle port blocks. Resolves with true if this host may still own one. */
   async #releaseIdleBlocks(): Promise<boolean> {
-    const { election: electionOf, order, countLeaving } = this.#options;
+    const { election: electionOf, order, countEgressFlows } = this.#options;
     if (this.#config.gossip === undefined) return false;
     const election = electionOf();
     if (election === undefined || !election.ownership.inspect().holdDown.isStartupOver) return true;
@@ -601,7 +601,7 @@ export class Egress implements Controller {
     // Until the plan is complete, connections may use a VIP that lbd does not know.
     if (own.length === 0 || this.#plan?.isComplete !== true) return own.length > 0;
     const addresses = new Set([...this.#addresses.ips, ...this.#plan.addresses.map(({ ip }) => ip)]);
-    const use = await countLeaving(addresses, new Set(own));
+    const use = await countEgressFlows(addresses, new Set(own));
     for (const block of own) if (use?.blocks.has(block) === false) order({ command: 'release', block });
     return true;
   }

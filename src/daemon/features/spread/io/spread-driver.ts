@@ -13,7 +13,7 @@ import { dumpServed, removeServedTables, replaceServedTables, servedFamilies } f
 import {
   changeServers,
   removeServerTables,
-  replaceServerTable,
+  replaceServers,
   type ServedAddress,
 } from '../nft/server-table.ts';
 import {
@@ -90,7 +90,7 @@ export class SpreadDriver {
 
   /** Directs connections to `[[address]]` VIPs to a server, on whichever host they arrive. Resolves with the reason on failure. */
   async updateServers(addresses: readonly ServedAddress[]): Promise<string | undefined> {
-    return this.#syncTables(this.#servers, addresses, replaceServerTable, changeServers, removeServerTables);
+    return this.#syncTables(this.#servers, addresses, replaceServers, changeServers, removeServerTables);
   }
 
   /** Directs this host's own connections to active-active VIPs to a NodePort. Resolves with the reason on failure. */

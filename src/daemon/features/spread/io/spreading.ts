@@ -20,7 +20,7 @@ import type { Controller } from '../../../controllers/controller.ts';
 import { demotedSpreadNodes } from '../../../plan/eligible-nodes.ts';
 import { staticAddresses } from '../../../plan/static-addresses.ts';
 import type { VipPlan } from '../../../plan/vip-plan.ts';
-import { type TestedOwner, testTargetsIn } from '../../common/connectivity-test-owners.ts';
+import { type TestedOwner, targetsIn } from '../../common/connectivity-test-owners.ts';
 import { assignTestPorts } from '../../common/connectivity-test-ports.ts';
 import { ConnectivityTests, type ConnectivityTestsOptions } from '../../common/io/connectivity-tests.ts';
 import { KernelQueue } from '../../common/io/kernel-queue.ts';
@@ -109,7 +109,7 @@ export type SpreadingOptions = {
   readonly gossipMeta: () => void;
   /** The result of each `[[address]]`'s health check on this host. */
   readonly checkStates: () => ReadonlyMap<string, AddressCheckState>;
-  readonly tryConnection: ConnectivityTestsOptions['run'];
+  readonly runTestConnection: ConnectivityTestsOptions['run'];
   readonly peers: Pick<Peers, 'watchHosts' | 'isReachable' | 'mayForward'>;
   readonly nodes: Pick<PlainNodes, 'update' | 'all' | 'isSettled' | 'unreachableIps' | 'inSubnet' | 'close'>;
   readonly driver: Pick<
@@ -173,7 +173,7 @@ export class Spreading implements Controller {
     this.#searchRole = this.#hasEarlierRules ? 'passes-on' : 'never';
     this.#terms = spreadTerms(options.config);
     this.#tests = new ConnectivityTests({
-      run: options.tryConnection,
+      run: options.runTestConnection,
       onChange: () => this.#advertise(),
       onFailure: (owner, reason) => options.logger.warn({ owner, reason }, 'spread.blocked'),
       now: options.now,
@@ -536,7 +536,7 @@ export class Spreading implements Controller {
         spareVip,
         localIp,
         ports,
-        targets: testTargetsIn(selection.subnet, members, host.gateways),
+        targets: targetsIn(selection.subnet, members, host.gateways),
       });
     }
     return owners;
@@ -614,8 +614,8 @@ export class Spreading implements Controller {
   /** The VIP's owner. If that is dead, a host that is not a node plans as the owner, because it needs rules before it takes over. */
   #ownerOf(ip: Ip, { ownership }: Election, hosts: readonly Neighbour[]): MemberName {
     const owner = ownership.claims().get(ip)?.owner ?? this.#self;
-    const runs = hosts.some((host) => host.name === owner && host.isRunning);
-    return runs || this.#options.isNode() ? owner : this.#self;
+    const isRunning = hosts.some((host) => host.name === owner && host.isRunning);
+    return isRunning || this.#options.isNode() ? owner : this.#self;
   }
 
   /** Whether no older lbd runs in this host's subnets. An older version would treat an owner without an endpoint as an error. */
@@ -628,14 +628,14 @@ export class Spreading implements Controller {
 
   /** The nodes without lbd that may serve a VIP. The owner decides which are reachable, because it has to forward to them. */
   #nodesFor(
-    place: VipPlacement,
+    placement: VipPlacement,
     subnet: Prefix,
     owner: MemberName,
     hosts: readonly Neighbour[],
   ): readonly PlainNode[] {
-    const ofOwner = owner === this.#self ? undefined : hosts.find(({ name }) => name === owner);
-    const near = this.#options.nodes.inSubnet(subnet, ofOwner?.lacksNode);
-    return near.filter(({ name }) => place.nodes === undefined || place.nodes.has(name));
+    const ownerHost = owner === this.#self ? undefined : hosts.find(({ name }) => name === owner);
+    const near = this.#options.nodes.inSubnet(subnet, ownerHost?.lacksNode);
+    return near.filter(({ name }) => placement.nodes === undefined || placement.nodes.has(name));
   }
 
   #termsOf(ip: Ip): SpreadTerms {

@@ -72,7 +72,7 @@ const AFTER_FIREWALL = { number: 1, priority: 2_000_000_000 };
 const BEFORE_CONNTRACK = { number: 3, priority: -300 };
 const ORIGINAL_ADDRESS = { v4: NFT_CT_DST_IP, v6: NFT_CT_DST_IP6 };
 
-export function* replaceServerTable(
+export function* replaceServers(
   family: Family,
   served: readonly ServedAddress[],
 ): Iterable<NetfilterRequest> {

@@ -260,7 +260,7 @@ function nicHooks(name: string, { name: device, bridge }: SpreadNic): readonly N
   const ports = bridge.ports.flatMap((port, index) => [
     TABLE.chain(`${name}-port-${index}`, { ...INGRESS, device: port }),
     TABLE.rule(`${name}-port-${index}`, 'for this host, not through the bridge', [
-      ...isEthernet(),
+      ...matchEthernet(),
       payload({ header: NFT_PAYLOAD_LL_HEADER, offset: 0, length: MAC_BYTES }, NFT_REG_1),
       compare(NFT_REG_1, NFT_CMP_EQ, macToBytes(bridge.mac)),
       verdict(NFT_GOTO, name),
@@ -285,7 +285,7 @@ function nicChain(nic: SpreadNic): readonly NetfilterRequest[] {
       ]),
     ),
     TABLE.rule(name, 'passed on once already', [
-      ...isEthernet(),
+      ...matchEthernet(),
       payload(sourceMac, NFT_REG_1),
       lookup('hosts', NFT_REG_1, undefined),
       verdict(NF_ACCEPT),
@@ -309,7 +309,7 @@ function rulesOf(family: Family): readonly NetfilterRequest[] {
   return [
     TABLE.rule(family, 'fragments, of which only the first has a port', [
       ...isFamily(family),
-      ...isFragment(family),
+      ...matchFragment(family),
       payload(destination(family), NFT_REG_1),
       ...(family === 'v4'
         ? [payload(protocolField, keyRegister(family, 0))]
@@ -447,7 +447,7 @@ function toProtocolElements(
 }
 
 /** Without this match, nft does not recognise a field as a MAC, and cannot parse its own output for the rule. */
-function isEthernet(): readonly Attribute[] {
+function matchEthernet(): readonly Attribute[] {
   return [meta(NFT_META_IIFTYPE, NFT_REG_1), compare(NFT_REG_1, NFT_CMP_EQ, ETHERNET)];
 }
 
@@ -459,7 +459,7 @@ function isFamily(family: Family): readonly Attribute[] {
   ];
 }
 
-function isFragment(family: Family): readonly Attribute[] {
+function matchFragment(family: Family): readonly Attribute[] {
   const header = NFT_PAYLOAD_NETWORK_HEADER;
   // The "more fragments" flag is set, or the offset is not 0.
   if (family === 'v4')

@@ -1,7 +1,7 @@
 import assert from 'node:assert/strict';
 import { test } from 'node:test';
 import { PrefixPool } from '../../../../../src/daemon/controllers/allocation/prefix-pool.ts';
-import { planLeases, renumberingFor } from '../../../../../src/daemon/features/dhcp/leases.ts';
+import { planLeases, renumberingOf } from '../../../../../src/daemon/features/dhcp/leases.ts';
 import { planAllocation } from '../../../../../src/daemon/plan/allocation-plan.ts';
 import { buildHostView, hasLbdTag } from '../../../../../src/iface/host/nic-selection.ts';
 import { IFA_F_DEPRECATED } from '../../../../../src/iface/netlink/netlink-constants.ts';
@@ -148,7 +148,7 @@ test('whatever DHCP servers grant and whenever the allocator changes, Services k
       }
       const renumberings = new Map(
         leases.flatMap((lease) => {
-          const renumbering = renumberingFor(lease, granted.get(lease.service));
+          const renumbering = renumberingOf(lease, granted.get(lease.service));
           return renumbering === undefined ? [] : [[lease.service, renumbering] as const];
         }),
       );

@@ -4,7 +4,7 @@ import {
   isTaken,
   type LeasePlan,
   planLeases,
-  renumberingFor,
+  renumberingOf,
 } from '../../../../../src/daemon/features/dhcp/leases.ts';
 import type { ExternalIpamLookup } from '../../../../../src/ipam/types.ts';
 import type { Service, ServiceKey } from '../../../../../src/kube/types.ts';
@@ -93,7 +93,7 @@ test('the leased address comes first in the status, even if it is the third one 
   const web = service('web', { status: ['192.0.2.80', '192.0.2.5'] });
   const [lease = assert.fail()] = plan([web]).leases;
   const after = (granted: string) => {
-    const renumbering = renumberingFor(lease, ip(granted));
+    const renumbering = renumberingOf(lease, ip(granted));
     const externalIpam = {
       refusalFor: () => undefined,
       isTaken: () => false,

@@ -5,8 +5,8 @@ import {
   conflictTexts,
   EgressAddresses,
   FAILOVER_GRACE_MS,
-  hasReportedConflict,
-  lostAddresses,
+  lostVips,
+  reportsConflict,
 } from '../../../../../src/daemon/features/egress/egress-addresses.ts';
 import type { EgressService } from '../../../../../src/daemon/features/egress/egress-pods.ts';
 import type { PlannedVip } from '../../../../../src/daemon/plan/vip-plan.ts';
@@ -84,7 +84,7 @@ function used(host: number, ...services: readonly string[]) {
 test('many conflicted VIPs in one namespace do not affect the pods of another', () => {
   const taken = [used(1, 'shop/a'), ...[10, 11, 12, 13, 14].map((host) => used(host, `tenant/s${host}`))];
   const texts = conflictTexts(taken);
-  const isTaken = (address: PlannedVip) => hasReportedConflict(address, (text) => texts.includes(text));
+  const isTaken = (address: PlannedVip) => reportsConflict(address, (text) => texts.includes(text));
   assert.ok(taken.every(isTaken));
   assert.equal(isTaken(used(2, 'shop/b')), false);
   assert.ok(texts.includes('many taken'), 'for older hosts');
@@ -96,5 +96,5 @@ test('an egress IP is lost when no Service has it or it passes to another namesp
   const before = [used(1, 'shop/a'), used(2, 'shop/a'), used(3, 'shop/a'), used(4)];
   const now = [used(2, 'tenant/x'), used(3, 'shop/b'), used(4, 'shop/a')];
   const served = new Map(before.map(({ ip, services }) => [ip, services]));
-  assert.deepEqual([...lostAddresses(served, now)], ['10.0.0.1', '10.0.0.2']);
+  assert.deepEqual([...lostVips(served, now)], ['10.0.0.1', '10.0.0.2']);
 });

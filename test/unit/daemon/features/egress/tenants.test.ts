@@ -148,7 +148,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
       update: async (rules: EgressRules, pods: readonly SnatPod[]) => updated.resolve({ rules, pods }),
       close: async () => {},
     },
-    endMisaddressed: async (pods: ReadonlyMap<Ip, Ip>) => reset.push(...pods.keys()),
+    resetMisaddressed: async (pods: ReadonlyMap<Ip, Ip>) => reset.push(...pods.keys()),
     logger: SILENT_LOGGER,
     now: bootTimeMs,
   } as unknown as EgressOptions);

@@ -37,7 +37,7 @@ function keptWith(options: Partial<ConnectionForwardingOptions>): ConnectionForw
     hosts: { watch: () => {}, isReachable: () => true },
     driver: DRIVER,
     countConnections: async () => ({ connections: 0, udpFlows: 0 }),
-    tryForwarding: async () => 'passed',
+    testForwarding: async () => 'passed',
     forwardedSinceBoot: () => false,
     proxy: () => undefined,
     servedVips: () => new Set(),
@@ -211,8 +211,8 @@ test('with Cilium or Calico instead of kube-proxy, the count is unknown, and a m
 test('keep_connections = false stays in effect while spread forwards to other hosts', async (t) => {
   t.mock.timers.enable({ apis: ['setTimeout'] });
   const config = { ...CONFIG, local: { ...CONFIG.local, keepConnections: false } };
-  const tryForwarding = t.mock.fn(async () => 'passed' as const);
-  const { kept, changes } = besideOwner(undefined, { config, tryForwarding });
+  const testForwarding = t.mock.fn(async () => 'passed' as const);
+  const { kept, changes } = besideOwner(undefined, { config, testForwarding });
   await kept.start();
   kept.isSpreading = true;
   kept.schedule();
@@ -222,7 +222,7 @@ test('keep_connections = false stays in effect while spread forwards to other ho
   }
   await kept.close();
   assert.deepEqual(changes, []);
-  assert.equal(tryForwarding.mock.callCount(), 0);
+  assert.equal(testForwarding.mock.callCount(), 0);
 });
 
 /** Each clock reading advances a minute and lies far in the past, so the next test is due at once. */
@@ -239,7 +239,7 @@ test('a firewall that drops forwarded packets removes the rules and is reported,
   const tried: unknown[] = [];
   const { kept, changes } = besideOwner(undefined, {
     now: hurriedClock(),
-    tryForwarding: async (trial) => {
+    testForwarding: async (trial) => {
       tried.push(trial);
       return outcome;
     },

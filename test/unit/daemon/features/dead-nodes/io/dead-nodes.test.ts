@@ -7,7 +7,7 @@ import {
 } from '../../../../../../src/daemon/features/dead-nodes/io/dead-nodes.ts';
 import type { Redirect } from '../../../../../../src/daemon/features/dead-nodes/redirects.ts';
 import {
-  isOutdated,
+  isStale,
   MAX_UNVERIFIED_MS,
   PROXY_SYNC_MS,
 } from '../../../../../../src/daemon/features/dead-nodes/view-age.ts';
@@ -172,7 +172,7 @@ test('without the API server, the rules stay until kube-proxy has newer data tha
 
 test("without the metrics of kube-proxy, lbd's cache is stale after five minutes", () => {
   assert.deepEqual(
-    [MAX_UNVERIFIED_MS, MAX_UNVERIFIED_MS + 1].map((now) => isOutdated(0, undefined, now)),
+    [MAX_UNVERIFIED_MS, MAX_UNVERIFIED_MS + 1].map((now) => isStale(0, undefined, now)),
     [false, true],
   );
 });

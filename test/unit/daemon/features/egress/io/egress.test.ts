@@ -114,7 +114,7 @@ class Host {
       order: ({ command, block }: BlockOrder) =>
         command === 'claim' ? this.claim(block) : this.#note(`${command} ${block}`),
       gossipMeta: () => {},
-      tryConnection: async ({ vip }: { readonly vip: Ip }) => this.tryAs(vip),
+      runTestConnection: async ({ vip }: { readonly vip: Ip }) => this.tryAs(vip),
       driver: {
         hasEarlierRules: this.pods.length > 0,
         readInherited: async () => ({
@@ -132,16 +132,16 @@ class Host {
         remove: async () => this.#note('remove'),
         close: async () => {},
       },
-      endMisaddressed: async (pods: ReadonlyMap<Ip, Ip>, isRight: Host['isRight']) => {
+      resetMisaddressed: async (pods: ReadonlyMap<Ip, Ip>, isRight: Host['isRight']) => {
         this.isRight = isRight;
         this.#note(`end connections of ${[...pods.keys()].join()}`);
         return 0;
       },
-      endLeaving: async (addresses: Iterable<Ip>, blocks: ReadonlySet<number>) => {
+      resetVipFlows: async (addresses: Iterable<Ip>, blocks: ReadonlySet<number>) => {
         this.#note(`end connections as ${[...addresses].join()} from ${[...blocks].join()}`);
         return 0;
       },
-      countLeaving: async () => {
+      countEgressFlows: async () => {
         if (this.connections === undefined) return undefined;
         const counts = { total: this.connections, peak: this.connections };
         return {

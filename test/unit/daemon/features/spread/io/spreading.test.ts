@@ -175,7 +175,7 @@ async function workOfStandby(
     clusterSeed: () => 0,
     gossipMeta: () => {},
     checkStates: () => new Map(),
-    tryConnection: async () => undefined,
+    runTestConnection: async () => undefined,
     peers: { watchHosts: () => {}, isReachable: () => false, mayForward: () => true },
     nodes: {
       update: () => {},
