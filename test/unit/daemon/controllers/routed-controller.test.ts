@@ -212,7 +212,7 @@ test('a host with gossip adds no routed VIP before it has an election and has di
         return members.size;
       },
     },
-    persistent: () => ({ memberCount: 3, claims: [{ ip: '203.0.113.9', owner: 'h2', epoch: 1 }] }),
+    persistentState: () => ({ memberCount: 3, claims: [{ ip: '203.0.113.9', owner: 'h2', epoch: 1 }] }),
   };
   assert.equal(state(), unknown, 'nobody is heard, and there were others');
   members.set('h2', { name: 'h2', state: 'alive', meta: { segments: [] } });
