@@ -207,7 +207,7 @@ test('a host with gossip adds no routed VIP before it has an election and has di
     swim: {
       members: () => members,
       member: () => undefined,
-      silence: () => undefined,
+      failure: () => undefined,
       get version() {
         return members.size;
       },
