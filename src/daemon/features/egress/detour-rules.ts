@@ -10,7 +10,7 @@ import { type Family, familyOf, type Ip, ipToBytes } from '../../../lib/ip.ts';
  * chain `via-BLOCK`. There, the map `detours-BLOCK` diverts some pods to another block's SNAT chain.
  */
 
-/** When the kernel picks `block` for a new connection of `pod`, it uses a port of `to` instead. This host owns both. */
+/** When the kernel picks `block` for a new connection of `pod`, it uses a port of `toBlock` instead. This host owns both. */
 export type Detour = { readonly pod: Ip; readonly block: number; readonly toBlock: number };
 
 /** Above the IDs of the table's other sets. */
