@@ -142,7 +142,7 @@ async function outcomeForShop(all: readonly Objects[], mayListPods: boolean) {
     proxy: () => undefined,
     peers: { watchHosts() {}, isReachable: () => true },
     order: (order: BlockOrder) => orders.push(order),
-    announce() {},
+    gossipMeta() {},
     driver: {
       readInherited: async () => ({ pods: [], inside: [], hosts: [] }),
       update: async (rules: EgressRules, pods: readonly SnatPod[]) => updated.resolve({ rules, pods }),
