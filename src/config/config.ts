@@ -23,8 +23,8 @@ import { parseSeed } from './seed.ts';
 /**
  * Converts a validated TOML document into the `Config` that the rest of lbd reads (see `types.ts`). The schema documents the keys.
  *
- * Hosts compare digests of their configurations across versions. The field names of pool rules and of static addresses are hashed, so
- * do not rename them, and keep unset keys absent (`omitUndefined()`).
+ * Hosts compare digests of their configurations across versions. The field names of pool rules and of static addresses are hashed
+ * (`config-digest.ts`), so do not rename them, and keep unset keys absent (`omitUndefined()`).
  */
 
 export type ConfigDefaults = { readonly hostName: string };
@@ -32,7 +32,7 @@ export type ConfigDefaults = { readonly hostName: string };
 /** `isNamed`: `virtual.interface` is set explicitly. Otherwise lbd may choose another interface name to suit Calico. */
 export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isNamed: boolean) {
   const { host, kubernetes, local, virtual, egress, metrics, gossip, bgp } = document;
-  const externalIpams = document.ipam.map((register) => register.name);
+  const ipamNames = document.ipam.map(({ name }) => name);
   const name = host.name ?? defaults.hostName;
   return {
     host: { name, node: host.node ?? name.toLowerCase() },
@@ -45,10 +45,10 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       healthCheckNodePorts: kubernetes.health_check_node_ports,
       ...omitUndefined({ configMap: kubernetes.config_map }),
     },
-    pools: document.pool.flatMap((pool) => toPool(pool, usesDhcp(pool.ipam, externalIpams)) ?? []),
+    pools: document.pool.flatMap((pool) => toPool(pool, usesDhcp(pool.ipam, ipamNames)) ?? []),
     ...omitUndefined({
       addresses: nonEmpty(document.address.map(toStaticAddress)),
-      registers: nonEmpty(document.ipam.map(toExternalIpam)),
+      externalIpams: nonEmpty(document.ipam.map(toExternalIpam)),
     }),
     local: {
       interfaces: local.interfaces,
@@ -144,7 +144,7 @@ function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
     spread: pool.spread,
     order: pool.order === 'lowest' ? undefined : pool.order,
     /** The name of the external IPAM that must approve each allocation. */
-    register: isDhcp ? undefined : pool.ipam,
+    externalIpam: isDhcp ? undefined : pool.ipam,
     /** Set for `addresses = ["host"]`: Services share the host's own IPs, which are not listed in `ranges`. */
     isOfHost: pool.addresses?.includes(HOST_KEYWORD) || undefined,
     ciliumLbIpam: pool.cilium_lb_ipam,

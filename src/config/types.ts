@@ -26,7 +26,7 @@ export type StaticAddressConfig = NonNullable<Config['addresses']>[number];
 /** The health check of a static VIP, which each host runs against itself. */
 export type CheckConfig = NonNullable<StaticAddressConfig['check']>;
 /** An `[[ipam]]` table: an external IPAM such as NetBox. */
-export type ExternalIpamConfig = NonNullable<Config['registers']>[number];
+export type ExternalIpamConfig = NonNullable<Config['externalIpams']>[number];
 export type RoutedConfig = Config['virtual'];
 export type GossipConfig = NonNullable<Config['gossip']>;
 export type SeedConfig = GossipConfig['seeds'][number];

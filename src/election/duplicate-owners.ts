@@ -28,7 +28,7 @@ export class DuplicateOwners {
   localChanged(ip: Ip, state: LocalState, now: Instant): void {
     const acquisition = state === 'held' ? this.#ownership.grants().get(ip)?.acquisition : undefined;
     if (acquisition?.kind === 'take-over')
-      this.#formerOwners.recordFailover(ip, acquisition.predecessor.name, now);
+      this.#formerOwners.recordFailover(ip, acquisition.previousOwner.name, now);
   }
 
   /** A member that claims one of our VIPs, as after a partition, may have answered ARP for it. */

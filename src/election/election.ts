@@ -349,10 +349,10 @@ export class Election {
   #advertisedMeta(): MemberMeta {
     const meta = this.#meta;
     const isIsolated = ({ subnet }: Segment): boolean => this.#detector.isIsolated(segmentKey(subnet));
-    const cutOff = this.#isolationPolicy.releasesVips ? meta.segments.filter(isIsolated) : [];
-    if (cutOff.length === 0) return meta;
-    const segments = meta.segments.filter((segment) => !cutOff.includes(segment));
-    return segments.length === 0 && !this.#hasOtherNetwork ? meta : { ...meta, segments, cutOff };
+    const isolatedSegments = this.#isolationPolicy.releasesVips ? meta.segments.filter(isIsolated) : [];
+    if (isolatedSegments.length === 0) return meta;
+    const segments = meta.segments.filter((segment) => !isolatedSegments.includes(segment));
+    return segments.length === 0 && !this.#hasOtherNetwork ? meta : { ...meta, segments, isolatedSegments };
   }
 
   #onMeta(meta: MemberMeta, now: Instant): void {

@@ -77,12 +77,9 @@ export class FailureReports {
     const lastSeen = this.#detector.lastSeen(name);
     if (member === undefined || lastSeen === undefined) return;
     const { segment, lastSeenAt, lifetimeEndsAt = failure.lifetimeEndsAt } = lastSeen;
-    if (lastSeenAt <= after(failure.lastHeardAt, FAILURE_TOLERANCE_MS)) return;
+    if (lastSeenAt <= after(failure.lastSeenAt, FAILURE_TOLERANCE_MS)) return;
     const { incarnation } = member;
-    this.send(
-      { name, incarnation, segment, failure: { ...failure, lastHeardAt: lastSeenAt, lifetimeEndsAt } },
-      now,
-    );
+    this.send({ name, incarnation, segment, failure: { ...failure, lastSeenAt, lifetimeEndsAt } }, now);
   }
 
   /** The members to notify directly: all, or in a large cluster the standbys of the failed member's VIPs. */
@@ -98,7 +95,7 @@ export class FailureReports {
 
 /** Extends the lifetime of a member seen after it expired: through relays, this host does not learn of its VIP renewals. */
 function withLaterLifetime(failure: MemberFailure, lifetimeMs: number | undefined): MemberFailure {
-  const { why, lastHeardAt, lifetimeEndsAt } = failure;
-  if (why !== 'silent' || lifetimeMs === undefined || lifetimeEndsAt > lastHeardAt) return failure;
-  return { ...failure, lifetimeEndsAt: lifetimeMs === 0 ? NEVER : after(lastHeardAt, lifetimeMs) };
+  const { why, lastSeenAt, lifetimeEndsAt } = failure;
+  if (why !== 'silent' || lifetimeMs === undefined || lifetimeEndsAt > lastSeenAt) return failure;
+  return { ...failure, lifetimeEndsAt: lifetimeMs === 0 ? NEVER : after(lastSeenAt, lifetimeMs) };
 }

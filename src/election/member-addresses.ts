@@ -15,8 +15,8 @@ export function addressOn({ meta }: Member, segment: SegmentKey): Endpoint | und
 
 /** A member's other endpoints: first those on its isolated segments, where it may return first; last the secondary IPs of its NICs. */
 export function fallbackEndpoints({ meta }: Member): readonly Endpoint[] {
-  const { endpoint, segments, cutOff = [], others = [] } = meta;
-  const allSegments = [...cutOff, ...segments];
+  const { endpoint, segments, isolatedSegments = [], others = [] } = meta;
+  const allSegments = [...isolatedSegments, ...segments];
   const secondaries = others.filter(({ mac }) => allSegments.some((segment) => segment.mac === mac));
   const ips = new Set([...allSegments, ...secondaries].map(({ ip }) => ip));
   ips.delete(endpoint.ip);

@@ -15,7 +15,7 @@ export function livenessOf({ state }: Member, failure: MemberFailure | undefined
 
 /** Includes the segments on which the member is isolated. */
 export function segmentsOf({ meta }: Member): readonly Segment[] {
-  return meta.cutOff === undefined ? meta.segments : [...meta.segments, ...meta.cutOff];
+  return meta.isolatedSegments === undefined ? meta.segments : [...meta.segments, ...meta.isolatedSegments];
 }
 
 export function segmentOf(member: Pick<Member, 'meta'> | undefined, key: SegmentKey): Segment | undefined {

@@ -35,7 +35,7 @@ export type MemberMeta = {
   /** At most MAX_SEGMENTS, sorted by subnet. */
   readonly segments: readonly Segment[];
   /** Segments on which the member is isolated and serves no VIP, while it still reaches peers elsewhere. */
-  readonly cutOff?: readonly Segment[];
+  readonly isolatedSegments?: readonly Segment[];
   /** Other IPs on the member's NICs, except VIPs. Truncated so that, with `segments`, there are at most MAX_SEGMENTS. */
   readonly others?: readonly Pick<Segment, 'ip' | 'mac'>[];
   /** Addresses that the member depends on, such as its router's, which no Service may get. They share the limit MAX_SEGMENTS. */
@@ -89,7 +89,7 @@ export type MemberFailure = {
    */
   readonly why: 'silent' | 'process-gone' | 'restarting' | 'isolated';
   /** The last time that any host saw the member, as far as this host knows. */
-  readonly lastHeardAt: Instant;
+  readonly lastSeenAt: Instant;
   /** When the member's kernel removes its VIPs unless lbd renews them; NEVER if they are permanent. */
   readonly lifetimeEndsAt: Instant;
 };
@@ -188,8 +188,8 @@ export type Acquisition =
   | { readonly kind: 'return' }
   /** The owner offered the VIP and still serves it: add it at once, but not after `until`, when the owner tries other standbys. */
   | { readonly kind: 'hand-over'; readonly from: MemberName; readonly until: Instant }
-  /** Failover: add the VIP once ARP or NDP probes get no reply. `predecessor`, a logged name, is the previous owner. */
-  | { readonly kind: 'take-over'; readonly predecessor: PreviousOwner };
+  /** Failover: add the VIP once ARP or NDP probes get no reply. */
+  | { readonly kind: 'take-over'; readonly previousOwner: PreviousOwner };
 
 /** The previous owner of a VIP that fails over to this host. */
 export type PreviousOwner = {
@@ -201,7 +201,7 @@ export type PreviousOwner = {
   /** No VIP fails over before this time. */
   readonly notBefore: Instant;
   /** Minimum delay after the previous owner's last ARP or NDP reply, which may be later than its last gossip packet. */
-  readonly floorMs: number;
+  readonly minDelayMs: number;
   readonly lifetimeEndsAt: Instant;
   /** How long after `lifetimeEndsAt` the previous owner's kernel may still have the VIPs. */
   readonly lifetimeLateMs: number;

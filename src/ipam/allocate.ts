@@ -162,8 +162,8 @@ function buildSupply(
   const freeAddresses = new FreeAddresses(ledger, input.availabilityOf, restricted, protectionOf);
   const reserved = reserveHostParts(managed, ledger);
   const formerPoolOf = (ip: Ip) => pools.byName.get(input.formerPoolOf?.(ip) ?? '');
-  const holdings = () => [...holdingsOf([...managed, ...unmanaged], pending), ...reserved];
-  const quotas = new Quotas(holdings, formerPoolOf);
+  const vipsInUse = () => [...vipsInUseOf([...managed, ...unmanaged], pending), ...reserved];
+  const quotas = new Quotas(vipsInUse, formerPoolOf);
   const formerRangeSharing = new FormerRangeSharing(managed, formerPoolOf);
   const replacedVips = new Set(input.renumberings?.values().flatMap(({ old }) => old));
   return {
@@ -211,7 +211,7 @@ function uidFinder(managed: readonly Claimant[]): (uid: string) => boolean {
 }
 
 /** Lists each Service's VIPs for the quotas. Unmanaged Services count too, because a tenant can make one with an annotation. */
-function* holdingsOf(
+function* vipsInUseOf(
   claimants: readonly Claimant[],
   pending: readonly PendingService[],
 ): Iterable<ServiceVips> {

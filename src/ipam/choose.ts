@@ -398,7 +398,7 @@ function describeExhausted(pool: Pool, context: Context): Refusal {
   const restricted = freeAddresses.keptCount(pool);
   if (restricted > 0) parts.push(`${restricted} held for Services that had them before`);
   const recorded = freeAddresses.recordedCount(pool);
-  if (recorded > 0) parts.push(`${recorded} in use in ${pool.rules?.register}`);
+  if (recorded > 0) parts.push(`${recorded} in use in ${pool.rules?.externalIpam}`);
   const example = freeAddresses.firstBlocked(pool);
   if (example !== undefined) {
     const which = freeAddresses.gaveUp(pool) ? `the ${MAX_BLOCKED_SKIPS} lowest others` : 'the others';

@@ -311,7 +311,7 @@ function explainAssignment(
 }
 
 function describeWait({ vip }: Pick): string {
-  const ipamName = vip.range?.pool.rules?.register;
+  const ipamName = vip.range?.pool.rules?.externalIpam;
   return ipamName === undefined ? ', being probed' : `, being probed and recorded in ${ipamName}`;
 }
 

@@ -296,12 +296,12 @@ export class RestrictedAddresses {
 
   /** Returns why the pool's external IPAM forbids the address for `service`, if it does. Without `service`: for any new Service. */
   ipamReason({ ip, range: { pool } }: PoolVip, service: ServiceKey | undefined): string | undefined {
-    return pool.rules?.register === undefined ? undefined : this.#externalIpam?.refusalFor(ip, service);
+    return pool.rules?.externalIpam === undefined ? undefined : this.#externalIpam?.refusalFor(ip, service);
   }
 
   /** Whether the pool's external IPAM forbids the address for any new Service. */
   isRecorded({ ip, range: { pool } }: PoolVip): boolean {
-    return pool.rules?.register !== undefined && this.#externalIpam?.isTaken(ip) === true;
+    return pool.rules?.externalIpam !== undefined && this.#externalIpam?.isTaken(ip) === true;
   }
 
   /** Returns the addresses that are recorded for the Service in external IPAM, or leased to it by DHCP. */

@@ -314,7 +314,8 @@ export function withheldReason(
     return isOwner ? undefined : `pool "${name}" reserves it for ${owners.join(' and ')}`;
   }
   if (range.isExcluded) {
-    const other = rules?.register === undefined ? '' : `, or ${rules.register} has it in a populated range`;
+    const other =
+      rules?.externalIpam === undefined ? '' : `, or ${rules.externalIpam} has it in a populated range`;
     return `pool "${name}" excludes it${other}`;
   }
   if (rules?.avoidBuggyIps !== true || !/\.(?:0|255)$/.test(ip)) return undefined;

@@ -8,7 +8,7 @@ export type ServiceVips = { readonly claimant: Claimant; readonly current: reado
 
 /** Enforces `max_per_namespace`. A shared VIP counts once, and a pending DHCP lease counts too. VIPs are counted lazily. */
 export class Quotas {
-  readonly #holdings: () => Iterable<ServiceVips>;
+  readonly #vipsInUse: () => Iterable<ServiceVips>;
   readonly #formerPoolOf: (ip: Ip) => Pool | undefined;
   /** For each pool, family and namespace: the number of Services on each VIP. */
   #counts: Map<string, Map<Ip, number>> | undefined;
@@ -16,10 +16,10 @@ export class Quotas {
   /** For each pool and namespace: the number of Services that wait for a DHCP lease. */
   readonly #pendingLeases = new Map<string, number>();
 
-  /** `holdings` lists all Services with their VIPs, before any new VIP is chosen. */
-  constructor(holdings: () => Iterable<ServiceVips>, formerPoolOf: (ip: Ip) => Pool | undefined) {
+  /** `vipsInUse` lists all Services with their VIPs, before any new VIP is chosen. */
+  constructor(vipsInUse: () => Iterable<ServiceVips>, formerPoolOf: (ip: Ip) => Pool | undefined) {
     this.#formerPoolOf = formerPoolOf;
-    this.#holdings = holdings;
+    this.#vipsInUse = vipsInUse;
   }
 
   /** Refuses a VIP that would exceed the quota. The Service releases `leaving` in exchange, and also gets `picks`. */
@@ -91,7 +91,7 @@ export class Quotas {
 
   #countAll(): Map<string, Map<Ip, number>> {
     this.#counts = new Map();
-    for (const { claimant, current } of this.#holdings())
+    for (const { claimant, current } of this.#vipsInUse())
       for (const vip of current) this.#adjustCount(vip, claimant, 1);
     return this.#counts;
   }

@@ -299,7 +299,7 @@ function noFamilyReason(
 }
 
 function allExcludedReason(pool: Pool, families: readonly Family[]): string {
-  const ipamName = pool.rules?.register;
+  const ipamName = pool.rules?.externalIpam;
   const other = ipamName === undefined ? '' : `, or ${ipamName} has them in populated ranges`;
   return `${describePool(pool)} excludes all its ${familyNames(families, ' and ')} addresses${other}`;
 }

@@ -129,7 +129,7 @@ export function testMixedCluster(options: MixedClusterOptions): void {
   });
 
   if (options.withFailovers) {
-    test('another host takes over from one of each version that is cut off', async () => {
+    test('another host takes over from one of each version that is isolated', async () => {
       await moveAllTo(upgraded);
       // The second owner has the released version.
       for (let round = 0; round < 2; round++) {

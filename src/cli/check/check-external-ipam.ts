@@ -10,14 +10,14 @@ import { checkSecret, describeSecret } from './check-secret.ts';
 
 /** Tests read-only that each external IPAM is usable, since any host may become the allocator. `serviceGroup` is the daemon's GID. */
 export async function checkExternalIpams(
-  { registers = [], pools }: Pick<Config, 'registers' | 'pools'>,
+  { externalIpams = [], pools }: Pick<Config, 'externalIpams' | 'pools'>,
   isOffline: boolean,
   serviceGroup: number | undefined = groupId(SERVICE_GROUP),
 ): Promise<Section> {
   const remarks = await Promise.all(
-    registers.map(async (ipam): Promise<readonly Remark[]> => {
+    externalIpams.map(async (ipam): Promise<readonly Remark[]> => {
       const { name, tokenFile } = ipam;
-      const ipamPools = pools.filter(({ rules }) => rules?.register === name);
+      const ipamPools = pools.filter(({ rules }) => rules?.externalIpam === name);
       if (ipamPools.length === 0)
         return [warning(`No pool has ipam = "${name}", so lbd does not use this external IPAM.`)];
       const tokenRemarks =

@@ -39,11 +39,11 @@ export function rootOnlyText(file: string): string {
 }
 
 /** Lists the secret and CA files that the configuration refers to. */
-export function secretFilesOf({ gossip, bgp, registers = [] }: Config): readonly string[] {
+export function secretFilesOf({ gossip, bgp, externalIpams = [] }: Config): readonly string[] {
   const paths = [
     gossip?.keyFile,
     ...(bgp?.peers ?? []).map(({ passwordFile }) => passwordFile),
-    ...registers.flatMap(({ tokenFile, caFile }) => [tokenFile, caFile]),
+    ...externalIpams.flatMap(({ tokenFile, caFile }) => [tokenFile, caFile]),
   ];
   return [...new Set(paths.flatMap((path) => path ?? []))];
 }

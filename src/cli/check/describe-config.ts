@@ -57,8 +57,8 @@ const SUMMARIES: Readonly<Record<string, TableSummary>> = {
   },
   ipam: {
     coveredKeys: ['name', 'type', 'url'],
-    rows: ({ registers }, { index }) =>
-      rowsOf(registers?.[index], ({ name, type, url }) => [`external IPAM ${name}`, `${type} at ${url}`]),
+    rows: ({ externalIpams }, { index }) =>
+      rowsOf(externalIpams?.[index], ({ name, type, url }) => [`external IPAM ${name}`, `${type} at ${url}`]),
   },
   local: {
     coveredKeys: ['interfaces', 'prefix', 'lifetime', 'keep_connections', 'verify_vips'],
@@ -219,7 +219,7 @@ function poolText({ addresses, ranges, autoAssign, rules }: PoolConfig): string 
   return [
     rules?.isOfHost ? "the host's own address" : `${addresses.join(', ')}: ${count}`,
     ...(rules?.maxLeases === undefined ? [] : ['leased from a DHCP server']),
-    ...(rules?.register === undefined ? [] : [`reserved in external IPAM ${rules.register}`]),
+    ...(rules?.externalIpam === undefined ? [] : [`reserved in external IPAM ${rules.externalIpam}`]),
     ...(autoAssign ? [] : ['only for Services that request it']),
   ].join(', ');
 }

@@ -291,7 +291,7 @@ function originOf({
     case 'hand-over':
       return { text: `handed over by ${entry.from}${why}`, isDirect: true };
     case 'take-over':
-      return { text: `after a failover from ${entry.predecessor.name}${why}`, isDirect: true };
+      return { text: `after a failover from ${entry.previousOwner.name}${why}`, isDirect: true };
     case 'first':
       return move && { text: `moved from ${move.from}${why}`, isDirect: false };
     case 'return':

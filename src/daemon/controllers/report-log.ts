@@ -1,3 +1,4 @@
+import type { Acquisition } from '../../election/types.ts';
 import type { NamedReport } from '../../iface/io/layer2-driver.ts';
 import type { EventName } from '../../lib/log/log-events.ts';
 import type { Logger } from '../../lib/log/logger.ts';
@@ -25,14 +26,16 @@ export class ReportLog {
   }
 
   /** `member` names the other machine in the report, if it is a gossip member. */
-  write({ report, ...details }: NamedReport, member: string | undefined): void {
+  write({ report, entry, ...details }: NamedReport, member: string | undefined): void {
     const { kind, ...fields } = report;
     const level = INFO_REPORTS.has(kind) || member !== undefined ? 'info' : 'warn';
-    this.#logLine(
-      level,
-      { ...fields, ...(member === undefined ? {} : { member }), ...details },
-      `address.${kind}`,
-    );
+    const line = {
+      ...fields,
+      ...(member === undefined ? {} : { member }),
+      ...details,
+      ...(entry && { entry: loggedAcquisition(entry) }),
+    };
+    this.#logLine(level, line, `address.${kind}`);
   }
 
   /** Writes the last summary. */
@@ -52,4 +55,11 @@ export class ReportLog {
     this.#logger.warn({ counts: Object.fromEntries(this.#suppressedCounts) }, 'address.more');
     this.#suppressedCounts = new Map();
   }
+}
+
+/** Maps an acquisition to the released names of its log fields. */
+function loggedAcquisition(acquisition: Acquisition): object {
+  if (acquisition.kind !== 'take-over') return acquisition;
+  const { minDelayMs, ...owner } = acquisition.previousOwner;
+  return { kind: acquisition.kind, predecessor: { ...owner, floorMs: minDelayMs } };
 }

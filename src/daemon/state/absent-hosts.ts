@@ -32,7 +32,7 @@ const ISOLATION_RECHECK_MS = 250;
 type ProbeResult = PathState['answer'];
 
 export type LivenessEvidence = {
-  readonly silenceOf: (name: string) => Pick<MemberFailure, 'why' | 'lastHeardAt'> | undefined;
+  readonly silenceOf: (name: string) => Pick<MemberFailure, 'why' | 'lastSeenAt'> | undefined;
   /** Whether the host replies to ARP or NDP probes. */
   readonly probeResultOf: (name: string) => ProbeResult;
   /** Whether this host's own network has worked since `at`. If not, this host may be the isolated one. */
@@ -81,7 +81,7 @@ export class AbsentHosts {
     // A host that has just started learns of an absence from other members.
     const previous = this.#hosts.get(name) ?? (silence && { unready: host.tags, absence: undefined });
     if (previous === undefined) return undefined;
-    const since = silence?.lastHeardAt ?? now;
+    const since = silence?.lastSeenAt ?? now;
     const absence = previous.absence ?? { end: 'silence', since, noticedAt: now, isExpired: false };
     if (silence?.why === 'process-gone') absence.end = 'crash';
     else if (silence?.why === 'restarting' || (isUsable && previous.absence === undefined))

@@ -90,20 +90,20 @@ function exportStatus(
   return { ...status, selector: `${isMatch ? 'matches' : 'does not match'} ${text} (${locationOf(rule)})` };
 }
 
-function whyNotExported(verdict: ExportDecision, locationOf: (rule: number) => string): string | undefined {
-  switch (verdict.kind) {
+function whyNotExported(decision: ExportDecision, locationOf: (rule: number) => string): string | undefined {
+  switch (decision.kind) {
     case 'advertise':
       return undefined;
     case 'withhold':
-      return verdict.rule === undefined ? 'it is a layer 2 VIP' : `withheld: ${locationOf(verdict.rule)}`;
+      return decision.rule === undefined ? 'it is a layer 2 VIP' : `withheld: ${locationOf(decision.rule)}`;
     case 'split':
-      return `it gets host routes, because of the service_selector of ${locationOf(verdict.rule)}`;
+      return `it gets host routes, because of the service_selector of ${locationOf(decision.rule)}`;
     case 'covered':
       return 'it gets the aggregate';
     case 'unknown':
       return 'a selector cannot be evaluated, because the labels are not known yet';
     default:
-      return verdict satisfies never;
+      return decision satisfies never;
   }
 }
 

@@ -123,7 +123,7 @@ export function ownerStatuses(
   const whyUnplaced = unplacedReasons(state);
   return [...state.vipStates].flatMap(([ip, { vip: placement }], index): readonly OwnerStatus[] => {
     if (placement.groups.length === 0) return [];
-    if (index >= maxDetailed) return [withoutHeir(state, placement, now)];
+    if (index >= maxDetailed) return [withoutStandby(state, placement, now)];
     const view = viewAddress(state, ip);
     return view === undefined ? [] : [toOwnerStatus(state, view, now, whyUnplaced)];
   });
@@ -134,14 +134,14 @@ export function ownerLookup(election: Election, now: Instant) {
   const state = election.ownership.inspect();
   const get = (ip: Ip): OwnerStatus | undefined => {
     const placement = state.vipStates.get(ip)?.vip;
-    return placement && withoutHeir(state, placement, now);
+    return placement && withoutStandby(state, placement, now);
   };
   return { get };
 }
 
 const NOT_EXPLAINED = 'too many VIPs to explain each one here: run "lbctl explain" for this one';
 
-function withoutHeir(state: OwnershipState, placement: VipPlacement, now: Instant): OwnerStatus {
+function withoutStandby(state: OwnershipState, placement: VipPlacement, now: Instant): OwnerStatus {
   const { ip } = placement;
   const claim = state.ownClaims.claims.get(ip);
   const since = state.ownClaims.claims.since(ip);

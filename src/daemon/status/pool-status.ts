@@ -28,7 +28,7 @@ export type PoolSources = {
   /** The addresses that an external IPAM has assigned to other users. */
   readonly ipamAddresses: PoolUsage['blocked'];
   /** Time since this host last read an external IPAM; undefined if it never has. */
-  readonly readAgoMs: (register: string) => number | undefined;
+  readonly readAgoMs: (ipamName: string) => number | undefined;
   readonly services: ReadonlyMap<ServiceKey, Service>;
   readonly allocations: readonly Allocation[];
   readonly former: Iterable<FormerVips>;
@@ -82,7 +82,7 @@ export function poolsDocument(
     allocator: { holder: allocator.holder, self: allocator.self },
     pools: (selectedPool === undefined ? list : [selectedPool]).map((pool) => {
       const audience = describeAudience(pool.rules);
-      const register = pool.rules?.register;
+      const register = pool.rules?.externalIpam;
       const readAgoMs = register === undefined ? undefined : sources.readAgoMs(register);
       return {
         name: pool.name,

@@ -202,8 +202,8 @@ export class FailureDetector {
     if (!hasMember(({ state }) => state === 'alive')) return;
     for (const { own, detector } of silentSegments) {
       const isThisSubnet = (segment: Segment): boolean => isSameSubnet(segment, own);
-      const isOnSegment = ({ segments, cutOff }: MemberMeta): boolean =>
-        segments.some(isThisSubnet) || cutOff?.some(isThisSubnet) === true;
+      const isOnSegment = ({ segments, isolatedSegments }: MemberMeta): boolean =>
+        segments.some(isThisSubnet) || isolatedSegments?.some(isThisSubnet) === true;
       if (!hasMember(({ state, meta }) => state !== 'left' && isOnSegment(meta))) detector.lastPeerLeft();
     }
   }
@@ -386,10 +386,14 @@ function updateRing(
     });
   }
   // A live member that no longer lists this segment has left it gracefully, unless it is isolated there.
-  const cutOff = member?.meta.cutOff?.find((segment) => isSameSubnet(segment, own));
-  const hasLeft = member?.state === 'left' || (member?.state === 'alive' && cutOff === undefined);
+  const isolatedSegment = member?.meta.isolatedSegments?.find((segment) => isSameSubnet(segment, own));
+  const hasLeft = member?.state === 'left' || (member?.state === 'alive' && isolatedSegment === undefined);
   const port = member?.meta.endpoint.port;
-  return detector.remove(name, hasLeft, cutOff && port ? { ip: cutOff.ip, port } : undefined);
+  return detector.remove(
+    name,
+    hasLeft,
+    isolatedSegment && port ? { ip: isolatedSegment.ip, port } : undefined,
+  );
 }
 
 function isSameSubnet(left: Segment, right: Segment): boolean {

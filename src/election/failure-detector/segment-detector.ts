@@ -249,7 +249,7 @@ export class SegmentDetector {
       this.isConfirmed &&
       session.phase !== 'failed'
     ) {
-      this.#declareFailed(session, { why: 'isolated', lastHeardAt: now, lifetimeEndsAt: now }, now);
+      this.#declareFailed(session, { why: 'isolated', lastSeenAt: now, lifetimeEndsAt: now }, now);
     }
   }
 
@@ -474,7 +474,7 @@ export class SegmentDetector {
     const why = session.restartUntil === undefined ? 'silent' : 'restarting';
     this.#declareFailed(
       session,
-      { why, lastHeardAt: session.lastSeenAt, lifetimeEndsAt: session.lifetimeEndsAt },
+      { why, lastSeenAt: session.lastSeenAt, lifetimeEndsAt: session.lifetimeEndsAt },
       now,
     );
   }
@@ -525,7 +525,7 @@ export class SegmentDetector {
     this.#connections.closeUntilRetry(session, now);
     if (session.phase === 'failed') return;
     const { lastSeenAt, lifetimeEndsAt } = session;
-    this.#declareFailed(session, { why: 'process-gone', lastHeardAt: lastSeenAt, lifetimeEndsAt }, now);
+    this.#declareFailed(session, { why: 'process-gone', lastSeenAt, lifetimeEndsAt }, now);
   }
 
   #session(name: MemberName): NeighbourSession | undefined {

@@ -132,9 +132,9 @@ export class OwnerHealth {
     const { mac, ip } = segment;
     const minDelayMs = settings.takeoverFloorMs;
     const { lifetimeMs } = member.meta;
-    const common = { name, mac, ip, floorMs: minDelayMs, lifetimeLateMs: removalLateMs(lifetimeMs) };
+    const common = { name, mac, ip, minDelayMs, lifetimeLateMs: removalLateMs(lifetimeMs) };
     if (isGone && failure !== undefined && member.state !== 'left') {
-      const notBefore = after(failure.lastHeardAt, minDelayMs);
+      const notBefore = after(failure.lastSeenAt, minDelayMs);
       return { ...common, notBefore, lifetimeEndsAt: failure.lifetimeEndsAt };
     }
     // Without a failure report, the member announced the change itself or has long been unreachable, so count from that update.

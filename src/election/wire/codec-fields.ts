@@ -18,7 +18,7 @@ export const MAX_NODE_BYTES = 253;
 export const MAX_VERSION_BYTES = 63;
 /** 2^53 - 1 takes eight groups of seven bits. */
 const MAX_VARINT_BYTES = 8;
-const U32_MAX = 0xffff_ffff;
+const MAX_U32 = 0xffff_ffff;
 /** Limits received incarnations, epochs and sequence numbers, far below 2^53, so that a host can always go above a bogus one. */
 export const MAX_COUNTER = 2 ** 48 - 1;
 const MAC_BYTES = 6;
@@ -80,17 +80,17 @@ export class FieldReader {
     return 0;
   }
 
-  /** Reads a required duration. Rejects U32_MAX, which means none. */
+  /** Reads a required duration. Rejects MAX_U32, which means none. */
   ms(fieldName: string): number {
     const value = this.u32();
-    if (value === U32_MAX) this.reject('value', `${fieldName} beyond every limit`);
+    if (value === MAX_U32) this.reject('value', `${fieldName} beyond every limit`);
     return value;
   }
 
-  /** Reads a 32-bit duration; U32_MAX means none. */
+  /** Reads a 32-bit duration; MAX_U32 means none. */
   optionalMs(): number | undefined {
     const value = this.u32();
-    return value === U32_MAX ? undefined : value;
+    return value === MAX_U32 ? undefined : value;
   }
 
   /** Reads length-prefixed visible ASCII of `min` to `max` bytes. */
@@ -206,11 +206,11 @@ export function varintBytes(value: number): number {
 /** Writes a duration as whole milliseconds, clamped to 32 bits. */
 export function writeMs(out: ByteWriter, ms: number, round: 'up' | 'down'): void {
   const full = round === 'up' ? Math.ceil(ms) : Math.floor(ms);
-  out.u32(Math.min(Math.max(full, 0), U32_MAX - 1));
+  out.u32(Math.min(Math.max(full, 0), MAX_U32 - 1));
 }
 
 export function writeOptionalMs(out: ByteWriter, ms: number | undefined): void {
-  if (ms === undefined) out.u32(U32_MAX);
+  if (ms === undefined) out.u32(MAX_U32);
   else writeMs(out, ms, 'up');
 }
 

@@ -204,16 +204,18 @@ function decodeBooting(hashes: readonly number[]): Pick<MemberMeta, 'weight' | '
 /** The member's isolated segments, followed by its protected addresses and other IPs, each encoded as a segment. */
 function withHostPrefixes({
   segments,
-  cutOff = [],
+  isolatedSegments = [],
   needed = [],
   others = [],
-}: Pick<MemberMeta, 'segments' | 'cutOff' | 'needed' | 'others'>): readonly Segment[] {
+}: Pick<MemberMeta, 'segments' | 'isolatedSegments' | 'needed' | 'others'>): readonly Segment[] {
   const protectedSegments = needed.flatMap((ip) => {
-    const ownSegment = [...segments, ...cutOff].find((each) => isV6(each.ip) === isV6(ip) && each.ip !== ip);
+    const ownSegment = [...segments, ...isolatedSegments].find(
+      (each) => isV6(each.ip) === isV6(ip) && each.ip !== ip,
+    );
     return ownSegment === undefined ? [] : [{ ...ownSegment, subnet: hostPrefix(ip) }];
   });
   return [
-    ...cutOff,
+    ...isolatedSegments,
     ...protectedSegments,
     ...others.map(({ ip, mac }) => ({ subnet: hostPrefix(ip), ip, mac })),
   ];
@@ -287,12 +289,12 @@ function readMeta(reader: FieldReader): MemberMeta {
   const [, version = text, configMap, names, restOfDigest = ''] = VERSION_WITH_DIGEST.exec(text) ?? [];
   const segments = readSegments(reader);
   const extraSegments = readSegments(reader);
-  const cutOff = extraSegments.filter((segment) => originOf(segment) === 'cut-off');
+  const isolatedSegments = extraSegments.filter((segment) => originOf(segment) === 'cut-off');
   const protectedSegments = extraSegments.filter((segment) => originOf(segment) === 'needed');
   const otherSegments = extraSegments.filter((segment) => originOf(segment) === 'other');
   const needed = protectedSegments.map(({ subnet }) => subnet.network);
   const others = otherSegments.map(({ ip, mac }) => ({ ip, mac }));
-  const expected = withHostPrefixes({ segments, cutOff, needed, others });
+  const expected = withHostPrefixes({ segments, isolatedSegments, needed, others });
   if (extraSegments.some((segment, index) => !isSameSegment(segment, expected[index])))
     reader.reject('value', 'single addresses in another order or form');
   const flags = reader.u8();
@@ -318,7 +320,7 @@ function readMeta(reader: FieldReader): MemberMeta {
     ...meta,
     ...(configMap === undefined ? {} : { configMap }),
     ...(names === undefined ? {} : { pools: names.split(',') }),
-    ...(cutOff.length === 0 ? {} : { cutOff }),
+    ...(isolatedSegments.length === 0 ? {} : { isolatedSegments }),
     ...(needed.length === 0 ? {} : { needed }),
     ...(others.length === 0 ? {} : { others }),
     ...(unready.length === 0 ? {} : { unready }),

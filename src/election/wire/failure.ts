@@ -14,7 +14,7 @@ export const FAILURE_TEXTS: Readonly<Record<MemberFailure['why'] | KeyMismatch, 
 
 /** Converts a failure report for sending: instants become ages, because the receiver has another clock. */
 export function toFailureUpdate(failure: MemberFailure, now: Instant): FailureUpdate {
-  const { why, lastHeardAt: lastSeenAt, lifetimeEndsAt } = failure;
+  const { why, lastSeenAt, lifetimeEndsAt } = failure;
   return {
     why,
     silentMs: Math.max(0, now - lastSeenAt),
@@ -26,7 +26,7 @@ export function toFailureUpdate(failure: MemberFailure, now: Instant): FailureUp
 export function fromFailureUpdate(update: FailureUpdate, now: Instant): MemberFailure {
   const { why, silentMs, lifetimeLeftMs } = update;
   const lifetimeEndsAt = lifetimeLeftMs === undefined ? NEVER : after(now, lifetimeLeftMs);
-  return { why, lastHeardAt: after(now, -silentMs), lifetimeEndsAt };
+  return { why, lastSeenAt: after(now, -silentMs), lifetimeEndsAt };
 }
 
 /** The better informed reason wins: what a host announced itself, then what its TCP connection showed. */
@@ -44,7 +44,7 @@ export function isSameFailure(left: MemberFailure | undefined, right: MemberFail
   if (left === right) return true;
   if (left === undefined || right === undefined) return false;
   return (
-    isWithinTolerance(left.lastHeardAt, right.lastHeardAt) &&
+    isWithinTolerance(left.lastSeenAt, right.lastSeenAt) &&
     isWithinTolerance(left.lifetimeEndsAt, right.lifetimeEndsAt)
   );
 }
@@ -61,9 +61,9 @@ export function mergeFailures(
 ): MemberFailure {
   if (current === undefined) return received;
   const why = REASON_RANK[current.why] >= REASON_RANK[received.why] ? current.why : received.why;
-  const lastSeenAt = current.lastHeardAt > received.lastHeardAt ? current.lastHeardAt : received.lastHeardAt;
+  const lastSeenAt = current.lastSeenAt > received.lastSeenAt ? current.lastSeenAt : received.lastSeenAt;
   // A report of an expired lifetime does not say when it expired.
   const isLater = received.lifetimeEndsAt > now && received.lifetimeEndsAt > current.lifetimeEndsAt;
   const lifetimeEndsAt = isLater ? received.lifetimeEndsAt : current.lifetimeEndsAt;
-  return { why, lastHeardAt: lastSeenAt, lifetimeEndsAt };
+  return { why, lastSeenAt, lifetimeEndsAt };
 }

@@ -215,7 +215,7 @@ export class AddressProbes {
       return result;
     }
     if (kind === 'take-over' && state?.acquisition.kind === 'take-over') {
-      this.#failoverProbes.join(ip, ifIndex, state.acquisition.predecessor, now);
+      this.#failoverProbes.join(ip, ifIndex, state.acquisition.previousOwner, now);
     } else {
       const timing = isOutdated ? this.timingFor(ip, ifIndex, now) : SLOW_TIMING;
       this.probing.request(ip, ifIndex, now, kind === 'first' ? timing : REACQUIRE_TIMING);
@@ -300,7 +300,7 @@ export class AddressProbes {
   #hadLaterOwner(ip: Ip, mac: Mac): boolean {
     const { acquisition } = this.#acquisitions.get(ip) ?? { acquisition: FIRST_USE };
     return acquisition.kind === 'take-over'
-      ? acquisition.predecessor.mac !== mac
+      ? acquisition.previousOwner.mac !== mac
       : acquisition.kind !== 'first';
   }
 
@@ -366,7 +366,9 @@ function effectiveKindOf(state: AcquisitionState | undefined, now: Instant): Acq
 
 /** Whether `mac` is the previous owner of a VIP that lbd is probing individually during a failover. */
 function isStillServed({ acquisition, isUsed, isProbedAlone }: AcquisitionState, mac: Mac): boolean {
-  return isProbedAlone && !isUsed && acquisition.kind === 'take-over' && acquisition.predecessor.mac === mac;
+  return (
+    isProbedAlone && !isUsed && acquisition.kind === 'take-over' && acquisition.previousOwner.mac === mac
+  );
 }
 
 function isSameAcquisition(left: Acquisition, right: Acquisition): boolean {
@@ -374,14 +376,16 @@ function isSameAcquisition(left: Acquisition, right: Acquisition): boolean {
   if (left.kind === 'hand-over' && right.kind === 'hand-over')
     return left.from === right.from && left.until === right.until;
   if (left.kind !== 'take-over' || right.kind !== 'take-over') return left.kind === right.kind;
-  const { notBefore, lifetimeEndsAt } = left.predecessor;
+  const { notBefore, lifetimeEndsAt } = left.previousOwner;
   const isUnchanged =
-    notBefore === right.predecessor.notBefore && lifetimeEndsAt === right.predecessor.lifetimeEndsAt;
+    notBefore === right.previousOwner.notBefore && lifetimeEndsAt === right.previousOwner.lifetimeEndsAt;
   return isUnchanged && isSamePreviousOwner(left, right);
 }
 
 function isSamePreviousOwner(left: Acquisition, right: Acquisition): boolean {
   if (left.kind !== 'take-over' || right.kind !== 'take-over') return false;
-  const { name, mac, ip } = left.predecessor;
-  return name === right.predecessor.name && mac === right.predecessor.mac && ip === right.predecessor.ip;
+  const { name, mac, ip } = left.previousOwner;
+  return (
+    name === right.previousOwner.name && mac === right.previousOwner.mac && ip === right.previousOwner.ip
+  );
 }

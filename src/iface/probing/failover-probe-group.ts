@@ -174,11 +174,11 @@ export function mayHoldOtherVips(
 export function earliestFailoverAt({
   lastMissAt,
   lastReplyAt,
-  previousOwner: { notBefore, floorMs },
+  previousOwner: { notBefore, minDelayMs },
 }: Group): Instant {
   if (lastMissAt === undefined) return notBefore;
   if (lastReplyAt !== undefined && lastReplyAt >= lastMissAt) return notBefore;
-  return latest(notBefore, after(lastMissAt, floorMs));
+  return latest(notBefore, after(lastMissAt, minDelayMs));
 }
 
 /** Handles a reply for the previous owner's node IP. That host is not isolated and has released the VIPs, so the delay is skipped. */

@@ -30,7 +30,7 @@ export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord>
   ): void => {
     const vip = locate(compiled, ip);
     const pool =
-      isInPool(vip) && vip.range.pool.rules?.register === ipamName ? vip.range.pool.name : undefined;
+      isInPool(vip) && vip.range.pool.rules?.externalIpam === ipamName ? vip.range.pool.name : undefined;
     wanted.set(ip, { ip, service, hostName: hostNameOf(services.get(service)), pool, isInUse, isReady });
   };
   for (const allocation of allocations) {
@@ -50,7 +50,7 @@ export function wantedRecords(input: WantedInput): ReadonlyMap<Ip, WantedRecord>
     allocations.filter(({ kind }) => kind === 'refused').map(({ service }) => service),
   );
   const reserved = pools
-    .flatMap(({ rules }) => (rules?.register === ipamName ? Object.entries(rules.reserve ?? {}) : []))
+    .flatMap(({ rules }) => (rules?.externalIpam === ipamName ? Object.entries(rules.reserve ?? {}) : []))
     .map(([service, addresses]) => [service as ServiceKey, addresses] as const);
   reserved.sort(([left], [right]) => Number(refusedServices.has(right)) - Number(refusedServices.has(left)));
   for (const [service, addresses] of reserved)

@@ -27,7 +27,7 @@ export type EventName = keyof typeof LOG_EVENTS;
 
 const RUN_STATUS = 'run `lbctl status`';
 const REPORT_BUG = 'report a bug with this log line';
-const CHECK_FILE_LIMIT = 'check the open file limit (`LimitNOFILE`)';
+const CHECK_OPEN_FILES = 'check the open file limit (`LimitNOFILE`)';
 const FIND_MACHINE = 'find the machine with that MAC address and remove the IP from it';
 const CHECK_STATE_DISK = 'check free space and permissions in `/var/lib/lbd`';
 const STATE_IGNORED = 'none: lbd recreates the file';
@@ -128,7 +128,7 @@ export const LOG_EVENTS = {
   'control.accept-failed': {
     level: 'error',
     text: 'cannot accept a connection on the control socket: {error}',
-    remedy: CHECK_FILE_LIMIT,
+    remedy: CHECK_OPEN_FILES,
   },
   'control.group-refused': {
     level: 'warn',
@@ -143,7 +143,7 @@ export const LOG_EVENTS = {
   'metrics.accept-failed': {
     level: 'error',
     text: 'cannot accept a connection on the metrics port: {error}',
-    remedy: CHECK_FILE_LIMIT,
+    remedy: CHECK_OPEN_FILES,
   },
   'metrics.request-failed': {
     level: 'error',
@@ -612,7 +612,7 @@ export const LOG_EVENTS = {
   'gossip.listen.failed': {
     level: 'warn',
     text: 'cannot accept a gossip connection on {ip}: {error}',
-    remedy: CHECK_FILE_LIMIT,
+    remedy: CHECK_OPEN_FILES,
   },
   'gossip.bind.waits': { level: 'debug', text: 'cannot listen on {ip} yet: {error}' },
   'gossip.key.refused': {

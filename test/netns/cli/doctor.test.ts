@@ -85,7 +85,7 @@ describe('lbctl doctor', { skip: SKIP || NO_FAULTS }, () => {
     assert.deepEqual(others, [''], stdout);
   });
 
-  test('a user who may not ask lbd is told so, which is no error', async () => {
+  test('a user without access to the control socket gets a note, and no error', async () => {
     await h1.run(['chmod', '644', '/etc/lbd.toml']);
     const user = ['--reuid=65534', '--regid=65534', '--clear-groups'];
     const stdout = await doctor(h1, [], user);

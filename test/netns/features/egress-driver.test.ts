@@ -3,10 +3,7 @@ import { createSocket } from 'node:dgram';
 import { once } from 'node:events';
 import { test } from 'node:test';
 import type { EgressRules } from '../../../src/daemon/features/egress/egress-table.ts';
-import {
-  countEgressFlows,
-  resetEgressFlows,
-} from '../../../src/daemon/features/egress/io/egress-conntrack.ts';
+import { countEgressFlows, resetVipFlows } from '../../../src/daemon/features/egress/io/egress-conntrack.ts';
 import { EgressDriver } from '../../../src/daemon/features/egress/io/egress-driver.ts';
 import type { SocketStore } from '../../../src/iface/io/netfilter/table-socket.ts';
 import { MAX_FORWARDED_TTL } from '../../../src/iface/netfilter/passing-rules.ts';
@@ -190,7 +187,7 @@ test('a pod with a detour skips that block, and other pods still use it', { skip
       socket.close();
     }
     const use = await countEgressFlows([address], new Set(RULES.ownBlocks));
-    assert.equal(await resetEgressFlows([address], new Set(RULES.ownBlocks)), 2);
+    assert.equal(await resetVipFlows([address], new Set(RULES.ownBlocks)), 2);
     return [...(use?.addresses.get(address)?.blocks.keys() ?? [])].sort();
   };
   const detours = [

@@ -19,10 +19,10 @@ export function isLeftOver(host: SimHost, ip: Ip, other: SimHost): boolean {
   if (other.isRunning || election === undefined || entry?.kind === 'first') return false;
   // The grant existed when lbd sent the request to the kernel, and was withdrawn since.
   if (entry === undefined) return (election.ownership.claims().get(ip)?.owner ?? other.name) !== other.name;
-  if (entry.kind !== 'take-over' || entry.predecessor.name !== other.name) return true;
+  if (entry.kind !== 'take-over' || entry.previousOwner.name !== other.name) return true;
   // After the last lifetime ends, the sample stands for all addresses, though the kernel may remove some a second late.
   // Probing each address would take longer.
-  return host.clock() >= after(entry.predecessor.lifetimeEndsAt, -EXPIRY_MARGIN_MS);
+  return host.clock() >= after(entry.previousOwner.lifetimeEndsAt, -EXPIRY_MARGIN_MS);
 }
 
 /** Whether `host` knows that the lbd of `other` ended, but not yet that it started again a moment ago. */

@@ -266,8 +266,8 @@ export class Invariants {
       this.#count('settling');
       this.#mayTake(host, ip, grant.acquisition);
       if (grant.acquisition.kind !== 'take-over') continue;
-      this.#hearsSomebody(host, ip, grant.acquisition.predecessor);
-      this.#isOverFloor(host, ip, grant.acquisition.predecessor.name);
+      this.#hearsSomebody(host, ip, grant.acquisition.previousOwner);
+      this.#isOverFloor(host, ip, grant.acquisition.previousOwner.name);
     }
   }
 
@@ -337,7 +337,8 @@ export class Invariants {
     // The host measures this by its own clock, which may run a little faster.
     const isColdStart = now - ears.startedAt < settleMs - TOLERANCE_MS;
     const isOutlived =
-      entry.kind === 'take-over' && ears.heard[this.#hostNamed(entry.predecessor.name)?.index ?? -1] === true;
+      entry.kind === 'take-over' &&
+      ears.heard[this.#hostNamed(entry.previousOwner.name)?.index ?? -1] === true;
     if (isColdStart && !isOutlived) this.#breach(host, ip, `${kind} during the cold start`);
     if (this.#releases(host) && now < ears.mayTakeAt - TOLERANCE_MS) {
       this.#breach(host, ip, `${kind} ${ears.mayTakeAt - now} ms too soon after it was isolated`);

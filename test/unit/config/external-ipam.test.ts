@@ -22,8 +22,8 @@ test('parseConfig() reads [[ipam]], and the pool names its external IPAM', () =>
   const parsed = parseConfig(text, 'f', { hostName: 'edge' });
   assert.ok(parsed.ok, JSON.stringify(parsed));
   assert.deepEqual(parsed.value.warnings, []);
-  assert.deepEqual(parsed.value.config.pools[0]?.rules, { register: 'netbox' });
-  assert.deepEqual(parsed.value.config.registers, [
+  assert.deepEqual(parsed.value.config.pools[0]?.rules, { externalIpam: 'netbox' });
+  assert.deepEqual(parsed.value.config.externalIpams, [
     {
       name: 'netbox',
       type: 'netbox',
@@ -42,7 +42,7 @@ test('parseConfig() accepts a URL with capital letters, spaces around it and a p
   const written = NETBOX.replace(/https.*(?=")/, ' HTTPS://NetBox.example.com/ipam// ');
   const parsed = parseConfig(`${POOL}ipam = "netbox"\n${written}`, 'f', { hostName: 'edge' });
   assert.ok(parsed.ok, JSON.stringify(parsed));
-  assert.equal(parsed.value.config.registers?.[0]?.url, 'https://netbox.example.com/ipam');
+  assert.equal(parsed.value.config.externalIpams?.[0]?.url, 'https://netbox.example.com/ipam');
 });
 
 const CASES: readonly (readonly [text: string, problem: string])[] = [
@@ -100,7 +100,7 @@ test('parseConfig() accepts ipam = "dhcp" without an [[ipam]], and limits its le
   assert.deepEqual(rulesOf(DHCP), { maxLeases: 16 });
   assert.deepEqual(rulesOf(`${DHCP}max_leases = 40\n`), { maxLeases: 40 });
   // An [[ipam]] of this name is from before the word had this meaning.
-  assert.deepEqual(rulesOf(DHCP + NETBOX.replace('"netbox"', '"dhcp"')), { register: 'dhcp' });
+  assert.deepEqual(rulesOf(DHCP + NETBOX.replace('"netbox"', '"dhcp"')), { externalIpam: 'dhcp' });
 });
 
 for (const [text, problem] of [...CASES, ...DHCP_CASES]) {

@@ -203,7 +203,7 @@ async function spreadRulesOf(plan: VipPlan, services: Services): Promise<SpreadP
     nodes: {
       update: () => {},
       all: [],
-      isStartupOver: true,
+      isSettled: true,
       unreachableIps: [],
       inSubnet: () => [],
       close: () => {},

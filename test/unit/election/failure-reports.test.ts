@@ -100,7 +100,7 @@ test('a standby acquires a VIP only after all neighbours have missed the owner f
     'the others learn that this host heard the owner later',
   );
   assert.ok(standby.entry?.kind === 'take-over');
-  assert.equal(standby.entry.predecessor.notBefore, after(heardAt, takeoverFloorMs));
+  assert.equal(standby.entry.previousOwner.notBefore, after(heardAt, takeoverFloorMs));
 });
 
 test('a standby waits longer when another host saw the owner later, but not for a small difference', () => {
@@ -113,7 +113,7 @@ test('a standby waits longer when another host saw the owner later, but not for 
       silentMs > 40 || !said.some(({ kind }) => kind === 'verdict'),
       'it sends no correction, because it did not hear the owner later',
     );
-    return standby.entry?.kind === 'take-over' ? standby.entry.predecessor.notBefore - heardAt : Number.NaN;
+    return standby.entry?.kind === 'take-over' ? standby.entry.previousOwner.notBefore - heardAt : Number.NaN;
   };
   assert.equal(notBeforeWith(200), takeoverFloorMs);
   assert.equal(notBeforeWith(30), takeoverFloorMs);
@@ -145,7 +145,7 @@ test('the VIP lifetime of an owner that is reached only through relays counts fr
   const heardAt = standby.now;
   standby.live(1_000, WATCHER);
   assert.ok(standby.entry?.kind === 'take-over');
-  const lifetimeLeftMs = standby.entry.predecessor.lifetimeEndsAt - heardAt;
+  const lifetimeLeftMs = standby.entry.previousOwner.lifetimeEndsAt - heardAt;
   const { lifetimeMs } = metaOf(1);
   assert.ok(Math.abs(lifetimeLeftMs - lifetimeMs) <= 4 * heartbeatMs, `${lifetimeLeftMs} ms`);
 });

@@ -27,7 +27,7 @@ function knowing(peer: Pick<MemberUpdate, 'state' | 'meta'>): Election {
 }
 
 test('a host also pings a dead member on its former segments, as the network of its endpoint may be down', () => {
-  for (const meta of [META, { ...META, segments: [], cutOff: META.segments }]) {
+  for (const meta of [META, { ...META, segments: [], isolatedSegments: META.segments }]) {
     const election = knowing({ state: 'dead', meta });
     const asked = new Set<Ip>();
     for (let ms = 0; ms <= 2 * PROFILES.lan.deadRetryMs; ms++)

@@ -272,7 +272,7 @@ export class Cluster {
     for (const ip of host.held) this.#serves(host, ip, false);
     const silence: MemberFailure = {
       why: 'silent',
-      lastHeardAt: diedAt,
+      lastSeenAt: diedAt,
       lifetimeEndsAt: after(diedAt, 10_000),
     };
     for (const to of this.hosts) {
@@ -355,7 +355,7 @@ export class Cluster {
       if (before?.acquisition === grant.acquisition) continue;
       const from =
         grant.acquisition.kind === 'take-over'
-          ? Math.max(0, grant.acquisition.predecessor.notBefore - this.now)
+          ? Math.max(0, grant.acquisition.previousOwner.notBefore - this.now)
           : 0;
       const ms = Math.max(from, TAKING_MS[grant.acquisition.kind] * (0.8 + 0.4 * this.random()));
       this.later(ms, () => this.#taken(host, ip, grant));

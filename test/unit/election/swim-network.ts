@@ -138,8 +138,8 @@ export class SwimNetwork {
     return this.hosts.reduce((sum, host) => sum + host.reports.filter((r) => r.kind === kind).length, 0);
   }
 
-  silence(lastHeardAt: Instant): MemberFailure {
-    return { why: 'silent', lastHeardAt, lifetimeEndsAt: after(this.now, 10_000) };
+  silence(lastSeenAt: Instant): MemberFailure {
+    return { why: 'silent', lastSeenAt, lifetimeEndsAt: after(this.now, 10_000) };
   }
 
   #swim(name: MemberName, endpoint: Endpoint, incarnation: number, out: Effect[]): Swim {

@@ -346,11 +346,11 @@ test('a VIP that another host claimed just before the failover is probed by itse
     mac: '02:00:00:00:00:dd' as Mac,
     ip: '192.0.2.3' as Ip,
     notBefore: now,
-    floorMs: 0,
+    minDelayMs: 0,
     lifetimeEndsAt: after(now, 10_000),
     lifetimeLateMs: 1_500,
   };
-  kernel.grant({ kind: 'take-over', predecessor: previousOwner }, ...others, X, Y);
+  kernel.grant({ kind: 'take-over', previousOwner }, ...others, X, Y);
   await kernel.until(X, 'held');
   const asked = kernel.frames.map((frame) => {
     const decoded = decodeArp(frame);

@@ -100,11 +100,15 @@ test('an lbd 0.1.0 tries the same path to a member first, with or without its ot
   const meta = { ...META, segments: segments.map(({ segment }) => segment) };
   const others = withOthers(meta, otherAddresses(HOST, segments)).others ?? [];
   // lbd 0.1.0 reads the other addresses as `cutOff` segments.
-  const cutOff = others.map(({ ip, mac: address }) => ({ subnet: prefix(`${ip}/32`), ip, mac: address }));
+  const isolatedSegments = others.map(({ ip, mac: address }) => ({
+    subnet: prefix(`${ip}/32`),
+    ip,
+    mac: address,
+  }));
   const member = { name: 'h1' as MemberName, incarnation: 1, state: 'alive', since: instant(0) } as const;
   const first = (ways: ReturnType<typeof fallbackEndpoints>) => ways[0];
   assert.deepEqual(
-    first(fallbackEndpoints({ ...member, meta: { ...meta, cutOff } })),
+    first(fallbackEndpoints({ ...member, meta: { ...meta, isolatedSegments } })),
     first(fallbackEndpoints({ ...member, meta })),
   );
 });

@@ -26,11 +26,11 @@ function takeOver(host: FakeHost, lifetimeLeftMs = 10_000): Acquisition {
     mac: OLD,
     ip: OLD_IP,
     notBefore: after(host.now, 50),
-    floorMs: 220,
+    minDelayMs: 220,
     lifetimeEndsAt: after(host.now, lifetimeLeftMs),
     lifetimeLateMs: 1_500,
   };
-  return { kind: 'take-over', predecessor: previousOwner };
+  return { kind: 'take-over', previousOwner };
 }
 
 function states(host: FakeHost, ip: string): readonly string[] {

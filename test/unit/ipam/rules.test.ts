@@ -48,7 +48,7 @@ describe('allocate() in a pool with exclude and avoid_buggy_ips', () => {
     const none = { exclude: [range('192.0.2.0/29')] };
     const text = 'pool "web" (192.0.2.0/29, 8 addresses) excludes all its IPv4 addresses';
     assert.equal(reasonOf([service('a')], [ruled(['192.0.2.0/29'], none)], 'a'), text);
-    const registered = ruled(['192.0.2.0/29'], { ...none, register: 'netbox' });
+    const registered = ruled(['192.0.2.0/29'], { ...none, externalIpam: 'netbox' });
     const other = `${text}, or netbox has them in populated ranges`;
     assert.equal(reasonOf([service('a')], [registered], 'a'), other);
   });

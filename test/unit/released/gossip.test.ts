@@ -35,7 +35,7 @@ for (const [release, commit] of RELEASES)
 
 function ownAddresses(update: Update): readonly Ip[] {
   if (update.kind !== 'member' || update.meta === undefined) return [];
-  const { endpoint, segments, cutOff = [], others = [] } = update.meta;
-  const known = [endpoint, ...segments, ...cutOff, ...others];
+  const { endpoint, segments, isolatedSegments = [], others = [] } = update.meta;
+  const known = [endpoint, ...segments, ...isolatedSegments, ...others];
   return [...new Set(known.map(({ ip }) => ip))].sort();
 }

@@ -44,7 +44,7 @@ const MAX_LISTED_REJECTIONS = 5;
 export class ExternalIpamController implements Controller, ExternalIpamLookup {
   readonly problemCode = 'register';
   readonly #options: ExternalIpamOptions;
-  #config: Pick<Config, 'pools' | 'registers'>;
+  #config: Pick<Config, 'pools' | 'externalIpams'>;
   #loops: ReadonlyMap<string, IpamSync> = new Map();
   /** The UID of the allocator's Lease for which the sync loops were created. */
   #leaseUid: string | undefined;
@@ -69,7 +69,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     if (loops.every(([name, { populated }]) => this.#populated.get(name) === populated)) return this.#pools;
     this.#populated = new Map(loops.map(([name, { populated }]) => [name, populated]));
     this.#pools = this.#config.pools.map((pool) => {
-      const fullRanges = this.#populated.get(pool.rules?.register ?? '') ?? [];
+      const fullRanges = this.#populated.get(pool.rules?.externalIpam ?? '') ?? [];
       if (fullRanges.length === 0) return pool;
       const exclude = [...(pool.rules?.exclude ?? []), ...fullRanges].sort((left, right) =>
         compareIps(left.first, right.first),
@@ -82,7 +82,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   /** The availability of an IP. In a pool with an external IPAM, it is `unknown` until the IPAM has recorded it. */
   availabilityOf(ip: Ip): AddressAvailability {
     const availability = this.#options.availabilityOf(ip);
-    if (availability.kind !== 'usable' || this.#config.registers === undefined) return availability;
+    if (availability.kind !== 'usable' || this.#config.externalIpams === undefined) return availability;
     const ipamName = this.#ipamNameOf(ip);
     if (ipamName === undefined || this.#loops.get(ipamName)?.view?.isRecorded(ip)) return availability;
     return { kind: 'unknown' };
@@ -128,14 +128,14 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
   }
 
   reconfigure(config: Config): void {
-    const isSame = JSON.stringify(config.registers) === JSON.stringify(this.#config.registers);
+    const isSame = JSON.stringify(config.externalIpams) === JSON.stringify(this.#config.externalIpams);
     this.#config = config;
     this.#populated = new Map();
     if (!isSame) this.#closeLoops();
   }
 
   apply(_plan: VipPlan): void {
-    const { registers: ipams = [] } = this.#config;
+    const { externalIpams: ipams = [] } = this.#config;
     const leaseUid = ipams.length === 0 ? undefined : this.#options.cluster.allocatorUid();
     if (leaseUid !== this.#leaseUid) this.#closeLoops();
     this.#leaseUid = leaseUid;
@@ -210,7 +210,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
 
   #ipamNameOf(ip: Ip): string | undefined {
     const position = locate(compilePools(this.#config.pools), ip);
-    return isInPool(position) ? position.range.pool.rules?.register : undefined;
+    return isInPool(position) ? position.range.pool.rules?.externalIpam : undefined;
   }
 
   #loopFor(config: ExternalIpamConfig, leaseUid: string): IpamSync {
@@ -219,7 +219,7 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     return new IpamSync({
       config,
       client: connectExternalIpam(config, ownerTagOf(config.owner, leaseUid)),
-      pools: () => this.#config.pools.filter(({ rules }) => rules?.register === name),
+      pools: () => this.#config.pools.filter(({ rules }) => rules?.externalIpam === name),
       wanted: () =>
         wantedRecords({
           ipamName: name,

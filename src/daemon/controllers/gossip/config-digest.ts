@@ -140,7 +140,7 @@ function phrase(names: readonly string[], singular: string, plural: string): str
 }
 
 function sharedItems(config: Config): readonly Item[] {
-  const { kubernetes, gossip, local, egress, pools, registers, virtual } = config;
+  const { kubernetes, gossip, local, egress, pools, externalIpams, virtual } = config;
   const items = [
     item('kubernetes.load_balancer_class', kubernetes.loadBalancerClass ?? ''),
     optionalItem('kubernetes.compat', kubernetes.compat.join()),
@@ -155,7 +155,7 @@ function sharedItems(config: Config): readonly Item[] {
     item('virtual.type', virtual.type),
     item('virtual.table or protocol', JSON.stringify([virtual.routes?.table, virtual.routes?.protocol])),
     // Token and certificate files are left out, because each host has its own.
-    optionalItem('ipam', registers === undefined ? '' : JSON.stringify(registers.map(sharedIpam))),
+    optionalItem('ipam', externalIpams === undefined ? '' : JSON.stringify(externalIpams.map(sharedIpam))),
     optionalItem('address', config.addresses === undefined ? '' : JSON.stringify(config.addresses)),
     ...pools.map((pool) => item(poolTitle(pool.name), JSON.stringify(sharedPool(pool)))),
   ];
@@ -186,7 +186,13 @@ function sharedIpam({ name, type, url, owner, vrf, tenant, tags }: ExternalIpamC
 /** Older versions lack pool rules. Omit them while a pool has none, so that the digests match. */
 function sharedPool({ ranges, autoAssign, aggregate, rules }: PoolConfig): readonly unknown[] {
   const baseFields = [ranges.map(formatRange).sort(), autoAssign, aggregate.v4, aggregate.v6];
-  return rules === undefined ? baseFields : [...baseFields, rules];
+  if (rules === undefined) return baseFields;
+  // The hash covers the names and order of the rules, and released versions call `externalIpam` "register".
+  const entries = Object.entries(rules).map(([key, value]) => [
+    key === 'externalIpam' ? 'register' : key,
+    value,
+  ]);
+  return [...baseFields, Object.fromEntries(entries)];
 }
 
 function item(name: string, content: string): Item {

@@ -21,7 +21,7 @@ export function reportFields(
   if (report.kind !== 'verdict') return fields;
   const { name, silence } = report;
   const why = refusalBy(name, election) ?? silence.why;
-  return { name, silence: { why, silentMs: Math.round(now - silence.lastHeardAt) } };
+  return { name, silence: { why, silentMs: Math.round(now - silence.lastSeenAt) } };
 }
 
 const WARNINGS: ReadonlySet<Report['kind']> = new Set([

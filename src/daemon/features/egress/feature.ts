@@ -3,7 +3,7 @@ import { runTestConnection } from '../common/io/test-connection.ts';
 import type { Peers } from '../connection-forwarding/feature.ts';
 import { isForEgress } from './egress-pods.ts';
 import { Egress } from './io/egress.ts';
-import { countEgressFlows, resetEgressFlows, resetMisaddressed } from './io/egress-conntrack.ts';
+import { countEgressFlows, resetMisaddressed, resetVipFlows } from './io/egress-conntrack.ts';
 import { EgressDriver } from './io/egress-driver.ts';
 import { egressMetrics } from './metrics.ts';
 import { egressCondition, egressProblems } from './status.ts';
@@ -18,7 +18,7 @@ export function egressFeature(core: FeatureHost, peers: Peers): Feature {
     driver: new EgressDriver(core.socket('egress')),
     runTestConnection,
     resetMisaddressed,
-    resetVipFlows: resetEgressFlows,
+    resetVipFlows,
     countEgressFlows,
   });
   core.changes.onAny(['claims', 'members', 'host-answers'], () => egress.schedule());

@@ -31,7 +31,7 @@ export type Neighbour = SubnetHost & {
   /** Whether its lbd version predates active-active. */
   readonly isOlder: boolean;
   /** Whether the host reports that it cannot reach this node without lbd. */
-  readonly lacksNode: (node: Ip) => boolean;
+  readonly cannotReachNode: (node: Ip) => boolean;
   /** Whether the host can serve the VIPs of `owner`. Undefined while its lbd is neither running nor restarting. */
   readonly tagFor: (owner: MemberName, terms: SpreadTerms) => SpreadTag | undefined;
 };
@@ -113,7 +113,7 @@ export class SubnetHosts {
         restartsUntil,
         search: isSelf ? 'passes-on' : searchRoleOf(meta),
         isOlder: meta.version.startsWith(PRE_SPREAD_VERSION),
-        lacksNode: (node) => cannotReachNode(meta, node),
+        cannotReachNode: (node) => cannotReachNode(meta, node),
         tagFor: (owner, terms) => {
           const tag =
             life === 'runs' || restartsUntil !== undefined ? spreadTag(meta, terms, owner) : undefined;
@@ -130,7 +130,7 @@ export class SubnetHosts {
   #restartsUntil({ name, state, meta }: Member): Instant | undefined {
     const silence = this.#election.swim.failure(name);
     if (state === 'left' || silence === undefined) return undefined;
-    const until = after(silence.lastHeardAt, Math.min(meta.lifetimeMs || MAX_RESTART_MS, MAX_RESTART_MS));
+    const until = after(silence.lastSeenAt, Math.min(meta.lifetimeMs || MAX_RESTART_MS, MAX_RESTART_MS));
     return until > this.#now ? until : undefined;
   }
 

@@ -364,8 +364,12 @@ function addressesOfHost(host: HostView): readonly ReportedAddress[] {
   return ownAddresses(host).map(({ ip, mac, isMain }) => ({ ip, nic: mac, isMain }));
 }
 
-function addressesOfMember({ segments, cutOff = [], others = [] }: MemberMeta): readonly ReportedAddress[] {
-  const main = [...segments, ...cutOff].map(({ ip, mac }) => ({ ip, nic: mac, isMain: true }));
+function addressesOfMember({
+  segments,
+  isolatedSegments = [],
+  others = [],
+}: MemberMeta): readonly ReportedAddress[] {
+  const main = [...segments, ...isolatedSegments].map(({ ip, mac }) => ({ ip, nic: mac, isMain: true }));
   const reported: ReportedAddress[] = [...main];
   for (const { ip, mac: nic } of others) {
     if (main.some((each) => each.ip === ip)) continue;

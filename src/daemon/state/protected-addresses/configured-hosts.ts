@@ -17,7 +17,7 @@ export type ProtectedHost = Omit<ProtectedAddress, 'prefix'> & { readonly host: 
 export type MachinesConfig = {
   readonly addresses?: readonly Pick<StaticAddressConfig, 'name' | 'ips'>[];
   readonly bgp: { readonly peers: readonly Pick<BgpPeerConfig, 'address'>[] } | undefined;
-  readonly registers?: readonly Pick<ExternalIpamConfig, 'name' | 'url'>[];
+  readonly externalIpams?: readonly Pick<ExternalIpamConfig, 'name' | 'url'>[];
   readonly gossip:
     | (Pick<GossipConfig, 'reference'> & { readonly seeds: readonly Pick<SeedConfig, 'host'>[] })
     | undefined;
@@ -25,13 +25,13 @@ export type MachinesConfig = {
 
 /** The machines that lbd's configuration refers to. */
 export function configuredHosts(config: MachinesConfig): readonly ProtectedHost[] {
-  const { bgp, registers = [], gossip, addresses = [] } = config;
+  const { bgp, externalIpams = [], gossip, addresses = [] } = config;
   const staticVips = addresses.flatMap(({ name, ips }) => ips.map((host) => ({ host, name })));
   const routers = bgp?.peers.flatMap(({ address }) => address ?? []) ?? [];
   return [
     ...staticVips.map(({ host, name }) => possibleService(host, `"${name}" in [[address]]`)),
     ...routers.map((host) => ({ host, why: 'a router in [[bgp.peer]]' })),
-    ...registers.flatMap(({ name, url }) => hostOfUrl(url, `the external IPAM ${name} ([[ipam]])`)),
+    ...externalIpams.flatMap(({ name, url }) => hostOfUrl(url, `the external IPAM ${name} ([[ipam]])`)),
     ...(gossip?.seeds ?? []).map(({ host }) => possibleService(host, 'a seed in [gossip]')),
     ...(gossip?.reference ?? []).map((host) => possibleService(host, 'a reference in [gossip]')),
   ];

@@ -206,13 +206,13 @@ test('reported() names the host that a VIP came from', () => {
     interface: 'eth0',
     services: [],
   };
-  const previousOwner = { name: 'edge-2', mac: MAC, ip: X, notBefore: 0, floorMs: 0, lifetimeEndsAt: 0 };
+  const previousOwner = { name: 'edge-2', mac: MAC, ip: X, notBefore: 0, minDelayMs: 0, lifetimeEndsAt: 0 };
   const entries = [
     undefined,
     { kind: 'first' },
     { kind: 'return' },
     { kind: 'hand-over', from: 'edge-2', until: 0 },
-    { kind: 'take-over', predecessor: previousOwner },
+    { kind: 'take-over', previousOwner },
   ] as Parameters<typeof told.reporter.reported>[2][];
   for (const entry of entries) told.reporter.reported(named, [service('a')], entry);
   const announced = 'Announced 192.0.2.10 on eth0 of edge-1';

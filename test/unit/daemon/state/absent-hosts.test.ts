@@ -39,7 +39,7 @@ function waitedMs({ why, kernel, tags = waitTags(WAITS), isHeard, seen, isNew }:
     absent.update(
       [facts],
       {
-        silenceOf: () => why && { why, lastHeardAt: instant(0) },
+        silenceOf: () => why && { why, lastSeenAt: instant(0) },
         probeResultOf: () => kernel?.(atMs) ?? 'unknown',
         hasReceivedSince: () => isHeard?.(atMs) ?? true,
         ownWaits: WAITS,

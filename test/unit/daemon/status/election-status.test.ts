@@ -241,7 +241,7 @@ test('unplacedLayer2Vips() returns the VIPs without an eligible host, with the r
 test('GossipStatistics counts reports, and shows a name conflict for a minute', () => {
   const statistics = new GossipStatistics();
   const claim = { ip: MINE, owner: undefined, epoch: 1 };
-  const silence = { why: 'process-gone', lastHeardAt: NOW, lifetimeEndsAt: NOW } as const;
+  const silence = { why: 'process-gone', lastSeenAt: NOW, lifetimeEndsAt: NOW } as const;
   const endpoints = [meta(0).endpoint, meta(1).endpoint];
   const reports: readonly Report[] = [
     { kind: 'verdict', name: 'h1' as MemberName, silence },

@@ -154,7 +154,7 @@ test('poolsDocument() counts an address that an external IPAM assigned elsewhere
 });
 
 test('poolsDocument() names the external IPAM of a pool, and when this host read it', () => {
-  const { ledger } = run([pool('p', ['192.0.2.0/28'], true, { register: 'netbox' })], []);
+  const { ledger } = run([pool('p', ['192.0.2.0/28'], true, { externalIpam: 'netbox' })], []);
   const registerAfter = (agoMs: number | undefined) => {
     const document = poolsDocument(sources([], { ledger, readAgoMs: () => agoMs }), HOST);
     return document.pools[0]?.register;

@@ -70,11 +70,11 @@ test('both neighbours of a dead host declare it failed 150 to 210 ms after its l
         assert.equal(name, victim.name);
         assert.equal(incarnation, 1);
         assert.equal(failure.why, 'silent');
-        assert.ok(failure.lastHeardAt <= diedAt + 1 && failure.lastHeardAt > diedAt - 55);
-        assert.ok(isLeaseEnd(failure.lifetimeEndsAt, failure.lastHeardAt), `${failure.lifetimeEndsAt}`);
+        assert.ok(failure.lastSeenAt <= diedAt + 1 && failure.lastSeenAt > diedAt - 55);
+        assert.ok(isLeaseEnd(failure.lifetimeEndsAt, failure.lastSeenAt), `${failure.lifetimeEndsAt}`);
         assert.ok(
-          at - failure.lastHeardAt >= 150 && at - failure.lastHeardAt <= 210,
-          `${at - failure.lastHeardAt}`,
+          at - failure.lastSeenAt >= 150 && at - failure.lastSeenAt <= 210,
+          `${at - failure.lastSeenAt}`,
         );
       }
       assert.equal(network.of('isolated').length, 0);
@@ -468,7 +468,7 @@ test("the failure detector meets each profile's limits: no event at its latency 
     network.run(judgeMs * 3);
     for (const { host, at, failure } of network.of('verdict')) {
       assert.ok(
-        host !== victim.name && Math.abs(at - failure.lastHeardAt - judgeMs) <= settings.inquiryEveryMs,
+        host !== victim.name && Math.abs(at - failure.lastSeenAt - judgeMs) <= settings.inquiryEveryMs,
       );
     }
     assert.equal(network.of('verdict').length, 2);

@@ -80,13 +80,13 @@ test('the failure detector reports a dead host as soon after its last pulse as a
     assert.equal(verdicts.length, 2);
     for (const { at, name, failure } of verdicts) {
       assert.equal(name, victim.name);
-      const lastMs = from - failure.lastHeardAt;
+      const lastMs = from - failure.lastSeenAt;
       assert.ok(lastMs >= -1 && lastMs <= 52, `last heard ${lastMs} ms before it died`);
       // No host reports a renewal, yet all know of it.
-      assert.ok(isLeaseEnd(failure.lifetimeEndsAt, failure.lastHeardAt), `${failure.lifetimeEndsAt}`);
+      assert.ok(isLeaseEnd(failure.lifetimeEndsAt, failure.lastSeenAt), `${failure.lifetimeEndsAt}`);
       assert.ok(
-        at - failure.lastHeardAt >= 200 && at - failure.lastHeardAt <= 212,
-        `${at - failure.lastHeardAt}`,
+        at - failure.lastSeenAt >= 200 && at - failure.lastSeenAt <= 212,
+        `${at - failure.lastSeenAt}`,
       );
     }
   }

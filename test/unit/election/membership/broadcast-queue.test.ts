@@ -97,7 +97,7 @@ test('the queue is bounded, and drops the updates sent most often first', () => 
 
 test('take() computes the ages in a failure report at the time of sending', () => {
   const queue = new BroadcastQueue();
-  const silence = { why: 'silent', lastHeardAt: instant(4_800), lifetimeEndsAt: instant(9_000) } as const;
+  const silence = { why: 'silent', lastSeenAt: instant(4_800), lifetimeEndsAt: instant(9_000) } as const;
   queue.putMember(member('a', 1, 'b'), silence);
   const ages = (now: number) => {
     const [update] = queue.take(1_200, 1, 8, instant(now));

@@ -382,7 +382,7 @@ test('a suspect is dead after the longest time with one accuser, and after the s
 test('a suspect gets two direct pings with the suspicion before it is declared dead, and an ack postpones that', () => {
   const bench = new Bench(20);
   bench.answering = (number) => number !== 1;
-  const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
+  const silence = { why: 'silent', lastSeenAt: T0, lifetimeEndsAt: NEVER } as const;
   bench.swim.applyFailureReport(name(1), 1, silence, name(2), T0);
   bench.clear();
   bench.live(LAN.suspicionMinMs - 10);
@@ -401,7 +401,7 @@ test('a suspect gets two direct pings with the suspicion before it is declared d
 test('a suspect that another member reaches is not declared dead, and this host does a push/pull with that member', () => {
   const bench = new Bench(5);
   bench.answering = (number) => number !== 1;
-  const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
+  const silence = { why: 'silent', lastSeenAt: T0, lifetimeEndsAt: NEVER } as const;
   bench.swim.applyFailureReport(name(1), 1, silence, name(2), T0);
   bench.live(LAN.suspicionMinMs - LAN.probeTimeoutMs - 5);
   bench.clear();
@@ -427,7 +427,7 @@ test('applyFailureReport() makes a member suspect with the reported times, and g
   bench.answering = (number) => number !== 1;
   const silence = {
     why: 'process-gone',
-    lastHeardAt: after(T0, -150),
+    lastSeenAt: after(T0, -150),
     lifetimeEndsAt: after(T0, 9_000),
   } as const;
   bench.swim.applyFailureReport(name(1), 1, silence, SELF, T0);
@@ -455,7 +455,7 @@ test('the failure report about an earlier incarnation of a member does not apply
     bench.now = after(T0, 1_000);
     // This host did not hear that the member had returned.
     bench.hear(2, { ...said(1, state, 2, 2), failure: silent });
-    const expected = { why: 'silent', lastHeardAt: after(T0, 800), lifetimeEndsAt: after(T0, 5_000) };
+    const expected = { why: 'silent', lastSeenAt: after(T0, 800), lifetimeEndsAt: after(T0, 5_000) };
     assert.deepEqual(bench.swim.failure(name(1)), expected);
   }
 });
@@ -482,7 +482,7 @@ test('applyFailureReport() of an outdated incarnation changes nothing', () => {
   bench.swim.applyFailureReport(
     name(1),
     3,
-    { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER },
+    { why: 'silent', lastSeenAt: T0, lifetimeEndsAt: NEVER },
     name(2),
     T0,
   );
@@ -492,7 +492,7 @@ test('applyFailureReport() of an outdated incarnation changes nothing', () => {
 
 test('vouch() retracts a suspicion that only this host raised, and notifies the suspect of any other so that it refutes', () => {
   const bench = new Bench(5);
-  const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
+  const silence = { why: 'silent', lastSeenAt: T0, lifetimeEndsAt: NEVER } as const;
   bench.swim.applyFailureReport(name(1), 1, silence, SELF, T0);
   bench.swim.vouch(name(1), T0);
   assert.equal(bench.stateOf(1), 'alive');
@@ -512,7 +512,7 @@ test('vouch() retracts a suspicion that only this host raised, and notifies the 
 
 test('vouch() notifies a suspect at once, even shortly after the last notification, which it may have missed', () => {
   const bench = new Bench(3);
-  const silence = { why: 'silent', lastHeardAt: T0, lifetimeEndsAt: NEVER } as const;
+  const silence = { why: 'silent', lastSeenAt: T0, lifetimeEndsAt: NEVER } as const;
   bench.swim.applyFailureReport(name(1), 1, silence, name(2), T0);
   bench.clear();
   bench.swim.vouch(name(1), after(T0, 10));

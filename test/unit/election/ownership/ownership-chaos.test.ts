@@ -100,7 +100,7 @@ class Chaos {
   #falseVerdict(about: Host): void {
     const { cluster } = this;
     const { now } = cluster;
-    const silence: MemberFailure = { why: 'silent', lastHeardAt: now, lifetimeEndsAt: after(now, 10_000) };
+    const silence: MemberFailure = { why: 'silent', lastSeenAt: now, lifetimeEndsAt: after(now, 10_000) };
     const believer = this.#pick(cluster.hosts);
     if (!about.lives || believer === about) return;
     cluster.tell(believer, about, { state: 'suspect' }, silence);
@@ -113,7 +113,7 @@ class Chaos {
     cluster.unplug(host);
     const silence: MemberFailure = {
       why: 'silent',
-      lastHeardAt: cluster.now,
+      lastSeenAt: cluster.now,
       lifetimeEndsAt: after(cluster.now, 10_000),
     };
     cluster.later(150, () => {
@@ -146,7 +146,7 @@ class Chaos {
     const { now } = cluster;
     const silence: MemberFailure = {
       why: 'restarting',
-      lastHeardAt: now,
+      lastSeenAt: now,
       lifetimeEndsAt: after(now, 10_000),
     };
     cluster.tellAll(host, { state: 'suspect' }, silence);

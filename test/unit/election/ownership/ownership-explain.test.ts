@@ -120,7 +120,7 @@ test('explainAddress() says for each host why it is not the owner', () => {
 
   cluster.setMeta(first, { drained: true });
   cluster.setMeta(second, { segments: [] });
-  const silence = { why: 'process-gone', lastHeardAt: cluster.now, lifetimeEndsAt: cluster.now } as const;
+  const silence = { why: 'process-gone', lastSeenAt: cluster.now, lifetimeEndsAt: cluster.now } as const;
   cluster.tell(owner, third, { state: 'suspect' }, silence);
   assert.deepEqual(reasons(owner), {
     [owner.name]: 'owner: it has the newest claim',

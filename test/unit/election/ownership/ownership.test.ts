@@ -86,12 +86,12 @@ test('a failover names the previous owner with its MAC and IP address, and the e
   for (const { acquisition } of granted) {
     assert.deepEqual(acquisition, {
       kind: 'take-over',
-      predecessor: {
+      previousOwner: {
         name: victim.name,
         mac: victim.meta.segments[0]?.mac,
         ip: victim.meta.segments[0]?.ip,
         notBefore: after(diedAt, SETTINGS.takeoverFloorMs),
-        floorMs: SETTINGS.takeoverFloorMs,
+        minDelayMs: SETTINGS.takeoverFloorMs,
         lifetimeEndsAt: after(diedAt, 10_000),
         lifetimeLateMs: 2_750,
       },
@@ -105,7 +105,7 @@ test('a failover is cancelled without effect when the owner refutes before the s
   const before = cluster.owners(IPS);
   const silence = {
     why: 'silent',
-    lastHeardAt: cluster.now,
+    lastSeenAt: cluster.now,
     lifetimeEndsAt: after(cluster.now, 10_000),
   } as const;
   cluster.tellAll(victim, { state: 'suspect' }, silence);
@@ -215,7 +215,7 @@ test('a returning host leaves what others took while it was isolated, and acquir
   assert.equal(host.held.size, 0);
   const silence = {
     why: 'silent',
-    lastHeardAt: cluster.now,
+    lastSeenAt: cluster.now,
     lifetimeEndsAt: after(cluster.now, 10_000),
   } as const;
   const [third] = [cluster.host(2)];
@@ -431,7 +431,7 @@ test('an owner that reports the loss of its subnet is replaced, and its claim is
   for (const [, { acquisition }] of standby.taking) {
     assert.equal(acquisition.kind, 'take-over');
     if (acquisition.kind === 'take-over')
-      assert.equal(acquisition.predecessor.lifetimeEndsAt, after(cluster.now, 10_000));
+      assert.equal(acquisition.previousOwner.lifetimeEndsAt, after(cluster.now, 10_000));
   }
   cluster.run(1_000);
   for (const ip of own) assert.equal(cluster.serving(ip).length, 1);

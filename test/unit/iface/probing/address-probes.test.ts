@@ -18,7 +18,7 @@ const PREVIOUS_OWNER: PreviousOwner = {
   mac: OLD,
   ip: '192.0.2.3' as Ip,
   notBefore: T0,
-  floorMs: 220,
+  minDelayMs: 220,
   lifetimeEndsAt: after(T0, 10_000),
   lifetimeLateMs: 1_500,
 };
@@ -37,7 +37,7 @@ function takeOver(ips: readonly Ip[], endOf: (ip: Ip) => Instant): ReadonlyMap<I
     if (word.kind === 'free') taken.set(ip, now);
   };
   for (const ip of ips) {
-    questions.setAcquisition(ip, { kind: 'take-over', predecessor: PREVIOUS_OWNER }, false);
+    questions.setAcquisition(ip, { kind: 'take-over', previousOwner: PREVIOUS_OWNER }, false);
     ask(ip, T0);
   }
   for (let now = T0; taken.size < ips.length && now < after(T0, 20_000); ) {

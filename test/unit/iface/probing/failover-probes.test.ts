@@ -31,7 +31,7 @@ const PREVIOUS_OWNER: PreviousOwner = {
   mac: OLD,
   ip: '192.0.2.3' as Ip,
   notBefore: after(T0, 50),
-  floorMs: 220,
+  minDelayMs: 220,
   lifetimeEndsAt: after(T0, 10_000),
   lifetimeLateMs: 1_500,
 };
@@ -472,7 +472,7 @@ test('a VIP is free only after the whole minimum delay when its host falls silen
     const cutAt = bench.now - T0;
     bench.silence(X, PREVIOUS_OWNER.ip).run(1_000);
     const took = (bench.concluded[0]?.at ?? Number.NaN) - cutAt;
-    assert.ok(took >= PREVIOUS_OWNER.floorMs && took <= PREVIOUS_OWNER.floorMs + 65, `${took} ms`);
+    assert.ok(took >= PREVIOUS_OWNER.minDelayMs && took <= PREVIOUS_OWNER.minDelayMs + 65, `${took} ms`);
   }
 });
 
@@ -776,7 +776,7 @@ test('property: an address is never free before the earliest failover time or wh
         bench.silence(X, Y, PREVIOUS_OWNER.ip).run(1_000);
         const took = (bench.concluded[0]?.at ?? Number.NaN) - Math.max(silentSince, floorMs);
         // If the previous owner answered before, this host may be isolated.
-        const cutMs = bench.served.length > 0 ? PREVIOUS_OWNER.floorMs : 0;
+        const cutMs = bench.served.length > 0 ? PREVIOUS_OWNER.minDelayMs : 0;
         assert.ok(took <= cutMs + 150, `${took} ms`);
       },
     ),

@@ -20,7 +20,10 @@ import { ip, pool, run, service, withWritten } from '../fixtures.ts';
 
 const RESERVED = ip('192.0.2.3');
 const POOLS = [
-  pool('web', ['192.0.2.0-192.0.2.5'], true, { register: 'r', reserve: { 'default/promised': [RESERVED] } }),
+  pool('web', ['192.0.2.0-192.0.2.5'], true, {
+    externalIpam: 'r',
+    reserve: { 'default/promised': [RESERVED] },
+  }),
 ];
 const ADDRESSES = [0, 1, 2, 3, 4, 5].map((last) => ip(`192.0.2.${last}`));
 

@@ -29,10 +29,7 @@ export async function resetMisaddressed(
 }
 
 /** Deletes the conntrack entries that use these VIPs and port blocks as their source. Resolves with their number. */
-export async function resetEgressFlows(
-  addresses: Iterable<Ip>,
-  blocks: ReadonlySet<number>,
-): Promise<number> {
+export async function resetVipFlows(addresses: Iterable<Ip>, blocks: ReadonlySet<number>): Promise<number> {
   return withSocket(async (send) => {
     let count = 0;
     // An entry without SNAT is a connection of the host itself.

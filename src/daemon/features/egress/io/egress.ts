@@ -71,7 +71,7 @@ import type { EgressRefusal } from '../messages.ts';
 import { ackTexts, type BlockOrder, type BlocksView, blockOwners, PortBlocks } from '../port-blocks.ts';
 import { egressOf, type PortShortage, shortageText } from '../status.ts';
 import type { EgressState } from '../tags.ts';
-import type { countEgressFlows, PortUse, resetEgressFlows, resetMisaddressed } from './egress-conntrack.ts';
+import type { countEgressFlows, PortUse, resetMisaddressed, resetVipFlows } from './egress-conntrack.ts';
 import type { EgressDriver, InheritedEgress } from './egress-driver.ts';
 
 /** Kernel timeout of a pod's entry: how long pods keep their egress IP if lbd hangs. */
@@ -112,7 +112,7 @@ export type EgressOptions = {
   readonly runTestConnection: ConnectivityTestsOptions['run'];
   readonly driver: Pick<EgressDriver, 'hasEarlierRules' | 'readInherited' | 'update' | 'remove' | 'close'>;
   readonly resetMisaddressed: typeof resetMisaddressed;
-  readonly resetVipFlows: typeof resetEgressFlows;
+  readonly resetVipFlows: typeof resetVipFlows;
   readonly countEgressFlows: typeof countEgressFlows;
   readonly event: (note: EventNote) => void;
   readonly logger: Logger;

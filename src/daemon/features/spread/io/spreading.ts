@@ -634,7 +634,7 @@ export class Spreading implements Controller {
     hosts: readonly Neighbour[],
   ): readonly PlainNode[] {
     const ownerHost = owner === this.#self ? undefined : hosts.find(({ name }) => name === owner);
-    const near = this.#options.nodes.inSubnet(subnet, ownerHost?.lacksNode);
+    const near = this.#options.nodes.inSubnet(subnet, ownerHost?.cannotReachNode);
     return near.filter(({ name }) => placement.nodes === undefined || placement.nodes.has(name));
   }
 

@@ -43,10 +43,10 @@ export class TrafficByHost {
     );
     for (const [chain, { connections, bytes }] of byHost) {
       const name = nameOf(chain);
-      const before = this.#totals.get(name);
+      const total = this.#totals.get(name);
       this.#totals.set(name, {
-        connections: connections + (before?.connections ?? 0),
-        bytes: bytes + (before?.bytes ?? 0),
+        connections: connections + (total?.connections ?? 0),
+        bytes: bytes + (total?.bytes ?? 0),
       });
     }
   }

@@ -23,7 +23,7 @@ class Cluster {
   unknown: readonly string[] = [];
   readonly netbox: NetBoxServer;
   readonly config: Config;
-  registers: ExternalIpamController;
+  ipam: ExternalIpamController;
   #allocations: readonly Allocation[] = [];
   #isPlanned = false;
   #isClosed = false;
@@ -31,7 +31,7 @@ class Cluster {
   constructor(netbox: NetBoxServer, config: Config) {
     this.netbox = netbox;
     this.config = config;
-    this.registers = this.#start();
+    this.ipam = this.#start();
   }
 
   static async create(context: TestContext, pool = 'addresses = ["192.0.2.1-192.0.2.9"]'): Promise<Cluster> {
@@ -49,8 +49,8 @@ class Cluster {
 
   /** Ends lbd where it is, and starts another one that knows nothing. */
   kill(): void {
-    this.registers.close();
-    this.registers = this.#start();
+    this.ipam.close();
+    this.ipam = this.#start();
     this.planSoon();
   }
 
@@ -92,15 +92,15 @@ class Cluster {
   /** As in the daemon, no reconciliation follows: it would restart the IPAM sync. */
   #close(): void {
     this.#isClosed = true;
-    this.registers.close();
+    this.ipam.close();
     this.netbox.close();
   }
 
   #plan(): void {
-    const { registers } = this;
-    const { allocations } = run(registers.pools(), this.services.values(), {
-      availabilityOf: (ip) => registers.availabilityOf(ip),
-      externalIpam: registers,
+    const { ipam } = this;
+    const { allocations } = run(ipam.pools(), this.services.values(), {
+      availabilityOf: (ip) => ipam.availabilityOf(ip),
+      externalIpam: ipam,
     });
     this.#allocations = allocations;
     const services = new Map(this.services);
@@ -115,7 +115,7 @@ class Cluster {
       this.planSoon();
     }
     this.services = services;
-    registers.apply({} as VipPlan);
+    ipam.apply({} as VipPlan);
   }
 
   #start(): ExternalIpamController {
@@ -160,9 +160,9 @@ test('a Service gets a VIP that is free in NetBox, after it is recorded there', 
     ['new', 'old', 'printer'].map((name) => cluster.addressOf(name)),
     ['192.0.2.4', '192.0.2.8', '192.0.2.1'],
   );
-  assert.ok(Number(cluster.registers.readAgoMs('netbox')) < 60_000);
+  assert.ok(Number(cluster.ipam.readAgoMs('netbox')) < 60_000);
   assert.match(
-    cluster.registers.refusalFor('192.0.2.1' as never, undefined) ?? '',
+    cluster.ipam.refusalFor('192.0.2.1' as never, undefined) ?? '',
     /^netbox lists it as in use: "printer"$/,
   );
 });
@@ -190,7 +190,7 @@ test('without [[ipam]], the pools are unchanged and no request is sent', () => {
   assert.ok(parsed.ok);
   const { config } = parsed.value;
   const never = (): never => assert.fail('nothing is asked');
-  const registers = new ExternalIpamController({
+  const ipam = new ExternalIpamController({
     config,
     allocations: never,
     cluster: { services: never, hasUnconfirmedDeletions: never, allocatorUid: never },
@@ -198,10 +198,10 @@ test('without [[ipam]], the pools are unchanged and no request is sent', () => {
     onChange: never,
     logger: SILENT_LOGGER,
   });
-  registers.apply({} as VipPlan);
-  assert.equal(registers.pools(), config.pools);
-  assert.deepEqual(registers.availabilityOf('192.0.2.1' as never), { kind: 'usable' });
-  assert.deepEqual([registers.waitingEvents(), registers.problems()], [[], []]);
+  ipam.apply({} as VipPlan);
+  assert.equal(ipam.pools(), config.pools);
+  assert.deepEqual(ipam.availabilityOf('192.0.2.1' as never), { kind: 'usable' });
+  assert.deepEqual([ipam.waitingEvents(), ipam.problems()], [[], []]);
 });
 
 test('if lbd is killed at any request, each VIP is recorded once and none changes', async (context) => {
@@ -243,20 +243,20 @@ test('while NetBox rejects the token, VIPs stay and new Services wait with an Ev
   cluster.netbox.failure = { status: 403, text: '{"detail":"Invalid token"}' };
   cluster.set(service('old', { status: ['192.0.2.8'] }), service('new'));
   const [problem = ''] = await waitFor(
-    async () => (cluster.registers.problems().length > 0 ? cluster.registers.problems() : undefined),
+    async () => (cluster.ipam.problems().length > 0 ? cluster.ipam.problems() : undefined),
     { describe: 'the problem' },
   );
   assert.match(
     problem,
     /^New Services get no VIP from the pools with ipam = "netbox": .* 403, so the token is wrong/,
   );
-  const [event, ...others] = cluster.registers.waitingEvents();
+  const [event, ...others] = cluster.ipam.waitingEvents();
   assert.deepEqual([event?.service.name, event?.reason, others], ['new', 'AllocationFailed', []]);
   assert.deepEqual([cluster.addressOf('old'), cluster.addressOf('new')], ['192.0.2.8', undefined]);
   cluster.netbox.failure = undefined;
   await cluster.until(['192.0.2.1 default/new', '192.0.2.8 default/old']);
   await waitFor(async () => cluster.addressOf('new'), { describe: 'the status' });
-  assert.deepEqual([cluster.registers.problems(), cluster.registers.waitingEvents()], [[], []]);
+  assert.deepEqual([cluster.ipam.problems(), cluster.ipam.waitingEvents()], [[], []]);
 });
 
 test('a required custom field blocks a Service after one attempt, and its Event has the reason', async (context) => {
@@ -264,8 +264,7 @@ test('a required custom field blocks a Service after one attempt, and its Event 
   cluster.netbox.requiredField = 'cost-centre';
   cluster.set(service('new'));
   const [event] = await waitFor(
-    async () =>
-      cluster.registers.waitingEvents().length > 0 ? cluster.registers.waitingEvents() : undefined,
+    async () => (cluster.ipam.waitingEvents().length > 0 ? cluster.ipam.waitingEvents() : undefined),
     { describe: 'the Event' },
   );
   assert.match(
@@ -273,7 +272,7 @@ test('a required custom field blocks a Service after one attempt, and its Event 
     /: netbox refuses a record for it: Missing required custom field 'cost-centre'/,
   );
   await sleep(200);
-  assert.deepEqual(cluster.registers.problems(), [
+  assert.deepEqual(cluster.ipam.problems(), [
     "netbox refuses a record for default/new: Missing required custom field 'cost-centre'.",
   ]);
   assert.equal(cluster.netbox.requests.filter((request) => request.startsWith('POST')).length, 1);
@@ -296,10 +295,9 @@ test('records that NetBox does not let lbd change block no new Service', async (
     '192.0.2.2 default/old',
     '192.0.2.3 default/new',
   ]);
-  const isTold = () =>
-    cluster.registers.problems().some((each) => each.includes('192.0.2.2: address: Cannot'));
+  const isTold = () => cluster.ipam.problems().some((each) => each.includes('192.0.2.2: address: Cannot'));
   await waitFor(async () => isTold() || undefined, { describe: 'the reason' });
-  assert.deepEqual(cluster.registers.waitingEvents(), []);
+  assert.deepEqual(cluster.ipam.waitingEvents(), []);
 });
 
 test('records that cause errors in NetBox block no new Service', async (context) => {
@@ -312,7 +310,7 @@ test('records that cause errors in NetBox block no new Service', async (context)
   const annotations = { 'external-dns.alpha.kubernetes.io/hostname': 'old.example' };
   const [old, first] = [service('old', { status: ['192.0.2.2'], annotations }), service('first')];
   cluster.set(old, first);
-  const failures = () => cluster.registers.problems().filter((each) => each.includes('returned 500'));
+  const failures = () => cluster.ipam.problems().filter((each) => each.includes('returned 500'));
   await waitFor(() => failures().length === 2 || undefined, { describe: 'the reasons' });
   const before = netbox.requests.length;
   cluster.set(...cluster.services.values(), service('second', { createdAt: 9 }));
@@ -322,22 +320,22 @@ test('records that cause errors in NetBox block no new Service', async (context)
     [],
     'asked again at once',
   );
-  assert.deepEqual(cluster.registers.waitingEvents(), []);
+  assert.deepEqual(cluster.ipam.waitingEvents(), []);
 });
 
 test('a Service is refused when the IPAM is full, with the number of IPs in use there', async (context) => {
   const cluster = await Cluster.create(context, 'addresses = ["192.0.2.1-192.0.2.2"]');
   for (const last of [1, 2]) cluster.netbox.add({ address: `192.0.2.${last}/24` });
   cluster.set(service('a'));
-  await waitFor(async () => cluster.registers.refusalFor('192.0.2.1' as never, undefined), {
+  await waitFor(async () => cluster.ipam.refusalFor('192.0.2.1' as never, undefined), {
     describe: 'the records',
   });
   assert.deepEqual(
-    cluster.registers.takenAddresses().map(({ ip, reason }) => `${ip}: ${reason}`),
+    cluster.ipam.takenAddresses().map(({ ip, reason }) => `${ip}: ${reason}`),
     ['192.0.2.1: netbox lists it as in use: "record 1"', '192.0.2.2: netbox lists it as in use: "record 2"'],
   );
-  const { allocations } = run(cluster.registers.pools(), cluster.services.values(), {
-    externalIpam: cluster.registers,
+  const { allocations } = run(cluster.ipam.pools(), cluster.services.values(), {
+    externalIpam: cluster.ipam,
   });
   const [allocation] = allocations;
   assert.ok(allocation?.kind === 'refused');

@@ -29,7 +29,7 @@ test('lbd reads and compares the records of a large IPAM in time slices', async 
     hostName: 'edge',
   });
   assert.ok(parsed.ok, JSON.stringify(parsed));
-  const [config] = parsed.value.config.registers ?? [];
+  const [config] = parsed.value.config.externalIpams ?? [];
   assert.ok(config !== undefined);
   const isRead = Promise.withResolvers<void>();
   const loop = new IpamSync({

@@ -29,7 +29,7 @@ function sentences(refusal: KeyMismatch | undefined): readonly string[] {
     { kind: 'message', message, from: META.endpoint, segment: undefined, connection: undefined },
     NOW,
   );
-  const silence = { why: 'process-gone', lastHeardAt: instant(991), lifetimeEndsAt: NOW } as const;
+  const silence = { why: 'process-gone', lastSeenAt: instant(991), lifetimeEndsAt: NOW } as const;
   return [
     sentenceOf('gossip.verdict', reportFields({ kind: 'verdict', name: h2.name, silence }, election, NOW)),
     sentenceOf('gossip.died', reportFields({ kind: 'died', member: { ...h2, since: NOW } }, election, NOW)),
@@ -64,7 +64,7 @@ test('the silence of a member that restarts is no warning until it counts as dea
     );
     const member = { ...h2, since: NOW };
     const reports = [
-      { kind: 'verdict', name: h2.name, silence: { why, lastHeardAt: NOW, lifetimeEndsAt: NOW } },
+      { kind: 'verdict', name: h2.name, silence: { why, lastSeenAt: NOW, lifetimeEndsAt: NOW } },
       { kind: 'suspected', member },
       { kind: 'died', member },
     ] as const;

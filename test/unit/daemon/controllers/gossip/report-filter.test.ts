@@ -23,7 +23,7 @@ function setUp(t: TestContext) {
 
 test('a member that is silent on two segments is logged once', (t) => {
   const { sieve, logged } = setUp(t);
-  const silence = { why: 'silent', lastHeardAt: instant(0), lifetimeEndsAt: instant(0) } as const;
+  const silence = { why: 'silent', lastSeenAt: instant(0), lifetimeEndsAt: instant(0) } as const;
   for (const name of [H2, H2, H3]) sieve.add({ kind: 'verdict', name, silence });
   t.mock.timers.tick(DUPLICATE_FAILURE_MS);
   sieve.add({ kind: 'verdict', name: H3, silence });

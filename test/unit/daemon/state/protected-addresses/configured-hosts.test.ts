@@ -31,7 +31,7 @@ function needs(hosts: readonly ProtectedHost[]): readonly string[] {
 test('configuredHosts() lists BGP peers, external IPAM, seeds and references', () => {
   const hosts = configuredHosts({
     bgp: { peers: [{ address: ip('192.0.2.1') }, { address: undefined }] },
-    registers: [{ name: 'netbox', url: 'https://192.0.2.2/netbox' }],
+    externalIpams: [{ name: 'netbox', url: 'https://192.0.2.2/netbox' }],
     gossip: { seeds: [{ host: '192.0.2.3' }, { host: 'gone.example' }], reference: [ip('192.0.2.4')] },
   });
   assert.deepEqual(needs(hosts), [

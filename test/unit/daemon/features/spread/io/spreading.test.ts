@@ -221,7 +221,7 @@ async function workOfStandby(
 test('a host that is not a node has the rules for a VIP before it takes over from a dead owner', async () => {
   const silence = {
     why: 'silent',
-    lastHeardAt: instant(0),
+    lastSeenAt: instant(0),
     lifetimeEndsAt: instant(0),
   } as unknown as MemberFailure;
   for (const work of [workOfStandby({}), workOfStandby({}, silence), workOfStandby({ state: 'dead' })]) {
