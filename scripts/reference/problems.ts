@@ -4,8 +4,9 @@ import { type ProblemKind, TOPICS } from '../../src/daemon/messages/problem-kind
 const INTRODUCTION = `# Problem codes
 
 \`lbctl status\` lists a host's problems, most urgent first. On a terminal, each problem ends with its code, such as \`[nic-down]\`, and is
-followed by a command to run. In JSON output these are the fields \`code\` and \`remedy\`. Codes are stable, and [alerts](metrics.md#alerts)
-link to them. To start from a symptom instead, see [Troubleshooting](../troubleshooting.md).
+followed by a command to run. In JSON output these are the fields \`code\` and \`remedy\`. \`subjects\` names the host, NIC, VIP or other
+objects concerned, and \`omitted\` counts further problems of a truncated list. Codes are stable, and [alerts](metrics.md#alerts) link to them.
+To start from a symptom instead, see [Troubleshooting](../troubleshooting.md).
 
 Each section shows the messages, the cause and the fix. Words in capitals are placeholders. Run the commands as root on the host that
 reports the problem, and \`kubectl\` wherever you have cluster access.
