@@ -62,7 +62,7 @@ export type VipSupply = {
 };
 
 /** The state of choosing VIPs for one Service. */
-type Context = VipSupply & {
+type ChoiceContext = VipSupply & {
   readonly claimant: Claimant;
   readonly demand: PossibleDemand;
   /** Current VIPs that the Service releases in exchange for the new ones. */
@@ -82,7 +82,7 @@ export function choose(
   supply: VipSupply,
 ): Choice {
   const released = current.filter((each) => !demand.keep.includes(each));
-  const context: Context = { ...supply, claimant, demand, released, picks: [] };
+  const context: ChoiceContext = { ...supply, claimant, demand, released, picks: [] };
   const exact: VipPick[] = [];
   for (const wanted of demand.exact) {
     const pick = pickExact(wanted, { ...context, picks: exact });
@@ -102,7 +102,7 @@ export function choose(
 }
 
 /** Returns why the Service cannot have the address: it is in use, or a pool rule forbids it. Reserved addresses bypass the rules. */
-function refusalFor(vip: PoolVip, context: Context): Refusal | undefined {
+function refusalFor(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
   const { claimant, ledger, restricted, quotas, replacedVips, released, picks } = context;
   const { pool } = vip.range;
   const { key } = claimant.service;
@@ -123,18 +123,18 @@ function refusalFor(vip: PoolVip, context: Context): Refusal | undefined {
   return quotas.refusalFor(vip, claimant, released, others);
 }
 
-function hostAvailability({ ip }: PoolVip, { claimant, hostVips }: Context): AddressAvailability {
+function hostAvailability({ ip }: PoolVip, { claimant, hostVips }: ChoiceContext): AddressAvailability {
   return hostVips?.availabilityOf(claimant.service, ip) ?? { kind: 'unknown' };
 }
 
 /** Refuses a host's IP if the host itself needs that IP or one of the Service's ports. */
-function hostRefusal(vip: PoolVip, context: Context): Refusal | undefined {
+function hostRefusal(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
   const availability = hostAvailability(vip, context);
   return availability.kind === 'blocked' ? { code: 'address-taken', reason: availability.reason } : undefined;
 }
 
 /** Refuses an address that the pool's external IPAM has recorded for another user. */
-function ipamRefusal(vip: PoolVip, { claimant, ledger, restricted }: Context): Refusal | undefined {
+function ipamRefusal(vip: PoolVip, { claimant, ledger, restricted }: ChoiceContext): Refusal | undefined {
   const reason = ledger.has(vip) ? undefined : restricted.ipamReason(vip, claimant.service.key);
   return reason === undefined ? undefined : { code: 'address-taken', reason };
 }
@@ -142,7 +142,7 @@ function ipamRefusal(vip: PoolVip, { claimant, ledger, restricted }: Context): R
 /** Refuses a free address that the cluster or a host depends on, unless this Service is that dependency. */
 function protectionRefusal(
   vip: PoolVip,
-  { claimant, ledger, former, protectionOf }: Context,
+  { claimant, ledger, former, protectionOf }: ChoiceContext,
 ): Refusal | undefined {
   if (ledger.has(vip)) return undefined;
   const { ip, range } = vip;
@@ -157,14 +157,14 @@ function protectionRefusal(
 }
 
 /** Refuses a leased address that exceeds `max_leases`. The server may have granted it before another Service used the last lease. */
-function excessLeaseRefusal(vip: PoolVip, context: Context): Refusal | undefined {
+function excessLeaseRefusal(vip: PoolVip, context: ChoiceContext): Refusal | undefined {
   const { pool } = vip.range;
   if (!isDhcp(pool) || context.ledger.has(vip)) return undefined;
   const isReplacing = context.claimant.current.some(({ range }) => range?.pool === pool);
   return isReplacing ? undefined : leaseLimitRefusal(pool, context);
 }
 
-function pickExact({ vip, source }: ExactAddress, context: Context): VipPick | Refusal | LeaseChoice {
+function pickExact({ vip, source }: ExactAddress, context: ChoiceContext): VipPick | Refusal | LeaseChoice {
   const { ip } = vip;
   const pool = `pool "${vip.range.pool.name}"`;
   const requested =
@@ -185,7 +185,7 @@ function pickExact({ vip, source }: ExactAddress, context: Context): VipPick | R
 }
 
 /** Picks the address, unless a probe found that another machine or this host uses it. */
-function pickUnlessBlocked(vip: PoolVip, why: string, context: Context): VipPick | Blocked {
+function pickUnlessBlocked(vip: PoolVip, why: string, context: ChoiceContext): VipPick | Blocked {
   const { ledger, freeAddresses } = context;
   if (isHostPool(vip.range.pool)) return pickHostIp(vip, why, context);
   if (ledger.has(vip) && !ledger.isPromised(vip.ip))
@@ -196,14 +196,14 @@ function pickUnlessBlocked(vip: PoolVip, why: string, context: Context): VipPick
     : { vip, isUnprobed: availability.kind === 'unknown', why };
 }
 
-function pickHostIp(vip: PoolVip, why: string, context: Context): VipPick {
+function pickHostIp(vip: PoolVip, why: string, context: ChoiceContext): VipPick {
   return { vip, isUnprobed: hostAvailability(vip, context).kind === 'unknown', why };
 }
 
 type Blocked = Extract<AddressAvailability, { kind: 'blocked' }>;
 
 /** Uses the first pool that can supply each missing family that it offers. PreferDualStack falls back to any pool with a free address. */
-function pickMissingFamilies(context: Context): PickResult | LeaseChoice | undefined {
+function pickMissingFamilies(context: ChoiceContext): PickResult | LeaseChoice | undefined {
   const { demand, claimant, picks } = context;
   const noNewPicks: PickResult = { picks, missing: [] };
   if (demand.missingFamilies.length === 0) return noNewPicks;
@@ -243,7 +243,11 @@ function willShare({ service, sharingKey, ports }: Claimant, other: Claimant): b
 }
 
 /** Picks one VIP from each section: a former VIP, else a shared VIP, else the lowest free address. */
-function pickEach(sections: readonly Section[], former: readonly VipPick[], context: Context): PickResult {
+function pickEach(
+  sections: readonly Section[],
+  former: readonly VipPick[],
+  context: ChoiceContext,
+): PickResult {
   const picks = [...context.picks];
   const missing: Section[] = [];
   for (const section of sections) {
@@ -260,7 +264,7 @@ function pickEach(sections: readonly Section[], former: readonly VipPick[], cont
 }
 
 /** Orders the candidate pools: first those of the Service's former VIPs, then those with a VIP that it can share, then the rest. */
-function orderPools(former: readonly VipPick[], context: Context): readonly Pool[] {
+function orderPools(former: readonly VipPick[], context: ChoiceContext): readonly Pool[] {
   const { demand, claimant } = context;
   if (demand.candidatePools.length < 2) return demand.candidatePools;
   const formerPools = demand.candidatePools.filter(
@@ -275,7 +279,7 @@ function orderPools(former: readonly VipPick[], context: Context): readonly Pool
 }
 
 /** Returns the Service's addresses from external IPAM or DHCP, then its former VIPs, if they are free and in a candidate pool. */
-function formerPicks(context: Context): readonly VipPick[] {
+function formerPicks(context: ChoiceContext): readonly VipPick[] {
   const { claimant, demand, former, restricted } = context;
   const { key } = claimant.service;
   const recorded = restricted.recordedFor(key);
@@ -292,13 +296,13 @@ function formerPicks(context: Context): readonly VipPick[] {
 }
 
 /** Returns the Service's former VIP in this pool. */
-function formerVipIn(pool: Pool, { claimant, former }: Context): Ip | undefined {
+function formerVipIn(pool: Pool, { claimant, former }: ChoiceContext): Ip | undefined {
   const formerVips = former.of(claimant.service.key)?.addresses;
   return formerVips?.find((ip) => locate(claimant.pools, ip).range?.pool === pool);
 }
 
 /** Whether the address needs no new DHCP lease: its pool has no DHCP, a Service has it, or it is leased to this Service. */
-function needsNoLease(vip: PoolVip, { claimant, ledger, restricted }: Context): boolean {
+function needsNoLease(vip: PoolVip, { claimant, ledger, restricted }: ChoiceContext): boolean {
   return (
     !isDhcp(vip.range.pool) ||
     ledger.has(vip) ||
@@ -307,7 +311,7 @@ function needsNoLease(vip: PoolVip, { claimant, ledger, restricted }: Context): 
 }
 
 /** Returns why the Service cannot get a DHCP lease from the pool, or undefined if it can. */
-function leaseRefusal(pool: Pool, context: Context): Refusal | undefined {
+function leaseRefusal(pool: Pool, context: ChoiceContext): Refusal | undefined {
   const { claimant, restricted, quotas, released } = context;
   const [leased] = restricted.recordedFor(claimant.service.key);
   if (leased === undefined)
@@ -318,7 +322,7 @@ function leaseRefusal(pool: Pool, context: Context): Refusal | undefined {
   return (isNew ? refusalFor(vip, context) : undefined) ?? { code: 'address-taken', reason };
 }
 
-function leaseLimitRefusal(pool: Pool, { ledger, leaseWaiters }: Context): Refusal | undefined {
+function leaseLimitRefusal(pool: Pool, { ledger, leaseWaiters }: ChoiceContext): Refusal | undefined {
   const { maxLeases = 0 } = pool.rules ?? {};
   if (ledger.allocated(pool) + (leaseWaiters.get(pool)?.length ?? 0) < maxLeases) return undefined;
   const reason = `${describePool(pool)} has reached its limit of DHCP leases: max_leases is ${maxLeases}`;
@@ -328,14 +332,14 @@ function leaseLimitRefusal(pool: Pool, { ledger, leaseWaiters }: Context): Refus
 function requestLease(
   pool: Pool,
   lease: LeaseRequest,
-  { leaseWaiters, quotas, claimant }: Context,
+  { leaseWaiters, quotas, claimant }: ChoiceContext,
 ): LeaseChoice {
   leaseWaiters.set(pool, [...(leaseWaiters.get(pool) ?? []), claimant]);
   quotas.awaitLease(pool, claimant);
   return { kind: 'leasing', pool, lease };
 }
 
-function pickShared(section: Section, context: Context): VipPick | undefined {
+function pickShared(section: Section, context: ChoiceContext): VipPick | undefined {
   const { claimant, ledger } = context;
   const key = claimant.sharingKey;
   if (key === undefined) return undefined;
@@ -347,7 +351,7 @@ function pickShared(section: Section, context: Context): VipPick | undefined {
   return undefined;
 }
 
-function pickLowestFree(section: Section, context: Context): VipPick | undefined {
+function pickLowestFree(section: Section, context: ChoiceContext): VipPick | undefined {
   const candidate = context.freeAddresses.lowest(section);
   if (candidate === undefined || refusalFor(candidate.vip, context) !== undefined) return undefined;
   if (isHostPool(candidate.vip.range.pool))
@@ -356,7 +360,7 @@ function pickLowestFree(section: Section, context: Context): VipPick | undefined
 }
 
 /** Explains why a Service with `multi` gets no VIP from this section. */
-function sectionRefusal(section: Section, context: Context): Refusal {
+function sectionRefusal(section: Section, context: ChoiceContext): Refusal {
   const free = context.freeAddresses.lowest(section);
   const objection = free && refusalFor(free.vip, context);
   const reason = `the Service should also have a VIP from ${describeSection(section)} (multi), but no address is free there`;
@@ -365,7 +369,7 @@ function sectionRefusal(section: Section, context: Context): Refusal {
 
 const MAX_DESCRIBED_POOLS = 4;
 
-function exhaustedRefusal(context: Context): Refusal {
+function exhaustedRefusal(context: ChoiceContext): Refusal {
   const { candidatePools } = context.demand;
   const refusals = candidatePools
     .slice(0, MAX_DESCRIBED_POOLS)
@@ -377,7 +381,7 @@ function exhaustedRefusal(context: Context): Refusal {
   return { code: isQuota ? 'quota-reached' : 'pool-exhausted', reason: reasons.join('; ') };
 }
 
-function describeExhausted(pool: Pool, context: Context): Refusal {
+function describeExhausted(pool: Pool, context: ChoiceContext): Refusal {
   const { ledger, freeAddresses, demand } = context;
   const missing: Family[] = [];
   for (const family of demand.missingFamilies) {

@@ -53,7 +53,7 @@ export type Claimant = ServiceRequests & {
   readonly ports: readonly string[];
   /** VIPs that the Service shares without a sharing key, because it requests them in the way of kube-vip or OpenELB. */
   readonly sharedWithoutKey: readonly Ip[];
-  /** The Service's ports or sharing key changed, and its `AllocationRun` condition does not record that yet (grant.ts). */
+  /** The Service's ports or sharing key changed, and its `Allocated` condition does not record that yet (grant.ts). */
   readonly hasOutdatedGrant: boolean;
   /** A warning about ignored annotations. It does not block the allocation. */
   readonly warning: Refusal | undefined;

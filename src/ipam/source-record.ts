@@ -23,7 +23,7 @@ const MAX_RECORD_LENGTH = 400;
 /** Captures the VIPs with their grant, then the source record. Tenants can influence only the text after these. */
 const MESSAGE_PATTERN = /^(The Service has [^;[]+(?:\[[^\]]*\])?)(?:; source: ([^;]*)\.(?=;|$))?/;
 
-/** Extracts the unparsed source record from an `AllocationRun` condition. */
+/** Extracts the unparsed source record from an `Allocated` condition. */
 export function sourceIn(allocated: Condition | undefined): string | undefined {
   return allocated?.status === 'True' ? MESSAGE_PATTERN.exec(allocated.message)?.[2] : undefined;
 }
@@ -61,7 +61,7 @@ function leaseText({ ip, server, leaseMs }: RecordedLease): string {
   return `lease of ${ip} by ${server}${duration}`;
 }
 
-/** Inserts the result of `sourceText()` into the `AllocationRun` condition, if that is `True`. */
+/** Inserts the result of `sourceText()` into the `Allocated` condition, if that is `True`. */
 export function withSource(conditions: ConditionChanges, text: string, maxLength: number): ConditionChanges {
   const allocated = conditions[ALLOCATED];
   if (text === '' || allocated?.status !== 'True') return conditions;

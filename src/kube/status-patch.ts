@@ -57,7 +57,7 @@ export function isConditionsOnly({ before, after }: ServiceChange): boolean {
   return isRefused(before) === isRefused(after) && withoutConditions(before) === withoutConditions(after);
 }
 
-/** The grant is the bracketed part of the `AllocationRun` message (`ipam/grant.ts`). */
+/** The grant is the bracketed part of the `Allocated` message (`ipam/grant.ts`). */
 function mayChangeGrant(before: Service, after: Service): boolean {
   const [oldMessage, newMessage] = [before, after].map(({ conditions }) => conditions?.[ALLOCATED]?.message);
   return (

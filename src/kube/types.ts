@@ -72,13 +72,13 @@ export type Conditions = Readonly<Partial<Record<ConditionType, Condition>>>;
 /** The conditions to write. Null removes a condition. */
 export type ConditionChanges = Readonly<Partial<Record<ConditionType, Condition | null>>>;
 
-/** The `AllocationRun` reason for VIPs that another controller assigned and lbd adopted. */
+/** The `Allocated` reason for VIPs that another controller assigned and lbd adopted. */
 export const TAKEN_OVER = 'TakenOver';
 
-/** The `AllocationRun` reason for VIPs that are a host's own IPs, from a pool with `addresses = ["host"]`. */
+/** The `Allocated` reason for VIPs that are a host's own IPs, from a pool with `addresses = ["host"]`. */
 export const HOST_ADDRESS = 'HostAddress';
 
-/** The `AllocationRun` reason for an IPv6 VIP whose prefix follows that of the hosts' network. */
+/** The `Allocated` reason for an IPv6 VIP whose prefix follows that of the hosts' network. */
 export const HOST_PART = 'HostPart';
 
 /** Whether the Service's IPv6 VIP is a fixed host part that follows the network's prefix. */
@@ -96,7 +96,7 @@ export function isReleased({ type, ingress }: Service): boolean {
   return type !== 'LoadBalancer' && ingress.length === 0;
 }
 
-/** Whether the Service's `AllocationRun` condition says that it gets no VIP. */
+/** Whether the Service's `Allocated` condition says that it gets no VIP. */
 export function isRefused({ conditions }: Pick<Service, 'conditions'>): boolean {
   return conditions?.[ALLOCATED]?.status === 'False';
 }
@@ -218,7 +218,7 @@ export type ReflectorStatus = {
 export type EventNote = {
   readonly service: { readonly namespace: string; readonly name: string; readonly uid: string };
   readonly type: 'Normal' | 'Warning';
-  /** A stable code in CamelCase, such as `AllocationRun`, `AllocationFailed` or `AddressConflict`. */
+  /** A stable code in CamelCase, such as `Allocated`, `AllocationFailed` or `AddressConflict`. */
   readonly reason: string;
   /** What lbd did: `Allocate`, `Release`, `Announce`. */
   readonly action: string;

@@ -26,7 +26,7 @@ export async function startWithMany(scenario: Scenario): Promise<Lbd> {
   return lbd;
 }
 
-/** Waits until lbd has noticed that all of `PORT_WARNING_RATIO` are missing. */
+/** Waits until lbd has noticed that all of `MANY` are missing. */
 export function doubting(lbd: Lbd): Promise<StatusDocument> {
   return lbd.waitForStatus(
     ({ kubernetes }) =>

@@ -18,7 +18,7 @@ export type DoctorLab = {
   readonly h1: LabHost;
   readonly h2: LabHost;
   readonly h3: LabHost;
-  /** The content of `KEY_ALIASES`. */
+  /** The content of `KEYS`. */
   readonly keys: string;
 };
 

@@ -1,3 +1,4 @@
+import { problem } from '../../daemon/messages/problem.ts';
 import type { ElectionStatus, MemberStatus, Problem } from '../../daemon/types.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding, mostUrgentFirst, statusFindings } from './findings.ts';
@@ -31,9 +32,10 @@ export function diagnoseMembers(
     return member === undefined ? [] : findingsOfProbe(member, probe);
   });
   // Gossip mistakes a member with a blocked port for dead, so drop that problem.
-  const blocked = new Set<string | undefined>(probes.filter(isBlocked).map(({ name }) => name));
+  const refuted = probes.filter(isBlocked).map(({ name }) => problem('member-dead', '', { host: name }));
+  // Compare by the remedy, which names the host, because lbd 0.2.0 sends no subjects.
   const unrefuted = problems.filter(
-    ({ code, subjects }) => code !== 'member-dead' || !blocked.has(subjects?.host),
+    ({ code, remedy }) => !refuted.some((each) => each.code === code && each.remedy === remedy),
   );
   const count = plural(others.length, 'other host');
   const scope = probes.length < others.length ? `${probes.length} of them probed and` : 'all';

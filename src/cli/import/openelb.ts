@@ -143,8 +143,14 @@ function peerOf(
   spec.table('ebgpMultihop').ignore('enabled', 'multihopTtl');
   const conf = spec.table('conf');
   conf.ignore('description');
-  const text = 'routeFlapDamping';
-  conf.warnIfSet('peerType', 'removePrivateAs', text, 'sendCommunity', 'allowOwnAs', 'replacePeerAs');
+  conf.warnIfSet(
+    'peerType',
+    'removePrivateAs',
+    'routeFlapDamping',
+    'sendCommunity',
+    'allowOwnAs',
+    'replacePeerAs',
+  );
   conf.rejectIfSet('peerGroup', 'neighborInterface', 'vrf', 'adminDown');
   const transport = spec.table('transport');
   transport.warnIfSet('mtuDiscovery', 'remoteAddress', 'tcpMss');

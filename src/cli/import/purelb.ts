@@ -270,8 +270,14 @@ function peersOf(spec: Fields, dummy: string, peerNames: Set<string>): readonly 
   global.warnIfSet('listenAddresses', 'routeSelectionOptions', 'defaultRouteDistance', 'confederation');
   global.rejectIfSet('applyPolicy', 'bindToDevice');
   // These definitions take effect only through fields such as `applyPolicy`, which are rejected where they occur.
-  const text = 'policyDefinitions';
-  spec.warnIfSet('peerGroups', 'dynamicNeighbors', 'vrfs', text, 'definedSets', 'netlinkExport');
+  spec.warnIfSet(
+    'peerGroups',
+    'dynamicNeighbors',
+    'vrfs',
+    'policyDefinitions',
+    'definedSets',
+    'netlinkExport',
+  );
   if (global.has('routerID')) global.warn('routerID', ROUTER_ID_WARNING);
   if (global.has('listenPort')) global.warn('listenPort', NO_LISTEN_WARNING);
   const asn = global.number('asn', 1, MAX_ASN);

@@ -134,6 +134,7 @@ export class AddressCheckController implements Controller {
         : problem(
             'check-weak',
             `${name}: the health check ${check.text} cannot detect an unhealthy server on this host: ${weakness}`,
+            { name },
           ),
     );
   }

@@ -15,7 +15,6 @@ type ControllerProblemCode =
   | 'metrics-port'
   | 'neighbours-full'
   | 'not-spread'
-  | 'register'
   | 'router-unknown'
   | 'source-routing';
 

@@ -197,10 +197,10 @@ function keyRejectedProblem({ from, member = from }: RejectedSender): Problem {
   return problem('key-refused', `${member} refuses this host's key: ${COMPARE_KEYS}`, { host: member });
 }
 
-function slowHostProblems({ healthScore, segments, refusedBy }: ElectionStatus): readonly Problem[] {
+function slowHostProblems({ name, healthScore, segments, refusedBy }: ElectionStatus): readonly Problem[] {
   // A host that is isolated, or whose key is rejected, gets no replies. Its health score then says nothing about its speed.
   const getsNoReplies = refusedBy !== undefined || segments.some(({ isolated }) => isolated);
   if (healthScore < UNHEALTHY_SCORE || getsNoReplies) return [];
   const text = `this host responds too slowly (health score ${healthScore} of 8): it waits longer before it declares another host dead`;
-  return [problem('host-slow', text)];
+  return [problem('host-slow', text, { host: name })];
 }

@@ -59,7 +59,7 @@ const HISTORY_EVENTS: ReadonlySet<EventName> = new Set([
   'address.conflict',
 ]);
 
-export type PageProblem = Problem & {
+export type PageProblem = Omit<Problem, 'subjects'> & {
   /** A grouping key, equal for problems that differ only in their subject. The page shows each group as one entry. */
   readonly cause: string;
   /** The VIP, Service or pool that distinguishes this problem within its group, if any. */
@@ -274,7 +274,9 @@ function withCauses(problems: readonly Problem[]): readonly PageProblem[] {
       omitted !== undefined && last !== undefined && last.code === code
         ? { cause: last.cause, subject: `${omitted} more` }
         : { cause, ...(names.length > 0 && { subject: names.join(' ') }) };
-    rows.push({ ...each, text: truncate(text), ...grouping });
+    // The page needs no login, and a subject may be the API server's whole URL.
+    const { subjects: _subjects, ...fields } = each;
+    rows.push({ ...fields, text: truncate(text), ...grouping });
   }
   return rows;
 }

@@ -6,7 +6,7 @@ import type { HandOver } from '../wire/message.ts';
 
 /**
  * The receiving side of a planned hand-over. An accepted VIP is granted at once. When it has been added and announced, this host
- * repeats `taken` until the previous owner replies `receiveReleased`.
+ * repeats `taken` until the previous owner replies `released`.
  *
  *   accepted ──held──► taken ──"released", or TAKEN_TRIES──► (nothing)
  *      └──timeout, conflict or kernel error──► declined

@@ -175,7 +175,7 @@ export class OutgoingHandOvers {
     return now - offer.startedAt;
   }
 
-  /** Call after merging the claims of a `receiveTaken`. Sends `released` if this host no longer answers for any of its VIPs. */
+  /** Call after merging the claims of a `taken`. Sends `released` if this host no longer answers for any of its VIPs. */
   receiveTaken(message: HandOver, from: Endpoint): void {
     if (message.claims.some(({ ip }) => this.#overlaps.has(ip) || this.#host.ownClaim(ip) !== undefined))
       return;

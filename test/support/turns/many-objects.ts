@@ -11,7 +11,7 @@ export type ClusterSize = {
   /** So many of them have addresses in the network of the hosts, 10.77.128.0 and following. Default: none. */
   readonly local?: number;
   readonly annotations: number;
-  /** So many more have no address: they want one of the pool `FAST_TIMING`, with one sharing key, many ports, and one port that all have. */
+  /** So many more have no address: they want one of the pool `WAITED_FOR`, with one sharing key, many ports, and one port that all have. */
   readonly waiting?: number;
   readonly nodes: number;
 };

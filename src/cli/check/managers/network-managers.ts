@@ -81,7 +81,7 @@ function networkManagerOf(nic: string, ifIndex: number, root: string): readonly 
   ];
 }
 
-/** ifup(8) writes the stanza of an active NIC to `ifstate.NIC_SCHEMA`, and ifdown(8) empties that file. */
+/** ifup(8) writes the stanza of an active NIC to `ifstate.NIC`, and ifdown(8) empties that file. */
 function ifupdownOf(nic: string, root: string): readonly ManagedNic[] {
   const state = readOptionalFile(join(root, `/run/network/ifstate.${nic}`));
   return state === undefined || state.trim() === '' ? [] : [{ manager: 'ifupdown', nic }];

@@ -10,7 +10,9 @@ import type { EventNote, ServiceKey } from '../../../kube/types.ts';
 import { compareIps, type Ip, type IpRange } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { bootTimeMs } from '../../../sys/clock.ts';
+import { problem } from '../../messages/problem.ts';
 import type { VipPlan } from '../../plan/vip-plan.ts';
+import type { Problem } from '../../types.ts';
 import type { Controller } from '../controller.ts';
 import { IpamSync } from './external-ipam-sync.ts';
 
@@ -42,7 +44,6 @@ const MAX_LISTED_REJECTIONS = 5;
 
 /** Connects pools to their external IPAMs, such as NetBox. Only the allocator reads and writes them. */
 export class ExternalIpamController implements Controller, ExternalIpamLookup {
-  readonly problemCode = 'register';
   readonly #options: ExternalIpamOptions;
   #config: Pick<Config, 'pools' | 'externalIpams'>;
   #loops: ReadonlyMap<string, IpamSync> = new Map();
@@ -146,21 +147,23 @@ export class ExternalIpamController implements Controller, ExternalIpamLookup {
     for (const loop of this.#loops.values()) if (isWaiting || loop.view === undefined) loop.schedule();
   }
 
-  problems(): readonly string[] {
-    return [...this.#loops].flatMap(([name, loop]) => [
-      ...(loop.error === undefined
-        ? []
-        : [`New Services get no VIP from the pools with ipam = "${name}": ${loop.error}`]),
-      ...loop
-        .rejections()
-        .slice(0, MAX_LISTED_REJECTIONS)
-        .map((refusal) => `${name} ${refusal}`),
-    ]);
+  codedProblems(): readonly Problem[] {
+    return [...this.#loops].flatMap(([name, loop]) =>
+      [
+        ...(loop.error === undefined
+          ? []
+          : [`New Services get no VIP from the pools with ipam = "${name}": ${loop.error}`]),
+        ...loop
+          .rejections()
+          .slice(0, MAX_LISTED_REJECTIONS)
+          .map((refusal) => `${name} ${refusal}`),
+      ].map((text) => problem('register', text, { name })),
+    );
   }
 
   /** Warning Events for Services that wait for a DHCP lease, or for an external IPAM that fails or rejects their record. */
   waitingEvents(): readonly EventNote[] {
-    const hasProblems = this.problems().length > 0;
+    const hasProblems = this.codedProblems().length > 0;
     // Return early in the usual case, because scanning thousands of allocations is slow.
     if (!hasProblems && (this.#options.leases?.codedProblems().length ?? 0) === 0) return [];
     const services = this.#options.cluster.services();

@@ -79,7 +79,7 @@ export class StatusStage {
     return hasSent;
   }
 
-  /** The reason of the `AllocationRun` condition for VIPs that are a host's own IP or follow an IPv6 prefix. */
+  /** The reason of the `Allocated` condition for VIPs that are a host's own IP or follow an IPv6 prefix. */
   readonly originOf: OriginOf = (service, ips) => {
     if (this.#deps.hostPool.areHostVips(service, ips)) return HOST_ADDRESS;
     return this.#deps.prefixPool.areFromHostParts(service, ips) ? HOST_PART : undefined;

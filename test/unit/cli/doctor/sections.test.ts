@@ -360,10 +360,7 @@ test('diagnoseMembers() includes the status problems, and reports what blocks tr
     `ERROR Members port 7946 of edge-2 is blocked: the host answers ping, but not on that port (no answer within 1.5 s)\n nft list ruleset`,
   );
   const ofOlderDaemon = told.map(({ subjects: _, ...rest }) => rest);
-  assert.match(
-    diagnosed([{ ...reach, tcpError: 'timeout' }], dead, ofOlderDaemon),
-    /is blocked.*lost edge-2/s,
-  );
+  assert.doesNotMatch(diagnosed([{ ...reach, tcpError: 'timeout' }], dead, ofOlderDaemon), /lost edge-2/);
   const apart = member('edge-2', { segments: ['198.51.100.0/24'] });
   assert.match(diagnosed([reach], apart), /no other host has a NIC in 192\.0\.2\.0\/24/);
   assert.match(said(diagnoseMembers(undefined, [], [])), /^ok Members none/);

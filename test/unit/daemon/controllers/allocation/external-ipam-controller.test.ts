@@ -16,6 +16,8 @@ import { run, service, withWritten } from '../../../ipam/fixtures.ts';
 
 const MARK = 'lbd edge-1 3f2a91c0';
 
+const problemTexts = (ipam: ExternalIpamController) => ipam.codedProblems().map(({ text }) => text);
+
 /** The allocator of a cluster with an external IPAM. Its status writes succeed at once. */
 class Cluster {
   services: ReadonlyMap<Service['key'], Service> = new Map();
@@ -201,7 +203,7 @@ test('without [[ipam]], the pools are unchanged and no request is sent', () => {
   ipam.apply({} as VipPlan);
   assert.equal(ipam.pools(), config.pools);
   assert.deepEqual(ipam.availabilityOf('192.0.2.1' as never), { kind: 'usable' });
-  assert.deepEqual([ipam.waitingEvents(), ipam.problems()], [[], []]);
+  assert.deepEqual([ipam.waitingEvents(), problemTexts(ipam)], [[], []]);
 });
 
 test('if lbd is killed at any request, each VIP is recorded once and none changes', async (context) => {
@@ -243,7 +245,7 @@ test('while NetBox rejects the token, VIPs stay and new Services wait with an Ev
   cluster.netbox.failure = { status: 403, text: '{"detail":"Invalid token"}' };
   cluster.set(service('old', { status: ['192.0.2.8'] }), service('new'));
   const [problem = ''] = await waitFor(
-    async () => (cluster.ipam.problems().length > 0 ? cluster.ipam.problems() : undefined),
+    async () => (problemTexts(cluster.ipam).length > 0 ? problemTexts(cluster.ipam) : undefined),
     { describe: 'the problem' },
   );
   assert.match(
@@ -256,7 +258,7 @@ test('while NetBox rejects the token, VIPs stay and new Services wait with an Ev
   cluster.netbox.failure = undefined;
   await cluster.until(['192.0.2.1 default/new', '192.0.2.8 default/old']);
   await waitFor(async () => cluster.addressOf('new'), { describe: 'the status' });
-  assert.deepEqual([cluster.ipam.problems(), cluster.ipam.waitingEvents()], [[], []]);
+  assert.deepEqual([problemTexts(cluster.ipam), cluster.ipam.waitingEvents()], [[], []]);
 });
 
 test('a required custom field blocks a Service after one attempt, and its Event has the reason', async (context) => {
@@ -272,7 +274,8 @@ test('a required custom field blocks a Service after one attempt, and its Event 
     /: netbox refuses a record for it: Missing required custom field 'cost-centre'/,
   );
   await sleep(200);
-  assert.deepEqual(cluster.ipam.problems(), [
+  assert.deepEqual(cluster.ipam.codedProblems()[0]?.subjects, { name: 'netbox' });
+  assert.deepEqual(problemTexts(cluster.ipam), [
     "netbox refuses a record for default/new: Missing required custom field 'cost-centre'.",
   ]);
   assert.equal(cluster.netbox.requests.filter((request) => request.startsWith('POST')).length, 1);
@@ -295,7 +298,7 @@ test('records that NetBox does not let lbd change block no new Service', async (
     '192.0.2.2 default/old',
     '192.0.2.3 default/new',
   ]);
-  const isTold = () => cluster.ipam.problems().some((each) => each.includes('192.0.2.2: address: Cannot'));
+  const isTold = () => problemTexts(cluster.ipam).some((each) => each.includes('192.0.2.2: address: Cannot'));
   await waitFor(async () => isTold() || undefined, { describe: 'the reason' });
   assert.deepEqual(cluster.ipam.waitingEvents(), []);
 });
@@ -310,7 +313,7 @@ test('records that cause errors in NetBox block no new Service', async (context)
   const annotations = { 'external-dns.alpha.kubernetes.io/hostname': 'old.example' };
   const [old, first] = [service('old', { status: ['192.0.2.2'], annotations }), service('first')];
   cluster.set(old, first);
-  const failures = () => cluster.ipam.problems().filter((each) => each.includes('returned 500'));
+  const failures = () => problemTexts(cluster.ipam).filter((each) => each.includes('returned 500'));
   await waitFor(() => failures().length === 2 || undefined, { describe: 'the reasons' });
   const before = netbox.requests.length;
   cluster.set(...cluster.services.values(), service('second', { createdAt: 9 }));
