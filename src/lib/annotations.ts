@@ -93,10 +93,11 @@ export function findAnnotation(
   const textOf = (key: string) => (Object.hasOwn(annotations, key) ? annotations[key]?.trim() : undefined);
   const text = textOf(name);
   if (text) return { source: name, text };
-  for (const source of compat.flatMap((project) => aliases?.[project] ?? [])) {
-    const aliasText = textOf(source);
-    if (aliasText) return { source, text: aliasText, isAlias: true };
-  }
+  for (const project of compat)
+    for (const source of aliases?.[project] ?? []) {
+      const aliasText = textOf(source);
+      if (aliasText) return { source, text: aliasText, isAlias: true };
+    }
   return undefined;
 }
 

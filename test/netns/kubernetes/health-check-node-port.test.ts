@@ -49,6 +49,7 @@ describe('healthCheckNodePort', { skip: SKIP }, () => {
     const port = service.spec['healthCheckNodePort'];
     const problem = `kube-proxy on this host is not ready for default/web: its healthCheckNodePort 127.0.0.1:${port} returned 503`;
     await hasProblem(cluster.lbd(h1), problem);
+    assert.match(await explained(h1), /damping .* kube-proxy on this host was not ready/);
     assert.match((await cluster.lbd(h1).lbctl(['status'])).stdout, /healthCheckNodePort .* returned 503/);
     assert.deepEqual((await clients.stop(fromMs)).losses, []);
     await first.answer(200);

@@ -9,6 +9,7 @@ import { AddressCheckController } from '../../../../src/daemon/controllers/addre
 import type { Ip } from '../../../../src/lib/ip.ts';
 import { SILENT_LOGGER } from '../../../../src/lib/log/logger.ts';
 import { fail } from '../../../../src/lib/result.ts';
+import { bootTimeMs } from '../../../../src/sys/clock.ts';
 import { CertificateAuthority } from '../../../support/apiserver/certificates.ts';
 import { waitFor } from '../../../support/wait.ts';
 
@@ -96,6 +97,7 @@ test('status and the log report a check that passes only on a 401, and its recov
   t.after(() => service.close());
   service.start();
   await waitFor(async () => requests > 2 && service.codedProblems().length > 0, { describe: 'a warning' });
+  assert.deepEqual(service.codedProblems()[0]?.subjects, { name: 'web' });
   assert.match(
     service.codedProblems()[0]?.text ?? '',
     /^web: .* cannot detect an unhealthy server .* returned 401/,
@@ -107,4 +109,27 @@ test('status and the log report a check that passes only on a 401, and its recov
     events.filter((event) => /weak|restored/.test(event)),
     ['check.weak', 'check.restored'],
   );
+});
+
+test('damperStatus() counts the passes that the check of a VIP still needs', async (t) => {
+  const server = createServer().once('request', (_, response) => response.end());
+  t.after(() => server.close().closeAllConnections());
+  await once(server.listen(0, '127.0.0.1'), 'listening');
+  const check = parseCheckUrl(`http://:${(server.address() as AddressInfo).port}/`);
+  assert.ok(check.ok);
+  const ip = '10.0.0.1' as Ip;
+  const address = { name: 'web', ips: [ip], hosts: [], check: check.value, timeoutMs: 60_000 };
+  const controller = new AddressCheckController({
+    config: { addresses: [address], host: { name: 'one', node: 'one' } },
+    isHeld: () => false,
+    isRouted: () => false,
+    identify: async () => fail('there is no kubeconfig'),
+    onChange: () => {},
+    logger: SILENT_LOGGER,
+  });
+  t.after(() => controller.close());
+  controller.start();
+  const status = await waitFor(() => controller.damperStatus(ip, bootTimeMs()), { describe: 'one pass' });
+  assert.deepEqual(status, { kind: 'health-check', flaps: 0, remainingMs: 2_000, remainingPasses: 2 });
+  assert.equal(controller.damperStatus('10.0.0.2' as Ip, bootTimeMs()), undefined);
 });

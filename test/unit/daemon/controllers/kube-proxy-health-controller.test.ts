@@ -115,6 +115,8 @@ test('a VIP already on this host, as after a restart, stays until health checks 
   await waitFor(() => bench.changes === 1, { describe: 'the fall' });
   assert.ok(bench.requests.length >= 3);
   assert.match(bench.unready(['n1']) ?? '', /returned 503/);
+  const damper = { kind: 'kube-proxy', flaps: 1, remainingMs: 500, remainingPasses: 2 };
+  assert.deepEqual(bench.checks.damperStatus(IP), damper);
 });
 
 test('the controller sends no health check when no endpoint is here, none is needed or all of them terminate', async (t) => {
