@@ -71,7 +71,7 @@ async function runHealthCheck(
       : warning(
           `${name}: the health check ${check.text} fails: ${result.reason}. This host is not eligible for the VIP.`,
         );
-  // Skip the listener test after a failed check: an API server with --bind-address is unreachable at 127.0.0.1 too.
+  // If the health check failed, skip the warning about the listen address: --bind-address also breaks a check of 127.0.0.1.
   const unboundIps = result.outcome === 'bad' ? [] : ips.filter((ip) => !isListeningOn(ip, check.port));
   return [
     outcome,

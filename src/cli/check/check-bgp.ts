@@ -12,7 +12,7 @@ import { checkSecret, describeSecret } from './check-secret.ts';
 import { describeBgp } from './describe-bgp.ts';
 import type { ObservedHost } from './observe-host.ts';
 
-/** Checks `[bgp]` against this host. `observed` is the host's state or an error text; `nodes` is undefined if not listed. */
+/** Checks `[bgp]` against this host. `observed` is the host's state or an error text. `nodes`: the Kubernetes Nodes, if fetched. */
 export function checkBgp(
   loaded: LoadedFiles,
   observed: ObservedHost | string,

@@ -1,3 +1,5 @@
+/** Warns where Cilium may mistake a VIP for the node's own IP. ADR 11 describes how Cilium chooses that IP. */
+
 import type { Config } from '../../config/types.ts';
 import { hostPoolOf } from '../../daemon/plan/host-pool.ts';
 import { interfacesInUse, type Nic } from '../../iface/host/nic-selection.ts';
@@ -20,13 +22,11 @@ import { note, type Remark, type Section, warning } from './check-report.ts';
 import { CILIUM_SETTINGS_FILE, type CiliumSettings, readCiliumSettings } from './cilium-settings.ts';
 import type { ObservedHost } from './observe-host.ts';
 
-/** Warns where Cilium may mistake a VIP for the node's own IP. ADR 11 describes how Cilium chooses that IP. */
-
 const TITLE = 'Cilium';
 
 type Observed = Pick<ObservedHost, 'host' | 'links' | 'addresses'>;
 
-/** Returns remarks only on a Cilium node. `nodes` is undefined if the API server was not queried. */
+/** Builds the Cilium section of `lbd check`, which is empty without Cilium. `nodes` is undefined if the API server was not queried. */
 export function checkCilium(
   config: Config,
   observed: Observed | string,
@@ -40,7 +40,7 @@ export function checkCilium(
   const ownIps = nodeIps.filter((ip) => host.ownAddresses.has(ip));
   const nicRemarks = interfacesInUse(host).flatMap((nic) => {
     const nodeIpsOfNic = ownIps.filter((ip) => host.ownAddresses.get(ip) === nic.name);
-    // By default, Cilium's direct routing device is the one with the Node's IP.
+    // Cilium forwards to other nodes through its "direct routing device", which by default is the NIC with the Node's IP.
     const mayBeRoutingNic = ownIps.length === 0 || nodeIpsOfNic.length > 0;
     const vip = lowestV6Vip(config, observed, nic);
     const hasV6NodeIp = nodes === undefined || nodeIpsOfNic.some(isV6);
@@ -83,7 +83,7 @@ function checkNodePorts(
   const vips = vipRanges(config, observed, dummy !== undefined);
   const exposedCidrs = nodePortCidrs.filter((prefix) => {
     const range = prefixRange(prefix);
-    // A /32 or /128 of a node's IP is harmless, because lbd never allocates that IP as a VIP.
+    // A `nodePort.addresses` entry that is exactly one node's IP exposes no VIP, because lbd never allocates that IP.
     const isNodeIp = nodeIps.includes(range.first) || observed.host.ownAddresses.has(range.first);
     return !(isNodeIp && range.first === range.last) && vips.some((vip) => rangesOverlap(vip, range));
   });
@@ -105,7 +105,7 @@ function checkNodePorts(
   return remarks;
 }
 
-/** Returns the VIPs that Cilium may see on this host. `withRouted`: routed VIPs are on a dummy interface (Cilium skips a bridge). */
+/** Returns the VIP ranges that Cilium may see on this host. `withRouted` adds routed VIPs, which Cilium sees on a dummy but not a bridge. */
 function vipRanges(
   config: Config,
   { host, links, addresses }: Observed,
@@ -132,7 +132,7 @@ function configuredRanges({ pools, addresses = [] }: Config): readonly IpRange[]
   ];
 }
 
-/** Warns if a NIC's first IPv4 address is lbd's. Older versions add their link-local anchor address even on Cilium nodes. */
+/** Warns if lbd added a NIC's first IPv4 address, which Cilium may use for SNAT. Older lbd versions add a link-local /32 there. */
 function checkV4SnatSource({ host, addresses }: Observed, { ifIndex, name }: Nic): readonly Remark[] {
   const first = addresses.find((address) => address.ifIndex === ifIndex && !isV6(address.ip));
   if (first === undefined || host.ownAddresses.has(first.ip)) return [];
@@ -152,7 +152,7 @@ function v6SnatWarning({ name }: Nic): Remark {
   );
 }
 
-/** Warns if a VIP is the NIC's lowest IPv6 address, which Cilium picks when the Node's IP is not on that NIC. */
+/** Warns if a VIP is the NIC's lowest IPv6 address: Cilium uses that address as the node's own if the NIC has no IPv6 Node IP. */
 function checkV6NodeAddress(observed: Observed, nic: Nic, vip: Ip): readonly Remark[] {
   const ownIps = v6AddressesOf(observed, nic).filter(({ ip }) => observed.host.ownAddresses.has(ip));
   const [lowest] = ownIps.map(({ ip }) => ip).sort(compareIps);

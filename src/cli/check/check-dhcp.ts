@@ -38,7 +38,7 @@ export async function checkDhcp(
   return { title: 'DHCP', remarks: await Promise.all(remarks) };
 }
 
-/** Resolves with the first offered IP, or undefined on a timeout. */
+/** Sends a DHCPDISCOVER on the NIC. Resolves with the first offered IP, or with undefined on a timeout. */
 function requestOffer(nic: Nic, hostName: string): Promise<Ip | undefined> {
   const identity = leaseIdentity('lbctl check', hostName as ServiceKey);
   return new Promise((resolve) => {

@@ -1,9 +1,9 @@
+/** Finds host ports that are also reachable on Service VIPs, because their programs listen on the wildcard address. */
+
 import type { Config } from '../../config/types.ts';
 import { familyOf } from '../../lib/ip.ts';
 import { socketsOf } from '../../sys/sockets/socket-queries.ts';
 import { note, type Section, warning } from './check-report.ts';
-
-/** Finds host ports that are also reachable on Service VIPs, because their programs listen on the wildcard address. */
 
 const TITLE = 'Host ports on VIPs';
 const FILTER_KEY = '[firewall] service_ports_only';
@@ -14,7 +14,7 @@ const KNOWN_PORTS: Readonly<Record<string, string>> = {
   '10250/tcp': 'kubelet',
 };
 
-/** An explicit `service_ports_only = false` is the operator's decision, so it gets a note instead of a warning. */
+/** Warns about host ports that are open on VIPs. Only a note if the operator chose that with `service_ports_only = false`. */
 export function checkExposedPorts(
   { pools, servicePortsOnly }: Pick<Config, 'pools' | 'servicePortsOnly'>,
   sockets = socketsOf,
@@ -37,7 +37,7 @@ function openPorts(sockets: typeof socketsOf, hasV4: boolean): readonly string[]
     const rows = (hasV4 ? (['v4', 'v6'] as const) : (['v6'] as const)).flatMap((family) =>
       sockets({ protocol, family, port: 'any' }),
     );
-    // A UDP socket with a remote port belongs to a client.
+    // Keep only wildcard listeners. A UDP socket with a remote port is a client, not a listener.
     const listeners = rows.filter(
       ({ local, remote }) => ['0.0.0.0', '::'].includes(local.ip) && remote.port === 0,
     );

@@ -8,7 +8,7 @@ import { plural } from '../render/text.ts';
 import { error, note, type Remark, type Section, unseen, warning } from './check-report.ts';
 import { checkSecret, describeSecret } from './check-secret.ts';
 
-/** Tests read-only that each external IPAM is usable, since any host may become the allocator. `serviceGroup` is the daemon's GID. */
+/** Tests, without writing, that this host can use each external IPAM: any host may have to allocate VIPs. `serviceGroup` is lbd's GID. */
 export async function checkExternalIpams(
   { externalIpams = [], pools }: Pick<Config, 'externalIpams' | 'pools'>,
   isOffline: boolean,

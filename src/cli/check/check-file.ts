@@ -19,7 +19,7 @@ import { plural } from '../render/text.ts';
 import { countRemarks, renderReport } from './check-report.ts';
 import { describeConfig } from './describe-config.ts';
 
-/** Implements `lbctl config check` for a file and its saved or `proposed` ConfigMap. Fails if lbd would reject them. */
+/** Implements `lbctl config check`: validates a configuration file merged with its ConfigMap (the saved copy, or the file `proposed`). */
 export async function checkFile(file: string, proposed: string | undefined, io: CliIo): Promise<number> {
   const loaded = await loadAndReport(
     { file, proposed, command: 'lbctl config check' },
@@ -48,9 +48,8 @@ export async function checkFile(file: string, proposed: string | undefined, io: 
 }
 
 /**
- * Loads a configuration and prints its problems. Resolves with undefined if it is invalid.
- * `proposed` is a ConfigMap file, which can be checked even where lbd is not installed. Without it, `findConfigMap` supplies the
- * current ConfigMap. `command` is the user's command, for hints.
+ * Loads a configuration and prints its problems. Resolves with undefined if it is invalid. The ConfigMap comes from the file
+ * `proposed` (which works even where lbd is not installed), or else from `findConfigMap`. Hints quote `command`.
  */
 export async function loadAndReport(
   {

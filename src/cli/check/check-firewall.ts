@@ -1,11 +1,11 @@
+/** Checks whether firewalld or ufw blocks a port that lbd needs, as on a default Rocky Linux, Fedora or openSUSE. */
+
 import { spawnSync } from 'node:child_process';
 import { readFileSync } from 'node:fs';
 import type { GossipConfig } from '../../config/types.ts';
 import { familyOf, type Ip, type Prefix, parseIp, prefixContains, prefixesOverlap } from '../../lib/ip.ts';
 import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import { incomingRules, type UfwRule } from './ufw-rules.ts';
-
-/** Checks whether firewalld or ufw blocks a port that lbd needs. Rocky Linux, Fedora and openSUSE do so by default. */
 
 export type FirewallSources = {
   /** Runs a program and returns its output; undefined if it is missing or fails. */
@@ -31,7 +31,7 @@ type RequiredPort = {
   readonly ufw: string;
 };
 
-/** The gossip port that the packaged firewalld service opens. */
+/** The default gossip port. The firewalld service that lbd's package installs opens only this port. */
 const DEFAULT_PORT = 7946;
 const TIMEOUT_MS = 3_000;
 const UNKNOWN_NIC: Nic = { name: '', subnets: [] };
@@ -61,7 +61,7 @@ export function checkFirewall(
   };
 }
 
-/** Warns if a firewall blocks the port on which `lbctl invite` will listen for `minutes`. */
+/** Warns if a firewall blocks the port of `lbctl invite`. The suggested firewalld rule expires after `minutes`. */
 export function checkInvitePort(
   port: number,
   nic: Nic,
@@ -105,7 +105,7 @@ function firewalld(port: RequiredPort, nics: readonly string[], { run }: Firewal
   const [first, ...others] = nics;
   if (first === undefined) return [];
   const zone = zoneOf(first);
-  // Any user may query firewalld's state, but not its zones.
+  // The zone query failed: firewalld is off, or this user is not root. `--state`, which any user may query, shows which.
   if (zone === undefined) return query('--state') === 'running' ? [uncheckedRemark('firewalld', port)] : [];
   const zones = new Set([zone, ...others.flatMap((nic) => zoneOf(nic) ?? [])]);
   return [...zones].flatMap((name) => {
@@ -115,7 +115,7 @@ function firewalld(port: RequiredPort, nics: readonly string[], { run }: Firewal
   });
 }
 
-/** True if the `firewall-cmd --list-all` output in `zone` opens the port. Rich rules might open it, so they count as open. */
+/** True if a firewalld zone opens the port, given its `firewall-cmd --list-all` output. Any rich rule is assumed to open it. */
 function isOpen(zone: string, { number, protocols, service }: RequiredPort): boolean {
   const field = (name: string): string => new RegExp(`^ *${name}: *(.*)$`, 'm').exec(zone)?.[1] ?? '';
   const ranges = field('ports').split(' ');
@@ -149,7 +149,7 @@ function ufw(port: RequiredPort, nics: readonly Nic[], { readFile }: FirewallSou
   return [];
 }
 
-/** True if a ufw rule opens the port. A rule for part of the subnet counts, since the other hosts' IPs may be unknown. */
+/** True if a ufw rule opens the port to other hosts. Their IPs may be unknown, so a rule for any part of the NIC's subnet is enough. */
 function ruleOpensPort(rule: UfwRule, { number, peers }: RequiredPort, { name, subnets }: Nic): boolean {
   const overlapsNic = (prefix: Prefix): boolean =>
     prefix.length === 0 || subnets.some((subnet) => prefixesOverlap(subnet, prefix));

@@ -1,3 +1,12 @@
+/**
+ * Finds hostPorts that can capture traffic to a VIP, because the portmap CNI plugin matches every IP of the host. If portmap and
+ * kube-proxy both use iptables, kube-proxy's rules come first. Otherwise each has a NAT chain of equal priority, and the kernel runs
+ * the newer one first. That order can change at each boot, so the check ignores it.
+ *
+ * lbd cannot prevent this in its own table: a NAT chain can hide a packet from later chains only by translating it, which would
+ * replace kube-proxy. The exception belongs in portmap's chains, which lbd must not modify (safety rule 5).
+ */
+
 import type { Config } from '../../config/types.ts';
 import { checkAccess } from '../../kube/io/credentials/access-check.ts';
 import { isIgnoredByKubeProxy } from '../../kube/proxy-labels.ts';
@@ -21,15 +30,6 @@ import {
   podFor,
 } from './portmap-rules.ts';
 import { type RunSystemProgram, runSystemProgram } from './system-program.ts';
-
-/**
- * Finds hostPorts that can capture traffic to a VIP, because the portmap CNI plugin matches every IP of the host. If portmap and
- * kube-proxy both use iptables, kube-proxy's rules come first. Otherwise each has a NAT chain of equal priority, and the kernel runs
- * the newer one first. That order can change at each boot, so the check ignores it.
- *
- * lbd cannot prevent this in its own table: a NAT chain can hide a packet from later chains only by translating it, which would
- * replace kube-proxy. The exception belongs in portmap's chains, which lbd must not modify (safety rule 5).
- */
 
 const TITLE = 'hostPorts';
 const API_TIMEOUT_MS = 2_500;
@@ -66,7 +66,7 @@ export function hostPortSources(config: Config, isOffline: boolean): HostPortSou
   return { run: runSystemProgram, services };
 }
 
-/** Lists the Services only if portmap competes with kube-proxy. `proxyMode` is the mode that kube-proxy reports, if any. */
+/** Warns about pods' hostPorts that can capture traffic to a Service's VIP. `proxyMode` is the mode that kube-proxy reports, if any. */
 export async function checkHostPorts(
   { pools }: Pick<Config, 'pools'>,
   proxyMode: string | undefined,
@@ -75,7 +75,7 @@ export async function checkHostPorts(
   const section = (...remarks: readonly Remark[]) => ({ title: TITLE, remarks });
   const unchecked = (reason: string) =>
     section(unseen(`whether a hostPort captures a port of a VIP: ${reason}`));
-  // The "host" pool has its own check for hostPorts.
+  // Skip the pool with `addresses = ["host"]`: hostPorts on the host's own IP are checked elsewhere.
   const vipPools = pools.filter(({ rules }) => rules?.isOfHost !== true);
   if (vipPools.length === 0) return section();
   const portmaps = competingPortmaps(proxyMode, run);
@@ -97,7 +97,7 @@ export async function checkHostPorts(
   );
 }
 
-/** Returns portmap's rule sets that are in a different chain from kube-proxy's rules, or why they could not be read. */
+/** Reads the hostPort rules of the portmap CNI plugin that may run before kube-proxy's rules. Fails with a reason if unreadable. */
 function competingPortmaps(
   proxyMode: string | undefined,
   run: RunSystemProgram,
@@ -133,7 +133,7 @@ function competingPortmaps(
   return ok(portmaps);
 }
 
-/** Lists a Service's VIP and port pairs. With `hasOnlyVips` (no host pool), any IP that lbd assigned counts, even outside all pools. */
+/** Lists a Service's VIP and port pairs. `hasOnlyVips`: no pool shares the host's IP, so also include lbd's VIPs outside `ranges`. */
 function portsOf(
   service: Service,
   ranges: readonly IpRange[],

@@ -1,7 +1,7 @@
+/** The report that `lbd check` prints: sections of remarks, each with a severity. */
+
 import { type Paint, plainPaint, type Style } from '../render/table.ts';
 import { plural, printable } from '../render/text.ts';
-
-/** The report that `lbd check` prints: sections of remarks, each with a severity. */
 
 export type Remark = {
   /** `unseen`: the check could not run, for example without root. `warning`: valid but suspicious. `error`: lbd would not work. */

@@ -1,3 +1,8 @@
+/**
+ * Finds copies of lbd's nftables tables in the firewall files that nftables.service loads. If one line fails, nft rejects the whole
+ * ruleset and the host boots without a firewall. Reports only copies that may fail (ADR 21), and an nft too old to load any copy.
+ */
+
 import { globSync, readFileSync, statSync } from 'node:fs';
 import { dirname, resolve } from 'node:path';
 import { MANAGED_BY_LBD } from '../../iface/netfilter/nft-table.ts';
@@ -5,20 +10,15 @@ import { errorText } from '../../lib/errors.ts';
 import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import { runSystemProgram } from './system-program.ts';
 
-/**
- * Finds copies of lbd's nftables tables in the files that nftables.service loads. If one line fails, nft rejects the whole ruleset
- * and the host boots without a firewall. Most copies are harmless (ADR 21); this reports the rest, and an nft too old to load any.
- */
-
 /** The main nftables file on Debian, Ubuntu and Arch; on Fedora and RHEL; and on openSUSE. */
 const MAIN_FILES = ['/etc/nftables.conf', '/etc/sysconfig/nftables.conf', '/etc/nftables/rules/main.nft'];
 /** nft's search path for relative includes. Since 1.1.0, it first searches the directory of the main file. */
 const INCLUDE_DIRECTORY = '/etc';
 
-/** Older nft versions may not support `flags owner`. 0.9.8 prints it as `flags ,`. */
+/** The oldest nft that can save and reload lbd's tables. Older ones may lack `flags owner`; 0.9.8 prints it as `flags ,`. */
 const MIN_NFT_VERSION = '1.0.2';
 
-/** Beyond these limits, the report names the file that was not read. */
+/** Limits on the firewall files that are scanned. `lbd check` reports a file beyond them as not checked. */
 export const MAX_FILES = 256;
 export const MAX_FILE_BYTES = 64 * 1024 * 1024;
 
@@ -26,10 +26,10 @@ export const MAX_FILE_BYTES = 64 * 1024 * 1024;
 const LBD_TABLE =
   /^(?<indent>[ \t]*)table (?<name>(?:ip6?|netdev|inet(?= lbd-api )) lbd[\w-]*) +\{ *(?:#.*)?\r?\n[\s\S]*?^\k<indent>\}/gm;
 const INCLUDE = /^[^#"\n]*\binclude[ \t]+"(?<pattern>[^"\n]+)"/gm;
-/** Distinguishes an older lbd's table from an administrator's table of the same name, even if `flags owner` was deleted. */
+/** Matches text found only in tables of older lbd versions, to distinguish them from an administrator's table of the same name. */
 const OLD_VERSION_MARKER =
   /^\s*flags owner\b|^\s*(?:set|map|chain) (?:last-host|lone-hosts|addresses-v4|left-out|own-address|to-aggregate|choose-1) \{/m;
-/** Matches the untyped integer keys of lbd 0.2.0 and earlier, which nft 1.0.2 prints but cannot load. */
+/** Matches nftables set keys without a type, as lbd 0.2.0 and earlier created them. nft 1.0.2 prints them but cannot load them. */
 const UNTYPED_KEY = /\bjhash @th,\d+,\d+ \. |\[invalid type\]|^\s*type 0\b/m;
 const INGRESS_DEVICE = /\bhook ingress devices? (?:= \{ )?"?(?<name>[^"\s]+)/g;
 
@@ -51,7 +51,7 @@ export function checkSavedFirewall(
           `nft list ruleset | sed '/^table .* lbd.*  {/,/^}/d'`,
       ),
     );
-  // Iterating a Map also visits the includes that the loop adds, each once.
+  // Maps each file to scan to its include directories. The loop adds included files, and iteration visits those too, each once.
   const files = new Map(mainFiles.map((file) => [file, [dirname(file), includeDirectory]]));
   let count = 0;
   for (const [file, directories] of files) {
@@ -98,7 +98,7 @@ function includesOf(text: string, directories: readonly string[]): readonly stri
     // nft resolves "./" in its working directory, which is / for a service.
     (pattern.startsWith('./') ? ['/'] : directories).flatMap((directory) => {
       const path = resolve(directory, pattern);
-      // Glob only real patterns, because `globSync` silently skips files in unreadable directories.
+      // Call `globSync` only if the path has wildcards, because it silently skips files in unreadable directories.
       return /[*?[]/.test(pattern) ? globSync(path).sort() : [path];
     }),
   );
@@ -153,7 +153,7 @@ function remarksOn(
 function remedy(file: string, copies: readonly SavedTable[]): string {
   const names = [...new Set(copies.map(({ name }) => name))];
   const advice = `lbd does not need the copy. Delete ${names.map((name) => `"table ${name}"`).join(', ')} from the file`;
-  // The sed command below works only on unindented tables, as nft prints them.
+  // Suggest no sed command if a table is indented: the command matches only tables that start in the first column.
   if (copies.some(({ isIndented }) => isIndented)) return `${advice}.`;
   const path = `'${file.replaceAll("'", `'\\''`)}'`;
   return `${advice}: sed -i --follow-symlinks -E '/^table (${names.join('|')}) +\\{/,/^\\}/d' ${path}`;

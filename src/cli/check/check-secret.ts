@@ -4,7 +4,7 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import { SERVICE_GROUP } from '../../sys/files/group.ts';
 import { error, note, type Remark, unseen, warning } from './check-report.ts';
 
-/** Checks that the daemon, whose GID is `serviceGroup`, can read a secret file. `read` throws like `readSecretFile()`. */
+/** Checks that the daemon, whose GID is `serviceGroup`, can read a secret file. `read` loads and describes the file, or throws. */
 export function checkSecret(file: string, serviceGroup: number | undefined, read: () => Remark): Remark {
   try {
     const remark = read();
@@ -19,7 +19,7 @@ export function checkSecret(file: string, serviceGroup: number | undefined, read
   }
 }
 
-/** Warns if a secret includes quotes or a key name, which a router or server rejects without saying why. `what`: such as "a password". */
+/** Warns if a secret includes quotes or a prefix such as `token=`, which a router or server rejects without saying why. */
 export function describeSecret(file: string, what: string, secret: string): Remark {
   if (!/^(["'`]).*\1$|^(?:password|token)\s*[:=]/i.test(secret)) return note(`${file} contains ${what}.`);
   const text = `${file} contains ${what} with quotes or a key name, which lbd treats as part of the secret: remove them`;

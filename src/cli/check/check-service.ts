@@ -25,7 +25,7 @@ export function checkService(
   const secrets = secretFilesOf(loaded.config);
   const loadedKubeconfig = openKubeconfig(kubernetes);
   const configFiles = [
-    // The service reads only the default configuration file, so skip any other.
+    // Include the configuration files only if they are the default ones, because lbd.service reads no others.
     ...(loaded.files[0] === DEFAULT_CONFIG_FILE ? loaded.files : []),
     kubernetes.kubeconfig,
     ...(loadedKubeconfig === undefined ? [] : filesOf(loadedKubeconfig)),
@@ -38,7 +38,7 @@ export function checkService(
       const remedy = 'copy it to /etc/lbd (root:lbd, mode 0640) and use that path';
       return [error(`${file} is hidden from lbd.service, which has no access to ${directory}: ${remedy}.`)];
     }
-    // `checkSecret()` reports the permissions of secret files.
+    // Check the permissions of configuration files only. `checkSecret()` does that for secret files.
     return configFiles.includes(file) && isRootOnly(file, serviceGroup) ? [error(rootOnlyText(file))] : [];
   });
   const plugin = loadedKubeconfig?.exec && checkPlugin(loadedKubeconfig.exec, hiddenDirectory);

@@ -1,3 +1,5 @@
+/** Checks whether this host can forward packets to other hosts, as active-active VIPs and egress IPs require. */
+
 import { spawnSync } from 'node:child_process';
 import type { Config } from '../../config/types.ts';
 import { SPREAD_REFUSALS } from '../../daemon/features/spread/messages.ts';
@@ -8,8 +10,6 @@ import { fetchProxyMode, KUBE_PROXY_METRICS } from '../../kube/io/kube-proxy-met
 import { readSysctlNumber } from '../../sys/sysctl.ts';
 import { type Remark, type Section, unseen, warning } from './check-report.ts';
 import type { ObservedHost } from './observe-host.ts';
-
-/** Checks whether this host can forward packets to other hosts, as active-active VIPs and egress IPs require. */
 
 export type SpreadSources = {
   /** Queries the mode of this host's kube-proxy; undefined if it does not respond. */

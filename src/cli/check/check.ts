@@ -42,9 +42,9 @@ import { type ObservedHost, observeHost } from './observe-host.ts';
 
 const API_TIMEOUT_MS = 5_000;
 const CONFIG_MAP_TIMEOUT_MS = 2_000;
-/** Generous, because a cluster may have thousands of Services. */
+/** The timeout for listing all Services. It is long because a cluster may have thousands. */
 const SERVICES_TIMEOUT_MS = 30_000;
-/** `lbd check` runs rarely, so it warns about an expiring client certificate earlier than `lbctl status` does. */
+/** Warn this long before the client certificate expires: earlier than `lbctl status` does, because `lbd check` runs rarely. */
 const CERTIFICATE_NOTICE_MS = 30 * 86_400_000;
 
 /**
@@ -122,7 +122,7 @@ export async function check(
   return countRemarks(sections, 'error') > 0 ? EXIT_FAILURE : EXIT_OK;
 }
 
-/** Resolves `["host"]` and IPv6 host-bit ranges in the pools to this host's current addresses. */
+/** Fills in the pool ranges that depend on this host: `["host"]` becomes its IPs, and IPv6 ranges without a prefix get its prefix. */
 function withOwnAddresses(config: Config, { host, seen, network }: ObservedHost): Config {
   const pools = withNetwork(config.pools, network);
   const pool = hostPoolOf(pools);
@@ -170,7 +170,7 @@ async function checkServices(
   if (api?.kind !== 'answers' || api.cluster === undefined)
     return { title: 'Services', remarks: [unseen('the Services, because the API server was not queried.')] };
   if (!api.cluster.ok) return { title: 'Services', remarks: [unseen(`the Services: ${api.cluster.error}.`)] };
-  // Read this host's record of the Services' former VIPs, if lbd has run here before.
+  // Read the state file in which lbd remembers the VIP that each Service had, if lbd has run on this host before.
   const { lookups } = new FormerAddressFile(config.state.directory, SILENT_LOGGER);
   const host = typeof observed === 'string' ? undefined : observed.host;
   const links = typeof observed === 'string' ? [] : observed.links;

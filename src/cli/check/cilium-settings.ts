@@ -12,7 +12,7 @@ export const CILIUM_SETTINGS_FILE = '/var/run/cilium/state/viper-agent-config.ya
 export type CiliumSettings = {
   /** True if Cilium serves NodePorts, false if kube-proxy does. */
   readonly servesNodePorts: boolean;
-  /** Helm's `nodePort.addresses`. If empty, Cilium uses one address of each device. */
+  /** Cilium's Helm value `nodePort.addresses`: the CIDRs on which it serves NodePorts. If empty, it uses one address of each device. */
   readonly nodePortAddresses: readonly Prefix[];
 };
 
@@ -26,7 +26,7 @@ export function readCiliumSettings(file = CILIUM_SETTINGS_FILE): CiliumSettings 
   }
 }
 
-/** Accepts both value forms: Cilium writes ConfigMap values as strings, and flags and defaults with their types. */
+/** Extracts Cilium's NodePort settings. A value may be a string (from its ConfigMap) or typed (from a flag or a default). */
 function parseCiliumSettings(raw: unknown): CiliumSettings | undefined {
   const settings = recordOf(raw);
   if (Object.keys(settings).length === 0) return undefined;

@@ -1,3 +1,5 @@
+/** Finds lbd's ConfigMap in a YAML manifest, and reports mistakes that would keep the hosts from reading it. Pure. */
+
 import { quote } from '../../config/problem.ts';
 import { parseToml } from '../../config/toml/syntax.ts';
 import type { ConfigProblem } from '../../config/types.ts';
@@ -8,8 +10,6 @@ import { closestMatch } from '../../lib/text/suggest.ts';
 import { parseDocuments } from '../import/read.ts';
 import { isMapping } from '../import/warnings.ts';
 import { type YamlLocation, yamlLocations } from './yaml-locations.ts';
-
-/** Finds lbd's ConfigMap in a YAML manifest, and reports mistakes that would keep the hosts from reading it. Pure. */
 
 export type Manifest = {
   /** The `lbd.toml` entry; absent if the manifest has no usable one. `name` is the ConfigMap's `namespace/name`. */
@@ -34,7 +34,7 @@ export function isManifest(text: string): boolean {
   return text.trimStart().startsWith('{') || /^ *["']?(?:kind|apiVersion|lbd\.toml)["']? *:/m.test(text);
 }
 
-/** Extracts the configuration from a manifest. `file` is for messages; `wanted` is the ConfigMap that this host reads, if known. */
+/** Extracts `lbd.toml` from a ConfigMap manifest. `file` is for messages; `wanted` is the `namespace/name` that this host reads. */
 export function readManifest(text: string, file: string, wanted: string | undefined): Manifest {
   const problems: ConfigProblem[] = [];
   const report: Report = {
@@ -59,7 +59,7 @@ export function readManifest(text: string, file: string, wanted: string | undefi
   return entry === undefined ? { problems } : { entry: { name, ...entry }, problems };
 }
 
-/** Returns the value of a mapping key. A missing key gets the position of its parent. */
+/** Returns the value and location of a key in a YAML mapping. A missing key gets the line of its parent. */
 function childOf({ value, location }: YamlNode, key: string): YamlNode {
   return {
     value: isMapping(value) ? value[key] : undefined,
@@ -192,7 +192,7 @@ function checkEntries(
     return undefined;
   }
   if (location.isFolded === undefined) return { text, location };
-  // Warn even if the folded text is valid TOML, because a comment then swallows the lines joined to it.
+  // YAML has joined the entry's lines. Warn even if the result is valid TOML, because a `#` comment swallows the lines joined to it.
   const isBroken = !parseToml(text).ok;
   const cause = 'YAML joins the lines of this entry, because it uses ">", quotes or no block indicator';
   const message = `${cause}; ${BLOCK_HINT} to keep the line breaks`;

@@ -15,7 +15,7 @@ import { error, note, type Remark, type Section, unseen, warning } from './check
 
 const MAX_NODE_IPS_SHOWN = 5;
 
-/** Describes the kubeconfig and API access. Warns about a client certificate as status does, or within `certificateNoticeMs`. */
+/** Describes the kubeconfig and API access. Always warns if the client certificate expires within `certificateNoticeMs`. */
 export function describeAccess(
   config: Config,
   report: AccessReport,
@@ -34,7 +34,7 @@ export function describeAccess(
       ...describeKubeconfig(kubernetes.kubeconfig, kubeconfig, config.addresses !== undefined),
       ...(certificate === undefined ? [] : [describeCertificate(certificate, certificateNoticeMs)]),
       ...(api === undefined ? [] : describeApi(api, kubernetes)),
-      // Do not warn if the cluster has no Nodes at all, because it is still being set up.
+      // Warn if this host has no Node object, unless the cluster has no Nodes at all and so is still being set up.
       ...(otherNodes === undefined || otherNodes.length === 0
         ? []
         : [warning(capitalised(`${missingNodeText(host.node, otherNodes, ownIps)}.`))]),
@@ -57,7 +57,7 @@ function compatText(compat: Compat): string {
   return `It also reads the annotations of ${compat.join(', ')} (compat).`;
 }
 
-/** `mayBeMissing`: a missing kubeconfig is not an error, because lbd has static VIPs to serve without a cluster. */
+/** Describes the kubeconfig and its token. `mayBeMissing`: lbd has `[[address]]` VIPs to serve, so a missing file is not an error. */
 function describeKubeconfig(
   path: string,
   report: KubeconfigReport,
@@ -105,7 +105,7 @@ function describeToken({ account, expiresInMs, renewsInMs }: TokenStatus): Remar
   return note(`${subject} is valid for ${formatAge(expiresInMs)}; lbd renews it ${renewal}.`);
 }
 
-/** Describes a client certificate that is still valid. An expired one makes the kubeconfig unusable instead. */
+/** Says when the kubeconfig's client certificate expires. An expired one is reported as an unusable kubeconfig instead. */
 function describeCertificate({ expiresInMs, isLate }: CertificateStatus, noticeMs: number): Remark {
   const text = `The client certificate in the kubeconfig expires in ${formatAge(expiresInMs)}`;
   if (!isLate && expiresInMs >= noticeMs) return note(`${text}.`);

@@ -1,3 +1,5 @@
+/** Lists this host's BGP peers, with errors and warnings that can be found only on the host. Pure. */
+
 import { type BgpHostView, excludedPeers, type PeerTarget, peersOf } from '../../bgp/peers.ts';
 import { selectorText, selectsNode } from '../../bgp/selectors.ts';
 import type { BgpConfig } from '../../config/types.ts';
@@ -7,8 +9,6 @@ import type { Mac } from '../../lib/mac.ts';
 import { appliesTo, matchesAny } from '../../lib/text/glob.ts';
 import { plural } from '../render/text.ts';
 import { error, note, type Remark, unseen, warning } from './check-report.ts';
-
-/** Lists this host's BGP peers, with errors and warnings that can be found only on the host. Pure. */
 
 export type BgpHostContext = {
   readonly seen: BgpHostView;
@@ -25,7 +25,7 @@ type Session = { readonly target: PeerTarget; readonly source: Ip | undefined };
 export function describeBgp(bgp: BgpConfig, context: BgpHostContext): readonly Remark[] {
   const { seen, sourceOf, macOf } = context;
   const { targets, problems, shadowed } = peersOf(bgp, seen, sourceOf);
-  // Deduplicate: a gateway that was discovered in two ways has only one session.
+  // One session per peer entry and target: a `[[bgp.peer]]` may discover the same gateway in two ways.
   const sessions = [
     ...new Map(targets.map((target) => [`${bgp.peers.indexOf(target.config)} ${target.key}`, target])),
   ].map(([, target]) => ({ target, source: sourceOf(target) }));
@@ -45,7 +45,7 @@ function describeSession({ target, source }: Session): Remark {
   const endpoint = nic === undefined ? address : `${address} on ${nic}`;
   if (source === undefined) return warning(`${name}: this host has no route to ${endpoint}.`);
   const parts = [
-    // A gateway's name already ends with its IP.
+    // Omit the peer's IP if its name already ends with it, as the name of a discovered gateway does.
     ...(name.endsWith(address) ? [] : [endpoint]),
     ...(config.port === 179 ? [] : [`port ${config.port}`]),
     config.asn === undefined ? 'any AS' : `AS ${config.asn}`,
@@ -54,7 +54,7 @@ function describeSession({ target, source }: Session): Remark {
   return note(`${name}: ${parts.join(', ')}.`);
 }
 
-/** Notes the effect of `node_selector` on peers and rules. No warning if none matches, since often only some nodes run BGP. */
+/** Reports which BGP peers and rules `node_selector` excludes on this host. These are only notes, since often only some nodes run BGP. */
 function describeSelectors(bgp: BgpConfig, seen: BgpHostView): readonly Remark[] {
   const { peers, rules } = bgp;
   const { name: hostName, labels } = seen;
@@ -100,7 +100,7 @@ function describeOtherHostsPeers({ peers }: BgpConfig, hostName: string): readon
   return [warning(`No [[bgp.peer]] applies to this host: its host.name is "${hostName}"${hint}.`)];
 }
 
-/** Reports two peers that resolve to the same session on this host. Validation finds only those with identical settings. */
+/** Reports two peers that resolve to the same BGP session on this host. The configuration parser catches only identical settings. */
 function findDuplicate(
   { target, source }: Session,
   earlierSessions: readonly Session[],

@@ -1,3 +1,8 @@
+/**
+ * Builds the configuration summary that `lbctl config check` prints, with rows for each TOML table in schema order. A key without its
+ * own wording in `SUMMARIES` is shown as `key = value`, so that a newly added key or table is never omitted.
+ */
+
 import { formatDuration } from '../../config/duration.ts';
 import type {
   Config,
@@ -14,11 +19,6 @@ import { rangeSize } from '../../lib/ip.ts';
 import { toToml } from '../render/render-config.ts';
 import { plainPaint, renderColumns } from '../render/table.ts';
 import { formatCount, plural } from '../render/text.ts';
-
-/**
- * Builds the summary that `lbctl config check` prints: rows for each table, in schema order. A key that no row covers is appended to
- * its table's first row as `key = value`, so that a newly added key or table is never omitted.
- */
 
 type Row = readonly [label: string, text: string];
 
@@ -139,7 +139,7 @@ const FEATURE_NAMES: Readonly<Record<string, string>> = {
   spread: 'active-active',
   status_page: 'status page',
 };
-/** A row lists this many keys, such as those of `[pool.reserve]`, and counts the rest. */
+/** A summary row shows at most this many settings, followed by "and N more". `[pool.reserve]` can have many. */
 const MAX_KEYS_SHOWN = 25;
 
 /** Summarizes a configuration in plain English, including the most important defaults. */
@@ -169,7 +169,7 @@ function describeTable(config: Config, table: Table): readonly Row[] {
   if (settings.length === 0) return rows;
   const excess = settings.length - MAX_KEYS_SHOWN;
   const shown = [...settings.slice(0, MAX_KEYS_SHOWN), ...(excess > 0 ? [`and ${excess} more`] : [])];
-  // A nested table is indented under its parent.
+  // A table without a summary row is labelled with its name. For a nested table, an indent replaces the parent's name.
   const [label, text] = rows[0] ?? [table.name.replace(/^.*\./, '  '), ''];
   return [[label, `${text}${text && '; '}${shown.join(', ')}`], ...rows.slice(1)];
 }

@@ -1,3 +1,5 @@
+/** Describes the effect of a configuration on a host, from the state of its kernel. Pure. */
+
 import { formatDuration } from '../../config/duration.ts';
 import { poolContains } from '../../config/pool-rules.ts';
 import type { Config, PoolConfig } from '../../config/types.ts';
@@ -32,12 +34,10 @@ import {
 import { formatCount } from '../render/text.ts';
 import { error, note, type Remark, type Section, warning } from './check-report.ts';
 
-/** Describes the effect of a configuration on a host, from the state of its kernel. Pure. */
-
 const FAMILIES: readonly Family[] = ['v4', 'v6'];
-/** The report lists this many skipped addresses per pool, and counts the rest. */
+/** `lbd check` lists at most this many unallocatable addresses per pool, followed by the number of the others. */
 const MAX_BLOCKED_SHOWN = 5;
-/** Higher than the limit for skipped addresses, because each protected address in a pool needs a fix. */
+/** The most infrastructure IPs (those the cluster depends on) listed per pool. Generous, because the operator must fix each one. */
 const MAX_PROTECTED_SHOWN = 20;
 
 /** Whether each IP family has a default route. That route selects the NIC if the configuration names none. */
@@ -75,7 +75,7 @@ export function describeNetwork(
   };
 }
 
-/** Reports listen addresses that this host does not have, as in a configuration copied from another host. */
+/** Reports `[metrics] listen` and `[gossip] bind` addresses that this host lacks, as in a configuration copied from another host. */
 function checkListenAddresses({ metrics, gossip }: Config, { ownAddresses }: HostView): readonly Remark[] {
   const remarks: Remark[] = [];
   const { listen } = metrics;
@@ -175,7 +175,7 @@ export function describePools(config: Config, host: HostView, speaksBgp = config
   return { title: 'Pools', remarks };
 }
 
-/** Warns about protected addresses in pools: IPs that the cluster or its hosts depend on. */
+/** Warns about pools that contain IPs on which the cluster or its hosts depend, such as the API server's. */
 export function describeProtectedIps(
   { pools }: Pick<Config, 'pools'>,
   protectedIps: ProtectedAddresses,
@@ -275,7 +275,7 @@ function sizeText({ range }: RangePart): string {
   return `${formatCount(size)} ${size === 1n ? 'address' : 'addresses'}`;
 }
 
-/** Reports which ARP sysctls lbd will set. `locked` maps sysctls that even root cannot write to the reason. */
+/** Reports which ARP sysctls lbd will set. `locked` has the sysctls that even root cannot write, each with the reason. */
 export function describeSysctls(
   config: Config,
   host: HostView,

@@ -92,7 +92,7 @@ function describeNewLink(
 
 const MAX_AGGREGATES_SHOWN = 5;
 
-/** Reports aggregates that lbd cannot advertise as one route, and those that contain excluded addresses. */
+/** Reports BGP aggregates that lbd must split into more specific routes, and aggregates that contain addresses excluded from a pool. */
 export function describeAggregates(
   config: Pick<Config, 'pools'>,
   host: HostView,
@@ -143,7 +143,7 @@ function excludedText(aggregates: readonly string[]): string {
   );
 }
 
-/** Picks one pool address from each aggregate worth checking: at both ends of each range, and around each notable IP. */
+/** Picks the pool IPs whose BGP aggregates are checked: both ends of each range, and one IP in the aggregate of each of `notableIps`. */
 function samplesOf({ ranges, aggregate }: PoolConfig, notableIps: readonly Ip[]): readonly Ip[] {
   return ranges.flatMap((range) => {
     const length = aggregate[familyOf(range.first)];

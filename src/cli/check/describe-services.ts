@@ -25,7 +25,7 @@ import { ignoringAnnotation } from '../../lib/compat.ts';
 import { type Ip, parseIp, rangeContains } from '../../lib/ip.ts';
 import { note, type Remark, type Section, warning } from './check-report.ts';
 
-/** The report lists this many remarks of each kind, and counts the rest. */
+/** The most remarks of one kind that `lbd check --services` prints, followed by "and N more". */
 const MAX_SHOWN = 50;
 
 export type ClusterView = ClusterReport & {
@@ -33,7 +33,7 @@ export type ClusterView = ClusterReport & {
   /** Undefined if this host's network state could not be read. */
   readonly host: HostView | undefined;
   readonly links?: readonly Link[];
-  /** This host's record of the Services' former VIPs. */
+  /** Lookups in the state file in which lbd remembers the VIP that each Service had. */
   readonly lookups?: Pick<AllocationInput, 'former' | 'releaseOf' | 'wantsOtherPool'>;
   readonly protectedIps?: ProtectedAddresses;
 };
@@ -42,18 +42,18 @@ export type ClusterView = ClusterReport & {
 export function describeServices(config: Config, view: ClusterView): Section {
   const { loadBalancerClass, compat } = config.kubernetes;
   const services = view.services.flatMap(({ service }) => service ?? []);
-  // Collect known VIPs, because kubelet may mistake one for a host IP and list it in the Node.
+  // Collect the VIPs that Services have had, so that they are not taken for Node IPs: kubelet may list a VIP in the Node by mistake.
   const knownVips = services.flatMap(({ key, uid }) => {
     const former = view.lookups?.former?.of(key);
     return former?.uid === uid ? former.addresses : [];
   });
   const hostOf = hostLookup(view.nodes, new Set(knownVips));
-  // The dry run sends no probes, so it detects no conflicting host and never changes the record of former VIPs.
+  // Decides whether a VIP in a Service's status really belongs to another machine. This dry run probes nothing and changes no state.
   const provenance = new Provenance(
     () => ({ of: (key) => view.lookups?.former?.of(key), disown: () => {} }),
     () => false,
   );
-  // The Services' statuses record the pool ranges that are currently in effect.
+  // Recover the pool ranges that the running lbd uses from the Services' statuses, to compare them with the new configuration.
   const recordedRanges = services.flatMap((service) => recordedSource(service).spans);
   const ranges = new FormerRanges(config.pools, { current: recordedRanges, former: [] });
   const { allocations, leftAlone } = allocate({
@@ -96,7 +96,7 @@ export function describeServices(config: Config, view: ClusterView): Section {
   return { title: 'Services', remarks: remarks.length > 0 ? remarks : [note('none of type LoadBalancer')] };
 }
 
-/** Returns a lookup that says which Node has an IP, as a reason not to allocate it. `vips` are exempt. */
+/** Returns a function that gives the reason not to allocate an IP if a Node has it. IPs in `vips` are never treated as Node IPs. */
 function hostLookup(nodes: readonly Node[], vips: ReadonlySet<Ip>): (ip: Ip) => string | undefined {
   const owners = new Map(
     nodes.flatMap(({ name, internalIps, externalIps }) =>
@@ -171,7 +171,7 @@ function describeAllocation(
   }
 }
 
-/** Reports which pool's settings would apply to a VIP that has left its original pool. Undefined if no VIP has. */
+/** Reports a Service's VIP that the new configuration takes out of its pool, and whose settings then apply. Undefined if there is none. */
 function describePoolChange(
   service: Service,
   addresses: readonly Ip[],
@@ -203,14 +203,14 @@ function isLayer2(ip: Ip, host: HostView): boolean {
   return placeRange({ first: ip, last: ip }, host).every(({ kind }) => kind === 'local');
 }
 
-/** Reports the Services that lbd would ignore. Those meant for another load balancer are only counted. */
+/** Reports the Services that lbd would ignore. For those meant for another load balancer, it prints only their number. */
 function describeIgnored(ignored: readonly LeftAlone[], { kubernetes }: Config): readonly Remark[] {
   const reasons = Map.groupBy(ignored.filter(requestsOtherLb), ({ service }) => {
     const { loadBalancerClass: name } = service;
     const annotation = ignoringAnnotation(service, kubernetes);
     return annotation ?? (name === undefined ? 'no class' : `class ${name}`);
   });
-  // `describeFinalizers()` reports the Services that are being deleted.
+  // Warn about the ignored Services that request no other load balancer. `describeFinalizers()` reports those being deleted.
   const unexpected = ignored.filter((entry) => !requestsOtherLb(entry) && entry.cause !== 'deleting');
   return [
     ...truncateRemarks(

@@ -25,9 +25,9 @@ export type ObservedHost = {
   /** All IP addresses in the kernel's order, including lbd's VIPs. */
   readonly addresses: readonly KernelAddress[];
   readonly routes: readonly KernelRoute[];
-  /** The current IPv6 prefix for pool ranges given as host bits, if there is one. */
+  /** This host's current IPv6 prefix, if any. It completes pool ranges that are configured without a prefix. */
   readonly network?: Prefix | undefined;
-  /** The host state from which its BGP peers are derived. */
+  /** What BGP needs to know about this host in order to find its peers, such as its name and gateways. */
   readonly seen: BgpHostView;
   /** The kernel's neighbour table. Read only if BGP is configured. */
   readonly neighbours: Result<readonly Neighbour[], string>;

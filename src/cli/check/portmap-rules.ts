@@ -1,6 +1,6 @@
-import { type Ip, parseRange, rangeContains } from '../../lib/ip.ts';
-
 /** Parses the rules of the portmap CNI plugin, which implements hostPorts, and traces a packet through them. Pure. */
+
+import { type Ip, parseRange, rangeContains } from '../../lib/ip.ts';
 
 export type Backend = 'iptables' | 'nftables';
 
@@ -43,7 +43,7 @@ const SYNTAX = {
   },
 } as const;
 
-/** Parses the output of `iptables-save`, or of `nft list table` for portmap's table. Undefined if it has no hostPort. */
+/** Parses portmap's rules from the output of `iptables-save` or `nft list table`. Undefined if no rule redirects to a pod. */
 export function parsePortmapRules(backend: Backend, listing: string): PortmapRules | undefined {
   const chains = new Map<string, Rule[]>();
   const lines =
@@ -72,7 +72,7 @@ function parseRule(backend: Backend, text: string): Rule {
   for (const field of ['ip', 'port', 'protocol'] as const) {
     for (const { groups: { not, list = '' } = {} } of unparsed.matchAll(syntax[field])) {
       const values = (list.match(/[^{}, ]+/g) ?? []).map(CONDITION_PARSERS[field]);
-      // The listing omits the members of a named set. An administrator restricted the rule with it, so assume no match.
+      // If a value cannot be parsed, such as a named set, assume that the rule does not match: an administrator has restricted it.
       const isKnown = !values.includes(undefined);
       conditions.push(
         (destination) => isKnown && values.some((matches) => matches?.(destination)) === (not === undefined),
@@ -107,7 +107,7 @@ export function podFor({ entryChain, chains }: PortmapRules, destination: Destin
     for (const { conditions, hasOtherConditions, jump, stop, pod } of chains.get(chain) ?? []) {
       if (!conditions.every((matches) => matches(destination))) continue;
       if (pod !== undefined) return { pod };
-      // An exception that covers only some clients does not stop the trace, because the other clients are still captured.
+      // A RETURN or ACCEPT ends the trace only if it applies to all clients. Otherwise some clients still reach the later rules.
       if (stop !== undefined && !hasOtherConditions) return stop.toLowerCase() === 'accept' ? {} : undefined;
       const result = jump === undefined ? undefined : walk(jump);
       if (result !== undefined) return result;

@@ -1,3 +1,5 @@
+/** Implements `-f FILE` of the check commands: validates a ConfigMap before it is applied, with line numbers of that file. */
+
 import { readFileSync, statSync } from 'node:fs';
 import { CONFIG_MAP_TABLES } from '../../config/config-map.ts';
 import { type ParsedFiles, withConfigMap } from '../../config/io/load.ts';
@@ -14,15 +16,13 @@ import { inputName, readInputText } from '../read-input.ts';
 import { isManifest, readManifest } from './config-map-manifest.ts';
 import type { YamlLocation } from './yaml-locations.ts';
 
-/** Implements `-f FILE` of the check commands: validates a ConfigMap before it is applied, with line numbers of that file. */
-
-/** A ConfigMap holds at most 1 MiB; its YAML is a little longer. */
+/** The size limit of the file. A ConfigMap holds at most 1 MiB, and its YAML is a little longer. */
 const MAX_BYTES = 4 << 20;
 const NO_HOST_FILES = { digest: '', files: [], texts: [] };
 
 type LoadResult = Result<ParsedFiles, readonly ConfigProblem[]>;
 
-/** Loads a manifest or a bare `lbd.toml`, merged with the `host` files if any. Rejects with `cli.bad-config-map` if unreadable. */
+/** Loads a ConfigMap manifest or its bare TOML, merged with the host's configuration if any. Rejects if the file is unreadable. */
 export async function loadProposedConfigMap(
   path: string,
   host: ParsedFiles | undefined,
@@ -55,7 +55,7 @@ export async function loadProposedConfigMap(
   ]);
 }
 
-/** Locates the TOML within the manifest. A quoted string has its own line numbers, so messages give both: `lbd.json:7: lbd.toml:3`. */
+/** Returns the file name and line offset for errors in the embedded TOML. Outside a `|` block, errors read `lbd.json:7: lbd.toml:3`. */
 function sourceOf(file: string, { line, block }: YamlLocation) {
   return block === undefined
     ? { file: `${file}:${line}: ${CONFIG_KEY}`, linesBefore: 0 }
@@ -114,7 +114,7 @@ export function explainManifest(
   problems: readonly ConfigProblem[],
   command: string,
 ): readonly ConfigProblem[] {
-  // Only syntax errors have a column, and they imply that the file is readable.
+  // Only syntax errors have a column. After one, the file is known to be readable, so it is safe to read it again.
   const hasSyntaxError = problems.some((problem) => problem.file === file && problem.column !== undefined);
   const text = hasSyntaxError ? (decodeText(readFileSync(file)) ?? '') : '';
   if (!isManifest(text) || !text.includes('ConfigMap')) return problems;

@@ -1,5 +1,3 @@
-import { FAMILY_BITS, familyOf, type Prefix, parseIp, prefixOf } from '../../lib/ip.ts';
-
 /**
  * Reads /etc/ufw/user.rules and user6.rules. ufw 0.36 writes a line for each rule (`_write_rules()` in backend_iptables.py):
  *
@@ -7,6 +5,8 @@ import { FAMILY_BITS, familyOf, type Prefix, parseIp, prefixOf } from '../../lib
  *
  * The direction is `in` or `out`, or with a NIC `in_eth0`. The action of a rule for forwarded packets begins with `route:`.
  */
+
+import { FAMILY_BITS, familyOf, type Prefix, parseIp, prefixOf } from '../../lib/ip.ts';
 
 export type UfwRule = {
   readonly protocol: string;

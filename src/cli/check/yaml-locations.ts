@@ -1,7 +1,7 @@
+/** Finds the line numbers of keys and values in YAML or JSON text, for error messages. */
+
 import { EVENT_ID, type Event, getScalarValue, parseEvents, SCALAR_STYLE, type ScalarEvent } from 'js-yaml';
 import { separateJsonDocuments } from '../import/read.ts';
-
-/** Finds the line numbers of keys and values in YAML or JSON text, for error messages. */
 
 export type YamlLocation = {
   /** The 1-based line of the value's key, or the value's first line if it has no key. */
@@ -52,7 +52,7 @@ function layoutOf(scalar: ScalarEvent, text: string, line: number): Pick<YamlLoc
   if (scalar.style === SCALAR_STYLE.LITERAL_BLOCK)
     return { block: { linesBefore: line - 1, indent: scalar.indent } };
   const source = text.slice(scalar.valueStart, scalar.valueEnd);
-  // kubectl wraps a long string at spaces, and writes its line breaks as escapes.
+  // A quoted string with `\n` escapes has lost no line breaks, although kubectl wraps it over several lines.
   if (scalar.style === SCALAR_STYLE.DOUBLE_QUOTED && source.includes('\\n')) return {};
   return countLines(source) > countLines(getScalarValue(text, scalar)) ? { isFolded: true } : {};
 }

@@ -1,16 +1,16 @@
+/** Finds the network managers of this host's NICs. Reads only world-readable files. */
+
 import { lstatSync, readdirSync, readFileSync } from 'node:fs';
 import { basename, join } from 'node:path';
 import { errorText } from '../../../lib/errors.ts';
 import { type NetworkFile, type NetworkSettings, networkSettings } from './networkd-file.ts';
-
-/** Finds the network managers of this host's NICs. Reads only world-readable files. */
 
 export type ManagedNic =
   | {
       readonly manager: 'systemd-networkd';
       readonly nic: string;
       readonly file: string;
-      /** The settings from that file and its drop-ins, or why they cannot be read. */
+      /** The settings from networkd's .network file and its drop-ins, or why they cannot be read. */
       readonly settings: NetworkSettings | string;
     }
   /** `hasNetplan`: netplan writes profiles for NetworkManager on this host. */
@@ -18,7 +18,7 @@ export type ManagedNic =
   | { readonly manager: 'ifupdown'; readonly nic: string }
   | { readonly manager: 'Antrea'; readonly nic: string };
 
-/** In order of precedence: of two drop-ins with the same name, the one in the earlier directory wins (systemd.network(5)). */
+/** networkd's configuration directories. Of two drop-ins with the same name, the earlier directory wins (systemd.network(5)). */
 const NETWORK_DIRECTORIES = [
   '/etc/systemd/network',
   '/run/systemd/network',
@@ -49,7 +49,7 @@ function networkdOf(nic: string, ifIndex: number, root: string): readonly Manage
   return [{ manager: 'systemd-networkd', nic, file, settings: readNetworkFiles(file, root) }];
 }
 
-/** Reads the files as they are on disk, which networkd will use after its next restart or reload. */
+/** Reads a .network file and its drop-ins, or returns an error text. networkd applies their content at its next restart or reload. */
 function readNetworkFiles(file: string, root: string): NetworkSettings | string {
   try {
     const paths = [file, ...dropInsOf(file, root)];
@@ -81,18 +81,18 @@ function networkManagerOf(nic: string, ifIndex: number, root: string): readonly 
   ];
 }
 
-/** ifup(8) writes the stanza of an active NIC to `ifstate.NIC`, and ifdown(8) empties that file. */
+/** Detects whether ifupdown manages the NIC: ifup(8) writes to `ifstate.NIC`, and ifdown(8) empties that file. */
 function ifupdownOf(nic: string, root: string): readonly ManagedNic[] {
   const state = readOptionalFile(join(root, `/run/network/ifstate.${nic}`));
   return state === undefined || state.trim() === '' ? [] : [{ manager: 'ifupdown', nic }];
 }
 
-/** With `enableBridgingMode`, Antrea renames eth0 to `eth0~` and gives its name and IPs to a bridge port (pkg/agent/util/net_linux.go). */
+/** Detects Antrea's `enableBridgingMode`, which renames eth0 to `eth0~` and gives its name to a bridge port (pkg/agent/util/net_linux.go). */
 function antreaOf(nic: string, root: string): readonly ManagedNic[] {
   return namesIn(join(root, '/sys/class/net')).includes(`${nic}~`) ? [{ manager: 'Antrea', nic }] : [];
 }
 
-/** True if a systemd unit is active, judged by its invocation link. A stopped service may leave its state files behind. */
+/** True if a systemd unit is running. Checks systemd's `invocation:UNIT` symlink, since a stopped service may leave state files behind. */
 function isActive(unit: string, root: string): boolean {
   return (
     lstatSync(join(root, `/run/systemd/units/invocation:${unit}`), { throwIfNoEntry: false }) !== undefined

@@ -10,12 +10,12 @@ export type KeptAddresses = 'nothing' | 'static' | 'dynamic' | 'everything';
 
 export type NetworkSettings = {
   readonly keeps: KeptAddresses;
-  /** The deciding setting and its location, as in `KeepConfiguration=static (/etc/systemd/network/a.network:4)`; undefined if unset. */
+  /** The line that determines `keeps`, as in `KeepConfiguration=static (/etc/systemd/network/a.network:4)`; undefined if there is none. */
   readonly setting: string | undefined;
   readonly hasDhcp: boolean;
 };
 
-/** What each `KeepConfiguration=` value keeps after networkd restarts. Its effect while networkd is stopped is irrelevant here. */
+/** Maps each `KeepConfiguration=` value to the addresses that survive a restart of networkd. */
 const KEEP_VALUES: Readonly<Record<string, KeptAddresses>> = {
   static: 'static',
   dhcp: 'dynamic',
@@ -45,7 +45,7 @@ export function networkSettings(files: readonly NetworkFile[]): NetworkSettings 
       const setting = `${key}=${value} (${path}:${line})`;
       if (name === 'Network.DHCP') hasDhcp = TRUE_WORDS.has(value.toLowerCase()) || DHCP_VALUES.has(value);
       if (name === 'Network.KeepConfiguration') keepKey = withKeeps(keepsOf(value), setting) ?? keepKey;
-      // This was the setting's name until systemd 243. It still applies if KeepConfiguration= is missing.
+      // The name of KeepConfiguration= until systemd 243. networkd still honours it if KeepConfiguration= is missing.
       if (name === 'DHCP.CriticalConnection')
         legacyKey = withKeeps(keepsByBoolean(value), setting) ?? legacyKey;
     }
@@ -53,7 +53,7 @@ export function networkSettings(files: readonly NetworkFile[]): NetworkSettings 
   return { ...(keepKey ?? legacyKey ?? { keeps: 'nothing', setting: undefined }), hasDhcp };
 }
 
-/** Returns undefined for an unknown value, which networkd ignores. */
+/** Pairs a parsed `KeepConfiguration=` value with its source line. Undefined for an unknown value, which networkd ignores. */
 function withKeeps(
   keeps: KeptAddresses | undefined,
   setting: string,
