@@ -6,9 +6,9 @@ import type { PathState } from '../../iface/probing/path-check.ts';
 import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts';
 
 /**
- * Decides how long a host whose lbd has disappeared still counts as advertising its routed VIPs. Routers keep its routes for a while,
- * and its kernel still forwards. If a standby advertised meanwhile, the routers would rehash and reset connections (safety rule 15).
- * Pure.
+ * Decides how long standby hosts wait before they advertise the routed VIPs of a host whose lbd has disappeared. Routers keep its
+ * routes for a while, and its kernel still forwards. If a standby advertised meanwhile, the routers would rehash and reset
+ * connections (safety rule 15). Pure.
  *
  *   present ──gone from gossip, or starting──► absent ──wait expires──► given up
  *      ▲──────────────────lbd is ready again──────┴────────────────────────┘
@@ -20,20 +20,20 @@ import { after, earliest, type Instant, latest, NEVER } from '../../lib/time.ts'
  *   exited           no                not at all
  */
 
-/** A shorter outage moves no routed VIP. A longer wait would cost each client of a dead host a second SYN retransmission. */
+/** How long a host may be unreachable before its routed VIPs move. Waiting longer would cost clients a second SYN retransmission. */
 export const OUTAGE_MS = 1_000;
-/** Minimum time for a missing host's kernel to reply to probes. With slow heartbeats, `OUTAGE_MS` is over before probing starts. */
+/** How long a missing host has at least to answer an ARP or NDP probe. With slow heartbeats, probing starts after `OUTAGE_MS`. */
 const MIN_PROBE_WAIT_MS = 200;
-/** The wait for an older lbd, which gossips no wait times and may have stopped although it announced a restart. */
+/** How long to wait for an older lbd to return: it gossips no timeouts, and may have stopped although it announced a restart. */
 export const UNTAGGED_WAIT_MS = 3_000;
-/** How often to check whether this host is still isolated. */
+/** How often to recheck whether this host is isolated. While it is, the wait for missing hosts does not expire. */
 const ISOLATION_RECHECK_MS = 250;
 
 type ProbeResult = PathState['answer'];
 
 export type LivenessEvidence = {
   readonly silenceOf: (name: string) => Pick<MemberFailure, 'why' | 'lastSeenAt'> | undefined;
-  /** Whether the host replies to ARP or NDP probes. */
+  /** Whether the kernel of host `name` replies to ARP or NDP probes. */
   readonly probeResultOf: (name: string) => ProbeResult;
   /** Whether this host's own network has worked since `at`. If not, this host may be the isolated one. */
   readonly hasReceivedSince: (at: Instant) => boolean;
@@ -42,15 +42,15 @@ export type LivenessEvidence = {
 
 type Absence = { end: ExitKind; since: Instant; readonly noticedAt: Instant; isExpired: boolean };
 
-/** `unready` holds the gossip tags that the host had when it was last present. */
+/** Another host's gossip tags (`unready`) from when its lbd was last running, and since when that lbd has been missing. */
 type TrackedHost = { readonly unready: MemberTags; readonly absence?: Absence };
 
 export class AbsentHosts {
-  /** By host name. Bounded by the number of members. */
+  /** The other hosts, by name. Bounded by the number of gossip members. */
   #hosts: ReadonlyMap<string, TrackedHost> = new Map();
   #deadline: Instant = NEVER;
 
-  /** Returns `others`, in which each absent host still counts as usable and has its last gossip tags. */
+  /** Returns `others`, but a host whose lbd disappeared recently stays usable, with its last gossip tags, until its wait expires. */
   update(others: readonly HostState[], evidence: LivenessEvidence, now: Instant): readonly HostState[] {
     const trackedHosts = new Map<string, TrackedHost>();
     this.#deadline = NEVER;
@@ -64,7 +64,7 @@ export class AbsentHosts {
     return hosts;
   }
 
-  /** The hosts that standbys wait for. */
+  /** Names of the hosts whose lbd is missing, but whose routed VIPs do not fail over yet. */
   awaitedHosts(): readonly string[] {
     return [...this.#hosts].flatMap(([name, { absence }]) => (absence?.isExpired === false ? name : []));
   }
@@ -78,7 +78,7 @@ export class AbsentHosts {
     const { name, isUsable } = host;
     if (isUsable && !host.tags.isStarting) return { unready: host.tags };
     const silence = isUsable ? undefined : evidence.silenceOf(name);
-    // A host that has just started learns of an absence from other members.
+    // If this host has just started and never saw the other host, rely on the failure report from gossip.
     const previous = this.#hosts.get(name) ?? (silence && { unready: host.tags, absence: undefined });
     if (previous === undefined) return undefined;
     const since = silence?.lastSeenAt ?? now;
@@ -89,7 +89,7 @@ export class AbsentHosts {
     absence.isExpired ||= silence?.why === 'isolated';
     if (!absence.isExpired) {
       const probeResult = isUsable ? 'yes' : evidence.probeResultOf(name);
-      // A failure report or a probe result would prove that this host's network works.
+      // This host may itself be isolated: it has received no failure report, probe result or other packet since the other host vanished.
       const isIsolated =
         silence === undefined && probeResult === 'unknown' && !evidence.hasReceivedSince(absence.noticedAt);
       if (isIsolated) absence.since = now;

@@ -1,3 +1,5 @@
+/** Classifies each VIP as layer 2 or routed, and chooses its route. Caches the results, because there are thousands of VIPs. */
+
 import type { PoolConfig } from '../../config/types.ts';
 import { type HostView, layer2Subnets } from '../../iface/host/nic-selection.ts';
 import { KnownSubnets, LINGER_MS, type RememberedSubnet } from '../../iface/routed/known-subnets.ts';
@@ -18,16 +20,14 @@ import { findRange } from '../../lib/number-ranges.ts';
 import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
 import { AggregateParts } from './aggregate-parts.ts';
 
-/** Classifies each VIP as layer 2 or routed, and chooses its route. Caches the results, because there are thousands of VIPs. */
-
 export type VipRoute = {
-  /** The prefix to advertise: the pool's aggregate, the part of it that is safe to advertise, or a host route. */
+  /** The prefix to advertise: the pool's aggregate, a longer prefix within it that covers no other machine, or a host route. */
   readonly route: Prefix;
-  /** The aggregate or its part; absent for a host route. Differs from `route` if this host has no routing rules for the aggregate. */
+  /** The pool's aggregate or its safe sub-prefix, if any. `route` is a host route instead if the aggregate's ip rules are missing. */
   readonly aggregate?: Prefix;
   /** Why the pool's aggregate must not be advertised whole; undefined if it may be, or if there is no aggregate. */
   readonly aggregateError?: string | undefined;
-  /** Why this VIP or its route is treated differently from the rest of the pool. */
+  /** A note for the status: why the VIP is not advertised with its pool's whole aggregate, or is reserved in that aggregate. */
   readonly reason: string | undefined;
   /** Why the address must not be allocated, for example because it is the aggregate's network address. */
   readonly reservedReason: string | undefined;
@@ -77,24 +77,24 @@ export class AddressClassifier {
     this.#resetParts();
   }
 
-  /** Restores the previous run's subnets, so that their VIPs stay layer 2 until the subnet is known to be gone. Call before `update()`. */
+  /** Restores the previous run's subnets, so that VIPs in them stay layer 2 while NICs have no address yet. Call before `update()`. */
   restore(subnets: readonly RememberedSubnet[], now: Instant): void {
     this.#knownSubnets.restore(subnets, now);
   }
 
-  /** Restores the VIPs that had an owner when lbd last exited. They stay layer 2 for `LINGER_MS`, like those of a vanished subnet. */
+  /** Restores the layer 2 VIPs that had an owner when lbd last exited. For `LINGER_MS`, they stay layer 2 even outside all subnets. */
   restoreClaimed(ips: Iterable<Ip>, now: Instant): void {
     this.#claimedVips = new Set(ips);
     this.#claimedUntil = this.#claimedVips.size === 0 ? NEVER : after(now, LINGER_MS);
     this.#routeCache.clear();
   }
 
-  /** The subnets to save for the next run. */
+  /** The known layer 2 subnets, to be saved for lbd's next run. */
   savedSubnets(): readonly RememberedSubnet[] {
     return this.#knownSubnets.remembered();
   }
 
-  /** Updates the inputs of the classification, and clears the cache if they changed. */
+  /** Updates the subnets and addresses from which VIPs are classified as layer 2 or routed. Clears the cache if they changed. */
   update(
     host: HostView,
     memberSubnets: readonly Prefix[],
@@ -116,7 +116,7 @@ export class AddressClassifier {
     this.#routeCache.clear();
   }
 
-  /** Whether `update()` has been called. Until then, every VIP counts as layer 2. */
+  /** Whether `update()` has supplied this host's subnets. Until then, every VIP is classified as layer 2. */
   get knowsHost(): boolean {
     return this.#host !== undefined;
   }
@@ -141,7 +141,7 @@ export class AddressClassifier {
     return this.#poolNames.get(ip);
   }
 
-  /** Trims oversized caches to `ips`. Some slack remains, because each reconciliation looks up the same few free addresses. */
+  /** Evicts addresses not in `ips` from a cache that has grown too large. Small caches stay: the same free addresses recur. */
   keepOnly(ips: ReadonlySet<Ip>): void {
     for (const cached of [this.#routeCache, this.#poolNames]) {
       if (cached.size <= ips.size + MAX_UNUSED_CACHE_ENTRIES) continue;
@@ -161,7 +161,7 @@ export class AddressClassifier {
     if (this.#knownSubnets.isLayer2(ip) || this.#claimedVips.has(ip)) return undefined;
     const hostRoute: Prefix = { network: ip, length: FAMILY_BITS[familyOf(ip)] };
     const range = this.#rangeOf(ip);
-    // Saves `poolOf()` a second lookup for thousands of VIPs after a reload.
+    // Fill the cache of `poolOf()` too, which avoids a second search for each of thousands of VIPs after a reload.
     this.#poolNames.set(ip, range?.pool);
     const common = { isInPool: range !== undefined };
     if (range?.aggregate === undefined)

@@ -17,25 +17,25 @@ import {
 import { findRange, type NumberRange } from '../../lib/number-ranges.ts';
 
 /**
- * Finds the parts of an aggregate that are safe to advertise. Routers send all traffic for an advertised prefix to the hosts, which
- * drop whatever is not for a VIP. So a prefix must not cover another machine: it must lie within pools and contain no protected
- * address. Excluded addresses count as part of the pool: an operator who lists a whole aggregate wants one route, and many routers
- * reject longer prefixes.
+ * Finds the sub-prefixes ("parts") of a pool's aggregate route that are safe to advertise. Routers send all traffic for an advertised
+ * prefix to the hosts, which drop whatever is not for a VIP. So a prefix must not cover another machine: it must lie within pools and
+ * contain no protected address. Excluded addresses count as part of the pool: an operator who lists a whole aggregate wants one
+ * route, and many routers reject longer prefixes.
  */
 
-/** A part has at least 64 addresses, because the kernel reserves its first and last. The remaining VIPs get host routes. */
+/** The smallest sub-prefix to advertise has 64 addresses, because the kernel reserves its first and last. Below that, use host routes. */
 const MIN_PART_BITS = 6;
 
-/** The result of `faultOf()` if the aggregate contains no protected address. */
+/** Why an aggregate cannot be advertised whole, when the cause is not an address that the cluster depends on. */
 export const IN_NO_POOL = 'contains addresses that are not in any pool';
 
 export class AggregateParts {
   readonly #protectedAddresses: readonly ProtectedAddress[];
-  /** The pool ranges without the protected addresses, ascending and merged. No other machine uses these addresses. */
+  /** The pool ranges minus the addresses that the cluster depends on, sorted and merged. No other machine uses these addresses. */
   readonly #safeRanges: Readonly<Record<Family, readonly NumberRange[]>>;
   /** Cache of `faultOf()`, by aggregate. */
   readonly #faults = new Map<string, string>();
-  /** The first and last address of each candidate part, and whether a Service was using that address. */
+  /** For the first and last address of each sub-prefix examined: whether a Service had it as its VIP. Used to detect changes. */
   readonly #boundaryUsage = new Map<Ip, boolean>();
   #usedVips: ReadonlySet<Ip> = new Set();
 
@@ -49,7 +49,7 @@ export class AggregateParts {
     };
   }
 
-  /** Sets the VIPs that Services use. Returns whether the parts may have changed. */
+  /** Sets the VIPs that Services use. Returns whether the results of `partOf()` may have changed. */
   update(usedVips: ReadonlySet<Ip>): boolean {
     this.#usedVips = usedVips;
     const isChanged = this.#boundaryUsage.entries().some(([ip, wasUsed]) => usedVips.has(ip) !== wasUsed);
@@ -57,7 +57,7 @@ export class AggregateParts {
     return isChanged;
   }
 
-  /** The whole aggregate if it is safe to advertise, or else its largest safe part that contains `ip`; undefined if there is none. */
+  /** The prefix to advertise for `ip`: the whole aggregate if safe, else its largest safe sub-prefix; undefined if there is none. */
   partOf(ip: Ip, aggregate: Prefix): Prefix | undefined {
     const family = familyOf(ip);
     const value = ipToNumber(ip);
@@ -95,7 +95,7 @@ export class AggregateParts {
     return fault;
   }
 
-  /** Whether no other machine can use the aggregate's first or last address: it is in the pool, or reserved and adjacent to the pool. */
+  /** Whether `end`, the aggregate's first or last address, is in the pool or is an adjacent network or broadcast address. */
   #isSafeBoundary(end: bigint, safeRange: NumberRange, aggregate: Prefix): boolean {
     if (end >= safeRange.first && end <= safeRange.last) return true;
     if (end !== safeRange.first - 1n && end !== safeRange.last + 1n) return false;
@@ -106,7 +106,7 @@ export class AggregateParts {
     );
   }
 
-  /** Whether advertising `part` would turn a Service's VIP into a reserved address. */
+  /** Whether `end` is a Service's VIP that advertising `part` would make unusable, such as its network or broadcast address. */
   #reservesVip(part: Prefix, end: Ip): boolean {
     if (specialRoleIn(part, end) === undefined) return false;
     const isUsed = this.#usedVips.has(end);
@@ -144,7 +144,7 @@ function subtract(
   let holeIndex = 0;
   for (const { first, last } of mergeRanges(ranges, family)) {
     let next = first;
-    // The last hole may reach into the next range.
+    // Step back by one excluded range, because the previous one may extend into this pool range.
     for (holeIndex = Math.max(0, holeIndex - 1); holeIndex < holes.length; holeIndex++) {
       const hole = holes[holeIndex];
       if (hole === undefined || hole.first > last) break;

@@ -8,10 +8,10 @@ import { after, type Instant } from '../../lib/time.ts';
  * could have duplicate owners. A family that is ready stays ready, because lbd remembers subnets.
  */
 
-/** A switch port with spanning tree forwards nothing for this long (2 x 15 s), so the host behind it receives no gossip. */
+/** How long to wait for the network after startup. A switch port with spanning tree forwards nothing for 2 x 15 s. */
 export const NETWORK_WAIT_MS = 30_000;
 
-/** After this uptime, a host has all its addresses, unless its network is being restarted. Instants count from the boot. */
+/** Past this uptime, the boot is over: the host should have all its addresses, so lbd waits only `RESTART_WAIT_MS` for them. */
 export const MAX_BOOT_MS = 300_000;
 export const RESTART_WAIT_MS = 5_000;
 
@@ -20,11 +20,11 @@ const LINK_LOCAL_V4: Prefix = { network: '169.254.0.0' as Ip, length: 16 };
 
 export type ReadinessInputs = {
   readonly host: HostView;
-  /** Whether the election's hold-down after startup is over; true on a host without gossip. */
+  /** Whether the startup delay in which this host discovers other members is over; true on a host without gossip. */
   readonly isHoldDownOver: boolean;
-  /** The number of members when lbd last exited, including this host. */
+  /** The number of gossip members when lbd last exited, including this host. */
   readonly memberCount: number;
-  /** Whether another member is alive. */
+  /** Whether another gossip member is alive. */
   readonly hasLiveMember: boolean;
 };
 
@@ -59,7 +59,7 @@ export class ClassifierReadiness {
     now: Instant,
   ): string | undefined {
     const families = ownFamilies(host);
-    // A host without any address has no network yet, so keep waiting. A host with one IP family may never get the other.
+    // The waits time out only once the host has some address. Without any, its network is not up yet.
     const hasNetwork = families.size > 0;
     const isWaitOver = now >= this.#waitUntil && hasNetwork;
     if (!families.has(family) && !(now >= this.#addressWaitUntil && hasNetwork))

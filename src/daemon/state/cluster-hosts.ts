@@ -28,15 +28,14 @@ export function otherMembers(election: Election, self: string): readonly HostSta
   });
 }
 
-/** The last gossip tags of the members whose lbd was stopped. */
+/** The flags that each stopped member last gossiped, such as whether it has BGP peers. */
 export function stoppedMembers({ swim }: Election): readonly MemberTags[] {
   return [...swim.members().values()].flatMap(({ state, meta }) => (state === 'left' ? tagsOf(meta) : []));
 }
 
 /**
- * The Nodes of members that gossip considers down but that may still serve VIPs: their lbd is restarting, or gossip with them is
- * rejected, or all of at least two other hosts are silent, which suggests that this host is isolated. Excludes Nodes that are not
- * ready.
+ * Returns the Nodes whose lbd is down according to gossip but may still serve VIPs. The cases: lbd is restarting; the gossip keys do
+ * not match; all other hosts (at least two) are unreachable, so this host may be isolated. Excludes Nodes that are not ready.
  */
 export function possiblyServingNodes(
   { swim, ownership }: Election,
@@ -59,7 +58,7 @@ export function possiblyServingNodes(
 /** An IPv6 network of another host. */
 export type OtherNetwork = { readonly host: string; readonly network: Prefix };
 
-/** The IPv6 networks of the other live members; undefined during the hold-down after startup. */
+/** The IPv6 networks of the other live members; undefined just after startup, while members are still being discovered. */
 export function networksOfOthers(
   election: Election | undefined,
   self: string,

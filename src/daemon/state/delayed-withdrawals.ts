@@ -1,20 +1,20 @@
-import { Failback } from '../../election/ownership/failback.ts';
-import type { DamperStatus } from '../../lib/flap-damper.ts';
-import type { Ip } from '../../lib/ip.ts';
-import { earliest, type Instant, NEVER } from '../../lib/time.ts';
-
 /**
  * Delays the withdrawal of a VIP that node selectors move to another host, so that routers learn the new path first. Applies to VIPs
  * without an election: routed VIPs, and all VIPs of a host without gossip. Pure.
  */
 
+import { Failback } from '../../election/ownership/failback.ts';
+import type { DamperStatus } from '../../lib/flap-damper.ts';
+import type { Ip } from '../../lib/ip.ts';
+import { earliest, type Instant, NEVER } from '../../lib/time.ts';
+
 export type WithdrawalInputs = {
-  /** Why this host should release the VIP, if it should. With `reluctant` (lower priority, as in a drain), no timer applies. */
+  /** Why this host should release the VIP, if it should. `reluctant`: it has a lower priority, as in a drain, and needs no delay. */
   readonly ineligibility: 'not-selected' | 'not-preferred' | 'reluctant' | undefined;
   readonly isHeld: boolean;
   /** Whether another host should serve the VIP but has not confirmed it, or the Node labels are not known yet. */
   readonly awaitsSuccessor: boolean;
-  /** Whether an undrained host with preferred labels exists. */
+  /** Whether a host that is not drained matches the VIP's preferred node selectors better than this host. */
   readonly hasPreferredHost: boolean;
 };
 
@@ -25,7 +25,7 @@ export class DelayedWithdrawals {
   #previouslyReleased: ReadonlyMap<Ip, boolean> = new Map();
   #deadline: Instant = NEVER;
 
-  /** Whether this host keeps serving the VIP although it is ineligible. Call for each VIP with selectors, then call `finish()`. */
+  /** Whether this host keeps serving a VIP that it should release. Call for each VIP with node selectors, then call `finish()`. */
   keeps(
     ip: Ip,
     { ineligibility, isHeld, awaitsSuccessor, hasPreferredHost }: WithdrawalInputs,

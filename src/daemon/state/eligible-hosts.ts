@@ -28,18 +28,18 @@ import {
 import { confirmsServing } from '../../election/wire/serving-tags.ts';
 import { familyOf, type Ip } from '../../lib/ip.ts';
 
-/** A class of routed VIPs that BGP rules treat alike, and which peers would get their routes from this host. */
+/** A group of routed VIPs that the BGP peer filters treat alike, with how many of this host's peers get their routes. */
 export type RouteClass = PeerReach & { readonly key: string; readonly scopes: Scopes };
 
-/** A snapshot of all hosts for one reconciliation, so that `explain` later shows the inputs that the decision used. */
+/** The state of all hosts in one reconciliation. Kept so that `lbctl explain` shows the inputs that the decision used. */
 export type HostsSnapshot = {
   readonly self: HostState;
   /** The other hosts; undefined while they are not known. */
   readonly others: readonly HostState[] | undefined;
   readonly rules: NodeRules;
-  /** The last gossip tags of hosts whose lbd was stopped. */
+  /** The flags that each host with a stopped lbd last gossiped, such as whether it has BGP peers. */
   readonly stopped?: readonly MemberTags[] | undefined;
-  /** The route class of each routed VIP. A VIP without a class counts as advertised by every host that has no outage. */
+  /** Which BGP peers get the route of each routed VIP. A VIP without an entry is assumed to reach all peers. */
   readonly classes?: ReadonlyMap<Ip, RouteClass>;
 };
 
@@ -49,10 +49,10 @@ export class EligibleHosts {
   readonly #hosts: readonly HostState[];
   readonly #byNode: ReadonlyMap<string, readonly HostState[]>;
   readonly #contenders = new Map<HostState, RankedHost>();
-  /** Cached results by node selectors and query. Thousands of VIPs share the same result. */
+  /** Cached results, by node selectors and then by query name. Thousands of VIPs share the same result. */
   readonly #resultCache = new Map<NodeChoice | undefined, Map<string, unknown>>();
   readonly #hasOutage: boolean;
-  /** The union of the gossip tags of all other hosts. */
+  /** Cache of the flags that the other hosts gossip, merged into one set. */
   #tags: MemberTags | undefined;
   #withoutAbsent: EligibleHosts | undefined;
 
@@ -60,7 +60,7 @@ export class EligibleHosts {
     this.snapshot = snapshot;
     this.#hosts = [snapshot.self, ...(snapshot.others ?? [])];
     this.#byNode = Map.groupBy(this.#hosts, ({ node }) => node);
-    // Query IPv6, because every kind of outage affects it.
+    // Whether any host cannot receive routed traffic. Asking for IPv6 finds every kind of outage, including those of IPv4.
     this.#hasOutage = this.#hosts.some(({ tags }) => outageOf(tags, 'v6') !== undefined);
   }
 
@@ -70,7 +70,7 @@ export class EligibleHosts {
     return others.some(({ isUsable, isBooting, isDrained }) => isUsable && isBooting && !isDrained);
   }
 
-  /** The same snapshot with absent hosts marked unusable. A host must not release a VIP to a host whose lbd is not running. */
+  /** A view in which hosts whose lbd has just disappeared are unusable, so that no VIP is released to a host without a running lbd. */
   get withoutAbsent(): EligibleHosts {
     const { others } = this.snapshot;
     this.#withoutAbsent ??= others?.some(({ isAbsent }) => isAbsent)
@@ -84,7 +84,7 @@ export class EligibleHosts {
     return this.#withoutAbsent;
   }
 
-  /** Whether this host serves the VIP only until a higher-priority host can, whose BGP sessions are down or whose lbd is restarting. */
+  /** Whether this host serves the VIP only temporarily, until a higher-priority host has its BGP sessions or its lbd back. */
   awaitsRoute(address: VipConstraints): boolean {
     const tier = tierFor(address, this.#contenderOf(this.snapshot.self));
     if (tier === TIER.normal || tier === TIER.checkFailing) return false;
@@ -95,7 +95,7 @@ export class EligibleHosts {
     return this.#memoize(address, 'route awaited', () => this.#someCandidate(address, willTakeOver));
   }
 
-  /** Whether another host gossips that it serves the VIP as a preferred node. Works without Node labels. */
+  /** Whether another host gossips that it serves the VIP and matches its preferred node selectors. Needs no Node labels. */
   isServedByPreferred(address: VipConstraints): boolean {
     const { choice } = address;
     const { self } = this.snapshot;
@@ -106,7 +106,7 @@ export class EligibleHosts {
     return this.#memoize(address, 'preferred serves', () => this.#someCandidate(address, serves));
   }
 
-  /** Which BGP peers would get the VIP's route from `host`. */
+  /** How many BGP peers would get the VIP's route from `host`: all, some or none, or `down` if its sessions or link are down. */
   reachOf(host: HostState, { ip }: VipConstraints): Reach {
     if (outageOf(host.tags, familyOf(ip)) !== undefined) return 'down';
     const routeClass = this.snapshot.classes?.get(ip);
@@ -135,12 +135,12 @@ export class EligibleHosts {
     return ownIneligibilityOf(withoutSelectors, this.#contenderOf(this.snapshot.self)) === undefined;
   }
 
-  /** Whether other hosts are eligible for a VIP with selectors, but none has confirmed that it serves the VIP. */
+  /** Whether other hosts match the VIP's node selectors, but none has confirmed by gossip that it serves the VIP. */
   awaitsOthers(address: VipConstraints): boolean {
     return this.#memoize(address, 'awaited', () => {
       const { self, rules } = this.snapshot;
       const others = this.#eligibleHosts(address).filter((host) => host !== self);
-      // A node that lost its label hands over even to a node without a BGP peer, because the operator chose that node.
+      // If this node no longer matches the selectors, even a successor without a BGP peer will do: the operator chose that node.
       const isSelected = excludingSelector(address.choice, rules.labels?.get(self.node)) === undefined;
       const servesVip = (host: HostState) =>
         (isSelected ? this.#canReplace(host, self, address) : this.reachOf(host, address) !== 'down') &&
@@ -150,7 +150,7 @@ export class EligibleHosts {
     });
   }
 
-  /** Whether an undrained host with preferred labels exists. If so, and this host serves the VIP, the preferred host has failed. */
+  /** Whether a host that is not drained matches the VIP's preferred node selectors better than this host, even if it is down. */
   hasPreferredHost(address: VipConstraints): boolean {
     const { self, rules } = this.snapshot;
     const isPreferred = (host: HostState) =>
@@ -209,7 +209,7 @@ export class EligibleHosts {
     );
   }
 
-  /** Whether some host, even a dead or stopped one, has a peer that would get these routes. */
+  /** Whether some host, even a dead or stopped one, has a BGP peer that would get the routes of this group of VIPs. */
   #hasSpeaker({ peers, scopes }: RouteClass): boolean {
     const { others = [], stopped = [] } = this.snapshot;
     const wouldAdvertise = (tags: MemberTags) => tags.hasPeers && reachOf(tags, scopes) !== 'none';
@@ -223,7 +223,7 @@ export class EligibleHosts {
     return lists.some(({ hasExternalRouting }) => hasExternalRouting);
   }
 
-  /** Each host with its ineligibility, for `explain`. With `onlyEndpointHosts`, only hosts that have an endpoint of a `Local` VIP. */
+  /** Each host with why it may not serve the VIP, for `lbctl explain`. `onlyEndpointHosts` omits hosts without a `Local` endpoint. */
   ineligibilities(
     address: VipConstraints,
     onlyEndpointHosts = false,
@@ -239,9 +239,9 @@ export class EligibleHosts {
 
   #baseIneligibilityOf(host: HostState, address: VipConstraints): Ineligibility | undefined {
     const hasBetter = (tier: PriorityTier) => {
-      // A failing health check always withdraws the route, because traffic to this host would be lost.
+      // If this host's health check fails, any replacement will do, however few BGP peers it has: traffic to this host is lost.
       const minReach = tier === TIER.checkFailing ? 0 : this.#reachNeededBy(host, address);
-      // Without this, deleting the last healthy Node would make all hosts with a deleted Node advertise again.
+      // A host that gave up its VIPs when its Node was deleted does not advertise again when the last healthy Node is deleted too.
       const isRetired = tier === TIER.unhealthyNode && host.tags.isRetired;
       const cacheKey = `${tier} ${minReach} ${isRetired}`;
       return this.#memoize(address, cacheKey, () => this.#hasBetterHost(address, tier, minReach, isRetired));
@@ -249,14 +249,14 @@ export class EligibleHosts {
     return ineligibilityOf(host, address, this.snapshot.rules, true, hasBetter);
   }
 
-  /** Whether `other` reaches at least as many peers as `host`, so that routers lose nothing if the VIP moves. */
+  /** Whether `other` advertises the VIP to as many BGP peers as `host` (all, some or none), so that a move loses no routes. */
   #canReplace(other: HostState, host: HostState, address: VipConstraints): boolean {
     return REACHES.indexOf(this.reachOf(other, address)) >= this.#reachNeededBy(host, address);
   }
 
   /**
-   * The reach that a replacement for `host` needs, as an index into `REACHES`. Sessions that are down lower it only once they count
-   * as an outage: after a restart, they are about to come up.
+   * How many BGP peers a replacement for `host` must advertise to, as an index into `REACHES`. Sessions that are only briefly down do
+   * not lower the requirement, because after a restart they are about to come up.
    */
   #reachNeededBy(host: HostState, address: VipConstraints): number {
     if (outageOf(host.tags, familyOf(address.ip)) !== undefined) return 0;
@@ -281,7 +281,7 @@ export class EligibleHosts {
     return this.#candidates(address).filter((host) => this.#baseIneligibilityOf(host, address) === undefined);
   }
 
-  /** Whether a preferred host serves the VIP. A host that still gossips that it serves the VIP is only waiting to withdraw it. */
+  /** Whether a more preferred host serves the VIP, so that `host` must not. False while `host` gossips that it still serves it. */
   #isOutranked(host: HostState, address: VipConstraints): boolean {
     const { choice } = address;
     const rank = this.#rankOf(host, address);
@@ -306,7 +306,7 @@ export class EligibleHosts {
     return preferenceRank(choice, this.snapshot.rules.labels?.get(host.node));
   }
 
-  /** Caches a result for all VIPs with the same selectors and route class, unless endpoints, a host list or a tag also affect it. */
+  /** Shares one result among VIPs with equal selectors and BGP peers. VIPs with their own endpoints, hosts or peers are not cached. */
   #memoize<Result>(address: VipConstraints, topic: string, compute: () => Result): Result {
     if (address.nodes !== undefined || address.rule !== undefined) return compute();
     const routeClass = this.snapshot.classes?.get(address.ip);
@@ -318,10 +318,10 @@ export class EligibleHosts {
     return results.get(cacheKey) as Result;
   }
 
-  /** Whether an eligible host has a better priority tier than `tier`, and a reach of at least `minReach`. */
+  /** Whether a usable host has a higher priority than `tier` and advertises to enough BGP peers (`minReach`) to take the VIP. */
   #hasBetterHost(address: VipConstraints, tier: PriorityTier, minReach: number, isRetired: boolean): boolean {
     const { self, others } = this.snapshot;
-    // While the other hosts are unknown, a booting or drained host assumes that one exists. A host with an unhealthy Node does not.
+    // The other hosts are not known yet. A booting or drained host assumes that a better one exists; one with an unhealthy Node does not.
     if (others === undefined && tier >= TIER.drained)
       return address.nodes?.values().some((node) => node !== self.node) ?? true;
     return this.#someCandidate(
@@ -347,7 +347,7 @@ export class EligibleHosts {
     return nodes === undefined ? this.#hosts : [...nodes].flatMap((node) => this.#byNode.get(node) ?? []);
   }
 
-  /** Tests the hosts with endpoints without building a list: there may be a thousand, and the first usually decides. */
+  /** Whether any host that could serve the VIP satisfies `predicate`. Builds no list, because there may be a thousand hosts. */
   #someCandidate({ nodes }: VipConstraints, predicate: (host: HostState) => boolean): boolean {
     if (nodes === undefined) return this.#hosts.some(predicate);
     return nodes.values().some((node) => this.#byNode.get(node)?.some(predicate));

@@ -12,8 +12,8 @@ export type EndpointCount = {
 };
 
 /**
- * Looks up a Service's endpoint count in one family. Undefined if it has no EndpointSlice: Kubernetes keeps an empty slice for each
- * selector, so that Service's backends are unknown. Returns the same object while its only slice is unchanged.
+ * Returns a Service's endpoint count in one IP family, as the same object while its only slice is unchanged. Returns undefined, not
+ * zero, if the Service has no EndpointSlice: a selector without pods would still have an empty slice.
  */
 export type EndpointsOf = (service: ServiceKey, family: Family) => EndpointCount | undefined;
 
@@ -37,7 +37,7 @@ export function hasEndpoints(
   });
 }
 
-/** The counts of one slice. Terminating endpoints count only when no endpoint is ready (KEP-1669). */
+/** The endpoint counts of one EndpointSlice. kube-proxy uses terminating endpoints only when no endpoint is ready (KEP-1669). */
 type SliceCount = {
   readonly ready: EndpointCount;
   readonly terminating: EndpointCount;

@@ -13,9 +13,9 @@ export const MAX_EVENTS = 4_096;
 export const MAX_BYTES = 2 << 20;
 export const MAX_DEBUG_EVENTS = 512;
 const MAX_TEXT_LENGTH = 2_000;
-/** A failover of a thousand VIPs logs thousands of events at once. They are queued, and this many are formatted per event loop turn. */
+/** How many queued log events are formatted per event loop turn. A failover of a thousand VIPs logs thousands at once. */
 export const EVENTS_PER_TURN = 64;
-/** If more events are queued, the oldest are formatted synchronously. Enough for a failover of 10,000 VIPs. */
+/** The most log events that wait to be formatted; beyond it, the oldest are formatted at once. Fits a failover of 10,000 VIPs. */
 export const MAX_QUEUED_EVENTS = 20_000;
 
 /** Memory overhead of an event, of each of its lists, and of each string. Measured with Node 26. */
@@ -45,7 +45,7 @@ export class EventMemory {
   #queue: QueuedEvent[] = [];
   #immediate: NodeJS.Immediate | undefined;
   #events: StoredEvent[] = [];
-  /** The last event of each name. Later events that differ only in their address are merged into it. */
+  /** The newest stored event for each event name. Later events that differ only in their VIP are merged into it. */
   readonly #mergeTargets = new Map<string, StoredEvent>();
   #lastId = 0;
   #bytes = 0;
@@ -105,7 +105,7 @@ export class EventMemory {
   document(host: string, afterId: number, about: readonly string[] = []): EventsDocument {
     this.#processQueue(this.#queue.length);
     const now = this.#now();
-    // Readers poll only for later IDs, so they would miss addresses merged into an event that they have read.
+    // Stop merging into the events returned here: clients poll only for higher IDs, so they would miss later additions.
     this.#mergeTargets.clear();
     const matching =
       about.length === 0 ? this.#events : eventsAbout(about, this.#events, ({ subjects }) => subjects);
@@ -123,7 +123,7 @@ export class EventMemory {
     return { version: 1, host, start: this.#runId, next: this.#lastId, forgotten, reachesMs, events };
   }
 
-  /** The last events with these names, the newest first. */
+  /** The last `maxCount` events whose name is in `names`, newest first. */
   latest(names: ReadonlySet<string>, maxCount: number): readonly LatestEvent[] {
     this.#processQueue(this.#queue.length);
     const now = this.#now();

@@ -5,7 +5,7 @@ import { after, type Instant } from '../../lib/time.ts';
 import type { ElectionStatus } from '../types.ts';
 import { RecentPauses } from './recent-pauses.ts';
 
-/** How long the status shows a name conflict after its last report. A lasting conflict is reported about once a minute. */
+/** How long the status shows that two hosts use the same name, after gossip last noticed it (about once a minute). */
 const NAME_CONFLICT_SHOWN_MS = 90_000;
 
 type MemberChange = 'joined' | 'suspected' | 'died' | 'left' | 'returned' | 'refuted';
@@ -20,7 +20,7 @@ export class GossipStatistics {
     returned: 0,
     refuted: 0,
   };
-  /** Failures of neighbours that this host has detected, by cause. */
+  /** How often this host has detected the failure of another host, by cause. */
   readonly failureReports: Record<MemberFailure['why'] | KeyMismatch, number> = {
     silent: 0,
     'process-gone': 0,
@@ -29,7 +29,7 @@ export class GossipStatistics {
     'refuses-key': 0,
     refused: 0,
   };
-  /** VIPs that this host has acquired, by kind of acquisition. */
+  /** How many VIPs this host has acquired: as first owner, by getting them back, by planned hand-over or by failover. */
   readonly acquisitions: Record<Acquisition['kind'], number> = {
     first: 0,
     return: 0,
@@ -38,10 +38,10 @@ export class GossipStatistics {
   };
   /** VIP moves between any two hosts, by reason. */
   readonly moves = new Map(Object.keys(MOVE_REASONS).map((why) => [why, 0]));
-  /** The number of VIPs that this host has handed over. `handedOverMs` is their total duration. */
+  /** The number of planned hand-overs of a VIP from this host. `handedOverMs` is the total time that they took. */
   handedOver = 0;
   handedOverMs = 0;
-  /** VIPs that this host lost to a claim with a higher epoch. */
+  /** How many VIPs this host lost because another host made a newer ownership claim (a higher epoch). */
   superseded = 0;
   released = 0;
   isolations = 0;
@@ -53,7 +53,7 @@ export class GossipStatistics {
     | { readonly name: string; readonly endpoints: readonly string[]; readonly at: Instant }
     | undefined;
 
-  /** Counts a report. For a failure report, `refusal` says why gossip between this host and the failed one is rejected. */
+  /** Counts an election event. For a host failure, `refusal` is set if the real cause is that the gossip keys do not match. */
   count(report: Report, now: Instant, refusal?: KeyMismatch): void {
     switch (report.kind) {
       case 'joined':
@@ -110,7 +110,7 @@ export class GossipStatistics {
     this.acquisitions[kind] += 1;
   }
 
-  /** The name that two hosts both use, and their endpoints, if the conflict was reported recently. */
+  /** The host name that two members both use, and their IPs and ports, if gossip noticed such a conflict recently. */
   nameConflict(now: Instant): Pick<ElectionStatus, 'nameConflict' | 'conflictingName'> {
     const conflict = this.#nameConflict;
     if (conflict === undefined || now >= after(conflict.at, NAME_CONFLICT_SHOWN_MS))

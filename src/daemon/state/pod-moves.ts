@@ -13,13 +13,13 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
  */
 
 export const PROBE_EVERY_MS = 100;
-/** Nodes with terminating endpoints stay eligible this long after a new node forwards, because that node also waits for a probe. */
+/** How long a node with only terminating pods stays eligible after the new node's kube-proxy is ready, so the new node notices first. */
 export const OVERLAP_MS = 250;
-/** The longest wait for a kube-proxy that reports that it is not ready. */
+/** The longest that a VIP waits for a new node whose kube-proxy reports that it is not ready. */
 export const MAX_NOT_READY_MS = 10_000;
-/** The longest wait without a response, as behind a firewall. By default kube-proxy syncs within a second (`minSyncPeriod`). */
+/** The longest that a VIP waits for a kube-proxy that does not respond, as behind a firewall. Its default `minSyncPeriod` is 1 s. */
 export const MAX_UNANSWERED_MS = 2_000;
-/** How many new nodes this host probes concurrently. Further nodes become eligible without waiting. */
+/** The most nodes with new endpoints whose kube-proxy is probed at a time. Further nodes may get the VIP without waiting. */
 export const MAX_ARRIVALS = 32;
 export const MAX_ARRIVALS_PER_NAMESPACE = 16;
 /** If a Service has ready endpoints on more nodes than this, each host probes only its own kube-proxy. */
@@ -34,7 +34,7 @@ export type EndpointNodes = {
 /** The nodes that may have a VIP. */
 export type UsableNodes = {
   readonly nodes: ReadonlySet<string>;
-  /** True if terminating endpoints count and this host's node has no ready endpoint. */
+  /** True if nodes with only terminating endpoints may still serve the VIP, and this node has no ready endpoint. */
   readonly isLastResort: boolean;
 };
 
@@ -47,7 +47,7 @@ export type LocalPolicyVip = {
   readonly isRefusedBy: (node: string) => boolean;
 };
 
-/** `closed`: nothing listens, so there is no kube-proxy to wait for. */
+/** The result of probing a `healthCheckNodePort`. `closed`: nothing listens, so there is no kube-proxy to wait for. */
 export type ProbeResult = 'ready' | 'not-ready' | 'closed' | 'unanswered';
 
 export type Probe = { readonly node: string; readonly port: number; readonly vip: Ip };
@@ -66,13 +66,13 @@ type TrackedVip = {
   /** Whether there are both ready and terminating endpoints. */
   readonly isMoving: boolean;
   readonly arriving: ReadonlyMap<string, Probe>;
-  /** The end of each new node's `OVERLAP_MS`; NEVER for a node that does not forward yet. */
+  /** For each node with new endpoints, until when the old nodes stay eligible; NEVER while its kube-proxy is not ready. */
   readonly overlapEnds: ReadonlyMap<string, Instant>;
 };
 
 export class PodMoves {
   readonly #self: string;
-  /** By VIP and Service. Bounded by the VIPs of the last reconciliation. */
+  /** The state of each `Local` VIP, keyed by VIP and Service. Bounded by the VIPs of the last reconciliation. */
   readonly #tracked = new Map<string, TrackedVip>();
   readonly #seenKeys = new Set<string>();
   readonly #arrivals = new Map<Probe, Arrival>();
@@ -100,7 +100,7 @@ export class PodMoves {
     const keepsOldNodes = terminating.size > 0 && overlapEnds.size === ready.size;
     if (keepsOldNodes)
       for (const at of overlapEnds.values()) this.#overlapEndsAt = earliest(this.#overlapEndsAt, at);
-    // A layer 2 VIP arrives only when its owner hands it over. If the owner has stopped waiting, this host must not decline it.
+    // Nodes that must wait for their kube-proxy. For a layer 2 VIP the current owner does the waiting, so this host never excludes itself.
     const waiting = new Set(arriving.keys().filter((node) => vip.isRouted || node !== this.#self));
     const admitted = waiting.size === 0 ? ready : ready.difference(waiting);
     const nodes = keepsOldNodes ? admitted.union(terminating) : admitted;
@@ -109,7 +109,7 @@ export class PodMoves {
     return { nodes, isLastResort: keepsOldNodes && !ready.has(this.#self) };
   }
 
-  /** Whether a result of `usable()` depends on `isRefusedBy`. */
+  /** Whether the pods of any Service are moving: it has both ready and terminating endpoints. */
   get isMoving(): boolean {
     return this.#tracked.values().some(({ isMoving }) => isMoving);
   }

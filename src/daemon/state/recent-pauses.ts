@@ -1,10 +1,10 @@
 import { after, type Instant } from '../../lib/time.ts';
 
-/** The effects of a pause, such as a timeout or a suspicion, appear within this time. */
+/** How long a stall of this process is remembered. Its effects, such as a timeout or a gossip suspicion, appear within this time. */
 export const RECENT_MS = 10_000;
-/** A smaller total is not reported: busy hosts have short pauses all the time, and those cause no timeouts. */
+/** Stalls of this process are reported only if they add up to this much. Busy hosts have shorter ones all the time, without harm. */
 export const NOTABLE_MS = 500;
-/** On overflow, the oldest pause is dropped. This many pauses already add up to more than `NOTABLE_MS`. */
+/** The most stalls remembered; the oldest is dropped first. This many already add up to more than `NOTABLE_MS`. */
 const MAX_PAUSES = 256;
 
 /** Sums up how long this process was paused recently. A paused host misses replies, which looks like a fault of the network. */

@@ -4,21 +4,21 @@ import { monitorEventLoopDelay } from 'node:perf_hooks';
 export type RuntimeFigures = {
   readonly residentBytes: number;
   readonly cpuSeconds: number;
-  /** Unix time. */
+  /** When the process started, in Unix time. */
   readonly startedAtSeconds: number;
   readonly lagP99Seconds: number;
   readonly lagMaxSeconds: number;
 };
 
-/** The interval at which Node samples the event loop. Any time beyond it is lag. */
+/** The interval at which Node.js samples the event loop. Any time beyond it is lag. */
 const RESOLUTION_MS = 20;
-/** The length of a measurement window. Figures cover the last two windows, so that no scrape misses a spike. */
+/** The length of a window for measuring event loop lag. Metrics cover the last two windows, so that no scrape misses a spike. */
 const WINDOW_MS = 60_000;
 const NS_PER_S = 1e9;
 
 type Lag = { readonly p99: number; readonly max: number };
 
-/** Measures event loop lag until `close()`, and reads the other figures on demand. */
+/** Measures event loop lag until `close()`, and reads memory and CPU usage on demand. */
 export class RuntimeMonitor {
   readonly #histogram = monitorEventLoopDelay({ resolution: RESOLUTION_MS });
   readonly #startedAtSeconds = (Date.now() - process.uptime() * 1000) / 1000;

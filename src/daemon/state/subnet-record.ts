@@ -1,3 +1,8 @@
+/**
+ * Persists the subnets of all members, and the NICs that carried VIPs. After a boot, lbd may load cached Services before the NICs
+ * have addresses. Without this file, it could mistake another host's layer 2 VIP for a routed VIP.
+ */
+
 import * as z from 'zod/mini';
 import type { NicChoice } from '../../iface/host/nic-rules.ts';
 import type { RememberedSubnet } from '../../iface/routed/known-subnets.ts';
@@ -9,15 +14,11 @@ import { recordText, type StateDocument, StateRecord } from '../../sys/files/sta
 import { StoredTimes } from '../../sys/files/stored-times.ts';
 import type { SavedForwarding } from './boot/forwarding-watch.ts';
 
-/**
- * Persists the subnets of all members, and the NICs that carried VIPs. After a boot, lbd may load cached Services before the NICs
- * have addresses. Without this file, it could mistake another host's layer 2 VIP for a routed VIP.
- */
 export type SavedNetwork = {
   readonly subnets: readonly RememberedSubnet[];
   /** The names of the NICs that carried VIPs. */
   readonly nics: readonly string[];
-  /** The NICs that were selected for VIPs by the default route; absent in the file of an older lbd. */
+  /** The NICs that were selected for VIPs because they have the default route; absent in the file of an older lbd. */
   readonly chosen?: NicChoice;
   /** Whether this host has kube-proxy, and in which boot it could forward traffic or was still waiting to. */
   readonly forwarding?: SavedForwarding;
@@ -65,7 +66,7 @@ export class SubnetRecord {
     return document === undefined ? EMPTY_STATE : parse(document, this.#times.reader(document['clock'], now));
   }
 
-  /** Writes the record if it changed. */
+  /** Writes `subnets.json` if the state has changed or the wall clock has jumped. */
   save(state: SavedNetwork, now: Instant): void {
     const key = JSON.stringify(state);
     if (key === this.#savedJson && !this.#times.hasJumped(now)) return;
@@ -85,7 +86,7 @@ function serialize(
   return recordText({ clock, subnets: entries, nics: nics.slice(0, MAX_NICS), chosen, forwarding, link });
 }
 
-/** Skips invalid entries. */
+/** Parses the contents of `subnets.json`, skipping invalid entries. */
 function parse(
   { subnets, nics, chosen, forwarding, link }: StateDocument,
   instantOf: InstantOf,

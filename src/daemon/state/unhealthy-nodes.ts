@@ -14,14 +14,14 @@ import { after, earliest, type Instant, NEVER } from '../../lib/time.ts';
  */
 
 export const CONFIRM_MS = 30_000;
-/** At this limit, a new Node replaces a deleted Node that no host refers to. If there is none, the new Node is not remembered. */
+/** The most Nodes tracked. At the limit, a new Node replaces a deleted one that no host uses, or else is not tracked. */
 export const MAX_REMEMBERED_NODES = 4_096;
 
 export type NodeView = {
   readonly nodes: ReadonlyMap<NodeName, Node>;
   /** The Node names that the hosts have in `host.node`. */
   readonly hosts: ReadonlySet<string>;
-  /** Recreated Nodes that still lack their former labels. They stay unhealthy, so that VIPs do not return because of stale labels. */
+  /** Deleted and recreated Nodes that still lack their former labels. They stay unhealthy, so that stale labels bring no VIP back. */
   readonly unlabelled?: ReadonlySet<string>;
   /** Since when `nodes` has been continuously up to date; undefined while it may be stale. */
   readonly syncedSince: Instant | undefined;
@@ -49,7 +49,7 @@ export class UnhealthyNodes {
   update(view: NodeView, now: Instant): void {
     const { nodes, hosts, syncedSince } = view;
     if (syncedSince === undefined) {
-      // Restart the confirmation timers, so that `deadline()` stays set: no other event may show that the API server is back.
+      // The API server is unreachable: restart each fault's 30 s timer. That also keeps a deadline set, in case no event signals its return.
       for (const [name, fault] of this.#faults)
         if (fault?.isConfirmed === false) this.#faults.set(name, { ...fault, since: now });
       return;
@@ -72,7 +72,7 @@ export class UnhealthyNodes {
     }
   }
 
-  /** The Nodes that are confirmed as unhealthy, each with its reason. */
+  /** The Nodes that have been deleted or not ready for `CONFIRM_MS`, each with its reason. */
   confirmed(): ReadonlyMap<string, string> {
     const reasons = new Map<string, string>();
     for (const [name, fault] of this.#faults) if (fault?.isConfirmed) reasons.set(name, fault.reason);
@@ -118,7 +118,7 @@ function isDeleted(fault: NodeFault | undefined): boolean {
   return fault?.isConfirmed === true && fault.reason === DELETED;
 }
 
-/** A new reason does not reset a confirmed fault, because the host has already handed its VIPs over. */
+/** Updates a Node's fault, confirming it after `CONFIRM_MS`. A confirmed fault stays confirmed if only its reason changes. */
 function nextFault(
   reason: string,
   previous: NodeFault | undefined,

@@ -27,7 +27,7 @@ import { ClassifierReadiness } from './classifier-readiness.ts';
 import { otherMembers } from './cluster-hosts.ts';
 import { SubnetRecord } from './subnet-record.ts';
 
-/** How often lbd checks whether the members' subnets have changed. Until then, no host serves VIPs in a changed subnet. */
+/** How often lbd checks whether the members' subnets have changed. VIPs in a changed subnet are unserved until the next check. */
 const POLL_EVERY_S = 1;
 
 const NODES_UNKNOWN = 'it is not known yet whether Calico is in the cluster';
@@ -41,12 +41,12 @@ export type VipModesOptions = {
   /** The NICs selected for VIPs. Restored from the previous run and saved for the next. */
   readonly chosenNics: ChosenNics;
   readonly forwarding: Pick<ForwardingWatch, 'restore' | 'savedState' | 'isBooting'>;
-  /** Undefined on a host without gossip. */
+  /** The gossip membership and VIP election; undefined on a host without gossip. */
   readonly election: () => Election | undefined;
   readonly isDrained: () => boolean;
   /** Whether the host drains only because lbd is stopping. */
   readonly isStopping?: () => boolean;
-  /** The aggregates for which this host has no routing rules, so that other machines in them would be unreachable. */
+  /** The aggregates whose ip rules are missing on this host. Routing them to kube-lb0 would make other machines in them unreachable. */
   readonly rulelessAggregates: () => readonly Prefix[];
   readonly logger: Logger;
   /** Called when the set of routed VIPs may have changed. */
@@ -72,7 +72,7 @@ export type ClusterKnowledge = {
   readonly isServerUnreachable?: boolean;
   /** Whether a Node shows that Calico runs in the cluster; undefined while lbd does not know the Nodes. */
   readonly hasCalico?: boolean | undefined;
-  /** The protected addresses that no Service uses; undefined while they are not known. */
+  /** The addresses that the cluster depends on, which no aggregate route may cover; undefined while they are not known. */
   readonly protectedAddresses?: readonly ProtectedAddress[] | undefined;
   /** The VIPs that Services use. */
   readonly usedVips?: ReadonlySet<Ip>;
@@ -84,25 +84,25 @@ export class VipModes {
   readonly #classifier = new AddressClassifier();
   readonly #record: SubnetRecord;
   readonly #readiness: ClassifierReadiness;
-  /** Names of NICs that needed strict ARP in this run or an earlier one and have no IPv4 subnet now. */
+  /** Names of NICs that needed strict ARP (`arp_ignore`) in this run or an earlier one, and have no IPv4 subnet now. */
   #nicsWithoutSubnet: ReadonlySet<string>;
   #nicsInUse: readonly string[] = [];
   /** Names of the NICs that carried layer 2 VIPs in an earlier run, or shared a subnet with such a NIC. */
   readonly previousNics: ReadonlySet<string>;
-  /** The number of members before this run; undefined until the election exists. */
+  /** The number of gossip members when lbd last exited; undefined until the election has started. */
   #memberCount: number | undefined;
   readonly #stopPolling: () => void;
-  /** A fingerprint of the members and of this host's readiness at the last reconciliation. */
+  /** The members, subnets and drain state at the last reconciliation, serialized so that polling can detect a change. */
   #lastFingerprint = '';
   #pools: readonly PoolConfig[];
-  /** The aggregates that the current plan does not use, because they have no routing rules. */
+  /** The aggregates that are replaced by host routes, because their ip rules are missing on this host. */
   rulelessAggregates: readonly Prefix[] = [];
   /** Whether a Node shows that Calico runs in the cluster. */
   isCalicoNode = false;
   #linkName: string | undefined;
   /** Whether the API server has been unreachable at any time in this run. */
   #hadNoServer = false;
-  /** Cached fingerprint of the other members, with the version of the member list. */
+  /** The other members' state, serialized for change detection, and the version of the member list that it was built from. */
   #membersCache: { readonly version: number; readonly text: string } | undefined;
 
   constructor(options: VipModesOptions) {
@@ -128,13 +128,13 @@ export class VipModes {
     this.#classifier.setPools(this.#pools);
   }
 
-  /** Call in each reconciliation, because the host, the members or the cluster may have changed. */
+  /** Updates which VIPs are layer 2 and which are routed. Call in each reconciliation, because subnets may have changed. */
   classify(cluster: ClusterKnowledge): VipClassification {
     const { endpointsSynced, isComplete, isServerUnreachable, hasCalico, protectedAddresses, usedVips } =
       cluster;
     this.isCalicoNode = hasCalico === true;
     this.#hadNoServer ||= isServerUnreachable === true;
-    // The API server is responding, so wait for the Nodes. A link created earlier could get a name that conflicts with Calico.
+    // The name of lbd's dummy link depends on whether Calico runs. The API server is responding, so wait for the Nodes to show that.
     const isNameUnsure =
       !endpointsSynced &&
       isComplete &&
@@ -152,7 +152,7 @@ export class VipModes {
     this.#lastFingerprint = this.#fingerprint(election, whyNotReady);
     this.#classifier.update(this.#options.host(), otherSubnets(election), now, protectedAddresses, usedVips);
     return {
-      // Without gossip and API server, this host knows of no other host that could forward traffic in its place.
+      // A booting host leaves its VIPs to others, unless it has neither gossip nor an API server and so knows of no other host.
       isBooting: this.#options.forwarding.isBooting && (election !== undefined || !this.#hadNoServer),
       isDrained: this.#options.isDrained(),
       ...(this.#options.isStopping?.() === true && { isStopping: true }),
@@ -161,12 +161,12 @@ export class VipModes {
     };
   }
 
-  /** Saves the state immediately: lbd may exit before the next poll, and the next run relies on the file. */
+  /** Saves subnets and NICs immediately: lbd may exit before the next poll, and the next run relies on the file. */
   apply(): void {
     this.#save(bootTimeMs());
   }
 
-  /** Trims the classifier's caches to `ips`. */
+  /** Evicts cached classifications of addresses that are not in `ips`. */
   keepOnly(ips: ReadonlySet<Ip>): void {
     this.#classifier.keepOnly(ips);
   }
@@ -176,7 +176,7 @@ export class VipModes {
     return this.#classifier.of(ip)?.aggregate;
   }
 
-  /** The name of lbd's link, now or before the last boot. */
+  /** The name of lbd's dummy link for routed VIPs (kube-lb0), now or before the last boot. */
   get linkName(): string | undefined {
     return this.#options.rtnetlink.observed().links.values().find(isRoutedLink)?.name ?? this.#linkName;
   }
@@ -191,16 +191,16 @@ export class VipModes {
     return this.#classifier.of(ip) !== undefined;
   }
 
-  /** Blocks the allocation of an address that is reserved in its aggregate; undefined for any other. */
+  /** Returns `blocked` if `ip` is reserved in its aggregate route, such as its network address; otherwise undefined. */
   availabilityOf(ip: Ip): AddressAvailability | undefined {
-    // The first reconciliation gets here before the classifier's first update.
+    // In the first reconciliation, allocation runs before `classify()`, so load the subnets now.
     if (!this.#classifier.knowsHost)
       this.#classifier.update(this.#options.host(), otherSubnets(this.#options.election()), bootTimeMs());
     const reason = this.#classifier.of(ip)?.reservedReason;
     return reason === undefined ? undefined : { kind: 'blocked', reason };
   }
 
-  /** Hides the blocked addresses that are merely reserved in the pool's aggregate. Every aggregate has some, so they are not problems. */
+  /** Removes each aggregate's reserved addresses, such as its network address, from the pools' blocked lists: they are no problem. */
   withoutReserved(pools: readonly PoolUsage[]): readonly PoolUsage[] {
     return pools.map((pool) => ({
       ...pool,
@@ -257,7 +257,7 @@ export class VipModes {
     const hasGossip = this.#options.config.gossip !== undefined;
     const state = {
       host: this.#options.host(),
-      // With gossip, the hold-down is not over until the election exists.
+      // Whether the startup delay for discovering members is over. With gossip, it is not over before the election has started.
       isHoldDownOver: election?.ownership.inspect().holdDown.isStartupOver ?? !hasGossip,
       memberCount: this.#memberCount ?? 1,
       hasLiveMember: election !== undefined && this.#hasLiveMember(election),
@@ -287,7 +287,7 @@ export class VipModes {
     const others = otherMembers(election, this.#options.config.host.name);
     const hosts = others.map(({ tags, ...state }) => JSON.stringify({ ...state, unready: tags.list }));
     const text = JSON.stringify([[...subnets].sort(), hosts.sort()]);
-    // Do not cache while a member is down: the reason can change without a new version.
+    // Do not cache while a member is down: why it is down can change without a new version of the member list.
     if (others.every(({ isUsable }) => isUsable)) this.#membersCache = { version, text };
     return text;
   }

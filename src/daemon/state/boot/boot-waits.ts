@@ -21,9 +21,9 @@ import type { ProbeTarget } from './probe-targets.ts';
 const NODE_PORT_TIMEOUT_MS = 10_000;
 /** Timeout for reaching all nodes. Calico's routes arrive one BGP session at a time, but a node may be dead or have a NetworkPolicy. */
 const ALL_NODES_TIMEOUT_MS = 5_000;
-/** Timeout for Cilium's health port, which can be disabled. Cilium translates local connections before its NIC programs are ready. */
+/** Timeout for reaching Cilium's health port, which may be disabled. A NodePort test is not enough: it passes before the NICs are ready. */
 const CILIUM_TIMEOUT_MS = 30_000;
-/** Timeout for listing the endpoints: the longest backoff of the reflectors. */
+/** Timeout for the API server to list the EndpointSlices. Equals the longest backoff between list attempts. */
 const API_SERVER_TIMEOUT_MS = 30_000;
 
 export type BootState = {
@@ -33,16 +33,16 @@ export type BootState = {
   readonly hasProxy: boolean;
   /** Whether kubelet has reported the Node as ready in this boot. */
   readonly isNodeReady: boolean;
-  /** Undefined until lbd has listed Services, EndpointSlices and Nodes. */
+  /** The pods and NodePorts to test with a TCP connection; undefined until lbd has listed Services, EndpointSlices and Nodes. */
   readonly targets: readonly ProbeTarget[] | undefined;
-  /** The targets that have accepted a connection. */
+  /** The pods and ports that have accepted a test connection. */
   readonly reached: readonly ProbeTarget[];
 };
 
 export type BootWait = {
-  /** What the host is waiting for, to follow the words "waiting for". */
+  /** What the booting host is waiting for, as status text, such as "its Node to become ready". */
   readonly text: string;
-  /** The targets to connect to. A successful connection ends or shortens this wait. */
+  /** The pods or ports to test with a TCP connection. A successful connection ends or shortens this wait. */
   readonly targets: readonly ProbeTarget[];
   readonly graceMs?: number | undefined;
 };
@@ -83,7 +83,7 @@ const API_SERVER_WAIT: BootWait = {
   graceMs: API_SERVER_TIMEOUT_MS,
 };
 
-/** The waits that apply if no connection can test the Service proxy. k3s embeds kube-proxy, and Cilium replaces it. */
+/** What to wait for if no NodePort has proven that Services work: kube-proxy's rules or, without kube-proxy (k3s, Cilium), a ready Node. */
 function inferredWaits({ rules, hasProxy, isNodeReady }: BootState): readonly BootWait[] {
   if (rules === 'written') return [];
   if (hasProxy) return [KUBE_PROXY_WAIT];

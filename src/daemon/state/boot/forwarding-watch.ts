@@ -9,12 +9,12 @@ import { type BootWait, waitsOf } from './boot-waits.ts';
 import type { ProbeTarget } from './probe-targets.ts';
 import { type Connect, probe } from './probes.ts';
 
-/** This long after lbd's first start in a boot, the host is assumed to forward traffic even without proof. */
+/** The longest wait for proof that a booted host can forward traffic, from lbd's first start in this boot. Then lbd assumes so. */
 export const MAX_WAIT_MS = 120_000;
 const BOOT_POLL_EVERY_S = 1;
-/** Once this host can forward, lbd polls kube-proxy only so that the next boot knows whether to wait for it. */
+/** The poll interval once this host can forward. Polling goes on so that the next boot knows whether to wait for kube-proxy. */
 const IDLE_POLL_EVERY_S = 60;
-/** A kube-proxy that has not responded for this long has been removed. Until then it may be restarting. */
+/** After this long without a response, lbd assumes that kube-proxy was uninstalled and is not just restarting. */
 export const FORGET_PROXY_MS = 600_000;
 
 export type ForwardingWatchOptions = {
@@ -24,41 +24,41 @@ export type ForwardingWatchOptions = {
   readonly queryRules: (onlyPresence: boolean) => Promise<ProxyRules>;
   readonly node: () => Node | undefined;
   readonly isNode: () => boolean;
-  /** Resolves with undefined until Services, EndpointSlices and Nodes are listed. */
+  /** Finds pods and NodePorts for test connections. Resolves with undefined until Services, EndpointSlices and Nodes are listed. */
   readonly findTargets: () => Promise<readonly ProbeTarget[] | undefined>;
   readonly connect: Connect;
   readonly logger: Logger;
   /** Called when this host becomes able to forward traffic. */
   readonly onChange: () => void;
-  /** Called when `lacksProxy` has changed. */
+  /** Called when lbd finds that this host has no kube-proxy, or has one again. */
   readonly onProxyChange?: () => void;
 };
 
-/** The forwarding state that is saved for lbd's next run. */
+/** Whether this host could already forward traffic to pods, saved so that a restarted lbd does not test it again. */
 export type SavedForwarding = {
-  /** The ID of the boot in which this host could forward traffic. */
+  /** The kernel's boot ID, if this host was found able to forward traffic in that boot. */
   readonly boot?: string | undefined;
   readonly hasProxy: boolean;
-  /** The ID of the boot in which this host was still waiting, and the uptime at lbd's first start in that boot. */
+  /** Set while this host cannot forward traffic yet: the boot ID, and the uptime at which lbd first started in that boot. */
   readonly waiting?: { readonly boot: string; readonly sinceMs: number } | undefined;
 };
 
-/** Detects when a booted host can forward traffic to pods; until then it has a lower priority. The result holds for this boot. */
+/** Detects when a booted host can forward traffic to pods, once per boot. Until then, other hosts are preferred for VIPs. */
 export class ForwardingWatch {
   readonly #options: ForwardingWatchOptions;
   #canForward = false;
   #couldForward = false;
   #hasProxy = false;
-  /** Whether an earlier run of lbd has recorded any boot. */
+  /** Whether an earlier run of lbd saved a boot ID. False after a first install. */
   #hasHistory = false;
   #startedAt: Instant;
   /** When kube-proxy last responded, or when polling started. */
   #proxySeenAt: Instant;
   #rules: ProxyRules | undefined;
-  /** The targets that accepted a connection. Bounded by the number of probes within `MAX_WAIT_MS`. */
+  /** The pods and ports that accepted a test connection. Bounded by the number of probes within `MAX_WAIT_MS`. */
   readonly #reached: ProbeTarget[] = [];
   #wait: BootWait | undefined;
-  /** Since when all remaining waits have had a `graceMs`. */
+  /** When the timeouts (`graceMs`) of the unmet boot conditions started; NEVER while a condition without a timeout is unmet. */
   #graceFrom = NEVER;
   #isPolling = false;
   #stopPolling: () => void = () => {};
@@ -70,7 +70,7 @@ export class ForwardingWatch {
     this.#proxySeenAt = this.#startedAt;
   }
 
-  /** Call this before `start()`. */
+  /** Restores what the previous run of lbd knew about forwarding and kube-proxy. Call before `start()`. */
   restore({ boot, hasProxy, waiting }: SavedForwarding): void {
     this.#hasProxy = hasProxy;
     this.#hasHistory = (boot ?? waiting) !== undefined;
@@ -155,14 +155,14 @@ export class ForwardingWatch {
     const { findTargets, connect, now, isNode } = this.#options;
     const targets = await findTargets();
     let wait = this.#nextWait(targets);
-    // When one wait ends, probe for the next wait in the same round.
+    // If test connections satisfy one boot condition, test the next one immediately instead of in the next poll.
     for (let probed: string | undefined; wait !== undefined && wait.text !== probed && !this.#isClosed; ) {
       probed = wait.text;
       this.#reached.push(...(await probe(wait.targets, connect)));
       wait = this.#nextWait(targets);
     }
     this.#wait = wait;
-    // A host that is not a node has no pod network that a slow boot could delay.
+    // A host that is not a Kubernetes node has no CNI to wait for, so its timeout runs from the boot, not from lbd's start.
     const limitFrom = targets === undefined || isNode() ? this.#startedAt : instant(0);
     if (!this.#isClosed && (wait === undefined || now() >= after(limitFrom, MAX_WAIT_MS))) this.#finish();
   }
@@ -191,7 +191,7 @@ export class ForwardingWatch {
   }
 }
 
-/** Whether the wait is for connections that must succeed on a healthy host. */
+/** Whether the unmet boot condition indicates a fault: it needs a test connection that a healthy host always completes. */
 function isFailure(wait: BootWait | undefined): wait is BootWait {
   return wait !== undefined && wait.targets.length > 0 && wait.graceMs === undefined;
 }

@@ -5,11 +5,11 @@ import type { Steps } from '../../../lib/steps.ts';
 
 /** Chooses the targets of the test connections that prove that a host can forward traffic after a boot. Pure. */
 
-/** A namespace's further pods or NodePorts are not probed. */
+/** The most pod ports or NodePorts of one namespace that are candidates for test connections. */
 export const MAX_TARGETS_PER_NAMESPACE = 64;
-/** Above this total, each namespace gets fewer targets, but at least one of each kind and family. */
+/** The most candidates for test connections in total. Each namespace still keeps one of each kind and IP family. */
 export const MAX_TARGETS = 1_024;
-/** Pods in this namespace belong to the administrator, so no tenant can block all probes (safety rule 14). */
+/** The administrator's pods are always candidates for test connections, so that no tenant can make all fail (safety rule 14). */
 const SYSTEM_NAMESPACE = 'kube-system';
 /** cilium-health listens here once the agent has attached its programs to the NICs (`runServer` in Cilium's pkg/health). */
 const CILIUM_HEALTH_PORT = 4240;
@@ -42,7 +42,7 @@ export function* findTargets(view: ClusterView): Steps<readonly ProbeTarget[]> {
     if (list.length < MAX_TARGETS_PER_NAMESPACE) list.push(target);
     targetsByGroup.set(key, list);
   };
-  /** The families in which clients need this host to reach pods on other nodes. */
+  /** The IP families in which a Service with traffic policy Cluster has pods on other nodes, so that the CNI must work. */
   const requiredFamilies = new Set<Family>();
   for (const slice of slices) {
     yield;

@@ -2,7 +2,7 @@ import { fairOrder } from '../../../lib/fair-share.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { ProbeTarget } from './probe-targets.ts';
 
-/** Test connections per second and wait. Failed attempts reach no application, and the first success ends the wait. */
+/** The most test connections per second for one boot condition. Applications see few: the first success ends the test. */
 export const MAX_PROBES = 8;
 
 export type Connect = (ip: Ip, port: number, ttl?: number) => Promise<boolean>;

@@ -20,12 +20,12 @@ import { type StoredClock, StoredTimes } from '../../../sys/files/stored-times.t
 /** Enough for the maximum number of Services, with the longest names and two VIPs each. */
 const MAX_FILE_BYTES = 16 * 1_024 * 1_024;
 
-/** Within this time, an allocator that knows a Service's former VIP has written it back: it does so at least every ten minutes. */
+/** How long to wait for another host to restore a Service's cleared status. The allocating host retries at least every ten minutes. */
 const WRITE_BACK_TIMEOUT_MS = 15 * 60_000;
 
 export class FormerAddressFile {
   readonly #record: StateRecord<readonly FormerVips[]>;
-  /** Loaded on first use, so that startup does not wait for the file. */
+  /** Each Service's last VIPs. Loaded on first use, so that startup does not wait for the file. */
   #addresses: FormerAddresses | undefined;
   #writtenGeneration = 0;
   /** True if there was no file, so this host does not know which VIPs Services had before it joined. */
@@ -50,7 +50,7 @@ export class FormerAddressFile {
     });
   }
 
-  /** The former VIPs. Returns the same mutable object for the life of the process. */
+  /** Each Service's last VIPs. Returns the same mutable object for the life of the process. */
   get addresses(): FormerAddresses {
     if (this.#addresses !== undefined) return this.#addresses;
     const saved = this.#record.load();
@@ -82,7 +82,7 @@ export class FormerAddressFile {
     this.#record.changed();
   }
 
-  /** The lookups that `allocate()` needs. */
+  /** The functions with which `allocate()` looks up the VIPs that Services had before. */
   get lookups(): Pick<AllocationInput, 'former' | 'releaseOf' | 'wantsOtherPool'> {
     const { addresses: former } = this;
     return {
@@ -97,7 +97,7 @@ export class FormerAddressFile {
     return this.addresses.releaseOf(ip, this.#now(), () => true);
   }
 
-  /** Marks the record as complete, even if it is empty. Call when this host is the allocator, since no other host knows more. */
+  /** Declares that no former VIP is missing from the file. Call when this host holds the allocator Lease: no other host knows more. */
   markComplete(): void {
     if (!this.#isNew) return;
     this.#isNew = false;

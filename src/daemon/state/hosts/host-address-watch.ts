@@ -35,12 +35,12 @@ const MAX_LISTED_PER_POOL = 64;
 
 export type HostAddressServiceOptions = {
   readonly config: () => Config;
-  /** Undefined until the API server has listed all Nodes. */
+  /** The cluster's Nodes; undefined until the API server has listed them all. */
   readonly nodes: () => ReadonlyMap<NodeName, Node> | undefined;
   /** Whether the API server has listed the Nodes, or denied the request. */
   readonly nodesAnswered: () => boolean;
   readonly host: () => HostView;
-  /** Undefined on a host without gossip. */
+  /** The gossip membership and VIP election; undefined on a host without gossip. */
   readonly election: () => Election | undefined;
   /** Whether lbd has added the VIP to a NIC of this host. */
   readonly isHeld: (ip: Ip) => boolean;
@@ -71,12 +71,12 @@ export class HostAddressWatch {
   /** The version of the member list at the last `update()`. */
   #swimVersion: number | undefined;
   readonly #stopPolling: () => void;
-  /** Cache of the host addresses in each pool, valid for one generation of `HostAddresses`. */
+  /** Cache of the hosts' own addresses that lie in each pool. Valid until `HostAddresses.generation` changes. */
   #poolCache: { readonly generation: number; readonly byPool: Map<PoolConfig, readonly BlockedAddress[]> } = {
     generation: -1,
     byPool: new Map(),
   };
-  /** Cache of `inAggregates()`, valid for one generation of `HostAddresses`. */
+  /** Cache of `inAggregates()`. Valid until the pools or `HostAddresses.generation` change. */
   #inAggregates: {
     readonly generation: number;
     readonly pools: readonly PoolConfig[];
@@ -110,7 +110,7 @@ export class HostAddressWatch {
     return this.#nodesAnswered;
   }
 
-  /** Call before each reconciliation, with the allocations of the previous one. */
+  /** Rereads the hosts' addresses from Nodes, gossip and the kernel. Call before each reconciliation, with the last allocations. */
   update(allocations: readonly Allocation[]): void {
     this.#allocations = allocations;
     this.#swimVersion = this.#options.election()?.swim.version;
@@ -124,7 +124,7 @@ export class HostAddressWatch {
     if (isFirstAnswer || this.#addresses.generation !== previous) this.#record.changed();
   }
 
-  /** Describes the host that certainly owns `ip`, in which case no Service may keep it; undefined if there is none. */
+  /** If `ip` is certainly a host's own address, which no Service may keep as its VIP, returns a message that names the host. */
   whyHostOwned(ip: Ip): string | undefined {
     const owner = this.#addresses.ownerOf(ip);
     return owner?.isCertain === true ? describeOwner(owner) : undefined;
@@ -142,16 +142,16 @@ export class HostAddressWatch {
     return all.filter(({ kind, goneAt, isCertain }) => kind === 'node' && goneAt === undefined && isCertain);
   }
 
-  /** Blocks the allocation of a host's address; undefined if no host has `ip`. */
+  /** Returns `blocked` if `ip` is a host's own address, so that it is not allocated; otherwise undefined. */
   availabilityOf(ip: Ip): AddressAvailability | undefined {
     const owner = this.#addresses.ownerOf(ip);
     return owner && { kind: 'blocked', reason: describeOwner(owner) };
   }
 
   /**
-   * Splits off the VIPs that another host has as its own address. An address that was added to this host's NIC stays in `free`:
-   * `Layer2Vips` acquires it once it is removed there. An [[address]] (`isStatic`) is withheld only if it is a member's main address;
-   * otherwise it was put on the NIC for the same purpose.
+   * Splits `desired` into VIPs that may be served (`free`) and VIPs that are another host's own address (`withheld`). An address that
+   * someone else added to this host's NIC stays in `free`: lbd acquires it once it is removed. An [[address]] VIP (`isStatic`) is
+   * withheld only if it is a member's main address; otherwise it was put on the NIC as a VIP.
    */
   withhold(
     desired: readonly DesiredAddress[],
@@ -187,7 +187,7 @@ export class HostAddressWatch {
     return this.#inAggregates.addresses;
   }
 
-  /** Adds each host address in a pool to that pool's blocked addresses, even if the allocator has not tried it. */
+  /** Lists the hosts' own addresses as blocked in each pool's usage, including those that lbd has not yet tried to allocate. */
   withHostAddresses(usage: readonly PoolUsage[]): readonly PoolUsage[] {
     const { pools } = this.#options.config();
     return usage.map((pool) => {
@@ -289,9 +289,9 @@ export class HostAddressWatch {
     return (ip) => {
       if (!pools.some(({ ranges }) => ranges.some((range) => rangeContains(range, ip))))
         return this.#knowsNodes && isKeptWithoutPool(ip);
-      // If an earlier run saved no Nodes, the election's claims and the kernel show which addresses were VIPs.
+      // Even before the Nodes are known, an address is a VIP if it has an elected owner or lbd has added it to a NIC here.
       if (claims?.get(ip)?.owner !== undefined || this.#options.isHeld(ip)) return true;
-      // Before the Nodes were known, a Service may have been given a Node's address, so its status proves nothing.
+      // Trust a Service's status only once the Nodes are known: before that, the Service may have been given a Node's address.
       return this.#knowsNodes && isAssigned(ip);
     };
   }
@@ -354,7 +354,7 @@ function aggregatesOf({ ranges, aggregate }: PoolConfig): readonly IpRange[] {
   });
 }
 
-/** `10.0.0.11 is an address of the host n1`. For an unreachable host, adds the command that forgets the address. */
+/** Builds a message such as "10.0.0.11 is an address of the host n1". For an unreachable host, it suggests `lbctl forget`. */
 function describeOwner({ ip, name, goneAt }: HostAddress): string {
   if (goneAt === undefined) return `${ip} is an address of the host ${name}`;
   return `${ip} is an address of the host ${name}, which is unreachable (run "lbctl forget ${ip}" if it was removed permanently)`;

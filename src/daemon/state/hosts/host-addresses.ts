@@ -14,11 +14,11 @@ import { after, type Instant, instant } from '../../../lib/time.ts';
  * is older than the Node's listing stays with its Service, unless a member has it on a NIC.
  */
 
-/** How long an address still belongs to a host after its last source lost it. */
+/** How long an address stays blocked for VIPs after neither a Node nor a gossip member reports it. */
 export const FORGET_MS = 7 * 24 * 3_600_000;
 /** How often to look for expired addresses while nothing changes. */
 const CHECK_EVERY_MS = 60_000;
-/** Limit for all hosts together. On overflow, the addresses that have been gone longest are dropped first, then the newest. */
+/** The most addresses tracked for all hosts together. On overflow, drop vanished addresses (oldest first), then the newest present ones. */
 export const MAX_HOST_ADDRESSES = 32_768;
 
 export type ReportedAddress = {
@@ -36,7 +36,7 @@ export type AddressSource = {
   readonly node: string;
   /** False if the host is unreachable; `addresses` are then its last known addresses. */
   readonly isHere: boolean;
-  /** Must be the same array while nothing changes. */
+  /** The host's addresses. Must be the same array while nothing changes, because it is compared by identity. */
   readonly addresses: readonly ReportedAddress[];
 };
 
@@ -45,19 +45,19 @@ export type KnownAddress = ReportedAddress & {
   readonly name: string;
   readonly node: string;
   readonly since: Instant;
-  /** When the source lost the address; undefined while it has it. */
+  /** When the Node or gossip member stopped reporting the address; undefined while it still does. */
   readonly goneAt: Instant | undefined;
-  /** Whether the address was a Service's VIP before this source reported it. */
+  /** Whether the address was already a Service's VIP when the Node or gossip member first reported it. */
   readonly isLate: boolean;
-  /** Set by `lbctl forget`. Cleared when the source reports the address again. */
+  /** Set by `lbctl forget`. Cleared when the Node or gossip member reports the address again. */
   readonly isForgotten: boolean;
 };
 
-/** `isCertain` is false if the address may be on the NIC as the VIP of a Service. */
+/** An address with the host that has it. `isCertain` is false if it may be a Service's VIP instead of the host's own address. */
 export type HostAddress = KnownAddress & { readonly isCertain: boolean };
 
 export type HostAddressSources = {
-  /** Undefined until the API server has listed all Nodes. */
+  /** The addresses of each Node; undefined until the API server has listed all Nodes. */
   readonly nodes: Iterable<AddressSource> | undefined;
   readonly members: Iterable<AddressSource>;
   /** Whether the address has been a Service's VIP until now. */
@@ -65,7 +65,7 @@ export type HostAddressSources = {
 };
 
 type TrackedSource = {
-  /** The last `#round` in which this source was present. */
+  /** The last update (`#round`) that included this Node or member. An older value means that it has disappeared. */
   round: number;
   reported: readonly ReportedAddress[] | undefined;
   isHere: boolean;
@@ -83,12 +83,12 @@ export class HostAddresses {
   #generation = 0;
   /** Counts the calls of `#updateSources()`. */
   #round = 0;
-  /** The time and generation of the last search for expired addresses. */
+  /** When expired addresses were last removed, and the value of `#generation` at that time. */
   #lastExpiryCheck = { at: instant(0), generation: -1 };
   #isFull = false;
   #owners: ReadonlyMap<Ip, HostAddress> = new Map();
   #vipsListedByNodes: readonly KnownAddress[] = [];
-  /** The generation for which `#owners` and `#vipsListedByNodes` are valid. */
+  /** The value of `#generation` when `#owners` and `#vipsListedByNodes` were last rebuilt. */
   #indexedGeneration = 0;
 
   constructor(savedAddresses: readonly KnownAddress[] = []) {
@@ -138,7 +138,7 @@ export class HostAddresses {
     this.#lastExpiryCheck = { at: now, generation: this.#generation };
   }
 
-  /** Forgets the matching addresses that their source no longer has. Returns whether there were any. */
+  /** Unblocks the matching addresses that no longer are on their Node or member. Returns whether there were any. */
   forget(matches: (address: KnownAddress) => boolean): boolean {
     const previousGeneration = this.#generation;
     for (const source of this.#allSources())
@@ -164,7 +164,7 @@ export class HostAddresses {
       sourceCount += 1;
       if (source.reported === addresses && source.isHere === isHere) continue;
       Object.assign(source, { reported: addresses, isHere, node });
-      // For an unreachable host, gossip only repeats the addresses that are already known.
+      // Skip an unreachable host that is already known, because gossip only repeats its old addresses.
       if (isHere || isNew) this.#updateAddresses(source, kind, name, addresses, wasVip, now);
       if (!isHere) this.#markGone(source, now);
     }
@@ -186,7 +186,7 @@ export class HostAddresses {
     now: Instant,
   ): void {
     const { addresses, node } = source;
-    // Only a new address replaces others, because a NIC may have several, for VLANs and further subnets.
+    // The NICs that gained a new address, whose vanished addresses can be forgotten. A known address may just be of another VLAN.
     const replaced = new Set<string>();
     for (const address of reported) {
       const entry = addresses.get(address.ip);
@@ -211,8 +211,8 @@ export class HostAddresses {
   }
 
   /**
-   * Whether a VIP was added by hand to a NIC with no other address of its family. Not so for addresses that may come back: one that
-   * the Node lists, or the main address of a NIC that has lost all addresses.
+   * Whether a vanished address was only a VIP added by hand, and can be forgotten at once. False for addresses that may come back:
+   * one that the Node lists, or the main address of a NIC that has lost all addresses.
    */
   #isManualVip(
     { ip, nic, node, isLate, isMain }: KnownAddress,
@@ -227,7 +227,7 @@ export class HostAddresses {
       if (entry.goneAt === undefined) this.#put(source, { ...entry, goneAt: now });
   }
 
-  /** Finds VIPs that a Node listed before this host joined: a Service has the address, and the Node's member has it on no NIC. */
+  /** Marks a Node's address as really a VIP if a Service has it, and that Node's lbd reports it on no NIC. */
   #markVipsListedByNodes(wasVip: HostAddressSources['wasVip']): void {
     const members = new Map<string, TrackedSource>();
     for (const member of this.#sources.member.values()) if (member.isHere) members.set(member.node, member);
@@ -250,7 +250,7 @@ export class HostAddresses {
     if (count > MAX_HOST_ADDRESSES) this.#makeRoom(count - MAX_HOST_ADDRESSES);
     if (!this.#isFull || count >= MAX_HOST_ADDRESSES) return;
     this.#isFull = false;
-    // There is room again, so reread all sources in the next update.
+    // The address count is below the limit again, so reread all Nodes and members to recover the dropped addresses.
     for (const source of this.#allSources()) source.reported = undefined;
   }
 
@@ -323,7 +323,7 @@ function isSame(entry: KnownAddress, { nic }: ReportedAddress, node: string): bo
   return isPresent && entry.nic === nic && entry.node === node;
 }
 
-/** Whether the NIC still has a main address. A NIC that has lost all its addresses will get them back. */
+/** Whether the NIC that lost `gone` still has its main address. If not, the NIC is just down and `gone` may come back. */
 function nicHasMainAddress(gone: KnownAddress, reported: readonly ReportedAddress[]): boolean {
   return reported.some((address) => address.isMain && nicKeyOf(address) === nicKeyOf(gone));
 }

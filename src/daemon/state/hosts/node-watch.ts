@@ -28,21 +28,21 @@ export type NodeWatchOptions = {
   /** The identity of the cluster that the kubeconfig currently points to. */
   readonly cluster: () => ClusterIdentity;
   readonly logger: Logger;
-  /** Called when a deadline has passed and `update()` must run again. */
+  /** Called when a Node's fault has lasted long enough to be confirmed, so that `update()` must run again. */
   readonly onChange: () => void;
 };
 
-/** Drives `UnhealthyNodes` with a timer, and persists its state. */
+/** Tracks which Nodes are deleted or not ready. Adds a timer, logging and a state file to the pure `UnhealthyNodes`. */
 export class NodeWatch {
   readonly #options: NodeWatchOptions;
   readonly #record: StateRecord<SavedNodes>;
   #nodes: UnhealthyNodes;
-  /** The Nodes saved by an earlier run. Kept until the API server has shown whether they belong to its cluster. */
+  /** The Nodes saved by an earlier run of lbd. Kept until the cluster's UID shows whether they are from the same cluster. */
   #saved: SavedNodes | undefined;
   readonly #timer: DeadlineTimer;
   #unhealthy: ReadonlyMap<string, string> = new Map();
   #logged: ReadonlyMap<string, string> = new Map();
-  /** The revision that is on disk or being written; undefined if the file names another cluster. */
+  /** The `UnhealthyNodes.revision` that was last saved; undefined forces a write, because the file names another cluster. */
   #savedRevision: number | undefined = 0;
 
   constructor(options: NodeWatchOptions) {
@@ -54,7 +54,7 @@ export class NodeWatch {
     this.#timer = new DeadlineTimer(options.onChange);
   }
 
-  /** Returns the unhealthy Nodes, whose hosts hand their VIPs over, each with its reason. */
+  /** Returns the reason for each unhealthy Node, by name. The hosts of these Nodes hand their VIPs over. */
   update(view: NodeView): ReadonlyMap<string, string> {
     this.#compareClusters();
     this.#nodes.update(view, bootTimeMs());
@@ -71,7 +71,7 @@ export class NodeWatch {
     this.#log();
   }
 
-  /** Once the API server has reported the cluster's UID, uses it to decide whether the saved Nodes are valid. */
+  /** Once the cluster's UID is known, keeps the Nodes from the state file only if they were saved for the same cluster. */
   #compareClusters(): void {
     const saved = this.#saved;
     if (saved === undefined) return;

@@ -2,11 +2,11 @@ import type { Outage } from '../../../election/types.ts';
 import { after, type Instant } from '../../../lib/time.ts';
 import { pollEvery } from '../../../sys/poll-every.ts';
 
-/** A shorter fault is not an outage: BGP sessions need time to come up after a start, and each outage is gossiped to all hosts. */
+/** How long kube-lb0 or all BGP sessions must be down before this host gossips an outage. Sessions need time to come up after a start. */
 export const OUTAGE_AFTER_MS = 10_000;
 const POLL_EVERY_S = 1;
 
-/** `down`: kube-lb0 or all BGP sessions are down, however briefly. `no-peer`: see `lacksPeer`. A host with a fault is never preferred. */
+/** `down`: kube-lb0 or all BGP sessions are down, however briefly. `no-peer`: no BGP peer is configured. Either loses node preference. */
 export type RoutingFault = 'down' | 'no-peer';
 
 export type OutageWatchOptions = {
@@ -20,7 +20,7 @@ export type OutageWatchOptions = {
   readonly lacksIpv6: () => boolean;
   readonly now: () => Instant;
   readonly onChange: () => void;
-  /** Called when `fault` has changed but `outage` has not. */
+  /** Called when a routing fault begins or ends without changing `outage`, which reports only lasting faults. */
   readonly onFault?: () => void;
 };
 
@@ -37,7 +37,7 @@ export class OutageWatch {
     this.#options = options;
   }
 
-  /** Call after BGP has started. `lackedRouter` continues the previous run's outage, so that its VIPs do not count as announced. */
+  /** Starts polling; call after BGP has started. If the previous run had no BGP session (`lackedRouter`), that outage continues. */
   start(lackedRouter: boolean): void {
     if (lackedRouter && this.#options.lacksRouter()) this.#outage = 'no-router';
     this.#lacksIpv6 = this.#options.lacksIpv6();
@@ -45,7 +45,7 @@ export class OutageWatch {
   }
 
   get outage(): Outage | undefined {
-    // Disabled IPv6 is a setting and not a transient fault, so it counts immediately.
+    // Disabled IPv6 is a setting and not a transient fault, so it is reported without the delay of `OUTAGE_AFTER_MS`.
     return this.#outage ?? (this.#lacksIpv6 ? 'no-ipv6' : undefined);
   }
 

@@ -3,7 +3,7 @@ import type { Ip } from '../../../lib/ip.ts';
 import { closestMatch } from '../../../lib/text/suggest.ts';
 
 export type OwnNodeState = {
-  /** The value of `host.node`. */
+  /** The name of this host's Node (`host.node` in the configuration). */
   readonly name: string;
   /** All Nodes of the cluster; undefined while lbd does not know them. */
   readonly nodes: ReadonlyMap<NodeName, Node> | undefined;
@@ -18,7 +18,7 @@ export type OwnNodeState = {
 export function ownNodeProblem(state: OwnNodeState): string | undefined {
   const { name, nodes, hadNode, unhealthyReason, ownIps } = state;
   const isMissing = nodes !== undefined && !nodes.has(name as NodeName);
-  // A cluster without any Node is still being set up.
+  // Do not report a missing Node in a cluster that has no Nodes yet: it is still being set up.
   const isReported = isMissing && (nodes.size > 0 || hadNode);
   const wasDeleted = isReported && hadNode;
   const problem = wasDeleted
@@ -44,7 +44,7 @@ export function missingNodeText(
     : `${problem}; did you mean "${suggestion}"? Set host.node to the name of its Node`;
 }
 
-/** The Node with an address of this host, else one with the same first label, else one whose name is a likely misspelling. */
+/** Guesses this host's Node: by a matching IP, else by the name up to the first dot, else by a similar spelling. */
 function nearestNode(
   name: string,
   nodes: readonly Pick<Node, 'name' | 'internalIps'>[],

@@ -11,7 +11,7 @@ import { type Ip, type Prefix, unusableReason } from '../../../lib/ip.ts';
 import { PodNetworks } from './pod-networks.ts';
 import { hostPrefixOf } from './protected-addresses.ts';
 
-/** Limit on the externalIPs of all Services. On overflow, the newest Services of the namespaces with the most are ignored. */
+/** The most externalIPs that are kept from being allocated. Beyond it, the newest Services of the largest namespaces are ignored. */
 const MAX_EXTERNAL_IPS = 10_000;
 
 /** The Kubernetes objects from which the cluster's own addresses are derived. */
@@ -33,7 +33,7 @@ export class ClusterAddresses {
   #addresses: readonly ProtectedAddress[] = [];
   readonly #podNetworks = new PodNetworks();
 
-  /** Returns the same array while nothing changes. Checking that compares only the Nodes and the few Services with externalIPs. */
+  /** The addresses that the cluster depends on. Returns the same array while nothing changes, which is cheap to check. */
   of(objects: ClusterObjects): readonly ProtectedAddress[] {
     const { services, served, pools, namespaces, clusterIps, nodes, endpointSlices } = objects;
     const podNetworks = this.#podNetworks.of(nodes.values());
@@ -70,8 +70,8 @@ function withinLimit(withExternalIps: readonly Service[]): readonly Service[] {
 type MayReserve = (service: Service, ip: Ip) => boolean;
 
 /**
- * Returns a check of whether a Service may reserve an address through externalIPs, which also counts it against the quota. A pool's
- * allocation rules apply, or else one namespace could block the pools of all others (safety rule 14).
+ * Returns a function that decides whether a Service may block a pool address by listing it in externalIPs, and charges its quota. The
+ * pool's allocation rules apply, or else one namespace could block the pools of all others (safety rule 14).
  */
 function poolRules({ pools: configured = NO_POOLS, namespaces }: ClusterObjects): MayReserve {
   const pools = compilePools(configured);
@@ -102,9 +102,8 @@ function apiServerAddresses(endpoints: readonly Ip[]): readonly ProtectedAddress
 }
 
 /**
- * Protects the addresses in `spec.externalIPs`. Gateway controllers use that field to request a VIP, so a LoadBalancer Service of lbd
- * may get an address that it lists, unless another kind of Service lists it too. A Service that had the VIP before always gets it
- * back.
+ * Keeps the addresses in `spec.externalIPs` from being allocated. Exception: Gateway controllers use that field to request a VIP, so
+ * an address that only lbd's LoadBalancer Services list may go to them. A Service that had the VIP before always gets it back.
  */
 function externalIpAddresses(
   withExternalIps: readonly Service[],

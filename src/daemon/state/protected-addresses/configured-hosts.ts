@@ -48,7 +48,7 @@ export function hostOfUrl(url: string | undefined, why: string): readonly Protec
   return host === '' ? [] : [{ host, why, mayBeService: true }];
 }
 
-/** Converts machines to protected addresses. `addressesOf` resolves a DNS name. */
+/** Converts machines to the addresses that must not be allocated as VIPs. `addressesOf` resolves a DNS name. */
 export function protectedAddressesOf(
   hosts: readonly ProtectedHost[],
   addressesOf: (name: string) => readonly Ip[],

@@ -23,13 +23,13 @@ export type FindProtectedOptions = {
   readonly services: readonly Service[];
   readonly clusterIps: readonly Prefix[];
   readonly nodes: readonly Node[];
-  /** The endpoints of `CLUSTER_SERVICE`. */
+  /** The API servers' addresses: the EndpointSlice of the Service `default/kubernetes`. */
   readonly serverEndpoints: EndpointSlice | undefined;
   /** Skip DNS lookups. */
   readonly isOffline: boolean;
 };
 
-/** Builds the list of protected addresses once, for a CLI command. Unlike the daemon's list, it lacks gateways and DHCP servers. */
+/** Lists the addresses that the cluster depends on, once, for a CLI command. Unlike the daemon, omits gateways and DHCP servers. */
 export async function findProtectedAddresses(options: FindProtectedOptions): Promise<ProtectedAddresses> {
   const { config, server = '', proxyUrl, services, clusterIps, serverEndpoints, isOffline } = options;
   const nodes = new Map(options.nodes.map((node) => [node.name, node]));

@@ -48,7 +48,7 @@ function parseNtpServers(text: string, path: string): readonly ProtectedHost[] {
   return hosts.flatMap((host) => hostIfIp(host, `a time server in ${path}`));
 }
 
-/** Parses a lease file of systemd-networkd, NetworkManager or dhclient. If it has several leases, the last one counts. */
+/** Finds the DHCP server in a lease file of systemd-networkd, NetworkManager or dhclient. Uses the last lease in the file. */
 function parseDhcpServer(text: string): readonly ProtectedHost[] {
   const matches = [...text.matchAll(/^(?:SERVER_ADDRESS=|\s*option dhcp-server-identifier )([\d.]+)/gm)];
   return hostIfIp(matches.at(-1)?.[1] ?? '', "the DHCP server of this host's address");
@@ -62,7 +62,7 @@ function parseProxies(text: string, path: string): readonly ProtectedHost[] {
   );
 }
 
-/** Finds the container runtime's image registries. Only IP addresses count, not DNS names. */
+/** Finds the container runtime's image registries that are given by IP address. Skips DNS names. */
 function parseRegistries(text: string, path: string): readonly ProtectedHost[] {
   const urls = text.matchAll(/^[^#\n]*?(https?:\/\/(?:\[[^\]\s]*\])?[^\s"'\],]*)/gm);
   const hosts = [...urls].flatMap(([, url]) => hostOfUrl(url, ''));

@@ -4,18 +4,18 @@ import type { Ip } from '../../../lib/ip.ts';
 import { after, earliest, type Instant, NEVER } from '../../../lib/time.ts';
 import { hostPrefixOf } from './protected-addresses.ts';
 
-/** An address stays protected this long after the last host stops gossiping it: a restarting lbd has not read its files yet. */
+/** How long an address stays blocked after the last host stops gossiping that it depends on it. That lbd may just be restarting. */
 export const RETENTION_MS = 30_000;
 
-/** `until` is the expiry; NEVER while a host still gossips the address. */
+/** An address that `host` depends on. `until` is when it stops being blocked; NEVER while a host still gossips it. */
 type GossipedAddress = { readonly host: string; readonly until: Instant };
 
-/** Collects the protected addresses that other hosts gossip, such as their routers and DNS servers. */
+/** Collects the addresses that other hosts gossip that they depend on, such as their routers and DNS servers. */
 export class MemberDependencies {
   readonly #self: string;
   #version: number | undefined;
   #advertised: ReadonlyMap<Ip, GossipedAddress> = new Map();
-  /** When the first withdrawn address expires. */
+  /** When the cached list expires: the earliest expiry of an address that no host gossips any more. */
   #validUntil: Instant = NEVER;
   #addresses: readonly ProtectedAddress[] = [];
 
@@ -25,8 +25,8 @@ export class MemberDependencies {
   }
 
   /**
-   * Returns the same array while nothing changes, and undefined just after startup, before any other host has been seen. Dead and
-   * departed members still count, because they need their routers when they return. Empty without gossip.
+   * The addresses that other hosts depend on, including dead and departed hosts, which need their routers when they return. Undefined
+   * just after startup, before any other host has been seen; empty without gossip. The same array while nothing changes.
    */
   of(
     election: Pick<Election, 'swim' | 'ownership'> | undefined,
@@ -66,7 +66,7 @@ export class MemberDependencies {
   }
 }
 
-/** The address may be a Service's VIP: only the other host knows what is behind it. */
+/** Builds the entry for an address that another host depends on. That address may be a Service's VIP, hence `mayBeService`. */
 function toProtectedAddress(ip: Ip, host: string): ProtectedAddress {
   return { prefix: hostPrefixOf(ip), why: `an address that the host ${host} needs`, mayBeService: true };
 }

@@ -7,7 +7,7 @@ export class PodNetworks {
   #podCidrs: readonly Prefix[] = [];
   #networks: readonly Prefix[] = [];
 
-  /** Returns the same array while nothing changes. */
+  /** The merged podCIDRs of `nodes`. Returns the same array while nothing changes. */
   of(nodes: Iterable<Pick<Node, 'podNetworks'>>): readonly Prefix[] {
     const podCidrs: Prefix[] = [];
     for (const { podNetworks = [] } of nodes) podCidrs.push(...podNetworks);

@@ -13,20 +13,20 @@ import {
 } from '../../../lib/ip.ts';
 import type { ProtectedAddresses } from './protected-addresses.ts';
 
-/** The status lists at most this many protected addresses for each pool; there may be thousands. */
+/** The most addresses per pool that the status lists as blocked because the cluster depends on them; there may be thousands. */
 const MAX_LISTED_PER_POOL = 64;
 
 type BlockedIp = PoolUsage['blocked'][number];
 
-/** A protected address in a pool, or the intersection of a protected range with one range of a pool. */
+/** A run of `count` pool addresses, starting at `position`, that the cluster depends on and that cannot be allocated. */
 type PoolOverlap = { readonly entry: ProtectedAddress; readonly position: PoolVip; readonly count: number };
 
-/** Finds the protected addresses inside pools. The result is cached while the list and the pools are unchanged. */
+/** Finds the pool addresses that the cluster depends on, such as a router's. Caches the result while its inputs are unchanged. */
 export class PoolOverlaps {
   #inputs: { readonly protectedAddresses: ProtectedAddresses; readonly pools: Pools } | undefined;
   #overlapsByPool: ReadonlyMap<string, readonly PoolOverlap[]> = new Map();
 
-  /** Adds each free protected address to its pool's blocked addresses, even if the allocator has not tried it. */
+  /** Lists the addresses that the cluster depends on as blocked in each pool's usage, including those never tried for allocation. */
   withProtectedAddresses<Usage extends Pick<PoolUsage, 'name' | 'blocked'>>(
     usage: readonly Usage[],
     protectedAddresses: ProtectedAddresses,
@@ -43,7 +43,7 @@ export class PoolOverlaps {
       const overlaps = this.#overlapsByPool.get(pool.name);
       if (overlaps === undefined) return pool;
       const ranges = overlaps.filter(({ count }) => count > 1);
-      // Drop blocked addresses that the allocator found inside a protected range: one entry stands for the whole range.
+      // A blocked range, such as a pod network, is listed as one entry, so drop the entries for single addresses in it.
       const alreadyBlocked = pool.blocked.filter(
         ({ ip }) => !ranges.some(({ entry }) => prefixContains(entry.prefix, ip)),
       );
@@ -80,7 +80,7 @@ function max(left: bigint, right: bigint): bigint {
   return left > right ? left : right;
 }
 
-/** The blocked entry for an overlap; empty if Services already use all of its addresses. */
+/** Converts an overlap to an entry in the pool's list of blocked addresses; none if Services already use all of its addresses. */
 function toBlocked({ entry, position, count }: PoolOverlap, ledger: ReadonlyLedger): readonly BlockedIp[] {
   if (count === 1)
     return ledger.has(position) ? [] : [{ ip: position.ip, reason: describeProtected(position.ip, entry) }];

@@ -30,7 +30,7 @@ const REFRESH_EVERY_S = 60;
 const FAST_RETRY_PERIOD_MS = 10 * 60_000;
 /** New Services wait at most this long for the first DNS lookups, because a DNS server may be unreachable. */
 const STARTUP_TIMEOUT_MS = 3_000;
-/** How many protected addresses outside its pools this host gossips. Addresses inside its pools do not count. */
+/** The most routers and servers outside all pools that this host gossips as its dependencies. Those inside pools are unlimited. */
 const MAX_OUTSIDE_POOLS = 6;
 
 export type ProtectedAddressWatchOptions = {
@@ -42,9 +42,9 @@ export type ProtectedAddressWatchOptions = {
   readonly routers: () => Routers;
   /** The DHCP servers that have leased VIPs to lbd. */
   readonly dhcpServers: () => Iterable<Ip>;
-  /** The other hosts' protected addresses; undefined while unknown. Must be the same array while nothing changes. */
+  /** The addresses that other hosts depend on; undefined while unknown. Must be the same array while nothing changes. */
   readonly others: () => readonly ProtectedAddress[] | undefined;
-  /** Called when the list has changed, or when new Services no longer have to wait for it. */
+  /** Called when the protected addresses have changed, or when their first load has finished and allocation can begin. */
   readonly onChange: () => void;
   /** Replaces the system's resolver in tests. */
   readonly resolve?: Resolve;
@@ -57,10 +57,10 @@ export class ProtectedAddressWatch {
   readonly #names: NameLookups;
   #hostsFromFiles: readonly ProtectedHost[] = [];
   #refreshing: Promise<void> | undefined;
-  /** True once new Services no longer have to wait for the list. */
+  /** True once the first read of system files and DNS names has finished or timed out. Allocation waits until then. */
   #isReady = false;
   #list = new ProtectedAddresses();
-  /** Cache of this host's protected addresses, with its inputs. Each reconciliation reads them, and they rarely change. */
+  /** Cache of the addresses that this host depends on, with the inputs that it was computed from. */
   #ownCache: { readonly inputs: readonly unknown[]; readonly addresses: readonly ProtectedAddress[] } = {
     inputs: [],
     addresses: [],
@@ -70,7 +70,7 @@ export class ProtectedAddressWatch {
   #lastOwn: readonly ProtectedAddress[] = [];
   #lastOthers: readonly ProtectedAddress[] | undefined;
   #lastCluster: readonly ProtectedAddress[] = [];
-  /** The lists of this host and of the other hosts when `onChange()` was last called. */
+  /** The addresses that this host and the other hosts depended on when `onChange()` was last called. */
   #reported: readonly unknown[] = [];
   #stop: () => void = () => {};
 
@@ -101,7 +101,7 @@ export class ProtectedAddressWatch {
     this.#stop();
   }
 
-  /** The current list. Returns the same object while nothing changes. */
+  /** All addresses that the cluster and its hosts depend on. Returns the same object while nothing changes. */
   list(): ProtectedAddresses {
     const ownAddresses = this.#ownAddresses();
     const memberAddresses = this.#options.others();
@@ -119,8 +119,8 @@ export class ProtectedAddressWatch {
   }
 
   /**
-   * The protected addresses that this host gossips: those inside `pools`, then a few other routers and servers, because another host
-   * may get a new pool before this one does. The latter exclude the results of DNS lookups, which change often.
+   * The addresses that this host gossips as its dependencies, so that no host allocates them: all that lie in `pools`, and a few
+   * other routers and servers in case another host gets a new pool first. Those few exclude DNS results, which change often.
    */
   toGossip(pools: readonly Pick<PoolConfig, 'ranges'>[]): readonly Ip[] {
     const ranges = pools.flatMap((pool) => pool.ranges);
@@ -140,7 +140,7 @@ export class ProtectedAddressWatch {
     return !this.#isReady;
   }
 
-  /** Downgrades a usable address to `unknown` while the list is incomplete, because the address may turn out to be protected. */
+  /** Changes `usable` to `unknown` until all addresses that the cluster depends on are known, because this may be one of them. */
   gateAvailability(availability: AddressAvailability): AddressAvailability {
     const { others, clusterIpsAnswered } = this.#options;
     const isReady = this.#isReady && others() !== undefined && clusterIpsAnswered();
@@ -162,7 +162,7 @@ export class ProtectedAddressWatch {
     this.#poll();
   }
 
-  /** Reports changes, except the cluster's: finding those reads all Services, and a changed Service triggers a reconciliation anyway. */
+  /** Calls `onChange` if a host's dependencies changed. Changes to Services are not polled: they trigger a reconciliation anyway. */
   #poll(): void {
     const [ownAddresses, memberAddresses] = [this.#ownAddresses(), this.#options.others()];
     if (ownAddresses === this.#reported[0] && memberAddresses === this.#reported[1]) return;
@@ -170,7 +170,7 @@ export class ProtectedAddressWatch {
     this.#options.onChange();
   }
 
-  /** This host's protected addresses. Returns the same array while nothing changes. */
+  /** The addresses that this host depends on, such as its routers and DNS servers. The same array while nothing changes. */
   #ownAddresses(): readonly ProtectedAddress[] {
     const { config, contact, routers, dhcpServers } = this.#options;
     const { server, proxyUrl, address } = contact();

@@ -26,7 +26,7 @@ export class ProtectedAddresses {
   readonly #byIp: ReadonlyMap<Ip, readonly ProtectedAddress[]>;
   /** Cache of the ranges that contain an address. Each reconciliation looks up the same free addresses. */
   readonly #rangeCache = new Map<Ip, readonly ProtectedAddress[]>();
-  /** The single addresses as numbers, ascending. Built by the first call of `within()`. */
+  /** The entries for single addresses (not ranges), sorted for binary search. Built by the first call of `within()`. */
   #sorted: Readonly<Record<Family, readonly NumericEntry[]>> | undefined;
 
   constructor(entries: Iterable<ProtectedAddress> = []) {
@@ -38,7 +38,7 @@ export class ProtectedAddresses {
     this.all = [...ranges, ...single];
   }
 
-  /** The entry that protects `ip`, ignoring exempt entries; undefined if there is none. */
+  /** The entry that keeps `ip` from being allocated, skipping entries for which `isExempt` is true; undefined if there is none. */
   of(ip: Ip, isExempt: (entry: ProtectedAddress) => boolean = () => false): ProtectedAddress | undefined {
     return this.#rangesWith(ip).find((each) => !isExempt(each)) ?? this.exactMatchOf(ip, isExempt);
   }
@@ -86,7 +86,7 @@ export class ProtectedAddresses {
 
 type NumericEntry = { readonly value: bigint; readonly need: ProtectedAddress };
 
-/** Keeps a host's address out of aggregates. The address may also be a VIP that another program added to the host. */
+/** Builds an entry that keeps aggregate routes from covering a host's address. That address may be another program's VIP. */
 export function protectHostAddress(ip: Ip, host: string): ProtectedAddress {
   return { prefix: hostPrefixOf(ip), why: `an address of the host ${host}`, mayBeService: true };
 }
@@ -100,13 +100,13 @@ function isSingle({ network, length }: Prefix): boolean {
   return length === FAMILY_BITS[familyOf(network)];
 }
 
-/** Describes the protected machine at `ip`, if it cannot be a Service. This host must not add that address to its NICs. */
+/** If `ip` belongs to a machine that the cluster depends on, such as a router, returns a description. lbd must not add it to a NIC. */
 export function machineAt(entries: Pick<ProtectedAddresses, 'exactMatchOf'>, ip: Ip): string | undefined {
   const entry = entries.exactMatchOf(ip, (each) => each.mayBeService === true || each.isForwarded === true);
   return entry && describeProtected(ip, entry);
 }
 
-/** The protected addresses that no aggregate may cover. An entry is exempt if it may be a Service, and a Service has that VIP. */
+/** The entries that no aggregate route may cover. Omits externalIPs, and entries that turn out to be a Service's VIP. */
 export function outsideAggregates(
   entries: readonly ProtectedAddress[],
   hasService: (ip: Ip) => boolean,

@@ -1,7 +1,7 @@
 import { lookup } from 'node:dns/promises';
 import { compareIps, type Ip, parseIp } from '../../../../lib/ip.ts';
 
-/** Further addresses of a DNS name are ignored. */
+/** The most addresses cached for one DNS name. The rest are ignored. */
 const MAX_ADDRESSES_PER_NAME = 64;
 
 export type Resolve = (name: string) => Promise<readonly string[]>;
@@ -36,7 +36,7 @@ export class NameLookups {
     return this.#cache.has(name);
   }
 
-  /** Resolves `names` one by one (each blocks one of Node's four threads) and forgets others. A failure keeps the old addresses. */
+  /** Resolves `names` one by one, since a lookup blocks one of Node.js's four threads. Evicts other names. A failure keeps old results. */
   async lookUp(names: ReadonlySet<string>): Promise<void> {
     for (const name of this.#cache.keys()) if (!names.has(name)) this.#cache.delete(name);
     for (const name of names) {
