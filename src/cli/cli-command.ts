@@ -1,6 +1,6 @@
 import { Command, InvalidArgumentError, Option } from 'commander';
 
-/** An RFC 1123 label. */
+/** A valid Kubernetes namespace name (an RFC 1123 label). */
 const NAMESPACE_PATTERN = /^[a-z0-9](?:[-a-z0-9]{0,61}[a-z0-9])?$/;
 
 /** A command of lbd or lbctl. `--help`, the man pages, shell completions and docs/reference/cli.md are generated from these. */
@@ -48,7 +48,7 @@ function parseNamespace(text: string): string {
   throw new InvalidArgumentError('Expected the name of a namespace, such as default.');
 }
 
-/** kubectl accepts `-o=json`, which commander parses as the value `=json`. */
+/** Accepts `-o=json` as kubectl does: commander parses the value as `=json`, so remove the `=`. */
 function stripEqualsSign(text: string): string {
   return text.replace(/^=/, '');
 }

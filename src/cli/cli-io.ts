@@ -2,7 +2,7 @@ import { isatty } from 'node:tty';
 import { errorText, LbdError } from '../lib/errors.ts';
 import { printable } from './render/text.ts';
 
-/** A command's access to its process: output, environment and terminal. Tests replace it. */
+/** The output streams, environment and terminal that a CLI command uses. Tests pass a fake. */
 export type CliIo = {
   readonly out: (text: string) => void;
   readonly err: (text: string) => void;
@@ -25,7 +25,7 @@ export const EXIT_USAGE = 2;
 
 const STANDARD_INPUT = 0;
 
-/** A usage error that a command detects itself. Like commander's own, it exits with `EXIT_USAGE`. */
+/** A command-line mistake that a command detects itself. Like a parse error in commander, it exits with `EXIT_USAGE`. */
 export class UsageError extends Error {}
 
 /** Prints an `LbdError` on one line and returns the exit status. Rethrows any other error, which is a bug. */
@@ -48,7 +48,7 @@ export function processIo(name: string): CliIo {
     process.stderr.write(`${name}: cannot write to standard output: ${error.message}\n`);
     process.exit(EXIT_FAILURE);
   });
-  // The daemon must keep running when it cannot write its log, for example on a full disk.
+  // Ignore errors on stderr, except a closed pipe: the daemon must keep running when it cannot write its log, as on a full disk.
   process.stderr.on('error', onError);
   const onWriteDone = (error: Error | null | undefined): void => {
     if (error) process.once('exit', () => (process.exitCode ||= EXIT_FAILURE));

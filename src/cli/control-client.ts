@@ -1,6 +1,6 @@
 /**
- * lbctl's client for the daemon's control socket. Every request throws an `LbdError` that tells the operator what to do: on a
- * timeout, a connection error or an incompatible response, or with the daemon's own message if it rejects the request.
+ * lbctl's client for the daemon's control socket. A request that times out, cannot connect, gets an incompatible response or is
+ * rejected by the daemon throws an `LbdError`, whose message says what the operator should do.
  */
 
 import type { ConfigListing } from '../config/types.ts';
@@ -61,7 +61,7 @@ export async function fetchPools(socket: string, name: string | undefined): Prom
   return requestDocument(socket, 'GET', path, ({ pools }) => Array.isArray(pools));
 }
 
-/** Fetches the explanation for a Service or VIP. Throws if the daemon does not know the subject. */
+/** Fetches the data for `lbctl explain`: why a Service or VIP is in its current state. Throws if the daemon does not know it. */
 export async function fetchExplanation(
   socket: string,
   subject: string,
@@ -72,7 +72,7 @@ export async function fetchExplanation(
   return requestDocument(socket, 'GET', path, ({ addresses }) => Array.isArray(addresses));
 }
 
-/** Fetches the events whose ID is greater than `after`, optionally for one subject only. */
+/** Fetches the daemon's log events whose ID is greater than `after`, optionally only those about one VIP, Service or host. */
 export async function fetchEvents(
   socket: string,
   after: number,
@@ -108,7 +108,7 @@ export async function startCommand(
   return asDrainStatus(socket, await send(socket, 'POST', `/v1/${name}`, TIMEOUT_MS));
 }
 
-/** Makes the daemon forget a removed host. Throws if it refuses. */
+/** Makes the daemon forget a host that was removed from the cluster, and release its IPs. Throws if the daemon refuses. */
 export async function requestForget(
   socket: string,
   subject: { address: string } | { host: string },
@@ -117,7 +117,7 @@ export async function requestForget(
   return requestDocument(socket, 'POST', path, ({ ip, host }) => typeof (ip ?? host) === 'string');
 }
 
-/** Assigns new VIPs to Services. Throws if this host is not the allocator, or if a name is unknown. */
+/** Asks the daemon to give Services new VIPs. Throws if this host does not hold the allocator Lease, or if a name is unknown. */
 export async function requestReassign(socket: string, query: URLSearchParams): Promise<ReassignDocument> {
   return requestDocument(socket, 'POST', `/v1/reassign?${query}`, ({ services }) => Array.isArray(services));
 }
@@ -198,7 +198,7 @@ async function send(
   path: string,
   timeoutMs: number,
 ): Promise<string> {
-  // Without a path, node:http would connect to port 80 of this host.
+  // Reject an empty socket path, with which node:http would connect to port 80 of this host.
   if (socket === '')
     throw new LbdError('control.no-socket', '--socket: expected the path of a socket, got ""');
   const response = await request(socket, method, path, timeoutMs).catch((thrown: unknown) => {

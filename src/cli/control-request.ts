@@ -1,6 +1,6 @@
 import { request as httpRequest, type IncomingMessage } from 'node:http';
 
-/** The status document for 10,000 Services is about 5 MB. */
+/** The largest response that lbctl accepts. The status for 10,000 Services is about 5 MB. */
 const MAX_RESPONSE_BYTES = 64 << 20;
 
 export type ControlResponse = { readonly status: number; readonly body: string };
@@ -21,7 +21,7 @@ export async function request(
       httpRequest({ socketPath, method, path, signal, agent: false }, resolve).on('error', reject).end();
     });
     const body = await readBody(response);
-    // Without a Content-Length, an aborted response looks complete.
+    // Check for a timeout again: without a Content-Length, a body that was cut short looks complete.
     signal.throwIfAborted();
     return { status: response.statusCode ?? 0, body };
   } catch (thrown) {

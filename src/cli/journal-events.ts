@@ -1,3 +1,5 @@
+/** Reads lbd's events from the systemd journal, including plain text lines and entries from versions that set no journal fields. */
+
 import { readFileSync } from 'node:fs';
 import { uptime } from 'node:os';
 import type { LogLevel } from '../lib/log/log-events.ts';
@@ -7,15 +9,13 @@ import type { CliIo } from './cli-io.ts';
 import type { ShownEvent } from './render/render-events.ts';
 import { runBounded, runBoundedSync } from './support-bundle/bounded-program.ts';
 
-/** Reads lbd's events from the systemd journal, including plain text lines and entries from versions that set no journal fields. */
-
 const JOURNALCTL_LIMITS = { timeoutMs: 5_000, maxBytes: 64 << 20 };
 const JOURNAL_FIELDS = ['MESSAGE', 'PRIORITY', 'LBD_EVENT', 'LBD_ADDRESS', 'LBD_SERVICE', 'LBD_MEMBER'];
 
 type Severity = ShownEvent['severity'];
 type Fields = Readonly<Record<string, unknown>>;
 
-/** Indexed by syslog(3) priority, 0 to 7. */
+/** The event severity for each syslog(3) priority, 0 to 7. */
 const SEVERITIES: readonly Severity[] = [
   'error',
   'error',
@@ -36,16 +36,16 @@ const SEVERITY_BY_LEVEL: Readonly<Record<LogLevel, Severity>> = {
 export type JournalRange = {
   readonly fromMs: number;
   readonly untilMs: number;
-  /** If the range has more entries, only the newest are read. */
+  /** The most journal entries to read. If the time range has more, only the newest are read. */
   readonly maxEntries: number;
 };
 
 export type JournalResult = {
   /** Oldest first. */
   readonly events: readonly ShownEvent[];
-  /** Set if the entry limit was reached: the time from which the list is complete. */
+  /** Set if `maxEntries` was reached: the time of the oldest event read. Earlier events are missing. */
   readonly completeSinceMs?: number;
-  /** Set if the newest events are missing because journalctl hit the time or size limit; says which. */
+  /** Set if the newest events are missing: the time or size limit that stopped journalctl, such as "after 5 s". */
   readonly truncation?: string | undefined;
 };
 
@@ -67,8 +67,8 @@ export async function journalEvents(
   ];
   const run = isConcurrent ? runBounded : runBoundedSync;
   const { text, truncation } = await run('journalctl', args, JOURNALCTL_LIMITS, env);
-  // --output=json implies --quiet, which hides "No journal files were found." (systemd 252). --header prints that error and no
-  // output, so `run` throws.
+  // No output may mean that there is no journal, an error that --output=json hides (systemd 252). With --header, journalctl reports
+  // the error, and `run` throws.
   if (text === '') await run('journalctl', ['--no-pager', '--system', '--header'], JOURNALCTL_LIMITS, env);
   const lines = text.trimEnd().split('\n');
   const thisBoot = currentBoot();
@@ -133,11 +133,11 @@ function parseJsonObject(text: string): Fields | undefined {
   }
 }
 
-/** The boot ID in the journal's format, and the boot time by the current wall clock. */
+/** The current boot: its ID in the journal's format, and its start time according to today's wall clock. */
 type Boot = { readonly id: string | undefined; readonly startedAtMs: number };
 
 function currentBoot(): Boot {
-  // CLOCK_MONOTONIC, as in the journal. It stops during suspend, so it cannot date entries on a host that has been suspended.
+  // The uptime by CLOCK_MONOTONIC, as in the journal. That clock stops during suspend, so it is not used on a host that has slept.
   const uptimeMs = Number(process.hrtime.bigint() / 1_000n) / 1_000;
   const wasSuspended = Math.abs(uptime() * 1_000 - uptimeMs) > 1_000;
   const id = readFileSync('/proc/sys/kernel/random/boot_id', 'utf8').trim().replaceAll('-', '');

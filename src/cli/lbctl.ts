@@ -511,7 +511,7 @@ function addOtherCommands(program: CliCommand, io: CliIo, socket: () => string):
 }
 
 const WATCH_INTERVAL_S = 2;
-/** Limits the refresh rate, because the daemon builds the whole status document for each request. */
+/** The shortest interval for `lbctl status --watch`, because the daemon builds the whole status for each request. */
 const MIN_WATCH_S = 0.5;
 const MAX_WATCH_S = 3600;
 

@@ -8,7 +8,7 @@ export function inputName(file: string): string {
   return file === STANDARD_INPUT ? 'standard input' : file;
 }
 
-/** Reads a file or pipe, such as `<(kubectl get …)`. Stops soon after `maxBytes`, so a longer result means that it is truncated. */
+/** Reads a file or pipe, such as `<(kubectl get …)`. Stops soon after `maxBytes`: if the result is longer, the input was too large. */
 export async function readInput(file: string, maxBytes: number): Promise<Buffer> {
   const chunks: Buffer[] = [];
   let length = 0;

@@ -15,13 +15,13 @@ import { filterEvents, qualifyService } from './namespace.ts';
 
 export type EventsOptions = {
   readonly json: boolean;
-  /** A duration such as `10m`. */
+  /** Show only events newer than this duration, such as `10m`. */
   readonly since?: string;
   readonly follow?: boolean;
   readonly namespace?: string;
 };
 
-/** Selects the events of one subject, of one namespace, or all of them. At most one field is set. */
+/** Selects the events about one `subject` (a VIP, Service or host), those of one namespace, or all. At most one field is set. */
 type Scope = { readonly subject?: string; readonly namespace?: string | undefined };
 
 /** The polling interval of `--follow`: responsive enough for a user, and cheap for the daemon. */
@@ -31,7 +31,7 @@ const SKIP_JOURNAL_EVENTS = 200;
 const DEFAULT_JOURNAL_SPAN_MS = 86_400_000;
 const DEFAULT_JOURNAL_LINES = 1_000;
 const MAX_JOURNAL_LINES = 50_000;
-/** An event's timestamps in the daemon's memory and in the journal differ by less than this. */
+/** The largest difference between the timestamps of the same event in the daemon's memory and in the journal. */
 const DUPLICATE_WINDOW_MS = 1_000;
 
 /** Implements `lbctl events`. With `--follow`, it runs until `signal` aborts or the process exits. */
@@ -74,7 +74,7 @@ function scopeText({ subject, namespace }: Scope): string {
   return namespace === undefined ? '' : ` in namespace ${namespace}`;
 }
 
-/** Filters events by namespace on the client, because the daemon filters only by subject. */
+/** Filters events by namespace in lbctl, because the daemon can filter only by a single VIP, Service or host. */
 async function filterByNamespace(
   socket: string,
   { namespace }: Scope,
@@ -84,7 +84,7 @@ async function filterByNamespace(
   const { services } = await fetchStatus(socket)
     .then(asStatusDocument)
     .catch((error: unknown) => {
-      // Continue without the Service list: the journal has events even when lbd is not running.
+      // If lbd does not respond, filter without its list of Services: the events from the journal are still worth showing.
       if (error instanceof LbdError) return { services: [] };
       throw error;
     });
@@ -93,11 +93,11 @@ async function filterByNamespace(
 
 type History = {
   readonly events: readonly ShownEvent[];
-  /** The time from which the event list is complete. */
+  /** No event after this time is missing from `events`. Earlier ones may be. */
   readonly completeSinceMs: number;
   /** The sources that were searched, for the "no events" message. The journal may be empty because it is not persistent. */
   readonly source: "lbd's memory" | 'the journal' | "lbd's memory and the journal";
-  /** Undefined if the daemon did not respond; `problem` says why. */
+  /** The daemon's response with its recent events. Undefined if it did not respond; `problem` then says why. */
   readonly document: EventsDocument | undefined;
   readonly problem: string | undefined;
   /** A hint on how to see older events, if there may be any. */
@@ -167,7 +167,7 @@ function timeText(ms: number): string {
   return `${formatDay(ms)} ${formatClock(ms)}`;
 }
 
-/** Expands a subject to its aliases: for a Service, its full name and the VIPs that the events associate with it. */
+/** Returns the names under which events may mention `subject`. For a Service, they include `namespace/name` and its VIPs. */
 async function aliasesOf(events: readonly ShownEvent[], subject: string): Promise<readonly string[]> {
   const { parseIp } = await import('../../lib/ip.ts');
   const names = new Set([parseIp(subject) ?? subject]);
@@ -181,7 +181,7 @@ async function aliasesOf(events: readonly ShownEvent[], subject: string): Promis
   return [...names];
 }
 
-/** Drops journal events that duplicate ones in the daemon's memory, which starts at `startMs`. */
+/** Drops the journal events that are also among the daemon's in-memory events, which reach back to `startMs`. */
 function withoutDuplicates(
   older: readonly ShownEvent[],
   inMemory: readonly ShownEvent[],
@@ -213,7 +213,7 @@ function mergeSimilar(events: readonly ShownEvent[]): readonly ShownEvent[] {
     const { event, severity, atMs, subjects } = group;
     return { event, severity, atMs, text: groupText(group), ...subjects };
   });
-  // Sort again, because a VIP move is logged slightly after it happens.
+  // Sort by when events happened. The journal's order may differ, because a VIP move is logged slightly later.
   return shownEvents.sort((left, right) => left.atMs - right.atMs);
 }
 

@@ -1,3 +1,8 @@
+/**
+ * Implements `lbctl keygen` and `lbctl keys`, which edit the gossip key file. The first key encrypts; all keys decrypt. A rotation
+ * has three steps, each finished on all hosts before the next: add the new key, use it, remove the old one.
+ */
+
 import { existsSync, statSync } from 'node:fs';
 import { readFile } from 'node:fs/promises';
 import { dirname, resolve } from 'node:path';
@@ -18,11 +23,6 @@ import { readInput } from '../read-input.ts';
 import { plainPaint, renderTable } from '../render/table.ts';
 import { printable } from '../render/text.ts';
 import { writeSecret } from './write-secret.ts';
-
-/**
- * Implements `lbctl keygen` and `lbctl keys`, which edit the gossip key file. The first key encrypts; all keys decrypt. A rotation
- * has three steps, each finished on all hosts before the next: add the new key, use it, remove the old one.
- */
 
 const RELOAD_HINT = 'copy the file to every host and run "lbctl reload" there';
 
@@ -47,7 +47,7 @@ export function listKeys(file: string, json: boolean, io: CliIo): void {
   io.out(`${renderTable(['KEY', 'USE'], rows, plainPaint).join('\n')}\n`);
 }
 
-/** Appends the keys from the file `from` (`-` is standard input), or a newly generated key. They only decrypt at first. */
+/** Appends the keys from the file `from` (`-` is standard input), or a new key. They only decrypt until `lbctl keys use`. */
 export async function addKeys(file: string, from: string | undefined, io: CliIo): Promise<void> {
   const existing = loadKeyFile(file);
   const newKeys = from === undefined ? [newKey()] : await keysFrom(from);

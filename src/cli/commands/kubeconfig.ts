@@ -25,7 +25,7 @@ export const ADMIN_KUBECONFIGS = [
 /** A TokenRequest needs a lifetime of at least ten minutes. */
 const MIN_LIFETIME_MS = 600_000;
 const VERIFY_TIMEOUT_MS = 5_000;
-/** Verification is retried, because the API server honours new accounts and roles only once its own watches deliver them. */
+/** How often the new kubeconfig is tested. The API server takes a moment to honour new ServiceAccounts and roles. */
 const VERIFY_ATTEMPTS = 4;
 const VERIFY_RETRY_MS = 300;
 const STDOUT = '-';
@@ -36,7 +36,7 @@ export type KubeconfigOptions = {
   readonly adminKubeconfig?: string;
   readonly adminContext?: string;
   readonly leaseNamespace: string;
-  /** Defaults to `DEFAULT_CONFIG_MAP`. */
+  /** The `namespace/name` of the ConfigMap that lbd may read. Defaults to `DEFAULT_CONFIG_MAP`. */
   readonly configMap?: string;
   readonly egress?: boolean;
   readonly tokenLifetime: string;
@@ -45,8 +45,8 @@ export type KubeconfigOptions = {
 };
 
 /**
- * Implements `lbctl kubeconfig`: uses an admin kubeconfig to create lbd's ServiceAccount and roles, then writes a kubeconfig for lbd,
- * but only if the API server accepts it. Running it again changes only the token. Throws `LbdError` on failure.
+ * Implements `lbctl kubeconfig`: uses an admin kubeconfig to create lbd's ServiceAccount and roles, then writes a kubeconfig for lbd
+ * if the API server accepts it. Running it again reapplies the roles and issues a new token. Throws `LbdError` on failure.
  */
 export async function makeKubeconfig(options: KubeconfigOptions, io: CliIo): Promise<void> {
   const lifetimeMs = lifetimeOf(options.tokenLifetime);
@@ -107,7 +107,7 @@ export function adminKubeconfig(io: CliIo, context: string | undefined): string 
   );
 }
 
-/** Finds an admin kubeconfig: in $KUBECONFIG (the first file that exists and has the context), ~/.kube/config, or the distribution's. */
+/** Finds an admin kubeconfig in $KUBECONFIG (preferring a file with `context`), or ~/.kube/config, or where kubeadm or k3s puts one. */
 export function findAdminKubeconfig(io: CliIo, context?: string): string | undefined {
   const envPaths = (io.env['KUBECONFIG'] ?? '').split(':').filter((path) => path !== '');
   const existing = envPaths.filter((path) => existsSync(path));
@@ -119,7 +119,7 @@ function homeKubeconfig(io: CliIo): string {
   return join(io.env['HOME'] ?? homedir(), '.kube/config');
 }
 
-/** True if the file has the context. Without a context any file qualifies, because kubectl uses the first file's current context. */
+/** True if the kubeconfig defines `context`, or if none was requested: kubectl then uses the first file's current context. */
 function hasContext(path: string, context: string | undefined): boolean {
   if (context === undefined) return true;
   try {

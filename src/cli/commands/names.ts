@@ -5,7 +5,7 @@ import { asStatusDocument, fetchMembers, fetchPools, fetchStatus } from '../cont
 /** The kinds of names that the hidden `lbctl names` command lists for shell completion. */
 export type NameKind = 'services' | 'namespaces' | 'addresses' | 'pools' | 'hosts';
 
-/** Prints one name per line. Errors are suppressed, because a message would appear in the middle of the user's command line. */
+/** Prints names for shell completion, one per line. Prints no errors, which would appear in the middle of the user's command line. */
 export async function showNames(socket: string, kinds: readonly NameKind[], io: CliIo): Promise<void> {
   for (const kind of kinds) {
     const names = await NAME_FETCHERS[kind](socket).catch((error: unknown) => {
@@ -30,7 +30,7 @@ function withBareNames(keys: readonly string[]): readonly string[] {
   return [...keys, ...[...byName].flatMap(([name, sameName]) => (sameName.length === 1 ? [name] : []))];
 }
 
-/** Extracts the distinct namespaces from Service keys. The name of an `[[address]]` has no namespace. */
+/** Extracts the distinct namespaces from `namespace/name` keys. Skips keys without one, which name `[[address]]` VIPs. */
 function namespacesOf(keys: readonly string[]): readonly string[] {
   return [...new Set(keys.flatMap((key) => key.split('/').slice(0, -1)))];
 }

@@ -1,9 +1,9 @@
+/** Implements `-n NAMESPACE`, which qualifies a Service name or filters a list. */
+
 import type { ServiceStatus, StatusDocument } from '../../daemon/types.ts';
 import { eventsAbout, type LogSubjects } from '../../lib/log/log-subjects.ts';
 import { withoutKind } from '../../lib/text/without-kind.ts';
 import { UsageError } from '../cli-io.ts';
-
-/** Implements `-n NAMESPACE`, which qualifies a Service name or filters a list. */
 
 /** Returns `shop/web` for `web`, `svc/web` or `shop/web`. Throws `UsageError` for an IP or a Service of another namespace. */
 export function qualifyService(namespace: string | undefined, subject: string): string {
@@ -48,7 +48,7 @@ export function filterEvents<Event extends LogSubjects>(
     ...events.flatMap((event) => event.services?.filter(isSelected) ?? []),
     ...events.flatMap((event) => (event.services?.every(isSelected) ? (event.addresses ?? []) : [])),
   ]);
-  // Exclude events of other namespaces, because a VIP may have belonged to one of their Services earlier.
+  // Exclude events about Services of other namespaces: a VIP of this namespace may have belonged to one of them earlier.
   const candidates = events.filter((event) => event.services?.some(isSelected) ?? true);
   return eventsAbout([...subjects], candidates, (event) => event);
 }

@@ -1,3 +1,5 @@
+/** Implements `lbctl members`, `explain`, `drain`, `undrain` and `rebalance` (see docs/maintenance.md). */
+
 import { setTimeout as sleep } from 'node:timers/promises';
 import { parseDuration } from '../../config/duration.ts';
 import type { DrainStatus } from '../../daemon/types.ts';
@@ -9,12 +11,10 @@ import { renderMembers } from '../render/render-members.ts';
 import { colourPaint, plainPaint } from '../render/table.ts';
 import { jsonText, plural } from '../render/text.ts';
 
-/** Implements `lbctl members`, `explain`, `drain`, `undrain` and `rebalance` (see docs/maintenance.md). */
-
 const DRAIN_POLL_MS = 50;
-/** Connections are polled slowly, because counting 100,000 of them keeps the daemon busy for half a second. */
+/** How often `drain --connections` polls the connection count. Counting 100,000 keeps the daemon busy for half a second. */
 const CONNECTION_POLL_MS = 2_000;
-/** The default for `--wait`. It is enough for many VIPs, since each batch moves in about 100 ms. */
+/** The default timeout of `lbctl drain --wait`. It is enough for many VIPs, since each batch of them moves in about 100 ms. */
 const DEFAULT_WAIT = '60s';
 
 export async function showMembers(socket: string, json: boolean, io: CliIo): Promise<void> {
@@ -62,7 +62,7 @@ export async function drain(
     status = await fetchDrain(socket, 'addresses only');
   }
   if (wait !== undefined && status.done) status = await fetchDrain(socket, 'with connections');
-  // Keep the first count of moved UDP flows, because conntrack expires them within minutes.
+  // Remember now how many UDP flows moved to other hosts. Later polls would count fewer, as conntrack expires them within minutes.
   const { udpFlows } = status;
   const isServing = (): boolean => connections && status.connections !== undefined && status.connections > 0;
   while (isServing() && status.drained && performance.now() < deadline) {
@@ -99,7 +99,7 @@ export async function rebalance(socket: string, json: boolean, io: CliIo): Promi
   io.out(json ? jsonText(status) : text);
 }
 
-/** True if waiting is pointless because no other host can take the VIPs. With an explicit duration, wait for a down host to return. */
+/** True if a drain should stop waiting because no other host can take the VIPs. `--wait=DURATION` still waits for hosts that are down. */
 function cannotFinish(
   { drained, isLastHost, goneHosts, staying }: DrainStatus,
   wait: DrainOptions['wait'],

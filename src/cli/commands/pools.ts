@@ -82,7 +82,7 @@ function reasonText({ reason, released }: PoolAddressStatus): string {
   return `released ${formatAge(released.agoMs)} ago, free in ${formatAge(released.keptForMs)}`;
 }
 
-/** Adds a footnote on any host but the allocator (the Lease holder), because only the allocator probes every candidate address. */
+/** Returns a footnote that the pool usage may be incomplete, unless this host is the allocator: only that host probes for used IPs. */
 function allocatorLines({ host, allocator, pools }: PoolsDocument): readonly string[] {
   if (allocator.self || pools.length === 0) return [];
   const { holder } = allocator;

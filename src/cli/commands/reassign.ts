@@ -14,7 +14,7 @@ export type ReassignOptions = {
   readonly json: boolean;
 };
 
-/** Service names are sent in the request URL, which limits their number. */
+/** The most Services that one `lbctl reassign` may name, because the names are sent in the request URL. */
 const MAX_SERVICES = 100;
 
 /** Implements `lbctl reassign`. The exit status is a failure if any Service was refused a new VIP or is still waiting for it. */

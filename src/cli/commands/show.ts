@@ -11,7 +11,7 @@ export type StatusOptions = ListOptions & {
   readonly verbose?: boolean;
 };
 
-/** Implements `lbctl status`. With `--json` and no namespace, prints the daemon's document unchanged, whatever its version. */
+/** Implements `lbctl status`. With `--json` and no namespace, prints the daemon's JSON unchanged, even from another version of lbd. */
 export async function showStatus(socket: string, options: StatusOptions, io: CliIo): Promise<void> {
   const { json, all, verbose = false, namespace } = options;
   const status = await fetchStatusIn(socket, namespace);

@@ -18,7 +18,7 @@ import type { CliIo } from '../cli-io.ts';
 import { plural, printable } from '../render/text.ts';
 import { adminKubeconfig } from './kubeconfig.ts';
 
-/** The holder renews the allocator Lease every 4 s, and the other hosts read it at least every 9 s. */
+/** How long and how often to read the allocator Lease to detect a running lbd, which renews it every 4 s or reads it within 9 s. */
 const POLLING = { watchMs: 10_000, everyMs: 500 };
 const EVENT_DELETE_BATCH = 16;
 
@@ -29,7 +29,7 @@ export type UninstallOptions = {
   readonly dryRun: boolean;
 };
 
-/** One deletion in the cluster. `what` completes the message "removed …". */
+/** One deletion in the cluster. `what` describes the deleted object, for the message "removed …". */
 type Removal = { readonly what: string; readonly run: () => Promise<void> };
 
 /** Implements `lbctl uninstall`. Throws if lbd still runs on any host or a request fails. Running it again finishes the job. */
@@ -97,7 +97,7 @@ function removalsOf(created: CreatedObjects, client: ApiClient, keepsVips: boole
   return [...objects, ...statuses, ...(events.length === 0 ? [] : [{ what, run: deleteEvents }])];
 }
 
-/** Throws if the Lease is still renewed. A running lbd would keep announcing VIPs that kube-proxy no longer forwards. */
+/** Throws if a host still renews the allocator Lease. Its lbd would keep announcing VIPs that kube-proxy no longer forwards. */
 async function refuseWhileRunning(
   reader: KubeconfigAccess,
   { namespace, record }: CreatedObjects['leases'][number],
@@ -115,7 +115,10 @@ async function refuseWhileRunning(
   throw new LbdError('cli.still-running', `nothing was changed: ${cause}`);
 }
 
-/** Returns how long to watch the Lease. Other hosts acquire it only after it expires, and the holder's clock may be wrong. */
+/**
+ * Returns how long to watch the allocator Lease for a sign of a running lbd: until it has expired, since only then would another host
+ * acquire it. A held Lease is always watched, because its holder's clock may be wrong.
+ */
 function watchMsOf({ holder, renewTime = '', durationMs }: LeaseRecord, { watchMs }: typeof POLLING): number {
   const ageMs = Math.abs(Date.now() - Date.parse(renewTime)) || 0;
   return Math.max(durationMs + watchMs - ageMs, holder === '' ? 0 : watchMs);

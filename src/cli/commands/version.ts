@@ -12,7 +12,7 @@ export type VersionInfo = {
   readonly addon?: string | undefined;
 };
 
-/** Short, because the daemon's version is not worth waiting for. `lbctl status` shows whether it is busy. */
+/** The timeout for querying the daemon's version. It is short because the version is not worth waiting for a busy daemon. */
 const TIMEOUT_MS = 1_000;
 
 export function ownVersion(): VersionInfo {

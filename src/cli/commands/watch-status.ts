@@ -14,7 +14,7 @@ export type WatchOptions = StatusOptions & { readonly intervalMs: number };
 /** The result of one status request. `atMs` is wall-clock time. */
 type Poll =
   | { readonly kind: 'status'; readonly atMs: number; readonly status: AnyVersionStatus }
-  /** `sinceMs` is the time of the last response, or of the first request. */
+  /** A failed request. `sinceMs` is the time of the last successful response, or else of the first request. */
   | { readonly kind: 'error'; readonly atMs: number; readonly sinceMs: number; readonly error: LbdError };
 
 /** Wait at least this multiple of the last response time between polls: building a large status blocks the daemon. */
@@ -73,7 +73,7 @@ function jsonView(io: CliIo): (poll: Poll) => void {
   };
 }
 
-/** Returns a key for change detection: the status text without durations. An unknown version always counts as changed. */
+/** Returns a string that changes when the status does: its text without durations, or its JSON if lbctl cannot render that version. */
 function keyOf(status: AnyVersionStatus): string {
   try {
     return maskDurations(renderStatus(asStatusDocument(status), plainPaint, { verbose: true }));
@@ -101,7 +101,7 @@ function logView(io: CliIo, verbose: boolean): (poll: Poll) => void {
 
 type View = ScreenSize & { readonly verbose: boolean };
 
-/** The left margin, which marks changed lines. */
+/** The prefix of a recently changed line in `lbctl status --watch`. */
 const MARK = '* ';
 const NO_MARK = '  ';
 
@@ -131,7 +131,7 @@ function ttyView(io: CliIo, { all, verbose = false, intervalMs }: WatchOptions):
   };
 }
 
-/** Used if the terminal disappears while the command is running. */
+/** The terminal size to assume if the terminal disappears during `lbctl status --watch`. */
 const FALLBACK_SIZE: TerminalSize = { columns: 80, rows: 24 };
 
 function liveFrame(
@@ -141,7 +141,7 @@ function liveFrame(
   paint: Paint,
   viewport: View,
 ): readonly string[] {
-  // Compare the full status, so that a row that was merely off screen does not count as changed.
+  // Detect changes in the status without a height limit, so that a row that comes back on screen is not marked as changed.
   const { rows: _, ...unlimited } = viewport;
   changes.update(linesOf(renderStatus(document, plainPaint, unlimited)), nowMs);
   const plain = linesOf(renderStatus(document, plainPaint, viewport));

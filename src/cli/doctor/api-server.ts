@@ -1,3 +1,5 @@
+/** Doctor's section on the API server: whether lbd can use it, and when its credentials expire. Pure. */
+
 import type { Config } from '../../config/types.ts';
 import type { AccessReport, ResponseInfo } from '../../kube/io/credentials/access-check.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -5,14 +7,12 @@ import { describeAccess, describeNodes } from '../check/describe-access.ts';
 import { formatAge } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding, findingsOf, mostUrgentFirst } from './findings.ts';
 
-/** Doctor's section on the API server: whether lbd can use it, and when its credentials expire. Pure. */
-
-/** With more clock skew, a new token or certificate may not be valid yet. Hosts with NTP differ by milliseconds. */
+/** Warn if this host's clock differs more from the API server's: a new token or certificate may not be valid yet. */
 const MAX_CLOCK_SKEW_MS = 10_000;
 /** Warn this long before the API server's certificate expires. kubeadm renews certificates about once a year, during an upgrade. */
 const CERTIFICATE_WARNING_MS = 7 * 86_400_000;
 
-/** `isolationCause` is a fault of this host's network that would explain a failed request. */
+/** Diagnoses access to the API server. `isolationCause` is a fault of this host's network that would explain a failed request. */
 export function diagnoseApiServer(
   config: Config,
   access: AccessReport,
@@ -23,7 +23,7 @@ export function diagnoseApiServer(
   const { api, kubeconfig } = access;
   if (api?.kind === 'failed' && isolationCause !== undefined) return { title, cause: isolationCause };
   const isTokenExpired = kubeconfig.kind === 'usable' && (kubeconfig.token?.expiresInMs ?? 1) <= 0;
-  // The API server rejects an expired token, so do not report that failure a second time.
+  // If the token has expired, report only that, and not the failed request that follows from it.
   const reported = isTokenExpired && api?.kind === 'failed' ? { kubeconfig, api: undefined } : access;
   const sections = [describeAccess(config, reported, ownIps), describeNodes(config, reported)];
   const findings = findingsOf(sections);

@@ -7,7 +7,7 @@ import type { Result } from '../../lib/result.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding, statusFindings } from './findings.ts';
 
-/** Further problems are only counted; `lbd check` shows all. */
+/** `lbctl doctor` prints at most this many configuration errors, and the number of the others. `lbd check` prints all. */
 const MAX_PROBLEMS_SHOWN = 3;
 
 /** Compares the configuration on disk with the running one. `problems` come from the status, and `hosts` is the number of live hosts. */
@@ -27,7 +27,7 @@ export function diagnoseConfiguration(
       : isUnreadable(loaded.error)
         ? [finding('unseen', `cannot validate ${file}: no permission to read it`)]
         : errorFindings(file, loaded.error, runningConfig);
-  // If the file has changed since lbd loaded it, only the differences from other hosts still apply.
+  // Add the configuration problems from `lbctl status`. If the file has changed since lbd loaded it, only `config-differs` is current.
   const reported = statusFindings(
     isFileLoaded ? problems : problems.filter(({ code }) => code === 'config-differs'),
     'Configuration',
@@ -36,7 +36,7 @@ export function diagnoseConfiguration(
   return { title: 'Configuration', summary, findings: [...findings, ...reported] };
 }
 
-/** Whether this user lacks permission to read a configuration file. The daemon may still have it. */
+/** True if this user may not read a configuration file. The daemon may still be able to. */
 function isUnreadable(problems: readonly ConfigProblem[]): boolean {
   return problems.some(({ file }) => {
     try {

@@ -48,7 +48,7 @@ import { diagnoseWire, probeVips, vipsToProbe } from './wire.ts';
 /** Time limit for all requests to the API server together. */
 const API_TIMEOUT_MS = 2_500;
 
-/** Why sections that need the daemon are skipped, by the daemon's state. The Service section gives the details. */
+/** The reason that doctor gives for skipping a check that needs the daemon, for each state of the daemon. */
 const DAEMON_UNAVAILABLE = {
   dead: NOT_RUNNING,
   hung: 'lbd is not responding',
@@ -57,7 +57,7 @@ const DAEMON_UNAVAILABLE = {
 
 const MAX_STATUS_PROBLEMS = 3;
 
-/** Doctor's sources outside lbd, which tests replace. */
+/** Doctor's access to system programs, /proc and kube-proxy. Tests pass fakes. */
 export type DoctorSources = {
   readonly run: RunProgram;
   /** The path of procfs. */
@@ -113,7 +113,7 @@ async function diagnose(socket: string, file: string, sources: DoctorSources): P
     : undefined;
   const firstSections = [
     diagnoseService(daemon, unit, { version: VERSION, commit: COMMIT }, startupError),
-    // If lbd is down because of an invalid file, the Service section already reports that.
+    // Omit the Configuration section if an invalid file keeps lbd from starting: `diagnoseService()` has just reported that error.
     ...(isDead && startupError !== undefined && !loaded.ok
       ? []
       : [
@@ -164,7 +164,7 @@ async function inspect(
   ]);
   const nodes = access.api?.kind === 'answers' ? access.api.nodes : undefined;
   const hasCalico = nodes?.some((node) => node.hasCalico === true) === true;
-  // Once routed VIPs exist, leave the warning to the status, which also knows what other hosts advertise.
+  // If routed VIPs exist, do not warn here that nothing advertises them: `lbctl status` does, and also knows the other hosts' routes.
   const hasRoutedVips = status?.addresses.some(({ kind }) => kind === 'virtual') === true;
   const mayBeAdvertised = config.bgp !== undefined || hasRoutingDaemon(programs) || hasRoutedVips;
   const sections = [
@@ -193,10 +193,10 @@ async function inspect(
   ];
 }
 
-/** The problem topics that have their own section in doctor's output. */
+/** The topics of `lbctl status` problems that doctor shows in a section of their own. */
 const SECTION_TOPICS = new Set<Topic | undefined>(['Hosts', 'Configuration', 'Routers']);
 
-/** The first few problems of `lbctl status` that no other section shows. After an error, omits warnings, which it has probably caused. */
+/** Builds a section for the `lbctl status` problems that doctor shows nowhere else. After an error, omits warnings as likely effects. */
 export function otherProblems(problems: readonly Problem[], isAfterError = false): readonly Diagnosis[] {
   const others = problems.filter(
     ({ code, severity }) => !SECTION_TOPICS.has(topicOf(code)) && (severity === 'error' || !isAfterError),
@@ -229,7 +229,7 @@ function ignoreFailure(error: unknown): undefined {
   if (!(error instanceof LbdError)) throw error;
 }
 
-/** Rebuilds the running configuration from the daemon's listing, because the file may have become invalid. */
+/** Rebuilds the running configuration from the values that the daemon reports, for when the file on disk is invalid. */
 function configOf(listing: ConfigListing): Config | undefined {
   const parsed = parseConfig(renderConfig(listing, plainPaint), 'lbd', { hostName: hostname() });
   return parsed.ok ? parsed.value.config : undefined;

@@ -1,3 +1,5 @@
+/** The findings of `lbctl doctor`, and their text and JSON output. Pure. */
+
 import { PROBLEM_KINDS, type ProblemCode } from '../../daemon/messages/problem-codes.ts';
 import type { Topic } from '../../daemon/messages/problem-kind.ts';
 import type { Problem } from '../../daemon/types.ts';
@@ -5,12 +7,10 @@ import type { Remark, Section } from '../check/check-report.ts';
 import type { Paint, Style } from '../render/table.ts';
 import { printable } from '../render/text.ts';
 
-/** The findings of `lbctl doctor`, and their text and JSON output. Pure. */
-
 /** The version of the JSON output. Increases when a field changes its meaning or is removed, not when one is added. */
 const DOCTOR_VERSION = 1;
 
-/** A remark like those of `lbd check`, without the full stop, plus a command to run. */
+/** A problem that `lbctl doctor` found: its severity, its text without a full stop, and optionally a command to run as the `remedy`. */
 export type Finding = Remark & { readonly remedy?: string };
 
 /** The result of one section of doctor's output. */
@@ -19,7 +19,7 @@ export type Diagnosis =
       readonly title: string;
       /** A short description of the healthy state, shown if there are no findings. */
       readonly summary: string;
-      /** Sorted with the most urgent finding first. Contains no notes. */
+      /** The section's problems, most urgent first. None has the severity `note`. */
       readonly findings: readonly Finding[];
     }
   /** A skipped section. `cause` is a problem that an earlier section reports. */
@@ -29,7 +29,7 @@ export function finding(severity: Remark['severity'], text: string, remedy?: str
   return { severity, text, ...(remedy === undefined ? {} : { remedy }) };
 }
 
-/** Converts the status problems of one topic to findings. */
+/** Selects the `lbctl status` problems of one topic, such as `Hosts`, and converts them to doctor's findings. */
 export function statusFindings(problems: readonly Problem[], topic: Topic): readonly Finding[] {
   return problems.filter(({ code }) => topicOf(code) === topic).map(toFinding);
 }
@@ -38,14 +38,14 @@ export function toFinding({ severity, text, remedy }: Problem): Finding {
   return finding(severity, text, remedy);
 }
 
-/** The topic of a problem code; undefined for a code that this version does not know. */
+/** Returns the topic, such as `Hosts`, of an `lbctl status` problem code; undefined for a code that this version does not know. */
 export function topicOf(code: string | undefined): Topic | undefined {
   return code !== undefined && Object.hasOwn(PROBLEM_KINDS, code)
     ? PROBLEM_KINDS[code as ProblemCode].topic
     : undefined;
 }
 
-/** Converts the remarks of `lbd check` sections to findings, except the notes. */
+/** Converts the results of `lbd check` to doctor's findings, leaving out those that are only informational. */
 export function findingsOf(sections: readonly Section[]): readonly Finding[] {
   return sections
     .flatMap(({ remarks }) => remarks)
@@ -75,7 +75,7 @@ const LABELS: Readonly<Record<Remark['severity'], readonly [string, Style]>> = {
 };
 const SKIPPED = 'skipped';
 
-/** Headings for the text output. The titles themselves cannot change, because they identify the sections in JSON. */
+/** Clearer headings for some of doctor's sections. The titles themselves cannot change, because they identify the sections in JSON. */
 const HEADINGS: Readonly<Record<string, string>> = {
   Others: 'Other LBs',
   Wire: 'ARP/NDP',
@@ -88,7 +88,7 @@ function headingOf({ title }: Diagnosis): string {
 
 const GAP = '  ';
 
-/** Renders one line per healthy section, one per finding with its remedy below, and one per cause of skipped sections. */
+/** Renders doctor's output: a line for each healthy section, each problem (with its remedy below), and each reason for skipping. */
 export function renderDiagnoses(diagnoses: readonly Diagnosis[], paint: Paint): string {
   const titles = diagnoses.flatMap((each) => ('findings' in each ? [headingOf(each).length] : []));
   const width = Math.max(0, ...titles);
@@ -121,7 +121,7 @@ const JSON_STATES: Readonly<Record<Remark['severity'], string>> = {
   error: 'error',
 };
 
-/** Builds the JSON output. A section's `state` is that of its most urgent finding. */
+/** Builds the output of `lbctl doctor --json`. A section's `state` is the severity of its most urgent finding. */
 export function diagnosesDocument(diagnoses: readonly Diagnosis[]) {
   return {
     version: DOCTOR_VERSION,

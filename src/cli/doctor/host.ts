@@ -1,3 +1,5 @@
+/** Doctor's section on this host: its NICs, routes and free disk space. Pure. */
+
 import type { Config } from '../../config/types.ts';
 import { missingAddressText, nicProblem } from '../../daemon/messages/nic-problems.ts';
 import type { ProblemCode } from '../../daemon/messages/problem-codes.ts';
@@ -9,9 +11,7 @@ import type { Section } from '../check/check-report.ts';
 import type { ObservedHost } from '../check/observe-host.ts';
 import { type Diagnosis, type Finding, finding, findingsOf, toFinding } from './findings.ts';
 
-/** Doctor's section on this host: its NICs, routes and free disk space. Pure. */
-
-/** With less free space, lbd may be unable to write its state files. */
+/** Report the state directory as full below this much free space, because lbd may be unable to write its state files. */
 const MIN_FREE_BYTES = 1 << 20;
 
 /** The free bytes and inodes in the state directory's file system. `files` is undefined if inodes are unlimited. */
@@ -23,7 +23,7 @@ export type FreeSpace = {
 
 export type HostFindings = {
   readonly diagnosis: Diagnosis;
-  /** A fault that may cut this host off from all others; undefined if there is none. */
+  /** A network fault, such as "eth0 is down", that may isolate this host from all others; undefined if there is none. */
   readonly isolationCause: string | undefined;
 };
 
@@ -43,14 +43,14 @@ export function diagnoseHost(
   if (typeof observed === 'string')
     return build([finding('unseen', `cannot inspect the NICs of this host: ${observed}`), ...diskFindings]);
   const { host, links, defaults } = observed;
-  // Only the daemon remembers which address or route the host has lost.
+  // Selects problems from the daemon's status, because only the daemon remembers which address or route the host has lost.
   const reported = (...codes: readonly ProblemCode[]) =>
     (status?.problems ?? []).filter(({ code }) => codes.includes(code as ProblemCode));
   const withoutAddress = reported('nic-without-address');
   const lostRoutes = reported('default-route-lost').map(toFinding);
   const hasRoute = defaults.v4 || defaults.v6 || lostRoutes.length > 0;
   const reportedDown = reported('nic-down', 'nic-without-carrier');
-  // The daemon knows which NICs this host needs. If it does not respond, or is too old to name them, go by the pools.
+  // Reports of a down NIC that do not name it, as from an older lbd. With these, or without a daemon, guess which NICs are needed.
   const unnamed = reportedDown.filter(({ subjects }) => subjects === undefined);
   const isRequired = (nic: Nic) =>
     status === undefined || unnamed.length > 0
@@ -74,14 +74,14 @@ export function diagnoseHost(
   return build([...lostRoutes, ...diskFindings, ...findingsOf(sections)], names.join('; '));
 }
 
-/** Names the first unusable NIC in a few words, for the sections that doctor skips. */
+/** Returns a short text such as "eth0 is down" for the first unusable NIC, which doctor gives as its reason for skipping checks. */
 function shortCause(downNic: Nic | undefined, addressProblem: Problem | undefined): string | undefined {
   if (downNic !== undefined) return `${downNic.name} is down`;
   const { nic, address } = addressProblem?.subjects ?? {};
   return nic === undefined ? undefined : missingAddressText(nic, address);
 }
 
-/** Whether VIPs or the route to other hosts depend on the NIC. Idle container bridges and unplugged spare NICs do not count. */
+/** True if VIPs or the route to other hosts depend on the NIC. False for idle container bridges and unplugged spare NICs. */
 function isNicNeeded(
   { name, subnets }: Nic,
   { pools }: Config,
@@ -93,7 +93,7 @@ function isNicNeeded(
   return !hasRoute && links.find((link) => link.name === name)?.kind !== 'bridge';
 }
 
-/** The finding for a NIC that is down or has no carrier: the status message, plus the hosts that now own its VIPs. */
+/** Reports a NIC that is down or has no carrier, in the words of `lbctl status`, and names the hosts that now own its VIPs. */
 function downNicFinding(
   { ifIndex, name, subnets }: Nic,
   links: ObservedHost['links'],

@@ -1,18 +1,18 @@
+/** Doctor's section on the other hosts: what `lbctl status` reports about them, and whether gossip can reach them. Pure. */
+
 import { problem } from '../../daemon/messages/problem.ts';
 import type { ElectionStatus, MemberStatus, Problem } from '../../daemon/types.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding, mostUrgentFirst, statusFindings } from './findings.ts';
 
-/** Doctor's section on the other hosts: their problems in the status, and whether gossip's traffic can reach them. Pure. */
-
-/** The results of probing one member. */
+/** The results of a TCP connection and a ping to another host in the gossip cluster. */
 export type MemberProbe = {
   readonly name: string;
   /** Why the TCP connection failed; undefined if it succeeded. */
   readonly tcpError: string | undefined;
   /**
-   * Whether a ping as large as the largest gossip packet arrives unfragmented. `local`: this host's MTU is too small. `unknown`: the
-   * member does not reply to ping, or this user may not send one.
+   * The result of a ping as large as the largest gossip packet. `whole`: it arrived. `lost`: only small pings did. `local`: this
+   * host's MTU is too small. `unknown`: the member does not reply to ping, or this user may not send one.
    */
   readonly largePing: 'whole' | 'lost' | 'local' | 'unknown';
 };
@@ -31,9 +31,9 @@ export function diagnoseMembers(
     const member = others.find(({ name }) => name === probe.name);
     return member === undefined ? [] : findingsOfProbe(member, probe);
   });
-  // Gossip mistakes a member with a blocked port for dead, so drop that problem.
+  // Gossip declares a member dead if a firewall blocks its port. Collect these false `member-dead` problems, in order to omit them.
   const refuted = probes.filter(isBlocked).map(({ name }) => problem('member-dead', '', { host: name }));
-  // Compare by the remedy, which names the host, because lbd 0.2.0 sends no subjects.
+  // Omit the false problems. Match them by their remedy text, which contains the host name: lbd 0.2.0 has no field for that name.
   const unrefuted = problems.filter(
     ({ code, remedy }) => !refuted.some((each) => each.code === code && each.remedy === remedy),
   );

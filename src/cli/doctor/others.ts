@@ -1,3 +1,5 @@
+/** Doctor's section on other load balancers on this host, and on programs that use lbd's ports. Pure. */
+
 import { basename } from 'node:path';
 import type { Config } from '../../config/types.ts';
 import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
@@ -5,8 +7,6 @@ import { ebpfProxyOf, hasCilium } from '../../iface/host/ebpf-proxy.ts';
 import { ipvsProxyOf } from '../../iface/host/proxy-links.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 import type { Listener, Program } from './processes.ts';
-
-/** Doctor's section on other load balancers on this host, and on programs that use lbd's ports. Pure. */
 
 type Links = readonly { readonly name: string }[];
 type KnownProgram = {

@@ -1,3 +1,5 @@
+/** `lbctl doctor SERVICE|ADDRESS`: traces one VIP from its Service to its pods. */
+
 import { proxyName } from '../../daemon/features/common/ebpf-proxies.ts';
 import { summarizeNames } from '../../daemon/messages/endpoint-messages.ts';
 import { whyUnserved } from '../../daemon/messages/service-reason.ts';
@@ -12,10 +14,8 @@ import { type Diagnosis, type Finding, finding } from './findings.ts';
 import { connectOnce } from './reach.ts';
 import { probeVips, replyFindings, type VipProbe } from './wire.ts';
 
-/** `lbctl doctor SERVICE|ADDRESS`: traces one VIP from its Service to its pods. */
-
 const TITLES = ['Service', 'Owner', 'Wire', 'Endpoints', 'Traffic'] as const;
-/** The sections for an [[address]], which has neither a Service nor endpoints. */
+/** The section titles when doctor traces a static VIP (`[[address]]`), which has neither a Service nor endpoints. */
 const STATIC_TITLES = ['Configuration', 'Owner', 'Wire', 'Health', 'Traffic'] as const;
 const NO_VIP = 'there is no VIP to check';
 const MAX_PORTS_TESTED = 8;
@@ -35,14 +35,14 @@ export async function tracePath(socket: string, subject: string): Promise<readon
   }
   const address = addressToTrace(explanation);
   const [first] = explanation.services;
-  // A name without a namespace belongs to an [[address]].
+  // A name without a namespace is not a Service, but a static VIP (`[[address]]`).
   if (address !== undefined && first !== undefined && !first.name.includes('/'))
     return traceStatic(socket, first, address, explanation);
   const service = diagnoseStatus(explanation, address);
   if (address === undefined || service.findings.some(isError)) return withSkippedRest([service], NO_VIP);
   const owner = diagnoseOwner(address, explanation);
   const endpoints = diagnoseEndpoints(explanation.services);
-  // Show the endpoints anyway: with externalTrafficPolicy Local, missing endpoints explain why the VIP has no owner.
+  // The VIP has no owner. Still show the endpoints: with externalTrafficPolicy Local, their absence may be the cause.
   if (owner.findings.some(isError))
     return withSkippedRest([service, owner, endpoints], `${address.ip} has no owner`);
   const firstSections = [service, owner, await probe(socket, address), endpoints];
@@ -149,7 +149,7 @@ export function diagnoseStatus({ services }: Explanation, address: AddressExplan
   return { title, summary: `${name} has the VIP ${address.ip}, ${pool}${others}`, findings: [] };
 }
 
-/** Checks that a host serves the VIP, based on the Service's state as the daemon reports it. */
+/** Checks that some host serves the VIP, according to the daemon's state of the Services that use it. */
 export function diagnoseOwner(address: AddressExplanation, { host, gossips, services }: Explanation) {
   const title = 'Owner';
   const { ip, owner, local } = address;
@@ -164,7 +164,7 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
     return healthyDiagnosis(`routed, on ${hosts}; ${why}`);
   if (why !== undefined && services.every(({ isLeftToOthers }) => isLeftToOthers === true))
     return sectionWith(title, ...findings, finding('unseen', `cannot tell which host serves ${ip}: ${why}`));
-  // Not an error if this host is still unsure, but knows other hosts that serve the routed VIP.
+  // True if other hosts are known to serve this routed VIP. It is then no error that this host does not serve it yet.
   const isElsewhere = hosts !== undefined && address.members.some(({ role }) => role === 'owner');
   if (why !== undefined && (!isElsewhere || local?.state === 'held'))
     return sectionWith(title, finding('error', why, `lbctl explain ${ip}`));
@@ -174,7 +174,7 @@ export function diagnoseOwner(address: AddressExplanation, { host, gossips, serv
   return healthyDiagnosis(`${owner.owner}, epoch ${owner.epoch}${since}`);
 }
 
-/** Names the hosts that have a routed VIP; undefined if this host knows none. */
+/** Returns a text that lists the hosts on which a routed VIP is configured; undefined if this host knows none. */
 function hostsOf({ local, members }: AddressExplanation, host: string): string | undefined {
   const others = members.filter(({ name, role }) => role !== 'ineligible' && name !== host);
   const locations = [
@@ -261,7 +261,7 @@ function testPorts(ip: Ip, services: Explanation['services']): Promise<readonly 
   return Promise.all(tests.map(async (port) => ({ port, problem: await connectOnce(ip, port) })));
 }
 
-/** Reports whether the VIP's ports accept connections. On a node, the local Service proxy handles them, so the network is not tested. */
+/** Reports whether the VIP's ports accept connections. A node's own Service proxy handles them, so this does not test the network. */
 export function diagnoseTraffic(ip: Ip, tests: readonly PortTest[], proxy?: Explanation['proxy']): Diagnosis {
   const title = 'Traffic';
   const name = proxyName(proxy);
@@ -272,7 +272,7 @@ export function diagnoseTraffic(ip: Ip, tests: readonly PortTest[], proxy?: Expl
       : [finding('error', `${ip} port ${port}: ${problem}: check ${name} and firewalls`, 'lbctl doctor')],
   );
   const ports = `${plural(tests.length, 'TCP port')} of ${ip} ${tests.length === 1 ? 'accepts' : 'accept'} connections`;
-  // eBPF proxies translate a local connection in connect(2), so it bypasses their NIC programs and their SNAT.
+  // Say what the connection test covered. An eBPF proxy translates in connect(2), which bypasses its NIC programs and its SNAT.
   const testedScope =
     proxy === undefined
       ? 'kube-proxy and pods, not the network'

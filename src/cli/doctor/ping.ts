@@ -1,3 +1,5 @@
+/** Tests with ICMP echo whether packets as large as the largest gossip packet arrive unfragmented. */
+
 import { MAX_PACKET_BYTES } from '../../election/wire/message.ts';
 import { ByteReader, ByteWriter } from '../../lib/bytes.ts';
 import { type Family, familyOf, type Ip, ipToBytes } from '../../lib/ip.ts';
@@ -15,14 +17,12 @@ import { type Datagram, RawSocket } from '../../sys/sockets/socket.ts';
 import { isSystemError } from '../../sys/system-error.ts';
 import type { MemberProbe } from './members.ts';
 
-/** Tests with ICMP echo whether packets as large as the largest gossip packet arrive unfragmented. */
-
-/** Each round sends one small and one large packet. A healthy network rarely loses three in a row. */
+/** How often a small and a large ping are sent. A healthy network rarely loses three in a row. */
 const PING_ROUNDS = 3;
 const PING_EVERY_MS = 300;
 const SMALL_BYTES = 56;
 
-// linux/icmp.h, linux/icmpv6.h, linux/in.h, linux/in6.h
+// Kernel constants from linux/icmp.h, linux/icmpv6.h, linux/in.h and linux/in6.h.
 const IPPROTO_ICMP = 1;
 const IP_MTU_DISCOVER = 10;
 const IPV6_MTU_DISCOVER = 23;
@@ -53,7 +53,7 @@ export function pingLarge(ip: Ip): Promise<MemberProbe['largePing']> {
       resolve(result);
     };
     const sendRound = (): void => {
-      // On a busy host, replies may have arrived without being read yet.
+      // Read the waiting replies before counting this round as lost: a busy host may not have read them yet.
       socket.deliverNow();
       if (hasEnded) return;
       if (round === PING_ROUNDS) return finish(gotSmallReply ? 'lost' : 'unknown');
@@ -118,7 +118,7 @@ export function echoRequest(
       .u16(sequence)
       .zeros(payloadBytes)
       .finish();
-  // The kernel computes the checksum of ICMPv6, and of ICMP on datagram sockets.
+  // Compute the checksum only for IPv4, where a raw socket needs it. The kernel computes that of ICMPv6.
   return build(family === 'v4' ? internetChecksum(build(0)) : 0);
 }
 
@@ -131,7 +131,7 @@ function internetChecksum(bytes: Uint8Array): number {
   return ~sum & 0xffff;
 }
 
-/** Whether a packet is an echo reply. Pass `identifier` for a raw socket, which also receives other programs' replies and the IPv4 header. */
+/** True for an ICMP echo reply. Pass `identifier` only for a raw socket, which also gets other programs' replies and the IPv4 header. */
 export function isReply(family: Family, bytes: Uint8Array, identifier: number | undefined): boolean {
   const headerBytes = family === 'v4' && identifier !== undefined ? ((bytes[0] ?? 0) & 0x0f) * 4 : 0;
   const reader = new ByteReader(bytes.subarray(headerBytes));

@@ -1,11 +1,11 @@
+/** Reads the running processes and the listening sockets from /proc. */
+
 import { readdirSync, readFileSync, readlinkSync } from 'node:fs';
 import { join } from 'node:path';
 
-/** Reads the running processes and the listening sockets from /proc. */
-
 export type Program = { readonly pid: number; readonly name: string; readonly command: string };
 
-/** Far more processes than a host normally runs. */
+/** The most processes that doctor reads from /proc: far more than a host normally runs. */
 const MAX_PROCESSES = 50_000;
 
 export function runningPrograms(root = '/proc'): readonly Program[] {

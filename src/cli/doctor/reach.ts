@@ -1,3 +1,5 @@
+/** Probes the other hosts with a TCP connection and ping. Sends no gossip, so their state does not change. */
+
 import { connect } from 'node:net';
 import type { MemberStatus } from '../../daemon/types.ts';
 import { errorText } from '../../lib/errors.ts';
@@ -5,15 +7,13 @@ import type { Ip } from '../../lib/ip.ts';
 import type { MemberProbe } from './members.ts';
 import { pingLarge } from './ping.ts';
 
-/** Probes the other hosts with a TCP connection and ping. Sends no gossip, so their state does not change. */
-
 const TCP_TIMEOUT_MS = 1_500;
-/** Limit on the members probed, all concurrently. Each costs a connection and a few packets. */
+/** The most gossip members that doctor probes, all concurrently. Each costs a TCP connection and a few packets. */
 const MAX_MEMBERS_PROBED = 64;
 
 export function probeMembers(members: readonly MemberStatus[]): Promise<readonly MemberProbe[]> {
   const others = members.filter(({ isSelf, state }) => !isSelf && state !== 'left');
-  // Probe live members first. For the others, the result shows whether only the gossip port is blocked.
+  // Probe live members first. Dead ones are probed too, to find out whether only their gossip port is blocked.
   const liveFirst = others.toSorted(
     (one, other) => Number(other.state === 'alive') - Number(one.state === 'alive'),
   );

@@ -2,7 +2,7 @@ import type { Section } from '../check/check-report.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, findingsOf, mostUrgentFirst } from './findings.ts';
 
-/** Doctor's section on BGP peers and external IPAM; undefined if there are none. `sessions` is undefined without `[bgp]`. Pure. */
+/** Builds doctor's section on BGP and external IPAM; undefined if neither is configured. `sessions` is the number of BGP peers. Pure. */
 export function diagnoseRouters(
   sessions: number | undefined,
   reported: readonly Finding[],

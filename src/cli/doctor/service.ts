@@ -1,10 +1,10 @@
+/** Doctor's section on the systemd service: whether lbd runs, has crashed, and is the installed version. Pure. */
+
 import type { StatusDocument } from '../../daemon/types.ts';
 import type { Result } from '../../lib/result.ts';
 import { formatAge, plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 import type { UnitState } from './unit-state.ts';
-
-/** Doctor's section on the systemd service: whether lbd runs, has crashed, and is the installed version. Pure. */
 
 /** The daemon's status, or why there is none. */
 export type DaemonState =
@@ -34,7 +34,7 @@ export function diagnoseService(
   const { host, lbd } = daemon.status;
   const age = `active for ${formatAge(host.uptimeMs)}`;
   const hasNoCrashes = unit.ok && unit.value.exits?.length === 0;
-  // A short uptime may come from a manual restart, which is not a fault.
+  // With less than a day of uptime and no crash, lbd was started by hand or at boot, so claim only that it did not crash.
   const stabilityText = host.uptimeMs >= DAY_MS ? 'no restart in the last day' : 'no crash in the last day';
   return {
     title,

@@ -1,8 +1,8 @@
+/** Reads the state of lbd's systemd unit. */
+
 import { execFile } from 'node:child_process';
 import { errorText } from '../../lib/errors.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
-
-/** Reads the state of lbd's systemd unit. */
 
 const UNIT = 'lbd.service';
 const TIMEOUT_MS = 1_500;
@@ -59,7 +59,7 @@ export async function unitState(run: RunProgram): Promise<Result<UnitState, stri
   });
 }
 
-/** Extracts the exit messages. Without permission to read the system journal, journalctl prints only a hint. */
+/** Extracts systemd's messages about lbd's exits. Undefined if journalctl printed only a hint, as it does without permission. */
 function exitMessagesIn({ stdout, stderr }: ProgramOutput): readonly string[] | undefined {
   if (/^(?:Hint:|No journal files)/m.test(stderr)) return undefined;
   return stdout

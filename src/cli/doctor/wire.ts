@@ -1,3 +1,5 @@
+/** Doctor's section on which machines answer ARP and NDP for layer 2 VIPs. The daemon sends the probes, as lbctl lacks the privilege. */
+
 import type { StatusDocument, WireDocument } from '../../daemon/types.ts';
 import { errorText, LbdError } from '../../lib/errors.ts';
 import type { Ip } from '../../lib/ip.ts';
@@ -5,12 +7,10 @@ import { fetchProbeReplies } from '../control-client.ts';
 import { plural } from '../render/text.ts';
 import { type Diagnosis, type Finding, finding } from './findings.ts';
 
-/** Doctor's section on who answers ARP and NDP for layer 2 VIPs. The daemon sends the probes, because only it has the privilege. */
-
-/** Limit on the VIPs probed: the daemon sends five probes per second for all callers together. */
+/** The most VIPs that doctor probes with ARP or NDP. The daemon sends only five such probes per second. */
 const MAX_VIPS_PROBED = 8;
 
-/** The replies to the probe for one VIP, or why the daemon could not send it. */
+/** The ARP or NDP replies for one VIP, or why the daemon could not send the probe. */
 export type VipProbe = { readonly ip: Ip; readonly result: WireDocument | string };
 
 /** The layer 2 VIPs to probe. Other hosts' VIPs come first, because this host cannot receive its own replies. */
