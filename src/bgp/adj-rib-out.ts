@@ -17,12 +17,12 @@ import {
  */
 export class AdjRibOut {
   /**
-   * The advertised routes by prefix. There can be 100,000, so they share their values. Replace the map instead of calling `clear()`:
-   * V8 would keep it in the old generation, where inserts take twice as long.
+   * The advertised routes by prefix. There can be 100,000, so routes with equal attributes share one `RouteGroup`. Replace the map
+   * instead of calling `clear()`: V8 would keep it in the old generation, where inserts take twice as long.
    */
   #advertised = new Map<string, RouteGroup>();
   readonly #counts: Record<Family, number> = { v4: 0, v6: 0 };
-  /** Caches the JSON of attribute objects, which callers reuse. */
+  /** Caches `JSON.stringify()` of each `RouteAttributes` object, because many routes share one object. */
   readonly #attributeJsonCache = new WeakMap<RouteAttributes, string>();
   /** Caches the `RouteGroup` for each attribute object. Valid for the current session and next hops. */
   #groupCache: Record<Family, WeakMap<RouteAttributes, RouteGroup>> = {
@@ -33,7 +33,7 @@ export class AdjRibOut {
   #context: SessionContext | undefined;
   #pendingEndOfRib: readonly Family[] = [];
   #updates = this.#diff();
-  /** The maximum number of routes per address family that the peer accepts. */
+  /** The maximum number of routes per address family to advertise to the peer (`max_prefixes`). */
   maxPrefixes: number;
 
   constructor(maxPrefixes = Number.POSITIVE_INFINITY) {
@@ -45,7 +45,7 @@ export class AdjRibOut {
     return this.#counts;
   }
 
-  /** Whether the route is advertised to the peer. `key` is its formatted prefix. */
+  /** Whether the route has been advertised to the peer. `key` is the route's prefix, such as `192.0.2.1/32`. */
   has(key: string): boolean {
     return this.#advertised.has(key);
   }
@@ -55,13 +55,16 @@ export class AdjRibOut {
     return this.#advertised.get(key)?.attributes;
   }
 
-  /** The advertised routes, to be saved across a restart. */
+  /** Lists the routes that are advertised to the peer, so that lbd can save them before it restarts. */
   *routes(): Iterable<Route> {
     this.#restartDiff();
     for (const [key, { attributes }] of this.#advertised) yield { prefix: prefixOfKey(key), attributes };
   }
 
-  /** Sets the desired routes: the entries of `routes` for which `attributesOf` returns attributes. Neither may change until the next call. */
+  /**
+   * Sets the routes that the peer should have: those in `routes` for which `attributesOf` returns attributes. They are read lazily,
+   * so neither argument may change until the next call.
+   */
   setDesired<Desired extends { readonly prefix: Prefix }>(
     routes: ReadonlyMap<string, Desired>,
     attributesOf: (route: Desired, key: string) => RouteAttributes | undefined,
@@ -70,14 +73,14 @@ export class AdjRibOut {
     this.#restartDiff();
   }
 
-  /** Starts a new session, in which all routes are sent, followed by End-of-RIB. Until then the peer keeps the previous session's routes. */
+  /** Starts a new session: sends all routes, then End-of-RIB, at which the peer drops the previous session's stale routes. */
   begin(context: SessionContext): void {
     this.end();
     this.#setContext(context);
     this.#pendingEndOfRib = context.session.families;
   }
 
-  /** Resumes a session after a restart of lbd. If `routes` is empty, End-of-RIB may not have been sent, so it is sent again. */
+  /** Resumes a session after lbd restarted. `routes` are those that the peer already has. If there are none, End-of-RIB is resent. */
   resume(context: SessionContext, routes: readonly Route[]): void {
     if (routes.length === 0) return this.begin(context);
     this.end();
@@ -104,7 +107,7 @@ export class AdjRibOut {
   /** Re-advertises all routes of the family, for a ROUTE-REFRESH (RFC 2918). */
   readvertise(family: Family): void {
     this.#restartDiff();
-    // Keep the routes in `#advertised`, so that they can still be withdrawn. The empty fingerprint makes the diff announce them again.
+    // Mark the routes as outdated, so that they are announced again. They stay in `#advertised`, so they can still be withdrawn.
     for (const [key, group] of this.#advertised)
       if (group.family === family) this.#advertised.set(key, { ...group, text: '' });
   }
@@ -138,7 +141,10 @@ export class AdjRibOut {
     }
   }
 
-  /** Counts in `keptCounts` the desired routes that the peer has afterwards. Returns true if some routes must wait for `maxPrefixes`. */
+  /**
+   * Yields the UPDATEs that announce new and changed routes. Counts in `keptCounts` the desired routes that the peer then has.
+   * Returns true if `maxPrefixes` held back some routes.
+   */
   *#announce(session: Session, keptCounts: Record<Family, number>): Generator<Uint8Array, boolean> {
     const drafts = new Map<string, UpdateDraft>();
     const freeSlots = { v4: this.maxPrefixes - this.#counts.v4, v6: this.maxPrefixes - this.#counts.v6 };
@@ -176,7 +182,7 @@ export class AdjRibOut {
     return draft.finish();
   }
 
-  /** Returns whether there was anything to withdraw. */
+  /** Yields the UPDATEs that withdraw routes that are no longer desired. Returns whether there were any. */
   *#withdraw(keptCounts: Readonly<Record<Family, number>>): Generator<Uint8Array, boolean> {
     const staleFamilies = FAMILIES.filter((family) => this.#counts[family] > keptCounts[family]);
     for (const family of staleFamilies) {
@@ -192,7 +198,7 @@ export class AdjRibOut {
           if (destinations.isFull) yield encodeWithdrawal(family, destinations.take());
         }
       } finally {
-        // This also runs when the generator is abandoned for a new diff.
+        // Forget the withdrawn routes, even if `#restartDiff()` abandons this generator halfway.
         this.#forget(family, withdrawn);
       }
       if (!destinations.isEmpty) yield encodeWithdrawal(family, destinations.take());
@@ -202,12 +208,12 @@ export class AdjRibOut {
 
   #forget(family: Family, keys: readonly string[]): void {
     this.#counts[family] -= keys.length;
-    // Deleting 100,000 keys one by one would take as long as encoding their withdrawals.
+    // If all routes were withdrawn, replace the map: deleting 100,000 keys takes as long as encoding their withdrawals.
     if (keys.length === this.#advertised.size) this.#advertised = new Map();
     else for (const key of keys) this.#advertised.delete(key);
   }
 
-  /** Restarts the diff. `return()` runs the old generator's `finally`, which forgets the routes that it has already withdrawn. */
+  /** Starts comparing desired and advertised routes afresh. `return()` makes the old generator forget the routes that it withdrew. */
   #restartDiff(): void {
     this.#updates.return();
     this.#updates = this.#diff();
@@ -219,7 +225,7 @@ export class AdjRibOut {
     this.#restartDiff();
   }
 
-  /** Returns undefined if the route should not be advertised to the peer. */
+  /** The attributes and next hop with which the peer should get the route; undefined if it should not get the route. */
   #desiredGroupOf(
     route: { readonly prefix: Prefix } | undefined,
     key: string,
@@ -229,7 +235,7 @@ export class AdjRibOut {
     return attributes && this.#groupOf(family, attributes);
   }
 
-  /** Returns undefined if the peer does not accept this address family, or this host has no next hop for it. */
+  /** Combines the attributes with the family's next hop. Undefined if there is no next hop, or the peer does not accept the family. */
   #groupOf(family: Family, attributes: RouteAttributes): RouteGroup | undefined {
     const cached = this.#groupCache[family].get(attributes);
     if (cached !== undefined) return cached;
@@ -248,16 +254,16 @@ export type SessionContext = { readonly session: Session; readonly nextHops: Nex
 /** The desired routes, by prefix: the entries of `routes` for which `attributesOf` returns attributes. */
 type DesiredRoutes = {
   readonly routes: ReadonlyMap<string, { readonly prefix: Prefix }>;
-  /** Declared as a method, so that implementations may take a narrower route type. */
+  /** Returns a route's attributes, or undefined to withhold it. Method syntax lets implementations take a narrower route type. */
   attributesOf(route: { readonly prefix: Prefix }, key: string): RouteAttributes | undefined;
 };
 
-/** What all routes in one UPDATE share. Two groups are equal if their fingerprints are. */
+/** The family, next hop and attributes that all routes in one UPDATE share. `text` serialises them for comparison. */
 type RouteGroup = Announcement & { readonly text: string };
 
 const FAMILIES = ['v4', 'v6'] as const;
 
-/** The inverse of `formatPrefix()`. */
+/** Parses a map key such as `192.0.2.0/24` back into a prefix, without validation. */
 function prefixOfKey(key: string): Prefix {
   const slash = key.indexOf('/');
   return { network: key.slice(0, slash) as Ip, length: Number(key.slice(slash + 1)) };

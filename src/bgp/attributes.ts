@@ -24,7 +24,7 @@ import type { RouteAttributes, Session } from './types.ts';
 type AttributeContext = {
   readonly attributes: RouteAttributes;
   readonly session: Session;
-  /** The next hop of IPv4 routes; other routes have theirs in MP_REACH_NLRI. */
+  /** The value of the NEXT_HOP attribute. Undefined for routes that carry their next hop in MP_REACH_NLRI. */
   readonly nextHop: Ip | undefined;
 };
 

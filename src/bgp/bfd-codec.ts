@@ -5,7 +5,7 @@ import { fail, ok, type Result } from '../lib/result.ts';
 
 export const BFD_VERSION = 1;
 export const BFD_BYTES = 24;
-/** RFC 5881 4 and RFC 5883 5. */
+/** The UDP destination ports of BFD (RFC 5881 4, RFC 5883 5). */
 export const BFD_SINGLE_HOP_PORT = 3_784;
 export const BFD_MULTIHOP_PORT = 4_784;
 
@@ -47,7 +47,7 @@ export function encodeBfd(packet: BfdPacket): Uint8Array {
     .finish();
 }
 
-/** Rounds to a whole number: 1,001 µs / 1,000 × 1,000 is not exactly 1,001 in floating point. */
+/** Converts ms to whole µs. Rounding is needed because 1.001 × 1,000 is not exactly 1,001 in floating point. */
 function microseconds(ms: number): number {
   return Math.round(ms * 1_000);
 }
@@ -60,7 +60,7 @@ export type BfdDecodeError =
   | 'authentication'
   | 'discriminator';
 
-/** Decodes a packet, or returns the check of RFC 5880 6.8.6 that it fails. Never throws. */
+/** Decodes a BFD control packet, or returns the name of the validity check that failed (RFC 5880 6.8.6). Never throws. */
 export function decodeBfd(bytes: Uint8Array): Result<BfdPacket, BfdDecodeError> {
   const reader = new ByteReader(bytes);
   const versionAndDiagnostic = reader.u8();

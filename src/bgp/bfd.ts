@@ -27,7 +27,7 @@ export type BfdState = {
   readonly diagnostic: number;
   /** The peer's last packet; undefined before the first packet and after a timeout. */
   readonly peer: BfdPacket | undefined;
-  /** The last interval that the peer confirmed. While polling, lbd sends at the shorter interval and expects the longer. */
+  /** The last packet interval that the peer confirmed. Until it confirms a new one, lbd sends at the shorter and expects the longer. */
   readonly agreedMs: number;
   readonly isPolling: boolean;
 };
@@ -40,24 +40,24 @@ export type BfdEvent =
   | { readonly kind: 'interval'; readonly intervalMs: number };
 
 export type BfdEffect =
-  /** Send this reply to a poll once, immediately. */
+  /** The peer's packet had the Poll bit: send `bytes`, the reply with the Final bit, once and immediately. */
   | { readonly kind: 'reply'; readonly bytes: Uint8Array }
   | { readonly kind: 'up' }
-  /** `isDeliberate`: the peer signalled AdminDown, so the path may still work (RFC 5882 3.2). */
+  /** The session went down. `isDeliberate`: the peer signalled AdminDown, so the path may still work (RFC 5882 3.2). */
   | { readonly kind: 'down'; readonly isDeliberate: boolean; readonly reason: string };
 
 export type BfdStep = { readonly state: BfdState; readonly effects: readonly BfdEffect[] };
 
-/** The native thread's instructions for one session. */
+/** Tells the native BFD thread which packet to send for one session, how often, and when the peer times out. */
 export type BfdSchedule = {
-  /** Sent now and at each interval, minus up to 25 % (RFC 5880 6.8.7). An infinite interval sends only changes. */
+  /** The packet to send now and every `everyMs`, less up to 25 % jitter (RFC 5880 6.8.7). If `everyMs` is infinite, it is sent once. */
   readonly bytes: Uint8Array;
   readonly everyMs: number;
   /** The detection time; undefined while no packets are expected. */
   readonly detectMs: number | undefined;
 };
 
-/** `discriminator` must be non-zero and unique among this host's sessions. */
+/** The state of a new BFD session, which is down. `discriminator` must be non-zero and unique among this host's sessions. */
 export function initialBfd(discriminator: number, intervalMs: number): BfdState {
   return {
     status: 'down',

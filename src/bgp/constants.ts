@@ -1,6 +1,6 @@
 /** BGP-4 protocol constants, named as in their RFCs and IANA's registry. */
 
-/** RFC 4271 4.1. */
+/** Message sizes, the protocol version and the message types (RFC 4271 4). */
 export const MARKER_BYTES = 16;
 export const HEADER_BYTES = 19;
 export const MAX_MESSAGE_BYTES = 4_096;
@@ -10,7 +10,7 @@ export const OPEN = 1;
 export const UPDATE = 2;
 export const NOTIFICATION = 3;
 export const KEEPALIVE = 4;
-/** RFC 2918. */
+/** The message type with which a peer asks for all routes again (RFC 2918). */
 export const ROUTE_REFRESH = 5;
 
 /** Optional parameters of OPEN: RFC 5492, RFC 9072. */
@@ -28,7 +28,7 @@ export const CAPABILITY_HOST_NAME = 73; // draft-walton-bgp-hostname-capability
 /** Graceful restart (RFC 4724 3): the Restart State flag, and the Forwarding State flag of each address family. */
 export const RESTART_STATE = 0x8;
 export const FORWARDING_STATE = 0x80;
-/** The Restart Time field has twelve bits. */
+/** The longest graceful restart time that OPEN can carry: the field has twelve bits. */
 export const MAX_RESTART_TIME_S = 4_095;
 
 /** Address families (RFC 4760). */
@@ -60,7 +60,7 @@ export const LARGE_COMMUNITIES = 32; // RFC 8092
 export const ORIGIN_IGP = 0;
 export const AS_SEQUENCE = 2;
 
-/** The well-known community of RFC 8326. */
+/** The well-known community that asks routers to prefer other paths, because this one will be withdrawn (RFC 8326). */
 export const GRACEFUL_SHUTDOWN = 0xffff_0000;
 
 /** NOTIFICATION error codes (RFC 4271 4.5). */
@@ -107,5 +107,5 @@ export const BFD_DOWN = 10;
 /** ROUTE-REFRESH Message Error subcodes (RFC 7313). */
 export const INVALID_REFRESH_LENGTH = 1;
 
-/** The maximum length of a shutdown communication (RFC 9003). */
+/** The maximum length of the text that a Cease NOTIFICATION can carry to explain a shutdown (RFC 9003). */
 export const MAX_SHUTDOWN_TEXT_BYTES = 255;

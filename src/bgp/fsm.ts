@@ -45,16 +45,16 @@ const CONNECT_TIMEOUT_MS = 5_000;
 const OPEN_TIMEOUT_MS = 60_000;
 const MIN_RETRY_MS = 1_000;
 const MAX_RETRY_MS = 10_000;
-/** lbd keeps retrying every second for this long after the graceful restart time, because the router's timer may have started later. */
+/** Added to the graceful restart time when estimating how long a router retains routes, because its timer may start after ours. */
 const RESTART_TIME_SLACK_MS = 3_000;
-/** The doubling backoff after too many prefixes. Each attempt moves client traffic, as the router adds and drops the routes. */
+/** The reconnect backoff after a peer closed the session for too many prefixes. It is long because each retry moves client traffic. */
 const MIN_PREFIX_BACKOFF_MS = 10_000;
 const MAX_PREFIX_BACKOFF_MS = 60_000;
-/** The random share of the retry delay, so that sessions that failed together do not all reconnect at once. */
+/** The retry delay is randomly shortened by up to this fraction, so that sessions that failed together do not reconnect together. */
 const RETRY_JITTER = 0.25;
 /** RFC 4271 10: a keepalive timer of 75 to 100 % of a third of the hold time. */
 const KEEPALIVE_JITTER = 0.25;
-/** If the hold timer fires later than this, lbd has stalled. The peer's messages may be waiting in the socket, so read them first. */
+/** A hold timer that fires this late shows that lbd stalled. The peer then gets this much more time, so that its messages are read. */
 const STALL_THRESHOLD_MS = 100;
 /** RFC 9687: close the session if the peer reads nothing for this many hold times. */
 const SEND_HOLD_TIMES = 2;
@@ -70,18 +70,21 @@ export type SessionSettings = {
 export type SessionEnd = {
   readonly at: Instant;
   readonly reason: string;
-  /** The underlying cause, if known. `reason` begins with its text. */
+  /** The error that the peer sent or caused in this attempt or an earlier one, if any. `reason` begins with its text. */
   readonly cause: SessionCause | undefined;
   /**
    * Until when the router may retain the last session's routes (RFC 4724). Some routers, such as FRR 10 with `bgp listen range`,
    * reject a new session until then, and then drop the routes.
    */
   readonly routesKeptUntil: Instant;
-  /** The last backoff for too many prefixes; 0 once a session has ended for another reason. */
+  /** The last reconnect delay after the peer's prefix limit was exceeded; 0 once a session has ended for another reason. */
   readonly prefixBackoffMs: number;
 };
 
-/** A failure's cause, from a peer's message. It is kept until a session is up, because many routers close later connections silently. */
+/**
+ * Why a session failed, from a NOTIFICATION or an invalid message. It is remembered until a session is up, because many routers close
+ * later connections without a message.
+ */
 export type SessionCause = { readonly text: string; readonly setting: PeerSetting | undefined };
 
 type CommonState = {
@@ -105,13 +108,13 @@ type NegotiatedState = {
   /** When the hold timer expires. */
   readonly holdUntil: Instant;
   readonly keepaliveAt: Instant;
-  /** When the send hold timer expires; `NEVER` while the peer is reading. */
+  /** When to close the session because the peer is not reading (send hold timer, RFC 9687); `NEVER` while the peer reads. */
   readonly sendUntil: Instant;
 };
 
 export type SessionEvent =
   | { readonly kind: 'started' }
-  /** Sends `error` as a NOTIFICATION before closing. Without `error`, just drops the connection. */
+  /** lbd is ending the session. `error` is sent as a NOTIFICATION first; without it, the connection is just dropped. */
   | { readonly kind: 'stopped'; readonly error: BgpError | undefined }
   | { readonly kind: 'connected' }
   /** The connection failed or was closed, by the peer or the system. */
@@ -158,7 +161,7 @@ export function adoptedSession(
   return { status: 'established', ...negotiated, since, failures: 0, lastEnd: undefined };
 }
 
-/** When the `time-passed` event is next due. */
+/** When the session's next timer expires. The caller must then pass a `time-passed` event to `stepSession()`. */
 export function sessionDeadline(state: SessionState): Instant {
   switch (state.status) {
     case 'idle':
@@ -206,7 +209,7 @@ export function stepSession(state: SessionState, event: SessionEvent, context: S
   }
 }
 
-/** Adds a hint to the reason: routers accept a connection from an unconfigured address, then close it without a message. */
+/** Explains a closed connection. A router that closes it before sending OPEN often does not have this host as a neighbour. */
 function whyClosed(state: SessionState, reason: string, context: StepContext): string {
   if (state.status !== 'open-sent' || state.lastEnd?.cause !== undefined) return reason;
   const mayKeepRoutes = context.now < routesKeptUntil(state, context);
@@ -214,7 +217,7 @@ function whyClosed(state: SessionState, reason: string, context: StepContext): s
   return `${reason}: the router may not have this host configured as a neighbour${restartHint}`;
 }
 
-/** When the router drops the routes that it retains for graceful restart. Even the first attempt may follow a killed lbd's session. */
+/** Estimates until when the router retains this host's routes for graceful restart. Assumes a session before lbd started, too. */
 function routesKeptUntil(
   { status, since, lastEnd }: SessionState,
   { now, settings: { own } }: StepContext,
@@ -297,7 +300,7 @@ function onNotification(state: SessionState, { body }: RawMessage, context: Step
   const { code, subcode, detail, setting } = decodeNotification(body);
   const text = `the peer closed the session: ${detail}`;
   const isOverPrefixLimit = code === CEASE && subcode === MAXIMUM_PREFIXES;
-  // These subcodes only say that the router accepts no session now, so they do not replace a known cause.
+  // These Cease subcodes say only that the router rejects the session, not why. Keep reporting the earlier, more specific error.
   const isVague = code === CEASE && (subcode === CONNECTION_REJECTED || subcode === CONNECTION_COLLISION);
   return endSession(state, text, context, {
     cause: isVague ? undefined : { text, setting },
@@ -305,7 +308,7 @@ function onNotification(state: SessionState, { body }: RawMessage, context: Step
   });
 }
 
-/** Doubles the backoff, or resets it if the session outlasted the maximum backoff, which shows that the routes fitted. */
+/** The reconnect delay after exceeding the peer's prefix limit. It doubles each time, unless the session outlasted the maximum delay. */
 function nextPrefixBackoffMs({ since, lastEnd }: SessionState, { now }: StepContext): number {
   const previousMs = now - since > MAX_PREFIX_BACKOFF_MS ? 0 : (lastEnd?.prefixBackoffMs ?? 0);
   return Math.min(MAX_PREFIX_BACKOFF_MS, Math.max(MIN_PREFIX_BACKOFF_MS, 2 * previousMs));
@@ -332,7 +335,7 @@ function onOpen(state: SessionState, message: RawMessage, context: StepContext):
 
 function onRefresh(state: SessionState, { body }: RawMessage, context: StepContext): SessionStep {
   const [afiHigh = 0, afiLow = 0, subtype, safi] = body;
-  // Outbound route filters may follow these fields (RFC 5291). lbd ignores them and sends all routes.
+  // Only a begin or end marker must be exactly 4 bytes long. A request may append route filters (RFC 5291), which lbd ignores.
   const isMarker = subtype === BEGIN_OF_REFRESH || subtype === END_OF_REFRESH;
   if (body.length < 4 || (isMarker && body.length > 4)) {
     const detail = `sent a ROUTE-REFRESH with ${body.length} bytes instead of 4`;
@@ -341,7 +344,7 @@ function onRefresh(state: SessionState, { body }: RawMessage, context: StepConte
     return notifyAndEnd(state, error, context);
   }
   const family = FAMILY_OF.get((afiHigh << 8) | afiLow);
-  // Ignore the markers, because lbd requests no refresh, and subtypes that lbd does not know (RFC 7313 5).
+  // Serve only plain requests (subtype 0) for IPv4 or IPv6 unicast. Ignore begin and end markers and unknown subtypes (RFC 7313 5).
   if (family === undefined || safi !== SAFI_UNICAST || subtype !== 0) return { state, effects: [] };
   return { state, effects: [{ kind: 'refresh', family }] };
 }
@@ -390,7 +393,7 @@ function onTime(state: SessionState, context: StepContext): SessionStep {
   return keepalive(state, context);
 }
 
-/** A TCP MD5 password mismatch also looks like a timeout, because both kernels drop the packets silently. */
+/** Describes a connect timeout. It mentions the password, because kernels silently drop packets with a wrong TCP MD5 signature. */
 function connectTimeoutText({ hasPassword }: SessionSettings): string {
   const hint = hasPassword ? 'have a different password for this host, or none' : 'expect a password';
   return `no response within ${CONNECT_TIMEOUT_MS / 1_000} s: the router may be down, or ${hint}`;
@@ -444,9 +447,9 @@ const INVALID_MESSAGE_CODES: ReadonlySet<number> = new Set([
 ]);
 
 type EndDetails = {
-  /** Undefined keeps the previously known cause, if any. */
+  /** The error that the peer sent or caused. If undefined, the cause of the previous failed attempt is still reported. */
   readonly cause: SessionCause | undefined;
-  /** Set if the peer closed the session for too many prefixes. */
+  /** The delay before reconnecting. Set only if the peer closed the session for too many prefixes. */
   readonly prefixPauseMs?: number | undefined;
 };
 
@@ -461,7 +464,7 @@ function endSession(
   const cause = newCause ?? (wasUp ? undefined : state.lastEnd?.cause);
   const reason = cause === undefined || cause.text === why ? why : `${cause.text}; since then: ${why}`;
   const retainedUntil = routesKeptUntil(state, context);
-  // Back off only after the router's graceful restart timer must have expired.
+  // While the router may still retain our routes (graceful restart), retry every second. Back off only after that.
   const failures = now < retainedUntil ? 0 : state.failures + 1;
   const retryMs = Math.min(MAX_RETRY_MS, MIN_RETRY_MS * 2 ** Math.min(failures, 10));
   const prefixBackoffMs = newPrefixBackoffMs ?? (wasUp ? 0 : (state.lastEnd?.prefixBackoffMs ?? 0));

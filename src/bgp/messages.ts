@@ -21,7 +21,7 @@ import type { BgpError } from './types.ts';
 
 export type MessageType = 'open' | 'update' | 'notification' | 'keepalive' | 'route-refresh';
 
-/** `body` is a view of the receive buffer, so copy it before retaining it. */
+/** A BGP message whose body is not decoded yet. `body` is a view of the receive buffer, so copy it before retaining it. */
 export type RawMessage = { readonly type: MessageType; readonly body: Uint8Array };
 
 type TypeRule = {
@@ -53,7 +53,7 @@ export function startMessage(type: MessageType, capacity = 128): ByteWriter {
   return out;
 }
 
-/** Asserts that the message is not too long: callers must limit what they write. */
+/** Fills in the header's length and returns the message. Asserts that it is not too long: callers must limit what they write. */
 export function finishMessage(out: ByteWriter): Uint8Array {
   assert(out.length <= MAX_MESSAGE_BYTES, `a BGP message of ${out.length} bytes`);
   return out.patchU16(MARKER_BYTES, out.length).finish();
@@ -68,12 +68,14 @@ export class MessageStream {
   readonly #partial = new Uint8Array(MAX_MESSAGE_BYTES);
   #length = 0;
 
-  /** The buffered bytes of an incomplete message, with which a new stream can resume after a restart. */
+  /** The bytes received so far of an incomplete message. lbd saves them when it restarts, so that the next process can continue. */
   get unfinished(): Uint8Array {
     return this.#partial.slice(0, this.#length);
   }
 
-  /** Calls `onMessage` for each message until it returns false. Returns any framing error, which makes the stream unusable. */
+  /**
+   * Adds received bytes, and calls `onMessage` for each complete message until it returns false. Returns any framing error, which is fatal.
+   */
   push(bytes: Uint8Array, onMessage: (message: RawMessage) => boolean): BgpError | undefined {
     let at = 0;
     while (at < bytes.length) {

@@ -33,7 +33,7 @@ function settingOf({ code, subcode }: Omit<BgpError, 'detail'>): PeerSetting | u
   return subcode === UNACCEPTABLE_HOLD_TIME ? 'hold_time' : undefined;
 }
 
-/** Truncates data that does not fit, such as a copy of a long message. */
+/** Encodes a NOTIFICATION. Truncates `data` if it does not fit, as when it quotes a long message. */
 export function encodeNotification({ code, subcode, data }: Omit<BgpError, 'detail'>): Uint8Array {
   const truncatedData = data.subarray(0, MAX_MESSAGE_BYTES - HEADER_BYTES - 2);
   return finishMessage(startMessage('notification').u8(code).u8(subcode).bytes(truncatedData));
@@ -85,7 +85,7 @@ function utf8Within(text: string, maxBytes: number): Uint8Array {
 
 const AFI_NAMES: Readonly<Record<number, string>> = { [AFI_IPV4]: 'IPv4', [AFI_IPV6]: 'IPv6' };
 
-/** IANA: BGP Error (Notification) Codes and their subcodes. */
+/** The names of NOTIFICATION error codes and their subcodes, from IANA's registry. */
 const ERROR_TEXTS: Readonly<Record<number, readonly [string, Readonly<Record<number, string>>]>> = {
   1: [
     'message header error',

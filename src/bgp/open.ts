@@ -55,7 +55,7 @@ export type PeerOpen = {
   readonly isFourByteAsn: boolean;
   readonly hasExtendedNextHop: boolean;
   readonly canRefresh: boolean;
-  /** Undefined when the peer does not support graceful restart. */
+  /** The peer's graceful restart time; undefined if it does not support graceful restart. */
   readonly restartTimeMs: number | undefined;
 };
 
@@ -64,7 +64,7 @@ const FAMILY_OF: ReadonlyMap<number, Family> = new Map([
   [AFI_IPV6, 'v6'],
 ]);
 const MAX_NAME_BYTES = 64;
-/** The length field of a parameter has one byte (RFC 4271). */
+/** All capabilities go into one optional parameter of OPEN, whose length field has one byte (RFC 4271). */
 const MAX_CAPABILITIES_BYTES = 255;
 
 export function encodeOpen(own: OwnOpen): Uint8Array {
@@ -155,7 +155,7 @@ function identityProblem(asn: Asn, routerId: Ip, { own, peerAsn }: OpenExpectati
       'asn',
     );
   if (routerId === '0.0.0.0') return openError(BAD_BGP_IDENTIFIER, 'has the router ID 0.0.0.0');
-  // RFC 6286: router IDs are unique only within an AS. A peer in another AS may have the same one.
+  // Reject a duplicate router ID only in iBGP: router IDs need to be unique only within an AS (RFC 6286).
   if (asn === own.asn && routerId === own.routerId)
     return openError(
       BAD_BGP_IDENTIFIER,
@@ -172,9 +172,9 @@ function holdTimeProblem(holdTimeS: number): OpenError | undefined {
 
 type Capability = { readonly code: number; readonly value: Uint8Array };
 
-/** Reads the capabilities of all parameters. Lengths have one byte, or two in the extended form (RFC 9072). */
+/** Extracts the capabilities from OPEN's optional parameters. Their lengths have one byte, or two in the extended form (RFC 9072). */
 function readParameters(bytes: Uint8Array): Result<readonly Capability[], BgpError> {
-  // RFC 9072 2: the first parameter's type signals the extended form, whatever the length field before it says.
+  // A first parameter of type 255 means that lengths have two bytes, whatever the one-byte length before it says (RFC 9072 2).
   const isExtended = bytes.length >= 4 && bytes[0] !== 0 && bytes[1] === PARAMETER_EXTENDED_LENGTH;
   const reader = new ByteReader(bytes);
   if (isExtended) reader.skip(2);
@@ -194,7 +194,7 @@ function readParameters(bytes: Uint8Array): Result<readonly Capability[], BgpErr
     : openError(UNSPECIFIC, 'sends optional parameters with invalid lengths');
 }
 
-/** Returns false if a capability overruns its parameter. */
+/** Appends the capabilities in one optional parameter to `capabilities`. Returns false if one of them is truncated. */
 function readCapabilities(bytes: Uint8Array, capabilities: Capability[]): boolean {
   const reader = new ByteReader(bytes);
   while (reader.remaining > 0 && !reader.overrun) {
@@ -208,7 +208,7 @@ type PeerCapabilities = Omit<PeerOpen, 'asn' | 'routerId' | 'holdTimeMs'> & {
   readonly asn: number | undefined;
 };
 
-/** Capabilities that are unknown or have a wrong length count as absent (RFC 5492 4). */
+/** Decodes the peer's capabilities. Ignores those that are unknown or have a wrong length (RFC 5492 4). */
 function interpretCapabilities(capabilities: readonly Capability[]): PeerCapabilities {
   const families = new Set<Family>();
   let isMultiprotocol = false;

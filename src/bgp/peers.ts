@@ -13,7 +13,7 @@ export type BgpHostView = {
   readonly gateways: readonly Gateway[];
   /** The IPv6 default gateways, even if the host also has IPv4 gateways. */
   readonly ipv6Gateways?: readonly Gateway[];
-  /** The names of the NICs that are in use. */
+  /** The names of the host's NICs that a peer's `interface` pattern can match. */
   readonly nics: readonly string[];
   /** The host's own IPs, without VIPs and temporary addresses. */
   readonly addresses: readonly OwnAddress[];
@@ -29,15 +29,15 @@ export type OwnAddress = { readonly ip: Ip; readonly nic: string };
 
 /** One BGP session that this host should have. */
 export type PeerTarget = {
-  /** Identifies the session. A different key means a new session. */
+  /** Identifies the session by the router's address, NIC, port and source IP. A different key means a new session. */
   readonly key: string;
   /** A unique name for messages and metrics. */
   readonly name: string;
-  /** The name that `[[bgp.advertise]]` rules match. All routers of one `[[bgp.peer]]` with a `name` share it. */
+  /** The peer name that `peers` in `[[bgp.advertise]]` is matched against. Unlike `name`, several sessions may share it. */
   readonly ruleName: string;
   readonly config: BgpPeerConfig;
   readonly address: Ip;
-  /** Set if the address is link-local, and so does not identify the link. */
+  /** The NIC that leads to the router. Set only if the router's address is link-local. */
   readonly nic: string | undefined;
   /** The session's source IP; undefined lets the kernel choose. */
   readonly source: Ip | undefined;
@@ -63,8 +63,8 @@ export type ExcludedPeer = { readonly name: string; readonly reason: string };
 type SourceOf = (target: PeerTarget) => Ip | undefined;
 
 /**
- * Keeps the previous gateways while the default route is missing, because the router may still work. That includes a switch from IPv4
- * to IPv6 gateways, which `GatewayPeers` allows only after the hold time.
+ * Returns the `current` default gateways, or the `previous` ones while the default route is missing, because those routers may still
+ * work. Having lost only the IPv4 default route counts as missing too; `GatewayPeers` limits that case to the hold time.
  */
 export function stickyGateways(
   previous: readonly Gateway[],
@@ -76,7 +76,7 @@ export function stickyGateways(
   return isRouteMissing ? previous : current;
 }
 
-/** This host's sessions. Pass gateways from `stickyGateways()`. A peer that duplicates an earlier session is `shadowed`. */
+/** Resolves `[[bgp.peer]]` into this host's sessions. Duplicates of an earlier one go to `shadowed`. Use `stickyGateways()` for `host`. */
 export function peersOf(
   { peers }: BgpConfig,
   host: BgpHostView,
@@ -118,7 +118,7 @@ export function excludedPeers({ peers }: BgpConfig, { name, labels }: BgpHostVie
   });
 }
 
-/** Whether the router would treat both as one session, so that they would close each other. */
+/** Whether two sessions have the same source IP, router and port. The router would treat them as one, and they would reset each other. */
 export function isSameSession(left: PeerTarget, right: PeerTarget, sourceIpOf: SourceOf): boolean {
   return (
     isSameRouter(left, right) &&
@@ -169,8 +169,8 @@ function sessionsOf(peers: readonly BgpPeerConfig[], host: BgpHostView): Peers {
 }
 
 /**
- * The NICs on which this host has link-local (unnumbered) sessions. On these NICs lbd discovers the router, and sends router
- * advertisements because FRR accepts a session only from a neighbour that has sent one. The gateways serve peers without an address.
+ * The NICs on which this host has link-local (unnumbered) sessions, including those with a link-local default gateway. On these NICs
+ * lbd discovers the router, and sends router advertisements because FRR accepts a session only from a neighbour that has sent one.
  */
 export function unnumberedNics(
   { peers }: BgpConfig,

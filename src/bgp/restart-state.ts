@@ -13,7 +13,7 @@ import type { Asn, LargeCommunity, Route, RouteAttributes } from './types.ts';
  */
 
 export type PeerRestartState = {
-  /** The session key. A different key means a new session. */
+  /** Identifies the session by its addresses and OPEN parameters. The session is resumed only if the next process computes the same key. */
   readonly key: string;
   readonly own: OwnOpen;
   readonly peer: PeerOpen;
@@ -38,7 +38,7 @@ export type RestartState = {
   readonly routers: ReadonlyMap<string, Ip>;
   /** Peers that were this host's default gateway until another router replaced them. */
   readonly formerGateways: readonly Gateway[];
-  /** The previous file was corrupt and no routes have been sent since, so routers may have routes that `peers` does not list. */
+  /** True if routers may have routes that `peers` does not list: the previous file was corrupt, and lbd has not sent its routes since. */
   readonly isIncomplete?: boolean | undefined;
 };
 
@@ -139,7 +139,7 @@ const ATTRIBUTES = z.object({
   bandwidth: orUndefined(NON_NEGATIVE),
 });
 
-/** A `PeerRestartState` without its routes, which are stored separately. */
+/** The schema of a saved BGP session, without its routes, which are stored separately. */
 const PEER = z.object({
   key: z.string(),
   own: z.object({
@@ -188,7 +188,7 @@ const BFD = converted(
   },
 );
 
-/** `tables` refers to `attributes` by index, and `peers` to `tables`, so these two are parsed afterwards. */
+/** The schema of bgp.json. `tables` (route lists) and `peers` refer to other fields by index, so they are validated in a second pass. */
 const DOCUMENT = z.object({
   format: z.literal(FORMAT),
   attributes: z.array(ATTRIBUTES),
@@ -200,7 +200,7 @@ const DOCUMENT = z.object({
   isIncomplete: z.optional(z.boolean()),
 });
 
-/** Converts a whole route in one step. A conversion per element would make 10,000 routes much slower to read. */
+/** The schema of a saved route, `[prefix, attribute index]`. One conversion per route, not per element, keeps 10,000 routes fast. */
 function routeSchema(attributeList: readonly RouteAttributes[]): z.ZodMiniType<Route> {
   return converted(z.tuple([z.string(), z.number()], z.unknown()), ([text, index]) => {
     const [prefix, attributes] = [parsePrefix(text), attributeList[index]];

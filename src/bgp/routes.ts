@@ -12,7 +12,7 @@ import type { Labels } from '../lib/label-selector.ts';
 export type Aggregate = {
   /** All pools that have addresses in the aggregate. */
   readonly pools: readonly string[];
-  /** Some peer gets host routes instead of the aggregate, so the host routes are listed too. */
+  /** True if some peer gets the VIPs' host routes instead of this aggregate, so that both forms must be generated. */
   readonly needsHostRoutes: boolean;
 };
 
@@ -22,14 +22,14 @@ export type RoutedAddress = {
   readonly services: readonly string[];
   /** The prefix to advertise: an aggregate of the VIP's pool, or its host route. */
   readonly route: Prefix;
-  /** Undefined for a host route. */
+  /** Set if `route` is an aggregate; undefined if it is the VIP's host route. */
   readonly aggregate?: Aggregate | undefined;
   /** The labels of each Service, for `service_selector`. Empty for an `[[address]]`, and undefined if unknown. */
   readonly labels?: readonly Labels[] | undefined;
   readonly pool: string | undefined;
   /** True for a layer 2 VIP, which has one owner and is in a subnet that routers reach anyway. */
   readonly isLayer2: boolean;
-  /** Why the VIP does not belong on this host; undefined if it does, or if that is unknown. */
+  /** Why this host should not serve the VIP, and so must not advertise it; undefined if it should, or if that is unknown. */
   readonly absenceReason: string | undefined;
   /** Whether the VIP is in this host's kernel. */
   readonly isInKernel: boolean;
@@ -37,20 +37,20 @@ export type RoutedAddress = {
   readonly endpointsHere: number | undefined;
   /** Whether any host has a usable endpoint; undefined when lbd does not know. */
   readonly hasEndpoints: boolean | undefined;
-  /** In ms since 1970. If a router cannot accept all routes, the oldest VIPs have priority. */
+  /** When the VIP's Service was created, in ms since 1970. If a router cannot accept all routes, the oldest have priority. */
   readonly createdAt: number;
 };
 
 export type AdvertisableRoute = {
   readonly prefix: Prefix;
-  /** The pool of the route's first VIP. */
+  /** The pool of the route's VIP. For an aggregate, the pool of the first VIP that it covers. */
   readonly pool: string | undefined;
   readonly isLayer2: boolean;
-  /** Set for an aggregate, and for a host route that replaces it for some peers. */
+  /** The aggregate that this route is, or that this host route replaces for some peers; undefined for an ordinary host route. */
   readonly aggregate?: Aggregate | undefined;
   /** True for a host route that replaces an aggregate for some peers. */
   readonly replacesAggregate?: boolean;
-  /** The Service labels of the route's first VIP. `service_selector` never applies to an aggregate. */
+  /** The labels of the Services on the route's VIP, for `service_selector`. Not used for an aggregate. */
   readonly labels?: readonly Labels[] | undefined;
   /** The Services of all VIPs that the route covers, without duplicates. */
   readonly services: readonly string[];
@@ -64,7 +64,7 @@ export type AdvertisableRoute = {
   readonly note: string | undefined;
 };
 
-/** Returns the routes by formatted prefix, in the order of their VIPs. */
+/** Builds the host routes and aggregates for these VIPs. The map's keys are prefixes such as `192.0.2.1/32`, in the VIPs' order. */
 export function advertisableRoutes(
   addresses: Iterable<RoutedAddress>,
 ): ReadonlyMap<string, AdvertisableRoute> {
@@ -98,7 +98,7 @@ type SingleVipRoutes = KeyedRoute & {
   readonly keys: readonly string[];
 };
 
-/** Caches each VIP's route as if it covered no other VIP. There are thousands of VIPs, and few change at a time. */
+/** Caches the routes computed for each VIP alone, before aggregates are merged. There are thousands of VIPs, and few change at a time. */
 const routeCache = new WeakMap<RoutedAddress, SingleVipRoutes>();
 
 function singleVipRoutesOf(address: RoutedAddress): SingleVipRoutes {

@@ -13,12 +13,12 @@ import type { LargeCommunity, RouteAttributes } from './types.ts';
 
 /**
  * Evaluates `[[bgp.advertise]]`. For each route and peer, the first matching rule applies. By default, routed VIPs are advertised and
- * layer 2 VIPs are not. If Services share a VIP, any of their first rules can withhold it; otherwise the earliest applies.
+ * layer 2 VIPs are not. Services that share a VIP are matched separately: a withholding rule wins, otherwise the earliest rule.
  */
 
 /** The properties of a route that the export rules match on. */
 export type RuleInput = Pick<AdvertisableRoute, 'prefix' | 'aggregate' | 'replacesAggregate' | 'labels'> & {
-  /** If several pools share an aggregate, this is the pool of its first VIP. */
+  /** The pool of the route's VIP. For an aggregate that spans several pools, the pool of its first VIP. */
   readonly pool: string | undefined;
   readonly isLayer2: boolean;
   /** Ready endpoints on this host; undefined unless all Services of the route have externalTrafficPolicy Local. */
@@ -27,19 +27,19 @@ export type RuleInput = Pick<AdvertisableRoute, 'prefix' | 'aggregate' | 'replac
 
 export type ExportDecision =
   | { readonly kind: 'advertise'; readonly attributes: RouteAttributes }
-  /** `rule` is the index in `[[bgp.advertise]]`; undefined for a layer 2 VIP that no rule allows. */
+  /** Do not advertise the route. `rule` is the index of the `[[bgp.advertise]]` that says so; undefined if no rule allows a layer 2 VIP. */
   | { readonly kind: 'withhold'; readonly rule: number | undefined }
   /** The peer gets host routes instead of this aggregate, because `rule` has a `service_selector`. */
   | { readonly kind: 'split'; readonly rule: number }
   /** The peer gets the aggregate instead of this host route, which only other peers need. */
   | { readonly kind: 'covered' }
-  /** The labels needed for the decision are unknown. The peer keeps the route if it already has it. */
+  /** The Node's or Service's labels are not known yet. The peer keeps the route if it has it, and does not get it otherwise. */
   | { readonly kind: 'unknown' };
 
-/** A selector that explains a decision. `text` looks like `node_selector "rack=7"`. */
+/** The label selector that made a `[[bgp.advertise]]` rule match or not, for status output. `text` looks like `node_selector "rack=7"`. */
 export type SelectorResult = { readonly rule: number; readonly text: string; readonly isMatch: boolean };
 
-/** The link bandwidth per ready endpoint, in bytes per second. FRR loses paths with a bandwidth of only a few bytes. */
+/** The link bandwidth (ECMP weight) to advertise per ready endpoint, in bytes per second. FRR loses paths with only a few bytes. */
 const BANDWIDTH_PER_ENDPOINT = 1_000_000;
 
 const NO_ATTRIBUTES: RouteAttributes = {
@@ -60,7 +60,7 @@ export const UNKNOWN: ExportDecision = { kind: 'unknown' };
 export class PeerRules {
   readonly #ruleConfigs: readonly BgpRuleConfig[];
   readonly #labels: OwnLabels;
-  /** All rules for the peer, including rules for other hosts. */
+  /** The `[[bgp.advertise]]` rules that name this peer or no peer, including rules that apply only to other hosts. */
   readonly #rules: readonly PreparedRule[];
   readonly #byBandwidth = new Map<PreparedRule, Map<number, RouteAttributes>>();
   /** Whether a rule for the peer has a `node_selector`. */
@@ -77,7 +77,7 @@ export class PeerRules {
     this.dependsOnNode = this.#rules.some(({ rule }) => rule.nodeSelector !== undefined);
   }
 
-  /** Whether this instance was built from the same objects. Reusing it keeps the identity of its attribute objects stable. */
+  /** Whether the configured rules and Node labels are still the same objects, so that this instance and its caches can be reused. */
   isBuiltFrom(rules: readonly BgpRuleConfig[], labels: OwnLabels): boolean {
     return this.#ruleConfigs === rules && this.#labels === labels;
   }
@@ -111,7 +111,7 @@ export class PeerRules {
     );
   }
 
-  /** The selectors of the rule that applies or, if it has none, the first selector that made an earlier rule not match. */
+  /** For status output: the matching rule's label selectors or, if it has none, the first selector that ruled out an earlier rule. */
   selectorOf(subject: RuleInput): SelectorResult | undefined {
     const matched = this.#decidingRule(subject);
     if (matched === 'unknown' || this.#aggregationDecision(subject) !== undefined) return undefined;
@@ -139,7 +139,7 @@ export class PeerRules {
     const splittingRule = this.#rules.find(({ rule }) => splitsAggregate(rule, aggregate.pools));
     if (splittingRule === undefined) return replacesAggregate ? COVERED : undefined;
     if (replacesAggregate) return undefined;
-    // After a reload, the new rules arrive before the host routes that they need.
+    // Just after a reload, the host routes that replace the aggregate may not exist yet. Until they do, leave the aggregate as it is.
     return aggregate.needsHostRoutes ? { kind: 'split', rule: splittingRule.index } : UNKNOWN;
   }
 
@@ -188,7 +188,7 @@ function isForRoute({ local, pools, family }: BgpRuleConfig, { isLayer2, pool, p
   return (!isLayer2 || local) && (pools.length === 0 || appliesTo(pools, pool ?? ''));
 }
 
-/** Returns undefined while the Services' labels are unknown. An `[[address]]` matches no selector. */
+/** Whether the rule's `service_selector` matches any of a VIP's Services; undefined if labels are unknown. `[[address]]` never matches. */
 function selectsService(
   { serviceSelector }: BgpRuleConfig,
   labels: RuleInput['labels'],

@@ -29,7 +29,7 @@ export function selectsNode(selectors: Selectors | undefined, labels: OwnLabels)
 
 const matchers = new WeakMap<Selectors, (labels: Labels) => boolean>();
 
-/** Results are cached, because thousands of Services are matched again for every peer after each change. */
+/** Whether any selector matches the labels. Cached, because thousands of Services are matched for every peer after each change. */
 export function matchesAnySelector(selectors: Selectors, labels: Labels): boolean {
   const matcher = matchers.get(selectors) ?? matcherOf(selectors);
   return matcher(labels);

@@ -10,7 +10,7 @@ export type RouteAttributes = {
   readonly communities: readonly number[];
   readonly largeCommunities: readonly LargeCommunity[];
   readonly med: number | undefined;
-  /** Only for iBGP, where it defaults to 100. */
+  /** LOCAL_PREF. It is sent only to iBGP peers, and defaults to 100. */
   readonly localPref: number | undefined;
   /** How many extra times to put the local ASN in the AS_PATH. */
   readonly prepend: number;
@@ -37,7 +37,7 @@ export type Session = {
 export type PeerReach = {
   readonly peers: 'all' | 'some' | 'none';
   readonly isUp: boolean;
-  /** Set with `none` if the rules allow the route, but no session can carry its address family. */
+  /** Set if `peers` is `none` only because no session can carry the route's address family. */
   readonly isBlocked?: true;
 };
 
@@ -57,5 +57,5 @@ export type BgpError = {
   readonly setting?: PeerSetting | undefined;
 };
 
-/** The `[[bgp.peer]]` key that probably caused an error. */
+/** The `[[bgp.peer]]` setting whose value probably made a session fail. */
 export type PeerSetting = 'asn' | 'local_asn' | 'hold_time';

@@ -22,9 +22,9 @@ import type { BgpError, RouteAttributes, Session } from './types.ts';
  */
 
 const AFIS: Readonly<Record<Family, number>> = { v4: AFI_IPV4, v6: AFI_IPV6 };
-/** The size of an UPDATE's two length fields. */
+/** The size of an UPDATE's two length fields: Withdrawn Routes Length and Total Path Attribute Length. */
 const LENGTHS_BYTES = 4;
-/** Flags, type and extended length of an attribute. */
+/** The size of a path attribute's header: flags, type and a two-byte length. */
 const ATTRIBUTE_HEADER_BYTES = 4;
 const ZERO = '0'.charCodeAt(0);
 
@@ -39,7 +39,7 @@ export class Destinations {
     this.#maxPrefixBytes = 1 + FAMILY_BITS[family] / 8;
   }
 
-  /** Do not call this when `isFull`. */
+  /** Appends a prefix. Do not call this when `isFull`. */
   add({ network, length }: Prefix): void {
     this.#bytes[this.#length] = length;
     // Write the whole address. The next prefix overwrites the bytes that are not significant.
@@ -53,7 +53,7 @@ export class Destinations {
     let value = 0;
     for (let index = 0; index < text.length; index++) {
       const digit = text.charCodeAt(index) - ZERO;
-      // "." and "/" come before the digits in ASCII.
+      // A negative value means "." or "/", which precede the digits in ASCII and end an octet.
       if (digit >= 0) value = value * 10 + digit;
       else {
         this.#bytes[at++] = value;
@@ -68,7 +68,7 @@ export class Destinations {
     return this.#length === 0;
   }
 
-  /** Whether another host route would not fit. */
+  /** Whether the buffer has no room for another prefix of the maximum length. */
   get isFull(): boolean {
     return this.#length + this.#maxPrefixBytes > this.#bytes.length;
   }
@@ -81,7 +81,7 @@ export class Destinations {
   }
 }
 
-/** What all prefixes in one UPDATE share. */
+/** The address family, next hop and path attributes that all prefixes in one UPDATE share. */
 export type Announcement = {
   readonly family: Family;
   readonly nextHop: Ip;
@@ -90,7 +90,7 @@ export type Announcement = {
 
 /** Encodes UPDATEs that share their attributes and next hop, which are encoded only once. */
 export class AnnouncementEncoder {
-  /** The space for NLRI in one UPDATE. */
+  /** How many bytes of prefixes (NLRI) fit in one UPDATE with these attributes. */
   readonly roomBytes: number;
   readonly #attributes: Uint8Array;
   /** The start of MP_REACH_NLRI, before its prefixes; undefined for IPv4 routes with an IPv4 next hop. */
@@ -105,7 +105,7 @@ export class AnnouncementEncoder {
     this.roomBytes = MAX_MESSAGE_BYTES - HEADER_BYTES - LENGTHS_BYTES - this.#attributes.length - reachBytes;
   }
 
-  /** `destinations` is the result of `Destinations.take()`, of at most `roomBytes`. */
+  /** Encodes one UPDATE that announces `destinations`: at most `roomBytes` of prefixes from `Destinations.take()`. */
   encode(destinations: Uint8Array): Uint8Array {
     const out = startMessage('update', MAX_MESSAGE_BYTES).u16(0);
     if (this.#mpReachHeader === undefined) {
@@ -121,7 +121,7 @@ export class AnnouncementEncoder {
   }
 }
 
-/** AFI, SAFI, the next hop and a reserved byte (RFC 4760 3). */
+/** Encodes the part of MP_REACH_NLRI before the prefixes: AFI, SAFI, the next hop and a reserved byte (RFC 4760 3). */
 function mpReachHeaderOf(family: Family, nextHop: Ip): Uint8Array {
   const address = ipToBytes(nextHop);
   return new ByteWriter(24)

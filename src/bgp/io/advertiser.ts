@@ -8,9 +8,9 @@ import { type ExportDecision, type RuleInput, UNKNOWN } from '../rules.ts';
 import type { Route, RouteAttributes } from '../types.ts';
 import type { Peer, PeerTable } from './peer-table.ts';
 
-/** RFC 8326: how long a host keeps serving while routers move to other paths, after a drain or a label change. */
+/** After a drain or label change, how long routes stay advertised with GRACEFUL_SHUTDOWN while routers move traffic away (RFC 8326). */
 export const GRACEFUL_SHUTDOWN_MS = 5_000;
-/** The minimum interval between changes of a route's weight. Each change moves connections to other hosts. */
+/** The minimum time between changes of a route's ECMP weight (link bandwidth). Each change moves connections to other hosts. */
 const MIN_WEIGHT_INTERVAL_MS = 10_000;
 
 /** Decides which routes each peer gets, and with which attributes: export rules, `max_prefixes`, weights and graceful shutdown. */
@@ -30,7 +30,7 @@ export class Advertiser {
     this.#vipsInKernel = vipsInKernel;
   }
 
-  /** Undefined until the first call of `setRoutes()`. */
+  /** All routes that this host could advertise, by prefix; undefined until the first call of `setRoutes()`. */
   get routes(): ReadonlyMap<string, AdvertisableRoute> | undefined {
     return this.#routes;
   }
@@ -47,11 +47,11 @@ export class Advertiser {
     this.#withdrawalTimer.close();
   }
 
-  /** Passes each session the routes that its peer should have. */
+  /** Recomputes which routes each peer should have, and passes them to the peer's session. */
   refresh(): void {
     const routes = this.#routes;
     if (routes === undefined) {
-      // Until the routes are known, peers keep only the routes from before the restart that are still valid.
+      // lbd has just started and has no routes yet. Keep advertising the previous process's routes whose VIPs are still in the kernel.
       for (const peer of this.#table.peers.values())
         if (peer.inheritedRoutes.length > 0) this.#keepAdvertised(peer);
       return;
@@ -74,7 +74,7 @@ export class Advertiser {
     this.#withdrawalTimer.set(nextWithdrawalAt);
   }
 
-  /** The returned function gives the attributes of a route for this peer, or undefined to withhold the route. */
+  /** Returns a function that gives the attributes with which to advertise a route to this peer, or undefined to withhold it. */
   #attributesFor(peer: Peer): (route: AdvertisableRoute, key: string) => RouteAttributes | undefined {
     const { adjRibOut } = peer.session;
     const inherited = this.awaitsLabels(peer) ? peer.inheritedRoutes : [];
@@ -97,7 +97,7 @@ export class Advertiser {
     };
   }
 
-  /** While its `node_selector` is not known to match, a peer keeps its current routes and gets no new routes. */
+  /** Applies the export rules to a route for one peer. `unknown` unless the peer's `node_selector` is known to match this node. */
   decisionOf({ target, rules }: Peer, route: AdvertisableRoute, key: string): ExportDecision {
     return this.#table.isSelected(target) === true ? rules.decide(this.subjectOf(route, key)) : UNKNOWN;
   }
@@ -109,7 +109,7 @@ export class Advertiser {
     );
   }
 
-  /** Routes that move to other nodes are withdrawn gracefully, as in a drain, because those nodes may see the new labels later. */
+  /** When to withdraw each route that a rule's `node_selector` now assigns to other nodes. They may see the label change later, so wait. */
   #withdrawalTimesOf(
     { rules, session, withdrawalTimes }: Peer,
     routes: ReadonlyMap<string, AdvertisableRoute>,
@@ -123,7 +123,7 @@ export class Advertiser {
     return withdrawAt;
   }
 
-  /** Keeps advertising the routes from before the restart that are still valid. */
+  /** Keeps advertising the routes that the previous lbd process sent to this peer, as long as their VIPs are in the kernel. */
   #keepAdvertised({ session, inheritedRoutes, endsAt }: Peer): void {
     session.setDesired(this.#withVipInKernel(inheritedRoutes), ({ attributes }) =>
       endsAt === undefined ? attributes : this.#withGracefulShutdown(attributes),
@@ -140,7 +140,7 @@ export class Advertiser {
     return new Map(present.map((route) => [formatPrefix(route.prefix), route]));
   }
 
-  /** Adds the GRACEFUL_SHUTDOWN community for eBGP and the lowest preference for iBGP (RFC 8326). Cached, so identity is stable. */
+  /** Adds the GRACEFUL_SHUTDOWN community and LOCAL_PREF 0 (RFC 8326). The same input returns the same object, for `AdjRibOut`'s cache. */
   #withGracefulShutdown(attributes: RouteAttributes): RouteAttributes {
     if (attributes.localPref === 0 && attributes.communities.includes(GRACEFUL_SHUTDOWN)) return attributes;
     const cached = this.#shutdownAttributeCache.get(attributes);
@@ -151,7 +151,7 @@ export class Advertiser {
     return leaving;
   }
 
-  /** The routes of the newest Services that exceed the peer's `max_prefixes`. */
+  /** Returns the routes to withhold because they exceed the peer's `max_prefixes`. The oldest Services have priority. */
   #overLimitRoutesOf(
     { rules, target: { config } }: Peer,
     allRoutes: ReadonlyMap<string, AdvertisableRoute>,

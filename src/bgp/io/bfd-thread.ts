@@ -33,7 +33,7 @@ const DSCP_CS6 = 0xc0;
 const MAX_TTL = 255;
 /** The delay before retrying after a failure, such as a port that another program is using. */
 const RETRY_MS = 10_000;
-/** Values of the first byte of each row from `takeBfdEvents()`. The received packet follows that byte. */
+/** The event types that `takeBfdEvents()` returns for each session (enum session_event in native/bfd.c). */
 const PACKET_RECEIVED = 1;
 const TIMED_OUT = 2;
 
@@ -64,7 +64,7 @@ type SessionEntry = {
   readonly socket: RawSocket;
   readonly port: number;
   state: BfdState;
-  /** Why the last reply to a poll could not be sent; undefined if it was sent. */
+  /** Why lbd could not send its last reply to the peer's Poll packet; undefined if the reply was sent. */
   replyError: string | undefined;
 };
 
@@ -75,7 +75,7 @@ export class BfdSessions {
   readonly #problems = new Map<string, string>();
   #handle: BfdHandle | undefined;
   #targets: readonly BfdTarget[] = [];
-  /** The keys of the native thread's sessions, in the thread's order. */
+  /** The session keys in the order in which they were passed to the native thread, which reports events by position. */
   #threadKeys: readonly string[] = [];
   /** Why the last attempt to pass the sessions to the native thread failed. */
   #threadProblem: string | undefined;
@@ -86,9 +86,7 @@ export class BfdSessions {
     this.#options = options;
   }
 
-  /**
-   * Replaces the list of sessions. A session survives if its key, addresses and hop mode are unchanged, or is resumed from `restartState`.
-   */
+  /** Starts and stops BFD sessions to match `targets`. A new session resumes from its entry in `restartState`, if it has one. */
   set(targets: readonly BfdTarget[], restartState: readonly BfdSessionRestartState[] = []): void {
     this.#targets = targets;
     const wanted = new Map(targets.map((target) => [target.key, target]));
@@ -133,12 +131,12 @@ export class BfdSessions {
     this.#update();
   }
 
-  /** Whether every peer has confirmed the last interval. */
+  /** Whether every peer has confirmed lbd's latest change of the BFD packet interval. */
   get isIntervalAgreed(): boolean {
     return [...this.#entries.values()].every(({ state }) => !state.isPolling);
   }
 
-  /** Resolves at the native thread's next report, or after `timeoutMs`. */
+  /** Resolves when the native BFD thread next reports a received packet or a timeout, or after `timeoutMs`. */
   nextReport(timeoutMs: number): Promise<void> {
     return new Promise((resolve) => {
       const timer = setTimeout(resolve, timeoutMs);
@@ -198,7 +196,7 @@ export class BfdSessions {
     }
   }
 
-  /** The program that holds the port may exit, or file descriptors may become available again. */
+  /** Retries starting the BFD sessions after `RETRY_MS`. By then a busy port may be free, or file descriptors available. */
   #retryLater(): void {
     this.#retryTimer ??= setTimeout(() => {
       this.#retryTimer = undefined;
@@ -322,7 +320,7 @@ function openSender(
 
 const MAX_BIND_ATTEMPTS = 64;
 
-/** Does not set SO_REUSEADDR, with which the socket would steal packets from a routing daemon on the same port. */
+/** Binds a UDP socket to a BFD port. Does not set SO_REUSEADDR, which would steal packets from a routing daemon on that port. */
 function openReceiver(family: Family, port: number): RawSocket {
   const socket = new RawSocket(family === 'v4' ? AF_INET : AF_INET6, SOCK_DGRAM);
   try {

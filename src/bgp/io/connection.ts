@@ -131,12 +131,12 @@ export class Connection {
 
   /** The inode of the socket; undefined before the connection is up. */
   get inode(): number | undefined {
-    // After the socket is destroyed, its descriptor number may have been reused.
+    // Call fstat() only on an open socket: the descriptor number of a destroyed socket may have been reused.
     const isOpen = !this.#isClosed && this.#socket?.destroyed === false;
     return isOpen && this.#fd !== undefined ? fstatSync(this.#fd).ino : undefined;
   }
 
-  /** The descriptor to pass to the next lbd process; undefined until the kernel has accepted all queued data. */
+  /** The socket's descriptor, for the next lbd process to inherit; undefined if it is closed or Node.js still buffers data for it. */
   get fd(): number | undefined {
     return this.#isClosed || this.#socket?.writableLength !== 0 ? undefined : this.#fd;
   }
@@ -157,7 +157,7 @@ export class Connection {
       else setSocketOptionOnFd(this.#fd, IPPROTO_TCP, TCP_MD5SIG, signature);
     } catch (error) {
       if (!isSystemError(error)) throw error;
-      // Ignore a failed removal: there was no key (ENOENT), or the kernel lacks TCP MD5 (ENOPROTOOPT).
+      // Only failing to set a key is fatal. Removing one fails if there was none (ENOENT) or the kernel lacks TCP MD5 (ENOPROTOOPT).
       if (target.password.length > 0) queueMicrotask(() => this.#closeWithReason(errorText(error)));
     }
   }
@@ -203,7 +203,7 @@ export class Connection {
         return 0;
       }
     };
-    // After the socket is destroyed, its descriptor number may have been reused.
+    // Stop reading once the socket is destroyed, because its descriptor number may have been reused.
     while (!this.#isClosed && this.#fd !== undefined && this.#socket?.destroyed === false) {
       const size = read(this.#fd);
       if (size === 0) return;
@@ -231,7 +231,7 @@ function setOptions(socket: RawSocket, family: Family, target: ConnectionTarget)
   if (password.length > 0) socket.setOption(IPPROTO_TCP, TCP_MD5SIG, md5Signature(target));
 }
 
-/** struct tcp_md5sig (linux/tcp.h): an address and its key. An empty key removes the old one. */
+/** Encodes the peer's address and password as struct tcp_md5sig (linux/tcp.h). An empty password removes the key. */
 function md5Signature({ ip, scopeId, password }: ConnectionTarget): Uint8Array {
   const address = sockaddrOf(ip, 0, scopeId);
   return new ByteWriter(SOCKADDR_STORAGE_BYTES + 8 + TCP_MD5SIG_MAXKEYLEN)

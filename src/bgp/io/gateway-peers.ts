@@ -16,10 +16,10 @@ import { isEstablished, lastEstablishedAt, type PeerTable } from './peer-table.t
 
 type GatewayPeersOptions = {
   readonly inherited: Pick<InheritedSessions, 'unclaimed'>;
-  /** The routers that were already former gateways when lbd restarted. */
+  /** Routers that were no longer the default gateway, but still had a BGP session, when lbd restarted. */
   readonly savedFormerGateways: readonly Gateway[];
   readonly sessionKeyOf: (target: PeerTarget) => string;
-  /** A timeout expired, so the list of peers must be recomputed. */
+  /** Called when the wait for an IPv4 default route, or a previous gateway's hold time, ends. The caller must recompute its peers. */
   readonly onTimeout: () => void;
 };
 
@@ -29,7 +29,7 @@ export class GatewayPeers {
   readonly #options: GatewayPeersOptions;
   /** The host's default gateways, or the last known gateways while it has no default route. */
   #gateways: readonly Gateway[] = [];
-  /** Ends the wait for an IPv4 default route on a host that has only an IPv6 default route. */
+  /** Fires when the IPv4 default route has been missing for the hold time. lbd then peers with the IPv6 gateway instead. */
   readonly #ipv4Timer = new DeadlineTimer(() => {
     this.#gateways = [];
     this.#options.onTimeout();
@@ -42,8 +42,8 @@ export class GatewayPeers {
   }
 
   /**
-   * Returns the gateways to peer with. An IPv6 gateway replaces an IPv4 gateway only after the hold time: when a NIC or DHCP client
-   * restarts, the IPv4 default route returns later than the IPv6 route. A session without its source IP lasts no longer either.
+   * Returns the default gateways to peer with. An IPv6 gateway replaces an IPv4 gateway only after the hold time, because the IPv4
+   * default route returns later when a NIC or DHCP client restarts. By then, a session that lost its source IP has expired anyway.
    */
   select({ peers }: BgpConfig, current: readonly Gateway[]): readonly Gateway[] {
     this.#gateways = stickyGateways(this.#gateways, current);
@@ -55,8 +55,8 @@ export class GatewayPeers {
   }
 
   /**
-   * Returns the former gateways that stay peers in addition to `wanted`. Their routes are in use, so each stays while its session is up
-   * and for the hold time after that. All stay until the new gateway has a session, because it may not speak BGP at all.
+   * Returns the previous default gateways to keep peering with, besides `wanted`, because they still use this host's routes. Each is
+   * kept until its session has been down for the hold time and the new gateway, which may not speak BGP, has a session.
    */
   formerGateways(wanted: ReadonlyMap<string, PeerTarget>): ReadonlyMap<string, PeerTarget> {
     const now = bootTimeMs();
@@ -73,7 +73,7 @@ export class GatewayPeers {
       if (target === undefined) continue;
       const { config, address, nic } = target;
       const seenAt = lastEstablishedAt(session, lastUpAt);
-      // A router has only one session with this host, even if its settings changed.
+      // Skip a router that is in `wanted`, even with other settings: it can have only one session with this host.
       const isWanted = [...wanted.values()].some((each) => each.address === address && each.nic === nic);
       if (isWanted || seenAt === undefined) continue;
       const hasSuccessor = [...wanted].some(
@@ -93,7 +93,7 @@ export class GatewayPeers {
     this.#formerTimer.close();
   }
 
-  /** Applies reloaded settings to a former gateway; undefined if no `[[bgp.peer]]` has its `gateway` and `asn` any more. */
+  /** Applies the reloaded `[[bgp.peer]]` to a previous default gateway; undefined if no entry has the same `gateway` and `asn`. */
   #withCurrentSettings(target: PeerTarget): PeerTarget | undefined {
     const { gateway, asn } = target.config;
     const targets = this.#gatewayTargets([{ ip: target.address, nic: target.nic ?? '' }]);
@@ -109,7 +109,7 @@ export class GatewayPeers {
     );
   }
 
-  /** Former gateways whose sessions from before the restart have not been resumed yet. */
+  /** Returns the previous default gateways that had a session before lbd restarted, and whose session is still waiting to be resumed. */
   #inheritedGateways(wanted: ReadonlyMap<string, PeerTarget>): readonly (readonly [string, PeerTarget])[] {
     if (this.#options.inherited.unclaimed.size === 0) return [];
     return this.#gatewayTargets(this.#options.savedFormerGateways)
@@ -118,7 +118,7 @@ export class GatewayPeers {
   }
 }
 
-/** Appends the IP to a former gateway's name, because the current gateway has the configured name. */
+/** Renames the session with a previous default gateway by appending its IP, because the current gateway uses the configured name. */
 function asFormer(target: PeerTarget): PeerTarget {
   const { ruleName, address } = target;
   return { ...target, name: ruleName === address ? ruleName : `${ruleName} ${address}` };

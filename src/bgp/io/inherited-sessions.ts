@@ -2,7 +2,7 @@ import { createHash } from 'node:crypto';
 import { closeSync } from 'node:fs';
 import type { PeerRestartState } from '../restart-state.ts';
 
-/** How long inherited connections wait for their peer. After a restart, lbd may not know the router or its own address at once. */
+/** Connections from the previous lbd process are closed unless resumed within this time. lbd may need it to find the router or its own IP. */
 const UNCLAIMED_TIMEOUT_MS = 3_000;
 
 /** Holds the BGP sessions and TCP connections from before a restart until the speaker resumes them. */
@@ -16,7 +16,7 @@ export class InheritedSessions {
     this.#descriptors = new Map(descriptors);
   }
 
-  /** The sessions that have not been claimed yet, by session key. */
+  /** The previous lbd process's sessions that have not been resumed yet, by session key. */
   get unclaimed(): ReadonlyMap<string, PeerRestartState> {
     return this.#states;
   }
@@ -35,7 +35,7 @@ export class InheritedSessions {
     return { restartState, fd };
   }
 
-  /** Closes the unclaimed connections. To their routers it looks as if lbd had crashed. */
+  /** Closes the connections that were not resumed. To their routers it looks as if lbd had crashed. */
   close(): void {
     clearTimeout(this.#timer);
     for (const fd of this.#descriptors.values()) closeSync(fd);

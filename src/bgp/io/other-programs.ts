@@ -17,11 +17,11 @@ export type SessionEndpoints = {
   readonly ownInode: number | undefined;
 };
 
-/** Finds programs with a BGP session like lbd's. A query scans all sockets, so it is batched, and cached per failed attempt. */
+/** Finds other programs on this host that have a BGP session with one of lbd's peers. Scanning all sockets is slow, so results are cached. */
 export class OtherSpeakers {
   readonly #adviceCache = new WeakMap<SessionEnd, string | undefined>();
 
-  /** Returns advice for each failed attempt that another program's session explains. */
+  /** For each failed connection attempt, returns advice if another program on this host has a BGP session between the same IPs. */
   conflictsFor(failures: ReadonlyMap<SessionEnd, SessionEndpoints>): ReadonlyMap<SessionEnd, string> {
     const isNew = ([failure]: readonly [SessionEnd, SessionEndpoints]) => !this.#adviceCache.has(failure);
     const unchecked = [...failures].filter(isNew);
@@ -36,7 +36,7 @@ export class OtherSpeakers {
   }
 }
 
-/** A router accepts only one session for each pair of addresses. */
+/** Returns advice if another program has a BGP session between the same two IPs. A router accepts only one per pair. */
 function otherSpeaker(
   { source, router, scopeId, ownInode }: SessionEndpoints,
   rows: readonly SocketRow[],

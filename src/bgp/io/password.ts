@@ -7,7 +7,7 @@ import { badSecret, readSecretFile, type SecretKind } from '../../sys/files/secr
 const PASSWORD_FILE: SecretKind = {
   code: 'bgp.bad-password',
   content: 'a password',
-  // Enough for UTF-16 with white space around the password.
+  // The maximum file size. It leaves room for UTF-16 and for white space around the password.
   maxBytes: 1_024,
   whenAbsent: "write the router's password to it (owner root:lbd, mode 0640)",
   whenExposed: 'change the password if others could have read it',
@@ -24,7 +24,7 @@ export function readPassword(file: string): Uint8Array {
 function problemOf(password: string | undefined): string | undefined {
   if (password === '') return 'expected a password, got an empty file';
   if (password?.includes('\n')) return 'expected one password, got several lines';
-  // Hosts and routers may encode non-ASCII characters differently, and the session would then fail without an error message.
+  // Reject non-ASCII passwords: the router may encode them differently, and the session would fail without an error message.
   if (password === undefined || !/^[\x20-\x7e]+$/.test(password))
     return 'expected a password of ASCII characters, got non-ASCII characters';
   if (password.length > TCP_MD5SIG_MAXKEYLEN)

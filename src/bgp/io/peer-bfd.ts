@@ -22,7 +22,7 @@ export class PeerBfd {
   readonly #options: PeerBfdOptions;
   /** BFD sessions from before the restart that have not been resumed yet. */
   #inherited: readonly BfdSessionRestartState[];
-  /** Keys of the BFD sessions from before the restart, until each first changes state. */
+  /** Keys of the BFD sessions that the previous lbd process started. A key is removed when its session first goes up or down. */
   readonly #resumedKeys: Set<string>;
 
   constructor(table: PeerTable, inherited: readonly BfdSessionRestartState[], options: PeerBfdOptions) {
@@ -44,14 +44,14 @@ export class PeerBfd {
     this.#inherited = this.#inherited.filter(({ key }) => this.sessions.state(key) === undefined);
   }
 
-  /** BFD has no source address while there is no route to the peer. An established BGP session provides one. */
+  /** Starts a peer's BFD session if it could not start for lack of a source IP. The established BGP connection now provides one. */
   startIfMissing(key: string): void {
     const peer = this.#table.peers.get(key);
     if (peer?.target.config.bfdMs !== undefined && peer.bfd === undefined && isEstablished(peer))
       this.sessions.set(this.#targets(), this.#inherited);
   }
 
-  /** Negotiates a slow interval with a Poll Sequence, so that routers wait 3 s for the next packet (RFC 5880 6.8.3). */
+  /** Before lbd restarts, slows BFD so that routers wait 3 s for a packet (RFC 5880 6.8.3). Returns the sessions' state to save. */
   async slowDown(): Promise<readonly BfdSessionRestartState[]> {
     this.sessions.setInterval(RESTART_BFD_MS);
     const deadline = bootTimeMs() + POLL_TIMEOUT_MS;
@@ -66,7 +66,7 @@ export class PeerBfd {
       const { key, address: ip, nic, config } = target;
       if (config.bfdMs === undefined) return [];
       const source = session.localIp ?? this.#table.sourceOf(target);
-      // While the source address is missing, keep the BFD session: it can detect a failed path, and a new session could not start.
+      // If the source IP is gone, keep the old BFD session: it can still detect a failed path, and a new session could not start.
       if (source !== undefined && !this.#table.isMissing(source)) {
         const isSingleHop =
           nic !== undefined || (this.#table.host?.subnets ?? []).some((subnet) => prefixContains(subnet, ip));
@@ -85,11 +85,11 @@ export class PeerBfd {
 
   #handleChange(key: string, change: BfdChange): void {
     const peer = this.#table.peers.values().find(({ target }) => target.key === key);
-    // If lbd was killed and returned after the router's detection time, this change concerns the previous BGP session.
+    // An inherited BFD session may have timed out while lbd was down. That must not close a BGP session that was established since.
     const isStale = this.#resumedKeys.delete(key) && (peer?.session.establishedCount ?? 0) > 0;
     const fields = { peer: peer?.target.name, ...(change.kind === 'down' ? { reason: change.reason } : {}) };
     this.#options.logger[change.kind === 'up' ? 'info' : 'warn'](fields, `bfd.session.${change.kind}`);
-    // RFC 5882 3.2: if the peer disabled BFD, the path may still work.
+    // Close the BGP session when BFD fails, but not if the peer merely disabled BFD: the path may still work (RFC 5882 3.2).
     if (change.kind === 'down' && !change.isDeliberate && !isStale) peer?.session.bfdDown();
     this.#options.onChange();
   }

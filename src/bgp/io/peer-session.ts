@@ -55,7 +55,7 @@ export class PeerSession {
   readonly #options: PeerSessionOptions;
   readonly #adjRibOut: AdjRibOut;
   readonly #timer = new DeadlineTimer(() => this.#step({ kind: 'time-passed' }));
-  /** Ends the grace period for a lost next hop. */
+  /** Fires when a next hop IP has been missing from this host for `NEXT_HOP_GRACE_MS`. Its routes are then withdrawn. */
   readonly #nextHopGraceTimer = new DeadlineTimer(() => this.#dropLostNextHops());
   #settings: SessionSettings;
   #state: SessionState = initialSession(bootTimeMs());
@@ -90,7 +90,7 @@ export class PeerSession {
     this.#connection = Connection.adopt(fd, this.#listener());
     const { session } = state;
     this.#adjRibOut.resume({ session, nextHops: nextHops(session, this.localIp) }, told);
-    // The password may have changed during the restart.
+    // Set the TCP MD5 password on the inherited connection, because it may have changed while lbd restarted.
     this.#connection.setPassword(this.#target);
     this.#receive(unfinished);
     this.#timer.set(sessionDeadline(this.#state));
@@ -118,7 +118,7 @@ export class PeerSession {
     return this.#adjRibOut;
   }
 
-  /** Whether the peer may have the route. A peer that is not reading may have missed a withdrawal, so it may have any route. */
+  /** Whether the peer may still have this route. Always true while the peer is not reading, because a withdrawal may be stuck. */
   mayHave(prefix: string): boolean {
     const isBlocked = this.#state.status === 'established' && this.#state.sendUntil !== NEVER;
     return isBlocked || this.#adjRibOut.has(prefix);
@@ -170,7 +170,9 @@ export class PeerSession {
     };
   }
 
-  /** Sends a last KEEPALIVE and passes the connection to `keep` for the next lbd process, unless it is down or blocked. */
+  /**
+   * Sends a last KEEPALIVE and passes the connection to `keep`, for the next lbd process. Skips a session that is down or has unsent data.
+   */
   async handOver(key: string, keep: (fd: number, restartState: PeerRestartState) => void): Promise<void> {
     clearImmediate(this.#scheduledSend);
     if (this.#state.status === 'established') this.#connection?.send(KEEPALIVE_MESSAGE);
@@ -194,7 +196,7 @@ export class PeerSession {
     this.#sendUpdates();
   }
 
-  /** Applies the settings that need no new session. A new `maxPrefixes` also reconnects an idle session, which the peer may now accept. */
+  /** Applies reloaded settings that need no new session. If `maxPrefixes` changed, an idle session reconnects at once. */
   reconfigure(name: string, target: ConnectionTarget, maxPrefixes = Number.POSITIVE_INFINITY): void {
     this.#name = name;
     const isSamePassword = Buffer.compare(target.password, this.#target.password) === 0;
@@ -285,7 +287,7 @@ export class PeerSession {
     }
   }
 
-  /** The returned listener ignores events once its connection has been replaced. */
+  /** Creates the callbacks for a connection. They ignore its events once a newer connection has replaced it. */
   #listener(): ConnectionListener {
     const stream = this.#stream;
     const ifCurrent = (action: () => void) => {
@@ -335,7 +337,7 @@ export class PeerSession {
     });
   }
 
-  /** Serves ROUTE-REFRESH requests only once the peer is up to date, so that thousands of requests cost no more than one. */
+  /** Returns the next UPDATE to send. ROUTE-REFRESH requests wait until the peer is up to date, so thousands cost no more than one. */
   #nextUpdate(): Uint8Array | undefined {
     const update = this.#adjRibOut.next();
     if (update !== undefined || this.#pendingRefreshes.size === 0) return update;

@@ -23,19 +23,18 @@ export type Peer = {
   readonly lastUpAt: Instant | undefined;
   /** The peer was this host's default gateway, and another router has replaced it. */
   readonly isFormerGateway: boolean;
-  /** When the session closes because the peer's `node_selector` no longer matches. */
+  /** When lbd will close the session because the peer's `node_selector` no longer matches this node; undefined while it matches. */
   readonly endsAt: Instant | undefined;
   /** Keys of the routes that are withheld because they exceed `max_prefixes`. Set by `Advertiser`. */
   overLimitRoutes: ReadonlySet<string>;
-  /** Withdrawal times of advertised routes that a rule's `node_selector` now leaves to other nodes. Set by `Advertiser`. */
+  /** When to withdraw each advertised route that a rule's `node_selector` now assigns to other nodes. Set by `Advertiser`. */
   withdrawalTimes: ReadonlyMap<string, Instant>;
-  /** The BFD session's settings from when the host last had their source address. Set by `PeerBfd`. */
+  /** The addresses and interval of the peer's BFD session. `PeerBfd` sets them, and keeps them while the source IP is missing. */
   bfd: BfdTarget | undefined;
 };
 
-/** The current BGP peers and the inputs that they were derived from. `Speaker` updates the table, and its components read it. */
+/** The current BGP peers, with the configuration and host state that they come from. `Speaker` writes it, and its helper classes read it. */
 export class PeerTable {
-  /** By session key. */
   readonly peers = new Map<string, Peer>();
   config: BgpConfig | undefined;
   host: BgpHostView | undefined;
@@ -78,7 +77,7 @@ export function isEstablished(peer: Pick<Peer, 'session'> | undefined): boolean 
   return peer?.session.state.status === 'established';
 }
 
-/** When the session was last seen established. `previous` is the result of the last call. */
+/** Returns when the BGP session was last seen established; undefined if never. `previous` is the result of the last call. */
 export function lastEstablishedAt(session: PeerSession, previous: Instant | undefined): Instant | undefined {
   if (isEstablished({ session })) return bootTimeMs();
   return previous ?? (session.establishedCount > 0 ? bootTimeMs() : undefined);

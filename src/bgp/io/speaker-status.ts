@@ -28,13 +28,13 @@ export type PeerView = {
   readonly advertised: Readonly<Record<Family, number>>;
   readonly bfd:
     | {
-        /** `off`: the peer has disabled BFD (AdminDown). */
+        /** The BFD session's state. `off` means that the peer has disabled BFD (AdminDown). */
         readonly state: 'down' | 'init' | 'up' | 'off';
         readonly intervalMs: number;
         readonly problem: string | undefined;
       }
     | undefined;
-  /** Why the peer does not get all routes that the rules allow. */
+  /** Messages that explain why the peer lacks routes that the export rules allow, such as `max_prefixes` being reached. */
   readonly shortages: readonly string[];
   /** Describes another program on this host whose BGP session with the peer prevents lbd's. */
   readonly conflict: string | undefined;
@@ -45,7 +45,7 @@ export type RouteExport = {
   readonly peer: string;
   /** Whether lbd has sent the route to the peer and not withdrawn it. */
   readonly isAdvertised: boolean;
-  /** The result of the `[[bgp.advertise]]` rules. */
+  /** What the `[[bgp.advertise]]` rules decide for this route and peer. */
   readonly decision: ExportDecision;
   readonly selector?: SelectorResult | undefined;
   /** Why the route is not advertised although the rules allow it, such as `it does not accept IPv6 routes`. */
@@ -68,7 +68,7 @@ export class SpeakerStatus {
     this.#bfd = bfd;
   }
 
-  /** Whether some router may have the route from this host. */
+  /** Whether any router may still have a route to this prefix through this host. */
   mayBeAdvertised(prefix: string): boolean {
     return this.#table.peers.values().some(({ session }) => session.mayHave(prefix));
   }
@@ -79,7 +79,10 @@ export class SpeakerStatus {
     return this.#table.peers.values().every(({ session }) => session.state.status !== 'established');
   }
 
-  /** Which peers would receive this route. While the Node's labels are unknown, a peer counts if it currently has routes. */
+  /**
+   * Whether all, some or none of the configured peers would get this route, and whether it can be sent to any of them now. While the
+   * Node's labels are unknown, that is assumed for a peer that already has routes.
+   */
   reachOf(subject: RuleInput): PeerReach {
     const family = familyOf(subject.prefix.network);
     const allowed = this.#table.list().flatMap(({ target, rules, session, endsAt }) => {
@@ -102,7 +105,7 @@ export class SpeakerStatus {
     return { peers, isUp: accepting.some(({ isUp }) => isUp) };
   }
 
-  /** Why none of a VIP's routes (`keys`) is advertised. Undefined if a peer has one or may still get one, or if the rules allow none. */
+  /** Explains why no peer has a VIP's routes (`keys`) although the rules allow them. Undefined if a peer has one or may still get one. */
   whyUnsent(keys: readonly string[]): UnsentReason | undefined {
     let unsent: UnsentReason | undefined;
     for (const key of keys) {
@@ -134,7 +137,7 @@ export class SpeakerStatus {
     return retentionOf(sessions);
   }
 
-  /** A fingerprint that changes whenever the result of `reachOf()` or `retention()` may have changed, except by a reload. */
+  /** A string that changes when a BGP or BFD session, or the Node's labels, change. Callers use it to cache `reachOf()` and `retention()`. */
   fingerprint(): string {
     const peers = Array.from(this.#table.peers, ([key, { target, session, endsAt }]) => [
       key,
@@ -232,7 +235,7 @@ export class SpeakerStatus {
     });
   }
 
-  /** Why the peer does not get all routes that the rules allow. */
+  /** Returns messages that explain why the peer lacks routes that the export rules allow. */
   #shortagesOf(peer: Peer): readonly string[] {
     const { session, rules, overLimitRoutes, target } = peer;
     const { state } = session;

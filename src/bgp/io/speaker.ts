@@ -41,11 +41,11 @@ export type SpeakerOptions = {
   readonly hostName: string;
   /** The index of the NIC with this name; 0 when there is none. */
   readonly ifIndexOf: (nic: string) => number;
-  /** Throws if the file is unreadable, or readable by other users. */
+  /** Reads a TCP MD5 password file. Throws if the file is unreadable, or readable by other users. */
   readonly readPassword: (file: string) => Uint8Array;
   readonly logger: Logger;
   readonly random: () => number;
-  /** Called when a BGP or BFD session changes state, or a peer becomes or ceases to be a former gateway. */
+  /** Called when a BGP or BFD session changes state, or when a peer stops being the default gateway or becomes it again. */
   readonly onChange: () => void;
   /** Called after announcements or withdrawals have been sent to a peer. */
   readonly onAdvertised: () => void;
@@ -113,7 +113,7 @@ export class Speaker {
     const peers = this.#table.list();
     this.#endTimer.set(peers.reduce((next, { endsAt = NEVER }) => earliest(next, endsAt), NEVER));
     const excluded = excludedPeers(config, hostView);
-    // While the labels are unknown, peers with selectors are reported as problems, unless a resumed session shows which peer applies.
+    // Report peers whose `node_selector` is waiting for the Node's labels as problems, unless one of them has a resumed session.
     const isWaiting =
       host.labels === undefined && peers.every(({ target }) => this.#table.isSelected(target));
     const awaitingLabels = new Map(isWaiting ? excluded.map(({ name, reason }) => [name, reason]) : []);
@@ -178,7 +178,7 @@ export class Speaker {
       return problem;
     }
     const bfd = existing?.bfd;
-    // After a restart, a former gateway gets one hold time to re-establish its session.
+    // A previous default gateway counts as just seen after lbd restarts, so that it gets one hold time to re-establish its session.
     const lastUpAt =
       lastEstablishedAt(session, existing?.lastUpAt) ?? (isFormerGateway ? bootTimeMs() : undefined);
     const isEnding = this.#table.isSelected(target) === false;
@@ -204,7 +204,7 @@ export class Speaker {
     return problem;
   }
 
-  /** Keeps existing sessions whose `node_selector` does not match, while the labels are unknown or routers move to other nodes. */
+  /** Adds to `wanted` the existing sessions whose `node_selector` cannot be checked yet, or has only just stopped matching. */
   #keepUnselected(unselected: readonly PeerTarget[], wanted: Map<string, PeerTarget>): void {
     for (const first of unselected) {
       const key = this.#sessionKey(first);
@@ -227,7 +227,7 @@ export class Speaker {
       this.update(this.#table.config, this.#table.host);
   }
 
-  /** Whether the peer is only missing from `targets` because a NIC is down or the source IP is gone. Its session is then kept. */
+  /** Whether to keep a session that is absent from `targets`, because the only cause is a NIC that is down or a missing source IP. */
   #isTemporarilyMissing(target: PeerTarget, targets: readonly PeerTarget[]): boolean {
     const { config, nic, source } = target;
     const isConfigured = this.#table.isConfigured(config);
@@ -237,7 +237,7 @@ export class Speaker {
     return isConfigured && !isReplaced && mayReturn && !isUnwanted;
   }
 
-  /** Whether the router would confuse the session with one of `others`, so that they would close each other. */
+  /** Whether `target` has the same source IP, router and port as one of `others`. The two sessions would reset each other. */
   #conflictsWith(target: PeerTarget, others: readonly PeerTarget[]): boolean {
     return others.some((other) => isSameSession(other, target, (each) => this.#table.sourceOf(each)));
   }
@@ -253,7 +253,7 @@ export class Speaker {
     this.#advertiser.setRoutes(routes, isLeaving, isEarly);
   }
 
-  /** NICs whose link-local sessions may outlast the configuration that selects them: former gateways, and peers with a `node_selector`. */
+  /** NICs that must stay in use for an unnumbered session with a previous default gateway, or with a peer that has a `node_selector`. */
   formerNics(): readonly string[] {
     return this.#table
       .list()
@@ -268,7 +268,7 @@ export class Speaker {
     return { routers: this.#table.host?.routers ?? new Map(), formerGateways };
   }
 
-  /** Call this when a NIC comes back up. */
+  /** Call this when a NIC comes back up. Idle sessions reconnect at once, and established sessions send a KEEPALIVE. */
   linkUp(): void {
     for (const { session } of this.#table.peers.values()) session.linkUp();
   }
@@ -292,7 +292,7 @@ export class Speaker {
     return { peers, bfd: this.#bfd.sessions.restartState(), ...routerState };
   }
 
-  /** Detaches from all sessions so that the next lbd process can resume them. Passes each connection to `keep`, and returns the state. */
+  /** Detaches from all sessions so that the next lbd process can resume them. Passes each socket to `keep`, and returns the state to save. */
   async handOver(keep: (name: string, fd: number) => void): Promise<RestartState> {
     this.#closeTimers();
     const routerState = this.#routerState();
@@ -336,7 +336,8 @@ export class Speaker {
       settings: {
         own: {
           ...this.#openOf(target),
-          // RFC 4724 4.1: a restarting router does not wait for the routes of a peer that has also restarted.
+          // Set the Restart State flag if lbd restarted and lost the connection. A restarting router then does not wait for us (RFC
+          // 4724 4.1).
           hasRestarted: inherited !== undefined && fd === undefined,
           keptForwarding: fd !== undefined || this.#options.vipsInKernel().size > 0,
         },
@@ -359,7 +360,7 @@ export class Speaker {
     return session;
   }
 
-  /** Joins every value whose change requires a new session, such as the fields of the OPEN. */
+  /** Builds a session's key from every value whose change requires a new session, such as the fields of the OPEN message. */
   #sessionKey(target: PeerTarget): string {
     const { asn, routerId, holdTimeMs } = this.#openOf(target);
     return [target.key, asn, routerId, holdTimeMs, target.config.asn ?? '', target.config.ttlSecurity].join(
@@ -385,7 +386,7 @@ export class Speaker {
     return this.#routerId;
   }
 
-  /** Fails with an error text if the password is unreadable. */
+  /** Returns the address, options and password for a peer's TCP connection, or an error text if the password file is unreadable. */
   #connectionOf({ address, nic, source, config }: PeerTarget): Result<ConnectionTarget, string> {
     const { passwordFile, port, ttlSecurity } = config;
     const target = { ip: address, port, scopeId: this.#table.scopeOf(nic), source, ttlSecurity };
