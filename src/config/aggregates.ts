@@ -12,7 +12,7 @@ import {
 import { field, type Locations, type PoolProblem, parsedRanges } from './pools.ts';
 import { quote } from './problem.ts';
 
-/** The address range that a pool's aggregate routes cover in one IP family. Overlapping aggregates are merged. */
+/** A contiguous address range that one pool's aggregate BGP routes cover. A pool's overlapping aggregates are merged into one range. */
 type AggregateRange = {
   readonly pool: number;
   readonly name: string;
@@ -65,7 +65,7 @@ function aggregateRangesOf(pool: unknown, index: number): readonly AggregateRang
   return entries;
 }
 
-/** Two pools whose aggregates overlap. The first address of `inner` lies in both. */
+/** Two pools whose aggregate routes overlap, in file order. `inner` is the one of them whose first address lies within both. */
 export type SharedAggregate = {
   readonly earlier: AggregateRange;
   readonly later: AggregateRange;

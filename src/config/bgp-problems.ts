@@ -15,7 +15,7 @@ type RuleDocument = BgpDocument['advertise'][number];
 type PoolDocument = { readonly name: string };
 type Problem = { readonly path: KeyPath; readonly message: string };
 
-/** The `hosts` and `node_selector` keys of a peer or rule, compiled once because every pair of filters is compared. */
+/** Which hosts a peer or rule applies to (`hosts` and `node_selector`). Compiled once, because all pairs of filters are compared. */
 type HostFilter = {
   readonly hosts: readonly string[];
   readonly matches: (name: string) => boolean;
@@ -64,7 +64,7 @@ export function bgpWarnings(
   const peerNames = bgp.peer.map(peerName).filter((name) => name !== undefined);
   return [
     ...(locations.isPartial ? [] : unknownNames('pools', rules, poolNames)),
-    // A peer without a name or address is named after the default gateway, which is unknown here, so skip the check.
+    // Check the rules' peer names only if all peers' names are known. A default gateway is named after its IP, at run time.
     ...(peerNames.length < bgp.peer.length ? [] : unknownNames('peers', rules, peerNames, bgp.peer)),
     ...rules.flatMap((rule, index) => localPrefOverEbgp(rule, index, bgp, hostFilters, locations)),
     ...rulesWithinAggregates(rules, pools, locations),
@@ -147,7 +147,7 @@ function canonicalIp(address: string | undefined): string | undefined {
   return address === undefined ? undefined : (parseIp(address) ?? address.toLowerCase());
 }
 
-/** True if some host must match both filters. Overlaps that depend on host names or Node labels are left to `lbd check`. */
+/** Whether both filters certainly apply to a common host. `lbd check` finds the overlaps that depend on actual names or labels. */
 function matchSameHost(left: HostFilter, right: HostFilter): boolean {
   if ((left.selector ?? right.selector) !== (right.selector ?? left.selector)) return false;
   if (left.hosts.length === 0 || right.hosts.length === 0) return true;
@@ -165,7 +165,7 @@ function unknownNames(
   names: readonly string[],
   peers: readonly PeerDocument[] = [],
 ): readonly Problem[] {
-  // A peer's name can itself be a pattern, if the peer is named after its `interface` key.
+  // Treat the known names as patterns: a peer without `name` is named after its `interface`, which may be `eth*`.
   const isKnown = nameMatcher(names);
   const unknownEntries = rules.flatMap((rule, index) =>
     rule[key].flatMap((name, position) => {
@@ -233,7 +233,7 @@ function rulesWithinAggregates(
   });
 }
 
-/** Warns for each pool whose aggregate is replaced by host routes because of a `service_selector` (`splitsAggregate()` in src/bgp). */
+/** Warns for each pool whose aggregate route a rule with `service_selector` would replace with one host route per VIP. */
 function splitAggregates(
   rules: readonly RuleDocument[],
   pools: readonly PoolDocument[],

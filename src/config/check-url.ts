@@ -2,7 +2,7 @@ import { type Ip, isLoopback, parseIp } from '../lib/ip.ts';
 import { fail, ok, type Result } from '../lib/result.ts';
 
 type CheckUrl = {
-  /** The URL as configured. */
+  /** The health check's URL as written in the configuration. */
   readonly text: string;
   readonly scheme: 'http' | 'https' | 'tcp';
   /** The loopback IP to connect to; undefined for `localhost`. */

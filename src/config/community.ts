@@ -10,7 +10,7 @@ const SHOWN_BY_NAME: Readonly<Record<string, number>> = {
   'no-export-subconfed': 0xffff_ff03,
   'no-peer': 0xffff_ff04,
 };
-/** The remaining well-known communities. lbd prints them as numbers, which scripts may rely on. */
+/** Well-known communities that lbd accepts by name but prints as numbers, because scripts may rely on that output. */
 const SHOWN_AS_NUMBERS: Readonly<Record<string, number>> = {
   'graceful-shutdown': 0xffff_0000,
   blackhole: 0xffff_029a,
@@ -72,7 +72,7 @@ export function suggestCommunity(text: string): string | undefined {
   return tuple?.replaceAll(/\s*,\s*/g, ':').trim() ?? closestMatch(text, WELL_KNOWN_NAMES);
 }
 
-/** The inverse of `parseCommunity()`. */
+/** Formats a community as `64512:100`, `64512:1:2` or a well-known name such as `no-export`. */
 export function formatCommunity(community: Community): string {
   if (typeof community !== 'number') return community.join(':');
   const name = Object.keys(SHOWN_BY_NAME).find((candidate) => SHOWN_BY_NAME[candidate] === community);

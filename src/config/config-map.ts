@@ -6,8 +6,8 @@ import type { MergedDocument } from './toml/merge.ts';
 import type { TomlTable } from './toml/syntax.ts';
 
 /**
- * The tables allowed in the ConfigMap (`kubernetes.config_map`), which is the base layer of every host's configuration. Write access
- * to it must not expose a host's secrets, so other tables and keys that name files are rejected.
+ * The tables allowed in the ConfigMap (`kubernetes.config_map`), over which each host merges its own files. Whoever can edit the
+ * ConfigMap must not gain access to a host's secrets, so other tables, and keys that name files, are rejected.
  */
 
 export const CONFIG_MAP_TABLES = ['pool', 'address', 'local', 'virtual', 'egress', 'bgp'] as const;
@@ -72,13 +72,13 @@ function fileKeys(value: unknown, path: KeyPath): readonly KeyProblem[] {
   });
 }
 
-/** Removes the tables that a ConfigMap must not contain, so that each is reported only once. */
+/** Removes the tables that a ConfigMap must not contain. `forbiddenKeys()` reports them, and later checks would do so again. */
 export function onlyAllowedTables(document: TomlTable, isKnown: (table: string) => boolean): TomlTable {
   const allowed = Object.entries(document).filter(([name]) => ALLOWED_TABLES.has(name) || !isKnown(name));
   return Object.fromEntries(allowed);
 }
 
-/** Returns a canonical string for a list element such as a `[[pool]]`. Spelling out a default does not change the result. */
+/** Serialises a table such as a `[[pool]]` with its defaults filled in, to detect one that both the ConfigMap and a file contain. */
 export function identityOf(list: KeyPath, element: TomlTable): string {
   const schema = schemaAt([...list, 0]);
   const parsed = schema && z.safeParse(schema, element);

@@ -29,7 +29,7 @@ import { parseSeed } from './seed.ts';
 
 export type ConfigDefaults = { readonly hostName: string };
 
-/** `isNamed`: `virtual.interface` is set explicitly. Otherwise lbd may choose another interface name to suit Calico. */
+/** Builds the `Config`. `isNamed`: the user set `virtual.interface`. Otherwise lbd may choose another interface name to suit Calico. */
 export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isNamed: boolean) {
   const { host, kubernetes, local, virtual, egress, metrics, gossip, bgp } = document;
   const ipamNames = document.ipam.map(({ name }) => name);
@@ -53,9 +53,9 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
     local: {
       interfaces: local.interfaces,
       prefix: local.prefix,
-      /** The kernel lifetime of a layer 2 VIP, a whole number of seconds. 0 means permanent. */
+      /** The kernel removes a layer 2 VIP that lbd has not renewed for this long (whole seconds). 0 means never. */
       lifetimeMs: durationMs(local.lifetime),
-      /** 0 disables periodic announcements. */
+      /** How often to repeat the gratuitous ARP or NDP announcement of each VIP; 0 for never. */
       announceIntervalMs: durationMs(local.announce_interval),
       keepConnections: local.keep_connections,
       ...omitUndefined({ skipsVerification: !local.verify_vips || undefined }),
@@ -73,7 +73,7 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
       type: virtual.type,
       routes: toRouteSettings(virtual),
     },
-    /** Kept outside `virtual`, because a change there needs a restart and this setting can be reloaded. */
+    /** `virtual.external_routing` is stored outside `virtual`, because it can be reloaded and a change in `virtual` needs a restart. */
     ...omitUndefined({ hasExternalRouting: virtual.external_routing || undefined }),
     ...omitUndefined({
       egress: egress.enabled
@@ -100,13 +100,13 @@ export function toConfig(document: ConfigDocument, defaults: ConfigDefaults, isN
   };
 }
 
-/** Returns undefined for the placeholder `[[pool]]` of the packaged file, which has no addresses. */
+/** Converts one `[[pool]]`. Returns undefined for the empty `[[pool]]` in the packaged lbd.toml, which has no addresses. */
 function toPool(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
   if (pool.addresses === undefined) return undefined;
   const addresses = pool.addresses.map(withPlainDashes);
   return {
     name: pool.name,
-    /** The ranges as configured, for use in messages. */
+    /** The pool's ranges as written in the configuration, for use in messages. */
     addresses,
     ranges: addresses.filter((each) => each !== HOST_KEYWORD).map(toRange),
     autoAssign: pool.auto_assign,
@@ -116,13 +116,16 @@ function toPool(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
   };
 }
 
-/** Returns a pool's allocation rules, if any. They never revoke a VIP. Lists are sorted, so that equivalent pools compare equal. */
+/**
+ * Collects a pool's non-default allocation settings; undefined if none. Lists are sorted, so that equivalent pools compare equal.
+ * These settings restrict new allocations and never revoke a VIP.
+ */
 function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
   const reserved = Object.entries(pool.reserve ?? {})
     .toSorted(([left], [right]) => (left < right ? -1 : 1))
     .map(([service, texts]) => [service, [...new Set(texts.map(toIp))].sort(compareIps)] as const);
   const rules = omitUndefined({
-    /** Excluded ranges, sorted by first address. */
+    /** Address ranges of the pool that lbd does not allocate, sorted by first address. */
     exclude: nonEmpty(
       pool.exclude
         .map(toRange)
@@ -130,11 +133,11 @@ function toRules(pool: ConfigDocument['pool'][number], isDhcp: boolean) {
     ),
     avoidBuggyIps: pool.avoid_buggy_ips || undefined,
     namespaces: nonEmpty(pool.namespaces.toSorted()),
-    /** Label selectors in the syntax of `parseLabelSelector()`. At least one must match. */
+    /** Label selectors for the namespaces that may use the pool, in `kubectl get -l` syntax. At least one must match. */
     namespaceSelector: toSelectors(pool.namespace_selector),
     serviceSelector: toSelectors(pool.service_selector),
     nodeSelector: toSelectors(pool.node_selector),
-    /** Node selectors in order of preference. */
+    /** Label selectors for the nodes that should serve the pool's VIPs, most preferred first. */
     preferNodes: pool.prefer_nodes === undefined ? undefined : [pool.prefer_nodes].flat(),
     confine: pool.confine || undefined,
     maxPerNamespace: pool.max_per_namespace,
@@ -169,7 +172,7 @@ function toStaticAddress(table: ConfigDocument['address'][number]) {
   const check = table.check === undefined ? undefined : parseCheckUrl(table.check);
   return {
     name: table.name,
-    /** At most one VIP per IP family. */
+    /** The static VIP's IPv4 address, IPv6 address, or both. */
     ips: [table.v4, table.v6].flatMap((text) => parseIp(text ?? '') ?? []),
     hosts: table.hosts,
     ...omitUndefined({ check: check?.ok === true ? check.value : undefined }),
@@ -184,7 +187,7 @@ function toExternalIpam(table: ConfigDocument['ipam'][number]) {
   return {
     name,
     type,
-    /** The base URL, without a trailing slash. */
+    /** The base URL of the external IPAM, without a trailing slash. */
     url: `${origin}${pathname}`.replace(/\/+$/, ''),
     owner,
     ...omitUndefined({
@@ -211,15 +214,15 @@ function toGossip(gossip: NonNullable<ConfigDocument['gossip']>) {
     port,
     bind: gossip.bind.map(toPrefix),
     label: gossip.label,
-    /** Undefined if gossip is unencrypted. */
+    /** The file with the gossip encryption keys; undefined if gossip is unencrypted. */
     keyFile: gossip.insecure ? undefined : gossip.key_file,
-    /** Accepted source prefixes. An empty list accepts all. */
+    /** The source prefixes from which gossip packets are accepted. An empty list accepts all. */
     allow: gossip.allow.map(toPrefix),
     profile: gossip.profile,
     timing: toTiming(gossip.timing),
     weight: gossip.weight,
     isolation: gossip.isolation,
-    /** IPs to probe when checking for isolation. Undefined selects the gateways; an empty list disables the probes. */
+    /** IPs that a host probes with ARP or NDP to test whether it is isolated. Undefined means the gateways, and [] means no probes. */
     reference: gossip.reference?.map(toIp),
     drainOnStop: gossip.drain_on_stop,
     preempt: gossip.preempt,
@@ -229,7 +232,7 @@ function toGossip(gossip: NonNullable<ConfigDocument['gossip']>) {
   };
 }
 
-/** The timers that `[gossip.timing]` overrides, keyed by their names in the election's settings. */
+/** The values set in `[gossip.timing]`, keyed by their internal names such as `heartbeatMs`. */
 type Timing = { [Name in (typeof TIMING_KEYS)[keyof typeof TIMING_KEYS]['name']]?: number };
 
 function toTiming(table: NonNullable<ConfigDocument['gossip']>['timing']): Timing {

@@ -12,9 +12,9 @@ export const DEFAULT_CHECK_TIMEOUT = '5s';
 /** The keyword in a pool's `addresses` that selects the host's own IPs. */
 export const HOST_KEYWORD = 'host';
 
-/** The `ipam` value of a pool that leases its VIPs by DHCP, unless an `[[ipam]]` has this name. */
+/** A pool with `ipam = "dhcp"` leases its VIPs from a DHCP server, unless an `[[ipam]]` table is named "dhcp". */
 export const DHCP = 'dhcp';
-/** The default `max_leases`. It is low because a home router has few addresses, and other clients need some. */
+/** The default limit on a pool's DHCP leases. It is low because a home router has few addresses, and other clients need some. */
 export const DEFAULT_MAX_LEASES = 16;
 
 /** Defaults for the routes that lbd adds for routed VIPs: the main table, and lbd's protocol number. */

@@ -1,6 +1,6 @@
 import { fail, ok, type Result } from '../lib/result.ts';
 
-/** The pattern of `parseDuration()`, for the JSON Schema. */
+/** Matches a duration in whole seconds, such as `30s`, `1m30s` or `7d`. The JSON Schema uses it too. */
 export const DURATION_PATTERN = /^(?=.)(?:(\d{1,3})d)?(?:(\d{1,4})h)?(?:(\d{1,5})m)?(?:(\d{1,6})s)?$|^0$/;
 
 /** Parses `30s`, `1m30s`, `2h`, `7d` or `0` into milliseconds. Accepts only whole seconds. The error says what was expected. */
@@ -14,7 +14,7 @@ export function parseDuration(text: string): Result<number, string> {
   return ok((((days * 24 + hours) * 60 + minutes) * 60 + seconds) * 1000);
 }
 
-/** The inverse of `parseDuration()`, for whole seconds. */
+/** Formats milliseconds as a duration such as `1m30s`, rounded down to whole seconds. */
 export function formatDuration(ms: number): string {
   const total = Math.floor(ms / 1000);
   const [hours, minutes, seconds] = [Math.floor(total / 3600), Math.floor(total / 60) % 60, total % 60];
@@ -23,7 +23,7 @@ export function formatDuration(ms: number): string {
 }
 
 const AMOUNT = String.raw`(\d{1,7}(?:\.\d{1,3})?)`;
-/** The pattern of `parseFineDuration()`, for the JSON Schema. */
+/** Matches a duration with millisecond precision, such as `50ms` or `1.5s`. The JSON Schema uses it too. */
 export const FINE_DURATION_PATTERN = new RegExp(
   `^(?=\\d)(?:${AMOUNT}h)?(?:${AMOUNT}m)?(?:${AMOUNT}s)?(?:${AMOUNT}ms)?$`,
 );
@@ -36,7 +36,7 @@ export function parseFineDuration(text: string): number | undefined {
   return Math.round(((hours * 60 + minutes) * 60 + seconds) * 1_000 + ms);
 }
 
-/** The inverse of `parseFineDuration()`, in the largest unit that leaves a whole number. */
+/** Formats milliseconds as `50ms`, `2s` or `5m`, in the largest unit that leaves a whole number. */
 export function formatFineDuration(ms: number): string {
   if (ms >= 60_000 && ms % 60_000 === 0) return `${ms / 60_000}m`;
   return ms >= 1_000 && ms % 1_000 === 0 ? `${ms / 1_000}s` : `${ms}ms`;

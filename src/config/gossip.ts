@@ -11,11 +11,11 @@ import type { GossipConfig } from './types.ts';
 
 /** The maximum length of a gossip member's name. Hosts without gossip may have longer names. */
 export const MAX_MEMBER_NAME_LENGTH = 63;
-/** Allows for kernel and timer latency, so that an isolated owner removes its VIPs before a standby adds them. */
+/** `takeover_floor` must exceed `isolation` by this much, so that an isolated owner removes its VIPs before another host adds them. */
 const MIN_RELEASE_MARGIN_MS = 40;
-/** Time left in a probe interval for the TCP fallback, when UDP does not reach a member. */
+/** The part of `probe_interval` that must remain for probing a member over TCP after the UDP probes have timed out. */
 const MIN_TCP_PROBE_MS = 50;
-/** How late a heartbeat may be before a host starts probing whether it is isolated. */
+/** The timers must let a heartbeat be at least this late before the receiver starts testing whether it is isolated. */
 const MIN_HEARTBEAT_SLACK_MS = 10;
 
 type GossipDocument = NonNullable<ConfigDocument['gossip']>;
@@ -36,7 +36,7 @@ export function gossipProblems(gossip: unknown): readonly Problem[] {
   return problems;
 }
 
-/** Checks each pair in `TIMER_ORDER` of which at least one timer is configured. The other may come from the profile. */
+/** Reports timers in `[gossip.timing]` that violate `TIMER_ORDER`. A timer that is not set has the value of the profile. */
 function timerOrderErrors(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
   return TIMER_ORDER.flatMap(([shorter, longer, marginMs, reason, factor = 1]) => {
     const setKey = longer in timing ? longer : shorter;
@@ -59,7 +59,7 @@ function timerOrderErrors(timing: Readonly<Record<string, unknown>>, profile: nu
   });
 }
 
-/** A host starts isolation probes after `isolation` minus `inquiry` without packets. A slower heartbeat would trigger them constantly. */
+/** Rejects a `heartbeat` so slow that hosts would always be testing for isolation, which starts after `isolation` - `inquiry` of silence. */
 function tooSlowHeartbeat(timing: Readonly<Record<string, unknown>>, profile: number): readonly Problem[] {
   const keys = ['heartbeat', 'inquiry', 'isolation'] as const;
   const setKey = keys.find((key) => key in timing);
@@ -91,7 +91,7 @@ function profileIndex(profile: unknown): number {
   return typeof profile === 'string' ? Math.max(0, ['lan', 'fast', 'wan'].indexOf(profile)) : 0;
 }
 
-/** Timer constraints: the shorter timer, the longer one, the minimum gap in ms, the reason, and a factor for the shorter (default 1). */
+/** Pairs of gossip timers, as [shorter, longer, gap in ms, reason, factor = 1]. The rule is: factor × shorter + gap ≤ longer. */
 const TIMER_ORDER: readonly (readonly [TimingKey, TimingKey, number, string, number?])[] = [
   [
     'isolation',
@@ -139,7 +139,7 @@ function splitSeed(seed: string, port: number): { readonly host: Ip; readonly po
   return likelyPort === undefined || host === undefined ? undefined : { host, port: likelyPort };
 }
 
-/** Returns a profile's defaults for `[gossip.timing]` by key, in TOML notation. */
+/** Returns the `[gossip.timing]` defaults of a profile (lan, fast or wan), as they would be written in TOML. */
 export function profileTiming(profile: GossipConfig['profile']): ReadonlyMap<string, string | number> {
   const index = profileIndex(profile);
   return new Map(

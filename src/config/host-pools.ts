@@ -19,10 +19,10 @@ const KEYS_INVALID_IN_HOST_POOL = [
   'prefer_nodes',
 ] as const;
 
-/** Pool keys whose features look a pool up by its literal addresses, so they cannot follow a changing IPv6 prefix. */
+/** Pool keys that cannot be combined with a range like `::1:0/112`. They need fixed addresses, and its IPv6 prefix can change. */
 const NOT_WITH_HOST_PARTS = ['interfaces', 'ipam', 'spread'] as const;
 
-/** Finds errors in unvalidated pools whose ranges give only IPv6 host bits, such as `::1:0/112`. */
+/** Reports keys that are not allowed in a pool with a range like `::1:0/112`, which takes its IPv6 prefix from the network. */
 export function hostPartProblems(pools: unknown): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   return pools.flatMap((pool: unknown, index) => {

@@ -38,7 +38,7 @@ export type ConfigText = {
   readonly isConfigMap?: true;
 };
 
-/** Parses a configuration, or returns all its errors in file order (safety rule 8). Never throws. `file` is used only in messages. */
+/** Parses one TOML text into a configuration, or returns all its errors in line order. Never throws. `file` is used only in messages. */
 export function parseConfig(
   text: string,
   file: string,
@@ -67,7 +67,7 @@ export function parseConfigFiles(
     hasHostFile: texts.some(({ isConfigMap }) => !isConfigMap),
   });
   if (syntaxProblems.length > 0) {
-    // A file with a syntax error might resolve the warnings of the other files, so report only errors.
+    // A file has a syntax error. Drop the warnings, which that file's settings might have resolved, and report only errors.
     const errors = report.problems.filter((problem) => problem.severity === 'error');
     return fail(sortProblems([...syntaxProblems, ...errors], texts));
   }
@@ -115,7 +115,7 @@ function reportConfigMap(configMapLayer: Layer, merged: MergedDocument, report: 
 
 type Report = {
   readonly problems: ConfigProblem[];
-  /** Formats a key path with the array index that it has in its own file. */
+  /** Formats a path in the merged configuration as a key such as `pool[0].name`, with the index that it has in its own file. */
   readonly key: (path: KeyPath) => string;
   readonly locationOf: (path: KeyPath) => string;
   readonly commentedAbove: KeyContext['commentedAbove'];
@@ -165,7 +165,7 @@ function checkDocument(
   reportConflicts(document, withoutDuplicates(report, schemaErrors));
   if (!parsed.success) return undefined;
   const { address, kubernetes, host } = parsed.data;
-  // The pools may be in a ConfigMap that this host has not read yet.
+  // Warn if there are no pools, unless there are static VIPs or a ConfigMap, which may not have been read yet and may have pools.
   if (address.length === 0 && kubernetes.config_map === undefined) reportNoPool(document['pool'], report);
   reportHostName(parsed.data, report, defaults);
   // Skip the warnings if there are errors, since most would only be consequences of those.
@@ -182,7 +182,7 @@ function checkDocument(
   return parsed.data;
 }
 
-/** Wraps a report to drop further problems about values that are already rejected, so that each mistake gets one message. */
+/** Returns a `Report` that ignores further problems with the values in `rejected`, so that each mistake gets one message. */
 function withoutDuplicates(report: Report, rejected: readonly { readonly path: KeyPath }[]): Report {
   const keys = new Set(rejected.map(({ path }) => formatKey(path)));
   const skipRejected = (add: Report['error']) => (path: KeyPath, message: string) => {

@@ -14,7 +14,7 @@ export function poolContains({ ranges, rules }: PoolConfig, ip: Ip): boolean {
   return ranges.some(isIn) && rules?.exclude?.some(isIn) !== true;
 }
 
-/** Finds allocation rules that contradict the rest of their pool. Takes unvalidated tables and skips values of the wrong type. */
+/** Checks `confine`, `multi`, `exclude` and `reserve` against the rest of their pool. Skips values of the wrong type. */
 export function ruleProblems(pools: unknown): readonly PoolProblem[] {
   if (!Array.isArray(pools)) return [];
   return pools.flatMap((pool: unknown, index) => {
@@ -30,7 +30,7 @@ export function ruleProblems(pools: unknown): readonly PoolProblem[] {
   });
 }
 
-/** Rejects `confine` in a pool that is not restricted to certain namespaces. */
+/** Rejects `confine`, which keeps a pool's namespaces out of other pools, if the pool selects no namespaces. */
 function confineProblems(pool: unknown, index: number): readonly PoolProblem[] {
   const namespaces = field(pool, 'namespaces');
   const hasNamespaces = Array.isArray(namespaces) ? namespaces.length > 0 : namespaces !== undefined;

@@ -21,7 +21,7 @@ export type PoolProblem = {
   readonly message: string;
 };
 
-/** Formats the key and the file position of a value, for messages that cite the other side of a conflict. */
+/** Formats a value's key and its file and line, so that a message about a conflict can cite the other value. */
 export type Locations = {
   readonly key: (path: KeyPath) => string;
   readonly locationOf: (path: KeyPath) => string;
@@ -94,7 +94,7 @@ function duplicateNames(pools: readonly unknown[], { key, locationOf }: Location
   });
 }
 
-/** Compares each range with the preceding one that ends last. This gives one message per overlapping range, not one per pair. */
+/** Reports overlapping ranges, once per range instead of once per pair: each is compared only with the earlier range that ends last. */
 function overlapErrors(
   entries: readonly RangeEntry[],
   pools: readonly unknown[],
@@ -129,7 +129,7 @@ function overlapError(
   const expected = isSamePool ? 'expected each address once' : 'expected addresses that are in no other pool';
   const other = `${quote(earlier.text)} of ${isSamePool ? 'the same pool' : name(earlier)} on ${locationOf(earlier.path)}`;
   const message = `${expected}, got ${quote(later.text)} of ${name(later)}, which shares ${formatRange(sharedRange)} with ${other}`;
-  // Each address belongs to one pool, so a DHCP pool cannot list a whole subnet that contains another pool.
+  // If a DHCP pool overlaps another pool, it probably lists the whole subnet. Advise narrowing it to the DHCP server's range.
   const dhcp = isSamePool
     ? undefined
     : [later, earlier].find(({ pool }) => field(pools[pool], 'ipam') === DHCP);
@@ -151,10 +151,10 @@ function unusableAddresses(entry: RangeEntry): readonly PoolProblem[] {
   const unusableIp = firstReason === undefined ? last : first;
   const explanation = `${unusableIp} cannot be a VIP, ${firstReason ?? lastReason}`;
   const message = `expected usable addresses, got ${quote(entry.text)}: ${explanation}`;
-  // 0.0.0.0 is kube-vip's notation for DHCP.
+  // Add a hint about `ipam = "dhcp"`, because kube-vip users write 0.0.0.0 to request DHCP.
   if (last === '0.0.0.0')
     return [{ severity: 'error', path: entry.path, message: `${message}; ${DHCP_HINT}` }];
-  // Each reserved block is contiguous and has its own reason, so equal reasons at both ends mean that the whole range is unusable.
+  // If both ends are in the same special-purpose block, such as multicast, the whole range is unusable. Otherwise only warn.
   if (firstReason === lastReason) return [{ severity: 'error', path: entry.path, message }];
   return [{ severity: 'warning', path: entry.path, message: `${message}; such addresses are skipped` }];
 }

@@ -3,7 +3,7 @@ import type { ConfigProblem } from './types.ts';
 /** The path of a value in the TOML document, such as `['pool', 0, 'addresses', 1]`. */
 export type KeyPath = readonly (string | number)[];
 
-/** Limits the output for a file that is not an lbd configuration, which could produce one problem per line. */
+/** The most errors and warnings that are printed. A file that is not an lbd configuration could produce one per line. */
 export const MAX_PROBLEMS = 100;
 
 const MAX_QUOTE_LENGTH = 80;

@@ -4,7 +4,7 @@ import { parseIp } from '../lib/ip.ts';
 const DNS_NAME =
   /^(?=.{1,254}$)[a-z0-9_](?:[-a-z0-9_]{0,61}[a-z0-9_])?(?:\.[a-z0-9_](?:[-a-z0-9_]{0,61}[a-z0-9_])?)*\.?$/i;
 
-/** `host` is an address or a DNS name. */
+/** A host to contact in order to join the gossip cluster. `host` is an IP or a DNS name. */
 type Seed = { readonly host: string; readonly port: number };
 
 /** Parses `192.0.2.1`, `2001:db8::1`, `name`, `name:port`, `192.0.2.1:port` or `[2001:db8::1]:port`. Returns undefined otherwise. */

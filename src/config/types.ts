@@ -17,7 +17,7 @@ export type HostConfig = Config['host'];
 export type KubernetesConfig = Config['kubernetes'];
 type ConfiguredPool = Config['pools'][number];
 export interface PoolConfig extends ConfiguredPool {
-  /** For ranges given as IPv6 host bits: the current network prefix. Set at run time by `ipam/host-parts.ts`. */
+  /** The network's current IPv6 prefix, for a range like `::1:0/112` that omits it. Set at run time by `ipam/host-parts.ts`. */
   readonly network?: Prefix;
 }
 export type PoolRules = NonNullable<PoolConfig['rules']>;
@@ -40,11 +40,11 @@ export type LogConfig = Config['log'];
 export type ConfigProblem = {
   readonly severity: 'error' | 'warning';
   readonly file: string;
-  /** 1-based; undefined when the problem has no position, such as a missing table. */
+  /** The 1-based line in the file; undefined when the problem has no position, such as a missing table. */
   readonly line: number | undefined;
-  /** 1-based, in UTF-16 units; only for syntax errors. */
+  /** The 1-based column, in UTF-16 units. Set only for syntax errors. */
   readonly column?: number;
-  /** A dotted path such as `pool[0].addresses[1]`; empty for a syntax error. */
+  /** The key with the problem, such as `pool[0].addresses[1]`; empty for a syntax error. */
   readonly key: string;
   readonly message: string;
 };
@@ -62,7 +62,7 @@ export type ConfigValue = {
   readonly path: readonly (string | number)[];
   /** The value in TOML notation; undefined for an unset key without a default. */
   readonly value?: string | number | boolean | readonly string[] | undefined;
-  /** Where the value is set; undefined for a default. */
+  /** The file and line that set the value; undefined for a default. */
   readonly origin?: { readonly file: string; readonly line: number | undefined } | undefined;
 };
 
@@ -75,9 +75,9 @@ export type ConfigListing = {
   /** The main file, then the drop-ins in the order in which they apply. */
   readonly files: readonly string[];
   readonly digest: string;
-  /** The digest of the files alone. Set only when a ConfigMap is in use. */
+  /** Like `digest`, but without the ConfigMap. Set only when a ConfigMap is in use. */
   readonly filesDigest?: string;
-  /** The ConfigMap that is merged before the files, if any. */
+  /** The ConfigMap with shared settings that the files override, if one is in use. */
   readonly configMap?: ConfigMapRevision;
   readonly values: readonly ConfigValue[];
   /** Tables that changed on disk and take effect only after a restart. */

@@ -9,9 +9,9 @@ import { type ConfigText, parseConfigFiles } from '../parse.ts';
 import { quote } from '../problem.ts';
 import type { ConfigListing, ConfigProblem, LoadedConfig } from '../types.ts';
 
-/** Far above the size of any real configuration file. */
+/** The size limit of a configuration file, far above any real one. */
 export const MAX_CONFIG_BYTES = 1 << 20;
-/** Far more drop-in files than anyone maintains by hand. */
+/** The limit on the number of drop-in files (/etc/lbd.d/*.toml), far more than anyone maintains by hand. */
 export const MAX_DROP_INS = 100;
 const MAX_IGNORED_FILE_WARNINGS = 10;
 /** Matches backups, temporary files, and files that an administrator disabled by renaming them. */
@@ -21,11 +21,11 @@ const BACKUP_FILE_NAME =
 export type LoadedFiles = LoadedConfig & {
   /** The first 12 hex digits of a SHA-256 over the main file, its drop-ins (names and contents) and the ConfigMap, if any. */
   readonly digest: string;
-  /** The digest of the files alone. Set only when a ConfigMap is in use. */
+  /** Like `digest`, but without the ConfigMap. Set only when a ConfigMap is in use. */
   readonly filesDigest?: string;
   /** The main file, then its drop-ins in the order in which they apply. */
   readonly files: readonly string[];
-  /** The ConfigMap that is merged before the files, if any. */
+  /** The ConfigMap with shared settings that the files override, if one is in use. */
   readonly configMap?: ConfigMapText;
 };
 
@@ -36,7 +36,7 @@ export type ParsedFiles = LoadedFiles & { readonly texts: readonly ConfigText[] 
 export type ConfigMapText = {
   readonly name: string;
   readonly text: string;
-  /** The position of the text in a YAML manifest, for line numbers in messages. */
+  /** Set if the text was extracted from a YAML manifest: where it starts there, so that messages cite the manifest's lines. */
   readonly source?: { readonly file: string; readonly linesBefore: number };
 };
 
@@ -69,7 +69,7 @@ export function loadConfig(file: string): Result<ParsedFiles, readonly ConfigPro
   return parseLoaded({ digest: digestOf(contents), files, texts });
 }
 
-/** Parses the files again with a ConfigMap as their base layer. */
+/** Parses and validates the already loaded files again, this time merged over the ConfigMap's settings. */
 export function withConfigMap(
   { digest, files, texts }: Pick<ParsedFiles, 'digest' | 'files' | 'texts'>,
   configMap: ConfigMapText,
@@ -78,7 +78,7 @@ export function withConfigMap(
   return parseLoaded({ digest: sum, filesDigest: digest, files, texts, configMap });
 }
 
-/** Returns the digest of the files alone, which a change to the ConfigMap does not affect. */
+/** Returns the digest of this host's configuration files, without the ConfigMap. */
 export function filesDigestOf({ digest, filesDigest }: Pick<LoadedFiles, 'digest' | 'filesDigest'>): string {
   return filesDigest ?? digest;
 }

@@ -59,7 +59,7 @@ function bgpKeys() {
   };
 }
 
-/** One [[bgp.peer]]. */
+/** The schema of one `[[bgp.peer]]` table. */
 export function peerSchema() {
   return z.strictObject(peerKeys());
 }

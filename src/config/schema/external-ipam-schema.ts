@@ -15,9 +15,9 @@ import {
 export const MAX_IPAMS = 10;
 const MAX_TAGS = 20;
 const MAX_ID = 2_147_483_647;
-/** At most 40 characters, so that the owner and the longest Service name fit NetBox's 200-character description. */
+/** Valid values of `owner`. At most 40 characters, so that it fits NetBox's 200-character description with the longest Service name. */
 const OWNER = /^[A-Za-z0-9](?:[-_.A-Za-z0-9]{0,38}[A-Za-z0-9])?$/;
-/** NetBox's rule for slugs. */
+/** Valid NetBox slugs, which identify tenants and tags. */
 const SLUG = /^[-a-zA-Z0-9_]{1,100}$/;
 
 export function ipamKeys() {
@@ -65,7 +65,7 @@ export function ipamKeys() {
   };
 }
 
-/** The URL is logged, so it may have a path, but no credentials, query or fragment. */
+/** Validates an external IPAM's URL. It may have a path, but no credentials, query or fragment, because it is logged. */
 function urlProblem(value: string): string | undefined {
   const url = URL.canParse(value) ? new URL(value) : undefined;
   const isHttp = url?.protocol === 'https:' || url?.protocol === 'http:';

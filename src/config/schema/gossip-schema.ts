@@ -20,7 +20,7 @@ import {
 export const DEFAULT_GOSSIP_PORT = 7946;
 const MAX_SEEDS = 100;
 const MAX_ADDRESSES = 100;
-/** Wildcard IPs are rejected in `bind`, where an empty list means all IPs. */
+/** `gossip.bind` rejects these wildcard IPs. To listen on all IPs, users leave the list empty. */
 const WILDCARD_IPS: readonly string[] = ['0.0.0.0', '::'];
 const LABEL = /^[\x21-\x7e]{1,63}$/;
 
@@ -126,7 +126,7 @@ type TimingKey = {
   readonly unit: 'ms' | 'count';
   readonly min: number;
   readonly max: number;
-  /** The defaults in the profiles lan, fast and wan. They must match the election's `PROFILES`. */
+  /** The default in each of the profiles lan, fast and wan. They must match `PROFILES` in src/election. */
   readonly values: readonly [number, number, number];
   readonly description: string;
 };
@@ -134,7 +134,7 @@ type TimingKey = {
 const SECOND = 1_000;
 const MINUTE = 60 * SECOND;
 
-/** The keys of [gossip.timing]. `name` is the election's name for the setting. */
+/** The keys of `[gossip.timing]`, each with its internal name, minimum, maximum, profile defaults and description. */
 export const TIMING_KEYS = {
   heartbeat: ms(
     'heartbeatMs',

@@ -25,7 +25,7 @@ const MAX_NAMESPACES = 1000;
 const MAX_KEEP_MS = 720 * 3_600_000;
 const MAX_PER_NAMESPACE = 1_000_000;
 const MAX_LEASES = 1_000;
-/** Matches the number of VIPs that lbd reads from one Service's status. */
+/** The most VIPs that one Service can have. It equals the number that lbd reads from a Service's status. */
 export const MAX_VIPS_PER_SERVICE = 16;
 
 /** The name of a namespace (RFC 1123 label), also with `*` and `?`. */

@@ -10,7 +10,7 @@ const ABSOLUTE_PATH = /^\/[^\0\r\n]*$/;
 export const DNS_LABEL = /^(?=.{1,63}$)[a-z0-9](?:[-a-z0-9]*[a-z0-9])?$/;
 export const DNS_SUBDOMAIN =
   /^(?=.{1,253}$)[a-z0-9](?:[-a-z0-9]*[a-z0-9])?(?:\.[a-z0-9](?:[-a-z0-9]*[a-z0-9])?)*$/;
-/** IFNAMSIZ is 16 with its final NUL; the kernel refuses `/`, `:` and white space (dev_valid_name). */
+/** An interface name or glob: at most 15 characters (IFNAMSIZ), without `/`, `:` or white space (the kernel's dev_valid_name). */
 const INTERFACE_PATTERN = /^[^\s/:]{1,15}$/;
 export const MAX_INTERFACES = 100;
 const MAX_PATTERNS = 100;
@@ -35,23 +35,23 @@ export function checkText(problem: (value: string) => string | undefined) {
   });
 }
 
-/** A string that `problem` validates. */
+/** The schema of a string that is valid if `problem` returns no error message for it. */
 export function checkedText(problem: (value: string) => string | undefined) {
   return z.string().check(checkText(problem));
 }
 
-/** A duration such as "30s". `problem` validates it, and also words the error for a string that is no duration. */
+/** The schema of a duration such as "30s". `problem` returns the error message for a malformed or out-of-range value. */
 export function durationText(problem: (value: string) => string | undefined) {
   const error = (issue: { input?: unknown }) => problem(String(issue.input)) ?? '';
   return z.string().check(z.regex(DURATION_PATTERN, { error, abort: true }), checkText(problem));
 }
 
-/** A documented key that may be absent. */
+/** The schema of an optional configuration key, with its description for the documentation. */
 export function optional<Schema extends z.ZodMiniType>(schema: Schema, description: string) {
   return z.optional(schema).check(z.describe(description));
 }
 
-/** A documented key with a default value. */
+/** The schema of a configuration key with a default value, and its description for the documentation. */
 export function withDefault<Schema extends z.ZodMiniType>(
   schema: Schema,
   value: z.core.util.NoUndefined<z.output<Schema>>,
@@ -64,13 +64,13 @@ export function listOf<Element extends z.ZodMiniType>(element: Element, max: num
   return z.array(element).check(z.maxLength(max, `expected at most ${max} ${noun}`));
 }
 
-/** An integer from `min` to `max`. The message names these limits, also for a float. */
+/** The schema of an integer from `min` to `max`. Every invalid value gets the same message, which names these limits. */
 export function wholeNumber(min: number, max: number) {
   const expected = `expected a whole number from ${min} to ${max}`;
   return z.number(expected).check(z.int(expected), z.gte(min, expected), z.lte(max, expected));
 }
 
-/** A list of network interfaces: names, patterns, or prefixes that contain their subnet. */
+/** The schema of a list of network interfaces, each given by name, glob pattern, or a CIDR prefix that contains its subnet. */
 export function interfaceRules() {
   return listOf(checkedText(interfaceProblem), MAX_INTERFACES, 'names');
 }
@@ -84,7 +84,7 @@ export function patterns(description: string) {
   );
 }
 
-/** A label selector, or a list of them. */
+/** The schema of a Kubernetes label selector, or a list of at most `max` selectors. */
 export function selector(max = MAX_SELECTORS) {
   const single = checkedText(selectorProblem);
   const list = z
@@ -116,7 +116,7 @@ export function ipProblem(value: string): string | undefined {
 }
 
 export function prefixProblem(value: string): string | undefined {
-  // A single address counts as a prefix.
+  // Accept a single IP as a /32 or /128 prefix.
   if (parseIp(value) !== undefined) return undefined;
   const prefix = parsePrefix(value);
   return prefix.ok ? undefined : prefix.error;

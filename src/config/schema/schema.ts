@@ -34,13 +34,13 @@ const MIN_LIFETIME_MS = 2_000;
 const MAX_LIFETIME_MS = 86_400_000;
 const MIN_ANNOUNCE_MS = 10_000;
 
-/** `sun_path` of sockaddr_un is 108 bytes with its final NUL (linux/un.h). */
+/** An absolute unix socket path of at most 107 bytes: `sun_path` has 108, including the final NUL (linux/un.h). */
 const SOCKET_PATH = /^(?=.{1,107}$)\/[\x21-\x7e]*[\x21-\x2e\x30-\x7e]$/;
-/** A label-style identifier with an optional prefix (KEP-1959). */
+/** Valid values of `spec.loadBalancerClass`: a label-style name with an optional prefix (KEP-1959). */
 const LOAD_BALANCER_CLASS =
   /^(?:(?=[^/]{1,253}\/)[a-z0-9](?:[-.a-z0-9]*[a-z0-9])?\/)?(?=[^/]{1,63}$)[A-Za-z0-9](?:[-_.A-Za-z0-9]*[A-Za-z0-9])?$/;
 
-/** Valid values of `host.name`. The system's hostname must match too, if it is the default. */
+/** Valid values of `host.name`. If that is not set, the system's host name must match instead. */
 export const HOST_NAME = /^[A-Za-z0-9](?:[-_.A-Za-z0-9]{0,251}[A-Za-z0-9])?$/;
 export const HOST_NAME_EXPECTED = 'expected letters, digits, "-", "_" and "."';
 

@@ -32,7 +32,7 @@ export function shapeProblems(
   const keyContext = { ...context, isTable };
   const reported = new Set<string>();
   return issues.flatMap((issue, index) => {
-    // zod may have several issues for one value: -1.5 is not an integer, and too small.
+    // Report only the first of zod's issues for each value: -1.5 would be both "not an integer" and "too small".
     if (issue.code !== 'unrecognized_keys') {
       const key = issue.path.join('\0');
       if (reported.has(key)) return [];
@@ -73,11 +73,11 @@ function correctionHint(issue: core.$ZodIssue, path: KeyPath, value: unknown, me
   const choices = issue.code === 'invalid_value' ? issue.values.map(String) : [];
   const correction = correctionOf(path, value, choices);
   if (correction === undefined) return '';
-  // Skip the hint if the message has it already: "expected no host bits, as in 192.0.2.0/24".
+  // Omit "did you mean" if the message already has the correction, as in "expected no host bits, as in 192.0.2.0/24".
   return message.includes(`as in ${correction.replaceAll('"', '')},`) ? '' : `; did you mean ${correction}?`;
 }
 
-/** A hint about a mistake that is hard to see in an invalid value. */
+/** Returns a suffix for an error message that points out a subtle mistake, such as a Unicode lookalike or a commented-out header. */
 function hintFor(path: KeyPath, value: unknown, context: KeyContext): string {
   const lookalike = typeof value === 'string' ? lookalikeIn(value) : undefined;
   if (lookalike !== undefined) return `; ${lookalike}`;
@@ -96,12 +96,12 @@ function hintFor(path: KeyPath, value: unknown, context: KeyContext): string {
   if (likelyTable !== undefined) return `; does it belong in ${likelyTable}?`;
   const values =
     typeof value === 'string' && typeof table.at(-1) === 'number' ? splitValues(value, path) : undefined;
-  // Require a comma or semicolon, because a single name may contain a space.
+  // Suggest one table per value only if the values are separated by commas or semicolons. A single name may contain a space.
   const isForEach = values !== undefined && /[,;]/.test(String(value)) && !isAccepted(path, values);
   return isForEach ? `; write one ${header} for each` : '';
 }
 
-/** A hint for one string that holds several list elements. With `path`, each element must be valid there. */
+/** Suggests `["a", "b"]` for a string such as `"a, b"`; empty otherwise. If `path` is given, each part must be valid for that key. */
 export function separatorHint(value: string, path?: KeyPath): string {
   const parts = splitValues(value, path);
   if (parts === undefined || (path !== undefined && !parts.every((part) => isAccepted(path, part))))
@@ -123,7 +123,7 @@ function expectation(issue: core.$ZodIssue, path: KeyPath, value: unknown): stri
     const choices = issue.values.map(String).map(quote);
     return `expected ${[choices.slice(0, -1).join(', '), choices.at(-1)].filter(Boolean).join(' or ')}`;
   }
-  // A union has one issue per alternative. The value is a string, so use the issue of the string alternative.
+  // For a string that fails a union, zod has an issue per alternative. Use the first with one of lbd's own "expected …" messages.
   if (issue.code === 'invalid_union' && typeof value === 'string') {
     return (
       issue.errors.flat().find((nested) => nested.message.startsWith('expected'))?.message ?? issue.message
@@ -140,7 +140,7 @@ const TYPE_NAMES: Readonly<Record<string, string>> = {
 };
 
 /**
- * Hints for wrong brackets: `[pool]` where a list is needed, `[[local]]` where only one table is allowed, and a
+ * Improves the message for a wrong table header: `[pool]` where a list is needed, `[[local]]` where only one table is allowed, and a
  * [pool.aggregate] without its [[pool]].
  */
 function withTableHint(path: KeyPath, value: unknown, message: string, knownTables: KnownTables): string {

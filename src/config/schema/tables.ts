@@ -2,7 +2,7 @@ import type { core } from 'zod/mini';
 import type { KeyPath } from '../problem.ts';
 import { configSchema } from './schema.ts';
 
-/** One table of lbd.toml. */
+/** Describes one TOML table that lbd.toml may contain. */
 export type ConfigTable = {
   /** The table's name in parts: `['gossip', 'timing']` for [gossip.timing]. */
   readonly path: readonly string[];
@@ -38,7 +38,7 @@ function isTable(schema: core.$ZodType): boolean {
   return shapeOf(inner.def.type === 'array' ? unwrapped(inner.def.element) : inner) !== undefined;
 }
 
-/** The schema of the value at a path; undefined where the schema has none. */
+/** Returns the zod schema of the configuration value at `path`; undefined if there is no such key. */
 export function schemaAt(path: KeyPath): core.$ZodType | undefined {
   let schema: core.$ZodType | undefined = configSchema();
   for (const part of path) {
@@ -50,13 +50,13 @@ export function schemaAt(path: KeyPath): core.$ZodType | undefined {
   return schema;
 }
 
-/** The array definition of a key, even if it also accepts a single value. */
+/** Returns the zod definition of the array that a key accepts, also within a union such as "a string or a list of strings". */
 function listIn(def: Unwrapped['def']): Unwrapped['def'] | undefined {
   if (def.type === 'union') return def.options?.map((option) => unwrapped(option).def).find(listIn);
   return def.type === 'array' ? def : undefined;
 }
 
-/** The fields of a zod definition that describe nesting. */
+/** A zod schema without its optional or default wrapper, typed with only the fields that lead to nested schemas. */
 type Unwrapped = {
   readonly def: {
     readonly type: string;
@@ -68,7 +68,7 @@ type Unwrapped = {
   };
 };
 
-/** Removes the wrappers for defaults and optional values. */
+/** Returns the schema inside zod's `optional()` and default wrappers. */
 function unwrapped(schema: core.$ZodType): Unwrapped {
   const { def } = schema._zod;
   if ('innerType' in def) return unwrapped(def.innerType as core.$ZodType);

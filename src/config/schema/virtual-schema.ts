@@ -4,10 +4,7 @@ import { optional, text, wholeNumber, withDefault } from './schema-text.ts';
 /** The keys of [virtual]. */
 
 export const DEFAULT_VIRTUAL_INTERFACE = 'kube-lb0';
-/**
- * IFNAMSIZ is 16 with its final NUL; the kernel refuses `/`, `:` and white space, and replaces `%d` by a number
- * (dev_valid_name).
- */
+/** Interface names that the kernel creates as written: at most 15 characters, without `/`, `:`, white space or `%d` (dev_valid_name). */
 const INTERFACE_NAME = /^(?!\.{1,2}$|all$|default$)[^\s/:%*?]{1,15}$/;
 /** The kernel's `local` routing table (linux/rtnetlink.h). */
 const RT_TABLE_LOCAL = 255;

@@ -2,7 +2,7 @@ import { foldKey } from '../../lib/text/suggest.ts';
 
 /** Maps table, key and value names from MetalLB, kube-vip and routers to lbd's equivalents, for "did you mean" hints. */
 
-/** Space-separated aliases, and the hint to print for them. Matching ignores case, `-` and `_`. */
+/** Space-separated names that other tools use for a key, and the hint to print for them. Matching ignores case, `-` and `_`. */
 type AliasRow = readonly [names: string, advice: string];
 
 const didYouMean = (suggestion: string): string => `did you mean ${suggestion}?`;
@@ -17,7 +17,7 @@ const AGGREGATE_ALIASES: AliasRow = [
   'set v4 or v6 in [pool.aggregate]',
 ];
 
-/** Key aliases by table name. The root table has the empty name. */
+/** The hints for unknown keys, by the name of the table in which the key appears. '' is the top level of the file. */
 const KEY_ALIASES: Readonly<Record<string, readonly AliasRow[]>> = {
   '': [
     [
@@ -130,7 +130,7 @@ export function adviceForKey(table: string, key: string): string | undefined {
   )?.[1];
 }
 
-/** Space-separated aliases for enum values. */
+/** For each valid enum value, the space-separated words that users may write instead. Used for "did you mean" hints. */
 const VALUE_ALIASES: Readonly<Record<string, string>> = {
   v4: 'ipv4 4 inet',
   v6: 'ipv6 6 inet6',

@@ -33,7 +33,7 @@ const GUESS_BY_KEY: Readonly<Record<string, (text: string) => string | undefined
   communities: suggestCommunity,
   addresses: (text) => closestMatch(text, [HOST_KEYWORD]),
   exclude_labelled_nodes: (text) => closestMatch(text, ['last']),
-  // As in Go, ":7472" means all local IPs.
+  // Suggests an IP and port for a URL, `localhost:7472` or a bare port. As in Go, ":7472" means all local IPs.
   listen: (text) =>
     text
       .replace(/^https?:\/\/|\/metrics$/g, '')
@@ -41,14 +41,14 @@ const GUESS_BY_KEY: Readonly<Record<string, (text: string) => string | undefined
       .replace(/^(?:\*?:)?(?=\d+$)/, '0.0.0.0:'),
   config_map: (text) =>
     text.includes('/') ? text.replace(/\/(?:configmaps?|cm)\//, '/') : `kube-system/${text}`,
-  // Drop the host from the URL, because a health check always connects to localhost.
+  // Suggests `tcp://:53` for a bare port, and drops the host from a URL, because health checks always connect to localhost.
   check: (text) =>
     /^:?\d+$/.test(text)
       ? `tcp://:${text.replace(':', '')}`
       : text.replace(/^(\w+:\/\/)[\w.-]+(?=:\d)/, '$1'),
 };
 
-/** True for keys that hold label selectors. Never split these at commas: list entries are ORed, so the parts would match more. */
+/** Whether the key holds label selectors. "a,b" must not be corrected to a list there: a comma means AND, and a list means OR. */
 function isSelector(path: KeyPath): boolean {
   return path.some((part) => typeof part === 'string' && /_selector$|^prefer_nodes$/.test(part));
 }
@@ -68,7 +68,7 @@ export function isAccepted(path: KeyPath, value: unknown): boolean {
   return schema !== undefined && safeParse(schema, value).success;
 }
 
-/** Returns candidate corrections, the most likely first. */
+/** Returns guesses at what the user meant by an invalid value, the most likely first. */
 function guessValues(value: unknown, choices: readonly string[]): readonly unknown[] {
   if (Array.isArray(value)) return value.length === 1 ? value : [];
   if (typeof value === 'number') return [String(value), ...guessValues(String(value), choices)];
@@ -113,7 +113,7 @@ function guessDurations(lower: string): readonly string[] {
   return [UNITS.reduce((text, [pattern, unit]) => text.replaceAll(pattern, unit), lower.replaceAll(' ', ''))];
 }
 
-/** For a value of the wrong type, such as 7472 for "127.0.0.1:7472", returns the schema's message about the expected string. */
+/** Returns the "expected …" message for a non-string value of a key that needs a string, such as `listen = 7472`. */
 export function expectedText(path: KeyPath, value: unknown): string | undefined {
   const schema = schemaAt(path);
   if (schema === undefined || typeof value === 'object') return undefined;
@@ -130,7 +130,7 @@ export function splitValues(text: string, path: KeyPath = []): readonly string[]
 
 const MAX_PARTS = 8;
 
-/** True if a word can be a value of its own, unlike the `-` or "to" in a range written with spaces. */
+/** Whether a word could be a list element. The `-` or "to" in a range such as "192.0.2.1 - 192.0.2.9" cannot. */
 function isValue(part: string): boolean {
   return /^[\w.:*?/[\]-]+$/.test(part) && !/^-|-$|^to$/.test(part);
 }

@@ -54,7 +54,7 @@ export function lineAndColumn(
   return { line, column: offset - text.slice(0, offset).lastIndexOf('\n') };
 }
 
-/** The subset of the toml package's syntax tree that positions need. Offsets are in UTF-16 units. */
+/** A node of the toml package's syntax tree, with only the fields needed to find line numbers. Offsets are in UTF-16 units. */
 type TomlNode =
   | { readonly type: 'ObjectPath' | 'ArrayPath'; readonly value: readonly string[]; readonly offset: number }
   | TomlAssignment
@@ -76,7 +76,7 @@ type TomlValue =
 type TomlString = { readonly type: 'String'; readonly value: string; readonly offset: number };
 
 type KeyPosition = {
-  /** Undefined for the root, which has no position. */
+  /** Where the key or table starts in the text; undefined for the document's root. */
   readonly offset: number | undefined;
   readonly keys: Map<string, KeyPosition>;
   readonly items: KeyPosition[];
@@ -130,7 +130,7 @@ function addValuePositions(target: KeyPosition, value: TomlValue): void {
   }
 }
 
-/** Follows a dotted path, creating missing tables. The name of an array of tables means its last element (TOML 1.1, Array of Tables). */
+/** Returns the node at a dotted key path, creating missing tables. As in TOML, the name of an array of tables means its last element. */
 function descend(from: KeyPosition, path: readonly string[], offset: number): KeyPosition {
   let table = from;
   for (const key of path) {

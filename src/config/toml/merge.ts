@@ -12,21 +12,21 @@ export type Layer = {
   readonly file: string;
   readonly document: TomlTable;
   readonly locate: Locator;
-  /** Set only on the first layer: maps equal list elements to the same string, so that later files can repeat them without duplicates. */
+  /** Set only for the ConfigMap, the first layer: serialises a table such as a `[[pool]]`, so that a file's identical copy is skipped. */
   readonly identityOf?: (list: KeyPath, element: TomlTable) => string;
 };
 
 export type MergedDocument = {
   readonly document: TomlTable;
-  /** Returns where a merged value was written, or for a missing value the nearest enclosing table or array. */
+  /** Returns the file and line of a merged value. For a value that is not set, those of the nearest enclosing table or array. */
   readonly originOf: (path: KeyPath) => Origin;
 };
 
 export type Origin = {
-  /** The index of the file among the layers. */
+  /** The file's position in the merge order, from 0. */
   readonly layer: number;
   readonly file: string;
-  /** 1-based; undefined for the root, which has no position. */
+  /** The 1-based line in the file; undefined for the document's root. */
   readonly line: number | undefined;
   /** The path within the source file. The first `[[pool]]` of a drop-in is `pool[0]`, whatever its merged index. */
   readonly path: KeyPath;
@@ -51,7 +51,7 @@ const UNKNOWN_ORIGIN: Origin = { layer: 0, file: '', line: undefined, path: [] }
 
 type LayerPath = { readonly layer: number; readonly path: KeyPath };
 
-/** The origin of a value. Children are listed only for a value that was merged from several files. */
+/** Which file a merged value came from. A table or array that several files contributed to also lists the source of each child. */
 type Source = LayerPath &
   (
     | { readonly kind: 'whole' }
@@ -64,7 +64,7 @@ type Merged = { readonly value: unknown; readonly source: Source };
 type MergeOptions = Pick<Layer, 'identityOf'> & { readonly depth: number };
 
 function mergeTable(base: Merged, overlay: TomlTable, location: LayerPath, options: MergeOptions): Merged {
-  // Use no prototype, because a key may be named `__proto__`.
+  // Copy the table into an object without a prototype, because a TOML key may be named `__proto__`.
   const value: Record<string, unknown> = Object.assign(Object.create(null), base.value);
   const keys = new Map<string, Source>();
   for (const key of Object.keys(value)) keys.set(key, childSourceOf(base.source, key));
@@ -102,7 +102,7 @@ function append(
   { identityOf }: MergeOptions,
 ): Merged {
   const sources = existing.map((_, index) => childSourceOf(source, index));
-  // `identityOf` is slow, so compare only elements whose names can be equal. A missing name may equal the default.
+  // Look for repeated tables only among those with the same `name`, or none (the default), because `identityOf` is slow.
   const names = new Set(incoming.map((value) => value['name']));
   const mayRepeat = ({ name }: TomlTable) => name === undefined || names.has(name) || names.has(undefined);
   const candidates = existing.filter((table, index) => sources[index]?.layer === 0 && mayRepeat(table));
@@ -138,7 +138,7 @@ function originOf(path: KeyPath, root: Source, layers: readonly Layer[]): Origin
   return {
     layer: source.layer,
     file: layer.file,
-    // Lazy, because finding the line parses the file again and few callers need it.
+    // Computed on demand, because finding the line number parses the file again and few callers need it.
     get line() {
       return layer.locate(source.path);
     },

@@ -1,8 +1,8 @@
 import type { ConfigProblem } from '../types.ts';
 
 /**
- * The packaged file has its `[[pool]]` header commented out, because lbd's first release rejects an empty pool. Users and scripts
- * often uncomment only the keys, which other releases allow. So lbd treats this header as active once a key below it is set.
+ * The packaged lbd.toml has its `[[pool]]` header commented out, because lbd's first release rejects an empty pool. Users and scripts
+ * often uncomment only the keys below it, which worked with other releases' files. lbd then treats the header as uncommented.
  */
 
 const SHIPPED_HEADER = /^(# The addresses for Services\..*\r?\n)#(?=\[\[pool\]\]\r?\n)/m;

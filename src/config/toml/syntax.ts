@@ -57,7 +57,7 @@ function describeFailure(text: string, thrown: unknown): SyntaxProblem {
     return { line: error.line, column: error.column, message: describeSemanticError(error, text) };
   const { offset } = error.location.start;
   const expected = describeExpectations(error.expected, text, offset);
-  // Look for typographic lookalikes in the whole line: the parser notices a wrong closing quote only at the end of the line.
+  // Search the line up to the error for Unicode lookalikes: the parser notices a typographic closing quote only at the line's end.
   const code = text.codePointAt(offset);
   const linePrefix = text.slice(text.lastIndexOf('\n', offset - 1) + 1, offset);
   const lookalike = lookalikeIn(`${code === undefined ? '' : String.fromCodePoint(code)}${linePrefix}`);
@@ -85,7 +85,7 @@ function describeSemanticError({ message, line }: TomlError, text: string): stri
   return quote(message).slice(1, -1).replaceAll('\\"', '"').replace(/\.$/, '');
 }
 
-/** Returns a hint for a duplicate key: `[pool]` needs double brackets, the header is commented out, or where the first one is. */
+/** Returns a hint for a duplicate key or table: use `[[pool]]` for `[pool]`, uncomment a header, or see the first occurrence's line. */
 function repetitionHint(name: string, lines: readonly string[], line: number): string {
   const tables = configTables();
   if (tables.some(({ path, isList }) => isList && path.join('.') === name))
@@ -113,7 +113,7 @@ function valueHint(rest: string, linePrefix: string): string {
   return /(?:^|[[,])\s*$/.test(linePrefix) && /^[a-z*]/i.test(rest) ? '; text needs quotes' : '';
 }
 
-/** Explains a `[pool.aggregate]` above the first `[[pool]]`, which the parser reports at the `[[pool]]` line. */
+/** Explains the error if a table like `[pool.aggregate]` precedes the first `[[pool]]`. The parser blames the `[[pool]]` line. */
 function tableBeforeItsList(lines: readonly string[], line: number): string | undefined {
   const list = /^\s*\[\[\s*([\w-]+)\s*\]\]/.exec(lines[line - 1] ?? '')?.[1];
   if (list === undefined) return undefined;
@@ -136,7 +136,7 @@ function describeFound(text: string, offset: number): string {
 const SECRET_KEY =
   /(?:pass|pwd|secret|token|key|encrypt|md5|auth|credential|kubeconfig)[\w-]*["']?(?:\s*[=:]|\s)/i;
 
-/** Quotes `found` for a message, unless the text before it on the line suggests a secret. */
+/** Quotes `token` for an error message, or redacts it if the text before it on the line suggests a secret. */
 function quoteUnlessSecret(linePrefix: string, token: string): string {
   return SECRET_KEY.test(linePrefix) ? REDACTED_VALUE : quote(token);
 }

@@ -12,7 +12,7 @@ type KnownTable = {
   readonly header: string;
   /** The valid keys, including the names of nested tables. */
   readonly keys: readonly string[];
-  /** True if the table accepts arbitrary keys (Service names). */
+  /** True if the user chooses the table's keys, such as the Service names in `[pool.reserve]`. */
   readonly isOpen: boolean;
 };
 
@@ -37,7 +37,7 @@ export function unknownKeys(path: KeyPath, keys: readonly string[], context: Key
       problems.push({ path: [...path, key], message: `expected a known key, got ${quote(key)}` });
       continue;
     }
-    // A key below the commented-out header of its table is misplaced, so skip the other guesses.
+    // If the key belongs to a table whose header is commented out above it, report that and make no other guess.
     const commentedTable = commentedOutTableOf(path, key, context);
     const advice = commentedTable === undefined ? adviceFor(path, key, keys, context) : undefined;
     if (advice !== undefined) {
@@ -60,7 +60,7 @@ export function unknownKeys(path: KeyPath, keys: readonly string[], context: Key
   return problems;
 }
 
-/** Returns the hint for a known alias, unless all the unknown keys belong in one other table, whose header is probably missing. */
+/** Returns a hint if the key is another tool's name for an lbd setting. None if all unknown keys fit one table, whose header is missing. */
 function adviceFor(
   path: KeyPath,
   key: string,
@@ -97,7 +97,7 @@ function isList(header: string): boolean {
   return header.startsWith('[[');
 }
 
-/** Names the key's proper table if that table's header is commented out above the key. */
+/** If the key belongs to a table whose header is commented out above it, returns that header and its line for a message. */
 export function commentedOutTableOf(
   path: KeyPath,
   key: string,
@@ -138,7 +138,7 @@ export function tableName(path: KeyPath): string {
   return path.filter((part) => typeof part === 'string').join('.');
 }
 
-/** Exceeds the longest comment block in the packaged configuration file. */
+/** How far above a key to search for a commented-out header: more than the longest comment block in the packaged lbd.toml. */
 const MAX_LINES_SEARCHED = 200;
 
 /** Returns the commented-out headers between a line (1-based) and the nearest real header above it. */

@@ -42,8 +42,8 @@ function attributesOfWithheld({ bgp }: ConfigDocument): readonly Warning[] {
 }
 
 /**
- * Finds rules that an earlier rule shadows completely. An earlier `withhold` rule may be a deliberate override, as `lbctl import`
- * writes. It is reported only if it looks like a misplaced final rule: the later rule advertises, and there is no catch-all.
+ * Warns about rules that never apply because an earlier rule matches all their routes. An earlier `withhold` may be a deliberate
+ * override, as from `lbctl import`, so it counts only if the later rule advertises and the last rule is not a catch-all.
  */
 function shadowedRules({ bgp }: ConfigDocument, { locationOf }: WarningContext): readonly Warning[] {
   const rules = bgp?.advertise ?? [];
@@ -83,7 +83,7 @@ function coverageTestOf(earlier: Rule): (later: Rule) => boolean {
     [...lists, ...selectors].every((covers) => covers(later));
 }
 
-/** A final rule without attributes looks like an allowlist, as in MetalLB, but lbd advertises the other VIPs too. */
+/** Warns if the last rule sets no attributes. MetalLB users mean it as an allowlist, but lbd advertises unmatched routed VIPs too. */
 function plainLastRule({ bgp }: ConfigDocument): readonly Warning[] {
   const rules = bgp?.advertise ?? [];
   const rule = rules.at(-1);
@@ -124,7 +124,7 @@ function internalPrepend({ bgp }: ConfigDocument, { isPartial }: WarningContext)
     const matches = nameMatcher(names);
     const peers = bgp.peer.filter((peer) => {
       const name = peerName(peer);
-      // A peer without a name or address gets its name at run time, so assume that it matches.
+      // Assume that the rule applies to a peer whose name is known only at run time: a default gateway or an `interface` pattern.
       return names.length === 0 || name === undefined || isPattern(name) || matches(name);
     });
     const isInternal = peers.every(({ asn, local_asn = bgp.asn }) => asn === local_asn);

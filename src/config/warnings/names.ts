@@ -6,7 +6,7 @@ import type { ConfigDocument } from '../schema/schema.ts';
 import { separatorHint } from '../schema/shape.ts';
 import { type Warning, type WarningCheck, type WarningContext, warnIf } from './types.ts';
 
-/** Warnings about names that are valid but probably match nothing. */
+/** Warnings about interface, host and file names that are valid but probably mistyped, and so match nothing. */
 
 export const NAME_CHECKS: readonly WarningCheck[] = [
   interfaceNames,
@@ -45,7 +45,7 @@ function interfaceHint(name: string): string {
   if (baseName !== name) return `; write ${quote(baseName)}`;
   if (parseIp(name) !== undefined)
     return '; to select an interface by its subnet, write a prefix such as "192.0.2.0/24"';
-  // Keywords and regular expressions of other load balancers.
+  // Catch keywords and regular expressions that other load balancers accept as interface names, but lbd does not.
   if (name === 'all') return '; write "*" for all interfaces';
   if (name === 'default' || name === 'auto') return ', which is not a keyword in lbd';
   return /[\^$[\]|+()\\]/.test(name) ? '; patterns support only * and ?, not regular expressions' : '';
@@ -58,7 +58,7 @@ function hostNames({ host, address, bgp }: ConfigDocument, { hostName }: Warning
       (bgp?.[key] ?? []).map(({ hosts }, index) => ({ hosts, table: ['bgp', key, index] })),
     ),
   ];
-  // Some clusters use IPs as node names.
+  // If this host is itself named by an IP, as in some clusters, IPs in `hosts` are no mistake.
   const isNamedByAddress = parseIp(hostName) !== undefined;
   return lists.flatMap(({ hosts, table }) => {
     const isListed = appliesTo(hosts, hostName);

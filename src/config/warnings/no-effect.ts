@@ -110,7 +110,7 @@ function withoutGossip(
 function poolKeysWithoutEffect({ pool: pools, ipam }: ConfigDocument): readonly Warning[] {
   const ipams = ipam.map(({ name }) => name);
   return pools.flatMap((pool, index) => {
-    // Skip the host pool, for which most of these keys are errors.
+    // Skip a pool with `addresses = ["host"]`. Most of the keys checked here are already errors there.
     if (pool.addresses === undefined || pool.addresses.includes(HOST_KEYWORD)) return [];
     const { v4 = [], v6 = [] } = Object.groupBy(pool.addresses, (text) => (text.includes(':') ? 'v6' : 'v4'));
     const hasChoice = v4.length > 1 || v6.length > 1;
@@ -155,7 +155,7 @@ function unreachableLimit(
   return warnIf(limit > size, path, `has no effect, because ${limit} exceeds the size of the pool, ${size}`);
 }
 
-/** Finds reservations of an [[address]] VIP, which no Service can get. */
+/** Warns if `[pool.reserve]` reserves an IP that is also a static `[[address]]` VIP, which no Service can get. */
 function reservedStaticAddresses(
   { pool, address }: ConfigDocument,
   { locationOf }: WarningContext,
@@ -245,7 +245,7 @@ function emptyFilters(
   );
 }
 
-/** Lists in which a duplicate is already an error, so it needs no warning. */
+/** Keys whose lists are not checked for repeated entries here, because a duplicate in them is already an error. */
 const UNIQUE_LISTS: ReadonlySet<unknown> = new Set(['addresses', 'interfaces', 'gateways']);
 
 function repeatedEntries(value: unknown, path: KeyPath): readonly Warning[] {

@@ -7,9 +7,9 @@ export type Warning = { readonly path: KeyPath; readonly message: string };
 export type WarningContext = Locations & {
   /** `host.name`, or the system's host name. */
   readonly hostName: string;
-  /** A ConfigMap has not been read yet. It may add tables, or refer to those in this document. */
+  /** True if the configuration names a ConfigMap that has not been read yet, and that may add tables or refer to existing ones. */
   readonly isPartial: boolean;
-  /** False when a ConfigMap is checked alone. Some tables, such as [gossip], are only in a host's files. */
+  /** False when a ConfigMap is checked without a host's files, so that host-only tables such as `[gossip]` are always absent. */
   readonly hasHostFile: boolean;
   /** The document as the user wrote it, without defaults. */
   readonly written: unknown;
