@@ -40,7 +40,7 @@ export class ConfigOrigin {
     this.#warnings = warningsOf(info);
   }
 
-  /** Records a successful reload. The tables in `waiting` keep their old values until a restart. */
+  /** Records a successful reload. `waiting` names the changed TOML tables that keep their old values until a restart. */
   recordReload(info: ConfigInfo, waiting: readonly string[]): void {
     const { listing: running } = this.#info;
     const shown = waiting.length > 0 ? withRunningValues(running(), info.listing(), waiting) : undefined;
@@ -89,7 +89,7 @@ export class ConfigOrigin {
   }
 }
 
-/** The listing of the configuration in use after a reload. Tables in `waiting` need a restart, so they keep the values of `running`. */
+/** Lists the values in effect after a reload. The TOML tables in `waiting` need a restart, so their values come from `running`. */
 export function withRunningValues(
   running: ConfigListing,
   loaded: ConfigListing,
@@ -104,7 +104,7 @@ export function withRunningValues(
   return { ...loaded, values, waiting };
 }
 
-/** Whether any value in the table comes from the ConfigMap. */
+/** Whether any value in the TOML table comes from the ConfigMap rather than from a file. */
 function isFromConfigMap(table: string, info: ConfigInfo): boolean {
   const { configMap, values } = info.listing();
   const file = configMap && configMapTitle(configMap.name);

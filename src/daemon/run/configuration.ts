@@ -18,7 +18,7 @@ export type ConfigurationOptions = {
   readonly vips: () => VipView;
 };
 
-/** The configuration in use, reloaded from files and ConfigMap. Emits `config` on each reload and change of former pool ranges. */
+/** Holds the configuration in use, from files and ConfigMap. Emits `config` after a reload, and when the removed pool ranges change. */
 export class Configuration {
   readonly origin: ConfigOrigin;
   readonly history: PoolHistory;

@@ -37,7 +37,7 @@ export type DaemonOptions = {
   readonly reload: () => void;
 };
 
-/** The composition root: which subsystems exist, and in which order they start and stop. */
+/** The lbd daemon: builds its subsystems, and starts and stops them in the right order. */
 export class Daemon {
   readonly #logger: DaemonLogger;
   readonly #subsystems: ReturnType<typeof buildSubsystems>;
@@ -66,12 +66,12 @@ export class Daemon {
     all.cluster.start();
     all.configuration.start();
     all.allocation.start();
-    // Start the planner last. With a plan but no election, this host would try to acquire its peers' VIPs.
+    // Start the reconciler last. If it ran before the election, this host would try to acquire the other hosts' VIPs.
     all.planner.start();
     this.#logger.info({ version: VERSION, commit: COMMIT, host: host.name }, 'daemon.started');
   }
 
-  /** `remove` removes the VIPs now. `leave` keeps them until a restart adopts them or their lifetime expires. */
+  /** Shuts down. With `remove`, removes the VIPs now; with `leave`, they stay until a restart adopts them or their lifetime expires. */
   async stop(vipAction: 'leave' | 'remove'): Promise<void> {
     const all = this.#subsystems;
     const { bgp } = all.routed;
@@ -91,7 +91,7 @@ export class Daemon {
     if (!isRestarting) bgp.end(`lbd is stopping on ${config.host.name}`);
     for (const each of [all.planner, all.allocation, all.hosts, all.routed, all.gossip]) each.quiesce();
     if (vipAction === 'remove') await Promise.all(all.parts.map((part) => part.removeAll?.()));
-    // Other hosts must not rely on nftables rules that vanish with this process.
+    // The nftables rules will vanish with this process, so shut the features down while other hosts can still be notified.
     if (!isRestarting || all.store.hasLoss) await all.features.leave();
     await gossip?.close(stopReason ?? 'restarting');
     const closing = all.parts.filter((part) => part !== bgp).map((part) => part.close?.());
@@ -99,7 +99,7 @@ export class Daemon {
     all.planner.close();
     await Promise.all([...closing, all.control.close()]);
     await Promise.all([all.cluster.close(), all.hosts.close(), all.configuration.history.close()]);
-    // Hand the BGP sessions over last, so that routers get keepalives for as long as possible.
+    // Pass the BGP sessions to the next lbd process last, so that routers get keepalives for as long as possible.
     if (isRestarting) await bgp.handOver();
     await bgp.close();
     await this.#lock?.release();
@@ -122,10 +122,10 @@ export class Daemon {
   }
 }
 
-/** Each subsystem may use those built before it. It reaches later ones only through `changes` and the context's `Lookups`. */
+/** Builds all subsystems. Each may use earlier ones directly, and later ones only through `changes` and the functions in `context`. */
 function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOptions) {
   const changes = new Notifier<Changes>();
-  // Register the controllers first, because other listeners read the host view that the controllers update.
+  // Subscribe the controllers first: they update the cached NICs and addresses, which the other listeners read.
   changes.on('kernel', (what) => {
     for (const part of parts) part.kernelChanged?.(what);
   });
@@ -192,7 +192,7 @@ function buildSubsystems({ configFile, source, store, logger, reload }: DaemonOp
   const gossip: GossipSubsystem = buildGossip(context, { ...subsystems, planner });
   const control = buildControl(context, { ...subsystems, planner, gossip, reload }, () => parts);
 
-  // Controllers receive each plan, reload and kernel change in this order.
+  // The controllers, in the order in which they receive the desired state, reloads and kernel changes.
   const parts: readonly Controller[] = [
     ...routed.controllers,
     layer2,

@@ -7,7 +7,7 @@ import { egressFeature } from '../features/egress/feature.ts';
 import { servicePortsOnlyFeature } from '../features/service-ports-only/feature.ts';
 import { spreadFeature } from '../features/spread/feature.ts';
 
-/** Builds the optional features. They start, and receive each plan and notification, in this order. */
+/** Builds the optional features. They start, and receive the desired state and notifications, in this order. */
 export function buildFeatures(context: Context, sources: CoreSources): Features {
   const core = buildFeatureHost(context, sources);
   const forwarding = connectionForwardingFeature(core);

@@ -106,7 +106,7 @@ export type DocumentSources = {
     KubeCluster,
     'services' | 'status' | 'endpointsSynced' | 'endpointSlices' | 'nodes' | 'reachable' | 'isConfigured'
   >;
-  /** Returns undefined until the EndpointSlices have been listed. */
+  /** Returns the lookup of each Service's endpoint counts; undefined until the EndpointSlices have been listed. */
   readonly endpointsOf: () => EndpointsOf | undefined;
   readonly externalIpam: Pick<
     ExternalIpamController,
@@ -139,23 +139,23 @@ export type DocumentSources = {
   readonly features: Features;
   readonly proxy?: () => Explanation['proxy'];
   readonly bootWait?: () => Pick<Explanation, 'waitsFor'>;
-  /** The flap dampers that currently delay a VIP. */
+  /** The backoffs that currently keep a flapping VIP from moving back. */
   readonly dampersOf?: (ip: Ip, now: Instant) => readonly DamperStatus[];
   readonly sourceRouting: Pick<SourceRouting, 'repairs'>;
   readonly sysctls: Pick<SysctlGuard, 'states'>;
-  /** Undefined if kube-proxy health checks are disabled. */
+  /** Counts the results of kube-proxy health checks; undefined if those are disabled. */
   readonly health: Pick<KubeProxyHealthController, 'counts'> | undefined;
   readonly checks: Pick<AddressCheckController, 'reason' | 'states'>;
   readonly rtnetlink: Pick<Rtnetlink, 'counters'>;
   readonly wire: Pick<Wire, 'counters'>;
 };
 
-/** The status shows the duration of a conflict scan over all VIPs only if it is at least this long. */
+/** The status shows how long it takes to probe all VIPs for address conflicts only if it takes at least this long. */
 const SLOW_SCAN_MS = 10_000;
 /** How many Services or VIPs the status processes before it yields to the event loop. */
 const BATCH_SIZE = 500;
 
-/** Builds the documents that lbctl, the status page and Prometheus read, from the daemon's current state. */
+/** Builds the output of `lbctl status`, `explain`, `pools` and `bgp`, and the inputs of the metrics, from the daemon's current state. */
 export class HostDocuments {
   readonly #daemon: DocumentSources;
   readonly #startedAt: number;
@@ -191,7 +191,7 @@ export class HostDocuments {
     return [...this.#daemon.layer2.addresses(), ...this.#daemon.virtual.addresses()];
   }
 
-  /** Yields between steps, because thousands of Services take a long time. With few VIPs, the result is a consistent snapshot. */
+  /** Builds the status. With thousands of Services it yields to the event loop in between, and is then not an atomic snapshot. */
   *status(): Steps<StatusDocument> {
     const addresses = this.addresses();
     if (addresses.length > BATCH_SIZE) yield;
@@ -288,14 +288,14 @@ export class HostDocuments {
     };
   }
 
-  /** Without gossip, no other host can take over layer 2 VIPs, so a drain moves only routed VIPs. */
+  /** The progress of a drain. Without gossip, no other host can take over layer 2 VIPs, so only routed VIPs move. */
   drainStatus(): DrainStatus {
     const { drain, features, local, virtual } = this.#daemon;
     // A routed VIP stays in the kernel until its route is withdrawn, so count those that are still present.
     const present = virtual.present();
     const { vipPlan } = this.#daemon.reconciler;
-    // Ignore a plan from before the drain. A VIP that stays only until another host has booted counts as remaining, so that this host
-    // is not rebooted first.
+    // Which routed VIPs stay is known only from a reconciliation after the drain began. While another host is booting, all are
+    // reported as still to move, so that the operator does not reboot this host first.
     const isPlanFinal = vipPlan?.isDrained === true && !vipPlan.hosts.isAnotherBooting;
     const planned = isPlanFinal ? vipPlan.addresses : [];
     const staying = new Set(
@@ -350,7 +350,7 @@ export class HostDocuments {
     return config().bgp && { services: cluster.services(), endpointsOf: endpointsOf() };
   }
 
-  /** Throws `ControlRefusal` for an unknown subject. */
+  /** Explains a VIP or Service for `lbctl explain`. Throws `ControlRefusal` for an unknown subject. */
   explain(subject: string, client?: Client): Explanation {
     const {
       cluster,
@@ -371,7 +371,7 @@ export class HostDocuments {
     const statusByIp = byIp(this.addresses());
     const where = this.#locationInputs(statusByIp, election && { get: ownerOf });
     const rolesOf = (ip: Ip) => {
-      // Without gossip, the candidates are all Nodes, which may not run lbd. Only their ineligibility is then certain.
+      // Without gossip, lbd does not know which Nodes run lbd. List their roles only if none of them may serve the VIP.
       const isCertain = election !== undefined || where.planned?.get(ip)?.placement === 'nowhere';
       const ownStatus = statusByIp.get(ip);
       if (ownStatus?.kind === 'virtual') {
@@ -462,7 +462,7 @@ export class HostDocuments {
     return { ...details, client: [singleOwnerClientStatus(ownStatus?.kind, owner)] };
   }
 
-  /** The result is undefined if `[bgp]` is not configured. */
+  /** The BGP peers and routes for `lbctl bgp`; undefined if `[bgp]` is not configured. */
   bgp(): Steps<BgpDocument | undefined> {
     return this.#daemon.bgp.document(this.#locateRule, this.#locateSetting);
   }
@@ -543,7 +543,7 @@ export class HostDocuments {
       name: this.#daemon.config().host.node,
       nodes: cluster.endpointsSynced() ? cluster.nodes() : undefined,
       hadNode,
-      // Without gossip, an unhealthy Node has no other host to hand its VIPs to.
+      // Report that this host gives up its VIPs only with gossip: without it, no other host can take them.
       unhealthyReason: this.#daemon.gossip() && ownReason,
       ownIps: local.host().ownAddresses,
     });

@@ -3,22 +3,22 @@ import { after, exponentialBackoffMs, type Instant, NEVER } from '../../lib/time
 import { PROBLEM_KINDS } from '../messages/problem-codes.ts';
 import type { Problem } from '../types.ts';
 
-/** A status document is expensive with thousands of VIPs, so the checks back off while the problems stay the same. */
+/** The shortest interval between checks for ended problems. It grows while nothing changes, because building the status is expensive. */
 export const MIN_CHECK_GAP_MS = 2_000;
 export const MAX_CHECK_GAP_MS = 60_000;
-/** Limit on tracked problems. Beyond it, a problem that the status truncates away is forgotten, and its end is not logged. */
+/** The most problems tracked. Beyond it, a problem that no longer fits in the status is forgotten, and its end is not logged. */
 const MAX_OPEN_PROBLEMS = 1_000;
 
 type OpenProblem = {
   readonly problem: Problem;
   readonly key: string;
   readonly since: Instant;
-  /** True if the problem persisted or followed a warning. The end of a mere transient, as in a start or failover, is not logged. */
+  /** Whether to log the problem's end: it has lasted, or followed a warning. Brief ones, as in a start or failover, are not logged. */
   readonly isNotable: boolean;
 };
 
 export type ProblemLogOptions = {
-  /** Builds a status document, whose problems come back through `observe()`. */
+  /** Builds the status, which must pass its problems to `observe()`. */
   readonly check: () => void;
   readonly logger: Pick<Logger, 'info'>;
   readonly now: () => Instant;
@@ -41,13 +41,13 @@ export class ProblemLog {
     this.#options = options;
   }
 
-  /** Call it when lbd logs a warning or an error. */
+  /** Schedules a check for new problems. Call it when lbd logs a warning or an error. */
   onWarning(): void {
     this.#unchangedChecks = 0;
     this.#schedule();
   }
 
-  /** Compares the current problems of the status with the previous ones. */
+  /** Takes the problems of a newly built status, and logs those that have ended since the previous one. */
   observe(problems: readonly Problem[]): void {
     if (this.#isClosed) return;
     const now = this.#options.now();
@@ -66,11 +66,11 @@ export class ProblemLog {
     });
     this.#isChecking = false;
     if (newSubjects.size > 0) this.#unchangedChecks = 0;
-    // Status lists only the first problems of a kind, so a missing problem may be among the omitted ones.
+    // The codes for which the status lists only the first few problems. An unlisted problem with such a code may not have ended.
     const truncatedCodes = new Set(problems.flatMap(({ code, omitted }) => (omitted ? [code] : [])));
     for (const open of unmatched) {
       const { problem, since, isNotable } = open;
-      // A member that was silent and is dead now still has a problem.
+      // Do not log an end if a new problem about the same subject replaces this one, as when an unreachable member is declared dead.
       if (!isNotable || newSubjects.has(subjectOf(problem))) continue;
       const { code, text } = problem;
       if (!truncatedCodes.has(code))
@@ -109,12 +109,12 @@ function takeMatch(problems: Set<OpenProblem>, key: string, text?: string): Open
   return match;
 }
 
-/** The key omits the text, which changes while a problem lasts: it has durations, counts and the latest error. */
+/** Identifies a problem from one status to the next. Omits the text, whose durations, counts and errors keep changing. */
 function keyOf(problem: Problem): string {
   return `${problem.code} ${problem.remedy} ${subjectOf(problem)}`;
 }
 
-/** The problem's topic and main subject, or its code if it has no subject. */
+/** What the problem is about: its topic, followed by the first VIP, Service or host that it names, or else its code. */
 function subjectOf({ code = '', subjects = {} }: Problem): string {
   const kinds: Readonly<Record<string, { readonly topic: string }>> = PROBLEM_KINDS;
   return `${kinds[code]?.topic} ${Object.values(subjects)[0] ?? code}`;

@@ -3,7 +3,7 @@ import { threadCpuMs } from '../../sys/clock.ts';
 import { ownLoopTurn, runInSlices } from '../../sys/time-slices.ts';
 import type { StatusDocument } from '../types.ts';
 
-/** Minimum cache time of `recent()`. It grows with the cost of a document, which is 0.1 s with tens of thousands of VIPs. */
+/** The shortest time that the status is cached. It grows with the CPU time of a build: 0.1 s with tens of thousands of VIPs. */
 export const MIN_CACHE_MS = 1_000;
 const MAX_CPU_SHARE = 0.01;
 const MAX_CACHE_MS = 5_000;
@@ -36,7 +36,7 @@ export class SharedStatus {
     this.#cpuMs = cpuMs;
   }
 
-  /** Builds a fresh document, for `lbctl`. `ResponseQueue` limits the rate. */
+  /** Builds a fresh status for `lbctl`, ignoring the cache. `ResponseQueue` limits the rate of these calls. */
   *now(): Steps<StatusDocument> {
     return (yield* this.#buildAndCache()).document;
   }
@@ -55,7 +55,7 @@ export class SharedStatus {
     const build = async () => {
       try {
         const cached = await runInSlices(this.#buildAndCache());
-        // Yield first, because the callers also take long to process thousands of VIPs.
+        // Let the event loop run before resolving, because callers such as the metrics also take long for thousands of VIPs.
         await ownLoopTurn();
         return cached;
       } finally {

@@ -15,9 +15,9 @@ import type { Refusal } from './config-source.ts';
 import { ignoredEntryText } from './entries.ts';
 import { LockoutGuard, type LockoutGuardOptions, UNREACHABLE_S } from './lockout-guard.ts';
 
-/** An Event's note has room for only a few problems. */
+/** The most configuration errors quoted in one Kubernetes Event, whose note has a size limit. */
 const MAX_EVENT_PROBLEMS = 3;
-/** This key refers to an `[[ipam]]` in each host's own files, so an error here may affect only this host. */
+/** Matches a pool's `ipam` key. It names an `[[ipam]]` table in each host's own files, so an error in it may affect only this host. */
 const POOL_IPAM_KEY = /^pool\[\d+\]\.ipam$/;
 
 export type ConfigMapControllerOptions = Omit<LockoutGuardOptions, 'cluster'> & {
@@ -49,9 +49,9 @@ export class ConfigMapController implements Controller {
   readonly #file: StateFileWriter;
   readonly #guard: LockoutGuard;
   #stopTicks: (() => void) | undefined;
-  /** The Event for a rollback, held until the API server is reachable. */
+  /** The Kubernetes Event that reports a rolled-back ConfigMap, held until the API server is reachable. */
   #rollbackEvent: AnyNote | undefined;
-  /** Set on a reload, because the new files may have made a rolled-back revision safe. */
+  /** Whether to check the ConfigMap again on the next tick. Set on a reload: new files may make a rolled-back revision safe. */
   #isCheckDue = false;
   #isClosed = false;
   /** The ConfigMap text that was last logged as applied. */
@@ -59,7 +59,7 @@ export class ConfigMapController implements Controller {
   /** The ConfigMap text whose rejection was last reported. Null if none. */
   #rejectedText: Refusal['text'] | null = null;
   #isMissing = false;
-  /** A rejection Event that only the allocator may write, held in case this host becomes the allocator. */
+  /** A Kubernetes Event about a rejected ConfigMap. Only the holder of the allocator Lease writes it; kept in case this host gets it. */
   #pendingEvent: AnyNote | undefined;
 
   constructor(options: ConfigMapControllerOptions) {
@@ -70,12 +70,12 @@ export class ConfigMapController implements Controller {
     this.#file = configMapWriter(stateDirectory, stateToSave, () => cluster().identity(), logger);
   }
 
-  /** Resumes the probation of a revision after a restart, without waiting for the API server. */
+  /** After a restart, resumes watching a risky ConfigMap revision for a lockout, without waiting for the API server. */
   start(): void {
     this.#updateGuard();
   }
 
-  /** Call it when the watched ConfigMap may have changed. */
+  /** Applies or rejects the ConfigMap's current text. Call it when the watched ConfigMap may have changed. */
   check(): void {
     const { name, source, cluster, logger } = this.#options;
     const watched = cluster().configMap();
@@ -90,7 +90,7 @@ export class ConfigMapController implements Controller {
     this.#saveState();
   }
 
-  /** After a reload of the files, a revision that was rejected earlier may now be in use. */
+  /** Called after a reload of the files. Forgets the ConfigMap's rejection if the new files have made its text valid. */
   reconfigure(): void {
     this.#isCheckDue = true;
     if (this.#options.source.refusal === undefined) {
@@ -100,7 +100,7 @@ export class ConfigMapController implements Controller {
     this.#saveState();
   }
 
-  /** Writes pending Events. This host may have become the allocator. */
+  /** Writes pending Kubernetes Events, since the API server may be back or this host may have acquired the allocator Lease. */
   apply(): void {
     this.#reportRollback();
     const note = this.#pendingEvent;
@@ -175,7 +175,7 @@ export class ConfigMapController implements Controller {
       const text = `ConfigMap ${name} does not exist: lbd continues with ${sourceInUse}`;
       return [problem('config-map-missing', text, { namespace })];
     }
-    // An unreachable API server is reported as a separate problem.
+    // Report a read error only if the API server is reachable, because an unreachable one is reported separately.
     if (watched?.kind === 'unread' && watched.why !== undefined && cluster().reachable) {
       const text = `cannot read ConfigMap ${name}, so lbd continues with ${sourceInUse}: ${watched.why}`;
       const user = /User "([^"]+)"/.exec(watched.why)?.[1] ?? '';
@@ -252,7 +252,7 @@ export class ConfigMapController implements Controller {
       this.#reportApplied(configMap);
       return;
     }
-    // A relist delivers the same text again.
+    // Report each rejected text only once: every relist of the ConfigMap delivers it again.
     if (text === this.#rejectedText) return;
     this.#rejectedText = text;
     const errors = loaded.error.filter(({ severity }) => severity === 'error');
@@ -265,7 +265,7 @@ export class ConfigMapController implements Controller {
     this.#reportRefused(configMap, problems, isClusterWide);
   }
 
-  /** An error in the ConfigMap itself is the same on all hosts, so only the allocator reports it. */
+  /** Writes a Kubernetes Event for a rejected ConfigMap. If all hosts reject it, only the holder of the allocator Lease does so. */
   #reportRefused(configMap: ConfigMap, problems: readonly string[], isClusterWide: boolean): void {
     const { hostName, cluster } = this.#options;
     const shown = problems.slice(0, MAX_EVENT_PROBLEMS);
@@ -301,7 +301,7 @@ export class ConfigMapController implements Controller {
     const { name, source, logger } = this.#options;
     const text = source.loaded.configMap?.text;
     this.#updateGuard();
-    // The writer skips the write if the content is unchanged.
+    // Save the ConfigMap text and rollback state to disk. The writer skips the write if nothing has changed.
     if (text !== undefined || this.#guard.state.vip !== undefined) this.#file.changed();
     if (text === this.#loggedText) return;
     this.#loggedText = text;

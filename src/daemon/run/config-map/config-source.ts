@@ -14,8 +14,8 @@ import { fail, ok, type Result } from '../../../lib/result.ts';
 import { missingEntryText } from './entries.ts';
 
 /**
- * This host's configuration: the text of the ConfigMap that its files name, followed by the files. The files must be valid alone,
- * because a new host may start before it can read the ConfigMap.
+ * Loads this host's configuration: the ConfigMap named in its local files, with those files merged on top. The files must be valid
+ * alone, because a new host may start before it can read the ConfigMap.
  *
  * Each ConfigMap text is validated together with the files, and applied or rejected as a whole. After a rejection the last good text
  * stays in use. A reload retries the rejected text, because changed files may make it valid.
@@ -27,7 +27,7 @@ const FIRST_READ_TIMEOUT_MS = 3_000;
 type LoadResult = Result<ParsedFiles, readonly ConfigProblem[]>;
 
 export type Refusal = {
-  /** Undefined if the ConfigMap has no `lbd.toml` entry. */
+  /** The rejected ConfigMap text; undefined if the ConfigMap has no `lbd.toml` entry. */
   readonly text: string | undefined;
   readonly problems: readonly ConfigProblem[];
 };
@@ -55,9 +55,9 @@ export async function openConfig(file: string): Promise<Result<ConfigSource, rea
   const saved = savedState(config.state.directory, name, { path, context });
   const source = new ConfigSource(file, files.value, saved);
   const withSaved = saved.text === undefined ? undefined : source.tryApply(saved.text);
-  // A host that rolled back its first revision runs with its files alone.
+  // Do not wait for the API server if the saved ConfigMap text is valid, or if a rollback left this host with only its files.
   if (withSaved?.ok ?? saved.skipped !== undefined) return ok(source);
-  // This is the first start, or the files have changed and are invalid with the saved text.
+  // Fetch the ConfigMap now: this is the first start, or the files have changed and are invalid with the saved ConfigMap text.
   const fetched = await fetchConfigMap(config.kubernetes, config.state.directory, FIRST_READ_TIMEOUT_MS);
   const withFetched = fetched.ok ? source.tryApply(fetched.value.text, fetched.value.ignored) : undefined;
   return withFetched?.ok === true || withSaved === undefined ? ok(source) : withSaved;
@@ -116,7 +116,7 @@ export class ConfigSource {
     return merged;
   }
 
-  /** Uses the ConfigMap's text merged with the files, if that is valid. `text` is undefined if there are only `ignored` entries. */
+  /** Applies the ConfigMap's `lbd.toml` (`text`) if it is valid together with the files. `ignored` names the ConfigMap's other entries. */
   tryApply(text: string | undefined, ignored: readonly string[] = []): LoadResult {
     const merged =
       text === undefined ? fail([this.#missingEntryProblem(ignored)]) : this.#merge(this.#files, text);
@@ -125,7 +125,7 @@ export class ConfigSource {
     return merged;
   }
 
-  /** The configuration that `text` would produce, without applying it. Undefined means the files alone. */
+  /** The configuration that the ConfigMap text would produce, without applying it. With undefined, that of the files alone. */
   preview(text: string | undefined): LoadResult {
     const cached = [this.#loaded, this.#previous].find((one) => one && one.configMap?.text === text);
     return cached === undefined ? this.#merge(this.#files, text) : ok(cached);

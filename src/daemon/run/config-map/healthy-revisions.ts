@@ -19,7 +19,7 @@ export function healthyRevisions(
   { election, states, isHeld }: VipView,
   ownRevision: string | undefined,
 ): readonly (string | undefined)[] {
-  // Without gossip, this host sees only its own check. If another host has the VIP, API responses through the VIP are the only evidence.
+  // Without gossip, only this host's health check is known. If another host has the VIP, assume that its check passes.
   if (election === undefined) return states.get(name) === 'able' || !ips.some(isHeld) ? [ownRevision] : [];
   const hashes = checkTagsOf(name);
   return liveMembers(election)

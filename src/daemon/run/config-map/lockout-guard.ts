@@ -37,21 +37,21 @@ export type LockoutGuardOptions = {
 
 type Probation = LockoutRisk & {
   readonly text: string | undefined;
-  /** A health check keeps its old result until its timeout. After this many seconds, the result reflects the new revision. */
+  /** How many seconds a new revision must run before it can be accepted. A health check keeps its old result until its timeout. */
   readonly confirmAfterS: number;
   elapsedS: number;
   silentS: number;
   heardAt: Instant | undefined;
 };
 
-/** `changed`: the caller must check the ConfigMap again and save the state. */
+/** The result of `tick()`. After `changed`, the caller must check the ConfigMap again and save the rollback state. */
 export type TickOutcome = 'nothing' | 'changed' | 'rolled-back';
 
 export class LockoutGuard {
   readonly #options: LockoutGuardOptions;
-  /** The `[virtual]` table from startup, because a change to it requires a restart. */
+  /** The routed VIP settings (`[virtual]`) that are in effect. They date from startup, because a change requires a restart. */
   readonly #virtualInUse: RoutedConfig;
-  /** The last good ConfigMap text. Undefined means this host's files alone. */
+  /** The last ConfigMap text known not to cut this host off from the API server; undefined for this host's files alone. */
   #goodText: string | undefined;
   #probation: Probation | undefined;
   #state: SavedLockout;
@@ -66,12 +66,12 @@ export class LockoutGuard {
     this.#state = { vip, fallback, skipped };
   }
 
-  /** The state that must survive a restart. `vip` is set while `tick()` has work to do. */
+  /** The rollback state that must survive a restart. `vip` is set while a revision may still be rolled back, or has been. */
   get state(): SavedLockout {
     return this.#state;
   }
 
-  /** The risk of a revision on probation that removes the VIP, or whose confirmation is overdue. */
+  /** The control plane VIP at risk, if the revision in use removes it or should have proven by now that it still works. */
   get unconfirmedRisk(): LockoutRisk | undefined {
     const probation = this.#probation;
     return probation && (probation.table === undefined || probation.elapsedS > probation.confirmAfterS)
@@ -79,7 +79,7 @@ export class LockoutGuard {
       : undefined;
   }
 
-  /** Whether this ConfigMap text was rolled back and would still put the VIP at risk. */
+  /** Whether this ConfigMap text was rolled back and would still endanger the VIP through which this host reaches the API server. */
   shouldSkip(text: string | undefined): boolean {
     const { skipped } = this.#state;
     if (skipped === undefined) return false;
@@ -89,7 +89,7 @@ export class LockoutGuard {
     return false;
   }
 
-  /** Call it when the configuration in use may have changed. */
+  /** Accepts the configuration in use, or starts watching it if it endangers the control plane VIP. Call after any change. */
   review(): void {
     const { source, cluster } = this.#options;
     const text = source.loaded.configMap?.text;
@@ -102,7 +102,7 @@ export class LockoutGuard {
     this.#state = { vip: risk.vip, fallback: { text: this.#goodText } };
   }
 
-  /** Call it every second while `state.vip` is set. After `rolled-back`, the source uses the last good text. */
+  /** Accepts or rolls back a risky revision, depending on whether the API server responds. Call every second while `state.vip` is set. */
   tick(): TickOutcome {
     const cluster = this.#options.cluster();
     const previousIps = this.#apiServerIps;
@@ -121,7 +121,7 @@ export class LockoutGuard {
       this.#accept(probation.text);
       return 'changed';
     }
-    // A healthy watch can be silent too, so force a response.
+    // Send a request to the API server, because a healthy watch may also deliver nothing for a long time.
     if (probation.silentS > 0) cluster.ping();
     return 'nothing';
   }
@@ -151,12 +151,12 @@ export class LockoutGuard {
     return revisions.length > 0 && !revisions.includes(good);
   }
 
-  /** Also undefined if the last good text is invalid with the current files, because there is then nothing to roll back to. */
+  /** The control plane VIP that the ConfigMap text endangers, if any. Undefined too if no valid text exists to roll back to. */
   #riskOf(text: string | undefined): LockoutRisk | undefined {
     const { source, isRouted } = this.#options;
     const [good, next] = [source.preview(this.#goodText), source.preview(text)];
     if (!good.ok || !next.ok) return undefined;
-    // Right after a restart, lbd may not know yet that the VIP of a saved probation is routed.
+    // Treat the endangered VIP that the last run saved as routed: right after a restart, lbd may not have classified it yet.
     const mayBeRouted = (ip: Ip) => ip === this.#state.vip || isRouted(ip);
     return riskOf(good.value.config, next.value.config, this.#refreshIps(), mayBeRouted);
   }

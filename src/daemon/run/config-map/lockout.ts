@@ -1,10 +1,10 @@
+/** Detects configuration changes that can break the control plane VIP through which this host reads the ConfigMap. */
+
 import { isDeepStrictEqual } from 'node:util';
 import type { Config, StaticAddressConfig } from '../../../config/types.ts';
 import type { ApiContact } from '../../../kube/io/cluster.ts';
 import { type Ip, parseIp } from '../../../lib/ip.ts';
 import { hostOfUrl } from '../../state/protected-addresses/configured-hosts.ts';
-
-/** Detects configuration changes that can break the control plane VIP through which this host reads the ConfigMap. */
 
 export type LockoutRisk = {
   readonly vip: Ip;
@@ -12,7 +12,7 @@ export type LockoutRisk = {
   readonly table: StaticAddressConfig | undefined;
 };
 
-/** The API server's IPs. For a DNS name: the source of the last response, or until then the IP `remembered` from the last run. */
+/** The API server's IPs. For a DNS name, uses the IP that lbd connected to or, until it has, the one saved by the last run. */
 export function apiServerIps(
   { server, proxyUrl, address }: ApiContact,
   remembered: Ip | undefined,
@@ -24,7 +24,7 @@ export function apiServerIps(
   return connectedIp === undefined ? literalIps : [...new Set([...literalIps, connectedIp])];
 }
 
-/** Returns undefined if none of `ips` is a VIP in `good`, or if `next` changes nothing that such a VIP depends on. */
+/** Finds an API server IP (`ips`) that is an `[[address]]` VIP in `good` and whose settings differ in `next`; undefined if none. */
 export function riskOf(
   good: Config,
   next: Config,

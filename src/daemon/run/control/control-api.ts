@@ -27,22 +27,22 @@ import type { ControlApi } from './control-server.ts';
 export type ControlHost = {
   readonly status: () => Iterator<void, StatusDocument>;
   readonly config: () => ConfigListing;
-  /** With a `client`, also reports which host serves it. Throws `ControlRefusal` for an unknown subject. */
+  /** Explains a VIP or Service and, given a `client`, which host serves that client. Throws `ControlRefusal` for an unknown subject. */
   readonly explain: (subject: string, client: Client | undefined) => Explanation;
   /** Returns undefined if gossip is not configured. */
   readonly gossip: () => GossipController | undefined;
-  /** Resolves once the new state is saved to disk, or once `drainStatus()` reports why it is not. */
+  /** Drains or undrains this host. Resolves once that is saved to disk, or once `drainStatus()` reports why it could not be. */
   readonly drain: (command: 'drain' | 'undrain') => Promise<void>;
   readonly drainStatus: () => DrainStatus;
   /** Counts the connections that this host serves for VIPs of other hosts. */
   readonly connections: () => Promise<FlowCounts | undefined>;
   /** Lists all pools, or the named pool with its addresses. Throws `ControlRefusal` for an unknown name. */
   readonly pools: (name: string | undefined) => PoolsDocument;
-  /** Gives Services new VIPs. Throws `ControlRefusal` if this host is not the allocator. */
+  /** Gives Services new VIPs. Throws `ControlRefusal` if this host does not hold the allocator Lease. */
   readonly reassign: (query: URLSearchParams) => Promise<ReassignDocument>;
   /** Reloads the configuration. Rejects with `ControlRefusal` while lbd is stopping. */
   readonly reload: () => Promise<ReloadDocument>;
-  /** The result is undefined if `[bgp]` is not configured. */
+  /** The BGP peers and routes for `lbctl bgp`; undefined if `[bgp]` is not configured. */
   readonly bgp: () => Steps<BgpDocument | undefined>;
   /** Forgets a decommissioned host, given by name or IP. Throws `ControlRefusal`. */
   readonly forget: (subject: string) => ForgetStatus;

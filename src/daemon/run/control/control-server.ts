@@ -36,7 +36,7 @@ const MAX_BODY_BYTES = 1_024;
 /** Returns the response body, a promise of it, or a generator that builds it in steps. May throw or reject with `ControlRefusal`. */
 type Handler = (query: URLSearchParams) => unknown;
 
-/** Handlers by URL path. Identical queued requests for a document share one call. */
+/** The handlers of GET (`documents`) and POST (`commands`) requests, by URL path. Identical queued GET requests share one call. */
 export type ControlApi = {
   readonly documents: Readonly<Record<string, Handler>>;
   readonly commands: Readonly<Record<string, Handler>>;
@@ -52,7 +52,7 @@ export class ControlServer {
     this.#path = path;
     this.#logger = logger;
     const requestTimeout = limits.requestTimeoutMs;
-    // By default, Node checks timeouts only every 30 s. A few slow clients could block all others for that long.
+    // By default, Node.js checks timeouts only every 30 s. A few slow clients could block all others for that long.
     const options = { requestTimeout, connectionsCheckingInterval: requestTimeout / 5 };
     this.#server = createServer(options, (request, response) => {
       serveRequest(request, response, api, this.#queue).catch((error: unknown) => {
@@ -64,14 +64,14 @@ export class ControlServer {
     limitConnections(this.#server, limits.connections);
     // A client may half-close after the request, as `socat` does, and must still get the response.
     Object.assign(this.#server, { httpAllowHalfOpen: true });
-    // One connection must not fill the queue.
+    // Allow one request per connection, so that a single connection cannot fill the request queue.
     this.#server.maxRequestsPerSocket = 1;
     this.#server.setTimeout(limits.idleTimeoutMs);
     // The client disconnected or sent invalid HTTP.
     this.#server.on('clientError', (_error, socket) => socket.destroy());
   }
 
-  /** Binds the socket, replacing an old one, so call it only with the host lock. Throws `LbdError` if that or mkdir fails. */
+  /** Binds the socket, replacing an old one, so the caller must hold the lock that allows one lbd per host. Throws `LbdError`. */
   async listen(): Promise<void> {
     try {
       makeDirectory(dirname(this.#path));
@@ -98,7 +98,7 @@ export class ControlServer {
     this.#grantAccess(groupId(SERVICE_GROUP), groupId(OPERATORS_GROUP));
   }
 
-  /** Grants socket access to the service group and the operators' group, if they exist. */
+  /** Lets the groups `lbd` and `lbctl` use the control socket, if they exist. */
   #grantAccess(serviceGid: number | undefined, operatorsGid: number | undefined): void {
     try {
       if (serviceGid !== undefined) lchownSync(this.#path, -1, serviceGid);
@@ -175,7 +175,7 @@ function requireEmptyBody(request: IncomingMessage): Promise<void> {
   });
 }
 
-/** Serializes the response: a short one in this event loop turn, which the queue measures; a long one in several, charged later. */
+/** Calls the handler and serializes its result. Large results take several event loop turns, whose CPU time delays later requests. */
 function buildJson(handler: Handler, query: string | undefined, queue: ResponseQueue): Promise<Buffer> {
   function* make(body: unknown): Generator<unknown, Buffer> {
     const parts: Buffer[] = [];

@@ -6,7 +6,7 @@ export type ReloadSources = {
   /** Reloads the configuration, as SIGHUP does. */
   readonly reload: () => void;
   readonly origin: Pick<ConfigOrigin, 'status' | 'warnings' | 'listing'>;
-  /** Returns undefined on a host without gossip keys. */
+  /** Returns why the gossip keys could not be loaded, if so (`keyProblem`); undefined on a host without gossip keys. */
   readonly keys: () => { readonly keyProblem: string | undefined } | undefined;
 };
 
@@ -19,7 +19,7 @@ export class ReloadRequests {
     this.#sources = sources;
   }
 
-  /** Rejects with `ControlRefusal` while lbd is stopping, because a reload could restart stopped controllers. */
+  /** Reloads the configuration. Rejects with `ControlRefusal` while lbd is stopping: a reload could restart stopped controllers. */
   handle(): Promise<ReloadDocument> {
     return new Promise((resolve, reject) => {
       // Reload outside the promise, so that a bug crashes lbd, as after SIGHUP, instead of leaving a half-applied configuration.

@@ -7,9 +7,9 @@ import { threadCpuMs } from '../../../sys/clock.ts';
 
 /** The maximum share of the event loop's time that responses may use. */
 const MAX_CPU_SHARE = 0.2;
-/** Minimum delay between responses. It covers HTTP handling, whose CPU time is not measured. */
+/** Minimum delay between responses. It accounts for HTTP handling, whose CPU time is not measured. */
 export const MIN_DELAY_MS = 5;
-/** A request that has waited this long skips the delay, because lbctl times out after 5 s. */
+/** The longest that rate limiting delays a request on the control socket. lbctl times out after 5 s. */
 export const MAX_WAIT_MS = 1_000;
 
 type QueuedRequest = {
@@ -23,9 +23,9 @@ type QueuedRequest = {
 export class ResponseQueue {
   readonly #nowMs: () => number;
   readonly #cpuMs: () => number;
-  /** Oldest first. Bounded by the connection limit, because each connection has one request. */
+  /** The waiting requests, oldest first. Bounded by the connection limit, because each connection has one request. */
   #requests: readonly QueuedRequest[] = [];
-  /** When the delay after the last response ends. */
+  /** The earliest time at which the rate limit allows the next response. */
   #readyAtMs = 0;
   #timer: NodeJS.Timeout | undefined;
 
@@ -49,7 +49,7 @@ export class ResponseQueue {
     if (first === undefined || this.#timer !== undefined) return;
     const next = () => {
       this.#timer = undefined;
-      // `chargeCpu()` may have extended the delay meanwhile.
+      // Check the rate limit again, because `chargeCpu()` may have extended the delay since the timer was set.
       if (this.#delayMs(first) <= 0) this.#serveNext();
       this.#armTimer();
     };
@@ -73,7 +73,7 @@ export class ResponseQueue {
     this.#requests = this.#requests.filter(({ key }) => key !== first.key);
   }
 
-  /** Extends the delay for CPU time that a response used after `build` returned. */
+  /** Delays the next response further, to account for CPU time that a response used after its `build` had returned. */
   chargeCpu(tookMs: number): void {
     this.#readyAtMs = Math.max(this.#readyAtMs, this.#nowMs()) + tookMs / MAX_CPU_SHARE - tookMs;
   }

@@ -43,9 +43,7 @@ type Sources = {
   readonly reload: () => void;
 };
 
-/**
- * Builds the operator's interfaces: the control socket, metrics and the status page. The status lists the problems of the given controllers.
- */
+/** Builds the control socket, metrics and the status page. `parts` returns the controllers whose problems the status lists. */
 export function buildControl(context: ControlContext, sources: Sources, parts: DocumentSources['parts']) {
   const { config, logger, changes } = context;
   const documents = buildDocuments(context, sources, parts);
@@ -84,10 +82,10 @@ export function buildControl(context: ControlContext, sources: Sources, parts: D
       await server.listen();
       metrics?.start();
       logger.onWarning(() => problemLog.onWarning());
-      // Cover the warnings that were logged during startup.
+      // Warnings logged during startup came before the listener, so look for problems once now.
       problemLog.onWarning();
     },
-    /** Call it when shutdown begins. Problems that end during shutdown are not worth logging. */
+    /** Stops accepting reloads and logging the end of problems. Call it when shutdown begins. */
     quiesce(): void {
       problemLog.close();
       reloads.close();

@@ -29,7 +29,7 @@ export type CleanupOptions = {
 };
 
 /**
- * `lbd cleanup`: removes everything that is tagged as lbd's in the kernel, and prints a line for each item. Needs no daemon, and
+ * `lbd cleanup`: removes the addresses, links, routes and rules that lbd added, and prints a line for each item. Needs no daemon, and
  * reads the configuration only for the state directory. Resolves with the exit status: 1 if a removal failed. A link that another
  * program also uses is kept, which is not a failure.
  */
@@ -56,7 +56,7 @@ async function removeFromKernel(directory: string): Promise<RemovalCounts> {
     const links = await removeLinks(rtnetlink, observed, managedAddresses);
     const addresses = await removeAddresses(rtnetlink, observed, managedAddresses, links.removedLinks);
     const routing = await cleanUpSourceRouting();
-    // These rules and routes belong to the link, so they get a line only if no link was listed.
+    // The rules and routes for aggregates are part of kube-lb0's setup, so mention them only if no link was reported.
     if (routing.bypasses > 0 && links.found === 0)
       process.stdout.write('removed the rules and routes for aggregates\n');
     const source = await removeSourceLink(rtnetlink, observed, addresses.found);
@@ -108,7 +108,7 @@ async function removeLinks(
   return { found: links.length, failures, removedLinks };
 }
 
-/** The source link, like the anchor address, only supports layer 2 VIPs. It gets a line only if no VIP was listed. */
+/** Removes lbd's helper link for layer 2 VIPs. Prints a line about it only if no VIP was found (`vips` is 0). */
 async function removeSourceLink(
   rtnetlink: Rtnetlink,
   observed: Observed,
@@ -176,7 +176,7 @@ async function removeAddresses(
   const nameOf = ({ ifIndex }: KernelAddress) => observed.links.get(ifIndex)?.name ?? `interface ${ifIndex}`;
   const promotions = allowPromotions(vips, nameOf);
   const ours = vips.filter((address) => promotions.get(nameOf(address))?.ok !== false);
-  // Remove the anchors last, because the kernel may remove an anchor's secondary addresses with it.
+  // Remove lbd's link-local primary addresses (anchors) last: the kernel may remove their secondaries, the VIPs, with them.
   const outcomes = await rtnetlink.apply([...ours, ...anchors].map(toRemoval));
   let failures = vips.length - ours.length;
   for (const [nic, promotion] of promotions) {
@@ -212,7 +212,7 @@ function allowPromotions(
   return new Map([...new Set(subnetVips.map(nameOf))].map((nic) => [nic, allowPromotion(nic)]));
 }
 
-/** Returns the number of sysctls that could not be restored. */
+/** Restores the ARP sysctls that lbd changed. Returns the number that could not be restored. */
 function restoreSysctls(directory: string): number {
   let failures = 0;
   for (const write of planRestore(loadOriginalSysctls(directory), readSysctl)) {

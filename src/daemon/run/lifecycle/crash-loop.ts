@@ -19,17 +19,17 @@ const CRASH_WINDOW_MS = 60_000;
 const IMMEDIATE_STARTS = 4;
 const MIN_BACKOFF_MS = 1_000;
 const MAX_BACKOFF_MS = 10_000;
-/** More records would not lengthen the delay. */
+/** The most start times kept in the file. More would not lengthen the backoff. */
 const MAX_RECORDS = 10;
 
 export type CrashLoopOptions = {
-  /** A change to any of these files or directories ends the delay. */
+  /** Configuration files and directories. A change to any of them ends the backoff. */
   readonly watched: readonly string[];
   /** The kernel lifetime of layer 2 VIPs, or 0 if they are permanent. */
   readonly lifetimeMs: number;
   /** The current time, on a clock that is continuous across processes. */
   readonly nowMs: number;
-  /** Called before the delay begins. */
+  /** Called before lbd delays its start because of earlier crashes. */
   readonly onBackoff: (crashes: number, delayMs: number) => void;
 };
 
@@ -62,7 +62,7 @@ export function recordCleanExit(environment: Environment): void {
   try {
     rmSync(file, { force: true });
   } catch {
-    // At worst, the stale records delay a later start.
+    // Ignore the error. At worst, a later start mistakes the leftover start times for crashes and waits.
   }
 }
 

@@ -21,7 +21,7 @@ const MAX_BACKOFF_MS = 10_000;
 /** The hash of a failure's text, and how many times in a row it has occurred. */
 type FailureRecord = { readonly failure: string; readonly times: number };
 
-/** Waits if the already printed `failure` is a repeat. A change to `watched` ends the wait, as does SIGTERM (`stopped`). Never rejects. */
+/** Delays the exit if startup failed the same way as last time. A change to a `watched` file or SIGTERM ends the delay. Never rejects. */
 export async function backOffAfterFailure(
   failure: string,
   watched: readonly string[],
@@ -50,7 +50,7 @@ export function forgetFailedStarts(environment: Environment): void {
   try {
     rmSync(file, { force: true });
   } catch {
-    // At worst, the stale file delays a later exit.
+    // Ignore the error. At worst, the leftover file makes a later failure look like a repeat, which delays that exit.
   }
 }
 

@@ -13,8 +13,8 @@ import { RawSocket } from '../../../sys/sockets/socket.ts';
 import { isSystemError } from '../../../sys/system-error.ts';
 
 /**
- * Allows only one lbd per host. Two would fight over the same tagged addresses, whatever their configuration, so the lock is per
- * network namespace. It has two parts, both released when the process exits:
+ * Allows only one lbd per host. Two would fight over the same VIPs, whatever their configuration, so the lock is per network
+ * namespace. It has two parts, both released when the process exits:
  *
  *   file    a lock on one byte of a file that only root and user lbd can open. The network namespace's inode selects
  *           the byte, because several namespaces may share a file system.
@@ -32,15 +32,15 @@ const DEFAULT_PATHS: HostLockPaths = { file: '/var/lib/lbd/host-lock', socket: '
 
 /** Maximum number of concurrent clients of the lock socket. Further connections are closed without a reply. */
 const MAX_CLIENTS = 16;
-/** A running lbd replies at once, so a listener that is silent for this long is not lbd. */
+/** How long to wait for the lock socket's listener to send its pid. A running lbd replies at once. */
 const REPLY_TIMEOUT_MS = 1_000;
 const RETRY_MS = 10;
-/** Longer than any pid. */
+/** The most characters read from the lock socket. The reply is a pid, which is always shorter. */
 const MAX_REPLY_LENGTH = 16;
 
 export type HostLock = { release(): Promise<void> };
 
-/** `pid` is 0 if the process is in another PID namespace. */
+/** The process that listens on the lock socket. `pid` is 0 if it is in another PID namespace. */
 type Process = { readonly pid: number; readonly uid: number };
 /** The process that listens on the lock socket, and its reply. */
 type Holder = { readonly process: Process; readonly reply: string };
@@ -67,7 +67,7 @@ export async function hostLockHolder(paths = DEFAULT_PATHS): Promise<number | un
   return holder !== undefined && isLbd(holder, paths.file) ? holder.process.pid : undefined;
 }
 
-/** Returns undefined on failure, as on a read-only disk. The socket is then the only lock. */
+/** Opens the lock file. Returns undefined on failure, as on a read-only disk; the abstract socket is then the only lock. */
 function openLockFile(path: string, logger: Logger): number | undefined {
   try {
     makeDirectory(dirname(path), 0o750);

@@ -16,7 +16,7 @@ const JOURNAL_SOCKET = '/run/systemd/journal/socket';
 const ENTRIES_PER_TURN = 64;
 /** Maximum number of entries queued for the socket. Further entries go to stderr. */
 export const MAX_QUEUED = 4_096;
-/** journald accepts 1,024 fields per entry (ENTRY_FIELD_COUNT_MAX). The rest are reserved for fixed fields such as MESSAGE. */
+/** The most LBD_MEMBER, LBD_ADDRESS and LBD_SERVICE fields per entry. journald accepts 1,024 fields in all (ENTRY_FIELD_COUNT_MAX). */
 const MAX_SUBJECT_FIELDS = 1_016;
 
 /** Priority numbers of syslog(3). */

@@ -20,11 +20,11 @@ export type DaemonLogger = Logger & {
   /** The recent events of this process, including those below the log level. */
   readonly memory: EventMemory;
   configure(config: LogConfig): void;
-  /** Sets a listener for each warning or error that is logged, as opposed to suppressed as a repeat. */
+  /** Sets a listener that is called for each logged warning or error, but not for suppressed repeats. */
   onWarning(listener: () => void): void;
   /** Switches to stderr. Call it before exiting, because journald cannot find the unit of a process that has exited. */
   prepareForExit(): void;
-  /** Writes pending summaries of repeats and all buffered lines. Call it last, before the process exits. */
+  /** Writes all buffered lines and the counts of suppressed repeats. Call it last, before the process exits. */
   flush(): void;
 };
 

@@ -14,7 +14,7 @@ export function requireCapabilities(): void {
   );
 }
 
-/** A failure is only logged, because lbd must serve VIPs even on a full or read-only disk. */
+/** Creates the state directory. A failure is only logged, because lbd must serve VIPs even on a full or read-only disk. */
 export function makeStateDirectory(path: string, logger: DaemonLogger): void {
   try {
     makeDirectory(path, 0o750);

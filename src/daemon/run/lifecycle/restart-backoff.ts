@@ -1,13 +1,13 @@
+/**
+ * Waits after repeated failures. The systemd unit always restarts lbd at once, because every millisecond counts after a kill. So lbd
+ * must back off by itself; `failed-start.ts` and `crash-loop.ts` decide when.
+ */
+
 import { readdirSync, statSync } from 'node:fs';
 import { join } from 'node:path';
 import { errorText } from '../../../lib/errors.ts';
 import type { Environment } from '../../../sys/files/runtime-file.ts';
 import { ServiceNotifier } from '../../../sys/sd-notify.ts';
-
-/**
- * The delay after repeated failures. The systemd unit always restarts lbd at once, because every millisecond counts after a kill. So
- * lbd must back off by itself; `failed-start.ts` and `crash-loop.ts` decide when.
- */
 
 const POLL_EVERY_MS = 250;
 
@@ -19,7 +19,7 @@ export type BackoffOptions = {
   readonly watched: readonly string[];
 };
 
-/** Waits out the delay. Resolves with `stopped` if SIGTERM arrived, else with `over`. Never rejects. */
+/** Waits for `delayMs` or until a watched file changes (`over`), or until SIGTERM (`stopped`). Never rejects. */
 export async function backOff(options: BackoffOptions, env: Environment): Promise<'over' | 'stopped'> {
   const notify = notifyServiceManager(options.status, env);
   const outcome = await waitForChange(options.watched, options.delayMs);

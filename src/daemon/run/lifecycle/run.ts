@@ -27,7 +27,7 @@ const FIRST_GC_MS = 4_000;
 const GC_JITTER_MS = 1_000;
 /** This long after a garbage collection, most of the collected memory is free and can be returned to the kernel. */
 const FIRST_TRIM_MS = 1_000;
-/** Memory is returned again after this long, when the last writes of a burst of work have finished. */
+/** This long after a garbage collection, return free memory to the kernel again: a burst's last writes have finished by then. */
 const SECOND_TRIM_MS = 15_000;
 
 export type RunOptions = {
@@ -44,7 +44,7 @@ export type RunOptions = {
  *   SIGHUP   reloads the configuration; an invalid one changes nothing
  */
 export async function run(options: RunOptions): Promise<number> {
-  // The name in ps, top and pgrep. Otherwise every Node program is called MainThread.
+  // The name in ps, top and pgrep. Otherwise every Node.js program is called MainThread.
   process.title = 'lbd';
   const opened = await openConfig(options.configFile);
   printProblems(opened.ok ? opened.value.loaded.warnings : opened.error);
@@ -109,7 +109,7 @@ async function serve(
     await daemon.start();
   } catch (error) {
     const failure = reportStartFailure(error, logger);
-    // Stop the controllers that did start. They would keep the process alive, and with it the host lock.
+    // Stop the controllers that did start. Otherwise the process would stay alive and keep another lbd from starting.
     await daemon.stop('leave');
     process.off('SIGHUP', onHangup);
     stop.stopListening();

@@ -11,7 +11,7 @@ type Connection = { readonly socket: Socket; readonly client: string; response?:
  * response. If all are waiting for a response, the newest is evicted, because it has waited least.
  */
 export function limitConnections(server: Server, maxConnections: number): void {
-  // In insertion order, so oldest first.
+  // The open connections, oldest first.
   const open = new Map<Socket, Connection>();
   server.on('connection', (socket: Socket) => {
     if (open.size >= maxConnections) {

@@ -10,7 +10,7 @@ import type { Problem } from '../../types.ts';
 import { type Handler, type HttpResponse, MetricsServer, PLAIN_TEXT } from './metrics-server.ts';
 import { type ReadinessSources, unreadyReasons } from './readiness.ts';
 
-/** Responses are cached for this long. */
+/** How long the responses of `/metrics` and `/readyz` are cached. */
 const CACHE_MS = 200;
 
 type OwnMetricSources = 'runtime' | 'addressEvents' | 'announcements' | 'problems';
@@ -27,7 +27,7 @@ export type MetricsControllerOptions = {
   readonly paths?: Readonly<Record<string, Handler>> | undefined;
 };
 
-/** Owns what only metrics need: the HTTP server, the event loop monitor, and counters that nothing else keeps. */
+/** Serves `/metrics`, `/healthz` and `/readyz`. Also owns the event loop monitor and the counters that only metrics use. */
 export class MetricsController {
   readonly problemCode = 'metrics-port';
   readonly #runtime = new RuntimeMonitor();
@@ -90,13 +90,13 @@ export function readyzResponse(sources: ReadinessSources): HttpResponse {
   return reasons.length === 0 ? OK : { ...OK, status: 503, body: `${reasons.join('\n')}\n` };
 }
 
-/** Sums the announcements of all VIPs into a monotonic counter, although each VIP's own counter disappears with the VIP. */
+/** Sums the gratuitous ARP and NDP announcements of all VIPs into a counter that does not drop when a VIP is removed. */
 export class AnnouncementCounter {
   #total = 0;
-  /** The previous count of each VIP. Bounded by this host's VIPs. */
+  /** The announcement count of each VIP at the last call of `total()`. Bounded by this host's VIPs. */
   #last: ReadonlyMap<Ip, number> = new Map();
 
-  /** Misses the announcements of a VIP that was removed since the last call. */
+  /** The number of announcements sent since startup. Misses the last ones of a VIP that was removed since the previous call. */
   total(addresses: readonly AddressStatus[]): number {
     for (const { ip, announcements } of addresses) {
       const before = this.#last.get(ip) ?? 0;

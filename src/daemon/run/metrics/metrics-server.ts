@@ -1,10 +1,10 @@
+/** The HTTP server on the metrics port, if one is configured. It has no authentication, and allows only GET and HEAD. */
+
 import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http';
 import { errorText, LbdError } from '../../../lib/errors.ts';
 import type { Ip } from '../../../lib/ip.ts';
 import type { Logger } from '../../../lib/log/logger.ts';
 import { limitConnections } from './connection-limit.ts';
-
-/** The HTTP server on the metrics port, if one is configured. It has no authentication, and allows only GET and HEAD. */
 
 export type HttpResponse = {
   readonly status: 200 | 421 | 503;

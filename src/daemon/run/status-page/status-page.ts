@@ -1,3 +1,5 @@
+/** Serves `GET /` and `GET /status.json` on the metrics port, if `[metrics] status_page = true`. */
+
 import { createHash } from 'node:crypto';
 import { readFileSync } from 'node:fs';
 import { getAsset, isSea } from 'node:sea';
@@ -10,8 +12,6 @@ import type { Handler, HttpResponse } from '../metrics/metrics-server.ts';
 import { PLAIN_TEXT } from '../metrics/metrics-server.ts';
 import type { DatedStatus } from '../shared-status.ts';
 
-/** Serves `GET /` and `GET /status.json` on the metrics port, if `[metrics] status_page = true`. */
-
 export type StatusPageOptions = {
   /** Resolves with the cached status document. */
   readonly status: () => Promise<DatedStatus>;
@@ -21,7 +21,7 @@ export type StatusPageOptions = {
   readonly nowMs?: () => number;
 };
 
-/** Limits per status document on the number of filters and their total time. Beyond them, the response is unfiltered. */
+/** How many `?filter=` queries are evaluated per cached status, and for how long in total. Later ones get an unfiltered response. */
 export const MAX_FILTERS = 16;
 const MAX_FILTERING_MS = 10;
 const MAX_FILTER_LENGTH = 200;
@@ -30,7 +30,7 @@ const MAX_FILTER_LENGTH = 200;
 type ResponseCache = {
   readonly atMs: number;
   readonly content: PageContent;
-  /** Keyed by the filter text. */
+  /** The JSON responses, keyed by the text of `?filter=`. */
   readonly bodies: Map<string, Buffer>;
   filterCount: number;
   filteringMs: number;
@@ -71,7 +71,7 @@ export class StatusPage {
         ...HEADERS,
         'cache-control': 'no-store',
         'content-security-policy': "default-src 'none'",
-        // The age of the document in seconds.
+        // The HTTP `Age` header: how many seconds ago the status was built.
         age: String(Math.floor((this.#nowMs() - cache.atMs) / 1000)),
       },
       body: this.#body(cache, terms),
