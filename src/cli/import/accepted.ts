@@ -6,17 +6,17 @@ import { renderTables } from './toml.ts';
 import type { Tables } from './types.ts';
 import type { ImportWarnings } from './warnings.ts';
 
-/** Copies of lbd's limits in `config/schema/schema.ts` and `config/io/load.ts`. */
+/** The most pools and bytes that an lbd configuration may have, copied from `config/schema/schema.ts` and `config/io/load.ts`. */
 const MAX_POOLS = 1_000;
 const MAX_CONFIG_BYTES = 1 << 20;
 const WIDEST_PROJECT_TITLE = 'kube-vip';
 
-/** Runs the imported tables through lbd's own parser. Each rejected table is reported, and dropped or replaced by a safer one. */
+/** Validates the imported configuration with lbd's own parser. Each rejected TOML table is reported, and dropped or made safer. */
 export function acceptedTables(tables: Tables, warnings: ImportWarnings): Tables {
   for (const { origin } of tables.pool.slice(MAX_POOLS))
     warnings.add(origin, '', `left out, because lbd accepts at most ${MAX_POOLS} pools`);
   let current: Tables = { ...tables, pool: tables.pool.slice(0, MAX_POOLS) };
-  // Repeat until the parser accepts the rest, because it reports only a limited number of problems at a time.
+  // Drop rejected tables and parse again until none is rejected, because the parser reports only a limited number of errors at a time.
   for (;;) {
     const text = renderTables(WIDEST_PROJECT_TITLE, current);
     if (Buffer.byteLength(text) > MAX_CONFIG_BYTES) {
@@ -34,7 +34,7 @@ export function acceptedTables(tables: Tables, warnings: ImportWarnings): Tables
   }
 }
 
-/** Passes on the parser's warnings, for example that an aggregate will be replaced by host routes. */
+/** Adds the configuration parser's warnings to the import's, for example that a BGP aggregate will be replaced by host routes. */
 function passOnWarnings(
   { pool, bgp }: Tables,
   problems: readonly ConfigProblem[],
@@ -44,7 +44,7 @@ function passOnWarnings(
   for (const { key, message } of problems) {
     const [, list, index, keyName] = /^(pool|bgp\.peer|bgp\.advertise)\[(\d+)\]\.?(.*)/.exec(key) ?? [];
     const table = lists[list as keyof typeof lists]?.[Number(index)];
-    // Skip the warning that `prefer_nodes` needs `[gossip]`: that table is in the host's own file.
+    // Skip the warning that `prefer_nodes` needs `[gossip]`: an import never has that table, which belongs in each host's own file.
     if (table !== undefined && keyName !== 'prefer_nodes')
       warnings.add(table.origin, '', `lbd warns: ${keyName || 'table'}: ${stripLineNumbers(message)}`);
   }
@@ -69,7 +69,7 @@ function shrinkTables(tables: Tables, warnings: ImportWarnings): Tables {
   return pool.length > 0 ? { ...tables, pool: pool.slice(0, keptCount) } : { pool };
 }
 
-/** Removes the tables that have errors. Returns undefined if there are none; a missing pool is fine, as another file may have one. */
+/** Removes the TOML tables that lbd's parser rejected. Undefined if there are none: errors such as "no pool" concern no table. */
 function withoutRejected(
   { local, virtual, pool, bgp }: Tables,
   errors: readonly { readonly key: string; readonly message: string }[],

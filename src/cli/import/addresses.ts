@@ -1,3 +1,5 @@
+/** Converts the address ranges of imported pools to a form that lbd accepts. */
+
 import {
   FAMILY_BITS,
   type Family,
@@ -19,9 +21,9 @@ import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Aggregate, PoolTable } from './types.ts';
 import type { Fields, ImportWarnings } from './warnings.ts';
 
-/** Converts the address ranges of imported pools to a form that lbd accepts. */
-
-/** Normalizes a CIDR, range or single IP. Clears the host bits of a CIDR such as 192.0.2.10/24, which only lbd would reject. */
+/**
+ * Validates a pool's CIDR, range or IP. Clears the host bits of a CIDR such as 192.0.2.10/24, which other projects accept but lbd does not.
+ */
 function normalizeEntry(text: string): Result<string, string> {
   const prefix = parseCidr(text);
   const entry = prefix === undefined ? text : formatPrefix(prefixOf(prefix.ip, prefix.length));
@@ -48,13 +50,13 @@ function hostBitsNote(text: string): string | undefined {
   return `${text} has host bits set, and is imported as all of ${formatPrefix(prefix)}; for fewer addresses, write a range such as ${range}`;
 }
 
-/** Removes from each entry the addresses that an earlier entry already has. */
+/** Makes a pool's address ranges disjoint, by removing from each the addresses that an earlier one already has. */
 export function distinctEntries(entries: readonly string[]): readonly string[] {
   const seen = new AddressSet();
   return entries.flatMap((entry) => seen.add(entry));
 }
 
-/** Returns the valid address entries among `texts`, and warns about the others under `fields[key]`. */
+/** Returns the valid CIDRs, ranges and IPs among `texts`. Each invalid one produces a warning about the source field `key`. */
 export function entriesOf(fields: Fields, key: string, texts: readonly string[]): readonly string[] {
   return texts.flatMap((text) => {
     const entry = normalizeEntry(text);
@@ -98,7 +100,7 @@ export function aggregateOf(addresses: readonly string[], lengths: Aggregate): A
   return v4 === undefined && v6 === undefined ? undefined : { v4, v6 };
 }
 
-/** Removes overlaps and duplicate names, which lbd rejects. Pools for named namespaces win, then those with selectors. */
+/** Removes address overlaps and duplicate names between pools. Pools for named namespaces take precedence, then those with selectors. */
 export function separatePools(pools: readonly PoolTable[], warnings: ImportWarnings): readonly PoolTable[] {
   const usedAddresses = new AddressSet();
   const names = new Set<string>();
@@ -130,7 +132,7 @@ class AddressSet {
   /** Sorted, disjoint ranges for each IP family. */
   readonly #ranges: Readonly<Record<Family, NumberRange[]>> = { v4: [], v6: [] };
 
-  /** Adds an address entry. Returns the part that is new to the set: the entry itself, or the remaining ranges. */
+  /** Adds a CIDR, range or IP to the set. Returns what was not in the set yet: `entry` itself, or the ranges that remain of it. */
   add(entry: string): readonly string[] {
     const parsed = parseRange(entry);
     if (!parsed.ok) return [];

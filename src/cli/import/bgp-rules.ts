@@ -1,13 +1,13 @@
+/**
+ * Converts the BGP advertisements of another load balancer to `[[bgp.advertise]]` rules. There, all matching advertisements add up,
+ * and a route that matches none is not advertised. In lbd, the first matching rule wins, and an unmatched route is advertised. So
+ * each overlap gets its own rule ahead of the broader ones, and a final rule suppresses all other routes.
+ */
+
 import { MAX_NAMES, nodeKeys } from './selector-fields.ts';
 import { covers, EVERYTHING, intersection, type Selection, selectionText } from './selectors.ts';
 import type { AdvertiseTable, Resource } from './types.ts';
 import type { ImportWarnings } from './warnings.ts';
-
-/**
- * Converts advertisements to `[[bgp.advertise]]` rules. In the source projects, all matching advertisements add up, and a route that
- * matches none is not advertised. In lbd, the first matching rule wins, and an unmatched route is advertised. So each overlap gets
- * its own rule ahead of the broader ones, and a final rule withholds everything else.
- */
 
 /** The routes that a rule matches: those of certain pools and Services, sent from certain nodes to certain peers. */
 export type Scope = {
@@ -21,9 +21,9 @@ export type Rule = Scope & {
   readonly origins: readonly string[];
   readonly communities: readonly string[];
   readonly localPref?: number | undefined;
-  /** True if the rule suppresses its routes. Such rules precede all others. */
+  /** True if the matching routes must not be advertised (`withhold = true`). These rules precede all others. */
   readonly isWithheld?: boolean;
-  /** Restricts a withholding rule to one IP family. */
+  /** If set, a `withhold` rule suppresses only the routes of this IP family. */
   readonly family?: AdvertiseTable['family'];
 };
 
@@ -33,12 +33,12 @@ export type Inventory = Pick<Scope, 'pools' | 'peers'> & {
   readonly nodes: readonly Resource[];
 };
 
-/** Copies of lbd's limits in `config/schema/bgp-schema.ts`. */
+/** lbd's limits on `[[bgp.advertise]]` rules and on communities per rule, copied from `config/schema/bgp-schema.ts`. */
 export const MAX_RULES = 200;
 const MAX_COMMUNITIES = 32;
-/** Rule slots reserved for withholding the routes of advertisements that exceed the limits. */
+/** How many of `MAX_RULES` are kept free for `withhold` rules, which suppress the routes of advertisements that did not fit. */
 const RESERVED_RULES = 10;
-/** Once this many advertisements have exceeded the limits, the rest are not tried. */
+/** After this many advertisements have needed more rules than lbd accepts, the import skips all further ones. */
 const MAX_OVERSIZED = 20;
 const MAX_ORIGINS_SHOWN = 4;
 
@@ -70,12 +70,15 @@ export function advertiseTables(
   const withholdRules =
     sizeOf([...withheld, ...list]) <= MAX_RULES ? withheld : [mergeWithholding(withheld, base, warnings)];
   const tables = [...withholdRules, ...list].flatMap((rule) => tablesOf(rule, inventory));
-  // The last rule matches everything. Drop it if it sets no attributes, since that is lbd's default.
+  // The last rule matches all routes. Drop it if it sets nothing, since lbd advertises unmatched routes anyway.
   const { origin: _, ...last } = tables.at(-1) ?? WITHHOLD_REST;
   return Object.values(last).every((value) => value === undefined) ? tables.slice(0, -1) : tables;
 }
 
-/** Withholds the routes of a skipped advertisement, because others could send them without its communities, such as no-export. */
+/**
+ * Returns a `withhold` rule for an advertisement that is not imported, if it has communities. Another rule might otherwise advertise
+ * the same routes without them, for example without no-export.
+ */
 export function withholdingRulesFor(rule: Rule, mayRestrict = rule.communities.length > 0): readonly Rule[] {
   return mayRestrict ? [{ ...rule, isWithheld: true }] : [];
 }
@@ -86,7 +89,7 @@ export function consequenceFor(rule: Rule, mayRestrict = rule.communities.length
     : 'it is left out';
 }
 
-/** Intersects two scopes. Returns undefined if the result needs too many selectors. */
+/** Returns the routes that two BGP rules both match, or `none`. Undefined if describing them needs too many label selectors. */
 export function overlapOf(left: Scope, right: Scope): Scope | 'none' | undefined {
   if (left.pools.isDisjointFrom(right.pools) || left.peers.isDisjointFrom(right.peers)) return 'none';
   const nodes = intersection(left.nodes, right.nodes);
@@ -106,7 +109,7 @@ function contains(outer: Scope, inner: Scope): boolean {
   );
 }
 
-/** Adds an advertisement to a first-match rule list, by splitting each rule into the overlap and the remainder. */
+/** Adds an advertisement to a first-match rule list: before each rule that it overlaps, inserts a rule with the attributes of both. */
 function addAdvertisement(list: readonly Rule[], advertisement: Rule): readonly Rule[] | undefined {
   const next: Rule[] = [];
   for (const rule of list) {
@@ -163,7 +166,7 @@ function limitCommunities(rule: Rule, warnings: ImportWarnings): Rule {
   return { ...rule, isWithheld: true };
 }
 
-/** Merges withholding rules into one that withholds at least the same routes. */
+/** Merges `withhold` rules into a single one that suppresses at least the same routes, to stay within lbd's limit on rules. */
 function mergeWithholding(rules: readonly Rule[], base: Rule, warnings: ImportWarnings): Rule {
   const [pools = base.pools, peers = base.peers] = (['pools', 'peers'] as const).map(
     (key) => new Set(rules.flatMap((rule) => [...rule[key]])),
@@ -174,7 +177,7 @@ function mergeWithholding(rules: readonly Rule[], base: Rule, warnings: ImportWa
   return { ...base, pools: pools.size > MAX_NAMES ? base.pools : pools, peers, origins, isWithheld: true };
 }
 
-/** Splits pool names into `pools` lists that fit one rule each. Undefined stands for all pools. */
+/** Splits pool names into lists short enough for the `pools` key of one BGP rule. An undefined list stands for all pools. */
 function poolLists(
   pools: ReadonlySet<string>,
   inventory: Inventory,

@@ -1,9 +1,9 @@
+/** Reads the BGP settings that all importable load balancers have, within lbd's limits (`config/schema/bgp-schema.ts`). */
+
 import { formatCommunity, parseCommunity } from '../../config/community.ts';
 import { formatFineDuration, parseFineDuration } from '../../config/duration.ts';
 import { parseIp } from '../../lib/ip.ts';
 import type { Fields } from './warnings.ts';
-
-/** Reads the BGP settings that all source projects share, within lbd's limits (`config/schema/bgp-schema.ts`). */
 
 export const MAX_ASN = 4_294_967_294;
 export const MAX_PORT = 65_535;
@@ -38,7 +38,7 @@ export function toPeerName(text: string, usedNames: Set<string>): string {
   return unique;
 }
 
-/** Returns the path for a session's password file, since the import never prints passwords. The session stays down until it exists. */
+/** Returns the file in which the user must put a peer's BGP password, since the import never prints one. Undefined if it has none. */
 export function passwordFile(fields: Fields, key: string, peer: string): string | undefined {
   if (!fields.has(key)) return undefined;
   const file = `/etc/lbd/${peer.replaceAll(':', '-')}.password`;
@@ -67,7 +67,7 @@ function durationMs(text: string): number | undefined {
   return parseFineDuration(/^\d+$/.test(text) ? `${text}s` : text);
 }
 
-/** Converts communities to lbd's notation. An invalid one rejects the field, because an unknown alias may stand for no-export. */
+/** Converts BGP communities to lbd's notation. An invalid one blocks the advertisement, because it may be an alias for no-export. */
 export function communitiesOf(fields: Fields, key: string, texts: readonly string[]): readonly string[] {
   const communities = texts.flatMap((text) => {
     const number = /^\d{1,10}$/.test(text) && Number(text) <= MAX_U32 ? Number(text) : undefined;

@@ -1,3 +1,8 @@
+/**
+ * Imports Cilium's BGP control plane. A CiliumBGPClusterConfig lists peers, their CiliumBGPPeerConfigs select advertisements by
+ * label, and those select Services. Before Cilium 1.16, one CiliumBGPPeeringPolicy held everything.
+ */
+
 import { type Family, parseRange, rangeSize } from '../../lib/ip.ts';
 import { aggregateOf } from './addresses.ts';
 import {
@@ -19,11 +24,6 @@ import { covers, EVERYTHING, matches, NOTHING, type Selection } from './selector
 import type { SourcePool } from './serving.ts';
 import type { Aggregate, Labels, Resource } from './types.ts';
 import type { Fields, ImportWarnings } from './warnings.ts';
-
-/**
- * Imports Cilium's BGP control plane. A CiliumBGPClusterConfig lists peers, their CiliumBGPPeerConfigs select advertisements by
- * label, and those select Services. Before Cilium 1.16, one CiliumBGPPeeringPolicy held everything.
- */
 
 /** An advertisement whose peers are not resolved yet. Without `pools`, it applies to all pools. */
 type Advert = Omit<Advertisement, 'pools' | 'peers' | 'nodes'> & { readonly pools?: readonly string[] };
@@ -92,7 +92,7 @@ export function ciliumRouters(
   );
 }
 
-/** Restricts an advertisement to one pool. lbd's rules match only Service labels, but the pool may imply the namespace condition. */
+/** Converts a Cilium advertisement for one pool. lbd's rules cannot select namespaces, so that works only if the pool already does. */
 function advertisementFor(
   advert: Advert,
   peers: Advertisement['peers'],
@@ -111,7 +111,7 @@ function advertisementFor(
   return [{ ...advert, pools: [name], peers, nodes: EVERYTHING, services, lengths, isExpressible }];
 }
 
-/** Returns the pool's aggregate, unless it is larger than every range of the pool. */
+/** Returns the BGP aggregate prefix lengths for a pool, omitting one whose prefix would be larger than every range of the pool. */
 function aggregateWithin(addresses: readonly string[], lengths: Aggregate): Aggregate | undefined {
   const fillsAggregate = (entry: string): boolean => {
     const range = parseRange(entry);
@@ -158,7 +158,7 @@ function clusterRouters(
       const discovery = peer.table('autoDiscovery');
       const nic =
         interfaceName(peer, 'peerInterface') ?? interfaceName(discovery.table('unnumbered'), 'interface');
-      // lbd connects to the default gateway if a peer has neither an address nor an interface.
+      // Cilium auto-discovers this peer as the default gateway. An explicit address or interface takes precedence.
       const isGateway =
         discovery.text('mode') === 'DefaultGateway' && !peer.has('peerAddress') && nic === undefined;
       const gateway = FAMILIES.get(discovery.table('defaultGateway').text('addressFamily') ?? '');
@@ -185,7 +185,7 @@ function clusterRouters(
   });
 }
 
-/** Returns the advertisements that a CiliumBGPPeerConfig selects, and marks its irrelevant fields as read. */
+/** Returns the advertisements that a CiliumBGPPeerConfig selects for each IP family. Ignores its settings that lbd does not need. */
 function offersOf(config: Fields, objects: readonly AdvertObject[]): readonly FamilyAdvert[] {
   config.ignore('ebgpMultihop');
   config.table('gracefulRestart').ignore('enabled', 'restartTimeSeconds');
@@ -291,7 +291,7 @@ function policyRouters(
   });
 }
 
-/** True if a virtual router advertises LoadBalancer IPs, which is Cilium's default. */
+/** True if a `virtualRouters` entry of a CiliumBGPPeeringPolicy advertises LoadBalancer IPs, which is the default. */
 function advertisesLoadBalancers(router: Fields): boolean {
   const kinds = router.texts('serviceAdvertisements');
   const isIncluded = kinds.length === 0 || kinds.includes('LoadBalancerIP');

@@ -31,7 +31,7 @@ const ALWAYS_TRUE: Selector = [NAMESPACE_KEY, NAME_KEY].map((key) => ({
   values: [],
 }));
 
-/** Simplifies a selection for a pool's `audience`, by dropping the namespace and name requirements that the audience implies. */
+/** Drops the namespace and name conditions from a Service selection if they hold anyway for `audience`, the Services of a pool. */
 export function simplifyFor(audience: Selection, selection: Selection): Selection {
   const implied = audience.map((selector) => [...selector.filter((each) => !isLabel(each)), ...ALWAYS_TRUE]);
   const satisfiable = selection.filter((selector) => intersection(implied, [selector])?.length !== 0);
@@ -42,7 +42,7 @@ export function simplifyFor(audience: Selection, selection: Selection): Selectio
   );
 }
 
-/** Drops the namespace and name requirements, so the result may match more Services. */
+/** Keeps only the real labels in a Cilium Service selector. Without its namespace and name conditions, it may match more Services. */
 export function labelsOnly(selection: Selection): Selection {
   return union(...selection.map((selector) => [selector.filter(isLabel)]));
 }
@@ -50,8 +50,8 @@ export function labelsOnly(selection: Selection): Selection {
 type AudienceKeys = Pick<PoolTable, 'namespaces' | 'namespace_selector' | 'service_selector'>;
 
 /**
- * Converts a Service selection to pool keys, ignoring name requirements. lbd matches namespaces and labels independently, so
- * selectors whose namespaces differ from the first one's may be dropped, and `isComplete` is then false.
+ * Converts Cilium Service selectors to a pool's `namespaces`, `namespace_selector` and `service_selector`, ignoring Service names. A
+ * pool has one namespace condition for all selectors, so the first selector's is used. `isComplete` is false if the others differ.
  */
 export function audienceKeys(selection: Selection): {
   readonly keys: AudienceKeys;
@@ -78,7 +78,7 @@ export function audienceKeys(selection: Selection): {
   };
 }
 
-/** Returns the nodes of each BGP configuration. Cilium applies only one per node and does not say which, so overlaps get none. */
+/** Returns the nodes that only one Cilium BGP configuration selects, for each of them. Which one wins on other nodes is undefined. */
 export function exclusiveNodes(specs: readonly Fields[]): readonly Selection[] {
   const selections = specs.map((spec) => selectorIn(spec, 'nodeSelector'));
   return specs.map((spec, index) => {

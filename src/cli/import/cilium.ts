@@ -84,7 +84,7 @@ function sourcePool(
         'its L2 policies differ in their namespaces: only the namespaces of the first policy get VIPs';
       warnings.add(spec.resource, '', text);
     }
-    // By default, Cilium shares a VIP only between Services of the same namespace.
+    // Set `share` to match Cilium, which by default shares a VIP only between Services of the same namespace.
     return {
       ...keys,
       ...(matchesNoService && { service_selector: MATCHES_NOTHING }),
@@ -115,7 +115,7 @@ function sourcePool(
   ];
 }
 
-/** True if the first and last IP of each block are allocated, the default since Cilium 1.16. Only `/v2` pools reveal their version. */
+/** True if Cilium allocates the first and last IP of each block. That is the default since 1.16, which only a `/v2` apiVersion proves. */
 function allocatesFirstAndLast({ body }: Resource, spec: Fields): boolean {
   if (spec.has('allowFirstLastIPs')) return spec.flag('allowFirstLastIPs');
   const isV2 = isMapping(body) && String(body['apiVersion']).endsWith('/v2');

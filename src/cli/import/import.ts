@@ -58,7 +58,7 @@ export async function importFiles(
   io.out((asConfigMap ? renderConfigMap : renderTables)(project.title, tables));
 }
 
-/** Converts a project's resources to lbd's tables. Pure. */
+/** Converts another load balancer's Kubernetes resources to the TOML tables of an lbd configuration. Pure. */
 export function convert(project: Project, resources: readonly Resource[], warnings: ImportWarnings): Tables {
   const tables = project.convert(resources, warnings);
   const unreadByType = Map.groupBy(

@@ -1,8 +1,8 @@
+/** Converts the interface names and regular expressions of other projects to lbd's glob patterns (`*` and `?`). */
+
 import { MAX_INTERFACES } from '../../config/schema/schema-text.ts';
 import { type Atom, type Sequence, sequencesOf } from './name-expression.ts';
 import type { Fields } from './warnings.ts';
-
-/** Converts the interface names and regular expressions of other projects to lbd's glob patterns (`*` and `?`). */
 
 /** An interface name of at most 15 characters (IFNAMSIZ), with wildcards. */
 const GLOB_PATTERN = /^[\w.@*?-]{1,15}$/;
@@ -14,7 +14,7 @@ const DIGITS = [...'0123456789'];
 /** `isExact` is false if the globs match a different set of names than the regular expression. */
 type Patterns = { readonly patterns: readonly string[]; readonly isExact: boolean };
 
-/** Converts a regular expression to globs, or returns undefined. If no exact form fits, or with `isBrief`, `?` replaces `[0-9]`. */
+/** Converts an interface regex to globs, or returns undefined. With `isBrief`, or if there are too many globs, `?` stands for `[0-9]`. */
 export function patternsOf(expression: string, isBrief = false): Patterns | undefined {
   // Treat a plain name such as eth0 as exact, although as a regular expression it also matches veth0.
   if (/^[\w-]{0,14}\d$/.test(expression)) return { patterns: [expression], isExact: true };
@@ -34,7 +34,7 @@ function sequenceToGlobs(sequence: Sequence, isBrief: boolean): Patterns | undef
   const inner = sequence.slice(start < 0 ? sequence.length : start, end + 1);
   if (!inner.every((each) => typeof each === 'object')) return undefined;
   const [prefix, suffix] = [sequence[0] === '^' ? '' : '*', sequence.at(-1) === '$' ? '' : '*'];
-  // Drop repeated atoms at an unanchored end, where `*` covers them anyway.
+  // Drop a repetition such as `x*` at an unanchored end of the regex, because the glob has a `*` there anyway.
   const firstFixed = inner.findIndex(({ repeats }) => !repeats);
   const lastFixed = inner.findLastIndex(({ repeats }) => !repeats);
   const atoms = inner.slice(prefix ? Math.max(0, firstFixed) : 0, suffix ? lastFixed + 1 : inner.length);
@@ -47,7 +47,7 @@ function sequenceToGlobs(sequence: Sequence, isBrief: boolean): Patterns | undef
   const best = isExact
     ? exact
     : atoms.map((atom, index) => approximateAtom(atom, suffix === '' && index === atoms.length - 1));
-  // Stop matching a third digit in a trailing number if that needs too many patterns.
+  // If there are too many globs, match a number at the end of the name only up to two digits, instead of three.
   const isShortened = countGlobs(best) > MAX_INTERFACES && best.at(-1)?.includes('0?') === true;
   const choices = isShortened ? best.with(-1, ['', '?']) : best;
   if (countGlobs(choices) > MAX_INTERFACES) return undefined;
@@ -62,7 +62,7 @@ function countGlobs(choices: readonly (readonly string[])[]): number {
   return choices.reduce((count, { length }) => count * length, 1);
 }
 
-/** True for a wide class such as `[0-9]` or `[a-z]`. Narrow ones such as `[12]` or `[^0]` are meant to exclude some NICs. */
+/** True for a regex class with all digits or letters, which `?` may replace. One like `[12]` or `[^0]` is meant to exclude some NICs. */
 function isWideClass({ characters }: Atom): boolean {
   if (characters === 'any') return false;
   const has = (each: string) => characters.includes(each);
@@ -79,7 +79,7 @@ function approximateAtom(atom: Atom, endsName: boolean): readonly string[] {
   return isNumber ? ['', '?', ...DIGITS.map((digit) => `${digit}?`)] : ['*'];
 }
 
-/** Fits a pattern to the maximum name length. Returns nothing if it can match only longer names. */
+/** Adapts a glob to the 15-character limit of interface names. Returns no glob if it can match only longer names. */
 function fitToNameLength(pattern: string): readonly string[] {
   const literalPart = pattern.replaceAll('*', '');
   if (literalPart.length > MAX_NAME_LENGTH) return [];

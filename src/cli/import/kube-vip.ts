@@ -10,7 +10,7 @@ import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD, titleOf } 
 /** Imports the ConfigMap of kube-vip-cloud-provider, kube-vip's allocator. Services are read only to warn about annotations. */
 export const KUBE_VIP: Project = { title: 'kube-vip', types: ['ConfigMap'], convert };
 
-/** ConfigMap keys end with a namespace, or with this suffix for the default of all other namespaces. */
+/** A key of kube-vip's ConfigMap ends with a namespace, as in `cidr-shop`, or with this word for all other namespaces. */
 const GLOBAL = 'global';
 /** kube-vip's notation for a pool that uses DHCP. */
 const DHCP_CIDR = '0.0.0.0/32';
@@ -58,7 +58,8 @@ function poolTables(data: Fields, keys: readonly string[]): readonly PoolTable[]
     if (setting === 'allow-share' && data.flag(key))
       data.warn(key, 'in lbd, Services share a VIP when they have the same lbd.io/sharing-key');
   }
-  // Namespaces with their own range or interface must not use the global pool. If `confine` cannot say so, add a selector.
+  // Find the namespaces with their own range or interface, which must not use the global pool. If their own pools do not ensure that
+  // with `confine`, the global pool gets a `namespace_selector` that excludes them.
   const exempt = keys.flatMap((key) => {
     const [, setting, name = GLOBAL] = /^(cidr|range|interface)-([-a-z0-9]+)$/.exec(key) ?? [];
     const isSameInterface = setting === 'interface' && data.text(key) === data.text(`interface-${GLOBAL}`);
@@ -105,14 +106,14 @@ function poolTable(data: Fields, name: string): readonly PoolTable[] {
       avoid_buggy_ips: addresses.some(hasBuggyIp) || undefined,
       auto_assign: isUnused ? false : undefined,
       namespaces: isGlobal ? undefined : [name],
-      // In kube-vip, a namespace with its own pool never gets a global address.
+      // `confine` limits the namespace to this pool, because in kube-vip a namespace with its own pool never gets a global address.
       confine: isGlobal || isUnused ? undefined : true,
       interfaces: nic === undefined ? undefined : [nic],
     },
   ];
 }
 
-/** True if an entry contains an IPv4 address that ends in .0 or .255, which kube-vip never allocates. */
+/** True if a CIDR or range contains an IPv4 address that ends in .0 or .255, which kube-vip never allocates. */
 function hasBuggyIp(entry: string): boolean {
   const range = parseRange(entry);
   if (!range.ok || entry.includes(':')) return false;

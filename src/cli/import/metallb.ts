@@ -244,11 +244,11 @@ function oldAnnouncement({ origin, name, fields }: SourceObject): readonly L2Adv
 
 type AdvertObject = Pick<SourceObject, 'origin' | 'fields'> & { readonly pools: readonly string[] };
 
-/** Returns the advertisements inside a legacy pool. A BGP pool without any gets one with default values. */
+/** Returns the BGP advertisements inside a legacy MetalLB pool. A BGP pool without any gets one with default values. */
 function oldAdverts({ origin, name, fields }: SourceObject): readonly AdvertObject[] {
   if (fields.text('protocol') !== 'bgp') return [];
   const listed = fields.tables('bgpAdvertisements');
-  // `defaultAdvertisement` is not a real field, so this yields an empty mapping.
+  // If the pool lists no advertisement, use an empty one. `defaultAdvertisement` is not a real field, so reading it yields that.
   const adverts = listed.length === 0 ? [fields.table('defaultAdvertisement')] : listed;
   return adverts.map((advert) => ({ origin, fields: advert, pools: [name] }));
 }
@@ -280,8 +280,9 @@ function advertisementOf(
 }
 
 /**
- * Mirrors MetalLB's checkBGPAdvConflicts: if two advertisements give a route different localPref values and either has Service
- * selectors, the node advertises that Service to no peer. Without Service selectors, only older versions accept the pair.
+ * Finds the routes that MetalLB refuses to advertise (checkBGPAdvConflicts), so that lbd withholds them too: those to which two
+ * advertisements give different localPref values, if either has Service selectors. Without selectors, only older versions accept
+ * that.
  */
 function conflictsOf(
   adverts: readonly Advertisement[],
@@ -394,7 +395,7 @@ function bfdProfiles(objects: readonly SourceObject[]): ReadonlyMap<string, stri
 
 // --- The legacy ConfigMap ---
 
-/** Parses the legacy ConfigMap, which has the same fields as the resources in kebab-case. */
+/** Parses MetalLB's legacy ConfigMap, which has the same fields as its custom resources, but in kebab-case. */
 function oldConfigOf(resource: Resource, warnings: ImportWarnings): readonly Fields[] {
   const { type, name, body } = resource;
   const data = type === 'ConfigMap' && isMapping(body) ? body['data'] : undefined;

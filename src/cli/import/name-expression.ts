@@ -1,6 +1,6 @@
 /** Parses the subset of RE2 regular expressions that is commonly used for interface names. */
 
-/** Matches one character from a set (`any` for `.`), or with `repeats` any number of them. */
+/** One element of a regex: it matches a character from a set (`any` for `.`), or with `repeats` any number of them. */
 export type Atom = { readonly characters: readonly string[] | 'any'; readonly repeats: boolean };
 
 /** A regular expression without alternation. */
@@ -43,7 +43,7 @@ class Reader {
     return this.#offset === this.#text.length;
   }
 
-  /** Consumes `token` if it matches at the current position. It must have the sticky flag. */
+  /** Consumes the regex `token` if it matches at the current position. `token` must have the sticky flag (`y`). */
   consume(token: RegExp): RegExpExecArray | undefined {
     token.lastIndex = this.#offset;
     const match = token.exec(this.#text) ?? undefined;
@@ -104,7 +104,7 @@ function product(
   return all.every(({ length }) => length <= MAX_SEQUENCE_LENGTH) ? all : undefined;
 }
 
-/** Lists the characters that an atom matches. Undefined for an invalid class, such as a reversed range. */
+/** Lists the characters that a regex element such as `[a-f]` or `\d` matches. Undefined for an invalid class, such as `[z-a]`. */
 function charactersOf(atom: string): Atom['characters'] | undefined {
   if (atom === '.' || atom === '\\S') return 'any';
   if (atom.length === 1) return [atom];

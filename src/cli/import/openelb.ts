@@ -66,7 +66,7 @@ function convert(resources: readonly Resource[], warnings: ImportWarnings): Tabl
 
 // --- Pools ---
 
-/** Returns an Eip's sort key: the lowest priority comes first. */
+/** Returns the sort key of an Eip (OpenELB's pool): the lowest priority comes first. */
 function priorityOf({ spec }: SourceObject): number {
   return spec.number('priority', 0, LOWEST_PRIORITY) ?? 0;
 }

@@ -14,13 +14,16 @@ export type Preference = { readonly weight: number; readonly nodes: Selection };
 type ScoredSelector = { readonly score: number; readonly selector: Selector };
 
 export type Ranking = {
-  /** The value of `prefer_nodes`. */
+  /** The label selectors for the pool's `prefer_nodes`, most preferred first. */
   readonly selectors: readonly string[];
-  /** Describes how `selectors` deviates from the ranking by score; undefined if both give the same order. */
+  /** A warning text on how `selectors` ranks nodes differently from the source's weights; undefined if both give the same order. */
   readonly difference: string | undefined;
 };
 
-/** Converts weights to `prefer_nodes` for the `allowed` nodes. lbd ranks by first match, so list each combination by total weight. */
+/**
+ * Converts weighted node preferences to `prefer_nodes`, among the `allowed` nodes. lbd ranks a node by the first selector that
+ * matches, so each combination of preferences becomes a selector, sorted by total weight.
+ */
 export function rankingOf(preferences: readonly Preference[], allowed: Selection): Ranking {
   const distinguishing = preferences.filter(
     ({ nodes }) => !covers(nodes, allowed) && intersection(nodes, allowed)?.length !== 0,
@@ -53,7 +56,7 @@ function combinationsOf(preferences: readonly Preference[]): readonly ScoredSele
   return entries.filter(({ selector }) => selector.length > 0);
 }
 
-/** Sorts entries by descending score, and drops those that an earlier entry shadows. */
+/** Sorts node selectors by descending score, and drops each that matches only nodes which an earlier one matches. */
 function sortByScore(entries: readonly ScoredSelector[]): readonly ScoredSelector[] {
   const sorted = entries.toSorted((left, right) => right.score - left.score);
   return sorted.filter(

@@ -6,6 +6,6 @@ export type Project = {
   readonly title: string;
   /** The resource types that define its pools, BGP peers and interfaces. */
   readonly types: readonly string[];
-  /** Converts the project's resources to lbd's tables, and records unsupported settings in `warnings`. */
+  /** Converts this load balancer's resources to the TOML tables of an lbd configuration. Records unsupported settings in `warnings`. */
   readonly convert: (resources: readonly Resource[], warnings: ImportWarnings) => Tables;
 };

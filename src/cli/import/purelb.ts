@@ -34,9 +34,9 @@ export const PURELB: Project = {
   convert,
 };
 
-/** The ServiceGroup for Services that request none and whose namespace has none. */
+/** The PureLB ServiceGroup that a Service gets if it requests none and its namespace has none. */
 const DEFAULT_GROUP = 'default';
-/** lbd's limit on the number of ranges in a pool with `multi`. */
+/** The most ranges that an lbd pool may have with `multi`, which gives a Service one VIP from each range. */
 const MAX_MULTI = 16;
 const DEFAULT_DUMMY = 'kube-lb0';
 
@@ -46,9 +46,9 @@ type ServiceGroup = {
   readonly spec: Fields;
   readonly namespaces: readonly string[];
   readonly isEnforced: boolean;
-  /** True if the group is the default for its namespaces when several groups serve them. */
+  /** True if this ServiceGroup is the default for its namespaces when several ServiceGroups list them. */
   readonly isNamespaceDefault: boolean;
-  /** True if the group's VIPs can be on the dummy interface, which holds for every group in v1. */
+  /** True if PureLB may route this ServiceGroup's VIPs (on its dummy interface): for `remote` groups, and all groups in purelb.io/v1. */
   readonly mayBeRemote: boolean;
 };
 
@@ -122,7 +122,7 @@ function poolTable(group: ServiceGroup, groups: readonly ServiceGroup[]): readon
   const isMulti = settings.flag('multiPool');
   if (isMulti && addresses.length > MAX_MULTI)
     settings.warn('multiPool', `lbd allocates at most ${MAX_MULTI} VIPs to a Service`);
-  // If any group enforces one of this group's namespaces, this group serves no other namespaces.
+  // The ServiceGroup is limited to its namespaces if any ServiceGroup with `enforceNamespaces` lists one of them.
   const isRestricted = groups.some(
     (other) => other.isEnforced && other.namespaces.some((namespace) => namespaces.includes(namespace)),
   );
@@ -160,7 +160,7 @@ function groupFor(namespace: string, groups: readonly ServiceGroup[]): ServiceGr
   return serving.length === 1 ? serving[0] : defaults.length === 1 ? defaults[0] : undefined;
 }
 
-/** Returns a group's ranges, each with `pool`, `subnet` and `aggregation`. The oldest format has these fields at the top level. */
+/** Returns a PureLB ServiceGroup's address ranges. The oldest format has a single range, whose fields are at the top level. */
 function rangesOf(settings: Fields): readonly Fields[] {
   const ranges = ['v4pool', 'v6pool'].flatMap((key) => [
     ...(settings.has(key) ? [settings.table(key)] : []),
@@ -170,8 +170,8 @@ function rangesOf(settings: Fields): readonly Fields[] {
 }
 
 /**
- * Returns the prefix length of a group's routes: the longest among its ranges. For a remote group, `default` means the subnet's
- * length. Layer 2 VIPs have no routes, so in v1, which does not distinguish the two kinds, only an explicit length counts.
+ * Returns the BGP aggregate length for a PureLB ServiceGroup: the longest `aggregation` among its ranges. `default` means the
+ * subnet's length in a `remote` group. Any other group may be layer 2, which has no routes, so only an explicit length is used.
  */
 function lengthOf(family: 'v4' | 'v6', ranges: readonly Fields[], isRemote: boolean): number | undefined {
   const lengths = ranges.flatMap((range) => {
@@ -199,13 +199,16 @@ type Agent = {
   readonly dummy: string;
 };
 
-/** The interfaces of the most general LBNodeAgent, and the nodes that use them for local and for remote groups. */
+/** PureLB's merged LBNodeAgents: the interfaces of the most general one, and the nodes that use them for layer 2 and for routed VIPs. */
 type Agents = Pick<Agent, 'interfaces' | 'dummy'> & {
   readonly localNodes: Selection;
   readonly remoteNodes: Selection;
 };
 
-/** Merges the LBNodeAgents. A node uses the first match (agents with a selector first, then by namespace and name), or announces nothing. */
+/**
+ * Merges PureLB's LBNodeAgents. A node uses the first that selects it (those with a selector first, then by namespace and name). A
+ * node without one announces nothing.
+ */
 function agentsOf(resources: readonly Resource[], warnings: ImportWarnings): Agents {
   const keyOf = ({ namespace, name }: Resource): string => `${namespace}/${name}`;
   const isGeneral = ({ spec, nodes }: Agent): boolean =>
@@ -269,7 +272,7 @@ function peersOf(spec: Fields, dummy: string, peerNames: Set<string>): readonly 
   global.ignore('families', 'gracefulRestart', 'useMultiplePaths', 'nodeStatus', 'routerIDPool');
   global.warnIfSet('listenAddresses', 'routeSelectionOptions', 'defaultRouteDistance', 'confederation');
   global.rejectIfSet('applyPolicy', 'bindToDevice');
-  // These definitions take effect only through fields such as `applyPolicy`, which are rejected where they occur.
+  // Only warn about these definitions: they take effect only through fields such as `applyPolicy`, which disable the peer if set.
   spec.warnIfSet(
     'peerGroups',
     'dynamicNeighbors',

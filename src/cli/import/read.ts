@@ -1,14 +1,14 @@
+/** Reads Kubernetes manifests as kubectl does: YAML or JSON, multiple documents, and List objects. */
+
 import { CORE_SCHEMA, loadAll, mergeTag } from 'js-yaml';
 import { yamlProblem } from '../../kube/io/credentials/secret-yaml.ts';
 import { fail, ok, type Result } from '../../lib/result.ts';
 import type { Resource } from './types.ts';
 import { type ImportWarnings, isMapping, labelsOf } from './warnings.ts';
 
-/** Reads Kubernetes manifests as kubectl does: YAML or JSON, multiple documents, and List objects. */
-
-/** Enough for a configuration plus several hundred Nodes, and small enough to parse within seconds. */
+/** The input limit of `lbctl import`: enough for a configuration plus several hundred Nodes, and small enough to parse in seconds. */
 export const MAX_INPUT_BYTES = 16 << 20;
-/** YAML aliases such as `*name` can expand a small text into any number of values. */
+/** The limit on parsed YAML values, because aliases such as `*name` can expand a small text into any number of them. */
 const MAX_VALUES = 2_000_000;
 const MAX_ALIASES = 1_000;
 const MAX_DEPTH = 100;
@@ -16,7 +16,7 @@ export const MAX_OBJECTS = 10_000;
 
 const SCHEMA = CORE_SCHEMA.withTags(mergeTag);
 
-/** Parses all non-empty documents. The error gives the problem and its line, but quotes no input, which may be secret. */
+/** Parses all non-empty YAML documents. An error gives the problem and its line, but quotes no input, which may be secret. */
 export function parseDocuments(text: string): Result<readonly unknown[], string> {
   let documents: readonly unknown[];
   const options = { schema: SCHEMA, maxDepth: MAX_DEPTH, maxAliases: MAX_ALIASES };
@@ -43,7 +43,7 @@ function hintFor(text: string): string {
   return (objects ?? 0) > (separators ?? 0) + 1 ? '; separate documents by a line "---"' : '';
 }
 
-/** Counts nested values, stopping just above `max`. Exceeding the depth limit counts as too many values. */
+/** Counts the values in a parsed document, stopping just above `max`. Nesting deeper than `MAX_DEPTH` also returns more than `max`. */
 function countValues(value: unknown, max: number, depth: number): number {
   if (typeof value !== 'object' || value === null) return 1;
   if (depth > MAX_DEPTH) return max + 1;

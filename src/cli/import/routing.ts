@@ -1,3 +1,5 @@
+/** Builds `[bgp]` and the pools' BGP aggregates from the peers and advertisements imported from another load balancer. */
+
 import { MAX_PEERS } from '../../config/schema/bgp-schema.ts';
 import { DNS_SUBDOMAIN } from '../../config/schema/schema-text.ts';
 import { FAMILY_NAMES, type Family } from '../../lib/ip.ts';
@@ -8,14 +10,12 @@ import { covers, EVERYTHING, NOTHING, type Selection, selectionText } from './se
 import type { Aggregate, BgpTable, NodeKeys, PeerTable, PoolTable, Resource } from './types.ts';
 import { type Fields, type ImportWarnings, NOT_UNDERSTOOD } from './warnings.ts';
 
-/** Builds `[bgp]` and the pools' aggregates from the peers and advertisements of any source project. */
-
 /** An imported BGP peer. `ownAsn` is the host's ASN; `local_asn` is set only if it differs for this peer. */
 export type Neighbour = Omit<PeerTable, 'name' | keyof NodeKeys> & {
   readonly name: string;
   readonly ownAsn: number | undefined;
   readonly nodes: Selection;
-  /** The source mappings of the peer. If any is not understood, no node uses the peer. */
+  /** The YAML mappings that define the peer. If one has an unknown or unsupported field, the peer is imported but used by no node. */
   readonly sources: readonly Fields[];
 };
 
@@ -24,25 +24,25 @@ export type Advertisement = Omit<Rule, 'origins' | 'pools' | 'peers'> & {
   readonly pools: readonly string[];
   /** The address families that each peer receives, by peer name. */
   readonly peers: ReadonlyMap<string, readonly Family[]>;
-  /** The aggregate prefix lengths; undefined keeps the pool's own. */
+  /** The prefix lengths to which the advertisement aggregates routes; undefined to keep the pool's own. */
   readonly lengths?: Aggregate | undefined;
-  /** False if the advertisement also selects Services by namespace or name, in which case `services` is an upper bound. */
+  /** False if the advertisement selects Services by namespace or name, which lbd's rules cannot. `services` may then match too many. */
   readonly isExpressible?: boolean;
-  /** True if the source lists communities, even invalid ones. Defaults to whether `communities` is non-empty. */
+  /** True if the original advertisement lists BGP communities, even invalid ones. Defaults to whether `communities` is non-empty. */
   readonly hasCommunities?: boolean;
-  /** The source mapping. If it is not understood, the other fields are only an upper bound on what the advertisement matches. */
+  /** The advertisement's YAML. If it has an unknown or unsupported field, it may match fewer routes than the other properties say. */
   readonly source?: Fields;
 };
 
 export type Routing = {
   readonly bgp: BgpTable | undefined;
-  /** The aggregate of each pool that is advertised to some peer, by pool name. */
+  /** The pools that are advertised to some BGP peer, by name, each with its aggregate prefix lengths. */
   readonly routed: ReadonlyMap<string, Aggregate | undefined>;
 };
 
 export const BOTH_FAMILIES: readonly Family[] = ['v4', 'v6'];
 
-/** Builds the `[bgp]` table and the pools' aggregates. Call it after all source fields have been read. */
+/** Builds `[bgp]` and the pools' aggregates. Call it after reading all input fields, since any unread field is treated as unknown. */
 export function routingOf(
   importedPeers: readonly Neighbour[],
   advertisements: readonly Advertisement[],
@@ -62,7 +62,7 @@ export function routingOf(
   };
   const routed = new Map<string, Aggregate | undefined>();
   const rules = new Map(advertisements.map((each) => [each, [] as Rule[]]));
-  // Skip pools with invalid names, which lbd rejects anyway and rules would treat as patterns.
+  // Skip pools with invalid names: lbd rejects them anyway, and in a BGP rule such a name could act as a wildcard pattern.
   for (const pool of pools.filter(({ name }) => DNS_SUBDOMAIN.test(name))) {
     const poolAdverts = advertisements.filter((each) => each.pools.includes(pool.name));
     const aggregate = chooseAggregate(
@@ -90,7 +90,10 @@ export function routingOf(
   return { bgp: { asn, peer, advertise }, routed };
 }
 
-/** Handles an input without BGP peers. A pool with unrestricted advertisements stays routed, for peers in another file or BIRD. */
+/**
+ * Handles an import without BGP peers. A pool that is advertised without restrictions stays enabled, since the peers may be
+ * configured in another file or in a routing daemon such as BIRD.
+ */
 function withoutPeers(
   advertisements: readonly Advertisement[],
   pools: readonly PoolTable[],
@@ -144,7 +147,7 @@ function peerTable(
     warnings.add(rest.origin, '', text);
   }
   return {
-    // By default a peer is named after its address.
+    // Omit the name if it equals the peer's address, which is lbd's default name.
     name: name === rest.address ? undefined : name,
     ...rest,
     ...nodeKeys(isUnderstood ? nodes : NOTHING, allNodes),
@@ -152,10 +155,10 @@ function peerTable(
   };
 }
 
-/** These communities keep a route near the cluster, so it is rarely the route that clients use. */
+/** BGP communities that keep a route near the cluster. A route with one of them is rarely the route that clients use. */
 const NO_EXPORT_COMMUNITIES = ['no-advertise', 'no-export', 'no-export-subconfed'];
 
-/** Picks a pool's single aggregate: that of its first advertisement, preferring one without a no-export style community. */
+/** Picks the one BGP aggregate that an lbd pool can have: that of its first advertisement, preferring one without no-export or the like. */
 function chooseAggregate(pool: PoolTable, advertisements: readonly Advertisement[]): Aggregate | undefined {
   const exported = advertisements.find(
     ({ communities }) => !communities.some((one) => NO_EXPORT_COMMUNITIES.includes(one)),
@@ -164,7 +167,7 @@ function chooseAggregate(pool: PoolTable, advertisements: readonly Advertisement
   return lengths === undefined ? pool.aggregate : aggregateOf(pool.addresses, lengths);
 }
 
-/** For each address family, returns the peers that receive no route of it. lbd offers both families on every session. */
+/** For each IP family, returns the peers that no advertisement sends it to. lbd would send them both families unless a rule prevents it. */
 function peersWithout(
   neighbours: readonly Neighbour[],
   advertisements: readonly Advertisement[],
@@ -184,7 +187,7 @@ type RoutingContext = {
   readonly warnings: ImportWarnings;
 };
 
-/** Converts an advertisement to rules for one pool. lbd's rules cannot distinguish prefix lengths. */
+/** Converts an advertisement to `[[bgp.advertise]]` rules for one pool. Skips it if its prefix length differs from the pool's. */
 function rulesFor(
   advertisement: Advertisement,
   pool: PoolTable,

@@ -1,3 +1,5 @@
+/** Reads label selectors from imported resources. An invalid one produces a warning and by default matches nothing, to be safe. */
+
 import { parseLabelSelector } from '../../lib/label-selector.ts';
 import {
   EVERYTHING,
@@ -11,8 +13,6 @@ import {
 } from './selectors.ts';
 import type { NodeKeys, Resource } from './types.ts';
 import type { Fields } from './warnings.ts';
-
-/** Reads label selectors. An invalid one is reported and replaced by `fallback`, which by default matches nothing, to be safe. */
 
 /** Reads the label selector in `fields[key]`. A missing selector matches everything. */
 export function selectorIn(fields: Fields, key: string, fallback = NOTHING): Selection {
@@ -48,7 +48,7 @@ function selectorOf(fields: Fields, fallback: Selection): Selection {
 function expressionOf(fields: Fields): Selector {
   const [key = '', operator = ''] = [fields.text('key'), fields.text('operator')];
   const values = fields.texts('values');
-  // Cilium's manual uses this idiom to select all Services. Importing it literally would replace aggregates with host routes.
+  // Cilium's manual selects all Services this way. Import no selector, because one would turn BGP aggregates into host routes.
   if (operator === 'NotIn' && values.join() === 'never-used-value') return [];
   if (operator === 'In' || operator === 'NotIn') {
     if (values.length > 0) return validateRequirement(fields, 'key', { key, operator, values });
@@ -62,7 +62,7 @@ function expressionOf(fields: Fields): Selector {
 
 function validateRequirement(fields: Fields, field: string, requirement: Requirement): Selector {
   const { key, values } = requirement;
-  // Reject syntax characters first: a value such as "a,b" would parse, but with a different meaning.
+  // Reject characters of the selector syntax: a value such as "a,b" would parse below, but as two values.
   const isPlain = [key, ...values].every((text) => /^[-\w./]*$/.test(text));
   if (isPlain && parseLabelSelector(`${key} in (${values.join(',')})`).ok) return [requirement];
   fields.reject(field, 'expected a valid label with valid values');
@@ -73,7 +73,7 @@ const HOST_NAME_LABEL = 'kubernetes.io/hostname';
 /** lbd's limit for a list of names (`config/schema/schema-text.ts`). */
 export const MAX_NAMES = 100;
 
-/** Converts a node selection to `node_selector`, or to `hosts` if it only lists hostname labels that equal the Node names. */
+/** Converts node selectors to the key `node_selector`, or to `hosts` if they only list hostname labels that equal the Node names. */
 export function nodeKeys(selection: Selection, nodes: readonly Resource[]): NodeKeys {
   const isByHostName = selection.every(
     ([only, ...more]) => only?.key === HOST_NAME_LABEL && only.operator === 'In' && more.length === 0,
@@ -87,7 +87,7 @@ export function nodeKeys(selection: Selection, nodes: readonly Resource[]): Node
   return canUseHosts ? { hosts } : { node_selector: selectionText(selection) };
 }
 
-/** Returns the advice for re-enabling a table whose `node_selector` was set to match no node. */
+/** Returns the advice on how to enable a pool or peer that the import disabled with a `node_selector` that matches no node. */
 export function remedyFor(value: NodeKeys['node_selector']): string {
   return value === undefined ? 'delete "node_selector"' : `set node_selector = ${JSON.stringify(value)}`;
 }

@@ -1,6 +1,6 @@
-import type { Labels } from './types.ts';
-
 /** Set operations on Kubernetes label selectors (metav1.LabelSelector): intersection, union, difference and inclusion. */
+
+import type { Labels } from './types.ts';
 
 export type Requirement = {
   readonly key: string;
@@ -8,10 +8,10 @@ export type Requirement = {
   readonly values: readonly string[];
 };
 
-/** An AND of requirements. An empty selector matches everything. */
+/** A label selector: all of its requirements must hold. An empty selector matches everything. */
 export type Selector = readonly Requirement[];
 
-/** An OR of selectors. An empty selection matches nothing. */
+/** A list of label selectors, of which one must match. An empty list matches nothing. */
 export type Selection = readonly Selector[];
 
 export const EVERYTHING: Selection = [[]];
@@ -39,14 +39,14 @@ function allows({ operator, values }: Requirement, value: string | undefined): b
 
 const setCache = new WeakMap<readonly string[], ReadonlySet<string>>();
 
-/** Caches a list as a Set, because requirements are compared value by value and may have thousands of values. */
+/** Returns a requirement's values as a cached Set, because there may be thousands and each is looked up. */
 function setOf(values: readonly string[]): ReadonlySet<string> {
   const set = setCache.get(values) ?? new Set(values);
   setCache.set(values, set);
   return set;
 }
 
-/** An invalid label value that stands for every value that no requirement lists. */
+/** A placeholder for "any label value that no requirement lists". It is not a valid label value, so none can list it. */
 const UNLISTED = ' ';
 
 /** True if some value of the label `key`, or its absence, meets all of the selector's requirements for that label. */
@@ -67,13 +67,13 @@ export function implies(selector: Selector, requirement: Requirement): boolean {
   return !isSatisfiable([...selector, negate(requirement)], requirement.key);
 }
 
-/** True if `outer` matches everything that `inner` does. Conservative: false if that takes several of `outer`'s selectors together. */
+/** True if `outer` matches everything that `inner` does. May wrongly say false if only several of `outer`'s selectors together do. */
 export function covers(outer: Selection, inner: Selection): boolean {
   if (outer === inner) return true;
   return inner.every((one) => outer.some((other) => other.every((each) => implies(one, each))));
 }
 
-/** Unites selections, dropping selectors that match nothing or are covered by another selection. */
+/** Returns the union of lists of label selectors, without the selectors that match nothing or are redundant. */
 export function union(...selections: readonly Selection[]): Selection {
   let united = NOTHING;
   for (const selection of selections) {
@@ -85,7 +85,7 @@ export function union(...selections: readonly Selection[]): Selection {
   return united;
 }
 
-/** Intersects two selections. Returns undefined if the result could exceed `MAX_SELECTORS`. */
+/** Returns the selectors for what both lists match. Undefined if that could need more than `MAX_SELECTORS`. */
 export function intersection(left: Selection, right: Selection): Selection | undefined {
   if (covers(right, left)) return left;
   if (covers(left, right)) return right;
@@ -121,7 +121,7 @@ export function selectorText(selector: Selector): string {
     .join(',');
 }
 
-/** Formats a selection as the value of a key such as `node_selector`. Returns undefined if it matches everything. */
+/** Formats label selectors as the TOML value of a key such as `node_selector`. Returns undefined if they match everything. */
 export function selectionText(selection: Selection): string | readonly string[] | undefined {
   if (covers(selection, EVERYTHING)) return undefined;
   const texts = [...new Set(selection.map(selectorText))];

@@ -1,3 +1,9 @@
+/**
+ * Decides which nodes serve an imported pool, on which interfaces and for which Services. Other load balancers announce a layer 2 VIP
+ * only if an advertisement selects it, while lbd announces them all. So a pool that must not be announced is disabled: its
+ * `node_selector` matches no node, and its Services keep their VIPs but no host answers for them.
+ */
+
 import { MAX_INTERFACES } from '../../config/schema/schema-text.ts';
 import {
   familyOf,
@@ -27,17 +33,11 @@ import {
 import type { PoolTable, Resource } from './types.ts';
 import { type Fields, type ImportWarnings, isMapping, NOT_UNDERSTOOD } from './warnings.ts';
 
-/**
- * Decides which nodes serve an imported pool, on which interfaces and for which Services. The source projects announce a layer 2 VIP
- * only if an advertisement selects it, while lbd announces them all. So a pool that must not be announced is disabled: its
- * `node_selector` matches no node, and its Services keep their VIPs but no host answers for them.
- */
-
-/** A layer 2 scope: each of these nodes may announce each of these Services on each of these interfaces. */
+/** Where layer 2 VIPs are announced: each of these nodes may announce each of these Services on each of these interfaces. */
 type Layer2Scope = {
   readonly nodes: Selection;
   readonly services: Selection;
-  /** Undefined means all interfaces. */
+  /** The interfaces on which VIPs are announced; undefined for all. */
   readonly interfaces: readonly string[] | undefined;
 };
 
@@ -45,28 +45,31 @@ type Layer2Scope = {
 export type Announcement = Layer2Scope & {
   readonly origin: string;
   readonly preferences?: readonly Preference[];
-  /** The source mapping. If it is not understood, the announcement is skipped. */
+  /** The announcement's YAML. If it has an unknown or unsupported field, the announcement is skipped. */
   readonly source?: Fields;
 };
 
 export type SourcePool = {
   readonly table: PoolTable;
-  /** The source mapping. If it is not understood, the pool is disabled. */
+  /** The pool's YAML. If it has an unknown or unsupported field, the pool is imported but served by no node. */
   readonly source: Fields;
   readonly announcements: readonly Announcement[];
   /** The Services that may get VIPs from the pool. Defaults to all. */
   readonly audience?: Selection;
-  /** Returns the pool keys that restrict it to fewer Services. Defaults to setting `service_selector`. */
+  /** Returns the TOML keys that restrict the pool to the given Services. Defaults to setting `service_selector`. */
   readonly restrictTo?: (audience: Selection) => Partial<PoolTable>;
-  /** True if the source project would announce this Service under the selection `services`. Defaults to matching its labels. */
+  /** True if the original load balancer would announce this Service, given the selectors `services`. Defaults to matching its labels. */
   readonly isAnnounced?: (service: Resource, services: Selection) => boolean;
 };
 
-/** The maximum number of announcements tried as the seed of a pool's combined scope. */
+/** The most layer 2 announcements that `scopeOf()` tries as the starting point for merging a pool's announcements. */
 const MAX_SEEDS = 16;
 const MAX_SHOWN = 5;
 
-/** Applies announcements and BGP routing to an imported pool. Call it after all source fields have been read. */
+/**
+ * Completes an imported pool with the nodes, interfaces and Services for which it was announced or advertised. Call it after reading
+ * all input fields, since any unread field is treated as unknown.
+ */
 export function servedPool(
   pool: SourcePool,
   { routed }: Pick<Routing, 'routed'>,
@@ -122,7 +125,7 @@ export function disablePool(table: PoolTable, reason: string, warnings: ImportWa
   return { ...table, node_selector: MATCHES_NOTHING };
 }
 
-/** Returns the announcements that are understood and match something, restricted to the pool's Services. */
+/** Returns a pool's layer 2 announcements, restricted to its Services. Omits those that match nothing or have unsupported fields. */
 function effectiveAnnouncements(
   { announcements, audience = EVERYTHING }: SourcePool,
   warnings: ImportWarnings,
@@ -139,7 +142,10 @@ function effectiveAnnouncements(
   });
 }
 
-/** Finds one scope within the union of the announcements. Prefers one that covers all the pool's Services, then the most announcements. */
+/**
+ * Merges a pool's layer 2 announcements into the single set of nodes, Services and interfaces that an lbd pool can have, without
+ * announcing more than they did. Prefers a result with all the pool's Services, then the one that includes the most announcements.
+ */
 function scopeOf(announcements: readonly Announcement[], audience: Selection): Layer2Scope | undefined {
   const coversAll = ({ services }: Layer2Scope): number => Number(covers(services, audience));
   const seeds = announcements
@@ -148,7 +154,7 @@ function scopeOf(announcements: readonly Announcement[], audience: Selection): L
   const scopes: { readonly scope: Layer2Scope; readonly size: number }[] = [];
   for (const seed of seeds) {
     if (scopes.some(({ scope }) => contains(scope, seed))) continue;
-    // Make two passes, because the first may widen the scope enough for the second to merge more.
+    // Merge each announcement twice: the first pass may widen the result enough for the second to merge more.
     const scope = [...announcements, ...announcements].reduce<Layer2Scope>(widenScope, seed);
     scopes.push({ scope, size: announcements.filter((each) => contains(scope, each)).length });
   }
@@ -157,7 +163,7 @@ function scopeOf(announcements: readonly Announcement[], audience: Selection): L
   )[0]?.scope;
 }
 
-/** Widens a scope: if `other` covers it in two of the three dimensions, the third becomes their union. */
+/** Merges two layer 2 scopes where that is safe: if `other` includes `scope` in two of nodes, Services and interfaces, unites the third. */
 function widenScope(scope: Layer2Scope, other: Layer2Scope): Layer2Scope {
   const [nodes, services, interfaces] = containment(other, scope);
   if (nodes && services && interfaces) return other;
@@ -195,7 +201,7 @@ function preferredNodes(
   const preferences = announcements.flatMap(({ preferences = [], ...each }) => {
     if (preferences.length === 0) return [];
     if (!isRouted && covers(each.services, scope.services)) {
-      // A preference applies only to the nodes of its own announcement.
+      // A node preference applies only to the nodes that its own L2Advertisement selects.
       const ownNodes = covers(each.nodes, scope.nodes) ? EVERYTHING : each.nodes;
       return preferences.map(({ weight, nodes }) => ({
         weight,
@@ -214,7 +220,10 @@ function preferredNodes(
   return selectors.length === 0 ? undefined : selectors;
 }
 
-/** Returns a reason if lbd might announce a VIP that the source project did not, since Services keep their VIPs regardless of selectors. */
+/**
+ * Returns a reason to disable the pool if lbd might announce a VIP that the original load balancer did not. A selector cannot prevent
+ * that, because Services keep the VIPs that they already have.
+ */
 function exposureRiskOf(
   { table, isAnnounced = ({ labels }, services) => matches(services, labels) }: SourcePool,
   scope: Layer2Scope,

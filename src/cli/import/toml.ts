@@ -20,7 +20,7 @@ export function renderTables(title: string, { local, virtual, pool, bgp }: Table
   return blocks.map((lines) => `${lines.join('\n')}\n`).join('\n');
 }
 
-/** Renders imported tables as a ConfigMap. It cannot refer to password files, so `[bgp]` with passwords goes in a comment instead. */
+/** Renders the imported configuration as a ConfigMap. If peers have password files, which a ConfigMap cannot name, `[bgp]` is a comment. */
 export function renderConfigMap(title: string, tables: Tables): string {
   const { bgp, ...others } = tables;
   const hasPasswords = bgp?.peer.some((peer) => peer.password_file !== undefined) === true;

@@ -13,7 +13,7 @@ export type Resource = {
 
 export type Labels = Readonly<Record<string, string>>;
 
-/** The imported tables, with lbd.toml's key names. An undefined key is omitted, so its default applies. */
+/** An imported configuration: the TOML tables of lbd.toml, with their key names. An undefined key is omitted, so its default applies. */
 export type Tables = {
   readonly local?: { readonly interfaces: readonly string[] } | undefined;
   readonly virtual?: { readonly interface: string } | undefined;

@@ -1,7 +1,7 @@
 import { parseIp } from '../../lib/ip.ts';
 import type { Labels, Resource } from './types.ts';
 
-/** A warning about a source field that lbd has no equivalent for, or whose equivalent behaves differently. */
+/** A warning about an imported field that lbd has no equivalent for, or whose equivalent behaves differently. */
 export type ImportWarning = {
   /** The resource's kind and name, as in `BGPPeer tor`. */
   readonly resource: string;
@@ -12,10 +12,10 @@ export type ImportWarning = {
 
 const NO_EQUIVALENT = 'lbd has no equivalent';
 const UNKNOWN_FIELD = 'lbctl import does not know this field';
-/** The reason that warnings give for an object whose `isUnderstood()` is false. */
+/** The reason that a warning gives when a pool, peer or advertisement is disabled because it has an unknown or unsupported field. */
 export const NOT_UNDERSTOOD = 'a field that is not imported may restrict it';
 
-/** Collects the warnings of an import. Every field that the conversion never reads also produces one. */
+/** Collects the warnings of `lbctl import`. Also warns about every input field that the conversion never reads, as unknown. */
 export class ImportWarnings {
   readonly #warnings = new Map<string, ImportWarning>();
   readonly #fields: Fields[] = [];
@@ -41,7 +41,7 @@ export class ImportWarnings {
     return object.table('spec');
   }
 
-  /** Returns a reader for the mapping `value`, found at `path` in the resource. A value that is not a mapping has no fields. */
+  /** Returns a reader for the YAML mapping `value`, found at `path` in the resource. Any other value is treated as an empty mapping. */
   fieldsOf(value: unknown, resource: string, path: string, spelling = asWritten, parent?: Fields): Fields {
     const fields = new Fields(value, { resource, path, warnings: this, spelling, parent });
     this.#fields.push(fields);
@@ -77,14 +77,14 @@ type FieldLocation = {
 };
 
 /**
- * A reader for one YAML mapping that tracks which fields were read. A value of the wrong type produces a warning, counts as absent,
- * and makes `isUnderstood()` false. Warnings quote only expected IPs and numbers, because other values may be secrets.
+ * Reads one YAML mapping of an imported resource, and tracks which fields were read. A value of the wrong type produces a warning, is
+ * treated as absent, and makes `isUnderstood()` false. Warnings quote no values but IPs and numbers, since others may be secrets.
  */
 export class Fields {
   readonly #values: Readonly<Record<string, unknown>>;
   readonly #location: FieldLocation;
   readonly #readKeys = new Set<string>();
-  /** Cached readers of nested mappings, so that repeated access shares one record of the fields read. */
+  /** The readers of nested mappings. They are cached, so that a field read through one access does not look unread through another. */
   readonly #children = new Map<string, Fields>();
   #hasRejectedField = false;
   #isSkipped = false;
@@ -174,17 +174,17 @@ export class Fields {
     for (const key of keys) this.#get(key);
   }
 
-  /** Warns about each of these unsupported fields that is set. Use it for fields that are safe to ignore. */
+  /** Warns that lbd has no equivalent, for each of these fields that is set. Use it for fields that are safe to ignore. */
   warnIfSet(...keys: readonly string[]): void {
     for (const key of keys) if (this.has(key)) this.warn(key, NO_EQUIVALENT);
   }
 
-  /** Rejects each of these unsupported fields that is set. Use it where ignoring a field could expose more VIPs or routes. */
+  /** Calls `reject()` for each of these unsupported fields that is set. Use it where ignoring one could expose more VIPs or routes. */
   rejectIfSet(...keys: readonly string[]): void {
     for (const key of keys) if (this.has(key)) this.reject(key, NO_EQUIVALENT);
   }
 
-  /** Warns about a field and makes `isUnderstood()` false, because ignoring the field could expose more VIPs or routes. */
+  /** Warns about a field that is unsafe to ignore, and makes `isUnderstood()` false, so that the import disables the object that has it. */
   reject(key: string, text: string): void {
     this.warn(key, text);
     this.#hasRejectedField = true;
@@ -198,7 +198,7 @@ export class Fields {
     );
   }
 
-  /** True if this mapping is fully parsed, and no enclosing mapping has an unknown or rejected field of its own. */
+  /** True if this mapping is safe to import: no unknown or rejected field is in it, nested in it, or directly in a mapping around it. */
   isUnderstood(): boolean {
     for (let outer = this.#location.parent; outer !== undefined; outer = outer.#location.parent)
       if (!outer.#isClean()) return false;
@@ -217,7 +217,7 @@ export class Fields {
     this.#isSkipped = true;
   }
 
-  /** Returns the paths of unread fields. Even `false` and `{}` count, because in an unknown field they could mean anything. */
+  /** Returns the paths of the fields that were never read. Includes those set to `false` or `{}`, whose meaning is unknown too. */
   unread(): readonly string[] {
     if (this.#isSkipped) return [];
     const unreadKeys = Object.keys(this.#values).filter(
@@ -282,7 +282,7 @@ export function labelsOf(value: unknown): Labels {
   return Object.fromEntries(texts.map(([key, text]) => [key, String(text)]));
 }
 
-/** True for zero values. Kubernetes treats them as absent, and prints defaults such as `false`. */
+/** True for `null`, `""`, `false`, 0 and empty collections. Kubernetes treats these as absent, but may print them as defaults. */
 function isEmpty(value: unknown): boolean {
   if (value === undefined || value === null || value === '' || value === false || value === 0) return true;
   if (typeof value !== 'object') return false;

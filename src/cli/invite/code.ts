@@ -1,6 +1,6 @@
 import { randomInt } from 'node:crypto';
 
-/** The one-time code that authenticates both sides of an invitation: 16 characters, 80 random bits, in Crockford's base 32. */
+/** The characters of the one-time code of `lbctl invite` (Crockford's base 32). A code has 16 of them, which makes 80 random bits. */
 
 const ALPHABET = '0123456789ABCDEFGHJKMNPQRSTVWXYZ';
 const LENGTH = 16;

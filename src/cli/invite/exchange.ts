@@ -1,3 +1,13 @@
+/**
+ * The protocol of `lbctl invite`: sends a payload (configuration and secrets) to a joining host, the guest. The invitation code is
+ * the TLS 1.3 pre-shared key and authenticates both sides. Session keys are ephemeral, so a later leak of the code reveals nothing
+ * (ADR 15).
+ *
+ *   guest: {"host":"edge-2"}    host: the payload    guest: {"received":true}      one line each
+ *
+ * A guest whose name is already in use receives NAME_TAKEN instead of the payload.
+ */
+
 import { once } from 'node:events';
 import type { AddressInfo, Socket } from 'node:net';
 import { connect, createServer, type Server, type TLSSocket } from 'node:tls';
@@ -5,23 +15,14 @@ import { errorText, LbdError } from '../../lib/errors.ts';
 import { formatEndpoint, type Ip, parseIp } from '../../lib/ip.ts';
 import { MAX_HANDSHAKES, PendingHandshakes } from './handshakes.ts';
 
-/**
- * Transfers a payload from the inviting host to a joining host (the guest). The invitation code is the TLS 1.3 pre-shared key, so it
- * authenticates both sides. Session keys are ephemeral, so a code that leaks later cannot decrypt a recording (ADR 15).
- *
- *   guest: {"host":"edge-2"}    host: the payload    guest: {"received":true}      one line each
- *
- * A guest whose name is already in use receives NAME_TAKEN instead of the payload.
- */
-
-/** The payload limit. A configuration with its drop-ins is normally a few kilobytes. */
+/** The most data that `lbctl invite` sends to a joining host. A configuration with its drop-ins is normally a few kilobytes. */
 export const MAX_PAYLOAD_BYTES = 4 << 20;
 
 const PSK_IDENTITY = 'lbd-invite';
 const NAME_TAKEN = '{"refused":"name"}';
 const MAX_GUEST_LINE_BYTES = 4 << 10;
 const MAX_NAME_LENGTH = 253;
-/** Building the payload needs API server requests, which take up to 5 s each. */
+/** The timeout for one joining host's connection. It allows for several API server requests of up to 5 s, to create its kubeconfig. */
 const EXCHANGE_TIMEOUT_MS = 30_000;
 const HANDSHAKE_TIMEOUT_MS = 10_000;
 /** The limit on concurrent authenticated connections. */
@@ -37,9 +38,9 @@ export type InvitationOptions = {
   readonly maxGuests: number;
   readonly validMs: number;
   readonly payloadFor: (guest: Guest) => Promise<string>;
-  /** Called for each guest that received the payload. `hasJoined`: the guest confirmed that it applied it. */
+  /** Called for each joining host that was sent the configuration. `hasJoined`: it confirmed that it installed the files. */
   readonly onGuest: (guest: Guest, hasJoined: boolean) => void;
-  /** Called when a connection ends without the payload. Other connections continue. */
+  /** Called when a connection fails before the configuration was sent. Other connections continue. */
   readonly onFailure: (address: string, problem: string) => void;
   readonly timeoutMs?: number;
   readonly handshakeTimeoutMs?: number;
@@ -47,7 +48,7 @@ export type InvitationOptions = {
 
 type Outcome = { readonly served: number; readonly joined: number };
 
-/** The inviting host's side of the exchange: a TLS server that sends the payload to guests that know the code. */
+/** The server of `lbctl invite`: sends the configuration and secrets over TLS to joining hosts (guests) that know the code. */
 export class Invitation {
   readonly #options: InvitationOptions;
   readonly #server: Server;
@@ -55,7 +56,7 @@ export class Invitation {
   readonly #finished = Promise.withResolvers<void>();
   /** The names of this host and of the guests that have joined or are joining. */
   readonly #usedNames: Set<string>;
-  /** Guests that have received the payload or are about to. `#served` counts those that finished, `#joined` those that succeeded. */
+  /** The number of joining hosts accepted so far. `#served` counts those whose transfer has ended, `#joined` those that confirmed it. */
   #admitted = 0;
   #served = 0;
   #joined = 0;
@@ -95,7 +96,7 @@ export class Invitation {
     return (this.#server.address() as AddressInfo).port;
   }
 
-  /** Resolves once all guests have the payload or the code has expired, after waiting for exchanges in progress. */
+  /** Resolves once all invited hosts have the configuration or the code has expired. Waits for transfers in progress. */
   async finish(): Promise<Outcome> {
     const timer = setTimeout(() => {
       this.#isExpired = true;
@@ -126,7 +127,7 @@ export class Invitation {
           throw new Error(`another host is already named ${guest.name}`);
         }
         socket.write(`${await this.#admit(guest)}\n`);
-        // From here on, assume that the guest has the payload, however the connection ends.
+        // Wait for the joining host's confirmation. Even without one, it may have the secrets, so it has used up one invitation.
         const hasJoined = await nextLine(lines).then(
           () => true,
           () => false,
@@ -144,7 +145,7 @@ export class Invitation {
     this.#finishIfDone();
   }
 
-  /** Reserves a slot for the guest and resolves with its payload. Frees the slot if building the payload fails. */
+  /** Counts a joining host against `maxGuests` and resolves with the data to send it. Undoes the count if building the data fails. */
   async #admit(guest: Guest): Promise<string> {
     const { maxGuests, payloadFor } = this.#options;
     if (this.#isExpired) throw new Error(`${guest.name} connected after the code expired`);
@@ -170,8 +171,8 @@ export type GuestOptions = {
 };
 
 /**
- * The guest's side of the exchange: passes the payload to `apply`, then confirms it. Rethrows errors of `apply`; any other failure is
- * an `LbdError`. After `invite.wrong-code`, the caller may retry with another code.
+ * The client of `lbctl invite`: receives the configuration, passes it to `apply`, then confirms it. Rethrows errors of `apply`; any
+ * other failure is an `LbdError`. After `invite.wrong-code`, the caller may retry with another code.
  */
 export async function acceptInvitation<Value>(
   { host, port, code, ownName }: GuestOptions,
@@ -183,7 +184,7 @@ export async function acceptInvitation<Value>(
     port,
     minVersion: 'TLSv1.3',
     pskCallback: () => ({ psk: Buffer.from(code), identity: PSK_IDENTITY }),
-    // Called only if the server presents a certificate, which proves nothing here.
+    // Reject a server that presents a certificate: only the invitation code, as the pre-shared key, authenticates the server.
     checkServerIdentity: () => new Error('the server presented a certificate instead of the code'),
     // TLS does not allow an IP as the server name.
     ...(parseIp(host) === undefined ? { servername: host } : {}),
@@ -221,7 +222,7 @@ function toJoinError(error: unknown, endpoint: string): LbdError {
   return new LbdError('invite.failed', `cannot join ${endpoint}: ${hint}`, { cause: error });
 }
 
-/** True if the PSK binder did not verify (RFC 8446 4.2.11.2), as the host detects it or as the guest receives the alert. */
+/** True if TLS failed because of a wrong invitation code (RFC 8446 4.2.11.2), as the server detects it or as the client is alerted. */
 function isWrongCode(error: unknown): boolean {
   const { code = '' } = error as NodeJS.ErrnoException;
   return code === 'ERR_SSL_BINDER_DOES_NOT_VERIFY' || code === 'ERR_SSL_TLSV1_ALERT_DECRYPT_ERROR';
@@ -235,7 +236,7 @@ async function withTimeout<Value>(
 ): Promise<Value> {
   const timeoutError = new Error(`no response within ${timeoutMs / 1_000} s`);
   const timer = setTimeout(() => socket.destroy(timeoutError), timeoutMs);
-  // Socket errors also reject the pending read or write. Without a listener, they would crash the process.
+  // Ignore the `error` event, which would crash the process without a listener. The pending read or write rejects anyway.
   socket.on('error', () => {});
   try {
     return await work();

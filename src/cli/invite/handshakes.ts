@@ -1,11 +1,11 @@
 import type { Socket } from 'node:net';
 
-/** Beyond this limit, the IP with the most handshakes loses its oldest, so a port scanner evicts only its own connections. */
+/** The most pending TLS handshakes. Beyond it, the IP with the most loses its oldest, so a port scanner evicts only itself. */
 export const MAX_HANDSHAKES = 16;
 
-/** Tracks connections that have not authenticated yet. Anyone can open one, so they must not lock out real guests. */
+/** Tracks connections to `lbctl invite` that have not authenticated yet. Anyone can open one, so they must not lock out joining hosts. */
 export class PendingHandshakes {
-  /** Oldest first, keyed by the remote endpoint, which a TLS socket shares with its TCP socket. */
+  /** The unauthenticated connections, oldest first. The key is the remote IP and port, which is the same for the TCP and the TLS socket. */
   readonly #pending = new Map<string, Socket>();
   readonly #timeoutMs: number;
 

@@ -1,10 +1,10 @@
+/** Handles the `[host]` table for `lbctl invite`: it names one host, so it is removed from the copy and the joining host's is kept. Pure. */
+
 import { hasNoValues } from '../../config/config-map.ts';
 import { withoutEmptyTables } from '../../config/toml/empty-tables.ts';
 import { withShippedPool } from '../../config/toml/shipped-pool.ts';
 import { parseToml, type TomlTable } from '../../config/toml/syntax.ts';
 import { toToml } from '../render/render-config.ts';
-
-/** Strips and restores the `[host]` table, which names one host and so is never copied. See also host-values.ts. Pure. */
 
 const HEADER = /^\s*\[/;
 const HOST_HEADER = /^\s*\[\s*host\s*\]/;

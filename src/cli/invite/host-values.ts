@@ -26,19 +26,19 @@ export type OwnAddress = {
 
 export type HostPair = {
   readonly inviterName: string;
-  /** Maps each IP of the inviting host to its NIC. Versions up to 0.2.0 do not send it. */
+  /** Maps each IP of the inviting host to its NIC. Undefined if that host runs lbd 0.2.0 or older. */
   readonly inviterNics: Readonly<Record<string, string>> | undefined;
   readonly ownName: string;
   /** This host's addresses, the most stable first. */
   readonly ownAddresses: readonly OwnAddress[];
 };
 
-/** A message about a rewritten value. `isGuess`: this host has no corresponding IP, so the operator should check it. */
+/** A message about a copied setting that was adapted to this host. `isGuess`: no IP here corresponds, so the operator should check it. */
 export type Change = { readonly text: string; readonly isGuess: boolean };
 
 const HOST_SPECIFIC_KEY = /^(?:metrics\.listen|gossip\.bind|bgp\.router_id|bgp\.peer\.source)$/;
 
-/** Replaces the host-specific values in place, preserving comments and layout. Returns invalid TOML unchanged. */
+/** Replaces the inviting host's IPs in TOML text with this host's, preserving comments and layout. Returns invalid TOML unchanged. */
 export function withOwnValues(
   text: string,
   hosts: HostPair,
@@ -51,7 +51,7 @@ export function withOwnValues(
     const replacement = replacementOf(entry, values, hosts);
     if (replacement === undefined) continue;
     const { value, reason, isGuess } = replacement;
-    // Record the new value, so that `gossip.bind` does not get the same IP twice.
+    // Record the new IP, so that a later entry of the `gossip.bind` list is not replaced with the same one.
     if (keyOf(entry.path) === 'gossip.bind') values[index] = { ...entry, value };
     adapted += `${text.slice(copiedUpTo, entry.start)}"${value}"`;
     copiedUpTo = entry.end;
@@ -80,14 +80,14 @@ function replacementOf(
     return undefined;
   const choice = counterpartOf(ip, hosts) ?? guessIp(key, ip, hosts);
   if (choice === undefined) return undefined;
-  // Skip the value if the configuration already lists this host's IP, as it may list every host's.
+  // Leave the value alone if this host's IP is already configured next to it: the configuration may list the IPs of all hosts.
   if (alternativesTo(entry, values).some(({ value }) => singleAddress(value) === choice.ip)) return undefined;
   return { ...choice, value: listen === undefined ? choice.ip : formatEndpoint(choice.ip, listen.port) };
 }
 
 type ReplacementIp = Omit<Replacement, 'value'> & { readonly ip: Ip };
 
-/** Finds this host's IP in the same subnet, or else on the NIC of the same name (another rack, or `lo`). */
+/** Finds this host's equivalent of another host's IP: in the same subnet, or else on the NIC of the same name (another rack, or `lo`). */
 function counterpartOf(ip: Ip, { inviterNics, ownAddresses }: HostPair): ReplacementIp | undefined {
   const inSubnet = ownAddresses.find((each) => prefixContains(prefixOf(each.ip, each.prefixLength), ip));
   if (inSubnet !== undefined)
@@ -104,7 +104,7 @@ function guessIp(key: string, ip: Ip, { ownAddresses, ownName }: HostPair): Repl
     reason: 'this host has no address in that subnet, so check the value',
     isGuess: true,
   });
-  // The metrics port has no authentication, so do not expose it on a network that the operator did not choose.
+  // Fall back to loopback for metrics: the port has no authentication, so do not expose it on a network that the operator did not choose.
   if (key === 'metrics.listen') return guessed(familyOf(ip) === 'v4' ? '127.0.0.1' : '::1');
   const main = ownAddresses.find((each) => each.isMain && familyOf(each.ip) === familyOf(ip));
   if (key !== 'bgp.router_id') return main && guessed(main.ip);
@@ -112,7 +112,7 @@ function guessIp(key: string, ip: Ip, { ownAddresses, ownName }: HostPair): Repl
   return { ip: main?.ip ?? ipFromNumber('v4', hashedId), reason: 'each host needs its own', isGuess: false };
 }
 
-/** Returns all values of the same key: the entries of `bind`, or the `source` of each peer for the same router. */
+/** Returns the values among which this host's IP may already be listed: all of `gossip.bind`, or each `source` for the same BGP router. */
 function alternativesTo(entry: StringValue, values: readonly StringValue[]): readonly StringValue[] {
   const peerOf = (value: StringValue): string =>
     ['address', 'interface', 'gateway'].map((key) => siblings(value, key, values)).join(' ');
@@ -122,7 +122,7 @@ function alternativesTo(entry: StringValue, values: readonly StringValue[]): rea
   );
 }
 
-/** Returns the string values of another key in the same table. */
+/** Returns the string values of `key` in the TOML table that contains the given value. */
 function siblings({ path }: StringValue, key: string, values: readonly StringValue[]): readonly string[] {
   const siblingPath = [...path.slice(0, -1), key];
   return values

@@ -16,7 +16,7 @@ import { Invitation } from './exchange.ts';
 import { collectJoinBundle, type JoinBundle, serializeBundle } from './join-bundle.ts';
 
 const VALID_MINUTES = 10;
-/** Limits the output, so that an attacker who guesses codes cannot flood the terminal. */
+/** The most failed connections that `lbctl invite` prints, so that an attacker who guesses codes cannot flood the terminal. */
 const MAX_FAILURES_SHOWN = 10;
 
 export type InviteOptions = { readonly hosts: number; readonly port: number; readonly print: boolean };
@@ -47,7 +47,7 @@ export async function invite({ hosts, port, print }: InviteOptions, io: CliIo): 
     maxGuests: hosts,
     validMs: VALID_MINUTES * 60_000,
     payloadFor: async () => {
-      // Collect a new bundle for each further host, so that each gets its own token.
+      // Collect the files again for each further host, so that each gets a kubeconfig with its own token.
       const bundle = firstBundle ?? collectJoinBundle(loaded);
       firstBundle = undefined;
       return serializeBundle(await bundle);

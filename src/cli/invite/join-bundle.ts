@@ -21,14 +21,14 @@ export type JoinBundle = {
   readonly files: readonly BundledFile[];
   /** Files outside /etc/lbd that the configuration refers to. They must be copied by hand. */
   readonly left: readonly string[];
-  /** Maps each IP of the inviting host to its NIC. Versions up to 0.2.0 do not send it. */
+  /** Maps each IP of the inviting host to its NIC. Absent if that host runs lbd 0.2.0 or older. */
   readonly addresses?: Readonly<Record<string, string>>;
 };
 
 export type BundledFile = { readonly path: string; readonly text: string };
 
 const BUNDLE_FORMAT = 1;
-/** Allows for 100 drop-ins plus one file per secret. */
+/** The most files that a joining host accepts: enough for 100 drop-in configuration files plus one file per secret. */
 const MAX_FILES = 500;
 const SECRETS_DIRECTORY = '/etc/lbd/';
 
@@ -56,7 +56,7 @@ export function serializeBundle(bundle: JoinBundle): string {
   return JSON.stringify(bundle);
 }
 
-/** Parses a received bundle. Throws `LbdError` if it is malformed or contains a path that does not belong to lbd. */
+/** Parses the files received from `lbctl invite`. Throws `LbdError` if the data is malformed or has a path that is not lbd's. */
 export function parseJoinBundle(text: string): JoinBundle {
   const bundle = tryParseBundle(text);
   if (bundle === undefined) {

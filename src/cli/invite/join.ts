@@ -39,7 +39,7 @@ export async function join(target: string, io: CliIo): Promise<number> {
   return EXIT_OK;
 }
 
-/** Prompts for the code until the inviting host accepts it, then applies the payload. */
+/** Prompts for the invitation code until the inviting host accepts it, then passes the received files to `apply`. */
 async function joinOverNetwork(
   target: string,
   ownName: string,
@@ -91,7 +91,7 @@ async function readFirstLine(maxBytes: number): Promise<string> {
   return Buffer.concat(chunks).toString();
 }
 
-/** Polls until another gossip member is alive. A blocked gossip port is the most common setup mistake. */
+/** Waits up to 5 s for another gossip member, and returns a message. A blocked gossip port is the most common setup mistake. */
 async function waitForMembers({ control, gossip }: Config): Promise<string> {
   const deadline = performance.now() + MEMBER_WAIT_MS;
   for (;;) {

@@ -14,7 +14,7 @@ export async function readOwnAddresses(config: Config): Promise<readonly OwnAddr
   if (typeof observed === 'string')
     throw new LbdError('setup.no-host', `cannot list the NICs of this host: ${observed}`);
   const { host, addresses } = observed;
-  // For IPv6, the IFA_F_SECONDARY bit marks temporary addresses.
+  // Sort secondary and deprecated addresses last. For IPv6, the IFA_F_SECONDARY bit marks temporary addresses.
   const rank = ({ flags }: KernelAddress): number => flags & (IFA_F_SECONDARY | IFA_F_DEPRECATED);
   return addresses
     .filter(({ scope }) => scope < RT_SCOPE_LINK)

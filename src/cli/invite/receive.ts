@@ -14,10 +14,10 @@ import { type Change, type HostPair, withOwnValues } from './host-values.ts';
 import { type BundledFile, isConfigPath, type JoinBundle } from './join-bundle.ts';
 import { readOwnAddresses } from './own-addresses.ts';
 
-/** Writes the files from the inviting host, and resolves with true if any changed. Throws before writing if local files conflict. */
+/** Writes the files from the inviting host, and resolves with true if any changed. Throws first if they conflict with this host's files. */
 export async function installBundle(bundle: JoinBundle, config: Config, io: CliIo): Promise<boolean> {
   const ownName = config.host.name;
-  // Check the name here too, because with `--print` the inviting host cannot.
+  // Refuse to join a host of the same name. With `lbctl invite --print`, the inviting host never learns ours and cannot check.
   if (ownName === bundle.from) throw duplicateNameError(ownName);
   const ownAddresses = await readOwnAddresses(config);
   const hosts = { inviterName: bundle.from, inviterNics: bundle.addresses, ownName, ownAddresses };
@@ -47,14 +47,14 @@ type ComparedFile = BundledFile & {
   readonly changes: readonly Change[];
 };
 
-/** Adapts a received file to this host, keeping the local `[host]` table, and compares it with the existing file. */
+/** Adapts a received file to this host, keeping this host's `[host]` table, and compares it with the existing file. */
 function compare({ path, text: receivedText }: BundledFile, hosts: HostPair): ComparedFile {
   const oldText = existsSync(path) ? readFileSync(path, 'utf8') : undefined;
   const copy = isConfigPath(path) ? `${receivedText}${hostTable(oldText ?? '')}` : receivedText;
   const file = { path, ...(isConfigPath(path) ? withOwnValues(copy, hosts) : { text: copy, changes: [] }) };
   if (oldText === undefined) return { ...file, state: 'new' };
   if (oldText === file.text) return { ...file, state: 'same' };
-  // An unadapted copy is safe to replace: it was made by hand, or by an older version's join.
+  // Replace only a default configuration, a file that lbctl generated, or an unadapted copy (made by hand or by an older version).
   const isReplaceable =
     oldText === copy || (isConfigPath(path) ? isDefaultConfig(oldText) : oldText.startsWith(MADE_BY_LBCTL));
   return { ...file, state: isReplaceable ? 'new' : 'conflict' };
