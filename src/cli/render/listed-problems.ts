@@ -15,8 +15,8 @@ export class ListedProblems {
   }
 
   /**
-   * Replaces each part of a row's reason with "see error above" if a problem about the row's Service or VIP already contains it.
-   * Problems about other Services do not count, because the status lists only the first problems of each kind.
+   * Replaces each part of a row's REASON text with "see error above" if a listed problem about the same Service or VIP contains it.
+   * Problems about other Services are ignored, because `lbctl status` lists only the first few problems of each kind.
    */
   shorten(reason: string, rowSubjects: readonly string[]): string {
     if (reason === '') return reason;

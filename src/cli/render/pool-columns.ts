@@ -2,7 +2,7 @@ import type { FamilyCounts } from '../../daemon/types.ts';
 import { type Cell, type Column, dispensable } from './table.ts';
 import { roundCount } from './text.ts';
 
-/** The columns for pool usage in all commands. They match the address states that `lbctl pools NAME` lists. */
+/** The header of the pool usage table in `lbctl status` and `lbctl pools`. It matches the address states of `lbctl pools NAME`. */
 export const USAGE_HEADER: readonly Column[] = [
   'POOL',
   'FAMILY',
@@ -16,7 +16,7 @@ export type FamilyUsage = Pick<FamilyCounts, 'used' | 'free' | 'reserved' | 'kep
   readonly family?: FamilyCounts['family'];
 };
 
-/** One row for each IP family. The first row starts with the pool's name and ends with `lastCell`. */
+/** Returns a pool's rows of the usage table, one per IP family. The first starts with the pool's name and ends with `lastCell`. */
 export function usageRows(
   name: string,
   families: readonly FamilyUsage[],

@@ -16,7 +16,7 @@ import { formatAge, plural } from './text.ts';
 
 type Origin = {
   readonly family: Family;
-  /** The VIP's pool; undefined if the VIP is only in a Service's status. */
+  /** The name of the pool that contains the VIP; undefined if no pool does, as for a Service that kept a VIP of a removed pool. */
   readonly pool: string | undefined;
 };
 

@@ -15,7 +15,7 @@ const PEER_HEADER = [
 const ROUTE_HEADER = ['ROUTE', 'ADVERTISED TO', dispensable('ATTRIBUTES'), dispensable('SERVICES'), 'REASON'];
 /** A route with more Services than this shows only their count. */
 const MAX_SERVICES_NAMED = 2;
-/** Limit on the reasons shown per route: with a router in each rack, most peers have a different reason. */
+/** The most reasons shown for why peers do not get a route. With a router in each rack, most peers have a different one. */
 const MAX_REASONS_NAMED = 6;
 
 /** Renders the table of this host's BGP peers. */
@@ -93,7 +93,7 @@ function routeRow(route: BgpRouteStatus): readonly Cell[] {
   ];
 }
 
-/** The distinct reasons why peers do not get the route, followed by the selectors that decided. */
+/** Returns the distinct reasons why BGP peers do not get the route, followed by the label selectors that decided this. */
 function reasonsOf({ peers }: BgpRouteStatus): readonly string[] {
   const excluded = peers.filter(({ told, reason }) => !told && reason !== undefined);
   const selectors = new Set(peers.flatMap(({ selector }) => selector ?? []));

@@ -3,10 +3,10 @@ import { printableJson } from '../../lib/text/printable.ts';
 import type { Paint } from './table.ts';
 import { printable } from './text.ts';
 
-/** Comments are aligned up to this column. On longer lines, the comment follows directly. */
+/** `lbctl config show` aligns the `# file:line` comments after lines up to this long. After a longer line, one follows directly. */
 const MAX_ALIGNED_WIDTH = 60;
 
-/** If this key is unset, lbd may choose a name other than the default. So its default is commented out, to avoid pinning the name. */
+/** If this key is unset, lbd chooses the interface name itself. Its default is printed as a comment, so that a copy does not pin it. */
 const AUTO_NAMED_KEY = 'virtual.interface';
 
 /** Renders a configuration as TOML, with each value's origin in a comment: `# /etc/lbd.toml:3` or `# default`. */

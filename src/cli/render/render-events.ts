@@ -18,7 +18,7 @@ const LABEL_WIDTH = 7;
 export class EventLines {
   readonly #paint: Paint;
   #day: string;
-  /** Cache of the last formatted second, because most events come in bursts. */
+  /** The formatted date and time of the last event's second. Cached because most events come in bursts. */
   #cachedSecond = { at: Number.NaN, day: '', clock: '' };
 
   constructor(paint: Paint, nowMs: number) {

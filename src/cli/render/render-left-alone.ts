@@ -2,7 +2,7 @@ import type { Advice, StatusDocument } from '../../daemon/types.ts';
 import { type Paint, wrap } from './table.ts';
 import { plural, printable } from './text.ts';
 
-/** How many unmanaged Services are shown if the status must fit the screen. Otherwise `MAX_SHOWN` applies. */
+/** How many Services that lbd does not manage are listed if `lbctl status` must fit the screen. Otherwise `MAX_SHOWN` applies. */
 const MAX_ON_SCREEN = 2;
 const MAX_SHOWN = 20;
 
@@ -12,7 +12,7 @@ type Layout = {
   readonly isVerbose: boolean;
 };
 
-/** Renders the block of `lbctl status` about unmanaged Services. Only `--verbose` adds the commands that move them to lbd. */
+/** Lists the Services that lbd does not manage, for `lbctl status`. `--verbose` adds the commands that move them to lbd. */
 export function renderUnmanaged(
   { leftAlone }: StatusDocument,
   paint: Paint,
@@ -37,7 +37,7 @@ function indented(raw: string, width: number | undefined): readonly string[] {
   return (width === undefined ? [text] : wrap(text, width - 2)).map((line) => `  ${line}`);
 }
 
-/** Renders `prefix` and the advice, then the command. The command is never wrapped, so that it can be copied. */
+/** Renders advice for the operator after `prefix`, with its command below. The command is never wrapped, so that it can be copied. */
 export function adviceLines(
   prefix: string,
   { advice, command }: Omit<Advice, 'reason'>,

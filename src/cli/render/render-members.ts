@@ -3,7 +3,7 @@ import type { ElectionOverview, MemberStatus, SegmentStatus } from '../../daemon
 import { type Cell, dispensable, type Paint, renderTable, type Style } from './table.ts';
 import { formatAge, plural } from './text.ts';
 
-/** The header of the members table. The CONFIGMAP column appears only if some host reports a revision. */
+/** The header of `lbctl members`. The CONFIGMAP column appears only if some host reports the revision of lbd's ConfigMap. */
 function memberHeader(hasConfigMap: boolean) {
   return [
     'NAME',
@@ -19,7 +19,7 @@ function memberHeader(hasConfigMap: boolean) {
   ];
 }
 
-/** Renders the members as this host sees them. They are sorted by name only, so that a name is easy to find. */
+/** Renders `lbctl members`: the gossip members as this host sees them, sorted by name, then this host's subnets. */
 export function renderMembers(election: ElectionOverview, paint: Paint, width?: number): string {
   const { members } = election;
   const hasConfigMap = members.some(({ configMap }) => configMap !== undefined);
@@ -62,7 +62,7 @@ const STATE_STYLES: Readonly<Record<MemberStatus['state'], Style>> = {
 
 function memberRow(member: MemberStatus, configMap: readonly Cell[]): readonly Cell[] {
   const { drift } = member;
-  // Eight digits are enough to compare configurations.
+  // Eight digits of the configuration's hash are enough to see whether two hosts differ.
   const digest = member.configDigest.slice(0, 8);
   return [
     member.isSelf ? `${member.name} (this host)` : member.name,
@@ -78,7 +78,7 @@ function memberRow(member: MemberStatus, configMap: readonly Cell[]): readonly C
   ];
 }
 
-/** Lists everything that is wrong with a member. */
+/** Builds the REASON cell of `lbctl members`: everything that is wrong with that host. */
 function reasonText({ silence, udpLost, drift, state, isStopping }: MemberStatus): string {
   const reasons = [
     state === 'left'

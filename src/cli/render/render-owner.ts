@@ -5,7 +5,7 @@ import { formatAge } from './text.ts';
 /** The table columns that describe a VIP's owner. */
 export type OwnerColumns = {
   readonly header: readonly Column[];
-  /** `owner` is undefined for an address that is in no host's subnet, or is not a VIP. */
+  /** Returns a VIP's cells for these columns. `owner` is undefined if there is no VIP, or if it is in no host's subnet. */
   readonly cells: (owner: OwnerStatus | undefined) => readonly Cell[];
 };
 

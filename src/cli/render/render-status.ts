@@ -22,7 +22,7 @@ import { fitHeight, omittedText, renderStatusTable, type StatusTable } from './s
 import { type Cell, dispensable, type Paint, renderColumns, type Style } from './table.ts';
 import { formatAge, formatShare, plural, printable } from './text.ts';
 
-/** A pool's further blocked addresses are only counted; `--json` has the whole list. */
+/** The most addresses listed per pool that are taken by other machines, followed by "and N more". `--json` has them all. */
 const MAX_BLOCKED_SHOWN = 5;
 
 /** The terminal's size in characters. Without `rows`, the height is unlimited. */
@@ -40,8 +40,7 @@ type RenderContext = { readonly isVerbose: boolean; readonly listedProblems: Lis
 
 /**
  * Renders `lbctl status`, most urgent first: a summary line, the problems, the Services (unhealthy ones first), then the pools. With
- * `columns`, tables fit that width and problems show their code and remedy. With `rows`, healthy rows that do not fit are only
- * counted.
+ * `columns`, tables fit that width and problems show their code and remedy. With `rows`, healthy rows that do not fit are left out.
  */
 export function renderStatus(document: StatusDocument, paint: Paint, options: RenderOptions = {}): string {
   const { columns: width, verbose: isVerbose = false } = options;
@@ -95,7 +94,7 @@ function headerRows(document: StatusDocument, context: RenderContext): readonly 
   ];
 }
 
-/** Whether a listed problem contains a request's error or its cause: while the API server is unreachable, all requests fail. */
+/** True if the problem list already shows this API error. If the API server is unreachable, that cause is looked up instead. */
 function isErrorListed(
   error: string | undefined,
   kubernetes: Kubernetes,
@@ -105,7 +104,7 @@ function isErrorListed(
   return cause !== undefined && listedProblems.has(cause);
 }
 
-/** Whether a watch's fault is already listed as a problem. Objects missing from a list always are. */
+/** True if the problem list already shows what is wrong with a Kubernetes watch. It always does when a relist has lost objects. */
 function isAmongProblems(
   { doubt, error }: ReflectorStatus,
   kubernetes: Kubernetes,
@@ -123,13 +122,13 @@ function configMapCell({ name, revision, refused }: ConfigMapStatus): Cell {
   return `${name}, revision ${revision}`;
 }
 
-/** The row for the interval of conflict checks. Shown only if the host has so many VIPs that a conflict may be detected late. */
+/** The row that says how often each VIP is probed for IP conflicts. Shown only if there are so many VIPs that this is slow. */
 function conflictCheckRows(roundMs: number | undefined): readonly (readonly Cell[])[] {
   if (roundMs === undefined) return [];
   return [['  conflicts', `each VIP is checked every ${formatAge(roundMs)}`]];
 }
 
-/** The row for kube-lb0. Shown only if the host has that link or needs it. */
+/** The row for the interface that carries routed VIPs (kube-lb0 by default). Shown only if the host has it or needs it. */
 function routedLinkRows(virtual: StatusDocument['virtual']): readonly (readonly Cell[])[] {
   if (virtual === undefined) return [];
   const { interface: name, type, addresses, obstacle, note } = virtual;
@@ -157,7 +156,7 @@ function summaryLine(document: StatusDocument, paint: Paint): string {
 }
 
 function countServices(services: readonly ServiceStatus[]): string {
-  // Entries for [[address]] have no namespace.
+  // Count the static VIPs (`[[address]]`), which are listed among the Services but have no namespace.
   const staticCount = services.filter(({ name }) => !name.includes('/')).length;
   const counted = [
     ...(staticCount === 0 ? [] : [`${staticCount} [[address]]`]),
@@ -170,7 +169,7 @@ function countServices(services: readonly ServiceStatus[]): string {
   return `${counted.join(', ')}: ${parts.join(', ')}`;
 }
 
-/** False while there is no kubeconfig, so that lbd serves only the VIPs of [[address]]. */
+/** False while lbd has no kubeconfig. It then serves only the static VIPs of `[[address]]`. */
 function hasCluster({ kubernetes }: StatusDocument): boolean {
   return kubernetes.server !== undefined || kubernetes.error !== undefined;
 }
@@ -238,7 +237,7 @@ function renderProblems(problems: readonly Problem[], paint: Paint, width?: numb
   const rows = problems.flatMap(({ severity, text, code, remedy }, index): (readonly Cell[])[] => {
     const mark: Cell = { text: severity.toUpperCase(), style: severity === 'error' ? 'red' : 'yellow' };
     if (width === undefined || code === undefined) return [[mark, text]];
-    // Show the remedy once per kind: problems of one kind are adjacent, and their remedies differ only in names.
+    // Show the remedy only for the first problem with each code. The others follow directly, and their remedies differ only in names.
     if (remedy === undefined || problems[index - 1]?.code === code) return [[mark, text]];
     return [
       [mark, `${text} [${code}]`],
@@ -282,7 +281,7 @@ function servicesTable(document: StatusDocument, { isVerbose, listedProblems }: 
   const repeated = new RepeatedReasons(isVerbose ? [] : all.flatMap(({ rows }) => rows));
   const groups = all.map(({ service, rows }) => ({
     rows: rows.map((row) => [...row.cells, repeated.markOf(row) ?? row.reason]),
-    // A row whose reason is a footnote may be omitted, because the footnote stays.
+    // A healthy Service may be omitted to fit the screen. That includes one whose reason is a footnote, because the footnote stays.
     isHealthy:
       service.state === 'announced' &&
       rows.every((row) => row.reason === '' || repeated.markOf(row) !== undefined),
@@ -298,7 +297,7 @@ type ServiceRow = RowReason & { readonly cells: readonly Cell[] };
 type RowSources = {
   readonly byIp: ReadonlyMap<string, AddressStatus>;
   readonly owners: ReadonlyMap<string, OwnerStatus>;
-  /** The owner columns; undefined without gossip. */
+  /** The table columns for a VIP's owner; undefined without gossip, where no owner is elected. */
   readonly columns: OwnerColumns | undefined;
   readonly listed: ListedProblems;
 };
@@ -336,7 +335,7 @@ function isServiceState(state: string): state is ServiceStatus['state'] {
   return state in STATE_STYLES;
 }
 
-/** Shows the state `held` as "announced", to match the Service's state. Other states keep their names. */
+/** The STATE cell of a VIP. `held` (configured on this host) is shown as "announced", to match the Service's state. */
 export function addressStateCell(state: AddressStatus['state']): Cell {
   if (state === 'held') return { text: 'announced', style: 'green' };
   if (state === 'elsewhere') return state;
@@ -344,7 +343,7 @@ export function addressStateCell(state: AddressStatus['state']): Cell {
   return { text: state, style: isTransient ? 'yellow' : 'red' };
 }
 
-/** The table of this host's active-active VIPs that have had connections. */
+/** The table of planned and measured traffic shares per host, for this host's active-active VIPs that have had connections. */
 function sharesTable(owners: readonly OwnerStatus[]): StatusTable {
   return {
     header: ['SPREAD', 'CONNECTIONS', 'HOST', 'PLANNED', 'MEASURED'],
@@ -414,7 +413,7 @@ function sysctlsTable(sysctls: readonly SysctlState[]): StatusTable {
   };
 }
 
-/** A sysctl's value may differ without an error, if it is stricter than needed or lbd does not enforce sysctls. */
+/** The VALUE cell of a sysctl. An unexpected value is red only with an error: it may be stricter than needed, or not enforced. */
 function sysctlValueCell({ current, expected, error }: SysctlState): Cell {
   const value = current ?? 'unknown';
   // `expected` is `1 or 2` if several values are acceptable.

@@ -1,10 +1,10 @@
-/** A reason up to this length is easier to read in each row than in a footnote. */
+/** A REASON text up to this length is repeated in each table row. A longer one that several rows share becomes a footnote. */
 const MAX_REPEATED_LENGTH = 40;
 
-/** The reason in a row of a table, and the VIP that the row is about. */
+/** The text in a table row's REASON column, and the VIP that the row is about. */
 export type RowReason = { readonly reason: string; readonly ip: string | undefined };
 
-/** Turns long reasons that several rows share into footnotes. Reasons that differ only in their row's VIP count as one. */
+/** Turns long REASON texts that several table rows share into footnotes. Texts that differ only in their row's VIP share one. */
 export class RepeatedReasons {
   readonly #marks = new Map<string, string>();
 
@@ -29,6 +29,6 @@ export class RepeatedReasons {
 }
 
 function withVipMasked({ reason, ip }: RowReason): string {
-  // Whole addresses only: 10.0.0.2 is also the start of 10.0.0.20 and of 10.0.0.2/32.
+  // Replace the row's IP only where it is a whole word: 10.0.0.2 is also the start of 10.0.0.20 and of 10.0.0.2/32.
   return reason.replaceAll(/[\w.:/]*[\w]/g, (word) => (word === ip ? 'the VIP' : word));
 }

@@ -7,7 +7,7 @@ const CLEAR_ALL = '\u001b[H\u001b[2J';
 const CLEAR_LINE_END = '\u001b[K';
 const CLEAR_BELOW = '\u001b[J';
 
-/** Redraws a frame in place, below the terminal's existing output. The last frame stays on exit, and no terminal state needs restoring. */
+/** Redraws the output of `lbctl status --watch` in place, below the terminal's earlier output. On exit, nothing needs restoring. */
 export class Screen {
   #height = 0;
   #size: TerminalSize | undefined;

@@ -4,11 +4,11 @@ import { plural } from './text.ts';
 /** A table of `lbctl status`. */
 export type StatusTable = {
   readonly header: readonly Column[];
-  /** Each group holds the rows of one Service, pool or sysctl. */
+  /** The table's rows, in groups of one Service, pool or sysctl each. */
   readonly groups: readonly RowGroup[];
   /** Lines below the table. */
   readonly notes?: readonly string[];
-  /** The noun for one group, such as `Service`. */
+  /** What one group of rows describes, such as `Service`, for the footer "Healthy and not shown: 38 Services". */
   readonly unit: string;
 };
 
@@ -25,15 +25,15 @@ export function renderStatusTable(
 }
 
 /**
- * Drops healthy groups, from the end of the last table backwards, until the tables and the line that counts the dropped groups fit in
- * `height` lines. Unhealthy groups always stay. `linesOf` measures the rendered tables.
+ * Fits the tables of `lbctl status` and a footer into `height` lines, by dropping healthy Services, pools and sysctls from the bottom
+ * up. Unhealthy ones always stay. `linesOf` returns the height of the rendered tables.
  */
 export function fitHeight(
   tables: readonly StatusTable[],
   linesOf: (tables: readonly StatusTable[]) => number,
   height: number,
 ): readonly StatusTable[] {
-  // First cut each table to the height on its own, because measuring thousands of Services is slow.
+  // First cut each table to at most `height` rows, because rendering thousands of Services just to measure them is slow.
   let shown = tables.map((table) => dropHealthyGroups(table, rowCountOf(table) - Math.max(0, height)));
   for (let index = shown.length - 1; index >= 0; index--) {
     for (;;) {
@@ -48,10 +48,10 @@ export function fitHeight(
   return shown;
 }
 
-/** The line that counts the omitted groups, and the empty line before it. */
+/** The height of the footer "Healthy and not shown: …", including the empty line before it. */
 const FOOTER_LINES = 2;
 
-/** `Healthy and not shown: 38 Services, 1 pool`; undefined if nothing was omitted. */
+/** Returns the footer `Healthy and not shown: 38 Services, 1 pool`; undefined if no rows were omitted. */
 export function omittedText(
   tables: readonly StatusTable[],
   shown: readonly StatusTable[],
@@ -67,7 +67,7 @@ function rowCountOf({ groups }: StatusTable): number {
   return groups.reduce((sum, { rows }) => sum + rows.length, 0);
 }
 
-/** Drops healthy groups from the end of the table, until `rows` rows are gone or no healthy group remains. */
+/** Drops healthy Services, pools or sysctls from the end of the table, until `rows` rows are gone or none is left. */
 function dropHealthyGroups(table: StatusTable, rows: number): StatusTable {
   if (rows <= 0) return table;
   let rowsToDrop = rows;

@@ -18,7 +18,7 @@ const SGR_CODES: Readonly<Record<Style, readonly [number, number]>> = {
   yellow: [33, 39],
 };
 
-/** Paints with ECMA-48 SGR sequences, and ends each style with its own reset. */
+/** Colours text with ANSI escape sequences (ECMA-48 SGR), and ends each style with its own reset. */
 export const colourPaint: Paint = (style, text) => {
   const [start, end] = SGR_CODES[style];
   return text === '' ? text : `\u001b[${start}m${text}\u001b[${end}m`;
@@ -35,7 +35,7 @@ export function dispensable(title: string): Column {
   return { title, isDispensable: true };
 }
 
-/** Renders aligned, escaped columns. To fit `width`, drops dispensable columns from the right and wraps the last column. */
+/** Renders a table with aligned, terminal-safe cells. To fit `width`, drops optional columns from the right and wraps the last column. */
 export function renderTable(
   header: readonly Column[],
   rows: Rows,
@@ -57,9 +57,9 @@ export function renderColumns(rows: Rows, paint: Paint, width?: number): readonl
   return layOut(cells, paint, width);
 }
 
-/** Minimum width of the wrapped last column, unless its longest cell is shorter. With less room, its text goes below the row. */
+/** The narrowest that a table's last column may be wrapped. With less room, its text is printed below the row instead. */
 const MIN_WRAPPED_WIDTH = 30;
-/** The indent of text that is moved below its row. */
+/** The indent of a last column's text that is printed below its row, because the terminal is too narrow. */
 const BELOW_INDENT = '    ';
 
 /** The indexes of the columns that fit in `width`. */

@@ -1,3 +1,5 @@
+/** The part of `lbctl setup` that creates lbd's kubeconfig from an admin kubeconfig. */
+
 import { existsSync } from 'node:fs';
 import type { Config } from '../../config/types.ts';
 import { checkAccess } from '../../kube/io/credentials/access-check.ts';
@@ -9,8 +11,6 @@ import type { CliIo } from '../cli-io.ts';
 import { findAdminKubeconfig, makeKubeconfig } from '../commands/kubeconfig.ts';
 import { type InvalidAnswer, invalidAnswer, type Questions } from './questions.ts';
 import { type PlannedSteps, shellQuote } from './steps.ts';
-
-/** The part of `lbctl setup` that creates lbd's kubeconfig from an admin kubeconfig. */
 
 const API_TIMEOUT_MS = 5_000;
 const API_PORT = 6_443;

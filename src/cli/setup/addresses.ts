@@ -1,3 +1,5 @@
+/** The part of `lbctl setup` that proposes a free VIP range and prompts for the first pool. */
+
 import { DEFAULT_POOL } from '../../config/defaults.ts';
 import { parseConfig } from '../../config/parse.ts';
 import type { Config } from '../../config/types.ts';
@@ -10,8 +12,6 @@ import { toToml } from '../render/render-config.ts';
 import { findFreeRange, primarySubnet } from './free-addresses.ts';
 import { probeForFreeIps } from './probe-addresses.ts';
 import { type InvalidAnswer, invalidAnswer, type Questions } from './questions.ts';
-
-/** The part of `lbctl setup` that proposes a free VIP range and prompts for the first pool. */
 
 const EXAMPLE_RANGE = '192.0.2.240-192.0.2.250';
 

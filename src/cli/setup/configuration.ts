@@ -1,3 +1,5 @@
+/** Reads this host's configuration for `lbctl setup` and appends tables to it. Existing content is never changed. */
+
 import { existsSync, readFileSync, realpathSync, statSync } from 'node:fs';
 import { hostname } from 'node:os';
 import { dirname } from 'node:path';
@@ -12,8 +14,6 @@ import type { CliIo } from '../cli-io.ts';
 import { printable } from '../render/text.ts';
 import type { Step } from './steps.ts';
 
-/** Reads this host's configuration for `lbctl setup` and appends tables to it. Existing content is never changed. */
-
 const NEW_FILE_MODE = 0o644;
 export const RETRY_HINT = 'run the same command again';
 
@@ -21,7 +21,7 @@ export type ExistingConfig = {
   readonly file: string;
   readonly config: Config;
   readonly dropIns: readonly string[];
-  /** Undefined if the file does not exist. */
+  /** The hash of the configuration, to compare with that of the running lbd. Undefined if the file does not exist. */
   readonly digest: string | undefined;
 };
 
@@ -54,7 +54,7 @@ function parse(file: string, text: string, dropIns: readonly string[]) {
   return parseConfigFiles(texts, { hostName: hostname() });
 }
 
-/** Returns the step that appends `tables` to the file, if the result is valid. */
+/** Returns the setup step that appends the TOML text `tables` to the configuration file, if the result is valid. */
 export function appendStep({ file, dropIns }: ExistingConfig, tables: string, io: CliIo): Step {
   return {
     command: `cat >>${file} <<'END'\n${tables}END`,

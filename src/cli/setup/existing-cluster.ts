@@ -1,3 +1,5 @@
+/** Stops `lbctl setup` from creating a second gossip cluster that competes for the same VIPs. Detects a running lbd by its Lease. */
+
 import type { Config } from '../../config/types.ts';
 import { readRenewedToken } from '../../kube/io/credentials/token-renewal.ts';
 import { awaitRenewal, fetchLease } from '../../kube/io/fetch-lease.ts';
@@ -8,21 +10,19 @@ import type { CliIo } from '../cli-io.ts';
 import { fetchStatus } from '../control-client.ts';
 import { printable } from '../render/text.ts';
 
-/** Stops `lbctl setup` from creating a second gossip cluster, which would compete for the same VIPs. Checks the allocator Lease. */
-
-/** The holder renews the Lease every 4 s. */
+/** How long and how often to read the allocator Lease to detect a running lbd, which renews it every 4 s. */
 const POLLING = { watchMs: 6_000, everyMs: 500 };
 
 export type SetupInputs = {
   readonly config: Config;
-  /** Undefined when lbd's own kubeconfig works. */
+  /** The admin kubeconfig with which to read the Lease. Undefined if lbd's own kubeconfig works. */
   readonly adminKubeconfig: string | undefined;
   readonly createsKey: boolean;
 };
 
 /**
- * Throws if setup would generate a new gossip key while lbd runs on another host. Only warns if the operator has prepared this host
- * with a key, which may be the cluster's, or with a working configuration without gossip.
+ * Throws if setup would generate a new gossip key while lbd runs on another host. Only warns if this host already has a key, which
+ * may be the cluster's, or a working configuration without gossip.
  */
 export async function refuseSecondCluster(inputs: SetupInputs, io: CliIo, polling = POLLING): Promise<void> {
   const { config, adminKubeconfig, createsKey } = inputs;
@@ -61,7 +61,7 @@ async function otherAllocator(
   const isOwnName = lease.holder === config.host.name;
   if (isOwnName && (await isRunningLocally(config))) return ok(undefined);
   if (!isOwnName && lease.holder !== '' && isRecent(lease)) return ok(lease.holder);
-  // Wait for a renewal: the holder's clock may be wrong, a clone may share this host's name, or another host may acquire the Lease.
+  // One read cannot show whether lbd runs elsewhere (clock skew, a clone with our name, a new holder), so watch for a Lease renewal.
   io.out('Checking whether lbd still runs on another host ...\n');
   return awaitRenewal(reader, leaseNamespace, lease, polling);
 }

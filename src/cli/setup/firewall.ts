@@ -1,6 +1,6 @@
 import { parseYesOrNo, type Questions } from './questions.ts';
 
-/** Resolves with the `[firewall]` table, or undefined for "no", because older versions reject the key even when it is false. */
+/** Asks whether to block host ports on VIPs. Resolves with the `[firewall]` table, or undefined for "no": older versions reject its key. */
 export async function promptFirewall(
   flagValue: string | undefined,
   questions: Questions,

@@ -1,3 +1,5 @@
+/** Finds a range of free IPs in the host's subnet for `lbctl setup` to propose as a pool. */
+
 import { type HostView, type Nic, selectNic } from '../../iface/host/nic-selection.ts';
 import {
   type Family,
@@ -10,13 +12,11 @@ import {
   prefixRange,
 } from '../../lib/ip.ts';
 
-/** Finds a range of free IPs in the host's subnet for `lbctl setup` to propose as a pool. */
-
-/** Enough VIPs to get started, and few enough to probe in one batch. */
+/** The size of the VIP range that `lbctl setup` proposes: enough to get started, and few enough to probe in one batch. */
 export const MAX_PROPOSED = 10;
 /** After this many probes, settle for the longest free range found so far. */
 const MAX_PROBED = 50;
-/** The highest host number tried in an IPv6 subnet. Such addresses are short to type, and SLAAC never generates them. */
+/** In an IPv6 subnet, propose only addresses up to ::1ff. They are short to type, and SLAAC never generates them. */
 const MAX_V6_HOST_NUMBER = 0x1ffn;
 
 /** Returns the default NIC and subnet for layer 2 VIPs; undefined if no selected NIC is up. */

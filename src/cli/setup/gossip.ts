@@ -1,3 +1,5 @@
+/** The part of `lbctl setup` that creates the `[gossip]` table and key, which hosts need to elect VIP owners. */
+
 import { existsSync } from 'node:fs';
 import { DEFAULT_KEY_FILE } from '../../config/defaults.ts';
 import type { Config } from '../../config/types.ts';
@@ -11,9 +13,7 @@ import { toToml } from '../render/render-config.ts';
 import { type InvalidAnswer, invalidAnswer, type Questions } from './questions.ts';
 import { type PlannedSteps, shellQuote } from './steps.ts';
 
-/** The part of `lbctl setup` that creates the `[gossip]` table and key, which hosts need to elect VIP owners. */
-
-/** Resolves with the `[gossip]` table. Even the first host needs it, or a second host would announce the same VIPs. */
+/** Prompts for this host's IP and returns the `[gossip]` table. Even the first host needs it, or a second would announce the same VIPs. */
 export async function promptGossip(
   host: HostView,
   ownIp: Ip,

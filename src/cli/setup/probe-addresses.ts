@@ -10,9 +10,9 @@ import { SILENT_LOGGER } from '../../lib/log/logger.ts';
 import { bootTimeMs } from '../../sys/clock.ts';
 import { DeadlineTimer } from '../../sys/deadline-timer.ts';
 
-/** Probes per second. Switches with ARP inspection disable a port above 15 ARP frames per second, and the kernel also sends some. */
+/** The most IPs probed per second. Switches with ARP inspection disable a port above 15 ARP frames per second, and the kernel sends some. */
 const MAX_PROBE_BATCH = 10;
-/** Probe repeatedly, because a machine in power saving may miss the first request. */
+/** Send several ARP or NDP probes per IP, because a machine in power saving may miss the first. */
 const PROBE_TIMING: ProbeTiming = { intervalMs: 1_100, presumeFreeMs: 300, listenMs: 300 };
 
 /** Sends ARP or NDP probes for up to `MAX_PROBE_BATCH` IPs, and resolves after 2.5 s with the unused ones. Rejects if sending fails. */
@@ -25,7 +25,7 @@ export async function probeForFreeIps(nic: Nic, ips: readonly Ip[]): Promise<rea
     logger: SILENT_LOGGER,
     onFrame: (frameIfIndex, message, at) => {
       const claim = claimOf(message);
-      // A probe from another machine counts as a claim too, since that machine is about to use the IP.
+      // Mark the IP as used. That includes another machine's ARP or NDP probe for it, since that machine is about to use the IP.
       if (frameIfIndex === ifIndex) probing.onClaim(claim.ip, claim.mac, at);
     },
   });

@@ -38,7 +38,7 @@ export class Questions {
   readonly #io: CliIo;
   readonly #acceptsDefaults: boolean;
 
-  /** `acceptsDefaults`: never prompt, as with `--yes`. */
+  /** With `acceptsDefaults` (`--yes`), every question takes its default answer without prompting. */
   constructor(io: CliIo, acceptsDefaults: boolean) {
     this.#io = io;
     this.#acceptsDefaults = acceptsDefaults;

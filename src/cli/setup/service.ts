@@ -1,3 +1,5 @@
+/** The part of `lbctl setup` that checks the configuration and starts the systemd unit. */
+
 import { spawn } from 'node:child_process';
 import { DEFAULT_CONFIG_FILE } from '../../config/defaults.ts';
 import { filesDigestOf } from '../../config/io/load.ts';
@@ -8,8 +10,6 @@ import { fetchConfig } from '../control-client.ts';
 import { runProgram } from '../doctor/unit-state.ts';
 import type { ExistingConfig } from './configuration.ts';
 import type { PlannedSteps, Step } from './steps.ts';
-
-/** The part of `lbctl setup` that checks the configuration and starts the systemd unit. */
 
 const UNIT = 'lbd';
 

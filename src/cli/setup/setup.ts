@@ -91,7 +91,7 @@ async function planSetup(
   else tables.push(await promptPool(config, host, options.addresses, questions, io));
   if (config.gossip !== undefined) keptNotes.push(`keeping [gossip] in ${file}`);
   else tables.unshift(await promptGossip(host, ownIp, options.hostAddress, questions));
-  // Do not change the port filter of a configuration that already has VIPs, unless the flag was passed.
+  // Ask about blocking host ports on VIPs only for a new configuration or if the flag was passed, so that existing VIPs keep working.
   if (config.servicePortsOnly !== undefined) keptNotes.push(`keeping service_ports_only in ${file}`);
   else if (isNew || options.servicePortsOnly !== undefined) {
     const firewall = await promptFirewall(options.servicePortsOnly, questions);

@@ -9,7 +9,7 @@ export type Step = {
   readonly run: () => Promise<string | undefined>;
 };
 
-/** The result of inspecting one part of the setup: messages about what already exists, and the remaining steps. */
+/** The plan for one part of `lbctl setup`, such as the gossip key: messages about what already exists, and the steps still to run. */
 export type PlannedSteps = { readonly existing: readonly string[]; readonly steps: readonly Step[] };
 
 /** Runs the steps in order, stopping at the first failure. Resolves with true if all succeeded. */

@@ -1,7 +1,7 @@
+/** Runs read-only system programs with limits on time and output size. */
+
 import { spawn, spawnSync } from 'node:child_process';
 import { LbdError } from '../../lib/errors.ts';
-
-/** Runs read-only system programs with limits on time and output size. */
 
 export type Output = {
   readonly text: string;
@@ -59,7 +59,7 @@ export function runBounded(
   return promise;
 }
 
-/** The blocking variant of `runBounded()`, which saves `lbctl events` 15 ms. */
+/** Like `runBounded()`, but blocks the event loop. It makes `lbctl events` 15 ms faster. */
 export function runBoundedSync(
   program: string,
   args: readonly string[],
@@ -108,7 +108,7 @@ function spawnError(program: string, { code, message }: NodeJS.ErrnoException): 
   return new LbdError('bundle.program', `${program}: ${reason}`);
 }
 
-/** Drops an incomplete last line, because the secret filter would not recognise half a secret. */
+/** Drops the incomplete last line of truncated output, because a secret that is cut in half would not be recognised and redacted. */
 export function wholeLines(text: string): string {
   return text.slice(0, text.lastIndexOf('\n') + 1);
 }

@@ -1,7 +1,7 @@
+/** Renders a support bundle's manifest.txt: the files included, those missing, and any secrets that may not have been removed. */
+
 import { renderColumns } from '../render/table.ts';
 import { plural } from '../render/text.ts';
-
-/** Renders a support bundle's manifest.txt: the files included, those missing, and any secrets that may not have been removed. */
 
 export type ManifestEntry = {
   readonly file: string;
@@ -47,7 +47,7 @@ export function renderManifest({ title, entries, missing, unknownSecrets }: Mani
     .join('\n');
 }
 
-/** Groups missing files by reason, since a stopped daemon is the same reason for many files. */
+/** Lists the files missing from a support bundle, one line per reason, since a stopped daemon accounts for many at once. */
 export function missingFileLines(missing: readonly MissingFile[]): readonly string[] {
   const byReason = Map.groupBy(missing, ({ reason }) => reason);
   return [...byReason].map(([reason, files]) => `${files.map(({ file }) => file).join(', ')}: ${reason}`);

@@ -1,3 +1,8 @@
+/**
+ * Finds this host's secrets, so that a support bundle can redact them: gossip keys, BGP passwords, external IPAM tokens and API
+ * credentials. The configuration may be invalid and lbd stopped, so the search is lenient and reads more than the daemon would.
+ */
+
 import { closeSync, constants, existsSync, fstatSync, openSync, readFileSync } from 'node:fs';
 import { dirname, join, resolve } from 'node:path';
 import type { ConfigListing } from '../../config/types.ts';
@@ -5,37 +10,32 @@ import { parseSecretYaml } from '../../kube/io/credentials/secret-yaml.ts';
 import { decodeText } from '../../lib/text/decode-text.ts';
 import { MIN_SECRET_BYTES } from '../../lib/text/secret-filter.ts';
 
-/**
- * Finds this host's secrets, so that a support bundle can redact them: gossip keys, BGP passwords, external IPAM tokens and API
- * credentials. The configuration may be invalid and lbd stopped, so the search is lenient and reads more than the daemon would.
- */
-
 export type OwnSecrets = {
   readonly secrets: readonly Uint8Array[];
-  /** Secrets that could not be read and so cannot be redacted, for a warning in the manifest. */
+  /** Secret files that could not be read, so their contents cannot be redacted. The support bundle's manifest warns about them. */
   readonly unreadable: readonly string[];
 };
 
 const MAX_FILE_BYTES = 4 << 20;
 const MAX_FILES = 500;
 
-/** The packaged default paths, relative to the directory of lbd.toml. */
+/** The default paths of the gossip key file and the kubeconfig, relative to the directory of lbd.toml. */
 const DEFAULT_KEYS_PATH = 'lbd/gossip.keys';
 const DEFAULT_KUBECONFIG_PATH = 'lbd/kubeconfig';
 
 /** Keys in lbd's configuration or a kubeconfig whose value is the path of a secret file. */
 const FILE_KEY = /^(?:key_file|password_file|token_file|client-key|tokenFile|token-file)$/;
-/** Finds path assignments in raw text, which may not be valid TOML. */
+/** Finds settings that name a secret file or the state directory, such as `key_file = "…"`, even in text that is not valid TOML. */
 const PATH_ASSIGNMENT =
   /\b(key_file|password_file|token_file|kubeconfig|directory)\b["']?\s*=\s*["']([^"'\n]+)["']/g;
 /** Keys in a kubeconfig's user entry that hold a secret, including those of auth providers. */
 const SECRET_KEY = /^(?:token|password|client-key-data|client-secret|(?:id|access|refresh)-token)$/;
-/** A value that does not look like an absolute path may be the secret itself, pasted by mistake. */
+/** Matches an absolute path. A file setting with any other value may be the secret itself, pasted by mistake. */
 const ABSOLUTE_PATH = /^(?:\/[\w.@-]+)+$/;
 /** Names of an exec plugin's environment variables that may hold a secret. */
 const SECRET_VARIABLE = /passw|secret|token|key|credential/i;
 
-/** Collects secrets from `configFiles` (raw files, the main one first) and `listings` (valid configurations, running or on disk). */
+/** Collects the secrets that the configuration refers to. `configFiles` may be invalid; `listings` are parsed, running or on disk. */
 export function findOwnSecrets(
   configFiles: readonly string[],
   listings: readonly ConfigListing[],
@@ -153,7 +153,7 @@ class SecretSearch {
   }
 }
 
-/** Splits a secret file into lines. Skips full-length PEM lines, which may number a hundred and which the filter always redacts. */
+/** Splits a secret file into lines. Skips full-length PEM lines, which may be many and which `SecretFilter` redacts anyway. */
 function linesOf(text: string): readonly string[] {
   const lines = text.split('\n').map((line) => line.trim());
   return text.includes('-----BEGIN ') ? lines.filter((line) => line.length < 64) : lines;

@@ -1,3 +1,5 @@
+/** Defines every file of a support bundle and how to collect it. To add one, extend `DAEMON_SOURCES` or `HOST_SOURCES`. */
+
 import { readFileSync } from 'node:fs';
 import { arch, availableParallelism, freemem, loadavg, release, totalmem, uptime } from 'node:os';
 import type { ConfigListing } from '../../config/types.ts';
@@ -8,11 +10,9 @@ import { type Limits, type Output, runBounded } from './bounded-program.ts';
 import { readMetrics } from './metrics-port.ts';
 import { listSysctls } from './sysctls.ts';
 
-/** Defines every file of a support bundle and how to collect it. To add one, extend `DAEMON_SOURCES` or `HOST_SOURCES`. */
-
 export type Source = {
   readonly file: string;
-  /** The equivalent command or path, for the manifest. */
+  /** The command or path that yields the same content, shown in the bundle's manifest.txt. */
   readonly origin: string;
   readonly limits: Limits;
   /** Collects the file's content. Rejects with an error that says why it is unavailable. */
@@ -30,23 +30,23 @@ export type SourceContext = {
   /** The running configuration, or the error if the daemon does not respond. */
   readonly running: Promise<ConfigListing | LbdError>;
   readonly sinceMs: number;
-  /** Milliseconds since the epoch. */
+  /** When the bundle was started, in milliseconds since the Unix epoch. */
   readonly now: number;
 };
 
 const MIB = 1 << 20;
 const LIMITS: Limits = { timeoutMs: 5_000, maxBytes: 4 * MIB };
-/** The status of 10,000 Services has about 5 MB. */
+/** The time and size limits for large outputs: the status of 10,000 Services has about 5 MB. */
 const JSON_LIMITS: Limits = { timeoutMs: 5_000, maxBytes: 16 * MIB };
 const JOURNAL_LIMITS: Limits = { timeoutMs: 6_000, maxBytes: 20_000_000 };
 
-/** Slightly longer than `lbctl doctor` takes when all its probes time out. */
+/** The timeout is slightly longer than `lbctl doctor` takes when all its probes time out. */
 const DOCTOR_LIMITS: Limits = { timeoutMs: 8_000, maxBytes: 4 * MIB };
 
-/** Leaves time to fall back to the journal if the daemon does not respond within 5 s. */
+/** The timeout lets `lbctl events` fall back to the journal if the daemon does not respond within 5 s. */
 const EVENTS_LIMITS: Limits = { timeoutMs: 8_000, maxBytes: 16 * MIB };
 
-/** Sources that query the daemon. They run sequentially, because with thousands of Services each response blocks it for milliseconds. */
+/** The bundle files that come from the daemon. Fetched one at a time, because with thousands of Services each request blocks it briefly. */
 export const DAEMON_SOURCES: readonly Source[] = [
   fromDaemon('status.txt', ['status', '--verbose'], JSON_LIMITS),
   fromDaemon('status.json', ['status', '--json'], JSON_LIMITS),
@@ -63,7 +63,7 @@ export const DAEMON_SOURCES: readonly Source[] = [
   },
 ];
 
-/** The remaining sources, which run concurrently. */
+/** The bundle files that do not need a running daemon. They are collected concurrently. */
 export const HOST_SOURCES: readonly Source[] = [
   {
     file: 'doctor.txt',
@@ -115,7 +115,7 @@ export const HOST_SOURCES: readonly Source[] = [
   },
 ];
 
-/** A source for an lbctl command that also works when the daemon is down. */
+/** Defines a bundle file that holds an lbctl command's output. The command runs even when the daemon is down. */
 function fromCommand(file: string, args: readonly string[], limits: Limits): Source {
   const read: Source['read'] = async (context) => ({ text: await outputOf(context, args) });
   return { file, origin: `lbctl ${args.join(' ')}`, limits, read };
@@ -186,7 +186,7 @@ async function readJournal({ env, sinceMs, now }: SourceContext, limits: Limits)
       'no journal entries for lbd; only root and the groups adm and systemd-journal can read them';
     throw new LbdError('bundle.no-journal', message);
   }
-  // Continuation lines of a journal entry are indented.
+  // Split the output into journal entries. The continuation lines of an entry are indented.
   const entries = text.replace(/\n$/, '').split(/\n(?=\S)/);
   if (truncation !== undefined && entries.length > 1) entries.pop();
   return { text: `${entries.reverse().join('\n')}\n`, truncation };

@@ -22,7 +22,7 @@ import { tarOf } from './tar.ts';
 export type BundleOptions = {
   readonly output?: string;
   readonly since: string;
-  /** Defaults to the running daemon's file, or else /etc/lbd.toml. */
+  /** The configuration file to include. Defaults to the running daemon's, or else /etc/lbd.toml. */
   readonly config?: string;
 };
 
@@ -33,17 +33,17 @@ type Collected = {
   readonly truncation: string | undefined;
 };
 
-/** The timeout of the first request to the daemon. If it expires, the other daemon sources are skipped. */
+/** The timeout of the first request to the daemon. If it expires, all bundle files that need the daemon are skipped. */
 const FIRST_RESPONSE_MS = 3_000;
-/** No request to the daemon starts later than this after the first. */
+/** Stop sending requests to a slow daemon after this long. The remaining bundle files are listed as missing. */
 const QUERY_DEADLINE_MS = 5_000;
 const EXIT_SIGNALS = ['SIGINT', 'SIGTERM', 'SIGHUP'] as const;
-/** Extra time that lets a program hit its own timeout first, which preserves its partial output. */
+/** Added to the timeout for a bundle file, so that its program hits its own timeout first and its partial output is kept. */
 const GRACE_MS = 500;
 
 /**
- * Implements `lbctl support-bundle`: writes diagnostics to one archive with mode 0600. Missing sources are listed in the manifest;
- * only a bad option or an unwritable file is an error. Tests on a busy machine raise `timeoutFactor`.
+ * Implements `lbctl support-bundle`: writes diagnostics to one archive with mode 0600. What cannot be collected is listed in its
+ * manifest; only a bad option or an unwritable file is an error. `timeoutFactor` scales all timeouts, for tests on a busy machine.
  */
 export async function makeSupportBundle(
   socket: string,
@@ -103,8 +103,8 @@ export async function makeSupportBundle(
 }
 
 /**
- * Ignores signals while `write` runs, so that none leaves a partial file. `write` must be synchronous: Node.js defers a handled
- * signal to the next event loop turn, by which time the listener is gone.
+ * Ignores SIGINT, SIGTERM and SIGHUP while `write` runs, so that none leaves a partial file. `write` must be synchronous: Node.js
+ * defers a handled signal to the next event loop turn, by which time the listener is gone.
  */
 function ignoringSignals(write: () => void): void {
   const ignore = (): void => {};

@@ -1,7 +1,7 @@
+/** Lists the sysctls that affect ARP, NDP and forwarding. Never dump them all: some hold secrets, such as `stable_secret`. */
+
 import { readdirSync, readFileSync } from 'node:fs';
 import { join } from 'node:path';
-
-/** Lists the sysctls that affect ARP, NDP and forwarding. Never dump them all: some hold secrets, such as `stable_secret`. */
 
 const SYSCTL_ROOT = '/proc/sys/net';
 
@@ -35,7 +35,7 @@ const INTERFACE_SYSCTLS: Readonly<Record<string, readonly string[]>> = {
   ipv6: ['accept_dad', 'accept_ra', 'disable_ipv6', 'forwarding', 'ndisc_notify', 'proxy_ndp'],
 };
 
-/** Generous, because a node has one interface per pod. */
+/** The most interfaces whose sysctls are listed. It is high because a node has one interface per pod. */
 const MAX_INTERFACES = 2_000;
 
 /** Formats the sysctls in sysctl(8) syntax, with `/` as the separator because interface names may contain dots. */

@@ -1,11 +1,11 @@
-import { assert } from '../../lib/assert.ts';
-
 /** Writes a tar archive in the ustar format (POSIX.1-2017, `pax`, "ustar Interchange Format"). */
+
+import { assert } from '../../lib/assert.ts';
 
 export type ArchivedFile = { readonly name: string; readonly content: Uint8Array };
 
 const BLOCK_BYTES = 512;
-/** Longer names would need the header's prefix field, which no bundle file requires. */
+/** The size of the name field in a tar header. Longer names would need its prefix field, but no file in a support bundle has one. */
 const MAX_NAME_BYTES = 100;
 
 /** Builds an archive of regular files with mode 0600. `modifiedMs` is in milliseconds since the epoch. */
